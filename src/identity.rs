@@ -11,7 +11,7 @@ use sha2::{Digest, Sha256};
 use zeroize::Zeroizing;
 
 use crate::crypto::{Crypto, Signer, is_canonical, is_small_order};
-use crate::names::in_order_of_bytes;
+use crate::ids::in_order_of_bytes;
 
 const ID_PREFIX: Hrp = Hrp::parse_unchecked("bot");
 const SECRET_PREFIX: Hrp = Hrp::parse_unchecked("botsecret");
@@ -254,7 +254,7 @@ impl fmt::Debug for Identity {
 /// members.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-pub struct CommunityId(#[cfg_attr(feature = "serde", serde(with = "crate::names::as_bytes"))] [u8; 32]);
+pub struct CommunityId(#[cfg_attr(feature = "serde", serde(with = "crate::ids::as_bytes"))] [u8; 32]);
 
 impl CommunityId {
     /// Takes 32 bytes drawn at random, or the hash of a community's founding record.

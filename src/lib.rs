@@ -175,20 +175,20 @@ pub mod crypto;
 #[cfg(any(feature = "microblog", feature = "ptpchat", feature = "ws2p"))]
 #[cfg_attr(docsrs, doc(cfg(any(feature = "microblog", feature = "ptpchat", feature = "ws2p"))))]
 pub mod dialect;
+mod head_order;
 #[cfg(feature = "tokio")]
 #[cfg_attr(docsrs, doc(cfg(feature = "tokio")))]
 pub mod host;
 mod identity;
+mod ids;
 #[cfg(feature = "sim")]
 #[cfg_attr(docsrs, doc(cfg(feature = "sim")))]
 pub mod lab;
 pub mod manual;
-mod names;
-mod newest;
 pub mod node;
 pub mod protocol;
+mod queue;
 mod record;
-mod ring;
 mod sorted;
 #[cfg(feature = "trace")]
 #[cfg_attr(docsrs, doc(cfg(feature = "trace")))]
@@ -211,11 +211,11 @@ pub use commands::{CommandEvent, CommandName, Outcome, Request, Target, Which, W
 pub use data::{DataEvent, Namespaces, Quota, Rule};
 pub use heads::{Card, HeadEvent};
 pub use identity::{BotId, CommunityId, IdError, Identity};
+pub use ids::LinkId;
 pub use join::Invitation;
 pub use ledger::{Ask, Genesis, LedgerEvent, Vote};
 pub use link::{Binding, CloseReason, Code};
 pub use live::Post;
-pub use names::LinkId;
 pub use neighbours::NeighbourConfig;
 pub use node::{Action, Config, Event, JoinState, Node, Output, Record};
 pub use time::{Instant, Now, UnixMillis};

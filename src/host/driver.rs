@@ -19,8 +19,8 @@ use super::sockets::{connect_by_hearsay, dial};
 use super::store::{RecordStore, StoreError};
 use super::tls::{ByteStream, Tls, wrap};
 use super::wires::{LINGER, WireSet};
+use crate::ids::LinkId;
 use crate::link::Binding;
-use crate::names::LinkId;
 use crate::node::{Action, Event, Node, Output, PersistId, Record};
 use crate::time::Instant;
 

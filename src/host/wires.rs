@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use super::driver::Happened;
 use super::tls::{ByteStream, TLS_ALERT, TLS_THERE};
-use crate::names::LinkId;
+use crate::ids::LinkId;
 
 /// How much is read or written at once. Each part that was written is reported, as a slow peer is judged by it.
 const PART: usize = 8 * 1024;

@@ -9,7 +9,7 @@ use crate::crypto::Random;
 use crate::data::replica::DataHead;
 use crate::data::{DataAction, DataMessage, EntryHeader, Members, Replica};
 use crate::identity::{BotId, Identity};
-use crate::names::LinkId;
+use crate::ids::LinkId;
 use crate::node::Config;
 use crate::sorted::SortedMap;
 use crate::time::{Instant, Now, UnixMillis};

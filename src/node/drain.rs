@@ -11,9 +11,9 @@ use bytes::{Bytes, BytesMut};
 use super::interface::{Action, Event, Input, PersistId};
 use super::machines::ALL;
 use super::{MessageWay, Node};
+use crate::ids::LinkId;
 use crate::link::Code;
 use crate::links::ApplicantLink;
-use crate::names::LinkId;
 use crate::record::Record;
 use crate::time::{Instant, Now, UnixMillis, Wall};
 use crate::wire::MessageKind;
@@ -75,7 +75,7 @@ impl Outbox {
     }
 
     pub(super) fn pop(&mut self) -> Option<Item> {
-        crate::ring::pop_front(&mut self.items)
+        crate::queue::pop_front(&mut self.items)
     }
 
     pub(super) fn len(&self) -> usize {

@@ -14,11 +14,11 @@ use crate::crypto::Suite;
 use crate::data::{DataEvent, Mode, ValueHash};
 use crate::heads::{Card, HeadEvent};
 use crate::identity::BotId;
+use crate::ids::LinkId;
 use crate::join::JoinState;
 use crate::ledger::{Ask, LedgerEvent, StatementId, Vote};
 use crate::link::{Binding, CloseReason, Code, Facts, LinkKind, Side};
 use crate::live::{LiveStats, Post, PostId};
-use crate::names::LinkId;
 use crate::record::Record;
 use crate::time::{Instant, UnixMillis};
 

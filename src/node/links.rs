@@ -9,9 +9,9 @@ use super::interface::{Event, Input};
 use super::machines::{ALL, OpenLink};
 use super::{MessageWay, Node};
 use crate::identity::BotId;
+use crate::ids::LinkId;
 use crate::link::{Authenticated, Binding, Capabilities, CloseReason, Code, Fault, Link, LinkKind, LinkStep, Side};
 use crate::links::{AcceptError, ApplicantLink, DialError, LinkEntry, LinkInfo, Stage, Undrained};
-use crate::names::LinkId;
 use crate::time::Instant;
 use crate::wire::MessageKind;
 
@@ -49,7 +49,7 @@ impl Node {
         let kind = self.dialled_kind(&peer);
         if let Some((other, _)) = self.links.rival(id, peer).filter(|_| kind == LinkKind::Member) {
             // The peer came by itself meanwhile. An applicant's link is another one.
-            self.links.fulfil_wish(other);
+            self.links.serve_target(other);
             self.close_entry(now, id, CloseReason::Here(Code::AlreadyConnected), true);
             return self.settle(now);
         }
@@ -123,7 +123,7 @@ impl Node {
         } else if !self.members.contains(&peer) {
             Err(DialError::NotAMember(peer))
         } else {
-            self.links.wish(now, peer, address, &self.limits, self.check_drained())
+            self.links.add_target(now, peer, address, &self.limits, self.check_drained())
         };
         if done.is_ok() {
             self.run_timers(now);
@@ -134,7 +134,7 @@ impl Node {
     /// Dials this peer no more, and closes the link with it, whoever dialled.
     pub fn forget(&mut self, now: Instant, peer: BotId) {
         let now = self.enter(now, |_| Input::Forget(peer));
-        self.links.wishes.remove(&peer);
+        self.links.targets.remove(&peer);
         for id in self.links.filter(|entry| entry.peer() == Some(peer)) {
             self.close_link(now, id, Code::GoingAway);
         }
@@ -221,7 +221,7 @@ impl Node {
         }
         match self.verdict(now, id) {
             PeerVerdict::Admit { instead_of } => {
-                self.links.fulfil_wish(id);
+                self.links.serve_target(id);
                 if let Some(old) = instead_of {
                     self.close_link(now, old, Code::Replaced);
                 }
@@ -301,7 +301,7 @@ impl Node {
         let Authenticated { kind, side, suite, bound, .. } = *proof;
         let opened = Event::LinkUp { link: id, peer, kind, side, suite, bound, facts: proof.facts.clone() };
         (entry.opened_at, entry.proved) = (Some(now), Some(peer));
-        self.links.fulfil_wish(id);
+        self.links.serve_target(id);
         // An applicant's link never replaces a member's, even when a member applies.
         if is_members {
             // A dial that is still under way has become needless.
@@ -322,7 +322,7 @@ impl Node {
         let Some((link, proof)) = entry.link().and_then(|link| Some((link, link.peer()?))) else { return };
         let (peer, height, round_trip) = (proof.peer, proof.facts.epoch_height, link.round_trip());
         let kind = if entry.applicant.is_some() { LinkKind::Applicant } else { LinkKind::Member };
-        let (is_own, is_fixed) = (entry.dialled.is_some(), self.links.wishes.contains_key(&peer));
+        let (is_own, is_fixed) = (entry.dialled.is_some(), self.links.targets.contains_key(&peer));
         let link = OpenLink { id, peer, kind, height, is_own, is_fixed, round_trip };
         let hear_of_it = ALL.iter().filter(|machine| kind == LinkKind::Member || machine.is_for_applicants);
         hear_of_it.for_each(|machine| (machine.link_up)(&mut self.machines, both, &link));
@@ -344,7 +344,7 @@ impl Node {
             }
             self.lose_inviter(now, id, peer, entry);
         }
-        let failed = entry.dialled.filter(|peer| entry.opened_at.is_none() && !self.links.wishes.contains_key(peer));
+        let failed = entry.dialled.filter(|peer| entry.opened_at.is_none() && !self.links.targets.contains_key(peer));
         if let (Some(peer), Some(neighbours)) = (failed, &mut self.machines.neighbours) {
             neighbours.handle_dial_failed(now, peer);
         }

@@ -27,11 +27,11 @@ use alloc::vec::Vec;
 
 use zeroize::Zeroizing;
 
+pub use crate::ids::LinkId;
 pub use crate::join::{InviteWishError, JoinState, Origin};
 pub use crate::ledger::RestoreError;
 pub use crate::links::{AcceptError, DialError, Limits, LinkInfo, Undrained};
 pub use crate::live::PublishError;
-pub use crate::names::LinkId;
 pub use crate::record::Record;
 pub use config::Config;
 use drain::{Item, Outbox, Work};
@@ -99,7 +99,7 @@ impl Node {
     pub fn shut_down(&mut self, now: Instant) {
         let now = self.enter(now, |_| Input::ShutDown);
         self.work.is_ending = true;
-        self.links.wishes.clear();
+        self.links.targets.clear();
         // It would look for others; whom it knows is for the next start.
         if let Some((key, value)) = self.machines.neighbours.take().and_then(|neighbours| neighbours.into_record()) {
             self.persist(key, value);

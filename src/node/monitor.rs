@@ -9,7 +9,7 @@ use super::config::Config;
 use super::interface::{Input, Output};
 use crate::crypto::Providers;
 use crate::identity::BotId;
-use crate::names::LinkId;
+use crate::ids::LinkId;
 use crate::record::Record;
 use crate::time::Instant;
 

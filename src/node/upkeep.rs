@@ -6,9 +6,9 @@ use core::time::Duration;
 use super::Node;
 use super::interface::{Action, Event};
 use crate::identity::BotId;
+use crate::ids::LinkId;
 use crate::link::{CloseReason, Code, Fault};
-use crate::links::{LinkEntry, Stage, WishState};
-use crate::names::LinkId;
+use crate::links::{DialState, LinkEntry, Stage};
 use crate::time::Instant;
 
 impl Node {
@@ -68,8 +68,8 @@ impl Node {
         let Some((entry, is_retried)) = ended else { return };
         let peer = entry.peer();
         self.tell_link_down(now, id, &entry, &reason);
-        let wished = peer.filter(|_| is_retried);
-        let retry_at = wished.and_then(|peer| self.links.wishes.get(&peer)?.dial_at());
+        let wanted = peer.filter(|_| is_retried);
+        let retry_at = wanted.and_then(|peer| self.links.targets.get(&peer)?.dial_at());
         self.outbox.notify(Event::Closed { link: id, peer, reason, retry_at });
     }
 
@@ -79,17 +79,17 @@ impl Node {
         for id in due {
             self.run_link_timer(now, id);
         }
-        self.run_wishes(now);
+        self.dial_targets(now);
     }
 
     /// Dials whoever is to be dialled by now.
-    pub(super) fn run_wishes(&mut self, now: Instant) {
+    pub(super) fn dial_targets(&mut self, now: Instant) {
         let due: Vec<BotId> = self.links.due_dials(now).collect();
         for peer in due {
             let link = self.links.dial(now, peer, &self.limits, &mut self.random);
-            let Some(wish) = self.links.wishes.get_mut(&peer) else { continue };
-            wish.state = WishState::Linked(link);
-            let address = wish.address.clone();
+            let Some(target) = self.links.targets.get_mut(&peer) else { continue };
+            target.state = DialState::Linked(link);
+            let address = target.address.clone();
             self.outbox.push(Action::Dial { link, peer, address, is_hearsay: false });
         }
     }

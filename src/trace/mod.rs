@@ -66,7 +66,7 @@ use serde_json::Value;
 pub use tracer::Tracer;
 
 use crate::identity::BotId;
-use crate::names::LinkId;
+use crate::ids::LinkId;
 #[cfg(doc)]
 use crate::node::Input;
 use crate::time::Instant;

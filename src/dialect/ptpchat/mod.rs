@@ -208,7 +208,7 @@ impl Ptpchat {
 
     /// What to do next; nothing when all is done.
     pub fn poll(&mut self) -> Option<PtpchatAction> {
-        crate::ring::pop_front(&mut self.outbox)
+        crate::queue::pop_front(&mut self.outbox)
     }
 
     /// When to tell the time again.

@@ -22,7 +22,7 @@ use super::{LinkEnd, MAX_ANSWER, MAX_ERRORS, MAX_FRAME, MAX_HELLO, MAX_WRONG, Qu
 use super::{Ws2p, Ws2pAction, Ws2pConfig, Ws2pEvent};
 use crate::budget::{Budget, Rate};
 use crate::crypto::sha256;
-use crate::names::LinkId;
+use crate::ids::LinkId;
 use crate::sorted::SortedMap;
 use crate::time::Instant;
 

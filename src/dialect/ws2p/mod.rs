@@ -51,7 +51,7 @@ pub use v2::{Certifier, EndpointV2, KoReason, PeerCard, SyncTarget, V2Config};
 
 use crate::crypto::{Crypto, Random, Signer};
 use crate::identity::Identity;
-use crate::names::LinkId;
+use crate::ids::LinkId;
 use crate::sorted::SortedMap;
 use crate::time::Instant;
 use crate::timers::Deadlines;
@@ -512,7 +512,7 @@ impl Ws2p {
 
     /// What to do next; nothing when all is done.
     pub fn poll(&mut self) -> Option<Ws2pAction> {
-        crate::ring::pop_front(&mut self.outbox)
+        crate::queue::pop_front(&mut self.outbox)
     }
 
     /// When to tell the time again.

@@ -11,7 +11,7 @@ use super::text::{Blockstamp, PubKey, Ws2pId};
 use super::v2::PeerCard;
 use super::{LinkEnd, Ws2p, Ws2pTimer};
 use crate::backoff;
-use crate::names::LinkId;
+use crate::ids::LinkId;
 use crate::sorted::SortedMap;
 
 /// How often this node looks for others, how many it dials at once, and how long they have to connect; by the reference.

@@ -7,10 +7,10 @@ use bytes::Bytes;
 
 use super::{Machine, Machines, Start};
 use crate::identity::BotId;
+use crate::ids::LinkId;
 use crate::join::{AdmissionAction, Admissions, Invitation, InviteWishError, JoinMessage, Token};
 use crate::ledger::{Application, Ask, StatementId, WishError};
 use crate::link::{Capabilities, Fault};
-use crate::names::LinkId;
 use crate::node::interface::{Event, Input};
 use crate::node::{Node, RestoreError};
 use crate::time::{Instant, Now};

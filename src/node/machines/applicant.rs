@@ -8,10 +8,10 @@ use bytes::Bytes;
 
 use super::{Machine, Machines};
 use crate::identity::BotId;
+use crate::ids::LinkId;
 use crate::join::{Applicant, ApplicantAction, JoinMessage, JoinState};
 use crate::link::{Code, Facts, Fault, LinkKind, Setup};
-use crate::links::{LinkEntry, Wish, WishState};
-use crate::names::LinkId;
+use crate::links::{DialState, LinkEntry, LinkTarget};
 use crate::node::Node;
 use crate::node::interface::Event;
 use crate::time::{Instant, Now};
@@ -57,7 +57,7 @@ fn act(node: &mut Node, now: Instant) -> bool {
         }
         ApplicantAction::Notify(state) => node.outbox.notify(Event::Joining(state)),
         ApplicantAction::Leave => {
-            node.links.wishes.remove(&inviter);
+            node.links.targets.remove(&inviter);
             node.stop_applying(now, inviter);
         }
         ApplicantAction::End { has_joined } => {
@@ -96,8 +96,8 @@ impl Node {
     pub(in crate::node) fn seek_inviter(&mut self, now: Instant) {
         let Some(applicant) = &self.machines.applicant else { return };
         let (inviter, address) = (applicant.inviter(), applicant.address());
-        let wish = Wish { address, state: WishState::Waiting(now), failures: 0 };
-        self.links.wishes.entry(inviter).or_insert(wish);
+        let target = LinkTarget { address, state: DialState::Waiting(now), failures: 0 };
+        self.links.targets.entry(inviter).or_insert(target);
     }
 
     /// The kind of link with which this bot dials a peer.
@@ -126,12 +126,12 @@ impl Node {
         let (was_open, was_to_apply) = (entry.opened_at.is_some(), entry.applicant.is_some());
         applicant.handle_link_down(id, was_open, was_to_apply);
         let (address, pause) = (applicant.address(), Applicant::pause(ledger.as_deref()));
-        let Some(wish) = self.links.wishes.get_mut(&peer) else { return };
-        wish.address = address;
+        let Some(target) = self.links.targets.get_mut(&peer) else { return };
+        target.address = address;
         if was_open && was_to_apply {
             // All went well: there was no more to say.
-            wish.failures = 0;
-            wish.state = WishState::Waiting(now + pause);
+            target.failures = 0;
+            target.state = DialState::Waiting(now + pause);
         }
     }
 
@@ -147,11 +147,11 @@ impl Node {
         let inviters: Vec<BotId> = inviters.collect();
         for peer in inviters {
             self.stop_applying(now, peer);
-            if let Some(wish) = self.links.wishes.get_mut(&peer) {
-                wish.state = WishState::Waiting(now);
-                wish.failures = 0;
+            if let Some(target) = self.links.targets.get_mut(&peer) {
+                target.state = DialState::Waiting(now);
+                target.failures = 0;
             }
         }
-        self.run_wishes(now);
+        self.dial_targets(now);
     }
 }

@@ -11,13 +11,13 @@ use super::{Machine, Machines};
 use crate::data::Members;
 use crate::heads::{Epoch, Freshness, Seen};
 use crate::identity::BotId;
+use crate::ids::LinkId;
 use crate::ledger::{
     Ask, Health, Ledger, LedgerAction, LedgerEvent, LedgerMessage, Place, Presence, Refusal, StatementId, Vote,
     WishError,
 };
 use crate::link::{Code, Facts, Fault};
 use crate::links::LinkEntry;
-use crate::names::LinkId;
 use crate::node::Node;
 use crate::node::interface::{Event, Input};
 use crate::time::{Instant, Now, UnixMillis};
@@ -235,7 +235,7 @@ impl Node {
         let is_further = |peer: &BotId| ledger.is_some_and(|ledger| ledger.is_further(peer));
         // Whoever was away reads on, also from one that was removed meanwhile and is back.
         let goes = |peer: &BotId| !members.contains(peer) && !is_further(peer);
-        self.links.wishes.retain(|peer, _| !goes(peer) || Some(*peer) == inviter);
+        self.links.targets.retain(|peer, _| !goes(peer) || Some(*peer) == inviter);
         let is_members = |entry: &LinkEntry| entry.applicant.is_none() && entry.link().is_some();
         for id in self.links.filter(|entry| is_members(entry) && entry.peer().as_ref().is_some_and(goes)) {
             self.close_link(now, id, Code::UnknownMember);

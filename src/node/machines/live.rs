@@ -7,11 +7,11 @@ use bytes::Bytes;
 use super::{Machine, Machines, Start};
 use crate::commands::CommandMessage;
 use crate::identity::BotId;
+use crate::ids::LinkId;
 use crate::link::Fault;
 use crate::live::{
     Live, LiveAction, MAX_POST_BODY, Post, PostId, PostVerdict, PublishError, SpreadAction, SpreadMessage,
 };
-use crate::names::LinkId;
 use crate::node::config::Config;
 use crate::node::interface::{Event, Input};
 use crate::node::{Node, RestoreError};

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use super::{Machine, OpenLink, Start};
 use crate::heads::{Freshness, Seen};
 use crate::identity::BotId;
+use crate::ids::LinkId;
 use crate::link::{Code, Fault};
-use crate::names::LinkId;
 use crate::neighbours::{Contact, MAX_ADDRESS, NeighbourAction, NeighbourMessage, Neighbours, Parting};
 use crate::node::Node;
 use crate::node::config::Config;
@@ -96,7 +96,7 @@ impl Node {
 
     /// Opens a link, and does not try again when that fails: the machine knows whom to ask next.
     fn dial_once(&mut self, now: Instant, peer: BotId, address: String) {
-        let is_needless = self.links.wishes.contains_key(&peer)
+        let is_needless = self.links.targets.contains_key(&peer)
             || self.links.penalties.rest(now, &peer).is_some()
             || !self.members.contains(&peer)
             || self.links.iter().any(|(_, entry)| entry.applicant.is_none() && entry.peer() == Some(peer));

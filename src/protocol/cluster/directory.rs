@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::succession::Term;
 use crate::crypto::{may_be_key, sha256};
 use crate::identity::{BotId, CommunityId};
-use crate::names::hash_name;
+use crate::ids::hash_name;
 use crate::wire::{FixedReader, LayoutError};
 
 /// Most members of a cluster: a controller is linked with each of them.

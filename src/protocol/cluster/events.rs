@@ -8,8 +8,8 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use crate::identity::{BotId, CommunityId};
+use crate::ids::LinkId;
 use crate::link::Code;
-use crate::names::LinkId;
 
 /// What a bot brings into a network of clusters.
 #[derive(Clone, Debug)]

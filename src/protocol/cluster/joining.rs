@@ -11,8 +11,8 @@ use super::message::{ClusterMessage, MAX_ENTRANCES, Newcomer};
 use super::succession::Term;
 use super::{Cluster, Timer};
 use crate::identity::BotId;
+use crate::ids::LinkId;
 use crate::link::Code;
-use crate::names::LinkId;
 use crate::time::Now;
 
 /// How long a newcomer is expected.

@@ -6,7 +6,7 @@ use super::message::ClusterMessage;
 use super::succession::{NoVote, Term};
 use super::{Cluster, SeatWrite, Timer};
 use crate::identity::BotId;
-use crate::names::LinkId;
+use crate::ids::LinkId;
 
 impl Cluster {
     /// Whether this bot was elected to lead its cluster.

@@ -16,8 +16,8 @@ use crate::address::are_near;
 use crate::backoff;
 use crate::budget::{Budget, Rate};
 use crate::identity::BotId;
+use crate::ids::LinkId;
 use crate::link::Code;
-use crate::names::LinkId;
 use crate::time::Now;
 
 /// How long a link lasts that is made for one thing, and how long a dial may take.

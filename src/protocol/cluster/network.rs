@@ -13,9 +13,9 @@ use super::message::ClusterMessage;
 use crate::budget::Rate;
 use crate::crypto::sha256;
 use crate::identity::BotId;
+use crate::ids::LinkId;
 use crate::link::{Code, Fault};
 use crate::live::{LiveName, SpreadAction, SpreadMessage};
-use crate::names::LinkId;
 
 /// Controllers that are remembered, to be dialled when others are gone.
 const MAX_KNOWN: usize = 64;

@@ -11,8 +11,8 @@ use super::message::{ClusterMessage, Inquiry};
 use super::{Cluster, Timer};
 use crate::address::owner;
 use crate::identity::BotId;
+use crate::ids::LinkId;
 use crate::link::Code;
-use crate::names::LinkId;
 use crate::sorted::SortedMap;
 use crate::time::Now;
 

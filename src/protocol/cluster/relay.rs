@@ -11,8 +11,8 @@ use super::links::LinkErrand;
 use super::message::{ClusterMessage, MAX_NAMED, Newcomer};
 use super::{Cluster, Timer};
 use crate::identity::BotId;
+use crate::ids::LinkId;
 use crate::link::Code;
-use crate::names::LinkId;
 
 /// How long a relay waits for clusters that do not answer.
 const PATIENCE: Duration = Duration::from_secs(2);

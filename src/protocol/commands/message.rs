@@ -18,7 +18,7 @@ pub const MAX_SPAN_MS: u64 = 24 * 60 * 60 * 1000;
 /// Names a call among those of its caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-pub struct CallId(#[cfg_attr(feature = "serde", serde(with = "crate::names::as_bytes"))] pub [u8; 16]);
+pub struct CallId(#[cfg_attr(feature = "serde", serde(with = "crate::ids::as_bytes"))] pub [u8; 16]);
 
 /// What a bot gives to a caller that is to show that it still waits: it means nothing to anybody else.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 
 use core::fmt;
 
-use crate::names::hash_name;
+use crate::ids::hash_name;
 use crate::time::UnixMillis;
 
 hash_name! {

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use crate::crypto::sha256;
-use crate::names::hash_name;
+use crate::ids::hash_name;
 use crate::wire::{FixedReader, LayoutError};
 
 /// Most bytes of a card: it is kept of every member.

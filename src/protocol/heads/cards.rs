@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::card::CardHash;
 use crate::identity::BotId;
-use crate::names::LinkId;
+use crate::ids::LinkId;
 use crate::sorted::SortedMap;
 use crate::time::Instant;
 

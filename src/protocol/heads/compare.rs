@@ -8,7 +8,7 @@ use core::time::Duration;
 use super::Heads;
 use super::message::{Cut, HeadMessage, HeldHead, MAX_ASKED, MAX_HELD};
 use super::table::{self, MemberIndex};
-use crate::names::LinkId;
+use crate::ids::LinkId;
 use crate::sorted::SortedMap;
 
 /// Seconds after which a HEAD has reached everybody whom it reaches live.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::state::{Epoch, Head};
 use crate::identity::BotId;
-use crate::names::LinkId;
+use crate::ids::LinkId;
 
 /// What to do. Exhaustive on purpose: each is an obligation.
 #[derive(Clone, Debug, PartialEq, Eq)]

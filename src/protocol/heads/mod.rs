@@ -42,7 +42,7 @@ use table::{HeardHead, Table};
 use crate::brief::brief_debug;
 use crate::crypto::{Crypto, Random, Signer};
 use crate::identity::{BotId, CommunityId, Identity};
-use crate::names::LinkId;
+use crate::ids::LinkId;
 use crate::sorted::SortedMap;
 use crate::time::{Instant, Now};
 

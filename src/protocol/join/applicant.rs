@@ -14,10 +14,10 @@ use super::message::{JoinMessage, Receipt};
 use crate::brief::brief_debug;
 use crate::crypto::Crypto;
 use crate::identity::{BotId, Identity};
+use crate::ids::LinkId;
 use crate::ledger::{
     Application, Assembly, Genesis, Header, Journal, Ledger, LedgerMessage, MAX_TEXT, StatementId, Whole,
 };
-use crate::names::LinkId;
 use crate::record::{self, Unreadable};
 use crate::time::UnixMillis;
 use crate::wire::{FixedReader, LayoutError};

@@ -1,6 +1,6 @@
 //! Id types of the ledger: heights, views, and hashes.
 
-use crate::names::hash_name;
+use crate::ids::hash_name;
 
 /// How many certificates there are: 0 is the genesis.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -5,7 +5,7 @@ use core::time::Duration;
 
 use super::code::Fault;
 use super::handshake::Side;
-use crate::ring::pop_front;
+use crate::queue::pop_front;
 use crate::time::{Instant, Span};
 
 /// When a quiet link is asked for a sign of life, and when it is given up.

@@ -22,7 +22,7 @@ pub enum Binding {
     #[default]
     None,
     /// 32 bytes exported from TLS 1.3 with the label [`Binding::TLS_LABEL`] and an empty context.
-    TlsExporter(#[cfg_attr(feature = "serde", serde(with = "crate::names::as_bytes"))] [u8; 32]),
+    TlsExporter(#[cfg_attr(feature = "serde", serde(with = "crate::ids::as_bytes"))] [u8; 32]),
 }
 
 impl Binding {

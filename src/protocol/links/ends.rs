@@ -5,11 +5,11 @@ use alloc::string::String;
 
 use bytes::Bytes;
 
-use super::{ApplicantLink, Limits, LinkEntry, Links, Stage, Wish, WishState};
+use super::{ApplicantLink, DialState, Limits, LinkEntry, LinkTarget, Links, Stage};
 use crate::crypto::Random;
 use crate::identity::BotId;
+use crate::ids::LinkId;
 use crate::link::{CloseReason, Code, Fault, Link};
-use crate::names::LinkId;
 use crate::time::Instant;
 
 /// The outbox is full: poll until idle, then try again; nothing changed.
@@ -51,8 +51,8 @@ pub enum DialError {
 }
 
 impl Links {
-    /// Wishes for a link with a peer at this address, now and whenever it is lost. A new wish needs room in the outbox.
-    pub(crate) fn wish(
+    /// Asks for a link with a peer at this address, now and whenever it is lost. A new target needs room in the outbox.
+    pub(crate) fn add_target(
         &mut self,
         now: Instant,
         peer: BotId,
@@ -60,22 +60,22 @@ impl Links {
         limits: &Limits,
         room: Result<(), Undrained>,
     ) -> Result<(), DialError> {
-        if let Some(wish) = self.wishes.get_mut(&peer) {
-            wish.address = address;
-            if let WishState::Waiting(at) = &mut wish.state {
+        if let Some(target) = self.targets.get_mut(&peer) {
+            target.address = address;
+            if let DialState::Waiting(at) = &mut target.state {
                 *at = now;
             }
             return Ok(());
         }
         room?;
-        if self.wishes.len() >= limits.dials {
+        if self.targets.len() >= limits.dials {
             return Err(DialError::TooMany(limits.dials));
         }
         // One that finds its neighbours itself may be dialling it already.
         let is_with = |entry: &LinkEntry| entry.dialled == Some(peer) || entry.is_open() && entry.peer() == Some(peer);
         let linked = self.iter().find(|(_, entry)| is_with(entry));
-        let state = linked.map_or(WishState::Waiting(now), |(id, _)| WishState::Linked(id));
-        self.wishes.insert(peer, Wish { address, state, failures: 0 });
+        let state = linked.map_or(DialState::Waiting(now), |(id, _)| DialState::Linked(id));
+        self.targets.insert(peer, LinkTarget { address, state, failures: 0 });
         Ok(())
     }
 
@@ -85,13 +85,13 @@ impl Links {
         self.insert(LinkEntry::new(stage, Some(peer), limits, random, now))
     }
 
-    /// A wish for the peer of this link is fulfilled by it, whoever dialled; what it was tied to before may end without a
+    /// This link serves the target that its peer is, whoever dialled; what it was tied to before may end without a
     /// retry.
-    pub(crate) fn fulfil_wish(&mut self, id: LinkId) {
-        // An applicant's link is none that anybody wished for, but the applicant itself.
+    pub(crate) fn serve_target(&mut self, id: LinkId) {
+        // An applicant's link serves no target, except at the applicant itself.
         let entry = self.get(id).filter(|entry| entry.applicant.is_none() || entry.dialled.is_some());
-        if let Some(wish) = entry.and_then(LinkEntry::peer).and_then(|peer| self.wishes.get_mut(&peer)) {
-            wish.state = WishState::Linked(id);
+        if let Some(target) = entry.and_then(LinkEntry::peer).and_then(|peer| self.targets.get_mut(&peer)) {
+            target.state = DialState::Linked(id);
         }
     }
 
@@ -139,16 +139,16 @@ impl Links {
         }
         let Some(peer) = entry.peer() else { return Some((entry, false)) };
         let rest = self.penalties.rest(now, &peer).unwrap_or_default();
-        let retry = |wish: &mut Wish| {
-            let is_its = matches!(wish.state, WishState::Linked(link) if link == id);
+        let retry = |target: &mut LinkTarget| {
+            let is_its = matches!(target.state, DialState::Linked(link) if link == id);
             if is_its {
                 let open_for = entry.opened_at.map(|opened| now.since(opened));
-                let at = wish.retry(now, open_for, reason, limits, random);
-                wish.state = WishState::Waiting(at.max(now + rest));
+                let at = target.retry(now, open_for, reason, limits, random);
+                target.state = DialState::Waiting(at.max(now + rest));
             }
             is_its
         };
-        let is_retried = self.wishes.get_mut(&peer).is_some_and(retry);
+        let is_retried = self.targets.get_mut(&peer).is_some_and(retry);
         let is_gone = matches!(
             reason,
             CloseReason::Ended | CloseReason::Fault(Fault::Silence) | CloseReason::Peer { code: Code::GoingAway, .. }

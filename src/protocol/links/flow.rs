@@ -9,7 +9,7 @@ use super::limits::Limits;
 use crate::crypto::Random;
 use crate::link::Link;
 use crate::live::Post;
-use crate::ring::pop_front;
+use crate::queue::pop_front;
 use crate::time::{Instant, Span};
 
 /// How a link's output leaves, and what waits for it.

@@ -5,9 +5,9 @@ mod entry;
 mod flow;
 mod limits;
 mod penalties;
+mod targets;
 #[cfg(test)]
 mod tests;
-mod wishes;
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -17,11 +17,11 @@ pub use ends::{AcceptError, DialError, Undrained};
 pub(crate) use entry::{ApplicantLink, LinkEntry, Stage};
 pub use limits::Limits;
 use penalties::Penalties;
-pub(crate) use wishes::{Wish, WishState};
+pub(crate) use targets::{DialState, LinkTarget};
 
 use crate::identity::BotId;
+use crate::ids::LinkId;
 use crate::link::{Link, Side};
-use crate::names::LinkId;
 use crate::sorted::SortedMap;
 use crate::time::Instant;
 use crate::timers::Deadlines;
@@ -54,7 +54,7 @@ enum Touched {
     All,
 }
 
-/// All links and wishes. A node looks after its links once an input is worked off, but only after those that it touched.
+/// All links and targets. A node looks after its links once an input is worked off, but only after those that it touched.
 #[derive(Default)]
 pub(crate) struct Links {
     /// By id, which is the order in which they were made.
@@ -65,7 +65,7 @@ pub(crate) struct Links {
     congested: usize,
     disk_is_behind: bool,
     /// Whom this bot wants to be linked to.
-    pub(crate) wishes: SortedMap<BotId, Wish>,
+    pub(crate) targets: SortedMap<BotId, LinkTarget>,
     /// Members whose links broke, or that said good-bye, and when.
     pub(crate) gone: SortedMap<BotId, Instant>,
     pub(crate) penalties: Penalties,
@@ -158,15 +158,15 @@ impl Links {
         self.deadlines.set(*id, entry.wake_at());
     }
 
-    /// The earliest deadline of all links and wishes.
+    /// The earliest deadline of all links and targets.
     pub(crate) fn wake_at(&self) -> Option<Instant> {
-        self.deadlines.earliest().into_iter().chain(self.wishes.values().filter_map(Wish::dial_at)).min()
+        self.deadlines.earliest().into_iter().chain(self.targets.values().filter_map(LinkTarget::dial_at)).min()
     }
 
     /// The peers that are to be dialled now.
     pub(crate) fn due_dials(&self, now: Instant) -> impl Iterator<Item = BotId> {
-        let is_due = move |wish: &Wish| wish.dial_at().is_some_and(|at| at <= now);
-        self.wishes.iter().filter(move |(_, wish)| is_due(wish)).map(|(peer, _)| *peer)
+        let is_due = move |target: &LinkTarget| target.dial_at().is_some_and(|at| at <= now);
+        self.targets.iter().filter(move |(_, target)| is_due(target)).map(|(peer, _)| *peer)
     }
 
     /// The links whose deadlines have come.

@@ -90,10 +90,10 @@ fn a_queue_that_moves_too_little_is_stalled_and_a_late_timer_is_forgiven_once() 
 #[test]
 fn a_lost_peer_is_dialled_ever_more_rarely_and_at_once_after_a_link_that_lasted() {
     let (limits, mut random) = (Limits::default(), random());
-    let mut wish = Wish { address: String::new(), state: WishState::Waiting(at(0)), failures: 0 };
+    let mut target = LinkTarget { address: String::new(), state: DialState::Waiting(at(0)), failures: 0 };
     let mut wait = |open_for, reason: &CloseReason| {
-        let retry = wish.retry(at(100), open_for, reason, &limits, &mut random);
-        assert_eq!(wish.dial_at(), Some(retry));
+        let retry = target.retry(at(100), open_for, reason, &limits, &mut random);
+        assert_eq!(target.dial_at(), Some(retry));
         retry.since(at(100))
     };
     for failure in 0..12 {

@@ -8,7 +8,7 @@ use core::time::Duration;
 use super::marks::Marks;
 use super::message::{Post, PostId};
 use crate::identity::BotId;
-use crate::names::LinkId;
+use crate::ids::LinkId;
 use crate::time::Instant;
 
 /// Most posts and bytes of one author that wait for an earlier one: as many as neighbours name when a link opens, and half of what

@@ -42,9 +42,9 @@ use crate::brief::brief_debug;
 use crate::crypto::{Crypto, Providers};
 use crate::heads::{HeadVersion, Heads};
 use crate::identity::{BotId, CommunityId, Identity};
+use crate::ids::LinkId;
 use crate::link::Fault;
-use crate::names::LinkId;
-use crate::ring::pop_front;
+use crate::queue::pop_front;
 use crate::sorted::SortedMap;
 use crate::time::Instant;
 

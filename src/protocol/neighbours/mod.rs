@@ -39,7 +39,7 @@ use crate::brief::brief_debug;
 use crate::budget::{Budget, Rate};
 use crate::crypto::{Crypto, Random};
 use crate::identity::{BotId, CommunityId, Identity};
-use crate::names::LinkId;
+use crate::ids::LinkId;
 use crate::time::{Instant, UnixMillis};
 
 /// The address book is stored when a bot has been about for some seconds, then at most every ten minutes.

@@ -4,7 +4,7 @@ use core::time::Duration;
 
 use super::message::{Position, Role, ShortId};
 use crate::identity::BotId;
-use crate::names::LinkId;
+use crate::ids::LinkId;
 use crate::time::Instant;
 
 /// Within this time live messages come that a visited peer named, even if they have to be asked for.

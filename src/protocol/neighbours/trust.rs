@@ -9,7 +9,7 @@ use super::search::{AT_ONCE, SPARES};
 use super::tie::Tie;
 use super::{NeighbourAction, Neighbours, Parting, Role, Topology};
 use crate::identity::BotId;
-use crate::names::LinkId;
+use crate::ids::LinkId;
 use crate::time::Instant;
 
 /// So often must a peer keep something back to be left: once may be an accident that nobody foresaw.

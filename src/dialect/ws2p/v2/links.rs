@@ -24,7 +24,7 @@ use super::negotiation::{ConnectKind, KoReason, Next};
 use super::request::{ChainRequest, ReqRes, ReqResBody, RequestBody, SyncTarget};
 use super::session::{Opened, SessionV2};
 use crate::crypto::sha256;
-use crate::names::LinkId;
+use crate::ids::LinkId;
 
 /// Cards or HEADs in one message: no frame comes near its limit.
 const AT_ONCE: usize = 100;

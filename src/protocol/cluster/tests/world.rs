@@ -12,8 +12,8 @@ use bytes::Bytes;
 
 use crate::crypto::Pure;
 use crate::identity::{BotId, CommunityId, Identity};
+use crate::ids::LinkId;
 use crate::link::{Code, Fault};
-use crate::names::LinkId;
 use crate::protocol::cluster::{Cluster, ClusterAction, ClusterConfig, ClusterEvent, Directory, Knock};
 use crate::time::{Instant, Now, UnixMillis};
 

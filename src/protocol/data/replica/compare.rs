@@ -13,7 +13,7 @@ use crate::data::EntryHeader;
 use crate::data::store::Verdict;
 use crate::data::sync::{self, Asker, End, Found, Progress};
 use crate::identity::BotId;
-use crate::names::LinkId;
+use crate::ids::LinkId;
 use crate::time::Instant;
 
 /// How long a holder may say nothing.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::data::store::StoreEvent;
 use crate::data::{KeyId, Root, ValueHash};
 use crate::identity::BotId;
-use crate::names::LinkId;
+use crate::ids::LinkId;
 
 /// What to do. Exhaustive on purpose: each is an obligation.
 #[derive(Clone, Debug, PartialEq, Eq)]

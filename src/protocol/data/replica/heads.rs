@@ -14,7 +14,7 @@ use crate::budget::Rate;
 use crate::data::store::Verdict;
 use crate::data::sync::End;
 use crate::data::{EntryHeader, EntryVersion, Root};
-use crate::names::LinkId;
+use crate::ids::LinkId;
 use crate::time::UnixMillis;
 
 /// Entries that came by a comparison and go on live: what a bot wrote while it was away. For more the neighbours compare too,

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::message::{DataMessage, PAYLOAD};
 use crate::data::EntryHeader;
-use crate::names::LinkId;
+use crate::ids::LinkId;
 
 /// Entries that wait for the slowest neighbour: 4,096, some seconds of a busy community. Who falls behind that compares.
 const MAX_WAITING: usize = 4_096;

@@ -44,7 +44,7 @@ use crate::brief::brief_debug;
 use crate::budget::{Budget, Rate};
 use crate::crypto::{Crypto, Random, Signer};
 use crate::identity::{BotId, CommunityId, Identity};
-use crate::names::LinkId;
+use crate::ids::LinkId;
 use crate::sorted::SortedMap;
 use crate::time::{Instant, Now, UnixMillis};
 
@@ -497,7 +497,7 @@ impl Replica {
 
     /// Does what is due, and tells the host.
     fn settle(&mut self) {
-        self.store.handle_time(self.now.wall);
+        self.store.handle_tick(self.now.wall);
         self.settle_store();
         self.tick_session();
         self.tick_heads();

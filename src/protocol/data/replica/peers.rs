@@ -11,7 +11,7 @@ use super::values::Parcels;
 use crate::budget::{Budget, Rate};
 use crate::data::{KeyId, Root};
 use crate::identity::BotId;
-use crate::names::LinkId;
+use crate::ids::LinkId;
 use crate::time::Instant;
 
 /// Work that a neighbour may cause: 2,000 entries a second, a tenth of a core for their signatures; a burst of ten seconds.

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use crate::crypto::{Crypto, Signer, sha256};
 use crate::data::{EntryVersion, Root};
 use crate::identity::{BotId, CommunityId};
-use crate::names::hash_name;
+use crate::ids::hash_name;
 use crate::time::UnixMillis;
 use crate::wire::{FixedReader, LayoutError};
 

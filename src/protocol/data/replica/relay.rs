@@ -6,7 +6,7 @@ use core::time::Duration;
 use super::poll::{Poll, PollId};
 use crate::crypto::sha256;
 use crate::identity::BotId;
-use crate::names::LinkId;
+use crate::ids::LinkId;
 use crate::sorted::SortedMap;
 use crate::time::Instant;
 use crate::time::Now;

@@ -13,7 +13,7 @@ use super::{DataRefusal, Replica, SyncState};
 use crate::data::EntryVersion;
 use crate::data::sync::End;
 use crate::identity::BotId;
-use crate::names::LinkId;
+use crate::ids::LinkId;
 use crate::sorted::SortedMap;
 use crate::time::{Instant, UnixMillis};
 

@@ -14,7 +14,7 @@ use super::message::{DataMessage, PAYLOAD};
 use super::{DataAction, DataEvent, DataRefusal, Replica};
 use crate::data::sync::SyncSide;
 use crate::data::{EntryHeader, KeyId, Value, ValueHash};
-use crate::names::LinkId;
+use crate::ids::LinkId;
 use crate::record;
 use crate::time::Instant;
 

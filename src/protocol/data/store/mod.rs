@@ -157,7 +157,7 @@ impl Store {
     }
 
     /// Does what is due: entries that waited for their time are taken, others expire.
-    pub fn handle_time(&mut self, now: UnixMillis) {
+    pub fn handle_tick(&mut self, now: UnixMillis) {
         self.follow_clock(now);
         let due: Vec<_> = (self.parked.iter()).filter(|((_, version, _), _)| !is_ahead(now, *version)).collect();
         let mut due: Vec<_> = due.into_iter().map(|(ticket, _)| *ticket).collect();
@@ -170,7 +170,7 @@ impl Store {
         self.expire(now);
     }
 
-    /// When [`Store::handle_time`] has something to do next.
+    /// When [`Store::handle_tick`] has something to do next.
     #[must_use]
     pub fn wake_at(&self) -> Option<UnixMillis> {
         let due =

@@ -5,7 +5,7 @@ use core::fmt;
 use sha2::block_api::compress256;
 
 use super::entry::{Prefix, TreeEntry, side};
-use crate::names::hash_name;
+use crate::ids::hash_name;
 
 /// Entries that a part of the tree may have at most and still be a single bucket.
 ///

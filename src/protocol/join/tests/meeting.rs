@@ -9,8 +9,8 @@ use bytes::Bytes;
 use super::super::*;
 use crate::crypto::{Crypto, ToyCrypto};
 use crate::identity::{BotId, Identity};
+use crate::ids::LinkId;
 use crate::ledger::{Ask, Founding, Genesis, Journal, Ledger, LedgerAction, LedgerEvent, LedgerMessage, Preset, Rules};
-use crate::names::LinkId;
 use crate::time::{Instant, Now, UnixMillis};
 use crate::wire::MessageKind;
 

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use super::super::state::Standing;
 use super::super::statement::{Ask, Body, Statement, StatementKind};
 use super::{Ledger, LedgerEvent, Lost, records};
-use crate::names::LinkId;
+use crate::ids::LinkId;
 
 /// Views beyond this one's own in which a voter may already be.
 const VIEWS_AHEAD: u32 = 64;

@@ -11,7 +11,7 @@ use super::super::ids::{Height, StatementId};
 use super::super::next::Tally;
 use super::super::statement::{Ask, Vote};
 use crate::identity::BotId;
-use crate::names::LinkId;
+use crate::ids::LinkId;
 use crate::time::UnixMillis;
 
 /// What to do. Exhaustive on purpose: each is an obligation.

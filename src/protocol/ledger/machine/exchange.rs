@@ -15,7 +15,7 @@ use super::peers::Peer;
 use super::pool::Digest;
 use super::{Fork, Ledger, LedgerEvent, records};
 use crate::identity::BotId;
-use crate::names::LinkId;
+use crate::ids::LinkId;
 
 impl Ledger {
     pub(super) fn say_here(&mut self, link: LinkId) {

@@ -43,7 +43,7 @@ use crate::brief::brief_debug;
 use crate::budget::Budget;
 use crate::crypto::{Crypto, Random, Signer};
 use crate::identity::{BotId, Identity};
-use crate::names::LinkId;
+use crate::ids::LinkId;
 use crate::sorted::SortedMap;
 use crate::time::UnixMillis;
 

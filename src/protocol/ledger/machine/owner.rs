@@ -17,7 +17,7 @@ use super::{Ledger, LedgerEvent, Question};
 use crate::budget::{Budget, Rate};
 use crate::crypto::sha256;
 use crate::identity::BotId;
-use crate::names::LinkId;
+use crate::ids::LinkId;
 use crate::sorted::SortedMap;
 use crate::time::{Instant, UnixMillis};
 

@@ -11,7 +11,7 @@ use super::super::statement::StatementKind;
 use super::message::{LedgerMessage, PAYLOAD, Whole};
 use super::pool::Digest;
 use crate::identity::BotId;
-use crate::names::LinkId;
+use crate::ids::LinkId;
 use crate::sorted::SortedMap;
 
 /// Most messages that wait for a peer that does not take them; what it asks beyond that it asks again.

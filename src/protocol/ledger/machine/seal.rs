@@ -15,7 +15,7 @@ use super::message::{LedgerMessage, MAX_NAMES};
 use super::pool::{Pooled, number};
 use super::{Ledger, LedgerEvent};
 use crate::identity::BotId;
-use crate::names::LinkId;
+use crate::ids::LinkId;
 use crate::sorted::SortedMap;
 use crate::time::UnixMillis;
 

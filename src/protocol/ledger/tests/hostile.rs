@@ -3,7 +3,7 @@
 use super::world::LedgerWorld;
 use super::*;
 use crate::crypto::Signer;
-use crate::names::LinkId;
+use crate::ids::LinkId;
 
 fn village(founders: usize, bots: usize) -> LedgerWorld {
     let mut world = LedgerWorld::new(rules(Preset::Village), founders, bots, 1);

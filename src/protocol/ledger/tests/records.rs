@@ -2,7 +2,7 @@
 
 use super::world::{LedgerWorld, STEP};
 use super::*;
-use crate::names::LinkId;
+use crate::ids::LinkId;
 use crate::sorted::SortedMap;
 
 /// A newcomer comes in and votes, while one member loses its power at one of its writes; whether it did.

@@ -6,7 +6,7 @@ use bytes::BytesMut;
 
 use super::*;
 use crate::crypto::Random;
-use crate::names::LinkId;
+use crate::ids::LinkId;
 use crate::sorted::SortedMap;
 
 /// When every world begins.

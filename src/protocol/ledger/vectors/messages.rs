@@ -3,8 +3,8 @@
 use bytes::BytesMut;
 
 use super::*;
+use crate::ids::LinkId;
 use crate::join::{JoinMessage, Receipt, Token};
-use crate::names::LinkId;
 
 fn name(n: u8) -> StatementId {
     StatementId([n; 32])

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::message::{LiveName, Turn};
-use crate::names::LinkId;
+use crate::ids::LinkId;
 use crate::time::Instant;
 
 /// Names that a peer may tell in a second, and times that it may ask: far above what an honest one needs.

@@ -7,7 +7,7 @@ use core::time::Duration;
 use super::link::Branches;
 use super::message::{LiveName, MAX_NAMES};
 use super::recent::LinkSet;
-use crate::names::LinkId;
+use crate::ids::LinkId;
 use crate::time::Instant;
 
 /// Names that one link may owe: what comes in a third of a second, at most.

@@ -25,8 +25,8 @@ use missing::{Missing, Wanted};
 pub(crate) use recent::SERVED;
 use recent::{LinkSet, Recent};
 
-use crate::names::LinkId;
-use crate::ring::pop_front;
+use crate::ids::LinkId;
+use crate::queue::pop_front;
 use crate::time::Instant;
 
 /// Names are told at once, and then no sooner than after this: what comes in between goes in one message.

@@ -15,7 +15,7 @@ use crate::dialect::ws2p::tests::net::Ws2pNet;
 use crate::dialect::ws2p::tests::queries::Blocks;
 use crate::dialect::ws2p::tests::{Ws2pPuppet, actions, config, ended, events, machine, secs, stamp};
 use crate::dialect::ws2p::*;
-use crate::names::LinkId;
+use crate::ids::LinkId;
 use crate::time::Instant;
 use crate::vectors::{committed, hex, unhex};
 

@@ -36,9 +36,9 @@ fn an_entry_of_tomorrow_waits_for_its_time() {
     assert!(store.is_empty() && store.parked().eq([&header]));
     let due = UnixMillis(tomorrow.0 - crate::data::MAX_AHEAD_MS);
     assert_eq!(store.wake_at(), Some(due));
-    store.handle_time(UnixMillis(due.0 - 1));
+    store.handle_tick(UnixMillis(due.0 - 1));
     assert_eq!(drain(&mut store), []);
-    store.handle_time(due);
+    store.handle_tick(due);
     assert_eq!(events(&mut store), [StoreEvent::Released(header.clone())]);
     assert_eq!((headers(&store), store.parked().count()), (Vec::from([header]), 0));
     check(&store);
@@ -89,7 +89,7 @@ fn a_corrected_clock_does_not_lock_its_owner_out() {
     assert_eq!(tell(T0, &mut owner, &mut other), [Verdict::Parked; 3]);
     // It is corrected: everything is said again, at the right time.
     let now = after(MINUTE);
-    owner.handle_time(now);
+    owner.handle_tick(now);
     assert_eq!(tell(now, &mut owner, &mut other), [Verdict::New; 3]);
     owner.write(now, "notes", "changed", inside("new"), None).expect("within its budget");
     owner.delete(now, "notes", "deleted").expect("it is there");
@@ -100,8 +100,8 @@ fn a_corrected_clock_does_not_lock_its_owner_out() {
     assert_eq!(values(&other, now), right);
     // The next day the old entries' time comes at the others; the owner has the last word.
     let due = after(DAY);
-    other.handle_time(due);
-    owner.handle_time(due);
+    other.handle_tick(due);
+    owner.handle_tick(due);
     assert_eq!(tell(due, &mut owner, &mut other), [Verdict::Replaced; 3]);
     assert_eq!((values(&owner, due), values(&other, due)), (right.clone(), right));
     assert_eq!((owner.root(), owner.parked().count()), (other.root(), 0));
@@ -136,7 +136,7 @@ fn a_clock_that_fell_back_to_1970_changes_nothing() {
     assert_eq!(store.merge(T0, &said(2, T0, "notes", "theirs", &is("x"))), Verdict::New);
     store.write(T0, "notes", "mine", inside("x"), None).expect("within its budget");
     let (root, _) = (store.root(), drain(&mut store));
-    store.handle_time(UnixMillis(1000));
+    store.handle_tick(UnixMillis(1000));
     assert_eq!((store.root(), drain(&mut store)), (root, Vec::new()));
 }
 
@@ -147,12 +147,12 @@ fn what_was_over_before_a_clock_fell_behind_does_not_come_back() {
     owner.delete(after(DAY), "notes", "key").expect("it is there");
     // The clock falls back by years, and the owner goes on.
     let wrong = UnixMillis(T0.0 / 2);
-    owner.handle_time(wrong);
+    owner.handle_tick(wrong);
     owner.write(wrong, "notes", "key", inside("last"), None).expect("within its budget");
     // Somebody still has what was deleted.
     assert_eq!(owner.merge(wrong, &first), Verdict::Older);
     let right = after(2 * DAY);
-    owner.handle_time(right);
+    owner.handle_tick(right);
     assert_eq!(read(&owner, right, "key"), Some("last".into()));
     check(&owner);
 }
@@ -167,9 +167,9 @@ fn what_was_said_over_another_word_stands_when_a_clock_falls_behind_it() {
     }
     assert_eq!(owner.merge(T0, &said(2, T0, "topics", "key", &is("theirs"))), Verdict::New);
     owner.delete(after(2 * MINUTE), "topics", "key").expect("it is there");
-    owner.handle_time(UnixMillis(T0.0 - 30 * MINUTE));
+    owner.handle_tick(UnixMillis(T0.0 - 30 * MINUTE));
     let right = after(DAY);
-    owner.handle_time(right);
+    owner.handle_tick(right);
     assert_eq!(text(owner.get(right, "topics", None, "key")), None);
     check(&owner);
 }
@@ -184,13 +184,13 @@ fn all_that_a_clock_dated_into_the_future_is_over_when_its_time_comes() {
             .expect("good");
         assert_eq!(tell(T0, &mut owner, &mut other), [Verdict::Parked]);
     }
-    owner.handle_time(T0);
+    owner.handle_tick(T0);
     owner.write(after(MINUTE), "notes", "key", inside("right"), None).expect("within its budget");
     tell(after(MINUTE), &mut owner, &mut other);
     for hour in 0..3 {
         let now = after(DAY + hour * 60 * MINUTE);
-        other.handle_time(now);
-        owner.handle_time(now);
+        other.handle_tick(now);
+        owner.handle_tick(now);
         for header in headers(&other) {
             let _ = owner.merge(now, &header);
         }
@@ -212,7 +212,7 @@ fn a_clock_that_was_ahead_is_noticed_though_another_one_was_too() {
     owner.write(wrong, "notes", "key", inside("mine"), None).expect("within its budget");
     assert_eq!(owner.merge(wrong, &said(2, wrong, "notes", "key", &is("ahead"))), Verdict::New);
     announced(&mut owner);
-    owner.handle_time(after(MINUTE));
+    owner.handle_tick(after(MINUTE));
     let again = announced(&mut owner);
     assert_eq!(again.iter().map(|header| header.version().time()).collect::<Vec<_>>(), [after(MINUTE)]);
 }

@@ -66,7 +66,7 @@ fn each_member_has_keys_of_its_own() {
 #[test]
 fn a_value_ends_and_is_told_once() {
     let mut store = store(1);
-    store.handle_time(T0);
+    store.handle_tick(T0);
     let (end, version) = (after(1000), EntryVersion::at(T0));
     let header = said_until(2, version, Some(end), "topics", "topic", &is("for now"));
     merge(&mut store, &[said(3, UnixMillis(T0.0 - 1), "topics", "topic", &is("before")), header.clone()]);
@@ -74,10 +74,10 @@ fn a_value_ends_and_is_told_once() {
     assert_eq!(store.get(end, "topics", None, "topic"), None, "what it has taken the place of does not come back");
     assert_eq!(store.wake_at(), Some(end));
     drain(&mut store);
-    store.handle_time(after(999));
+    store.handle_tick(after(999));
     assert_eq!(drain(&mut store), []);
-    store.handle_time(end);
-    store.handle_time(after(1001));
+    store.handle_tick(end);
+    store.handle_tick(after(1001));
     assert_eq!(drain(&mut store), [StoreAction::Notify(StoreEvent::Expired(header))]);
     assert_eq!((store.wake_at(), store.len()), (None, 2));
 }

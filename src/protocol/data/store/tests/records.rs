@@ -47,7 +47,7 @@ fn full() -> (Store, StoreDisk) {
     store.set_override("notes", Some(&id(2)), "key", Some(Value::of(&[7; 40]).expect("short"))).expect("a good name");
     store.set_override("topics", None, "key", None).expect("a good name");
     store.set_override("topics", None, "own", Some(inside("x"))).expect("a good name");
-    store.handle_time(T0);
+    store.handle_tick(T0);
     keep(&mut disk, drain(&mut store));
     (store, disk)
 }

@@ -66,7 +66,7 @@ impl StoreStory {
     }
 
     fn waits(mut self, ms: u64) -> Self {
-        self.store.handle_time(at(ms));
+        self.store.handle_tick(at(ms));
         self.step(ms, "wait", json!({}))
     }
 

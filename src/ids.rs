@@ -23,9 +23,9 @@ macro_rules! hash_name {
         $(#[$doc])*
         #[derive(Clone, Copy, PartialEq, Eq, Hash)]
         #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-        pub struct $name(#[cfg_attr(feature = "serde", serde(with = "crate::names::as_bytes"))] pub [u8; $len]);
+        pub struct $name(#[cfg_attr(feature = "serde", serde(with = "crate::ids::as_bytes"))] pub [u8; $len]);
 
-        crate::names::in_order_of_bytes!($name);
+        crate::ids::in_order_of_bytes!($name);
 
         impl core::fmt::Debug for $name {
             fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
@@ -41,7 +41,7 @@ macro_rules! in_order_of_bytes {
     ($name:ident) => {
         impl Ord for $name {
             fn cmp(&self, other: &Self) -> core::cmp::Ordering {
-                crate::names::compare(&self.0, &other.0)
+                crate::ids::compare(&self.0, &other.0)
             }
         }
 

@@ -6,33 +6,33 @@ use core::time::Duration;
 use super::limits::Limits;
 use crate::backoff;
 use crate::crypto::Random;
+use crate::ids::LinkId;
 use crate::link::CloseReason;
-use crate::names::LinkId;
 use crate::time::Instant;
 
 /// A peer that this bot wants to be linked to.
-pub(crate) struct Wish {
+pub(crate) struct LinkTarget {
     pub(crate) address: String,
-    pub(crate) state: WishState,
+    pub(crate) state: DialState,
     pub(crate) failures: u32,
 }
 
-pub(crate) enum WishState {
+pub(crate) enum DialState {
     /// Dial at this time.
     Waiting(Instant),
     /// This link is being dialled or open, in whichever direction.
     Linked(LinkId),
 }
 
-impl Wish {
+impl LinkTarget {
     pub(crate) fn dial_at(&self) -> Option<Instant> {
         match self.state {
-            WishState::Waiting(at) => Some(at),
-            WishState::Linked(_) => None,
+            DialState::Waiting(at) => Some(at),
+            DialState::Linked(_) => None,
         }
     }
 
-    /// Sets the next dial after a link of this wish ended, and says when.
+    /// Sets the next dial after a link of this target ended, and says when.
     pub(crate) fn retry(
         &mut self,
         now: Instant,
@@ -51,7 +51,7 @@ impl Wish {
             _ => Duration::ZERO,
         };
         let at = now + wait.max(asked);
-        self.state = WishState::Waiting(at);
+        self.state = DialState::Waiting(at);
         at
     }
 }
