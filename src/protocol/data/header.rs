@@ -214,19 +214,20 @@ impl EntryHeader {
     /// The namespace.
     #[must_use]
     pub fn namespace(&self) -> &str {
-        self.text(HEAD)
+        text(self.names().0)
     }
 
     /// The key.
     #[must_use]
     pub fn key(&self) -> &str {
-        self.text(HEAD + 1 + self.namespace().len())
+        text(self.names().1)
     }
 
     /// The value; nothing when it is deleted.
     #[must_use]
     pub fn value(&self) -> Option<Value> {
-        let rest = &self.0[HEAD + 2 + self.namespace().len() + self.key().len()..];
+        let (namespace, key) = self.names();
+        let rest = &self.0[HEAD + 2 + namespace.len() + key.len()..];
         match self.0[0] {
             0 => {
                 let (length, hash) = rest.split_first_chunk().expect("the layout was checked on reading");
@@ -262,6 +263,13 @@ impl EntryHeader {
         Self(Bytes::copy_from_slice(&self.0))
     }
 
+    /// Namespace and key as bytes: these have the order of the texts, and a search need not check them again.
+    pub(super) fn names(&self) -> (&[u8], &[u8]) {
+        let counted = |at: usize| &self.0[at + 1..][..self.0[at].into()];
+        let namespace = counted(HEAD);
+        (namespace, counted(HEAD + 1 + namespace.len()))
+    }
+
     /// Bytes of the value, wherever it is.
     pub(super) fn value_length(&self) -> u64 {
         self.value().map_or(0, |value| value.length() as u64)
@@ -288,11 +296,10 @@ impl EntryHeader {
     fn array<const N: usize>(&self, at: usize) -> [u8; N] {
         *self.0[at..].first_chunk().expect("the layout was checked on reading")
     }
+}
 
-    fn text(&self, at: usize) -> &str {
-        let length: usize = self.0[at].into();
-        core::str::from_utf8(&self.0[at + 1..][..length]).expect("the text was checked on reading")
-    }
+fn text(name: &[u8]) -> &str {
+    core::str::from_utf8(name).expect("the text was checked on reading")
 }
 
 impl fmt::Debug for EntryHeader {

@@ -212,7 +212,7 @@ impl EntryIndex {
         let name = self.namespaces.name(space);
         self.by_age.gap(|slot| {
             let header = self.at(slot);
-            (header.namespace(), header.author(), (header.version(), slot)) < (name, *author, age)
+            (header.names().0, header.author(), (header.version(), slot)) < (name.as_bytes(), *author, age)
         })
     }
 
@@ -221,7 +221,7 @@ impl EntryIndex {
         self.by_name.gap(|slot| {
             let header = self.at(slot);
             // Without an author, what is in front of all of them.
-            (header.namespace(), header.key(), Some(&header.author())) < (name, key, author)
+            (header.names(), Some(&header.author())) < ((name.as_bytes(), key.as_bytes()), author)
         })
     }
 }
