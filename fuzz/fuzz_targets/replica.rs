@@ -170,7 +170,7 @@ fn message(number: u64, fields: &[&[u8]]) -> Vec<u8> {
 
 fn part(hash: &[u8], at: u64, bytes: &[u8]) -> Vec<u8> {
     let mut out = BytesMut::new();
-    CborWriter(&mut out).array(4).uint(50).bytes(hash).uint(at).bytes(bytes);
+    CborWriter(&mut out).array(4).uint(48).bytes(hash).uint(at).bytes(bytes);
     out.to_vec()
 }
 
@@ -250,14 +250,14 @@ impl Scene {
     }
 
     fn read(&mut self) {
-        while let Some(message) = self.bot.replica.next_message(LIAR) {
+        while let Some(message) = self.bot.replica.next_message(self.now.instant, LIAR) {
             match message {
                 DataMessage::Poll(poll) => {
                     let mut out = BytesMut::new();
                     DataMessage::Poll(poll).encode(&mut out);
                     self.polls.push(poll_id(&out[out.len() - 120..]));
                 }
-                DataMessage::Ask(frame) => self.questions.push(frame),
+                DataMessage::Ask(question) => self.questions.push(question),
                 _ => {}
             }
         }
@@ -316,7 +316,7 @@ impl Scene {
                 sign(member, b"interbot claim 1\0", &mut claim, forged);
                 self.say(message(44, &[&claim]));
             }
-            Step::Ask(frame) => self.say(message(45, &[&frame])),
+            Step::Ask(question) => self.say(message(45, &[&question])),
             Step::Flood(times) => {
                 for time in 0..u32::from(times) * 16 {
                     // All of it is to be listed.
@@ -342,7 +342,7 @@ impl Scene {
             Step::Want { said } => {
                 let key = [b'a' + said.key % 26];
                 let key = Places::new(&community()).key_id("notes", &id(ABOVE), &String::from_utf8_lossy(&key));
-                self.say(message(49, &[&key.0, &hash(&value(&said))]));
+                self.say(message(47, &[&key.0, &hash(&value(&said))]));
             }
             Step::Value { said, at, most, wrong } => {
                 let value = value(&said);
@@ -435,17 +435,17 @@ fuzz_target!(|steps: Vec<Step>| {
         bot.attend(now);
         friend.attend(now);
         let mut is_quiet = true;
-        while let Some(message) = bot.replica.next_message(FRIEND) {
+        while let Some(message) = bot.replica.next_message(now.instant, FRIEND) {
             let taken = friend.replica.handle_message(now, FRIEND, message);
             assert!(!is_fault(taken), "an honest bot is blamed: {taken:?}");
             is_quiet = false;
         }
-        while let Some(message) = friend.replica.next_message(FRIEND) {
+        while let Some(message) = friend.replica.next_message(now.instant, FRIEND) {
             let taken = bot.replica.handle_message(now, FRIEND, message);
             assert!(!is_fault(taken), "an honest bot is blamed: {taken:?}");
             is_quiet = false;
         }
-        while bot.replica.next_message(LIAR).is_some() {}
+        while bot.replica.next_message(now.instant, LIAR).is_some() {}
         if !is_quiet {
             continue;
         }

@@ -102,7 +102,7 @@ impl Hoard {
         while let Some(action) = self.replica.poll() {
             match action {
                 DataAction::HasMessages(link) => {
-                    while let Some(message) = self.replica.next_message(link) {
+                    while let Some(message) = self.replica.next_message(now, link) {
                         said.extend(self.twisted(link, message).map(|message| {
                             let mut bytes = BytesMut::new();
                             message.encode(&mut bytes);

@@ -35,8 +35,8 @@ pub(super) const MACHINE: Machine = Machine {
     },
     link_down: |machines, now, link| machines.data.iter_mut().for_each(|data| data.handle_link_down(now, link)),
     hear,
-    next_message: |machines, _, link, out| {
-        let message = machines.data.as_mut().and_then(|data| data.next_message(link));
+    next_message: |machines, now, link, out| {
+        let message = machines.data.as_mut().and_then(|data| data.next_message(now.instant, link));
         message.inspect(|message| message.encode(out)).is_some()
     },
     wake_at: |machines, _| Some(machines.data.as_ref()?.wake_at()),

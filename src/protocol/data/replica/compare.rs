@@ -18,9 +18,11 @@ use crate::time::Instant;
 
 /// How long a holder may say nothing.
 const SILENCE: Duration = Duration::from_secs(30);
-/// How long a comparison may take in any case: many round trips on a bad line.
+/// How long a comparison may take while another neighbour waits for its turn: many round trips on a bad line.
 const GRACE: Duration = Duration::from_secs(10);
-/// How fast entries have to come beyond that, as long as there is another neighbour to go to: 50 a second, 10 kB.
+/// And where none waits: a holder that answers drop by drop holds up the next round no longer.
+const LAST_GRACE: Duration = Duration::from_secs(600);
+/// How fast entries have to come beyond that: 50 a second, 10 kB.
 const EACH: Duration = Duration::from_millis(20);
 /// A long fetch is told of whenever so many more entries are there.
 const PROGRESS: u64 = 1_000;
@@ -41,12 +43,17 @@ pub(super) struct Session {
 }
 
 impl Session {
-    fn slow_at(&self) -> Instant {
-        self.began + GRACE + EACH.saturating_mul(u32::try_from(self.taken).unwrap_or(u32::MAX))
+    fn slow_at(&self, grace: Duration) -> Instant {
+        self.began + grace + EACH.saturating_mul(u32::try_from(self.taken).unwrap_or(u32::MAX))
     }
 
-    pub(super) fn wake_at(&self) -> Instant {
-        self.heard + SILENCE
+    fn ends_at(&self) -> Instant {
+        self.slow_at(LAST_GRACE).min(self.heard + SILENCE)
+    }
+
+    pub(super) fn wake_at(&self, now: Instant) -> Instant {
+        let slow_at = self.slow_at(GRACE);
+        if slow_at > now { slow_at.min(self.ends_at()) } else { self.ends_at() }
     }
 }
 
@@ -81,6 +88,7 @@ impl Replica {
         let Some(peer) = self.peers.get_mut(&link) else { return };
         let (with, now) = (peer.key, self.now.instant);
         (peer.compare_at, peer.compared_at, peer.refused) = (None, Some(now), None);
+        peer.forget_own_questions();
         let differing = peer.head.map_or(0, |head| head.entries.abs_diff(self.store.len() as u64));
         let (mut asker, mut out) = (Asker::default(), Vec::new());
         asker.start(&mut self.store, u32::try_from(differing).unwrap_or(u32::MAX), &mut out);
@@ -89,12 +97,11 @@ impl Replica {
         self.ask(link, out);
     }
 
-    /// A holder has as long for its answer as a question takes on its way out, and then some.
-    pub(super) fn note_asked(&mut self, link: LinkId, message: &DataMessage) {
-        if let (DataMessage::Ask(_), Some(session)) = (message, &mut self.session)
-            && session.link == link
-        {
-            session.heard = self.now.instant;
+    /// A holder is not silent while questions for it are still on their way out: a question leaves now, or something that is ahead of one.
+    pub(super) fn note_sent(&mut self, now: Instant, link: LinkId, message: &DataMessage) {
+        let Some(session) = self.session.as_mut().filter(|session| session.link == link) else { return };
+        if matches!(message, DataMessage::Ask(_)) || self.peers.get(&link).is_some_and(DataPeer::has_own_questions) {
+            session.heard = session.heard.max(now);
         }
     }
 
@@ -195,13 +202,13 @@ impl Replica {
         self.session.take_if(|session| session.link == link);
     }
 
-    /// Leaves a silent holder, and a slow one when there is another neighbour.
+    /// Leaves a silent holder, and a slow one: soon, when there is another neighbour.
     pub(super) fn tick_session(&mut self) {
         let now = self.now.instant;
-        if self.session.as_ref().is_some_and(|session| session.wake_at() <= now) {
+        if self.session.as_ref().is_some_and(|session| session.ends_at() <= now) {
             return self.finish(End::GaveUp);
         }
-        let Some(session) = self.session.as_ref().filter(|session| session.slow_at() <= now) else { return };
+        let Some(session) = self.session.as_ref().filter(|session| session.slow_at(GRACE) <= now) else { return };
         let is_next = |peer: &DataPeer| {
             peer.key != session.with && peer.head.is_some() && !self.round.compared.contains_key(&peer.key)
         };
@@ -227,9 +234,9 @@ impl Replica {
     }
 
     /// Answers a neighbour's next question, unless answers are waiting.
-    pub(super) fn answer_next(&mut self, link: LinkId) {
+    pub(super) fn answer_next(&mut self, now: Instant, link: LinkId) {
         let Some(peer) = self.peers.get_mut(&link) else { return };
-        let Some(question) = peer.next_question(self.now.instant) else { return };
+        let Some(question) = peer.next_question(now) else { return };
         let mut out = Vec::new();
         if sync::answer(&mut self.store, &question, &mut out).is_ok() {
             out.into_iter().for_each(|answer| peer.answer(answer, self.own_write));

@@ -26,6 +26,8 @@ const TELL: Duration = Duration::from_secs(60);
 const GATHER: Duration = Duration::from_millis(200);
 /// How long the other side has to begin a comparison when it is its turn.
 const TURN: Duration = Duration::from_secs(5);
+/// The least time between two comparisons that one neighbour's word causes.
+const APART: Duration = Duration::from_secs(5);
 /// How soon to compare again with one that has something else and nothing to show; doubled each time, up to [`MAX_PAUSE`].
 const PAUSE: Duration = Duration::from_secs(20);
 const MAX_PAUSE: Duration = Duration::from_secs(3_600);
@@ -139,7 +141,7 @@ impl Replica {
             times => PAUSE.saturating_mul(1 << times.min(10)).min(MAX_PAUSE),
         };
         // Whoever says something else all the time does not keep this bot busy.
-        let at = peer.compared_at.map_or(now, |last| last + TURN).max(now + pause);
+        let at = peer.compared_at.map_or(now, |last| last + APART).max(now + pause);
         peer.compare_at = Some(peer.compare_at.map_or(at, |before| before.min(at)));
         if pause == TURN && !is_first {
             // It may not know that this bot has something else; when a link opens both say so.

@@ -230,12 +230,12 @@ impl Replica {
     }
 
     /// The next message for a peer whose link has room.
-    pub fn next_message(&mut self, link: LinkId) -> Option<DataMessage> {
+    pub fn next_message(&mut self, now: Instant, link: LinkId) -> Option<DataMessage> {
         loop {
-            self.answer_next(link);
+            self.answer_next(now, link);
             match self.peers.get_mut(&link)?.next(link, &self.live, self.durable) {
                 Outgoing::Message(message) => {
-                    self.note_asked(link, &message);
+                    self.note_sent(now, link, &message);
                     self.note_given(&message);
                     return Some(message);
                 }
@@ -258,7 +258,7 @@ impl Replica {
             .wake_at()
             .map(|wall| self.now.instant + Duration::from_millis(wall.0.saturating_sub(self.now.wall.0)));
         let next = (self.round.wake_at().into_iter())
-            .chain(self.session.as_ref().map(Session::wake_at))
+            .chain(self.session.as_ref().map(|session| session.wake_at(self.now.instant)))
             .chain(tell_at)
             .chain(compare_at)
             .chain(parcels)
@@ -288,6 +288,7 @@ impl Replica {
     ) -> Result<(), WriteError> {
         self.tell_time(now);
         let said = Value::of(&value).ok_or(WriteError::Value)?;
+        let before = self.store.len();
         let header = self.store.write(now.wall, namespace, key, said, expiry)?;
         if let Some((hash, length)) = values::outside(&header) {
             // The value's record goes before its header's: after a crash there is none without the other.
@@ -295,7 +296,8 @@ impl Replica {
             self.values.is_to_give(self.now.instant, (hash, length));
             self.fresh = Some((hash, value));
         }
-        self.loosen(1);
+        // A new key leaves no value behind.
+        self.loosen(usize::from(self.store.len() <= before));
         self.settle();
         self.fresh = None;
         Ok(())

@@ -113,7 +113,17 @@ impl DataPeer {
         }
     }
 
-    /// Queues a question, unless there are too many.
+    /// Whether questions of this bot wait to be sent.
+    pub(super) fn has_own_questions(&self) -> bool {
+        self.said.iter().any(|said| matches!(said.message, DataMessage::Ask(_)))
+    }
+
+    /// Drops them, so that those of one comparison after the other do not pile up.
+    pub(super) fn forget_own_questions(&mut self) {
+        self.said.retain(|said| !matches!(said.message, DataMessage::Ask(_)));
+    }
+
+    /// Queues a question of the neighbour, unless there are too many.
     pub(super) fn ask(&mut self, question: Bytes) -> bool {
         let has_room = self.questions.len() < MAX_QUESTIONS;
         if has_room {
@@ -133,9 +143,9 @@ impl DataPeer {
         Some(question)
     }
 
-    /// When a question can be answered that waits now.
+    /// When a question can be answered that waits now. Where the link is full, room for it is waited for instead.
     pub(super) fn answers_at(&self) -> Option<Instant> {
-        self.rests_until.filter(|_| !self.questions.is_empty())
+        self.rests_until.filter(|_| !self.questions.is_empty() && !self.is_called)
     }
 
     /// Whether it may give so many entries.

@@ -128,7 +128,7 @@ pub(crate) struct Symbols {
 impl Symbols {
     /// Those of a part. Where both versions of an entry weigh the same, a sketch of a smaller part tells them apart.
     pub(crate) fn under(self, part: &Prefix) -> Self {
-        Self { word: usize::from(part.bits() / 8), ..self }
+        Self { word: usize::from(part.bits() / 8) % 4, ..self }
     }
 
     /// 15 bits that depend on an entry's version and header, never 0.

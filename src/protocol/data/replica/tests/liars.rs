@@ -150,7 +150,7 @@ fn nobody_asks_in_anothers_name_and_a_poll_is_passed_on_once() {
     let hear = |town: &mut ReplicaTown, poll: Poll| {
         let result = town.replica(1).handle_message(now, link, DataMessage::Poll(poll));
         let other = *town.replica(1).peers.keys().find(|other| **other != link).unwrap();
-        let passed = core::iter::from_fn(|| town.replica(1).next_message(other));
+        let passed = core::iter::from_fn(|| town.replica(1).next_message(now.instant, other));
         (result, passed.filter(|message| matches!(message, DataMessage::Poll(_))).count())
     };
     let read = |poll: &[u8]| Poll::read(&mut FixedReader::new(poll)).unwrap();
@@ -179,7 +179,7 @@ fn the_newest_poll_of_a_bot_is_known_however_old_it_is() {
     let poll = *town.replica(1).relay.newest(&asker).expect("it asked");
     let back = link(&mut town, 1, 0);
     assert_eq!(town.replica(1).handle_message(now, back, DataMessage::Poll(poll)), Ok(()));
-    assert_eq!(town.replica(1).next_message(back), None);
+    assert_eq!(town.replica(1).next_message(now.instant, back), None);
 }
 
 /// The other end of a bot's link to a peer.
@@ -237,17 +237,38 @@ fn ten_thousand_comparisons_at_once_cost_a_holder_little() {
     }
     town.agree(&[0, 1], SOON);
     let (now, liar) = (town.clock(1), link(&mut town, 1, 0));
-    // With another label each time: nobody has it, so each has an answer of its own.
-    let compare = |number: u32| [&[1, 0][..], &number.to_be_bytes(), &[7; 36]].concat();
+    // With another number of entries each time, so each has an answer of its own.
+    let compare = |number: u32| [&[1, 0][..], &number.to_be_bytes(), &[7; 8]].concat();
     let taken = (0..10_000).filter(|number| {
         let question = DataMessage::Ask(compare(*number).into());
         town.replica(1).handle_message(now, liar, question).is_ok()
     });
-    let taken = taken.count();
-    assert!(taken <= 64, "{taken}");
+    assert_eq!(taken.count(), 128);
     // Whoever asks all the time keeps nobody else from being told.
     town.link(1, 2);
     town.agree(&[1, 2], SOON);
+}
+
+#[test]
+fn a_holder_that_answers_drop_by_drop_is_left_after_ten_minutes() {
+    let mut town = ReplicaTown::new(2, 1);
+    town.put(1, "tea", "hot");
+    town.bots[1].twist = Some(Box::new(|_, message| {
+        if matches!(message, DataMessage::Here(_) | DataMessage::Claim(_)) { [message].into() } else { Vec::new() }
+    }));
+    town.link(0, 1);
+    while town.replica(0).session.is_none() {
+        town.run(Duration::from_millis(100));
+    }
+    let (began, liar) = (town.now, link(&mut town, 0, 1));
+    let failures = |town: &mut ReplicaTown| town.replica(0).peers.get(&liar).expect("it is linked").failures;
+    while failures(&mut town) == 0 && town.now.since(began) < Duration::from_secs(3_600) {
+        let (now, to_no_question) = (town.clock(0), DataMessage::Answer([0, 0, 0, 0, 1, 0, 0, 0, 0].to_vec().into()));
+        assert_eq!(town.replica(0).handle_message(now, liar, to_no_question), Ok(()));
+        town.attend(0);
+        town.run(Duration::from_secs(20));
+    }
+    assert!((600..=620).contains(&town.now.since(began).as_secs()), "{:?}", town.now.since(began));
 }
 
 /// Keys of one member that a bot can read.

@@ -98,7 +98,7 @@ fn left(bot: &mut Replica) -> (Root, Vec<DataAction>, Vec<DataMessage>) {
     let actions =
         actions.filter(|action| !matches!(action, DataAction::HasMessages(_) | DataAction::Notify(_))).collect();
     bot.persisted(now(), u64::MAX);
-    let said = core::iter::from_fn(|| bot.next_message(LinkId(2)));
+    let said = core::iter::from_fn(|| bot.next_message(now().instant, LinkId(2)));
     let is_anothers =
         |said: &DataMessage| matches!(said, DataMessage::Entry { .. } | DataMessage::Poll(_) | DataMessage::Claim(_));
     let said = said.filter(is_anothers).collect();
@@ -123,7 +123,7 @@ fn hear(bot: &mut Replica, peer: u8, message: DataMessage) {
 
 /// The question of a comparison that a bot has just begun with member 1.
 fn question(bot: &mut Replica) -> Bytes {
-    let said = core::iter::from_fn(|| bot.next_message(LinkId(1)));
+    let said = core::iter::from_fn(|| bot.next_message(now().instant, LinkId(1)));
     let questions = said.filter_map(|said| if let DataMessage::Ask(question) = said { Some(question) } else { None });
     questions.last().expect("it asks")
 }
@@ -267,7 +267,7 @@ fn refused() -> Vec<Json> {
     let (hash, _) = crate::data::replica::values::outside(&outside()).expect("it is long");
     let value = |at: u64, bytes: &[u8]| {
         let mut out = BytesMut::new();
-        crate::wire::CborWriter(&mut out).array(4).uint(50).bytes(&hash.0).uint(at).bytes(bytes);
+        crate::wire::CborWriter(&mut out).array(4).uint(48).bytes(&hash.0).uint(at).bytes(bytes);
         out.to_vec()
     };
     let unknown = claim(1, PollId([9; 16]), heads()[0].1);
@@ -280,7 +280,7 @@ fn refused() -> Vec<Json> {
     let mut rootless = heads()[0].1.to_bytes();
     rootless[0] = 1;
     let odd = [
-        ("an item too few", raw(49, &[&[1; 32]])),
+        ("an item too few", raw(47, &[&[1; 32]])),
         ("an item too many", raw(41, &[&heads()[0].1.to_bytes(), &[]])),
         ("a byte behind it", [of("poll"), vec![0]].concat()),
         ("a number in more bytes than it needs", [&[0x82, 0x19, 0, 41][..], &of("here")[3..]].concat()),
@@ -291,6 +291,7 @@ fn refused() -> Vec<Json> {
         ("a root where the flags say that there is none", raw(41, &[&rootless])),
         ("a poll of 121 bytes", raw(43, &[&[0; 121]])),
         ("a question without bytes", raw(45, &[&[]])),
+        ("a question of 16,129 bytes", raw(45, &[&[2; 16_129]])),
         ("a part that begins at 2^32", value(1 << 32, &[1])),
         ("16,385 bytes", value(0, &[7; 16_385 - 41])),
         ("an entry that is none", raw(42, &[&[0; 120], &[]])),

@@ -250,9 +250,8 @@ impl ReplicaTown {
     fn pump(&mut self, bot: usize, link: LinkId) {
         let (id, side) = (link.0 / 2, (link.0 % 2) as usize);
         while self.lines.get(&id).is_some_and(|line| line.under_way[side] < 32 * 1024) {
-            let Some(message) = self.bots[bot].replica.as_mut().and_then(|replica| replica.next_message(link)) else {
-                return;
-            };
+            let replica = self.bots[bot].replica.as_mut();
+            let Some(message) = replica.and_then(|replica| replica.next_message(self.now, link)) else { return };
             let messages = match &mut self.bots[bot].twist {
                 Some(twist) => twist(&mut self.random, message),
                 None => [message].into(),

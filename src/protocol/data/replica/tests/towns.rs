@@ -22,6 +22,24 @@ fn two_bots_are_synchronised_by_each_other() {
 }
 
 #[test]
+fn a_holder_is_not_blamed_for_a_slow_line_to_it() {
+    let mut town = ReplicaTown::new(2, 1);
+    town.speed = 5_000;
+    (0..2_000).for_each(|key| town.put(0, &format!("{key}"), "value"));
+    // The other one never asks, so all has to be given.
+    town.bots[1].twist =
+        Some(Box::new(|_, message| if matches!(message, DataMessage::Ask(_)) { Vec::new() } else { [message].into() }));
+    town.link(0, 1);
+    let began = town.now;
+    while town.replica(1).status().entries < 2_000 {
+        town.run(Duration::from_secs(1));
+        assert!(town.replica(0).peers.values().all(|peer| peer.failures == 0), "{:?}", town.now.since(began));
+        assert!(town.now.since(began) < Duration::from_secs(300), "{}", town.describe());
+    }
+    assert!(town.now.since(began) > Duration::from_secs(60), "the line is slow enough to show it");
+}
+
+#[test]
 fn a_tree_agrees_and_lives_from_live_entries() {
     for seed in 0..5 {
         let mut town = ReplicaTown::new(15, seed);

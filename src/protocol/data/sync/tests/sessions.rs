@@ -163,7 +163,7 @@ fn bots() -> impl Strategy<Value = (SyncBot, SyncBot)> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(100))]
 
-    /// Frames are lost, bots write in between, and afterwards each asks the other: both have the newest of everything.
+    /// Links break, bots write in between, and afterwards each asks the other: both have the newest of everything.
     #[test]
     fn both_directions_make_any_two_sides_equal(
         (mut asker, mut holder) in bots(),
