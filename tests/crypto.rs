@@ -99,8 +99,8 @@ proptest! {
         let key = *Identity::from_seed(seed).id().as_bytes();
         let signature = Pure.signer(&seed).sign(&message);
         let (mut key, mut changed) = (key, signature);
-        // A key that came before is checked another way.
-        for _ in 0..3 {
+        // A key that came often is checked another way.
+        for _ in 0..24 {
             prop_assert!(Pure.verify(&key, &message, &changed));
         }
         if bit < 512 { changed[bit / 8] ^= 1 << (bit % 8) } else { key[bit / 8 % 32] ^= 1 << (bit % 8) }

@@ -29,8 +29,10 @@ fn node() -> Node {
 
 /// Bytes that the node holds once the attack is over; the attacker's own are gone by then.
 fn held(attack: impl FnOnce(&mut Node)) -> i64 {
-    // What a thread remembers of keys is no node's.
-    assert!(!Pure.verify(identity(9).id().as_bytes(), b"", &[9; 64]));
+    // What a thread remembers of the members' keys is no node's.
+    for member in [1, 2, 3].map(|seed| identity(seed).id()) {
+        assert!((0..24).all(|_| !Pure.verify(member.as_bytes(), b"", &[9; 64])));
+    }
     let mut kept = None;
     let counted = measure(|| {
         let mut node = node();
@@ -210,8 +212,7 @@ fn l24_strangers_that_prove_their_keys_leave_nothing_behind() {
             }
         })
     });
-    // The thread may remember one key more.
-    assert!((bytes[0] - bytes[1]).abs() < KIB, "250 strangers leave as much as ten: {bytes:?}");
+    assert_eq!(bytes[0], bytes[1], "250 strangers leave as much as ten");
 }
 
 #[test]
