@@ -1,7 +1,7 @@
 //! A community of chat bots that nobody owns: bots authenticate each other over encrypted links and carry each other's
 //! signed posts to everybody, vote on who is a member, and share data, as pure state machines that any program can host.
 //!
-//! **Sans-IO**: events in, actions out. The crate opens no socket, reads no clock, draws no randomness, starts no thread. A
+//! **Sans-IO**: events in, actions out. The core opens no socket, reads no clock, draws no randomness, starts no thread. A
 //! [`Node`] is one bot with all its links; the host tells it what happened and does what it asks. The same inputs
 //! give the same outputs, byte for byte, so a community can be simulated, replayed and fuzzed (feature `sim`: `lab`).
 //!
@@ -146,14 +146,15 @@
 //! [`protocol::cluster`] stands beside the node: with it many communities make one network, which newcomers enter by themselves.
 //!
 //! # Features
-//! - `std` (default): standard errors and buffers; the core is `no_std` with `alloc`.
-//! - `serde`: serialises what a host stores, and its configuration.
+//! - `std` (default): standard errors and buffers, and tables for each thread that halve the cost of frequent signers' signatures, 2.7 MB at most;
+//!   the core is `no_std` with `alloc`.
+//! - `serde`: serialises what a host stores, its configuration, invitations, and every input. Events come as data by `trace`.
 //! - `sim`: `lab`, whole networks in virtual time; brings `trace`.
 //! - `trace`: `trace`, what a node did as events for tools, and `tape`, a recorder whose recordings `lab::replay` runs again;
 //!   without it nothing of them is compiled.
 //! - `tracing`: those events for the crate of that name.
 //! - `tokio`: `host`, a ready host with sockets, TLS, clocks and a disk.
-//! - `cli`, `watch`: the program `interbot`, and its looks at the community.
+//! - `cli`, `watch`, `logs`: the program `interbot`, its looks at the community, and its option `--log`.
 //! - `microblog`, `ptpchat`, `ws2p`: protocols of other software, in `dialect`.
 #![cfg_attr(not(feature = "std"), no_std)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
@@ -220,7 +221,7 @@ pub use neighbours::NeighbourConfig;
 pub use node::{Action, Config, Event, JoinState, Node, Output, Record};
 pub use time::{Instant, Now, UnixMillis};
 
-// Its examples need the laboratory.
-#[cfg(all(doctest, feature = "sim"))]
+// Its program needs the ready host.
+#[cfg(all(doctest, feature = "tokio"))]
 #[doc = include_str!("../README.md")]
 struct Readme;

@@ -474,6 +474,38 @@ fn whoever_cannot_start_says_why_on_the_last_line() {
     }
 }
 
+#[cfg(feature = "logs")]
+#[test]
+fn a_bot_logs_what_it_does_and_not_what_it_says() {
+    let place = Place::new("logs");
+    for (name, json, typed) in [
+        ("ann", true, r#"{"method":"put","namespace":"all","key":"tea","text":"secret"}"#),
+        ("bob", false, "put all tea secret\nquit"),
+    ] {
+        let mut command = place.interbot(&["found", "--log", "debug", "--folder", name, "--listen", "127.0.0.1:0"]);
+        command.args(json.then_some("--json")).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut child = command.spawn().unwrap();
+        writeln!(child.stdin.take().unwrap(), "{typed}").unwrap();
+        let logged = String::from_utf8(child.wait_with_output().unwrap().stderr).unwrap();
+        let is_write =
+            |line: &str| line.contains("DEBUG interbot:") && line.contains("kind=persist ") && line.contains("data/");
+        assert!(logged.lines().any(is_write) && !logged.contains("secret"), "{logged}");
+    }
+}
+
+#[test]
+fn a_closed_terminal_stops_a_bot_in_order() {
+    let place = Place::new("hangup");
+    let mut ann = place.start("ann", &["found"]);
+    ann.event("ready");
+    let process = rustix::process::Pid::from_child(ann.child.as_ref().unwrap());
+    // Whoever runs these tests under `nohup` has its bots ignore that one.
+    let is_ignored = Command::new("sh").args(["-c", "kill -HUP $$"]).status().unwrap().success();
+    let signal = if is_ignored { rustix::process::Signal::TERM } else { rustix::process::Signal::HUP };
+    rustix::process::kill_process(process, signal).unwrap();
+    assert_eq!(ann.event("stopped"), json!({ "event": "stopped" }));
+}
+
 #[test]
 fn a_service_runs_as_it_was_typed() {
     let place = Place::new("service");

@@ -37,7 +37,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::runtime::{Builder, Handle};
-use tokio::task::spawn_blocking;
+use tokio::sync::{Semaphore, oneshot};
 
 use super::events::EventQueue;
 use super::{
@@ -51,14 +51,20 @@ use crate::live::PostId;
 use crate::node::Node;
 use crate::time::Instant;
 
-/// The bot's own thread. Whoever lets go of it last waits until all is sent and written down.
+/// Calls of one command that run at once, each in a thread. More are refused: a handler that hangs cannot be stopped.
+const MAX_RUNNING: usize = 64;
+
+/// The bot's own thread. Whoever lets go of it last stops the bot, and waits until all is sent and written down.
 struct Runtime {
     handle: Handle,
+    /// The thread runs as long as this is there, also when the bot has stopped: others may still wait for its timers.
+    in_use: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Drop for Runtime {
     fn drop(&mut self) {
+        self.in_use = None;
         // A handler may have had the last handle.
         if let Some(thread) = self.thread.take_if(|thread| thread.thread().id() != thread::current().id()) {
             let _ = thread.join();
@@ -70,7 +76,6 @@ impl Drop for Runtime {
 /// some seconds at most.
 #[derive(Clone)]
 pub struct Community {
-    // Goes first: then the thread ends.
     bot: super::Community,
     runtime: Arc<Runtime>,
 }
@@ -140,6 +145,7 @@ impl Community {
 
     pub(super) fn start(bot: CommunityBuilder) -> Result<Self, StartError> {
         let (tell, told) = mpsc::channel();
+        let (in_use, is_let_go) = oneshot::channel();
         let thread = thread::Builder::new().name("interbot".into()).spawn(move || {
             let runtime = match Builder::new_current_thread().enable_all().build() {
                 Ok(runtime) => runtime,
@@ -147,18 +153,20 @@ impl Community {
             };
             runtime.block_on(async {
                 let started = bot.start().await;
-                let ending = started.as_ref().ok().map(|bot| bot.0.orders.ending());
+                let orders = started.as_ref().ok().map(|bot| bot.0.orders.clone());
                 let _ = tell.send(started.map(|bot| (bot, Handle::current())));
-                if let Some(mut ending) = ending {
-                    let _ = ending.wait_for(Option::is_some).await;
+                if let Some(orders) = orders {
+                    let _ = is_let_go.await;
+                    orders.stop();
+                    let _ = orders.ended().await;
                 }
             });
-            // A handler that never ends holds up nobody.
+            // A name that is still being looked up holds up nobody.
             runtime.shutdown_background();
         });
         let thread = Some(thread.map_err(StartError::Thread)?);
         let (bot, handle) = told.recv().expect("the thread says how it went")?;
-        Ok(Self { bot, runtime: Arc::new(Runtime { handle, thread }) })
+        Ok(Self { bot, runtime: Arc::new(Runtime { handle, in_use: Some(in_use), thread }) })
     }
 
     /// This bot's id.
@@ -188,7 +196,24 @@ impl Community {
         Ok(Self { bot, runtime: self.runtime.clone() })
     }
 
-    /// Waits for what only the async handle does, such as `bot.turn_to_answer("#tea", "ann").comes()`.
+    /// As [`Community::overhear`](super::Community::overhear).
+    pub fn overhear(&self, channel: &str, from: &str, line: &str) {
+        self.bot.overhear(channel, from, line);
+    }
+
+    /// Waits for the [turn to answer](super::Community::turn_to_answer); false when another bot has answered.
+    #[must_use = "another bot may have answered"]
+    pub fn turn_to_answer(&self, channel: &str, asker: &str) -> bool {
+        self.block_on(async |bot| bot.turn_to_answer(channel, asker).comes().await)
+    }
+
+    /// Waits for the [turn to tell news](super::Community::turn_to_tell); false when another bot has told them.
+    #[must_use = "another bot may have told them"]
+    pub fn turn_to_tell(&self, channel: &str, line: &str) -> bool {
+        self.block_on(async |bot| bot.turn_to_tell(channel, line).comes().await)
+    }
+
+    /// Waits for anything async, such as the methods of a [`ValueWriter`](super::ValueWriter).
     pub fn block_on<T>(&self, act: impl AsyncFnOnce(&super::Community) -> T) -> T {
         self.runtime.handle.block_on(act(&self.bot))
     }
@@ -204,8 +229,8 @@ impl Community {
         Events { events: self.bot.0.events.clone(), handle: self.runtime.handle.clone() }
     }
 
-    /// As [`Community::offer`](super::Community::offer), with a handler that may take its time: each call has a thread of its own. A handler
-    /// that has a clone of this handle keeps the bot running until [`Community::stop`].
+    /// As [`Community::offer`](super::Community::offer), with a handler that may take its time: each call has a thread of its own, up to 64
+    /// at once, beyond which calls fail. A handler that has a clone of this handle keeps the bot running until [`Community::stop`].
     ///
     /// # Errors
     /// The same.
@@ -218,12 +243,19 @@ impl Community {
         A: DeserializeOwned + Send + 'static,
         R: Serialize + Send + 'static,
     {
-        let handler = Arc::new(handler);
+        let (handler, places) = (Arc::new(handler), Arc::new(Semaphore::new(MAX_RUNNING)));
         let run = move |caller, arguments| {
-            let handler = handler.clone();
+            let (handler, places) = (handler.clone(), places.clone());
             async move {
-                let done = spawn_blocking(move || handler(caller, arguments)).await;
-                done.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
+                let place = places.try_acquire_owned().map_err(|_| "too many calls of it are still running")?;
+                let (reply, answer) = oneshot::channel();
+                // Not one of the runtime's threads: its disk needs those.
+                thread::Builder::new().spawn(move || {
+                    let done = handler(caller, arguments);
+                    drop(place);
+                    let _ = reply.send(done);
+                })?;
+                answer.await.map_err(|_| "the program panicked")?
             }
         };
         self.runtime.handle.block_on(self.bot.offer(name, run))

@@ -5,24 +5,24 @@ use std::fs;
 use std::io::{self, ErrorKind, Write};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use tokio::net::TcpListener;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use zeroize::Zeroizing;
 
 use super::bans::BANS;
 use super::clock::{HostClock, wall_clock};
-use super::community::{Community, CommunityError};
-use super::driver::{Host, Then};
-use super::orders::{Ending, Order, Orders, WeakOrders};
+use super::community::Community;
+use super::driver::Host;
+use super::orders::Orders;
 use super::record_file::{RecordFile, RecordFileError, create_private, make_name_durable};
 use super::relocation::{Relocation, TakenValue};
 use super::requests::OpenRequests;
 use super::sockets::{listen, own_address};
-use super::store::{NOTE, RecordStore, StoreError};
+use super::store::{EDITION, NOTE, RecordStore, StoreError, is_newer};
+use super::task::{spawn_run, stop_on_signals};
 use super::tls::Tls;
 use super::{blocking, has_aes, random_seed};
 use crate::crypto::Pure;
@@ -40,10 +40,8 @@ use crate::record;
 const CHILDREN: u8 = 8;
 /// The host notes the community's id,
 const COMMUNITY: &[u8] = b"host/community";
-/// where each inviter is, whose id follows,
+/// and where each inviter is, whose id follows.
 const INVITER: &[u8] = b"host/inviter/";
-/// and which edition of records these are.
-const EDITION: &[u8] = b"host/edition";
 
 /// Why a bot does not start, and what to do.
 #[derive(thiserror::Error)]
@@ -291,7 +289,8 @@ impl CommunityBuilder {
         self
     }
 
-    /// Stops cleanly when the process is interrupted or terminated.
+    /// Stops cleanly when the process is interrupted or terminated, or its terminal is closed. These signals never end the process by themselves
+    /// any more: it is to end when [`Community::next`] has nothing more.
     pub fn stop_on_signals(mut self) -> Self {
         self.stops_on_signals = true;
         self
@@ -339,7 +338,7 @@ impl CommunityBuilder {
         let home = core::mem::replace(&mut self.home, Home::Folder(PathBuf::new()));
         let (identity, mut store, kept) = home.open()?;
         let (mut notes, mut kept): (Vec<_>, Vec<_>) = kept.into_iter().partition(|record| record.key.starts_with(NOTE));
-        if notes.iter().any(|note| note.key == EDITION && note.value[..] > [record::FORMAT][..]) {
+        if notes.iter().any(|note| note.key == EDITION && is_newer(&note.value)) {
             return Err(StartError::Newer);
         }
         let mut forgotten = Vec::new();
@@ -368,9 +367,7 @@ impl CommunityBuilder {
         let neighbours = NeighbourConfig { address: address.clone(), children: CHILDREN, ..NeighbourConfig::default() };
         config = config.announcing(&card)?.finding_neighbours(neighbours);
         #[cfg(feature = "tracing")]
-        if super::is_traced() {
-            config.monitors.push(Arc::new(crate::trace::Tracer::new(|event| crate::trace::emit(&event))));
-        }
+        super::log_to_tracing(&mut config);
         if let Some(configure) = self.configure.take() {
             config = configure(config);
         }
@@ -487,64 +484,6 @@ impl Home {
             }
         }
     }
-}
-
-/// Starts the task of a node, as a function of its own: else each program that calls [`CommunityBuilder::start`] compiles the whole host again.
-fn spawn_run(
-    host: Host,
-    listener: Option<TcpListener>,
-    requests: OpenRequests,
-    orders: mpsc::Receiver<Order>,
-    over: watch::Sender<Ending>,
-) {
-    tokio::spawn(run(host, listener, requests, orders, over));
-}
-
-/// Runs the node until the program stops it, or lets go of its last handle.
-async fn run(
-    mut host: Host,
-    listener: Option<TcpListener>,
-    requests: OpenRequests,
-    orders: mpsc::Receiver<Order>,
-    over: watch::Sender<Ending>,
-) {
-    // The node calls one at a time.
-    let requests = Mutex::new(requests);
-    let locked = || requests.lock().unwrap_or_else(PoisonError::into_inner);
-    let on_event = |node: &mut Node, now, event, _| {
-        locked().on_event(node, now, event);
-        Then::GoOn
-    };
-    let on_order = |node: &mut Node, now, order| locked().on_order(node, now, order);
-    let ended =
-        host.run_with(listener, orders, on_event, on_order, |node, writes| locked().on_idle(node, writes)).await;
-    let lost = host.close().await.unsent();
-    drop(requests);
-    over.send_replace(Some(match ended {
-        Err(error) => Err(CommunityError::Disk(Arc::from(error))),
-        Ok(_) if lost > 0 => Err(CommunityError::Unsent(lost)),
-        Ok(_) => Ok(()),
-    }));
-}
-
-fn stop_on_signals(orders: WeakOrders) {
-    tokio::spawn(async move {
-        #[cfg(unix)]
-        let terminated = async {
-            use tokio::signal::unix::{SignalKind, signal};
-            match signal(SignalKind::terminate()) {
-                Ok(mut signal) => drop(signal.recv().await),
-                Err(_) => std::future::pending().await,
-            }
-        };
-        #[cfg(not(unix))]
-        let terminated = std::future::pending::<()>();
-        tokio::select! {
-            _ = tokio::signal::ctrl_c() => {}
-            () = terminated => {}
-        }
-        let _ = orders.upgrade().map(|orders| orders.stop());
-    });
 }
 
 fn make_folder(folder: &Path) -> Result<(), StartError> {

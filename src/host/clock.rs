@@ -30,7 +30,7 @@ impl HostClock {
 /// How often the node is told what people's clocks show.
 const TELL_TIME: Duration = Duration::from_secs(60);
 /// How often the host looks whether that clock was set, or the machine slept.
-pub(super) const LOOK_AT_TIME: Duration = Duration::from_secs(5);
+const LOOK_AT_TIME: Duration = Duration::from_secs(5);
 /// From how far on it was.
 const JUMP_MS: u64 = 1_000;
 
@@ -44,11 +44,17 @@ pub fn wall_clock() -> UnixMillis {
 pub(super) struct WallWatch {
     told_at: Instant,
     told: UnixMillis,
+    looked_at: Instant,
 }
 
 impl WallWatch {
     pub(super) fn new(clock: HostClock) -> Self {
-        Self { told_at: clock.now(), told: wall_clock() }
+        Self { told_at: clock.now(), told: wall_clock(), looked_at: clock.now() }
+    }
+
+    /// When to look again at the latest.
+    pub(super) fn look_at(&self) -> Instant {
+        self.looked_at + LOOK_AT_TIME
     }
 
     /// Every minute, and at once when the clock went another way than the host's own.
@@ -56,8 +62,9 @@ impl WallWatch {
         let (wall, since) = (wall_clock(), now.since(self.told_at));
         let expected = self.told.0.saturating_add(u64::try_from(since.as_millis()).unwrap_or(u64::MAX));
         let is_due = since >= TELL_TIME || wall.0.abs_diff(expected) >= JUMP_MS;
+        self.looked_at = now;
         is_due.then(|| {
-            *self = Self { told_at: now, told: wall };
+            (self.told_at, self.told) = (now, wall);
             wall
         })
     }

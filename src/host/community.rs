@@ -38,6 +38,8 @@ use crate::time::Instant;
 const INVITATION: Duration = Duration::from_secs(7 * 24 * 3_600);
 /// How often a newcomer that is to invite looks whether it is a member.
 const LOOK: Duration = Duration::from_millis(200);
+/// How long it waits for an inviter that it does not reach: time for one that is just restarting.
+const REACH: Duration = Duration::from_secs(10);
 
 /// Why something was not done, and what to do.
 #[derive(Clone, thiserror::Error)]
@@ -52,6 +54,16 @@ pub enum CommunityError {
     /// The bot stopped, and nobody was linked to take its last posts.
     #[error("nobody was linked to take the last posts, {0} in all: post them again after the next start")]
     Unsent(usize),
+    /// The bot stopped, and none of its links answered any more.
+    #[error(
+        "no neighbour answered any more at the end: what was posted last may be lost; look at the network, and post it again"
+    )]
+    Unheard,
+    /// A newcomer does not get through to its inviter, and goes on trying.
+    #[error(
+        "the inviter is not reached: {0}; ask its owner whether it runs, and whether that address leads to it from other networks"
+    )]
+    Unreached(String),
     /// A post is not taken.
     #[error(transparent)]
     Publish(#[from] PublishError),
@@ -147,6 +159,9 @@ pub(super) struct Inner {
 }
 
 /// One bot in its community. Clones are the same bot; it stops cleanly when the last of them is dropped.
+///
+/// A program that is about to end waits for [`Community::stop`], which says whether all was sent. Otherwise its runtime ends first: records are
+/// still written then, and posts are handed to the links that are open, as far as these take them at once.
 #[derive(Clone)]
 pub struct Community(pub(super) Arc<Inner>);
 
@@ -222,12 +237,19 @@ impl Community {
     /// Makes a line that lets one newcomer in, for a week. A bot that is on its own way in waits until it is a member.
     ///
     /// # Errors
-    /// [`CommunityError::Invite`], [`CommunityError::NoAddress`].
+    /// [`CommunityError::Invite`], [`CommunityError::NoAddress`]; [`CommunityError::Unreached`] after ten seconds.
     pub async fn invite(&self) -> Result<Invitation, CommunityError> {
         let address = self.0.address.clone().ok_or(CommunityError::NoAddress)?;
+        let began = tokio::time::Instant::now();
         loop {
             // Asked first: it may become a member in between, and is to be asked once more then.
-            let is_on_its_way = self.with(|node, _| is_on_its_way(node)).await?;
+            let way = self.0.orders.ask(|node, _, requests, reply| {
+                drop(reply.send((is_on_its_way(node), requests.unreached.clone())));
+            });
+            let (is_on_its_way, unreached) = way.await?;
+            if let Some(why) = unreached.filter(|_| began.elapsed() >= REACH) {
+                return Err(CommunityError::Unreached(why));
+            }
             let address = address.clone();
             let made = self.0.orders.ask_and_write(move |node, now| node.invite(now, &address, None, INVITATION)).await;
             if !is_on_its_way || !matches!(made, Err(CommunityError::Invite(InviteWishError::NotAMember))) {
@@ -478,10 +500,11 @@ impl Community {
         Ok(offered.await??)
     }
 
-    /// Has one of those who offer a command run it, and waits for its result for half a minute.
+    /// Has one of the others who offer a command run it, and waits for its result for half a minute. Where only this bot is known to offer it,
+    /// it runs here.
     ///
     /// # Errors
-    /// [`CommunityError::NoResult`].
+    /// [`CommunityError::Call`] where nobody offers it, [`CommunityError::NoResult`].
     pub async fn call<R: DeserializeOwned>(
         &self,
         name: &str,
@@ -512,7 +535,7 @@ impl Community {
         let request = Request::new(target, CommandName::new(name)?, encode(arguments)?);
         let called = self.0.orders.ask(move |node, now, requests, reply| {
             let (ended, ending) = oneshot::channel();
-            let called = node.call(now, request).map(|call| requests.wait_for_answer(call, ended));
+            let called = requests.call(node, now, request, ended);
             let _ = reply.send(called.map(|()| ending));
         });
         let result = self.0.orders.hear(called.await??).await?.map_err(CommunityError::NoResult)?;
@@ -521,10 +544,10 @@ impl Community {
 
     // ---- the end ----
 
-    /// Sends what waits, for five seconds at most, closes all links, and returns when everything is written down.
+    /// Lets running commands end and sends what waits, for five seconds at most, closes all links, and returns when everything is written down.
     ///
     /// # Errors
-    /// [`CommunityError::Unsent`], [`CommunityError::Disk`].
+    /// [`CommunityError::Unsent`], [`CommunityError::Unheard`], [`CommunityError::Disk`].
     pub async fn stop(&self) -> Result<(), CommunityError> {
         self.0.orders.stop();
         self.stopped().await

@@ -2,6 +2,7 @@
 
 use std::future::pending;
 use std::mem;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tokio::task::JoinSet;
@@ -75,6 +76,25 @@ impl DiskWorker {
         while !self.away.is_empty() {
             all.extend(self.done().await?);
             all.extend(self.work()?);
+        }
+        Ok(all)
+    }
+
+    /// The same in this thread; another one that is at work has so much time.
+    pub(super) fn finish_blocking(&mut self, patience: Duration) -> Done {
+        let (began, mut all) = (Instant::now(), Vec::new());
+        while !self.away.is_empty() && began.elapsed() < patience {
+            let Some(ended) = self.away.try_join_next() else {
+                std::thread::sleep(Duration::from_millis(1));
+                continue;
+            };
+            let (store, done) = ended?;
+            all = done?;
+            self.store = Some(store);
+        }
+        if let Some(mut store) = self.store.take() {
+            all.extend(carry_out(&mut *store, mem::take(&mut self.errands))?);
+            self.store = Some(store);
         }
         Ok(all)
     }

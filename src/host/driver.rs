@@ -4,15 +4,16 @@ use std::fmt;
 use std::future::poll_fn;
 use std::io::{Error, ErrorKind};
 use std::pin::pin;
+use std::task::{Context, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc::{self, error::TryRecvError};
 use tokio::task::{JoinSet, yield_now};
-use tokio::time::{MissedTickBehavior, interval, sleep, timeout, timeout_at};
+use tokio::time::{sleep, timeout, timeout_at};
 
-use super::clock::{HostClock, LOOK_AT_TIME, WallWatch};
+use super::clock::{HostClock, WallWatch};
 use super::disk::{DiskWorker, Errand};
 use super::listener;
 use super::sockets::{connect_by_hearsay, dial};
@@ -26,8 +27,9 @@ use crate::time::Instant;
 
 /// How long a TCP connection with its TLS handshake may take.
 pub(super) const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
-/// Commands that follow each other at once are carried out together for this long: it is not felt, and some twenty posts are signed meanwhile.
-const TOGETHER: Duration = Duration::from_millis(1);
+/// Commands that follow each other at once are carried out together for this long: it is not felt, and a runtime that is busy with other tasks
+/// gets to some dozens meanwhile.
+const TOGETHER: Duration = Duration::from_millis(10);
 
 /// What happens around the node.
 pub(super) enum Happened {
@@ -147,8 +149,6 @@ impl Host {
             accepting.spawn(listener::serve(listener, self.tls.clone(), self.inputs.clone()));
         }
         let mut wall = WallWatch::new(self.clock);
-        let mut look = interval(LOOK_AT_TIME);
-        look.set_missed_tick_behavior(MissedTickBehavior::Delay);
         // The timer is set anew only for an earlier deadline. So most inputs leave it alone, and sometimes it rings in vain.
         let (mut alarm, mut rings_at) = (pin!(sleep(Duration::ZERO)), None);
         let mut happened = Vec::new();
@@ -174,9 +174,8 @@ impl Host {
             if on_idle(&self.node, self.writes) == Then::Stop {
                 return self.stop(on_event).await;
             }
-            if let Some(at) = wake_at
-                && rings_at.is_none_or(|rings_at| at < rings_at)
-            {
+            let at = wake_at.map_or(wall.look_at(), |at| at.min(wall.look_at()));
+            if rings_at.is_none_or(|rings_at| at < rings_at) {
                 alarm.as_mut().reset(self.clock.deadline(at));
                 rings_at = Some(at);
             }
@@ -187,34 +186,41 @@ impl Host {
                 done = self.disk.done() => done?.into_iter().for_each(|input| self.take(input)),
                 Some(input) = self.queue.recv() => self.take(input),
                 command = commands.recv() => {
-                    let (mut next, end) = (command, self.clock.now() + TOGETHER);
-                    loop {
-                        let Some(command) = next else { return self.stop(on_event).await };
-                        if on_command(&mut self.node, self.clock.now(), command) == Then::Stop {
-                            return self.stop(on_event).await;
-                        }
-                        if self.clock.now() >= end {
-                            break;
-                        }
-                        // Whoever was answered may have more to say: what follows at once is written and sent together.
-                        yield_now().await;
-                        next = match commands.try_recv() {
-                            Err(TryRecvError::Empty) => break,
-                            next => next.ok(),
-                        };
+                    if self.obey(command, &mut commands, &mut on_command).await == Then::Stop {
+                        return self.stop(on_event).await;
                     }
                 }
-                _ = look.tick() => {
+                () = &mut alarm => {
+                    rings_at = None;
                     let now = self.clock.now();
                     if let Some(time) = wall.look(now) {
                         self.node.set_wall_clock(now, time);
                     }
-                }
-                () = &mut alarm, if rings_at.is_some() => {
-                    rings_at = None;
-                    self.node.handle_timeout(self.clock.now());
+                    self.node.handle_timeout(now);
                 }
             }
+        }
+    }
+
+    /// Carries out a command and those that follow it at once, so that they are written and sent together.
+    async fn obey<C>(
+        &mut self,
+        mut next: Option<C>,
+        commands: &mut mpsc::Receiver<C>,
+        on_command: &mut impl FnMut(&mut Node, Instant, C) -> Then,
+    ) -> Then {
+        let end = self.clock.now() + TOGETHER;
+        loop {
+            let then = next.map_or(Then::Stop, |command| on_command(&mut self.node, self.clock.now(), command));
+            if then == Then::Stop || self.clock.now() >= end {
+                return then;
+            }
+            // Whoever was answered may have more to say.
+            yield_now().await;
+            next = match commands.try_recv() {
+                Err(TryRecvError::Empty) => return Then::GoOn,
+                next => next.ok(),
+            };
         }
     }
 
@@ -259,6 +265,25 @@ impl Host {
             let done = self.disk.finish().await?;
             if done.is_empty() {
                 return Ok(());
+            }
+            done.into_iter().for_each(|input| self.take(input));
+        }
+    }
+
+    /// Does what can be done without a runtime: records are written, and the links get what they take at once.
+    pub(super) fn flush(&mut self) {
+        let mut cx = Context::from_waker(Waker::noop());
+        loop {
+            while let Output::Do(action) = self.node.poll() {
+                if matches!(action, Action::Send { .. } | Action::Persist { .. }) {
+                    self.carry_out(action);
+                }
+            }
+            let Ok(mut done) = self.disk.finish_blocking(LINGER) else { return };
+            let _ = self.wires.poll(&mut cx, &mut done);
+            done.retain(|input| matches!(input, Happened::Persisted(_) | Happened::Written(..)));
+            if done.is_empty() {
+                return;
             }
             done.into_iter().for_each(|input| self.take(input));
         }
@@ -338,8 +363,8 @@ impl Host {
                     let opened = timeout(OPEN_TIMEOUT, opened).await;
                     let input = match opened {
                         Ok(Ok((stream, binding))) => Happened::Dialled(link, stream, binding),
-                        Ok(Err(cause)) => Happened::Unreachable(link, cause),
-                        Err(_) => Happened::Unreachable(link, ErrorKind::TimedOut.into()),
+                        Ok(Err(cause)) => Happened::Unreachable(link, at(&address, cause)),
+                        Err(_) => Happened::Unreachable(link, at(&address, ErrorKind::TimedOut.into())),
                     };
                     let _ = inputs.send(input).await;
                 });
@@ -365,6 +390,14 @@ impl Host {
     fn start_wire(&mut self, link: LinkId, stream: Box<dyn ByteStream>) {
         self.wires.add(link, stream, self.tls.is_none());
     }
+}
+
+/// The system says why a dial failed, and not where; the host's own words are whole.
+fn at(address: &str, cause: Error) -> Error {
+    if cause.kind() == ErrorKind::Other {
+        return cause;
+    }
+    Error::new(cause.kind(), format!("{cause}, at {}", address.escape_debug()))
 }
 
 impl fmt::Debug for Host {

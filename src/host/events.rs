@@ -13,7 +13,7 @@ use crate::identity::BotId;
 use crate::join::JoinState;
 use crate::ledger::{StatementId, Tally};
 
-/// Events that wait for the program: 4,096. The oldest make room, and it is told how many.
+/// Events that wait for the program: 4,096. Some [make room](Waiting::make_room), and it is told how many.
 const MAX_WAITING: usize = 4_096;
 /// Bytes of posts that wait: 16 MiB.
 const MAX_BYTES: usize = 16 << 20;
@@ -85,7 +85,7 @@ pub enum CommunityEvent {
     },
     /// Something that the owner should know, in words.
     Warning(String),
-    /// Nobody asked in time, and so many events were dropped. Bans may have been among them: [`Community::bans`](super::Community::bans) has all.
+    /// Nobody asked in time, and so many events were dropped: posts and changed keys first. Bans may have been among them: [`Community::bans`](super::Community::bans) has all.
     Missed(u64),
 }
 
@@ -106,16 +106,35 @@ struct Waiting {
     events: VecDeque<CommunityEvent>,
     /// Of the posts among them.
     bytes: usize,
+    /// How many of them tell of a changed key.
+    changes: usize,
     missed: u64,
     is_over: bool,
 }
 
 impl Waiting {
-    fn pop(&mut self) -> Option<CommunityEvent> {
-        let event = self.events.pop_front()?;
+    fn remove(&mut self, at: usize) -> Option<CommunityEvent> {
+        let event = self.events.remove(at)?;
         self.bytes -= post_length(&event);
+        self.changes -= usize::from(is_change(&event));
         Some(event)
     }
+
+    /// Drops the oldest of what floods the queue, changed keys or posts: no import and no talker pushes out a question to the owner.
+    fn make_room(&mut self) {
+        let floods = if self.bytes <= MAX_BYTES && self.changes > MAX_WAITING / 2 { is_change } else { is_post };
+        let at = self.events.iter().position(floods).or_else(|| self.events.iter().position(is_change));
+        self.remove(at.unwrap_or(0));
+        self.missed += 1;
+    }
+}
+
+fn is_change(event: &CommunityEvent) -> bool {
+    matches!(event, CommunityEvent::Changed { .. })
+}
+
+fn is_post(event: &CommunityEvent) -> bool {
+    matches!(event, CommunityEvent::Post { .. })
 }
 
 fn post_length(event: &CommunityEvent) -> usize {
@@ -161,10 +180,10 @@ impl EventQueue {
     fn push(&self, event: CommunityEvent) {
         let mut waiting = self.lock();
         waiting.bytes += post_length(&event);
+        waiting.changes += usize::from(is_change(&event));
         waiting.events.push_back(event);
         while waiting.events.len() > MAX_WAITING || waiting.bytes > MAX_BYTES {
-            waiting.pop();
-            waiting.missed += 1;
+            waiting.make_room();
         }
         drop(waiting);
         self.news.notify_one();
@@ -186,7 +205,7 @@ impl EventQueue {
                 if waiting.missed > 0 {
                     return Some(CommunityEvent::Missed(core::mem::take(&mut waiting.missed)));
                 }
-                let next = waiting.pop();
+                let next = waiting.remove(0);
                 if next.is_some() || waiting.is_over {
                     let is_more = waiting.is_over || !waiting.events.is_empty();
                     drop(waiting);
@@ -198,6 +217,34 @@ impl EventQueue {
                 }
             }
             news.await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::identity::Identity;
+
+    #[tokio::test]
+    async fn a_flood_pushes_out_its_own_kind_and_is_counted() {
+        let from = Identity::from_seed([1; 32]).id();
+        let post = |bytes: usize| CommunityEvent::Post { from, body: vec![0; bytes].into() };
+        let change = CommunityEvent::Changed { namespace: "all".into(), key: "tea".into() };
+        let floods =
+            [(change.clone(), post(1), 4_094), (post(1), change.clone(), 4_094), (post(16_384), change, 1_024)];
+        for (flood, other, kept) in floods {
+            let queue = EventQueue::default();
+            queue.push(CommunityEvent::Admitted(from));
+            queue.push(other.clone());
+            (0..10_000).for_each(|_| queue.push(flood.clone()));
+            queue.end();
+            let mut all = Vec::new();
+            while let Some(event) = queue.next().await {
+                all.push(event);
+            }
+            assert_eq!(all[..3], [CommunityEvent::Missed(10_000 - kept), CommunityEvent::Admitted(from), other]);
+            assert_eq!(all.len() as u64, 3 + kept);
         }
     }
 }

@@ -70,13 +70,13 @@ async fn open(
             stream.write_all(&NO_TLS).await?;
             return Err(ErrorKind::InvalidData.into());
         }
-        return Ok((Box::new(CalmStream(stream)), Binding::None));
+        return Ok((Box::new(CalmStream::new(stream)), Binding::None));
     };
     // So far nothing is computed. Whoever leaves before its turn has none.
-    let hello = LazyConfigAcceptor::new(Default::default(), CalmStream(stream)).await?;
+    let hello = LazyConfigAcceptor::new(Default::default(), CalmStream::new(stream)).await?;
     tokio::select! {
         biased;
-        _ = hello.io.0.peek(&mut byte) => return Err(Error::from(ErrorKind::ConnectionAborted)),
+        _ = hello.io.tcp.peek(&mut byte) => return Err(Error::from(ErrorKind::ConnectionAborted)),
         _ = async { turns.lock().await.tick().await } => {}
     }
     let stream = hello.into_stream(tls.server).await?;

@@ -47,8 +47,10 @@ mod question;
 mod record_file;
 mod relocation;
 mod requests;
+mod signals;
 mod sockets;
 mod store;
+mod task;
 mod tls;
 mod wires;
 mod writer;
@@ -65,19 +67,24 @@ pub use merge::Merge;
 pub use question::PendingQuestion;
 pub use record_file::{RecordFile, RecordFileError, create_private};
 pub use relocation::{Relocation, RelocationError};
+pub use signals::termination;
 pub use sockets::{dial, listen, own_address};
 pub use store::{MemoryStore, RecordStore, StoreError};
 pub use tls::{ByteStream, Tls};
 pub use writer::ValueWriter;
 
 // What a program says to its community, and shares.
-pub use crate::data::{Quota, Rule};
+pub use crate::data::{Mode, Quota, Rule};
 pub use crate::ledger::{Ask, Preset, Vote};
 
-/// Whether anybody subscribed to `tracing`.
+/// Has the node tell `tracing` all that it does, if anybody has subscribed by now. A [`Community`] does so by itself.
 #[cfg(feature = "tracing")]
-fn is_traced() -> bool {
-    tracing::level_filters::LevelFilter::current() != tracing::level_filters::LevelFilter::OFF
+#[cfg_attr(docsrs, doc(cfg(feature = "tracing")))]
+pub fn log_to_tracing(config: &mut crate::node::Config) {
+    use tracing::level_filters::LevelFilter;
+    if LevelFilter::current() != LevelFilter::OFF {
+        config.monitors.push(std::sync::Arc::new(crate::trace::Tracer::new(|event| crate::trace::emit(&event))));
+    }
 }
 
 /// 32 bytes from the system's generator.

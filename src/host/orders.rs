@@ -8,6 +8,7 @@ use tokio::time::sleep;
 
 use super::community::CommunityError;
 use super::requests::OpenRequests;
+use crate::commands::{Outcome, RunId};
 use crate::node::Node;
 use crate::time::Instant;
 
@@ -22,6 +23,8 @@ pub(super) type Job = Box<dyn FnOnce(&mut Node, Instant, &mut OpenRequests) + Se
 /// What the program tells the node's task.
 pub(super) enum Order {
     Do(Job),
+    /// A command has run here: done also while the bot stops.
+    Finish(RunId, Option<Outcome>),
     /// Send what waits, and stop.
     Stop,
     /// Stop now.
@@ -68,7 +71,7 @@ impl Orders {
     }
 
     /// Has this done after all that was asked for before.
-    pub(super) async fn send(&self, order: Order) -> Result<(), CommunityError> {
+    async fn send(&self, order: Order) -> Result<(), CommunityError> {
         match self.to_node.try_send(order) {
             Ok(()) => Ok(()),
             Err(_) => Err(self.reason().await),
@@ -120,10 +123,6 @@ impl Orders {
         }
     }
 
-    pub(super) fn ending(&self) -> watch::Receiver<Ending> {
-        self.ending.clone()
-    }
-
     /// Waits until the bot has ended.
     pub(super) async fn ended(&self) -> Result<(), CommunityError> {
         let mut ending = self.ending.clone();
@@ -142,6 +141,16 @@ impl Orders {
 }
 
 impl WeakOrders {
+    /// As [`Orders::stop`].
+    pub(super) fn stop(&self) {
+        self.upgrade().iter().for_each(Orders::stop);
+    }
+
+    /// Tells what a command brought, or that its time is over; also when the last handle is gone.
+    pub(super) fn finish(&self, run: RunId, outcome: Option<Outcome>) {
+        let _ = self.to_node.upgrade().map(|to_node| to_node.try_send(Order::Finish(run, outcome)));
+    }
+
     pub(super) fn upgrade(&self) -> Result<Orders, CommunityError> {
         let (to_node, stop) = self.to_node.upgrade().zip(self.stop.upgrade()).ok_or(CommunityError::Stopped)?;
         Ok(Orders { to_node, stop, ending: self.ending.clone() })

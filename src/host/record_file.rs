@@ -25,7 +25,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
-use super::store::{NOTE, RecordStore, StoreError};
+use super::store::{EDITION, NOTE, RecordStore, StoreError, is_newer};
 use crate::node::Record;
 
 #[cfg(test)]
@@ -87,7 +87,12 @@ impl RecordFile {
         let path = file.canonicalize().or_else(|_| std::path::absolute(file));
         let path = path.map_err(|error| RecordFileError::System(file.into(), error))?;
         let lock = lock(&path)?;
-        Ok(Self { journal: Arc::new(Mutex::new(RecordJournal::open(path)?)), _lock: Arc::new(lock) })
+        let mut journal = RecordJournal::open(path)?;
+        match journal.get(&Bytes::from_static(EDITION)) {
+            Ok(Some(edition)) if is_newer(&edition) => Err(RecordFileError::Newer(journal.path)),
+            Ok(_) => Ok(Self { journal: Arc::new(Mutex::new(journal)), _lock: Arc::new(lock) }),
+            Err(error) => Err(RecordFileError::System(journal.path, error)),
+        }
     }
 
     /// Everything that the node stored, for [`Node::restore`](crate::Node::restore).
@@ -408,11 +413,11 @@ fn is_at(file: &File, path: &Path) -> io::Result<bool> {
 }
 
 pub(super) fn make_name_durable(path: &Path) -> io::Result<()> {
-    #[cfg(unix)]
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
-    File::open(folder.unwrap_or(Path::new(".")))?.sync_all()?;
-    #[cfg(not(unix))]
-    let _ = path;
+    // Elsewhere a folder cannot be opened.
+    if cfg!(unix) {
+        let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
+        File::open(folder.unwrap_or(Path::new(".")))?.sync_all()?;
+    }
     Ok(())
 }
 

@@ -11,12 +11,15 @@ use tokio::sync::oneshot;
 
 use super::bans::{BANS, BanWatch};
 use super::clock::wall_clock;
+use super::community::CommunityError;
 use super::driver::{Durability, Then};
 use super::events::{CommunityEvent, Removal, Subscribers};
 use super::merge::LateNews;
 use super::orders::{Order, WeakOrders};
 use super::question::PendingQuestion;
-use crate::commands::{Answer, CallId, CommandEvent, Outcome, Run, Words};
+use crate::commands::{
+    Answer, CallError, CallId, CommandEvent, CommandName, Outcome, Request, Run, RunId, Target, Words,
+};
 use crate::data::store::StoreEvent;
 use crate::data::{DataEvent, ValueHash};
 use crate::heads::HeadEvent;
@@ -26,6 +29,9 @@ use crate::ledger::{Ask, Change, Decision, Header, LedgerEvent, Question, Statem
 use crate::live::PostId;
 use crate::node::{Event, Node, PersistId, PublishError};
 use crate::time::{Instant, UnixMillis};
+
+/// After so long a link whose other end is gone is closed.
+const DEAD_LINK: Duration = Duration::from_secs(45);
 
 /// Runs a command for somebody, with its arguments.
 pub(super) type Handler = Arc<dyn Fn(BotId, Bytes) -> Pin<Box<dyn Future<Output = Outcome> + Send>> + Send + Sync>;
@@ -54,8 +60,11 @@ pub(super) struct OpenRequests {
     values: Vec<(ValueHash, oneshot::Sender<Option<Bytes>>)>,
     /// Posts that wait until links and the disk have room.
     posts: VecDeque<WaitingPost>,
-    /// Posts that are not durable yet.
-    unpublished: usize,
+    posted_at: Option<std::time::Instant>,
+    /// Commands that run here for others.
+    running: usize,
+    /// Why the inviter was not reached, as long as this bot is still dialling it.
+    pub(super) unreached: Option<String>,
     /// Who waits until all is durable that was written by then; nothing for what was not asked of the disk yet.
     written: Vec<(Option<PersistId>, oneshot::Sender<()>)>,
     is_stopping: bool,
@@ -76,7 +85,9 @@ impl OpenRequests {
             calls: BTreeMap::new(),
             values: Vec::new(),
             posts: VecDeque::new(),
-            unpublished: 0,
+            posted_at: None,
+            running: 0,
+            unreached: None,
             written: Vec::new(),
             is_stopping: false,
         }
@@ -88,10 +99,7 @@ impl OpenRequests {
         }
         match node.publish(now, &post.body) {
             Err(PublishError::Busy) => self.keep(post),
-            done => {
-                self.unpublished += usize::from(done.is_ok());
-                let _ = post.reply.send(done);
-            }
+            done => drop(post.reply.send(done)),
         }
     }
 
@@ -107,8 +115,31 @@ impl OpenRequests {
         self.values.push((hash, reply));
     }
 
-    pub(super) fn wait_for_answer(&mut self, call: CallId, reply: oneshot::Sender<CallResult>) {
-        self.calls.insert(call, reply);
+    /// Calls another member; this bot's own handler where there is nobody else to call.
+    pub(super) fn call(
+        &mut self,
+        node: &mut Node,
+        now: Instant,
+        request: Request,
+        reply: oneshot::Sender<CallResult>,
+    ) -> Result<(), CallError> {
+        let (own, Request { target, name, arguments, within, .. }) = (node.id(), request.clone());
+        match node.call(now, request) {
+            Ok(call) => drop(self.calls.insert(call, reply)),
+            Err(CallError::Nobody) if [Target::Any, Target::One(own)].contains(&target) => {
+                let handler = self.handler(node, &name).ok_or(CallError::Nobody)?;
+                tokio::spawn(async move {
+                    let _ = reply.send(match run_apart(handler, own, arguments, within).await {
+                        Some(Outcome::Done(result)) => Ok(result),
+                        Some(Outcome::Failed(words)) => Err(Some(Answer::Failed(words))),
+                        Some(Outcome::Refused(words)) => Err(Some(Answer::Refused(words))),
+                        _ => Err(None),
+                    });
+                });
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
     }
 
     pub(super) fn wait_for_disk(&mut self, reply: oneshot::Sender<()>) {
@@ -119,11 +150,26 @@ impl OpenRequests {
         self.handlers.insert(name.into(), handler);
     }
 
+    /// What runs a command that this bot offers.
+    fn handler(&self, node: &Node, name: &CommandName) -> Option<Handler> {
+        let is_offered = node.commands().offers().any(|(offered, _)| offered == name);
+        self.handlers.get(name.as_str()).filter(|_| is_offered).cloned()
+    }
+
+    /// Whether a post may have gone into links that were dead already.
+    pub(super) fn has_just_posted(&self) -> bool {
+        self.posted_at.is_some_and(|at| at.elapsed() < DEAD_LINK)
+    }
+
     pub(super) fn on_order(&mut self, node: &mut Node, now: Instant, order: Order) -> Then {
         match order {
             // Whoever is late hears how it ended.
             Order::Do(_) if self.is_stopping => {}
             Order::Do(job) => job(node, now, self),
+            Order::Finish(run, outcome) => {
+                self.running -= 1;
+                outcome.into_iter().for_each(|outcome| finish(node, now, &run, outcome));
+            }
             Order::Stop => self.is_stopping = true,
             Order::Quit => return Then::Stop,
         }
@@ -139,16 +185,22 @@ impl OpenRequests {
         for (_, reply) in self.written.extract_if(.., |(write, _)| *write <= writes.durable) {
             let _ = reply.send(());
         }
-        let waits = node.unsent() + node.unsent_values() + self.unpublished + self.posts.len();
+        let waits = node.unsent() + node.unsent_values() + self.running + self.posts.len();
         if self.is_stopping && waits == 0 && writes.is_whole() { Then::Stop } else { Then::GoOn }
     }
 
-    pub(super) fn on_event(&mut self, node: &mut Node, now: Instant, event: Event) {
+    pub(super) fn on_event(&mut self, node: &mut Node, now: Instant, event: Event, cause: Option<std::io::Error>) {
         match event {
             Event::Post { post, .. } => {
                 self.events.push(CommunityEvent::Post { from: post.id().origin, body: post.body() });
             }
-            Event::Published { .. } => self.unpublished -= 1,
+            Event::Published { .. } => self.posted_at = Some(std::time::Instant::now()),
+            Event::Closed { peer: Some(_), reason, .. } if is_dialling(node) && !self.is_stopping => {
+                let why = cause.map_or(reason.to_string(), |cause| cause.to_string());
+                if self.unreached.replace(why.clone()).is_none() {
+                    self.warn(CommunityError::Unreached(why).to_string());
+                }
+            }
             Event::Ready => {
                 for post in core::mem::take(&mut self.posts) {
                     self.publish(node, now, post);
@@ -156,9 +208,10 @@ impl OpenRequests {
             }
             Event::Ledger(event) => self.on_ledger(node, *event),
             Event::Data(event) => self.on_data(node, *event),
-            Event::Command(event) => self.on_command(now, *event),
+            Event::Command(event) => self.on_command(node, now, *event),
             Event::Head(event) => self.on_head(node, &event),
             Event::Joining(state) => {
+                self.unreached.take_if(|_| state != JoinState::Dialling);
                 if state == JoinState::Member {
                     self.late.begin();
                 }
@@ -300,8 +353,11 @@ impl OpenRequests {
         }
     }
 
-    fn on_command(&mut self, now: Instant, event: CommandEvent) {
+    fn on_command(&mut self, node: &mut Node, now: Instant, event: CommandEvent) {
         match event {
+            CommandEvent::Run(run) if self.is_stopping => {
+                finish(node, now, &run.id, Outcome::Refused(Words::new("the bot there is stopping")));
+            }
             CommandEvent::Run(run) => self.run(now, run),
             CommandEvent::Answer { call, answer, .. } if answer.is_last() => {
                 if let Some(reply) = self.calls.remove(&call) {
@@ -316,31 +372,38 @@ impl OpenRequests {
         }
     }
 
-    /// Runs a command in a task of its own: one that panics or never ends harms nobody else.
-    fn run(&self, now: Instant, run: Run) {
+    fn run(&mut self, now: Instant, run: Run) {
         let (orders, handler) = (self.orders.clone(), self.handlers.get(run.name.as_str()).cloned());
         let time = run.until.since(now).max(Duration::from_millis(1));
+        self.running += 1;
         tokio::spawn(async move {
             let outcome = match handler {
-                None => Outcome::Refused(Words::new("the program here does not run it")),
-                Some(handler) => {
-                    let mut task = tokio::spawn(handler(run.id.caller, run.arguments));
-                    match tokio::time::timeout(time, &mut task).await {
-                        Ok(Ok(outcome)) => outcome,
-                        Ok(Err(_)) => Outcome::Failed(Words::new("the program panicked")),
-                        Err(_) => return task.abort(),
-                    }
-                }
+                None => Some(Outcome::Refused(Words::new("the program here does not run it"))),
+                Some(handler) => run_apart(handler, run.id.caller, run.arguments, time).await,
             };
-            let Ok(orders) = orders.upgrade() else { return };
-            let finish = move |node: &mut Node, now, _: &mut Self| {
-                if node.finish(now, &run.id, outcome).is_err() {
-                    let why = Outcome::Failed(Words::new("its result is too long: it has at most 16 KiB"));
-                    // Nothing is running any more if its time is over.
-                    let _ = node.finish(now, &run.id, why);
-                }
-            };
-            let _ = orders.send(Order::Do(Box::new(finish))).await;
+            orders.finish(run.id, outcome);
         });
     }
+}
+
+/// Runs a command in a task of its own: one that panics or never ends harms nobody else. Nothing when its time is over.
+async fn run_apart(handler: Handler, caller: BotId, arguments: Bytes, time: Duration) -> Option<Outcome> {
+    let mut task = tokio::spawn(handler(caller, arguments));
+    let ended = tokio::time::timeout(time, &mut task).await;
+    task.abort();
+    Some(ended.ok()?.unwrap_or_else(|_| Outcome::Failed(Words::new("the program panicked"))))
+}
+
+fn finish(node: &mut Node, now: Instant, run: &RunId, outcome: Outcome) {
+    if node.finish(now, run, outcome).is_err() {
+        let why = Outcome::Failed(Words::new("its result is too long: it has at most 16 KiB"));
+        // Nothing is running any more if its time is over.
+        let _ = node.finish(now, run, why);
+    }
+}
+
+/// Whether this bot is no member, and has not reached its inviter.
+fn is_dialling(node: &Node) -> bool {
+    let is_member = node.ledger().is_some_and(|ledger| ledger.state().get(&node.id()).is_some());
+    !is_member && matches!(node.join_state(), Some(JoinState::Dialling))
 }

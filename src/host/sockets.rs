@@ -4,9 +4,12 @@ use std::io::{Error, ErrorKind, IoSlice, Result};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 use super::address;
 use super::tls::{ByteStream, Tls, wrap};
@@ -15,6 +18,8 @@ use crate::link::Binding;
 /// The kernel's buffer for what is sent: small, so that backpressure is felt soon. What is received keeps the system's own
 /// sizes: a small buffer there is filled by the overhead of many short segments, and the kernel then throws some away.
 const SEND_BUFFER: u32 = 64 * 1024;
+/// How long an address is tried alone before the next one is tried beside it (RFC 8305, section 5).
+const HEAD_START: Duration = Duration::from_millis(250);
 
 /// Listens; accepted sockets inherit the size of the buffer.
 ///
@@ -55,9 +60,10 @@ fn socket_for(address: SocketAddr) -> Result<TcpSocket> {
     Ok(socket)
 }
 
-/// Connects to the first that answers of several addresses with commas between them; names may stand for several more.
+/// Connects to the first that answers of several addresses with commas between them; names may stand for several more. One that says nothing
+/// holds up the next for a moment only.
 async fn connect(addresses: &str) -> Result<TcpStream> {
-    let mut failure = ErrorKind::NotFound.into();
+    let (mut attempts, mut failure) = (JoinSet::new(), ErrorKind::NotFound.into());
     for name in addresses.split(',') {
         let found = match lookup_host(name).await {
             Ok(found) => found,
@@ -67,10 +73,19 @@ async fn connect(addresses: &str) -> Result<TcpStream> {
             }
         };
         for address in found {
-            match socket_for(address)?.connect(address).await {
-                Ok(stream) => return Ok(stream),
-                Err(error) => failure = error,
+            attempts.spawn(async move { socket_for(address)?.connect(address).await });
+            if let Ok(Some(ended)) = timeout(HEAD_START, attempts.join_next()).await {
+                match ended? {
+                    Ok(stream) => return Ok(stream),
+                    Err(error) => failure = error,
+                }
             }
+        }
+    }
+    while let Some(ended) = attempts.join_next().await {
+        match ended? {
+            Ok(stream) => return Ok(stream),
+            Err(error) => failure = error,
         }
     }
     Err(failure)
@@ -95,15 +110,28 @@ pub async fn dial(address: &str, tls: Option<Tls>) -> Result<(Box<dyn ByteStream
 
 /// A TCP stream that does not answer each piece at once with a packet of its own, which costs both ends as much as a post does: the system
 /// acknowledges several together, or with what goes the other way.
-pub(super) struct CalmStream(pub(super) TcpStream);
+pub(super) struct CalmStream {
+    pub(super) tcp: TcpStream,
+    /// When the system was told so.
+    calmed_at: Option<Instant>,
+}
+
+impl CalmStream {
+    /// Linux forgets it in a pause of twice as long.
+    const REMINDER: Duration = Duration::from_millis(20);
+
+    pub(super) fn new(tcp: TcpStream) -> Self {
+        Self { tcp, calmed_at: None }
+    }
+}
 
 impl AsyncRead for CalmStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<Result<()>> {
-        let read = Pin::new(&mut self.0).poll_read(cx, into);
-        #[cfg(target_os = "linux")]
-        if read.is_ready() {
-            // The system forgets it in a pause.
-            let _ = self.0.set_quickack(false);
+        let read = Pin::new(&mut self.tcp).poll_read(cx, into);
+        if read.is_ready() && self.calmed_at.is_none_or(|at| at.elapsed() >= Self::REMINDER) {
+            self.calmed_at = Some(Instant::now());
+            #[cfg(target_os = "linux")]
+            let _ = self.tcp.set_quickack(false);
         }
         read
     }
@@ -111,7 +139,7 @@ impl AsyncRead for CalmStream {
 
 impl AsyncWrite for CalmStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<Result<usize>> {
-        Pin::new(&mut self.0).poll_write(cx, bytes)
+        Pin::new(&mut self.tcp).poll_write(cx, bytes)
     }
 
     fn poll_write_vectored(
@@ -119,18 +147,18 @@ impl AsyncWrite for CalmStream {
         cx: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<Result<usize>> {
-        Pin::new(&mut self.0).poll_write_vectored(cx, parts)
+        Pin::new(&mut self.tcp).poll_write_vectored(cx, parts)
     }
 
     fn is_write_vectored(&self) -> bool {
-        self.0.is_write_vectored()
+        self.tcp.is_write_vectored()
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<()>> {
-        Pin::new(&mut self.0).poll_flush(cx)
+        Pin::new(&mut self.tcp).poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(cx)
+        Pin::new(&mut self.tcp).poll_shutdown(cx)
     }
 }

@@ -10,6 +10,13 @@ use crate::node::Record;
 
 /// How the keys of the host's own notes begin; no record of a node does.
 pub(super) const NOTE: &[u8] = b"host/";
+/// The note that says which edition of records these are.
+pub(super) const EDITION: &[u8] = b"host/edition";
+
+/// Whether a newer version of this program wrote that note.
+pub(super) fn is_newer(edition: &[u8]) -> bool {
+    edition > &[crate::record::FORMAT][..]
+}
 
 /// Why records cannot be kept: the store's own words.
 pub type StoreError = Box<dyn Error + Send + Sync>;

@@ -112,7 +112,7 @@ impl rustls::client::danger::ServerCertVerifier for Unchecked {
 /// Speaks TLS over a stream that this bot opened.
 pub(super) async fn wrap(stream: TcpStream, tls: Option<Tls>) -> io::Result<(Box<dyn ByteStream>, Binding)> {
     stream.set_nodelay(true)?;
-    let stream = CalmStream(stream);
+    let stream = CalmStream::new(stream);
     let Some(tls) = tls else { return Ok((Box::new(stream), Binding::None)) };
     let name = rustls::pki_types::ServerName::try_from("interbot").expect("a valid name");
     let stream = tls.client.connect(name, stream).await.map_err(|error| match tls_error(&error) {

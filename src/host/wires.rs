@@ -102,7 +102,7 @@ impl WireSet {
             if happened.len() >= MAX_INPUTS {
                 break;
             }
-            self.turn = (self.turn + 1) % self.all.len();
+            self.turn = if self.turn + 1 < self.all.len() { self.turn + 1 } else { 0 };
             self.all[self.turn].poll(cx, &mut self.buffer, happened);
         }
         if happened.is_empty() { Poll::Pending } else { Poll::Ready(()) }
@@ -114,9 +114,11 @@ impl Wire {
         if !self.bell.task.will_wake(cx.waker()) {
             self.bell = Bell::new(cx.waker().clone());
         }
-        if !self.bell.has_rung.swap(false, Ordering::AcqRel) && self.to_write.is_empty() {
+        // Most have nothing, and a look costs less than a change.
+        if !self.bell.has_rung.load(Ordering::Acquire) && self.to_write.is_empty() {
             return;
         }
+        self.bell.has_rung.swap(false, Ordering::AcqRel);
         let waker = Waker::from(self.bell.clone());
         let cx = &mut Context::from_waker(&waker);
         let takes_more = loop {
@@ -129,7 +131,9 @@ impl Wire {
         let mut buffer = ReadBuf::new(buffer);
         let read = if self.is_paused { Poll::Pending } else { Pin::new(&mut self.stream).poll_read(cx, &mut buffer) };
         // Nobody rings for what is there already.
-        self.bell.has_rung.fetch_or(self.is_paused || read.is_ready(), Ordering::AcqRel);
+        if self.is_paused || read.is_ready() {
+            self.bell.has_rung.store(true, Ordering::Release);
+        }
         let Poll::Ready(read) = read else {
             // A peer that takes nothing more may have said something before: that comes first.
             if !takes_more {

@@ -108,19 +108,20 @@ async fn records_of_a_newer_version_are_left_alone() {
     let (folder, start) = (place.0.join("ann"), || place.bot("ann").found().start());
     start().await.expect("it founds").stop().await.expect("it runs");
     let records = folder.join("records");
-    let note =
-        |edition| RecordFile::open(&records).map(|file| file.set_note(b"edition", &[edition]).expect("there is room"));
-    note(200).expect("it is closed");
-    let error = start().await.expect_err("it is newer");
-    assert!(matches!(error, StartError::Newer), "{error}");
-    note(1).expect("nobody has it open");
-    start().await.expect("nothing was changed").stop().await.expect("it runs");
-    // The file itself may be newer, too.
-    let mut bytes = std::fs::read(&records).expect("it is closed");
-    bytes[16] = 99;
-    std::fs::write(&records, bytes).expect("there is room");
-    let error = start().await.expect_err("it is newer");
-    assert!(matches!(error, StartError::Records(RecordFileError::Newer(_))), "{error}");
+    let mut newer_file = std::fs::read(&records).expect("it is closed");
+    newer_file[16] = 99;
+    RecordFile::open(&records).expect("it is closed").set_note(b"edition", &[200]).expect("there is room");
+    let newer_records = std::fs::read(&records).expect("it is closed");
+    for bytes in [newer_records, newer_file] {
+        std::fs::write(&records, &bytes).expect("there is room");
+        let error = start().await.expect_err("it is newer");
+        assert!(matches!(error, StartError::Records(RecordFileError::Newer(_))), "{error}");
+        assert!(std::fs::read(&records).is_ok_and(|now| now == bytes));
+    }
+    let mut store = MemoryStore::default();
+    store.put(&[Record { key: "host/edition".into(), value: vec![200].into() }]).expect("there is room");
+    let error = Community::with_store(Identity::from_seed([1; 32]), store).found().start().await;
+    assert!(matches!(error, Err(StartError::Newer)), "{error:?}");
 }
 
 #[test]
@@ -252,4 +253,37 @@ async fn posts_that_nobody_waits_for_do_not_pile_up() {
     // Its node takes 1,024 while the disk is behind.
     let last = ann.post("at last").await.expect("it runs").seq;
     assert!((1_024..1_100).contains(&last), "{last}");
+}
+
+#[tokio::test]
+async fn a_newcomer_that_does_not_reach_its_inviter_says_where_it_tried() {
+    let place = Place::new();
+    // Bound and not listening: nobody else gets this port.
+    let closed = tokio::net::TcpSocket::new_v4().expect("a socket");
+    closed.bind(([127, 0, 0, 1], 0).into()).expect("a free port");
+    let address = closed.local_addr().expect("it is bound").to_string();
+    let ann = place.bot("ann").address(&address).found().start().await.expect("it founds");
+    let line = ann.invite().await.expect("a member invites").to_string();
+    let bob = place.bot("bob").join(line).start().await.expect("it tries");
+    let warning = until(&bob, |event| matches!(event, CommunityEvent::Warning(_))).await;
+    let error =
+        timeout(SOON, bob.invite()).await.expect("it waits no longer").expect_err("it is no member").to_string();
+    assert!(error.starts_with("the inviter is not reached: ") && error.contains(&address), "{error}");
+    assert_eq!(warning, CommunityEvent::Warning(error));
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn an_address_that_says_nothing_does_not_keep_the_next_one_from_being_tried() {
+    // Linux passes over those who come while the queue of a socket is full.
+    let silent = tokio::net::TcpSocket::new_v4().expect("a socket");
+    silent.bind(([127, 0, 0, 1], 0).into()).expect("a free port");
+    let silent = silent.listen(0).expect("it listens");
+    let first = silent.local_addr().expect("it listens");
+    let _queued = tokio::net::TcpStream::connect(first).await.expect("there is room for one");
+    let second = interbot::host::listen(([127, 0, 0, 1], 0).into()).expect("a free port");
+    let addresses = format!("{first},{}", second.local_addr().expect("it listens"));
+    let both = async { tokio::join!(interbot::host::dial(&addresses, None), second.accept()) };
+    let (dialled, accepted) = timeout(SOON, both).await.expect("the second one answers");
+    assert!(dialled.is_ok() && accepted.is_ok());
 }

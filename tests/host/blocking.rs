@@ -52,3 +52,39 @@ fn plain_threads_share_a_post_a_fact_and_a_command() {
         .stop()
         .expect("it runs");
 }
+
+#[test]
+fn handlers_that_hang_are_bounded_and_keep_nobody_from_stopping() {
+    let place = Place::new();
+    let ann = place.bot("ann").found().start_blocking().expect("it founds");
+    let (began, has_begun) = mpsc::channel();
+    let hang = move |_, ()| {
+        let (goes_on, hangs) = mpsc::channel::<()>();
+        began.send(goes_on)?;
+        Ok(hangs.recv()?)
+    };
+    ann.offer("hang", hang).expect("a good name");
+    let mut hanging = Vec::new();
+    for _ in 0..64 {
+        ann.block_on(async |bot| {
+            let bot = bot.clone();
+            tokio::spawn(async move { bot.call::<()>("hang", &()).await });
+        });
+        hanging.push(has_begun.recv_timeout(SOON).expect("it runs"));
+    }
+    let error = ann.call::<()>("hang", &()).expect_err("no more");
+    assert_eq!(error.to_string(), "the call brought no result: too many calls of it are still running");
+    ann.put("facts", "tea", "hot").expect("the disk has threads");
+    // Each of those tasks still has an async handle.
+    drop(ann);
+    Community::open(place.0.join("ann")).share("facts").start_blocking().expect("the folder is free");
+}
+
+#[test]
+fn timers_outlive_a_bot_that_has_stopped() {
+    let place = Place::new();
+    let ann = place.bot("ann").found().start_blocking().expect("it founds");
+    ann.stop().expect("it runs");
+    ann.block_on(async |_| tokio::time::sleep(std::time::Duration::from_millis(50)).await);
+    assert!(matches!(ann.members(), Err(interbot::host::CommunityError::Stopped)));
+}

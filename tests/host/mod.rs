@@ -119,6 +119,16 @@ async fn two_bots_share_a_fact_a_post_and_a_command_and_go_on_after_a_restart() 
     assert_eq!(bob.members().await.expect("it runs").len(), 2);
 }
 
+#[tokio::test]
+async fn a_command_that_only_this_bot_offers_runs_here() {
+    let place = Place::new();
+    let ann = place.bot("ann").found().start().await.expect("it founds");
+    ann.offer("who", |caller, ()| async move { Ok(caller.to_string()) }).await.expect("a good name");
+    assert_eq!(ann.call::<String>("who", &()).await.expect("it is offered"), ann.id().to_string());
+    ann.with(|node, now| node.withdraw_offer(now, "who")).await.expect("it runs");
+    assert!(matches!(ann.call::<String>("who", &()).await, Err(CommunityError::Call(_))));
+}
+
 /// The offer travels with the other bot's card, a moment later.
 async fn call(bot: &Community, numbers: &(u32, u32)) -> Result<u32, CommunityError> {
     let wait = async {

@@ -1,4 +1,4 @@
-//! A program on the bare [`Host`] that stops while its disk still writes.
+//! Programs that stop while something is under way.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::thread;
@@ -71,4 +71,66 @@ async fn a_post_that_waits_for_a_slow_disk_leaves_before_the_bot_stops() {
     timeout(SOON, run).await.expect("the author goes").expect("its records are in memory");
     assert_eq!(heard, [&b"last words"[..]]);
     assert_eq!(author.await.expect("it ends"), (true, 0), "somebody heard it, and nothing is left");
+}
+
+#[tokio::test]
+async fn the_last_post_of_a_program_that_just_ends_arrives() {
+    let place = Place::new();
+    let ann = place.bot("ann").found().start().await.expect("it founds");
+    let bob = place.bot("bob").join(ann.invite().await.expect("a member invites").to_string());
+    let (heard, is_heard) = tokio::sync::oneshot::channel();
+    // As `#[tokio::main]` does it.
+    let program = thread::spawn(move || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+        runtime.block_on(async {
+            let bob = bob.start().await.expect("it joins");
+            joins(&bob).await;
+            bob.post("hello").await.expect("it is taken");
+            is_heard.await.expect("they are linked");
+            bob.post("bye").await.expect("it is taken");
+        });
+    });
+    until(&ann, |event| matches!(event, CommunityEvent::Post { body, .. } if body == "hello")).await;
+    heard.send(()).expect("it waits");
+    until(&ann, |event| matches!(event, CommunityEvent::Post { body, .. } if body == "bye")).await;
+    program.join().expect("it ends");
+}
+
+#[tokio::test]
+async fn a_command_that_runs_is_answered_before_its_bot_stops() {
+    let place = Place::new();
+    let [ann, bob] = two(&place).await;
+    let owner = ann.clone();
+    let add = move |_, (a, b): (u32, u32)| {
+        let owner = owner.clone();
+        async move {
+            assert!(timeout(Duration::from_millis(100), owner.stop()).await.is_err(), "it waits for this");
+            Ok(a + b)
+        }
+    };
+    ann.offer("add", add).await.expect("a good name");
+    assert_eq!(call(&bob, &(2, 3)).await.expect("it ran"), 5);
+    ann.stopped().await.expect("it stops then");
+}
+
+#[tokio::test]
+async fn a_bot_whose_neighbour_has_hung_says_that_its_last_post_may_be_lost() {
+    let place = Place::new();
+    let ann = place.bot("ann").found().start().await.expect("it founds");
+    let bob = place.bot("bob").join(ann.invite().await.expect("a member invites").to_string());
+    let (goes_on, hangs) = std::sync::mpsc::channel::<()>();
+    let (hung, has_hung) = tokio::sync::oneshot::channel();
+    let program = thread::spawn(move || {
+        let bob = bob.start_blocking().expect("it joins");
+        bob.events().find(|event| matches!(event, CommunityEvent::Post { .. }));
+        let hang = move |_: &mut Node, _| hung.send(()).is_ok() && hangs.recv().is_ok();
+        bob.with(hang).expect("it runs");
+    });
+    until(&ann, |event| matches!(event, CommunityEvent::Admitted(_))).await;
+    ann.post("hello").await.expect("it is taken");
+    timeout(SOON, has_hung).await.expect("it comes soon").expect("it hangs");
+    ann.with(|node, now| node.publish(now, b"bye")).await.expect("it runs").expect("it is taken");
+    assert!(matches!(ann.stop().await, Err(CommunityError::Unheard)));
+    drop(goes_on);
+    program.join().expect("it ends");
 }

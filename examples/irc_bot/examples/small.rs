@@ -68,11 +68,11 @@ async fn answer(village: &Community, is_owner: bool, text: &str) -> Outcome<Stri
         ("!relay", _) => village.post(rest.to_owned()).await.map(|_| "sent".into())?,
         ("!invite", _) => village.invite().await?.to_string(),
         ("!vote", _) => {
-            let (name, word) = rest.split_once(' ').ok_or("write !vote QUESTION yes, or no")?;
-            let vote = if word.trim() == "yes" { Vote::Yes } else { Vote::No };
+            let said = rest.trim().split_once(' ').filter(|(_, word)| ["yes", "no"].contains(word));
+            let (name, word) = said.ok_or("write !vote QUESTION yes, or no")?;
             let open = village.questions().await?;
-            open.iter().find(|it| it.name() == name).ok_or("no such question is open")?.vote(vote).await?;
-            "counted".into()
+            let question = open.iter().find(|it| it.name() == name).ok_or("no such question is open")?;
+            question.vote(if word == "yes" { Vote::Yes } else { Vote::No }).await.map(|()| "counted".into())?
         }
         _ => String::new(),
     })

@@ -6,10 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use interbot::host::{
-    BANS, ChatCommands, ChatLine, Community, CommunityBuilder, CommunityError, CommunityEvent, HostMask, Relocation,
-    SpeakingTurn,
+    BANS, ChatCommands, ChatLine, Community, CommunityBuilder, CommunityError, CommunityEvent, HostMask, Mode,
+    Relocation, SpeakingTurn,
 };
-use interbot::protocol::data::Mode;
 use irc::client::prelude::{ChannelExt, ChannelMode, Command, Message, Mode as IrcMode, Response};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};

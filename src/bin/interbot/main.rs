@@ -41,6 +41,9 @@ const COMMANDS: &str =
 struct Cli {
     #[command(subcommand)]
     command: Command,
+    /// Write what the bot does to stderr, from this level up: `warn`, `info`, `debug` or `trace`. No key and no text of a post is in it.
+    #[arg(long, global = true, value_name = "LEVEL", value_parser = ["warn", "info", "debug", "trace"], hide_possible_values = true)]
+    log: Option<String>,
 }
 
 #[derive(Subcommand)]
@@ -255,8 +258,23 @@ impl fmt::Display for CliError {
     }
 }
 
-fn main() -> ExitCode {
-    let result = match Cli::parse().command {
+#[cfg(feature = "logs")]
+fn log(level: &str) -> Result<(), CliError> {
+    use tracing_subscriber::filter::LevelFilter;
+    let level: LevelFilter = level.parse().map_err(|error| CliError::Input(format!("--log: {error}")))?;
+    tracing_subscriber::fmt().with_max_level(level).with_writer(std::io::stderr).init();
+    Ok(())
+}
+
+#[cfg(not(feature = "logs"))]
+fn log(_: &str) -> Result<(), CliError> {
+    let why = "this `interbot` was built without --log: `cargo install --locked --path . --features logs` has it";
+    Err(CliError::Input(why.to_string()))
+}
+
+fn carry_out(cli: Cli) -> Result<(), CliError> {
+    cli.log.as_deref().map_or(Ok(()), log)?;
+    match cli.command {
         Command::Demo(args) => demo::run(&args),
         Command::Keygen { file } => files::keygen(&file).map(|id| println!("{id}")),
         Command::Id { file } => files::read_key(&file).map(|identity| println!("{}", identity.id())),
@@ -280,8 +298,11 @@ fn main() -> ExitCode {
         Command::Verify { file, community } => {
             files::verify(&file, community.as_deref()).map(|told| println!("{told}"))
         }
-    };
-    let Err(refusal) = result else { return ExitCode::SUCCESS };
+    }
+}
+
+fn main() -> ExitCode {
+    let Err(refusal) = carry_out(Cli::parse()) else { return ExitCode::SUCCESS };
     // A closed terminal is no reason to panic.
     let _ = writeln!(std::io::stderr(), "error: {refusal}");
     ExitCode::from(match refusal {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use interbot::crypto::{Pure, Suite};
 use interbot::host::{
     Community, CommunityBuilder, Durability, Host, HostClock, Then, Tls, has_aes, listen, own_address, random_seed,
-    wall_clock,
+    termination, wall_clock,
 };
 use interbot::node::{DialError, PersistId, PublishError, RestoreError};
 use interbot::protocol::ledger::{Founding, Header, Journal, MAX_TEXT, Preset, Rules, StatementId};
@@ -155,6 +155,8 @@ async fn start(args: BotArgs, listens: &ListenArgs, from: CommunitySource) -> Re
     let list = if let CommunitySource::List(members, _) = &from { Some(members.clone()) } else { None };
     let (mut config, records) = configure(from, &identity, &file)?;
     config.aes = has_aes();
+    #[cfg(feature = "logs")]
+    interbot::host::log_to_tracing(&mut config);
     if listens.no_listen {
         config.capabilities = Capabilities::CLIENT_ONLY;
     }
@@ -703,25 +705,14 @@ fn listen_to_owner(commands: &mpsc::Sender<TypedCommand>) -> Result<(), CliError
         use tokio::signal::unix::{SignalKind, signal};
         // A file that may not grow is a full disk, and no reason to die without a word.
         drop(signal(SignalKind::from_raw(SIGXFSZ)));
-        // The terminal was closed; `nohup` is for bots that are to outlive it.
-        let hangup = Some(SignalKind::hangup()).filter(|_| !ignores_hangup());
-        for kind in [SignalKind::terminate()].into_iter().chain(hangup) {
-            let failed = |error| CliError::System(format!("signals cannot be received: {error}"));
-            let (mut stops, commands) = (signal(kind).map_err(failed)?, commands.clone());
-            tokio::spawn(async move {
-                while stops.recv().await.is_some() && commands.send(order(OperatorCommand::Stop)).await.is_ok() {}
-            });
-        }
     }
+    let terminated = termination().map_err(|error| CliError::System(format!("signals cannot be received: {error}")))?;
+    let commands = commands.clone();
+    tokio::spawn(async move {
+        terminated.await;
+        let _ = commands.send(order(OperatorCommand::Stop)).await;
+    });
     Ok(())
-}
-
-/// Whether whoever started this process had it ignore SIGHUP, as Linux tells.
-#[cfg(unix)]
-fn ignores_hangup() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
-    mask.is_some_and(|mask| mask & 1 != 0)
 }
 
 /// The next line that is not empty. The end of a file or a pipe leaves the bot running in the background.

@@ -174,7 +174,7 @@ pub enum CallError {
     #[error("a call takes between a millisecond and a day")]
     Span,
     /// The bot is no other member, there is no other, or none offers the command.
-    #[error("there is nobody to call")]
+    #[error("there is nobody to call: name another member, or wait until one offers the command")]
     Nobody,
     /// As many as can be are waited for.
     #[error("too many calls wait for answers")]

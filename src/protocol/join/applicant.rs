@@ -31,6 +31,7 @@ const JOINING: &[u8] = b"join/applicant";
 
 /// How far a bot has come on its way into the community.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum JoinState {
     /// The inviter is dialled. A bot that was a member stays one until the inviter's history says otherwise.

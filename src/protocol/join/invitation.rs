@@ -49,6 +49,8 @@ const MAX_ADDRESSES: usize = 80;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "serde", serde(try_from = "String", into = "String"))]
 pub struct Invitation {
     community: CommunityId,
     inviter: BotId,
@@ -198,6 +200,20 @@ pub(super) fn line_of(bytes: &[u8]) -> String {
 impl fmt::Display for Invitation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(&line_of(&self.to_bytes()))
+    }
+}
+
+impl From<Invitation> for String {
+    fn from(invitation: Invitation) -> Self {
+        invitation.to_string()
+    }
+}
+
+impl TryFrom<String> for Invitation {
+    type Error = InvitationError;
+
+    fn try_from(line: String) -> Result<Self, InvitationError> {
+        line.parse()
     }
 }
 

@@ -159,7 +159,7 @@ async fn live(
     }
     match end.ended {
         // Nobody was there whom they could have reached.
-        Err(CommunityError::Unsent(_)) if end.relocation.is_some() => {}
+        Err(CommunityError::Unsent(_) | CommunityError::Unheard) if end.relocation.is_some() => {}
         ended => ended.map_err(stopped)?,
     }
     Ok(end.relocation)

@@ -172,7 +172,9 @@ impl From<String> for Problem {
 impl From<CommunityError> for Problem {
     fn from(error: CommunityError) -> Self {
         let code = match error {
-            CommunityError::Stopped | CommunityError::Disk(_) | CommunityError::Unsent(_) => "stopped",
+            CommunityError::Stopped | CommunityError::Disk(_) | CommunityError::Unsent(_) | CommunityError::Unheard => {
+                "stopped"
+            }
             CommunityError::NoValue => "no_value",
             CommunityError::NoResult(_) => "no_result",
             _ => "refused",
