@@ -12,19 +12,23 @@ use tokio::sync::mpsc;
 
 use self::nats::Nats;
 use self::ours::Village;
+use self::parts::{Costs, Parts};
 use crate::report::Report;
 
 /// Who hears each post.
 const OTHERS: usize = 10;
 /// Bytes of a post, and of a value.
 const BODY: usize = 200;
-const ROUNDS: usize = 7;
-/// Posts one at a time in a round, and posts of a burst: a bot of ours says at most 5,000 in ten seconds.
+/// A machine's speed changes from one second to the next: all take turns, and quotients are taken within a round.
+const ROUNDS: usize = 31;
+/// How long a round takes at least: a bot of ours says at most 5,000 posts in ten seconds.
+const ROUND: Duration = Duration::from_millis(1_400);
+/// Posts one at a time in a round, and posts of a burst.
 const POSTS: usize = 60;
 const BURST: usize = 500;
-const PUTS: usize = 30;
-/// A bot of ours runs 40 calls of one caller at once, and then 2 a second.
-const CALLS: usize = 5;
+const PUTS: usize = 10;
+/// A bot of ours runs 2 calls of one caller a second.
+const CALLS: usize = 3;
 /// Nothing takes so long; then something is lost.
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -46,16 +50,23 @@ enum Heard {
     Value,
 }
 
-/// What was measured of one side.
+/// What was measured of one side in a round, in microseconds.
 #[derive(Default)]
 struct Times {
     posts: Vec<f64>,
     /// CPU time of this process, by posts.
-    post_cpu: Vec<f64>,
-    bursts: Vec<f64>,
-    burst_cpu: Vec<f64>,
+    post_cpu: f64,
+    burst: f64,
+    burst_cpu: f64,
     puts: Vec<f64>,
     calls: Vec<f64>,
+}
+
+struct Round {
+    parts: Costs,
+    ours: Times,
+    /// Nothing where there is no server.
+    nats: Option<Times>,
 }
 
 /// CPU time of all threads, in microseconds.
@@ -76,7 +87,13 @@ async fn hear(side: &mut impl Side, what: Heard, times: usize) {
 }
 
 /// One round: each thing so many times.
-async fn measure(side: &mut impl Side, times: &mut Times, round: usize) {
+async fn measure(side: &mut impl Side, round: usize) -> Times {
+    let mut times = Times::default();
+    // Caches are warm for what counts, as for the parts.
+    for _ in 0..POSTS / 4 {
+        side.post(vec![b'w'; BODY]).await;
+        hear(side, Heard::Post, OTHERS).await;
+    }
     let cpu = cpu_micros();
     for _ in 0..POSTS {
         let start = Instant::now();
@@ -84,15 +101,15 @@ async fn measure(side: &mut impl Side, times: &mut Times, round: usize) {
         hear(side, Heard::Post, OTHERS).await;
         times.posts.push(micros(start));
     }
-    times.post_cpu.push((cpu_micros() - cpu) / POSTS as f64);
+    times.post_cpu = (cpu_micros() - cpu) / POSTS as f64;
 
     let (start, cpu) = (Instant::now(), cpu_micros());
     for _ in 0..BURST {
         side.post(vec![b'b'; BODY]).await;
     }
     hear(side, Heard::Post, BURST * OTHERS).await;
-    times.bursts.push(micros(start) / BURST as f64);
-    times.burst_cpu.push((cpu_micros() - cpu) / BURST as f64);
+    times.burst = micros(start) / BURST as f64;
+    times.burst_cpu = (cpu_micros() - cpu) / BURST as f64;
 
     for put in 0..PUTS {
         let start = Instant::now();
@@ -105,6 +122,7 @@ async fn measure(side: &mut impl Side, times: &mut Times, round: usize) {
         assert_eq!(side.call(call).await, call);
         times.calls.push(micros(start));
     }
+    times
 }
 
 /// The value below which so many of a hundred lie.
@@ -142,54 +160,91 @@ impl Drop for Folder {
     }
 }
 
-/// Both hosts in turns, then ours in parts.
+async fn take_turns() -> Vec<Round> {
+    let (mut village, mut nats, mut parts) = (Village::start().await, Nats::start().await, Parts::new().await);
+    let (mut rounds, mut pace) = (Vec::new(), tokio::time::interval(ROUND));
+    for round in 0..=ROUNDS {
+        pace.tick().await;
+        let theirs = match &mut nats {
+            Some(nats) => Some(measure(nats, round).await),
+            None => None,
+        };
+        let ours = measure(&mut village, round).await;
+        rounds.push(Round { ours, nats: theirs, parts: parts.measure().await });
+    }
+    village.stop().await;
+    // The first one warms up.
+    rounds.split_off(1)
+}
+
+/// Both hosts, and ours in parts.
 pub(crate) fn compare() -> Report {
-    // Each thread's runtime is its own, as in a program with nothing else to do.
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     let runtime = runtime.expect("the system has threads");
     // In a task, as bots work: whoever is in `block_on` has a thread of its own, which the system would wake for each copy.
-    let both = runtime.spawn(async {
-        let (mut village, mut nats) = (Village::start().await, Nats::start().await);
-        let (mut ours, mut theirs) = (Times::default(), Times::default());
-        // The first round warms up.
-        for round in 0..=ROUNDS {
-            if round == 1 {
-                (ours, theirs) = (Times::default(), Times::default());
-            }
-            measure(&mut village, &mut ours, round).await;
-            if let Some(nats) = &mut nats {
-                measure(nats, &mut theirs, round).await;
-            }
-        }
-        village.stop().await;
-        (ours, nats.map(|_| theirs))
-    });
-    let (ours, theirs) = runtime.block_on(both).expect("nothing is lost");
+    let rounds = runtime.block_on(runtime.spawn(take_turns())).expect("nothing is lost");
     let mut report = Report::default();
-    if theirs.is_none() {
-        println!("SKIP nats: there is no `nats-server` here; Debian's package has that name");
-    }
-    let kinds = |times: &Times| {
-        [
-            ("host_post_p50", median(&times.posts), Some(2.0)),
-            ("host_post_p99", percentile(&times.posts, 99), None),
-            ("host_burst_post", median(&times.bursts), None),
-            ("host_put_to_get", median(&times.puts), None),
-            ("host_call", median(&times.calls), None),
-        ]
-    };
-    let nats = theirs.as_ref().map(|theirs| kinds(theirs).map(|(_, value, _)| value));
-    for (at, (name, value, bar)) in kinds(&ours).into_iter().enumerate() {
-        if let Some(nats) = nats {
-            report.ratio(format!("{name}_vs_nats"), value / nats[at], bar);
-            report.figure(format!("{name}_nats"), nats[at]);
-        }
-        report.figure(name, value);
-    }
-    let rate = |times: &Times| 1e6 / median(&times.bursts);
-    report.figure("host_posts_per_second", rate(&ours));
-    theirs.iter().for_each(|theirs| report.figure("host_posts_per_second_nats", rate(theirs)));
-    parts::compare(&mut report, &runtime, median(&ours.post_cpu), median(&ours.burst_cpu));
+    report_nats(&mut report, &rounds);
+    report_parts(&mut report, &rounds);
     report.figure("host_put_many_entries_per_second", runtime.block_on(ours::put_many()));
     report
+}
+
+/// The median over the rounds.
+fn usual(rounds: &[Round], value: impl Fn(&Round) -> f64) -> f64 {
+    median(&rounds.iter().map(value).collect::<Vec<_>>())
+}
+
+fn report_nats(report: &mut Report, rounds: &[Round]) {
+    let has_nats = rounds.iter().all(|round| round.nats.is_some());
+    if !has_nats {
+        println!("SKIP nats: there is no `nats-server` here; Debian's package has that name");
+    }
+    let mut add = |name: &str, bar: Option<f64>, value: fn(&Times) -> f64| {
+        let theirs = |round: &Round| round.nats.as_ref().map_or(f64::NAN, value);
+        report.figure(name, usual(rounds, |round| value(&round.ours)));
+        if has_nats {
+            report.figure(format!("{name}_nats"), usual(rounds, theirs));
+            report.ratio(format!("{name}_vs_nats"), usual(rounds, |round| value(&round.ours) / theirs(round)), bar);
+        }
+    };
+    add("host_post_p50", Some(2.0), |times| median(&times.posts));
+    add("host_burst_post", None, |times| times.burst);
+    add("host_put_to_get", None, |times| median(&times.puts));
+    add("host_call", None, |times| median(&times.calls));
+    // One round has too few posts for it.
+    let p99 = |all: Vec<&Times>| percentile(&all.iter().flat_map(|it| it.posts.clone()).collect::<Vec<_>>(), 99);
+    let ours = p99(rounds.iter().map(|round| &round.ours).collect());
+    report.figure("host_post_p99", ours);
+    report.figure("host_posts_per_second", usual(rounds, |round| 1e6 / round.ours.burst));
+    if has_nats {
+        let all: Vec<&Times> = rounds.iter().flat_map(|round| &round.nats).collect();
+        let bursts: Vec<f64> = all.iter().map(|times| times.burst).collect();
+        report.figure("host_posts_per_second_nats", 1e6 / median(&bursts));
+        let theirs = p99(all);
+        report.figure("host_post_p99_nats", theirs);
+        report.ratio("host_post_p99_vs_nats", ours / theirs, None);
+    }
+}
+
+fn report_parts(report: &mut Report, rounds: &[Round]) {
+    let mut ratio = |name: &str, bar, value: fn(&Times, &Costs) -> f64| {
+        report.ratio(name, usual(rounds, |round| value(&round.ours, &round.parts)), bar);
+    };
+    ratio("host_one_post_vs_parts", Some(1.2), |whole, it| whole.post_cpu / (it.node + it.tls + it.sockets));
+    ratio("host_one_post_vs_parts_and_records", None, |whole, it| {
+        whole.post_cpu / (it.node + it.tls + it.sockets + it.records)
+    });
+    // Checks alone may take 0.7 of the time.
+    ratio("host_burst_post_vs_checks", Some(1.0 / 0.7), |whole, it| whole.burst_cpu / it.checks);
+    let mut figure = |name: &str, value: fn(&Round) -> f64| report.figure(name, usual(rounds, value));
+    figure("host_cpu_one_post", |round| round.ours.post_cpu);
+    figure("host_cpu_burst_post", |round| round.ours.burst_cpu);
+    figure("host_cpu_checks", |round| round.parts.checks);
+    figure("host_cpu_node", |round| round.parts.node);
+    figure("host_cpu_tls", |round| round.parts.tls);
+    figure("host_cpu_sockets", |round| round.parts.sockets);
+    figure("host_cpu_records", |round| round.parts.records);
+    figure("host_share_of_checks_one_post", |round| round.parts.checks / round.ours.post_cpu);
+    figure("host_share_of_checks_burst", |round| round.parts.checks / round.ours.burst_cpu);
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use interbot::host::{Community, CommunityEvent, Quota, Rule};
 use tokio::sync::mpsc;
 
-use super::{BODY, Folder, Heard, OTHERS, Side};
+use super::{BODY, Folder, Heard, OTHERS, PATIENCE, Side};
 
 /// Entries of 200 bytes that a bot takes in within a second, signed and durable.
 pub(super) async fn put_many() -> f64 {
@@ -63,8 +63,9 @@ impl Village {
 
     /// Waits until posts reach all, for some time.
     async fn settle(&mut self) {
-        let mut whole = 0;
+        let (began, mut whole) = (Instant::now(), 0);
         while whole < 20 {
+            assert!(began.elapsed() < 2 * PATIENCE, "posts do not reach all bots");
             self.post(b"are you there?".to_vec()).await;
             tokio::time::sleep(Duration::from_millis(250)).await;
             let heard = std::iter::from_fn(|| self.heard.try_recv().ok()).count();

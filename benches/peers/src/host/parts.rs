@@ -16,61 +16,67 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 
-use super::{BODY, Folder, OTHERS, cpu_micros, median};
-use crate::report::Report;
+use super::{BODY, Folder, OTHERS, cpu_micros};
 use crate::timing::cpu_nanos;
 use crate::tls::{Tls, pass};
 
-const ROUNDS: usize = 15;
-const TIMES: usize = 100;
+/// How often each part runs in a round.
+const TIMES: usize = 60;
 
-/// Adds what a post costs in parts, beside what it costs as a whole: one at a time, and in a burst.
-pub(super) fn compare(report: &mut Report, runtime: &tokio::runtime::Runtime, one: f64, burst: f64) {
-    let mut star = Star::new();
-    let posted = || {
+/// CPU time of each part for one post, in microseconds.
+pub(super) struct Costs {
+    /// One signature, and as many checks as there are others.
+    pub(super) checks: f64,
+    pub(super) node: f64,
+    pub(super) tls: f64,
+    pub(super) sockets: f64,
+    pub(super) records: f64,
+}
+
+/// One post's worth of a part.
+type Work = Box<dyn FnMut() + Send>;
+
+/// All parts, ready to take turns with the whole.
+pub(super) struct Parts {
+    checks: Work,
+    star: Star,
+    tls: Work,
+    sockets: Sockets,
+    records: Work,
+}
+
+impl Parts {
+    pub(super) async fn new() -> Self {
+        let mut star = Star::new();
         star.post();
-    };
-    let node = thread_micros(posted);
-    let frame = star.frame;
-    let checks = checks();
-    let tls = tls(frame);
-    let sockets = runtime.block_on(runtime.spawn(sockets(frame))).expect("nothing is lost");
-    let records = records();
-    report.ratio("host_one_post_vs_parts", one / (node + tls + sockets), Some(1.2));
-    report.ratio("host_one_post_vs_parts_and_records", one / (node + tls + sockets + records), None);
-    // Checks alone may take 0.7 of the time.
-    report.ratio("host_burst_post_vs_checks", burst / checks, Some(1.0 / 0.7));
-    let figures = [
-        ("host_cpu_one_post", one),
-        ("host_cpu_burst_post", burst),
-        ("host_cpu_checks", checks),
-        ("host_cpu_node", node),
-        ("host_cpu_tls", tls),
-        ("host_cpu_sockets", sockets),
-        ("host_cpu_records", records),
-    ];
-    figures.into_iter().for_each(|(name, micros)| report.figure(name, micros));
-    report.figure("host_share_of_checks_one_post", checks / one);
-    report.figure("host_share_of_checks_burst", checks / burst);
+        let (tls, sockets) = (tls(star.frame), Sockets::new(star.frame).await);
+        Self { checks: checks(), star, tls, sockets, records: records() }
+    }
+
+    pub(super) async fn measure(&mut self) -> Costs {
+        Costs {
+            records: thread_micros(&mut self.records),
+            tls: thread_micros(&mut self.tls),
+            sockets: self.sockets.micros().await,
+            checks: thread_micros(&mut self.checks),
+            node: thread_micros(|| self.star.post()),
+        }
+    }
 }
 
 /// CPU time of this thread for one run, in microseconds.
 fn thread_micros(mut run: impl FnMut()) -> f64 {
-    let rounds: Vec<f64> = (0..ROUNDS)
-        .map(|_| {
-            let start = cpu_nanos();
-            (0..TIMES).for_each(|_| run());
-            (cpu_nanos() - start) / TIMES as f64 / 1e3
-        })
-        .collect();
-    median(&rounds)
+    // Caches are warm for what counts.
+    (0..TIMES / 4).for_each(|_| run());
+    let start = cpu_nanos();
+    (0..TIMES).for_each(|_| run());
+    (cpu_nanos() - start) / TIMES as f64 / 1e3
 }
 
-/// One signature, and as many checks as there are others.
-fn checks() -> f64 {
+fn checks() -> Work {
     let (identity, mut number) = (Identity::from_seed([1; 32]), 0_u64);
     let signer = identity.signer(&Pure);
-    thread_micros(|| {
+    Box::new(move || {
         number += 1;
         let text = [&number.to_be_bytes()[..], &[b'p'; BODY + 80]].concat();
         let signature = signer.sign(&text);
@@ -161,62 +167,77 @@ impl Star {
 }
 
 /// Sealing, passing on and opening a frame for each of the others.
-fn tls(frame: usize) -> f64 {
+fn tls(frame: usize) -> Work {
     let tls = Tls::with_certificates(ring::default_provider(), ring::kx_group::X25519);
     let (mut client, mut server) = tls.handshake();
     let (text, mut wire, mut read) = (vec![7; frame], Vec::new(), vec![0; frame]);
-    let once = thread_micros(|| {
-        client.writer().write_all(&text).expect("memory takes all bytes");
-        pass(&mut client, &mut server, &mut wire);
-        server.reader().read_exact(&mut read).expect("all of it came");
-    });
-    once * OTHERS as f64
+    Box::new(move || {
+        for _ in 0..OTHERS {
+            client.writer().write_all(&text).expect("memory takes all bytes");
+            pass(&mut client, &mut server, &mut wire);
+            server.reader().read_exact(&mut read).expect("all of it came");
+        }
+    })
 }
 
 /// Writing a frame to each of the others, each of whom says that it has it.
-async fn sockets(frame: usize) -> f64 {
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-    let (tell, mut heard) = mpsc::unbounded_channel();
-    let mut streams = Vec::new();
-    for _ in 0..OTHERS {
-        let stream = TcpStream::connect(listener.local_addr().expect("it listens")).await.expect("it listens");
-        let (mut other, tell) = (listener.accept().await.expect("somebody came").0, tell.clone());
-        stream.set_nodelay(true).expect("a socket");
-        streams.push(stream);
-        tokio::spawn(async move {
-            let mut read = vec![0; frame];
-            while other.read_exact(&mut read).await.is_ok() {
-                let _ = tell.send(());
-            }
-        });
+struct Sockets {
+    streams: Vec<TcpStream>,
+    heard: mpsc::UnboundedReceiver<()>,
+    text: Vec<u8>,
+}
+
+impl Sockets {
+    async fn new(frame: usize) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let (tell, heard) = mpsc::unbounded_channel();
+        let mut streams = Vec::new();
+        for _ in 0..OTHERS {
+            let stream = TcpStream::connect(listener.local_addr().expect("it listens")).await.expect("it listens");
+            let (mut other, tell) = (listener.accept().await.expect("somebody came").0, tell.clone());
+            stream.set_nodelay(true).expect("a socket");
+            streams.push(stream);
+            tokio::spawn(async move {
+                let mut read = vec![0; frame];
+                while other.read_exact(&mut read).await.is_ok() {
+                    let _ = tell.send(());
+                }
+            });
+        }
+        Self { streams, heard, text: vec![7; frame] }
     }
-    let text = vec![7; frame];
-    let mut rounds = Vec::new();
-    for _ in 0..ROUNDS {
+
+    async fn micros(&mut self) -> f64 {
+        self.run(TIMES / 4).await;
         let start = cpu_micros();
-        for _ in 0..TIMES {
-            for stream in &mut streams {
-                stream.write_all(&text).await.expect("somebody reads");
+        self.run(TIMES).await;
+        (cpu_micros() - start) / TIMES as f64
+    }
+
+    async fn run(&mut self, times: usize) {
+        for _ in 0..times {
+            for stream in &mut self.streams {
+                stream.write_all(&self.text).await.expect("somebody reads");
             }
             for _ in 0..OTHERS {
-                heard.recv().await.expect("all of it came");
+                self.heard.recv().await.expect("all of it came");
             }
         }
-        rounds.push((cpu_micros() - start) / TIMES as f64);
     }
-    median(&rounds)
 }
 
 /// The author's counter, and a mark at each of the others.
-fn records() -> f64 {
+fn records() -> Work {
     let folder = Folder::new("parts");
     let mut file = RecordFile::open(&folder.path().join("records")).expect("a new file");
     let mut number = 0_u64;
-    let once = thread_micros(|| {
-        number += 1;
-        let value = [&number.to_be_bytes()[..], &[7; 80]].concat();
-        let record = Record { key: b"posts/counter".to_vec().into(), value: value.into() };
-        file.put(&[record]).expect("there is room");
-    });
-    once * (OTHERS + 1) as f64
+    Box::new(move || {
+        let _stays = &folder;
+        for _ in 0..=OTHERS {
+            number += 1;
+            let value = [&number.to_be_bytes()[..], &[7; 80]].concat();
+            let record = Record { key: b"posts/counter".to_vec().into(), value: value.into() };
+            file.put(&[record]).expect("there is room");
+        }
+    })
 }
