@@ -14,7 +14,8 @@ use crate::time::Instant;
 /// A bot's own logic, to be run beside its node: see [`Network::set_app`] and [`Scenario::test_app`](super::Scenario::test_app).
 ///
 /// Every method has the node at hand, and may do with it what any host may do. What it returns is what the bot says then: in a chat, on a
-/// terminal, wherever people hear it. A real host calls the same methods from its own loop, so the code that was tested is the code that runs.
+/// terminal, wherever people hear it. Call the same methods from a loop of your own, or from the closures of `host::Host::run_with`, and the
+/// code that was tested is the code that runs. The laboratory has no runtime: code that waits for a `host::Community` does not run in it.
 #[expect(unused_variables, reason = "the names are for readers")]
 pub trait App: Any + Send {
     /// The node has just started, for the first time or again: the moment for wishes that it forgets, such as offers of commands.
