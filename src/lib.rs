@@ -143,7 +143,7 @@
 //! | [`neighbours`] | whom to be linked with |
 //! | [`commands`] | what others may run here, once |
 //!
-//! [`protocol::cluster`] stands beside the node: with it many communities make one network, which newcomers enter by themselves.
+//! `src/node/machines/README.md` says how to add one. [`protocol::cluster`] stands beside the node: with it many communities make one network, which newcomers enter by themselves.
 //!
 //! # Features
 //! - `std` (default): standard errors and buffers, and tables for each thread that halve the cost of frequent signers' signatures, 2.7 MB at most;

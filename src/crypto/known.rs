@@ -49,7 +49,9 @@ struct SeenKey {
 
 /// Whether the signature is the key's, or nothing if the key has no comb. The key and R are checked already.
 pub(super) fn verify(key: &[u8; 32], message: &[u8], signature: &[u8; 64]) -> Option<bool> {
-    SEEN.with_borrow_mut(|SeenKeys { base, keys }| {
+    // A thread that is ending has none any more.
+    let verdict = SEEN.try_with(|seen| {
+        let SeenKeys { base, keys } = &mut *seen.borrow_mut();
         keys.resize_with(KEYS, SeenKey::default);
         let comb = keys[usize::from(key[0]) % KEYS].meet(key)?;
         let base = base.get_or_insert_with(|| Comb::new(ED25519_BASEPOINT_POINT));
@@ -57,7 +59,8 @@ pub(super) fn verify(key: &[u8; 32], message: &[u8], signature: &[u8; 64]) -> Op
         let Some(s) = Option::from(Scalar::from_canonical_bytes(*s)) else { return Some(false) };
         let h = Sha512::new().chain_update(r).chain_update(key).chain_update(message).finalize();
         Some(sum([(base, s), (comb, Scalar::from_bytes_mod_order_wide(&h.into()))]).compress().0 == *r)
-    })
+    });
+    verdict.ok()?
 }
 
 impl SeenKey {

@@ -123,6 +123,7 @@ same! {
         namespace: &str, entries: impl IntoIterator<Item = (K, V)>, progress: impl FnMut(usize)
     ) -> usize;
     delete(namespace: &str, key: &str) -> ();
+    synchronised() -> ();
     get(namespace: &str, key: &str) -> Option<Bytes>;
     get_of(member: BotId, namespace: &str, key: &str) -> Option<Bytes>;
     text(namespace: &str, key: &str) -> Option<String>;

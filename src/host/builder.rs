@@ -373,7 +373,7 @@ impl CommunityBuilder {
         }
         let (clock, community) = (HostClock::start(), config.community);
         let node = Node::restore(config, &identity, random_seed(), clock.now(), kept);
-        let mut node = node.map_err(|error| match error {
+        let node = node.map_err(|error| match error {
             RestoreError::OtherCommunity => StartError::OtherCommunity,
             error => error.into(),
         })?;
@@ -392,18 +392,18 @@ impl CommunityBuilder {
         };
         new.extend(luggage.iter().map(TakenValue::to_note));
         store.put(&[forgotten, new.clone()].concat()).map_err(StartError::Store)?;
+        let mut known = Vec::new();
         // Whoever stopped before it knew anybody else finds the others by them.
         for note in notes.iter().filter(|old| new.iter().all(|new| new.key != old.key)).chain(&new) {
             let id = note.key.strip_prefix(INVITER).and_then(|id| BotId::from_bytes(id.try_into().ok()?).ok());
             let addresses = String::from_utf8_lossy(&note.value);
-            for (id, address) in id.into_iter().flat_map(|id| addresses.split(',').map(move |address| (id, address))) {
-                node.introduce(clock.now(), id, address);
-            }
-        }
-        for (id, address) in self.known {
-            node.introduce(clock.now(), id, address);
+            known.extend(addresses.split(',').filter_map(|address| Some((id?, address.to_owned()))));
         }
         let mut host = Host::new(node, clock, Some(Tls::new()), store);
+        for (id, address) in known.into_iter().chain(self.known) {
+            host.node.introduce(clock.now(), id, &address);
+            host.own_addresses.insert(address);
+        }
         host.is_local = listens_at.is_some_and(|at| at.ip().is_loopback());
         Ok(Prepared { id: identity.id(), community, address, listener, host, luggage })
     }

@@ -20,11 +20,12 @@ use super::events::{CommunityEvent, EventQueue};
 use super::orders::Orders;
 use super::question::PendingQuestion;
 use super::relocation::{RelocationError, TakenValue};
-use super::requests::{Handler, WaitingPost};
+use super::requests::{Handler, WaitingPost, is_alone};
 use super::store::RecordStore;
 use super::writer::ValueWriter;
 use crate::commands::{Answer, CallError, CommandName, NameError, Outcome, Request, Target, Which, Who, Words};
 use crate::data::Value;
+use crate::data::replica::SyncState;
 use crate::data::store::WriteError;
 use crate::heads::CardError;
 use crate::identity::{BotId, CommunityId, Identity};
@@ -36,10 +37,10 @@ use crate::time::Instant;
 
 /// How long an invitation lasts.
 const INVITATION: Duration = Duration::from_secs(7 * 24 * 3_600);
-/// How often a newcomer that is to invite looks whether it is a member.
-const LOOK: Duration = Duration::from_millis(200);
-/// How long it waits for an inviter that it does not reach: time for one that is just restarting.
-const REACH: Duration = Duration::from_secs(10);
+/// How often a bot that waits to be a member, or to have all data, looks whether it is so.
+const LOOK: Duration = Duration::from_millis(100);
+/// How long a newcomer that is to invite waits for an inviter that does nothing: time for one that is just restarting.
+const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Why something was not done, and what to do.
 #[derive(Clone, thiserror::Error)]
@@ -64,6 +65,11 @@ pub enum CommunityError {
         "the inviter is not reached: {0}; ask its owner whether it runs, and whether that address leads to it from other networks"
     )]
     Unreached(String),
+    /// A newcomer has reached its inviter, which does not ask the members yet. It goes on waiting.
+    #[error(
+        "the inviter does not speak for this bot yet: the invitation may be used up, or the inviter has another question open; ask its owner"
+    )]
+    NoSponsor,
     /// A post is not taken.
     #[error(transparent)]
     Publish(#[from] PublishError),
@@ -234,21 +240,27 @@ impl Community {
 
     // ---- people ----
 
-    /// Makes a line that lets one newcomer in, for a week. A bot that is on its own way in waits until it is a member.
+    /// Makes a line that lets one newcomer in, for a week. A bot that is on its own way in waits until it is a member: as long as the members take to
+    /// vote on it.
     ///
     /// # Errors
-    /// [`CommunityError::Invite`], [`CommunityError::NoAddress`]; [`CommunityError::Unreached`] after ten seconds.
+    /// [`CommunityError::Invite`], [`CommunityError::NoAddress`]; [`CommunityError::Unreached`] and [`CommunityError::NoSponsor`] after
+    /// ten seconds.
     pub async fn invite(&self) -> Result<Invitation, CommunityError> {
         let address = self.0.address.clone().ok_or(CommunityError::NoAddress)?;
-        let began = tokio::time::Instant::now();
+        let mut moved_at = tokio::time::Instant::now();
         loop {
             // Asked first: it may become a member in between, and is to be asked once more then.
             let way = self.0.orders.ask(|node, _, requests, reply| {
-                drop(reply.send((is_on_its_way(node), requests.unreached.clone())));
+                let waits = matches!(node.join_state(), Some(JoinState::WaitsForSponsor));
+                let stuck = requests.unreached.clone().map(CommunityError::Unreached);
+                drop(reply.send((is_on_its_way(node), stuck.or(waits.then_some(CommunityError::NoSponsor)))));
             });
-            let (is_on_its_way, unreached) = way.await?;
-            if let Some(why) = unreached.filter(|_| began.elapsed() >= REACH) {
-                return Err(CommunityError::Unreached(why));
+            let (is_on_its_way, stuck) = way.await?;
+            match stuck {
+                Some(why) if moved_at.elapsed() >= PATIENCE => return Err(why),
+                Some(_) => {}
+                None => moved_at = tokio::time::Instant::now(),
             }
             let address = address.clone();
             let made = self.0.orders.ask_and_write(move |node, now| node.invite(now, &address, None, INVITATION)).await;
@@ -349,8 +361,8 @@ impl Community {
 
     // ---- posts and data ----
 
-    /// Sends a post to every bot, after those that were asked for before. Waits as long as links or the disk are busy; whoever stops waiting does
-    /// not know whether it was sent.
+    /// Sends a post to every bot, after those that were asked for before. Waits as long as links or the disk are busy, and in the bot's first
+    /// five seconds for its first link; whoever stops waiting does not know whether it was sent. Whether it has left, [`Community::stop`] says.
     ///
     /// # Errors
     /// [`CommunityError::Publish`].
@@ -362,7 +374,8 @@ impl Community {
         Ok(self.0.orders.ask(publish).await??)
     }
 
-    /// Puts a value under a key of a shared namespace, in place of an older one. It is durable then, and the others have it a moment later.
+    /// Puts a value under a key of a shared namespace, in place of an older one. It is durable then. The others have it a moment later,
+    /// or, if this bot ends before, when it runs again.
     ///
     /// # Errors
     /// [`CommunityError::Put`].
@@ -409,7 +422,24 @@ impl Community {
         self.0.orders.ask_and_write(move |node, now| node.delete(now, &namespace, &key)).await
     }
 
-    /// The value under a key, whatever its size; nothing where there is none.
+    /// Waits until another member has confirmed that this bot has all shared data; not at all where there is no other. That takes a moment
+    /// after a start, and as long as all others are away.
+    ///
+    /// # Errors
+    /// [`CommunityError::Stopped`].
+    pub async fn synchronised(&self) -> Result<(), CommunityError> {
+        let is_so = |node: &mut Node, _| {
+            let is_confirmed = |state| matches!(state, SyncState::Synchronised { witnesses } if witnesses > 0);
+            is_alone(node) || node.data_status().is_none_or(|status| is_confirmed(status.state))
+        };
+        while !self.with(is_so).await? {
+            sleep(LOOK).await;
+        }
+        Ok(())
+    }
+
+    /// The value under a key, whatever its size; nothing where there is none. A bot that has just started may not have heard of it yet: see
+    /// [`Community::synchronised`].
     ///
     /// # Errors
     /// [`CommunityError::NoValue`].

@@ -2,7 +2,7 @@
 
 use std::future::pending;
 use std::mem;
-use std::time::{Duration, Instant};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use tokio::task::JoinSet;
@@ -10,6 +10,8 @@ use tokio::task::JoinSet;
 use super::driver::Happened;
 use super::store::{RecordStore, StoreError};
 use crate::node::{PersistId, Record};
+
+const PANICKED: &str = "the store panicked";
 
 /// What the disk is to do.
 pub(super) enum Errand {
@@ -23,15 +25,33 @@ type Done = Result<Vec<Happened>, StoreError>;
 
 /// Works errands off in batches: while one is made durable, the next gathers.
 pub(super) struct DiskWorker {
-    /// Nothing while another thread has it, and after an error: nothing may be written behind what is missing.
-    store: Option<Box<dyn RecordStore>>,
-    away: JoinSet<(Box<dyn RecordStore>, Done)>,
+    /// Shared, and not handed over: a runtime that ends drops a thread's work before it has begun.
+    batch: Arc<Mutex<DiskBatch>>,
+    away: JoinSet<()>,
     errands: Vec<Errand>,
+    /// Nothing may be written behind what is missing.
+    has_failed: bool,
+}
+
+/// The store, with what it is to do or has done.
+struct DiskBatch {
+    store: Box<dyn RecordStore>,
+    errands: Vec<Errand>,
+    done: Option<Done>,
+}
+
+impl DiskBatch {
+    fn work(&mut self) {
+        if !self.errands.is_empty() {
+            self.done = Some(carry_out(&mut *self.store, mem::take(&mut self.errands)));
+        }
+    }
 }
 
 impl DiskWorker {
     pub(super) fn new(store: impl RecordStore) -> Self {
-        Self { store: Some(Box::new(store)), away: JoinSet::new(), errands: Vec::new() }
+        let batch = DiskBatch { store: Box::new(store), errands: Vec::new(), done: None };
+        Self { batch: Arc::new(Mutex::new(batch)), away: JoinSet::new(), errands: Vec::new(), has_failed: false }
     }
 
     pub(super) fn add(&mut self, errand: Errand) {
@@ -40,34 +60,23 @@ impl DiskWorker {
 
     /// Begins what waits, and returns what is done already.
     pub(super) fn work(&mut self) -> Done {
-        if self.errands.is_empty() {
+        if self.errands.is_empty() || self.has_failed || !self.away.is_empty() {
             return Ok(Vec::new());
         }
-        let Some(mut store) = self.store.take() else { return Ok(Vec::new()) };
-        let errands = mem::take(&mut self.errands);
-        if !store.is_quick() {
-            self.away.spawn_blocking(move || {
-                let done = carry_out(&mut *store, errands);
-                (store, done)
-            });
-            return Ok(Vec::new());
+        if self.begin()? {
+            return self.collect();
         }
-        let done = carry_out(&mut *store, errands)?;
-        self.store = Some(store);
-        Ok(done)
+        let batch = self.batch.clone();
+        self.away.spawn_blocking(move || batch.lock().iter_mut().for_each(|batch| batch.work()));
+        Ok(Vec::new())
     }
 
     /// Waits for what another thread does; for ever if there is nothing.
     pub(super) async fn done(&mut self) -> Done {
-        let (store, done) = match self.away.join_next().await {
-            Some(Err(error)) if !error.is_cancelled() => return Err(error.into()),
-            Some(Ok(ended)) => ended,
-            // The runtime stops, and this task with it: the disk is not at fault.
-            _ => return pending().await,
-        };
-        let done = done?;
-        self.store = Some(store);
-        Ok(done)
+        if self.away.join_next().await.is_none() {
+            return pending().await;
+        }
+        self.collect()
     }
 
     /// Waits until all is durable, and returns what was done meanwhile.
@@ -80,23 +89,31 @@ impl DiskWorker {
         Ok(all)
     }
 
-    /// The same in this thread; another one that is at work has so much time.
-    pub(super) fn finish_blocking(&mut self, patience: Duration) -> Done {
-        let (began, mut all) = (Instant::now(), Vec::new());
-        while !self.away.is_empty() && began.elapsed() < patience {
-            let Some(ended) = self.away.try_join_next() else {
-                std::thread::sleep(Duration::from_millis(1));
-                continue;
-            };
-            let (store, done) = ended?;
-            all = done?;
-            self.store = Some(store);
-        }
-        if let Some(mut store) = self.store.take() {
-            all.extend(carry_out(&mut *store, mem::take(&mut self.errands))?);
-            self.store = Some(store);
+    /// The same in this thread.
+    pub(super) fn finish_blocking(&mut self) -> Done {
+        let mut all = self.collect()?;
+        if !self.has_failed {
+            self.begin()?;
+            all.extend(self.collect()?);
         }
         Ok(all)
+    }
+
+    /// Makes a batch of what waits; whether the store is quick.
+    fn begin(&mut self) -> Result<bool, StoreError> {
+        let mut batch = self.batch.lock().map_err(|_| PANICKED)?;
+        batch.errands = mem::take(&mut self.errands);
+        Ok(batch.store.is_quick())
+    }
+
+    /// What the last batch came to. It is done here unless another thread has begun it.
+    fn collect(&mut self) -> Done {
+        let done = self.batch.lock().map_err(|_| PANICKED.into()).and_then(|mut batch| {
+            batch.work();
+            batch.done.take().unwrap_or(Ok(Vec::new()))
+        });
+        self.has_failed |= done.is_err();
+        done
     }
 }
 

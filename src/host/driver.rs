@@ -1,5 +1,6 @@
 //! Drives one node: its sockets, its disk and its timers.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::future::poll_fn;
 use std::io::{Error, ErrorKind};
@@ -78,6 +79,8 @@ pub struct Host {
     pub node: Node,
     /// Whether the owner keeps this bot on this machine, as in tests and demos: then others may say that they are here, too.
     pub is_local: bool,
+    /// Addresses that the owner gave to [`Node::introduce`]: they are dialled as they are, and not as what other members say.
+    pub own_addresses: BTreeSet<String>,
     clock: HostClock,
     tls: Option<Tls>,
     wires: WireSet,
@@ -99,6 +102,7 @@ impl Host {
         Self {
             node,
             is_local: false,
+            own_addresses: BTreeSet::new(),
             clock,
             tls,
             wires: WireSet::default(),
@@ -230,6 +234,8 @@ impl Host {
         &mut self,
         mut on_event: impl FnMut(&mut Node, Instant, Event, Option<Error>) -> Then,
     ) -> Result<bool, StoreError> {
+        // Links that ended earlier say nothing about the last words.
+        while self.closing.try_join_next().is_some() {}
         // What waits for its records, or for room, leaves before the links close.
         let end = tokio::time::Instant::now() + LINGER;
         loop {
@@ -279,7 +285,7 @@ impl Host {
                     self.carry_out(action);
                 }
             }
-            let Ok(mut done) = self.disk.finish_blocking(LINGER) else { return };
+            let Ok(mut done) = self.disk.finish_blocking() else { return };
             let _ = self.wires.poll(&mut cx, &mut done);
             done.retain(|input| matches!(input, Happened::Persisted(_) | Happened::Written(..)));
             if done.is_empty() {
@@ -352,6 +358,7 @@ impl Host {
             Action::Send { link, bytes } => self.wires.send(link, &bytes),
             Action::CloseLink { link } => self.let_go(link),
             Action::Dial { link, address, is_hearsay, .. } => {
+                let is_hearsay = is_hearsay && !self.own_addresses.contains(&address);
                 let (inputs, tls, is_local) = (self.inputs.clone(), self.tls.clone(), self.is_local);
                 tokio::spawn(async move {
                     let opened = async {

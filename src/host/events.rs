@@ -109,6 +109,8 @@ struct Waiting {
     /// How many of them tell of a changed key.
     changes: usize,
     missed: u64,
+    /// Whether the program was just told so: a slow one in a flood would hear nothing else.
+    is_told: bool,
     is_over: bool,
 }
 
@@ -202,7 +204,8 @@ impl EventQueue {
             let news = self.news.notified();
             {
                 let mut waiting = self.lock();
-                if waiting.missed > 0 {
+                waiting.is_told = waiting.missed > 0 && (!waiting.is_told || waiting.events.is_empty());
+                if waiting.is_told {
                     return Some(CommunityEvent::Missed(core::mem::take(&mut waiting.missed)));
                 }
                 let next = waiting.remove(0);
@@ -245,6 +248,16 @@ mod tests {
             }
             assert_eq!(all[..3], [CommunityEvent::Missed(10_000 - kept), CommunityEvent::Admitted(from), other]);
             assert_eq!(all.len() as u64, 3 + kept);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_slow_reader_gets_on_in_a_flood() {
+        let (from, queue) = (Identity::from_seed([1; 32]).id(), EventQueue::default());
+        queue.push(CommunityEvent::Admitted(from));
+        for wanted in [CommunityEvent::Missed(905), CommunityEvent::Admitted(from), CommunityEvent::Missed(9_999)] {
+            (0..5_000).for_each(|_| queue.push(CommunityEvent::Post { from, body: Bytes::new() }));
+            assert_eq!(queue.next().await, Some(wanted));
         }
     }
 }

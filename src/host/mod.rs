@@ -11,7 +11,7 @@
 //! let invitation = std::env::args().nth(1);
 //! let village = Community::open("state").listen("0.0.0.0:7700").share_usual().found_or_join(invitation).start().await?;
 //!
-//! println!("{}", village.invite().await?); // lets the next bot in
+//! println!("{}", village.invite().await?); // lets one more bot in
 //! village.put("all", "tea", "hot").await?;
 //! let tea = village.text("all", "tea").await?;
 //! village.offer("uptime", move |_caller, ()| async move { Ok(started.elapsed().as_secs()) }).await?;
@@ -21,6 +21,7 @@
 //!         println!("{from}: {}", String::from_utf8_lossy(&body));
 //!     }
 //! }
+//! village.stop().await?;
 //! # Ok(()) }
 //! ```
 //!

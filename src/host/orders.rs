@@ -14,6 +14,8 @@ use crate::time::Instant;
 
 /// There may be as many as there are tasks, each of which waits for its answer. If some had to wait for room, others could overtake them.
 const MAX_ORDERS: usize = Semaphore::MAX_PERMITS;
+/// How long posts wait for the first link after a start: as long as a dial may take.
+const FIRST_LINK: Duration = Duration::from_secs(5);
 /// How long a bot that stops tries to bring out what waits.
 const LAST_WORDS: Duration = Duration::from_secs(5);
 
@@ -23,8 +25,8 @@ pub(super) type Job = Box<dyn FnOnce(&mut Node, Instant, &mut OpenRequests) + Se
 /// What the program tells the node's task.
 pub(super) enum Order {
     Do(Job),
-    /// A command has run here: done also while the bot stops.
-    Finish(RunId, Option<Outcome>),
+    /// A command has run here, and perhaps another bot waits for what it brought.
+    Finish(Option<(RunId, Outcome)>),
     /// Send what waits, and stop.
     Stop,
     /// Stop now.
@@ -56,6 +58,7 @@ impl Orders {
         let (to_node, orders) = mpsc::channel(MAX_ORDERS);
         let (stop, is_over) = mpsc::channel(1);
         tokio::spawn(stop_in_time(is_over, to_node.clone()));
+        tokio::spawn(post_in_time(to_node.downgrade()));
         (Self { to_node, stop, ending }, orders)
     }
 
@@ -146,15 +149,22 @@ impl WeakOrders {
         self.upgrade().iter().for_each(Orders::stop);
     }
 
-    /// Tells what a command brought, or that its time is over; also when the last handle is gone.
-    pub(super) fn finish(&self, run: RunId, outcome: Option<Outcome>) {
-        let _ = self.to_node.upgrade().map(|to_node| to_node.try_send(Order::Finish(run, outcome)));
+    /// Tells that a command has run; also when the last handle is gone.
+    pub(super) fn finish(&self, answer: Option<(RunId, Outcome)>) {
+        let _ = self.to_node.upgrade().map(|to_node| to_node.try_send(Order::Finish(answer)));
     }
 
     pub(super) fn upgrade(&self) -> Result<Orders, CommunityError> {
         let (to_node, stop) = self.to_node.upgrade().zip(self.stop.upgrade()).ok_or(CommunityError::Stopped)?;
         Ok(Orders { to_node, stop, ending: self.ending.clone() })
     }
+}
+
+/// Ends the time in which posts wait for the first link.
+async fn post_in_time(to_node: mpsc::WeakSender<Order>) {
+    sleep(FIRST_LINK).await;
+    let publish: Job = Box::new(|node, now, requests| requests.publish_waiting(node, now));
+    let _ = to_node.upgrade().map(|to_node| to_node.try_send(Order::Do(publish)));
 }
 
 /// Passes the word on, and after some time for what waits the last one.

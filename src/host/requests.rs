@@ -18,7 +18,8 @@ use super::merge::LateNews;
 use super::orders::{Order, WeakOrders};
 use super::question::PendingQuestion;
 use crate::commands::{
-    Answer, CallError, CallId, CommandEvent, CommandName, Outcome, Request, Run, RunId, Target, Words,
+    Answer, CallError, CallId, CommandEvent, CommandName, MAX_CALLS, MAX_VALUE, Outcome, Request, Run, RunId, Target,
+    Words,
 };
 use crate::data::store::StoreEvent;
 use crate::data::{DataEvent, ValueHash};
@@ -26,6 +27,7 @@ use crate::heads::HeadEvent;
 use crate::identity::BotId;
 use crate::join::JoinState;
 use crate::ledger::{Ask, Change, Decision, Header, LedgerEvent, Question, StatementId};
+use crate::link::LinkKind;
 use crate::live::PostId;
 use crate::node::{Event, Node, PersistId, PublishError};
 use crate::time::{Instant, UnixMillis};
@@ -60,8 +62,10 @@ pub(super) struct OpenRequests {
     values: Vec<(ValueHash, oneshot::Sender<Option<Bytes>>)>,
     /// Posts that wait until links and the disk have room.
     posts: VecDeque<WaitingPost>,
+    /// The bot has just started, and has no link yet: its posts wait for one, as its program may end with them.
+    is_linking: bool,
     posted_at: Option<std::time::Instant>,
-    /// Commands that run here for others.
+    /// Commands that run here.
     running: usize,
     /// Why the inviter was not reached, as long as this bot is still dialling it.
     pub(super) unreached: Option<String>,
@@ -85,6 +89,7 @@ impl OpenRequests {
             calls: BTreeMap::new(),
             values: Vec::new(),
             posts: VecDeque::new(),
+            is_linking: !is_alone(node),
             posted_at: None,
             running: 0,
             unreached: None,
@@ -94,12 +99,20 @@ impl OpenRequests {
     }
 
     pub(super) fn publish(&mut self, node: &mut Node, now: Instant, post: WaitingPost) {
-        if !self.posts.is_empty() {
+        if self.is_linking || !self.posts.is_empty() {
             return self.keep(post);
         }
         match node.publish(now, &post.body) {
             Err(PublishError::Busy) => self.keep(post),
             done => drop(post.reply.send(done)),
+        }
+    }
+
+    /// Tries those that wait, which wait for no link any more.
+    pub(super) fn publish_waiting(&mut self, node: &mut Node, now: Instant) {
+        self.is_linking = false;
+        for post in core::mem::take(&mut self.posts) {
+            self.publish(node, now, post);
         }
     }
 
@@ -128,6 +141,11 @@ impl OpenRequests {
             Ok(call) => drop(self.calls.insert(call, reply)),
             Err(CallError::Nobody) if [Target::Any, Target::One(own)].contains(&target) => {
                 let handler = self.handler(node, &name).ok_or(CallError::Nobody)?;
+                if self.running >= MAX_CALLS {
+                    return Err(CallError::TooMany);
+                }
+                self.running += 1;
+                let orders = self.orders.clone();
                 tokio::spawn(async move {
                     let _ = reply.send(match run_apart(handler, own, arguments, within).await {
                         Some(Outcome::Done(result)) => Ok(result),
@@ -135,6 +153,7 @@ impl OpenRequests {
                         Some(Outcome::Refused(words)) => Err(Some(Answer::Refused(words))),
                         _ => Err(None),
                     });
+                    orders.finish(None);
                 });
             }
             Err(error) => return Err(error),
@@ -163,14 +182,17 @@ impl OpenRequests {
 
     pub(super) fn on_order(&mut self, node: &mut Node, now: Instant, order: Order) -> Then {
         match order {
-            // Whoever is late hears how it ended.
-            Order::Do(_) if self.is_stopping => {}
+            // Whoever is late hears how it ended. Commands that still run may need the bot.
+            Order::Do(_) if self.is_stopping && self.running == 0 => {}
             Order::Do(job) => job(node, now, self),
-            Order::Finish(run, outcome) => {
+            Order::Finish(answer) => {
                 self.running -= 1;
-                outcome.into_iter().for_each(|outcome| finish(node, now, &run, outcome));
+                answer.into_iter().for_each(|(run, outcome)| finish(node, now, &run, outcome));
             }
-            Order::Stop => self.is_stopping = true,
+            Order::Stop => {
+                self.is_stopping = true;
+                self.publish_waiting(node, now);
+            }
             Order::Quit => return Then::Stop,
         }
         Then::GoOn
@@ -201,11 +223,8 @@ impl OpenRequests {
                     self.warn(CommunityError::Unreached(why).to_string());
                 }
             }
-            Event::Ready => {
-                for post in core::mem::take(&mut self.posts) {
-                    self.publish(node, now, post);
-                }
-            }
+            Event::Ready => self.publish_waiting(node, now),
+            Event::LinkUp { kind: LinkKind::Member, .. } if self.is_linking => self.publish_waiting(node, now),
             Event::Ledger(event) => self.on_ledger(node, *event),
             Event::Data(event) => self.on_data(node, *event),
             Event::Command(event) => self.on_command(node, now, *event),
@@ -381,7 +400,7 @@ impl OpenRequests {
                 None => Some(Outcome::Refused(Words::new("the program here does not run it"))),
                 Some(handler) => run_apart(handler, run.id.caller, run.arguments, time).await,
             };
-            orders.finish(run.id, outcome);
+            orders.finish(outcome.map(|outcome| (run.id, outcome)));
         });
     }
 }
@@ -391,15 +410,25 @@ async fn run_apart(handler: Handler, caller: BotId, arguments: Bytes, time: Dura
     let mut task = tokio::spawn(handler(caller, arguments));
     let ended = tokio::time::timeout(time, &mut task).await;
     task.abort();
-    Some(ended.ok()?.unwrap_or_else(|_| Outcome::Failed(Words::new("the program panicked"))))
+    let failed = |why| Outcome::Failed(Words::new(why));
+    Some(match ended.ok()? {
+        Ok(Outcome::Done(result)) if result.len() > MAX_VALUE => {
+            failed("its result is too long: it has at most 16 KiB")
+        }
+        Ok(outcome) => outcome,
+        Err(_) => failed("the program panicked"),
+    })
 }
 
 fn finish(node: &mut Node, now: Instant, run: &RunId, outcome: Outcome) {
-    if node.finish(now, run, outcome).is_err() {
-        let why = Outcome::Failed(Words::new("its result is too long: it has at most 16 KiB"));
-        // Nothing is running any more if its time is over.
-        let _ = node.finish(now, run, why);
-    }
+    // Nothing is running any more if its time is over.
+    let _ = node.finish(now, run, outcome);
+}
+
+/// Whether there is nobody else, and this bot is on its way to nobody.
+pub(super) fn is_alone(node: &Node) -> bool {
+    let is_joining = node.join_state().is_some_and(|state| state != JoinState::Member);
+    !is_joining && node.heads().members().iter().all(|member| *member == node.id())
 }
 
 /// Whether this bot is no member, and has not reached its inviter.

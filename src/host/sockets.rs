@@ -60,35 +60,22 @@ fn socket_for(address: SocketAddr) -> Result<TcpSocket> {
     Ok(socket)
 }
 
-/// Connects to the first that answers of several addresses with commas between them; names may stand for several more. One that says nothing
-/// holds up the next for a moment only.
-async fn connect(addresses: &str) -> Result<TcpStream> {
-    let (mut attempts, mut failure) = (JoinSet::new(), ErrorKind::NotFound.into());
-    for name in addresses.split(',') {
-        let found = match lookup_host(name).await {
-            Ok(found) => found,
-            Err(error) => {
-                failure = error;
-                continue;
-            }
-        };
-        for address in found {
-            attempts.spawn(async move { socket_for(address)?.connect(address).await });
-            if let Ok(Some(ended)) = timeout(HEAD_START, attempts.join_next()).await {
-                match ended? {
-                    Ok(stream) => return Ok(stream),
-                    Err(error) => failure = error,
-                }
-            }
+/// What the first of these attempts brings that succeeds. Each begins when the one before has failed, or has had its head start.
+async fn first<T: Send + 'static>(
+    attempts: impl Iterator<Item = impl Future<Output = Result<T>> + Send + 'static>,
+) -> Result<T> {
+    let (mut attempts, mut begun, mut failure) = (attempts.fuse(), JoinSet::new(), ErrorKind::NotFound.into());
+    loop {
+        attempts.next().into_iter().for_each(|attempt| drop(begun.spawn(attempt)));
+        match timeout(HEAD_START, begun.join_next()).await {
+            Ok(Some(ended)) => match ended? {
+                Ok(done) => return Ok(done),
+                Err(error) => failure = error,
+            },
+            Ok(None) => return Err(failure),
+            Err(_) => {}
         }
     }
-    while let Some(ended) = attempts.join_next().await {
-        match ended? {
-            Ok(stream) => return Ok(stream),
-            Err(error) => failure = error,
-        }
-    }
-    Err(failure)
 }
 
 /// Connects to where another member says: to one address at most.
@@ -100,12 +87,17 @@ pub(super) async fn connect_by_hearsay(address: &str, is_local: bool) -> Result<
     socket_for(found)?.connect(found).await
 }
 
-/// Opens a stream to an address, with TLS or bare.
+/// Opens a stream, with TLS or bare, to the first that answers of several addresses with commas between them; names may stand for several more.
 ///
 /// # Errors
 /// Nobody answers there, or somebody else does.
-pub async fn dial(address: &str, tls: Option<Tls>) -> Result<(Box<dyn ByteStream>, Binding)> {
-    wrap(connect(address).await?, tls).await
+pub async fn dial(addresses: &str, tls: Option<Tls>) -> Result<(Box<dyn ByteStream>, Binding)> {
+    let open = |address: SocketAddr, tls| async move { wrap(socket_for(address)?.connect(address).await?, tls).await };
+    let names: Vec<(String, Option<Tls>)> = addresses.split(',').map(|name| (name.into(), tls.clone())).collect();
+    first(names.into_iter().map(|(name, tls)| async move {
+        first(lookup_host(name).await?.map(|address| open(address, tls.clone()))).await
+    }))
+    .await
 }
 
 /// A TCP stream that does not answer each piece at once with a packet of its own, which costs both ends as much as a post does: the system

@@ -2,6 +2,7 @@
 
 use std::future::pending;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll, Waker};
 
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
@@ -65,7 +66,9 @@ async fn run(
 }
 
 pub(super) fn stop_on_signals(orders: WeakOrders) {
-    let terminated = termination();
+    let (terminated, mut interrupted) = (termination(), Box::pin(tokio::signal::ctrl_c()));
+    // It listens only from its first poll on, and the task may begin late.
+    let early = interrupted.as_mut().poll(&mut Context::from_waker(Waker::noop()));
     tokio::spawn(async move {
         let terminated = async {
             match terminated {
@@ -75,7 +78,7 @@ pub(super) fn stop_on_signals(orders: WeakOrders) {
             }
         };
         tokio::select! {
-            Ok(()) = tokio::signal::ctrl_c() => {}
+            Ok(()) = async { if let Poll::Ready(early) = early { early } else { interrupted.await } } => {}
             () = terminated => {}
         }
         orders.stop();

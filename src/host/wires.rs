@@ -1,5 +1,6 @@
 //! The streams of a bot's links. The node's own task reads and writes all of them: nothing wakes another thread on its way.
 
+use std::io::ErrorKind;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -158,7 +159,7 @@ impl Wire {
             let part = &self.to_write[..self.to_write.len().min(PART)];
             self.unflushed = ready!(Pin::new(&mut self.stream).poll_write(cx, part))?;
             if self.unflushed == 0 {
-                return Poll::Ready(Err(std::io::ErrorKind::WriteZero.into()));
+                return Poll::Ready(Err(ErrorKind::WriteZero.into()));
             }
             self.to_write.advance(self.unflushed);
         }
@@ -176,7 +177,9 @@ impl Wire {
         };
         let mut nowhere = sink();
         let both = async { tokio::join!(write, copy(&mut from, &mut nowhere)) };
-        timeout(LINGER, both).await.is_ok()
+        // One that ends without TLS's last word has read all; one that resets has not.
+        let is_closed = |read: std::io::Result<u64>| read.err().is_none_or(|it| it.kind() == ErrorKind::UnexpectedEof);
+        timeout(LINGER, both).await.is_ok_and(|(_, read)| is_closed(read))
     }
 }
 

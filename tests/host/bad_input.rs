@@ -272,18 +272,28 @@ async fn a_newcomer_that_does_not_reach_its_inviter_says_where_it_tried() {
     assert_eq!(warning, CommunityEvent::Warning(error));
 }
 
-#[cfg(target_os = "linux")]
 #[tokio::test]
 async fn an_address_that_says_nothing_does_not_keep_the_next_one_from_being_tried() {
-    // Linux passes over those who come while the queue of a socket is full.
-    let silent = tokio::net::TcpSocket::new_v4().expect("a socket");
-    silent.bind(([127, 0, 0, 1], 0).into()).expect("a free port");
-    let silent = silent.listen(0).expect("it listens");
-    let first = silent.local_addr().expect("it listens");
-    let _queued = tokio::net::TcpStream::connect(first).await.expect("there is room for one");
-    let second = interbot::host::listen(([127, 0, 0, 1], 0).into()).expect("a free port");
-    let addresses = format!("{first},{}", second.local_addr().expect("it listens"));
-    let both = async { tokio::join!(interbot::host::dial(&addresses, None), second.accept()) };
-    let (dialled, accepted) = timeout(SOON, both).await.expect("the second one answers");
-    assert!(dialled.is_ok() && accepted.is_ok());
+    let place = Place::new();
+    let ann = place.bot("ann").found().start().await.expect("it founds");
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let addresses = format!("{},{}", silent.local_addr().expect("it listens"), ann.address().expect("it listens"));
+    let dialled = timeout(SOON, interbot::host::dial(&addresses, Some(interbot::host::Tls::new()))).await;
+    assert!(dialled.expect("the second one answers").is_ok());
+}
+
+#[tokio::test]
+async fn whoever_comes_second_with_one_invitation_is_told_why_nothing_happens() {
+    let place = Place::new();
+    let ann = place.bot("ann").found().start().await.expect("it founds");
+    ann.put("facts", "tea", "hot").await.expect("there is room");
+    let line = ann.invite().await.expect("a member invites").to_string();
+    let bob = place.bot("bob").join(&line).start().await.expect("it joins");
+    timeout(SOON, bob.synchronised()).await.expect("it comes in").expect("it runs");
+    assert_eq!(bob.text("facts", "tea").await.expect("it runs").as_deref(), Some("hot"));
+    let cleo = place.bot("cleo").join(line).start().await.expect("it tries");
+    // A post does not wait for ever for a link.
+    let (invited, posted) =
+        timeout(SOON, async { tokio::join!(cleo.invite(), cleo.post("hello")) }).await.expect("they end");
+    assert!(matches!(invited, Err(CommunityError::NoSponsor)) && posted.is_ok(), "{invited:?} {posted:?}");
 }

@@ -125,6 +125,13 @@ async fn a_command_that_only_this_bot_offers_runs_here() {
     let ann = place.bot("ann").found().start().await.expect("it founds");
     ann.offer("who", |caller, ()| async move { Ok(caller.to_string()) }).await.expect("a good name");
     assert_eq!(ann.call::<String>("who", &()).await.expect("it is offered"), ann.id().to_string());
+    ann.offer("long", |_, ()| async { Ok("x".repeat(20_000)) }).await.expect("a good name");
+    assert!(ann.call::<String>("long", &()).await.is_err_and(|error| error.to_string().contains("at most 16 KiB")));
+    ann.offer("hang", |_, ()| std::future::pending::<Result<(), _>>()).await.expect("a good name");
+    for _ in 0..256 {
+        let _ = timeout(Duration::from_millis(1), ann.call::<()>("hang", &())).await;
+    }
+    assert!(ann.call::<()>("hang", &()).await.is_err_and(|error| error.to_string().contains("too many calls")));
     ann.with(|node, now| node.withdraw_offer(now, "who")).await.expect("it runs");
     assert!(matches!(ann.call::<String>("who", &()).await, Err(CommunityError::Call(_))));
 }

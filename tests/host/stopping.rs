@@ -77,23 +77,21 @@ async fn a_post_that_waits_for_a_slow_disk_leaves_before_the_bot_stops() {
 async fn the_last_post_of_a_program_that_just_ends_arrives() {
     let place = Place::new();
     let ann = place.bot("ann").found().start().await.expect("it founds");
-    let bob = place.bot("bob").join(ann.invite().await.expect("a member invites").to_string());
-    let (heard, is_heard) = tokio::sync::oneshot::channel();
-    // As `#[tokio::main]` does it.
-    let program = thread::spawn(move || {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-        runtime.block_on(async {
-            let bob = bob.start().await.expect("it joins");
-            joins(&bob).await;
-            bob.post("hello").await.expect("it is taken");
-            is_heard.await.expect("they are linked");
-            bob.post("bye").await.expect("it is taken");
+    let line = ann.invite().await.expect("a member invites").to_string();
+    // As a newcomer, and as a member that starts again.
+    let (seed, store) = (random_seed(), MemoryStore::default());
+    for text in ["hello", "again", "and again", "bye"] {
+        // It takes no links, so it has to believe the invitation's address also after a restart.
+        let bob = Community::with_store(Identity::from_seed(seed), SlowStore(store.clone())).share("facts");
+        let bob = if text == "hello" { bob.join(&line) } else { bob };
+        // As `#[tokio::main]` does it.
+        let program = thread::spawn(move || {
+            let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+            runtime.block_on(async { bob.start().await.expect("it starts").post(text).await.expect("it is taken") });
         });
-    });
-    until(&ann, |event| matches!(event, CommunityEvent::Post { body, .. } if body == "hello")).await;
-    heard.send(()).expect("it waits");
-    until(&ann, |event| matches!(event, CommunityEvent::Post { body, .. } if body == "bye")).await;
-    program.join().expect("it ends");
+        until(&ann, |event| matches!(event, CommunityEvent::Post { body, .. } if body == text)).await;
+        program.join().expect("it ends");
+    }
 }
 
 #[tokio::test]
@@ -105,6 +103,7 @@ async fn a_command_that_runs_is_answered_before_its_bot_stops() {
         let owner = owner.clone();
         async move {
             assert!(timeout(Duration::from_millis(100), owner.stop()).await.is_err(), "it waits for this");
+            owner.put("facts", "sum", "asked for").await?;
             Ok(a + b)
         }
     };

@@ -10,7 +10,6 @@ use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use interbot::host::{Community, CommunityError, USUAL_QUOTA, wall_clock};
 use interbot::protocol::data::Value as Said;
-use interbot::protocol::data::replica::SyncState;
 use serde_json::Value;
 
 use crate::{CliError, data};
@@ -60,7 +59,7 @@ pub(crate) async fn run(args: ImportArgs) -> Result<(), CliError> {
     }
     let village = builder.start().await?;
     let written = write(&village, &args.namespace, entries).await;
-    let is_shared = share(&village).await;
+    let is_shared = matches!(tokio::time::timeout(SHARE, village.synchronised()).await, Ok(Ok(())));
     let ended = village.stop().await;
     let (new, old) =
         written.map_err(|error| CliError::System(format!("{error}; then run the same again: it goes on here")))?;
@@ -70,23 +69,6 @@ pub(crate) async fn run(args: ImportArgs) -> Result<(), CliError> {
         println!("nobody else was reached: the others get them when the bot runs again");
     }
     Ok(())
-}
-
-/// Waits for a while until others have the same; whether they have, if there are any.
-async fn share(village: &Community) -> bool {
-    let began = Instant::now();
-    while began.elapsed() < SHARE {
-        let is_shared = village.with(|node, _| {
-            let is_confirmed = |state| matches!(state, SyncState::Synchronised { witnesses } if witnesses > 0);
-            node.heads().members().len() < 2 || node.data_status().is_some_and(|status| is_confirmed(status.state))
-        });
-        match is_shared.await {
-            Ok(false) => tokio::time::sleep(Duration::from_millis(100)).await,
-            Ok(true) => return true,
-            Err(_) => return false,
-        }
-    }
-    false
 }
 
 fn read(file: &Path) -> Result<Entries, CliError> {
