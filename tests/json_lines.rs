@@ -480,7 +480,7 @@ fn a_bot_logs_what_it_does_and_not_what_it_says() {
     let place = Place::new("logs");
     for (name, json, typed) in [
         ("ann", true, r#"{"method":"put","namespace":"all","key":"tea","text":"secret"}"#),
-        ("bob", false, "put all tea secret\nquit"),
+        ("bob", false, "put all/tea secret\nquit"),
     ] {
         let mut command = place.interbot(&["found", "--log", "debug", "--folder", name, "--listen", "127.0.0.1:0"]);
         command.args(json.then_some("--json")).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());

@@ -276,8 +276,14 @@ impl Host {
         }
     }
 
-    /// Does what can be done without a runtime: records are written, and the links get what they take at once.
-    pub(super) fn flush(&mut self) {
+    /// Stops as far as that goes without a runtime: records are written, and the links get what they take at once.
+    pub(super) fn stop_at_once(&mut self) {
+        self.flush();
+        self.node.shut_down(self.clock.now());
+        self.flush();
+    }
+
+    fn flush(&mut self) {
         let mut cx = Context::from_waker(Waker::noop());
         loop {
             while let Output::Do(action) = self.node.poll() {

@@ -26,12 +26,15 @@ pub(super) fn spawn_run(
 }
 
 /// A runtime that ends drops its tasks wherever they wait, as after a `main` whose last line posts.
-struct RunningHost<'a>(&'a mut Host);
+struct RunningHost<'a> {
+    host: &'a mut Host,
+    has_ended: bool,
+}
 
 impl Drop for RunningHost<'_> {
     fn drop(&mut self) {
-        if !std::thread::panicking() {
-            self.0.flush();
+        if !self.has_ended && !std::thread::panicking() {
+            self.host.stop_at_once();
         }
     }
 }
@@ -53,7 +56,10 @@ async fn run(
     };
     let on_order = |node: &mut Node, now, order| locked().on_order(node, now, order);
     let on_idle = |node: &Node, writes| locked().on_idle(node, writes);
-    let ended = RunningHost(&mut host).0.run_with(listener, orders, on_event, on_order, on_idle).await;
+    let mut running = RunningHost { host: &mut host, has_ended: false };
+    let ended = running.host.run_with(listener, orders, on_event, on_order, on_idle).await;
+    running.has_ended = true;
+    drop(running);
     let lost = host.close().await.unsent();
     let has_just_posted = locked().has_just_posted();
     drop(requests);

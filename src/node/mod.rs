@@ -95,11 +95,14 @@ impl Node {
         self.settle(now);
     }
 
-    /// Closes all links with `going away`, and dials nobody any more. The next start needs only what was stored by then.
+    /// Sends own posts that nobody has asked for yet, closes all links with `going away`, and dials nobody any more. The next start needs only
+    /// what was stored by then.
     pub fn shut_down(&mut self, now: Instant) {
         let now = self.enter(now, |_| Input::ShutDown);
         self.work.is_ending = true;
         self.links.targets.clear();
+        self.machines.live.hand_over();
+        self.drain(now);
         // It would look for others; whom it knows is for the next start.
         if let Some((key, value)) = self.machines.neighbours.take().and_then(|neighbours| neighbours.into_record()) {
             self.persist(key, value);

@@ -374,6 +374,14 @@ impl Live {
         id
     }
 
+    /// Sends the own posts of which neighbours have only heard the names: this bot will be gone when they ask.
+    pub fn hand_over(&mut self) {
+        if !self.ways.is_empty() {
+            let names: Vec<LiveName> = self.own_posts.unsent().map(|post| self.feeds.name_of_own(post)).collect();
+            self.spread.give(&names);
+        }
+    }
+
     /// Signs a letter and sends it off; it may get lost.
     pub fn write_letter(&mut self, now: Instant, to: Option<BotId>, body: &[u8], heads: &Heads) {
         let HeadVersion { boot, seq } = heads.version();
@@ -405,7 +413,7 @@ impl Live {
     /// How many own posts no link has carried yet.
     #[must_use]
     pub fn unsent(&self) -> usize {
-        self.own_posts.unsent()
+        self.own_posts.unsent().len()
     }
 
     /// When this bot, which said as much as it may, can go on. Others count in spans of their own, of which each meets two of

@@ -59,7 +59,7 @@ impl OwnPosts {
         (self.unwritten.len(), self.unwritten_bytes)
     }
 
-    pub(super) fn unsent(&self) -> usize {
-        self.unsent.len()
+    pub(super) fn unsent(&self) -> impl ExactSizeIterator<Item = &Post> {
+        self.unsent.values().map(|(_, post)| post)
     }
 }

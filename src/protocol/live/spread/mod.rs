@@ -258,6 +258,12 @@ impl Spread {
         }
     }
 
+    /// Gives these live messages to all who do not have them, as if they had asked.
+    pub fn give(&mut self, names: &[LiveName]) {
+        let links: Vec<(usize, LinkId)> = self.links.iter().map(|(place, link)| (place, link.id)).collect();
+        links.into_iter().for_each(|(place, id)| self.answer(place, id, names));
+    }
+
     /// Takes note of a live message that is not to spread: nobody is asked for it again, and nobody gets it from here.
     pub fn ignore(&mut self, now: Instant, name: LiveName) {
         self.tell_time(now);
