@@ -167,7 +167,7 @@ pub(super) struct Inner {
 /// One bot in its community. Clones are the same bot; it stops cleanly when the last of them is dropped.
 ///
 /// A program that is about to end waits for [`Community::stop`], which says whether all was sent. Otherwise its runtime ends first: records are
-/// still written then, and posts are handed to the links that are open, as far as these take them at once.
+/// still written then, and the last posts are handed to the links that are open: 32 KiB or so, and nobody is told of what is lost.
 #[derive(Clone)]
 pub struct Community(pub(super) Arc<Inner>);
 

@@ -395,12 +395,12 @@ impl Host {
 
     /// Lets the stream end by itself, beside the node.
     fn let_go(&mut self, link: LinkId) {
-        // Those that have ended leave no trace.
-        while self.closing.try_join_next().is_some() {}
         self.wires.remove(link).into_iter().for_each(|wire| drop(self.closing.spawn(wire.close())));
     }
 
     fn start_wire(&mut self, link: LinkId, stream: Box<dyn ByteStream>) {
+        // Those that have ended leave no trace.
+        while self.closing.try_join_next().is_some() {}
         self.wires.add(link, stream, self.tls.is_none());
     }
 }

@@ -74,9 +74,13 @@ impl WireSet {
         self.all.push(Wire { link, bell, stream, to_write, unflushed, is_paused, may_be_tls });
     }
 
+    /// Takes a stream out, once it has what it takes at once.
     pub(super) fn remove(&mut self, link: LinkId) -> Option<Wire> {
         let at = self.all.iter().position(|wire| wire.link == link)?;
-        Some(self.all.swap_remove(at))
+        let mut wire = self.all.swap_remove(at);
+        // The task that closes it may never run.
+        while let Poll::Ready(Ok(_)) = wire.poll_write(&mut Context::from_waker(Waker::noop())) {}
+        Some(wire)
     }
 
     pub(super) fn send(&mut self, link: LinkId, bytes: &[u8]) {

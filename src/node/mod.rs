@@ -95,7 +95,7 @@ impl Node {
         self.settle(now);
     }
 
-    /// Sends own posts that nobody has asked for yet, closes all links with `going away`, and dials nobody any more. The next start needs only
+    /// Sends own posts that nobody has asked for yet, as far as the links' windows have room; closes all links with `going away`, and dials nobody any more. The next start needs only
     /// what was stored by then.
     pub fn shut_down(&mut self, now: Instant) {
         let now = self.enter(now, |_| Input::ShutDown);

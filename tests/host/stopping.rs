@@ -87,7 +87,13 @@ async fn the_last_post_of_a_program_that_just_ends_arrives() {
         // As `#[tokio::main]` does it.
         let program = thread::spawn(move || {
             let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-            runtime.block_on(async { bob.start().await.expect("it starts").post(text).await.expect("it is taken") });
+            runtime.block_on(async {
+                let bob = bob.start().await.expect("it starts");
+                if text == "hello" {
+                    bob.synchronised().await.expect("it is let in");
+                }
+                bob.post(text).await.expect("it is taken");
+            });
         });
         until(&ann, |event| matches!(event, CommunityEvent::Post { body, .. } if body == text)).await;
         program.join().expect("it ends");

@@ -87,7 +87,7 @@ pub async fn run(settings: Settings) -> Result<(), Box<dyn Error>> {
             Some(relocation) = relocations.recv() => {
                 match bot.village.stop().await {
                     // Nobody was there whom they could have reached.
-                    Ok(()) | Err(CommunityError::Unsent(_)) => {}
+                    Ok(()) | Err(CommunityError::Unsent(_) | CommunityError::Unheard) => {}
                     Err(error) => return Err(error.into()),
                 }
                 bot.village = builder(&bot.settings).relocate(relocation).start().await?;

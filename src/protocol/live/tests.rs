@@ -79,6 +79,21 @@ fn a_post_goes_from_one_machine_to_another() {
 }
 
 #[test]
+fn a_bot_that_leaves_gives_its_post_once_to_who_knows_only_the_name() {
+    let [own, other] = [1, 2].map(|seed| Identity::from_seed([seed; 32]));
+    let (mut live, link) = (Live::new(Arc::new(Pure), &own, CommunityId::from_name("test"), 1, 10_000), LinkId(1));
+    live.handle_link_up(at(0), link, other.id(), Duration::from_millis(10));
+    live.handle_message(at(0), link, SpreadMessage::Prune { turn: Turn(1), twice: None });
+    live.publish(at(1), b"bye", 1);
+    let passed = [(); 3].map(|()| {
+        let [passed, _] = settle(&mut live, at(1));
+        live.hand_over();
+        passed.len()
+    });
+    assert_eq!(passed, [0, 1, 0]);
+}
+
+#[test]
 fn i5_a_new_post_is_taken_once() {
     let (mut ann, mut bob) = (feeds(1, &[1, 2]), feeds(2, &[1, 2]));
     let post = ann.publish(b"hello");

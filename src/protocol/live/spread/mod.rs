@@ -258,7 +258,7 @@ impl Spread {
         }
     }
 
-    /// Gives these live messages to all who do not have them, as if they had asked.
+    /// Gives these live messages to all who do not have them, as if they had asked: 64 KiB to each, and names for the rest.
     pub fn give(&mut self, names: &[LiveName]) {
         let links: Vec<(usize, LinkId)> = self.links.iter().map(|(place, link)| (place, link.id)).collect();
         links.into_iter().for_each(|(place, id)| self.answer(place, id, names));
