@@ -8,21 +8,38 @@ use core::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 
-use super::interface::{Action, Event, Input, PersistId};
-use super::machines::ALL;
+use super::interface::{Action, Event, Input, Output, PersistId};
+use super::machines::MachineId;
 use super::{MessageWay, Node};
 use crate::ids::LinkId;
 use crate::link::Code;
 use crate::links::ApplicantLink;
 use crate::record::Record;
-use crate::time::{Instant, Now, UnixMillis, Wall};
-use crate::wire::MessageKind;
+use crate::time::{Instant, Now};
 
 /// Steps of the loop for one input or message: a million, far more than any makes. Machines that keep each other busy end there, and go on
 /// with the next input.
 const MOST_STEPS: usize = 1 << 20;
 /// No machine is told the time more often: none has a deadline that is finer.
 const LEAST_PAUSE: Duration = Duration::from_millis(5);
+
+/// What the node has a deadline for.
+#[derive(Clone, Copy)]
+enum Timer {
+    Machine(MachineId),
+    /// Handshakes, keepalives, budgets, and the next dial.
+    Links,
+    /// A host whose post was refused may say more.
+    Publishing,
+    /// The loop goes on with what it had no room or time for.
+    Work,
+}
+
+impl Timer {
+    fn all() -> impl Iterator<Item = Self> {
+        MachineId::ALL.iter().copied().map(Self::Machine).chain([Self::Links, Self::Publishing, Self::Work])
+    }
+}
 
 /// What the loop still has to do, and waits for.
 #[derive(Default)]
@@ -32,9 +49,9 @@ pub(super) struct Work {
     /// Links for which a machine has messages.
     pub(super) links: BTreeSet<LinkId>,
     /// Writes that are not durable yet, with the machines' own numbers.
-    writes: VecDeque<(PersistId, MessageKind, u64)>,
+    writes: VecDeque<(PersistId, MachineId, u64)>,
     /// When each machine was told the time last.
-    ticks: [Instant; ALL.len()],
+    pub(super) ticks: [Instant; MachineId::ALL.len()],
     /// The community is one height on.
     pub(super) is_new_height: bool,
     /// Something happened that an application may have waited for.
@@ -48,7 +65,7 @@ pub(super) struct Work {
 }
 
 /// One place in the queue; small, because most are sends.
-pub(super) enum Item {
+enum Item {
     /// Whatever the link has sealed by the time this is polled.
     Send(LinkId),
     Do(Box<Action>),
@@ -74,7 +91,7 @@ impl Outbox {
         self.items.push_back(Item::Send(link));
     }
 
-    pub(super) fn pop(&mut self) -> Option<Item> {
+    fn pop(&mut self) -> Option<Item> {
         crate::queue::pop_front(&mut self.items)
     }
 
@@ -84,6 +101,54 @@ impl Outbox {
 }
 
 impl Node {
+    /// Tells the time. Early and repeated calls do no harm.
+    pub fn handle_timeout(&mut self, now: Instant) {
+        let now = self.enter(now, |_| Input::Timeout);
+        for timer in Timer::all() {
+            match timer {
+                _ if self.deadline(timer).is_none_or(|deadline| deadline > now) => {}
+                Timer::Machine(id) => self.tick(self.both(now), id),
+                Timer::Links => self.run_timers(now),
+                // The end of each input sees to these.
+                Timer::Publishing | Timer::Work => {}
+            }
+        }
+        self.settle(now);
+    }
+
+    /// Tells that the record of this write, and of all before it, is durable.
+    pub fn persisted(&mut self, now: Instant, id: PersistId) {
+        let now = self.enter(now, |_| Input::Persisted(id));
+        // More than was asked for is what an earlier start wrote.
+        if id.0 <= self.last_persist {
+            self.machines_persisted(now, id);
+        }
+        self.settle(now);
+    }
+
+    /// Says what to do next.
+    pub fn poll(&mut self) -> Output {
+        let output = self.next_output();
+        self.monitors.iter().for_each(|monitor| monitor.output(&output));
+        output
+    }
+
+    fn next_output(&mut self) -> Output {
+        loop {
+            match self.outbox.pop() {
+                // The outbox itself may have been what was busy.
+                None if self.tell_ready() => {}
+                None => return Output::Idle { wake_at: Timer::all().filter_map(|timer| self.deadline(timer)).min() },
+                Some(Item::Do(action)) => return Output::Do(*action),
+                Some(Item::Send(id)) => {
+                    if let Some(bytes) = self.links.take_output(id) {
+                        return Output::Do(Action::Send { link: id, bytes });
+                    }
+                }
+            }
+        }
+    }
+
     /// Every method that changes the node begins with this: whoever looks on hears of it first, and the clock goes on.
     pub(super) fn enter(&mut self, now: Instant, input: impl FnOnce(&Self) -> Input) -> Instant {
         if !self.monitors.is_empty() {
@@ -114,9 +179,10 @@ impl Node {
     /// Lets the machines work until none of them asks for anything; whether it came to that.
     pub(super) fn drain(&mut self, now: Instant) -> bool {
         self.work.waits_for_room = false;
+        let both = self.both(now);
         while self.work.steps < MOST_STEPS {
             self.work.steps += 1;
-            let has_acted = ALL.iter().any(|machine| (machine.act)(self, now));
+            let has_acted = MachineId::ALL.iter().any(|id| self.act(both, *id).is_some());
             if !(has_acted || self.fill_next(now) || self.follow(now)) {
                 return true;
             }
@@ -173,7 +239,9 @@ impl Node {
             }
             entry.flow.more_waits = entry.flow.queued_bytes >= self.limits.queue_low_bytes;
             let has_room = !entry.flow.more_waits;
-            if !(has_room && ALL.iter().any(|it| (it.next_message)(&mut self.machines, both, id, &mut scratch))) {
+            let writes =
+                |it: &MachineId| self.machines.get(*it).is_some_and(|it| it.write_next(both, id, &mut scratch));
+            if !(has_room && MachineId::ALL.iter().any(writes)) {
                 return;
             }
             self.send(now, id, scratch.split().freeze());
@@ -191,22 +259,22 @@ impl Node {
     }
 
     /// The same for a machine that wants to hear when it is durable, by its own number.
-    pub(super) fn write(&mut self, machine: MessageKind, write: u64, key: Bytes, value: Bytes) {
+    pub(super) fn write(&mut self, machine: MachineId, write: u64, key: Bytes, value: Bytes) {
         let id = self.persist(key, value);
         self.work.writes.push_back((id, machine, write));
     }
 
     /// Every machine hears of its last write that is durable now.
-    pub(super) fn machines_persisted(&mut self, now: Instant, durable: PersistId) {
-        let mut last = [None; ALL.len()];
-        while self.work.writes.front().is_some_and(|(id, ..)| *id <= durable) {
-            let Some((_, machine, write)) = self.work.writes.pop_front() else { break };
-            let at = ALL.iter().position(|other| other.hears.contains(&machine));
-            at.into_iter().for_each(|at| last[at] = Some(write));
+    fn machines_persisted(&mut self, now: Instant, durable: PersistId) {
+        let (both, mut last) = (self.both(now), [None; MachineId::ALL.len()]);
+        while let Some(&(_, id, write)) = self.work.writes.front().filter(|(id, ..)| *id <= durable) {
+            self.work.writes.pop_front();
+            last[id as usize] = Some(write);
         }
-        let both = self.both(now);
-        for (machine, write) in ALL.iter().zip(last) {
-            write.into_iter().for_each(|write| (machine.persisted)(&mut self.machines, both, write));
+        for id in MachineId::ALL {
+            if let (Some(write), Some(machine)) = (last[*id as usize], self.machines.get(*id)) {
+                machine.durable(both, write);
+            }
         }
     }
 
@@ -217,35 +285,16 @@ impl Node {
         Now { instant: now, wall: self.wall.at(now) }
     }
 
-    fn deadline(&self, at: usize) -> Option<Instant> {
-        let deadline = (ALL[at].wake_at)(&self.machines, self.both(self.now))?;
-        Some(deadline.max(self.work.ticks[at] + LEAST_PAUSE))
-    }
-
-    /// The next deadline of all.
-    pub(super) fn wake_at(&self) -> Option<Instant> {
-        let machines = (0..ALL.len()).filter_map(|at| self.deadline(at)).min();
-        let speaks_again = self.machines.live.silent_until(self.now).filter(|_| self.publish_refused);
-        let goes_on = self.work.waits_for_room.then(|| self.now + LEAST_PAUSE);
-        [machines, self.links.wake_at(), speaks_again, goes_on].into_iter().flatten().min()
-    }
-
-    /// Tells the time to those whose deadlines have come.
-    pub(super) fn tick_machines(&mut self, now: Instant) {
-        for at in 0..ALL.len() {
-            if self.deadline(at).is_some_and(|deadline| deadline <= now) {
-                self.tick(now, at);
+    /// The table of deadlines.
+    fn deadline(&mut self, timer: Timer) -> Option<Instant> {
+        match timer {
+            Timer::Machine(id) => {
+                let (both, earliest) = (self.both(self.now), self.work.ticks[id as usize] + LEAST_PAUSE);
+                Some(self.machines.get(id)?.deadline(both)?.max(earliest))
             }
+            Timer::Links => self.links.wake_at(),
+            Timer::Publishing => self.publish_refused.then(|| self.machines.live.silent_until(self.now))?,
+            Timer::Work => self.work.waits_for_room.then(|| self.now + LEAST_PAUSE),
         }
-    }
-
-    pub(super) fn set_wall(&mut self, now: Instant, wall: UnixMillis) {
-        self.wall = Wall { told_at: now, told: wall };
-        (0..ALL.len()).for_each(|at| self.tick(now, at));
-    }
-
-    fn tick(&mut self, now: Instant, at: usize) {
-        self.work.ticks[at] = now;
-        (ALL[at].tick)(self, self.both(now));
     }
 }

@@ -5,10 +5,12 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::error::Error;
 use core::time::Duration;
 
 use bytes::Bytes;
 
+use super::Node;
 use crate::commands::{CommandEvent, CommandName, Outcome, Request, RunId, Which, Who};
 use crate::crypto::Suite;
 use crate::data::{DataEvent, Mode, ValueHash};
@@ -22,9 +24,9 @@ use crate::live::{LiveStats, Post, PostId};
 use crate::record::Record;
 use crate::time::{Instant, UnixMillis};
 
-/// One call of a [`Node`](crate::Node)'s method, which has the same name, or begins with `handle_`, with its arguments in their order, but for the time.
+/// One call of a [`Node`]'s method, which has the same name, or begins with `handle_`, with its arguments in their order, but for the time.
 ///
-/// A host calls the methods. Whoever keeps inputs, or makes them up, hands them to [`Node::handle`](crate::Node::handle).
+/// A host calls the methods. Whoever keeps inputs, or makes them up, hands them to [`Node::handle`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
@@ -68,12 +70,62 @@ pub enum Input {
     Finish(RunId, Outcome),
 }
 
-/// Names one write; they grow, and [`Node::persisted`](crate::Node::persisted) confirms all up to the one it is given.
+impl Node {
+    /// Calls the method that an input stands for. What it returns is left out.
+    ///
+    /// # Errors
+    /// The method's own.
+    pub fn handle(&mut self, now: Instant, input: Input) -> Result<(), Box<dyn Error + Send + Sync>> {
+        match input {
+            Input::Accepted(binding) => drop(self.handle_accepted(now, binding)?),
+            Input::Dialled(link, binding) => self.handle_dialled(now, link, binding),
+            Input::Bytes(link, bytes) => self.handle_bytes(now, link, &bytes)?,
+            Input::Written(link, bytes) => self.handle_written(now, link, bytes),
+            Input::Ended(link) => self.handle_ended(now, link),
+            Input::Loaded(key, value) => self.handle_loaded(now, &key, value),
+            Input::Timeout => self.handle_timeout(now),
+            Input::Persisted(id) => self.persisted(now, id),
+            Input::SetWallClock(wall) => self.set_wall_clock(now, wall),
+            Input::Dial(peer, address) => self.dial(now, peer, address)?,
+            Input::Introduce(peer, address) => self.introduce(now, peer, address),
+            Input::Forget(peer) => self.forget(now, peer),
+            Input::Close(link, code) => self.close(now, link, code),
+            Input::ShutDown => self.shut_down(now),
+            Input::Publish(body) => drop(self.publish(now, &body)?),
+            Input::Invite(address, second, lasts) => drop(self.invite(now, &address, second.as_deref(), lasts)?),
+            Input::Sponsor(applicant, words) => drop(self.sponsor(now, applicant, words)?),
+            Input::Dismiss(applicant) => self.dismiss(now, applicant),
+            Input::Propose(ask, words) => drop(self.propose(now, ask, words)?),
+            Input::Withdraw => self.withdraw(now)?,
+            Input::Vote(question, answer) => self.vote(now, question, answer)?,
+            Input::SetMembers(members) => self.set_members(now, members),
+            Input::Put(namespace, key, value, expiry) => self.put(now, &namespace, &key, value, expiry)?,
+            Input::Delete(namespace, key) => self.delete(now, &namespace, &key)?,
+            Input::SetMode(namespace, mode) => self.set_mode(now, &namespace, mode),
+            Input::SetOverride(namespace, owner, key, value) => {
+                self.set_override(now, &namespace, owner, &key, value)?;
+            }
+            Input::ClearOverride(namespace, owner, key) => self.clear_override(now, &namespace, owner, &key),
+            Input::Synchronise => self.synchronise(now),
+            Input::Load(value) => self.load(now, value),
+            Input::SetCard(card) => self.set_card(now, &card)?,
+            Input::Offer(name, help) => self.offer(now, name, &help)?,
+            Input::WithdrawOffer(name) => self.withdraw_offer(now, &name),
+            Input::Allow(who, which) => self.allow(now, who, which),
+            Input::Forbid(who, which) => self.forbid(now, who, which),
+            Input::Call(request) => drop(self.call(now, request)?),
+            Input::Finish(run, outcome) => self.finish(now, &run, outcome)?,
+        }
+        Ok(())
+    }
+}
+
+/// Names one write; they grow, and [`Node::persisted`] confirms all up to the one it is given.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct PersistId(pub u64);
 
-/// What [`Node::poll`](crate::Node::poll) says.
+/// What [`Node::poll`] says.
 ///
 /// Exhaustive on purpose: a new kind of output must break a host's build.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -81,7 +133,7 @@ pub struct PersistId(pub u64);
 pub enum Output {
     /// Do this, then poll again.
     Do(Action),
-    /// Nothing more now. Call [`Node::handle_timeout`](crate::Node::handle_timeout) at this instant at the latest, or wait
+    /// Nothing more now. Call [`Node::handle_timeout`] at this instant at the latest, or wait
     /// for input alone when there is none.
     Idle {
         /// The next deadline.
@@ -96,7 +148,7 @@ pub enum Output {
 #[must_use = "an action that is not done breaks the node's promises"]
 pub enum Action {
     /// Write these bytes to the link's stream, after those before, and report them with
-    /// [`Node::handle_written`](crate::Node::handle_written).
+    /// [`Node::handle_written`].
     Send {
         /// The link.
         link: LinkId,
@@ -108,14 +160,14 @@ pub enum Action {
         /// The link.
         link: LinkId,
     },
-    /// Open a stream to this address, then call [`Node::handle_dialled`](crate::Node::handle_dialled), or
-    /// [`Node::handle_ended`](crate::Node::handle_ended) when it cannot be opened.
+    /// Open a stream to this address, then call [`Node::handle_dialled`], or
+    /// [`Node::handle_ended`] when it cannot be opened.
     Dial {
         /// The link that the stream will carry.
         link: LinkId,
         /// Who is expected there.
         peer: BotId,
-        /// As given to [`Node::dial`](crate::Node::dial), or from the address book.
+        /// As given to [`Node::dial`], or from the address book.
         address: String,
         /// Whether it is from the address book, where other members write what they like: make sure that it leads to one place,
         /// and not into this machine.
@@ -132,14 +184,14 @@ pub enum Action {
         link: LinkId,
     },
     /// Store the record in place of an older one with its key, or delete that one when the value is empty; then call
-    /// [`Node::persisted`](crate::Node::persisted) once it is durable. Promises wait for it.
+    /// [`Node::persisted`] once it is durable. Promises wait for it.
     Persist {
         /// Names this write.
         id: PersistId,
         /// What to store.
         record: Record,
     },
-    /// Read the record with this key, as it was stored last, then call [`Node::handle_loaded`](crate::Node::handle_loaded); only a
+    /// Read the record with this key, as it was stored last, then call [`Node::handle_loaded`]; only a
     /// bot that shares data asks for it.
     Load {
         /// The key.
@@ -193,7 +245,7 @@ pub enum Event {
         link: LinkId,
     },
     /// An own post is durable, and is sent over all open links. There may be none: see
-    /// [`Node::unsent`](crate::Node::unsent).
+    /// [`Node::unsent`].
     Published {
         /// Its name.
         id: PostId,
@@ -206,7 +258,7 @@ pub enum Event {
     Data(Box<DataEvent>),
     /// Somebody calls a command of this bot, or answers a call of its own.
     Command(Box<CommandEvent>),
-    /// Something was heard of a member: see [`Node::heads`](crate::Node::heads).
+    /// Something was heard of a member: see [`Node::heads`].
     Head(Box<HeadEvent>),
     /// Some records of shared data or of commands cannot be read. Data come back from the other members, if they had them; a call
     /// may run a second time.
@@ -214,8 +266,8 @@ pub enum Event {
         /// Their keys.
         records: Vec<String>,
     },
-    /// Somebody without an invitation asks this bot to speak for it: see [`Node::applicants`](crate::Node::applicants), and
-    /// answer with [`Node::sponsor`](crate::Node::sponsor) or [`Node::dismiss`](crate::Node::dismiss).
+    /// Somebody without an invitation asks this bot to speak for it: see [`Node::applicants`], and
+    /// answer with [`Node::sponsor`] or [`Node::dismiss`].
     Applied {
         /// Its key.
         applicant: BotId,

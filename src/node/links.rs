@@ -1,4 +1,4 @@
-//! Links in the node: it takes streams and bytes from the host, admits or refuses peers, and hands each message to its machine.
+//! Links in the node: it takes streams and bytes from the host, admits or refuses peers, and hands each message to the router.
 
 use alloc::string::String;
 use core::time::Duration;
@@ -6,12 +6,12 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use super::interface::{Event, Input};
-use super::machines::{ALL, OpenLink};
 use super::{MessageWay, Node};
 use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::link::{Authenticated, Binding, Capabilities, CloseReason, Code, Fault, Link, LinkKind, LinkStep, Side};
 use crate::links::{AcceptError, ApplicantLink, DialError, LinkEntry, LinkInfo, Stage, Undrained};
+use crate::protocol::OpenLink;
 use crate::time::Instant;
 use crate::wire::MessageKind;
 
@@ -316,24 +316,25 @@ impl Node {
         self.tell_link_up(now, id);
     }
 
-    /// Every machine hears of an open link with a member, and those that are for it of one with an applicant.
+    /// Every machine hears of an open link with a member, and those that have to do with joining of one with an applicant.
     pub(super) fn tell_link_up(&mut self, now: Instant, id: LinkId) {
         let (both, Some(entry)) = (self.both(now), self.links.get(id)) else { return };
         let Some((link, proof)) = entry.link().and_then(|link| Some((link, link.peer()?))) else { return };
         let (peer, height, round_trip) = (proof.peer, proof.facts.epoch_height, link.round_trip());
-        let kind = if entry.applicant.is_some() { LinkKind::Applicant } else { LinkKind::Member };
         let (is_own, is_fixed) = (entry.dialled.is_some(), self.links.targets.contains_key(&peer));
-        let link = OpenLink { id, peer, kind, height, is_own, is_fixed, round_trip };
-        let hear_of_it = ALL.iter().filter(|machine| kind == LinkKind::Member || machine.is_for_applicants);
-        hear_of_it.for_each(|machine| (machine.link_up)(&mut self.machines, both, &link));
-        self.work.is_joining_news |= kind == LinkKind::Applicant && is_own;
+        let link = OpenLink { id, peer, is_own, is_fixed, round_trip };
+        if entry.applicant.is_none() {
+            self.machines.for_each(|machine| machine.link_up(both, &link));
+        } else {
+            self.tell_applying(both, &link, height);
+        }
         self.count_free_slots(now);
     }
 
     /// And of one that is closed, or could not be opened.
     pub(super) fn tell_link_down(&mut self, now: Instant, id: LinkId, entry: &LinkEntry, reason: &CloseReason) {
         let both = self.both(now);
-        ALL.iter().for_each(|machine| (machine.link_down)(&mut self.machines, both, id));
+        self.machines.for_each(|machine| machine.link_down(both, id));
         if let Some(peer) = entry.peer().filter(|_| self.has_ledger()) {
             // Who was removed while it was off is told so by nobody that it may link with as a member.
             let is_refused = matches!(reason, CloseReason::Peer { code: Code::UnknownMember, .. });
@@ -366,14 +367,13 @@ impl Node {
         }
         // An applicant and its inviter speak of that, and of the ledger; members speak of all else.
         let is_allowed = |kind: &MessageKind| match kind {
-            MessageKind::Apply | MessageKind::Receipt => is_applicants,
+            MessageKind::Apply => is_applicants,
+            MessageKind::Receipt => is_applying,
             MessageKind::Ledger => true,
             _ => !is_applicants,
         };
-        let kind = MessageKind::of(bytes).filter(is_allowed);
-        let machine = kind.and_then(|kind| Some((kind, ALL.iter().find(|machine| machine.hears.contains(&kind))?)));
-        let both = self.both(now);
-        match machine.map_or(Err(Fault::BadMessage), |(kind, machine)| (machine.hear)(self, both, id, kind, bytes)) {
+        let kind = MessageKind::of(bytes).filter(is_allowed).ok_or(Fault::BadMessage);
+        match kind.and_then(|kind| self.hear(self.both(now), id, kind, bytes)) {
             Ok(0) => {}
             Ok(posts) => {
                 if let Some(entry) = self.links.touch(id) {

@@ -4,13 +4,22 @@
 //! Every input is processed at once, so two inputs without a poll between them are fine; polling is needed for progress, not
 //! for correctness. The same inputs give the same outputs, byte for byte.
 //!
-//! Every method that changes the node is recorded as an [`Input`]. `links.rs` hands each message that comes by a link to its machine.
-//! `machines/` has a file for each, with what the host wants of it, and the list of all. `drain.rs` does what they ask for, and `upkeep.rs` looks
-//! after the links.
+//! Every method that changes the node is recorded as an [`Input`]. `links.rs` takes what comes by a link, and `upkeep.rs` looks after the links.
+//! `machines/mod.rs` is the router: it decodes each message for its machine, and carries out what machines ask for. `drain.rs` is the loop that
+//! runs it, with the table of deadlines. The other files of `machines/` have the host's methods, machine by machine.
 //!
-//! So a post goes from [`Node::handle_bytes`] in `links.rs` to `protocol/link`, which opens the sealed record, and to `machines/live.rs`, which
-//! decodes it. `protocol/live` checks it (`feeds.rs`), puts it in its author's order (`inbox.rs`) and passes it on (`spread/`). `drain.rs` has the
-//! host store how far the author's posts were taken; after [`Node::persisted`], `machines/live.rs` makes it an [`Event::Post`].
+//! A post's way from the stream to its event:
+//!
+//! | file | |
+//! | --- | --- |
+//! | `node/links.rs` | [`Node::handle_bytes`] gives the bytes to their link |
+//! | `protocol/link/mod.rs` | `step` finds a whole record |
+//! | `protocol/link/records.rs` | `open` unseals it |
+//! | `node/machines/mod.rs` | `hear` finds the machine by the message's number |
+//! | `protocol/live/message.rs` | `Post::decode` reads it |
+//! | `protocol/live/mod.rs` | `handle_post` counts it against its author's limit, and has it passed on to others |
+//! | `protocol/live/feeds.rs` | `judge` checks it, and `take` keeps it in its author's order until the host has stored how far that is |
+//! | `node/drain.rs` | after [`Node::persisted`] the router makes it an [`Event::Post`], which [`Node::poll`] gives out |
 
 mod config;
 mod drain;
@@ -34,9 +43,9 @@ pub use crate::links::{AcceptError, DialError, Limits, LinkInfo, Undrained};
 pub use crate::live::PublishError;
 pub use crate::record::Record;
 pub use config::Config;
-use drain::{Item, Outbox, Work};
+use drain::{Outbox, Work};
 pub use interface::*;
-use machines::Machines;
+use machines::{MachineId, Machines};
 pub use monitor::{MessageWay, Monitor};
 
 use crate::brief::brief_debug;
@@ -77,24 +86,6 @@ pub struct Node {
 }
 
 impl Node {
-    /// Tells the time. Early and repeated calls do no harm.
-    pub fn handle_timeout(&mut self, now: Instant) {
-        let now = self.enter(now, |_| Input::Timeout);
-        self.tick_machines(now);
-        self.run_timers(now);
-        self.settle(now);
-    }
-
-    /// Tells that the record of this write, and of all before it, is durable.
-    pub fn persisted(&mut self, now: Instant, id: PersistId) {
-        let now = self.enter(now, |_| Input::Persisted(id));
-        // More than was asked for is what an earlier start wrote.
-        if id.0 <= self.last_persist {
-            self.machines_persisted(now, id);
-        }
-        self.settle(now);
-    }
-
     /// Sends own posts that nobody has asked for yet, as far as the links' windows have room; closes all links with `going away`, and dials nobody any more. The next start needs only
     /// what was stored by then.
     pub fn shut_down(&mut self, now: Instant) {
@@ -114,18 +105,12 @@ impl Node {
         self.settle(now);
     }
 
-    /// Says what to do next.
-    pub fn poll(&mut self) -> Output {
-        let output = self.next_output();
-        self.monitors.iter().for_each(|monitor| monitor.output(&output));
-        output
-    }
-
     /// Tells what people's clocks show now: the ledger measures its windows by it, and shared data are dated by it. Between two
     /// calls it goes on with the host's clock.
     pub fn set_wall_clock(&mut self, now: Instant, wall: UnixMillis) {
         let now = self.enter(now, |_| Input::SetWallClock(wall));
-        self.set_wall(now, wall);
+        self.wall = Wall { told_at: now, told: wall };
+        MachineId::ALL.iter().for_each(|id| self.tick(self.both(now), *id));
         self.settle(now);
     }
 
@@ -148,22 +133,6 @@ impl Node {
         // Whoever reads the table sees ages as they are.
         self.machines.heads.tell_time(self.both(self.now));
         self.now
-    }
-
-    fn next_output(&mut self) -> Output {
-        loop {
-            match self.outbox.pop() {
-                // The outbox itself may have been what was busy.
-                None if self.tell_ready() => {}
-                None => return Output::Idle { wake_at: self.wake_at() },
-                Some(Item::Do(action)) => return Output::Do(*action),
-                Some(Item::Send(id)) => {
-                    if let Some(bytes) = self.links.take_output(id) {
-                        return Output::Do(Action::Send { link: id, bytes });
-                    }
-                }
-            }
-        }
     }
 
     fn check_drained(&self) -> Result<(), Undrained> {

@@ -1,6 +1,7 @@
 //! Starts a node from its configuration and its stored records.
 
 use alloc::collections::BTreeSet;
+use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -10,9 +11,9 @@ use super::Node;
 use super::config::Config;
 use super::drain::{Outbox, Work};
 use super::interface::Event;
-use super::machines::{Machines, Start};
+use super::machines::Machines;
 use crate::budget::Budget;
-use crate::crypto::Providers;
+use crate::crypto::{Providers, Random};
 use crate::identity::Identity;
 use crate::join::Origin;
 use crate::ledger::RestoreError;
@@ -21,6 +22,30 @@ use crate::links::Links;
 use crate::record::{Record, Records};
 use crate::sorted::SortedMap;
 use crate::time::{Instant, Now, Wall};
+
+/// What machines begin with.
+pub(super) struct Start<'a> {
+    pub(super) identity: &'a Identity,
+    pub(super) crypto: Providers,
+    pub(super) now: Now,
+    pub(super) records: Records,
+    /// From which each draws a seed.
+    pub(super) seed: &'a Zeroizing<[u8; 32]>,
+    /// Keys of records that cannot be read, and without which the bot goes on.
+    pub(super) damaged: Vec<String>,
+}
+
+impl Start<'_> {
+    fn random(&self, purpose: &str) -> Random {
+        Random::child(self.seed, purpose).shown_to(&self.crypto.links)
+    }
+
+    pub(super) fn seed(&self, purpose: &str) -> [u8; 32] {
+        let mut seed = [0; 32];
+        self.random(purpose).fill(&mut seed);
+        seed
+    }
+}
 
 impl Node {
     /// Starts a bot that has no records. `seed` is 32 bytes from the system's generator, new at every start.

@@ -7,8 +7,8 @@
 //! `next_message` gives them once the link has room. A promise is sent only after its write is durable. A machine without timers or records, such
 //! as the two of joining, lacks those methods; one link is driven by `step`, and is told the time like a node, by `handle_timeout`.
 //!
-//! A machine's `message.rs` has its messages and their `decode`, which the node calls in `hear` of `node/machines/*.rs` (only letters are
-//! decoded in `live`). The node's side of a machine is a file in `node/machines/`; `README.md` there says how to add one.
+//! A machine's `message.rs` has its messages and their `decode`. The router in `node/machines/mod.rs` calls it, and carries out what the
+//! machines ask for; `README.md` there says how to add one.
 
 pub mod cluster;
 pub mod commands;
@@ -20,3 +20,48 @@ pub mod link;
 pub(crate) mod links;
 pub mod live;
 pub mod neighbours;
+
+use core::time::Duration;
+
+use bytes::BytesMut;
+
+use crate::identity::BotId;
+use crate::ids::LinkId;
+use crate::time::{Instant, Now};
+
+/// What a node tells and asks all its machines alike; each leaves out what it has no use for. Only their messages and their actions differ.
+pub(crate) trait Machine {
+    /// A link with a member is open; the ledger also hears of those with applicants.
+    fn link_up(&mut self, _now: Now, _link: &OpenLink) {}
+
+    /// A link is closed, perhaps one that it never heard of.
+    fn link_down(&mut self, _now: Now, _link: LinkId) {}
+
+    /// Writes its next message for a link that has room; whether there was one.
+    fn write_next(&mut self, _now: Now, _link: LinkId, _out: &mut BytesMut) -> bool {
+        false
+    }
+
+    /// When it wants to be told the time.
+    fn deadline(&self, _now: Now) -> Option<Instant> {
+        None
+    }
+
+    /// Tells it the time, sometimes before its deadline.
+    fn tick(&mut self, _now: Now) {}
+
+    /// This write of its own, and all before it, are durable.
+    fn durable(&mut self, _now: Now, _write: u64) {}
+}
+
+/// An open link, as machines hear of it.
+pub(crate) struct OpenLink {
+    pub(crate) id: LinkId,
+    pub(crate) peer: BotId,
+    /// Whether this bot dialled.
+    pub(crate) is_own: bool,
+    /// Whether the host wants it, whatever happens.
+    pub(crate) is_fixed: bool,
+    /// How long its first answer took.
+    pub(crate) round_trip: Duration,
+}

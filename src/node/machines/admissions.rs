@@ -5,16 +5,13 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
-use super::{Machine, Machines, Start};
 use crate::identity::BotId;
-use crate::ids::LinkId;
-use crate::join::{AdmissionAction, Admissions, Invitation, InviteWishError, JoinMessage, Token};
-use crate::ledger::{Application, Ask, StatementId, WishError};
-use crate::link::{Capabilities, Fault};
-use crate::node::interface::{Event, Input};
-use crate::node::{Node, RestoreError};
-use crate::time::{Instant, Now};
-use crate::wire::MessageKind;
+use crate::join::{Admissions, Invitation, InviteWishError, Token};
+use crate::ledger::{Application, StatementId, WishError};
+use crate::link::Capabilities;
+use crate::node::start::Start;
+use crate::node::{Input, Node, RestoreError};
+use crate::time::Instant;
 
 pub(super) fn begin(start: &mut Start<'_>) -> Result<Box<Admissions>, RestoreError> {
     let mut admissions = Admissions::new(start.identity.id(), start.crypto.links.clone());
@@ -22,31 +19,6 @@ pub(super) fn begin(start: &mut Start<'_>) -> Result<Box<Admissions>, RestoreErr
         admissions.restore(&key, &value).map_err(|why| RestoreError::of(&key, why))?;
     }
     Ok(Box::new(admissions))
-}
-
-pub(super) const MACHINE: Machine = Machine {
-    link_down: |machines, _, link| machines.admissions.handle_link_down(link),
-    hear,
-    act,
-    ..Machine::new(&[MessageKind::Apply])
-};
-
-fn hear(node: &mut Node, now: Now, link: LinkId, _: MessageKind, bytes: &Bytes) -> Result<usize, Fault> {
-    let message = JoinMessage::decode(bytes).map_err(|_| Fault::BadMessage)?;
-    let Machines { ledger: Some(ledger), admissions, .. } = &mut node.machines else { return Err(Fault::BadMessage) };
-    admissions.handle_message(now, link, message, ledger)?;
-    Ok(0)
-}
-
-fn act(node: &mut Node, now: Instant) -> bool {
-    let Some(action) = node.machines.admissions.poll() else { return false };
-    match action {
-        AdmissionAction::Send { link, message } => node.send_encoded(now, link, |out| message.encode(out)),
-        AdmissionAction::Persist { key, value } => drop(node.persist(key, value)),
-        AdmissionAction::Ask { application, words } => drop(node.ask_to_admit(now, application, words)),
-        AdmissionAction::Applied { applicant, words } => node.outbox.notify(Event::Applied { applicant, words }),
-    }
-    true
 }
 
 impl Node {
@@ -68,11 +40,17 @@ impl Node {
         let is_client_only = self.setup.facts().capabilities.has(Capabilities::CLIENT_ONLY);
         let token = Token::from_bytes(*self.random.secret().first_chunk().expect("16 of 32 bytes"));
         let wall = self.wall.at(now);
-        let Machines { ledger, admissions, .. } = &mut self.machines;
         let made = if is_client_only {
             Err(InviteWishError::ClientOnly)
         } else {
-            admissions.invite(wall, token, address, second_address, lasts, ledger.as_deref())
+            self.machines.admissions.invite(
+                wall,
+                token,
+                address,
+                second_address,
+                lasts,
+                self.machines.ledger.as_deref(),
+            )
         };
         // The line lets somebody in: a recording has its end only.
         let _ = self.end(now, made.as_ref().map(Invitation::expires_at));
@@ -103,16 +81,6 @@ impl Node {
         self.end(now, asked)
     }
 
-    fn ask_to_admit(&mut self, now: Instant, application: Application, words: Bytes) -> Result<StatementId, WishError> {
-        let wall = self.wall.at(now);
-        let Machines { ledger, admissions, .. } = &mut self.machines;
-        let ledger = ledger.as_mut().ok_or(WishError::NoLedger)?;
-        let applicant = application.key;
-        let asked = ledger.propose(wall, Ask::Admit(application), words.clone());
-        admissions.handle_asked(applicant, words, asked, ledger);
-        asked
-    }
-
     /// Does not speak for somebody who waits, and tells it so.
     pub fn dismiss(&mut self, now: Instant, applicant: BotId) {
         let now = self.enter(now, |_| Input::Dismiss(applicant));
@@ -122,7 +90,7 @@ impl Node {
 
     /// Whether this bot is a member of a community that votes.
     pub(in crate::node) fn serves_applicants(&self) -> bool {
-        let ledger = self.machines.ledger.as_ref();
+        let ledger = self.machines.ledger.as_deref();
         ledger.is_some_and(|ledger| ledger.fork().is_none() && ledger.state().get(&self.id()).is_some())
     }
 }

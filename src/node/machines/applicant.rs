@@ -1,75 +1,15 @@
 //! Joining in the node, the applicant's side.
 
-use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use bytes::Bytes;
-
-use super::{Machine, Machines};
 use crate::identity::BotId;
 use crate::ids::LinkId;
-use crate::join::{Applicant, ApplicantAction, JoinMessage, JoinState};
-use crate::link::{Code, Facts, Fault, LinkKind, Setup};
+use crate::join::{Applicant, JoinState};
+use crate::link::{Code, Facts, LinkKind, Setup};
 use crate::links::{DialState, LinkEntry, LinkTarget};
 use crate::node::Node;
-use crate::node::interface::Event;
-use crate::time::{Instant, Now};
-use crate::wire::MessageKind;
-
-pub(super) const MACHINE: Machine = Machine {
-    is_for_applicants: true,
-    link_up: |machines, _, link| {
-        let Machines { ledger, applicant: Some(applicant), .. } = machines else { return };
-        if link.kind == LinkKind::Applicant && link.is_own && link.peer == applicant.inviter() {
-            applicant.handle_link_up(link.id, link.height, ledger.as_deref());
-        }
-    },
-    hear,
-    act,
-    ..Machine::new(&[MessageKind::Receipt])
-};
-
-fn hear(node: &mut Node, _: Now, link: LinkId, _: MessageKind, bytes: &Bytes) -> Result<usize, Fault> {
-    let is_own = node.links.get(link).is_some_and(|entry| entry.dialled.is_some());
-    match JoinMessage::decode(bytes) {
-        Ok(JoinMessage::Receipt(receipt)) if is_own => {
-            node.machines.applicant.iter_mut().for_each(|applicant| applicant.handle_receipt(receipt));
-            Ok(0)
-        }
-        _ => Err(Fault::BadMessage),
-    }
-}
-
-fn act(node: &mut Node, now: Instant) -> bool {
-    let Some(applicant) = &mut node.machines.applicant else { return false };
-    let (inviter, Some(action)) = (applicant.inviter(), applicant.poll()) else { return false };
-    match action {
-        ApplicantAction::Send { link, bytes } => node.send(now, link, bytes),
-        ApplicantAction::Persist { key, value } => drop(node.persist(key, value)),
-        ApplicantAction::Begin(genesis) => {
-            let (wall, mut seed) = (node.wall.at(now), [0; 32]);
-            node.random.fill(&mut seed);
-            node.machines.ledger = Some(Box::new(applicant.begin_ledger(&genesis, seed, wall)));
-            node.work.is_new_height = true;
-            let links = node.links.filter(|entry| entry.is_applying_to(inviter));
-            links.into_iter().for_each(|link| node.tell_link_up(now, link));
-        }
-        ApplicantAction::Notify(state) => node.outbox.notify(Event::Joining(state)),
-        ApplicantAction::Leave => {
-            node.links.targets.remove(&inviter);
-            node.stop_applying(now, inviter);
-        }
-        ApplicantAction::End { has_joined } => {
-            node.machines.applicant = None;
-            if has_joined {
-                node.work.is_new_height = true;
-                node.come_as_oneself(now);
-            }
-        }
-    }
-    true
-}
+use crate::time::Instant;
 
 impl Node {
     /// How far this bot has come on its way into the community; nothing when it never was on it.
@@ -83,13 +23,6 @@ impl Node {
     #[must_use]
     pub fn is_uninvited(&self) -> bool {
         self.machines.applicant.as_ref().is_some_and(|applicant| applicant.is_uninvited())
-    }
-
-    /// What an applicant, and a member that lets others apply, make of the ledger now.
-    pub(in crate::node) fn follow_joining(&mut self) {
-        let Machines { ledger, applicant, admissions, .. } = &mut self.machines;
-        applicant.iter_mut().for_each(|applicant| applicant.follow(ledger.as_deref()));
-        ledger.iter().for_each(|ledger| admissions.follow(ledger));
     }
 
     /// Wishes for a link with the inviter.
@@ -121,11 +54,12 @@ impl Node {
 
     /// A link with the inviter ended: the next attempt goes to its next address, or waits for news.
     pub(in crate::node) fn lose_inviter(&mut self, now: Instant, id: LinkId, peer: BotId, entry: &LinkEntry) {
-        let Machines { ledger, applicant, .. } = &mut self.machines;
-        let Some(applicant) = applicant.as_mut().filter(|applicant| applicant.inviter() == peer) else { return };
+        let Some(applicant) = self.machines.applicant.as_mut().filter(|applicant| applicant.inviter() == peer) else {
+            return;
+        };
         let (was_open, was_to_apply) = (entry.opened_at.is_some(), entry.applicant.is_some());
         applicant.handle_link_down(id, was_open, was_to_apply);
-        let (address, pause) = (applicant.address(), Applicant::pause(ledger.as_deref()));
+        let (address, pause) = (applicant.address(), Applicant::pause(self.machines.ledger.as_deref()));
         let Some(target) = self.links.targets.get_mut(&peer) else { return };
         target.address = address;
         if was_open && was_to_apply {
@@ -135,13 +69,13 @@ impl Node {
         }
     }
 
-    fn stop_applying(&mut self, now: Instant, inviter: BotId) {
+    pub(super) fn stop_applying(&mut self, now: Instant, inviter: BotId) {
         let links = self.links.filter(|entry| entry.is_applying_to(inviter));
         links.into_iter().for_each(|id| self.close_link(now, id, Code::GoingAway));
     }
 
     /// Dials those at whom it applied as what this bot has become.
-    fn come_as_oneself(&mut self, now: Instant) {
+    pub(super) fn come_as_oneself(&mut self, now: Instant) {
         let inviters =
             self.links.iter().filter(|(_, entry)| entry.applicant.is_some()).filter_map(|(_, entry)| entry.dialled);
         let inviters: Vec<BotId> = inviters.collect();

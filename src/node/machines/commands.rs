@@ -2,46 +2,19 @@
 
 use alloc::boxed::Box;
 
-use bytes::BytesMut;
-
-use super::{Machine, Start};
 use crate::commands::{
-    CallError, CallId, CommandAction, CommandName, Commands, FinishError, Outcome, Request, RunId, Which, Who, Words,
+    CallError, CallId, CommandName, Commands, FinishError, Outcome, Request, RunId, Which, Who, Words,
 };
-use crate::heads::{Card, CardError, Offer};
-use crate::node::Node;
-use crate::node::interface::{Event, Input};
+use crate::heads::{CardError, Offer};
+use crate::node::start::Start;
+use crate::node::{Input, Node};
 use crate::time::Instant;
-use crate::wire::MessageKind;
 
 pub(super) fn begin(start: &mut Start<'_>) -> Box<Commands> {
     let (seed, records) = (start.seed("commands"), start.records.take(b"command/"));
     let (commands, damaged) = Commands::restore(start.identity.id(), seed, start.now, records);
     start.damaged.extend(damaged);
     Box::new(commands)
-}
-
-/// They travel in letters, and know of no links.
-pub(super) const MACHINE: Machine = Machine {
-    wake_at: |machines, _| Some(machines.commands.wake_at()),
-    tick: |node, now| node.machines.commands.handle_tick(now),
-    persisted: |machines, now, write| machines.commands.persisted(now, write),
-    act,
-    ..Machine::new(&[MessageKind::Command])
-};
-
-fn act(node: &mut Node, now: Instant) -> bool {
-    let Some(action) = node.machines.commands.poll() else { return false };
-    match action {
-        CommandAction::Send { to, message } => {
-            let mut body = BytesMut::new();
-            message.encode(&mut body);
-            node.send_letter(now, to, &body);
-        }
-        CommandAction::Persist { write, key, value } => node.write(MessageKind::Command, write, key, value),
-        CommandAction::Notify(event) => node.outbox.notify(Event::Command(Box::new(event))),
-    }
-    true
 }
 
 impl Node {
@@ -111,20 +84,5 @@ impl Node {
     #[must_use]
     pub fn commands(&self) -> &Commands {
         &self.machines.commands
-    }
-
-    /// The host's card with what this bot offers.
-    fn whole_card(&self) -> Card {
-        let offers = self.machines.commands.offers();
-        let offers = offers.map(|(name, help)| Offer { name: name.as_str().into(), help: help.as_str().into() });
-        Card { offers: offers.collect(), ..self.card.clone() }
-    }
-
-    /// Tells everybody; without room for the offers the host's own card is shown.
-    pub(in crate::node) fn show_card(&mut self, now: Instant) {
-        let both = self.both(now);
-        if let Ok(card) = self.whole_card().to_bytes().or_else(|_| self.card.to_bytes()) {
-            self.machines.heads.set_card_bytes(both, card);
-        }
     }
 }

@@ -1,24 +1,16 @@
-//! Shared data in the node: the owner's reads and writes, and the messages of other members.
+//! Shared data in the node: the owner's reads and writes.
 
 use alloc::boxed::Box;
 
 use bytes::Bytes;
 
-use super::{Machine, Start};
-use crate::data::replica::{DataRefusal, DataStatus};
+use crate::data::replica::DataStatus;
 use crate::data::store::WriteError;
-use crate::data::{DataAction, DataEvent, DataMessage, Mode, Replica, Store, ValueHash};
+use crate::data::{Mode, Replica, Store, ValueHash};
 use crate::identity::BotId;
-use crate::ids::LinkId;
-use crate::link::Fault;
-use crate::node::Node;
-use crate::node::config::Config;
-use crate::node::interface::{Action, Event, Input};
+use crate::node::start::Start;
+use crate::node::{Config, Input, Node};
 use crate::time::{Instant, Now, UnixMillis};
-use crate::wire::MessageKind;
-
-/// Bytes of a message about data that cost as much as one post.
-const BYTES_A_POST: usize = 1024;
 
 pub(super) fn begin(config: &mut Config, start: &mut Start<'_>) -> Option<Box<Replica>> {
     let (namespaces, community) = (config.data.take()?, config.community);
@@ -27,54 +19,6 @@ pub(super) fn begin(config: &mut Config, start: &mut Start<'_>) -> Option<Box<Re
     let (data, damaged) = Replica::restore(crypto, start.identity, community, namespaces, seed, start.now, records);
     start.damaged.extend(damaged);
     Some(Box::new(data))
-}
-
-pub(super) const MACHINE: Machine = Machine {
-    link_up: |machines, now, link| {
-        machines.data.iter_mut().for_each(|data| data.handle_link_up(now, link.id, link.peer));
-    },
-    link_down: |machines, now, link| machines.data.iter_mut().for_each(|data| data.handle_link_down(now, link)),
-    hear,
-    next_message: |machines, now, link, out| {
-        let message = machines.data.as_mut().and_then(|data| data.next_message(now.instant, link));
-        message.inspect(|message| message.encode(out)).is_some()
-    },
-    wake_at: |machines, _| Some(machines.data.as_ref()?.wake_at()),
-    tick: |node, now| node.machines.data.iter_mut().for_each(|data| data.handle_tick(now)),
-    persisted: |machines, now, write| machines.data.iter_mut().for_each(|data| data.persisted(now, write)),
-    act,
-    ..Machine::new(&[MessageKind::Data])
-};
-
-fn hear(node: &mut Node, now: Now, link: LinkId, _: MessageKind, bytes: &Bytes) -> Result<usize, Fault> {
-    let message = DataMessage::decode(bytes).map_err(|_| Fault::BadMessage)?;
-    // A bot that shares none has no use for it.
-    let taken = node.machines.data.as_mut().map(|data| data.handle_message(now, link, message));
-    match taken {
-        Some(Err(DataRefusal::Forged)) => Err(Fault::BadSignature),
-        Some(Err(DataRefusal::Layout)) => Err(Fault::BadMessage),
-        // What counts for nobody, or is too much at once, closes nothing.
-        Some(Ok(()) | Err(_)) | None => Ok(bytes.len() / BYTES_A_POST),
-    }
-}
-
-fn act(node: &mut Node, _: Instant) -> bool {
-    // However much is to be forgotten at once, half of the room is left for what else comes before the host polls. At the end nothing comes.
-    if node.outbox.len() >= node.limits.outbox / 2 && !node.work.is_ending {
-        node.work.waits_for_room = true;
-        return false;
-    }
-    let Some(action) = node.machines.data.as_mut().and_then(|data| data.poll()) else { return false };
-    match action {
-        DataAction::HasMessages(link) => drop(node.work.links.insert(link)),
-        DataAction::Persist { write, key, value } => node.write(MessageKind::Data, write, key, value),
-        DataAction::LoadValue { key } => node.outbox.push(Action::Load { key }),
-        DataAction::Notify(event) => {
-            node.work.is_other_data |= matches!(event, DataEvent::State(_));
-            node.outbox.notify(Event::Data(Box::new(event)));
-        }
-    }
-    true
 }
 
 impl Node {
@@ -128,14 +72,14 @@ impl Node {
         self.settle(now);
     }
 
-    /// Asks for a value that is not inside its entry; it comes as [`DataEvent::Value`].
+    /// Asks for a value that is not inside its entry; it comes as [`DataEvent::Value`](crate::DataEvent::Value).
     pub fn load(&mut self, now: Instant, value: ValueHash) {
         let now = self.enter(now, |_| Input::Load(value));
         self.in_data(now, |replica, now| replica.load(now, value));
         self.settle(now);
     }
 
-    /// Hands over the record that an [`Action::Load`] asked for; nothing when there is none.
+    /// Hands over the record that an [`Action::Load`](crate::Action::Load) asked for; nothing when there is none.
     pub fn handle_loaded(&mut self, now: Instant, key: &Bytes, value: Option<Bytes>) {
         let now = self.enter(now, |_| Input::Loaded(key.clone(), value.clone()));
         self.in_data(now, |replica, now| replica.handle_value(now, key, value));

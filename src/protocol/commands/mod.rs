@@ -35,6 +35,7 @@ pub use text::{CommandName, MAX_NAME, MAX_WORDS, NameError, Words};
 use crate::brief::brief_debug;
 use crate::crypto::Random;
 use crate::identity::BotId;
+use crate::protocol::Machine;
 use crate::sorted::SortedMap;
 use crate::time::{Instant, Now};
 
@@ -331,6 +332,21 @@ impl Commands {
                 action => self.outbox.extend(action.map(|(_, action)| action)),
             }
         }
+    }
+}
+
+/// Commands travel in letters, and know of no links.
+impl Machine for Commands {
+    fn deadline(&self, _: Now) -> Option<Instant> {
+        Some(self.wake_at())
+    }
+
+    fn tick(&mut self, now: Now) {
+        self.handle_tick(now);
+    }
+
+    fn durable(&mut self, now: Now, write: u64) {
+        self.persisted(now, write);
     }
 }
 

@@ -27,7 +27,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 pub use card::{Card, CardError, CardHash, MAX_CARD, MAX_LISTED, Offer};
 use cards::Cards;
@@ -43,6 +43,7 @@ use crate::brief::brief_debug;
 use crate::crypto::{Crypto, Random, Signer};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::ids::LinkId;
+use crate::protocol::{Machine, OpenLink};
 use crate::sorted::SortedMap;
 use crate::time::{Instant, Now};
 
@@ -348,6 +349,32 @@ impl Heads {
 
     fn notify(&mut self, event: HeadEvent) {
         self.outbox.push_back(HeadAction::Notify(event));
+    }
+}
+
+impl Machine for Heads {
+    fn link_up(&mut self, now: Now, link: &OpenLink) {
+        self.handle_link_up(now, link.id, link.peer, link.is_own);
+    }
+
+    fn link_down(&mut self, now: Now, link: LinkId) {
+        self.handle_link_down(now, link);
+    }
+
+    fn write_next(&mut self, _: Now, link: LinkId, out: &mut BytesMut) -> bool {
+        self.next_message(link).inspect(|message| message.encode(out)).is_some()
+    }
+
+    fn deadline(&self, _: Now) -> Option<Instant> {
+        self.wake_at()
+    }
+
+    fn tick(&mut self, now: Now) {
+        self.handle_tick(now);
+    }
+
+    fn durable(&mut self, now: Now, write: u64) {
+        self.persisted(now, write);
     }
 }
 

@@ -16,6 +16,7 @@ use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::ledger::{Application, Ask, Header, Ledger, Misfit, StatementId, WishError};
 use crate::link::{Code, Fault};
+use crate::protocol::Machine;
 use crate::record::{self, Unreadable};
 use crate::sorted::SortedMap;
 use crate::time::{Instant, Now, UnixMillis};
@@ -434,6 +435,12 @@ impl Admissions {
     fn is_invited(&self, wall: UnixMillis, applicant: BotId, credentials: &[u8]) -> bool {
         let shown = credentials.try_into().map(TokenName);
         self.is_spoken_for(&applicant) || shown.is_ok_and(|token| self.invitations.lets_in(wall, token, &applicant))
+    }
+}
+
+impl Machine for Admissions {
+    fn link_down(&mut self, _: Now, link: LinkId) {
+        self.handle_link_down(link);
     }
 }
 

@@ -18,6 +18,7 @@ use crate::ids::LinkId;
 use crate::ledger::{
     Application, Assembly, Genesis, Header, Journal, Ledger, LedgerMessage, MAX_TEXT, StatementId, Whole,
 };
+use crate::protocol::Machine;
 use crate::record::{self, Unreadable};
 use crate::time::UnixMillis;
 use crate::wire::{FixedReader, LayoutError};
@@ -462,5 +463,8 @@ fn read(body: &Bytes) -> Result<(Prospect, Invitation, Bytes), LayoutError> {
     let line = core::str::from_utf8(r.bytes(len)?).map_err(|_| LayoutError)?;
     Ok((fate, line.parse().map_err(|_| LayoutError)?, body.slice_ref(r.rest())))
 }
+
+/// It has no timers, and hears only of the link with its inviter.
+impl Machine for Applicant {}
 
 brief_debug!(Applicant: inviter(), fate);

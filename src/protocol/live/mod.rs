@@ -25,7 +25,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 use authors::Authors;
 pub use feeds::{Counter, Feeds, PostVerdict};
@@ -44,9 +44,10 @@ use crate::heads::{HeadVersion, Heads};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::ids::LinkId;
 use crate::link::Fault;
+use crate::protocol::{Machine, OpenLink};
 use crate::queue::pop_front;
 use crate::sorted::SortedMap;
-use crate::time::Instant;
+use crate::time::{Instant, Now};
 
 /// By how many HEADs of its author a letter may be behind: half an hour, or some seconds of one whose state changes all the time.
 const BEHIND: u32 = 6;
@@ -242,9 +243,8 @@ impl Live {
     /// Checks a letter, cheapest test first, hands it over if it is for this bot, and passes it on if it is for others.
     ///
     /// # Errors
-    /// [`Fault`]: close the link.
-    pub fn handle_letter(&mut self, now: Instant, link: LinkId, bytes: &Bytes, heads: &Heads) -> Result<(), Fault> {
-        let letter = Letter::decode(bytes).map_err(|_| Fault::BadMessage)?;
+    /// [`Fault::BadSignature`]: close the link.
+    pub fn handle_letter(&mut self, now: Instant, link: LinkId, letter: &Letter, heads: &Heads) -> Result<(), Fault> {
         let (from, to, name) = (letter.from(), letter.to(), letter.name());
         if from == self.own {
             if to.is_none() {
@@ -256,21 +256,21 @@ impl Live {
             self.spread.note_untimely(now, link);
             return Ok(());
         }
-        if self.letters.is_known(&letter) {
+        if self.letters.is_known(letter) {
             if to.is_none() {
                 self.spread.note_duplicate(now, link, name);
             }
             return Ok(());
         }
-        if !self.letters.is_genuine(&letter) {
+        if !self.letters.is_genuine(letter) {
             return Err(Fault::BadSignature);
         }
         if to.is_some_and(|to| to != self.own && !self.feeds.members().contains(&to)) {
             // There is no way to a stranger, so it would go everywhere.
             return Ok(());
         }
-        let may_say = self.letters.note(now, &letter);
-        if !may_say || self.authors.count(now, from, bytes.len()) > self.author_posts {
+        let may_say = self.letters.note(now, letter);
+        if !may_say || self.authors.count(now, from, letter.message().len()) > self.author_posts {
             self.stats.excess += 1;
             self.spread.ignore(now, name);
             return Ok(());
@@ -279,7 +279,7 @@ impl Live {
             self.outbox.push_back(LiveAction::Letter { from, body: letter.body() });
         }
         if to != Some(self.own) {
-            self.carry(now, Some(link), &letter, 0, heads);
+            self.carry(now, Some(link), letter, 0, heads);
         }
         Ok(())
     }
@@ -479,6 +479,32 @@ fn is_timely(heads: &Heads, from: BotId, stamp: Stamp) -> bool {
     let is_new = stamp.boot > held.boot;
     let is_recent = stamp.boot == held.boot && stamp.seq.saturating_add(BEHIND) >= held.seq;
     heads.members().binary_search(&from).is_ok() && (is_new || is_recent)
+}
+
+impl Machine for Live {
+    fn link_up(&mut self, now: Now, link: &OpenLink) {
+        self.handle_link_up(now.instant, link.id, link.peer, link.round_trip);
+    }
+
+    fn link_down(&mut self, now: Now, link: LinkId) {
+        self.handle_link_down(now.instant, link);
+    }
+
+    fn write_next(&mut self, now: Now, link: LinkId, out: &mut BytesMut) -> bool {
+        self.next_message(now.instant, link).inspect(|post| out.extend_from_slice(post.message())).is_some()
+    }
+
+    fn deadline(&self, _: Now) -> Option<Instant> {
+        self.wake_at()
+    }
+
+    fn tick(&mut self, now: Now) {
+        self.handle_tick(now.instant);
+    }
+
+    fn durable(&mut self, now: Now, write: u64) {
+        self.persisted(now.instant, write);
+    }
 }
 
 brief_debug!(Live: feeds);

@@ -40,7 +40,8 @@ use crate::budget::{Budget, Rate};
 use crate::crypto::{Crypto, Random};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::ids::LinkId;
-use crate::time::{Instant, UnixMillis};
+use crate::protocol::{Machine, OpenLink};
+use crate::time::{Instant, Now, UnixMillis};
 
 /// The address book is stored when a bot has been about for some seconds, then at most every ten minutes.
 const FIRST_STORE: Duration = Duration::from_secs(5);
@@ -442,6 +443,24 @@ impl Neighbours {
     fn tell_time(&mut self, now: Instant) {
         self.now = self.now.max(now);
         self.health.note_time(self.now);
+    }
+}
+
+impl Machine for Neighbours {
+    fn link_up(&mut self, now: Now, link: &OpenLink) {
+        self.handle_link_up(now.instant, link.id, link.peer, link.is_own, link.is_fixed);
+    }
+
+    fn link_down(&mut self, now: Now, link: LinkId) {
+        self.handle_link_down(now.instant, link);
+    }
+
+    fn deadline(&self, _: Now) -> Option<Instant> {
+        Some(self.wake_at())
+    }
+
+    fn tick(&mut self, now: Now) {
+        self.handle_tick(now.instant);
     }
 }
 

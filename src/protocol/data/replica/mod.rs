@@ -25,7 +25,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 use compare::Session;
 pub use events::{DataAction, DataEvent, DataStatus, Disagreement, MergeReport, SyncState};
@@ -45,6 +45,7 @@ use crate::budget::{Budget, Rate};
 use crate::crypto::{Crypto, Random, Signer};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::ids::LinkId;
+use crate::protocol::{Machine, OpenLink};
 use crate::sorted::SortedMap;
 use crate::time::{Instant, Now, UnixMillis};
 
@@ -552,6 +553,32 @@ fn live_rate(namespaces: &Namespaces) -> Rate {
     let writes = namespaces.iter().map(|(_, _, budget)| budget.writes_per_hour);
     let burst = writes.fold(0, u32::saturating_add).saturating_mul(2);
     Rate { per_second: burst / 3_600 + 1, burst }
+}
+
+impl Machine for Replica {
+    fn link_up(&mut self, now: Now, link: &OpenLink) {
+        self.handle_link_up(now, link.id, link.peer);
+    }
+
+    fn link_down(&mut self, now: Now, link: LinkId) {
+        self.handle_link_down(now, link);
+    }
+
+    fn write_next(&mut self, now: Now, link: LinkId, out: &mut BytesMut) -> bool {
+        self.next_message(now.instant, link).inspect(|message| message.encode(out)).is_some()
+    }
+
+    fn deadline(&self, _: Now) -> Option<Instant> {
+        Some(self.wake_at())
+    }
+
+    fn tick(&mut self, now: Now) {
+        self.handle_tick(now);
+    }
+
+    fn durable(&mut self, now: Now, write: u64) {
+        self.persisted(now, write);
+    }
 }
 
 brief_debug!(Replica: own);

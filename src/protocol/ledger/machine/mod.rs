@@ -19,8 +19,9 @@ use alloc::boxed::Box;
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 pub use admit::Refusal;
 pub use events::{Fork, LedgerAction, LedgerEvent, Question};
@@ -44,8 +45,9 @@ use crate::budget::Budget;
 use crate::crypto::{Crypto, Random, Signer};
 use crate::identity::{BotId, Identity};
 use crate::ids::LinkId;
+use crate::protocol::{Machine, OpenLink};
 use crate::sorted::SortedMap;
-use crate::time::UnixMillis;
+use crate::time::{Instant, Now, UnixMillis};
 
 /// Heights whose states are kept: peers may stand there.
 const KEPT_STATES: usize = 8;
@@ -555,6 +557,32 @@ impl Ledger {
     fn is_on_the_chain(&self, place: Place) -> bool {
         let at = usize::try_from(place.height.0).ok().and_then(|height| self.headers.get(height));
         at.is_some_and(|(header, _)| *header == place.header)
+    }
+}
+
+impl Machine for Ledger {
+    fn link_up(&mut self, now: Now, link: &OpenLink) {
+        self.handle_link_up(now.wall, link.id, link.peer);
+    }
+
+    fn link_down(&mut self, _: Now, link: LinkId) {
+        self.handle_link_down(link);
+    }
+
+    fn write_next(&mut self, _: Now, link: LinkId, out: &mut BytesMut) -> bool {
+        self.next_message(link).inspect(|message| message.encode(out)).is_some()
+    }
+
+    fn deadline(&self, now: Now) -> Option<Instant> {
+        Some(now.instant + Duration::from_millis(self.wake_at().0.saturating_sub(now.wall.0)))
+    }
+
+    fn tick(&mut self, now: Now) {
+        self.handle_tick(now.wall);
+    }
+
+    fn durable(&mut self, _: Now, write: u64) {
+        self.persisted(write);
     }
 }
 
