@@ -4,7 +4,7 @@ use alloc::boxed::Box;
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::sync::Arc;
 
-use super::letter::{Letter, Stamp};
+use super::message::{Letter, Stamp};
 use crate::budget::{Budget, Rate};
 use crate::crypto::{Crypto, Signer, sha256};
 use crate::identity::{BotId, CommunityId, Identity};

@@ -1,21 +1,22 @@
-//! Posts, and their encoding.
+//! Posts and letters, and their encoding. Both are bytes under their author's signature; a letter is for one member, or for all.
 
 use alloc::vec::Vec;
 use core::fmt;
 
-use bytes::Bytes;
+use bytes::{BufMut, Bytes, BytesMut};
 
-use super::signed::{Signed, SignedKind};
+use super::spread::LiveName;
 use crate::brief::brief_debug;
 use crate::crypto::{Crypto, Signer};
 use crate::identity::{BotId, CommunityId};
-use crate::wire::CborError;
+use crate::wire::number::letter::LETTER;
 use crate::wire::number::post::POST;
+use crate::wire::{CborError, CborReader, CborWriter};
 
 /// Most bytes of a post's body: 63 KiB, so that a post with everything around it fits a record.
 pub const MAX_POST_BODY: usize = 63 * 1024;
 
-const KIND: SignedKind = SignedKind { number: POST, domain: b"interbot post 1\0", head: 48, max_body: MAX_POST_BODY };
+const POSTS: SignedKind = SignedKind { number: POST, domain: b"interbot post 1\0", head: 48, max_body: MAX_POST_BODY };
 
 /// A post's name, and its place in its author's order: by start, then by number.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -45,12 +46,12 @@ pub struct Post {
 
 impl Post {
     pub(super) fn new(id: PostId, body: &[u8], community: &CommunityId, signer: &dyn Signer) -> Self {
-        let mut bytes = Vec::with_capacity(KIND.head + body.len());
+        let mut bytes = Vec::with_capacity(POSTS.head + body.len());
         bytes.extend_from_slice(id.origin.as_bytes());
         bytes.extend_from_slice(&id.boot.to_be_bytes());
         bytes.extend_from_slice(&id.seq.to_be_bytes());
         bytes.extend_from_slice(body);
-        Self { id, signed: Signed::new(&KIND, &bytes, community, signer) }
+        Self { id, signed: Signed::new(&POSTS, &bytes, community, signer) }
     }
 
     /// Reads a message that is a post, in its one encoding, and shares its memory. The signature is checked later.
@@ -58,7 +59,7 @@ impl Post {
     /// # Errors
     /// [`CborError`], also for another message.
     pub fn decode(message: &Bytes) -> Result<Self, CborError> {
-        let signed = Signed::decode(&KIND, message)?;
+        let signed = Signed::decode(&POSTS, message)?;
         let number = |at| u64::from_be_bytes(signed.part(at));
         let id = PostId { origin: signed.author(), boot: number(32), seq: number(40) };
         Ok(Self { id, signed })
@@ -79,7 +80,7 @@ impl Post {
     /// What the author said: at most [`MAX_POST_BODY`] bytes, opaque to the protocol.
     #[must_use]
     pub fn body(&self) -> Bytes {
-        self.signed.body(&KIND)
+        self.signed.body(&POSTS)
     }
 
     /// The author's Ed25519 signature.
@@ -91,12 +92,200 @@ impl Post {
     /// The bytes that the author signed, for somebody who wants to check again.
     #[must_use]
     pub fn signed_bytes(&self, community: &CommunityId) -> Vec<u8> {
-        self.signed.signed_bytes(&KIND, community)
+        self.signed.signed_bytes(&POSTS, community)
     }
 
     pub(super) fn is_genuine(&self, community: &CommunityId, crypto: &dyn Crypto) -> bool {
-        self.signed.is_genuine(&KIND, community, crypto)
+        self.signed.is_genuine(&POSTS, community, crypto)
     }
 }
 
 brief_debug!(Post: id);
+
+/// Most bytes of a letter's body: 17 KiB, a command's arguments and what stands around them.
+pub const MAX_LETTER: usize = 17 * 1024;
+
+const LETTERS: SignedKind =
+    SignedKind { number: LETTER, domain: b"interbot letter 1\0", head: 80, max_body: MAX_LETTER };
+
+/// When a letter was written, by its author's HEADs: old ones are known without a clock.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Stamp {
+    /// The author's start.
+    pub boot: u64,
+    /// Its HEADs since then.
+    pub seq: u32,
+    /// Its letters since then: one that says the same again is another one.
+    pub count: u32,
+}
+
+/// A signed letter: from ‖ boot ‖ seq ‖ count ‖ to, zeros for all ‖ body.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Letter(Signed);
+
+impl Letter {
+    /// Writes a letter with a body of at most [`MAX_LETTER`] bytes.
+    #[must_use]
+    pub fn new(
+        from: BotId,
+        stamp: Stamp,
+        to: Option<BotId>,
+        body: &[u8],
+        community: &CommunityId,
+        signer: &dyn Signer,
+    ) -> Self {
+        let mut bytes = Vec::with_capacity(LETTERS.head + body.len());
+        bytes.extend_from_slice(from.as_bytes());
+        bytes.extend_from_slice(&stamp.boot.to_be_bytes());
+        bytes.extend_from_slice(&stamp.seq.to_be_bytes());
+        bytes.extend_from_slice(&stamp.count.to_be_bytes());
+        bytes.extend_from_slice(to.as_ref().map_or(&[0; 32], |to| to.as_bytes()));
+        bytes.extend_from_slice(body);
+        Self(Signed::new(&LETTERS, &bytes, community, signer))
+    }
+
+    /// Who wrote it.
+    #[must_use]
+    pub fn from(&self) -> BotId {
+        self.0.author()
+    }
+
+    /// When.
+    #[must_use]
+    pub fn stamp(&self) -> Stamp {
+        let number = |at| u32::from_be_bytes(self.0.part(at));
+        Stamp { boot: u64::from_be_bytes(self.0.part(32)), seq: number(40), count: number(44) }
+    }
+
+    /// Whom it is for; nothing for everybody.
+    #[must_use]
+    pub fn to(&self) -> Option<BotId> {
+        Some(self.0.part(48)).filter(|to| *to != [0; 32]).map(BotId::proved)
+    }
+
+    /// What it says.
+    #[must_use]
+    pub fn body(&self) -> Bytes {
+        self.0.body(&LETTERS)
+    }
+
+    /// Its short name.
+    #[must_use]
+    pub fn name(&self) -> LiveName {
+        self.0.name()
+    }
+
+    /// Whether the signature is its author's.
+    #[must_use]
+    pub fn is_genuine(&self, community: &CommunityId, crypto: &dyn Crypto) -> bool {
+        self.0.is_genuine(&LETTERS, community, crypto)
+    }
+
+    /// Reads a letter in its one encoding, and shares its memory. The signature is checked later.
+    ///
+    /// # Errors
+    /// [`CborError`].
+    pub fn decode(message: &Bytes) -> Result<Self, CborError> {
+        Signed::decode(&LETTERS, message).map(Self)
+    }
+
+    /// The message that carries it, the same on all its way.
+    #[must_use]
+    pub const fn message(&self) -> &Bytes {
+        self.0.message()
+    }
+}
+
+brief_debug!(Letter: from(), to(), stamp());
+
+/// A kind of live message.
+struct SignedKind {
+    /// With which it begins on the wire.
+    number: u64,
+    /// What stands under the signature before the community.
+    domain: &'static [u8],
+    /// Bytes before the body.
+    head: usize,
+    /// Most bytes of the body.
+    max_body: usize,
+}
+
+/// A live message as it travels. Nobody on its way changes it.
+#[derive(Clone, PartialEq, Eq)]
+struct Signed {
+    message: Bytes,
+    /// Where in it the signed bytes begin: the author's id, the rest of the head, and the body.
+    start: usize,
+}
+
+impl Signed {
+    /// The signature, and the head of its byte string: they end each message.
+    const END: usize = 2 + 64;
+
+    fn new(kind: &SignedKind, signed: &[u8], community: &CommunityId, signer: &dyn Signer) -> Self {
+        let signature = signer.sign(&[kind.domain, community.as_bytes(), signed].concat());
+        // The heads of the first items take some bytes less.
+        let mut message = BytesMut::with_capacity(signed.len() + Self::END + 8);
+        CborWriter(&mut message).array(3).uint(kind.number).bytes(signed).bytes(&signature);
+        Self { start: message.len() - Self::END - signed.len(), message: message.freeze() }
+    }
+
+    /// Reads a message in its one encoding, and shares its memory.
+    fn decode(kind: &SignedKind, message: &Bytes) -> Result<Self, CborError> {
+        let mut r = CborReader::new(message);
+        if (r.array()?, r.uint()?) != (3, kind.number) {
+            return Err(CborError::Range);
+        }
+        let signed = r.bytes()?;
+        r.byte_array::<64>()?;
+        r.end()?;
+        if !(kind.head..=kind.head + kind.max_body).contains(&signed.len()) {
+            return Err(CborError::Range);
+        }
+        Ok(Self { start: message.len() - Self::END - signed.len(), message: message.clone() })
+    }
+
+    const fn message(&self) -> &Bytes {
+        &self.message
+    }
+
+    fn part<const N: usize>(&self, at: usize) -> [u8; N] {
+        *self.signed()[at..].first_chunk().expect("the length was checked on reading")
+    }
+
+    fn author(&self) -> BotId {
+        BotId::proved(self.part(0))
+    }
+
+    fn body(&self, kind: &SignedKind) -> Bytes {
+        self.message.slice(self.start + kind.head..self.message.len() - Self::END)
+    }
+
+    fn signature(&self) -> &[u8; 64] {
+        self.message.last_chunk().expect("each message ends with it")
+    }
+
+    fn name(&self) -> LiveName {
+        LiveName::of(self.signature())
+    }
+
+    fn signed_bytes(&self, kind: &SignedKind, community: &CommunityId) -> Vec<u8> {
+        [kind.domain, community.as_bytes(), self.signed()].concat()
+    }
+
+    /// Whether the signature is the author's. The usual short message is put together on the stack, which is in the cache.
+    fn is_genuine(&self, kind: &SignedKind, community: &CommunityId, crypto: &dyn Crypto) -> bool {
+        let parts = [kind.domain, community.as_bytes(), self.signed()];
+        let (length, mut short) = (parts.iter().map(|part| part.len()).sum::<usize>(), [0; 512]);
+        let Some(signed) = short.get_mut(..length) else {
+            return crypto.verify(self.author().as_bytes(), &self.signed_bytes(kind, community), self.signature());
+        };
+        let mut rest = &mut *signed;
+        parts.iter().for_each(|part| rest.put_slice(part));
+        crypto.verify(self.author().as_bytes(), signed, self.signature())
+    }
+
+    fn signed(&self) -> &[u8] {
+        &self.message[self.start..self.message.len() - Self::END]
+    }
+}

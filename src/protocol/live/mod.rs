@@ -6,14 +6,11 @@
 
 mod authors;
 mod feeds;
-mod inbox;
-mod letter;
 mod letters;
 mod marks;
 mod message;
 mod own;
 mod records;
-mod signed;
 mod spread;
 #[cfg(test)]
 mod tests;
@@ -28,12 +25,10 @@ use core::time::Duration;
 use bytes::{Bytes, BytesMut};
 
 use authors::Authors;
-pub use feeds::{Counter, Feeds, PostVerdict};
-pub use inbox::Inbox;
-pub use letter::{Letter, MAX_LETTER, Stamp};
+pub use feeds::{Counter, Feeds, Inbox, PostVerdict};
 use letters::Letters;
 pub use marks::Marks;
-pub use message::{MAX_POST_BODY, Post, PostId};
+pub use message::{Letter, MAX_LETTER, MAX_POST_BODY, Post, PostId, Stamp};
 use own::OwnPosts;
 pub(crate) use records::BadRecord;
 pub use spread::{LiveName, MAX_NAMES, Spread, SpreadAction, SpreadMessage, Turn};
