@@ -53,7 +53,26 @@ macro_rules! in_order_of_bytes {
     };
 }
 
-pub(crate) use {hash_name, in_order_of_bytes};
+/// Has `serde` write something signed as its one encoding, and read it back by the same reader as the wire.
+macro_rules! serde_as_encoded {
+    ($name:ident, $encode:expr, $decode:expr) => {
+        #[cfg(feature = "serde")]
+        impl serde::Serialize for $name {
+            fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+                to.serialize_bytes(&$encode(self))
+            }
+        }
+
+        #[cfg(feature = "serde")]
+        impl<'de> serde::Deserialize<'de> for $name {
+            fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+                $decode(<bytes::Bytes as serde::Deserialize>::deserialize(from)?).map_err(serde::de::Error::custom)
+            }
+        }
+    };
+}
+
+pub(crate) use {hash_name, in_order_of_bytes, serde_as_encoded};
 
 /// Of two hashes or keys the first eight bytes nearly always differ, and are compared at once.
 #[inline]
@@ -75,6 +94,6 @@ pub(crate) mod as_bytes {
 
     pub(crate) fn deserialize<'de, D: Deserializer<'de>, const N: usize>(from: D) -> Result<[u8; N], D::Error> {
         let bytes = Bytes::deserialize(from)?;
-        bytes[..].try_into().map_err(|_| D::Error::invalid_length(bytes.len(), &"the bytes of a name"))
+        bytes[..].try_into().map_err(|_| D::Error::invalid_length(bytes.len(), &"a fixed number of bytes"))
     }
 }

@@ -148,7 +148,8 @@
 //! # Features
 //! - `std` (default): standard errors and buffers, and tables for each thread that halve the cost of frequent signers' signatures, 2.7 MB at most;
 //!   the core is `no_std` with `alloc`.
-//! - `serde`: serialises what a host stores, its configuration, invitations, and every input. Events come as data by `trace`.
+//! - `serde`: serialises what a host stores, its configuration, invitations, and every input and output, events among them. What is signed is
+//!   written as its bytes on the wire; only a genesis is checked again when it is read.
 //! - `sim`: `lab`, whole networks in virtual time; brings `trace`.
 //! - `trace`: `trace`, what a node did as events for tools, and `tape`, a recorder whose recordings `lab::replay` runs again;
 //!   without it nothing of them is compiled.
@@ -208,7 +209,9 @@ pub mod wire;
 use protocol::{commands, data, heads, join, ledger, link, links, live, neighbours};
 
 // What a host needs, by topic: who is who and when; the node; links and posts; what members say, share and vote on.
-pub use commands::{CommandEvent, CommandName, Outcome, Request, Target, Which, Who};
+pub use commands::{Answer, CommandEvent, CommandName, Outcome, Request, Target, Which, Who};
+pub use data::replica::SyncState;
+pub use data::store::StoreEvent;
 pub use data::{DataEvent, Namespaces, Quota, Rule};
 pub use heads::{Card, HeadEvent};
 pub use identity::{BotId, CommunityId, IdError, Identity};
@@ -216,7 +219,7 @@ pub use ids::LinkId;
 pub use join::Invitation;
 pub use ledger::{Ask, Genesis, LedgerEvent, Vote};
 pub use link::{Binding, CloseReason, Code};
-pub use live::Post;
+pub use live::{Post, PostId};
 pub use neighbours::NeighbourConfig;
 pub use node::{Action, Config, Event, JoinState, Node, Output, Record};
 pub use time::{Instant, Now, UnixMillis};

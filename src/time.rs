@@ -91,6 +91,7 @@ impl From<std::time::SystemTime> for UnixMillis {
 
 /// Both clocks at one moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Now {
     /// The host's monotonic clock, for deadlines.
     pub instant: Instant,

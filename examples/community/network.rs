@@ -7,12 +7,10 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use interbot::host::{self, Host, HostClock, MemoryStore, Then, Tls, wall_clock};
-use interbot::protocol::commands::Answer;
-use interbot::protocol::live::PostId;
 use interbot::protocol::neighbours::Role;
 use interbot::{
-    BotId, Card, CommandEvent, CommandName, CommunityId, Config, Event, Identity, Instant, NeighbourConfig, Node,
-    Outcome, Request, Target, Which, Who,
+    Answer, BotId, Card, CommandEvent, CommandName, CommunityId, Config, Event, Identity, Instant, NeighbourConfig,
+    Node, Outcome, PostId, Request, Target, Which, Who,
 };
 use sha2::{Digest, Sha256};
 use tokio::sync::{mpsc, oneshot};

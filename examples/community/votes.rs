@@ -9,12 +9,13 @@ use bytes::{Bytes, BytesMut};
 use interbot::crypto::Pure;
 use interbot::host::{self, Tls};
 use interbot::protocol::ledger::{
-    Ask, Body, Certificate, Change, Founding, HeaderId, Height, Journal, LedgerMessage, LedgerState, Preset, Proof,
-    Rules, Statement, StatementId, View, Vote,
+    Body, Certificate, Change, Founding, HeaderId, Height, Journal, LedgerMessage, LedgerState, Preset, Proof, Rules,
+    Statement, StatementId, View,
 };
 use interbot::protocol::link::{Facts, LinkKind, Setup};
 use interbot::{
-    BotId, CloseReason, Code, CommunityId, Config, Event, Genesis, Instant, Invitation, JoinState, LedgerEvent, Node,
+    Ask, BotId, CloseReason, Code, CommunityId, Config, Event, Genesis, Instant, Invitation, JoinState, LedgerEvent,
+    Node, Vote,
 };
 use tokio::task::JoinHandle;
 

@@ -39,6 +39,7 @@ pub const TAG_LEN: usize = 16;
 ///
 /// Exhaustive on purpose: a third suite is a new protocol version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[repr(u8)]
 pub enum Suite {
     /// AES-256-GCM; the first choice where both sides have AES instructions.

@@ -6,6 +6,8 @@ mod joining;
 mod life;
 mod network;
 mod random;
+#[cfg(feature = "trace")]
+mod serialised;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -12,11 +12,13 @@ use bytes::BytesMut;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use interbot::crypto::Pure;
 use interbot::host::{self, Tls};
-use interbot::protocol::data::replica::{DataStatus, SyncState};
-use interbot::protocol::data::store::StoreEvent;
+use interbot::protocol::data::replica::DataStatus;
 use interbot::protocol::data::{DataMessage, Root, Value};
 use interbot::protocol::link::{Facts, Setup};
-use interbot::{BotId, CloseReason, CommunityId, Config, DataEvent, Event, Instant, Namespaces, Node, Quota, Rule};
+use interbot::{
+    BotId, CloseReason, CommunityId, Config, DataEvent, Event, Instant, Namespaces, Node, Quota, Rule, StoreEvent,
+    SyncState,
+};
 use liar::Lie;
 
 use crate::cast::{Cast, Done, Who};

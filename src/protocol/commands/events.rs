@@ -36,6 +36,7 @@ pub enum CommandAction {
 
 /// What the host hears.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum CommandEvent {
     /// Run this, then call [`Commands::finish`](super::Commands::finish). It is said once for each call, ever.
@@ -92,6 +93,7 @@ pub struct RunId {
 
 /// A command that somebody called and this bot is to run.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct Run {
     /// Names it.

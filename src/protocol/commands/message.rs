@@ -55,6 +55,7 @@ impl Call {
 
 /// What a bot says about a call.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum Answer {
     /// It runs, or is about to.

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use super::ids::{EntryVersion, HeaderHash, KeyId, ValueHash};
 use crate::crypto::{Crypto, Signer, sha256};
 use crate::identity::{BotId, CommunityId};
+use crate::ids::serde_as_encoded;
 use crate::time::UnixMillis;
 use crate::wire::{FixedReader, LayoutError};
 
@@ -127,6 +128,8 @@ const TAG: &[u8] = b"interbot entry 1\0";
 /// A signed entry: who says what about a key, since when, until when, and the proof.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct EntryHeader(Bytes);
+
+serde_as_encoded!(EntryHeader, Self::bytes, Self::read);
 
 impl EntryHeader {
     /// Reads the one encoding; the signature is not checked yet, see [`EntryHeader::is_genuine`].

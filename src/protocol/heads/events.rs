@@ -31,6 +31,7 @@ pub enum HeadAction {
 
 /// What the application may want to know.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum HeadEvent {
     /// A member appeared: heard for the first time, after a restart, or after an hour's silence. Old news of a member that is

@@ -32,6 +32,7 @@ pub struct HeadVersion {
 
 /// Who the members are in the eyes of a HEAD's author.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Epoch {
     /// The ledger's height; 0 without a ledger.
     pub height: u32,
@@ -69,8 +70,10 @@ pub struct HeadState {
 
 /// A member's signed state.
 #[derive(Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Head {
     origin: BotId,
+    #[cfg_attr(feature = "serde", serde(with = "crate::ids::as_bytes"))]
     bytes: [u8; HEAD_LEN],
 }
 

@@ -14,6 +14,7 @@ use super::state::LedgerState;
 use super::statement::{Body, signed_by};
 use crate::crypto::{Crypto, Signer, sha256};
 use crate::identity::{BotId, CommunityId};
+use crate::ids::serde_as_encoded;
 use crate::wire::{FixedReader, LayoutError};
 
 /// Most founders: more are admitted by the first votes.
@@ -98,6 +99,8 @@ pub struct Genesis {
     /// In the order of the founders' keys.
     signatures: Vec<[u8; 64]>,
 }
+
+serde_as_encoded!(Genesis, Self::to_bytes, |bytes: bytes::Bytes| Self::from_bytes(&bytes, &crate::crypto::Pure));
 
 impl Genesis {
     /// Puts the founders' signatures together.
@@ -186,6 +189,8 @@ pub struct Certificate {
     /// By the turns of the signers.
     signatures: Vec<(u16, [u8; 64])>,
 }
+
+serde_as_encoded!(Certificate, Self::to_bytes, |bytes: bytes::Bytes| Self::from_bytes(&bytes));
 
 impl Certificate {
     /// Puts Commits together; nothing when they are not a quorum of the voters before.

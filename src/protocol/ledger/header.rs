@@ -15,6 +15,7 @@ pub const MAX_HEADER: usize = 256 * 1024;
 
 /// What a question that passed has changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum Change {
     /// This key is a member.
@@ -27,6 +28,7 @@ pub enum Change {
 
 /// What became of a question.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Decision {
     /// The question.
     pub question: StatementId,
@@ -38,6 +40,7 @@ pub struct Decision {
 
 /// A height.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Header {
     /// Its number.
     pub height: Height,

@@ -23,6 +23,7 @@ pub enum Presence {
 
 /// Whether a community can decide anything now. Its text is for owners.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct Health {
     /// How many voters there are, and how many decide.

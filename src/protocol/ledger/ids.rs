@@ -4,6 +4,7 @@ use crate::ids::hash_name;
 
 /// How many certificates there are: 0 is the genesis.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Height(pub u64);
 
 impl Height {

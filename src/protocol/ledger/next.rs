@@ -14,6 +14,7 @@ use crate::sorted::SortedMap;
 
 /// The answers to a question.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Tally {
     /// For it.
     pub yes: u32,

@@ -7,6 +7,7 @@ use crate::wire::{FixedReader, LayoutError};
 
 /// How many traitors a quorum bears.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum Tolerance {
     /// ⌊(n − 1) / 3⌋ of n voters.
@@ -17,6 +18,7 @@ pub enum Tolerance {
 
 /// What becomes of a voter that was away for a whole question.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum Silence {
     /// It sleeps: it stays a member, does not count, and wakes by itself.
@@ -43,6 +45,7 @@ impl From<Preset> for Rules {
 
 /// The rules of a community.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Rules {
     /// W: how long a question waits for answers unless it is decided at once, in ms: a second to 366 days.
     pub vote_window_ms: u64,
@@ -68,6 +71,7 @@ pub struct RulesError {
 
 /// What follows from the rules for a number of voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Numbers {
     /// n.
     pub voters: u32,

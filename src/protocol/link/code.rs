@@ -82,6 +82,7 @@ impl Code {
 
 /// What a peer did wrong; local, never told to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum Fault {
     /// A frame or record that is malformed, too long, of an unknown kind, or not expected at this point.
@@ -139,6 +140,7 @@ pub enum Fault {
 
 /// Why a link is closed; reported exactly once a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum CloseReason {
     /// This side closed, and told the peer this code where it could.

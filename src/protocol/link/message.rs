@@ -23,6 +23,7 @@ const HEAD2_LEN: usize = 66;
 
 /// What the client asks to be on this link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 #[repr(u8)]
 pub enum LinkKind {
@@ -80,6 +81,7 @@ impl Capabilities {
 
 /// What each side says about itself, under its signature.
 #[derive(Clone, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Facts {
     /// What the bot can do.
     pub capabilities: Capabilities,

@@ -9,6 +9,7 @@ use super::spread::LiveName;
 use crate::brief::brief_debug;
 use crate::crypto::{Crypto, Signer};
 use crate::identity::{BotId, CommunityId};
+use crate::ids::serde_as_encoded;
 use crate::wire::number::letter::LETTER;
 use crate::wire::number::post::POST;
 use crate::wire::{CborError, CborReader, CborWriter};
@@ -20,6 +21,7 @@ const POSTS: SignedKind = SignedKind { number: POST, domain: b"interbot post 1\0
 
 /// A post's name, and its place in its author's order: by start, then by number.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct PostId {
     /// Who wrote it.
     pub origin: BotId,
@@ -101,6 +103,7 @@ impl Post {
 }
 
 brief_debug!(Post: id);
+serde_as_encoded!(Post, Self::message, |bytes| Self::decode(&bytes));
 
 /// Most bytes of a letter's body: 17 KiB, a command's arguments and what stands around them.
 pub const MAX_LETTER: usize = 17 * 1024;

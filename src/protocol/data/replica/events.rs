@@ -36,6 +36,7 @@ pub enum DataAction {
 
 /// What the owner may want to know.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum DataEvent {
     /// Something happened in the store.
@@ -80,6 +81,7 @@ impl DataEvent {
 
 /// How far a bot's data is synchronised.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum SyncState {
     /// Nobody is linked that shares data.
@@ -117,6 +119,7 @@ impl SyncState {
 
 /// What a comparison changed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct MergeReport {
     /// Entries that were not here.
@@ -131,6 +134,7 @@ pub struct MergeReport {
 
 /// Two neighbours that cannot agree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct Disagreement {
     /// The neighbour.
@@ -145,6 +149,7 @@ pub struct Disagreement {
 
 /// How things stand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct DataStatus {
     /// How far its data is synchronised.

@@ -97,6 +97,7 @@ pub enum StoreAction {
 
 /// What happened in a store besides what was asked.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum StoreEvent {
     /// Another member wrote or deleted something, in a namespace that this bot does not ignore.

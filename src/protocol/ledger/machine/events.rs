@@ -35,6 +35,7 @@ pub enum LedgerAction {
 
 /// What the owner may want to know.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum LedgerEvent {
     /// Somebody asks the members something.
@@ -81,6 +82,7 @@ impl LedgerEvent {
 
 /// Two headers of one height.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Fork {
     /// The one that this bot follows.
     pub ours: Certificate,
@@ -92,6 +94,7 @@ pub struct Fork {
 
 /// An open question, with what an owner needs to answer it.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Question {
     /// Its name.
     pub id: StatementId,
