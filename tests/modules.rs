@@ -111,3 +111,23 @@ fn types(text: &str) -> Vec<String> {
     });
     declared.chain(hashes).collect()
 }
+
+#[test]
+fn machines_meet_only_in_the_router() {
+    let folder = Path::new(crate::ROOT).join("src/node/machines");
+    let mut seen = 0;
+    for path in fs::read_dir(folder).expect("a folder").map(|entry| entry.expect("an entry").path()) {
+        let own = path.file_stem().and_then(|name| name.to_str()).expect("a name");
+        if matches!(own, "README" | "mod" | "between") {
+            continue;
+        }
+        let text: String = fs::read_to_string(&path).expect("a text").split_whitespace().collect();
+        assert!(!text.contains("Machines"), "{own} takes all machines at once");
+        for rest in text.split("self.machines").skip(1) {
+            let is_lent = matches!(own, "admissions" | "applicant") && rest.starts_with(".ledger.as_deref()");
+            assert!(rest.starts_with(&format!(".{own}")) || is_lent, "{own} names another machine: {rest:.40}");
+            seen += 1;
+        }
+    }
+    assert!(seen > 20, "{seen}");
+}

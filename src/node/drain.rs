@@ -25,7 +25,7 @@ const LEAST_PAUSE: Duration = Duration::from_millis(5);
 
 /// What the node has a deadline for.
 #[derive(Clone, Copy)]
-enum Timer {
+enum NodeTimer {
     Machine(MachineId),
     /// Handshakes, keepalives, budgets, and the next dial.
     Links,
@@ -35,7 +35,7 @@ enum Timer {
     Work,
 }
 
-impl Timer {
+impl NodeTimer {
     fn all() -> impl Iterator<Item = Self> {
         MachineId::ALL.iter().copied().map(Self::Machine).chain([Self::Links, Self::Publishing, Self::Work])
     }
@@ -104,13 +104,13 @@ impl Node {
     /// Tells the time. Early and repeated calls do no harm.
     pub fn handle_timeout(&mut self, now: Instant) {
         let now = self.enter(now, |_| Input::Timeout);
-        for timer in Timer::all() {
+        for timer in NodeTimer::all() {
             match timer {
                 _ if self.deadline(timer).is_none_or(|deadline| deadline > now) => {}
-                Timer::Machine(id) => self.tick(self.both(now), id),
-                Timer::Links => self.run_timers(now),
+                NodeTimer::Machine(id) => self.tick(self.both(now), id),
+                NodeTimer::Links => self.run_timers(now),
                 // The end of each input sees to these.
-                Timer::Publishing | Timer::Work => {}
+                NodeTimer::Publishing | NodeTimer::Work => {}
             }
         }
         self.settle(now);
@@ -138,7 +138,9 @@ impl Node {
             match self.outbox.pop() {
                 // The outbox itself may have been what was busy.
                 None if self.tell_ready() => {}
-                None => return Output::Idle { wake_at: Timer::all().filter_map(|timer| self.deadline(timer)).min() },
+                None => {
+                    return Output::Idle { wake_at: NodeTimer::all().filter_map(|timer| self.deadline(timer)).min() };
+                }
                 Some(Item::Do(action)) => return Output::Do(*action),
                 Some(Item::Send(id)) => {
                     if let Some(bytes) = self.links.take_output(id) {
@@ -286,15 +288,15 @@ impl Node {
     }
 
     /// The table of deadlines.
-    fn deadline(&mut self, timer: Timer) -> Option<Instant> {
+    fn deadline(&mut self, timer: NodeTimer) -> Option<Instant> {
         match timer {
-            Timer::Machine(id) => {
+            NodeTimer::Machine(id) => {
                 let (both, earliest) = (self.both(self.now), self.work.ticks[id as usize] + LEAST_PAUSE);
                 Some(self.machines.get(id)?.deadline(both)?.max(earliest))
             }
-            Timer::Links => self.links.wake_at(),
-            Timer::Publishing => self.publish_refused.then(|| self.machines.live.silent_until(self.now))?,
-            Timer::Work => self.work.waits_for_room.then(|| self.now + LEAST_PAUSE),
+            NodeTimer::Links => self.links.wake_at(),
+            NodeTimer::Publishing => self.publish_refused.then(|| self.machines.live.silent_until(self.now))?,
+            NodeTimer::Work => self.work.waits_for_room.then(|| self.now + LEAST_PAUSE),
         }
     }
 }

@@ -129,6 +129,7 @@ pub struct PersistId(pub u64);
 ///
 /// Exhaustive on purpose: a new kind of output must break a host's build.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[must_use = "an action that is not done breaks the node's promises"]
 pub enum Output {
     /// Do this, then poll again.
@@ -145,6 +146,7 @@ pub enum Output {
 ///
 /// Exhaustive on purpose: a new obligation must break a host's build.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[must_use = "an action that is not done breaks the node's promises"]
 pub enum Action {
     /// Write these bytes to the link's stream, after those before, and report them with
@@ -203,6 +205,7 @@ pub enum Action {
 
 /// What the application may want to know.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum Event {
     /// A link is open: the peer proved its key.

@@ -219,7 +219,8 @@ impl Node {
 
     /// Carries out the next thing that a machine asks for, if there is one.
     pub(super) fn act(&mut self, now: Now, id: MachineId) -> Option<()> {
-        let Machines { ledger, applicant, admissions, live, heads, neighbours, commands, data } = &mut self.machines;
+        let Machines { ledger, applicant, admissions, live, heads, neighbours, commands, data, .. } =
+            &mut self.machines;
         match id {
             MachineId::Ledger => ledger.as_mut()?.poll().map(|action| self.act_for_ledger(action)),
             MachineId::Applicant => applicant.as_mut()?.poll().map(|action| self.act_for_applicant(now, action)),
