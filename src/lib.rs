@@ -143,13 +143,21 @@
 //! | [`neighbours`] | whom to be linked with |
 //! | [`commands`] | what others may run here, once |
 //!
-//! `src/node/machines/README.md` says how to add one. [`protocol::cluster`] stands beside the node: with it many communities make one network, which newcomers enter by themselves.
+//! | where | in `src/` |
+//! | --- | --- |
+//! | a message is decoded | `hear` in `node/machines/mod.rs` |
+//! | a vote is counted | `tally` in `protocol/ledger/next.rs` |
+//! | a HEAD is refused | `protocol/heads/take.rs` |
+//! | a limit bites | `protocol/links/limits.rs` has them all, and says who applies each |
+//!
+//! [`node`] follows a post from the stream to its event, and `src/node/machines/README.md` says how to add a machine.
+//! [`protocol::cluster`] stands beside the node: with it many communities make one network, which newcomers enter by themselves.
 //!
 //! # Features
 //! - `std` (default): standard errors and buffers, and tables for each thread that halve the cost of frequent signers' signatures, 2.7 MB at most;
 //!   the core is `no_std` with `alloc`.
-//! - `serde`: serialises what a host stores, its configuration, invitations, and every input and output, events among them. What is signed is
-//!   written as its bytes on the wire; only a genesis is checked again when it is read.
+//! - `serde`: serialises what a host stores, its configuration, invitations, and every input and output, events among them. What is signed keeps
+//!   its bytes; only a genesis has its signatures checked again when it is read.
 //! - `sim`: `lab`, whole networks in virtual time; brings `trace`.
 //! - `trace`: `trace`, what a node did as events for tools, and `tape`, a recorder whose recordings `lab::replay` runs again;
 //!   without it nothing of them is compiled.
@@ -221,7 +229,7 @@ pub use ledger::{Ask, Genesis, LedgerEvent, Vote};
 pub use link::{Binding, CloseReason, Code};
 pub use live::{Post, PostId};
 pub use neighbours::NeighbourConfig;
-pub use node::{Action, Config, Event, JoinState, Node, Output, Record};
+pub use node::{Action, Config, Event, JoinState, Limits, Node, Output, PersistId, Record};
 pub use time::{Instant, Now, UnixMillis};
 
 // Its program needs the ready host.

@@ -50,7 +50,12 @@ fn named(text: &str) -> Vec<String> {
     let behind = |line: &str| -> Vec<String> {
         line.split("crate::").skip(1).map(|rest| rest.chars().take_while(|it| is_part(*it)).collect()).collect()
     };
-    lines.flat_map(|line| behind(line)).collect()
+    let named: Vec<String> = lines.flat_map(|line| behind(line)).collect();
+    assert!(
+        named.iter().all(|name| name.starts_with(char::is_lowercase)),
+        "the root's names hide their modules: {named:?}"
+    );
+    named
 }
 
 #[test]

@@ -8,9 +8,9 @@ use tokio::time::{Instant, timeout};
 
 use super::chat::name;
 use super::community::{Community, CommunityError};
-use crate::BotId;
 use crate::commands::{CommandName, NameError};
 use crate::heads::Freshness;
+use crate::identity::BotId;
 use crate::node::Node;
 
 /// How long each bot has that comes before this one. Somebody waits for an answer; news have time, also in a queue for a slow server.

@@ -20,7 +20,7 @@ use crate::time::{Instant, Now};
 /// Steps of the loop for one input or message: a million, far more than any makes. Machines that keep each other busy end there, and go on
 /// with the next input.
 const MOST_STEPS: usize = 1 << 20;
-/// No machine is told the time more often: none has a deadline that is finer.
+/// No machine is woken more often: none has a deadline that is finer.
 const LEAST_PAUSE: Duration = Duration::from_millis(5);
 
 /// What the node has a deadline for.
@@ -107,8 +107,8 @@ impl Node {
         for timer in NodeTimer::all() {
             match timer {
                 _ if self.deadline(timer).is_none_or(|deadline| deadline > now) => {}
-                NodeTimer::Machine(id) => self.tick(self.both(now), id),
-                NodeTimer::Links => self.run_timers(now),
+                NodeTimer::Machine(id) => self.tick(self.clocks(now), id),
+                NodeTimer::Links => self.run_link_timers(now),
                 // The end of each input sees to these.
                 NodeTimer::Publishing | NodeTimer::Work => {}
             }
@@ -169,9 +169,10 @@ impl Node {
         result
     }
 
-    /// Ends every input: the machines work until all is done, and the outbox is brought up to date with all links.
+    /// Ends an input that may have given work: the machines work until all is done, and the outbox is brought up to date with all links.
     pub(super) fn settle(&mut self, now: Instant) {
         while self.drain(now) && self.settle_links(now) {}
+        // One write for all posts that this input brought.
         if self.machines.live.write_marks() {
             self.drain(now);
         }
@@ -181,10 +182,10 @@ impl Node {
     /// Lets the machines work until none of them asks for anything; whether it came to that.
     pub(super) fn drain(&mut self, now: Instant) -> bool {
         self.work.waits_for_room = false;
-        let both = self.both(now);
+        let clocks = self.clocks(now);
         while self.work.steps < MOST_STEPS {
             self.work.steps += 1;
-            let has_acted = MachineId::ALL.iter().any(|id| self.act(both, *id).is_some());
+            let has_acted = MachineId::ALL.iter().any(|id| self.act(clocks, *id));
             if !(has_acted || self.fill_next(now) || self.follow(now)) {
                 return true;
             }
@@ -233,7 +234,7 @@ impl Node {
 
     /// Takes the machines' messages for a link as long as it has room, the most urgent first.
     fn fill(&mut self, now: Instant, id: LinkId) {
-        let (both, mut scratch) = (self.both(now), BytesMut::new());
+        let (clocks, mut scratch) = (self.clocks(now), BytesMut::new());
         while let Some(entry) = self.links.touch(id).filter(|entry| entry.is_open()) {
             if entry.applicant.as_ref().is_some_and(|applicant| applicant.given > ApplicantLink::MAX_GIVEN) {
                 // It comes again, and goes on where this ended.
@@ -242,7 +243,7 @@ impl Node {
             entry.flow.more_waits = entry.flow.queued_bytes >= self.limits.queue_low_bytes;
             let has_room = !entry.flow.more_waits;
             let writes =
-                |it: &MachineId| self.machines.get(*it).is_some_and(|it| it.write_next(both, id, &mut scratch));
+                |it: &MachineId| self.machines.get(*it).is_some_and(|it| it.next_message(clocks, id, &mut scratch));
             if !(has_room && MachineId::ALL.iter().any(writes)) {
                 return;
             }
@@ -260,7 +261,7 @@ impl Node {
         id
     }
 
-    /// The same for a machine that wants to hear when it is durable, by its own number.
+    /// As [`Node::persist`], for a machine that is to hear when the record is durable, by its own number.
     pub(super) fn write(&mut self, machine: MachineId, write: u64, key: Bytes, value: Bytes) {
         let id = self.persist(key, value);
         self.work.writes.push_back((id, machine, write));
@@ -268,14 +269,14 @@ impl Node {
 
     /// Every machine hears of its last write that is durable now.
     fn machines_persisted(&mut self, now: Instant, durable: PersistId) {
-        let (both, mut last) = (self.both(now), [None; MachineId::ALL.len()]);
+        let (clocks, mut last) = (self.clocks(now), [None; MachineId::ALL.len()]);
         while let Some(&(_, id, write)) = self.work.writes.front().filter(|(id, ..)| *id <= durable) {
             self.work.writes.pop_front();
             last[id as usize] = Some(write);
         }
         for id in MachineId::ALL {
             if let (Some(write), Some(machine)) = (last[*id as usize], self.machines.get(*id)) {
-                machine.durable(both, write);
+                machine.persisted(clocks, write);
             }
         }
     }
@@ -283,7 +284,7 @@ impl Node {
     // ---- clocks and deadlines ----
 
     /// Both clocks at this moment.
-    pub(super) fn both(&self, now: Instant) -> Now {
+    pub(super) fn clocks(&self, now: Instant) -> Now {
         Now { instant: now, wall: self.wall.at(now) }
     }
 
@@ -291,8 +292,8 @@ impl Node {
     fn deadline(&mut self, timer: NodeTimer) -> Option<Instant> {
         match timer {
             NodeTimer::Machine(id) => {
-                let (both, earliest) = (self.both(self.now), self.work.ticks[id as usize] + LEAST_PAUSE);
-                Some(self.machines.get(id)?.deadline(both)?.max(earliest))
+                let (clocks, earliest) = (self.clocks(self.now), self.work.ticks[id as usize] + LEAST_PAUSE);
+                Some(self.machines.get(id)?.wake_at(clocks)?.max(earliest))
             }
             NodeTimer::Links => self.links.wake_at(),
             NodeTimer::Publishing => self.publish_refused.then(|| self.machines.live.silent_until(self.now))?,

@@ -263,7 +263,7 @@ pub enum Event {
     Command(Box<CommandEvent>),
     /// Something was heard of a member: see [`Node::heads`].
     Head(Box<HeadEvent>),
-    /// Some records of shared data or of commands cannot be read. Data come back from the other members, if they had them; a call
+    /// Some records cannot be read, and the bot goes on without them. Shared data come back from the other members, if they had them; a call
     /// may run a second time.
     DamagedData {
         /// Their keys.

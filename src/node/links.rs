@@ -78,7 +78,7 @@ impl Node {
             if self.links.is_too_much(id, bytes.len()) {
                 self.close_entry(now, id, Fault::OverBudget.into(), true);
             } else {
-                self.route(now, id, bytes);
+                self.read_link(now, id, bytes);
             }
         });
         self.end(now, taken)
@@ -126,7 +126,7 @@ impl Node {
             self.links.add_target(now, peer, address, &self.limits, self.check_drained())
         };
         if done.is_ok() {
-            self.run_timers(now);
+            self.run_link_timers(now);
         }
         self.end(now, done)
     }
@@ -178,7 +178,7 @@ impl Node {
     }
 
     /// Works off all bytes of one link.
-    fn route(&mut self, now: Instant, id: LinkId, mut input: &[u8]) {
+    fn read_link(&mut self, now: Instant, id: LinkId, mut input: &[u8]) {
         while let Some(link) = self.links.touch(id).and_then(LinkEntry::link_mut) {
             let step = link.step(now, &mut input);
             match step {
@@ -217,7 +217,9 @@ impl Node {
 
     fn on_proved(&mut self, now: Instant, id: LinkId) {
         if let Some(entry) = self.links.touch(id) {
-            entry.proved = entry.link().and_then(Link::peer).map(|proof| proof.peer);
+            // A signature does not show that a stranger's key is of prime order, as an id is.
+            let is_id = |peer: &BotId| self.members.contains(peer) || BotId::from_bytes(*peer.as_bytes()).is_ok();
+            entry.proved = entry.link().and_then(Link::peer).map(|proof| proof.peer).filter(is_id);
         }
         match self.verdict(now, id) {
             PeerVerdict::Admit { instead_of } => {
@@ -243,13 +245,15 @@ impl Node {
         }
     }
 
-    /// Members first, then the string, then duplicates, then room.
+    /// Applicants have a verdict of their own. Others: whether it is a member, is not shut out, has the string, has no other link, and finds room.
     fn verdict(&mut self, now: Instant, id: LinkId) -> PeerVerdict {
         let Some(link) = self.links.get(id).and_then(LinkEntry::link) else {
             return PeerVerdict::Drop(Fault::BadFrame);
         };
         let Some(proof) = link.peer() else { return PeerVerdict::Drop(Fault::BadFrame) };
-        let peer = proof.peer;
+        let Some(peer) = self.links.get(id).and_then(LinkEntry::peer) else {
+            return PeerVerdict::Refuse(Code::UnknownMember, Duration::ZERO);
+        };
         if proof.kind != LinkKind::Member {
             let credentials = proof.facts.credentials.clone();
             return self.verdict_on_applicant(now, id, peer, &credentials);
@@ -283,11 +287,11 @@ impl Node {
 
     /// Without a ledger there is nothing to apply for. An applicant that is of no use makes room.
     fn verdict_on_applicant(&mut self, now: Instant, id: LinkId, peer: BotId, credentials: &[u8]) -> PeerVerdict {
-        let (both, most) = (self.both(now), self.limits.applicants);
+        let (clocks, most) = (self.clocks(now), self.limits.applicants);
         if most == 0 || !self.serves_applicants() {
             return PeerVerdict::Refuse(Code::UnknownMember, Duration::ZERO);
         }
-        let Some(goes) = self.machines.admissions.handle_link_up(both, id, peer, credentials, most) else {
+        let Some(goes) = self.machines.admissions.handle_link_up(clocks, id, peer, credentials, most) else {
             return PeerVerdict::Refuse(Code::Full, Duration::from_secs(60));
         };
         goes.into_iter().for_each(|(link, code)| self.close_link(now, link, code));
@@ -297,13 +301,13 @@ impl Node {
     fn announce(&mut self, now: Instant, id: LinkId) {
         let Some(entry) = self.links.touch(id) else { return };
         let Some(proof) = entry.link().and_then(Link::peer) else { return };
-        let (peer, is_members) = (proof.peer, entry.applicant.is_none());
+        let (peer, is_with_member) = (proof.peer, entry.applicant.is_none());
         let Authenticated { kind, side, suite, bound, .. } = *proof;
         let opened = Event::LinkUp { link: id, peer, kind, side, suite, bound, facts: proof.facts.clone() };
         (entry.opened_at, entry.proved) = (Some(now), Some(peer));
         self.links.serve_target(id);
         // An applicant's link never replaces a member's, even when a member applies.
-        if is_members {
+        if is_with_member {
             // A dial that is still under way has become needless.
             if let Some(needless) = self.links.dialling(peer) {
                 self.close_entry(now, needless, CloseReason::Here(Code::AlreadyConnected), true);
@@ -318,23 +322,23 @@ impl Node {
 
     /// Every machine hears of an open link with a member, and those that have to do with joining of one with an applicant.
     pub(super) fn tell_link_up(&mut self, now: Instant, id: LinkId) {
-        let (both, Some(entry)) = (self.both(now), self.links.get(id)) else { return };
+        let (clocks, Some(entry)) = (self.clocks(now), self.links.get(id)) else { return };
         let Some((link, proof)) = entry.link().and_then(|link| Some((link, link.peer()?))) else { return };
         let (peer, height, round_trip) = (proof.peer, proof.facts.epoch_height, link.round_trip());
         let (is_own, is_fixed) = (entry.dialled.is_some(), self.links.targets.contains_key(&peer));
         let link = OpenLink { id, peer, is_own, is_fixed, round_trip };
         if entry.applicant.is_none() {
-            self.machines.for_each(|machine| machine.link_up(both, &link));
+            self.machines.for_each(|machine| machine.handle_link_up(clocks, &link));
         } else {
-            self.tell_applying(both, &link, height);
+            self.tell_applying(clocks, &link, height);
         }
         self.count_free_slots(now);
     }
 
-    /// And of one that is closed, or could not be opened.
+    /// Every machine hears of a link that is closed, or could not be opened.
     pub(super) fn tell_link_down(&mut self, now: Instant, id: LinkId, entry: &LinkEntry, reason: &CloseReason) {
-        let both = self.both(now);
-        self.machines.for_each(|machine| machine.link_down(both, id));
+        let clocks = self.clocks(now);
+        self.machines.for_each(|machine| machine.handle_link_down(clocks, id));
         if let Some(peer) = entry.peer().filter(|_| self.has_ledger()) {
             // Who was removed while it was off is told so by nobody that it may link with as a member.
             let is_refused = matches!(reason, CloseReason::Peer { code: Code::UnknownMember, .. });
@@ -360,20 +364,20 @@ impl Node {
             return self.close_entry(now, id, Fault::OverBudget.into(), true);
         }
         self.monitors.iter().for_each(|monitor| monitor.message(id, entry.peer(), MessageWay::In, bytes));
-        let is_applicants = entry.applicant.is_some();
-        let is_applying = is_applicants && entry.dialled.is_some();
+        let is_for_joining = entry.applicant.is_some();
+        let is_applying = is_for_joining && entry.dialled.is_some();
         if let Some(applicant) = entry.applicant.as_mut().filter(|_| is_applying) {
             applicant.note_news(now, bytes.len());
         }
-        // An applicant and its inviter speak of that, and of the ledger; members speak of all else.
+        // An applicant and its inviter speak of joining, members of all else, and both of the ledger.
         let is_allowed = |kind: &MessageKind| match kind {
-            MessageKind::Apply => is_applicants,
+            MessageKind::Apply => is_for_joining,
             MessageKind::Receipt => is_applying,
             MessageKind::Ledger => true,
-            _ => !is_applicants,
+            _ => !is_for_joining,
         };
         let kind = MessageKind::of(bytes).filter(is_allowed).ok_or(Fault::BadMessage);
-        match kind.and_then(|kind| self.hear(self.both(now), id, kind, bytes)) {
+        match kind.and_then(|kind| self.hear(self.clocks(now), id, kind, bytes)) {
             Ok(0) => {}
             Ok(posts) => {
                 if let Some(entry) = self.links.touch(id) {

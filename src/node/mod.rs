@@ -5,21 +5,21 @@
 //! for correctness. The same inputs give the same outputs, byte for byte.
 //!
 //! Every method that changes the node is recorded as an [`Input`]. `links.rs` takes what comes by a link, and `upkeep.rs` looks after the links.
-//! `machines/mod.rs` is the router: it decodes each message for its machine, and carries out what machines ask for. `drain.rs` is the loop that
-//! runs it, with the table of deadlines. The other files of `machines/` have the host's methods, machine by machine.
+//! `machines/mod.rs` is the router: it decodes messages for their machines, and carries out what machines ask for. `drain.rs` is the loop that
+//! runs it, with the deadlines, the writes and the outputs. The other files of `machines/` have the host's methods, machine by machine.
 //!
-//! A post's way from the stream to its event:
+//! # A post's way
+//! 1. `node/links.rs`: [`Node::handle_bytes`] gives the bytes to their link.
+//! 2. `protocol/link/mod.rs`: `step` waits for a whole record.
+//! 3. `protocol/link/records.rs`: `open` unseals it. Back in `links.rs`, `on_message` charges the link's budget.
+//! 4. `node/machines/mod.rs`: `hear` sees by its first number that the message is a post.
+//! 5. `protocol/live/message.rs`: `Post::decode` reads it.
+//! 6. `protocol/live/mod.rs`: `handle_post` has it judged, counts it against its author's limit, and has it passed on to other links.
+//! 7. `protocol/live/feeds.rs`: `judge` checks it, and `take` keeps it in its author's order.
+//! 8. `node/drain.rs`: `settle` has the host store how far its author's posts were taken (`write_marks` in 6). After [`Node::persisted`] the
+//!    post leaves 7 and 6, `act_for_live` in 4 makes it an [`Event::Post`], and [`Node::poll`] gives that out.
 //!
-//! | file | |
-//! | --- | --- |
-//! | `node/links.rs` | [`Node::handle_bytes`] gives the bytes to their link |
-//! | `protocol/link/mod.rs` | `step` finds a whole record |
-//! | `protocol/link/records.rs` | `open` unseals it |
-//! | `node/machines/mod.rs` | `hear` finds the machine by the message's number |
-//! | `protocol/live/message.rs` | `Post::decode` reads it |
-//! | `protocol/live/mod.rs` | `handle_post` counts it against its author's limit, and has it passed on to others |
-//! | `protocol/live/feeds.rs` | `judge` checks it, and `take` keeps it in its author's order until the host has stored how far that is |
-//! | `node/drain.rs` | after [`Node::persisted`] the router makes it an [`Event::Post`], which [`Node::poll`] gives out |
+//! On the way it is cut into frames, deciphered and looked up in tables, by `wire`, `crypto` and small types beside these files.
 
 mod config;
 mod drain;
@@ -28,6 +28,8 @@ mod links;
 mod machines;
 mod monitor;
 mod start;
+#[cfg(all(test, feature = "sim"))]
+mod tests;
 mod upkeep;
 
 use alloc::collections::BTreeSet;
@@ -110,7 +112,7 @@ impl Node {
     pub fn set_wall_clock(&mut self, now: Instant, wall: UnixMillis) {
         let now = self.enter(now, |_| Input::SetWallClock(wall));
         self.wall = Wall { told_at: now, told: wall };
-        MachineId::ALL.iter().for_each(|id| self.tick(self.both(now), *id));
+        MachineId::ALL.iter().for_each(|id| self.tick(self.clocks(now), *id));
         self.settle(now);
     }
 
@@ -131,7 +133,7 @@ impl Node {
     fn clock(&mut self, now: Instant) -> Instant {
         self.now = self.now.max(now).min(Instant::from_nanos(u64::MAX - 1));
         // Whoever reads the table sees ages as they are.
-        self.machines.heads.tell_time(self.both(self.now));
+        self.machines.heads.tell_time(self.clocks(self.now));
         self.now
     }
 

@@ -128,7 +128,7 @@ impl Node {
             node.machines.live.forget_past(now);
         }
         node.work.is_joining_news = true;
-        node.run_timers(now);
+        node.run_link_timers(now);
         node.settle(now);
         Ok(node)
     }

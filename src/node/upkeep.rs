@@ -14,8 +14,8 @@ use crate::time::Instant;
 impl Node {
     /// What is sealed is marked for sending, what is too much is closed, and reading is paused or resumed. Whether that made new work.
     pub(super) fn settle_links(&mut self, now: Instant) -> bool {
-        let (touched, congested) = self.links.take_touched(self.machines.live.is_full());
         let (mut overfull, is_disk_behind) = (Vec::new(), self.machines.live.is_full());
+        let (touched, congested) = self.links.take_touched(is_disk_behind);
         for place in touched {
             let (id, entry) = self.links.at(place);
             if entry.is_overfull(&self.limits) {
@@ -73,8 +73,8 @@ impl Node {
         self.outbox.notify(Event::Closed { link: id, peer, reason, retry_at });
     }
 
-    /// Acts on every deadline that has come.
-    pub(super) fn run_timers(&mut self, now: Instant) {
+    /// Acts on the deadlines of links and dials that have come.
+    pub(super) fn run_link_timers(&mut self, now: Instant) {
         let due: Vec<LinkId> = self.links.due(now).collect();
         for id in due {
             self.run_link_timer(now, id);

@@ -12,7 +12,8 @@ use crate::node::Node;
 use crate::time::Instant;
 
 impl Node {
-    /// How far this bot has come on its way into the community; nothing when it never was on it.
+    /// How far this bot has come on its way into the community; nothing once it is a member, which
+    /// [`Event::Joining`](crate::Event::Joining) tells.
     #[must_use]
     pub fn join_state(&self) -> Option<JoinState> {
         Some(self.machines.applicant.as_ref()?.state(self.machines.ledger.as_deref()))

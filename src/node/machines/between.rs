@@ -1,5 +1,5 @@
 //! What one machine is told of another's state: who is a member, how joining goes, and what HEADs and cards say. The router calls these when
-//! that state has changed; no machine calls another.
+//! that state has changed, and so do the few methods of the host that concern two machines.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -17,7 +17,7 @@ use crate::link::{Capabilities, Code, Facts};
 use crate::links::LinkEntry;
 use crate::neighbours::{Contact, MAX_ADDRESS};
 use crate::node::Node;
-use crate::protocol::{Machine, OpenLink};
+use crate::protocol::OpenLink;
 use crate::time::{Instant, Now};
 
 impl Node {
@@ -31,7 +31,7 @@ impl Node {
     /// At the start, and when the members are others or the ledger is one height on: links with others are closed, and all machines hear
     /// whose word counts.
     pub(in crate::node) fn follow_members(&mut self, now: Instant) {
-        let (own, both) = (self.id(), self.both(now));
+        let (own, clocks) = (self.id(), self.clocks(now));
         let mut epoch = Epoch::default();
         if let Some(ledger) = &self.machines.ledger {
             // Nobody, before this bot is one of them.
@@ -60,11 +60,11 @@ impl Node {
                 }
                 None => Members::new(members.iter().copied()),
             };
-            data.set_members(both, all);
+            data.set_members(clocks, all);
         }
         live.set_members(self.members.clone());
-        commands.set_members(both, members.iter().copied());
-        heads.set_members(both, epoch, members.iter().copied().collect());
+        commands.set_members(clocks, members.iter().copied());
+        heads.set_members(clocks, epoch, members.iter().copied().collect());
         neighbours.iter_mut().for_each(|neighbours| neighbours.set_members(now, Arc::new(members.clone())));
     }
 
@@ -90,7 +90,7 @@ impl Node {
     /// A link between an applicant and a member is open; the peer says that it stands at this height.
     pub(in crate::node) fn tell_applying(&mut self, now: Now, link: &OpenLink, height: u32) {
         let Machines { ledger, applicant, .. } = &mut self.machines;
-        ledger.iter_mut().for_each(|ledger| ledger.link_up(now, link));
+        ledger.iter_mut().for_each(|ledger| ledger.handle_link_up(now.wall, link.id, link.peer));
         if let Some(applicant) = applicant.as_mut().filter(|it| link.is_own && link.peer == it.inviter()) {
             applicant.handle_link_up(link.id, height, ledger.as_deref());
         }
@@ -142,22 +142,22 @@ impl Node {
     /// Where the shared data stand, for the next HEAD: the beginning of their root, by which bots see that they have the same, and whether
     /// this bot has all; zeros without data.
     pub(in crate::node) fn tell_data(&mut self, now: Instant) {
-        let both = self.both(now);
+        let clocks = self.clocks(now);
         let Machines { heads, data, .. } = &mut self.machines;
         let status = data.as_mut().map(|data| data.status());
         let root = status.as_ref().map_or([0; 16], |status| core::array::from_fn(|at| status.root.0[at]));
         let is_synchronised = status.is_some_and(|status| matches!(status.state, SyncState::Synchronised { .. }));
-        heads.set_data(both, root, is_synchronised);
+        heads.set_data(clocks, root, is_synchronised);
     }
 
     pub(in crate::node) fn count_free_slots(&mut self, now: Instant) {
-        let both = self.both(now);
+        let clocks = self.clocks(now);
         let free = match &self.machines.neighbours {
             _ if self.setup.facts().capabilities.has(Capabilities::CLIENT_ONLY) => 0,
             Some(neighbours) => neighbours.free().into(),
             None => self.limits.children.saturating_sub(self.links.children()),
         };
-        self.machines.heads.set_free_slots(both, u8::try_from(free).unwrap_or(u8::MAX));
+        self.machines.heads.set_free_slots(clocks, u8::try_from(free).unwrap_or(u8::MAX));
     }
 
     /// The host's card with what this bot offers.
@@ -169,9 +169,9 @@ impl Node {
 
     /// Tells everybody; without room for the offers the host's own card is shown.
     pub(in crate::node) fn show_card(&mut self, now: Instant) {
-        let both = self.both(now);
+        let clocks = self.clocks(now);
         if let Ok(card) = self.whole_card().to_bytes().or_else(|_| self.card.to_bytes()) {
-            self.machines.heads.set_card_bytes(both, card);
+            self.machines.heads.set_card_bytes(clocks, card);
         }
     }
 

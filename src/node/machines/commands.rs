@@ -64,8 +64,8 @@ impl Node {
     /// [`CallError`]; nothing is changed.
     pub fn call(&mut self, now: Instant, request: Request) -> Result<CallId, CallError> {
         let now = self.enter(now, |_| Input::Call(request.clone()));
-        let both = self.both(now);
-        let done = self.machines.commands.call(both, request);
+        let clocks = self.clocks(now);
+        let done = self.machines.commands.call(clocks, request);
         self.end(now, done)
     }
 
@@ -75,8 +75,8 @@ impl Node {
     /// [`FinishError`]; nothing is changed.
     pub fn finish(&mut self, now: Instant, run: &RunId, outcome: Outcome) -> Result<(), FinishError> {
         let now = self.enter(now, |_| Input::Finish(*run, outcome.clone()));
-        let both = self.both(now);
-        let done = self.machines.commands.finish(both, run, outcome);
+        let clocks = self.clocks(now);
+        let done = self.machines.commands.finish(clocks, run, outcome);
         self.end(now, done)
     }
 

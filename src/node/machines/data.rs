@@ -125,7 +125,7 @@ impl Node {
 
     /// Gives the shared data an input.
     fn in_data<R>(&mut self, now: Instant, input: impl FnOnce(&mut Replica, Now) -> R) -> Option<R> {
-        let both = self.both(now);
-        Some(input(self.machines.data.as_mut()?, both))
+        let clocks = self.clocks(now);
+        Some(input(self.machines.data.as_mut()?, clocks))
     }
 }

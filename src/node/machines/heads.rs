@@ -36,8 +36,8 @@ impl Node {
 
     /// At the start: what this bot can do, and that it has room.
     pub(in crate::node) fn say_capabilities(&mut self, now: Instant) {
-        let (both, [.., capabilities]) = (self.both(now), self.setup.facts().capabilities.bits().to_be_bytes());
-        self.machines.heads.set_capabilities(both, capabilities);
+        let (clocks, [.., capabilities]) = (self.clocks(now), self.setup.facts().capabilities.bits().to_be_bytes());
+        self.machines.heads.set_capabilities(clocks, capabilities);
         self.count_free_slots(now);
     }
 }

@@ -30,7 +30,7 @@ use crate::protocol::Machine;
 use crate::time::Now;
 use crate::wire::MessageKind;
 
-// Each message costs its sender one post of its link's budget. Some cost more:
+// A link's budget (`Limits::posts`) is counted in posts. Each message costs one, and these cost more.
 /// Bytes of a message about the ledger that cost one post: a statement and its signature have some 200.
 const LEDGER_BYTES_A_POST: usize = 200;
 /// Bytes of HEADs that cost one post: a signature to check.
@@ -205,38 +205,43 @@ impl Node {
         }
     }
 
-    /// Tells a machine the time.
+    /// Tells a machine the time, and first what it is to know of the others by then.
     pub(super) fn tick(&mut self, now: Now, id: MachineId) {
         self.work.ticks[id as usize] = now.instant;
         match id {
-            // A peer that claimed a later height may not have proved it.
+            // A former member keeps its link only while the ledger waits for the later height that it claims.
             MachineId::Ledger => self.leave_others(now.instant),
+            // The next HEAD says where the data stand.
             MachineId::Heads => self.tell_data(now.instant),
             _ => {}
         }
-        self.machines.get(id).into_iter().for_each(|machine| machine.tick(now));
+        self.machines.get(id).into_iter().for_each(|machine| machine.handle_tick(now));
     }
 
-    /// Carries out the next thing that a machine asks for, if there is one.
-    pub(super) fn act(&mut self, now: Now, id: MachineId) -> Option<()> {
+    /// Carries out the next thing that a machine asks for; whether there was one.
+    pub(super) fn act(&mut self, now: Now, id: MachineId) -> bool {
         let Machines { ledger, applicant, admissions, live, heads, neighbours, commands, data, .. } =
             &mut self.machines;
-        match id {
-            MachineId::Ledger => ledger.as_mut()?.poll().map(|action| self.act_for_ledger(action)),
-            MachineId::Applicant => applicant.as_mut()?.poll().map(|action| self.act_for_applicant(now, action)),
+        let done = match id {
+            MachineId::Ledger => ledger.as_mut().and_then(|it| it.poll()).map(|action| self.act_for_ledger(action)),
+            MachineId::Applicant => {
+                applicant.as_mut().and_then(|it| it.poll()).map(|action| self.act_for_applicant(now, action))
+            }
             MachineId::Admissions => admissions.poll().map(|action| self.act_for_admissions(now, action)),
             MachineId::Live => live.poll().map(|action| self.act_for_live(now, action)),
             MachineId::Heads => heads.poll().map(|action| self.act_for_heads(now, action)),
-            MachineId::Neighbours => neighbours.as_mut()?.poll().map(|action| self.act_for_neighbours(now, action)),
+            MachineId::Neighbours => {
+                neighbours.as_mut().and_then(|it| it.poll()).map(|action| self.act_for_neighbours(now, action))
+            }
             MachineId::Commands => commands.poll().map(|action| self.act_for_commands(now, action)),
-            // However much is to be forgotten at once, half of the room is left for what else comes before the host polls. At the end nothing
-            // comes.
+            // Data may have thousands of records to delete at once. They leave half of the outbox to the others, unless the node shuts down.
             MachineId::Data if self.outbox.len() >= self.limits.outbox / 2 && !self.work.is_ending => {
                 self.work.waits_for_room = true;
                 None
             }
-            MachineId::Data => data.as_mut()?.poll().map(|action| self.act_for_data(action)),
-        }
+            MachineId::Data => data.as_mut().and_then(|it| it.poll()).map(|action| self.act_for_data(action)),
+        };
+        done.is_some()
     }
 
     fn act_for_ledger(&mut self, action: LedgerAction) {
@@ -292,8 +297,8 @@ impl Node {
         }
     }
 
-    fn act_for_live(&mut self, both: Now, action: LiveAction) {
-        let (now, Machines { heads, neighbours, commands, .. }) = (both.instant, &mut self.machines);
+    fn act_for_live(&mut self, clocks: Now, action: LiveAction) {
+        let (now, Machines { heads, neighbours, commands, .. }) = (clocks.instant, &mut self.machines);
         let neighbours = neighbours.iter_mut();
         match action {
             LiveAction::HasMessages(link) => drop(self.work.links.insert(link)),
@@ -302,14 +307,14 @@ impl Node {
             LiveAction::Post(post, link) => self.outbox.notify(Event::Post { post, link }),
             // It can only be about commands; its author wrote it, and not the neighbour that brought it.
             LiveAction::Letter { from, body } => {
-                CommandMessage::decode(&body).into_iter().for_each(|it| commands.handle_message(both, from, it));
+                CommandMessage::decode(&body).into_iter().for_each(|it| commands.handle_message(clocks, from, it));
             }
             LiveAction::News { is_own } => neighbours.for_each(|it| it.note_live(now, is_own)),
             LiveAction::Spread(action) => match action {
                 SpreadAction::Pass { link, bytes } => self.send(now, link, bytes),
                 SpreadAction::Send { link, message } => self.send_encoded(now, link, |out| message.encode(out)),
                 SpreadAction::Eager { link, is_eager } => {
-                    heads.set_eager(both, link, is_eager);
+                    heads.set_eager(clocks, link, is_eager);
                     neighbours.for_each(|it| it.note_eager(link, is_eager));
                 }
                 SpreadAction::Compared { link, has_news } => {

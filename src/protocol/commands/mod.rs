@@ -319,7 +319,7 @@ impl Commands {
         }
         if self.sweep_at <= now {
             self.sweep_at = now + SWEEP;
-            let by = crate::UnixMillis(self.now.wall.0.saturating_sub(KEEP_MS));
+            let by = crate::time::UnixMillis(self.now.wall.0.saturating_sub(KEEP_MS));
             let forgotten = self.memory.sweep(by);
             self.write_forgotten(forgotten);
         }
@@ -337,15 +337,15 @@ impl Commands {
 
 /// Commands travel in letters, and know of no links.
 impl Machine for Commands {
-    fn deadline(&self, _: Now) -> Option<Instant> {
+    fn wake_at(&self, _: Now) -> Option<Instant> {
         Some(self.wake_at())
     }
 
-    fn tick(&mut self, now: Now) {
+    fn handle_tick(&mut self, now: Now) {
         self.handle_tick(now);
     }
 
-    fn durable(&mut self, now: Now, write: u64) {
+    fn persisted(&mut self, now: Now, write: u64) {
         self.persisted(now, write);
     }
 }

@@ -353,27 +353,27 @@ impl Heads {
 }
 
 impl Machine for Heads {
-    fn link_up(&mut self, now: Now, link: &OpenLink) {
+    fn handle_link_up(&mut self, now: Now, link: &OpenLink) {
         self.handle_link_up(now, link.id, link.peer, link.is_own);
     }
 
-    fn link_down(&mut self, now: Now, link: LinkId) {
+    fn handle_link_down(&mut self, now: Now, link: LinkId) {
         self.handle_link_down(now, link);
     }
 
-    fn write_next(&mut self, _: Now, link: LinkId, out: &mut BytesMut) -> bool {
+    fn next_message(&mut self, _: Now, link: LinkId, out: &mut BytesMut) -> bool {
         self.next_message(link).inspect(|message| message.encode(out)).is_some()
     }
 
-    fn deadline(&self, _: Now) -> Option<Instant> {
+    fn wake_at(&self, _: Now) -> Option<Instant> {
         self.wake_at()
     }
 
-    fn tick(&mut self, now: Now) {
+    fn handle_tick(&mut self, now: Now) {
         self.handle_tick(now);
     }
 
-    fn durable(&mut self, now: Now, write: u64) {
+    fn persisted(&mut self, now: Now, write: u64) {
         self.persisted(now, write);
     }
 }

@@ -92,6 +92,7 @@ impl Heads {
                     self.take_new(from, place, told)?;
                     heard.new += 1;
                 }
+                // Refused: its author changes its HEAD too often.
                 _ => {}
             }
         }

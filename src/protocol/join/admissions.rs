@@ -439,7 +439,7 @@ impl Admissions {
 }
 
 impl Machine for Admissions {
-    fn link_down(&mut self, _: Now, link: LinkId) {
+    fn handle_link_down(&mut self, _: Now, link: LinkId) {
         self.handle_link_down(link);
     }
 }

@@ -10,7 +10,7 @@ mod invitation;
 mod message;
 mod origin;
 #[cfg(feature = "serde")]
-mod saved;
+pub(crate) mod saved;
 #[cfg(test)]
 mod tests;
 mod tokens;

@@ -51,7 +51,7 @@ impl TryFrom<SavedOrigin> for Origin {
 
 /// Takes every signature: what is read from a recording was checked before, by whatever provider there was.
 #[derive(Debug)]
-struct Trusting;
+pub(crate) struct Trusting;
 
 impl Crypto for Trusting {
     fn ephemeral(&self, secret: Zeroizing<[u8; 32]>) -> Box<dyn Ephemeral> {

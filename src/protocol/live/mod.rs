@@ -477,27 +477,27 @@ fn is_timely(heads: &Heads, from: BotId, stamp: Stamp) -> bool {
 }
 
 impl Machine for Live {
-    fn link_up(&mut self, now: Now, link: &OpenLink) {
+    fn handle_link_up(&mut self, now: Now, link: &OpenLink) {
         self.handle_link_up(now.instant, link.id, link.peer, link.round_trip);
     }
 
-    fn link_down(&mut self, now: Now, link: LinkId) {
+    fn handle_link_down(&mut self, now: Now, link: LinkId) {
         self.handle_link_down(now.instant, link);
     }
 
-    fn write_next(&mut self, now: Now, link: LinkId, out: &mut BytesMut) -> bool {
+    fn next_message(&mut self, now: Now, link: LinkId, out: &mut BytesMut) -> bool {
         self.next_message(now.instant, link).inspect(|post| out.extend_from_slice(post.message())).is_some()
     }
 
-    fn deadline(&self, _: Now) -> Option<Instant> {
+    fn wake_at(&self, _: Now) -> Option<Instant> {
         self.wake_at()
     }
 
-    fn tick(&mut self, now: Now) {
+    fn handle_tick(&mut self, now: Now) {
         self.handle_tick(now.instant);
     }
 
-    fn durable(&mut self, now: Now, write: u64) {
+    fn persisted(&mut self, now: Now, write: u64) {
         self.persisted(now.instant, write);
     }
 }

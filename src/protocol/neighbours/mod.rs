@@ -447,19 +447,19 @@ impl Neighbours {
 }
 
 impl Machine for Neighbours {
-    fn link_up(&mut self, now: Now, link: &OpenLink) {
+    fn handle_link_up(&mut self, now: Now, link: &OpenLink) {
         self.handle_link_up(now.instant, link.id, link.peer, link.is_own, link.is_fixed);
     }
 
-    fn link_down(&mut self, now: Now, link: LinkId) {
+    fn handle_link_down(&mut self, now: Now, link: LinkId) {
         self.handle_link_down(now.instant, link);
     }
 
-    fn deadline(&self, _: Now) -> Option<Instant> {
+    fn wake_at(&self, _: Now) -> Option<Instant> {
         Some(self.wake_at())
     }
 
-    fn tick(&mut self, now: Now) {
+    fn handle_tick(&mut self, now: Now) {
         self.handle_tick(now.instant);
     }
 }

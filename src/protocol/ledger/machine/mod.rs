@@ -561,27 +561,27 @@ impl Ledger {
 }
 
 impl Machine for Ledger {
-    fn link_up(&mut self, now: Now, link: &OpenLink) {
+    fn handle_link_up(&mut self, now: Now, link: &OpenLink) {
         self.handle_link_up(now.wall, link.id, link.peer);
     }
 
-    fn link_down(&mut self, _: Now, link: LinkId) {
+    fn handle_link_down(&mut self, _: Now, link: LinkId) {
         self.handle_link_down(link);
     }
 
-    fn write_next(&mut self, _: Now, link: LinkId, out: &mut BytesMut) -> bool {
+    fn next_message(&mut self, _: Now, link: LinkId, out: &mut BytesMut) -> bool {
         self.next_message(link).inspect(|message| message.encode(out)).is_some()
     }
 
-    fn deadline(&self, now: Now) -> Option<Instant> {
+    fn wake_at(&self, now: Now) -> Option<Instant> {
         Some(now.instant + Duration::from_millis(self.wake_at().0.saturating_sub(now.wall.0)))
     }
 
-    fn tick(&mut self, now: Now) {
+    fn handle_tick(&mut self, now: Now) {
         self.handle_tick(now.wall);
     }
 
-    fn durable(&mut self, _: Now, write: u64) {
+    fn persisted(&mut self, _: Now, write: u64) {
         self.persisted(write);
     }
 }
