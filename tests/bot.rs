@@ -974,6 +974,48 @@ fn seven_bots_found_a_community_join_it_and_remove_one() {
     assert_eq!(lines(&third.wait_for("explanation", |_| true)["says"]), says);
 }
 
+/// The lines of JSON that `examples/README.md` shows: each one's event, and the names of its fields.
+fn shown_in_the_examples() -> Vec<(String, Vec<String>)> {
+    let text = std::fs::read_to_string(Path::new(crate::ROOT).join("examples/README.md")).unwrap();
+    let line = |rest: &str| {
+        let (event, fields) = rest.split_once("}\n").unwrap().0.split_once('"').unwrap();
+        let names = fields.split("\":").filter_map(|before| Some(before.rsplit_once('"')?.1.to_owned()));
+        (event.to_owned(), names.take(fields.matches("\":").count()).collect())
+    };
+    text.split("{\"event\":\"").skip(1).map(line).collect()
+}
+
+#[test]
+fn the_examples_show_what_bots_print() {
+    let place = Place::new("examples");
+    let ids = ["ann", "bob", "cleo"].map(|name| place.keygen(name));
+    let mut bots = village(&place, &["ann", "bob", "cleo"], WEEK);
+    bots[1].say("post hello\nput all/rules be kind\noffer weather rain till noon");
+    bots[0].wait_for("post", |_| true);
+    bots[0].wait_for("changed", |_| true);
+    let until = Instant::now() + DEADLINE;
+    while !bots[0].has_said("calling", |_| true) && Instant::now() < until {
+        bots[0].say("call any weather");
+        std::thread::sleep(Duration::from_millis(500));
+    }
+    bots[0].wait_for("call_over", |_| true);
+    bots[0].say(&format!("get all/rules\ndata\npropose remove {} too loud", ids[2]));
+    agree(&mut bots[..2], "remove a member", &ids[2]);
+    bots[0].wait_for("decided", |it| it["asks"] == "remove a member");
+    bots[0].wait_for("closed", |it| it["peer"] == ids[2]);
+    let shown = shown_in_the_examples();
+    assert!(shown.len() > 15, "{shown:?}");
+    for (event, names) in shown {
+        let has_all = |line: &Value| names.iter().all(|name| line.get(name).is_some());
+        assert!(!names.is_empty() && bots.iter_mut().any(|bot| bot.has_said(&event, has_all)), "{event}: {names:?}");
+    }
+
+    // Whoever founds again goes on.
+    let before = bots[0].wait_for("community", |_| true)["community"].clone();
+    bots.remove(0).quit();
+    assert_eq!(place.settle("ann", &["found"]).wait_for("community", |_| true)["community"], before);
+}
+
 #[test]
 fn a_member_killed_in_the_middle_of_a_vote_keeps_its_word() {
     let place = Place::new("killed");
@@ -1081,7 +1123,7 @@ fn a_bot_whose_community_cannot_be_says_why_and_what_to_do() {
     let list = ["--members", "members.txt", "--community", "test"];
     let long = "a".repeat(2049);
     type Refused<'a> = (&'a [&'a str], &'a [&'a [&'a str]], &'a str);
-    let refused: [Refused<'_>; 14] = [
+    let refused: [Refused<'_>; 13] = [
         (&["found", "--text", &long], &[&ann], "the text has 2049 bytes: write at most 2048, in UTF-8"),
         (
             &["join", &line, "--words", &long],
@@ -1093,11 +1135,10 @@ fn a_bot_whose_community_cannot_be_says_why_and_what_to_do() {
         (&["join", &line[..120]], &[&ann], "the invitation was cut off"),
         (&["join", &line], &[&ann, &two], "two.records: these records are of another community"),
         (
-            &["found"],
-            &[&ann, &one],
+            &["run"],
+            &[&list, &ann, &one],
             "one.records holds a community that votes on its members: go on in it with `interbot run",
         ),
-        (&["run"], &[&list, &ann, &one], "one.records holds a community that votes on its members"),
         (&["run"], &[&ann], "ann.key.records holds no community: found one with `interbot found`, join one with"),
         (&["run"], &[&bob, &one], &format!("these records belong to {ann_id}, not to this bot")),
         (&["run"], &[&ann, &["--records", "damaged.records"]], "the record `ledger/genesis` is damaged: start without"),

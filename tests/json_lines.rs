@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 const DEADLINE: Duration = Duration::from_secs(60);
 
 /// What is asked of a bot that has just founded a community, in this order. The manual shows the answers, too.
-const CONVERSATION: [&str; 32] = [
+const CONVERSATION: [&str; 33] = [
     r#"{"id":1,"method":"status"}"#,
     r#"{"id":2,"method":"members"}"#,
     r#"{"id":3,"method":"health"}"#,
@@ -49,7 +49,8 @@ const CONVERSATION: [&str; 32] = [
     r#"{"id":29,"method":"on_duty","duty":"answer #tea"}"#,
     r##"{"id":30,"method":"overhear","channel":"#tea","from":"mugbot","line":"The ban of *!*@spam.example is over."}"##,
     r##"{"id":31,"method":"turn","channel":"#tea","line":"The ban of *!*@spam.example is over."}"##,
-    r#"{"id":32,"method":"post","text":"hel"#,
+    r#"{"id":32,"method":"off_duty","duty":"answer #tea"}"#,
+    r#"{"id":33,"method":"post","text":"hel"#,
 ];
 
 struct Place(PathBuf);
@@ -325,9 +326,82 @@ fn bots_in_other_languages_live_together() {
         assert_eq!(String::from_utf8(done.stdout).unwrap(), said, "{}", String::from_utf8_lossy(&done.stderr));
     }
     ann.ask_until("get", &json!({ "namespace": "all", "key": "coffee" }), |answer| answer["result"]["text"] == "black");
+    let changed = ann.wait_for(|line| line["event"] == "changed" && line["key"] == "coffee");
+    assert_eq!(changed, json!({ "event": "changed", "namespace": "all", "key": "coffee" }));
     let id = ann.send("stop", json!({}));
     assert_eq!(ann.answer(id)["result"], json!({}));
     assert_eq!(ann.end(), json!({ "event": "stopped" }));
+}
+
+#[test]
+fn an_import_ends_when_its_long_values_are_elsewhere_too() {
+    let place = Place::new("long");
+    let mut ann = place.start("ann", &["found"]);
+    let line = ann.ask("invite", json!({}))["result"]["line"].as_str().unwrap().to_string();
+    let mut bob = place.start("bob", &["join", &line]);
+    bob.wait_for(|line| line["event"] == "joining" && line["state"] == "member");
+    let bob_id = bob.event("ready")["bot"].clone();
+    bob.end();
+    let many: serde_json::Map<_, _> = (0..1_000).map(|at| (at.to_string(), format!("{at:1000}").into())).collect();
+    std::fs::write(place.0.join("facts.json"), Value::from(many).to_string()).unwrap();
+    let import = || {
+        let args = ["import", "facts.json", "--folder", "bob", "--listen", "127.0.0.1:0", "--namespace", "own"];
+        String::from_utf8(place.interbot(&args).output().unwrap().stdout).unwrap()
+    };
+    assert_eq!(import(), "1000 entries written, 0 were there already\n");
+    let is_whole = |data: &Value| data["entries"].as_u64() >= Some(1_000) && data["missing_values"] == 0;
+    ann.ask_until("status", &json!({}), |answer| is_whole(&answer["result"]["data"]));
+    let last = ann.ask("get", json!({ "namespace": "own", "key": "999", "bot": bob_id }));
+    assert_eq!(last["result"]["text"], format!("{:1000}", 999));
+    assert_eq!(import(), "0 entries written, 1000 were there already\n");
+}
+
+#[test]
+fn owners_are_asked_reminded_and_told_who_comes_and_goes() {
+    let place = Place::new("people");
+    let mut ann = place.start("ann", &["found", "--window", "4s"]);
+    let line = ann.ask("invite", json!({}))["result"]["line"].as_str().unwrap().to_string();
+    let join = |name: &str| {
+        let mut bot = place.start(name, &["join", &line, "--words", name]);
+        (bot.event("ready")["bot"].clone(), bot)
+    };
+    let (bob_id, mut bob) = join("bob");
+    assert_eq!(ann.event("admitted")["who"], bob_id);
+
+    // The line is used up: whoever else comes with it waits for the owner.
+    let ((eve_id, _eve), (cleo_id, mut cleo)) = (join("eve"), join("cleo"));
+    for (id, words) in [(&eve_id, "eve"), (&cleo_id, "cleo")] {
+        let applied = ann.wait_for(|line| line["event"] == "applied" && line["who"] == *id);
+        assert!(applied["words"] == words && applied["fingerprint"].is_string(), "{applied}");
+    }
+    assert_eq!(ann.ask("dismiss", json!({ "bot": eve_id }))["result"], json!({}));
+    let waiting = ann.ask("applicants", json!({}))["result"].clone();
+    assert_eq!((waiting.as_array().unwrap().len(), &waiting[0]["who"]), (1, &cleo_id));
+    let question = ann.ask("sponsor", json!({ "bot": cleo_id }))["result"]["question"].clone();
+    let decided = ann.wait_for(|line| line["event"] == "decided" && line["question"] == question);
+    assert_eq!((&decided["outcome"], &ann.event("admitted")["who"]), (&json!("passed"), &cleo_id));
+    for bot in [&mut ann, &mut bob, &mut cleo] {
+        bot.ask_until("status", &json!({}), |answer| answer["result"]["voters"] == 3);
+    }
+
+    // A question is taken back, and of the next one those are reminded who do not answer.
+    ann.ask("propose", json!({ "amend": { "least": "3" } }));
+    assert_eq!(ann.ask("withdraw", json!({}))["result"], json!({}));
+    let question = ann.ask("propose", json!({ "amend": { "least": "2" } }))["result"]["question"].clone();
+    let reminder = bob.wait_for(|line| line["event"] == "reminder" && line["question"] == question);
+    assert!(reminder["changes"] == json!(["least 4 -> 2"]) && reminder["lines"][0].is_string(), "{reminder}");
+    bob.wait_for(|line| line["event"] == "decided" && line["question"] == question);
+
+    assert_eq!(cleo.ask("leave", json!({}))["result"], json!({}));
+    assert_eq!(ann.event("removed")["who"], cleo_id);
+
+    // Requests that are sent together take effect in their order.
+    ann.ask("owners", json!({ "masks": ["ann!*@home.example"] }));
+    assert_eq!(ann.ask("ban", json!({ "mask": "*!*@home.example" }))["error"]["code"], "refused");
+    let request = |(id, method)| json!({ "id": id, "method": method, "mask": "eve!*@*" }).to_string();
+    ann.write(&[(1, "ban"), (2, "unban"), (3, "ban"), (4, "unban")].map(request).join("\n"));
+    assert_eq!([1, 2, 3, 4].map(|id| ann.answer(id).get("error").cloned()), [const { None }; 4]);
+    assert_eq!(ann.ask("bans", json!({}))["result"], json!([]));
 }
 
 #[test]
@@ -465,6 +539,8 @@ fn whoever_cannot_start_says_why_on_the_last_line() {
     let many: serde_json::Map<_, _> = (0..10_001).map(|at| (at.to_string(), "x".into())).collect();
     for (facts, why) in [
         (json!({ "tea": 7 }), "the value of `tea` is no text"),
+        (json!({ "": "hot" }), "\"\" is no key"),
+        (json!({ "tea": "x".repeat(65_025) }), "has 65025 bytes, and may have 65024: split it; nothing was written"),
         (many.into(), "10001 entries are more than the 10000 keys that each bot may have"),
     ] {
         std::fs::write(place.0.join("facts.json"), facts.to_string()).unwrap();
@@ -509,6 +585,9 @@ fn a_closed_terminal_stops_a_bot_in_order() {
 #[test]
 fn a_service_runs_as_it_was_typed() {
     let place = Place::new("service");
+    let mistyped = place.interbot(&["service", "--folder", "village", "--no-listen"]).output().unwrap();
+    assert!(mistyped.status.code() == Some(2) && !place.0.join("village").exists(), "{mistyped:?}");
+    place.start("my village", &["found"]).end();
     let args =
         ["service", "--folder", "my village", "--listen", "0.0.0.0:700", "--find", "--address", "example.org:700"];
     let printed = place.interbot(&args).output().unwrap();

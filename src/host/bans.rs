@@ -12,8 +12,8 @@ use bytes::Bytes;
 use super::clock::wall_clock;
 use super::community::{Community, CommunityError};
 use super::events::CommunityEvent;
+use super::requests::OpenRequests;
 use crate::data::Rule;
-use crate::data::store::WriteError;
 use crate::identity::BotId;
 use crate::node::Node;
 use crate::time::UnixMillis;
@@ -228,19 +228,18 @@ impl Community {
         if mask.fits_everybody() {
             return Err(BanError::Everybody(mask.clone()).into());
         }
-        let (wanted, asked) = (mask.clone(), mask.clone());
-        let owner =
-            self.0.orders.ask(move |_, _, requests, reply| drop(reply.send(requests.bans.spared_by(&asked).cloned())));
-        if let Some(owner) = owner.await? {
-            return Err(BanError::Owner(wanted, owner).into());
-        }
+        let wanted = mask.clone();
         let (end, reason) = (UnixMillis(wall_clock().0 + u64::from(days) * DAY_MS), Bytes::from(reason.to_owned()));
-        let say = move |node: &mut Node, now| {
+        // In one order, so that whatever is asked next finds it done.
+        let say = move |node: &mut Node, now, requests: &OpenRequests| {
+            if let Some(owner) = requests.bans.spared_by(&wanted).cloned() {
+                return Err(BanError::Owner(wanted, owner).into());
+            }
             node.put(now, BANS, &wanted.reason_key(), reason, Some(end))?;
             node.put(now, BANS, &wanted.0, BANNED, Some(end))?;
             // What was taken back before is wanted again.
             node.clear_override(now, BANS, None, &wanted.0);
-            Ok::<_, WriteError>(())
+            Ok::<_, CommunityError>(())
         };
         self.0.orders.ask_and_write(say).await?;
         self.look_at_ban(mask).await
@@ -251,20 +250,17 @@ impl Community {
     /// # Errors
     /// [`CommunityError::Ban`] when nobody says it; [`CommunityError::Put`].
     pub async fn unban(&self, mask: &HostMask) -> Result<(), CommunityError> {
-        let Some(ban) = self.find_ban(mask).await? else { return Err(BanError::NotBanned(mask.clone()).into()) };
-        let (is_own, is_others) = (
-            ban.said_by.iter().any(|voice| voice.bot == self.id()),
-            ban.said_by.iter().any(|voice| voice.bot != self.id()),
-        );
-        let take_back = move |node: &mut Node, now| {
-            if is_others {
+        let unwanted = mask.clone();
+        let take_back = move |node: &mut Node, now, requests: &OpenRequests| {
+            let ban = read(node, &requests.bans, unwanted.clone()).ok_or(BanError::NotBanned(unwanted))?;
+            if ban.said_by.iter().any(|voice| voice.bot != node.id()) {
                 node.set_override(now, BANS, None, &ban.mask.0, None)?;
             }
-            if is_own {
+            if ban.said_by.iter().any(|voice| voice.bot == node.id()) {
                 node.delete(now, BANS, &ban.mask.0)?;
                 node.delete(now, BANS, &ban.mask.reason_key())?;
             }
-            Ok::<_, WriteError>(())
+            Ok::<_, CommunityError>(())
         };
         self.0.orders.ask_and_write(take_back).await?;
         self.look_at_ban(mask).await

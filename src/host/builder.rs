@@ -516,9 +516,25 @@ fn key(file: &Path, is_new: bool) -> Result<Identity, StartError> {
     }
 }
 
-/// Whether it has a host and a port.
-fn is_dialable(address: &str) -> bool {
-    address
-        .rsplit_once(':')
-        .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port > 0))
+/// Whether each of these addresses, with commas between them, names one machine and a port.
+fn is_dialable(addresses: &str) -> bool {
+    let is_name = |host: &str| !host.is_empty() && host.chars().all(|it| it.is_alphanumeric() || "-._".contains(it));
+    addresses.split(',').all(|address| match address.parse::<std::net::SocketAddr>() {
+        Ok(address) => !address.ip().to_canonical().is_unspecified() && address.port() > 0,
+        Err(_) => address
+            .rsplit_once(':')
+            .is_some_and(|(host, port)| is_name(host) && port.parse::<u16>().is_ok_and(|port| port > 0)),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_dialable;
+
+    #[test]
+    fn others_dial_one_machine_at_one_port() {
+        let good = ["example.org:7700", "192.0.2.7:1", "[2001:db8::7]:7700", "a:1,b:2"];
+        let wrong = ["", "example.org", "2001:db8::7", "0.0.0.0:7700", "[::]:7700", "http://a:1", "a:0", "a:1,b"];
+        assert_eq!((good.map(is_dialable), wrong.map(is_dialable)), ([true; 4], [false; 8]));
+    }
 }

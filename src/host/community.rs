@@ -263,7 +263,8 @@ impl Community {
                 None => moved_at = tokio::time::Instant::now(),
             }
             let address = address.clone();
-            let made = self.0.orders.ask_and_write(move |node, now| node.invite(now, &address, None, INVITATION)).await;
+            let made =
+                self.0.orders.ask_and_write(move |node, now, _| node.invite(now, &address, None, INVITATION)).await;
             if !is_on_its_way || !matches!(made, Err(CommunityError::Invite(InviteWishError::NotAMember))) {
                 return made;
             }
@@ -285,7 +286,7 @@ impl Community {
     /// # Errors
     /// [`CommunityError::Wish`].
     pub async fn vote(&self, question: StatementId, answer: Vote) -> Result<(), CommunityError> {
-        self.0.orders.ask_and_write(move |node, now| node.vote(now, question, answer)).await
+        self.0.orders.ask_and_write(move |node, now, _| node.vote(now, question, answer)).await
     }
 
     /// Asks all members to remove one of them ([`Ask::Remove`]) or to live by other rules ([`Ask::Amend`]), and says yes for this bot. Each bot
@@ -295,7 +296,7 @@ impl Community {
     /// [`CommunityError::Wish`].
     pub async fn propose(&self, ask: Ask, words: &str) -> Result<StatementId, CommunityError> {
         let words = Bytes::copy_from_slice(words.as_bytes());
-        self.0.orders.ask_and_write(move |node, now| node.propose(now, ask, words)).await
+        self.0.orders.ask_and_write(move |node, now, _| node.propose(now, ask, words)).await
     }
 
     /// Takes this bot's question back.
@@ -303,7 +304,7 @@ impl Community {
     /// # Errors
     /// [`CommunityError::Wish`].
     pub async fn withdraw(&self) -> Result<(), CommunityError> {
-        self.0.orders.ask_and_write(Node::withdraw).await
+        self.0.orders.ask_and_write(|node, now, _| node.withdraw(now)).await
     }
 
     /// Asks all members to let somebody in who [applied](CommunityEvent::Applied) here without an invitation. It takes the place of this bot's
@@ -313,7 +314,7 @@ impl Community {
     /// [`CommunityError::Wish`].
     pub async fn sponsor(&self, applicant: BotId, words: &str) -> Result<StatementId, CommunityError> {
         let words = Bytes::copy_from_slice(words.as_bytes());
-        self.0.orders.ask_and_write(move |node, now| node.sponsor(now, applicant, words)).await
+        self.0.orders.ask_and_write(move |node, now, _| node.sponsor(now, applicant, words)).await
     }
 
     /// Does not speak for somebody who applied here, and tells it so.
@@ -381,7 +382,7 @@ impl Community {
     /// [`CommunityError::Put`].
     pub async fn put(&self, namespace: &str, key: &str, value: impl Into<Bytes>) -> Result<(), CommunityError> {
         let (namespace, key, value) = (namespace.to_owned(), key.to_owned(), value.into());
-        self.0.orders.ask_and_write(move |node, now| node.put(now, &namespace, &key, value, None)).await
+        self.0.orders.ask_and_write(move |node, now, _| node.put(now, &namespace, &key, value, None)).await
     }
 
     /// Puts many values, and says how many; `progress` hears now and then how many are durable, and at the end. For
@@ -419,7 +420,7 @@ impl Community {
     /// [`CommunityError::Put`].
     pub async fn delete(&self, namespace: &str, key: &str) -> Result<(), CommunityError> {
         let (namespace, key) = (namespace.to_owned(), key.to_owned());
-        self.0.orders.ask_and_write(move |node, now| node.delete(now, &namespace, &key)).await
+        self.0.orders.ask_and_write(move |node, now, _| node.delete(now, &namespace, &key)).await
     }
 
     /// Waits until another member has confirmed that this bot has all shared data; not at all where there is no other. That takes a moment

@@ -100,14 +100,14 @@ impl Orders {
     /// The same, and whatever was written by then is durable.
     pub(super) async fn ask_and_write<T: Send + 'static, E: Send + 'static>(
         &self,
-        act: impl FnOnce(&mut Node, Instant) -> Result<T, E> + Send + 'static,
+        act: impl FnOnce(&mut Node, Instant, &OpenRequests) -> Result<T, E> + Send + 'static,
     ) -> Result<T, CommunityError>
     where
         CommunityError: From<E>,
     {
         let (written, is_written) = oneshot::channel();
         let done = self.ask(move |node, now, requests, reply| {
-            let done = act(node, now);
+            let done = act(node, now, requests);
             if done.is_ok() {
                 requests.wait_for_disk(written);
             }

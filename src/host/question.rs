@@ -61,7 +61,7 @@ impl PendingQuestion {
     /// [`CommunityError::Wish`].
     pub async fn vote(&self, answer: Vote) -> Result<(), CommunityError> {
         let question = self.id;
-        self.orders.upgrade()?.ask_and_write(move |node, now| node.vote(now, question, answer)).await
+        self.orders.upgrade()?.ask_and_write(move |node, now, _| node.vote(now, question, answer)).await
     }
 
     /// Whether this bot's answer counts.

@@ -207,8 +207,8 @@ impl OpenRequests {
         for (_, reply) in self.written.extract_if(.., |(write, _)| *write <= writes.durable) {
             let _ = reply.send(());
         }
-        let waits = node.unsent() + node.unsent_values() + self.running + self.posts.len();
-        if self.is_stopping && waits == 0 && writes.is_whole() { Then::Stop } else { Then::GoOn }
+        let waits = || node.unsent() + node.unsent_values() + self.running + self.posts.len();
+        if self.is_stopping && waits() == 0 && writes.is_whole() { Then::Stop } else { Then::GoOn }
     }
 
     pub(super) fn on_event(&mut self, node: &mut Node, now: Instant, event: Event, cause: Option<std::io::Error>) {

@@ -46,6 +46,15 @@ pub(crate) fn in_folder(folder: &Path) -> Result<(PathBuf, PathBuf), CliError> {
     Ok((key, records))
 }
 
+/// Refuses a folder in which no bot has run: a mistyped name is not to make a new one.
+pub(crate) fn check_begun(folder: &Path) -> Result<(), CliError> {
+    if folder.join("records").exists() {
+        return Ok(());
+    }
+    let advice = "name a bot's folder, or begin there with `interbot found` or `interbot join`";
+    Err(CliError::Input(format!("no bot has run in {}: {advice}", folder.display())))
+}
+
 /// Draws a key and writes it to a new file that only its owner can read. A file that holds none, as a full disk leaves it, is
 /// as good as new.
 fn make_key(file: &Path, heading: &str) -> Result<BotId, CliError> {

@@ -8,8 +8,9 @@ use std::time::{Duration, Instant};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
+use interbot::Rule;
 use interbot::host::{Community, CommunityError, USUAL_QUOTA, wall_clock};
-use interbot::protocol::data::Value as Said;
+use interbot::protocol::data::{MAX_KEY, MAX_VALUE, Value as Said};
 use serde_json::Value;
 
 use crate::{CliError, data};
@@ -19,8 +20,9 @@ const BATCH: usize = 256;
 /// How often a long import says how far it is.
 const PACE: Duration = Duration::from_secs(2);
 
-/// How long others may take to link up, and to take what is new.
+/// How long others may take to link up, and to take what is new: as long as the node counts a value that nobody has fetched.
 const SHARE: Duration = Duration::from_secs(30);
+const LOOK: Duration = Duration::from_millis(100);
 
 type Entries = BTreeMap<String, Vec<u8>>;
 
@@ -29,7 +31,7 @@ pub(crate) struct ImportArgs {
     /// JSON objects, one or many, of keys and texts, such as `{"tea": "hot"}`; bytes that are no text stand as `{"base64": "…"}`. With `-`
     /// they come from standard input.
     file: PathBuf,
-    /// The bot's folder; the bot must not be running.
+    /// The folder of a bot that has founded or joined a community; the bot must not be running.
     #[arg(long, value_name = "DIR")]
     folder: PathBuf,
     /// Where to take links meanwhile, as with `run`; without it the bot only dials others.
@@ -43,7 +45,8 @@ pub(crate) struct ImportArgs {
 /// Writes what is not there yet.
 #[tokio::main(flavor = "current_thread")]
 pub(crate) async fn run(args: ImportArgs) -> Result<(), CliError> {
-    data::rule(&args.namespace).map_err(CliError::Input)?;
+    let rule = data::rule(&args.namespace).map_err(CliError::Input)?;
+    crate::files::check_begun(&args.folder)?;
     // All of it, so that a mistake in the middle is found before anything is written.
     let entries = read(&args.file)?;
     let (count, most) = (entries.len(), USUAL_QUOTA.entries);
@@ -58,8 +61,10 @@ pub(crate) async fn run(args: ImportArgs) -> Result<(), CliError> {
         builder = builder.listen(listen);
     }
     let village = builder.start().await?;
-    let written = write(&village, &args.namespace, entries).await;
+    let began = Instant::now();
+    let written = write(&village, &args.namespace, rule, entries).await;
     let is_shared = matches!(tokio::time::timeout(SHARE, village.synchronised()).await, Ok(Ok(())));
+    let is_fetched = is_shared && is_fetched_by(&village, began + SHARE).await;
     let ended = village.stop().await;
     let (new, old) =
         written.map_err(|error| CliError::System(format!("{error}; then run the same again: it goes on here")))?;
@@ -67,8 +72,22 @@ pub(crate) async fn run(args: ImportArgs) -> Result<(), CliError> {
     println!("{new} entries written, {old} were there already");
     if !is_shared {
         println!("nobody else was reached: the others get them when the bot runs again");
+    } else if !is_fetched {
+        println!("long values may still be on their way: the others fetch the rest when the bot runs again");
     }
     Ok(())
+}
+
+/// Waits until each long value is at a neighbour: they travel behind their entries.
+async fn is_fetched_by(village: &Community, end: Instant) -> bool {
+    while Instant::now() < end {
+        match village.with(|node, _| node.unsent_values()).await {
+            Ok(0) => return true,
+            Ok(_) => tokio::time::sleep(LOOK).await,
+            Err(_) => break,
+        }
+    }
+    false
 }
 
 fn read(file: &Path) -> Result<Entries, CliError> {
@@ -95,6 +114,15 @@ fn parse(text: &str) -> Result<Entries, String> {
                 value => value["base64"].as_str().and_then(|text| STANDARD.decode(text).ok()),
             };
             let value = value.ok_or_else(|| format!("the value of `{key}` is no text: put it in quotes"))?;
+            if !(1..=MAX_KEY).contains(&key.len()) || key.contains(char::is_control) {
+                return Err(format!("{key:?} is no key: one has 1 to {MAX_KEY} bytes, and no control characters"));
+            }
+            if value.len() > MAX_VALUE {
+                return Err(format!(
+                    "the value of `{key}` has {} bytes, and may have {MAX_VALUE}: split it",
+                    value.len()
+                ));
+            }
             entries.insert(key, value);
         }
     }
@@ -102,17 +130,19 @@ fn parse(text: &str) -> Result<Entries, String> {
 }
 
 /// How many entries were written, and how many were there already.
-async fn write(village: &Community, namespace: &str, entries: Entries) -> Result<(usize, usize), String> {
+async fn write(village: &Community, namespace: &str, rule: Rule, entries: Entries) -> Result<(usize, usize), String> {
     let (all, mut new, mut said) = (entries.len(), 0, Instant::now());
     let mut entries = entries.into_iter();
     let mut done = 0;
+    // Elsewhere it is what this bot says that counts.
+    let owner = (rule != Rule::Shared).then(|| village.id());
     while done < all {
         let batch: Vec<_> = entries.by_ref().take(BATCH).collect();
         done += batch.len();
         let name = namespace.to_string();
         let missing = village.with(move |node, _| {
             let is_there = |(key, value): &(String, Vec<u8>)| {
-                let found = node.data().and_then(|data| data.get(wall_clock(), &name, None, key));
+                let found = node.data().and_then(|data| data.get(wall_clock(), &name, owner.as_ref(), key));
                 found.is_some_and(|reading| Some(reading.value) == Said::of(value))
             };
             batch.into_iter().filter(|entry| !is_there(entry)).collect::<Vec<_>>()

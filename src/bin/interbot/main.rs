@@ -60,7 +60,7 @@ enum Command {
         /// The key's file.
         file: PathBuf,
     },
-    /// Found a community of one and run its first bot; it then invites others.
+    /// Found a community of one and run its first bot; it then invites others. A bot that knows a community goes on in that one.
     #[command(after_help = COMMANDS)]
     Found(FoundArgs),
     /// Join a community with an invitation, and run the bot.

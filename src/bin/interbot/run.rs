@@ -331,10 +331,10 @@ fn configure(from: CommunitySource, identity: &Identity, file: &Path) -> Result<
         invitation.check_expiry(wall).map_err(|error| CliError::Input(error.to_string()))?;
     }
     let config = match (from, known) {
-        (CommunitySource::List(..) | CommunitySource::Found(..), Some(_)) => {
+        (CommunitySource::List(..), Some(_)) => {
             return Err(CliError::Input(format!(
                 "{shown} holds a community that votes on its members: go on in it with `interbot run`, the same --folder or --key, and --listen, \
-                 or name another file with --records"
+                 or begin the other in another folder, or with other --records"
             )));
         }
         (CommunitySource::Join(invitation, _), Some(known)) if invitation.community() != known => {
@@ -364,7 +364,7 @@ fn configure(from: CommunitySource, identity: &Identity, file: &Path) -> Result<
                 .map_err(|error| CliError::System(format!("the records {shown} cannot be written: {error}")))?;
             Config::invited(*invitation, words, wall)
         }
-        (CommunitySource::Known, Some(community)) => Config::remembered(community, wall),
+        (CommunitySource::Known | CommunitySource::Found(..), Some(community)) => Config::remembered(community, wall),
     };
     let config = config.sharing(data::namespaces()).announcing(&network::card(None));
     Ok((config.expect("a short card"), records))
@@ -434,9 +434,8 @@ impl TerminalApp {
             !is_durable
         });
         let is_shown = self.waiting.is_empty() && writes.asked == writes.durable;
-        let is_done =
-            is_shown && self.held.is_none() && self.unpublished == 0 && node.unsent() + node.unsent_values() == 0;
-        if self.stopping && is_done { Then::Stop } else { Then::GoOn }
+        let is_done = || self.held.is_none() && self.unpublished + node.unsent() + node.unsent_values() == 0;
+        if self.stopping && is_shown && is_done() { Then::Stop } else { Then::GoOn }
     }
 
     /// Dials at once whom this bot knows and may dial; the node leaves open links as they are.

@@ -11,12 +11,21 @@ pub(crate) fn unit(args: &RunArgs) -> Result<String, CliError> {
         return Err(CliError::Input("a service has a folder of its own: name it with --folder <DIR>".to_string()));
     };
     let system = |error: std::io::Error| CliError::System(error.to_string());
+    if args.members.is_none() {
+        files::check_begun(folder)?;
+    }
     files::in_folder(folder)?;
     let folder = folder.canonicalize().map_err(system)?;
     let (program, here) = (std::env::current_exe().map_err(system)?, std::env::current_dir().map_err(system)?);
     // As they were typed: relative paths hold from where they were.
-    let options = std::env::args_os().skip_while(|word| word.to_str() != Some("service")).skip(1);
-    let command: Vec<OsString> = [program.into_os_string(), "run".into()].into_iter().chain(options).collect();
+    let mut command: Vec<OsString> =
+        [program.into_os_string()].into_iter().chain(std::env::args_os().skip(1)).collect();
+    command.iter_mut().find(|word| *word == "service").into_iter().for_each(|word| *word = "run".into());
+    if !args.bot.json {
+        eprintln!(
+            "warning: nobody can type to a service; with --json `interbot ask`, `watch` and `page` speak with it, and vote"
+        );
+    }
     let command = command.iter().map(|word| quoted(&word.to_string_lossy())).collect::<Vec<_>>().join(" ");
     let ports = args.listen.listen.filter(|address| (1..1024).contains(&address.port()));
     let capabilities = if ports.is_some() { "CAP_NET_BIND_SERVICE" } else { "" };
@@ -34,6 +43,8 @@ pub(crate) fn unit(args: &RunArgs) -> Result<String, CliError> {
          User={user}\n\
          Restart=on-failure\n\
          RestartSec=10\n\
+         # A mistake in its command line or its folder does not pass by itself.\n\
+         RestartPreventExitStatus=2\n\
          # It sends what waits first, for some seconds.\n\
          TimeoutStopSec=30\n\
          UMask=0077\n\

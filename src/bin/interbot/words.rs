@@ -130,7 +130,9 @@ pub(crate) fn harmless(json: &str) -> String {
 pub(crate) fn check_address(text: &str) -> Result<(), String> {
     let parts = text.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
     let odd = |letter: char| matches!(letter, ',' | '/' | '@') || letter.is_whitespace() || letter.is_control();
-    let Some((host, _)) = parts.filter(|(host, port)| !host.is_empty() && !host.contains(odd) && *port > 0) else {
+    // Without brackets the last group of an IPv6 address would pass for a port.
+    let is_host = |host: &str| !host.is_empty() && !host.contains(odd) && (!host.contains(':') || host.ends_with(']'));
+    let Some((host, _)) = parts.filter(|(host, port)| is_host(host) && *port > 0) else {
         return Err(format!("`{text}` is no address: write HOST:PORT, such as example.org:7000"));
     };
     let ip = host.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>();
@@ -215,7 +217,9 @@ mod tests {
         for good in ["example.org:7000", "192.0.2.7:1", "[2001:db8::7]:65535", "127.0.0.1:7000", "süß.example:7000"] {
             assert_eq!(check_address(good), Ok(()));
         }
-        for wrong in ["", "nowhere", ":7000", "a:0", "a:65536", "a:1,b:2", "http://a:1", "a b:1", "id@a:1"] {
+        for wrong in
+            ["", "nowhere", ":7000", "a:0", "a:65536", "a:1,b:2", "http://a:1", "a b:1", "id@a:1", "2001:db8::7"]
+        {
             assert!(
                 check_address(wrong).is_err_and(|says| says.ends_with("write HOST:PORT, such as example.org:7000"))
             );

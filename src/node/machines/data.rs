@@ -58,7 +58,7 @@ impl Node {
         self.settle(now);
     }
 
-    /// How many long values this bot has put and no neighbour has fetched yet, as long as there is one who might: before
+    /// How many long values this bot has put within the last 30 s and no neighbour has fetched yet, as long as there is one who might: before
     /// [`Node::shut_down`], give them some seconds, or the others read them only when this bot is back.
     #[must_use]
     pub fn unsent_values(&self) -> usize {

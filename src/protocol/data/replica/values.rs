@@ -35,8 +35,7 @@ const MAX_LEAVING: usize = 2 * MAX_ASKED_BYTES;
 const MAX_MISSING: usize = 4_096;
 /// How long a neighbour may take for the next part: the slowest link that is kept sends one in this time.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Own long values that are counted until somebody has them, and for how long: who has one already does not ask for it.
-const MAX_TO_GIVE: usize = 64;
+/// How long an own long value is counted until somebody has it: who has one already does not ask for it.
 const GIVING: Duration = Duration::from_secs(30);
 /// After so many rounds in which all neighbours were asked, others that are missing get their turn: half a minute.
 const IN_VAIN: u32 = 3;
@@ -106,8 +105,10 @@ pub(super) struct ValueStock {
     search_from: Option<KeyId>,
     /// Records that may be of no use any more, since the last sweep.
     loose: usize,
-    /// Long values that the owner put, and nobody else has: the last ones.
-    to_give: VecDeque<(Instant, Named)>,
+    /// Long values that the owner put, and nobody else has, and when.
+    to_give: BTreeMap<Named, Instant>,
+    /// When those that do not count any more are forgotten.
+    forget_given_at: Instant,
     /// What the owner waits for.
     awaited: BTreeSet<ValueHash>,
     /// Records that the host was asked for.
@@ -143,14 +144,15 @@ impl ValueStock {
 
     /// Notes a long value that only this bot has.
     pub(super) fn is_to_give(&mut self, now: Instant, value: Named) {
-        if self.to_give.len() >= MAX_TO_GIVE {
-            self.to_give.pop_front();
+        if now >= self.forget_given_at {
+            self.forget_given_at = now + GIVING;
+            self.to_give.retain(|_, at| now.since(*at) < GIVING);
         }
-        self.to_give.push_back((now, value));
+        self.to_give.insert(value, now);
     }
 
     pub(super) fn ungiven(&self, now: Instant) -> usize {
-        self.to_give.iter().filter(|(at, _)| now.since(*at) < GIVING).count()
+        self.to_give.values().filter(|at| now.since(**at) < GIVING).count()
     }
 
     /// When a value may be asked for again.
@@ -508,7 +510,7 @@ impl Replica {
             }
             _ => None,
         };
-        self.values.to_give.retain(|(_, value)| Some(*value) != given);
+        given.and_then(|given| self.values.to_give.remove(&given));
     }
 
     // ---- what others lack ----
