@@ -47,8 +47,8 @@ pub(crate) fn of_sessions(report: &mut Report, sessions: &[Sessions], attacks: &
     goal("bytes, 1000 missing, to the entries' own", payloads(Kind::Miss, 1000), 1.35, 1.25);
     goal("bytes, 1000 missing, to riblt with entries", ratio(Kind::Miss, 1000, "riblt"), 0.85, 0.75);
     goal("bytes, 1000 missing, to riblt with ids", ratio(Kind::Miss, 1000, "riblt_ids"), 0.60, 0.55);
-    goal("bytes, 1000 updated, to negentropy", ratio(Kind::Upd, 1000, "negentropy"), 0.045, NONE);
-    goal("bytes, 1000 updated, to the entries' own", payloads(Kind::Upd, 1000), 1.60, NONE);
+    goal("bytes, 1000 updated, to negentropy", ratio(Kind::Upd, 1000, "negentropy"), 0.04, 0.030);
+    goal("bytes, 1000 updated, to the entries' own", payloads(Kind::Upd, 1000), 1.32, NONE);
     goal("bytes, 1000 newest, to negentropy", ratio(Kind::Newest, 1000, "negentropy"), 0.70, NONE);
 
     let most = |how, kinds: &[Kind], sizes: &[usize]| {
