@@ -353,7 +353,7 @@ fn an_import_ends_when_its_long_values_are_elsewhere_too() {
     ann.ask_until("status", &json!({}), |answer| is_whole(&answer["result"]["data"]));
     let last = ann.ask("get", json!({ "namespace": "own", "key": "999", "bot": bob_id }));
     assert_eq!(last["result"]["text"], format!("{:1000}", 999));
-    assert_eq!(import(), "0 entries written, 1000 were there already\n");
+    assert!(import().starts_with("0 entries written, 1000 were there already\nlong values may still be on their way"));
 }
 
 #[test]

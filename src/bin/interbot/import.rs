@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use interbot::Rule;
 use interbot::host::{Community, CommunityError, USUAL_QUOTA, wall_clock};
-use interbot::protocol::data::{MAX_KEY, MAX_VALUE, Value as Said};
+use interbot::protocol::data::{MAX_INSIDE, MAX_KEY, MAX_VALUE, Value as Said};
 use serde_json::Value;
 
 use crate::{CliError, data};
@@ -61,7 +61,7 @@ pub(crate) async fn run(args: ImportArgs) -> Result<(), CliError> {
         builder = builder.listen(listen);
     }
     let village = builder.start().await?;
-    let began = Instant::now();
+    let (began, has_long) = (Instant::now(), entries.values().any(|value| value.len() > MAX_INSIDE));
     let written = write(&village, &args.namespace, rule, entries).await;
     let is_shared = matches!(tokio::time::timeout(SHARE, village.synchronised()).await, Ok(Ok(())));
     let is_fetched = is_shared && is_fetched_by(&village, began + SHARE).await;
@@ -72,7 +72,8 @@ pub(crate) async fn run(args: ImportArgs) -> Result<(), CliError> {
     println!("{new} entries written, {old} were there already");
     if !is_shared {
         println!("nobody else was reached: the others get them when the bot runs again");
-    } else if !is_fetched {
+    } else if has_long && (!is_fetched || old > 0) {
+        // Nobody remembers which values of an earlier run were fetched.
         println!("long values may still be on their way: the others fetch the rest when the bot runs again");
     }
     Ok(())
@@ -81,8 +82,9 @@ pub(crate) async fn run(args: ImportArgs) -> Result<(), CliError> {
 /// Waits until each long value is at a neighbour: they travel behind their entries.
 async fn is_fetched_by(village: &Community, end: Instant) -> bool {
     while Instant::now() < end {
-        match village.with(|node, _| node.unsent_values()).await {
-            Ok(0) => return true,
+        match village.with(|node, _| (node.unsent_values(), node.links().any(|it| it.open_since.is_some()))).await {
+            // None is counted when nobody is there to fetch it.
+            Ok((0, is_linked)) => return is_linked,
             Ok(_) => tokio::time::sleep(LOOK).await,
             Err(_) => break,
         }

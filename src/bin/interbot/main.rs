@@ -73,7 +73,7 @@ enum Command {
     /// Move data that exists already into a community: the bot starts, shares it, and stops. Values that are there already are passed over, so
     /// that a second run goes on where the first one stopped.
     Import(import::ImportArgs),
-    /// Print a unit with which systemd runs the bot; it takes the options of `run`.
+    /// Print a unit with which systemd runs the bot; it takes the options of `run`, and the folder of a bot that has founded or joined.
     Service(RunArgs),
     /// Ask a running bot one thing, and print its answer as JSON.
     #[cfg(unix)]

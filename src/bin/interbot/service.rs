@@ -43,8 +43,6 @@ pub(crate) fn unit(args: &RunArgs) -> Result<String, CliError> {
          User={user}\n\
          Restart=on-failure\n\
          RestartSec=10\n\
-         # A mistake in its command line or its folder does not pass by itself.\n\
-         RestartPreventExitStatus=2\n\
          # It sends what waits first, for some seconds.\n\
          TimeoutStopSec=30\n\
          UMask=0077\n\

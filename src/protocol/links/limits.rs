@@ -1,6 +1,6 @@
 //! The limits that a host can set. `node/links.rs` applies those on links and what comes by them, `node/upkeep.rs` pauses reading by them,
-//! the files here those on queues and dials,
-//! `node/mod.rs` that on what the host has not polled, `node/machines/live.rs` those on own posts, and `protocol/live` that on an author's.
+//! and the files here apply those on queues and dials. `node/mod.rs` applies that on what the host has not polled, `node/machines/live.rs` those
+//! on own posts, and `protocol/live` that on an author's.
 //! `node/machines/mod.rs` says what each message costs its link. A machine's fixed limits are constants at the top of its files.
 
 use core::time::Duration;
