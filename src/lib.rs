@@ -10,7 +10,7 @@
 //!   then gives a deadline.
 //! - Work happens on input. Polling is needed for progress, not correctness.
 //! - A promise leaves only after its record is durable ([`persisted`](node::Node::persisted)).
-//! - Everything that a stranger can create has a cap and a deadline ([`Limits`](node::Limits)).
+//! - Everything that a stranger can create has a cap and a deadline ([`Limits`]).
 //! - The host's mistakes are `Err` and change nothing; a peer's faults close its link, with one
 //!   [`Closed`](node::Event::Closed) each; neither panics.
 //!

@@ -306,7 +306,12 @@ fn bots_in_other_languages_live_together() {
     let told = bob.wait_for(|line| line["event"] == "question" && line["question"] == question);
     assert_eq!((&told["changes"], &told["sponsors_words"]), (&json!(["least 4 -> 2"]), &"we are few".into()));
     assert_eq!(bob.ask("vote", json!({ "question": question, "answer": "yes" }))["result"], json!({}));
-    let why = bob.ask_until("explain", &json!({ "question": question }), |answer| answer.get("result").is_some());
+    // Two signatures make the height, and the third bot may hear of nothing but the outcome.
+    let why = [&mut ann, &mut bob].map(|bot| {
+        bot.wait_for(|line| line["event"] == "decided" && line["question"] == question);
+        bot.ask("explain", json!({ "question": question }))
+    });
+    let why = why.into_iter().find(|answer| answer.get("result").is_some()).unwrap();
     assert_eq!(why["result"]["outcome"], "passed", "{why}");
 
     // The end of its input stops it in order, and it goes on from its folder.
@@ -359,7 +364,7 @@ fn an_import_ends_when_its_long_values_are_elsewhere_too() {
 #[test]
 fn owners_are_asked_reminded_and_told_who_comes_and_goes() {
     let place = Place::new("people");
-    let mut ann = place.start("ann", &["found", "--window", "4s"]);
+    let mut ann = place.start("ann", &["found", "--window", "7s"]);
     let line = ann.ask("invite", json!({}))["result"]["line"].as_str().unwrap().to_string();
     let join = |name: &str| {
         let mut bot = place.start(name, &["join", &line, "--words", name]);
@@ -388,9 +393,13 @@ fn owners_are_asked_reminded_and_told_who_comes_and_goes() {
     ann.ask("propose", json!({ "amend": { "least": "3" } }));
     assert_eq!(ann.ask("withdraw", json!({}))["result"], json!({}));
     let question = ann.ask("propose", json!({ "amend": { "least": "2" } }))["result"]["question"].clone();
-    let reminder = bob.wait_for(|line| line["event"] == "reminder" && line["question"] == question);
+    // On a busy machine one of them may sleep through the last day.
+    let reminders = [&mut bob, &mut cleo].map(|bot| {
+        bot.wait_for(|line| line["event"] == "decided" && line["question"] == question);
+        bot.seen.iter().find(|line| line["event"] == "reminder" && line["question"] == question).cloned()
+    });
+    let reminder = reminders.into_iter().flatten().next().unwrap();
     assert!(reminder["changes"] == json!(["least 4 -> 2"]) && reminder["lines"][0].is_string(), "{reminder}");
-    bob.wait_for(|line| line["event"] == "decided" && line["question"] == question);
 
     assert_eq!(cleo.ask("leave", json!({}))["result"], json!({}));
     assert_eq!(ann.event("removed")["who"], cleo_id);

@@ -56,8 +56,8 @@ pub(super) struct OpenRequests {
     handlers: BTreeMap<String, Handler>,
     pub(super) bans: BanWatch,
     late: LateNews,
-    /// The last question whether this bot is to go, and its author's words: whoever is put out may hear of the outcome alone.
-    charge: Option<(StatementId, Bytes)>,
+    /// Each member's last question whether somebody is to go, with its words: a bot that others outrun hears of the outcome alone.
+    charges: BTreeMap<BotId, (StatementId, Bytes)>,
     calls: BTreeMap<CallId, oneshot::Sender<CallResult>>,
     values: Vec<(ValueHash, oneshot::Sender<Option<Bytes>>)>,
     /// Posts that wait until links and the disk have room.
@@ -85,7 +85,7 @@ impl OpenRequests {
             handlers: BTreeMap::new(),
             bans,
             late: LateNews::new(),
-            charge: None,
+            charges: BTreeMap::new(),
             calls: BTreeMap::new(),
             values: Vec::new(),
             posts: VecDeque::new(),
@@ -261,11 +261,13 @@ impl OpenRequests {
             Some(Box::new(PendingQuestion::new(ledger, node.id(), question, self.orders.clone())))
         };
         match event {
-            LedgerEvent::Proposed(question) if question.author != node.id() => {
-                if matches!(question.ask, Ask::Remove(key) if key == node.id()) {
-                    self.charge = Some((question.id, question.text.clone()));
+            LedgerEvent::Proposed(question) => {
+                if matches!(question.ask, Ask::Remove(_)) {
+                    self.charges.insert(question.author, (question.id, question.text.clone()));
                 }
-                open(question).into_iter().for_each(|question| self.events.push(CommunityEvent::Asked(question)));
+                if question.author != node.id() {
+                    open(question).into_iter().for_each(|question| self.events.push(CommunityEvent::Asked(question)));
+                }
             }
             LedgerEvent::Reminder(question) => {
                 open(question).into_iter().for_each(|question| self.events.push(CommunityEvent::Reminder(question)));
@@ -282,6 +284,7 @@ impl OpenRequests {
                     let why = self.why_removed(node, &header, member).map(Box::new);
                     self.events.push(CommunityEvent::Removed { member: *member, why });
                 }
+                header.removed().for_each(|member| drop(self.charges.remove(member)));
                 // Other members, other majorities.
                 self.look_at_bans(node);
             }
@@ -302,7 +305,7 @@ impl OpenRequests {
         let is_it = |decision: &&Decision| decision.change == Some(Change::Removed(*member));
         let decision = header.decisions.iter().find(is_it).filter(|decision| decision.author != *member)?;
         let why = node.ledger().and_then(|ledger| ledger.explain(&decision.question)).map(|(_, why)| why);
-        let charge = self.charge.as_ref().filter(|(question, _)| *question == decision.question);
+        let charge = self.charges.get(&decision.author).filter(|(question, _)| *question == decision.question);
         Some(Removal {
             asked_by: decision.author,
             words: why.as_ref().map(|why| &why.words).or(charge.map(|(_, words)| words)).cloned(),

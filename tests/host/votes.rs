@@ -84,7 +84,9 @@ async fn an_owner_reads_what_follows_votes_and_reads_why() {
             "{told}"
         );
     }
-    let why = bob.explain(id).await.expect("it runs").expect("he took part").to_string();
+    // Two signatures make the height, and the third bot may hear of nothing but the outcome.
+    let (anns, bobs) = (ann.explain(id).await.expect("it runs"), bob.explain(id).await.expect("it runs"));
+    let why = anns.or(bobs).expect("one of them took part").to_string();
     assert!(why.ends_with("2 of 3 voters said yes, 0 no, 0 neither. 2 yes decide at once."), "{why}");
     let error = asked.vote(Vote::No).await.expect_err("it is decided").to_string();
     assert_eq!(error, "there is no such question open: it may be decided already");
