@@ -11,7 +11,7 @@
 //! # A post's way
 //! 1. `node/links.rs`: [`Node::handle_bytes`] gives the bytes to their link.
 //! 2. `protocol/link/mod.rs`: `step` waits for a whole record.
-//! 3. `protocol/link/records.rs`: `open` unseals it. Back in `links.rs`, `on_message` charges the link's budget.
+//! 3. `protocol/link/records.rs`: `open` unseals it, and `Plaintext::decode` finds a message in it. Back in `links.rs`, `on_message` charges the link's budget.
 //! 4. `node/machines/mod.rs`: `hear` sees by its first number that the message is a post.
 //! 5. `protocol/live/message.rs`: `Post::decode` reads it.
 //! 6. `protocol/live/mod.rs`: `handle_post` has it judged, counts it against its author's limit, and has it passed on to other links.

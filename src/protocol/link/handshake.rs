@@ -13,9 +13,9 @@ use zeroize::Zeroizing;
 use super::code::{CloseReason, Code, Fault};
 use super::keys::{self, ApplicationKeys, Binding, HandshakeKeys, Prologue, client_signs, next_hash, server_signs};
 use super::message::{
-    self, Facts, Head1, Head2, KeyProof, LinkKind, MAX_CREDENTIALS, Plaintext, TAG_LEN, VERSION, choose_suite, reverse,
+    self, Facts, Head1, Head2, KeyProof, LinkKind, MAX_CREDENTIALS, TAG_LEN, VERSION, choose_suite, reverse,
 };
-use super::records::{Opener, Sealer};
+use super::records::{Opener, Plaintext, Sealer};
 use crate::brief::brief_debug;
 use crate::crypto::{Crypto, Ephemeral, Random, Signer, Suite, may_be_key};
 use crate::identity::{BotId, CommunityId, Identity};

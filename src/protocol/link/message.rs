@@ -1,10 +1,10 @@
-//! The link's own messages: those of the handshake, and the plaintext of records.
+//! The messages of the handshake.
 
 use alloc::vec::Vec;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::code::{Code, Fault};
+use super::code::Fault;
 use crate::brief::brief_debug;
 use crate::crypto::Suite;
 use crate::wire::{FixedReader, LayoutError};
@@ -208,125 +208,6 @@ impl KeyProof {
     }
 }
 
-/// Length of every verdict, so that an observer cannot tell an OK from a KO.
-const VERDICT_LEN: usize = 2 + MAX_STRING;
-
-/// Longest body of the first record in either direction: a verdict; a string is shorter.
-pub(super) const MAX_FIRST_RECORD: usize = 1 + VERDICT_LEN + crate::crypto::TAG_LEN;
-
-/// What lies inside a record: the first byte says which.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Plaintext<'a> {
-    /// Client's string, in the first record under its key.
-    Challenge(&'a str),
-    /// Server's verdict: the string reversed.
-    Ok(&'a str),
-    /// Server's verdict: refused.
-    Ko(Code, u32),
-    /// Keepalive, to be sent back.
-    Ping(&'a [u8; 16]),
-    /// Keepalive, sent back.
-    Echo(&'a [u8; 16]),
-    /// The last record of a key.
-    Rekey,
-    /// The sender closes the link.
-    Close(Code, u32),
-    /// A message of the machines above: one CBOR array.
-    Message(&'a [u8]),
-}
-
-/// First bytes of a record's plaintext.
-pub(super) mod inner {
-    pub(in crate::protocol::link) const CHALLENGE: u8 = 1;
-    pub(in crate::protocol::link) const OK: u8 = 2;
-    pub(in crate::protocol::link) const KO: u8 = 3;
-    pub(in crate::protocol::link) const PING: u8 = 4;
-    pub(in crate::protocol::link) const ECHO: u8 = 5;
-    pub(in crate::protocol::link) const REKEY: u8 = 6;
-    pub(in crate::protocol::link) const CLOSE: u8 = 7;
-    pub(in crate::protocol::link) const MESSAGE: u8 = 16;
-}
-
-impl<'a> Plaintext<'a> {
-    pub(super) fn decode(bytes: &'a [u8]) -> Result<Self, Fault> {
-        let (&kind, body) = bytes.split_first().ok_or(Fault::BadFrame)?;
-        let mut r = FixedReader::new(body);
-        let parsed = match kind {
-            inner::MESSAGE => return Ok(Self::Message(body)),
-            inner::CHALLENGE => {
-                if body.is_empty() || body.len() > MAX_STRING {
-                    return Err(Fault::BadChallenge);
-                }
-                return core::str::from_utf8(body).map(Self::Challenge).map_err(|_| Fault::BadChallenge);
-            }
-            inner::OK => (|| {
-                let len = usize::from(r.u16()?);
-                let pad = MAX_STRING.checked_sub(len).ok_or(LayoutError)?;
-                let text = core::str::from_utf8(r.bytes(len)?).map_err(|_| LayoutError)?;
-                padding(r, pad)?;
-                Ok(Self::Ok(text))
-            })(),
-            inner::KO => (|| {
-                let (code, after) = (Code::from_wire(r.u8()?), r.u32()?);
-                padding(r, VERDICT_LEN - 5)?;
-                Ok(Self::Ko(code, after))
-            })(),
-            inner::PING => r.array().and_then(|nonce| r.end().map(|()| Self::Ping(nonce))),
-            inner::ECHO => r.array().and_then(|nonce| r.end().map(|()| Self::Echo(nonce))),
-            inner::REKEY => r.end().map(|()| Self::Rekey),
-            inner::CLOSE => (|| {
-                let (code, after) = (Code::from_wire(r.u8()?), r.u32()?);
-                r.end().map(|()| Self::Close(code, after))
-            })(),
-            _ => Err(LayoutError),
-        };
-        parsed.map_err(|LayoutError| Fault::BadFrame)
-    }
-
-    pub(super) fn encode(&self, out: &mut BytesMut) {
-        let start = out.len();
-        match self {
-            Self::Challenge(text) => {
-                out.put_u8(inner::CHALLENGE);
-                out.put_slice(text.as_bytes());
-            }
-            Self::Ok(text) => {
-                out.put_u8(inner::OK);
-                out.put_u16(u16::try_from(text.len()).expect("a string has at most 256 bytes"));
-                out.put_slice(text.as_bytes());
-                out.resize(start + 1 + VERDICT_LEN, 0);
-            }
-            Self::Ko(code, after) => {
-                out.put_slice(&[inner::KO, code.to_wire()]);
-                out.put_u32(*after);
-                out.resize(start + 1 + VERDICT_LEN, 0);
-            }
-            Self::Ping(nonce) => {
-                out.put_u8(inner::PING);
-                out.put_slice(&nonce[..]);
-            }
-            Self::Echo(nonce) => {
-                out.put_u8(inner::ECHO);
-                out.put_slice(&nonce[..]);
-            }
-            Self::Rekey => out.put_u8(inner::REKEY),
-            Self::Close(code, after) => {
-                out.put_slice(&[inner::CLOSE, code.to_wire()]);
-                out.put_u32(*after);
-            }
-            Self::Message(body) => {
-                out.put_u8(inner::MESSAGE);
-                out.put_slice(body);
-            }
-        }
-    }
-}
-
-fn padding(r: FixedReader<'_>, len: usize) -> Result<(), LayoutError> {
-    let rest = r.rest();
-    if rest.len() == len && rest.iter().all(|b| *b == 0) { Ok(()) } else { Err(LayoutError) }
-}
-
 /// The suite that both preferences lead to: AES only where both put it first, else ChaCha20 where it is offered.
 pub(super) fn choose_suite(ours: &[Suite], offered: &[u8]) -> Option<Suite> {
     let aes = Suite::Aes256Gcm;
@@ -345,7 +226,6 @@ pub(super) fn reverse(text: &str) -> alloc::string::String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use proptest::prelude::*;
 
     #[test]
     fn i23_strings_are_reversed_by_scalar_value() {
@@ -379,25 +259,6 @@ mod tests {
     }
 
     #[test]
-    fn both_verdicts_have_one_length_and_one_padding() {
-        let mut ok = BytesMut::new();
-        Plaintext::Ok("x").encode(&mut ok);
-        let mut ko = BytesMut::new();
-        Plaintext::Ko(Code::Banned, 7).encode(&mut ko);
-        assert_eq!((ok.len(), ko.len()), (1 + VERDICT_LEN, 1 + VERDICT_LEN));
-        let mut long = BytesMut::from(&[inner::OK, 1, 1][..]);
-        long.resize(3 + 257, b'x');
-        assert_eq!(Plaintext::decode(&long), Err(Fault::BadFrame));
-        for mut bytes in [ok, ko] {
-            assert!(Plaintext::decode(&bytes).is_ok());
-            let last = bytes.len() - 1;
-            assert_eq!(Plaintext::decode(&bytes[..last]), Err(Fault::BadFrame));
-            bytes[last] = 1;
-            assert_eq!(Plaintext::decode(&bytes), Err(Fault::BadFrame));
-        }
-    }
-
-    #[test]
     fn heads_refuse_every_truncation_trailing_bytes_and_bad_offers() {
         let head = Head1 {
             versions: (1, 1),
@@ -422,17 +283,5 @@ mod tests {
         }
         bytes.put_u8(0);
         assert_eq!(Head1::decode(&bytes), Err(Fault::BadFrame));
-    }
-
-    proptest! {
-        #[test]
-        fn a_record_that_decodes_encodes_to_the_same_bytes(mut bytes in proptest::collection::vec(any::<u8>(), 0..40), kind in 0u8..20) {
-            if let Some(first) = bytes.first_mut() { *first = kind; }
-            if let Ok(inner) = Plaintext::decode(&bytes) {
-                let mut again = BytesMut::new();
-                inner.encode(&mut again);
-                prop_assert_eq!(&again[..], &bytes[..]);
-            }
-        }
     }
 }

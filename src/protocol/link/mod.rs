@@ -67,8 +67,8 @@ use keepalive::Keepalive;
 pub use keepalive::KeepaliveTimes;
 pub use keys::Binding;
 pub use message::{Capabilities, Facts, LinkKind, MAX_CREDENTIALS, MAX_STRING, VERSION};
-use message::{MAX_FIRST_RECORD, Plaintext};
 pub use records::{KEY_LIFETIME, RECORDS_PER_KEY};
+use records::{MAX_FIRST_RECORD, Plaintext};
 pub use strings::Strings;
 
 use crate::crypto::Random;

@@ -209,9 +209,9 @@ fn handshake(at: u8, case: HandshakeCase) -> Value {
     let master = extract(&th4, &chain);
     let [k_app_c, k_app_s] = ["app client", "app server"].map(|label| labelled(&master, label));
     for (key, record, first) in [
-        (k_app_c, challenge_record, message::inner::CHALLENGE),
-        (k_app_s, &ok[..], message::inner::OK),
-        (k_app_s, &ko[..], message::inner::KO),
+        (k_app_c, challenge_record, records::inner::CHALLENGE),
+        (k_app_s, &ok[..], records::inner::OK),
+        (k_app_s, &ko[..], records::inner::KO),
     ] {
         let (header, mut body) = split(record);
         let text = Pure.aead(suite, &key).open(0, &header, &mut body).expect("the record opens");
@@ -369,7 +369,7 @@ fn i23_strings_are_those_of_the_vectors() {
         "0123456789ABCDEFGHIJKLMNOPQRSTUV",
         &longest,
     ] {
-        let first = [&[message::inner::CHALLENGE], string.as_bytes()].concat();
+        let first = [&[records::inner::CHALLENGE], string.as_bytes()].concat();
         assert_eq!(server_on_first_record(&first), LinkStep::Proved, "{string:?}");
         reversed.push(json!({ "string": string, "reversed": reverse(string) }));
     }
@@ -390,7 +390,7 @@ fn i23_strings_are_those_of_the_vectors() {
         (&[b'a', 0xed, 0xa0, 0x80], "not utf-8"),
         (&[b'a', 0xf4, 0x90, 0x80, 0x80], "not utf-8"),
     ] {
-        let first = [&[message::inner::CHALLENGE], bytes].concat();
+        let first = [&[records::inner::CHALLENGE], bytes].concat();
         assert_eq!(server_on_first_record(&first), LinkStep::Closed(Fault::BadChallenge.into()), "{bytes:x?}");
         refused.push(json!({ "bytes": hex(bytes), "reason": reason }));
     }

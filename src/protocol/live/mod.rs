@@ -4,10 +4,8 @@
 //! order, when that is written down. Its [`Spread`] sees to it that one copy reaches everybody. A letter to one goes the way that its HEAD
 //! came.
 
-mod authors;
 mod feeds;
 mod letters;
-mod marks;
 mod message;
 mod own;
 mod records;
@@ -24,10 +22,8 @@ use core::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 
-use authors::Authors;
-pub use feeds::{Counter, Feeds, Inbox, PostVerdict};
+pub use feeds::{Counter, Feeds, Inbox, Marks, PostVerdict};
 use letters::Letters;
-pub use marks::Marks;
 pub use message::{Letter, MAX_LETTER, MAX_POST_BODY, Post, PostId, Stamp};
 use own::OwnPosts;
 pub(crate) use records::BadRecord;
@@ -465,6 +461,34 @@ impl Live {
             let bytes = bytes.clone();
             self.outbox.push_back(LiveAction::Spread(SpreadAction::Pass { link, bytes }));
         }
+    }
+}
+
+/// For which time an author's words are counted.
+const SPAN: Duration = Duration::from_secs(10);
+
+/// What each author said in the span that runs: every post and letter counts one, and one more for every KiB of it.
+#[derive(Debug, Default)]
+struct Authors {
+    until: Instant,
+    said: SortedMap<BotId, usize>,
+}
+
+impl Authors {
+    /// Counts a post or a letter, and tells how much its author said with it.
+    fn count(&mut self, now: Instant, author: BotId, bytes: usize) -> usize {
+        if now >= self.until {
+            *self = Self { until: now + SPAN, said: SortedMap::new() };
+        }
+        let said = self.said.entry(author).or_default();
+        *said += 1 + bytes / 1024;
+        *said
+    }
+
+    /// When an author who said so much may go on.
+    fn full_until(&self, now: Instant, author: &BotId, at_most: usize) -> Option<Instant> {
+        let is_full = now < self.until && self.said.get(author).is_some_and(|said| *said >= at_most);
+        is_full.then_some(self.until)
     }
 }
 

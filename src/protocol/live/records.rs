@@ -4,8 +4,7 @@ use alloc::string::String;
 
 use bytes::Bytes;
 
-use super::feeds::Counter;
-use super::marks::Marks;
+use super::feeds::{Counter, Marks};
 use super::message::PostId;
 use crate::identity::BotId;
 use crate::record::{self, Unreadable};

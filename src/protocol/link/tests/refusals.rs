@@ -155,7 +155,7 @@ fn server_after_string(text: &[u8]) -> Vec<LinkStep> {
     let State::WaitOk(wait) = &mut client.state else { panic!("{client:?}") };
     let mut record = BytesMut::new();
     wait.reseal_first(T0, &mut record, |out| {
-        out.extend_from_slice(&[message::inner::CHALLENGE]);
+        out.extend_from_slice(&[records::inner::CHALLENGE]);
         out.extend_from_slice(text);
     });
     feed(&mut server, T0, &record)
