@@ -812,7 +812,7 @@ fn a_bot_that_does_not_start_says_why_and_what_to_do() {
             "ann.key",
             "members.txt",
             &dial(&no_port),
-            "behind the `@`: `example.org` is no address: write HOST:PORT, such as",
+            "behind the `@`: `example.org` is no address that others can dial: write HOST:PORT, such as",
         ),
         (2, "ann.key", "members.txt", &dial(&itself), "this is the bot's own id: dial another bot"),
         (2, "ann.key", "only-ann.txt", &dial(&bob), "is to be dialled, but not in only-ann.txt: add it there first"),
@@ -1013,7 +1013,12 @@ fn the_examples_show_what_bots_print() {
     // Whoever founds again goes on.
     let before = bots[0].wait_for("community", |_| true)["community"].clone();
     bots.remove(0).quit();
-    assert_eq!(place.settle("ann", &["found"]).wait_for("community", |_| true)["community"], before);
+    let mut again = place.settle("ann", &["found"]);
+    assert_eq!(again.wait_for("community", |_| true)["community"], before);
+    again.quit();
+    // Other options change nothing, and it says so, also when it cannot listen.
+    let (_, said) = place.refusal(&["found", "--key", "ann.key", "--listen", "192.0.2.7:1", "--preset", "seed"]);
+    assert!(said.starts_with("warning: a bot that has a community goes on in it"), "{said}");
 }
 
 #[test]
@@ -1075,7 +1080,7 @@ fn a_member_killed_in_the_middle_of_a_vote_keeps_its_word() {
         ("propose amend least=many", "least cannot be `many`: write a number of voters"),
         ("propose amend least=0", "the least number of voters is 0, and must be at least 1"),
         ("propose admit x", "a newcomer applies by itself: `invite` it, or `sponsor` one of the `applicants`"),
-        ("invite nowhere", "`nowhere` is no address: write HOST:PORT, such as example.org:7000"),
+        ("invite nowhere", "`nowhere` is no address that others can dial: write HOST:PORT, such as example.org:7700"),
         ("invite 0.0.0.0:7000", "0.0.0.0 means every address of a machine, and leads nobody there: name the one"),
         ("invite for ever", "`ever` is no span: write a number and d, h, m or s, such as 7d or 10m"),
         ("frob", "`frob` is no command; there are: post, links, dial, invite, "),

@@ -1,7 +1,35 @@
-//! Checks addresses that others chose: where they lead, and who has how many connections.
+//! Checks addresses: whether they can be dialled, where they lead, and who has how many connections.
 
 use std::collections::HashMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
+
+/// Why nobody can dial an address.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum AddressError {
+    /// This text is not a host and a port.
+    #[error("`{0}` is no address that others can dial: write HOST:PORT, such as example.org:7700")]
+    Form(String),
+    /// One can only listen there, as at `0.0.0.0`.
+    #[error("{0} means every address of a machine, and leads nobody there: name the one at which others reach it")]
+    Unspecified(IpAddr),
+}
+
+/// Checks that a text names one machine and a port, such as `example.org:7700` or `[2001:db8::7]:7700`. No name is looked up.
+///
+/// # Errors
+/// [`AddressError`].
+pub fn check_address(text: &str) -> Result<(), AddressError> {
+    let is_name = |host: &str| !host.is_empty() && host.chars().all(|it| it.is_alphanumeric() || "-._".contains(it));
+    let port = match text.parse::<SocketAddr>() {
+        Ok(address) if address.ip().to_canonical().is_unspecified() => {
+            return Err(AddressError::Unspecified(address.ip()));
+        }
+        Ok(address) => Some(address.port()),
+        Err(_) => text.rsplit_once(':').filter(|(host, _)| is_name(host)).and_then(|(_, port)| port.parse().ok()),
+    };
+    if port.is_some_and(|port| port > 0) { Ok(()) } else { Err(AddressError::Form(text.to_owned())) }
+}
 
 /// Whether a bot connects there because another member says so. What means this machine, its own wire or many at once is no
 /// way to a bot elsewhere, but may be one to a service that trusts its neighbours. A bot whose owner keeps it on this machine,
@@ -26,6 +54,21 @@ pub(super) fn who_yields(owners: &[IpAddr]) -> Option<usize> {
 mod tests {
     use super::*;
     use crate::address::owner;
+
+    #[test]
+    fn others_dial_one_machine_at_one_port() {
+        for good in ["example.org:7000", "192.0.2.7:1", "[2001:db8::7]:65535", "127.0.0.1:7000", "süß.example:7000"] {
+            assert_eq!(check_address(good), Ok(()));
+        }
+        for wrong in
+            ["", "nowhere", ":7000", "a:0", "a:65536", "a:1,b:2", "http://a:1", "a b:1", "id@a:1", "2001:db8::7"]
+        {
+            assert_eq!(check_address(wrong), Err(AddressError::Form(wrong.into())));
+        }
+        for every in ["0.0.0.0:7000", "[::]:7000", "[::ffff:0.0.0.0]:7000"] {
+            assert!(matches!(check_address(every), Err(AddressError::Unspecified(_))), "{every}");
+        }
+    }
 
     #[test]
     fn another_members_word_leads_nobody_into_its_own_machine() {

@@ -73,8 +73,8 @@ pub enum StartError {
     #[error("`{0}` is no address to listen at: write IP:PORT, such as 0.0.0.0:7700")]
     Address(String),
     /// Nobody could dial it.
-    #[error("`{0}` is no address that others can dial: write HOST:PORT, such as example.org:7700")]
-    PublicAddress(String),
+    #[error(transparent)]
+    PublicAddress(#[from] super::AddressError),
     /// Nothing can listen there.
     #[error("cannot listen at {0}: {1}; name another port")]
     Listen(SocketAddr, io::Error),
@@ -351,9 +351,7 @@ impl CommunityBuilder {
         let listener = self.open_listener()?;
         let listens_at = listener.as_ref().and_then(|listener| listener.local_addr().ok());
         let named = self.address.iter().chain(self.known.iter().map(|(_, address)| address));
-        if let Some(address) = named.into_iter().find(|address| !is_dialable(address)) {
-            return Err(StartError::PublicAddress(address.clone()));
-        }
+        named.flat_map(|addresses| addresses.split(',')).try_for_each(super::check_address)?;
         let address = self.address.clone().or_else(|| Some(own_address(listens_at?)?.to_string()));
         let (mut config, invitation) = self.begin(&notes, kept.is_empty(), &identity)?;
         for (name, rule, quota) in &self.shared {
@@ -513,28 +511,5 @@ fn key(file: &Path, is_new: bool) -> Result<Identity, StartError> {
             Ok(identity)
         }
         Err(error) => Err(cannot(error)),
-    }
-}
-
-/// Whether each of these addresses, with commas between them, names one machine and a port.
-fn is_dialable(addresses: &str) -> bool {
-    let is_name = |host: &str| !host.is_empty() && host.chars().all(|it| it.is_alphanumeric() || "-._".contains(it));
-    addresses.split(',').all(|address| match address.parse::<std::net::SocketAddr>() {
-        Ok(address) => !address.ip().to_canonical().is_unspecified() && address.port() > 0,
-        Err(_) => address
-            .rsplit_once(':')
-            .is_some_and(|(host, port)| is_name(host) && port.parse::<u16>().is_ok_and(|port| port > 0)),
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::is_dialable;
-
-    #[test]
-    fn others_dial_one_machine_at_one_port() {
-        let good = ["example.org:7700", "192.0.2.7:1", "[2001:db8::7]:7700", "a:1,b:2"];
-        let wrong = ["", "example.org", "2001:db8::7", "0.0.0.0:7700", "[::]:7700", "http://a:1", "a:0", "a:1,b"];
-        assert_eq!((good.map(is_dialable), wrong.map(is_dialable)), ([true; 4], [false; 8]));
     }
 }

@@ -386,7 +386,8 @@ impl Community {
     }
 
     /// Puts many values, and says how many; `progress` hears now and then how many are durable, and at the end. For
-    /// entries that come one by one, as from a stream, there is [`Community::writer`].
+    /// entries that come one by one, as from a stream, there is [`Community::writer`]. As with [`Community::put`], what the others have not
+    /// fetched when this bot ends, they get when it runs again.
     ///
     /// # Errors
     /// [`CommunityError::PutMany`] names the first entry that is not taken, and how many before it are kept.

@@ -56,6 +56,7 @@ mod tls;
 mod wires;
 mod writer;
 
+pub use address::{AddressError, check_address};
 pub use bans::{BAN_DAYS, BANS, BanError, BanVoice, HostMask, SharedBan};
 pub use builder::{CommunityBuilder, StartError, USUAL_QUOTA, usual_namespaces};
 pub use chat::{ChatCommands, ChatLine, ChatReply, question_number};

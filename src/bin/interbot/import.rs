@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use interbot::Rule;
 use interbot::host::{Community, CommunityError, USUAL_QUOTA, wall_clock};
-use interbot::protocol::data::{MAX_INSIDE, MAX_KEY, MAX_VALUE, Value as Said};
+use interbot::protocol::data::{MAX_INSIDE, MAX_KEY, MAX_VALUE, Value as Said, is_key};
 use serde_json::Value;
 
 use crate::{CliError, data};
@@ -65,6 +65,7 @@ pub(crate) async fn run(args: ImportArgs) -> Result<(), CliError> {
     let written = write(&village, &args.namespace, rule, entries).await;
     let is_shared = matches!(tokio::time::timeout(SHARE, village.synchronised()).await, Ok(Ok(())));
     let is_fetched = is_shared && is_fetched_by(&village, began + SHARE).await;
+    let is_alone = village.members().await.is_ok_and(|members| members == [village.id()]);
     let ended = village.stop().await;
     let (new, old) =
         written.map_err(|error| CliError::System(format!("{error}; then run the same again: it goes on here")))?;
@@ -72,7 +73,7 @@ pub(crate) async fn run(args: ImportArgs) -> Result<(), CliError> {
     println!("{new} entries written, {old} were there already");
     if !is_shared {
         println!("nobody else was reached: the others get them when the bot runs again");
-    } else if has_long && (!is_fetched || old > 0) {
+    } else if has_long && !is_alone && (!is_fetched || old > 0) {
         // Nobody remembers which values of an earlier run were fetched.
         println!("long values may still be on their way: the others fetch the rest when the bot runs again");
     }
@@ -116,7 +117,7 @@ fn parse(text: &str) -> Result<Entries, String> {
                 value => value["base64"].as_str().and_then(|text| STANDARD.decode(text).ok()),
             };
             let value = value.ok_or_else(|| format!("the value of `{key}` is no text: put it in quotes"))?;
-            if !(1..=MAX_KEY).contains(&key.len()) || key.contains(char::is_control) {
+            if !is_key(&key) {
                 return Err(format!("{key:?} is no key: one has 1 to {MAX_KEY} bytes, and no control characters"));
             }
             if value.len() > MAX_VALUE {

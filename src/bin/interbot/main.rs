@@ -30,6 +30,7 @@ use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Parser, Subcommand, ValueEnum};
+use interbot::host::check_address;
 use interbot::{BotId, Invitation};
 
 const COMMANDS: &str =
@@ -215,7 +216,7 @@ impl BotArgs {
 }
 
 fn address(text: &str) -> Result<String, String> {
-    words::check_address(text).map(|()| text.to_string())
+    check_address(text).map(|()| text.to_string()).map_err(|error| error.to_string())
 }
 
 fn listen_address(text: &str) -> Result<SocketAddr, String> {
@@ -236,7 +237,7 @@ impl FromStr for PeerAddress {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let (id, address) = text.split_once('@').ok_or("there is no `@`: write the bot's id, `@`, and HOST:PORT")?;
-        words::check_address(address).map_err(|error| format!("behind the `@`: {error}"))?;
+        check_address(address).map_err(|error| format!("behind the `@`: {error}"))?;
         Ok(Self { id: id.parse().map_err(|error| format!("{error}"))?, address: address.to_string() })
     }
 }

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use interbot::host::{question_number, wall_clock};
+use interbot::host::{check_address, question_number, wall_clock};
 use interbot::node::DialError;
 use interbot::protocol::ledger::{
     Ask, Certificate, Decision, Height, Ledger, Misfit, Numbers, Standing, StatementId, Vote, WishError,
@@ -225,7 +225,7 @@ fn invite(app: &mut TerminalApp, node: &mut Node, now: Instant, typed: &[&str]) 
     if addresses.len() > 2 {
         return usage("invite [HOST:PORT [HOST:PORT]] [for 1d]");
     }
-    addresses.iter().try_for_each(|address| words::check_address(address))?;
+    addresses.iter().try_for_each(|address| check_address(address)).map_err(|error| error.to_string())?;
     let first = addresses.first().map(ToString::to_string).or_else(|| app.address.clone());
     let first = first.ok_or("at which address do newcomers reach this bot? write `invite HOST:PORT`")?;
     let invitation = node.invite(now, &first, addresses.get(1).copied(), lasts).map_err(|error| error.to_string())?;

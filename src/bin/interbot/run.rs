@@ -90,9 +90,21 @@ pub(crate) fn found(args: FoundArgs) -> Result<(), CliError> {
     rules.check().map_err(|error| CliError::Input(format!("--window: {error}")))?;
     let listen = ListenArgs { listen: Some(args.listen), no_listen: false };
     if args.bot.json {
+        if files::check_begun(args.bot.own_folder()).is_ok() {
+            warn_of_unused(&rules, &args.text);
+        }
         return json_lines::run(|| community(&args.bot, &listen).rules(rules.clone()).found(), args.bot.own_folder());
     }
     start(args.bot, &listen, CommunitySource::Found(rules, args.text))
+}
+
+/// Whoever founds again goes on, and may think that other options now hold.
+fn warn_of_unused(rules: &Rules, text: &str) {
+    if *rules != Rules::preset(Preset::Village) || !text.is_empty() {
+        eprintln!(
+            "warning: a bot that has a community goes on in it, whatever --preset, --window and --text say; a vote on `propose amend` changes its rules"
+        );
+    }
 }
 
 /// Joins a community and runs the bot.
@@ -364,7 +376,11 @@ fn configure(from: CommunitySource, identity: &Identity, file: &Path) -> Result<
                 .map_err(|error| CliError::System(format!("the records {shown} cannot be written: {error}")))?;
             Config::invited(*invitation, words, wall)
         }
-        (CommunitySource::Known | CommunitySource::Found(..), Some(community)) => Config::remembered(community, wall),
+        (CommunitySource::Found(rules, text), Some(community)) => {
+            warn_of_unused(&rules, &text);
+            Config::remembered(community, wall)
+        }
+        (CommunitySource::Known, Some(community)) => Config::remembered(community, wall),
     };
     let config = config.sharing(data::namespaces()).announcing(&network::card(None));
     Ok((config.expect("a short card"), records))

@@ -126,23 +126,6 @@ pub(crate) fn harmless(json: &str) -> String {
     shown
 }
 
-/// Whether a text is an address at which others can reach a bot; if not, what to write.
-pub(crate) fn check_address(text: &str) -> Result<(), String> {
-    let parts = text.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
-    let odd = |letter: char| matches!(letter, ',' | '/' | '@') || letter.is_whitespace() || letter.is_control();
-    // Without brackets the last group of an IPv6 address would pass for a port.
-    let is_host = |host: &str| !host.is_empty() && !host.contains(odd) && (!host.contains(':') || host.ends_with(']'));
-    let Some((host, _)) = parts.filter(|(host, port)| is_host(host) && *port > 0) else {
-        return Err(format!("`{text}` is no address: write HOST:PORT, such as example.org:7000"));
-    };
-    let ip = host.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>();
-    if ip.is_ok_and(|ip| ip.to_canonical().is_unspecified()) {
-        let says = "means every address of a machine, and leads nobody there: name the one at which others reach it";
-        return Err(format!("{host} {says}"));
-    }
-    Ok(())
-}
-
 /// Whether an address is one of this machine and of no other.
 pub(crate) fn is_loopback(address: &str) -> bool {
     ip(address).map_or_else(|| host(address) == "localhost", |ip| ip.is_loopback())
@@ -210,26 +193,6 @@ mod tests {
         let json = serde_json::Value::from(text).to_string();
         assert_eq!(harmless(&json), r#""süß\n\u007f\u009b2J\u202e\ufeff\u2028\u0085\udb40\udc41\"\\""#);
         assert_eq!(serde_json::from_str::<String>(&harmless(&json)).ok().as_deref(), Some(text));
-    }
-
-    #[test]
-    fn an_address_is_one_at_which_others_reach_a_bot() {
-        for good in ["example.org:7000", "192.0.2.7:1", "[2001:db8::7]:65535", "127.0.0.1:7000", "süß.example:7000"] {
-            assert_eq!(check_address(good), Ok(()));
-        }
-        for wrong in
-            ["", "nowhere", ":7000", "a:0", "a:65536", "a:1,b:2", "http://a:1", "a b:1", "id@a:1", "2001:db8::7"]
-        {
-            assert!(
-                check_address(wrong).is_err_and(|says| says.ends_with("write HOST:PORT, such as example.org:7000"))
-            );
-        }
-        for every in ["0.0.0.0:7000", "[::]:7000", "[::ffff:0.0.0.0]:7000"] {
-            assert!(
-                check_address(every).is_err_and(|says| says.contains("means every address of a machine")),
-                "{every}"
-            );
-        }
     }
 
     #[test]

@@ -317,8 +317,9 @@ pub(super) fn is_namespace(name: &[u8]) -> bool {
     (1..=MAX_NAMESPACE).contains(&name.len()) && name.iter().all(is_good)
 }
 
-/// 1 to 128 bytes of text without control characters.
-pub(super) fn is_key(key: &str) -> bool {
+/// Whether a text can be an entry's key: 1 to [`MAX_KEY`] bytes without control characters.
+#[must_use]
+pub fn is_key(key: &str) -> bool {
     (1..=MAX_KEY).contains(&key.len()) && !key.chars().any(char::is_control)
 }
 
