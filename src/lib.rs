@@ -148,7 +148,7 @@
 //! | a message is decoded | `hear` in `node/machines/mod.rs` |
 //! | a vote is counted | `tally` in `protocol/ledger/next.rs` |
 //! | a HEAD is refused | `protocol/heads/take.rs` |
-//! | a limit bites | `protocol/links/limits.rs` has them all, and says who applies each |
+//! | a limit bites | `protocol/link_table/limits.rs` has them all, and says who applies each |
 //!
 //! [`node`] follows a post from the stream to its event, and `src/node/machines/README.md` says how to add a machine.
 //! [`protocol::cluster`] stands beside the node: with it many communities make one network, which newcomers enter by themselves.
@@ -214,7 +214,7 @@ pub mod window;
 pub mod wire;
 
 // Inside, each machine goes by its own name.
-use protocol::{commands, data, heads, join, ledger, link, links, live, neighbours};
+use protocol::{commands, data, heads, join, ledger, link, link_table, live, neighbours};
 
 // What a host needs, by topic: who is who and when; the node; links and posts; what members say, share and vote on.
 pub use commands::{Answer, CommandEvent, CommandName, Outcome, Request, Target, Which, Who};

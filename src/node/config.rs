@@ -15,7 +15,7 @@ use crate::identity::{BotId, CommunityId};
 use crate::join::{Invitation, Origin};
 use crate::ledger::{Genesis, Journal};
 use crate::link::Capabilities;
-use crate::links::Limits;
+use crate::link_table::Limits;
 use crate::neighbours::NeighbourConfig;
 use crate::time::UnixMillis;
 

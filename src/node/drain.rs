@@ -13,7 +13,7 @@ use super::machines::MachineId;
 use super::{MessageWay, Node};
 use crate::ids::LinkId;
 use crate::link::Code;
-use crate::links::ApplicantLink;
+use crate::link_table::ApplicantLink;
 use crate::record::Record;
 use crate::time::{Instant, Now};
 

@@ -10,7 +10,7 @@ use super::{MessageWay, Node};
 use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::link::{Authenticated, Binding, Capabilities, CloseReason, Code, Fault, Link, LinkKind, LinkStep, Side};
-use crate::links::{AcceptError, ApplicantLink, DialError, LinkEntry, LinkInfo, Stage, Undrained};
+use crate::link_table::{AcceptError, ApplicantLink, DialError, LinkEntry, LinkInfo, Stage, Undrained};
 use crate::protocol::OpenLink;
 use crate::time::Instant;
 use crate::wire::MessageKind;

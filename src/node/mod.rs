@@ -41,7 +41,7 @@ use zeroize::Zeroizing;
 pub use crate::ids::LinkId;
 pub use crate::join::{InviteWishError, JoinState, Origin};
 pub use crate::ledger::RestoreError;
-pub use crate::links::{AcceptError, DialError, Limits, LinkInfo, Undrained};
+pub use crate::link_table::{AcceptError, DialError, Limits, LinkInfo, Undrained};
 pub use crate::live::PublishError;
 pub use crate::record::Record;
 pub use config::Config;
@@ -56,7 +56,7 @@ use crate::crypto::Random;
 use crate::heads::Card;
 use crate::identity::BotId;
 use crate::link::{Code, Setup, Strings};
-use crate::links::Links;
+use crate::link_table::Links;
 use crate::sorted::SortedMap;
 use crate::time::{Instant, UnixMillis, Wall};
 

@@ -18,7 +18,7 @@ use crate::identity::Identity;
 use crate::join::Origin;
 use crate::ledger::RestoreError;
 use crate::link::{Facts, Setup, Strings};
-use crate::links::Links;
+use crate::link_table::Links;
 use crate::record::{Record, Records};
 use crate::sorted::SortedMap;
 use crate::time::{Instant, Now, Wall};

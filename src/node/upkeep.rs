@@ -8,7 +8,7 @@ use super::interface::{Action, Event};
 use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::link::{CloseReason, Code, Fault};
-use crate::links::{DialState, LinkEntry, Stage};
+use crate::link_table::{DialState, LinkEntry, Stage};
 use crate::time::Instant;
 
 impl Node {

@@ -18,7 +18,7 @@ pub mod heads;
 pub mod join;
 pub mod ledger;
 pub mod link;
-pub(crate) mod links;
+pub(crate) mod link_table;
 pub mod live;
 pub mod neighbours;
 

@@ -7,7 +7,7 @@ use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::join::{Applicant, JoinState};
 use crate::link::{Code, Facts, LinkKind, Setup};
-use crate::links::{DialState, LinkEntry, LinkTarget};
+use crate::link_table::{DialState, LinkEntry, LinkTarget};
 use crate::node::Node;
 use crate::time::Instant;
 

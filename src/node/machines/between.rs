@@ -14,7 +14,7 @@ use crate::heads::{Card, Epoch, Freshness, Offer, Seen};
 use crate::identity::BotId;
 use crate::ledger::{Application, Ask, Place, Presence, StatementId, WishError};
 use crate::link::{Capabilities, Code, Facts};
-use crate::links::LinkEntry;
+use crate::link_table::LinkEntry;
 use crate::neighbours::{Contact, MAX_ADDRESS};
 use crate::node::Node;
 use crate::protocol::OpenLink;
