@@ -187,7 +187,7 @@ impl Story {
         Ok(())
     }
 
-    /// Frank's key signs two Acks in one view; ann hears one of them, cleo the other.
+    /// Frank's key signs two Prepares in one view; ann hears one of them, cleo the other.
     async fn lie(&self) -> Done<Vec<JoinHandle<std::io::Result<CloseReason>>>> {
         let (frank, identity, place) = (self.cast.id(Frank), self.cast.identity(Frank), self.state.place());
         let height = u32::try_from(place.height.0)?;
@@ -196,7 +196,7 @@ impl Story {
         let signer = identity.signer(&Pure);
         let mut calls = Vec::new();
         for (to, header) in [(Ann, HeaderId([1; 32])), (Cleo, HeaderId([2; 32]))] {
-            let body = Body::Ack { view: View(0), header };
+            let body = Body::Prepare { view: View(0), header };
             let said = Statement::new(&self.community(), frank, place, body, &*signer)?;
             let call = Call {
                 setup: setup.clone(),

@@ -15,7 +15,7 @@ impl Height {
     }
 }
 
-/// The number of an attempt to seal a height; each is another member's turn.
+/// The number of an attempt to agree on a height; each is another member's turn.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct View(pub u32);
 

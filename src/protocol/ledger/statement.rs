@@ -14,7 +14,7 @@ use crate::crypto::{Crypto, Signer, sha256};
 use crate::identity::{BotId, CommunityId};
 use crate::wire::{FixedReader, LayoutError};
 
-/// Most bytes of a statement with its signature; in a Seal there is a listing besides.
+/// Most bytes of a statement with its signature; in a PrePrepare there is a listing besides.
 pub const MAX_STATEMENT: usize = 8 * 1024;
 /// Most questions that one ballot answers: 33 bytes each fill a statement.
 pub const MAX_ANSWERS: usize = 240;
@@ -147,10 +147,10 @@ pub(super) enum StatementKind {
     Question = 1,
     Ballot,
     Here,
-    Seal,
-    Ack,
+    PrePrepare,
+    Prepare,
     Commit,
-    Status,
+    ViewChange,
 }
 
 /// What a statement says.
@@ -171,7 +171,7 @@ pub enum Body {
     /// A member that has no vote, or lost its records, is here; random, so that no two are alike.
     Here([u8; 16]),
     /// The offer of the next header, by the one whose turn it is.
-    Seal {
+    PrePrepare {
         /// The attempt.
         view: View,
         /// The offered header.
@@ -180,13 +180,13 @@ pub enum Body {
         listing: Listing,
     },
     /// A voter agrees to an offer; at most one in a view.
-    Ack {
+    Prepare {
         /// The attempt.
         view: View,
         /// The offered header.
         header: HeaderId,
     },
-    /// A voter saw a quorum of Acks, and stays with this header in later views.
+    /// A voter saw a quorum of Prepares, and stays with this header in later views.
     Commit {
         /// The attempt.
         view: View,
@@ -194,7 +194,7 @@ pub enum Body {
         header: HeaderId,
     },
     /// A voter enters a view, with its last Commit at this height.
-    Status {
+    ViewChange {
         /// The attempt that begins.
         view: View,
         /// The last Commit, of an earlier view.
@@ -208,10 +208,10 @@ impl Body {
             Self::Question { .. } => StatementKind::Question,
             Self::Ballot(_) => StatementKind::Ballot,
             Self::Here(_) => StatementKind::Here,
-            Self::Seal { .. } => StatementKind::Seal,
-            Self::Ack { .. } => StatementKind::Ack,
+            Self::PrePrepare { .. } => StatementKind::PrePrepare,
+            Self::Prepare { .. } => StatementKind::Prepare,
             Self::Commit { .. } => StatementKind::Commit,
-            Self::Status { .. } => StatementKind::Status,
+            Self::ViewChange { .. } => StatementKind::ViewChange,
         }
     }
 
@@ -219,7 +219,9 @@ impl Body {
     #[must_use]
     pub const fn header(&self) -> Option<HeaderId> {
         match self {
-            Self::Seal { header, .. } | Self::Ack { header, .. } | Self::Commit { header, .. } => Some(*header),
+            Self::PrePrepare { header, .. } | Self::Prepare { header, .. } | Self::Commit { header, .. } => {
+                Some(*header)
+            }
             _ => None,
         }
     }
@@ -228,10 +230,10 @@ impl Body {
     #[must_use]
     pub const fn view(&self) -> Option<View> {
         match self {
-            Self::Seal { view, .. }
-            | Self::Ack { view, .. }
+            Self::PrePrepare { view, .. }
+            | Self::Prepare { view, .. }
             | Self::Commit { view, .. }
-            | Self::Status { view, .. } => Some(*view),
+            | Self::ViewChange { view, .. } => Some(*view),
             Self::Question { .. } | Self::Ballot(_) | Self::Here(_) => None,
         }
     }
@@ -252,16 +254,16 @@ impl Body {
                 }
             }
             Self::Here(nonce) => out.extend(nonce),
-            Self::Seal { view, header, listing } => {
+            Self::PrePrepare { view, header, listing } => {
                 out.extend(view.0.to_be_bytes());
                 out.extend(header.0);
                 out.extend(listing.to_bytes());
             }
-            Self::Ack { view, header } | Self::Commit { view, header } => {
+            Self::Prepare { view, header } | Self::Commit { view, header } => {
                 out.extend(view.0.to_be_bytes());
                 out.extend(header.0);
             }
-            Self::Status { view, locked } => {
+            Self::ViewChange { view, locked } => {
                 out.extend(view.0.to_be_bytes());
                 out.push(u8::from(locked.is_some()));
                 if let Some((view, header)) = locked {
@@ -292,8 +294,8 @@ impl Body {
                 let (view, header) = promise(r)?;
                 let rest = r.rest().len();
                 match kind {
-                    4 => Self::Seal { view, header, listing: Listing::from_bytes(r.bytes(rest)?)? },
-                    5 => Self::Ack { view, header },
+                    4 => Self::PrePrepare { view, header, listing: Listing::from_bytes(r.bytes(rest)?)? },
+                    5 => Self::Prepare { view, header },
                     _ => Self::Commit { view, header },
                 }
             }
@@ -303,7 +305,7 @@ impl Body {
                 if locked.is_some_and(|(locked, _)| locked >= view) {
                     return Err(LayoutError);
                 }
-                Self::Status { view, locked }
+                Self::ViewChange { view, locked }
             }
             _ => return Err(LayoutError),
         })
@@ -344,7 +346,7 @@ impl Statement {
     /// # Errors
     /// [`LayoutError`] for any other bytes.
     pub fn read(community: &CommunityId, bytes: Bytes) -> Result<Self, LayoutError> {
-        if bytes.len() > MAX_STATEMENT && bytes[0] != StatementKind::Seal as u8 {
+        if bytes.len() > MAX_STATEMENT && bytes[0] != StatementKind::PrePrepare as u8 {
             return Err(LayoutError);
         }
         let (unsigned, _) = bytes.split_last_chunk::<SIGNATURE>().ok_or(LayoutError)?;
@@ -421,7 +423,7 @@ impl Statement {
     #[must_use]
     pub const fn listing(&self) -> Option<&Listing> {
         match &self.body {
-            Body::Seal { listing, .. } => Some(listing),
+            Body::PrePrepare { listing, .. } => Some(listing),
             _ => None,
         }
     }

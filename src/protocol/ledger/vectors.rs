@@ -110,7 +110,7 @@ impl VoterTown {
     }
 
     /// Goes one height on.
-    fn seal(&mut self, put: impl FnOnce(&mut Round)) {
+    fn close(&mut self, put: impl FnOnce(&mut Round)) {
         let view = View(self.certificates.len() as u32 * 2);
         let certificate = self.certify(self.round(put).next().expect("it counts").0, view);
         self.states.push(self.state().follow(&certificate, &Pure).expect("a good one"));

@@ -91,10 +91,10 @@ impl Ledger {
             Body::Question { ask, .. } => ask.is_none() || self.state.allows(statement).is_ok(),
             Body::Ballot(_) => true,
             Body::Here(_) => is_of_now,
-            Body::Seal { view, listing, .. } => {
+            Body::PrePrepare { view, listing, .. } => {
                 is_of_now && self.state.leader(*view) == Some(author) && !listing.is_too_long(&self.state)
             }
-            Body::Ack { .. } | Body::Commit { .. } | Body::Status { .. } => {
+            Body::Prepare { .. } | Body::Commit { .. } | Body::ViewChange { .. } => {
                 is_of_now && known.standing == Standing::Voter
             }
         };

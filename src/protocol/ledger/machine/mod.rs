@@ -1,6 +1,6 @@
 //! The ledger machine: one bot's part in its community's votes.
 //!
-//! Questions and ballots of all members are collected and passed on; as soon as enough say yes, or a week is over, the voters seal what was
+//! Questions and ballots of all members are collected and passed on; as soon as enough say yes, or a week is over, the voters agree on what was
 //! decided, and everybody goes one height on. The host stores records, tells the time, and carries messages.
 
 mod admit;
@@ -13,7 +13,7 @@ mod owner;
 mod peers;
 mod pool;
 mod records;
-mod seal;
+mod rounds;
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeSet, VecDeque};
@@ -33,11 +33,11 @@ pub use records::RestoreError;
 use clock::Clock;
 use peers::{COMPARISONS, Peer, Peers};
 use pool::{Pool, Slot};
-use seal::Judged;
+use rounds::Judged;
 
 use super::certificate::{Certificate, ChainError, Genesis};
+use super::consensus::{Promises, view_time_ms};
 use super::ids::{HeaderId, Height, Place, StatementId, View};
-use super::sealing::{Promises, view_time_ms};
 use super::state::{LedgerState, Standing};
 use super::statement::{Body, Statement, StatementKind, Vote};
 use crate::brief::brief_debug;
@@ -76,7 +76,7 @@ struct Lost {
 pub(super) enum Weakness {
     #[default]
     Nothing,
-    /// A quorum of Acks is a certificate.
+    /// A quorum of Prepares is a certificate.
     OneSignature,
     /// A later view may offer anything.
     NoLocks,
@@ -117,7 +117,7 @@ pub struct Ledger {
     is_busy: bool,
     /// What was promised at this height.
     promises: Promises,
-    /// Since when there is something to seal in this view, and a quorum in it.
+    /// Since when there is something to agree on in this view, and a quorum in it.
     view_since: Option<u64>,
     judged: SortedMap<StatementId, Judged>,
     /// Whether the records may be older than what this bot said last.
@@ -353,7 +353,7 @@ impl Ledger {
         self.certificates.get(usize::try_from(height.0).ok()?.checked_sub(1)?)
     }
 
-    /// The view in which this bot is, and whether there is something to seal.
+    /// The view in which this bot is, and whether there is something to agree on.
     #[must_use]
     pub const fn view(&self) -> (View, bool) {
         (self.promises.view(), self.view_since.is_some())
@@ -398,7 +398,7 @@ impl Ledger {
             self.answer();
             self.say_that_it_is_here();
             if self.may_promise() {
-                self.seal();
+                self.take_part();
             } else {
                 self.view_since = None;
             }

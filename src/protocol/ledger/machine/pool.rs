@@ -6,9 +6,9 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
+use super::super::consensus::contradict;
 use super::super::ids::{StatementId, View};
 use super::super::listing::Listing;
-use super::super::sealing::contradict;
 use super::super::statement::{Body, Statement, StatementKind};
 use crate::crypto::sha256;
 use crate::identity::BotId;
@@ -32,7 +32,7 @@ pub(super) fn slot(statement: &Statement) -> Slot {
 
 /// How many count in a slot: two promises that contradict each other both do, so that everybody sees them.
 fn room((kind, ..): &Slot) -> usize {
-    if *kind < StatementKind::Seal { 1 } else { 2 }
+    if *kind < StatementKind::PrePrepare { 1 } else { 2 }
 }
 
 /// What decides between statements of one slot, before their names do.
@@ -106,7 +106,7 @@ impl Pool {
 
     /// Whether an offer lists it: then it is not forgotten.
     fn is_listed(&self, id: &StatementId) -> bool {
-        let mut listings = self.of(StatementKind::Seal).filter_map(|offer| offer.statement.listing());
+        let mut listings = self.of(StatementKind::PrePrepare).filter_map(|offer| offer.statement.listing());
         listings.any(|listing| listing.names().any(|listed| listed == id))
     }
 
@@ -114,7 +114,7 @@ impl Pool {
     /// Returns the names.
     pub(super) fn sweep(&mut self, settled: u64, counts: impl Fn(&Statement) -> bool) -> Vec<StatementId> {
         // Whoever lacks what a good offer lists asks for it as long as the offer counts.
-        let offers = self.of(StatementKind::Seal).filter(|offer| counts(&offer.statement));
+        let offers = self.of(StatementKind::PrePrepare).filter(|offer| counts(&offer.statement));
         let listings = offers.filter_map(|offer| offer.statement.listing());
         let listed: BTreeSet<StatementId> = listings.flat_map(Listing::names).copied().collect();
         let mut gone = Vec::new();
@@ -177,7 +177,7 @@ impl Pool {
 
     /// Whether a promise contradicts another one of its author.
     pub(super) fn contradicts(&self, promise: &Statement) -> bool {
-        let promises = self.slots.range((StatementKind::Seal, View(0), FIRST)..);
+        let promises = self.slots.range((StatementKind::PrePrepare, View(0), FIRST)..);
         let mut own = promises.filter(|((.., author), _)| *author == promise.author()).flat_map(|(_, said)| said);
         own.any(|other| contradict(other.statement.body(), promise.body()))
     }
@@ -189,16 +189,16 @@ impl Pool {
         names
     }
 
-    /// The last view of which each author gave a status, the greatest first.
+    /// The last view of which each author gave a ViewChange, the greatest first.
     pub(super) fn views(&mut self) -> Arc<[(BotId, View)]> {
         if let Some(views) = &self.views {
             return views.clone();
         }
         // Those of later views come later.
-        let of_status =
-            |((kind, view, author), _): (&Slot, _)| (*kind == StatementKind::Status).then_some((*author, *view));
-        let slots = self.slots.range((StatementKind::Status, View(0), FIRST)..);
-        let newest: SortedMap<BotId, View> = slots.map_while(of_status).collect();
+        let of_view_changes =
+            |((kind, view, author), _): (&Slot, _)| (*kind == StatementKind::ViewChange).then_some((*author, *view));
+        let slots = self.slots.range((StatementKind::ViewChange, View(0), FIRST)..);
+        let newest: SortedMap<BotId, View> = slots.map_while(of_view_changes).collect();
         let mut newest: Vec<(BotId, View)> = newest.into_iter().collect();
         newest.sort_unstable_by_key(|(_, view)| Reverse(*view));
         self.views.insert(newest.into()).clone()

@@ -41,13 +41,13 @@ fn inv36_what_is_not_said_here_by_a_member_is_refused_and_not_held() {
     let elsewhere = Place { height: Height(0), header: HeaderId([1; 32]) };
     let later = Place { height: Height(1), header: HeaderId([1; 32]) };
     let ballot = || Body::Ballot(Ballot { number: 1, answers: Vec::new() });
-    let ack = || Body::Ack { view: View(0), header: HeaderId([3; 32]) };
+    let prepare = || Body::Prepare { view: View(0), header: HeaderId([3; 32]) };
     let other = found(rules(Preset::Seed), 4).state();
     let foreign = Statement::new(other.community(), id(1), place, ballot(), &*signer(1)).expect("in order");
     for (name, said, expected) in [
         ("a stranger's", say(&world, 4, place, ballot()), Refusal::Unwanted),
         ("of another history", say(&world, 1, elsewhere, ballot()), Refusal::Unwanted),
-        ("of a later height", say(&world, 1, later, ack()), Refusal::Unwanted),
+        ("of a later height", say(&world, 1, later, prepare()), Refusal::Unwanted),
         ("for another community", foreign.bytes().clone(), Refusal::Forged),
         ("about nobody", say(&world, 1, place, question(1, Ask::Remove(id(9)))), Refusal::Unwanted),
         ("garbage", Bytes::from_static(b"garbage"), Refusal::Layout),
@@ -120,8 +120,9 @@ fn i16_a_leader_that_hurries_or_hides_votes_finds_nobody_to_sign() {
     };
     let find = |id: &StatementId| held.iter().find(|statement| statement.id() == *id);
     let (header, _) = state.next(&listing, find).expect("it comes to something");
-    let offer = say(&world, leader, place, Body::Seal { view: View(0), header: header.id(state.community()), listing });
-    // Nobody else can put another listing into a Seal.
+    let offer =
+        say(&world, leader, place, Body::PrePrepare { view: View(0), header: header.id(state.community()), listing });
+    // Nobody else can put another listing into a PrePrepare.
     let mut forged = offer.to_vec();
     forged[1 + 32 + 40 + 4 + 32 + 7] ^= 1;
     assert_eq!(hand(&mut world, leader, asker, forged.into()), Err(Refusal::Forged));
@@ -177,8 +178,8 @@ fn i18_whoever_contradicts_itself_is_asked_about_once_even_if_the_question_comes
     world.ask(1, Ask::Remove(id(3)));
     world.run(U);
     for header in [1, 2] {
-        let ack = say(&world, 3, place, Body::Ack { view: View(0), header: HeaderId([header; 32]) });
-        (0..3).for_each(|to| hand(&mut world, to, 3, ack.clone()).expect("a promise of a member"));
+        let prepare = say(&world, 3, place, Body::Prepare { view: View(0), header: HeaderId([header; 32]) });
+        (0..3).for_each(|to| hand(&mut world, to, 3, prepare.clone()).expect("a promise of a member"));
     }
     world.run(4 * 7 * 24 * U);
     let events = &world.bots[0].events;

@@ -1,10 +1,10 @@
 //! Communities in a few lines: what a listing comes to, and whole ledgers that live through months.
 
+mod consensus;
 mod hostile;
 mod outcomes;
 mod people;
 mod records;
-mod sealing;
 mod stories;
 mod world;
 

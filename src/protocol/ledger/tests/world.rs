@@ -256,13 +256,13 @@ impl LedgerWorld {
         let Some(ledger) = &self.bots[liar].ledger else { return };
         let (state, signer) = (ledger.state().clone(), ToyCrypto.signer(identity(liar).seed()));
         for offer in statements.iter().filter_map(|bytes| Statement::read(state.community(), bytes.clone()).ok()) {
-            let Body::Seal { view, header, .. } = *offer.body() else { continue };
+            let Body::PrePrepare { view, header, .. } = *offer.body() else { continue };
             let later = View(view.0 + 1);
             let said = [
-                Body::Ack { view, header },
+                Body::Prepare { view, header },
                 Body::Commit { view, header },
-                Body::Status { view: later, locked: None },
-                Body::Status { view: later, locked: Some((view, header)) },
+                Body::ViewChange { view: later, locked: None },
+                Body::ViewChange { view: later, locked: Some((view, header)) },
             ];
             for body in said {
                 let said = Statement::new(state.community(), id(liar), offer.place(), body, &*signer);

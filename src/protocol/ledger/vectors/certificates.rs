@@ -42,7 +42,7 @@ fn refused_certificates(five: &VoterTown) -> Vec<Value> {
     let bytes = by(&three);
     assert!(state.follow(&Certificate::from_bytes(&bytes).expect("good"), &Pure).is_ok());
     let signed = |place, body: &Body| encoded(good, 0, &three, &sign(place, &three, body));
-    // Another header, sealed by a quorum.
+    // Another header, certified by a quorum.
     let header = |change: &dyn Fn(&mut Header)| {
         let mut header = good.clone();
         change(&mut header);
@@ -94,7 +94,7 @@ fn refused_certificates(five: &VoterTown) -> Vec<Value> {
         ("Commits to another header", signed(place, &Body::Commit { view: View(0), header: good.previous })),
         ("Commits of the height before", signed(before.states[AFTER - 1].place(), &commit(0))),
         ("Commits that stand on the new header", signed(Place { height: good.height, header: id }, &commit(0))),
-        ("Acks in place of Commits", signed(place, &Body::Ack { view: View(0), header: id })),
+        ("Prepares in place of Commits", signed(place, &Body::Prepare { view: View(0), header: id })),
         ("Commits of another community", encoded(good, 0, &three, &there)),
         ("signatures in another order than the turns", encoded(good, 0, &three, &backwards)),
         ("a signature by another voter than the turns say", {
@@ -262,13 +262,13 @@ fn views() -> Vec<Value> {
         let turn = |view| key_hex(&state.leader(View(view)).expect("there are voters"));
         let views = [0, 1, 2, 3, 4, 5, 6, 19, 20, 21, 22, 100, u32::MAX];
         let views =
-            views.map(|view| json!({ "view": view, "seals": turn(view), "ms": view_time_ms(state, View(view)) }));
+            views.map(|view| json!({ "view": view, "leader": turn(view), "ms": view_time_ms(state, View(view)) }));
         json!({ "name": name, "genesis": hex(&town.genesis.to_bytes()), "views": views })
     });
     cases.collect()
 }
 
-/// What so many Status messages of view 9 leave open, of three that are needed. A lock is a view and a byte of its header.
+/// What so many ViewChanges of view 9 leave open, of three that are needed. A lock is a view and a byte of its header.
 fn locks() -> Vec<Value> {
     const NONE: Option<(u32, u8)> = None;
     let cases: [(&str, &[_]); 9] = [

@@ -6,42 +6,42 @@ use super::*;
 pub(super) fn towns() -> Vec<(&'static str, VoterTown)> {
     let village = Rules::preset(Preset::Village);
     let mut five = VoterTown::found(village.clone(), 5);
-    five.seal(|it| {
+    five.close(|it| {
         let asked = it.admit(1, 6);
         it.votes(asked, "yyyy");
     });
-    five.seal(|it| {
+    five.close(|it| {
         let asked = it.remove(2, 6);
         it.votes(asked, "nnya");
     });
-    five.seal(|it| {
+    five.close(|it| {
         let asked = it.remove(1, 4);
         it.votes(asked, "yyy");
     });
-    five.seal(|it| {
+    five.close(|it| {
         let asked = it.admit(2, 4);
         it.votes(asked, "yy");
     });
-    five.seal(|it| it.here(5));
-    five.seal(|it| it.here(4));
+    five.close(|it| it.here(5));
+    five.close(|it| it.here(4));
     let mut ten = VoterTown::found(village.clone(), 10);
-    ten.seal(|it| {
+    ten.close(|it| {
         let asked = it.admit(1, 11);
         it.votes(asked, "nnnnnnn");
     });
     let mut one = VoterTown::found(village, 1);
     for newcomer in [2, 3, 4] {
-        one.seal(|it| {
+        one.close(|it| {
             let asked = it.admit(1, newcomer);
             it.votes(asked, "y");
         });
     }
     let mut seed = VoterTown::found(Rules::preset(Preset::Seed), 5);
-    seed.seal(|it| {
+    seed.close(|it| {
         let asked = it.amend(1, |rules| rules.faults = Tolerance::Third);
         it.votes(asked, "yyy");
     });
-    seed.seal(|it| it.here(1));
+    seed.close(|it| it.here(1));
     [("five", five), ("ten", ten), ("one", one), ("seed", seed)].into()
 }
 
@@ -186,8 +186,8 @@ const REFUSED: &[HeightCase] = &[
         let id = it.say(it.place(0), 1, Body::Ballot(Ballot { number: 1, answers: Vec::new() }));
         it.listing.questions.push(id);
     }),
-    ("an Ack among the ballots", "five", 0, |it| {
-        let id = it.say(it.place(0), 1, Body::Ack { view: View(0), header: HeaderId([1; 32]) });
+    ("a Prepare among the ballots", "five", 0, |it| {
+        let id = it.say(it.place(0), 1, Body::Prepare { view: View(0), header: HeaderId([1; 32]) });
         it.listing.ballots.insert(id);
     }),
     ("a question among those who are here", "five", 0, |it| {

@@ -130,7 +130,7 @@ fn refused_join_messages(good: &[(&str, Vec<u8>)]) -> Vec<Value> {
 fn pool(town: &VoterTown) -> Value {
     let ballot =
         |number, question| Body::Ballot(Ballot { number, answers: [(StatementId([question; 32]), Vote::Yes)].into() });
-    let ack = |view, header| Body::Ack { view: View(view), header: HeaderId([header; 32]) };
+    let prepare = |view, header| Body::Prepare { view: View(view), header: HeaderId([header; 32]) };
     let said = [
         (2, ballot(256, 1)),
         (2, ballot(257, 1)),
@@ -138,12 +138,12 @@ fn pool(town: &VoterTown) -> Value {
         (2, ballot(257, 3)),
         (2, ballot(3, 4)),
         (3, ballot(0, 1)),
-        (3, ack(0, 1)),
-        (3, ack(0, 2)),
-        (3, ack(0, 3)),
-        (3, ack(0, 4)),
-        (3, ack(1, 1)),
-        (4, ack(0, 1)),
+        (3, prepare(0, 1)),
+        (3, prepare(0, 2)),
+        (3, prepare(0, 3)),
+        (3, prepare(0, 4)),
+        (3, prepare(1, 1)),
+        (4, prepare(0, 1)),
         (4, Body::Here([1; 16])),
         (4, Body::Here([2; 16])),
         (4, Body::Here([3; 16])),

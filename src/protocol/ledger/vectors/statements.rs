@@ -28,11 +28,11 @@ fn bodies() -> Vec<(&'static str, Body)> {
         ("Ballot", Body::Ballot(Ballot { number: 8, answers })),
         ("Ballot without answers", Body::Ballot(Ballot { number: u64::MAX, answers: Vec::new() })),
         ("Here", Body::Here([3; 16])),
-        ("Seal", Body::Seal { view, header, listing }),
-        ("Ack", Body::Ack { view, header }),
+        ("PrePrepare", Body::PrePrepare { view, header, listing }),
+        ("Prepare", Body::Prepare { view, header }),
         ("Commit", Body::Commit { view, header }),
-        ("Status without a Commit", Body::Status { view: View(2), locked: None }),
-        ("Status", Body::Status { view: View(2), locked: Some((view, header)) }),
+        ("ViewChange without a Commit", Body::ViewChange { view: View(2), locked: None }),
+        ("ViewChange", Body::ViewChange { view: View(2), locked: Some((view, header)) }),
     ]
     .into()
 }
@@ -81,7 +81,7 @@ fn refused_statements() -> Vec<Value> {
         (bytes[..bytes.len() - 64].to_vec(), bytes)
     };
     let ((unsigned, ballot), (admit, _)) = (find("Ballot"), find("Question, Admit"));
-    let ((amend, _), (status, _), (seal, _)) = (find("Question, Amend"), find("Status"), find("Seal"));
+    let ((amend, _), (view_change, _), (offer, _)) = (find("Question, Amend"), find("ViewChange"), find("PrePrepare"));
     let elsewhere = CommunityId::from_name("elsewhere");
     // number, count, then 33 bytes for each answer
     let answer = |at: usize| &unsigned[HEAD + 10 + 33 * at..][..33];
@@ -96,7 +96,7 @@ fn refused_statements() -> Vec<Value> {
     let mut weak = [0; 32];
     weak[0] = 1;
     [
-        ("a bit of the kind flipped", flipped(&find("Seal").1, 0)),
+        ("a bit of the kind flipped", flipped(&find("PrePrepare").1, 0)),
         ("a bit of the author flipped", flipped(&ballot, 1)),
         ("a bit of the height flipped", flipped(&ballot, 40)),
         ("a bit of the header flipped", flipped(&ballot, 41)),
@@ -140,17 +140,17 @@ fn refused_statements() -> Vec<Value> {
         ("text of 2,049 bytes", question(&vec![b'x'; 2_049])),
         ("a Question without its text", odd(1, &[&[0; 9]])),
         ("a Here of 15 bytes", odd(3, &[&[3; 15]])),
-        ("a Seal with a byte behind its listing", sign(&longer(&seal), 1)),
-        ("a Seal that lists ballots out of order", {
+        ("a PrePrepare with a byte behind its listing", sign(&longer(&offer), 1)),
+        ("a PrePrepare that lists ballots out of order", {
             // view, header, date, and two questions with their count
             let ballots = HEAD + 4 + 32 + 8 + 4 + 64 + 4;
-            sign(&with(&seal, ballots, &[[2; 32], [1; 32]].concat()), 1)
+            sign(&with(&offer, ballots, &[[2; 32], [1; 32]].concat()), 1)
         }),
-        ("an Ack without a header", odd(5, &[&[0; 4]])),
-        ("a Status with flag 2", sign(&changed(&status, HEAD + 4, 2), 1)),
-        ("a Status without its flag", odd(7, &[&[0, 0, 0, 2]])),
-        ("a Status with flag 0 and a Commit", sign(&changed(&status, HEAD + 4, 0), 1)),
-        ("a Status whose Commit is of its own view", sign(&changed(&status, HEAD + 8, 2), 1)),
+        ("a Prepare without a header", odd(5, &[&[0; 4]])),
+        ("a ViewChange with flag 2", sign(&changed(&view_change, HEAD + 4, 2), 1)),
+        ("a ViewChange without its flag", odd(7, &[&[0, 0, 0, 2]])),
+        ("a ViewChange with flag 0 and a Commit", sign(&changed(&view_change, HEAD + 4, 0), 1)),
+        ("a ViewChange whose Commit is of its own view", sign(&changed(&view_change, HEAD + 8, 2), 1)),
     ]
     .into_iter()
     .map(|(name, bytes)| {

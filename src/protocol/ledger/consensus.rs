@@ -1,7 +1,7 @@
-//! Consensus on the next header: Seal, Ack, Commit, and Status with locks for the next view.
+//! Consensus on the next header: PrePrepare, Prepare, Commit, and ViewChange with locks for the next view.
 //!
-//! One signature would not do: with it a cheating leader and one traitor make two certificates. A voter Acks one header in a view; who
-//! sees a quorum of Acks Commits, and says so in every later view; a later view may only offer what its Status messages leave open. So
+//! One signature would not do: with it a cheating leader and one traitor make two certificates. A voter prepares one header in a view; who
+//! sees a quorum of Prepares commits, and says so in every later view; a later view may only offer what its ViewChanges leave open. So
 //! two certificates of one height would share an honest voter that broke its word.
 
 use alloc::vec::Vec;
@@ -27,9 +27,9 @@ pub fn view_time_ms(state: &LedgerState, view: View) -> u64 {
 pub struct Promises {
     view: View,
     /// Whether an offer was made in this view.
-    pub(super) sealed: bool,
+    pub(super) offered: bool,
     /// Whether an offer of this view was agreed to.
-    pub(super) acked: bool,
+    pub(super) prepared: bool,
     locked: Lock,
 }
 
@@ -42,8 +42,8 @@ impl Promises {
         promises.view = words.iter().filter_map(|word| word.view()).max().unwrap_or_default();
         for word in words {
             match word {
-                Body::Seal { view, .. } => promises.sealed |= *view == promises.view,
-                Body::Ack { view, .. } => promises.acked |= *view == promises.view,
+                Body::PrePrepare { view, .. } => promises.offered |= *view == promises.view,
+                Body::Prepare { view, .. } => promises.prepared |= *view == promises.view,
                 Body::Commit { view, header } => promises.locked = promises.locked.max(Some((*view, *header))),
                 _ => {}
             }
@@ -57,31 +57,31 @@ impl Promises {
         if view <= self.view {
             return None;
         }
-        *self = Self { view, sealed: false, acked: false, locked: self.locked };
-        Some(Body::Status { view, locked: self.locked })
+        *self = Self { view, offered: false, prepared: false, locked: self.locked };
+        Some(Body::ViewChange { view, locked: self.locked })
     }
 
     /// Offers a header, and the listing that comes to it, in its turn; once.
     #[must_use = "an offer that is not sent costs a view"]
-    pub fn seal(&mut self, header: HeaderId, listing: Listing, open: &Open) -> Option<Body> {
-        if self.sealed || !open.allows(self.view, &header) {
+    pub fn pre_prepare(&mut self, header: HeaderId, listing: Listing, open: &Open) -> Option<Body> {
+        if self.offered || !open.allows(self.view, &header) {
             return None;
         }
-        self.sealed = true;
-        Some(Body::Seal { view: self.view, header, listing })
+        self.offered = true;
+        Some(Body::PrePrepare { view: self.view, header, listing })
     }
 
     /// Agrees to an offer of the current view; once, and only to what the view leaves open.
-    #[must_use = "an Ack that is not sent costs a view"]
-    pub fn ack(&mut self, header: HeaderId, open: &Open) -> Option<Body> {
-        if self.acked || !open.allows(self.view, &header) {
+    #[must_use = "a Prepare that is not sent costs a view"]
+    pub fn prepare(&mut self, header: HeaderId, open: &Open) -> Option<Body> {
+        if self.prepared || !open.allows(self.view, &header) {
             return None;
         }
-        self.acked = true;
-        Some(Body::Ack { view: self.view, header })
+        self.prepared = true;
+        Some(Body::Prepare { view: self.view, header })
     }
 
-    /// Commits to what a quorum Acked in the current view, and stays with it; once.
+    /// Commits to what a quorum prepared in the current view, and stays with it; once.
     #[must_use = "a Commit that is not sent costs a view"]
     pub fn commit(&mut self, header: HeaderId) -> Option<Body> {
         let view = self.view;
@@ -122,7 +122,7 @@ impl Open {
         Self { view: View(0), is_free: true, forced: Vec::new() }
     }
 
-    /// What the Status messages of a later view leave open, one of each voter and each lock proved; nothing before there is a quorum.
+    /// What the ViewChanges of a later view leave open, one of each voter and each lock proved; nothing before there is a quorum.
     ///
     /// A quorum is bound by the latest lock among its own. Any quorum will do, so the header of every lock counts that can be the latest
     /// of one.
@@ -160,24 +160,24 @@ impl Open {
     }
 }
 
-/// Two promises of one member that cannot both be honest: two Seals, Acks or Commits of one view, or a Status that denies an earlier
+/// Two promises of one member that cannot both be honest: two PrePrepares, Prepares or Commits of one view, or a ViewChange that denies an earlier
 /// Commit. It changes nothing by itself: the owners are shown it, and vote.
 #[must_use]
 pub fn contradict(one: &Body, other: &Body) -> bool {
-    let denies = |status: &Body, commit: &Body| match (status, commit) {
-        (Body::Status { view, locked }, Body::Commit { view: committed, header }) => {
+    let denies = |view_change: &Body, commit: &Body| match (view_change, commit) {
+        (Body::ViewChange { view, locked }, Body::Commit { view: committed, header }) => {
             let names_it = locked.is_some_and(|lock| lock == (*committed, *header) || lock.0 > *committed);
             committed < view && !names_it
         }
         _ => false,
     };
     match (one, other) {
-        (Body::Seal { view, header, .. }, Body::Seal { view: same, header: second, .. })
-        | (Body::Ack { view, header }, Body::Ack { view: same, header: second })
+        (Body::PrePrepare { view, header, .. }, Body::PrePrepare { view: same, header: second, .. })
+        | (Body::Prepare { view, header }, Body::Prepare { view: same, header: second })
         | (Body::Commit { view, header }, Body::Commit { view: same, header: second }) => {
             view == same && header != second
         }
-        (Body::Status { view, locked }, Body::Status { view: same, locked: second }) => {
+        (Body::ViewChange { view, locked }, Body::ViewChange { view: same, locked: second }) => {
             view == same && locked != second
         }
         _ => denies(one, other) || denies(other, one),

@@ -1,14 +1,14 @@
-//! How the machine takes part in sealing a height: whether there is work, what is offered, what is agreed to.
+//! How the machine takes part in agreeing on a height: whether there is work, what is offered, what is agreed to.
 
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::super::certificate::Certificate;
+use super::super::consensus::{Open, Promises, view_time_ms};
 use super::super::header::Header;
 use super::super::ids::{HeaderId, StatementId, View};
 use super::super::listing::{Listing, Misfit};
-use super::super::sealing::{Open, Promises, view_time_ms};
 use super::super::state::{LedgerState, Standing};
 use super::super::statement::{Ballot, Body, Lock, Statement, StatementKind};
 use super::message::{LedgerMessage, MAX_NAMES};
@@ -27,7 +27,7 @@ const DATE_MS: u64 = 24 * 3600 * 1000;
 /// What an offer comes to.
 #[derive(Clone, Debug)]
 pub(super) struct Judged {
-    seal: Arc<Statement>,
+    offer: Arc<Statement>,
     /// Nothing when it does not come to the header that it names.
     made: Option<Header>,
 }
@@ -92,37 +92,37 @@ impl Ledger {
 
     // ---- what others said ----
 
-    /// Whether a quorum Acked a header in a view. Who Acked two there would have Acked any.
-    fn is_acked(&self, view: View, header: HeaderId) -> bool {
+    /// Whether a quorum prepared a header in a view. Who prepared two there would have prepared any.
+    fn is_prepared(&self, view: View, header: HeaderId) -> bool {
         let is_for = |said: &&[Pooled]| said.len() > 1 || said[0].statement.body().header() == Some(header);
-        self.pool.in_view(StatementKind::Ack, view).filter(is_for).count() >= self.state.numbers().quorum as usize
+        self.pool.in_view(StatementKind::Prepare, view).filter(is_for).count() >= self.state.numbers().quorum as usize
     }
 
     /// What somebody says that it is locked on, if that is proved.
-    fn proved_lock(&self, status: &Pooled) -> Option<Lock> {
-        let Body::Status { locked, .. } = *status.statement.body() else { return None };
-        locked.is_none_or(|(view, header)| self.is_acked(view, header)).then_some(locked)
+    fn proved_lock(&self, view_change: &Pooled) -> Option<Lock> {
+        let Body::ViewChange { locked, .. } = *view_change.statement.body() else { return None };
+        locked.is_none_or(|(view, header)| self.is_prepared(view, header)).then_some(locked)
     }
 
     // ---- offers ----
 
     /// Works out what offers come to, as far as what they list is here.
     pub(super) fn judge_offers(&mut self) {
-        let seals = self.pool.of(StatementKind::Seal).map(|held| held.statement.clone());
-        let new: Vec<Arc<Statement>> = seals.filter(|seal| !self.judged.contains_key(&seal.id())).collect();
-        for seal in new {
-            let made = match seal.listing().map(|listing| self.work_out(listing)) {
+        let offers = self.pool.of(StatementKind::PrePrepare).map(|held| held.statement.clone());
+        let new: Vec<Arc<Statement>> = offers.filter(|offer| !self.judged.contains_key(&offer.id())).collect();
+        for offer in new {
+            let made = match offer.listing().map(|listing| self.work_out(listing)) {
                 None | Some(Err((_, Misfit::Missing))) => continue,
-                Some(made) => made.ok().filter(|(made, _)| seal.body().header() == Some(*made)),
+                Some(made) => made.ok().filter(|(made, _)| offer.body().header() == Some(*made)),
             };
-            self.judged.insert(seal.id(), Judged { seal, made: made.map(|(_, header)| header) });
+            self.judged.insert(offer.id(), Judged { offer, made: made.map(|(_, header)| header) });
         }
     }
 
     /// Nobody needs its listing any more, unless this bot is locked on what it comes to.
     pub(super) fn forget_offer(&mut self, id: &StatementId) {
         let locked = self.promises.locked().map(|(_, header)| header);
-        let is_locked = |it: &Judged| it.made.is_some() && it.seal.body().header() == locked;
+        let is_locked = |it: &Judged| it.made.is_some() && it.offer.body().header() == locked;
         if !self.judged.get(id).is_some_and(is_locked) {
             self.judged.remove(id);
         }
@@ -135,7 +135,7 @@ impl Ledger {
 
     /// Asks for what offers list and is not here: whoever offered it keeps it, although its author may have replaced it.
     pub(super) fn ask_for_listed(&mut self) {
-        let listings = self.pool.of(StatementKind::Seal).filter_map(|held| held.statement.listing());
+        let listings = self.pool.of(StatementKind::PrePrepare).filter_map(|held| held.statement.listing());
         let missing = listings.flat_map(Listing::names).filter(|id| self.pool.get(id).is_none());
         let names: Vec<StatementId> = missing.copied().collect::<BTreeSet<_>>().into_iter().collect();
         if names.is_empty() {
@@ -152,12 +152,12 @@ impl Ledger {
 
     /// The offers that are right: what is offered, and what it comes to.
     fn right(&self) -> impl Iterator<Item = (&Body, &Header)> {
-        self.judged.values().filter_map(|judged| Some((judged.seal.body(), judged.made.as_ref()?)))
+        self.judged.values().filter_map(|judged| Some((judged.offer.body(), judged.made.as_ref()?)))
     }
 
     pub(super) fn listing_of(&self, wanted: &HeaderId) -> Option<&Listing> {
-        self.right().find_map(|(seal, _)| match seal {
-            Body::Seal { header, listing, .. } if header == wanted => Some(listing),
+        self.right().find_map(|(offer, _)| match offer {
+            Body::PrePrepare { header, listing, .. } if header == wanted => Some(listing),
             _ => None,
         })
     }
@@ -170,8 +170,8 @@ impl Ledger {
         let is_enough = |view: &View| self.pool.in_view(StatementKind::Commit, *view).count() >= quorum;
         let found = views.into_iter().filter(is_enough).find_map(|view| {
             // What it comes to may still be on its way; so may the certificate.
-            self.right().find_map(|(seal, made)| {
-                let commit = Body::Commit { view, header: seal.header()? };
+            self.right().find_map(|(offer, made)| {
+                let commit = Body::Commit { view, header: offer.header()? };
                 let signed = commits().filter(|it| *it.body() == commit).map(|it| (it.author(), it.signature()));
                 Certificate::new(made.clone(), view, &self.state, &signed.collect::<SortedMap<_, _>>())
             })
@@ -181,14 +181,15 @@ impl Ledger {
 
     // ---- what this bot does ----
 
-    pub(super) fn seal(&mut self) {
+    pub(super) fn take_part(&mut self) {
         let (view, numbers) = (self.promises.view(), self.state.numbers());
         let views = self.pool.views();
         let others: Vec<View> = views.iter().filter(|(author, _)| *author != self.own).map(|(_, view)| *view).collect();
-        let statuses = || self.pool.of(StatementKind::Status);
-        let is_late = |status: &&Pooled| status.statement.body().view() >= Some(view);
-        let is_locked = statuses().filter(is_late).any(|status| self.proved_lock(status).flatten().is_some());
-        let is_to_offer = self.state.leader(view) == Some(self.own) && !self.promises.sealed;
+        let view_changes = || self.pool.of(StatementKind::ViewChange);
+        let is_late = |view_change: &&Pooled| view_change.statement.body().view() >= Some(view);
+        let is_locked =
+            view_changes().filter(is_late).any(|view_change| self.proved_lock(view_change).flatten().is_some());
+        let is_to_offer = self.state.leader(view) == Some(self.own) && !self.promises.offered;
         let (has_work, plan) = self.plan(is_to_offer);
         let is_work = has_work || is_locked || self.promises.locked().is_some();
         let there = 1 + others.iter().filter(|other| **other >= view).count();
@@ -211,14 +212,14 @@ impl Ledger {
             Some(Open::first())
         } else {
             // Of a liar the one that binds least.
-            let least = |said: &[Pooled]| said.iter().filter_map(|status| self.proved_lock(status)).min();
-            Open::after(view, self.pool.in_view(StatementKind::Status, view).filter_map(least), numbers.quorum)
+            let least = |said: &[Pooled]| said.iter().filter_map(|view_change| self.proved_lock(view_change)).min();
+            Open::after(view, self.pool.in_view(StatementKind::ViewChange, view).filter_map(least), numbers.quorum)
         };
         let Some(open) = open else { return };
         if is_work && is_to_offer {
             self.offer(&open, plan);
         }
-        self.ack(&open);
+        self.prepare(&open);
         self.commit();
     }
 
@@ -234,23 +235,23 @@ impl Ledger {
         let listing = if open.is_free() { plan.or_else(forced) } else { forced() };
         let Some(listing) = listing else { return };
         let Ok((header, _)) = self.work_out(&listing) else { return };
-        if let Some(body) = self.promises.seal(header, listing, open) {
+        if let Some(body) = self.promises.pre_prepare(header, listing, open) {
             self.say(body);
         }
     }
 
-    fn ack(&mut self, open: &Open) {
-        if self.promises.acked {
+    fn prepare(&mut self, open: &Open) {
+        if self.promises.prepared {
             return;
         }
         let view = self.promises.view();
-        let found = self.right().find_map(|(seal, _)| match seal {
-            Body::Seal { view: of, header, listing } if *of == view => {
+        let found = self.right().find_map(|(offer, _)| match offer {
+            Body::PrePrepare { view: of, header, listing } if *of == view => {
                 (open.is_forced(header) || open.is_free() && self.agrees(listing)).then_some(*header)
             }
             _ => None,
         });
-        if let Some(body) = found.and_then(|header| self.promises.ack(header, open)) {
+        if let Some(body) = found.and_then(|header| self.promises.prepare(header, open)) {
             self.say(body);
         }
     }
@@ -258,8 +259,9 @@ impl Ledger {
     fn commit(&mut self) {
         let view = self.promises.view();
         // Who is locked on a header can offer it again.
-        let acked = self.right().filter_map(|(seal, _)| seal.header()).find(|header| self.is_acked(view, *header));
-        if let Some(body) = acked.and_then(|header| self.promises.commit(header)) {
+        let prepared =
+            self.right().filter_map(|(offer, _)| offer.header()).find(|header| self.is_prepared(view, *header));
+        if let Some(body) = prepared.and_then(|header| self.promises.commit(header)) {
             self.say(body);
         }
     }
