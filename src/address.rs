@@ -1,4 +1,4 @@
-//! What an IP address says about its owner: whether it can be reached from everywhere, and whose else it may be.
+//! Classifies IP addresses: which are public, and which may belong to one owner.
 
 use core::net::{IpAddr, Ipv6Addr};
 

@@ -1,4 +1,4 @@
-//! Compares two HEADs of one author: the newer one counts. Of equal ones it is the one that came the shorter way.
+//! Says which of two HEADs, the status reports of one author, counts: the newer one, and of equal ones that with fewer hops.
 
 use core::cmp::Ordering;
 

@@ -147,8 +147,8 @@
 //! | --- | --- |
 //! | a message is decoded | `hear` in `node/machines/mod.rs` |
 //! | a vote is counted | `tally` in `protocol/ledger/next.rs` |
-//! | a HEAD is refused | `protocol/heads/take.rs` |
-//! | a limit bites | `protocol/link_table/limits.rs` has them all, and says who applies each |
+//! | a HEAD is refused | `take_heads` in `protocol/heads/take.rs` |
+//! | a limit bites | `protocol/link_table/limits.rs` has those of [`Limits`], with the file that applies each |
 //!
 //! [`node`] follows a post from the stream to its event, and `src/node/machines/README.md` says how to add a machine.
 //! [`protocol::cluster`] stands beside the node: with it many communities make one network, which newcomers enter by themselves.
@@ -229,7 +229,7 @@ pub use ledger::{Ask, Genesis, LedgerEvent, Vote};
 pub use link::{Binding, CloseReason, Code};
 pub use live::{Post, PostId};
 pub use neighbours::NeighbourConfig;
-pub use node::{Action, Config, Event, JoinState, Limits, Node, Output, PersistId, Record};
+pub use node::{Action, Config, Event, Input, JoinState, Limits, Node, Output, PersistId, Record};
 pub use time::{Instant, Now, UnixMillis};
 
 // Its program needs the ready host.

@@ -1,4 +1,4 @@
-//! `pop_front` for queues that are mostly empty: their items stay in one cache line.
+//! A `pop_front` that keeps the items of a mostly empty `VecDeque` in one cache line.
 
 use alloc::collections::VecDeque;
 

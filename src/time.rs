@@ -1,4 +1,4 @@
-//! Time as a number: the host brings the clock.
+//! The times that a host passes in: a monotonic `Instant`, the wall clock's `UnixMillis`, and both as `Now`.
 
 use core::fmt;
 use core::ops::Add;

@@ -1016,9 +1016,17 @@ fn the_examples_show_what_bots_print() {
     let mut again = place.settle("ann", &["found"]);
     assert_eq!(again.wait_for("community", |_| true)["community"], before);
     again.quit();
-    // Other options change nothing, and it says so, also when it cannot listen.
+    // Other options change nothing, and it says so. It cannot listen there, and ends.
     let (_, said) = place.refusal(&["found", "--key", "ann.key", "--listen", "192.0.2.7:1", "--preset", "seed"]);
-    assert!(said.starts_with("warning: a bot that has a community goes on in it"), "{said}");
+    assert!(said.starts_with("warning: this bot goes on in its community"), "{said}");
+    place.keygen("eve");
+    let mut eve = place.settle("eve", &["found", "--preset", "seed"]);
+    eve.wait_for("community", |_| true);
+    eve.quit();
+    for (preset, is_warned) in [("seed", false), ("village", true)] {
+        let (_, said) = place.refusal(&["found", "--key", "eve.key", "--listen", "192.0.2.7:1", "--preset", preset]);
+        assert_eq!(said.starts_with("warning: "), is_warned, "{said}");
+    }
 }
 
 #[test]

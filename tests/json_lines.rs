@@ -362,6 +362,17 @@ fn an_import_ends_when_its_long_values_are_elsewhere_too() {
 }
 
 #[test]
+fn a_bot_that_is_alone_imports_without_a_word_of_others() {
+    let place = Place::new("alone");
+    let mut ann = place.start("ann", &["found"]);
+    ann.event("ready");
+    ann.end();
+    std::fs::write(place.0.join("facts.json"), json!({ "story": "long ".repeat(400) }).to_string()).unwrap();
+    let done = place.interbot(&["import", "facts.json", "--folder", "ann"]).output().unwrap();
+    assert_eq!(String::from_utf8(done.stdout).unwrap(), "1 entries written, 0 were there already\n");
+}
+
+#[test]
 fn owners_are_asked_reminded_and_told_who_comes_and_goes() {
     let place = Place::new("people");
     let mut ann = place.start("ann", &["found", "--window", "7s"]);

@@ -48,7 +48,11 @@ fn named(text: &str) -> Vec<String> {
     let lines = lines[..end].iter().filter(|line| !line.trim_start().starts_with("//"));
     let is_part = |letter: char| letter.is_alphanumeric() || letter == '_';
     let behind = |line: &str| -> Vec<String> {
-        line.split("crate::").skip(1).map(|rest| rest.chars().take_while(|it| is_part(*it)).collect()).collect()
+        let paths = line.split("crate::").skip(1);
+        let paths = paths.map(|path| {
+            path.strip_prefix("protocol::").filter(|it| it.starts_with(char::is_lowercase)).unwrap_or(path)
+        });
+        paths.map(|path| path.chars().take_while(|it| is_part(*it)).collect()).collect()
     };
     let named: Vec<String> = lines.flat_map(|line| behind(line)).collect();
     assert!(
@@ -70,6 +74,22 @@ fn no_two_modules_need_each_other() {
             modules.remove(&module);
             modules.values_mut().for_each(|others| others.retain(|other| *other != module));
         }
+    }
+}
+
+#[test]
+fn no_module_imports_upwards() {
+    let protocol = Path::new(crate::ROOT).join("src/protocol");
+    let floor = |module: &str| match module {
+        "host" | "lab" => 4,
+        "tape" | "trace" => 3,
+        "node" => 2,
+        "dialect" | "protocol" => 1,
+        _ => u8::from(protocol.join(module).is_dir()),
+    };
+    assert_eq!(["wire", "ledger"].map(floor), [0, 1]);
+    for (module, others) in modules() {
+        others.iter().for_each(|other| assert!(floor(other) <= floor(&module), "{module} imports {other}"));
     }
 }
 

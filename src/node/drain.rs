@@ -52,8 +52,8 @@ pub(super) struct Work {
     writes: VecDeque<(PersistId, MachineId, u64)>,
     /// When each machine was told the time last.
     pub(super) ticks: [Instant; MachineId::ALL.len()],
-    /// The community is one height on.
-    pub(super) is_new_height: bool,
+    /// The members may be others: the ledger is one height on, or the host has changed its list.
+    pub(super) are_members_new: bool,
     /// Something happened that an application may have waited for.
     pub(super) is_joining_news: bool,
     /// This bot has more or less of the shared data than it knew.
@@ -119,7 +119,7 @@ impl Node {
     /// Tells that the record of this write, and of all before it, is durable.
     pub fn persisted(&mut self, now: Instant, id: PersistId) {
         let now = self.enter(now, |_| Input::Persisted(id));
-        // More than was asked for is what an earlier start wrote.
+        // An id that this start has not given out yet belongs to an earlier start.
         if id.0 <= self.last_persist {
             self.machines_persisted(now, id);
         }
@@ -136,7 +136,7 @@ impl Node {
     fn next_output(&mut self) -> Output {
         loop {
             match self.outbox.pop() {
-                // The outbox itself may have been what was busy.
+                // A full outbox may have refused a post, and is empty now.
                 None if self.tell_ready() => {}
                 None => {
                     return Output::Idle { wake_at: NodeTimer::all().filter_map(|timer| self.deadline(timer)).min() };
@@ -198,7 +198,7 @@ impl Node {
     /// What follows from what the machines did, one thing after the other.
     fn follow(&mut self, now: Instant) -> bool {
         // After all messages: whoever is out at the new height hears it before its links close.
-        if core::mem::take(&mut self.work.is_new_height) {
+        if core::mem::take(&mut self.work.are_members_new) {
             self.follow_members(now);
             self.work.is_joining_news = true;
         } else if core::mem::take(&mut self.work.is_joining_news) {

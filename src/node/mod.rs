@@ -9,17 +9,24 @@
 //! runs it, with the deadlines, the writes and the outputs. The other files of `machines/` have the host's methods, machine by machine.
 //!
 //! # A post's way
-//! 1. `node/links.rs`: [`Node::handle_bytes`] gives the bytes to their link.
-//! 2. `protocol/link/mod.rs`: `step` waits for a whole record.
-//! 3. `protocol/link/records.rs`: `open` unseals it, and `Plaintext::decode` finds a message in it. Back in `links.rs`, `on_message` charges the link's budget.
-//! 4. `node/machines/mod.rs`: `hear` sees by its first number that the message is a post.
-//! 5. `protocol/live/message.rs`: `Post::decode` reads it.
-//! 6. `protocol/live/mod.rs`: `handle_post` has it judged, counts it against its author's limit, and has it passed on to other links.
-//! 7. `protocol/live/feeds.rs`: `judge` checks it, and `take` keeps it in its author's order.
-//! 8. `node/drain.rs`: `settle` has the host store how far its author's posts were taken (`write_marks` in 6). After [`Node::persisted`] the
-//!    post leaves 7 and 6, `act_for_live` in 4 makes it an [`Event::Post`], and [`Node::poll`] gives that out.
+//! From the stream to the disk:
+//! 1. `node/links.rs`: [`Node::handle_bytes`] calls `read_link`, which gives the bytes to their link.
+//! 2. `protocol/link/mod.rs`: `Link::step` waits for a whole frame, and gives it to `take_record`.
+//! 3. `protocol/link/records.rs`: `Opener::open` decrypts it, and `Plaintext::decode` finds a message inside.
+//! 4. `node/links.rs` again: `on_message` charges the link's budget, and reads the message's kind from its first number.
+//! 5. `node/machines/mod.rs`: `hear` chooses decoder and machine by that kind.
+//! 6. `protocol/live/message.rs`: `Post::decode` reads the post.
+//! 7. `protocol/live/mod.rs`: `handle_post` has it checked, and counts it against its author's limit.
+//! 8. `protocol/live/feeds.rs`: `Feeds::judge` is that check. `Inbox::take` queues the post in its author's order.
+//! 9. `node/drain.rs`: `settle` ends every input. It calls `Live::write_marks`, and the host gets an [`Action::Persist`] with the author's *mark*, the
+//!    id of its last post taken. So no post is shown twice, also after a crash.
 //!
-//! On the way it is cut into frames, deciphered and looked up in tables, by `wire`, `crypto` and small types beside these files.
+//! From the disk to the event, through the same files:
+//! 1. [`Node::persisted`] calls `Live::persisted`, which takes the post from `Inbox::written` and queues a `LiveAction::Post`.
+//! 2. The loop, `drain`, calls the router's `act`, and `act_for_live` makes an [`Event::Post`] of it. [`Node::poll`] gives that out.
+//!
+//! These eight files call helpers that pass nothing on by themselves: `wire` for frames, CBOR and kinds, `crypto`, and `live/records.rs` for a mark's
+//! bytes. The copy for other bots branches off in `handle_post`, into `live/spread/`.
 
 mod config;
 mod drain;

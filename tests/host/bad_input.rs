@@ -45,10 +45,12 @@ async fn whatever_is_in_the_way_is_said_with_the_next_step() {
         refused(anew("a").listen("7700").found()).await,
         "`7700` is no address to listen at: write IP:PORT, such as 0.0.0.0:7700"
     );
-    assert_eq!(
-        refused(anew("a").listen("127.0.0.1:0").address("example.org").found()).await,
-        "`example.org` is no address that others can dial: write HOST:PORT, such as example.org:7700"
-    );
+    for addresses in ["example.org", "example.net:7700,example.org"] {
+        assert_eq!(
+            refused(anew("a").listen("127.0.0.1:0").address(addresses).found()).await,
+            "`example.org` is no address that others can dial: write HOST:PORT, such as example.org:7700"
+        );
+    }
     let ann = place.bot("ann").found().start().await.expect("it founds");
     let taken = refused(anew("b").listen(ann.address().expect("it listens")).found()).await;
     assert!(taken.starts_with("cannot listen at 127.0.0.1:") && taken.ends_with("; name another port"), "{taken}");

@@ -61,7 +61,7 @@ enum Command {
         /// The key's file.
         file: PathBuf,
     },
-    /// Found a community of one and run its first bot; it then invites others. A bot that knows a community goes on in that one.
+    /// Found a community of one and run its first bot; it then invites others. A bot that knows a community goes on in that one, with its rules.
     #[command(after_help = COMMANDS)]
     Found(FoundArgs),
     /// Join a community with an invitation, and run the bot.
@@ -107,7 +107,7 @@ enum Command {
 struct FoundArgs {
     #[command(flatten)]
     bot: BotArgs,
-    /// Where to take links, such as `0.0.0.0:7000`; port 0 is any that is free.
+    /// Where to take links, such as `0.0.0.0:7700`; port 0 is any that is free.
     #[arg(long, value_name = "ADDR", value_parser = listen_address)]
     listen: SocketAddr,
     /// The rules to begin with; a vote changes them.
@@ -161,7 +161,7 @@ struct RunArgs {
 
 #[derive(Args)]
 struct ListenArgs {
-    /// Where to take links, such as `0.0.0.0:7000`; port 0 is any that is free.
+    /// Where to take links, such as `0.0.0.0:7700`; port 0 is any that is free.
     #[arg(long, value_name = "ADDR", required_unless_present = "no_listen", value_parser = listen_address)]
     listen: Option<SocketAddr>,
     /// Take no links, and tell the others so.
@@ -191,14 +191,14 @@ struct BotArgs {
     /// bot finds its neighbours by itself.
     #[arg(long, requires = "folder", conflicts_with_all = ["dial", "find", "plain"])]
     json: bool,
-    /// A member to be linked with, such as `bot1…@example.org:7000`; again for more. A community that votes is remembered with
+    /// A member to be linked with, such as `bot1…@example.org:7700`; again for more. A community that votes is remembered with
     /// all whom the bot dials.
     #[arg(long, value_name = "ID@ADDR")]
     dial: Vec<PeerAddress>,
     /// Find neighbours by itself, in one tree with all others that do, and stay linked with them whoever fails.
     #[arg(long)]
     find: bool,
-    /// Where others reach this bot, such as `example.org:7000`; by default where it listens.
+    /// Where others reach this bot, such as `example.org:7700`; by default where it listens.
     #[arg(long, value_name = "HOST:PORT", value_parser = address)]
     address: Option<String>,
     /// Leave TLS away; all bots must agree on it. The links stay encrypted, but show that they are links of bots.
@@ -221,7 +221,7 @@ fn address(text: &str) -> Result<String, String> {
 
 fn listen_address(text: &str) -> Result<SocketAddr, String> {
     let advice =
-        "write IP:PORT, such as 0.0.0.0:7000 for links from everywhere, or 127.0.0.1:7000 for those of this machine";
+        "write IP:PORT, such as 0.0.0.0:7700 for links from everywhere, or 127.0.0.1:7700 for those of this machine";
     text.parse().map_err(|_| advice.to_string())
 }
 

@@ -90,19 +90,17 @@ pub(crate) fn found(args: FoundArgs) -> Result<(), CliError> {
     rules.check().map_err(|error| CliError::Input(format!("--window: {error}")))?;
     let listen = ListenArgs { listen: Some(args.listen), no_listen: false };
     if args.bot.json {
-        if files::check_begun(args.bot.own_folder()).is_ok() {
-            warn_of_unused(&rules, &args.text);
-        }
         return json_lines::run(|| community(&args.bot, &listen).rules(rules.clone()).found(), args.bot.own_folder());
     }
     start(args.bot, &listen, CommunitySource::Found(rules, args.text))
 }
 
 /// Whoever founds again goes on, and may think that other options now hold.
-fn warn_of_unused(rules: &Rules, text: &str) {
-    if *rules != Rules::preset(Preset::Village) || !text.is_empty() {
+fn warn_if_founded_otherwise(node: &Node, rules: &Rules, text: &str) {
+    let genesis = node.ledger().and_then(|ledger| Genesis::from_bytes(ledger.genesis(), &Pure).ok());
+    if genesis.is_some_and(|it| it.founding().rules != *rules || it.founding().text != text.as_bytes()) {
         eprintln!(
-            "warning: a bot that has a community goes on in it, whatever --preset, --window and --text say; a vote on `propose amend` changes its rules"
+            "warning: this bot goes on in its community, which was founded with another --preset, --window or --text; `propose amend` changes its rules"
         );
     }
 }
@@ -334,6 +332,9 @@ fn configure(from: CommunitySource, identity: &Identity, file: &Path) -> Result<
         Some(community) => {
             let (config, kept) = (Config::remembered(community, wall), records.read().map_err(unreadable(file))?);
             let tried = Node::restore(config, identity, random_seed(), Instant::ZERO, kept);
+            if let (CommunitySource::Found(rules, text), Ok(node)) = (&from, &tried) {
+                warn_if_founded_otherwise(node, rules, text);
+            }
             known.filter(|_| !matches!(tried, Err(RestoreError::NoLedger)))
         }
         None => known,
@@ -376,11 +377,7 @@ fn configure(from: CommunitySource, identity: &Identity, file: &Path) -> Result<
                 .map_err(|error| CliError::System(format!("the records {shown} cannot be written: {error}")))?;
             Config::invited(*invitation, words, wall)
         }
-        (CommunitySource::Found(rules, text), Some(community)) => {
-            warn_of_unused(&rules, &text);
-            Config::remembered(community, wall)
-        }
-        (CommunitySource::Known, Some(community)) => Config::remembered(community, wall),
+        (CommunitySource::Known | CommunitySource::Found(..), Some(community)) => Config::remembered(community, wall),
     };
     let config = config.sharing(data::namespaces()).announcing(&network::card(None));
     Ok((config.expect("a short card"), records))

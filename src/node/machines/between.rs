@@ -73,7 +73,7 @@ impl Node {
         let inviter = self.machines.applicant.as_ref().map(|applicant| applicant.inviter());
         let (members, ledger) = (&self.members, self.machines.ledger.as_ref());
         let is_further = |peer: &BotId| ledger.is_some_and(|ledger| ledger.is_further(peer));
-        // Whoever was away reads on, also from one that was removed meanwhile and is back.
+        // A peer at a later height may be a member again: this bot keeps the link to read that height.
         let goes = |peer: &BotId| !members.contains(peer) && !is_further(peer);
         self.links.targets.retain(|peer, _| !goes(peer) || Some(*peer) == inviter);
         let is_members = |entry: &LinkEntry| entry.applicant.is_none() && entry.link().is_some();

@@ -73,7 +73,7 @@ impl Node {
         let now = self.enter(now, |_| Input::SetMembers(members.clone()));
         if !self.has_ledger() {
             self.members = Arc::new(members);
-            self.follow_members(now);
+            self.work.are_members_new = true;
         }
         self.settle(now);
     }

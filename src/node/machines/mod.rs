@@ -250,7 +250,7 @@ impl Node {
             LedgerAction::Persist { write, key, value } => self.write(MachineId::Ledger, write, key, value),
             LedgerAction::Notify(event) => {
                 if let LedgerEvent::Height(header) = &event {
-                    self.work.is_new_height = true;
+                    self.work.are_members_new = true;
                     self.machines.applicant.iter_mut().for_each(|applicant| applicant.handle_height(header));
                     self.machines.admissions.handle_height(header);
                 }
@@ -269,7 +269,7 @@ impl Node {
                 let mut seed = [0; 32];
                 self.random.fill(&mut seed);
                 self.machines.ledger = Some(Box::new(applicant.begin_ledger(&genesis, seed, wall)));
-                self.work.is_new_height = true;
+                self.work.are_members_new = true;
                 let links = self.links.filter(|entry| entry.is_applying_to(inviter));
                 links.into_iter().for_each(|link| self.tell_link_up(now, link));
             }
@@ -281,7 +281,7 @@ impl Node {
             ApplicantAction::End { has_joined } => {
                 self.machines.applicant = None;
                 if has_joined {
-                    self.work.is_new_height = true;
+                    self.work.are_members_new = true;
                     self.come_as_oneself(now);
                 }
             }

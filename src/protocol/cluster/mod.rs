@@ -1,4 +1,4 @@
-//! Networks of many small clusters, for thousands of bots that do not all know each other.
+//! Joins many small communities, the clusters, into one network of thousands of bots. It runs beside a node, not in it.
 //!
 //! [`Cluster`] is one bot's part: a newcomer, a member, a controller, or the relay. Each cluster has a controller that leads it and a backup;
 //! the relay introduces newcomers, and need not be trusted; controllers pass on what is for other clusters. What members of one cluster say to

@@ -1,7 +1,15 @@
-//! The limits that a host can set. `node/links.rs` applies those on links and what comes by them, `node/upkeep.rs` pauses reading by them,
-//! and the files here apply those on queues and dials. `node/mod.rs` applies that on what the host has not polled, `node/machines/live.rs` those
-//! on own posts, and `protocol/live` that on an author's.
-//! `node/machines/mod.rs` says what each message costs its link. A machine's fixed limits are constants at the top of its files.
+//! The limits that a host can set, and where they bite. A machine's fixed limits are constants at the top of its files.
+//!
+//! | limit | applied in |
+//! | --- | --- |
+//! | `half_open`, `children`, `applicants`, `handshakes`, `posts` | `node/links.rs`; `node/machines/mod.rs` says what each message costs |
+//! | `times` | `protocol/link/mod.rs` and `keepalive.rs` |
+//! | `dials`, `dial` | `ends.rs` here |
+//! | `retry_…` | `targets.rs` here |
+//! | `window_bytes`, `queue_…`, `stall…` | `flow.rs` and `entry.rs` here; `node/upkeep.rs` pauses reading by them |
+//! | `author_posts` | `handle_post` in `protocol/live/mod.rs` |
+//! | `unpersisted_…` | `node/machines/live.rs` |
+//! | `outbox` | `check_drained` in `node/mod.rs` |
 
 use core::time::Duration;
 

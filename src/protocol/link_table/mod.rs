@@ -1,4 +1,4 @@
-//! All links of a bot: what each may cost, what waits for it, and when a peer is dialled again.
+//! The table of a bot's links: their send queues, their rate limits, and when a peer is dialled again.
 
 mod ends;
 mod entry;

@@ -1,4 +1,4 @@
-//! Live messages: posts to everybody, and letters to one member or to all.
+//! Signed messages for the members that are online: posts to everybody, and letters, which carry commands, to one member or to all.
 //!
 //! [`Live`] is the machine. Its [`Feeds`] numbers and signs this bot's posts, checks those of others, and hands each over once, in its author's
 //! order, when that is written down. Its [`Spread`] sees to it that one copy reaches everybody. A letter to one goes the way that its HEAD
