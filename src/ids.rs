@@ -40,12 +40,14 @@ macro_rules! hash_name {
 macro_rules! in_order_of_bytes {
     ($name:ident) => {
         impl Ord for $name {
+            #[inline]
             fn cmp(&self, other: &Self) -> core::cmp::Ordering {
                 crate::ids::compare(&self.0, &other.0)
             }
         }
 
         impl PartialOrd for $name {
+            #[inline]
             fn partial_cmp(&self, other: &Self) -> Option<core::cmp::Ordering> {
                 Some(self.cmp(other))
             }

@@ -35,6 +35,7 @@ impl Instant {
     }
 
     /// Time since `earlier`; zero when `earlier` is later.
+    #[inline]
     #[must_use]
     pub const fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
@@ -56,6 +57,7 @@ impl Add<Duration> for Instant {
 pub(crate) struct Span(u64);
 
 impl From<Duration> for Span {
+    #[inline]
     fn from(duration: Duration) -> Self {
         Self(u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX))
     }
@@ -64,6 +66,7 @@ impl From<Duration> for Span {
 impl Add<Span> for Instant {
     type Output = Self;
 
+    #[inline]
     fn add(self, Span(nanos): Span) -> Self {
         Self(self.0.saturating_add(nanos))
     }
@@ -107,6 +110,7 @@ pub(crate) struct Wall {
 }
 
 impl Wall {
+    #[inline]
     pub(crate) fn at(self, now: Instant) -> UnixMillis {
         let since = now.0.saturating_sub(self.told_at.0);
         UnixMillis(self.told.0.saturating_add(since / 1_000_000))
