@@ -128,7 +128,7 @@
 //! duties; bots in other languages.
 //!
 //! # Architecture
-//! Each call of a [`Node`]'s methods is an [`Input`](node::Input). The node hands it to one of its state machines, and a loop turns what these ask
+//! Each call of a [`Node`]'s methods is an [`Input`]. The node hands it to one of its state machines, and a loop turns what these ask
 //! for into messages, outputs, and inputs of other machines; none polls another. All are in [`protocol`], and each can be used
 //! and tested alone:
 //!

@@ -1,7 +1,8 @@
 //! Checks addresses: whether they can be dialled, where they lead, and who has how many connections.
 
 use std::collections::HashMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
+use std::num::NonZeroU16;
 
 /// Why nobody can dial an address.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -10,9 +11,9 @@ pub enum AddressError {
     /// This text is not a host and a port.
     #[error("`{0}` is no address that others can dial: write HOST:PORT, such as example.org:7700")]
     Form(String),
-    /// One can only listen there, as at `0.0.0.0`.
+    /// One can only listen at this host, such as `0.0.0.0`.
     #[error("{0} means every address of a machine, and leads nobody there: name the one at which others reach it")]
-    Unspecified(IpAddr),
+    Unspecified(String),
 }
 
 /// Checks that a text names one machine and a port, such as `example.org:7700` or `[2001:db8::7]:7700`. No name is looked up.
@@ -20,15 +21,22 @@ pub enum AddressError {
 /// # Errors
 /// [`AddressError`].
 pub fn check_address(text: &str) -> Result<(), AddressError> {
-    let is_name = |host: &str| !host.is_empty() && host.chars().all(|it| it.is_alphanumeric() || "-._".contains(it));
-    let port = match text.parse::<SocketAddr>() {
-        Ok(address) if address.ip().to_canonical().is_unspecified() => {
-            return Err(AddressError::Unspecified(address.ip()));
+    let form = || AddressError::Form(text.to_owned());
+    let (host, _) = text.rsplit_once(':').filter(|(_, port)| port.parse::<NonZeroU16>().is_ok()).ok_or_else(form)?;
+    let is_odd = |letter: char| ",/@:[]".contains(letter) || letter.is_whitespace() || letter.is_control();
+    let ip = match host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+        // Behind a `%` stands the interface.
+        Some(inside) => {
+            Some(IpAddr::V6(inside.split_once('%').map_or(inside, |(ip, _)| ip).parse().map_err(|_| form())?))
         }
-        Ok(address) => Some(address.port()),
-        Err(_) => text.rsplit_once(':').filter(|(host, _)| is_name(host)).and_then(|(_, port)| port.parse().ok()),
+        None if host.is_empty() || host.contains(is_odd) => return Err(form()),
+        None => host.parse().ok(),
     };
-    if port.is_some_and(|port| port > 0) { Ok(()) } else { Err(AddressError::Form(text.to_owned())) }
+    if ip.is_some_and(|ip| ip.to_canonical().is_unspecified()) {
+        Err(AddressError::Unspecified(host.to_owned()))
+    } else {
+        Ok(())
+    }
 }
 
 /// Whether a bot connects there because another member says so. What means this machine, its own wire or many at once is no
@@ -57,7 +65,8 @@ mod tests {
 
     #[test]
     fn others_dial_one_machine_at_one_port() {
-        for good in ["example.org:7000", "192.0.2.7:1", "[2001:db8::7]:65535", "127.0.0.1:7000", "süß.example:7000"] {
+        for good in ["example.org:7000", "192.0.2.7:1", "[2001:db8::7]:65535", "[fe80::1%lo]:7000", "süß.example:7000"]
+        {
             assert_eq!(check_address(good), Ok(()));
         }
         for wrong in
@@ -65,7 +74,7 @@ mod tests {
         {
             assert_eq!(check_address(wrong), Err(AddressError::Form(wrong.into())));
         }
-        for every in ["0.0.0.0:7000", "[::]:7000", "[::ffff:0.0.0.0]:7000"] {
+        for every in ["0.0.0.0:7000", "0.0.0.0:+1", "[::]:7000", "[::ffff:0.0.0.0]:7000"] {
             assert!(matches!(check_address(every), Err(AddressError::Unspecified(_))), "{every}");
         }
     }

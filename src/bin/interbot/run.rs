@@ -97,10 +97,11 @@ pub(crate) fn found(args: FoundArgs) -> Result<(), CliError> {
 
 /// Whoever founds again goes on, and may think that other options now hold.
 fn warn_if_founded_otherwise(node: &Node, rules: &Rules, text: &str) {
-    let genesis = node.ledger().and_then(|ledger| Genesis::from_bytes(ledger.genesis(), &Pure).ok());
-    if genesis.is_some_and(|it| it.founding().rules != *rules || it.founding().text != text.as_bytes()) {
+    let Some(ledger) = node.ledger() else { return };
+    let genesis = Genesis::from_bytes(ledger.genesis(), &Pure);
+    if ledger.state().rules() != rules || genesis.is_ok_and(|it| it.founding().text != text.as_bytes()) {
         eprintln!(
-            "warning: this bot goes on in its community, which was founded with another --preset, --window or --text; `propose amend` changes its rules"
+            "warning: this bot goes on in its community, which differs from --preset, --window or --text; `rules` shows what holds, and only a vote changes that"
         );
     }
 }

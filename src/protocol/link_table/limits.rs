@@ -9,7 +9,7 @@
 //! | `window_bytes`, `queue_…`, `stall…` | `flow.rs` and `entry.rs` here; `node/upkeep.rs` pauses reading by them |
 //! | `author_posts` | `handle_post` in `protocol/live/mod.rs` |
 //! | `unpersisted_…` | `node/machines/live.rs` |
-//! | `outbox` | `check_drained` in `node/mod.rs` |
+//! | `outbox` | `check_drained` in `node/mod.rs`; own posts and shared data wait for room in it, in `node/machines/` |
 
 use core::time::Duration;
 
