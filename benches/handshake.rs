@@ -18,15 +18,27 @@ use timing::{Case, take_turns};
 
 fn main() {
     let mut operations = PublicKeyOperations::new();
-    let (mut aes, mut chacha) = (Pair::new(Arc::new(Pure), true), Pair::new(Arc::new(Pure), false));
+    let (mut aes, mut chacha) = (
+        Pair::new(Arc::new(Pure), true),
+        Pair::new(Arc::new(Pure), false),
+    );
     let rounds = take_turns(vec![
         Case::new("primitives", || operations.both_sides()),
         Case::new("aes", || drop(aes.handshake())),
         Case::new("chacha", || drop(chacha.handshake())),
     ]);
-    println!("ratio handshake_vs_primitives {:.3}", rounds.ratio("aes", "primitives"));
-    println!("ratio handshake_chacha_vs_primitives {:.3}", rounds.ratio("chacha", "primitives"));
-    println!("figure handshake_primitives_us {:.1}", rounds.micros("primitives"));
+    println!(
+        "ratio handshake_vs_primitives {:.3}",
+        rounds.ratio("aes", "primitives")
+    );
+    println!(
+        "ratio handshake_chacha_vs_primitives {:.3}",
+        rounds.ratio("chacha", "primitives")
+    );
+    println!(
+        "figure handshake_primitives_us {:.1}",
+        rounds.micros("primitives")
+    );
     println!("figure handshake_us {:.1}", rounds.micros("aes"));
     println!("figure handshake_chacha_us {:.1}", rounds.micros("chacha"));
 }

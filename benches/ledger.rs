@@ -12,8 +12,8 @@ mod timing;
 use bytes::Bytes;
 use interbot::crypto::{Crypto, Pure, Signer};
 use interbot::protocol::ledger::{
-    Body, Certificate, Change, ContentsId, Decision, Founding, Header, LedgerState, Preset, Rules, Statement,
-    StatementId, View,
+    Body, Certificate, Change, ContentsId, Decision, Founding, Header, LedgerState, Preset, Rules,
+    Statement, StatementId, View,
 };
 use interbot::{BotId, Genesis, Identity, UnixMillis};
 
@@ -55,18 +55,33 @@ impl Story {
         let keys: std::collections::BTreeMap<BotId, [u8; 32]> =
             (0..members + heights).map(|n| (id(n), secret(n))).collect();
         let signer = |key: &BotId| -> Box<dyn Signer> { Pure.signer(&keys[key]) };
-        let signatures: Vec<_> = founding.founders.iter().map(|key| (*key, founding.sign(&*signer(key)))).collect();
+        let signatures: Vec<_> = founding
+            .founders
+            .iter()
+            .map(|key| (*key, founding.sign(&*signer(key))))
+            .collect();
         let genesis = Genesis::new(founding, &signatures, &Pure).expect("all signed");
         let mut state = genesis.state();
         let (mut certificates, mut checks) = (Vec::new(), Vec::new());
         // A large community has more first members than founders: they come in by a height that is not counted.
         if members > founders {
-            let changes = (founders..members).map(|n| Change::Admitted(id(n))).collect();
-            let (certificate, _) = certify(&state, changes, (founders..members).map(id).collect(), &signer);
+            let changes = (founders..members)
+                .map(|n| Change::Admitted(id(n)))
+                .collect();
+            let (certificate, _) = certify(
+                &state,
+                changes,
+                (founders..members).map(id).collect(),
+                &signer,
+            );
             state = state.follow(&certificate, &Pure).expect("good");
         }
         for height in 0..heights {
-            let gone = state.members().nth(height % members).map(|(key, _)| *key).expect("there are enough");
+            let gone = state
+                .members()
+                .nth(height % members)
+                .map(|(key, _)| *key)
+                .expect("there are enough");
             let new = id(members + height);
             let changes = [Change::Removed(gone), Change::Admitted(new)].into();
             let (certificate, signed) = certify(&state, changes, [new].into(), &signer);
@@ -74,7 +89,11 @@ impl Story {
             certificates.push(certificate.to_bytes().into());
             checks.extend(signed);
         }
-        Self { genesis, certificates, checks }
+        Self {
+            genesis,
+            certificates,
+            checks,
+        }
     }
 
     fn bytes(&self) -> usize {
@@ -91,7 +110,11 @@ impl Story {
     }
 
     fn check_signatures(&self) {
-        assert!(self.checks.iter().all(|(key, message, signature)| Pure.verify(key.as_bytes(), message, signature)));
+        assert!(
+            self.checks
+                .iter()
+                .all(|(key, message, signature)| Pure.verify(key.as_bytes(), message, signature))
+        );
     }
 }
 
@@ -103,7 +126,11 @@ fn certify(
     signer: &dyn Fn(&BotId) -> Box<dyn Signer>,
 ) -> (Certificate, Vec<Check>) {
     let author = state.voters()[0];
-    let decide = |(at, change)| Decision { question: StatementId([at as u8; 32]), author, change: Some(change) };
+    let decide = |(at, change)| Decision {
+        question: StatementId([at as u8; 32]),
+        author,
+        change: Some(change),
+    };
     let mut heres: Vec<_> = heres.into_iter().map(|key| (key, [7; 16])).collect();
     heres.sort_unstable();
     let header = Header {
@@ -117,28 +144,62 @@ fn certify(
     };
     let (header_id, view) = (header.id(state.community()), View(0));
     let sign = |key: &BotId| {
-        let body = Body::Commit { view, header: header_id };
-        let statement = Statement::new(state.community(), *key, state.place(), body, &*signer(key)).expect("it fits");
+        let body = Body::Commit {
+            view,
+            header: header_id,
+        };
+        let statement = Statement::new(state.community(), *key, state.place(), body, &*signer(key))
+            .expect("it fits");
         let unsigned = &statement.bytes()[..statement.bytes().len() - 64];
-        let message = [&b"interbot ledger\0"[..], state.community().as_bytes(), unsigned].concat();
+        let message = [
+            &b"interbot ledger\0"[..],
+            state.community().as_bytes(),
+            unsigned,
+        ]
+        .concat();
         (*key, message, statement.signature())
     };
-    let signed: Vec<_> = state.voters().iter().take(state.numbers().quorum as usize).map(sign).collect();
+    let signed: Vec<_> = state
+        .voters()
+        .iter()
+        .take(state.numbers().quorum as usize)
+        .map(sign)
+        .collect();
     let commits = signed.iter().map(|(key, _, signature)| (key, signature));
-    (Certificate::new(header, view, state, commits).expect("a quorum"), signed)
+    (
+        Certificate::new(header, view, state, commits).expect("a quorum"),
+        signed,
+    )
 }
 
 fn figures(year: &Story) {
-    let rounds =
-        take_turns(vec![Case::new("year", || year.verify()), Case::new("signatures", || year.check_signatures())]);
-    println!("ratio ledger_verify_vs_signatures {:.3}", rounds.ratio("year", "signatures"));
-    println!("figure ledger_year_ms_n100 {:.1}", rounds.micros("year") / 1000.0);
-    println!("figure ledger_year_kb_n100 {:.1}", year.bytes() as f64 / 1000.0);
+    let rounds = take_turns(vec![
+        Case::new("year", || year.verify()),
+        Case::new("signatures", || year.check_signatures()),
+    ]);
+    println!(
+        "ratio ledger_verify_vs_signatures {:.3}",
+        rounds.ratio("year", "signatures")
+    );
+    println!(
+        "figure ledger_year_ms_n100 {:.1}",
+        rounds.micros("year") / 1000.0
+    );
+    println!(
+        "figure ledger_year_kb_n100 {:.1}",
+        year.bytes() as f64 / 1000.0
+    );
     println!("figure ledger_year_signatures_n100 {}", year.checks.len());
     let peak = |story: &Story| allocation_counter::measure(|| story.verify()).bytes_max;
     println!("figure ledger_verify_peak_bytes_n100_1y {}", peak(year));
-    println!("figure ledger_verify_peak_bytes_n100_2y {}", peak(&Story::new(100, 2 * YEAR)));
-    println!("figure ledger_year_kb_n1000 {:.1}", Story::new(1000, YEAR).bytes() as f64 / 1000.0);
+    println!(
+        "figure ledger_verify_peak_bytes_n100_2y {}",
+        peak(&Story::new(100, 2 * YEAR))
+    );
+    println!(
+        "figure ledger_year_kb_n1000 {:.1}",
+        Story::new(1000, YEAR).bytes() as f64 / 1000.0
+    );
 }
 
 fn main() {

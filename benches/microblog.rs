@@ -9,7 +9,8 @@ use std::net::{SocketAddr, UdpSocket};
 use std::time::{Duration, Instant as Clock};
 
 use interbot::dialect::microblog::{
-    BlogAction, BlogConfig, BlogDatagram, BlogEvent, BlogHash, BlogKey, BlogMessage, BlogName, BlogRequest, Microblog,
+    BlogAction, BlogConfig, BlogDatagram, BlogEvent, BlogHash, BlogKey, BlogMessage, BlogName,
+    BlogRequest, Microblog,
 };
 use interbot::{Instant, Now, UnixMillis};
 use rustix::time::{ClockId, clock_gettime};
@@ -20,17 +21,27 @@ const ROUNDS: usize = 21;
 const UNDER_WAY: usize = 32;
 
 fn now(start: Clock) -> Now {
-    Now { instant: Instant::from_nanos(start.elapsed().as_nanos() as u64), wall: UnixMillis(1_674_302_604_000) }
+    Now {
+        instant: Instant::from_nanos(start.elapsed().as_nanos() as u64),
+        wall: UnixMillis(1_674_302_604_000),
+    }
 }
 
 fn peer(name: &str) -> Microblog {
     let key = BlogKey::from_bytes(&[7; 32]).expect("a key");
-    Microblog::new(BlogConfig::new(BlogName::new(name).expect("a name")), key, [8; 32], now(Clock::now()))
+    Microblog::new(
+        BlogConfig::new(BlogName::new(name).expect("a name")),
+        key,
+        [8; 32],
+        now(Clock::now()),
+    )
 }
 
 fn socket() -> UdpSocket {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a free port");
-    socket.set_read_timeout(Some(Duration::from_millis(100))).expect("a socket");
+    socket
+        .set_read_timeout(Some(Duration::from_millis(100)))
+        .expect("a socket");
     socket
 }
 
@@ -40,7 +51,8 @@ fn publish() -> SocketAddr {
     let at = socket.local_addr().expect("it is bound");
     let mut blog = peer("author");
     for number in 0..MESSAGES {
-        blog.publish(now(start), &format!("message {number}"), None).expect("it is short");
+        blog.publish(now(start), &format!("message {number}"), None)
+            .expect("it is short");
     }
     std::thread::spawn(move || {
         let mut buffer = [0; 2_048];
@@ -69,15 +81,26 @@ fn follow(author: SocketAddr) -> Vec<BlogHash> {
             match action {
                 BlogAction::Send { to, bytes } => {
                     socket.send_to(&bytes, to).expect("loopback");
-                    if let Ok(BlogDatagram { message: BlogMessage::GetDatum(hash), .. }) = BlogDatagram::decode(&bytes)
+                    if let Ok(BlogDatagram {
+                        message: BlogMessage::GetDatum(hash),
+                        ..
+                    }) = BlogDatagram::decode(&bytes)
                     {
                         asked.push(hash);
                     }
                 }
                 BlogAction::Request(request) => {
-                    let listed = format!(r#"{{"addresses":[{{"ip":"{}","port":{}}}]}}"#, author.ip(), author.port());
+                    let listed = format!(
+                        r#"{{"addresses":[{{"ip":"{}","port":{}}}]}}"#,
+                        author.ip(),
+                        author.port()
+                    );
                     let is_author = matches!(request, BlogRequest::Peer(_));
-                    blog.handle_response(now(start), &request, is_author.then_some((200, listed.as_bytes())));
+                    blog.handle_response(
+                        now(start),
+                        &request,
+                        is_author.then_some((200, listed.as_bytes())),
+                    );
                 }
                 BlogAction::Notify(BlogEvent::Post { post, .. }) => {
                     black_box(post);
@@ -97,7 +120,11 @@ fn follow(author: SocketAddr) -> Vec<BlogHash> {
 /// Fetches the same nodes, checks their hashes, and does nothing else.
 fn fetch(author: SocketAddr, hashes: &[BlogHash]) {
     let (socket, mut buffer) = (socket(), [0; 2_048]);
-    let hello = BlogMessage::Hello { flags: 0, name: b"bare" }.encode(1, None);
+    let hello = BlogMessage::Hello {
+        flags: 0,
+        name: b"bare",
+    }
+    .encode(1, None);
     socket.send_to(&hello, author).expect("loopback");
     socket.recv_from(&mut buffer).expect("a HelloReply");
     let mut request = [0, 0, 0, 1, 2, 0, 32].to_vec();
@@ -108,8 +135,14 @@ fn fetch(author: SocketAddr, hashes: &[BlogHash]) {
     };
     hashes.iter().take(UNDER_WAY).for_each(&mut ask);
     for at in 0..hashes.len() {
-        let (length, _) = socket.recv_from(&mut buffer).expect("loopback loses nothing");
-        assert_eq!(BlogHash::of(&buffer[39..length]).0, buffer[7..39], "a node has its hash");
+        let (length, _) = socket
+            .recv_from(&mut buffer)
+            .expect("loopback loses nothing");
+        assert_eq!(
+            BlogHash::of(&buffer[39..length]).0,
+            buffer[7..39],
+            "a node has its hash"
+        );
         hashes.get(at + UNDER_WAY).into_iter().for_each(&mut ask);
     }
 }
@@ -135,11 +168,29 @@ fn main() {
     let author = publish();
     let hashes = follow(author);
     // `cargo test --benches` only asks whether it runs.
-    let rounds = if std::env::args().any(|argument| argument == "--test") { 1 } else { ROUNDS };
-    let round = |_| (time(|| drop(follow(author))), time(|| fetch(author, &hashes)));
+    let rounds = if std::env::args().any(|argument| argument == "--test") {
+        1
+    } else {
+        ROUNDS
+    };
+    let round = |_| {
+        (
+            time(|| drop(follow(author))),
+            time(|| fetch(author, &hashes)),
+        )
+    };
     let rounds: Vec<_> = (0..rounds).map(round).collect();
-    println!("ratio microblog_fetch_vs_bare {:.3}", median(rounds.iter().map(|(ours, bare)| ours.0 / bare.0)));
-    println!("figure microblog_fetch_vs_bare_wall {:.3}", median(rounds.iter().map(|(ours, bare)| ours.1 / bare.1)));
-    println!("figure microblog_fetch_ms {:.1}", median(rounds.iter().map(|(ours, _)| ours.1)));
+    println!(
+        "ratio microblog_fetch_vs_bare {:.3}",
+        median(rounds.iter().map(|(ours, bare)| ours.0 / bare.0))
+    );
+    println!(
+        "figure microblog_fetch_vs_bare_wall {:.3}",
+        median(rounds.iter().map(|(ours, bare)| ours.1 / bare.1))
+    );
+    println!(
+        "figure microblog_fetch_ms {:.1}",
+        median(rounds.iter().map(|(ours, _)| ours.1))
+    );
     println!("figure microblog_fetch_nodes {}", hashes.len());
 }

@@ -29,10 +29,17 @@ const COUNTED: usize = 10_000;
 fn ratios() {
     for (len, name) in LENGTHS {
         let pure = || Arc::new(Pure);
-        let (mut aes, mut chacha) = (Wire::new(pure(), true, len - 1), Wire::new(pure(), false, len - 1));
-        let (mut bare_aes, mut bare_chacha) = (BareAead::<Aes256Gcm>::new(len), BareAead::<ChaCha20Poly1305>::new(len));
+        let (mut aes, mut chacha) = (
+            Wire::new(pure(), true, len - 1),
+            Wire::new(pure(), false, len - 1),
+        );
+        let (mut bare_aes, mut bare_chacha) = (
+            BareAead::<Aes256Gcm>::new(len),
+            BareAead::<ChaCha20Poly1305>::new(len),
+        );
         // A message of that length makes a plaintext of one byte more, and so one more cipher block.
-        let (mut longer_aes, mut longer_chacha) = (Wire::new(pure(), true, len), Wire::new(pure(), false, len));
+        let (mut longer_aes, mut longer_chacha) =
+            (Wire::new(pure(), true, len), Wire::new(pure(), false, len));
         let rounds = take_turns(vec![
             Case::new("record", || aes.seal_and_open()),
             Case::new("aead", || bare_aes.seal_and_open()),
@@ -43,10 +50,19 @@ fn ratios() {
         ]);
         for suite in ["", "_chacha"] {
             let (ours, theirs) = (format!("record{suite}"), format!("aead{suite}"));
-            println!("ratio record{name}_vs_{theirs} {:.3}", rounds.ratio(&ours, &theirs));
-            println!("ratio message{name}_vs_{theirs} {:.3}", rounds.ratio(&format!("message{suite}"), &theirs));
+            println!(
+                "ratio record{name}_vs_{theirs} {:.3}",
+                rounds.ratio(&ours, &theirs)
+            );
+            println!(
+                "ratio message{name}_vs_{theirs} {:.3}",
+                rounds.ratio(&format!("message{suite}"), &theirs)
+            );
             println!("figure record{name}{suite}_us {:.3}", rounds.micros(&ours));
-            println!("figure record{name}_aead{suite}_us {:.3}", rounds.micros(&format!("aead{suite}")));
+            println!(
+                "figure record{name}_aead{suite}_us {:.3}",
+                rounds.micros(&format!("aead{suite}"))
+            );
         }
     }
 }
@@ -61,7 +77,10 @@ fn memory() {
     };
     let mut frames: Vec<_> = (0..WARM_UP).map(|_| send().to_vec()).collect();
     let counted = allocation_counter::measure(|| (0..COUNTED).for_each(|_| drop(send())));
-    println!("figure alloc_bytes_per_frame {}", per_frame(counted.bytes_total));
+    println!(
+        "figure alloc_bytes_per_frame {}",
+        per_frame(counted.bytes_total)
+    );
 
     // The receiver has to see every counter once, so the link is a new one and all its frames are kept.
     let mut wire = Wire::new(Arc::new(Pure), true, 1024);
@@ -70,11 +89,19 @@ fn memory() {
         assert!(wire.sender.send(NOW, &message));
         frames.push(wire.sender.take_output().to_vec());
     }
-    let mut open = |frame: &Vec<u8>| assert!(matches!(wire.receiver.step(NOW, &mut &frame[..]), LinkStep::Message(_)));
+    let mut open = |frame: &Vec<u8>| {
+        assert!(matches!(
+            wire.receiver.step(NOW, &mut &frame[..]),
+            LinkStep::Message(_)
+        ))
+    };
     let (before, after) = frames.split_at(WARM_UP);
     before.iter().for_each(&mut open);
     let counted = allocation_counter::measure(|| after.iter().for_each(&mut open));
-    println!("figure alloc_bytes_per_frame_open {}", per_frame(counted.bytes_total));
+    println!(
+        "figure alloc_bytes_per_frame_open {}",
+        per_frame(counted.bytes_total)
+    );
 }
 
 fn per_frame(bytes: u64) -> f64 {

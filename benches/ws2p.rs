@@ -27,11 +27,21 @@ impl Author {
 
     /// A signature as text.
     fn sign(&self, line: &str) -> ([u8; 64], String) {
-        const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+        const LETTERS: &[u8; 64] =
+            b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
         let signature = self.1.sign(line.as_bytes());
         let parts = signature.chunks(3).flat_map(|part| {
-            let bits = part.iter().fold(0, |bits, byte| bits << 8 | usize::from(*byte)) << (8 * (3 - part.len()));
-            (0..4).map(move |at| if at > part.len() { '=' } else { char::from(LETTERS[bits >> (18 - 6 * at) & 63]) })
+            let bits = part
+                .iter()
+                .fold(0, |bits, byte| bits << 8 | usize::from(*byte))
+                << (8 * (3 - part.len()));
+            (0..4).map(move |at| {
+                if at > part.len() {
+                    '='
+                } else {
+                    char::from(LETTERS[bits >> (18 - 6 * at) & 63])
+                }
+            })
         });
         (signature, parts.collect())
     }
@@ -42,34 +52,67 @@ type Checks = (PubKey, [(String, [u8; 64]); 2]);
 
 /// One bundle as a frame.
 fn bundle(authors: &[Author], number: u64) -> (String, Vec<Checks>) {
-    let stamp = Blockstamp { number, hash: [number as u8; 32] };
+    let stamp = Blockstamp {
+        number,
+        hash: [number as u8; 32],
+    };
     let mut checks = Vec::new();
     let heads = authors.iter().map(|author| {
-        let old = format!("WS2POCAIC:HEAD:1:{}:{stamp}:c1c39a0a:duniter:1.8.7:1", author.0);
+        let old = format!(
+            "WS2POCAIC:HEAD:1:{}:{stamp}:c1c39a0a:duniter:1.8.7:1",
+            author.0
+        );
         let new = old.replace(":HEAD:1:", ":HEAD:2:") + ":20:19";
         let (sig, sig_v2) = (author.sign(&old), author.sign(&new));
-        let json =
-            format!(r#"{{"message":"{old}","sig":"{}","messageV2":"{new}","sigV2":"{}","step":2}}"#, sig.1, sig_v2.1);
+        let json = format!(
+            r#"{{"message":"{old}","sig":"{}","messageV2":"{new}","sigV2":"{}","step":2}}"#,
+            sig.1, sig_v2.1
+        );
         checks.push((author.0, [(old, sig.0), (new, sig_v2.0)]));
         json
     });
     let heads: Vec<String> = heads.collect();
-    (format!(r#"{{"body":{{"name":"HEAD","heads":[{}]}}}}"#, heads.join(",")), checks)
+    (
+        format!(
+            r#"{{"body":{{"name":"HEAD","heads":[{}]}}}}"#,
+            heads.join(",")
+        ),
+        checks,
+    )
 }
 
 /// A node with one peer, which came by itself.
 fn linked() -> (Ws2p, LinkId) {
     let (peer, now) = (Author::new(200), Instant::ZERO);
     let config = Ws2pConfig::new("g1", Ws2pId(1));
-    let mut node = Ws2p::new(Arc::new(Pure), &Identity::from_seed([201; 32]), config, [1; 32], now);
+    let mut node = Ws2p::new(
+        Arc::new(Pure),
+        &Identity::from_seed([201; 32]),
+        config,
+        [1; 32],
+        now,
+    );
     let link = node.handle_accepted(now).expect("it is the first");
-    let Some(Ws2pAction::Send { text, .. }) = node.poll() else { panic!("it says who it is") };
-    let challenge = text.split_once(r#""challenge":""#).and_then(|(_, rest)| rest.split_once('"')).expect("one").0;
+    let Some(Ws2pAction::Send { text, .. }) = node.poll() else {
+        panic!("it says who it is")
+    };
+    let challenge = text
+        .split_once(r#""challenge":""#)
+        .and_then(|(_, rest)| rest.split_once('"'))
+        .expect("one")
+        .0;
     let key = peer.0;
-    let sign = |word: &str, challenge: &str| peer.sign(&format!("WS2P:{word}:g1:{key}:{challenge}")).1;
+    let sign =
+        |word: &str, challenge: &str| peer.sign(&format!("WS2P:{word}:g1:{key}:{challenge}")).1;
     for message in [
-        format!(r#"{{"auth":"CONNECT","pub":"{key}","challenge":"c","sig":"{}"}}"#, sign("CONNECT", "c")),
-        format!(r#"{{"auth":"ACK","pub":"{key}","sig":"{}"}}"#, sign("ACK", challenge)),
+        format!(
+            r#"{{"auth":"CONNECT","pub":"{key}","challenge":"c","sig":"{}"}}"#,
+            sign("CONNECT", "c")
+        ),
+        format!(
+            r#"{{"auth":"ACK","pub":"{key}","sig":"{}"}}"#,
+            sign("ACK", challenge)
+        ),
         format!(r#"{{"auth":"OK","sig":"{}"}}"#, sign("OK", "c")),
     ] {
         node.handle_text(now, link, &message);
@@ -82,12 +125,16 @@ fn linked() -> (Ws2p, LinkId) {
 fn take(node: &mut Ws2p, now: u64, link: LinkId, text: &str) -> usize {
     // Late enough for what a peer may make others check.
     node.handle_text(Instant::from_millis(now * 10_000), link, text);
-    core::iter::from_fn(|| node.poll()).filter(|action| matches!(action, Ws2pAction::Notify(_))).count()
+    core::iter::from_fn(|| node.poll())
+        .filter(|action| matches!(action, Ws2pAction::Notify(_)))
+        .count()
 }
 
 fn main() {
     let authors: Vec<Author> = (0..HEADS).map(|seed| Author::new(seed as u8)).collect();
-    let bundles: Vec<(String, Vec<Checks>)> = (1..=BUNDLES).map(|number| bundle(&authors, number)).collect();
+    let bundles: Vec<(String, Vec<Checks>)> = (1..=BUNDLES)
+        .map(|number| bundle(&authors, number))
+        .collect();
     let (mut node, mut link) = linked();
     let (mut other, other_link) = linked();
     assert_eq!(take(&mut other, 1, other_link, &bundles[0].0), HEADS);
@@ -107,7 +154,11 @@ fn main() {
             checked = (checked + 1) % bundles.len();
             for (key, lines) in &bundles[checked].1 {
                 for (line, signature) in lines {
-                    assert!(black_box(Pure.verify(key.as_bytes(), line.as_bytes(), signature)));
+                    assert!(black_box(Pure.verify(
+                        key.as_bytes(),
+                        line.as_bytes(),
+                        signature
+                    )));
                 }
             }
         }),
@@ -116,7 +167,16 @@ fn main() {
             assert_eq!(take(&mut other, now, other_link, &bundles[0].0), 0);
         }),
     ]);
-    println!("ratio ws2p_head_vs_signatures {:.3}", rounds.ratio("new", "signatures"));
-    println!("figure ws2p_new_head_us {:.2}", rounds.micros("new") / HEADS as f64);
-    println!("figure ws2p_known_head_us {:.2}", rounds.micros("known") / HEADS as f64);
+    println!(
+        "ratio ws2p_head_vs_signatures {:.3}",
+        rounds.ratio("new", "signatures")
+    );
+    println!(
+        "figure ws2p_new_head_us {:.2}",
+        rounds.micros("new") / HEADS as f64
+    );
+    println!(
+        "figure ws2p_known_head_us {:.2}",
+        rounds.micros("known") / HEADS as f64
+    );
 }

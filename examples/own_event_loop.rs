@@ -7,7 +7,9 @@ use std::net::{TcpListener, TcpStream};
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
 
-use interbot::{Action, Binding, CommunityId, Config, Event, Identity, Instant, LinkId, Node, Output};
+use interbot::{
+    Action, Binding, CommunityId, Config, Event, Identity, Instant, LinkId, Node, Output,
+};
 
 const TICK: Duration = Duration::from_nanos(1_000_000_000 / 60);
 /// Most bytes that a link reads or writes in a tick, so that the frame stays on time.
@@ -26,7 +28,9 @@ struct Wire {
 impl Wire {
     /// Reads what is there and writes what fits; false when the stream is to go.
     fn step(&mut self, now: Instant, link: LinkId, node: &mut Node) -> bool {
-        let waits = |error: std::io::Error| matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted);
+        let waits = |error: std::io::Error| {
+            matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted)
+        };
         let mut buffer = [0; BYTES_PER_TICK];
         let may_read = !self.paused && self.closing.is_none();
         let reads = match may_read.then(|| self.stream.read(&mut buffer)) {
@@ -44,7 +48,11 @@ impl Wire {
             }
             Err(error) => waits(error),
         };
-        reads && writes && !self.closing.is_some_and(|until| self.pending.is_empty() || now >= until)
+        reads
+            && writes
+            && !self
+                .closing
+                .is_some_and(|until| self.pending.is_empty() || now >= until)
     }
 }
 
@@ -73,8 +81,12 @@ impl Player {
         self.node.handle_timeout(now);
         while let Output::Do(action) = self.node.poll() {
             match action {
-                Action::Send { link, bytes } => self.with(link, |wire| wire.pending.extend_from_slice(&bytes)),
-                Action::CloseLink { link } => self.with(link, |wire| wire.closing = Some(now + 180 * TICK)),
+                Action::Send { link, bytes } => {
+                    self.with(link, |wire| wire.pending.extend_from_slice(&bytes))
+                }
+                Action::CloseLink { link } => {
+                    self.with(link, |wire| wire.closing = Some(now + 180 * TICK))
+                }
                 // std can only wait for a connection, on loopback not for long; elsewhere use a thread, or `socket2`.
                 Action::Dial { link, address, .. } => match TcpStream::connect(address) {
                     Ok(stream) => {
@@ -89,7 +101,13 @@ impl Player {
                 Action::Persist { id, .. } => self.node.persisted(now, id),
                 Action::Notify(Event::Post { post, .. }) => {
                     self.seen += 1;
-                    println!("{:?} {} sees {} bytes of move {}", now, self.name, post.body().len(), post.id().seq);
+                    println!(
+                        "{:?} {} sees {} bytes of move {}",
+                        now,
+                        self.name,
+                        post.body().len(),
+                        post.id().seq
+                    );
                 }
                 // `Load` is for bots that share data.
                 Action::Notify(_) | Action::Load { .. } => {}
@@ -102,25 +120,61 @@ impl Player {
     }
 
     fn add_wire(&mut self, link: LinkId, stream: TcpStream) {
-        stream.set_nonblocking(true).expect("sockets can be non-blocking");
-        self.wires.insert(link, Wire { stream, pending: Vec::new(), paused: false, closing: None });
+        stream
+            .set_nonblocking(true)
+            .expect("sockets can be non-blocking");
+        self.wires.insert(
+            link,
+            Wire {
+                stream,
+                pending: Vec::new(),
+                paused: false,
+                closing: None,
+            },
+        );
     }
 }
 
 fn main() -> ExitCode {
     let mut secrets = [[0; 32]; 4];
-    secrets.iter_mut().for_each(|secret| getrandom::fill(secret).expect("the system has a random generator"));
+    secrets
+        .iter_mut()
+        .for_each(|secret| getrandom::fill(secret).expect("the system has a random generator"));
     let identities = [secrets[0], secrets[1]].map(Identity::from_seed);
     let today = SystemTime::now().into();
-    let config = Config::new(CommunityId::from_name("a game"), identities.iter().map(Identity::id), today);
+    let config = Config::new(
+        CommunityId::from_name("a game"),
+        identities.iter().map(Identity::id),
+        today,
+    );
     let mut players = [("ann", 0), ("bob", 1)].map(|(name, at)| {
-        let node = Node::new(config.clone(), &identities[at], secrets[2 + at], Instant::ZERO);
+        let node = Node::new(
+            config.clone(),
+            &identities[at],
+            secrets[2 + at],
+            Instant::ZERO,
+        );
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
-        listener.set_nonblocking(true).expect("sockets can be non-blocking");
-        Player { name, node, listener, wires: HashMap::new(), seen: 0 }
+        listener
+            .set_nonblocking(true)
+            .expect("sockets can be non-blocking");
+        Player {
+            name,
+            node,
+            listener,
+            wires: HashMap::new(),
+            seen: 0,
+        }
     });
-    let address = players[0].listener.local_addr().expect("it is bound").to_string();
-    players[1].node.dial(Instant::ZERO, identities[0].id(), address).expect("ann is a member");
+    let address = players[0]
+        .listener
+        .local_addr()
+        .expect("it is bound")
+        .to_string();
+    players[1]
+        .node
+        .dial(Instant::ZERO, identities[0].id(), address)
+        .expect("ann is a member");
 
     let mut moves = 0;
     // The game's time goes from tick to tick; the node takes any clock that does not go back.
@@ -129,10 +183,18 @@ fn main() -> ExitCode {
         for player in &mut players {
             player.tick(now);
         }
-        if tick % 10 == 0 && moves < MOVES && players.iter().all(|player| player.node.stats().handshakes > 0) {
+        if tick % 10 == 0
+            && moves < MOVES
+            && players
+                .iter()
+                .all(|player| player.node.stats().handshakes > 0)
+        {
             moves += 1;
             for player in &mut players {
-                player.node.publish(now, &[0; 10_000]).expect("a move at a time does not make a bot busy");
+                player
+                    .node
+                    .publish(now, &[0; 10_000])
+                    .expect("a move at a time does not make a bot busy");
             }
         }
         if players.iter().all(|player| player.seen == MOVES) {

@@ -10,7 +10,9 @@ use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
 use std::thread::{self, Thread};
 use std::time::{Duration, SystemTime};
 
-use interbot::{Action, Binding, CommunityId, Config, Event, Identity, Instant, LinkId, Node, Output};
+use interbot::{
+    Action, Binding, CommunityId, Config, Event, Identity, Instant, LinkId, Node, Output,
+};
 
 /// What other threads tell the loop.
 enum Input {
@@ -47,12 +49,16 @@ impl Bot {
                         self.start_reading(link, stream);
                     }
                 }
-                Ok(Input::Dialled(link, _)) if !self.node.links().any(|info| info.link == link) => {} // given up meanwhile
+                Ok(Input::Dialled(link, _)) if !self.node.links().any(|info| info.link == link) => {
+                } // given up meanwhile
                 Ok(Input::Dialled(link, stream)) => {
                     self.start_reading(link, stream);
                     self.node.handle_dialled(now, link, Binding::None);
                 }
-                Ok(Input::Bytes(link, bytes)) => self.node.handle_bytes(now, link, &bytes).expect("polled until idle"),
+                Ok(Input::Bytes(link, bytes)) => self
+                    .node
+                    .handle_bytes(now, link, &bytes)
+                    .expect("polled until idle"),
                 Ok(Input::Ended(link)) => self.end(link),
                 Err(_timed_out) => {}
             }
@@ -66,14 +72,22 @@ impl Bot {
     fn carry_out(&mut self, action: Action) {
         match action {
             // Blocks the bot, at most for the stream's time-out. With many links, give each a writer thread too.
-            Action::Send { link, bytes } => match self.wires.get(&link).map(|(wire, _)| (&wire.0).write_all(&bytes)) {
+            Action::Send { link, bytes } => match self
+                .wires
+                .get(&link)
+                .map(|(wire, _)| (&wire.0).write_all(&bytes))
+            {
                 Some(Ok(())) => self.node.handle_written(self.now(), link, bytes.len()),
                 _ => self.end(link),
             },
             Action::CloseLink { link } => self.end(link),
             Action::Dial { link, address, .. } => {
-                let (inputs, dialled) = (self.inputs.clone(), move |stream| Input::Dialled(link, stream));
-                thread::spawn(move || inputs.send(TcpStream::connect(address).map_or(Input::Ended(link), dialled)));
+                let (inputs, dialled) = (self.inputs.clone(), move |stream| {
+                    Input::Dialled(link, stream)
+                });
+                thread::spawn(move || {
+                    inputs.send(TcpStream::connect(address).map_or(Input::Ended(link), dialled))
+                });
             }
             Action::PauseReading { link } => self.set_paused(link, true),
             Action::ResumeReading { link } => self.set_paused(link, false),
@@ -81,12 +95,18 @@ impl Bot {
             Action::Persist { id, .. } => self.node.persisted(self.now(), id),
             Action::Notify(Event::LinkUp { .. }) => {
                 for text in ["hello", "how are you?", "bye"] {
-                    self.node.publish(self.now(), text.as_bytes()).expect("three posts do not make a bot busy");
+                    self.node
+                        .publish(self.now(), text.as_bytes())
+                        .expect("three posts do not make a bot busy");
                 }
             }
             Action::Notify(Event::Post { post, .. }) => {
                 let (origin, body) = (post.id().origin.short(), post.body());
-                println!("{} heard from {origin}…: {:?}", self.name, String::from_utf8_lossy(&body));
+                println!(
+                    "{} heard from {origin}…: {:?}",
+                    self.name,
+                    String::from_utf8_lossy(&body)
+                );
                 self.heard.send(()).expect("the main thread waits for it");
             }
             // `Load` is for bots that share data.
@@ -95,8 +115,13 @@ impl Bot {
     }
 
     fn start_reading(&mut self, link: LinkId, stream: TcpStream) {
-        stream.set_write_timeout(Some(Duration::from_secs(5))).expect("the time-out is not zero");
-        let (wire, inputs) = (Arc::new((stream, AtomicBool::new(false))), self.inputs.clone());
+        stream
+            .set_write_timeout(Some(Duration::from_secs(5)))
+            .expect("the time-out is not zero");
+        let (wire, inputs) = (
+            Arc::new((stream, AtomicBool::new(false))),
+            self.inputs.clone(),
+        );
         let shared = wire.clone();
         let reader = thread::spawn(move || {
             let mut buffer = [0; 8 * 1024];
@@ -112,7 +137,9 @@ impl Bot {
     }
 
     fn set_paused(&self, link: LinkId, pause: bool) {
-        let Some((wire, reader)) = self.wires.get(&link) else { return };
+        let Some((wire, reader)) = self.wires.get(&link) else {
+            return;
+        };
         wire.1.store(pause, Ordering::Release);
         reader.unpark();
     }
@@ -120,34 +147,65 @@ impl Bot {
     /// Closes the stream, if it still stands, and tells the node, which does not mind if it closed the link itself.
     fn end(&mut self, link: LinkId) {
         self.set_paused(link, false);
-        self.wires.remove(&link).map(|(wire, _)| wire.0.shutdown(Shutdown::Both));
+        self.wires
+            .remove(&link)
+            .map(|(wire, _)| wire.0.shutdown(Shutdown::Both));
         self.node.handle_ended(self.now(), link);
     }
 
     fn now(&self) -> Instant {
-        Instant::from_nanos(self.start.elapsed().as_nanos().try_into().unwrap_or(u64::MAX))
+        Instant::from_nanos(
+            self.start
+                .elapsed()
+                .as_nanos()
+                .try_into()
+                .unwrap_or(u64::MAX),
+        )
     }
 }
 
 fn main() {
     let mut secrets = [[0; 32]; 4];
-    secrets.iter_mut().for_each(|secret| getrandom::fill(secret).expect("the system has a random generator"));
+    secrets
+        .iter_mut()
+        .for_each(|secret| getrandom::fill(secret).expect("the system has a random generator"));
     let identities = [secrets[0], secrets[1]].map(Identity::from_seed);
     let today = SystemTime::now().into();
-    let config = Config::new(CommunityId::from_name("two bots"), identities.iter().map(Identity::id), today);
+    let config = Config::new(
+        CommunityId::from_name("two bots"),
+        identities.iter().map(Identity::id),
+        today,
+    );
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let address = listener.local_addr().expect("it is bound").to_string();
     let (heard, posts) = channel();
     let [to_ann, _] = [("ann", 0), ("bob", 1)].map(|(name, at)| {
         let (inputs, queue) = sync_channel(16);
-        let mut node = Node::new(config.clone(), &identities[at], secrets[2 + at], Instant::ZERO);
+        let mut node = Node::new(
+            config.clone(),
+            &identities[at],
+            secrets[2 + at],
+            Instant::ZERO,
+        );
         let _ann_is_refused = node.dial(Instant::ZERO, identities[0].id(), &address);
         let (start, wires) = (std::time::Instant::now(), HashMap::new());
-        let bot = Bot { name, node, start, wires, inputs: inputs.clone(), heard: heard.clone() };
+        let bot = Bot {
+            name,
+            node,
+            start,
+            wires,
+            inputs: inputs.clone(),
+            heard: heard.clone(),
+        };
         thread::spawn(move || bot.run(&queue));
         inputs
     });
-    thread::spawn(move || listener.incoming().flatten().try_for_each(|stream| to_ann.send(Input::Accepted(stream))));
+    thread::spawn(move || {
+        listener
+            .incoming()
+            .flatten()
+            .try_for_each(|stream| to_ann.send(Input::Accepted(stream)))
+    });
     let all = (0..6).all(|_| posts.recv_timeout(Duration::from_secs(10)).is_ok());
     std::process::exit(i32::from(!all));
 }

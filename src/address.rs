@@ -42,7 +42,11 @@ mod tests {
             ("2001:db8::1", true),
             ("fd00::1", false),
         ] {
-            assert_eq!(is_public(address.parse().expect("an address")), is, "{address}");
+            assert_eq!(
+                is_public(address.parse().expect("an address")),
+                is,
+                "{address}"
+            );
         }
     }
 }

@@ -29,7 +29,11 @@ impl Budget {
     /// A full bucket.
     #[must_use]
     pub fn new(rate: Rate, now: Instant) -> Self {
-        Self { rate, level: i128::from(rate.burst) * TOKEN, at: now }
+        Self {
+            rate,
+            level: i128::from(rate.burst) * TOKEN,
+            at: now,
+        }
     }
 
     /// Takes one token if there is one.
@@ -49,7 +53,10 @@ impl Budget {
         if self.level >= 0 {
             return None;
         }
-        let nanos = self.level.unsigned_abs().div_ceil(u128::from(self.rate.per_second.max(1)));
+        let nanos = self
+            .level
+            .unsigned_abs()
+            .div_ceil(u128::from(self.rate.per_second.max(1)));
         Some(now + Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX)))
     }
 
@@ -62,7 +69,10 @@ impl Budget {
     fn refill(&mut self, now: Instant) {
         let nanos = i128::try_from(now.since(self.at).as_nanos()).unwrap_or(i128::MAX);
         let gained = nanos.saturating_mul(i128::from(self.rate.per_second));
-        self.level = self.level.saturating_add(gained).min(i128::from(self.rate.burst) * TOKEN);
+        self.level = self
+            .level
+            .saturating_add(gained)
+            .min(i128::from(self.rate.burst) * TOKEN);
         self.at = self.at.max(now);
     }
 }
@@ -73,7 +83,13 @@ mod tests {
 
     #[test]
     fn a_bucket_refills_at_its_rate_and_not_above_its_burst() {
-        let mut budget = Budget::new(Rate { per_second: 10, burst: 2 }, Instant::ZERO);
+        let mut budget = Budget::new(
+            Rate {
+                per_second: 10,
+                burst: 2,
+            },
+            Instant::ZERO,
+        );
         assert!(budget.try_take(Instant::ZERO) && budget.try_take(Instant::ZERO));
         assert!(!budget.try_take(Instant::from_millis(99)));
         assert!(budget.try_take(Instant::from_millis(100)));
@@ -83,9 +99,18 @@ mod tests {
 
     #[test]
     fn debt_says_when_it_is_paid() {
-        let mut budget = Budget::new(Rate { per_second: 10, burst: 2 }, Instant::ZERO);
+        let mut budget = Budget::new(
+            Rate {
+                per_second: 10,
+                burst: 2,
+            },
+            Instant::ZERO,
+        );
         assert_eq!(budget.spend(Instant::ZERO, 2), None);
-        assert_eq!(budget.spend(Instant::ZERO, 3), Some(Instant::from_millis(300)));
+        assert_eq!(
+            budget.spend(Instant::ZERO, 3),
+            Some(Instant::from_millis(300))
+        );
         assert_eq!(budget.debt(), 3);
         assert_eq!(budget.spend(Instant::from_millis(300), 0), None);
     }

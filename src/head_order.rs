@@ -16,12 +16,19 @@ pub(crate) enum Newness {
 }
 
 /// Compares a HEAD's version and step with those of the one that is held. A way of unknown length is shorter than none.
-pub(crate) fn newness<V: Ord, S: Ord>(held: Option<(V, Option<S>)>, told: (V, Option<S>)) -> Newness {
-    let Some((version, step)) = held else { return Newness::New };
+pub(crate) fn newness<V: Ord, S: Ord>(
+    held: Option<(V, Option<S>)>,
+    told: (V, Option<S>),
+) -> Newness {
+    let Some((version, step)) = held else {
+        return Newness::New;
+    };
     match told.0.cmp(&version) {
         Ordering::Greater => Newness::New,
         Ordering::Less => Newness::Old,
-        Ordering::Equal if told.1.zip(step).is_some_and(|(told, held)| told < held) => Newness::Nearer,
+        Ordering::Equal if told.1.zip(step).is_some_and(|(told, held)| told < held) => {
+            Newness::Nearer
+        }
         Ordering::Equal => Newness::Known,
     }
 }

@@ -118,24 +118,37 @@ impl BotId {
 }
 
 fn encode(prefix: Hrp, data: &[u8; 32]) -> String {
-    bech32::encode::<Bech32m>(prefix, data).expect("32 bytes and a short prefix fit a Bech32m string")
+    bech32::encode::<Bech32m>(prefix, data)
+        .expect("32 bytes and a short prefix fit a Bech32m string")
 }
 
-fn decode(text: &str, what: &'static str, prefix: Hrp, shown: &'static str) -> Result<Zeroizing<[u8; 32]>, IdError> {
+fn decode(
+    text: &str,
+    what: &'static str,
+    prefix: Hrp,
+    shown: &'static str,
+) -> Result<Zeroizing<[u8; 32]>, IdError> {
     let text = text.trim();
     let expected = shown.len() + 59;
-    let starts = text
-        .get(..shown.len() + 1)
-        .is_some_and(|head| head.as_bytes()[shown.len()] == b'1' && head[..shown.len()].eq_ignore_ascii_case(shown));
+    let starts = text.get(..shown.len() + 1).is_some_and(|head| {
+        head.as_bytes()[shown.len()] == b'1' && head[..shown.len()].eq_ignore_ascii_case(shown)
+    });
     if !starts {
-        return Err(IdError::Prefix { what, prefix: shown });
+        return Err(IdError::Prefix {
+            what,
+            prefix: shown,
+        });
     }
     let found = text.chars().count();
     if found != expected {
-        return Err(IdError::Length { what, expected, found });
+        return Err(IdError::Length {
+            what,
+            expected,
+            found,
+        });
     }
-    let checked =
-        bech32::primitives::decode::CheckedHrpstring::new::<Bech32m>(text).map_err(|_| IdError::Checksum { what })?;
+    let checked = bech32::primitives::decode::CheckedHrpstring::new::<Bech32m>(text)
+        .map_err(|_| IdError::Checksum { what })?;
     let mut out = Zeroizing::new([0; 32]);
     let mut filled = 0;
     for byte in checked.byte_iter() {
@@ -203,12 +216,18 @@ impl Identity {
     /// An identity for a replay, which has a name and cannot sign.
     #[cfg(feature = "sim")]
     pub(crate) fn without_secret(id: BotId) -> Self {
-        Self { seed: Zeroizing::new([0; 32]), id }
+        Self {
+            seed: Zeroizing::new([0; 32]),
+            id,
+        }
     }
 
     /// The same once more, for a machine that is made later.
     pub(crate) fn again(&self) -> Self {
-        Self { seed: self.seed.clone(), id: self.id }
+        Self {
+            seed: self.seed.clone(),
+            id: self.id,
+        }
     }
 
     /// Reads the textual form that [`Identity::secret_text`] wrote; surrounding blanks are ignored.
@@ -216,7 +235,12 @@ impl Identity {
     /// # Errors
     /// [`IdError`] when the text is cut, mistyped, or something else.
     pub fn from_secret_text(text: &str) -> Result<Self, IdError> {
-        Ok(Self::from_seed(*decode(text, "a bot's secret key", SECRET_PREFIX, "botsecret")?))
+        Ok(Self::from_seed(*decode(
+            text,
+            "a bot's secret key",
+            SECRET_PREFIX,
+            "botsecret",
+        )?))
     }
 
     /// The secret as text (Bech32m with the prefix `botsecret`), for the host's key file.
@@ -244,7 +268,9 @@ impl Identity {
 
 impl fmt::Debug for Identity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Identity").field("id", &self.id).finish_non_exhaustive()
+        f.debug_struct("Identity")
+            .field("id", &self.id)
+            .finish_non_exhaustive()
     }
 }
 
@@ -254,7 +280,9 @@ impl fmt::Debug for Identity {
 /// members.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-pub struct CommunityId(#[cfg_attr(feature = "serde", serde(with = "crate::ids::as_bytes"))] [u8; 32]);
+pub struct CommunityId(
+    #[cfg_attr(feature = "serde", serde(with = "crate::ids::as_bytes"))] [u8; 32],
+);
 
 impl CommunityId {
     /// Takes 32 bytes drawn at random, or the hash of a community's founding record.
@@ -296,8 +324,11 @@ mod tests {
     impl Identity {
         /// A key for tests, from a seed of 32 times this number; all are made once, as that takes long.
         pub(crate) fn numbered(number: u8) -> &'static Self {
-            static ALL: std::sync::LazyLock<Vec<Identity>> =
-                std::sync::LazyLock::new(|| (0..=u8::MAX).map(|number| Identity::from_seed([number; 32])).collect());
+            static ALL: std::sync::LazyLock<Vec<Identity>> = std::sync::LazyLock::new(|| {
+                (0..=u8::MAX)
+                    .map(|number| Identity::from_seed([number; 32]))
+                    .collect()
+            });
             &ALL[usize::from(number)]
         }
     }
@@ -310,9 +341,15 @@ mod tests {
     fn an_id_survives_its_text_and_blanks_and_capitals() {
         let text = id().to_string();
         assert_eq!(text.len(), BotId::TEXT_LEN);
-        assert!(text.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit()));
+        assert!(
+            text.bytes()
+                .all(|b| b.is_ascii_lowercase() || b.is_ascii_digit())
+        );
         assert_eq!(text.parse(), Ok(id()));
-        assert_eq!(alloc::format!(" {} \r\n", text.to_ascii_uppercase()).parse(), Ok(id()));
+        assert_eq!(
+            alloc::format!(" {} \r\n", text.to_ascii_uppercase()).parse(),
+            Ok(id())
+        );
         assert_eq!(alloc::format!("{:?}", id()), text[..12]);
     }
 
@@ -324,7 +361,11 @@ mod tests {
                 let mut typed = text.clone();
                 typed.replace_range(at..=at, &wrong.to_string());
                 if typed != text {
-                    assert_eq!(typed.parse::<BotId>(), Err(IdError::Checksum { what: "a bot id" }), "{typed}");
+                    assert_eq!(
+                        typed.parse::<BotId>(),
+                        Err(IdError::Checksum { what: "a bot id" }),
+                        "{typed}"
+                    );
                 }
             }
         }
@@ -336,11 +377,29 @@ mod tests {
         for len in 4..text.len() {
             assert_eq!(
                 text[..len].parse::<BotId>(),
-                Err(IdError::Length { what: "a bot id", expected: 62, found: len })
+                Err(IdError::Length {
+                    what: "a bot id",
+                    expected: 62,
+                    found: len
+                })
             );
         }
-        for foreign in ["", "bot", "bo", "hello world", "botsecret1qqqqqq", "ééé1ééé"] {
-            assert_eq!(foreign.parse::<BotId>(), Err(IdError::Prefix { what: "a bot id", prefix: "bot" }), "{foreign}");
+        for foreign in [
+            "",
+            "bot",
+            "bo",
+            "hello world",
+            "botsecret1qqqqqq",
+            "ééé1ééé",
+        ] {
+            assert_eq!(
+                foreign.parse::<BotId>(),
+                Err(IdError::Prefix {
+                    what: "a bot id",
+                    prefix: "bot"
+                }),
+                "{foreign}"
+            );
         }
     }
 
@@ -348,13 +407,27 @@ mod tests {
     fn a_secret_survives_its_text_and_never_shows_in_debug() {
         let identity = Identity::from_seed([9; 32]);
         let text = identity.secret_text();
-        assert_eq!(Identity::from_secret_text(&text).map(|i| i.id()), Ok(identity.id()));
         assert_eq!(
-            identity.id().to_string().parse::<BotId>().err().or(Identity::from_secret_text("bot1x").err()),
-            Some(IdError::Prefix { what: "a bot's secret key", prefix: "botsecret" })
+            Identity::from_secret_text(&text).map(|i| i.id()),
+            Ok(identity.id())
+        );
+        assert_eq!(
+            identity
+                .id()
+                .to_string()
+                .parse::<BotId>()
+                .err()
+                .or(Identity::from_secret_text("bot1x").err()),
+            Some(IdError::Prefix {
+                what: "a bot's secret key",
+                prefix: "botsecret"
+            })
         );
         let shown = alloc::format!("{identity:?}");
-        assert!(shown.contains(&identity.id().short()) && !shown.contains("seed"), "{shown}");
+        assert!(
+            shown.contains(&identity.id().short()) && !shown.contains("seed"),
+            "{shown}"
+        );
     }
 
     #[test]
@@ -371,6 +444,9 @@ mod tests {
         let mut off_curve = [0; 32];
         off_curve[0] = 2;
         assert_eq!(BotId::from_bytes(off_curve), Err(IdError::NotAKey));
-        assert_eq!(BotId::from_bytes(crate::crypto::tests::mixed_order(id().as_bytes())), Err(IdError::Weak));
+        assert_eq!(
+            BotId::from_bytes(crate::crypto::tests::mixed_order(id().as_bytes())),
+            Err(IdError::Weak)
+        );
     }
 }

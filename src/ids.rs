@@ -68,7 +68,8 @@ macro_rules! serde_as_encoded {
         #[cfg(feature = "serde")]
         impl<'de> serde::Deserialize<'de> for $name {
             fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-                $decode(<bytes::Bytes as serde::Deserialize>::deserialize(from)?).map_err(serde::de::Error::custom)
+                $decode(<bytes::Bytes as serde::Deserialize>::deserialize(from)?)
+                    .map_err(serde::de::Error::custom)
             }
         }
     };
@@ -80,7 +81,9 @@ pub(crate) use {hash_name, in_order_of_bytes, serde_as_encoded};
 #[inline]
 pub(crate) fn compare<const N: usize>(ours: &[u8; N], theirs: &[u8; N]) -> Ordering {
     let first = |bytes: &[u8; N]| bytes.first_chunk().map(|first| u64::from_be_bytes(*first));
-    first(ours).cmp(&first(theirs)).then_with(|| ours.cmp(theirs))
+    first(ours)
+        .cmp(&first(theirs))
+        .then_with(|| ours.cmp(theirs))
 }
 
 /// Bytes of a fixed number as one byte string, and not as a list.
@@ -94,8 +97,12 @@ pub(crate) mod as_bytes {
         to.serialize_bytes(bytes)
     }
 
-    pub(crate) fn deserialize<'de, D: Deserializer<'de>, const N: usize>(from: D) -> Result<[u8; N], D::Error> {
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>, const N: usize>(
+        from: D,
+    ) -> Result<[u8; N], D::Error> {
         let bytes = Bytes::deserialize(from)?;
-        bytes[..].try_into().map_err(|_| D::Error::invalid_length(bytes.len(), &"a fixed number of bytes"))
+        bytes[..]
+            .try_into()
+            .map_err(|_| D::Error::invalid_length(bytes.len(), &"a fixed number of bytes"))
     }
 }

@@ -173,7 +173,10 @@ extern crate alloc;
 /// Asserts what this library owes itself: in debug builds, in its tests, and with the laboratory, whose runs are to find where it fails.
 macro_rules! promised {
     ($holds:expr, $what:literal) => {
-        assert!(!cfg!(any(debug_assertions, test, feature = "sim")) || $holds, $what)
+        assert!(
+            !cfg!(any(debug_assertions, test, feature = "sim")) || $holds,
+            $what
+        )
     };
 }
 
@@ -183,7 +186,10 @@ mod brief;
 pub mod budget;
 pub mod crypto;
 #[cfg(any(feature = "microblog", feature = "ptpchat", feature = "ws2p"))]
-#[cfg_attr(docsrs, doc(cfg(any(feature = "microblog", feature = "ptpchat", feature = "ws2p"))))]
+#[cfg_attr(
+    docsrs,
+    doc(cfg(any(feature = "microblog", feature = "ptpchat", feature = "ws2p")))
+)]
 pub mod dialect;
 mod head_order;
 #[cfg(feature = "tokio")]

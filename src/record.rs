@@ -33,7 +33,12 @@ fn hash(key: &[u8], before: &[u8]) -> [u8; 32] {
 /// The key of a record that some bytes of a hash name.
 pub(crate) fn key(kind: &str, name: &[u8]) -> Bytes {
     let digit = |value: u8| b"0123456789abcdef"[usize::from(value)];
-    kind.bytes().chain(name.iter().flat_map(|byte| [digit(byte >> 4), digit(byte & 15)])).collect()
+    kind.bytes()
+        .chain(
+            name.iter()
+                .flat_map(|byte| [digit(byte >> 4), digit(byte & 15)]),
+        )
+        .collect()
 }
 
 /// Makes the value to be stored under a key.
@@ -54,7 +59,9 @@ pub(crate) fn owner(value: &[u8]) -> Option<BotId> {
 
 /// Finds what was closed in under this key, and by this bot.
 pub(crate) fn open(own: &BotId, key: &[u8], value: &Bytes) -> Result<Bytes, Unreadable> {
-    let (before, found) = value.split_last_chunk::<HASH>().ok_or(Unreadable::Damaged)?;
+    let (before, found) = value
+        .split_last_chunk::<HASH>()
+        .ok_or(Unreadable::Damaged)?;
     if *found != hash(key, before)[..HASH] || before.first() != Some(&FORMAT) {
         return Err(Unreadable::Damaged);
     }
@@ -80,7 +87,12 @@ pub(crate) struct Records(BTreeMap<Bytes, Bytes>);
 
 impl FromIterator<Record> for Records {
     fn from_iter<T: IntoIterator<Item = Record>>(records: T) -> Self {
-        Self(records.into_iter().map(|Record { key, value }| (key, value)).collect())
+        Self(
+            records
+                .into_iter()
+                .map(|Record { key, value }| (key, value))
+                .collect(),
+        )
     }
 }
 
@@ -103,7 +115,13 @@ impl Records {
 
     /// All that are left.
     pub(crate) fn to_vec(&self) -> Vec<Record> {
-        self.0.iter().map(|(key, value)| Record { key: key.clone(), value: value.clone() }).collect()
+        self.0
+            .iter()
+            .map(|(key, value)| Record {
+                key: key.clone(),
+                value: value.clone(),
+            })
+            .collect()
     }
 }
 
@@ -114,12 +132,24 @@ mod tests {
     #[test]
     fn a_machine_takes_its_own_records_and_leaves_the_others() {
         let keys = [&b"data/a"[..], b"data/b", b"datb", b"data", b"ledger/1"];
-        let record = |key| Record { key: Bytes::from_static(key), value: Bytes::new() };
+        let record = |key| Record {
+            key: Bytes::from_static(key),
+            value: Bytes::new(),
+        };
         let mut records: Records = keys.into_iter().map(record).collect();
         assert_eq!(records.iter(b"data/").count(), 2);
         let taken = records.take(b"data/");
-        assert_eq!(taken.iter().map(|(key, _)| &key[..]).collect::<Vec<_>>(), keys[..2]);
-        assert_eq!(records.0.keys().map(|key| &key[..]).collect::<Vec<_>>(), [&b"data"[..], b"datb", b"ledger/1"]);
-        assert_eq!((records.take(b"ledger/").len(), records.take(b"x").len()), (1, 0));
+        assert_eq!(
+            taken.iter().map(|(key, _)| &key[..]).collect::<Vec<_>>(),
+            keys[..2]
+        );
+        assert_eq!(
+            records.0.keys().map(|key| &key[..]).collect::<Vec<_>>(),
+            [&b"data"[..], b"datb", b"ledger/1"]
+        );
+        assert_eq!(
+            (records.take(b"ledger/").len(), records.take(b"x").len()),
+            (1, 0)
+        );
     }
 }

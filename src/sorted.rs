@@ -76,7 +76,8 @@ impl<K: Ord, V> SortedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        self.0.binary_search_by(|(other, _)| other.borrow().cmp(key))
+        self.0
+            .binary_search_by(|(other, _)| other.borrow().cmp(key))
     }
 
     pub(crate) fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
@@ -119,7 +120,11 @@ impl<K: Ord, V> SortedMap<K, V> {
 
     pub(crate) fn entry(&mut self, key: K) -> Entry<'_, K, V> {
         let place = self.place(&key);
-        Entry { map: self, key, place }
+        Entry {
+            map: self,
+            key,
+            place,
+        }
     }
 
     /// All from this key on.

@@ -87,7 +87,9 @@ pub struct UnixMillis(pub u64);
 impl From<std::time::SystemTime> for UnixMillis {
     /// What a machine's clock shows; 0 for a time before 1970.
     fn from(time: std::time::SystemTime) -> Self {
-        let since = time.duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+        let since = time
+            .duration_since(std::time::UNIX_EPOCH)
+            .unwrap_or_default();
         Self(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
     }
 }
@@ -126,6 +128,9 @@ mod tests {
         let late = Instant::from_nanos(u64::MAX - 1);
         assert_eq!(late + Duration::from_secs(1), Instant::from_nanos(u64::MAX));
         assert_eq!(Instant::ZERO.since(late), Duration::ZERO);
-        assert_eq!(Instant::from_millis(3).since(Instant::from_millis(1)), Duration::from_millis(2));
+        assert_eq!(
+            Instant::from_millis(3).since(Instant::from_millis(1)),
+            Duration::from_millis(2)
+        );
     }
 }

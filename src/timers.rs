@@ -15,7 +15,10 @@ pub(crate) struct Deadlines<K> {
 
 impl<K> Default for Deadlines<K> {
     fn default() -> Self {
-        Self { all: Vec::new(), earliest: None }
+        Self {
+            all: Vec::new(),
+            earliest: None,
+        }
     }
 }
 
@@ -41,7 +44,10 @@ impl<K: Copy + Ord> Deadlines<K> {
 
     /// The deadline of a key.
     pub(crate) fn get(&self, key: K) -> Option<Instant> {
-        self.all.binary_search_by(|(other, _)| other.cmp(&key)).ok().map(|place| self.all[place].1)
+        self.all
+            .binary_search_by(|(other, _)| other.cmp(&key))
+            .ok()
+            .map(|place| self.all[place].1)
     }
 
     /// The earliest of all.
@@ -54,7 +60,9 @@ impl<K: Copy + Ord> Deadlines<K> {
     pub(crate) fn due(&self, now: Instant) -> impl Iterator<Item = K> {
         let any = self.earliest.is_some_and(|at| at <= now);
         let all = if any { &self.all[..] } else { &[] };
-        all.iter().filter(move |(_, at)| *at <= now).map(|(key, _)| *key)
+        all.iter()
+            .filter(move |(_, at)| *at <= now)
+            .map(|(key, _)| *key)
     }
 }
 

@@ -16,7 +16,10 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
 
 pub(crate) fn unhex(text: &str) -> Vec<u8> {
     assert_eq!(text.len() % 2, 0, "{text}");
-    (0..text.len()).step_by(2).map(|at| u8::from_str_radix(&text[at..at + 2], 16).expect("hex")).collect()
+    (0..text.len())
+        .step_by(2)
+        .map(|at| u8::from_str_radix(&text[at..at + 2], 16).expect("hex"))
+        .collect()
 }
 
 /// `bytes` with one byte changed.
@@ -35,7 +38,9 @@ pub(crate) fn array<const N: usize>(text: &str) -> [u8; N] {
 }
 
 fn path(name: &str) -> PathBuf {
-    [env!("CARGO_MANIFEST_DIR"), "tests", "vectors", name].iter().collect()
+    [env!("CARGO_MANIFEST_DIR"), "tests", "vectors", name]
+        .iter()
+        .collect()
 }
 
 pub(crate) fn committed(name: &str) -> Value {
@@ -58,14 +63,16 @@ pub(crate) fn check(name: &str, value: &Value) {
 
 /// Where two values first differ: a whole file on the screen helps nobody.
 fn difference(kept: &Value, made: &Value) -> Option<String> {
-    let below = |key: &dyn Display, kept, made| difference(kept, made).map(|at| format!("/{key}{at}"));
+    let below =
+        |key: &dyn Display, kept, made| difference(kept, made).map(|at| format!("/{key}{at}"));
     match (kept, made) {
-        (Value::Object(a), Value::Object(b)) if a.keys().eq(b.keys()) => {
-            a.iter().zip(b.values()).find_map(|((key, kept), made)| below(key, kept, made))
-        }
-        (Value::Array(a), Value::Array(b)) if a.len() == b.len() => {
-            (0..).zip(a.iter().zip(b)).find_map(|(at, (kept, made)): (usize, _)| below(&at, kept, made))
-        }
+        (Value::Object(a), Value::Object(b)) if a.keys().eq(b.keys()) => a
+            .iter()
+            .zip(b.values())
+            .find_map(|((key, kept), made)| below(key, kept, made)),
+        (Value::Array(a), Value::Array(b)) if a.len() == b.len() => (0..)
+            .zip(a.iter().zip(b))
+            .find_map(|(at, (kept, made)): (usize, _)| below(&at, kept, made)),
         _ => (kept != made).then(String::new),
     }
 }

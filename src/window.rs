@@ -52,7 +52,10 @@ impl SeenWindow {
     }
 
     fn move_on(&mut self, by: u64) {
-        let (words, bits) = (usize::try_from(by / 64).unwrap_or(WORDS).min(WORDS), by % 64);
+        let (words, bits) = (
+            usize::try_from(by / 64).unwrap_or(WORDS).min(WORDS),
+            by % 64,
+        );
         self.taken.copy_within(..WORDS - words, words);
         self.taken[..words].fill(0);
         let mut carry = 0;
@@ -114,7 +117,11 @@ mod tests {
         type Action = u64;
 
         fn init_states(&self) -> Vec<WindowState> {
-            vec![WindowState { window: SeenWindow::default(), taken: Vec::new(), is_wrong: false }]
+            vec![WindowState {
+                window: SeenWindow::default(),
+                taken: Vec::new(),
+                is_wrong: false,
+            }]
         }
 
         fn actions(&self, _: &WindowState, actions: &mut Vec<u64>) {
@@ -124,7 +131,9 @@ mod tests {
         fn next_state(&self, seen: &WindowState, seq: u64) -> Option<WindowState> {
             let mut next = seen.clone();
             let highest = seen.taken.iter().copied().max().unwrap_or(0);
-            let is_new = seq > 0 && !seen.taken.contains(&seq) && (seq > highest || highest - seq < SeenWindow::WIDTH);
+            let is_new = seq > 0
+                && !seen.taken.contains(&seq)
+                && (seq > highest || highest - seq < SeenWindow::WIDTH);
             let foretold = !next.window.is_seen(seq);
             let taken = next.window.take(seq);
             next.is_wrong |= taken != is_new || foretold != taken;
@@ -145,7 +154,9 @@ mod tests {
                     seen.taken.len() > 2 && seen.window.parts().0 == 2 * W
                 }),
                 Property::sometimes("a number is too old to tell", |_, seen: &WindowState| {
-                    seen.window.parts().0 == u64::MAX && seen.window.is_seen(1) && !seen.taken.contains(&1)
+                    seen.window.parts().0 == u64::MAX
+                        && seen.window.is_seen(1)
+                        && !seen.taken.contains(&1)
                 }),
             ]
         }

@@ -9,14 +9,21 @@ fn live_through_years(bots: usize, seeds: u64) {
         let mut year = Scenario::year_of_accidents(bots);
         if bots > 7 {
             // With all of them one year takes three minutes: `.ci/long` has those.
-            year.sittings = Some(Sittings { count: 20, seconds: 600 });
+            year.sittings = Some(Sittings {
+                count: 20,
+                seconds: 600,
+            });
         }
         if seed % 2 == 0 {
             year = year.beside_a_liar();
         }
         let run = year.run(seed).expect("a good scenario");
         assert_eq!(run.failures, [], "seed {seed} of {bots} bots");
-        assert!(run.figures.delivered > 0 && run.figures.ends > bots, "{:?}", run.figures);
+        assert!(
+            run.figures.delivered > 0 && run.figures.ends > bots,
+            "{:?}",
+            run.figures
+        );
     }
 }
 

@@ -34,7 +34,10 @@ mod own_bot;
 mod readme;
 #[cfg(feature = "trace")]
 mod tape;
-#[allow(dead_code, reason = "with fewer features, some of its methods have no test")]
+#[allow(
+    dead_code,
+    reason = "with fewer features, some of its methods have no test"
+)]
 mod town;
 #[cfg(feature = "trace")]
 mod trace;

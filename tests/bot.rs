@@ -1,6 +1,9 @@
 //! The program `interbot` as its users have it: real processes, real sockets, real kills.
 #![cfg(unix)]
-#![allow(clippy::unwrap_used, reason = "a test that panics has failed; its helpers are no tests to clippy")]
+#![allow(
+    clippy::unwrap_used,
+    reason = "a test that panics has failed; its helpers are no tests to clippy"
+)]
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -54,13 +57,22 @@ impl Place {
     /// Makes keys, and a list of all of them.
     fn members<const N: usize>(&self, names: [&str; N]) -> [String; N] {
         let ids = names.map(|name| self.keygen(name));
-        self.write("members.txt", &format!("\u{feff}# everybody\n\n{}  # and their names\n", ids.join("\n")));
+        self.write(
+            "members.txt",
+            &format!(
+                "\u{feff}# everybody\n\n{}  # and their names\n",
+                ids.join("\n")
+            ),
+        );
         ids
     }
 
     fn start(&self, name: &'static str, args: &[&str]) -> Running {
         let key = format!("{name}.key");
-        self.start_with(name, &[&["--key", &key, "--members", "members.txt"], args].concat())
+        self.start_with(
+            name,
+            &[&["--key", &key, "--members", "members.txt"], args].concat(),
+        )
     }
 
     fn start_with(&self, name: &'static str, args: &[&str]) -> Running {
@@ -70,12 +82,20 @@ impl Place {
     /// A bot in a community that votes.
     fn settle(&self, name: &'static str, how: &[&str]) -> Running {
         let key = format!("{name}.key");
-        self.spawn(name, &[how, &["--key", &key, "--listen", "127.0.0.1:0"]].concat())
+        self.spawn(
+            name,
+            &[how, &["--key", &key, "--listen", "127.0.0.1:0"]].concat(),
+        )
     }
 
     fn spawn(&self, name: &'static str, args: &[&str]) -> Running {
-        let mut child =
-            bot().current_dir(&self.path).args(args).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        let mut child = bot()
+            .current_dir(&self.path)
+            .args(args)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
         let stdin = child.stdin.take();
         let stdout = BufReader::new(child.stdout.take().unwrap());
         let (lines, events) = channel();
@@ -86,14 +106,23 @@ impl Place {
                 }
             }
         });
-        Running { name, child, stdin, events, seen: Vec::new() }
+        Running {
+            name,
+            child,
+            stdin,
+            events,
+            seen: Vec::new(),
+        }
     }
 
     /// What a bot says that does not start, with its exit status.
     fn refusal(&self, args: &[&str]) -> (Option<i32>, String) {
         let output = self.run(args);
         assert!(output.stdout.is_empty(), "{output:?}");
-        (output.status.code(), String::from_utf8(output.stderr).unwrap())
+        (
+            output.status.code(),
+            String::from_utf8(output.stderr).unwrap(),
+        )
     }
 }
 
@@ -112,14 +141,23 @@ impl Running {
     fn wait_for(&mut self, event: &str, wanted: impl Fn(&Value) -> bool) -> Value {
         let until = Instant::now() + DEADLINE;
         loop {
-            let found = self.seen.iter_mut().find(|(value, had)| !had && value["event"] == event && wanted(value));
+            let found = self
+                .seen
+                .iter_mut()
+                .find(|(value, had)| !had && value["event"] == event && wanted(value));
             if let Some((value, had)) = found {
                 *had = true;
                 return value.clone();
             }
-            match self.events.recv_timeout(until.saturating_duration_since(Instant::now())) {
+            match self
+                .events
+                .recv_timeout(until.saturating_duration_since(Instant::now()))
+            {
                 Ok(line) => self.take(&line),
-                Err(error) => panic!("{}: no `{event}` ({error}), but {:#?}", self.name, self.seen),
+                Err(error) => panic!(
+                    "{}: no `{event}` ({error}), but {:#?}",
+                    self.name, self.seen
+                ),
             }
         }
     }
@@ -129,21 +167,30 @@ impl Running {
         while let Ok(line) = self.events.try_recv() {
             self.take(&line);
         }
-        self.seen.iter().any(|(value, _)| value["event"] == event && wanted(value))
+        self.seen
+            .iter()
+            .any(|(value, _)| value["event"] == event && wanted(value))
     }
 
     fn invite(&mut self) -> String {
         self.say("invite");
-        self.wait_for("invitation", |_| true)["line"].as_str().unwrap().to_string()
+        self.wait_for("invitation", |_| true)["line"]
+            .as_str()
+            .unwrap()
+            .to_string()
     }
 
     fn take(&mut self, line: &str) {
-        let value: Value = serde_json::from_str(line).unwrap_or_else(|error| panic!("{}: {error}: {line}", self.name));
+        let value: Value = serde_json::from_str(line)
+            .unwrap_or_else(|error| panic!("{}: {error}: {line}", self.name));
         self.seen.push((value, false));
     }
 
     fn address(&mut self) -> String {
-        self.wait_for("listening", |_| true)["address"].as_str().unwrap().to_string()
+        self.wait_for("listening", |_| true)["address"]
+            .as_str()
+            .unwrap()
+            .to_string()
     }
 
     fn link_up(&mut self, peer: &str) -> Value {
@@ -165,7 +212,10 @@ impl Running {
     fn posts_until_end(mut self) -> BTreeMap<(String, String), u32> {
         let until = Instant::now() + DEADLINE;
         loop {
-            match self.events.recv_timeout(until.saturating_duration_since(Instant::now())) {
+            match self
+                .events
+                .recv_timeout(until.saturating_duration_since(Instant::now()))
+            {
                 Ok(line) => self.take(&line),
                 Err(RecvTimeoutError::Disconnected) => break,
                 Err(RecvTimeoutError::Timeout) => panic!("{} does not end", self.name),
@@ -173,8 +223,14 @@ impl Running {
         }
         assert!(self.child.wait().unwrap().success(), "{}", self.name);
         let mut posts = BTreeMap::new();
-        for event in self.seen.iter().map(|(event, _)| event).filter(|event| event["event"] == "post") {
-            let [origin, text] = ["origin", "text"].map(|field| event[field].as_str().unwrap().to_string());
+        for event in self
+            .seen
+            .iter()
+            .map(|(event, _)| event)
+            .filter(|event| event["event"] == "post")
+        {
+            let [origin, text] =
+                ["origin", "text"].map(|field| event[field].as_str().unwrap().to_string());
             *posts.entry((origin, text)).or_default() += 1;
         }
         posts
@@ -186,7 +242,10 @@ impl Running {
     }
 
     fn signal(&self, name: &str) {
-        let done = Command::new("kill").args([name, &self.child.id().to_string()]).status().unwrap();
+        let done = Command::new("kill")
+            .args([name, &self.child.id().to_string()])
+            .status()
+            .unwrap();
         assert!(done.success());
     }
 
@@ -205,7 +264,10 @@ impl Drop for Running {
 }
 
 fn posts(expected: &[(&String, &str)]) -> BTreeMap<(String, String), u32> {
-    expected.iter().map(|(origin, text)| (((*origin).clone(), (*text).to_string()), 1)).collect()
+    expected
+        .iter()
+        .map(|(origin, text)| (((*origin).clone(), (*text).to_string()), 1))
+        .collect()
 }
 
 /// What one puts, all have; whoever was killed has what it was told was put, and catches up with the rest.
@@ -226,13 +288,19 @@ fn three_bots_share_data_across_kills() {
     ann.say("put all/topic tea");
     ann.wait_for("put", |_| true);
     let heard = bob.wait_for("changed", |event| event["place"] == "all/topic");
-    assert_eq!((&heard["value"], &heard["by"]), (&"tea".into(), &ann_id.as_str().into()));
+    assert_eq!(
+        (&heard["value"], &heard["by"]),
+        (&"tea".into(), &ann_id.as_str().into())
+    );
     let long = "long ".repeat(200);
     bob.say(&format!("put own/story {long}"));
     bob.wait_for("put", |_| true);
     ann.wait_for("changed", |event| event["by"] == bob_id);
     ann.say(&format!("get own/story@{bob_id}"));
-    assert_eq!(ann.wait_for("value", |event| event["value"].is_string())["value"], long.trim());
+    assert_eq!(
+        ann.wait_for("value", |event| event["value"].is_string())["value"],
+        long.trim()
+    );
 
     // Killed while it writes: all that it said was put is there when it starts again, and reaches the others.
     let mut put = 0;
@@ -250,7 +318,11 @@ fn three_bots_share_data_across_kills() {
         while let Ok(line) = before.events.recv() {
             before.take(&line);
         }
-        put += before.seen.iter().filter(|(event, _)| event["event"] == "put").count();
+        put += before
+            .seen
+            .iter()
+            .filter(|(event, _)| event["event"] == "put")
+            .count();
         if round == 1 {
             bob.say(&format!("put all/{round} while ann was away"));
             bob.wait_for("put", |_| true);
@@ -265,9 +337,15 @@ fn three_bots_share_data_across_kills() {
         bot.wait_for("listed", |_| true)["values"].as_u64().unwrap()
     };
     let kept = listed(&mut ann);
-    assert!(kept > put as u64, "bob's story, and at least {put} of ann's: {kept}");
+    assert!(
+        kept > put as u64,
+        "bob's story, and at least {put} of ann's: {kept}"
+    );
     ann.say("get all/1");
-    assert_eq!(ann.wait_for("value", |event| event["place"] == "all/1")["value"], "while ann was away");
+    assert_eq!(
+        ann.wait_for("value", |event| event["place"] == "all/1")["value"],
+        "while ann was away"
+    );
     for other in [&mut hub, &mut bob] {
         while listed(other) != kept {
             other.wait_for("changed", |_| true);
@@ -279,24 +357,44 @@ fn three_bots_share_data_across_kills() {
     ann.wait_for("put", |_| true);
     hub.wait_for("changed", |event| event["place"] == "bans/eve");
     hub.say("get bans/eve");
-    assert!(hub.wait_for("error", |_| true)["message"].as_str().unwrap().contains("nothing at bans/eve"));
+    assert!(
+        hub.wait_for("error", |_| true)["message"]
+            .as_str()
+            .unwrap()
+            .contains("nothing at bans/eve")
+    );
     bob.say("put bans/eve spam");
-    hub.wait_for("changed", |event| event["place"] == "bans/eve" && event["by"] == bob_id);
+    hub.wait_for("changed", |event| {
+        event["place"] == "bans/eve" && event["by"] == bob_id
+    });
     hub.say("get bans/eve");
-    assert_eq!(hub.wait_for("value", |event| event["place"] == "bans/eve")["by"], "2 members");
+    assert_eq!(
+        hub.wait_for("value", |event| event["place"] == "bans/eve")["by"],
+        "2 members"
+    );
     hub.say("why bans/eve");
     assert_eq!(hub.wait_for("why", |_| true)["holds"], "spam");
     // What was typed before `quit` is done before the bot stops.
     (0..50).for_each(|number| ann.say(&format!("put own/last-{number} word")));
     ann.say("quit");
     ann.wait_for("put", |event| event["place"] == "own/last-49");
-    hub.wait_for("changed", |event| event["place"].as_str().unwrap().starts_with("own/last-49@"));
+    hub.wait_for("changed", |event| {
+        event["place"].as_str().unwrap().starts_with("own/last-49@")
+    });
     hub.say("put own/mail@host hub");
     hub.wait_for("put", |_| true);
     hub.say("get own/mail@host");
-    assert_eq!(hub.wait_for("value", |event| event["place"] == "own/mail@host")["value"], "hub");
+    assert_eq!(
+        hub.wait_for("value", |event| event["place"] == "own/mail@host")["value"],
+        "hub"
+    );
     hub.say(&format!("put own/story@{bob_id} mine"));
-    assert!(hub.wait_for("error", |_| true)["message"].as_str().unwrap().contains("only the bot itself"));
+    assert!(
+        hub.wait_for("error", |_| true)["message"]
+            .as_str()
+            .unwrap()
+            .contains("only the bot itself")
+    );
 }
 
 /// Everybody knows how everybody is, and what each offers; a call runs once, also at one that was paused when it came.
@@ -306,25 +404,43 @@ fn members_know_each_other_and_run_commands_on_each_other() {
     let [hub_id, ann_id, bob_id] = place.members(["hub", "ann", "bob"]);
     let mut hub = place.start("hub", &["--listen", "127.0.0.1:0"]);
     let at = format!("{hub_id}@{}", hub.address());
-    let [mut ann, mut bob] = ["ann", "bob"].map(|name| place.start(name, &["--no-listen", "--dial", &at]));
-    for (bot, other) in [(&mut ann, &bob_id), (&mut bob, &ann_id), (&mut hub, &ann_id)] {
-        bot.wait_for("head", |event| event["what"] == "appeared" && event["member"] == other.as_str());
+    let [mut ann, mut bob] =
+        ["ann", "bob"].map(|name| place.start(name, &["--no-listen", "--dial", &at]));
+    for (bot, other) in [
+        (&mut ann, &bob_id),
+        (&mut bob, &ann_id),
+        (&mut hub, &ann_id),
+    ] {
+        bot.wait_for("head", |event| {
+            event["what"] == "appeared" && event["member"] == other.as_str()
+        });
     }
     ann.say("who");
     assert_eq!(ann.wait_for("listed", |_| true)["not_heard"], 0);
     let seen = ann.wait_for("member", |event| event["member"] == bob_id);
-    assert_eq!((&seen["is"], &seen["hops"], &seen["free_slots"]), (&"there".into(), &2.into(), &0.into()));
+    assert_eq!(
+        (&seen["is"], &seen["hops"], &seen["free_slots"]),
+        (&"there".into(), &2.into(), &0.into())
+    );
     ann.say("tree");
     assert_eq!(ann.wait_for("branch", |_| true)["behind_it"][0][0], bob_id);
 
     bob.say("offer tea with milk");
     bob.say("offer weather");
-    ann.wait_for("head", |event| event["says"] == "it offers tea, weather: `call` runs it");
+    ann.wait_for("head", |event| {
+        event["says"] == "it offers tea, weather: `call` runs it"
+    });
     ann.say("offers");
-    assert_eq!(ann.wait_for("listed", |event| event["offers"].is_number())["offers"], 2);
+    assert_eq!(
+        ann.wait_for("listed", |event| event["offers"].is_number())["offers"],
+        2
+    );
     ann.say("call any tea");
     let answer = ann.wait_for("answer", |event| event["says"] == "done");
-    assert_eq!((&answer["from"], &answer["text"]), (&bob_id.as_str().into(), &"with milk".into()));
+    assert_eq!(
+        (&answer["from"], &answer["text"]),
+        (&bob_id.as_str().into(), &"with milk".into())
+    );
 
     // It was asleep when it was called.
     bob.signal("-STOP");
@@ -335,22 +451,46 @@ fn members_know_each_other_and_run_commands_on_each_other() {
     hub.wait_for("post", |event| event["text"] == "wake up");
     bob.signal("-CONT");
     let called = bob.wait_for("called", |event| event["command"] == "weather");
-    assert_eq!((&called["by"], &called["text"]), (&ann_id.as_str().into(), &"tomorrow".into()));
+    assert_eq!(
+        (&called["by"], &called["text"]),
+        (&ann_id.as_str().into(), &"tomorrow".into())
+    );
     bob.say(&format!("answer {} rain", called["call"].as_str().unwrap()));
-    assert_eq!(ann.wait_for("answer", |event| event["text"] == "rain")["from"], bob_id);
-    let calls = bob.seen.iter().filter(|(event, _)| event["event"] == "called" && event["command"] == "weather");
+    assert_eq!(
+        ann.wait_for("answer", |event| event["text"] == "rain")["from"],
+        bob_id
+    );
+    let calls = bob
+        .seen
+        .iter()
+        .filter(|(event, _)| event["event"] == "called" && event["command"] == "weather");
     assert_eq!(calls.count(), 1);
     for (typed, message) in [
-        ("call all Tea", "`Tea`: a command's name is a lower-case letter"),
+        (
+            "call all Tea",
+            "`Tea`: a command's name is a lower-case letter",
+        ),
         ("call bot1no tea", "no member is named `bot1no`: see `who`"),
-        ("call any dance", "nobody else offers `dance`: `offers` shows what there is"),
-        ("unoffer dance", "this bot does not offer `dance`: see `offers`"),
-        ("invite", "`invite` is for communities that vote; here the members are a fixed list"),
+        (
+            "call any dance",
+            "nobody else offers `dance`: `offers` shows what there is",
+        ),
+        (
+            "unoffer dance",
+            "this bot does not offer `dance`: see `offers`",
+        ),
+        (
+            "invite",
+            "`invite` is for communities that vote; here the members are a fixed list",
+        ),
         ("answer 12 no", "no call named `12` waits for an answer"),
     ] {
         ann.say(typed);
         let told = ann.wait_for("error", |_| true);
-        assert!(told["message"].as_str().unwrap().starts_with(message), "{typed}: {told}");
+        assert!(
+            told["message"].as_str().unwrap().starts_with(message),
+            "{typed}: {told}"
+        );
     }
 }
 
@@ -372,14 +512,19 @@ fn bots_that_find_each_other_stay_together_whoever_dies_or_stands_still() {
     let ids = place.members(names);
     let start = |name, contact: Option<&String>| {
         let dial = contact.map_or(vec![], |contact| vec!["--dial", contact]);
-        place.start(name, &[&["--find", "--listen", "127.0.0.1:0"], &dial[..]].concat())
+        place.start(
+            name,
+            &[&["--find", "--listen", "127.0.0.1:0"], &dial[..]].concat(),
+        )
     };
     let mut bots = vec![start(names[0], None)];
     let first = format!("{}@{}", ids[0], bots[0].address());
     bots.extend(names[1..].iter().map(|name| start(name, Some(&first))));
     for (at, bot) in bots.iter_mut().enumerate() {
         for id in ids.iter().filter(|id| **id != ids[at]) {
-            bot.wait_for("head", |event| event["what"] == "appeared" && event["member"] == id.as_str());
+            bot.wait_for("head", |event| {
+                event["what"] == "appeared" && event["member"] == id.as_str()
+            });
         }
     }
     bots.remove(0).kill();
@@ -402,7 +547,12 @@ fn bots_that_find_each_other_stay_together_whoever_dies_or_stands_still() {
     talk(&mut bots, 1, "b3 is back");
     bots[0].say("peers");
     let peer = bots[0].wait_for("peer", |event| event["is"] != "a visitor");
-    assert!(["the parent", "a child", "in reserve"].map(Value::from).contains(&peer["is"]), "{peer}");
+    assert!(
+        ["the parent", "a child", "in reserve"]
+            .map(Value::from)
+            .contains(&peer["is"]),
+        "{peer}"
+    );
 }
 
 /// A hub and two leaves: everybody gets each post of the others exactly once, also across a kill.
@@ -427,14 +577,21 @@ fn three_bots(test: &str, tls: bool) {
     let (stream, second) = ann.post("from ann");
     assert_eq!((first, second), (1, 1));
     bob.post("from bob: ü \"\\ \u{7}");
-    for (bot, text) in
-        [(&mut hub, "from bob: ü \"\\ \u{7}"), (&mut ann, "from bob: ü \"\\ \u{7}"), (&mut bob, "from ann")]
-    {
+    for (bot, text) in [
+        (&mut hub, "from bob: ü \"\\ \u{7}"),
+        (&mut ann, "from bob: ü \"\\ \u{7}"),
+        (&mut bob, "from ann"),
+    ] {
         bot.wait_for("post", |post| post["text"] == text);
     }
     hub.say("links");
     let links = hub.wait_for("links", |_| true);
-    let peers: Vec<&Value> = links["links"].as_array().unwrap().iter().map(|link| &link["peer"]).collect();
+    let peers: Vec<&Value> = links["links"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|link| &link["peer"])
+        .collect();
     assert_eq!(peers, [&ann_id, &bob_id]);
 
     ann.kill();
@@ -443,7 +600,10 @@ fn three_bots(test: &str, tls: bool) {
     ann.link_up(&hub_id);
     hub.link_up(&ann_id);
     let (next_life, number) = ann.post("ann is back");
-    assert!(next_life > stream && number == 2, "a killed bot goes on where it was");
+    assert!(
+        next_life > stream && number == 2,
+        "a killed bot goes on where it was"
+    );
     hub.wait_for("post", |post| post["text"] == "ann is back");
     bob.wait_for("post", |post| post["text"] == "ann is back");
     hub.post("welcome back");
@@ -457,7 +617,13 @@ fn three_bots(test: &str, tls: bool) {
     assert_eq!(closed["reason"], "closed by the peer: going away");
     assert_eq!(ann.posts_until_end(), posts(&[(&hub_id, "welcome back")]));
     let kill = format!("kill -TERM {}", bob.child.id());
-    assert!(Command::new("sh").args(["-c", &kill]).status().unwrap().success());
+    assert!(
+        Command::new("sh")
+            .args(["-c", &kill])
+            .status()
+            .unwrap()
+            .success()
+    );
     let from_others = [
         (&hub_id, "from the hub"),
         (&ann_id, "from ann"),
@@ -470,13 +636,22 @@ fn three_bots(test: &str, tls: bool) {
     assert_eq!(closed["reason"], "closed by the peer: going away");
     let bobs = (&bob_id, "from bob: ü \"\\ \u{7}");
     // The terminal is closed; under `nohup` nobody cares.
-    let is_ignored = std::fs::read_to_string("/proc/self/status").unwrap_or_default().lines().any(|line| {
-        line.strip_prefix("SigIgn:").is_some_and(|mask| u64::from_str_radix(mask.trim(), 16).unwrap() & 1 != 0)
-    });
+    let is_ignored = std::fs::read_to_string("/proc/self/status")
+        .unwrap_or_default()
+        .lines()
+        .any(|line| {
+            line.strip_prefix("SigIgn:")
+                .is_some_and(|mask| u64::from_str_radix(mask.trim(), 16).unwrap() & 1 != 0)
+        });
     hub.signal(if is_ignored { "-TERM" } else { "-HUP" });
     assert_eq!(
         hub.posts_until_end(),
-        posts(&[(&ann_id, "from ann"), bobs, (&ann_id, "ann is back"), (&ann_id, "last words")])
+        posts(&[
+            (&ann_id, "from ann"),
+            bobs,
+            (&ann_id, "ann is back"),
+            (&ann_id, "last words")
+        ])
     );
 
     // An orderly stop keeps the counter too; and what nobody took is no success.
@@ -503,8 +678,13 @@ fn idle_connections_keep_no_member_out() {
     let mut hub = place.start("hub", &["--listen", "127.0.0.1:0"]);
     let address = hub.address();
     // More than the host lets wait for TLS; each stays open to the end.
-    let idle: Vec<_> = (0..300).map(|_| std::net::TcpStream::connect(&address).unwrap()).collect();
-    let mut ann = place.start("ann", &["--no-listen", "--dial", &format!("{hub_id}@{address}")]);
+    let idle: Vec<_> = (0..300)
+        .map(|_| std::net::TcpStream::connect(&address).unwrap())
+        .collect();
+    let mut ann = place.start(
+        "ann",
+        &["--no-listen", "--dial", &format!("{hub_id}@{address}")],
+    );
     ann.link_up(&hub_id);
     hub.link_up(&ann_id);
     drop(idle);
@@ -513,10 +693,14 @@ fn idle_connections_keep_no_member_out() {
 /// What a client of TLS says first.
 fn hello() -> Vec<u8> {
     let provider = std::sync::Arc::new(rustls::crypto::ring::default_provider());
-    let config =
-        rustls::ClientConfig::builder_with_provider(provider).with_protocol_versions(&[&rustls::version::TLS13]);
-    let config = config.unwrap().with_root_certificates(rustls::RootCertStore::empty()).with_no_client_auth();
-    let mut client = rustls::ClientConnection::new(config.into(), "interbot".try_into().unwrap()).unwrap();
+    let config = rustls::ClientConfig::builder_with_provider(provider)
+        .with_protocol_versions(&[&rustls::version::TLS13]);
+    let config = config
+        .unwrap()
+        .with_root_certificates(rustls::RootCertStore::empty())
+        .with_no_client_auth();
+    let mut client =
+        rustls::ClientConnection::new(config.into(), "interbot".try_into().unwrap()).unwrap();
     let mut hello = Vec::new();
     client.write_tls(&mut hello).unwrap();
     hello
@@ -543,12 +727,18 @@ fn strangers_hellos_are_answered_a_hundred_times_a_second_and_a_member_comes_in(
         while answered.load(Ordering::Relaxed) < 50 {
             std::thread::yield_now();
         }
-        let mut ann = place.start("ann", &["--no-listen", "--dial", &format!("{hub_id}@{address}")]);
+        let mut ann = place.start(
+            "ann",
+            &["--no-listen", "--dial", &format!("{hub_id}@{address}")],
+        );
         ann.link_up(&hub_id);
         is_over.store(true, Ordering::Relaxed);
     });
     let most = 2 + begin.elapsed().as_millis() / 10;
-    assert!(answered.load(Ordering::Relaxed) as u128 <= most, "{answered:?} of {most}");
+    assert!(
+        answered.load(Ordering::Relaxed) as u128 <= most,
+        "{answered:?} of {most}"
+    );
 }
 
 #[test]
@@ -563,9 +753,23 @@ fn of_strangers_a_bot_tells_ten_times_a_minute() {
         // Closed, with or without a reset.
         let _ = stranger.read_to_end(&mut Vec::new());
     }
-    let _ann = place.start("ann", &["--no-listen", "--plain", "--dial", &format!("{hub_id}@{address}")]);
+    let _ann = place.start(
+        "ann",
+        &[
+            "--no-listen",
+            "--plain",
+            "--dial",
+            &format!("{hub_id}@{address}"),
+        ],
+    );
     hub.link_up(&ann_id);
-    assert_eq!(hub.seen.iter().filter(|(event, _)| event["event"] == "closed").count(), 10);
+    assert_eq!(
+        hub.seen
+            .iter()
+            .filter(|(event, _)| event["event"] == "closed")
+            .count(),
+        10
+    );
 }
 
 /// Another name, or TLS at one end only: both ends are told apart, and what to do.
@@ -575,12 +779,30 @@ fn bots_that_were_started_differently_are_told_how() {
     let [tls_id, bare_id, _] = place.members(["tls", "bare", "ann"]);
     let mut tls = place.start("tls", &["--listen", "127.0.0.1:0"]);
     let mut bare = place.start("bare", &["--listen", "127.0.0.1:0", "--plain"]);
-    let (tls_at, bare_at) = (format!("{tls_id}@{}", tls.address()), format!("{bare_id}@{}", bare.address()));
+    let (tls_at, bare_at) = (
+        format!("{tls_id}@{}", tls.address()),
+        format!("{bare_id}@{}", bare.address()),
+    );
     for (at, community, plain, expected) in [
-        (&tls_at, "test", &["--plain"][..], "the bot there speaks TLS, and this one runs without"),
-        (&bare_at, "test", &[], "the bot there runs without TLS, and this one does not"),
+        (
+            &tls_at,
+            "test",
+            &["--plain"][..],
+            "the bot there speaks TLS, and this one runs without",
+        ),
+        (
+            &bare_at,
+            "test",
+            &[],
+            "the bot there runs without TLS, and this one does not",
+        ),
         (&tls_at, "toast", &[], "compare its name at both ends"),
-        (&bare_at, "toast", &["--plain"], "compare its name at both ends"),
+        (
+            &bare_at,
+            "toast",
+            &["--plain"],
+            "compare its name at both ends",
+        ),
     ] {
         let args = [
             "run",
@@ -594,11 +816,21 @@ fn bots_that_were_started_differently_are_told_how() {
             "--community",
             community,
         ];
-        let closed = place.spawn("ann", &[&args, plain].concat()).wait_for("closed", |_| true);
+        let closed = place
+            .spawn("ann", &[&args, plain].concat())
+            .wait_for("closed", |_| true);
         assert!(closed.to_string().contains(expected), "{closed}");
     }
-    let came = tls.wait_for("closed", |closed| closed["reason"] == "the peer's fault: not of this community");
-    assert!(came["says"].as_str().unwrap().starts_with("whoever came names another community"), "{came}");
+    let came = tls.wait_for("closed", |closed| {
+        closed["reason"] == "the peer's fault: not of this community"
+    });
+    assert!(
+        came["says"]
+            .as_str()
+            .unwrap()
+            .starts_with("whoever came names another community"),
+        "{came}"
+    );
 }
 
 #[test]
@@ -610,14 +842,34 @@ fn a_liar_leads_nobody_into_its_own_machine() {
     let trap = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     trap.set_nonblocking(true).unwrap();
     let find = |name, address: &str| {
-        place.start(name, &["--listen", "127.0.0.1:0", "--find", "--dial", &at, "--address", address])
+        place.start(
+            name,
+            &[
+                "--listen",
+                "127.0.0.1:0",
+                "--find",
+                "--dial",
+                &at,
+                "--address",
+                address,
+            ],
+        )
     };
     let _liar = find("liar", &trap.local_addr().unwrap().to_string());
     // Others reach it from afar, as far as its owner says.
     let mut ann = find("ann", "192.0.2.7:7000");
     let closed = ann.wait_for("closed", |closed| closed["peer"] == liar_id);
-    assert!(closed["says"].as_str().unwrap().ends_with("which leads nowhere from here"), "{closed}");
-    assert_eq!(trap.accept().unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
+    assert!(
+        closed["says"]
+            .as_str()
+            .unwrap()
+            .ends_with("which leads nowhere from here"),
+        "{closed}"
+    );
+    assert_eq!(
+        trap.accept().unwrap_err().kind(),
+        std::io::ErrorKind::WouldBlock
+    );
 }
 
 #[test]
@@ -625,21 +877,53 @@ fn as_many_lines_as_anybody_pastes_are_posted_in_their_order() {
     let place = Place::new("paste");
     let [hub_id, _] = place.members(["hub", "ann"]);
     let mut hub = place.start("hub", &["--listen", "127.0.0.1:0"]);
-    let mut ann = place.start("ann", &["--no-listen", "--dial", &format!("{hub_id}@{}", hub.address())]);
+    let mut ann = place.start(
+        "ann",
+        &[
+            "--no-listen",
+            "--dial",
+            &format!("{hub_id}@{}", hub.address()),
+        ],
+    );
     ann.link_up(&hub_id);
     let lines: Vec<String> = (0..1500).map(|number| format!("line {number}")).collect();
-    ann.say(&lines.iter().map(|line| format!("post {line}\n")).collect::<String>());
+    ann.say(
+        &lines
+            .iter()
+            .map(|line| format!("post {line}\n"))
+            .collect::<String>(),
+    );
     hub.wait_for("post", |post| post["text"] == "line 1499");
-    let posts = hub.seen.iter().filter(|(event, _)| event["event"] == "post");
-    assert!(posts.map(|(post, _)| post["text"].as_str().unwrap()).eq(&lines));
-    ann.say(&(0..1500).map(|number| format!("put own/{number} value\n")).collect::<String>());
+    let posts = hub
+        .seen
+        .iter()
+        .filter(|(event, _)| event["event"] == "post");
+    assert!(
+        posts
+            .map(|(post, _)| post["text"].as_str().unwrap())
+            .eq(&lines)
+    );
+    ann.say(
+        &(0..1500)
+            .map(|number| format!("put own/{number} value\n"))
+            .collect::<String>(),
+    );
     ann.wait_for("put", |put| put["place"] == "own/1499");
     assert!(!ann.has_said("error", |_| true));
     ann.say("put nowhere it goes");
-    assert_eq!(ann.wait_for("error", |_| true)["typed"], "put nowhere it goes");
+    assert_eq!(
+        ann.wait_for("error", |_| true)["typed"],
+        "put nowhere it goes"
+    );
     ann.stdin = None;
     let told = ann.wait_for("no_more_commands", |_| true);
-    assert!(told["says"].as_str().unwrap().contains("Ctrl-C or SIGTERM stops it"), "{told}");
+    assert!(
+        told["says"]
+            .as_str()
+            .unwrap()
+            .contains("Ctrl-C or SIGTERM stops it"),
+        "{told}"
+    );
 }
 
 #[test]
@@ -656,19 +940,42 @@ fn a_stranger_and_a_second_bot_with_one_key_are_refused() {
     assert_eq!(closed["peer"], hub_id.as_str());
     assert!(closed["retry_in_ms"].as_u64().unwrap() > 0);
     let closed = hub.wait_for("closed", |_| true);
-    assert_eq!((&closed["reason"], &closed["peer"]), (&"closed here: unknown member".into(), &stranger_id.into()));
+    assert_eq!(
+        (&closed["reason"], &closed["peer"]),
+        (&"closed here: unknown member".into(), &stranger_id.into())
+    );
 
     let leaf = ["--no-listen", "--dial", &dial];
     let mut ann = place.start("ann", &leaf);
     ann.link_up(&hub_id);
-    let again = ["run", "--community", "test", "--key", "ann.key", "--members", "members.txt"];
+    let again = [
+        "run",
+        "--community",
+        "test",
+        "--key",
+        "ann.key",
+        "--members",
+        "members.txt",
+    ];
     let (status, message) = place.refusal(&[&again[..], &leaf].concat());
     assert_eq!(status, Some(1), "{message}");
-    assert!(message.contains("ann.key.records is in use by another process"), "{message}");
-    let mut second = place.start("ann", &[&leaf[..], &["--records", "second.records"]].concat());
+    assert!(
+        message.contains("ann.key.records is in use by another process"),
+        "{message}"
+    );
+    let mut second = place.start(
+        "ann",
+        &[&leaf[..], &["--records", "second.records"]].concat(),
+    );
     let closed = second.wait_for("closed", |_| true);
     assert_eq!(closed["reason"], "closed by the peer: already connected");
-    assert!(closed["says"].as_str().unwrap().contains("a second bot runs with the same key"), "{closed}");
+    assert!(
+        closed["says"]
+            .as_str()
+            .unwrap()
+            .contains("a second bot runs with the same key"),
+        "{closed}"
+    );
     hub.post("to ann");
     ann.wait_for("post", |post| post["origin"] == hub_id.as_str());
     assert!(
@@ -686,22 +993,33 @@ fn a_bot_goes_on_without_stdin_and_tells_what_it_does_not_understand() {
     let dial = format!("{hub_id}@{}", hub.address());
     let mut ann = place.start("ann", &["--no-listen", "--dial", &dial]);
     hub.link_up(&ann_id);
-    for (command, message) in
-        [("\n\nfrob", "`frob` is no command; type `help`"), ("post ", "there is nothing to post: write `post TEXT`")]
-    {
+    for (command, message) in [
+        ("\n\nfrob", "`frob` is no command; type `help`"),
+        ("post ", "there is nothing to post: write `post TEXT`"),
+    ] {
         hub.say(command);
         assert_eq!(hub.wait_for("error", |_| true)["message"], message);
     }
     let long = "x".repeat(64 * 1024);
     hub.say(&format!("post {long}"));
     let refused = hub.wait_for("error", |_| true);
-    assert_eq!(refused["message"], "a post has at most 64512 bytes, this has 65536: split it");
-    ann.stdin.as_mut().unwrap().write_all(b"post \xff\x00\n").unwrap();
+    assert_eq!(
+        refused["message"],
+        "a post has at most 64512 bytes, this has 65536: split it"
+    );
+    ann.stdin
+        .as_mut()
+        .unwrap()
+        .write_all(b"post \xff\x00\n")
+        .unwrap();
     assert_eq!(hub.wait_for("post", |_| true)["hex"], "ff00");
 
     ann.say("stats");
     let stats = ann.wait_for("stats", |_| true);
-    assert_eq!((&stats["handshakes"], &stats["posts"], &stats["strangers"]), (&1.into(), &0.into(), &0.into()));
+    assert_eq!(
+        (&stats["handshakes"], &stats["posts"], &stats["strangers"]),
+        (&1.into(), &0.into(), &0.into())
+    );
 
     ann.stdin = None;
     for text in ["one", "two"] {
@@ -714,11 +1032,22 @@ fn a_bot_goes_on_without_stdin_and_tells_what_it_does_not_understand() {
 fn a_dial_that_fails_says_why_and_when_it_is_tried_again() {
     let place = Place::new("unreachable");
     let [nobody_id, _] = place.members(["nobody", "ann"]);
-    let mut ann = place.start("ann", &["--no-listen", "--dial", &format!("{nobody_id}@127.0.0.1:1")]);
+    let mut ann = place.start(
+        "ann",
+        &["--no-listen", "--dial", &format!("{nobody_id}@127.0.0.1:1")],
+    );
     let closed = ann.wait_for("closed", |closed| closed["peer"] == nobody_id);
     let reason = closed["reason"].as_str().expect("a text");
-    assert!(reason.starts_with("the address could not be reached: Connection refused"), "{reason}");
-    assert!(closed["retry_in_ms"].as_u64().is_some_and(|wait| wait <= 1_500), "{closed}");
+    assert!(
+        reason.starts_with("the address could not be reached: Connection refused"),
+        "{reason}"
+    );
+    assert!(
+        closed["retry_in_ms"]
+            .as_u64()
+            .is_some_and(|wait| wait <= 1_500),
+        "{closed}"
+    );
 }
 
 #[test]
@@ -726,11 +1055,20 @@ fn keys_are_made_once_and_for_their_owner_only() {
     let place = Place::new("keys");
     let id = place.keygen("ann");
     let file = place.path.join("ann.key");
-    let mode = |name| std::fs::metadata(place.path.join(name)).unwrap().permissions().mode() & 0o777;
+    let mode = |name| {
+        std::fs::metadata(place.path.join(name))
+            .unwrap()
+            .permissions()
+            .mode()
+            & 0o777
+    };
     assert_eq!(mode("ann.key"), 0o600);
     let text = std::fs::read_to_string(&file).unwrap();
     let lines: Vec<&str> = text.lines().collect();
-    assert!(lines[0].starts_with("# SECRET") && lines[0].contains("never copy it to a second bot"), "{text}");
+    assert!(
+        lines[0].starts_with("# SECRET") && lines[0].contains("never copy it to a second bot"),
+        "{text}"
+    );
     assert_eq!((lines.len(), lines[1].starts_with("botsecret1")), (2, true));
 
     let (status, message) = place.refusal(&["keygen", "ann.key"]);
@@ -744,23 +1082,44 @@ fn keys_are_made_once_and_for_their_owner_only() {
     std::fs::set_permissions(&file, PermissionsExt::from_mode(0o644)).unwrap();
     let output = place.run(&["id", "ann.key"]);
     assert_eq!(String::from_utf8(output.stdout).unwrap().trim(), id);
-    assert!(String::from_utf8(output.stderr).unwrap().contains("other users could open ann.key, mode 644"));
+    assert!(
+        String::from_utf8(output.stderr)
+            .unwrap()
+            .contains("other users could open ann.key, mode 644")
+    );
     assert_eq!(mode("ann.key"), 0o600);
 
     // As a full disk or a crash leaves it.
     for none in ["", "# SECRET\n"] {
         place.write("new.key", none);
         let (status, message) = place.refusal(&["id", "new.key"]);
-        assert!(status == Some(2) && message.contains("new.key holds no key: make one with `interbot keygen new.key`"));
+        assert!(
+            status == Some(2)
+                && message
+                    .contains("new.key holds no key: make one with `interbot keygen new.key`")
+        );
         let made = place.keygen("new");
-        assert_eq!(String::from_utf8(place.run(&["id", "new.key"]).stdout).unwrap().trim(), made);
+        assert_eq!(
+            String::from_utf8(place.run(&["id", "new.key"]).stdout)
+                .unwrap()
+                .trim(),
+            made
+        );
         assert_eq!(mode("new.key"), 0o600);
     }
     let script = "ulimit -f 0; trap '' XFSZ; \"$0\" keygen full.key";
-    let full =
-        Command::new("sh").current_dir(&place.path).args(["-c", script]).arg(bot().get_program()).output().unwrap();
+    let full = Command::new("sh")
+        .current_dir(&place.path)
+        .args(["-c", script])
+        .arg(bot().get_program())
+        .output()
+        .unwrap();
     let message = String::from_utf8(full.stderr).unwrap();
-    assert!(full.status.code() == Some(1) && message.contains("there is no key: make room and try again"), "{message}");
+    assert!(
+        full.status.code() == Some(1)
+            && message.contains("there is no key: make room and try again"),
+        "{message}"
+    );
     assert!(!place.path.join("full.key").exists());
 }
 
@@ -782,31 +1141,100 @@ fn records_are_for_their_owner_only_also_those_of_before() {
 fn a_bot_that_does_not_start_says_why_and_what_to_do() {
     let place = Place::new("refusals");
     let [ann_id, bob_id] = place.members(["ann", "bob"]);
-    place.write("cut.txt", &format!("# everybody\n{ann_id}\n{}\n", &bob_id[..50]));
+    place.write(
+        "cut.txt",
+        &format!("# everybody\n{ann_id}\n{}\n", &bob_id[..50]),
+    );
     place.write("empty.txt", "# nobody yet\n");
     place.write("only-ann.txt", &ann_id);
     place.write("none.key", "# SECRET\n");
     place.write("cut.key", "# SECRET\nbotsecret1qqqq\n");
     place.write("public.key", &format!("{ann_id}\n"));
-    let (bob, cut) = (format!("{bob_id}@127.0.0.1:1"), format!("{}@127.0.0.1:1", &bob_id[..50]));
-    let (no_port, itself) = (format!("{bob_id}@example.org"), format!("{ann_id}@127.0.0.1:1"));
+    let (bob, cut) = (
+        format!("{bob_id}@127.0.0.1:1"),
+        format!("{}@127.0.0.1:1", &bob_id[..50]),
+    );
+    let (no_port, itself) = (
+        format!("{bob_id}@example.org"),
+        format!("{ann_id}@127.0.0.1:1"),
+    );
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = taken.local_addr().unwrap().to_string();
 
     let listen = ["--listen", "127.0.0.1:0"];
     let dial = |peer| ["--no-listen", "--dial", peer];
     let wrong: [(i32, &str, &str, &[&str], &str); 15] = [
-        (2, "missing.key", "members.txt", &listen, "missing.key cannot be read"),
-        (2, "none.key", "members.txt", &listen, "none.key holds no key: make one with `interbot keygen none.key`"),
-        (2, "cut.key", "members.txt", &listen, "cut.key:2: a bot's secret key has 68 characters, this has 14: copy it"),
-        (2, "public.key", "members.txt", &listen, "public.key:1: a bot's secret key starts with `botsecret1`"),
-        (2, "ann.key", "missing.txt", &listen, "missing.txt cannot be read"),
-        (2, "ann.key", "empty.txt", &listen, "empty.txt names no bot: write one id a line"),
-        (2, "ann.key", "cut.txt", &listen, "cut.txt:3: a bot id has 62 characters, this has 50: copy it again, whole"),
+        (
+            2,
+            "missing.key",
+            "members.txt",
+            &listen,
+            "missing.key cannot be read",
+        ),
+        (
+            2,
+            "none.key",
+            "members.txt",
+            &listen,
+            "none.key holds no key: make one with `interbot keygen none.key`",
+        ),
+        (
+            2,
+            "cut.key",
+            "members.txt",
+            &listen,
+            "cut.key:2: a bot's secret key has 68 characters, this has 14: copy it",
+        ),
+        (
+            2,
+            "public.key",
+            "members.txt",
+            &listen,
+            "public.key:1: a bot's secret key starts with `botsecret1`",
+        ),
+        (
+            2,
+            "ann.key",
+            "missing.txt",
+            &listen,
+            "missing.txt cannot be read",
+        ),
+        (
+            2,
+            "ann.key",
+            "empty.txt",
+            &listen,
+            "empty.txt names no bot: write one id a line",
+        ),
+        (
+            2,
+            "ann.key",
+            "cut.txt",
+            &listen,
+            "cut.txt:3: a bot id has 62 characters, this has 50: copy it again, whole",
+        ),
         (2, "ann.key", "members.txt", &[], "--listen <ADDR>"),
-        (2, "ann.key", "members.txt", &["--no-listen"], "--dial <ID@ADDR>"),
-        (2, "ann.key", "members.txt", &dial(&cut), "a bot id has 62 characters, this has 50: copy it again, whole"),
-        (2, "ann.key", "members.txt", &dial(&bob_id), "there is no `@`"),
+        (
+            2,
+            "ann.key",
+            "members.txt",
+            &["--no-listen"],
+            "--dial <ID@ADDR>",
+        ),
+        (
+            2,
+            "ann.key",
+            "members.txt",
+            &dial(&cut),
+            "a bot id has 62 characters, this has 50: copy it again, whole",
+        ),
+        (
+            2,
+            "ann.key",
+            "members.txt",
+            &dial(&bob_id),
+            "there is no `@`",
+        ),
         (
             2,
             "ann.key",
@@ -814,12 +1242,42 @@ fn a_bot_that_does_not_start_says_why_and_what_to_do() {
             &dial(&no_port),
             "behind the `@`: `example.org` is no address that others can dial: write HOST:PORT, such as",
         ),
-        (2, "ann.key", "members.txt", &dial(&itself), "this is the bot's own id: dial another bot"),
-        (2, "ann.key", "only-ann.txt", &dial(&bob), "is to be dialled, but not in only-ann.txt: add it there first"),
-        (1, "ann.key", "members.txt", &["--listen", &taken], "name another address with --listen"),
+        (
+            2,
+            "ann.key",
+            "members.txt",
+            &dial(&itself),
+            "this is the bot's own id: dial another bot",
+        ),
+        (
+            2,
+            "ann.key",
+            "only-ann.txt",
+            &dial(&bob),
+            "is to be dialled, but not in only-ann.txt: add it there first",
+        ),
+        (
+            1,
+            "ann.key",
+            "members.txt",
+            &["--listen", &taken],
+            "name another address with --listen",
+        ),
     ];
     for (status, key, members, more, expected) in wrong {
-        let args = [&["run", "--community", "test", "--key", key, "--members", members], more].concat();
+        let args = [
+            &[
+                "run",
+                "--community",
+                "test",
+                "--key",
+                key,
+                "--members",
+                members,
+            ],
+            more,
+        ]
+        .concat();
         let (found, message) = place.refusal(&args);
         assert!(message.contains(expected), "{args:?}: {message}");
         assert_eq!(found, Some(status), "{message}");
@@ -832,11 +1290,28 @@ fn a_bot_that_does_not_start_says_why_and_what_to_do() {
     ann.kill();
     place.write("text.records", "no database");
     for (records, expected) in [
-        ("ann.key.records", format!("these records belong to {ann_id}, not to this bot")),
-        ("text.records", "text.records are damaged: it is no file with records".to_string()),
+        (
+            "ann.key.records",
+            format!("these records belong to {ann_id}, not to this bot"),
+        ),
+        (
+            "text.records",
+            "text.records are damaged: it is no file with records".to_string(),
+        ),
     ] {
-        let args =
-            [&["run", "--community", "test", "--key", "bob.key", "--members", "members.txt"], &listen[..]].concat();
+        let args = [
+            &[
+                "run",
+                "--community",
+                "test",
+                "--key",
+                "bob.key",
+                "--members",
+                "members.txt",
+            ],
+            &listen[..],
+        ]
+        .concat();
         let (status, message) = place.refusal(&[&args[..], &["--records", records]].concat());
         assert!(message.contains(&expected), "{message}");
         assert_eq!(status, Some(2), "{message}");
@@ -848,13 +1323,18 @@ const WEEK: &str = "7s";
 
 /// Founds a community, lets the others in, and waits until all of them vote. Who founded alone decides alone at first.
 fn village(place: &Place, names: &[&'static str], week: &str) -> Vec<Running> {
-    let mut bots = vec![place.settle(names[0], &["found", "--window", week, "--text", "a village"])];
+    let mut bots = vec![place.settle(
+        names[0],
+        &["found", "--window", week, "--text", "a village"],
+    )];
     for name in &names[1..] {
         let line = bots[0].invite();
         bots.push(place.settle(name, &["join", &line, "--words", &format!("I am {name}")]));
     }
     for bot in &mut bots {
-        bot.wait_for("height", |it| it["voters"] == names.len() && it["this_bot_votes"] == true);
+        bot.wait_for("height", |it| {
+            it["voters"] == names.len() && it["this_bot_votes"] == true
+        });
     }
     bots
 }
@@ -868,12 +1348,23 @@ fn agree<'a>(bots: impl IntoIterator<Item = &'a mut Running>, asks: &str, who: &
 }
 
 fn states(bot: &Running) -> Vec<&str> {
-    let joining = bot.seen.iter().map(|(event, _)| event).filter(|event| event["event"] == "joining");
-    joining.map(|event| event["state"].as_str().unwrap()).collect()
+    let joining = bot
+        .seen
+        .iter()
+        .map(|(event, _)| event)
+        .filter(|event| event["event"] == "joining");
+    joining
+        .map(|event| event["state"].as_str().unwrap())
+        .collect()
 }
 
 fn lines(value: &Value) -> Vec<&str> {
-    value.as_array().unwrap().iter().map(|line| line.as_str().unwrap()).collect()
+    value
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|line| line.as_str().unwrap())
+        .collect()
 }
 
 #[test]
@@ -884,23 +1375,53 @@ fn seven_bots_found_a_community_join_it_and_remove_one() {
     let short = |at: usize| &ids[at][..12];
     let mut bots = village(&place, &SEVEN, WEEK);
     let address = bots[0].address();
-    let community = bots[0].wait_for("community", |_| true)["community"].as_str().unwrap().to_string();
-    let heights = bots[0].seen.iter().map(|(event, _)| event).filter(|event| event["event"] == "height");
+    let community = bots[0].wait_for("community", |_| true)["community"]
+        .as_str()
+        .unwrap()
+        .to_string();
+    let heights = bots[0]
+        .seen
+        .iter()
+        .map(|(event, _)| event)
+        .filter(|event| event["event"] == "height");
     let count = |event: &Value, field: &str| event[field].as_array().unwrap().len();
-    let came: Vec<(usize, usize)> = heights.map(|it| (count(it, "admitted"), count(it, "votes_now"))).collect();
+    let came: Vec<(usize, usize)> = heights
+        .map(|it| (count(it, "admitted"), count(it, "votes_now")))
+        .collect();
     // Each was let in by the founder alone; of two voters, one that is gone would block the other, so two get their vote first.
-    assert_eq!(came, [&[(1, 0); 6][..], &[(0, 2), (0, 1), (0, 1), (0, 1), (0, 1)]].concat());
+    assert_eq!(
+        came,
+        [&[(1, 0); 6][..], &[(0, 2), (0, 1), (0, 1), (0, 1), (0, 1)]].concat()
+    );
     let before = came.len();
     for bot in &mut bots[1..] {
         let member = bot.wait_for("joining", |it| it["state"] == "member");
         // The first one cannot know that more will come.
-        let says = member["votes"].as_str().or(member["says"].as_str()).unwrap();
-        assert!(says.starts_with("in ") || says.ends_with("there is a third member"), "{member}");
+        let says = member["votes"]
+            .as_str()
+            .or(member["says"].as_str())
+            .unwrap();
+        assert!(
+            says.starts_with("in ") || says.ends_with("there is a third member"),
+            "{member}"
+        );
         let states = states(bot);
-        assert_eq!((states.first(), states.last()), (Some(&"dialling"), Some(&"member")), "{}", bot.name);
+        assert_eq!(
+            (states.first(), states.last()),
+            (Some(&"dialling"), Some(&"member")),
+            "{}",
+            bot.name
+        );
     }
-    let asked = bots[0].seen.iter().find(|(event, _)| event["event"] == "proposed" && event["who"] == ids[1]).unwrap();
-    assert_eq!((&asked.0["words"], &asked.0["vouched_by"]), (&"I am b2".into(), &ids[0].clone().into()));
+    let asked = bots[0]
+        .seen
+        .iter()
+        .find(|(event, _)| event["event"] == "proposed" && event["who"] == ids[1])
+        .unwrap();
+    assert_eq!(
+        (&asked.0["words"], &asked.0["vouched_by"]),
+        (&"I am b2".into(), &ids[0].clone().into())
+    );
 
     bots[1].say("post hello");
     for bot in [0, 2, 3, 4, 5, 6] {
@@ -909,33 +1430,79 @@ fn seven_bots_found_a_community_join_it_and_remove_one() {
 
     // Five yes would decide it at once. One owner does not answer: its bot abstains.
     bots[1].say(&format!("propose remove {} too loud", short(6)));
-    for (bot, answer) in [(0, "yes"), (1, "yes"), (2, "yes"), (3, "yes"), (4, "no"), (6, "")] {
+    for (bot, answer) in [
+        (0, "yes"),
+        (1, "yes"),
+        (2, "yes"),
+        (3, "yes"),
+        (4, "no"),
+        (6, ""),
+    ] {
         let asked = bots[bot].wait_for("proposed", |it| it["asks"] == "remove a member");
-        assert_eq!((&asked["who"], &asked["sponsors_words"]), (&ids[6].clone().into(), &"too loud".into()));
+        assert_eq!(
+            (&asked["who"], &asked["sponsors_words"]),
+            (&ids[6].clone().into(), &"too loud".into())
+        );
         assert_eq!(asked["if_passed"], "6 voters, 4 decide; now 7 and 5");
-        assert_eq!(asked["answer_with"].is_string(), bot != 6, "nobody answers about itself: {asked}");
+        assert_eq!(
+            asked["answer_with"].is_string(),
+            bot != 6,
+            "nobody answers about itself: {asked}"
+        );
         if bot != 6 {
-            bots[bot].say(&format!("vote {answer} {}", &asked["question"].as_str().unwrap()[..6]));
-            bots[bot].wait_for("voted", |it| it["question"] == asked["question"] && it["answer"] == answer);
+            bots[bot].say(&format!(
+                "vote {answer} {}",
+                &asked["question"].as_str().unwrap()[..6]
+            ));
+            bots[bot].wait_for("voted", |it| {
+                it["question"] == asked["question"] && it["answer"] == answer
+            });
         }
     }
-    let decided = bots[2].wait_for("decided", |it| it["who"] == ids[6] && it["asks"] == "remove a member");
-    assert_eq!((&decided["outcome"], &decided["votes"]), (&"passed".into(), &"4 yes, 1 no, 1 abstained".into()));
+    let decided = bots[2].wait_for("decided", |it| {
+        it["who"] == ids[6] && it["asks"] == "remove a member"
+    });
+    assert_eq!(
+        (&decided["outcome"], &decided["votes"]),
+        (&"passed".into(), &"4 yes, 1 no, 1 abstained".into())
+    );
     let height = bots[2].wait_for("height", |it| it["height"] == before + 1);
-    assert_eq!(height["departed"][0], serde_json::json!({ "id": ids[6], "cause": "removed by a vote" }));
-    assert_eq!((&height["voters"], &height["quorum"]), (&6.into(), &4.into()));
+    assert_eq!(
+        height["departed"][0],
+        serde_json::json!({ "id": ids[6], "cause": "removed by a vote" })
+    );
+    assert_eq!(
+        (&height["voters"], &height["quorum"]),
+        (&6.into(), &4.into())
+    );
     let removed = bots[6].wait_for("removed", |_| true);
     let says = removed["says"].as_str().unwrap();
-    let expected = format!("the members have removed this bot, as {} asked them to: it is no member since", short(1));
-    assert!(says.starts_with(&expected) && says.contains("ask a member to type `invite`"), "{says}");
+    let expected = format!(
+        "the members have removed this bot, as {} asked them to: it is no member since",
+        short(1)
+    );
+    assert!(
+        says.starts_with(&expected) && says.contains("ask a member to type `invite`"),
+        "{says}"
+    );
 
     let question = decided["question"].as_str().unwrap();
     bots[2].say(&format!("explain {question} proof.json"));
     let explained = bots[2].wait_for("explanation", |_| true);
     let says = lines(&explained["says"]);
-    assert!(says[0].starts_with(&format!("{} is no member any more since height {}", ids[6], before + 1)), "{says:?}");
+    assert!(
+        says[0].starts_with(&format!(
+            "{} is no member any more since height {}",
+            ids[6],
+            before + 1
+        )),
+        "{says:?}"
+    );
     let names = |label: &str| {
-        let line = says.iter().find_map(|line| line.strip_prefix(label)).unwrap();
+        let line = says
+            .iter()
+            .find_map(|line| line.strip_prefix(label))
+            .unwrap();
         let mut names: Vec<&str> = line.split(", ").collect();
         names.sort_unstable();
         names
@@ -950,15 +1517,37 @@ fn seven_bots_found_a_community_join_it_and_remove_one() {
 
     let verified = place.run(&["verify", "proof.json", "--community", &community]);
     assert!(verified.status.success(), "{verified:?}");
-    assert_eq!(String::from_utf8(verified.stdout).unwrap().lines().skip(1).collect::<Vec<_>>(), says);
+    assert_eq!(
+        String::from_utf8(verified.stdout)
+            .unwrap()
+            .lines()
+            .skip(1)
+            .collect::<Vec<_>>(),
+        says
+    );
     let (status, message) = place.refusal(&["verify", "proof.json", "--community", "c0ffee"]);
     assert_eq!(status, Some(2));
-    assert!(message.contains(&format!("proof.json proves nothing: it is of the community {community}")), "{message}");
+    assert!(
+        message.contains(&format!(
+            "proof.json proves nothing: it is of the community {community}"
+        )),
+        "{message}"
+    );
     let whole = std::fs::read_to_string(place.path.join("proof.json")).unwrap();
     place.write("cut.json", &whole[..whole.len() / 2]);
-    assert!(place.refusal(&["verify", "cut.json"]).1.contains("it was cut off or changed"));
+    assert!(
+        place
+            .refusal(&["verify", "cut.json"])
+            .1
+            .contains("it was cut off or changed")
+    );
     place.write("other.json", &whole.replace(&community, &"0".repeat(64)));
-    assert!(place.refusal(&["verify", "other.json"]).1.contains("and its decision is of"));
+    assert!(
+        place
+            .refusal(&["verify", "other.json"])
+            .1
+            .contains("and its decision is of")
+    );
 
     // An orderly stop loses nothing: neither the ledger nor whom the bot dials.
     let third = bots.remove(2);
@@ -970,8 +1559,17 @@ fn seven_bots_found_a_community_join_it_and_remove_one() {
     assert_eq!(third.wait_for("members", |_| true)["members"], 6);
     third.say(&format!("dial {}@{address}\nexplain {question}", ids[6]));
     let refused = third.wait_for("error", |_| true);
-    assert!(refused["message"].as_str().unwrap().contains("is not among the members"), "{refused}");
-    assert_eq!(lines(&third.wait_for("explanation", |_| true)["says"]), says);
+    assert!(
+        refused["message"]
+            .as_str()
+            .unwrap()
+            .contains("is not among the members"),
+        "{refused}"
+    );
+    assert_eq!(
+        lines(&third.wait_for("explanation", |_| true)["says"]),
+        says
+    );
 }
 
 /// The lines of JSON that `examples/README.md` shows: each one's event, and the names of its fields.
@@ -979,8 +1577,13 @@ fn shown_in_the_examples() -> Vec<(String, Vec<String>)> {
     let text = std::fs::read_to_string(Path::new(crate::ROOT).join("examples/README.md")).unwrap();
     let line = |rest: &str| {
         let (event, fields) = rest.split_once("}\n").unwrap().0.split_once('"').unwrap();
-        let names = fields.split("\":").filter_map(|before| Some(before.rsplit_once('"')?.1.to_owned()));
-        (event.to_owned(), names.take(fields.matches("\":").count()).collect())
+        let names = fields
+            .split("\":")
+            .filter_map(|before| Some(before.rsplit_once('"')?.1.to_owned()));
+        (
+            event.to_owned(),
+            names.take(fields.matches("\":").count()).collect(),
+        )
     };
     text.split("{\"event\":\"").skip(1).map(line).collect()
 }
@@ -999,7 +1602,10 @@ fn the_examples_show_what_bots_print() {
         std::thread::sleep(Duration::from_millis(500));
     }
     bots[0].wait_for("call_over", |_| true);
-    bots[0].say(&format!("get all/rules\ndata\npropose remove {} too loud", ids[2]));
+    bots[0].say(&format!(
+        "get all/rules\ndata\npropose remove {} too loud",
+        ids[2]
+    ));
     agree(&mut bots[..2], "remove a member", &ids[2]);
     bots[0].wait_for("decided", |it| it["asks"] == "remove a member");
     bots[0].wait_for("closed", |it| it["peer"] == ids[2]);
@@ -1007,7 +1613,10 @@ fn the_examples_show_what_bots_print() {
     assert!(shown.len() > 15, "{shown:?}");
     for (event, names) in shown {
         let has_all = |line: &Value| names.iter().all(|name| line.get(name).is_some());
-        assert!(!names.is_empty() && bots.iter_mut().any(|bot| bot.has_said(&event, has_all)), "{event}: {names:?}");
+        assert!(
+            !names.is_empty() && bots.iter_mut().any(|bot| bot.has_said(&event, has_all)),
+            "{event}: {names:?}"
+        );
     }
 
     // Whoever founds again goes on.
@@ -1017,14 +1626,33 @@ fn the_examples_show_what_bots_print() {
     assert_eq!(again.wait_for("community", |_| true)["community"], before);
     again.quit();
     // Other options change nothing, and it says so. It cannot listen there, and ends.
-    let (_, said) = place.refusal(&["found", "--key", "ann.key", "--listen", "192.0.2.7:1", "--preset", "seed"]);
-    assert!(said.starts_with("warning: this bot goes on in its community"), "{said}");
+    let (_, said) = place.refusal(&[
+        "found",
+        "--key",
+        "ann.key",
+        "--listen",
+        "192.0.2.7:1",
+        "--preset",
+        "seed",
+    ]);
+    assert!(
+        said.starts_with("warning: this bot goes on in its community"),
+        "{said}"
+    );
     place.keygen("eve");
     let mut eve = place.settle("eve", &["found", "--preset", "seed"]);
     eve.wait_for("community", |_| true);
     eve.quit();
     for (preset, is_warned) in [("seed", false), ("village", true)] {
-        let (_, said) = place.refusal(&["found", "--key", "eve.key", "--listen", "192.0.2.7:1", "--preset", preset]);
+        let (_, said) = place.refusal(&[
+            "found",
+            "--key",
+            "eve.key",
+            "--listen",
+            "192.0.2.7:1",
+            "--preset",
+            preset,
+        ]);
         assert_eq!(said.starts_with("warning: "), is_warned, "{said}");
     }
 }
@@ -1038,12 +1666,16 @@ fn a_member_killed_in_the_middle_of_a_vote_keeps_its_word() {
     let [mut hub, mut ann, mut bob] = <[Running; 3]>::try_from(bots).ok().unwrap();
 
     hub.say("propose amend least=2");
-    let first = hub.wait_for("proposed", |it| it["changes"][0] == "least 4 -> 2")["question"].clone();
+    let first =
+        hub.wait_for("proposed", |it| it["changes"][0] == "least 4 -> 2")["question"].clone();
     hub.say("propose amend least=3 silence=leaves three will do");
     assert_eq!(hub.wait_for("withdrawn", |_| true)["question"], first);
     let asked = ann.wait_for("proposed", |it| it["sponsors_words"] == "three will do");
     assert_eq!(asked["asks"], "live by other rules");
-    assert_eq!(lines(&asked["changes"]), ["silence sleeps -> leaves", "least 4 -> 3"]);
+    assert_eq!(
+        lines(&asked["changes"]),
+        ["silence sleeps -> leaves", "least 4 -> 3"]
+    );
     let question = asked["question"].as_str().unwrap();
     ann.say(&format!("vote no {question}"));
     ann.wait_for("voted", |it| it["question"] == question);
@@ -1055,13 +1687,17 @@ fn a_member_killed_in_the_middle_of_a_vote_keeps_its_word() {
     ann.link_up(&hub_id);
     let is_heard = |bot: &mut Running| {
         bot.say("proposals");
-        bot.wait_for("proposal", |it| it["question"] == question)["votes"] == "1 yes, 1 no, 0 abstained"
+        bot.wait_for("proposal", |it| it["question"] == question)["votes"]
+            == "1 yes, 1 no, 0 abstained"
     };
     // Whoever proposes the height lists what it heard. Each look waits for the bot's answer.
     while !is_heard(&mut hub) || !is_heard(&mut bob) {}
     bob.say(&format!("vote yes {question}"));
     let decided = ann.wait_for("decided", |it| it["question"] == question);
-    assert_eq!((&decided["outcome"], &decided["votes"]), (&"passed".into(), &"2 yes, 1 no, 0 abstained".into()));
+    assert_eq!(
+        (&decided["outcome"], &decided["votes"]),
+        (&"passed".into(), &"2 yes, 1 no, 0 abstained".into())
+    );
     ann.say("rules\nexplain");
     assert_eq!(ann.wait_for("rules", |_| true)["silence"], "leaves");
     assert_eq!(ann.wait_for("decisions", |_| true)["decided"], 3);
@@ -1069,42 +1705,98 @@ fn a_member_killed_in_the_middle_of_a_vote_keeps_its_word() {
     // A line lets one in; whoever comes with it later needs the owner.
     let used = hub.invite();
     place.keygen("cleo");
-    place.settle("cleo", &["join", &used]).wait_for("joining", |it| it["state"] == "asked");
+    place
+        .settle("cleo", &["join", &used])
+        .wait_for("joining", |it| it["state"] == "asked");
     let late_id = place.keygen("late");
     let mut late = place.settle("late", &["join", &used, "--words", "am I late?"]);
     let told = late.wait_for("joining", |it| it["state"] == "waits for sponsor");
-    assert!(told["says"].as_str().unwrap().starts_with("the invitation is used, over or not the inviter's"), "{told}");
-    assert_eq!(hub.wait_for("applied", |it| it["who"] == late_id.as_str())["words"], "am I late?");
+    assert!(
+        told["says"]
+            .as_str()
+            .unwrap()
+            .starts_with("the invitation is used, over or not the inviter's"),
+        "{told}"
+    );
+    assert_eq!(
+        hub.wait_for("applied", |it| it["who"] == late_id.as_str())["words"],
+        "am I late?"
+    );
     hub.say("applicants");
     assert_eq!(hub.wait_for("applicants", |_| true)["waiting"], 1);
     hub.say(&format!("dismiss {}", &late_id[4..10]));
     late.wait_for("joining", |it| it["state"] == "declined");
     for (command, message) in [
         ("vote maybe 12", "write `vote yes|no|abstain QUESTION`"),
-        ("vote yes zz", "no question's name begins with `zz`: see `proposals` and `explain`"),
-        ("withdraw 12", "a bot has one question open: write `withdraw` alone"),
-        ("propose remove bot1no", "no member or applicant is named `bot1no`: see `members` and `applicants`"),
-        ("propose amend colour=red", "there is no rule `colour`; there are: window, faults, silence, least"),
-        ("propose amend least=many", "least cannot be `many`: write a number of voters"),
-        ("propose amend least=0", "the least number of voters is 0, and must be at least 1"),
-        ("propose admit x", "a newcomer applies by itself: `invite` it, or `sponsor` one of the `applicants`"),
-        ("invite nowhere", "`nowhere` is no address that others can dial: write HOST:PORT, such as example.org:7700"),
-        ("invite 0.0.0.0:7000", "0.0.0.0 means every address of a machine, and leads nobody there: name the one"),
-        ("invite for ever", "`ever` is no span: write a number and d, h, m or s, such as 7d or 10m"),
-        ("frob", "`frob` is no command; there are: post, links, dial, invite, "),
+        (
+            "vote yes zz",
+            "no question's name begins with `zz`: see `proposals` and `explain`",
+        ),
+        (
+            "withdraw 12",
+            "a bot has one question open: write `withdraw` alone",
+        ),
+        (
+            "propose remove bot1no",
+            "no member or applicant is named `bot1no`: see `members` and `applicants`",
+        ),
+        (
+            "propose amend colour=red",
+            "there is no rule `colour`; there are: window, faults, silence, least",
+        ),
+        (
+            "propose amend least=many",
+            "least cannot be `many`: write a number of voters",
+        ),
+        (
+            "propose amend least=0",
+            "the least number of voters is 0, and must be at least 1",
+        ),
+        (
+            "propose admit x",
+            "a newcomer applies by itself: `invite` it, or `sponsor` one of the `applicants`",
+        ),
+        (
+            "invite nowhere",
+            "`nowhere` is no address that others can dial: write HOST:PORT, such as example.org:7700",
+        ),
+        (
+            "invite 0.0.0.0:7000",
+            "0.0.0.0 means every address of a machine, and leads nobody there: name the one",
+        ),
+        (
+            "invite for ever",
+            "`ever` is no span: write a number and d, h, m or s, such as 7d or 10m",
+        ),
+        (
+            "frob",
+            "`frob` is no command; there are: post, links, dial, invite, ",
+        ),
     ] {
         hub.say(command);
         let told = hub.wait_for("error", |_| true);
-        assert!(told["message"].as_str().unwrap().starts_with(message), "{command}: {told}");
+        assert!(
+            told["message"].as_str().unwrap().starts_with(message),
+            "{command}: {told}"
+        );
     }
     hub.say("health\nwhat-if leave");
     assert_eq!(hub.wait_for("health", |_| true)["there"], 3);
-    assert_eq!(hub.wait_for("what_if", |_| true)["if_passed"], "2 voters, 2 decide; now 3 and 2");
+    assert_eq!(
+        hub.wait_for("what_if", |_| true)["if_passed"],
+        "2 voters, 2 decide; now 3 and 2"
+    );
 
     // Nobody is asked whether somebody may go.
     ann.say("leave");
     let left = ann.wait_for("removed", |_| true);
-    assert!(left["says"].as_str().unwrap().starts_with("this bot has left the community: it is no member"), "{left}");
+    assert!(
+        left["says"]
+            .as_str()
+            .unwrap()
+            .starts_with("this bot has left the community: it is no member"),
+        "{left}"
+    );
     let height = hub.wait_for("height", |it| it["departed"][0]["id"] == ann_id);
     assert_eq!(height["departed"][0]["cause"], "left");
 }
@@ -1115,53 +1807,124 @@ fn a_bot_whose_community_cannot_be_says_why_and_what_to_do() {
     let [ann_id, bob_id] = place.members(["ann", "bob"]);
     let mut ann = place.settle("ann", &["found", "--records", "one.records"]);
     ann.say("invite 192.0.2.7:7000 for 1h");
-    let line = ann.wait_for("invitation", |_| true)["line"].as_str().unwrap().to_string();
+    let line = ann.wait_for("invitation", |_| true)["line"]
+        .as_str()
+        .unwrap()
+        .to_string();
     ann.quit();
-    place.settle("ann", &["found", "--records", "two.records"]).invite();
+    place
+        .settle("ann", &["found", "--records", "two.records"])
+        .invite();
     let stale = {
         use interbot::protocol::ledger::{HeaderId, Height, Place};
-        let (token, end) = (interbot::protocol::join::Token::from_bytes([7; 16]), interbot::UnixMillis(60_000));
-        let (community, ann) = (interbot::CommunityId::from_name("test"), ann_id.parse().unwrap());
-        let newest = Place { height: Height(0), header: HeaderId(*community.as_bytes()) };
-        interbot::Invitation::new(community, ann, &["192.0.2.7:7000"], token, end, newest).unwrap().to_string()
+        let (token, end) = (
+            interbot::protocol::join::Token::from_bytes([7; 16]),
+            interbot::UnixMillis(60_000),
+        );
+        let (community, ann) = (
+            interbot::CommunityId::from_name("test"),
+            ann_id.parse().unwrap(),
+        );
+        let newest = Place {
+            height: Height(0),
+            header: HeaderId(*community.as_bytes()),
+        };
+        interbot::Invitation::new(community, ann, &["192.0.2.7:7000"], token, end, newest)
+            .unwrap()
+            .to_string()
     };
 
-    std::fs::copy(place.path.join("one.records"), place.path.join("damaged.records")).unwrap();
+    std::fs::copy(
+        place.path.join("one.records"),
+        place.path.join("damaged.records"),
+    )
+    .unwrap();
     let mut damaged = RecordFile::open(&place.path.join("damaged.records")).unwrap();
-    damaged.put(&[interbot::Record { key: "ledger/genesis".into(), value: "?".into() }]).unwrap();
+    damaged
+        .put(&[interbot::Record {
+            key: "ledger/genesis".into(),
+            value: "?".into(),
+        }])
+        .unwrap();
     drop(damaged);
 
-    let (ann, bob) = (["--key", "ann.key", "--listen", "127.0.0.1:0"], ["--key", "bob.key", "--listen", "127.0.0.1:0"]);
+    let (ann, bob) = (
+        ["--key", "ann.key", "--listen", "127.0.0.1:0"],
+        ["--key", "bob.key", "--listen", "127.0.0.1:0"],
+    );
     let (one, two) = (["--records", "one.records"], ["--records", "two.records"]);
     let list = ["--members", "members.txt", "--community", "test"];
     let long = "a".repeat(2049);
     type Refused<'a> = (&'a [&'a str], &'a [&'a [&'a str]], &'a str);
     let refused: [Refused<'_>; 13] = [
-        (&["found", "--text", &long], &[&ann], "the text has 2049 bytes: write at most 2048, in UTF-8"),
+        (
+            &["found", "--text", &long],
+            &[&ann],
+            "the text has 2049 bytes: write at most 2048, in UTF-8",
+        ),
         (
             &["join", &line, "--words", &long],
             &[&bob],
             "--words: 2049 bytes, of which the members read 2048: shorten it",
         ),
         (&["join", &stale], &[&ann], "the invitation expired"),
-        (&["join", &line], &[&ann, &["--records", "three.records"]], "the invitation is this bot's own: give it to"),
-        (&["join", &line[..120]], &[&ann], "the invitation was cut off"),
-        (&["join", &line], &[&ann, &two], "two.records: these records are of another community"),
+        (
+            &["join", &line],
+            &[&ann, &["--records", "three.records"]],
+            "the invitation is this bot's own: give it to",
+        ),
+        (
+            &["join", &line[..120]],
+            &[&ann],
+            "the invitation was cut off",
+        ),
+        (
+            &["join", &line],
+            &[&ann, &two],
+            "two.records: these records are of another community",
+        ),
         (
             &["run"],
             &[&list, &ann, &one],
             "one.records holds a community that votes on its members: go on in it with `interbot run",
         ),
-        (&["run"], &[&ann], "ann.key.records holds no community: found one with `interbot found`, join one with"),
-        (&["run"], &[&bob, &one], &format!("these records belong to {ann_id}, not to this bot")),
-        (&["run"], &[&ann, &["--records", "damaged.records"]], "the record `ledger/genesis` is damaged: start without"),
-        (&["found", "--window", "10ms"], &[&ann], "`10ms` is no span: write a number and d, h, m or s"),
-        (&["found", "--window", "0s"], &[&ann], "the vote window in ms is 0, and must be 1,000 to 31,622,400,000"),
-        (&["run"], &[&ann, &one, &["--dial", &format!("{ann_id}@127.0.0.1:1")]], "this is the bot's own id"),
+        (
+            &["run"],
+            &[&ann],
+            "ann.key.records holds no community: found one with `interbot found`, join one with",
+        ),
+        (
+            &["run"],
+            &[&bob, &one],
+            &format!("these records belong to {ann_id}, not to this bot"),
+        ),
+        (
+            &["run"],
+            &[&ann, &["--records", "damaged.records"]],
+            "the record `ledger/genesis` is damaged: start without",
+        ),
+        (
+            &["found", "--window", "10ms"],
+            &[&ann],
+            "`10ms` is no span: write a number and d, h, m or s",
+        ),
+        (
+            &["found", "--window", "0s"],
+            &[&ann],
+            "the vote window in ms is 0, and must be 1,000 to 31,622,400,000",
+        ),
+        (
+            &["run"],
+            &[&ann, &one, &["--dial", &format!("{ann_id}@127.0.0.1:1")]],
+            "this is the bot's own id",
+        ),
     ];
     for (command, args, expected) in refused {
         let (status, message) = place.refusal(&[command, &args.concat()].concat());
-        assert!(message.contains(expected), "{command:?} {args:?}: {message}");
+        assert!(
+            message.contains(expected),
+            "{command:?} {args:?}: {message}"
+        );
         assert_eq!(status, Some(2), "{message}");
     }
     assert_ne!(ann_id, bob_id);
@@ -1170,40 +1933,73 @@ fn a_bot_whose_community_cannot_be_says_why_and_what_to_do() {
 #[test]
 fn a_start_that_came_to_nothing_is_begun_again() {
     let place = Place::new("begun");
-    ["ann", "bob"].iter().for_each(|name| drop(place.keygen(name)));
+    ["ann", "bob"]
+        .iter()
+        .for_each(|name| drop(place.keygen(name)));
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = taken.local_addr().unwrap().to_string();
     // As a crash leaves it that comes while the file is made.
     place.write("ann.key.records.new", "interbot");
     let (status, message) = place.refusal(&["found", "--key", "ann.key", "--listen", &taken]);
-    assert!(status == Some(1) && message.contains("name another address with --listen"), "{message}");
+    assert!(
+        status == Some(1) && message.contains("name another address with --listen"),
+        "{message}"
+    );
     let (status, message) = place.refusal(&["run", "--key", "ann.key", "--no-listen"]);
-    assert!(status == Some(2) && message.contains("ann.key.records holds no community: found one"), "{message}");
+    assert!(
+        status == Some(2) && message.contains("ann.key.records holds no community: found one"),
+        "{message}"
+    );
     let mut ann = place.settle("ann", &["found"]);
     let line = ann.invite();
     let (status, message) = place.refusal(&["join", &line, "--key", "bob.key", "--listen", &taken]);
-    assert!(status == Some(1) && message.contains("name another address with --listen"), "{message}");
+    assert!(
+        status == Some(1) && message.contains("name another address with --listen"),
+        "{message}"
+    );
     // Not on the command line, which every user of the machine can read.
     place.write("line.txt", &format!("{line}\n"));
-    place.settle("bob", &["join", "@line.txt"]).wait_for("joining", |it| it["state"] == "member");
+    place
+        .settle("bob", &["join", "@line.txt"])
+        .wait_for("joining", |it| it["state"] == "member");
 }
 
 #[test]
 fn a_bot_with_a_damaged_file_says_so_and_comes_back_by_an_invitation() {
     let place = Place::new("damaged");
     let ids = ["ann", "bob", "cleo"].map(|name| place.keygen(name));
-    let [mut ann, bob, _cleo] = <[Running; 3]>::try_from(village(&place, &["ann", "bob", "cleo"], WEEK)).ok().unwrap();
+    let [mut ann, bob, _cleo] =
+        <[Running; 3]>::try_from(village(&place, &["ann", "bob", "cleo"], WEEK))
+            .ok()
+            .unwrap();
     bob.kill();
-    let (whole, name) = (std::fs::read(place.path.join("bob.key.records")).unwrap(), b"ledger/self");
+    let (whole, name) = (
+        std::fs::read(place.path.join("bob.key.records")).unwrap(),
+        b"ledger/self",
+    );
     let mut altered = whole.clone();
     // In every page that has it, the newest one among them.
-    (0..whole.len()).filter(|at| whole[*at..].starts_with(name)).for_each(|at| altered[at] ^= 1);
+    (0..whole.len())
+        .filter(|at| whole[*at..].starts_with(name))
+        .for_each(|at| altered[at] ^= 1);
     for odd in [&altered[..], &whole[..whole.len() / 2], &whole[..100], &[]] {
         std::fs::write(place.path.join("odd.records"), odd).unwrap();
-        let (status, message) = place.refusal(&["run", "--key", "bob.key", "--no-listen", "--records", "odd.records"]);
-        assert!(status == Some(2) && message.contains("the records odd.records are damaged"), "{message}");
+        let (status, message) = place.refusal(&[
+            "run",
+            "--key",
+            "bob.key",
+            "--no-listen",
+            "--records",
+            "odd.records",
+        ]);
         assert!(
-            message.contains("have a member `invite` this bot, and `interbot join LINE` with the same key"),
+            status == Some(2) && message.contains("the records odd.records are damaged"),
+            "{message}"
+        );
+        assert!(
+            message.contains(
+                "have a member `invite` this bot, and `interbot join LINE` with the same key"
+            ),
             "{message}"
         );
     }
@@ -1213,7 +2009,9 @@ fn a_bot_with_a_damaged_file_says_so_and_comes_back_by_an_invitation() {
     bob.wait_for("joining", |it| it["state"] == "member");
     // It signs again once a height has listed that it is here; nobody is asked about it.
     bob.wait_for("found", |_| true);
-    assert!(!ann.has_said("decided", |it| it["who"] == ids[1] && it["height"] != 1 && it["height"] != 2));
+    assert!(!ann.has_said("decided", |it| it["who"] == ids[1]
+        && it["height"] != 1
+        && it["height"] != 2));
     assert!(!ann.has_said("height", |it| it["fell_asleep"] != serde_json::json!([])));
 }
 
@@ -1231,9 +2029,14 @@ fn whose_key_is_lost_comes_in_with_a_new_one_and_the_others_remove_the_old_one()
     bots[0].say(&format!("propose remove {} he lost his key", &bob_id[..12]));
     agree(&mut bots[1..], "remove a member", &bob_id);
     let height = new.wait_for("height", |it| it["departed"][0]["id"] == bob_id);
-    assert_eq!((&height["voters"], &height["this_bot_votes"]), (&2.into(), &false.into()));
+    assert_eq!(
+        (&height["voters"], &height["this_bot_votes"]),
+        (&2.into(), &false.into())
+    );
     bots[0].say("members");
-    let standing = |bot: &mut Running, id: &str| bot.wait_for("member", |it| it["who"] == id)["standing"].clone();
+    let standing = |bot: &mut Running, id: &str| {
+        bot.wait_for("member", |it| it["who"] == id)["standing"].clone()
+    };
     assert_eq!(standing(&mut bots[0], &new_id), "new");
     assert!(!bots[0].has_said("member", |it| it["who"] == bob_id));
 }

@@ -7,21 +7,27 @@ use proptest::prelude::*;
 
 /// The reference: canonical key, then the strict check of ed25519-dalek.
 fn strict(key: &[u8; 32], message: &[u8], signature: &[u8; 64]) -> bool {
-    let canonical = !(key[31] & 0x7f == 0x7f && key[1..31].iter().all(|b| *b == 0xff) && key[0] >= 0xed);
+    let canonical =
+        !(key[31] & 0x7f == 0x7f && key[1..31].iter().all(|b| *b == 0xff) && key[0] >= 0xed);
     canonical
-        && VerifyingKey::from_bytes(key)
-            .is_ok_and(|k| !k.is_weak() && k.verify_strict(message, &Signature::from_bytes(signature)).is_ok())
+        && VerifyingKey::from_bytes(key).is_ok_and(|k| {
+            !k.is_weak()
+                && k.verify_strict(message, &Signature::from_bytes(signature))
+                    .is_ok()
+        })
 }
 
 /// Encodings of the points of small order, canonical and not.
 fn odd_points() -> Vec<[u8; 32]> {
     let order_8 = [
-        0x26, 0xe8, 0x95, 0x8f, 0xc2, 0xb2, 0x27, 0xb0, 0x45, 0xc3, 0xf4, 0x89, 0xf2, 0xef, 0x98, 0xf0, 0xd5, 0xdf,
-        0xac, 0x05, 0xd3, 0xc6, 0x33, 0x39, 0xb1, 0x38, 0x02, 0x88, 0x6d, 0x53, 0xfc, 0x05,
+        0x26, 0xe8, 0x95, 0x8f, 0xc2, 0xb2, 0x27, 0xb0, 0x45, 0xc3, 0xf4, 0x89, 0xf2, 0xef, 0x98,
+        0xf0, 0xd5, 0xdf, 0xac, 0x05, 0xd3, 0xc6, 0x33, 0x39, 0xb1, 0x38, 0x02, 0x88, 0x6d, 0x53,
+        0xfc, 0x05,
     ];
     let other_8 = [
-        0xc7, 0x17, 0x6a, 0x70, 0x3d, 0x4d, 0xd8, 0x4f, 0xba, 0x3c, 0x0b, 0x76, 0x0d, 0x10, 0x67, 0x0f, 0x2a, 0x20,
-        0x53, 0xfa, 0x2c, 0x39, 0xcc, 0xc6, 0x4e, 0xc7, 0xfd, 0x77, 0x92, 0xac, 0x03, 0x7a,
+        0xc7, 0x17, 0x6a, 0x70, 0x3d, 0x4d, 0xd8, 0x4f, 0xba, 0x3c, 0x0b, 0x76, 0x0d, 0x10, 0x67,
+        0x0f, 0x2a, 0x20, 0x53, 0xfa, 0x2c, 0x39, 0xcc, 0xc6, 0x4e, 0xc7, 0xfd, 0x77, 0x92, 0xac,
+        0x03, 0x7a,
     ];
     let near_p = |low: u8| {
         let mut y = [0xff; 32];
@@ -33,7 +39,16 @@ fn odd_points() -> Vec<[u8; 32]> {
         y[0] = low;
         y
     };
-    let mut all = vec![order_8, other_8, small(0), small(1), near_p(0xec), near_p(0xed), near_p(0xee), near_p(0xff)];
+    let mut all = vec![
+        order_8,
+        other_8,
+        small(0),
+        small(1),
+        near_p(0xec),
+        near_p(0xed),
+        near_p(0xee),
+        near_p(0xff),
+    ];
     for at in 0..all.len() {
         let mut signed = all[at];
         signed[31] |= 0x80;
@@ -54,7 +69,10 @@ fn weak_keys_and_weak_commitments_are_refused() {
             forged[..32].copy_from_slice(&point);
             forged[32..].copy_from_slice(&s);
             for key in odd_points().into_iter().chain([good]) {
-                assert!(!Pure.verify(&key, b"message", &forged), "{key:x?} {point:x?}");
+                assert!(
+                    !Pure.verify(&key, b"message", &forged),
+                    "{key:x?} {point:x?}"
+                );
                 assert!(!strict(&key, b"message", &forged));
             }
         }
@@ -69,8 +87,8 @@ fn a_scalar_above_the_order_is_refused() {
     let signature = Pure.signer(&[1; 32]).sign(b"message");
     // s + ℓ is the same number modulo the order, and a second encoding.
     let order = [
-        0xed, 0xd3, 0xf5, 0x5c, 0x1a, 0x63, 0x12, 0x58, 0xd6, 0x9c, 0xf7, 0xa2, 0xde, 0xf9, 0xde, 0x14, 0, 0, 0, 0, 0,
-        0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0x10,
+        0xed, 0xd3, 0xf5, 0x5c, 0x1a, 0x63, 0x12, 0x58, 0xd6, 0x9c, 0xf7, 0xa2, 0xde, 0xf9, 0xde,
+        0x14, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0x10,
     ];
     let (mut again, mut carry) = (signature, 0u16);
     for at in 0..32 {
@@ -87,7 +105,10 @@ fn low_order_points_agree_with_nobody() {
     points.retain(|point| x25519_dalek::x25519([9; 32], *point) == [0; 32]);
     assert!(points.len() >= 4, "{}", points.len());
     for point in &points {
-        assert!(Pure.ephemeral([9; 32].into()).agree(point).is_none(), "{point:x?}");
+        assert!(
+            Pure.ephemeral([9; 32].into()).agree(point).is_none(),
+            "{point:x?}"
+        );
     }
 }
 

@@ -24,7 +24,8 @@ fn transcript() -> String {
     }
     net.run_for(Duration::from_secs(3));
     for n in 0..40u8 {
-        net.publish(bots[usize::from(n) % 6], &[n; 300]).expect("nothing is busy");
+        net.publish(bots[usize::from(n) % 6], &[n; 300])
+            .expect("nothing is busy");
         net.run_for(Duration::from_millis(7));
     }
     net.partition(&[&bots[..2]]);
@@ -37,18 +38,26 @@ fn transcript() -> String {
     net.jump_clock(bots[4], 5_000);
     net.set_drift(bots[5], 40_000);
     net.run_for(Duration::from_secs(120));
-    net.transcript().iter().map(|byte| format!("{byte:02x}")).collect()
+    net.transcript()
+        .iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect()
 }
 
 /// The traces of a small run with posts, a fault, a restart and a link that stays down, as lines of JSON.
 fn traces() -> String {
     let mut net = Network::new(78);
-    let config =
-        Config::new(CommunityId::from_name("traces"), (0..4).map(|at| Network::identity_of(at).id()), Network::DATE);
+    let config = Config::new(
+        CommunityId::from_name("traces"),
+        (0..4).map(|at| Network::identity_of(at).id()),
+        Network::DATE,
+    );
     let (to, events) = mpsc::channel::<TraceEvent>();
     let bots = [0; 4].map(|_| {
         let (mut config, to) = (config.clone(), to.clone());
-        config.monitors.push(Arc::new(Tracer::new(move |event| drop(to.send(event)))));
+        config
+            .monitors
+            .push(Arc::new(Tracer::new(move |event| drop(to.send(event)))));
         net.add(config)
     });
     for at in 1..4 {
@@ -56,7 +65,8 @@ fn traces() -> String {
     }
     net.run_for(Duration::from_secs(3));
     for n in 0..8u8 {
-        net.publish(bots[usize::from(n) % 4], &[n; 300]).expect("nothing is busy");
+        net.publish(bots[usize::from(n) % 4], &[n; 300])
+            .expect("nothing is busy");
         net.run_for(Duration::from_millis(7));
     }
     net.partition(&[&bots[..2]]);
@@ -67,7 +77,9 @@ fn traces() -> String {
     net.dial(bots[3], bots[1]);
     net.run_for(Duration::from_secs(60));
     let mut lines = String::new();
-    events.try_iter().for_each(|event| event.to_json_line(&mut lines));
+    events
+        .try_iter()
+        .for_each(|event| event.to_json_line(&mut lines));
     lines
 }
 
@@ -76,7 +88,8 @@ fn traces() -> String {
 fn council() -> String {
     let tapes = recorded::Tapes::default();
     let all = tapes.clone();
-    let mut town = Town::found_configured(rules(), 3, Box::new(move |_, config| all.record(config)));
+    let mut town =
+        Town::found_configured(rules(), 3, Box::new(move |_, config| all.record(config)));
     town.everybody_says(Vote::Yes);
     let line = town.invite(1);
     let newcomer = town.invited(&line);
@@ -84,7 +97,11 @@ fn council() -> String {
     let mut lines = String::new();
     for (at, bot) in town.bots.iter().enumerate() {
         for (key, value) in &bot.disk {
-            lines += &format!("bot {at}, {}: {:x?}\n", String::from_utf8_lossy(key), Sha256::digest(value));
+            lines += &format!(
+                "bot {at}, {}: {:x?}\n",
+                String::from_utf8_lossy(key),
+                Sha256::digest(value)
+            );
         }
         lines += &format!("bot {at} {:?}\n", bot.events);
     }
@@ -128,7 +145,11 @@ mod recorded {
         pub(crate) fn describe(&self, lines: &mut String) {
             for file in &*self.0.lock().expect("no panic") {
                 let bytes = file.0.lock().expect("no panic");
-                *lines += &format!("recording of {} bytes: {:x?}\n", bytes.len(), Sha256::digest(&**bytes));
+                *lines += &format!(
+                    "recording of {} bytes: {:x?}\n",
+                    bytes.len(),
+                    Sha256::digest(&**bytes)
+                );
             }
         }
     }
@@ -155,13 +176,20 @@ fn two_processes_give_the_same_bytes_and_traces() {
         return;
     }
     let here = said();
-    assert!(here.contains("bot 3, ledger/self: "), "the newcomer has a ledger");
+    assert!(
+        here.contains("bot 3, ledger/self: "),
+        "the newcomer has a ledger"
+    );
     assert!(here.lines().count() > 300, "{} lines", here.lines().count());
     assert_same(&here, &said());
     // Each process draws hash seeds and addresses of its own.
     for _ in 0..2 {
         let child = Command::new(std::env::current_exe().expect("this test"))
-            .args(["--exact", "determinism::two_processes_give_the_same_bytes_and_traces", "--nocapture"])
+            .args([
+                "--exact",
+                "determinism::two_processes_give_the_same_bytes_and_traces",
+                "--nocapture",
+            ])
             .env(CHILD, "1")
             .output()
             .expect("it runs again");
@@ -213,44 +241,77 @@ const STD: [(&str, &[&str]); 8] = [
     // The recorder writes to where the host says.
     (
         "src/tape/mod.rs",
-        &["use std::io::{self, BufWriter, Write};", "use std::sync::{Mutex, MutexGuard, PoisonError};"],
+        &[
+            "use std::io::{self, BufWriter, Write};",
+            "use std::sync::{Mutex, MutexGuard, PoisonError};",
+        ],
     ),
     ("src/tape/file.rs", &["use std::io;"]),
     // Where events go is the host's.
-    ("src/trace/tracer.rs", &["use std::sync::{Mutex, MutexGuard, PoisonError};"]),
+    (
+        "src/trace/tracer.rs",
+        &["use std::sync::{Mutex, MutexGuard, PoisonError};"],
+    ),
     ("src/lab/replay.rs", &["use std::sync::mpsc;"]),
     // What is remembered there makes verdicts faster, and changes none.
     ("src/crypto/known.rs", &["std::thread_local! {"]),
     // A run that panics is a failure of its checks.
-    ("src/lab/world.rs", &["use std::panic::{AssertUnwindSafe, catch_unwind};"]),
+    (
+        "src/lab/world.rs",
+        &["use std::panic::{AssertUnwindSafe, catch_unwind};"],
+    ),
     // What the recorder writes to, in a simulated network.
-    ("src/lab/recordings.rs", &["use std::io::{self, Write};", "use std::sync::{Mutex, PoisonError};"]),
+    (
+        "src/lab/recordings.rs",
+        &[
+            "use std::io::{self, Write};",
+            "use std::sync::{Mutex, PoisonError};",
+        ],
+    ),
 ];
 
 /// Whether a name stands in a line by itself; in quotes it is a feature's.
 fn names(line: &str, name: &str) -> bool {
     let is_part = |c: char| c.is_alphanumeric() || c == '_' || c == '"';
     line.match_indices(name).any(|(at, _)| {
-        let (before, after) = (line[..at].chars().next_back(), line[at + name.len()..].chars().next());
-        !(before.is_some_and(is_part) || after.is_some_and(is_part) && name.ends_with(char::is_alphanumeric))
+        let (before, after) = (
+            line[..at].chars().next_back(),
+            line[at + name.len()..].chars().next(),
+        );
+        !(before.is_some_and(is_part)
+            || after.is_some_and(is_part) && name.ends_with(char::is_alphanumeric))
     })
 }
 
 /// The code without its test module; what follows that stays, at its place.
 fn without_tests(text: &str) -> String {
-    let Some((code, tests)) = text.split_once("#[cfg(test)]\nmod tests {\n") else { return text.into() };
+    let Some((code, tests)) = text.split_once("#[cfg(test)]\nmod tests {\n") else {
+        return text.into();
+    };
     let (tests, rest) = tests.split_once("\n}\n").expect("the module ends");
     format!("{code}{}{rest}", "\n".repeat(tests.lines().count() + 3))
 }
 
 /// Lines of code that use something banned: comments and test modules do not count.
 fn reaches(path: &str, text: &str) -> Vec<String> {
-    let allowed = STD.iter().find(|(file, _)| *file == path).map_or(&[][..], |(_, lines)| lines);
-    let is_wrong =
-        |line: &str| !allowed.contains(&line) && (names(line, "std") || BANNED.iter().any(|word| names(line, word)));
+    let allowed = STD
+        .iter()
+        .find(|(file, _)| *file == path)
+        .map_or(&[][..], |(_, lines)| lines);
+    let is_wrong = |line: &str| {
+        !allowed.contains(&line)
+            && (names(line, "std") || BANNED.iter().any(|word| names(line, word)))
+    };
     let code = without_tests(text);
-    let lines = code.lines().map(str::trim).enumerate().filter(|(_, line)| !line.starts_with("//"));
-    lines.filter(|(_, line)| is_wrong(line)).map(|(number, line)| format!("{path}:{}: {line}", number + 1)).collect()
+    let lines = code
+        .lines()
+        .map(str::trim)
+        .enumerate()
+        .filter(|(_, line)| !line.starts_with("//"));
+    lines
+        .filter(|(_, line)| is_wrong(line))
+        .map(|(number, line)| format!("{path}:{}: {line}", number + 1))
+        .collect()
 }
 
 #[test]
@@ -273,9 +334,16 @@ fn the_search_finds_every_way_out_of_the_core() {
         "dbg!(x);",
         "thread_local! {",
     ] {
-        assert_eq!(reaches("src/x.rs", &format!("fn f() {{\n    {line}\n}}\n")), [format!("src/x.rs:2: {line}")]);
+        assert_eq!(
+            reaches("src/x.rs", &format!("fn f() {{\n    {line}\n}}\n")),
+            [format!("src/x.rs:2: {line}")]
+        );
         let after = format!("#[cfg(test)]\nmod tests {{\n    use std::fs;\n}}\n{line}\n");
-        assert_eq!(reaches("src/x.rs", &after), [format!("src/x.rs:5: {line}")], "after the tests");
+        assert_eq!(
+            reaches("src/x.rs", &after),
+            [format!("src/x.rs:5: {line}")],
+            "after the tests"
+        );
     }
     for line in [
         "// use std::fs;",
@@ -289,7 +357,10 @@ fn the_search_finds_every_way_out_of_the_core() {
     }
     let allowed = "use std::io::{self, BufWriter, Write};";
     assert_eq!(reaches("src/tape/mod.rs", allowed), [""; 0]);
-    assert_eq!(reaches("src/tape/shade.rs", allowed), [format!("src/tape/shade.rs:1: {allowed}")]);
+    assert_eq!(
+        reaches("src/tape/shade.rs", allowed),
+        [format!("src/tape/shade.rs:1: {allowed}")]
+    );
     let more = "use std::io::{self, Read, Write};";
     assert_eq!(
         reaches("src/tape/mod.rs", more),
@@ -315,7 +386,12 @@ fn nothing_in_the_core_reaches_for_a_clock_chance_threads_or_files() {
     assert!(files.len() > 40, "{} files", files.len());
     let (mut wrong, mut unused) = (Vec::new(), STD.map(|(file, lines)| (file, lines.to_vec())));
     for file in files {
-        let path = file.strip_prefix(root).expect("below it").to_str().expect("a text").replace('\\', "/");
+        let path = file
+            .strip_prefix(root)
+            .expect("below it")
+            .to_str()
+            .expect("a text")
+            .replace('\\', "/");
         if is_no_core(&path) {
             continue;
         }
@@ -326,5 +402,8 @@ fn nothing_in_the_core_reaches_for_a_clock_chance_threads_or_files() {
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-    assert!(unused.iter().all(|(_, lines)| lines.is_empty()), "allowed and not there: {unused:?}");
+    assert!(
+        unused.iter().all(|(_, lines)| lines.is_empty()),
+        "allowed and not there: {unused:?}"
+    );
 }

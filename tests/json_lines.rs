@@ -1,6 +1,9 @@
 //! `interbot run --json` as a program in another language uses it: real processes, and nothing of the library.
 #![cfg(unix)]
-#![allow(clippy::unwrap_used, reason = "a test that panics has failed; its helpers are no tests to clippy")]
+#![allow(
+    clippy::unwrap_used,
+    reason = "a test that panics has failed; its helpers are no tests to clippy"
+)]
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::Shutdown;
@@ -71,8 +74,17 @@ impl Place {
 
     /// A bot with a folder of its name.
     fn start(&self, name: &str, args: &[&str]) -> Bot {
-        let args = [args, &["--json", "--folder", name, "--listen", "127.0.0.1:0"]].concat();
-        let mut child = self.interbot(&args).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        let args = [
+            args,
+            &["--json", "--folder", name, "--listen", "127.0.0.1:0"],
+        ]
+        .concat();
+        let mut child = self
+            .interbot(&args)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
         let (stdin, stdout) = (child.stdin.take().unwrap(), child.stdout.take().unwrap());
         Bot::new(name, Some(child), stdin, stdout)
     }
@@ -84,7 +96,15 @@ impl Place {
     /// One more program that speaks with a running bot, until somebody shuts its stream.
     fn meet(&self, name: &str) -> (Bot, UnixStream) {
         let stream = self.connect(name);
-        (Bot::new(name, None, stream.try_clone().unwrap(), stream.try_clone().unwrap()), stream)
+        (
+            Bot::new(
+                name,
+                None,
+                stream.try_clone().unwrap(),
+                stream.try_clone().unwrap(),
+            ),
+            stream,
+        )
     }
 }
 
@@ -100,11 +120,28 @@ struct Bot {
 }
 
 impl Bot {
-    fn new(name: &str, child: Option<Child>, stdin: impl Write + 'static, stdout: impl Read + Send + 'static) -> Self {
+    fn new(
+        name: &str,
+        child: Option<Child>,
+        stdin: impl Write + 'static,
+        stdout: impl Read + Send + 'static,
+    ) -> Self {
         let (lines, said) = channel();
         let stdout = BufReader::new(stdout);
-        std::thread::spawn(move || stdout.lines().map_while(Result::ok).try_for_each(|line| lines.send(line)));
-        Self { name: name.to_string(), child, stdin: Some(Box::new(stdin)), said, seen: Vec::new(), last: 1_000 }
+        std::thread::spawn(move || {
+            stdout
+                .lines()
+                .map_while(Result::ok)
+                .try_for_each(|line| lines.send(line))
+        });
+        Self {
+            name: name.to_string(),
+            child,
+            stdin: Some(Box::new(stdin)),
+            said,
+            seen: Vec::new(),
+            last: 1_000,
+        }
     }
 
     fn write(&mut self, line: &str) {
@@ -118,7 +155,10 @@ impl Bot {
             if let Some(at) = self.seen.iter().position(&is_it) {
                 return self.seen.remove(at);
             }
-            match self.said.recv_timeout(until.saturating_duration_since(Instant::now())) {
+            match self
+                .said
+                .recv_timeout(until.saturating_duration_since(Instant::now()))
+            {
                 Ok(line) => self.seen.push(serde_json::from_str(&line).unwrap()),
                 Err(error) => panic!("{}: {error}, after {:#?}", self.name, self.seen),
             }
@@ -148,7 +188,12 @@ impl Bot {
     }
 
     /// Asks until the answer is as wanted.
-    fn ask_until(&mut self, method: &str, request: &Value, is_it: impl Fn(&Value) -> bool) -> Value {
+    fn ask_until(
+        &mut self,
+        method: &str,
+        request: &Value,
+        is_it: impl Fn(&Value) -> bool,
+    ) -> Value {
         let until = Instant::now() + DEADLINE;
         loop {
             let answer = self.ask(method, request.clone());
@@ -164,8 +209,14 @@ impl Bot {
     fn end(mut self) -> Value {
         self.stdin = None;
         let last = self.event("stopped");
-        let ended = self.child.as_mut().map(|child| child.wait().unwrap().success());
-        assert!(ended.is_none_or(|ended| ended == last.get("error").is_none()), "{last}");
+        let ended = self
+            .child
+            .as_mut()
+            .map(|child| child.wait().unwrap().success());
+        assert!(
+            ended.is_none_or(|ended| ended == last.get("error").is_none()),
+            "{last}"
+        );
         last
     }
 }
@@ -193,7 +244,11 @@ fn fixed(value: &Value) -> Value {
                 (
                     name.clone(),
                     if volatile(name) {
-                        json!(if value.is_string() { json!("…") } else { json!(0) })
+                        json!(if value.is_string() {
+                            json!("…")
+                        } else {
+                            json!(0)
+                        })
                     } else {
                         fixed(value)
                     },
@@ -243,7 +298,8 @@ fn the_manuals_conversation_is_true() {
     if std::env::var_os("INTERBOT_WRITE_GOLDEN").is_some() {
         std::fs::write(&golden, &got).unwrap();
     }
-    let golden = std::fs::read_to_string(golden).expect("the golden file; INTERBOT_WRITE_GOLDEN=1 writes it");
+    let golden = std::fs::read_to_string(golden)
+        .expect("the golden file; INTERBOT_WRITE_GOLDEN=1 writes it");
     for (at, (ours, theirs)) in got.lines().zip(golden.lines()).enumerate() {
         assert_eq!(ours, theirs, "line {}", at + 1);
     }
@@ -255,15 +311,22 @@ fn bots_in_other_languages_live_together() {
     let place = Place::new("two");
     let mut ann = place.start("ann", &["found", "--window", "2s"]);
     let ann_id = ann.event("ready")["bot"].clone();
-    let line = ann.ask("invite", json!({}))["result"]["line"].as_str().unwrap().to_string();
+    let line = ann.ask("invite", json!({}))["result"]["line"]
+        .as_str()
+        .unwrap()
+        .to_string();
     std::fs::write(place.0.join("line.txt"), line).unwrap();
     let mut bob = place.start("bob", &["join", "@line.txt", "--words", "I am bob"]);
     let bob_id = bob.event("ready")["bot"].clone();
     bob.wait_for(|line| line["event"] == "joining" && line["state"] == "member");
 
     // Many at once stay in order, and text comes as text.
-    let posts: Vec<u64> = (0..100).map(|at| ann.send("post", json!({ "text": format!("süß {at}") }))).collect();
-    posts.into_iter().for_each(|id| assert!(ann.answer(id)["result"]["seq"].is_u64()));
+    let posts: Vec<u64> = (0..100)
+        .map(|at| ann.send("post", json!({ "text": format!("süß {at}") })))
+        .collect();
+    posts
+        .into_iter()
+        .for_each(|id| assert!(ann.answer(id)["result"]["seq"].is_u64()));
     let heard: Vec<Value> = (0..100).map(|_| bob.event("post")).collect();
     let said = |at| json!({ "event": "post", "from": ann_id, "text": format!("süß {at}") });
     assert_eq!(heard, (0..100).map(said).collect::<Vec<_>>());
@@ -272,46 +335,92 @@ fn bots_in_other_languages_live_together() {
 
     // The longest value goes through one line; a line that is longer harms nothing.
     let long = "\u{7f}".repeat(65_024);
-    assert_eq!(bob.ask("put", json!({ "namespace": "all", "key": "story", "text": long }))["result"], json!({}));
+    assert_eq!(
+        bob.ask(
+            "put",
+            json!({ "namespace": "all", "key": "story", "text": long })
+        )["result"],
+        json!({})
+    );
     let story = json!({ "namespace": "all", "key": "story" });
     ann.ask_until("get", &story, |answer| answer["result"]["text"] == long);
     ann.write(&"x".repeat(600_000));
     let error = ann.wait_for(|line| line["id"].is_null() && line.get("error").is_some());
-    assert!(error["error"]["message"].as_str().unwrap().contains("524288 bytes"), "{error}");
+    assert!(
+        error["error"]["message"]
+            .as_str()
+            .unwrap()
+            .contains("524288 bytes"),
+        "{error}"
+    );
 
     // A call that takes long holds up nothing else.
     ann.ask("offer", json!({ "command": "weather" }));
-    bob.ask_until("members", &json!({}), |answer| answer["result"].to_string().contains("weather"));
-    let call = bob.send("call", json!({ "command": "weather", "arguments": ["Rome", 3] }));
+    bob.ask_until("members", &json!({}), |answer| {
+        answer["result"].to_string().contains("weather")
+    });
+    let call = bob.send(
+        "call",
+        json!({ "command": "weather", "arguments": ["Rome", 3] }),
+    );
     let called = ann.event("called");
-    assert_eq!((&called["from"], &called["arguments"]), (&bob_id, &json!(["Rome", 3])));
+    assert_eq!(
+        (&called["from"], &called["arguments"]),
+        (&bob_id, &json!(["Rome", 3]))
+    );
     assert_eq!(bob.ask("status", json!({}))["result"]["member"], true);
-    ann.ask("answer", json!({ "call": called["call"], "result": { "sky": "clear" } }));
+    ann.ask(
+        "answer",
+        json!({ "call": called["call"], "result": { "sky": "clear" } }),
+    );
     assert_eq!(bob.answer(call)["result"], json!({ "sky": "clear" }));
     let call = bob.send("call", json!({ "command": "weather", "bot": ann_id }));
     let called = ann.event("called");
-    ann.ask("answer", json!({ "call": called["call"], "error": "no such place" }));
+    ann.ask(
+        "answer",
+        json!({ "call": called["call"], "error": "no such place" }),
+    );
     let error = bob.answer(call)["error"].clone();
-    assert_eq!(error, json!({ "code": "no_result", "message": "the call brought no result: no such place" }));
+    assert_eq!(
+        error,
+        json!({ "code": "no_result", "message": "the call brought no result: no such place" })
+    );
 
     // With a third they vote, and are told why it was decided so.
-    let line = ann.ask("invite", json!({}))["result"]["line"].as_str().unwrap().to_string();
+    let line = ann.ask("invite", json!({}))["result"]["line"]
+        .as_str()
+        .unwrap()
+        .to_string();
     std::fs::write(place.0.join("line.txt"), line).unwrap();
     let mut cleo = place.start("cleo", &["join", "@line.txt"]);
     for bot in [&mut ann, &mut bob, &mut cleo] {
-        bot.ask_until("status", &json!({}), |answer| answer["result"]["voters"] == 3);
+        bot.ask_until("status", &json!({}), |answer| {
+            answer["result"]["voters"] == 3
+        });
     }
-    let asked = ann.ask("propose", json!({ "amend": { "least": "2" }, "words": "we are few" }));
+    let asked = ann.ask(
+        "propose",
+        json!({ "amend": { "least": "2" }, "words": "we are few" }),
+    );
     let question = asked["result"]["question"].clone();
     let told = bob.wait_for(|line| line["event"] == "question" && line["question"] == question);
-    assert_eq!((&told["changes"], &told["sponsors_words"]), (&json!(["least 4 -> 2"]), &"we are few".into()));
-    assert_eq!(bob.ask("vote", json!({ "question": question, "answer": "yes" }))["result"], json!({}));
+    assert_eq!(
+        (&told["changes"], &told["sponsors_words"]),
+        (&json!(["least 4 -> 2"]), &"we are few".into())
+    );
+    assert_eq!(
+        bob.ask("vote", json!({ "question": question, "answer": "yes" }))["result"],
+        json!({})
+    );
     // Two signatures make the height, and the third bot may hear of nothing but the outcome.
     let why = [&mut ann, &mut bob].map(|bot| {
         bot.wait_for(|line| line["event"] == "decided" && line["question"] == question);
         bot.ask("explain", json!({ "question": question }))
     });
-    let why = why.into_iter().find(|answer| answer.get("result").is_some()).unwrap();
+    let why = why
+        .into_iter()
+        .find(|answer| answer.get("result").is_some())
+        .unwrap();
     assert_eq!(why["result"]["outcome"], "passed", "{why}");
 
     // The end of its input stops it in order, and it goes on from its folder.
@@ -323,16 +432,42 @@ fn bots_in_other_languages_live_together() {
     bob.end();
 
     // What exists already moves in, once.
-    std::fs::write(place.0.join("facts.json"), r#"{"tea": "hot", "milk": "cold"} {"coffee": "black"}"#).unwrap();
-    for said in ["3 entries written, 0 were there already\n", "0 entries written, 3 were there already\n"] {
+    std::fs::write(
+        place.0.join("facts.json"),
+        r#"{"tea": "hot", "milk": "cold"} {"coffee": "black"}"#,
+    )
+    .unwrap();
+    for said in [
+        "3 entries written, 0 were there already\n",
+        "0 entries written, 3 were there already\n",
+    ] {
         // Only bots that listen on loopback find others there.
-        let args = ["import", "facts.json", "--folder", "bob", "--listen", "127.0.0.1:0"];
+        let args = [
+            "import",
+            "facts.json",
+            "--folder",
+            "bob",
+            "--listen",
+            "127.0.0.1:0",
+        ];
         let done = place.interbot(&args).output().unwrap();
-        assert_eq!(String::from_utf8(done.stdout).unwrap(), said, "{}", String::from_utf8_lossy(&done.stderr));
+        assert_eq!(
+            String::from_utf8(done.stdout).unwrap(),
+            said,
+            "{}",
+            String::from_utf8_lossy(&done.stderr)
+        );
     }
-    ann.ask_until("get", &json!({ "namespace": "all", "key": "coffee" }), |answer| answer["result"]["text"] == "black");
+    ann.ask_until(
+        "get",
+        &json!({ "namespace": "all", "key": "coffee" }),
+        |answer| answer["result"]["text"] == "black",
+    );
     let changed = ann.wait_for(|line| line["event"] == "changed" && line["key"] == "coffee");
-    assert_eq!(changed, json!({ "event": "changed", "namespace": "all", "key": "coffee" }));
+    assert_eq!(
+        changed,
+        json!({ "event": "changed", "namespace": "all", "key": "coffee" })
+    );
     let id = ann.send("stop", json!({}));
     assert_eq!(ann.answer(id)["result"], json!({}));
     assert_eq!(ann.end(), json!({ "event": "stopped" }));
@@ -342,23 +477,45 @@ fn bots_in_other_languages_live_together() {
 fn an_import_ends_when_its_long_values_are_elsewhere_too() {
     let place = Place::new("long");
     let mut ann = place.start("ann", &["found"]);
-    let line = ann.ask("invite", json!({}))["result"]["line"].as_str().unwrap().to_string();
+    let line = ann.ask("invite", json!({}))["result"]["line"]
+        .as_str()
+        .unwrap()
+        .to_string();
     let mut bob = place.start("bob", &["join", &line]);
     bob.wait_for(|line| line["event"] == "joining" && line["state"] == "member");
     let bob_id = bob.event("ready")["bot"].clone();
     bob.end();
-    let many: serde_json::Map<_, _> = (0..1_000).map(|at| (at.to_string(), format!("{at:1000}").into())).collect();
+    let many: serde_json::Map<_, _> = (0..1_000)
+        .map(|at| (at.to_string(), format!("{at:1000}").into()))
+        .collect();
     std::fs::write(place.0.join("facts.json"), Value::from(many).to_string()).unwrap();
     let import = || {
-        let args = ["import", "facts.json", "--folder", "bob", "--listen", "127.0.0.1:0", "--namespace", "own"];
+        let args = [
+            "import",
+            "facts.json",
+            "--folder",
+            "bob",
+            "--listen",
+            "127.0.0.1:0",
+            "--namespace",
+            "own",
+        ];
         String::from_utf8(place.interbot(&args).output().unwrap().stdout).unwrap()
     };
     assert_eq!(import(), "1000 entries written, 0 were there already\n");
-    let is_whole = |data: &Value| data["entries"].as_u64() >= Some(1_000) && data["missing_values"] == 0;
-    ann.ask_until("status", &json!({}), |answer| is_whole(&answer["result"]["data"]));
-    let last = ann.ask("get", json!({ "namespace": "own", "key": "999", "bot": bob_id }));
+    let is_whole =
+        |data: &Value| data["entries"].as_u64() >= Some(1_000) && data["missing_values"] == 0;
+    ann.ask_until("status", &json!({}), |answer| {
+        is_whole(&answer["result"]["data"])
+    });
+    let last = ann.ask(
+        "get",
+        json!({ "namespace": "own", "key": "999", "bot": bob_id }),
+    );
     assert_eq!(last["result"]["text"], format!("{:1000}", 999));
-    assert!(import().starts_with("0 entries written, 1000 were there already\nlong values may still be on their way"));
+    assert!(import().starts_with(
+        "0 entries written, 1000 were there already\nlong values may still be on their way"
+    ));
 }
 
 #[test]
@@ -367,16 +524,29 @@ fn a_bot_that_is_alone_imports_without_a_word_of_others() {
     let mut ann = place.start("ann", &["found"]);
     ann.event("ready");
     ann.end();
-    std::fs::write(place.0.join("facts.json"), json!({ "story": "long ".repeat(400) }).to_string()).unwrap();
-    let done = place.interbot(&["import", "facts.json", "--folder", "ann"]).output().unwrap();
-    assert_eq!(String::from_utf8(done.stdout).unwrap(), "1 entries written, 0 were there already\n");
+    std::fs::write(
+        place.0.join("facts.json"),
+        json!({ "story": "long ".repeat(400) }).to_string(),
+    )
+    .unwrap();
+    let done = place
+        .interbot(&["import", "facts.json", "--folder", "ann"])
+        .output()
+        .unwrap();
+    assert_eq!(
+        String::from_utf8(done.stdout).unwrap(),
+        "1 entries written, 0 were there already\n"
+    );
 }
 
 #[test]
 fn owners_are_asked_reminded_and_told_who_comes_and_goes() {
     let place = Place::new("people");
     let mut ann = place.start("ann", &["found", "--window", "7s"]);
-    let line = ann.ask("invite", json!({}))["result"]["line"].as_str().unwrap().to_string();
+    let line = ann.ask("invite", json!({}))["result"]["line"]
+        .as_str()
+        .unwrap()
+        .to_string();
     let join = |name: &str| {
         let mut bot = place.start(name, &["join", &line, "--words", name]);
         (bot.event("ready")["bot"].clone(), bot)
@@ -388,72 +558,132 @@ fn owners_are_asked_reminded_and_told_who_comes_and_goes() {
     let ((eve_id, _eve), (cleo_id, mut cleo)) = (join("eve"), join("cleo"));
     for (id, words) in [(&eve_id, "eve"), (&cleo_id, "cleo")] {
         let applied = ann.wait_for(|line| line["event"] == "applied" && line["who"] == *id);
-        assert!(applied["words"] == words && applied["fingerprint"].is_string(), "{applied}");
+        assert!(
+            applied["words"] == words && applied["fingerprint"].is_string(),
+            "{applied}"
+        );
     }
-    assert_eq!(ann.ask("dismiss", json!({ "bot": eve_id }))["result"], json!({}));
+    assert_eq!(
+        ann.ask("dismiss", json!({ "bot": eve_id }))["result"],
+        json!({})
+    );
     let waiting = ann.ask("applicants", json!({}))["result"].clone();
-    assert_eq!((waiting.as_array().unwrap().len(), &waiting[0]["who"]), (1, &cleo_id));
+    assert_eq!(
+        (waiting.as_array().unwrap().len(), &waiting[0]["who"]),
+        (1, &cleo_id)
+    );
     let question = ann.ask("sponsor", json!({ "bot": cleo_id }))["result"]["question"].clone();
     let decided = ann.wait_for(|line| line["event"] == "decided" && line["question"] == question);
-    assert_eq!((&decided["outcome"], &ann.event("admitted")["who"]), (&json!("passed"), &cleo_id));
+    assert_eq!(
+        (&decided["outcome"], &ann.event("admitted")["who"]),
+        (&json!("passed"), &cleo_id)
+    );
     for bot in [&mut ann, &mut bob, &mut cleo] {
-        bot.ask_until("status", &json!({}), |answer| answer["result"]["voters"] == 3);
+        bot.ask_until("status", &json!({}), |answer| {
+            answer["result"]["voters"] == 3
+        });
     }
 
     // A question is taken back, and of the next one those are reminded who do not answer.
     ann.ask("propose", json!({ "amend": { "least": "3" } }));
     assert_eq!(ann.ask("withdraw", json!({}))["result"], json!({}));
-    let question = ann.ask("propose", json!({ "amend": { "least": "2" } }))["result"]["question"].clone();
+    let question =
+        ann.ask("propose", json!({ "amend": { "least": "2" } }))["result"]["question"].clone();
     // On a busy machine one of them may sleep through the last day.
     let reminders = [&mut bob, &mut cleo].map(|bot| {
         bot.wait_for(|line| line["event"] == "decided" && line["question"] == question);
-        bot.seen.iter().find(|line| line["event"] == "reminder" && line["question"] == question).cloned()
+        bot.seen
+            .iter()
+            .find(|line| line["event"] == "reminder" && line["question"] == question)
+            .cloned()
     });
     let reminder = reminders.into_iter().flatten().next().unwrap();
-    assert!(reminder["changes"] == json!(["least 4 -> 2"]) && reminder["lines"][0].is_string(), "{reminder}");
+    assert!(
+        reminder["changes"] == json!(["least 4 -> 2"]) && reminder["lines"][0].is_string(),
+        "{reminder}"
+    );
 
     assert_eq!(cleo.ask("leave", json!({}))["result"], json!({}));
     assert_eq!(ann.event("removed")["who"], cleo_id);
 
     // Requests that are sent together take effect in their order.
     ann.ask("owners", json!({ "masks": ["ann!*@home.example"] }));
-    assert_eq!(ann.ask("ban", json!({ "mask": "*!*@home.example" }))["error"]["code"], "refused");
-    let request = |(id, method)| json!({ "id": id, "method": method, "mask": "eve!*@*" }).to_string();
-    ann.write(&[(1, "ban"), (2, "unban"), (3, "ban"), (4, "unban")].map(request).join("\n"));
-    assert_eq!([1, 2, 3, 4].map(|id| ann.answer(id).get("error").cloned()), [const { None }; 4]);
+    assert_eq!(
+        ann.ask("ban", json!({ "mask": "*!*@home.example" }))["error"]["code"],
+        "refused"
+    );
+    let request =
+        |(id, method)| json!({ "id": id, "method": method, "mask": "eve!*@*" }).to_string();
+    ann.write(
+        &[(1, "ban"), (2, "unban"), (3, "ban"), (4, "unban")]
+            .map(request)
+            .join("\n"),
+    );
+    assert_eq!(
+        [1, 2, 3, 4].map(|id| ann.answer(id).get("error").cloned()),
+        [const { None }; 4]
+    );
     assert_eq!(ann.ask("bans", json!({}))["result"], json!([]));
 }
 
 #[test]
 fn a_pasted_line_brings_a_running_bot_into_a_friends_community() {
     let place = Place::new("pasted");
-    let (mut ann, mut bob) = (place.start("ann", &["found"]), place.start("bob", &["found"]));
+    let (mut ann, mut bob) = (
+        place.start("ann", &["found"]),
+        place.start("bob", &["found"]),
+    );
     let there = ann.event("ready")["community"].clone();
     assert_ne!(bob.event("ready")["community"], there);
     // An old program writes Latin-1.
-    let learn =
-        "{\"id\":1,\"method\":\"chat\",\"line\":\"learn toast = s\u{fc}\u{df}\"}\n".chars().map(|letter| letter as u8);
-    bob.stdin.as_mut().unwrap().write_all(&learn.collect::<Vec<_>>()).unwrap();
-    assert_eq!(bob.answer(1)["result"]["lines"], json!(["toast = süß: all bots know it now."]));
+    let learn = "{\"id\":1,\"method\":\"chat\",\"line\":\"learn toast = s\u{fc}\u{df}\"}\n"
+        .chars()
+        .map(|letter| letter as u8);
+    bob.stdin
+        .as_mut()
+        .unwrap()
+        .write_all(&learn.collect::<Vec<_>>())
+        .unwrap();
+    assert_eq!(
+        bob.answer(1)["result"]["lines"],
+        json!(["toast = süß: all bots know it now."])
+    );
     let invited = ann.ask("chat", json!({ "line": "invite", "owner": true }))["result"].clone();
     assert_eq!(invited["secret"], true);
     let line = format!("join {}", invited["lines"][0].as_str().unwrap());
-    bob.send("chat", json!({ "line": line, "owner": true, "private": true }));
+    bob.send(
+        "chat",
+        json!({ "line": line, "owner": true, "private": true }),
+    );
     // Whoever asks meanwhile is answered by the bot that comes back.
     let what = bob.send("chat", json!({ "line": "what toast" }));
     assert_eq!(bob.event("ready")["community"], there);
     assert!(bob.answer(what)["result"]["lines"][0].is_string());
     let member = bob.wait_for(|line| line["event"] == "joining" && line["state"] == "member");
-    assert_eq!(member["lines"], json!(["This bot is a member of the community."]));
+    assert_eq!(
+        member["lines"],
+        json!(["This bot is a member of the community."])
+    );
     let toast = json!({ "line": "what toast" });
-    ann.ask_until("chat", &toast, |answer| answer["result"]["lines"] == json!(["toast = süß"]));
+    ann.ask_until("chat", &toast, |answer| {
+        answer["result"]["lines"] == json!(["toast = süß"])
+    });
 
     // The two agree on a ban, each for its own reason.
     ann.ask("ban", json!({ "mask": "eve!*@*", "reason": "flood" }));
     bob.ask("ban", json!({ "mask": "Eve!*@*", "reason": "spam" }));
     let ban = bob.event("ban");
-    assert_eq!((&ban["mask"], ann.event("ban")["mask"].as_str()), (&json!("eve!*@*"), Some("eve!*@*")));
-    assert!(ban["lines"][0].as_str().unwrap().starts_with("The ban of eve!*@* holds for 90 d."), "{ban}");
+    assert_eq!(
+        (&ban["mask"], ann.event("ban")["mask"].as_str()),
+        (&json!("eve!*@*"), Some("eve!*@*"))
+    );
+    assert!(
+        ban["lines"][0]
+            .as_str()
+            .unwrap()
+            .starts_with("The ban of eve!*@* holds for 90 d."),
+        "{ban}"
+    );
     ann.ask("unban", json!({ "mask": "eve!*@*" }));
     assert_eq!(bob.event("ban_over")["mask"], "eve!*@*");
 }
@@ -463,7 +693,13 @@ fn others_speak_with_a_running_bot() {
     let place = Place::new("socket");
     let mut ann = place.start("ann", &["found"]);
     let ready = ann.event("ready");
-    let mode = |file: &str| std::fs::metadata(place.0.join(file)).unwrap().permissions().mode() & 0o777;
+    let mode = |file: &str| {
+        std::fs::metadata(place.0.join(file))
+            .unwrap()
+            .permissions()
+            .mode()
+            & 0o777
+    };
     assert_eq!((mode("ann"), mode("ann/socket")), (0o700, 0o600));
 
     // Each has ids of its own, and whoever leaves takes nobody along.
@@ -471,37 +707,71 @@ fn others_speak_with_a_running_bot() {
     for bot in [&mut first, &mut second] {
         assert_eq!(bot.event("ready"), ready);
     }
-    let asked = [first.send("status", json!({})), second.send("invite", json!({}))];
+    let asked = [
+        first.send("status", json!({})),
+        second.send("invite", json!({})),
+    ];
     assert_eq!(asked[0], asked[1]);
-    let line = second.answer(asked[1])["result"]["line"].as_str().unwrap().to_string();
+    let line = second.answer(asked[1])["result"]["line"]
+        .as_str()
+        .unwrap()
+        .to_string();
     assert_eq!(first.answer(asked[0])["result"]["members"], 1);
     let mut brief = place.connect("ann");
-    brief.write_all(b"{\"id\":7,\"method\":\"status\"}\n").unwrap();
+    brief
+        .write_all(b"{\"id\":7,\"method\":\"status\"}\n")
+        .unwrap();
     brief.shutdown(Shutdown::Write).unwrap();
     let mut told = String::new();
     brief.read_to_string(&mut told).unwrap();
-    assert!(told.lines().count() == 2 && told.contains("{\"id\":7,\"result\":{"), "{told}");
+    assert!(
+        told.lines().count() == 2 && told.contains("{\"id\":7,\"result\":{"),
+        "{told}"
+    );
 
-    let ask = |name: &str, request: &str| place.interbot(&["ask", "--folder", name, request]).output().unwrap();
-    let (found, refused) = (ask("ann", "status"), ask("ann", r#"{"method":"get","namespace":"facts","key":"tea"}"#));
-    assert_eq!(serde_json::from_slice::<Value>(&found.stdout).unwrap()["members"], 1);
-    assert!(String::from_utf8(refused.stderr).unwrap().contains("there is no namespace `facts`"));
-    assert_eq!((found.status.code(), refused.status.code()), (Some(0), Some(2)));
+    let ask = |name: &str, request: &str| {
+        place
+            .interbot(&["ask", "--folder", name, request])
+            .output()
+            .unwrap()
+    };
+    let (found, refused) = (
+        ask("ann", "status"),
+        ask("ann", r#"{"method":"get","namespace":"facts","key":"tea"}"#),
+    );
+    assert_eq!(
+        serde_json::from_slice::<Value>(&found.stdout).unwrap()["members"],
+        1
+    );
+    assert!(
+        String::from_utf8(refused.stderr)
+            .unwrap()
+            .contains("there is no namespace `facts`")
+    );
+    assert_eq!(
+        (found.status.code(), refused.status.code()),
+        (Some(0), Some(2))
+    );
 
     // More than 16 wait, and cost the others nothing.
     let crowd: Vec<UnixStream> = (0..20).map(|_| place.connect("ann")).collect();
     let mut late = crowd[19].try_clone().unwrap();
-    late.set_read_timeout(Some(Duration::from_millis(200))).unwrap();
+    late.set_read_timeout(Some(Duration::from_millis(200)))
+        .unwrap();
     assert!(late.read(&mut [0; 1]).is_err());
     assert_eq!(first.ask("status", json!({}))["result"]["members"], 1);
-    crowd[..19].iter().for_each(|stream| stream.shutdown(Shutdown::Both).unwrap());
+    crowd[..19]
+        .iter()
+        .for_each(|stream| stream.shutdown(Shutdown::Both).unwrap());
     late.set_read_timeout(Some(DEADLINE)).unwrap();
     late.read_exact(&mut [0; 1]).unwrap();
     drop((crowd, late));
 
     // All hear all, also while one asks a lot and reads nothing.
     let mut flood = place.connect("ann");
-    flood.set_write_timeout(Some(Duration::from_millis(100))).unwrap();
+    flood
+        .set_write_timeout(Some(Duration::from_millis(100)))
+        .unwrap();
     while flood.write_all(b"{\"method\":\"members\"}\n").is_ok() {}
     std::fs::write(place.0.join("line.txt"), line).unwrap();
     let mut bob = place.start("bob", &["join", "@line.txt"]);
@@ -512,38 +782,67 @@ fn others_speak_with_a_running_bot() {
     }
 
     // Also whoever is no parent sends a bot into another community.
-    let line = ann.ask("invite", json!({}))["result"]["line"].as_str().unwrap().to_string();
+    let line = ann.ask("invite", json!({}))["result"]["line"]
+        .as_str()
+        .unwrap()
+        .to_string();
     let mut cleo = place.start("cleo", &["found"]);
     assert_ne!(cleo.event("ready")["community"], ready["community"]);
-    let join = json!({ "method": "chat", "line": format!("join {line}"), "owner": true, "private": true });
+    let join =
+        json!({ "method": "chat", "line": format!("join {line}"), "owner": true, "private": true });
     assert!(ask("cleo", &join.to_string()).status.success());
     assert_eq!(cleo.event("ready")["community"], ready["community"]);
     drop(cleo);
 
     // A command fails once nobody answers it any more.
     first.ask("offer", json!({ "command": "weather" }));
-    bob.ask_until("members", &json!({}), |answer| answer["result"].to_string().contains("weather"));
+    bob.ask_until("members", &json!({}), |answer| {
+        answer["result"].to_string().contains("weather")
+    });
     let call = bob.send("call", json!({ "command": "weather" }));
     first.event("called");
     stream.shutdown(Shutdown::Both).unwrap();
     let error = bob.answer(call)["error"]["message"].clone();
-    assert_eq!(error, "the call brought no result: the program there has stopped");
+    assert_eq!(
+        error,
+        "the call brought no result: the program there has stopped"
+    );
 
     // Who was killed leaves a socket behind, and takes its place. Whoever says so stops the bot.
     drop(ann);
-    assert!(String::from_utf8(ask("ann", "status").stderr).unwrap().contains("interbot run --json --folder ann"));
+    assert!(
+        String::from_utf8(ask("ann", "status").stderr)
+            .unwrap()
+            .contains("interbot run --json --folder ann")
+    );
     let mut ann = place.start("ann", &["run"]);
     ann.event("ready");
     let (mut last, _) = place.meet("ann");
     last.ask("stop", json!({}));
-    assert_eq!((last.end(), ann.event("stopped")), (json!({ "event": "stopped" }), json!({ "event": "stopped" })));
+    assert_eq!(
+        (last.end(), ann.event("stopped")),
+        (json!({ "event": "stopped" }), json!({ "event": "stopped" }))
+    );
     assert!(ann.child.as_mut().unwrap().wait().unwrap().success());
 
     // Without any input, as systemd starts it, a bot runs on.
-    let args = ["run", "--json", "--folder", "ann", "--listen", "127.0.0.1:0"];
-    let mut service = place.interbot(&args).stdout(Stdio::piped()).spawn().unwrap();
+    let args = [
+        "run",
+        "--json",
+        "--folder",
+        "ann",
+        "--listen",
+        "127.0.0.1:0",
+    ];
+    let mut service = place
+        .interbot(&args)
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
     let mut ready = String::new();
-    BufReader::new(service.stdout.as_mut().unwrap()).read_line(&mut ready).unwrap();
+    BufReader::new(service.stdout.as_mut().unwrap())
+        .read_line(&mut ready)
+        .unwrap();
     let (mut last, _) = place.meet("ann");
     last.ask("stop", json!({}));
     assert!(service.wait().unwrap().success());
@@ -554,17 +853,32 @@ fn whoever_cannot_start_says_why_on_the_last_line() {
     let place = Place::new("refused");
     let mut bot = place.start("new", &["run"]);
     let last = bot.event("stopped");
-    assert!(last["error"]["message"].as_str().unwrap().contains("found one, or join one"), "{last}");
+    assert!(
+        last["error"]["message"]
+            .as_str()
+            .unwrap()
+            .contains("found one, or join one"),
+        "{last}"
+    );
     assert_eq!(bot.child.as_mut().unwrap().wait().unwrap().code(), Some(2));
     let many: serde_json::Map<_, _> = (0..10_001).map(|at| (at.to_string(), "x".into())).collect();
     for (facts, why) in [
         (json!({ "tea": 7 }), "the value of `tea` is no text"),
         (json!({ "": "hot" }), "\"\" is no key"),
-        (json!({ "tea": "x".repeat(65_025) }), "has 65025 bytes, and may have 65024: split it; nothing was written"),
-        (many.into(), "10001 entries are more than the 10000 keys that each bot may have"),
+        (
+            json!({ "tea": "x".repeat(65_025) }),
+            "has 65025 bytes, and may have 65024: split it; nothing was written",
+        ),
+        (
+            many.into(),
+            "10001 entries are more than the 10000 keys that each bot may have",
+        ),
     ] {
         std::fs::write(place.0.join("facts.json"), facts.to_string()).unwrap();
-        let refused = place.interbot(&["import", "facts.json", "--folder", "new"]).output().unwrap();
+        let refused = place
+            .interbot(&["import", "facts.json", "--folder", "new"])
+            .output()
+            .unwrap();
         let said = String::from_utf8(refused.stderr).unwrap();
         assert!(said.contains(why), "{said}");
     }
@@ -575,17 +889,39 @@ fn whoever_cannot_start_says_why_on_the_last_line() {
 fn a_bot_logs_what_it_does_and_not_what_it_says() {
     let place = Place::new("logs");
     for (name, json, typed) in [
-        ("ann", true, r#"{"method":"put","namespace":"all","key":"tea","text":"secret"}"#),
+        (
+            "ann",
+            true,
+            r#"{"method":"put","namespace":"all","key":"tea","text":"secret"}"#,
+        ),
         ("bob", false, "put all/tea secret\nquit"),
     ] {
-        let mut command = place.interbot(&["found", "--log", "debug", "--folder", name, "--listen", "127.0.0.1:0"]);
-        command.args(json.then_some("--json")).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut command = place.interbot(&[
+            "found",
+            "--log",
+            "debug",
+            "--folder",
+            name,
+            "--listen",
+            "127.0.0.1:0",
+        ]);
+        command
+            .args(json.then_some("--json"))
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
         let mut child = command.spawn().unwrap();
         writeln!(child.stdin.take().unwrap(), "{typed}").unwrap();
         let logged = String::from_utf8(child.wait_with_output().unwrap().stderr).unwrap();
-        let is_write =
-            |line: &str| line.contains("DEBUG interbot:") && line.contains("kind=persist ") && line.contains("data/");
-        assert!(logged.lines().any(is_write) && !logged.contains("secret"), "{logged}");
+        let is_write = |line: &str| {
+            line.contains("DEBUG interbot:")
+                && line.contains("kind=persist ")
+                && line.contains("data/")
+        };
+        assert!(
+            logged.lines().any(is_write) && !logged.contains("secret"),
+            "{logged}"
+        );
     }
 }
 
@@ -596,8 +932,16 @@ fn a_closed_terminal_stops_a_bot_in_order() {
     ann.event("ready");
     let process = rustix::process::Pid::from_child(ann.child.as_ref().unwrap());
     // Whoever runs these tests under `nohup` has its bots ignore that one.
-    let is_ignored = Command::new("sh").args(["-c", "kill -HUP $$"]).status().unwrap().success();
-    let signal = if is_ignored { rustix::process::Signal::TERM } else { rustix::process::Signal::HUP };
+    let is_ignored = Command::new("sh")
+        .args(["-c", "kill -HUP $$"])
+        .status()
+        .unwrap()
+        .success();
+    let signal = if is_ignored {
+        rustix::process::Signal::TERM
+    } else {
+        rustix::process::Signal::HUP
+    };
     rustix::process::kill_process(process, signal).unwrap();
     assert_eq!(ann.event("stopped"), json!({ "event": "stopped" }));
 }
@@ -605,19 +949,41 @@ fn a_closed_terminal_stops_a_bot_in_order() {
 #[test]
 fn a_service_runs_as_it_was_typed() {
     let place = Place::new("service");
-    let mistyped = place.interbot(&["service", "--folder", "village", "--no-listen"]).output().unwrap();
-    assert!(mistyped.status.code() == Some(2) && !place.0.join("village").exists(), "{mistyped:?}");
+    let mistyped = place
+        .interbot(&["service", "--folder", "village", "--no-listen"])
+        .output()
+        .unwrap();
+    assert!(
+        mistyped.status.code() == Some(2) && !place.0.join("village").exists(),
+        "{mistyped:?}"
+    );
     place.start("my village", &["found"]).end();
-    let args =
-        ["service", "--folder", "my village", "--listen", "0.0.0.0:700", "--find", "--address", "example.org:700"];
+    let args = [
+        "service",
+        "--folder",
+        "my village",
+        "--listen",
+        "0.0.0.0:700",
+        "--find",
+        "--address",
+        "example.org:700",
+    ];
     let printed = place.interbot(&args).output().unwrap();
     let unit = String::from_utf8(printed.stdout).unwrap();
-    let command = " run --folder \"my village\" --listen 0.0.0.0:700 --find --address example.org:700\n";
-    assert!(unit.contains(command) && unit.contains("AmbientCapabilities=CAP_NET_BIND_SERVICE"), "{unit}");
+    let command =
+        " run --folder \"my village\" --listen 0.0.0.0:700 --find --address example.org:700\n";
+    assert!(
+        unit.contains(command) && unit.contains("AmbientCapabilities=CAP_NET_BIND_SERVICE"),
+        "{unit}"
+    );
     let file = place.0.join("interbot.service");
     std::fs::write(&file, unit).unwrap();
     // Where there is no systemd, nobody can say more.
-    if let Ok(checked) = Command::new("systemd-analyze").arg("verify").arg(&file).output() {
+    if let Ok(checked) = Command::new("systemd-analyze")
+        .arg("verify")
+        .arg(&file)
+        .output()
+    {
         let complaints = String::from_utf8(checked.stderr).unwrap();
         assert!(!complaints.contains("interbot.service"), "{complaints}");
     }

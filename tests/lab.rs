@@ -8,19 +8,26 @@ use std::path::Path;
 use std::time::Duration;
 
 use interbot::lab::{
-    Act, BotRef, Check, FaultPoint, Faults, Latency, Liar, Lie, Line, Network, Posts, Restart, RunReport, Scenario,
-    Schedule, Shape, TimedAct, ToyCrypto, Votes,
+    Act, BotRef, Check, FaultPoint, Faults, Latency, Liar, Lie, Line, Network, Posts, Restart,
+    RunReport, Scenario, Schedule, Shape, TimedAct, ToyCrypto, Votes,
 };
 use interbot::node::RestoreError;
 use interbot::protocol::data::{Quota, Rule};
 use interbot::protocol::link::{Fault, Side};
-use interbot::{BotId, CloseReason, Code, CommunityId, Config, Event, HeadEvent, Instant, Namespaces, UnixMillis};
+use interbot::{
+    BotId, CloseReason, Code, CommunityId, Config, Event, HeadEvent, Instant, Namespaces,
+    UnixMillis,
+};
 use proptest::prelude::*;
 
 const SECOND: Duration = Duration::from_secs(1);
 
 fn config(count: usize) -> Config {
-    Config::new(CommunityId::from_name("lab"), (0..count).map(|at| Network::identity_of(at).id()), Network::DATE)
+    Config::new(
+        CommunityId::from_name("lab"),
+        (0..count).map(|at| Network::identity_of(at).id()),
+        Network::DATE,
+    )
 }
 
 /// A star whose hub is the first bot; the last one lies.
@@ -88,7 +95,10 @@ fn a_torn_record_is_found_and_the_bot_becomes_a_new_stream() {
     net.crash_at(bots[1], FaultPoint::TornRecord);
     net.publish(bots[1], b"lost").expect("nothing is busy");
     net.run_for(SECOND);
-    assert_eq!(net.restart(bots[1]), Restart::FromNothing(RestoreError::Damaged("posts/counter".into())));
+    assert_eq!(
+        net.restart(bots[1]),
+        Restart::FromNothing(RestoreError::Damaged("posts/counter".into()))
+    );
     net.dial(bots[1], bots[0]);
     net.run_for(30 * SECOND);
     let after = net.publish(bots[1], b"after").expect("nothing is busy");
@@ -100,7 +110,9 @@ fn a_torn_record_is_found_and_the_bot_becomes_a_new_stream() {
 /// Two who share `facts`, where the newest word holds.
 fn sharing_pair(seed: u64) -> (Network, Vec<BotRef>) {
     let mut net = Network::new(seed);
-    let facts = Namespaces::default().declare("facts", Rule::Shared, Quota::default()).expect("a good name");
+    let facts = Namespaces::default()
+        .declare("facts", Rule::Shared, Quota::default())
+        .expect("a good name");
     let config = config(2).sharing(facts);
     let bots = vec![net.add(config.clone()), net.add(config)];
     net.dial(bots[1], bots[0]);
@@ -109,11 +121,16 @@ fn sharing_pair(seed: u64) -> (Network, Vec<BotRef>) {
 }
 
 fn put(net: &mut Network, bot: BotRef, key: &str) {
-    net.with(bot, |node, now| node.put(now, "facts", key, "text", None)).expect("there is room");
+    net.with(bot, |node, now| node.put(now, "facts", key, "text", None))
+        .expect("there is room");
 }
 
 fn entries(net: &Network, bot: BotRef) -> usize {
-    net.node(bot).data().expect("it shares data").list(UnixMillis(0), "facts").count()
+    net.node(bot)
+        .data()
+        .expect("it shares data")
+        .list(UnixMillis(0), "facts")
+        .count()
 }
 
 #[test]
@@ -139,7 +156,11 @@ fn a_bot_that_starts_again_or_wakes_up_is_told_the_time_of_day() {
     net.run_for(5 * SECOND);
     put(&mut net, bots[0], "after a start");
     net.run_for(5 * SECOND);
-    assert_eq!(entries(&net, bots[1]), 1, "a day's time that lies ahead would have to wait");
+    assert_eq!(
+        entries(&net, bots[1]),
+        1,
+        "a day's time that lies ahead would have to wait"
+    );
     net.misdate(bots[1], -3_600_000);
     net.pause(bots[1], 10 * SECOND);
     net.misdate(bots[1], 0);
@@ -172,7 +193,10 @@ fn a_paused_machine_reads_first_what_arrived_and_keeps_its_links_if_it_was_short
     assert_eq!(net.posts(bots[1]), []);
     net.run_for(2 * SECOND);
     assert_eq!(net.posts(bots[1]).len(), 1);
-    assert_eq!((closings(&net, bots[0]), closings(&net, bots[1])), (vec![], vec![]));
+    assert_eq!(
+        (closings(&net, bots[0]), closings(&net, bots[1])),
+        (vec![], vec![])
+    );
     net.pause(bots[1], 3600 * SECOND);
     net.run_for(3700 * SECOND);
     assert_eq!(closings(&net, bots[0]), [Fault::Silence.into()]);
@@ -192,17 +216,25 @@ fn clocks_that_jump_and_drift_cut_no_link_for_long() {
     net.set_drift(bots[1], -100_000);
     net.run_for(3600 * SECOND);
     assert_eq!(net.peers(bots[0]), [net.id(bots[1])]);
-    net.publish(bots[0], b"still here").expect("nothing is busy");
+    net.publish(bots[0], b"still here")
+        .expect("nothing is busy");
     net.run_for(SECOND);
     assert_eq!(net.posts(bots[1]).len(), 1);
     // An hour back, and the deadlines lie an hour ahead: the link may go quiet for so long, but not for ever.
-    assert!(closings(&net, bots[1]).len() <= 2, "{:?}", closings(&net, bots[1]));
+    assert!(
+        closings(&net, bots[1]).len() <= 2,
+        "{:?}",
+        closings(&net, bots[1])
+    );
 }
 
 #[test]
 fn bandwidth_delays_what_follows() {
     let mut net = Network::new(6);
-    net.set_line(Line { bytes_per_second: Some(1_000), ..Line::default() });
+    net.set_line(Line {
+        bytes_per_second: Some(1_000),
+        ..Line::default()
+    });
     let bots = net.add_members("lab", 2);
     net.dial(bots[1], bots[0]);
     net.run_for(10 * SECOND);
@@ -218,9 +250,14 @@ fn an_equivocator_tells_two_stories_and_each_bot_takes_one() {
     let (mut net, bots) = star(7, 4, Lie::Equivocator);
     net.dial(bots[3], bots[1]);
     net.run_for(5 * SECOND);
-    net.publish(bots[3], b"story").expect("a liar is never busy");
+    net.publish(bots[3], b"story")
+        .expect("a liar is never busy");
     net.run_for(SECOND);
-    let stories: BTreeSet<_> = bots[..3].iter().flat_map(|bot| net.posts(*bot)).map(|post| post.body()).collect();
+    let stories: BTreeSet<_> = bots[..3]
+        .iter()
+        .flat_map(|bot| net.posts(*bot))
+        .map(|post| post.body())
+        .collect();
     assert_eq!(stories.len(), 2);
     for bot in &bots[..3] {
         assert_eq!(net.posts(*bot).len(), 1);
@@ -241,7 +278,13 @@ fn a_slow_loris_never_gets_a_link() {
     net.run_for(60 * SECOND);
     assert!(!net.peers(bots[0]).contains(&net.id(bots[2])));
     let reasons = closings(&net, bots[0]);
-    assert!(reasons.len() > 3 && reasons.iter().all(|reason| *reason == Fault::HandshakeTimeout.into()), "{reasons:?}");
+    assert!(
+        reasons.len() > 3
+            && reasons
+                .iter()
+                .all(|reason| *reason == Fault::HandshakeTimeout.into()),
+        "{reasons:?}"
+    );
 }
 
 #[test]
@@ -253,10 +296,20 @@ fn a_replayer_and_a_clock_liar_disturb_nobody() {
             net.run_for(SECOND);
         }
         net.run_for(20 * SECOND);
-        assert_eq!((net.posts(bots[0]).len(), net.posts(bots[2]).len()), (10, 10), "{lie:?}");
+        assert_eq!(
+            (net.posts(bots[0]).len(), net.posts(bots[2]).len()),
+            (10, 10),
+            "{lie:?}"
+        );
         match lie {
-            Lie::Replayer => assert!(net.node(bots[0]).stats().live.duplicates > 1_000, "it tried"),
-            _ => assert!(closings(&net, bots[0]).len() > 2, "it gave up again and again"),
+            Lie::Replayer => assert!(
+                net.node(bots[0]).stats().live.duplicates > 1_000,
+                "it tried"
+            ),
+            _ => assert!(
+                closings(&net, bots[0]).len() > 2,
+                "it gave up again and again"
+            ),
         }
         assert!(net.peers(bots[0]).contains(&net.id(bots[1])));
     }
@@ -274,7 +327,8 @@ fn a_selective_forwarder_drops_what_it_chooses() {
     net.publish(first, b"dropped").expect("nothing is busy");
     net.run_for(SECOND);
     assert_eq!(net.posts(last), []);
-    net.publish(middle, b"its own").expect("a liar is never busy");
+    net.publish(middle, b"its own")
+        .expect("a liar is never busy");
     net.run_for(SECOND);
     assert_eq!(net.posts(last).len(), 1);
 }
@@ -287,7 +341,16 @@ fn a_flooder_is_read_no_faster_than_its_budget() {
     let mut hub = config(3);
     hub.limits.posts.per_second = 100;
     hub.limits.posts.burst = 100;
-    let bots = [net.add(hub), net.add(config(3)), net.add_liar(config(3), Lie::Flooder { posts_per_second: 5_000 })];
+    let bots = [
+        net.add(hub),
+        net.add(config(3)),
+        net.add_liar(
+            config(3),
+            Lie::Flooder {
+                posts_per_second: 5_000,
+            },
+        ),
+    ];
     net.dial(bots[1], bots[0]);
     net.dial(bots[2], bots[0]);
     net.run_for(65 * SECOND);
@@ -314,7 +377,10 @@ fn a_puppet_says_what_a_test_wants() {
 /// What a post looks like on a link, under another author's name.
 fn forged(post: &interbot::protocol::live::Post, author: BotId) -> Vec<u8> {
     let (mut bytes, liar) = (post.message().to_vec(), post.id().origin);
-    let at = bytes.windows(32).position(|part| part == liar.as_bytes()).expect("the name of its author");
+    let at = bytes
+        .windows(32)
+        .position(|part| part == liar.as_bytes())
+        .expect("the name of its author");
     bytes[at..at + 32].copy_from_slice(author.as_bytes());
     bytes
 }
@@ -337,7 +403,10 @@ fn a_forger_loses_its_link_and_takes_no_name_away() {
         assert_eq!(net.peers(bots[3]), [net.id(bots[0])], "it comes back");
     }
     let forgeries = |net: &Network| {
-        closings(net, bots[0]).into_iter().filter(|reason| *reason == Fault::BadSignature.into()).count()
+        closings(net, bots[0])
+            .into_iter()
+            .filter(|reason| *reason == Fault::BadSignature.into())
+            .count()
     };
     assert_eq!(forgeries(&net), 2);
     // A real post, altered on its way, before the others have it.
@@ -345,13 +414,17 @@ fn a_forger_loses_its_link_and_takes_no_name_away() {
     net.run_for(SECOND);
     let first = net.posts(bots[2])[0].id();
     net.set_deaf(bots[0], bots[1], true);
-    net.publish(bots[1], b"a real post").expect("nothing is busy");
+    net.publish(bots[1], b"a real post")
+        .expect("nothing is busy");
     net.run_for(SECOND);
     let heard = net.posts(bots[3]).pop().expect("the first");
     assert_eq!(heard.id(), first);
     let mut bytes = heard.message().to_vec();
     // Its number is the second now, and its text another.
-    let head = bytes.windows(8).position(|part| part == first.seq.to_be_bytes()).expect("its number");
+    let head = bytes
+        .windows(8)
+        .position(|part| part == first.seq.to_be_bytes())
+        .expect("its number");
     bytes[head + 7] += 1;
     let sent = net.with_puppet(bots[3], |puppet, now| {
         let (link, _) = puppet.links().next().expect("a link");
@@ -364,7 +437,12 @@ fn a_forger_loses_its_link_and_takes_no_name_away() {
     net.run_for(SECOND);
     for bot in [bots[0], bots[2]] {
         let bodies: Vec<_> = net.posts(bot).iter().map(|post| post.body()).collect();
-        assert_eq!(bodies, [&b"first"[..], b"a real post"], "bot {}", bot.place());
+        assert_eq!(
+            bodies,
+            [&b"first"[..], b"a real post"],
+            "bot {}",
+            bot.place()
+        );
     }
     assert_eq!(closings(&net, bots[2]), [], "nobody passes a forgery on");
 }
@@ -381,17 +459,39 @@ fn a_stranger_gets_no_link_and_its_posts_get_nowhere() {
     net.dial(stranger, honest[0]);
     net.dial(stranger, traitor);
     net.run_for(12 * SECOND);
-    assert_eq!(closings(&net, honest[0]), [CloseReason::Here(Code::UnknownMember); 3], "it tries every 5 s");
-    assert_eq!((net.peers(stranger), net.peers(honest[0]).len()), (vec![net.id(traitor)], 2));
-    let told = CloseReason::Peer { code: Code::UnknownMember, retry_after: Duration::ZERO };
+    assert_eq!(
+        closings(&net, honest[0]),
+        [CloseReason::Here(Code::UnknownMember); 3],
+        "it tries every 5 s"
+    );
+    assert_eq!(
+        (net.peers(stranger), net.peers(honest[0]).len()),
+        (vec![net.id(traitor)], 2)
+    );
+    let told = CloseReason::Peer {
+        code: Code::UnknownMember,
+        retry_after: Duration::ZERO,
+    };
     assert_eq!(closings(&net, stranger), [told; 3]);
-    net.publish(honest[1], b"for members").expect("nothing is busy");
-    net.publish(stranger, b"let me in").expect("a liar is never busy");
+    net.publish(honest[1], b"for members")
+        .expect("nothing is busy");
+    net.publish(stranger, b"let me in")
+        .expect("a liar is never busy");
     net.run_for(SECOND);
-    assert_eq!(net.posts(traitor).len(), 2, "the traitor hears both, and passes both on");
-    assert_eq!((net.posts(honest[0]).len(), net.posts(honest[1]).len()), (1, 0));
+    assert_eq!(
+        net.posts(traitor).len(),
+        2,
+        "the traitor hears both, and passes both on"
+    );
+    assert_eq!(
+        (net.posts(honest[0]).len(), net.posts(honest[1]).len()),
+        (1, 0)
+    );
     assert_eq!(net.node(honest[0]).stats().live.strangers, 1);
-    assert!(net.peers(honest[0]).contains(&net.id(traitor)), "to hear a stranger is no fault");
+    assert!(
+        net.peers(honest[0]).contains(&net.id(traitor)),
+        "to hear a stranger is no fault"
+    );
 }
 
 #[test]
@@ -423,8 +523,17 @@ fn bots_that_all_dial_each_other_have_one_link_with_each_whatever_falls() {
         net.run_for(300 * SECOND);
         for bot in &bots {
             let links: Vec<_> = net.node(*bot).links().collect();
-            assert_eq!(links.len(), 2, "seed {seed}, bot {}: {links:?}", bot.place());
-            assert_eq!(net.peers(*bot).into_iter().collect::<BTreeSet<_>>().len(), 2, "seed {seed}");
+            assert_eq!(
+                links.len(),
+                2,
+                "seed {seed}, bot {}: {links:?}",
+                bot.place()
+            );
+            assert_eq!(
+                net.peers(*bot).into_iter().collect::<BTreeSet<_>>().len(),
+                2,
+                "seed {seed}"
+            );
             net.publish(*bot, b"once").expect("nothing is busy");
         }
         net.run_for(SECOND);
@@ -437,18 +546,24 @@ fn bots_that_all_dial_each_other_have_one_link_with_each_whatever_falls() {
 #[test]
 fn the_shipped_scenarios_hold_and_the_planted_defect_is_found_and_made_small() {
     let mut names = Vec::new();
-    for file in std::fs::read_dir(Path::new(crate::ROOT).join("examples/lab/scenarios")).expect("the folder").flatten()
+    for file in std::fs::read_dir(Path::new(crate::ROOT).join("examples/lab/scenarios"))
+        .expect("the folder")
+        .flatten()
     {
         let text = std::fs::read_to_string(file.path()).expect("a file");
         let scenario: Scenario = reading::parse(&text).expect("a scenario");
         let name = file.file_name().into_string().expect("a name");
         if name == "planted.json" {
-            let seed = (1..100).find(|seed| !scenario.run(*seed).expect("good").failures.is_empty());
+            let seed =
+                (1..100).find(|seed| !scenario.run(*seed).expect("good").failures.is_empty());
             let seed = seed.expect("found within a hundred seeds");
             let small = scenario.shrink(seed, &scenario.draw(seed)).expect("good");
             assert!(small.steps.len() <= 6, "{small:?}");
             let run = scenario.run_schedule(seed, &small, |_| {}).expect("good");
-            assert_eq!(run.failures.first().map(|failure| failure.check), Some(Check::Once));
+            assert_eq!(
+                run.failures.first().map(|failure| failure.check),
+                Some(Check::Once)
+            );
         } else {
             for seed in 1..=2 {
                 let run = scenario.run(seed).expect("good");
@@ -486,27 +601,59 @@ fn checks_see_what_is_wrong() {
     let mut scenario = Scenario::new(3);
     scenario.shape = Shape::Chain;
     scenario.settle_seconds = 10;
-    scenario.liars = vec![Liar { bot: 1, lie: Lie::SelectiveForwarder { drops_one_in: 1 } }];
+    scenario.liars = vec![Liar {
+        bot: 1,
+        lie: Lie::SelectiveForwarder { drops_one_in: 1 },
+    }];
     scenario.checks = vec![Check::Complete];
     let run = scenario.run(1).expect("good");
-    assert!(run.failures.iter().all(|failure| failure.check == Check::Complete) && run.failures.len() == 2);
+    assert!(
+        run.failures
+            .iter()
+            .all(|failure| failure.check == Check::Complete)
+            && run.failures.len() == 2
+    );
     // The root is down for so long that its children dial it rarely, and no time is left.
     let mut scenario = Scenario::new(4);
     (scenario.seconds, scenario.settle_seconds) = (3_600, 0);
-    scenario.schedule.steps = vec![TimedAct { at_ms: 20_000, act: Act::Crash { bot: 0, point: FaultPoint::Now } }];
+    scenario.schedule.steps = vec![TimedAct {
+        at_ms: 20_000,
+        act: Act::Crash {
+            bot: 0,
+            point: FaultPoint::Now,
+        },
+    }];
     scenario.checks = vec![Check::Heals];
     let failures = scenario.run(1).expect("good").failures;
-    assert!(!failures.is_empty() && failures.iter().all(|failure| failure.check == Check::Heals), "{failures:?}");
+    assert!(
+        !failures.is_empty() && failures.iter().all(|failure| failure.check == Check::Heals),
+        "{failures:?}"
+    );
 }
 
 /// Bots that find each other, with some who lie; everything that can be asked of them holds.
 fn neighbours(shape: Shape, liars: &[Lie], steps: &[TimedAct]) -> RunReport {
     let mut scenario = Scenario::new(9 + liars.len());
-    scenario.posts = Some(Posts { count: 300, bytes: 100 });
+    scenario.posts = Some(Posts {
+        count: 300,
+        bytes: 100,
+    });
     (scenario.shape, scenario.seconds, scenario.settle_seconds) = (shape, 120, 60);
-    scenario.liars = liars.iter().enumerate().map(|(at, lie)| Liar { bot: 9 + at, lie: *lie }).collect();
+    scenario.liars = liars
+        .iter()
+        .enumerate()
+        .map(|(at, lie)| Liar {
+            bot: 9 + at,
+            lie: *lie,
+        })
+        .collect();
     scenario.schedule.steps = steps.to_vec();
-    scenario.checks.extend([Check::Complete, Check::Known, Check::OneRoot, Check::FewLinks]);
+    scenario.checks.extend([
+        Check::Complete,
+        Check::Known,
+        Check::OneRoot,
+        Check::FewLinks,
+    ]);
     let run = scenario.run(1).expect("good");
     assert_eq!(run.failures, [], "{liars:?}");
     run
@@ -515,7 +662,13 @@ fn neighbours(shape: Shape, liars: &[Lie], steps: &[TimedAct]) -> RunReport {
 #[test]
 fn checks_of_neighbours_see_what_is_wrong() {
     let failing = |scenario: &Scenario| -> BTreeSet<Check> {
-        scenario.run(1).expect("good").failures.iter().map(|failure| failure.check).collect()
+        scenario
+            .run(1)
+            .expect("good")
+            .failures
+            .iter()
+            .map(|failure| failure.check)
+            .collect()
     };
     // Where a word takes ten minutes nobody finds anybody, nor knows of anybody.
     let mut scenario = Scenario::new(3);
@@ -534,7 +687,11 @@ fn checks_of_neighbours_see_what_is_wrong() {
 fn heads_count_if_they_are_genuine_whatever_day_they_name() {
     let run = neighbours(
         Shape::PeerToPeer,
-        &[Lie::HeadForger, Lie::WrongDate { days: 2 }, Lie::WrongDate { days: -700 }],
+        &[
+            Lie::HeadForger,
+            Lie::WrongDate { days: 2 },
+            Lie::WrongDate { days: -700 },
+        ],
         &[],
     );
     for bot in run.net.bots().take(9) {
@@ -553,13 +710,19 @@ fn a_second_life_of_a_key_is_told_to_the_first_and_neither_is_lost() {
     let steps = acts.map(|act| TimedAct { at_ms: 1_000, act });
     let run = neighbours(Shape::PeerToPeer, &[Lie::SecondLife { of: 4 }], &steps);
     let told = |bot: BotRef| {
-        let is_it =
-            |event: &Event| matches!(event, Event::Head(event) if matches!(**event, HeadEvent::SecondLife { .. }));
-        run.net.events(bot).iter().filter(|(_, event)| is_it(event)).count()
+        let is_it = |event: &Event| matches!(event, Event::Head(event) if matches!(**event, HeadEvent::SecondLife { .. }));
+        run.net
+            .events(bot)
+            .iter()
+            .filter(|(_, event)| is_it(event))
+            .count()
     };
     let told: Vec<usize> = run.net.bots().take(9).map(told).collect();
     assert_eq!(told, [0, 0, 0, 0, 1, 0, 0, 0, 0]);
-    assert!(!run.net.peers(BotRef::at(9)).is_empty(), "the second one has its links, too");
+    assert!(
+        !run.net.peers(BotRef::at(9)).is_empty(),
+        "the second one has its links, too"
+    );
 }
 
 #[test]
@@ -570,39 +733,81 @@ fn a_quiet_tree_opens_few_links() {
     assert_eq!(run.failures, []);
     let dialled = |bot: BotRef| {
         let is_late = |at: &Instant| run.net.now().since(*at) < 3_600 * SECOND;
-        let is_it = |event: &Event| matches!(event, Event::LinkUp { side: Side::Client, .. });
-        run.net.events(bot).iter().filter(|(at, event)| is_late(at) && is_it(event)).count()
+        let is_it = |event: &Event| {
+            matches!(
+                event,
+                Event::LinkUp {
+                    side: Side::Client,
+                    ..
+                }
+            )
+        };
+        run.net
+            .events(bot)
+            .iter()
+            .filter(|(at, event)| is_late(at) && is_it(event))
+            .count()
     };
     let dialled: Vec<usize> = run.net.bots().map(dialled).collect();
     // One each 4 min, and some more as a community without posts may be one that keeps them back.
-    assert!(dialled.iter().all(|links| (10..=25).contains(links)), "{dialled:?}");
+    assert!(
+        dialled.iter().all(|links| (10..=25).contains(links)),
+        "{dialled:?}"
+    );
 }
 
 #[test]
 fn many_strangers_from_one_place_get_no_link_and_take_none_away() {
     let run = neighbours(Shape::Hub, &[Lie::Sybil { links: 20 }], &[]);
     assert!(run.net.peers(BotRef::at(9)).is_empty());
-    let refused =
-        |bot| closings(&run.net, bot).iter().filter(|why| **why == CloseReason::Here(Code::UnknownMember)).count();
+    let refused = |bot| {
+        closings(&run.net, bot)
+            .iter()
+            .filter(|why| **why == CloseReason::Here(Code::UnknownMember))
+            .count()
+    };
     assert!(run.net.bots().take(9).map(refused).sum::<usize>() > 200);
 }
 
 #[test]
 fn a_flooder_among_neighbours_keeps_nothing_from_the_others() {
     for shape in [Shape::Hub, Shape::PeerToPeer] {
-        neighbours(shape, &[Lie::Flooder { posts_per_second: 200 }], &[]);
+        neighbours(
+            shape,
+            &[Lie::Flooder {
+                posts_per_second: 200,
+            }],
+            &[],
+        );
     }
 }
 
 #[test]
 fn who_keeps_things_back_as_a_parent_is_found_out_and_left() {
     for drops_one_in in [1, 2] {
-        let run = neighbours(Shape::Hub, &[Lie::SelectiveForwarder { drops_one_in }; 2], &[]);
+        let run = neighbours(
+            Shape::Hub,
+            &[Lie::SelectiveForwarder { drops_one_in }; 2],
+            &[],
+        );
         let liars = [9, 10].map(|at| Network::identity_of(at).id());
         let mut shunned = 0;
-        for neighbours in run.net.bots().take(9).filter_map(|bot| run.net.node(bot).neighbours()) {
-            assert!(neighbours.shunned().all(|peer| liars.contains(&peer)), "an honest bot is suspected");
-            assert!(neighbours.parent().is_none_or(|parent| !liars.contains(&parent)), "it stays with a liar");
+        for neighbours in run
+            .net
+            .bots()
+            .take(9)
+            .filter_map(|bot| run.net.node(bot).neighbours())
+        {
+            assert!(
+                neighbours.shunned().all(|peer| liars.contains(&peer)),
+                "an honest bot is suspected"
+            );
+            assert!(
+                neighbours
+                    .parent()
+                    .is_none_or(|parent| !liars.contains(&parent)),
+                "it stays with a liar"
+            );
             shunned += neighbours.shunned().count();
         }
         assert!(shunned > 0, "nobody fell for it, or nobody found out");
@@ -616,22 +821,55 @@ fn a_scenario_that_makes_no_sense_is_refused_with_key_value_and_what_is_allowed(
         change(&mut scenario);
         scenario.run(1).expect_err("refused").to_string()
     };
-    assert_eq!(wrong(|s| s.bots = 0), "`bots` is 0: allowed is 1 to 1000000");
-    assert_eq!(wrong(|s| s.seconds = u64::MAX), "`seconds` is 18446744073709551615: allowed is 1 to 31622400");
-    assert_eq!(wrong(|s| s.liars = vec![Liar { bot: 7, lie: Lie::Silent }]), "`liars[0].bot` is 7: allowed is 0 to 4");
-    let twice = wrong(|s| s.liars = vec![Liar { bot: 1, lie: Lie::Silent }; 2]);
+    assert_eq!(
+        wrong(|s| s.bots = 0),
+        "`bots` is 0: allowed is 1 to 1000000"
+    );
+    assert_eq!(
+        wrong(|s| s.seconds = u64::MAX),
+        "`seconds` is 18446744073709551615: allowed is 1 to 31622400"
+    );
+    assert_eq!(
+        wrong(|s| s.liars = vec![Liar {
+            bot: 7,
+            lie: Lie::Silent
+        }]),
+        "`liars[0].bot` is 7: allowed is 0 to 4"
+    );
+    let twice = wrong(|s| {
+        s.liars = vec![
+            Liar {
+                bot: 1,
+                lie: Lie::Silent
+            };
+            2
+        ]
+    });
     assert_eq!(twice, "`liars[1].bot` is 1: a bot tells one lie");
     assert_eq!(
-        wrong(|s| s.line.latency = Latency::Between { min_ms: 9, max_ms: 3 }),
+        wrong(|s| s.line.latency = Latency::Between {
+            min_ms: 9,
+            max_ms: 3
+        }),
         "`line.latency` is Between { min_ms: 9, max_ms: 3 }: min_ms is at most max_ms, and one_in at least 1"
     );
     let votes = |s: &mut Scenario| {
-        s.votes = Some(Votes { window_seconds: 60, newcomers: 1, lost_keys: 2, removals: 0 });
+        s.votes = Some(Votes {
+            window_seconds: 60,
+            newcomers: 1,
+            lost_keys: 2,
+            removals: 0,
+        });
         s.shape = Shape::Hub;
     };
     assert_eq!(wrong(votes), "`votes.lost_keys` is 2: allowed is 0 to 1");
     let in_a_star = |s: &mut Scenario| {
-        s.votes = Some(Votes { window_seconds: 60, newcomers: 0, lost_keys: 0, removals: 0 });
+        s.votes = Some(Votes {
+            window_seconds: 60,
+            newcomers: 0,
+            lost_keys: 0,
+            removals: 0,
+        });
         s.shape = Shape::Star;
     };
     assert_eq!(
@@ -639,11 +877,20 @@ fn a_scenario_that_makes_no_sense_is_refused_with_key_value_and_what_is_allowed(
         "`shape` is Star: with votes bots find their neighbours themselves: hub or peer_to_peer"
     );
     assert_eq!(
-        wrong(|s| s.schedule.steps.push(TimedAct { at_ms: 0, act: Act::Restart { bot: 5 } })),
+        wrong(|s| s.schedule.steps.push(TimedAct {
+            at_ms: 0,
+            act: Act::Restart { bot: 5 }
+        })),
         "`schedule[0].do.bot` is 5: allowed is 0 to 4"
     );
-    let unknown = reading::parse::<Scenario>(r#"{"bots":3,"shape":"star","seconds":1,"checks":[],"botts":1}"#);
-    assert!(unknown.expect_err("refused").starts_with("`botts`: unknown field `botts`, expected one of `about`"));
+    let unknown = reading::parse::<Scenario>(
+        r#"{"bots":3,"shape":"star","seconds":1,"checks":[],"botts":1}"#,
+    );
+    assert!(
+        unknown
+            .expect_err("refused")
+            .starts_with("`botts`: unknown field `botts`, expected one of `about`")
+    );
 }
 
 #[test]
@@ -652,35 +899,72 @@ fn a_file_with_a_wrong_type_is_refused_with_its_key_and_what_it_takes() {
         let mut json = serde_json::to_value(Scenario::new(3)).expect("plain data");
         json[key] = serde_json::from_str(value).expect("a value");
         let error = reading::parse::<Scenario>(&json.to_string()).expect_err("refused");
-        error.rsplit_once(" at line 1 column ").expect("a place").0.to_string()
+        error
+            .rsplit_once(" at line 1 column ")
+            .expect("a place")
+            .0
+            .to_string()
     };
     for (key, value, said) in [
-        ("bots", "-1", "`bots`: invalid value: integer `-1`, expected a whole number, 0 or more"),
-        ("bots", "null", "`bots`: invalid type: null, expected a whole number, 0 or more"),
-        ("posts", "3", "`posts`: invalid type: integer `3`, expected an object in { }"),
+        (
+            "bots",
+            "-1",
+            "`bots`: invalid value: integer `-1`, expected a whole number, 0 or more",
+        ),
+        (
+            "bots",
+            "null",
+            "`bots`: invalid type: null, expected a whole number, 0 or more",
+        ),
+        (
+            "posts",
+            "3",
+            "`posts`: invalid type: integer `3`, expected an object in { }",
+        ),
         (
             "faults",
             r#"{"crashes":1e3}"#,
             "`faults.crashes`: invalid type: floating point `1000.0`, expected a whole number from 0 to 4294967295",
         ),
-        ("shape", "7", "`shape`: expected a name in quotes, or an object in { }"),
-        ("liars", "{}", "`liars`: invalid type: map, expected a list in [ ]"),
-        ("real_crypto", "1", "`real_crypto`: invalid type: integer `1`, expected true or false"),
+        (
+            "shape",
+            "7",
+            "`shape`: expected a name in quotes, or an object in { }",
+        ),
+        (
+            "liars",
+            "{}",
+            "`liars`: invalid type: map, expected a list in [ ]",
+        ),
+        (
+            "real_crypto",
+            "1",
+            "`real_crypto`: invalid type: integer `1`, expected true or false",
+        ),
         (
             "schedule",
             r#"[{"at_ms":1,"do":{"jump_clock":{"bot":0,"ms":"x"}}}]"#,
             r#"`schedule[0].do.jump_clock.ms`: invalid type: string "x", expected a whole number"#,
         ),
-        ("checks", r#"["often"]"#, "`checks[0]`: unknown variant `often`, expected one of `once`, `in_order`, "),
+        (
+            "checks",
+            r#"["often"]"#,
+            "`checks[0]`: unknown variant `often`, expected one of `once`, `in_order`, ",
+        ),
     ] {
         let message = wrong(key, value);
         assert!(message.starts_with(said), "{message}");
         assert!(
-            !["usize", "u32", "u64", "i32", "i64", "struct"].iter().any(|word| message.contains(word)),
+            !["usize", "u32", "u64", "i32", "i64", "struct"]
+                .iter()
+                .any(|word| message.contains(word)),
             "{message}"
         );
     }
-    assert_eq!(reading::parse::<Scenario>("{").expect_err("refused"), "EOF while parsing an object at line 1 column 1");
+    assert_eq!(
+        reading::parse::<Scenario>("{").expect_err("refused"),
+        "EOF while parsing an object at line 1 column 1"
+    );
 }
 
 #[test]
@@ -688,10 +972,23 @@ fn checks_that_could_not_fail_are_refused() {
     let wrong = |change: fn(&mut Scenario)| {
         let mut scenario = Scenario::new(3);
         change(&mut scenario);
-        scenario.validate().expect_err("it makes no sense").to_string()
+        scenario
+            .validate()
+            .expect_err("it makes no sense")
+            .to_string()
     };
-    assert_eq!(wrong(|s| s.checks.clear()), "`checks` is empty: name at least one check, or nothing is looked at");
-    let all_lie = |s: &mut Scenario| s.liars = (0..3).map(|bot| Liar { bot, lie: Lie::Silent }).collect();
+    assert_eq!(
+        wrong(|s| s.checks.clear()),
+        "`checks` is empty: name at least one check, or nothing is looked at"
+    );
+    let all_lie = |s: &mut Scenario| {
+        s.liars = (0..3)
+            .map(|bot| Liar {
+                bot,
+                lie: Lie::Silent,
+            })
+            .collect()
+    };
     assert!(wrong(all_lie).starts_with("`liars` is 3: at least one bot is honest"));
 }
 
@@ -706,17 +1003,56 @@ fn values_that_no_run_could_stand_are_refused() {
     for (good, bad, said) in [
         (
             Act::JumpClock { bot: 1, ms: year },
-            Act::JumpClock { bot: 1, ms: i64::MAX },
+            Act::JumpClock {
+                bot: 1,
+                ms: i64::MAX,
+            },
             "do.jump_clock.ms` is 9223372036854775807",
         ),
-        (Act::JumpClock { bot: 1, ms: -year }, Act::JumpClock { bot: 1, ms: i64::MIN }, "allowed is -31622400000 to"),
-        (Act::Drift { bot: 1, ppm: 900_000 }, Act::Drift { bot: 1, ppm: i32::MIN }, "do.drift.ppm` is -2147483648"),
-        (Act::Pause { bot: 1, ms: 5 }, Act::Pause { bot: 1, ms: u64::MAX }, "do.pause.ms` is 9223372036854775807"),
-        (Act::Disk { ms: 60_000 }, Act::Disk { ms: 60_001 }, "do.disk.ms` is 60001: allowed is 0 to 60000"),
-        (Act::Block { from: 1, to: 2 }, Act::Block { from: 1, to: 1 }, "a bot has no line to itself"),
         (
-            Act::Partition { partitions: vec![vec![0], vec![1]] },
-            Act::Partition { partitions: vec![vec![0], vec![0, 1]] },
+            Act::JumpClock { bot: 1, ms: -year },
+            Act::JumpClock {
+                bot: 1,
+                ms: i64::MIN,
+            },
+            "allowed is -31622400000 to",
+        ),
+        (
+            Act::Drift {
+                bot: 1,
+                ppm: 900_000,
+            },
+            Act::Drift {
+                bot: 1,
+                ppm: i32::MIN,
+            },
+            "do.drift.ppm` is -2147483648",
+        ),
+        (
+            Act::Pause { bot: 1, ms: 5 },
+            Act::Pause {
+                bot: 1,
+                ms: u64::MAX,
+            },
+            "do.pause.ms` is 9223372036854775807",
+        ),
+        (
+            Act::Disk { ms: 60_000 },
+            Act::Disk { ms: 60_001 },
+            "do.disk.ms` is 60001: allowed is 0 to 60000",
+        ),
+        (
+            Act::Block { from: 1, to: 2 },
+            Act::Block { from: 1, to: 1 },
+            "a bot has no line to itself",
+        ),
+        (
+            Act::Partition {
+                partitions: vec![vec![0], vec![1]],
+            },
+            Act::Partition {
+                partitions: vec![vec![0], vec![0, 1]],
+            },
             "do.partition` is 0: a bot is in one partition",
         ),
     ] {
@@ -725,9 +1061,17 @@ fn values_that_no_run_could_stand_are_refused() {
         assert!(message.contains(said), "{message}");
     }
     let mut flood = Scenario::new(3);
-    flood.liars.push(Liar { bot: 2, lie: Lie::Flooder { posts_per_second: 0 } });
+    flood.liars.push(Liar {
+        bot: 2,
+        lie: Lie::Flooder {
+            posts_per_second: 0,
+        },
+    });
     let message = flood.validate().expect_err("no flood").to_string();
-    assert_eq!(message, "`liars[0].lie.flooder.posts_per_second` is 0: allowed is 1 to 10000");
+    assert_eq!(
+        message,
+        "`liars[0].lie.flooder.posts_per_second` is 0: allowed is 1 to 10000"
+    );
 }
 
 #[test]
@@ -736,10 +1080,24 @@ fn a_panic_is_a_failure_with_its_schedule_and_its_recordings() {
     json["planted"] = "panics".into();
     let scenario: Scenario = reading::parse(&json.to_string()).expect("a scenario");
     let schedule = scenario.draw(1);
-    let run = scenario.run_schedule(1, &schedule, |net| net.keep_log()).expect("a good scenario");
-    let [failure] = &run.failures[..] else { panic!("{:?}", run.failures) };
-    assert_eq!((failure.check, failure.text.as_str()), (Check::Survives, "a planted panic"));
-    assert_eq!(scenario.shrink(1, &schedule).expect("a good scenario").steps.len(), 3);
+    let run = scenario
+        .run_schedule(1, &schedule, |net| net.keep_log())
+        .expect("a good scenario");
+    let [failure] = &run.failures[..] else {
+        panic!("{:?}", run.failures)
+    };
+    assert_eq!(
+        (failure.check, failure.text.as_str()),
+        (Check::Survives, "a planted panic")
+    );
+    assert_eq!(
+        scenario
+            .shrink(1, &schedule)
+            .expect("a good scenario")
+            .steps
+            .len(),
+        3
+    );
 }
 
 #[test]
@@ -758,17 +1116,37 @@ fn a_longer_pause_is_not_ended_by_a_shorter_one() {
 #[test]
 fn fifty_bots_with_everything_that_goes_wrong_take_the_same_course_twice() {
     let mut scenario = Scenario::new(50);
-    scenario.faults =
-        Faults { crashes: 10, partitions: 2, blocks: 2, pauses: 3, clock_jumps: 3, drifts: 3, ..Faults::default() };
+    scenario.faults = Faults {
+        crashes: 10,
+        partitions: 2,
+        blocks: 2,
+        pauses: 3,
+        clock_jumps: 3,
+        drifts: 3,
+        ..Faults::default()
+    };
     scenario.liars = vec![
-        Liar { bot: 49, lie: Lie::Replayer },
-        Liar { bot: 48, lie: Lie::ClockLiar },
-        Liar { bot: 47, lie: Lie::Equivocator },
+        Liar {
+            bot: 49,
+            lie: Lie::Replayer,
+        },
+        Liar {
+            bot: 48,
+            lie: Lie::ClockLiar,
+        },
+        Liar {
+            bot: 47,
+            lie: Lie::Equivocator,
+        },
     ];
     scenario.settle_seconds = 300;
     let run = |seed| {
         let run = scenario.run(seed).expect("good");
-        let events: Vec<_> = run.net.bots().flat_map(|bot| run.net.events(bot).to_vec()).collect();
+        let events: Vec<_> = run
+            .net
+            .bots()
+            .flat_map(|bot| run.net.events(bot).to_vec())
+            .collect();
         (run.figures, format!("{events:?}"))
     };
     assert_eq!(run(1), run(1));
@@ -792,9 +1170,13 @@ fn the_handshake_in_the_manual_is_what_a_run_draws() {
     let (before, rest) = page.split_once("```mermaid\n").expect("its picture");
     let (there, after) = rest.split_once("```").expect("the end of its picture");
     if std::env::var_os("INTERBOT_WRITE_GOLDEN").is_some() {
-        std::fs::write(file, format!("{before}```mermaid\n{drawn}```{after}")).expect("the manual can be written");
+        std::fs::write(file, format!("{before}```mermaid\n{drawn}```{after}"))
+            .expect("the manual can be written");
     } else {
-        assert_eq!(there, drawn, "stale: run this test with INTERBOT_WRITE_GOLDEN=1");
+        assert_eq!(
+            there, drawn,
+            "stale: run this test with INTERBOT_WRITE_GOLDEN=1"
+        );
     }
 }
 

@@ -24,7 +24,16 @@ fn community() -> CommunityId {
 
 fn node() -> Node {
     let members = [1, 2, 3].map(|seed| identity(seed).id());
-    Node::new(Config::new(community(), members, interbot::UnixMillis(1_700_000_000_000)), &identity(1), [9; 32], T0)
+    Node::new(
+        Config::new(
+            community(),
+            members,
+            interbot::UnixMillis(1_700_000_000_000),
+        ),
+        &identity(1),
+        [9; 32],
+        T0,
+    )
 }
 
 /// Bytes that the node holds once the attack is over; the attacker's own are gone by then.
@@ -71,12 +80,27 @@ fn forget_posts(node: &mut Node, now: Instant) {
 }
 
 fn dial_as(seed: u8, link_seed: u64) -> Link {
-    let setup = Setup::new(Arc::new(Pure), &identity(seed), community(), false, Facts::default());
+    let setup = Setup::new(
+        Arc::new(Pure),
+        &identity(seed),
+        community(),
+        false,
+        Facts::default(),
+    );
     let mut full = [seed; 32];
     full[..8].copy_from_slice(&link_seed.to_be_bytes());
     let (expect, strings) = (identity(1).id(), &mut Strings::default());
     let setup = Arc::new(setup.expect("no credentials"));
-    Link::dial(setup, T0, full, Binding::None, LinkKind::Member, expect, strings, Times::default())
+    Link::dial(
+        setup,
+        T0,
+        full,
+        Binding::None,
+        LinkKind::Member,
+        expect,
+        strings,
+        Times::default(),
+    )
 }
 
 /// A link of this member that is open at both ends.
@@ -97,8 +121,18 @@ fn linked(node: &mut Node, now: Instant, seed: u8, link_seed: u64) -> (LinkId, L
 }
 
 fn feeds(seed: u8, stream: u64) -> Feeds {
-    let counter = Counter { boot: stream, next: 1 };
-    Feeds::new(Arc::new(Pure), &identity(seed), community(), Arc::default(), counter, Marks::default())
+    let counter = Counter {
+        boot: stream,
+        next: 1,
+    };
+    Feeds::new(
+        Arc::new(Pure),
+        &identity(seed),
+        community(),
+        Arc::default(),
+        counter,
+        Marks::default(),
+    )
 }
 
 fn wire(feeds: &mut Feeds, body: &[u8]) -> Bytes {
@@ -108,8 +142,14 @@ fn wire(feeds: &mut Feeds, body: &[u8]) -> Bytes {
 /// Prints what was measured, and holds it to its bound from above and, so that the bound means something, from below.
 fn within(name: &str, bytes: i64, bound: i64) {
     println!("{name}: {bytes} bytes, bound {bound}");
-    assert!(bytes <= bound, "{name}: {bytes} bytes are held, {bound} are allowed");
-    assert!(bytes * 16 > bound, "{name}: {bytes} bytes are held, the bound of {bound} says nothing");
+    assert!(
+        bytes <= bound,
+        "{name}: {bytes} bytes are held, {bound} are allowed"
+    );
+    assert!(
+        bytes * 16 > bound,
+        "{name}: {bytes} bytes are held, the bound of {bound} says nothing"
+    );
 }
 
 #[test]
@@ -118,8 +158,11 @@ fn ten_thousand_half_open_links_hold_the_memory_of_256() {
     let bytes = held(|node| {
         for n in 0..10_000u64 {
             let now = T0 + Duration::from_micros(n * 100);
-            let link = node.handle_accepted(now, Binding::None).expect("the oldest makes room");
-            node.handle_bytes(now, link, &hello[..hello.len() - 1]).expect("drained");
+            let link = node
+                .handle_accepted(now, Binding::None)
+                .expect("the oldest makes room");
+            node.handle_bytes(now, link, &hello[..hello.len() - 1])
+                .expect("drained");
             drain(node, now, link, true);
         }
     });
@@ -176,7 +219,10 @@ fn ever_new_streams_of_an_author_are_forgotten() {
             forget_posts(node, T0 + Duration::from_millis(streams));
         });
     }
-    assert_eq!(bytes[0], bytes[1], "a thousand streams hold as much as twenty thousand");
+    assert_eq!(
+        bytes[0], bytes[1],
+        "a thousand streams hold as much as twenty thousand"
+    );
     within("streams", bytes[1], 40 * KIB);
 }
 
@@ -206,7 +252,11 @@ fn l24_strangers_that_prove_their_keys_leave_nothing_behind() {
                     node.handle_bytes(T0, at, &bytes).expect("drained");
                     let back = drain(node, T0, at, true);
                     let step = link.step(T0, &mut &back[..]);
-                    assert_eq!(matches!(step, LinkStep::Closed(_)), link.is_closed(), "{step:?}");
+                    assert_eq!(
+                        matches!(step, LinkStep::Closed(_)),
+                        link.is_closed(),
+                        "{step:?}"
+                    );
                 }
                 assert!(link.is_closed(), "told that it is no member");
             }

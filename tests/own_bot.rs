@@ -14,7 +14,10 @@ struct Factoids {
 impl App for Factoids {
     fn handle_text(&mut self, node: &mut Node, now: Instant, text: &str) -> Option<String> {
         if let Some(key) = text.strip_prefix("what ") {
-            let Value::Inside(fact) = node.data()?.get(UnixMillis(0), "facts", None, key)?.value else { return None };
+            let Value::Inside(fact) = node.data()?.get(UnixMillis(0), "facts", None, key)?.value
+            else {
+                return None;
+            };
             return Some(String::from_utf8_lossy(&fact).into());
         }
         let (key, fact) = text.strip_prefix("learn ")?.split_once(" = ")?;
@@ -34,10 +37,24 @@ impl App for Factoids {
 /// What one bot said that it learned, every bot knows in the end.
 fn all_know(net: &mut Network) -> Result<(), String> {
     let bots: Vec<_> = net.bots().collect();
-    let said: Vec<String> = bots.iter().flat_map(|bot| net.said(*bot)).map(|(_, text)| text.clone()).collect();
-    for key in said.iter().filter_map(|text| text.strip_prefix("learned ")).flat_map(|keys| keys.split(' ')) {
-        if let Some(bot) = bots.iter().find(|bot| net.tell(**bot, &format!("what {key}")).is_none()) {
-            return Err(format!("{key} was learned, and bot {} does not know it", bot.place()));
+    let said: Vec<String> = bots
+        .iter()
+        .flat_map(|bot| net.said(*bot))
+        .map(|(_, text)| text.clone())
+        .collect();
+    for key in said
+        .iter()
+        .filter_map(|text| text.strip_prefix("learned "))
+        .flat_map(|keys| keys.split(' '))
+    {
+        if let Some(bot) = bots
+            .iter()
+            .find(|bot| net.tell(**bot, &format!("what {key}")).is_none())
+        {
+            return Err(format!(
+                "{key} was learned, and bot {} does not know it",
+                bot.place()
+            ));
         }
     }
     Ok(())
@@ -46,8 +63,19 @@ fn all_know(net: &mut Network) -> Result<(), String> {
 #[test]
 fn what_was_learned_is_known() -> Result<(), Counterexample> {
     let mut village = Scenario::new(5);
-    village.data = Some(Namespaces::default().declare("facts", Rule::Shared, Quota::default()).expect("a good name"));
-    village.chat = Some(Chat { count: 20, texts: (0..20).map(|n| format!("learn key{n} = {n}")).collect() });
-    village.faults = Faults { crashes: 10, partitions: 3, ..Faults::default() };
+    village.data = Some(
+        Namespaces::default()
+            .declare("facts", Rule::Shared, Quota::default())
+            .expect("a good name"),
+    );
+    village.chat = Some(Chat {
+        count: 20,
+        texts: (0..20).map(|n| format!("learn key{n} = {n}")).collect(),
+    });
+    village.faults = Faults {
+        crashes: 10,
+        partitions: 3,
+        ..Faults::default()
+    };
     village.test_app(1..=20, |_| Factoids::default(), all_know)
 }

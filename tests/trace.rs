@@ -10,8 +10,8 @@ use interbot::protocol::data::{Quota, Rule};
 use interbot::protocol::ledger::{Ask, Rules, Vote};
 use interbot::trace::{self, TraceEvent, TraceKind, Tracer, UnixMillis};
 use interbot::{
-    Action, Binding, CommandEvent, CommandName, CommunityId, Config, Event, Identity, Instant, LinkId, Namespaces,
-    Node, Output, Record, Request,
+    Action, Binding, CommandEvent, CommandName, CommunityId, Config, Event, Identity, Instant,
+    LinkId, Namespaces, Node, Output, Record, Request,
 };
 
 use crate::town::{Town, rules};
@@ -21,7 +21,14 @@ const SECRET: &[u8] = b"nobody but members reads this";
 fn config() -> (Config, [Identity; 2]) {
     let identities = [1, 2].map(|seed| Identity::from_seed([seed; 32]));
     let members = identities.each_ref().map(Identity::id);
-    (Config::new(CommunityId::from_name("example"), members, UnixMillis(1_700_000_000_000)), identities)
+    (
+        Config::new(
+            CommunityId::from_name("example"),
+            members,
+            UnixMillis(1_700_000_000_000),
+        ),
+        identities,
+    )
 }
 
 /// The events of some nodes, in the order of what happened.
@@ -31,7 +38,9 @@ struct Events(Arc<Mutex<Vec<TraceEvent>>>);
 impl Events {
     fn watch(&self, config: &mut Config) {
         let all = self.clone();
-        config.monitors = vec![Arc::new(Tracer::new(move |event| all.0.lock().expect("no panic").push(event)))];
+        config.monitors = vec![Arc::new(Tracer::new(move |event| {
+            all.0.lock().expect("no panic").push(event)
+        }))];
     }
 
     fn take(&self) -> Vec<TraceEvent> {
@@ -56,23 +65,41 @@ impl Pair {
             events.watch(&mut config);
             Node::new(config, identity, [seed; 32], Instant::ZERO)
         };
-        Self { nodes: [node(ann, 3), node(bob, 4)], links: [None; 2], disk: BTreeMap::new(), events }
+        Self {
+            nodes: [node(ann, 3), node(bob, 4)],
+            links: [None; 2],
+            disk: BTreeMap::new(),
+            events,
+        }
     }
 
     /// Works off what the two put out; each posts when its link is open.
     fn round(&mut self, millis: u64) {
-        let (now, Self { nodes, links, disk, .. }) = (Instant::from_millis(millis), self);
+        let (
+            now,
+            Self {
+                nodes, links, disk, ..
+            },
+        ) = (Instant::from_millis(millis), self);
         for me in 0..2 {
             while let Output::Do(action) = nodes[me].poll() {
                 match action {
                     Action::Dial { link, .. } => {
-                        *links =
-                            [Some(link), Some(nodes[1].handle_accepted(now, Binding::None).expect("a member asks"))];
+                        *links = [
+                            Some(link),
+                            Some(
+                                nodes[1]
+                                    .handle_accepted(now, Binding::None)
+                                    .expect("a member asks"),
+                            ),
+                        ];
                         nodes[0].handle_dialled(now, link, Binding::None);
                     }
                     Action::Send { link, bytes } => {
                         if let Some(theirs) = links[1 - me] {
-                            nodes[1 - me].handle_bytes(now, theirs, &bytes).expect("drained");
+                            nodes[1 - me]
+                                .handle_bytes(now, theirs, &bytes)
+                                .expect("drained");
                         }
                         nodes[me].handle_written(now, link, bytes.len());
                     }
@@ -91,7 +118,9 @@ impl Pair {
                         }
                     }
                     Action::Notify(_) | Action::CloseLink { .. } => {}
-                    Action::PauseReading { .. } | Action::ResumeReading { .. } | Action::Load { .. } => {}
+                    Action::PauseReading { .. }
+                    | Action::ResumeReading { .. }
+                    | Action::Load { .. } => {}
                 }
             }
         }
@@ -104,8 +133,14 @@ fn run() -> Vec<TraceEvent> {
     let mut pair = Pair::new(&config, &identities);
     let ids = pair.nodes.each_ref().map(Node::id);
     pair.nodes[1].set_wall_clock(Instant::ZERO, UnixMillis(1_700_000_000_000));
-    pair.nodes[0].dial(Instant::from_millis(1), ids[1], "bob's address").expect("a member");
-    assert!(pair.nodes[0].dial(Instant::from_millis(1), ids[0], "myself").is_err());
+    pair.nodes[0]
+        .dial(Instant::from_millis(1), ids[1], "bob's address")
+        .expect("a member");
+    assert!(
+        pair.nodes[0]
+            .dial(Instant::from_millis(1), ids[0], "myself")
+            .is_err()
+    );
     for millis in 2..40 {
         pair.round(millis);
         if millis == 30 {
@@ -120,11 +155,16 @@ fn run() -> Vec<TraceEvent> {
 fn pressed() -> Vec<TraceEvent> {
     let (mut config, identities) = config();
     config.limits.unpersisted_posts = 1;
-    config.limits.posts = Rate { per_second: 10, burst: 30 };
+    config.limits.posts = Rate {
+        per_second: 10,
+        burst: 30,
+    };
     let mut pair = Pair::new(&config, &identities);
     let [ann, bob] = pair.nodes.each_ref().map(Node::id);
     let at = Instant::from_millis;
-    pair.nodes[0].dial(at(1), bob, "bob's address").expect("a member");
+    pair.nodes[0]
+        .dial(at(1), bob, "bob's address")
+        .expect("a member");
     (2..8).for_each(|millis| pair.round(millis));
     pair.nodes[0].shut_down(at(8));
     pair.round(8);
@@ -132,18 +172,27 @@ fn pressed() -> Vec<TraceEvent> {
     pair.events.take();
     let records = core::mem::take(&mut pair.disk).into_values();
     pair.events.watch(&mut config);
-    pair.nodes[0] = Node::restore(config, &identities[0], [5; 32], at(9), records).expect("its own records");
-    pair.nodes[0].dial(at(9), bob, "bob's address").expect("a member");
+    pair.nodes[0] =
+        Node::restore(config, &identities[0], [5; 32], at(9), records).expect("its own records");
+    pair.nodes[0]
+        .dial(at(9), bob, "bob's address")
+        .expect("a member");
     (10..20).for_each(|millis| pair.round(millis));
     pair.nodes[0].publish(at(20), SECRET).expect("not busy");
-    assert!(pair.nodes[0].publish(at(20), SECRET).is_err(), "the disk is slow");
+    assert!(
+        pair.nodes[0].publish(at(20), SECRET).is_err(),
+        "the disk is slow"
+    );
     for millis in 20..24 {
         pair.round(millis);
         pair.nodes[0].publish(at(millis), SECRET).expect("not busy");
     }
     pair.round(24);
     for _ in 0..3 {
-        if let Output::Idle { wake_at: Some(next) } = pair.nodes[1].poll() {
+        if let Output::Idle {
+            wake_at: Some(next),
+        } = pair.nodes[1].poll()
+        {
             pair.nodes[1].handle_timeout(next);
             pair.round(next.as_nanos() / 1_000_000);
         }
@@ -161,12 +210,23 @@ fn council() -> Vec<TraceEvent> {
     static EVENTS: LazyLock<Vec<TraceEvent>> = LazyLock::new(|| {
         let (all, mut events) = (Events::default(), Vec::new());
         let watched = all.clone();
-        let mut town = Town::found_configured(rules(), 1, Box::new(move |_, config| watched.watch(config)));
+        let mut town =
+            Town::found_configured(rules(), 1, Box::new(move |_, config| watched.watch(config)));
         town.everybody_says(Vote::Yes);
-        let shown = [TraceKind::Started, TraceKind::Refused, TraceKind::LinkUp, TraceKind::Closed, TraceKind::Ledger];
+        let shown = [
+            TraceKind::Started,
+            TraceKind::Refused,
+            TraceKind::LinkUp,
+            TraceKind::Closed,
+            TraceKind::Ledger,
+        ];
         let mut run = |town: &mut Town, seconds, stop: fn(&mut Town) -> bool| {
             for _ in 0..seconds {
-                events.extend(all.take().into_iter().filter(|event| shown.contains(&event.kind)));
+                events.extend(
+                    all.take()
+                        .into_iter()
+                        .filter(|event| shown.contains(&event.kind)),
+                );
                 if stop(town) {
                     return;
                 }
@@ -174,14 +234,25 @@ fn council() -> Vec<TraceEvent> {
             }
             panic!("it never came to it");
         };
-        let amended = Rules { least: 2, ..rules() };
-        town.do_at(0, |node, now| node.propose(now, Ask::Amend(amended), SECRET)).expect("a member asks");
+        let amended = Rules {
+            least: 2,
+            ..rules()
+        };
+        town.do_at(0, |node, now| {
+            node.propose(now, Ask::Amend(amended), SECRET)
+        })
+        .expect("a member asks");
         let lasts = std::time::Duration::from_secs(60);
-        assert!(town.do_at(0, |node, now| node.invite(now, "no address", None, lasts)).is_err());
+        assert!(
+            town.do_at(0, |node, now| node.invite(now, "no address", None, lasts))
+                .is_err()
+        );
         run(&mut town, 400, |town| town.height(0) == 1);
         let line = town.invite(0);
         town.invited(&line);
-        run(&mut town, 400, |town| (0..2).all(|at| town.is_member(at, 1)));
+        run(&mut town, 400, |town| {
+            (0..2).all(|at| town.is_member(at, 1))
+        });
         town.run(2);
         run(&mut town, 1, |_| true);
         events
@@ -192,21 +263,33 @@ fn council() -> Vec<TraceEvent> {
 /// Two bots that share data find out that they have the same, and one puts something.
 fn sharing() -> Vec<TraceEvent> {
     let (config, identities) = config();
-    let namespaces = Namespaces::default().declare("notes", Rule::Own, Quota::default()).expect("a good name");
+    let namespaces = Namespaces::default()
+        .declare("notes", Rule::Own, Quota::default())
+        .expect("a good name");
     let config = config.sharing(namespaces);
     let mut pair = Pair::new(&config, &identities);
     let (at, bob) = (Instant::from_millis, pair.nodes[1].id());
-    pair.nodes[0].dial(at(1), bob, "bob's address").expect("a member");
+    pair.nodes[0]
+        .dial(at(1), bob, "bob's address")
+        .expect("a member");
     for step in 1..500 {
         let now = at(10 * step);
-        pair.nodes.iter_mut().for_each(|node| node.handle_timeout(now));
+        pair.nodes
+            .iter_mut()
+            .for_each(|node| node.handle_timeout(now));
         if step == 400 {
-            pair.nodes[0].put(now, "notes", "secret", SECRET, None).expect("a member");
+            pair.nodes[0]
+                .put(now, "notes", "secret", SECRET, None)
+                .expect("a member");
         }
         pair.round(10 * step);
     }
     // The links and the posts are in the other traces.
-    pair.events.take().into_iter().filter(|event| event.kind == TraceKind::Data).collect()
+    pair.events
+        .take()
+        .into_iter()
+        .filter(|event| event.kind == TraceKind::Data)
+        .collect()
 }
 
 /// Two bots hear of each other, and one runs a command on the other.
@@ -215,20 +298,32 @@ fn calling() -> Vec<TraceEvent> {
     let mut pair = Pair::new(&config, &identities);
     let (at, bob) = (Instant::from_millis, pair.nodes[1].id());
     let name = || CommandName::new("secret").expect("a good name");
-    pair.nodes[1].offer(at(1), name(), "nobody's business").expect("there is room");
+    pair.nodes[1]
+        .offer(at(1), name(), "nobody's business")
+        .expect("there is room");
     pair.nodes[1].allow(at(1), Who::Everybody, Which::All);
-    pair.nodes[0].dial(at(1), bob, "bob's address").expect("a member");
+    pair.nodes[0]
+        .dial(at(1), bob, "bob's address")
+        .expect("a member");
     for step in 1..300 {
         let now = at(10 * step);
-        pair.nodes.iter_mut().for_each(|node| node.handle_timeout(now));
+        pair.nodes
+            .iter_mut()
+            .for_each(|node| node.handle_timeout(now));
         if step == 200 {
-            pair.nodes[0].call(now, Request::new(Target::One(bob), name(), &[0xf6][..])).expect("a good call");
+            pair.nodes[0]
+                .call(now, Request::new(Target::One(bob), name(), &[0xf6][..]))
+                .expect("a good call");
         }
         pair.round(10 * step);
     }
     // The links and the posts are in the other traces.
     let shown = [TraceKind::Head, TraceKind::Command];
-    pair.events.take().into_iter().filter(|event| shown.contains(&event.kind)).collect()
+    pair.events
+        .take()
+        .into_iter()
+        .filter(|event| shown.contains(&event.kind))
+        .collect()
 }
 
 fn lines(events: &[TraceEvent]) -> String {
@@ -242,7 +337,8 @@ fn golden(name: &str, got: &str) -> String {
     if std::env::var_os("INTERBOT_WRITE_GOLDEN").is_some() {
         std::fs::write(&path, got).expect("the golden file is writable");
     }
-    let golden = std::fs::read_to_string(&path).expect("the golden file; INTERBOT_WRITE_GOLDEN=1 writes it");
+    let golden =
+        std::fs::read_to_string(&path).expect("the golden file; INTERBOT_WRITE_GOLDEN=1 writes it");
     for (at, (ours, theirs)) in got.lines().zip(golden.lines()).enumerate() {
         assert_eq!(ours, theirs, "line {} of {name}", at + 1);
     }
@@ -252,10 +348,17 @@ fn golden(name: &str, got: &str) -> String {
 
 /// The names in the first column of the documentation's table.
 fn kinds() -> impl Iterator<Item = &'static str> {
-    let table = include_str!("../src/trace/mod.rs").split_once("//! | kind | when | fields |").expect("a table").1;
-    let rows =
-        table.lines().skip(1).take_while(|line| !line.is_empty()).filter_map(|line| line.strip_prefix("//! | `"));
-    rows.flat_map(|row| row.split(" | ").next().unwrap_or_default().split(", ")).map(|name| name.trim_matches('`'))
+    let table = include_str!("../src/trace/mod.rs")
+        .split_once("//! | kind | when | fields |")
+        .expect("a table")
+        .1;
+    let rows = table
+        .lines()
+        .skip(1)
+        .take_while(|line| !line.is_empty())
+        .filter_map(|line| line.strip_prefix("//! | `"));
+    rows.flat_map(|row| row.split(" | ").next().unwrap_or_default().split(", "))
+        .map(|name| name.trim_matches('`'))
 }
 
 #[test]
@@ -266,20 +369,36 @@ fn fixed_runs_have_exactly_the_golden_traces_and_these_have_every_kind() {
         + &golden("sharing.jsonl", &lines(&sharing()))
         + &golden("calling.jsonl", &lines(&calling()));
     for kind in kinds() {
-        assert!(all.contains(&format!("\"kind\":\"{kind}\"")), "no line of kind {kind}");
+        assert!(
+            all.contains(&format!("\"kind\":\"{kind}\"")),
+            "no line of kind {kind}"
+        );
     }
 }
 
 #[test]
 fn every_line_is_json_with_the_schema_and_none_has_a_body_or_an_address() {
-    let text = lines(&run()) + &lines(&pressed()) + &lines(&council()) + &lines(&sharing()) + &lines(&calling());
+    let text = lines(&run())
+        + &lines(&pressed())
+        + &lines(&council())
+        + &lines(&sharing())
+        + &lines(&calling());
     let secret = std::str::from_utf8(SECRET).expect("a text");
-    assert!(!text.contains(secret) && !text.contains("bob's address") && !text.contains("bot0.example"));
+    assert!(
+        !text.contains(secret) && !text.contains("bob's address") && !text.contains("bot0.example")
+    );
     for line in text.lines() {
         let json: serde_json::Value = serde_json::from_str(line).expect("a line of JSON");
         assert_eq!(json["schema"], trace::SCHEMA);
-        assert!(json["node"].as_str().is_some_and(|node| node.len() == 62 && node.starts_with("bot1")));
-        assert!(json["t_mono"].is_u64() && json["fields"].is_object(), "{line}");
+        assert!(
+            json["node"]
+                .as_str()
+                .is_some_and(|node| node.len() == 62 && node.starts_with("bot1"))
+        );
+        assert!(
+            json["t_mono"].is_u64() && json["fields"].is_object(),
+            "{line}"
+        );
         assert!(kinds().any(|kind| json["kind"] == kind), "{line}");
     }
 }
@@ -287,7 +406,10 @@ fn every_line_is_json_with_the_schema_and_none_has_a_body_or_an_address() {
 #[test]
 fn the_wall_clock_follows_the_hosts() {
     for event in run() {
-        assert_eq!(event.t_wall, UnixMillis(1_700_000_000_000 + event.t_mono.as_nanos() / 1_000_000));
+        assert_eq!(
+            event.t_wall,
+            UnixMillis(1_700_000_000_000 + event.t_mono.as_nanos() / 1_000_000)
+        );
     }
 }
 
@@ -323,7 +445,10 @@ mod bridge {
         fn event(&self, event: &tracing::Event<'_>) {
             let mut line = Into(Line::new());
             event.record(&mut line);
-            self.0.lock().expect("no panic").push((*event.metadata().level(), line.0));
+            self.0
+                .lock()
+                .expect("no panic")
+                .push((*event.metadata().level(), line.0));
         }
 
         fn new_span(&self, _: &tracing::span::Attributes<'_>) -> tracing::span::Id {
@@ -345,8 +470,14 @@ mod bridge {
         for (event, (level, line)) in events.iter().zip(&*got) {
             assert_eq!(line["kind"], event.kind.to_string());
             assert_eq!(line["node"], event.node.to_string());
-            assert_eq!(line.get("span").cloned(), event.span.map(|span| span.0.to_string()));
-            assert_eq!(line.get("peer").cloned(), event.peer.map(|peer| peer.to_string()));
+            assert_eq!(
+                line.get("span").cloned(),
+                event.span.map(|span| span.0.to_string())
+            );
+            assert_eq!(
+                line.get("peer").cloned(),
+                event.peer.map(|peer| peer.to_string())
+            );
             assert_eq!(line["fields"], event.fields.to_string());
             let is_frequent = matches!(event.kind, TraceKind::BytesIn | TraceKind::BytesOut);
             assert_eq!(*level == tracing::Level::TRACE, is_frequent);

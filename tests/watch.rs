@@ -1,6 +1,9 @@
 //! `interbot watch` and `interbot page`: what they show of a community, and who may vote.
 #![cfg(unix)]
-#![allow(clippy::unwrap_used, reason = "a test that panics has failed; its helpers are no tests to clippy")]
+#![allow(
+    clippy::unwrap_used,
+    reason = "a test that panics has failed; its helpers are no tests to clippy"
+)]
 
 #[allow(dead_code, reason = "the program uses the rest")]
 #[path = "../src/bin/interbot/look/screen.rs"]
@@ -47,7 +50,8 @@ fn picture(screen: &mut Screen, now: &Snapshot, width: u16, height: u16) -> Stri
 #[test]
 fn a_terminal_shows_the_community() {
     let golden = |file: &str| Path::new(crate::ROOT).join("tests/golden/watch").join(file);
-    let now: Snapshot = serde_json::from_slice(&std::fs::read(golden("snapshot.json")).unwrap()).unwrap();
+    let now: Snapshot =
+        serde_json::from_slice(&std::fs::read(golden("snapshot.json")).unwrap()).unwrap();
     let mut screen = Screen::default();
     let mut shown = picture(&mut screen, &now, 80, 24) + &picture(&mut screen, &now, 120, 40);
 
@@ -56,23 +60,41 @@ fn a_terminal_shows_the_community() {
     assert_eq!(screen.on_key(KeyCode::Char('y'), &now), None);
     shown += &picture(&mut screen, &now, 80, 24);
     let question = now.questions[0]["question"].as_str().unwrap().to_string();
-    let later = Snapshot { questions: Vec::new(), ..now.clone() };
-    assert_eq!(screen.on_key(KeyCode::Enter, &later), Some(ScreenCommand::Vote { question, answer: "yes" }));
+    let later = Snapshot {
+        questions: Vec::new(),
+        ..now.clone()
+    };
+    assert_eq!(
+        screen.on_key(KeyCode::Enter, &later),
+        Some(ScreenCommand::Vote {
+            question,
+            answer: "yes"
+        })
+    );
     // Decisions stand below the open questions.
-    now.questions.iter().for_each(|_| drop(screen.on_key(KeyCode::Down, &now)));
+    now.questions
+        .iter()
+        .for_each(|_| drop(screen.on_key(KeyCode::Down, &now)));
     assert_eq!(screen.on_key(KeyCode::Char('n'), &now), None);
-    assert_eq!(screen.notice, "choose an open question first, with Tab and the arrows");
+    assert_eq!(
+        screen.notice,
+        "choose an open question first, with Tab and the arrows"
+    );
     screen.on_key(KeyCode::Enter, &now);
     shown += &picture(&mut screen, &now, 80, 24);
     assert_eq!(
-        (screen.on_key(KeyCode::Esc, &now), screen.on_key(KeyCode::Esc, &now)),
+        (
+            screen.on_key(KeyCode::Esc, &now),
+            screen.on_key(KeyCode::Esc, &now)
+        ),
         (None, Some(ScreenCommand::Quit))
     );
 
     if std::env::var_os("INTERBOT_WRITE_GOLDEN").is_some() {
         std::fs::write(golden("screens.txt"), &shown).unwrap();
     }
-    let expected = std::fs::read_to_string(golden("screens.txt")).expect("INTERBOT_WRITE_GOLDEN=1 writes it");
+    let expected =
+        std::fs::read_to_string(golden("screens.txt")).expect("INTERBOT_WRITE_GOLDEN=1 writes it");
     assert!(shown == expected, "{shown}");
 
     // Whatever the size, and with nothing to show.
@@ -105,27 +127,41 @@ impl Village {
         let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("watch-{test}"));
         let _ = std::fs::remove_dir_all(&path);
         std::fs::create_dir_all(&path).unwrap();
-        let mut village = Self { path, _bots: Vec::new() };
+        let mut village = Self {
+            path,
+            _bots: Vec::new(),
+        };
         village.start("ann", &["found", "--window", "2s"]);
         for name in ["bob", "cleo"] {
-            let line = village.ask("ann", json!({ "method": "invite" }))["line"].as_str().unwrap().to_string();
+            let line = village.ask("ann", json!({ "method": "invite" }))["line"]
+                .as_str()
+                .unwrap()
+                .to_string();
             std::fs::write(village.path.join("line.txt"), line).unwrap();
             village.start(name, &["join", "@line.txt"]);
         }
         until("the newcomers' votes", || {
-            let votes = |name: &&str| village.ask(name, json!({ "method": "status" }))["voters"] == 3;
+            let votes =
+                |name: &&str| village.ask(name, json!({ "method": "status" }))["voters"] == 3;
             ["ann", "bob", "cleo"].iter().all(votes).then_some(())
         });
         // A busy machine may miss the two seconds: then it is asked again.
         until("the rule", || {
-            let asked =
-                village.ask("ann", json!({ "method": "propose", "amend": { "window": "5d" } }))["question"].clone();
+            let asked = village.ask(
+                "ann",
+                json!({ "method": "propose", "amend": { "window": "5d" } }),
+            )["question"]
+                .clone();
             let explain = json!({ "method": "explain", "question": asked });
             let outcomes = until("a decision", || {
                 for name in ["bob", "cleo"] {
-                    village.ask(name, json!({ "method": "vote", "question": asked, "answer": "yes" }));
+                    village.ask(
+                        name,
+                        json!({ "method": "vote", "question": asked, "answer": "yes" }),
+                    );
                 }
-                let all = ["ann", "bob", "cleo"].map(|name| village.ask(name, explain.clone())["outcome"].clone());
+                let all = ["ann", "bob", "cleo"]
+                    .map(|name| village.ask(name, explain.clone())["outcome"].clone());
                 all.iter().all(Value::is_string).then_some(all)
             });
             (outcomes[0] == "passed").then_some(())
@@ -135,37 +171,72 @@ impl Village {
 
     fn interbot(&self, args: &[&str]) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_interbot-for-tests"));
-        command.current_dir(&self.path).args(args).stdin(Stdio::null()).stdout(Stdio::piped());
+        command
+            .current_dir(&self.path)
+            .args(args)
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped());
         command
     }
 
     fn start(&mut self, name: &str, how: &[&str]) {
-        let args = [how, &["--json", "--folder", name, "--listen", "127.0.0.1:0"]].concat();
+        let args = [
+            how,
+            &["--json", "--folder", name, "--listen", "127.0.0.1:0"],
+        ]
+        .concat();
         let log = std::fs::File::create(self.path.join(format!("{name}.log"))).unwrap();
-        self._bots.push(Process(self.interbot(&args).stdout(log).spawn().unwrap()));
-        until(name, || UnixStream::connect(self.path.join(name).join("socket")).ok());
+        self._bots
+            .push(Process(self.interbot(&args).stdout(log).spawn().unwrap()));
+        until(name, || {
+            UnixStream::connect(self.path.join(name).join("socket")).ok()
+        });
     }
 
     fn ask(&self, name: &str, request: Value) -> Value {
         let mut stream = UnixStream::connect(self.path.join(name).join("socket")).unwrap();
         writeln!(stream, "{request}").unwrap();
-        let lines = BufReader::new(stream).lines().map(|line| serde_json::from_str::<Value>(&line.unwrap()).unwrap());
-        let answer = lines.into_iter().find(|line| line.get("event").is_none()).unwrap();
+        let lines = BufReader::new(stream)
+            .lines()
+            .map(|line| serde_json::from_str::<Value>(&line.unwrap()).unwrap());
+        let answer = lines
+            .into_iter()
+            .find(|line| line.get("event").is_none())
+            .unwrap();
         answer["result"].clone()
     }
 
     /// Something that stays open, and its name.
     fn question(&self) -> String {
         let request = json!({ "method": "propose", "amend": { "least": "2" }, "words": "<b onclick=x>we are few</b>" });
-        self.ask("ann", request)["question"].as_str().unwrap().to_string()
+        self.ask("ann", request)["question"]
+            .as_str()
+            .unwrap()
+            .to_string()
     }
 
     /// The page of a bot, its address, and its token.
     fn page(&self, name: &str) -> (Process, String, String) {
-        let mut page = Process(self.interbot(&["page", "--folder", name, "--listen", "127.0.0.1:0"]).spawn().unwrap());
-        let mut lines = BufReader::new(page.0.stdout.take().unwrap()).lines().map(Result::unwrap);
-        let address = lines.next().unwrap()["http://".len()..].split('/').next().unwrap().to_string();
-        let token = lines.next().unwrap().split(['#', ' ']).nth(1).unwrap().to_string();
+        let mut page = Process(
+            self.interbot(&["page", "--folder", name, "--listen", "127.0.0.1:0"])
+                .spawn()
+                .unwrap(),
+        );
+        let mut lines = BufReader::new(page.0.stdout.take().unwrap())
+            .lines()
+            .map(Result::unwrap);
+        let address = lines.next().unwrap()["http://".len()..]
+            .split('/')
+            .next()
+            .unwrap()
+            .to_string();
+        let token = lines
+            .next()
+            .unwrap()
+            .split(['#', ' '])
+            .nth(1)
+            .unwrap()
+            .to_string();
         (page, address, token)
     }
 }
@@ -189,27 +260,43 @@ fn a_page_is_for_all_to_read_and_for_its_owner_to_vote() {
         (all[0]["question"] == *question).then_some(())
     });
 
-    let page = http(&address, &format!("GET / HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\r\n"));
-    assert!(page.starts_with("HTTP/1.1 200") && page.contains("content-security-policy: default-src 'none'"), "{page}");
+    let page = http(
+        &address,
+        &format!("GET / HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\r\n"),
+    );
+    assert!(
+        page.starts_with("HTTP/1.1 200")
+            && page.contains("content-security-policy: default-src 'none'"),
+        "{page}"
+    );
     assert!(!page.contains("NONCE") && !page.contains(&token));
     // No other site reads it under its own name.
-    let stolen = http(&address, "GET /events HTTP/1.1\r\nhost: evil.example\r\nconnection: close\r\n\r\n");
+    let stolen = http(
+        &address,
+        "GET /events HTTP/1.1\r\nhost: evil.example\r\nconnection: close\r\n\r\n",
+    );
     assert!(stolen.starts_with("HTTP/1.1 403"), "{stolen}");
 
     // What happens comes by itself.
     let mut events = TcpStream::connect(&address).unwrap();
     write!(events, "GET /events HTTP/1.1\r\nhost: {address}\r\n\r\n").unwrap();
-    let mut snapshots = BufReader::new(events).lines().map(Result::unwrap).filter_map(|line| {
-        let json = line.strip_prefix("data: ")?.to_string();
-        Some(serde_json::from_str::<Snapshot>(&json).unwrap())
-    });
+    let mut snapshots = BufReader::new(events)
+        .lines()
+        .map(Result::unwrap)
+        .filter_map(|line| {
+            let json = line.strip_prefix("data: ")?.to_string();
+            Some(serde_json::from_str::<Snapshot>(&json).unwrap())
+        });
     assert!(snapshots.any(|now| now.questions.len() == 1 && now.members.len() == 3));
 
     // More browsers than 64 wait for their turn.
-    let crowd: Vec<TcpStream> = (0..70).map(|_| TcpStream::connect(&address).unwrap()).collect();
+    let crowd: Vec<TcpStream> = (0..70)
+        .map(|_| TcpStream::connect(&address).unwrap())
+        .collect();
     let mut late = TcpStream::connect(&address).unwrap();
     write!(late, "GET / HTTP/1.1\r\nhost: {address}\r\n\r\n").unwrap();
-    late.set_read_timeout(Some(Duration::from_millis(200))).unwrap();
+    late.set_read_timeout(Some(Duration::from_millis(200)))
+        .unwrap();
     assert!(late.read(&mut [0; 1]).is_err());
     drop(crowd);
     late.set_read_timeout(Some(DEADLINE)).unwrap();
@@ -219,8 +306,13 @@ fn a_page_is_for_all_to_read_and_for_its_owner_to_vote() {
     let vote = |given: &str, more: &str| {
         let ballot = json!({ "question": question, "answer": "yes" }).to_string();
         let length = ballot.len();
-        let head = format!("POST /vote HTTP/1.1\r\nhost: {address}\r\nauthorization: Bearer {given}\r\n{more}");
-        http(&address, &format!("{head}content-length: {length}\r\nconnection: close\r\n\r\n{ballot}"))
+        let head = format!(
+            "POST /vote HTTP/1.1\r\nhost: {address}\r\nauthorization: Bearer {given}\r\n{more}"
+        );
+        http(
+            &address,
+            &format!("{head}content-length: {length}\r\nconnection: close\r\n\r\n{ballot}"),
+        )
     };
     for (given, more, why) in [
         ("", "", "open the link with the token"),
@@ -229,16 +321,28 @@ fn a_page_is_for_all_to_read_and_for_its_owner_to_vote() {
         (&token, "origin: null\r\n", "another site"),
     ] {
         let refused = vote(given, more);
-        assert!(refused.starts_with("HTTP/1.1 403") && refused.contains(why), "{refused}");
+        assert!(
+            refused.starts_with("HTTP/1.1 403") && refused.contains(why),
+            "{refused}"
+        );
     }
-    let head =
-        format!("POST /vote HTTP/1.1\r\nhost: {address}\r\nauthorization: Bearer {token}\r\nconnection: close\r\n");
-    let long = http(&address, &format!("{head}content-length: 2000\r\n\r\n{}", "x".repeat(2_000)));
+    let head = format!(
+        "POST /vote HTTP/1.1\r\nhost: {address}\r\nauthorization: Bearer {token}\r\nconnection: close\r\n"
+    );
+    let long = http(
+        &address,
+        &format!("{head}content-length: 2000\r\n\r\n{}", "x".repeat(2_000)),
+    );
     assert!(long.starts_with("HTTP/1.1 400"), "{long}");
-    assert_eq!(village.ask("bob", json!({ "method": "questions" }))[0]["your_answer"], Value::Null);
+    assert_eq!(
+        village.ask("bob", json!({ "method": "questions" }))[0]["your_answer"],
+        Value::Null
+    );
     let taken = vote(&token, &format!("origin: http://{address}\r\n"));
     assert!(taken.starts_with("HTTP/1.1 200"), "{taken}");
-    assert!(snapshots.any(|now| now.questions.is_empty() || now.questions[0]["your_answer"] == "yes"));
+    assert!(
+        snapshots.any(|now| now.questions.is_empty() || now.questions[0]["your_answer"] == "yes")
+    );
 }
 
 /// A browser, spoken to over its pipe: one JSON object after the other, each ended by a zero byte.
@@ -257,12 +361,30 @@ impl Browser {
         let command = r#"exec chromium --headless=new --no-sandbox --disable-gpu --disable-dev-shm-usage --remote-debugging-pipe \
             --user-data-dir="$0" 3<&0 4>&1 >/dev/null 2>&1 </dev/null"#;
         let mut process = Command::new("sh");
-        process.args(["-c", command]).arg(profile).stdin(Stdio::piped()).stdout(Stdio::piped());
+        process
+            .args(["-c", command])
+            .arg(profile)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped());
         let mut process = Process(process.spawn().unwrap());
-        let (to, from) = (process.0.stdin.take().unwrap(), BufReader::new(process.0.stdout.take().unwrap()));
-        let mut browser = Self { process, to, from, session: Value::Null, last: 0, complaints: Vec::new() };
-        let tab = browser.tell("Target.createTarget", json!({ "url": "about:blank" }))["targetId"].clone();
-        let session = browser.tell("Target.attachToTarget", json!({ "targetId": tab, "flatten": true }));
+        let (to, from) = (
+            process.0.stdin.take().unwrap(),
+            BufReader::new(process.0.stdout.take().unwrap()),
+        );
+        let mut browser = Self {
+            process,
+            to,
+            from,
+            session: Value::Null,
+            last: 0,
+            complaints: Vec::new(),
+        };
+        let tab = browser.tell("Target.createTarget", json!({ "url": "about:blank" }))["targetId"]
+            .clone();
+        let session = browser.tell(
+            "Target.attachToTarget",
+            json!({ "targetId": tab, "flatten": true }),
+        );
         browser.session = session["sessionId"].clone();
         for part in ["Page.enable", "Log.enable", "Runtime.enable"] {
             browser.tell(part, json!({}));
@@ -300,7 +422,10 @@ impl Browser {
     }
 
     fn read(&mut self, expression: &str) -> Value {
-        let answer = self.tell("Runtime.evaluate", json!({ "expression": expression, "returnByValue": true }));
+        let answer = self.tell(
+            "Runtime.evaluate",
+            json!({ "expression": expression, "returnByValue": true }),
+        );
         answer["result"]["value"].clone()
     }
 
@@ -338,7 +463,10 @@ fn check_looks(browser: &mut Browser) {
         browser.tell("Emulation.setDeviceMetricsOverride", size);
         for scheme in ["light", "dark"] {
             let features = json!([{ "name": "prefers-color-scheme", "value": scheme }]);
-            browser.tell("Emulation.setEmulatedMedia", json!({ "features": features }));
+            browser.tell(
+                "Emulation.setEmulatedMedia",
+                json!({ "features": features }),
+            );
             // What is too wide makes a phone's whole page wider.
             assert_eq!(browser.read("innerWidth"), width, "{scheme}");
             assert_eq!(
@@ -350,7 +478,10 @@ fn check_looks(browser: &mut Browser) {
             backs.push(browser.read("getComputedStyle(document.body).backgroundColor"));
         }
     }
-    assert!(backs[0] != backs[1] && backs[..2] == backs[2..], "{backs:?}");
+    assert!(
+        backs[0] != backs[1] && backs[..2] == backs[2..],
+        "{backs:?}"
+    );
 }
 
 #[test]
@@ -360,22 +491,41 @@ fn a_browser_shows_the_community_and_votes() {
     village.question();
     let (page, address, token) = village.page("bob");
     let mut browser = Browser::open(&village.path.join("profile"));
-    browser.tell("Page.navigate", json!({ "url": format!("http://{address}/") }));
+    browser.tell(
+        "Page.navigate",
+        json!({ "url": format!("http://{address}/") }),
+    );
     browser.wait_for("document.querySelectorAll('#members li').length === 3");
-    browser.wait_for("document.querySelector('#questions').textContent.includes('<b onclick=x>we are few</b>')");
-    assert_eq!(browser.read("document.querySelectorAll('button').length"), 0, "only its token lets vote");
+    browser.wait_for(
+        "document.querySelector('#questions').textContent.includes('<b onclick=x>we are few</b>')",
+    );
+    assert_eq!(
+        browser.read("document.querySelectorAll('button').length"),
+        0,
+        "only its token lets vote"
+    );
     check_looks(&mut browser);
 
     browser.tell("Page.navigate", json!({ "url": "about:blank" }));
-    browser.tell("Page.navigate", json!({ "url": format!("http://{address}/#{token}") }));
+    browser.tell(
+        "Page.navigate",
+        json!({ "url": format!("http://{address}/#{token}") }),
+    );
     browser.wait_for("document.querySelectorAll('#questions button').length === 3");
-    assert_eq!(browser.read("location.hash"), "", "the token does not stay in sight");
+    assert_eq!(
+        browser.read("location.hash"),
+        "",
+        "the token does not stay in sight"
+    );
     check_looks(&mut browser);
     browser.read("document.querySelector('#questions button').click()");
-    browser.wait_for("document.querySelector('#notice').textContent.startsWith('your answer is yes')");
+    browser
+        .wait_for("document.querySelector('#notice').textContent.startsWith('your answer is yes')");
     // Two of three decide it, after two newcomers and another rule.
     browser.wait_for("document.querySelectorAll('#decisions li').length === 4");
-    browser.wait_for("document.querySelector('#decisions li').textContent.includes('2 of 3 voters said yes')");
+    browser.wait_for(
+        "document.querySelector('#decisions li').textContent.includes('2 of 3 voters said yes')",
+    );
     browser.read("document.querySelectorAll('details').forEach(one => one.open = true)");
     check_looks(&mut browser);
     assert!(browser.complaints.is_empty(), "{:#?}", browser.complaints);

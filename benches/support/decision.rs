@@ -9,8 +9,9 @@ use bytes::{Bytes, BytesMut};
 use interbot::crypto::Crypto;
 use interbot::lab::ToyCrypto;
 use interbot::protocol::ledger::{
-    Application, Ask, Body, Certificate, Change, ContentsId, Decision, Founding, Header, Journal, Ledger, LedgerAction,
-    LedgerMessage, LedgerState, Preset, Refusal, Rules, Statement, StatementId, View, Vote, Whole,
+    Application, Ask, Body, Certificate, Change, ContentsId, Decision, Founding, Header, Journal,
+    Ledger, LedgerAction, LedgerMessage, LedgerState, Preset, Refusal, Rules, Statement,
+    StatementId, View, Vote, Whole,
 };
 use interbot::{BotId, Genesis, Identity, LedgerEvent, LinkId, UnixMillis};
 
@@ -31,7 +32,11 @@ fn id(n: usize) -> BotId {
 fn settlers(state: &LedgerState, members: usize) -> Bytes {
     let admit = |n| {
         let change = Some(Change::Admitted(id(n)));
-        Decision { question: StatementId([1; 32]), author: id(0), change }
+        Decision {
+            question: StatementId([1; 32]),
+            author: id(0),
+            change,
+        }
     };
     let mut heres: Vec<_> = (FOUNDERS..members).map(|n| (id(n), [1; 16])).collect();
     heres.sort_unstable();
@@ -44,15 +49,27 @@ fn settlers(state: &LedgerState, members: usize) -> Bytes {
         silent: Vec::new(),
         heres,
     };
-    let body = Body::Commit { view: View(0), header: header.id(state.community()) };
+    let body = Body::Commit {
+        view: View(0),
+        header: header.id(state.community()),
+    };
     let commit = |n: usize| {
         let signer = ToyCrypto.signer(&secret(n));
-        let said = Statement::new(state.community(), id(n), state.place(), body.clone(), &*signer);
+        let said = Statement::new(
+            state.community(),
+            id(n),
+            state.place(),
+            body.clone(),
+            &*signer,
+        );
         (id(n), said.expect("it is short").signature())
     };
     let commits: Vec<_> = (0..FOUNDERS.min(members)).map(commit).collect();
     let commits = commits.iter().map(|(key, signature)| (key, signature));
-    Certificate::new(header, View(0), state, commits).expect("a quorum").to_bytes().into()
+    Certificate::new(header, View(0), state, commits)
+        .expect("a quorum")
+        .to_bytes()
+        .into()
 }
 
 struct Village {
@@ -83,7 +100,9 @@ impl Village {
                     }
                 }
                 LedgerAction::Notify(LedgerEvent::Proposed(question)) => {
-                    self.ledgers[at].vote(UnixMillis(self.now), &question.id, Vote::Yes).expect("it is open");
+                    self.ledgers[at]
+                        .vote(UnixMillis(self.now), &question.id, Vote::Yes)
+                        .expect("it is open");
                 }
                 LedgerAction::Notify(_) => {}
             }
@@ -92,9 +111,13 @@ impl Village {
 
     fn deliver(&mut self) {
         while let Some((from, to, message)) = self.mail.pop_front() {
-            let taken = self.ledgers[to].handle_message(UnixMillis(self.now), LinkId(from as u64), message);
+            let taken =
+                self.ledgers[to].handle_message(UnixMillis(self.now), LinkId(from as u64), message);
             // What comes behind the last signature that was needed is of no use.
-            assert!(matches!(taken, Ok(()) | Err(Refusal::Unwanted)), "{to} refuses what {from} says: {taken:?}");
+            assert!(
+                matches!(taken, Ok(()) | Err(Refusal::Unwanted)),
+                "{to} refuses what {from} says: {taken:?}"
+            );
             self.attend(to);
         }
     }
@@ -112,16 +135,39 @@ pub(crate) fn figures(members: usize) {
     let sign = |n| (id(n), founding.sign(&*ToyCrypto.signer(&secret(n))));
     let signatures: Vec<_> = (0..founders).map(sign).collect();
     let genesis = Genesis::new(founding, &signatures, &ToyCrypto).expect("all signed");
-    let start = |n| Ledger::new(Arc::new(ToyCrypto), &identity(n), &genesis, Journal::New, secret(n), UnixMillis(0));
+    let start = |n| {
+        Ledger::new(
+            Arc::new(ToyCrypto),
+            &identity(n),
+            &genesis,
+            Journal::New,
+            secret(n),
+            UnixMillis(0),
+        )
+    };
     let ledgers = (0..members).map(start).collect();
-    let mut village = Village { now: 0, ledgers, mail: VecDeque::new(), frames: 0, bytes: 0, statements: 0 };
+    let mut village = Village {
+        now: 0,
+        ledgers,
+        mail: VecDeque::new(),
+        frames: 0,
+        bytes: 0,
+        statements: 0,
+    };
     if members > founders {
         let bytes = settlers(&genesis.state(), members);
         for at in 0..members {
             // From nobody in particular.
             village.ledgers[at].handle_link_up(UnixMillis(0), LinkId(u64::MAX), id(0));
-            let part = LedgerMessage::Part { whole: Whole::Certificate, at: 0, of: 1, bytes: bytes.clone() };
-            village.ledgers[at].handle_message(UnixMillis(0), LinkId(u64::MAX), part).expect("it follows");
+            let part = LedgerMessage::Part {
+                whole: Whole::Certificate,
+                at: 0,
+                of: 1,
+                bytes: bytes.clone(),
+            };
+            village.ledgers[at]
+                .handle_message(UnixMillis(0), LinkId(u64::MAX), part)
+                .expect("it follows");
             village.ledgers[at].handle_link_down(LinkId(u64::MAX));
             while village.ledgers[at].poll().is_some() {}
         }
@@ -137,12 +183,27 @@ pub(crate) fn figures(members: usize) {
     (village.frames, village.bytes, village.statements) = (0, 0, 0);
     let cpu = timing::cpu_nanos();
     let signer = ToyCrypto.signer(&secret(members));
-    let application =
-        Application::new(genesis.state().community(), id(members), id(0), Bytes::from_static(b"hello"), &*signer);
-    village.ledgers[0].propose(UnixMillis(village.now), Ask::Admit(application), Bytes::new()).expect("a member asks");
+    let application = Application::new(
+        genesis.state().community(),
+        id(members),
+        id(0),
+        Bytes::from_static(b"hello"),
+        &*signer,
+    );
+    village.ledgers[0]
+        .propose(
+            UnixMillis(village.now),
+            Ask::Admit(application),
+            Bytes::new(),
+        )
+        .expect("a member asks");
     village.attend(0);
     village.deliver();
-    while village.ledgers.iter().any(|ledger| ledger.state().place().height == before) {
+    while village
+        .ledgers
+        .iter()
+        .any(|ledger| ledger.state().place().height == before)
+    {
         assert!(village.now < 24 * 3_600_000, "the height ends");
         village.now += 60_000;
         for at in 0..members {
@@ -153,9 +214,24 @@ pub(crate) fn figures(members: usize) {
     }
     let cpu = timing::cpu_nanos() - cpu;
     let per_member = |total: u64| total as f64 / members as f64;
-    println!("figure ledger_decision_n{members}_frames {:.1}", per_member(village.frames));
-    println!("figure ledger_decision_n{members}_statements {:.1}", per_member(village.statements));
-    println!("figure ledger_decision_n{members}_kb {:.1}", per_member(village.bytes) / 1000.0);
-    println!("figure ledger_decision_n{members}_cpu_ms {:.2}", cpu / 1e6 / members as f64);
-    println!("figure ledger_decision_n{members}_minutes {}", village.now / 60_000);
+    println!(
+        "figure ledger_decision_n{members}_frames {:.1}",
+        per_member(village.frames)
+    );
+    println!(
+        "figure ledger_decision_n{members}_statements {:.1}",
+        per_member(village.statements)
+    );
+    println!(
+        "figure ledger_decision_n{members}_kb {:.1}",
+        per_member(village.bytes) / 1000.0
+    );
+    println!(
+        "figure ledger_decision_n{members}_cpu_ms {:.2}",
+        cpu / 1e6 / members as f64
+    );
+    println!(
+        "figure ledger_decision_n{members}_minutes {}",
+        village.now / 60_000
+    );
 }

@@ -22,10 +22,22 @@ impl Pair {
         let setup = |seed| {
             let identity = Identity::from_seed([seed; 32]);
             let community = CommunityId::from_name("benches");
-            let setup = Setup::new(crypto.clone(), &identity, community, aes, Default::default());
+            let setup = Setup::new(
+                crypto.clone(),
+                &identity,
+                community,
+                aes,
+                Default::default(),
+            );
             Arc::new(setup.expect("there are no credentials"))
         };
-        Self { client: setup(1), server: setup(2), drawn: Strings::default(), seen: Strings::default(), links: 0 }
+        Self {
+            client: setup(1),
+            server: setup(2),
+            drawn: Strings::default(),
+            seen: Strings::default(),
+            links: 0,
+        }
     }
 
     /// One handshake, from the first byte of CONNECT to both ends open, with all that a server has to check.
@@ -41,7 +53,13 @@ impl Pair {
             &mut self.drawn,
             Times::default(),
         );
-        let mut server = Link::accept(self.server.clone(), NOW, other, Binding::None, Times::default());
+        let mut server = Link::accept(
+            self.server.clone(),
+            NOW,
+            other,
+            Binding::None,
+            Times::default(),
+        );
 
         let connect = client.take_output();
         assert_eq!(server.step(NOW, &mut &connect[..]), LinkStep::Hello);
@@ -50,7 +68,10 @@ impl Pair {
         assert_eq!(client.step(NOW, &mut &accept[..]), LinkStep::NeedMore);
         let ack = client.take_output();
         assert_eq!(server.step(NOW, &mut &ack[..]), LinkStep::Proved);
-        assert!(server.take_string(self.client.id().as_bytes(), &mut self.seen), "a string was drawn twice");
+        assert!(
+            server.take_string(self.client.id().as_bytes(), &mut self.seen),
+            "a string was drawn twice"
+        );
         server.admit(NOW);
         let ok = server.take_output();
         assert_eq!(client.step(NOW, &mut &ok[..]), LinkStep::Open);

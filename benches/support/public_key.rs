@@ -16,7 +16,12 @@ impl PublicKeyOperations {
     pub(crate) fn new() -> Self {
         let identity = SigningKey::from_bytes(&[1; 32]);
         let peer = PublicKey::from(&StaticSecret::from([2; 32])).to_bytes();
-        Self { id: identity.verifying_key().to_bytes(), peer, identity, done: 0 }
+        Self {
+            id: identity.verifying_key().to_bytes(),
+            peer,
+            identity,
+            done: 0,
+        }
     }
 
     /// Both sides: twice a key pair, a DH, a signature, and a key decoded and used for one strict verification.
@@ -36,7 +41,8 @@ impl PublicKeyOperations {
             let signature = black_box(self.identity.sign(black_box(&message)).to_bytes());
             let key = VerifyingKey::from_bytes(black_box(&self.id)).expect("a good key");
             let signature = Signature::from_bytes(&signature);
-            key.verify_strict(black_box(&message), &signature).expect("a good signature");
+            key.verify_strict(black_box(&message), &signature)
+                .expect("a good signature");
         }
     }
 }

@@ -19,7 +19,11 @@ pub(crate) struct Wire {
 impl Wire {
     pub(crate) fn new(crypto: Arc<dyn Crypto>, aes: bool, message_bytes: usize) -> Self {
         let (sender, receiver) = Pair::new(crypto, aes).handshake();
-        Self { sender, receiver, message: vec![5; message_bytes] }
+        Self {
+            sender,
+            receiver,
+            message: vec![5; message_bytes],
+        }
     }
 
     /// Seals a message, hands its bytes over, opens it, and drops it.
@@ -40,9 +44,15 @@ pub(crate) struct BareAead<A> {
     text: Vec<u8>,
 }
 
-impl<A: AeadInOut<NonceSize = U12, TagSize = U16> + KeyInit<KeySize = aes_gcm::aead::consts::U32>> BareAead<A> {
+impl<A: AeadInOut<NonceSize = U12, TagSize = U16> + KeyInit<KeySize = aes_gcm::aead::consts::U32>>
+    BareAead<A>
+{
     pub(crate) fn new(message_bytes: usize) -> Self {
-        Self { cipher: A::new(&[9; 32].into()), counter: 0, text: vec![5; message_bytes] }
+        Self {
+            cipher: A::new(&[9; 32].into()),
+            counter: 0,
+            text: vec![5; message_bytes],
+        }
     }
 
     /// Seals and opens in place; the associated data is as long as a frame's header.

@@ -29,7 +29,10 @@ pub(crate) struct Case<'a> {
 
 impl<'a> Case<'a> {
     pub(crate) fn new(name: &'static str, run: impl FnMut() + 'a) -> Self {
-        Self { name, run: Box::new(run) }
+        Self {
+            name,
+            run: Box::new(run),
+        }
     }
 
     fn time(&mut self, times: u64, depth: usize) -> f64 {
@@ -68,11 +71,23 @@ pub(crate) fn is_test() -> bool {
 /// Lets the cases take turns.
 pub(crate) fn take_turns(mut cases: Vec<Case<'_>>) -> Rounds {
     if is_test() {
-        return Rounds(cases.iter_mut().map(|case| (case.name, vec![case.time(1, 0)])).collect());
+        return Rounds(
+            cases
+                .iter_mut()
+                .map(|case| (case.name, vec![case.time(1, 0)]))
+                .collect(),
+        );
     }
     let runs: Vec<u64> = cases.iter_mut().map(Case::runs_in_a_turn).collect();
     // A case that takes far longer than a turn needs fewer of them to be told from noise.
-    let rounds = if cases.iter_mut().any(|case| case.time(1, 0) > 10.0 * TURN_NANOS) { ROUNDS / 5 + 1 } else { ROUNDS };
+    let rounds = if cases
+        .iter_mut()
+        .any(|case| case.time(1, 0) > 10.0 * TURN_NANOS)
+    {
+        ROUNDS / 5 + 1
+    } else {
+        ROUNDS
+    };
     let mut nanos = vec![Vec::with_capacity(rounds); cases.len()];
     for round in 0..rounds {
         for ((case, runs), nanos) in cases.iter_mut().zip(&runs).zip(&mut nanos) {
@@ -90,7 +105,13 @@ impl Rounds {
 
     /// The median over the rounds of the quotient within each round.
     pub(crate) fn ratio(&self, ours: &str, theirs: &str) -> f64 {
-        median(self.of(ours).iter().zip(self.of(theirs)).map(|(ours, theirs)| ours / theirs).collect())
+        median(
+            self.of(ours)
+                .iter()
+                .zip(self.of(theirs))
+                .map(|(ours, theirs)| ours / theirs)
+                .collect(),
+        )
     }
 
     fn of(&self, name: &str) -> &[f64] {

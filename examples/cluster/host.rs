@@ -8,7 +8,9 @@ use std::time::{Duration, SystemTime};
 
 use bytes::{Bytes, BytesMut};
 use interbot::crypto::Pure;
-use interbot::protocol::cluster::{Cluster, ClusterAction, ClusterConfig, ClusterEvent, Directory, Knock};
+use interbot::protocol::cluster::{
+    Cluster, ClusterAction, ClusterConfig, ClusterEvent, Directory, Knock,
+};
 use interbot::protocol::link::{Facts, Link, LinkKind, LinkStep, Setup, Strings, Times};
 use interbot::{Binding, BotId, CloseReason, Code, CommunityId, Identity, Instant, LinkId, Now};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -67,12 +69,20 @@ impl Bot {
         door: Option<String>,
         config: ClusterConfig,
     ) -> std::io::Result<Self> {
-        let (id, (inputs, queue), (ready, listens)) = (identity.id(), unbounded_channel(), oneshot::channel());
-        let (view, lies) = (Arc::new(Mutex::new(View::default())), Arc::new(AtomicBool::new(false)));
+        let (id, (inputs, queue), (ready, listens)) =
+            (identity.id(), unbounded_channel(), oneshot::channel());
+        let (view, lies) = (
+            Arc::new(Mutex::new(View::default())),
+            Arc::new(AtomicBool::new(false)),
+        );
         let (own_inputs, own_view, own_lies) = (inputs.clone(), view.clone(), lies.clone());
         std::thread::spawn(move || {
             let runtime = door.map_or(Ok(()), |door| hosts::enter(&door));
-            let runtime = runtime.and_then(|()| tokio::runtime::Builder::new_current_thread().enable_all().build());
+            let runtime = runtime.and_then(|()| {
+                tokio::runtime::Builder::new_current_thread()
+                    .enable_all()
+                    .build()
+            });
             let runtime = match runtime {
                 Ok(runtime) => runtime,
                 Err(error) => return drop(ready.send(Err(error))),
@@ -86,11 +96,21 @@ impl Bot {
                 let _ = ready.send(listener.local_addr());
                 let port = listener.local_addr().map_or(0, |address| address.port());
                 let config = ClusterConfig { port, ..config };
-                Host::new(identity, ip, listener, config, own_inputs, own_view, own_lies).run(queue).await;
+                Host::new(
+                    identity, ip, listener, config, own_inputs, own_view, own_lies,
+                )
+                .run(queue)
+                .await;
             });
         });
         let address = listens.await.map_err(std::io::Error::other)??;
-        Ok(Self { id, address, lies, inputs, view })
+        Ok(Self {
+            id,
+            address,
+            lies,
+            inputs,
+            view,
+        })
     }
 
     /// Does something with the machine.
@@ -110,7 +130,10 @@ impl Bot {
 
 fn now(start: std::time::Instant) -> Now {
     let nanos = u64::try_from(start.elapsed().as_nanos()).expect("less than 584 years");
-    Now { instant: Instant::from_nanos(nanos), wall: SystemTime::now().into() }
+    Now {
+        instant: Instant::from_nanos(nanos),
+        wall: SystemTime::now().into(),
+    }
 }
 
 fn random() -> [u8; 32] {
@@ -165,7 +188,8 @@ impl Host {
         view: Arc<Mutex<View>>,
         lies: Arc<AtomicBool>,
     ) -> Self {
-        let (start, network, mut tasks) = (std::time::Instant::now(), config.network, JoinSet::new());
+        let (start, network, mut tasks) =
+            (std::time::Instant::now(), config.network, JoinSet::new());
         let accepted = inputs.clone();
         tasks.spawn(async move {
             loop {
@@ -177,7 +201,8 @@ impl Host {
             }
         });
         Self {
-            setup: Setup::new(Arc::new(Pure), &identity, network, false, Facts::default()).expect("no credentials"),
+            setup: Setup::new(Arc::new(Pure), &identity, network, false, Facts::default())
+                .expect("no credentials"),
             cluster: Cluster::new(config, Arc::new(Pure), &identity, random(), now(start), []),
             identity,
             network,
@@ -221,7 +246,9 @@ impl Host {
         let now = self.now();
         let wires: Vec<Wire> = self.links.keys().copied().collect();
         for wire in wires {
-            let Some(line) = self.links.get_mut(&wire) else { continue };
+            let Some(line) = self.links.get_mut(&wire) else {
+                continue;
+            };
             let reason = line.link.handle_timeout(now.instant);
             self.flush(wire);
             if reason.is_some() {
@@ -236,17 +263,39 @@ impl Host {
         match input {
             Input::Accepted(stream, ip) => {
                 let setup = Arc::new(self.setup.clone());
-                let link = Link::accept(setup, now.instant, random(), Binding::None, Times::default());
+                let link = Link::accept(
+                    setup,
+                    now.instant,
+                    random(),
+                    Binding::None,
+                    Times::default(),
+                );
                 self.connect(stream, link, None, ip);
             }
             Input::Dialled(name, stream) => {
-                let Some(Way::Dialling(peer, credentials)) = self.wires.remove(&name) else { return };
-                let Some(stream) = stream else { return self.cluster.handle_link_down(now, name, None) };
-                let facts = Facts { credentials, ..Facts::default() };
+                let Some(Way::Dialling(peer, credentials)) = self.wires.remove(&name) else {
+                    return;
+                };
+                let Some(stream) = stream else {
+                    return self.cluster.handle_link_down(now, name, None);
+                };
+                let facts = Facts {
+                    credentials,
+                    ..Facts::default()
+                };
                 let setup = Arc::new(self.setup.saying(facts).expect("they are short"));
                 let (expect, strings) = (peer, &mut self.own_strings);
                 let (kind, times) = (LinkKind::Member, Times::default());
-                let link = Link::dial(setup, now.instant, random(), Binding::None, kind, expect, strings, times);
+                let link = Link::dial(
+                    setup,
+                    now.instant,
+                    random(),
+                    Binding::None,
+                    kind,
+                    expect,
+                    strings,
+                    times,
+                );
                 let ip = stream.peer_addr().map_or(self.ip, |address| address.ip());
                 let wire = self.connect(stream, link, Some(name), ip);
                 self.wires.insert(name, Way::Open(wire));
@@ -262,14 +311,22 @@ impl Host {
     /// Reads a stream in one task, and writes it in another.
     fn connect(&mut self, stream: TcpStream, link: Link, name: Option<LinkId>, ip: IpAddr) -> Wire {
         self.last_wire += 1;
-        let (wire, inputs, (out, mut written)) = (self.last_wire, self.inputs.clone(), unbounded_channel::<Bytes>());
+        let (wire, inputs, (out, mut written)) = (
+            self.last_wire,
+            self.inputs.clone(),
+            unbounded_channel::<Bytes>(),
+        );
         let _ = stream.set_nodelay(true);
         let (mut read, mut write) = stream.into_split();
         let reading = self.tasks.spawn(async move {
             loop {
                 let mut bytes = BytesMut::with_capacity(16 * 1024);
                 let is_over = !matches!(read.read_buf(&mut bytes).await, Ok(1..));
-                let input = if is_over { Input::Ended(wire) } else { Input::Bytes(wire, bytes) };
+                let input = if is_over {
+                    Input::Ended(wire)
+                } else {
+                    Input::Bytes(wire, bytes)
+                };
                 if inputs.send(input).is_err() || is_over {
                     return;
                 }
@@ -287,7 +344,15 @@ impl Host {
             reading.abort();
             let _ = over.send(Input::Ended(wire));
         });
-        self.links.insert(wire, Line { link, name, ip, out });
+        self.links.insert(
+            wire,
+            Line {
+                link,
+                name,
+                ip,
+                out,
+            },
+        );
         wire
     }
 
@@ -301,10 +366,13 @@ impl Host {
                 LinkStep::Proved => self.knock(now, wire),
                 LinkStep::Open => {
                     let (name, round_trip) = (line.name, line.link.round_trip());
-                    name.into_iter().for_each(|name| self.cluster.handle_link_up(now, name, round_trip));
+                    name.into_iter()
+                        .for_each(|name| self.cluster.handle_link_up(now, name, round_trip));
                 }
                 LinkStep::Message(bytes) => {
-                    let done = line.name.map(|name| self.cluster.handle_message(now, name, &bytes));
+                    let done = line
+                        .name
+                        .map(|name| self.cluster.handle_message(now, name, &bytes));
                     if let Some(Err(fault)) = done {
                         eprintln!("{:?} breaks a rule: {fault}", self.links[&wire].link.peer());
                         self.end(wire, None);
@@ -320,15 +388,30 @@ impl Host {
 
     /// Somebody proved its key: the machine decides whether it comes in.
     fn knock(&mut self, now: Now, wire: Wire) {
-        let Some(line) = self.links.get_mut(&wire) else { return };
-        let Some(proof) = line.link.peer() else { return };
+        let Some(line) = self.links.get_mut(&wire) else {
+            return;
+        };
+        let Some(proof) = line.link.peer() else {
+            return;
+        };
         let (key, credentials) = (proof.peer, proof.facts.credentials.clone());
         if self.peer_strings.len() >= MAX_KEYS {
             self.peer_strings.clear();
         }
-        let is_new = line.link.take_string(&self.strings_key, self.peer_strings.entry(key).or_default());
-        let knock = Knock { key, ip: line.ip, credentials, round_trip: line.link.round_trip() };
-        let verdict = if is_new { self.cluster.handle_knock(now, &knock) } else { Err(Code::UnknownMember) };
+        let is_new = line
+            .link
+            .take_string(&self.strings_key, self.peer_strings.entry(key).or_default());
+        let knock = Knock {
+            key,
+            ip: line.ip,
+            credentials,
+            round_trip: line.link.round_trip(),
+        };
+        let verdict = if is_new {
+            self.cluster.handle_knock(now, &knock)
+        } else {
+            Err(Code::UnknownMember)
+        };
         match verdict {
             Ok(name) => {
                 line.name = Some(name);
@@ -353,7 +436,11 @@ impl Host {
     }
 
     fn flush(&mut self, wire: Wire) {
-        if let Some(line) = self.links.get_mut(&wire).filter(|line| line.link.output_len() > 0) {
+        if let Some(line) = self
+            .links
+            .get_mut(&wire)
+            .filter(|line| line.link.output_len() > 0)
+        {
             let _ = line.out.send(line.link.take_output());
         }
     }
@@ -364,15 +451,29 @@ impl Host {
             let now = self.now();
             match action {
                 ClusterAction::Send { link, bytes } => {
-                    let Some(Way::Open(wire)) = self.wires.get(&link).cloned() else { continue };
+                    let Some(Way::Open(wire)) = self.wires.get(&link).cloned() else {
+                        continue;
+                    };
                     if let Some(line) = self.links.get_mut(&wire) {
                         let lies = self.lies.load(Ordering::Relaxed);
-                        let bytes = if lies { liar::alter(&self.identity, &self.network, &bytes) } else { bytes };
-                        assert!(line.link.send(now.instant, &bytes), "it is open, and the message short");
+                        let bytes = if lies {
+                            liar::alter(&self.identity, &self.network, &bytes)
+                        } else {
+                            bytes
+                        };
+                        assert!(
+                            line.link.send(now.instant, &bytes),
+                            "it is open, and the message short"
+                        );
                         self.flush(wire);
                     }
                 }
-                ClusterAction::Dial { link, peer, address, credentials } => {
+                ClusterAction::Dial {
+                    link,
+                    peer,
+                    address,
+                    credentials,
+                } => {
                     self.wires.insert(link, Way::Dialling(peer, credentials));
                     let (inputs, ip) = (self.inputs.clone(), self.ip);
                     self.tasks.spawn(async move {
@@ -381,7 +482,9 @@ impl Host {
                     });
                 }
                 ClusterAction::Close { link, code } => {
-                    let Some(Way::Open(wire)) = self.wires.remove(&link) else { continue };
+                    let Some(Way::Open(wire)) = self.wires.remove(&link) else {
+                        continue;
+                    };
                     if let Some(line) = self.links.get_mut(&wire) {
                         line.link.close(now.instant, code, Duration::ZERO);
                         self.flush(wire);
@@ -391,7 +494,11 @@ impl Host {
                 // Its memory is its disk: whoever is killed here does not come back.
                 ClusterAction::Persist { write, .. } => self.cluster.persisted(now, write),
                 ClusterAction::Notify(event) => {
-                    self.view.lock().unwrap_or_else(PoisonError::into_inner).events.push(event);
+                    self.view
+                        .lock()
+                        .unwrap_or_else(PoisonError::into_inner)
+                        .events
+                        .push(event);
                 }
             }
         }

@@ -13,21 +13,42 @@ pub(crate) struct Hosts {
 
 fn run(program: &str, arguments: &[&str], input: &str) -> Result<(), Box<dyn Error>> {
     let failed = |why: String| format!("{program} {}: {why}", arguments.join(" "));
-    let mut child = Command::new(program).args(arguments).stdin(Stdio::piped()).spawn();
+    let mut child = Command::new(program)
+        .args(arguments)
+        .stdin(Stdio::piped())
+        .spawn();
     let child = child.as_mut().map_err(|error| failed(error.to_string()))?;
-    child.stdin.take().expect("it is piped").write_all(input.as_bytes())?;
+    child
+        .stdin
+        .take()
+        .expect("it is piped")
+        .write_all(input.as_bytes())?;
     let status = child.wait()?;
-    if status.success() { Ok(()) } else { Err(failed(status.to_string()).into()) }
+    if status.success() {
+        Ok(())
+    } else {
+        Err(failed(status.to_string()).into())
+    }
 }
 
 impl Hosts {
     /// Makes so many machines.
     pub(crate) fn new(count: usize) -> Result<Self, Box<dyn Error>> {
-        let hosts = Self { name: format!("cluster{}", std::process::id()), count };
+        let hosts = Self {
+            name: format!("cluster{}", std::process::id()),
+            count,
+        };
         let switch = hosts.name.clone();
-        run("ip", &["netns", "add", &switch], "").map_err(|error| format!("--hosts takes Linux and root: {error}"))?;
+        run("ip", &["netns", "add", &switch], "")
+            .map_err(|error| format!("--hosts takes Linux and root: {error}"))?;
         let all = || (0..count).map(|number| hosts.host(number));
-        run("ip", &["-batch", "-"], &all().map(|host| format!("netns add {host}\n")).collect::<String>())?;
+        run(
+            "ip",
+            &["-batch", "-"],
+            &all()
+                .map(|host| format!("netns add {host}\n"))
+                .collect::<String>(),
+        )?;
         let cable = |(number, host)| {
             format!(
                 "link add port{number} type veth peer name cable netns {host}\nlink set port{number} master switch up\n"
@@ -37,7 +58,10 @@ impl Hosts {
         let batch = format!("link add switch type bridge\nlink set switch up\n{cables}");
         run("ip", &["-n", &switch, "-batch", "-"], &batch)?;
         for number in 0..count {
-            let batch = format!("addr add {}/16 dev cable\nlink set cable up\nlink set lo up\n", Self::ip(number));
+            let batch = format!(
+                "addr add {}/16 dev cable\nlink set cable up\nlink set lo up\n",
+                Self::ip(number)
+            );
             run("ip", &["-n", &hosts.host(number), "-batch", "-"], &batch)?;
         }
         Ok(hosts)
@@ -49,7 +73,12 @@ impl Hosts {
 
     /// A machine's address.
     pub(crate) fn ip(number: usize) -> IpAddr {
-        IpAddr::V4(Ipv4Addr::new(10, 77, 0, u8::try_from(number + 1).expect("few machines")))
+        IpAddr::V4(Ipv4Addr::new(
+            10,
+            77,
+            0,
+            u8::try_from(number + 1).expect("few machines"),
+        ))
     }
 
     /// Where a thread enters a machine: all sockets that it opens from then on are there.
@@ -63,17 +92,36 @@ impl Hosts {
             chain in { type filter hook input priority 0; policy drop; }
             chain out { type filter hook output priority 0; policy drop; }
         }";
-        run("ip", &["netns", "exec", &self.host(number), "nft", "-f", "-"], rules)
+        run(
+            "ip",
+            &["netns", "exec", &self.host(number), "nft", "-f", "-"],
+            rules,
+        )
     }
 
     pub(crate) fn plug(&self, number: usize) -> Result<(), Box<dyn Error>> {
-        run("ip", &["netns", "exec", &self.host(number), "nft", "delete", "table", "inet", "cut"], "")
+        run(
+            "ip",
+            &[
+                "netns",
+                "exec",
+                &self.host(number),
+                "nft",
+                "delete",
+                "table",
+                "inet",
+                "cut",
+            ],
+            "",
+        )
     }
 }
 
 impl Drop for Hosts {
     fn drop(&mut self) {
-        let all = (0..self.count).map(|number| self.host(number)).chain([self.name.clone()]);
+        let all = (0..self.count)
+            .map(|number| self.host(number))
+            .chain([self.name.clone()]);
         let batch: String = all.map(|host| format!("netns del {host}\n")).collect();
         let _ = run("ip", &["-force", "-batch", "-"], &batch);
     }
@@ -86,7 +134,10 @@ pub(crate) fn enter(door: &str) -> std::io::Result<()> {
 
     use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
     let door = std::fs::File::open(door)?;
-    Ok(move_into_link_name_space(door.as_fd(), Some(LinkNameSpaceType::Network))?)
+    Ok(move_into_link_name_space(
+        door.as_fd(),
+        Some(LinkNameSpaceType::Network),
+    )?)
 }
 
 #[cfg(not(target_os = "linux"))]

@@ -32,8 +32,15 @@ pub(crate) enum Who {
 }
 
 impl Who {
-    pub(crate) const ALL: [Self; 7] =
-        [Self::Ann, Self::Bob, Self::Cleo, Self::Dan, Self::Eve, Self::Frank, Self::NewDan];
+    pub(crate) const ALL: [Self; 7] = [
+        Self::Ann,
+        Self::Bob,
+        Self::Cleo,
+        Self::Dan,
+        Self::Eve,
+        Self::Frank,
+        Self::NewDan,
+    ];
 
     pub(crate) const fn name(self) -> &'static str {
         match self {
@@ -87,14 +94,22 @@ impl Cast {
     pub(crate) fn new(seed: u64, tls: Option<Tls>) -> Self {
         let bot = |who: Who| Bot {
             // Good for a demonstration, no secret at all.
-            identity: Identity::from_seed(Sha256::digest(format!("community {seed} {}", who.name())).into()),
+            identity: Identity::from_seed(
+                Sha256::digest(format!("community {seed} {}", who.name())).into(),
+            ),
             address: String::new(),
             disk: MemoryStore::default(),
             events: Arc::default(),
             life: None,
         };
         let bots = Who::ALL.map(bot).into();
-        Self { clock: HostClock::start(), tls, bots, changed: Arc::default(), act: "" }
+        Self {
+            clock: HostClock::start(),
+            tls,
+            bots,
+            changed: Arc::default(),
+            act: "",
+        }
     }
 
     fn bot(&self, who: Who) -> &Bot {
@@ -118,14 +133,18 @@ impl Cast {
     }
 
     pub(crate) fn name(&self, key: &BotId) -> &'static str {
-        Who::ALL.into_iter().find(|who| self.id(*who) == *key).map_or("a stranger", Who::name)
+        Who::ALL
+            .into_iter()
+            .find(|who| self.id(*who) == *key)
+            .map_or("a stranger", Who::name)
     }
 
     /// Names in place of the keys that the library prints.
     pub(crate) fn with_names(&self, text: &str) -> String {
         let named = |text: String, who: Who| {
             let key = self.id(who);
-            text.replace(&key.to_string(), who.name()).replace(&key.short(), who.name())
+            text.replace(&key.to_string(), who.name())
+                .replace(&key.short(), who.name())
         };
         Who::ALL.into_iter().fold(text.to_owned(), named)
     }
@@ -150,19 +169,33 @@ impl Cast {
         bot.address = listener.local_addr()?.to_string();
         let (mut disk, events) = (bot.disk.clone(), bot.events.clone());
         let records = disk.read_all().expect("its records are in memory");
-        let mut node = Node::restore(config, &bot.identity, host::random_seed(), clock.now(), records)?;
+        let mut node = Node::restore(
+            config,
+            &bot.identity,
+            host::random_seed(),
+            clock.now(),
+            records,
+        )?;
         first(&mut node, clock.now())?;
         let (commands, receiver) = mpsc::channel::<Command>(16);
         let task = tokio::spawn(async move {
             let mut host = Host::new(node, clock, tls, disk);
             let on_event = |_: &mut Node, now: Instant, event: Event, _| {
-                events.lock().expect("nothing panics while it notes").push((now, event));
+                events
+                    .lock()
+                    .expect("nothing panics while it notes")
+                    .push((now, event));
                 changed.notify_one();
                 Then::GoOn
             };
-            host.run(Some(listener), receiver, on_event, |node: &mut Node, now, command: Command| command(node, now))
-                .await
-                .expect("its records are in memory");
+            host.run(
+                Some(listener),
+                receiver,
+                on_event,
+                |node: &mut Node, now, command: Command| command(node, now),
+            )
+            .await
+            .expect("its records are in memory");
         });
         bot.life = Some(Life { commands, task });
         Ok(())
@@ -214,24 +247,53 @@ impl Cast {
 
     /// A record as it is durable now.
     pub(crate) fn record(&self, who: Who, key: &str) -> Option<Bytes> {
-        self.bot(who).disk.clone().get(&Bytes::copy_from_slice(key.as_bytes())).ok()?
+        self.bot(who)
+            .disk
+            .clone()
+            .get(&Bytes::copy_from_slice(key.as_bytes()))
+            .ok()?
     }
 
     /// How many records are durable now.
     pub(crate) fn records(&self, who: Who) -> usize {
-        self.bot(who).disk.clone().read_all().map_or(0, |records| records.len())
+        self.bot(who)
+            .disk
+            .clone()
+            .read_all()
+            .map_or(0, |records| records.len())
     }
 
     /// The first event of a bot in which there is what is looked for, and when it came.
-    pub(crate) fn saw<T>(&self, who: Who, mut pick: impl FnMut(&Event) -> Option<T>) -> Option<(Instant, T)> {
-        let events = self.bot(who).events.lock().expect("nothing panics while it notes");
-        events.iter().find_map(|(at, event)| Some((*at, pick(event)?)))
+    pub(crate) fn saw<T>(
+        &self,
+        who: Who,
+        mut pick: impl FnMut(&Event) -> Option<T>,
+    ) -> Option<(Instant, T)> {
+        let events = self
+            .bot(who)
+            .events
+            .lock()
+            .expect("nothing panics while it notes");
+        events
+            .iter()
+            .find_map(|(at, event)| Some((*at, pick(event)?)))
     }
 
     /// The same from the end: the last one.
-    pub(crate) fn saw_last<T>(&self, who: Who, mut pick: impl FnMut(&Event) -> Option<T>) -> Option<(Instant, T)> {
-        let events = self.bot(who).events.lock().expect("nothing panics while it notes");
-        events.iter().rev().find_map(|(at, event)| Some((*at, pick(event)?)))
+    pub(crate) fn saw_last<T>(
+        &self,
+        who: Who,
+        mut pick: impl FnMut(&Event) -> Option<T>,
+    ) -> Option<(Instant, T)> {
+        let events = self
+            .bot(who)
+            .events
+            .lock()
+            .expect("nothing panics while it notes");
+        events
+            .iter()
+            .rev()
+            .find_map(|(at, event)| Some((*at, pick(event)?)))
     }
 
     /// Waits until `look` finds something.
@@ -250,7 +312,12 @@ impl Cast {
                 return Ok(found);
             }
             if tokio::time::Instant::now() >= end {
-                return Err(format!("{}: waited {within:?} until {what}\n{}", self.act, self.standing().await).into());
+                return Err(format!(
+                    "{}: waited {within:?} until {what}\n{}",
+                    self.act,
+                    self.standing().await
+                )
+                .into());
             }
             let _ = tokio::time::timeout(LOOK, self.changed.notified()).await;
         }

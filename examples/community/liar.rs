@@ -62,6 +62,15 @@ impl Call {
     fn link(&self, binding: Binding) -> Link {
         let (setup, now, seed) = (self.setup.clone(), self.clock.now(), host::random_seed());
         let (expect, mut strings) = (self.to, Strings::default());
-        Link::dial(setup, now, seed, binding, LinkKind::Member, expect, &mut strings, Times::default())
+        Link::dial(
+            setup,
+            now,
+            seed,
+            binding,
+            LinkKind::Member,
+            expect,
+            &mut strings,
+            Times::default(),
+        )
     }
 }

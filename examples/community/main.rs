@@ -41,7 +41,11 @@ struct Options {
 }
 
 fn percent(text: &str) -> Result<u8, String> {
-    let number = text.trim_end_matches('%').parse().ok().filter(|percent| *percent <= 80);
+    let number = text
+        .trim_end_matches('%')
+        .parse()
+        .ok()
+        .filter(|percent| *percent <= 80);
     number.ok_or_else(|| "write a share from 0% to 80%".to_string())
 }
 
@@ -57,7 +61,9 @@ async fn main() -> std::process::ExitCode {
         None if options.votes => votes::run(seed, plain).await,
         None => data::run(seed, plain, options.entries).await,
     };
-    let Err(error) = story else { return std::process::ExitCode::SUCCESS };
+    let Err(error) = story else {
+        return std::process::ExitCode::SUCCESS;
+    };
     eprintln!("community: {error}");
     std::process::ExitCode::FAILURE
 }
@@ -67,5 +73,11 @@ fn raise_descriptor_limit() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
     // Where it fails, the links that find no socket say so.
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, maximum: limit.maximum });
+    let _ = setrlimit(
+        Resource::Nofile,
+        Rlimit {
+            current: limit.maximum,
+            maximum: limit.maximum,
+        },
+    );
 }

@@ -9,8 +9,8 @@ use std::time::Duration;
 use interbot::host::{self, Host, HostClock, MemoryStore, Then, Tls, wall_clock};
 use interbot::protocol::neighbours::Role;
 use interbot::{
-    Answer, BotId, Card, CommandEvent, CommandName, CommunityId, Config, Event, Identity, Instant, NeighbourConfig,
-    Node, Outcome, PostId, Request, Target, Which, Who,
+    Answer, BotId, Card, CommandEvent, CommandName, CommunityId, Config, Event, Identity, Instant,
+    NeighbourConfig, Node, Outcome, PostId, Request, Target, Which, Who,
 };
 use sha2::{Digest, Sha256};
 use tokio::sync::{mpsc, oneshot};
@@ -47,10 +47,16 @@ impl Bot {
         self.told.lock().expect("nothing panics while it notes")
     }
 
-    async fn with<T: Send + 'static>(&self, what: impl FnOnce(&mut Node, Instant) -> T + Send + 'static) -> Done<T> {
+    async fn with<T: Send + 'static>(
+        &self,
+        what: impl FnOnce(&mut Node, Instant) -> T + Send + 'static,
+    ) -> Done<T> {
         let (answer, answered) = oneshot::channel();
         let command = Box::new(move |node: &mut Node, now| drop(answer.send(what(node, now))));
-        self.commands.send(command).await.map_err(|_| "a bot has stopped")?;
+        self.commands
+            .send(command)
+            .await
+            .map_err(|_| "a bot has stopped")?;
         Ok(answered.await?)
     }
 }
@@ -72,7 +78,10 @@ pub(crate) async fn run(seed: u64, is_plain: bool, bots: usize, kill_percent: u8
         Ok(known.iter().all(|known| *known == bots))
     })
     .await?;
-    println!("After {:.1} s everybody has heard of everybody. What #1 knows:", seconds(clock, began));
+    println!(
+        "After {:.1} s everybody has heard of everybody. What #1 knows:",
+        seconds(clock, began)
+    );
     show_heads(&all[1]).await?;
     show_tree(&all).await?;
     call_all(&all, clock).await?;
@@ -89,7 +98,10 @@ pub(crate) async fn run(seed: u64, is_plain: bool, bots: usize, kill_percent: u8
         all[*at].task.abort();
     }
     let blow = clock.now();
-    println!("\n{} of {bots} bots die at once, in the middle of a sentence; the others go on.", gone.len());
+    println!(
+        "\n{} of {bots} bots die at once, in the middle of a sentence; the others go on.",
+        gone.len()
+    );
     let mut at = 0;
     all.retain(|_| {
         at += 1;
@@ -99,15 +111,29 @@ pub(crate) async fn run(seed: u64, is_plain: bool, bots: usize, kill_percent: u8
     let posts: BTreeSet<PostId> = posts.into_iter().chain(more).collect();
     let living: BTreeSet<BotId> = all.iter().map(|bot| bot.id).collect();
     // What one of the dead said counts as soon as a survivor has it.
-    let has =
-        |post: &PostId| living.contains(&post.origin) || all.iter().any(|bot| bot.told().posts.contains_key(post));
+    let has = |post: &PostId| {
+        living.contains(&post.origin) || all.iter().any(|bot| bot.told().posts.contains_key(post))
+    };
     let posts: Vec<PostId> = posts.into_iter().filter(has).collect();
     let lost = || -> usize {
-        let lacks = |bot: &Bot, post: &PostId| post.origin != bot.id && !bot.told().posts.contains_key(post);
-        all.iter().map(|bot| posts.iter().filter(|post| lacks(bot, post)).count()).sum()
+        let lacks = |bot: &Bot, post: &PostId| {
+            post.origin != bot.id && !bot.told().posts.contains_key(post)
+        };
+        all.iter()
+            .map(|bot| posts.iter().filter(|post| lacks(bot, post)).count())
+            .sum()
     };
     let healed = until("every post is everywhere", async || Ok(lost() == 0)).await;
-    let twice: usize = all.iter().map(|bot| bot.told().posts.values().filter(|times| **times > 1).count()).sum();
+    let twice: usize = all
+        .iter()
+        .map(|bot| {
+            bot.told()
+                .posts
+                .values()
+                .filter(|times| **times > 1)
+                .count()
+        })
+        .sum();
     println!(
         "{} posts that {} survivors said or heard: {} lost, {twice} handed over twice, {:.1} s after the blow.",
         posts.len(),
@@ -126,7 +152,8 @@ pub(crate) async fn run(seed: u64, is_plain: bool, bots: usize, kill_percent: u8
 }
 
 fn start(seed: u64, is_plain: bool, bots: usize, clock: HostClock) -> Done<Vec<Bot>> {
-    let identity = |at: usize| Identity::from_seed(Sha256::digest(format!("network {seed} {at}")).into());
+    let identity =
+        |at: usize| Identity::from_seed(Sha256::digest(format!("network {seed} {at}")).into());
     let identities: Vec<Identity> = (0..bots).map(identity).collect();
     let ids: Vec<BotId> = identities.iter().map(Identity::id).collect();
     let mut first = None;
@@ -134,12 +161,23 @@ fn start(seed: u64, is_plain: bool, bots: usize, clock: HostClock) -> Done<Vec<B
     for (identity, id) in identities.iter().zip(&ids) {
         let listener = host::listen(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)))?;
         let address = listener.local_addr()?.to_string();
-        let card =
-            Card { software: "the community example".into(), endpoints: vec![address.clone()], ..Card::default() };
-        let wanted = NeighbourConfig { address: Some(address.clone()), children: 4, ..NeighbourConfig::default() };
-        let mut config = Config::new(CommunityId::from_name("example network"), ids.clone(), wall_clock())
-            .announcing(&card)?
-            .finding_neighbours(wanted);
+        let card = Card {
+            software: "the community example".into(),
+            endpoints: vec![address.clone()],
+            ..Card::default()
+        };
+        let wanted = NeighbourConfig {
+            address: Some(address.clone()),
+            children: 4,
+            ..NeighbourConfig::default()
+        };
+        let mut config = Config::new(
+            CommunityId::from_name("example network"),
+            ids.clone(),
+            wall_clock(),
+        )
+        .announcing(&card)?
+        .finding_neighbours(wanted);
         config.aes = interbot::host::has_aes();
         let mut node = Node::new(config, identity, host::random_seed(), clock.now());
         let uptime = CommandName::new("uptime")?;
@@ -151,9 +189,17 @@ fn start(seed: u64, is_plain: bool, bots: usize, clock: HostClock) -> Done<Vec<B
         }
         let tls = if is_plain { None } else { Some(Tls::new()) };
         let (commands, receiver) = mpsc::channel::<Command>(16);
-        let (told, note) = (Arc::<Mutex<Told>>::default(), |told: &Mutex<Told>, node: &mut Node, now, event| {
-            on_event(&mut told.lock().expect("nothing panics while it notes"), node, now, event);
-        });
+        let (told, note) = (
+            Arc::<Mutex<Told>>::default(),
+            |told: &Mutex<Told>, node: &mut Node, now, event| {
+                on_event(
+                    &mut told.lock().expect("nothing panics while it notes"),
+                    node,
+                    now,
+                    event,
+                );
+            },
+        );
         let notes = told.clone();
         let task = tokio::spawn(async move {
             let mut host = Host::new(node, clock, tls, MemoryStore::default());
@@ -166,9 +212,16 @@ fn start(seed: u64, is_plain: bool, bots: usize, clock: HostClock) -> Done<Vec<B
                 command(node, now);
                 Then::GoOn
             };
-            host.run(Some(listener), receiver, on_event, on_command).await.expect("its records are in memory");
+            host.run(Some(listener), receiver, on_event, on_command)
+                .await
+                .expect("its records are in memory");
         });
-        all.push(Bot { id: *id, commands, task, told });
+        all.push(Bot {
+            id: *id,
+            commands,
+            task,
+            told,
+        });
     }
     Ok(all)
 }
@@ -200,7 +253,13 @@ async fn show_heads(bot: &Bot) -> Done {
     println!("  {:<14}{:>8}{:>7}{:>8}", "member", "age", "hops", "slots");
     for seen in rows.iter().take(SHOWN) {
         let (age, free) = (seen.age.as_secs(), seen.head.state().free_slots);
-        println!("  {:<14}{:>6} s{:>7}{:>8}", seen.head.origin().short(), age, seen.hops, free);
+        println!(
+            "  {:<14}{:>6} s{:>7}{:>8}",
+            seen.head.origin().short(),
+            age,
+            seen.hops,
+            free
+        );
     }
     println!("  … and {} more", rows.len().saturating_sub(SHOWN));
     Ok(())
@@ -212,7 +271,9 @@ async fn show_tree(all: &[Bot]) -> Done {
     for bot in all {
         let neighbours = bot.with(|node, _| {
             let neighbours = node.neighbours()?;
-            let spares = neighbours.iter().filter(|neighbour| neighbour.role == Role::Spare);
+            let spares = neighbours
+                .iter()
+                .filter(|neighbour| neighbour.role == Role::Spare);
             Some((neighbours.parent(), spares.count()))
         });
         let (parent, more) = neighbours.await?.unwrap_or_default();
@@ -230,7 +291,11 @@ async fn show_tree(all: &[Bot]) -> Done {
 fn draw(children: &BTreeMap<Option<BotId>, Vec<BotId>>, parent: BotId, before: &str) {
     let below = children.get(&Some(parent)).map_or(&[][..], Vec::as_slice);
     for (at, child) in below.iter().enumerate() {
-        let (branch, beside) = if at + 1 == below.len() { ("└─", "   ") } else { ("├─", "│  ") };
+        let (branch, beside) = if at + 1 == below.len() {
+            ("└─", "   ")
+        } else {
+            ("├─", "│  ")
+        };
         println!("{before}{branch} {}", child.short());
         draw(children, *child, &format!("{before}{beside}"));
     }
@@ -240,18 +305,39 @@ async fn call_all(all: &[Bot], clock: HostClock) -> Done {
     let began = clock.now();
     all[0].told().answers.clear();
     let name = CommandName::new("uptime")?;
-    all[0].with(move |node, now| node.call(now, Request::new(Target::All, name, &[0xf6][..]))).await??;
+    all[0]
+        .with(move |node, now| node.call(now, Request::new(Target::All, name, &[0xf6][..])))
+        .await??;
     let living: BTreeSet<BotId> = all[1..].iter().map(|bot| bot.id).collect();
-    until("everybody answered", async || Ok(living.iter().all(|bot| all[0].told().answers.contains_key(bot)))).await?;
+    until("everybody answered", async || {
+        Ok(living
+            .iter()
+            .all(|bot| all[0].told().answers.contains_key(bot)))
+    })
+    .await?;
     let answers = all[0].told().answers.clone();
-    let done = answers.values().filter(|answer| matches!(answer, Answer::Done(_))).count();
-    println!("\n#0 calls `uptime` on all: {done} answers after {:.2} s.", seconds(clock, began));
+    let done = answers
+        .values()
+        .filter(|answer| matches!(answer, Answer::Done(_)))
+        .count();
+    println!(
+        "\n#0 calls `uptime` on all: {done} answers after {:.2} s.",
+        seconds(clock, began)
+    );
     for (bot, answer) in answers.iter().take(3) {
         if let Answer::Done(result) = answer {
-            println!("  {}: {}", bot.short(), ciborium::from_reader::<String, _>(&result[..])?);
+            println!(
+                "  {}: {}",
+                bot.short(),
+                ciborium::from_reader::<String, _>(&result[..])?
+            );
         }
     }
-    if done < living.len() { Err("not everybody ran it".into()) } else { Ok(()) }
+    if done < living.len() {
+        Err("not everybody ran it".into())
+    } else {
+        Ok(())
+    }
 }
 
 /// Lets one after the other post.
@@ -260,7 +346,10 @@ async fn post(all: &[Bot], posts: usize, round: usize, pace: Duration) -> Done<V
     for number in 0..posts {
         let text = format!("post {number} of round {round}");
         let bot = &all[number % all.len()];
-        made.push(bot.with(move |node, now| node.publish(now, text.as_bytes())).await??);
+        made.push(
+            bot.with(move |node, now| node.publish(now, text.as_bytes()))
+                .await??,
+        );
         tokio::time::sleep(pace).await;
     }
     Ok(made)

@@ -11,18 +11,37 @@ use crate::failure::Failed;
 use crate::{DrawArgs, Outcome, replay};
 
 pub(crate) fn draw(args: &DrawArgs) -> Outcome {
-    let story = if args.file.extension().is_some_and(|extension| extension == "json") {
+    let story = if args
+        .file
+        .extension()
+        .is_some_and(|extension| extension == "json")
+    {
         failure(&args.file, &args.out)?
     } else {
         recording(&args.file)?
     };
-    let at = |seconds: Option<f64>, or| seconds.map_or(or, |seconds| Instant::from_nanos((seconds * 1e9) as u64));
+    let at = |seconds: Option<f64>, or| {
+        seconds.map_or(or, |seconds| Instant::from_nanos((seconds * 1e9) as u64))
+    };
     let story = match (args.from, args.to) {
         (None, None) => story,
-        (from, to) => story.between(at(from, Instant::ZERO), at(to, Instant::from_nanos(u64::MAX))),
+        (from, to) => story.between(
+            at(from, Instant::ZERO),
+            at(to, Instant::from_nanos(u64::MAX)),
+        ),
     };
-    let is_mermaid = args.out.extension().is_some_and(|extension| extension == "mmd");
-    write(&args.out, &if is_mermaid { story.mermaid() } else { story.html() })?;
+    let is_mermaid = args
+        .out
+        .extension()
+        .is_some_and(|extension| extension == "mmd");
+    write(
+        &args.out,
+        &if is_mermaid {
+            story.mermaid()
+        } else {
+            story.html()
+        },
+    )?;
     Ok(true)
 }
 
@@ -39,10 +58,18 @@ fn failure(file: &Path, out: &Path) -> Result<Story, Box<dyn std::error::Error>>
         )
         .into());
     }
-    write(&beside(out, "links.svg"), &net.link_map("Who was linked with whom"))?;
-    write(&beside(out, "spread.svg"), &net.convergence("How fast posts spread"))?;
+    write(
+        &beside(out, "links.svg"),
+        &net.link_map("Who was linked with whom"),
+    )?;
+    write(
+        &beside(out, "spread.svg"),
+        &net.convergence("How fast posts spread"),
+    )?;
     let story = net.story(&failed.text);
-    let Some(failure) = failures.first() else { return Ok(story) };
+    let Some(failure) = failures.first() else {
+        return Ok(story);
+    };
     // Times of a schedule begin when the bots had time to link up.
     let first = failed.schedule.steps.first().map_or(0, |step| step.at_ms);
     let from = Instant::from_millis(first + 15_000);
@@ -70,7 +97,8 @@ fn beside(out: &Path, name: &str) -> PathBuf {
 }
 
 fn write(file: &Path, text: &str) -> Result<(), String> {
-    std::fs::write(file, text).map_err(|error| format!("{} cannot be written: {error}", file.display()))?;
+    std::fs::write(file, text)
+        .map_err(|error| format!("{} cannot be written: {error}", file.display()))?;
     say!("{}", file.display());
     Ok(())
 }

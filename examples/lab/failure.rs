@@ -23,15 +23,28 @@ pub(crate) struct Failed {
 const VERSION: u32 = 1;
 
 impl Failed {
-    pub(crate) fn new(scenario: &Scenario, seed: u64, schedule: Schedule) -> Result<Self, Box<dyn std::error::Error>> {
+    pub(crate) fn new(
+        scenario: &Scenario,
+        seed: u64,
+        schedule: Schedule,
+    ) -> Result<Self, Box<dyn std::error::Error>> {
         let run = scenario.run_schedule(seed, &schedule, |_| {})?;
-        let text = run.failures.first().map_or_else(|| "it held the second time".into(), ToString::to_string);
-        Ok(Self { interbot_failure: VERSION, seed, text, schedule, scenario: scenario.clone() })
+        let text = run
+            .failures
+            .first()
+            .map_or_else(|| "it held the second time".into(), ToString::to_string);
+        Ok(Self {
+            interbot_failure: VERSION,
+            seed,
+            text,
+            schedule,
+            scenario: scenario.clone(),
+        })
     }
 
     pub(crate) fn read(file: &Path) -> Result<Self, String> {
-        let text =
-            std::fs::read_to_string(file).map_err(|error| format!("{} cannot be read: {error}", file.display()))?;
+        let text = std::fs::read_to_string(file)
+            .map_err(|error| format!("{} cannot be read: {error}", file.display()))?;
         let failed: Self = parse(&text).map_err(|error| format!("{}: {error}", file.display()))?;
         if failed.interbot_failure != VERSION {
             return Err(format!(
@@ -46,16 +59,19 @@ impl Failed {
     /// Plays it again, with a log and recordings.
     pub(crate) fn play(&self) -> Result<RunReport, Box<dyn std::error::Error>> {
         std::panic::set_hook(Box::new(|_| {}));
-        Ok(self.scenario.run_schedule(self.seed, &self.schedule, |net| {
-            net.keep_log();
-            net.keep_recordings();
-        })?)
+        Ok(self
+            .scenario
+            .run_schedule(self.seed, &self.schedule, |net| {
+                net.keep_log();
+                net.keep_recordings();
+            })?)
     }
 }
 
 /// Makes the folder for failures, before anything is run for it.
 pub(crate) fn make_place(place: &Path) -> Result<(), String> {
-    std::fs::create_dir_all(place).map_err(|error| format!("{} cannot be made: {error}", place.display()))
+    std::fs::create_dir_all(place)
+        .map_err(|error| format!("{} cannot be made: {error}", place.display()))
 }
 
 pub(crate) fn keep(failed: &Failed, place: &Path) -> Result<(), Box<dyn std::error::Error>> {
@@ -68,10 +84,19 @@ pub(crate) fn keep(failed: &Failed, place: &Path) -> Result<(), Box<dyn std::err
         // Only a life that is over has a whole recording.
         net.crash(bot);
         for (life, recording) in net.recordings(bot).into_iter().enumerate() {
-            std::fs::write(folder.join(format!("bot-{}-life-{}.tape", bot.place(), life + 1)), recording)?;
+            std::fs::write(
+                folder.join(format!("bot-{}-life-{}.tape", bot.place(), life + 1)),
+                recording,
+            )?;
         }
     }
-    say!("kept in {}, with a recording of each life of each bot", folder.display());
-    say!("play it again: cargo run --release -p lab -- replay {}", file.display());
+    say!(
+        "kept in {}, with a recording of each life of each bot",
+        folder.display()
+    );
+    say!(
+        "play it again: cargo run --release -p lab -- replay {}",
+        file.display()
+    );
     Ok(())
 }

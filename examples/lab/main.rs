@@ -121,17 +121,30 @@ struct SoakArgs {
 fn seeds(text: &str) -> Result<(u64, u64), String> {
     let advice = || format!("`{text}` is no range of seeds: write `1..1000`");
     let (from, to) = text.split_once("..").ok_or_else(advice)?;
-    let (from, to) = (from.parse().map_err(|_| advice())?, to.parse().map_err(|_| advice())?);
-    if from > to { Err(advice()) } else { Ok((from, to)) }
+    let (from, to) = (
+        from.parse().map_err(|_| advice())?,
+        to.parse().map_err(|_| advice())?,
+    );
+    if from > to {
+        Err(advice())
+    } else {
+        Ok((from, to))
+    }
 }
 
 fn seconds(text: &str) -> Result<f64, String> {
-    let seconds = text.parse().ok().filter(|seconds: &f64| seconds.is_finite() && (0.0..=1e10).contains(seconds));
+    let seconds = text
+        .parse()
+        .ok()
+        .filter(|seconds: &f64| seconds.is_finite() && (0.0..=1e10).contains(seconds));
     seconds.ok_or_else(|| format!("`{text}` is no time: write seconds, such as `12.5`"))
 }
 
 fn minutes(text: &str) -> Result<f64, String> {
-    let minutes = text.parse().ok().filter(|minutes: &f64| minutes.is_finite() && *minutes > 0.0 && *minutes <= 1e6);
+    let minutes = text
+        .parse()
+        .ok()
+        .filter(|minutes: &f64| minutes.is_finite() && *minutes > 0.0 && *minutes <= 1e6);
     minutes.ok_or_else(|| format!("`{text}` is no span: write minutes, such as `10` or `0.5`"))
 }
 

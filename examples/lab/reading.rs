@@ -18,17 +18,20 @@ pub(crate) fn parse<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, Str
     // What is no JSON at all has no types.
     serde_json::from_str::<serde::de::IgnoredAny>(text).map_err(|error| error.to_string())?;
     let mut json = serde_json::Deserializer::from_str(text);
-    serde_path_to_error::deserialize(&mut json).map_err(|error| match error.path().to_string().as_str() {
-        "." => in_words(&error.inner().to_string()),
-        key => format!("`{key}`: {}", in_words(&error.inner().to_string())),
+    serde_path_to_error::deserialize(&mut json).map_err(|error| {
+        match error.path().to_string().as_str() {
+            "." => in_words(&error.inner().to_string()),
+            key => format!("`{key}`: {}", in_words(&error.inner().to_string())),
+        }
     })
 }
 
 fn in_words(error: &str) -> String {
     let said = error.rsplit_once("expected ").and_then(|(before, rest)| {
         let (expected, place) = rest.split_once(" at line ")?;
-        let (_, words) =
-            WORDS.iter().find(|(name, _)| expected == *name || expected.split(' ').next() == Some(name))?;
+        let (_, words) = WORDS
+            .iter()
+            .find(|(name, _)| expected == *name || expected.split(' ').next() == Some(name))?;
         Some(format!("{before}expected {words} at line {place}"))
     });
     said.unwrap_or_else(|| error.into())

@@ -10,9 +10,16 @@ use crate::failure::Failed;
 use crate::{Outcome, ReplayArgs};
 
 pub(crate) fn replay(args: &ReplayArgs) -> Outcome {
-    if args.file.extension().is_some_and(|extension| extension == "json") {
+    if args
+        .file
+        .extension()
+        .is_some_and(|extension| extension == "json")
+    {
         if args.until.is_some() || args.steps {
-            return Err("--until and --steps are for a bot's recording, `bot-….tape` beside the failure".into());
+            return Err(
+                "--until and --steps are for a bot's recording, `bot-….tape` beside the failure"
+                    .into(),
+            );
         }
         return failure(&args.file);
     }
@@ -26,27 +33,43 @@ fn failure(file: &Path) -> Outcome {
     for failure in &run.failures {
         say!("{failure}");
     }
-    let same = run.failures.first().is_some_and(|failure| failure.to_string() == failed.text);
-    say!("{}", if same { "the same failure as before" } else { "not the failure of before" });
+    let same = run
+        .failures
+        .first()
+        .is_some_and(|failure| failure.to_string() == failed.text);
+    say!(
+        "{}",
+        if same {
+            "the same failure as before"
+        } else {
+            "not the failure of before"
+        }
+    );
     Ok(same)
 }
 
 /// Reads a recording, as far as it goes.
 pub(crate) fn read(file: &Path) -> Result<Recording, String> {
-    let bytes = std::fs::read(file).map_err(|error| format!("{} cannot be read: {error}", file.display()))?;
+    let bytes = std::fs::read(file)
+        .map_err(|error| format!("{} cannot be read: {error}", file.display()))?;
     Recording::read(&bytes).map_err(|error| format!("{}: {error}", file.display()))
 }
 
 /// Runs a recording against this code; good when nothing differs.
 fn recording(args: &ReplayArgs) -> Outcome {
     let mut replay = Replay::new(read(&args.file)?);
-    let until = args.until.map(|seconds| Instant::from_nanos((seconds * 1e9) as u64));
+    let until = args
+        .until
+        .map(|seconds| Instant::from_nanos((seconds * 1e9) as u64));
     if until.is_none() && !args.steps {
         let outcome = replay.run();
         say!("{outcome}");
         return Ok(matches!(outcome, Played::Same { .. }));
     }
-    while replay.next_at().is_some_and(|at| until.is_none_or(|until| at <= until)) {
+    while replay
+        .next_at()
+        .is_some_and(|at| until.is_none_or(|until| at <= until))
+    {
         let Some(step) = replay.step() else { break };
         if args.steps {
             say!("{step}");

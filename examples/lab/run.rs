@@ -16,9 +16,13 @@ use crate::{Outcome, RunArgs, SoakArgs};
 
 /// Reads a scenario; what is wrong in it is said with its place.
 pub(crate) fn read(file: &Path) -> Result<Scenario, String> {
-    let text = std::fs::read_to_string(file).map_err(|error| format!("{} cannot be read: {error}", file.display()))?;
-    let scenario: Scenario = parse(&text).map_err(|error| format!("{}: {error}", file.display()))?;
-    scenario.validate().map_err(|error| format!("{}: {error}", file.display()))?;
+    let text = std::fs::read_to_string(file)
+        .map_err(|error| format!("{} cannot be read: {error}", file.display()))?;
+    let scenario: Scenario =
+        parse(&text).map_err(|error| format!("{}: {error}", file.display()))?;
+    scenario
+        .validate()
+        .map_err(|error| format!("{}: {error}", file.display()))?;
     Ok(scenario)
 }
 
@@ -78,7 +82,11 @@ pub(crate) fn run(args: &RunArgs) -> Outcome {
         (Some(file), _) => read(file)?,
         (None, bots) => {
             let year = Scenario::year_of_accidents(bots.unwrap_or(3).into());
-            if args.liar { year.beside_a_liar() } else { year }
+            if args.liar {
+                year.beside_a_liar()
+            } else {
+                year
+            }
         }
     };
     if let Some(place) = &args.record {
@@ -87,7 +95,10 @@ pub(crate) fn run(args: &RunArgs) -> Outcome {
     // A panic in a machine is a finding, told with its seed like any other.
     std::panic::set_hook(Box::new(|_| {}));
     let seeds = args.seeds.unwrap_or((args.seed, args.seed));
-    let bar = progress(seeds.1 - seeds.0 + 1, "{bar:30} {pos}/{len} seeds, {eta} left");
+    let bar = progress(
+        seeds.1 - seeds.0 + 1,
+        "{bar:30} {pos}/{len} seeds, {eta} left",
+    );
     let one = seeds.0 == seeds.1;
     let failed = first_failure(&scenario, seeds, |seed, run| {
         bar.inc(1);
@@ -101,16 +112,33 @@ pub(crate) fn run(args: &RunArgs) -> Outcome {
                         "from_nothing": figures.from_nothing })
             );
         } else if one {
-            say!("seed {seed}: {} posts, {} copies delivered", figures.published, figures.delivered);
-            say!("{} link ends opened, {} crashes and stops", figures.links, figures.ends);
+            say!(
+                "seed {seed}: {} posts, {} copies delivered",
+                figures.published,
+                figures.delivered
+            );
+            say!(
+                "{} link ends opened, {} crashes and stops",
+                figures.links,
+                figures.ends
+            );
         }
     })?;
     bar.finish_and_clear();
     match failed {
         None => {
             if !args.json {
-                let checks: Vec<String> = scenario.checks.iter().map(|check| format!("{check:?}")).collect();
-                say!("seeds {}..{}: every check held: {}", seeds.0, seeds.1, checks.join(", "));
+                let checks: Vec<String> = scenario
+                    .checks
+                    .iter()
+                    .map(|check| format!("{check:?}"))
+                    .collect();
+                say!(
+                    "seeds {}..{}: every check held: {}",
+                    seeds.0,
+                    seeds.1,
+                    checks.join(", ")
+                );
             }
             Ok(true)
         }
@@ -122,12 +150,20 @@ pub(crate) fn run(args: &RunArgs) -> Outcome {
 }
 
 /// Makes a failure small, keeps it, and says how to go on.
-fn tell_failure(scenario: &Scenario, seed: u64, record: Option<&Path>) -> Result<(), Box<dyn std::error::Error>> {
+fn tell_failure(
+    scenario: &Scenario,
+    seed: u64,
+    record: Option<&Path>,
+) -> Result<(), Box<dyn std::error::Error>> {
     let whole = scenario.draw(seed);
     let schedule = scenario.shrink(seed, &whole)?;
     let failed = Failed::new(scenario, seed, schedule)?;
     say!("seed {seed} failed: {}", failed.text);
-    say!("the smallest schedule found, {} of {} steps:", failed.schedule.steps.len(), whole.steps.len());
+    say!(
+        "the smallest schedule found, {} of {} steps:",
+        failed.schedule.steps.len(),
+        whole.steps.len()
+    );
     for step in &failed.schedule.steps {
         say!("  {}", serde_json::to_string(step)?);
     }
@@ -166,16 +202,33 @@ fn random_scenario(seed: u64) -> Scenario {
         2 => Shape::Ring,
         3 | 4 => Shape::Hub,
         5 => Shape::PeerToPeer,
-        _ => Shape::Tree { children: 1 + usize::try_from(draw.below(4)).unwrap_or(0) },
+        _ => Shape::Tree {
+            children: 1 + usize::try_from(draw.below(4)).unwrap_or(0),
+        },
     };
     let latency = match draw.below(3) {
-        0 => Latency::Fixed { ms: 1 + draw.below(100) },
-        1 => Latency::Between { min_ms: draw.below(50), max_ms: 50 + draw.below(400) },
-        _ => Latency::LongTail { ms: 10, rare_ms: 3_000, one_in: 50 },
+        0 => Latency::Fixed {
+            ms: 1 + draw.below(100),
+        },
+        1 => Latency::Between {
+            min_ms: draw.below(50),
+            max_ms: 50 + draw.below(400),
+        },
+        _ => Latency::LongTail {
+            ms: 10,
+            rare_ms: 3_000,
+            one_in: 50,
+        },
     };
-    scenario.line = Line { latency, ..Line::default() };
+    scenario.line = Line {
+        latency,
+        ..Line::default()
+    };
     scenario.disk_ms = draw.below(200);
-    scenario.posts = Some(Posts { count: draw.count(60), bytes: usize::try_from(draw.below(2_000)).unwrap_or(0) });
+    scenario.posts = Some(Posts {
+        count: draw.count(60),
+        bytes: usize::try_from(draw.below(2_000)).unwrap_or(0),
+    });
     scenario.faults = Faults {
         crashes: draw.count(8),
         partitions: draw.count(3),
@@ -192,12 +245,16 @@ fn random_scenario(seed: u64) -> Scenario {
     if is_sociable {
         scenario.faults.deaths = u32::try_from(draw.below(bots)).unwrap_or(0);
         scenario.faults.wrong_dates = draw.count(4);
-        scenario.checks.extend([Check::Known, Check::OneRoot, Check::FewLinks]);
+        scenario
+            .checks
+            .extend([Check::Known, Check::OneRoot, Check::FewLinks]);
     }
     if draw.below(3) == 0 {
         let lies = [
             Lie::Equivocator,
-            Lie::Flooder { posts_per_second: 20 },
+            Lie::Flooder {
+                posts_per_second: 20,
+            },
             Lie::Silent,
             Lie::ClockLiar,
             Lie::Replayer,
@@ -208,7 +265,10 @@ fn random_scenario(seed: u64) -> Scenario {
             Lie::Sybil { links: 5 },
         ];
         let lie = lies[usize::try_from(draw.below(lies.len() as u64)).unwrap_or(0)];
-        scenario.liars.push(Liar { bot: usize::try_from(draw.below(bots)).unwrap_or(0), lie });
+        scenario.liars.push(Liar {
+            bot: usize::try_from(draw.below(bots)).unwrap_or(0),
+            lie,
+        });
     }
     // Clocks that jumped back must have time to catch up.
     if scenario.faults.clock_jumps > 0 {
@@ -233,8 +293,14 @@ pub(crate) fn soak(args: &SoakArgs) -> Outcome {
             u64::from(u32::from_be_bytes(bytes))
         }
     };
-    say!("soak from seed {first} on, for {} min; the same with --seed {first}", args.minutes);
-    let (start, span) = (Instant::now(), Duration::try_from_secs_f64(args.minutes * 60.0)?);
+    say!(
+        "soak from seed {first} on, for {} min; the same with --seed {first}",
+        args.minutes
+    );
+    let (start, span) = (
+        Instant::now(),
+        Duration::try_from_secs_f64(args.minutes * 60.0)?,
+    );
     let bar = progress(span.as_secs(), "{bar:30} {elapsed}/{len} s, {msg}");
     let (mut seed, mut copies) = (first, 0);
     while start.elapsed() < span {
@@ -248,9 +314,16 @@ pub(crate) fn soak(args: &SoakArgs) -> Outcome {
         }
         seed = seed.wrapping_add(1);
         bar.set_position(start.elapsed().as_secs());
-        bar.set_message(format!("{} runs, {copies} copies delivered", seed.wrapping_sub(first)));
+        bar.set_message(format!(
+            "{} runs, {copies} copies delivered",
+            seed.wrapping_sub(first)
+        ));
     }
     bar.finish_and_clear();
-    say!("{} runs, seeds {first}..{}, {copies} copies delivered: every check held", seed - first, seed.wrapping_sub(1));
+    say!(
+        "{} runs, seeds {first}..{}, {copies} copies delivered: every check held",
+        seed - first,
+        seed.wrapping_sub(1)
+    );
     Ok(true)
 }

@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Bytes, BytesMut};
 use interbot::protocol::commands::{
-    CallId, CommandAction, CommandMessage, Commands, Outcome, Pass, RunId, Target, Which, Who, Words,
+    CallId, CommandAction, CommandMessage, Commands, Outcome, Pass, RunId, Target, Which, Who,
+    Words,
 };
 use interbot::{BotId, CommandEvent, CommandName, Identity, Instant, Now, Request, UnixMillis};
 use libfuzzer_sys::fuzz_target;
@@ -38,14 +39,21 @@ struct Scene {
 impl Scene {
     fn start(&mut self) {
         self.starts = self.starts.wrapping_add(1);
-        let (bot, damaged) = Commands::restore(self.members[0], [self.starts; 32], self.now, self.disk.clone());
+        let (bot, damaged) = Commands::restore(
+            self.members[0],
+            [self.starts; 32],
+            self.now,
+            self.disk.clone(),
+        );
         assert!(damaged.is_empty(), "{damaged:?}");
         self.bot = bot;
         self.bot.set_members(self.now, self.members);
         let say = CommandName::new("say").expect("a good name");
         self.bot.offer(say.clone(), "says it");
         self.bot.allow(Who::Everybody, Which::All);
-        self.members[1..].iter().for_each(|member| self.bot.set_offers_of(*member, [say.clone()]));
+        self.members[1..]
+            .iter()
+            .for_each(|member| self.bot.set_offers_of(*member, [say.clone()]));
     }
 
     /// Does all that the bot asks; every other run ends at once.
@@ -59,7 +67,11 @@ impl Scene {
                         _ => {}
                     }
                     assert_ne!(to, Some(self.members[0]), "it writes to itself");
-                    assert_eq!(CommandMessage::decode(&encode(&message)), Ok(message), "others can read it");
+                    assert_eq!(
+                        CommandMessage::decode(&encode(&message)),
+                        Ok(message),
+                        "others can read it"
+                    );
                 }
                 CommandAction::Persist { write, key, value } => {
                     assert!(key.len() <= 64 && value.len() <= 17_000);
@@ -73,7 +85,9 @@ impl Scene {
                 CommandAction::Notify(CommandEvent::Run(run)) => {
                     assert!(self.begun.insert(run.id), "it begins twice");
                     if run.id.call.0[0] % 2 == 0 {
-                        self.bot.finish(self.now, &run.id, Outcome::Done(run.arguments)).expect("it runs");
+                        self.bot
+                            .finish(self.now, &run.id, Outcome::Done(run.arguments))
+                            .expect("it runs");
                     } else {
                         self.open.push(run.id);
                     }
@@ -87,26 +101,47 @@ impl Scene {
     /// Puts what no fuzzer guesses into every second message: the name of a call, or a pass.
     fn help(&self, message: &mut CommandMessage) {
         match message {
-            CommandMessage::Ready { call, .. } | CommandMessage::Answer { call, .. } if call.0[0] % 2 == 1 => {
+            CommandMessage::Ready { call, .. } | CommandMessage::Answer { call, .. }
+                if call.0[0] % 2 == 1 =>
+            {
                 let which = usize::from(call.0[1]) % self.called.len().max(1);
                 *call = self.called.get(which).copied().unwrap_or(*call);
             }
-            CommandMessage::Call(call) if call.pass.is_some_and(|pass| pass.0[0] % 2 == 1) => call.pass = self.pass,
+            CommandMessage::Call(call) if call.pass.is_some_and(|pass| pass.0[0] % 2 == 1) => {
+                call.pass = self.pass
+            }
             _ => {}
         }
     }
 
     /// Ends a run that began earlier, if it is not too late.
     fn finish(&mut self, which: u8) {
-        let Some(run) = self.open.get(usize::from(which) % self.open.len().max(1)).copied() else { return };
+        let Some(run) = self
+            .open
+            .get(usize::from(which) % self.open.len().max(1))
+            .copied()
+        else {
+            return;
+        };
         let words = Words::new("no");
-        let _ = self.bot.finish(self.now, &run, Outcome::Failed(words.clone()));
-        assert!(self.bot.finish(self.now, &run, Outcome::Failed(words)).is_err(), "it ends twice");
+        let _ = self
+            .bot
+            .finish(self.now, &run, Outcome::Failed(words.clone()));
+        assert!(
+            self.bot
+                .finish(self.now, &run, Outcome::Failed(words))
+                .is_err(),
+            "it ends twice"
+        );
     }
 
     fn call(&mut self, how: u8) {
         let target = [Target::All, Target::Any, Target::One(self.members[1])][usize::from(how % 3)];
-        let request = Request::new(target, CommandName::new("say").expect("a good name"), &[0xf6][..]);
+        let request = Request::new(
+            target,
+            CommandName::new("say").expect("a good name"),
+            &[0xf6][..],
+        );
         let _ = self.bot.call(self.now, request);
     }
 }
@@ -119,7 +154,10 @@ fn encode(message: &CommandMessage) -> Bytes {
 
 fuzz_target!(|input: &[u8]| {
     let members = [1, 2, 3, 4].map(|seed| Identity::from_seed([seed; 32]).id());
-    let now = Now { instant: Instant::from_millis(1), wall: UnixMillis(WALL) };
+    let now = Now {
+        instant: Instant::from_millis(1),
+        wall: UnixMillis(WALL),
+    };
     let region = Region::new(ALLOCATOR);
     let bot = Commands::new(members[0], [0; 32], now);
     let mut scene = Scene {
@@ -146,7 +184,9 @@ fuzz_target!(|input: &[u8]| {
                 if let Ok(mut decoded) = CommandMessage::decode(&message) {
                     assert_eq!(encode(&decoded), message, "one encoding");
                     scene.help(&mut decoded);
-                    scene.bot.handle_message(scene.now, scene.members[usize::from(who)], decoded);
+                    scene
+                        .bot
+                        .handle_message(scene.now, scene.members[usize::from(who)], decoded);
                 }
             }
             4 => {

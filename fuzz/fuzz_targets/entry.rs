@@ -68,7 +68,11 @@ fn written(header: &EntryHeader) -> Vec<u8> {
 
 fn one(bytes: &[u8]) -> Option<EntryHeader> {
     let header = EntryHeader::read(Bytes::copy_from_slice(bytes)).ok()?;
-    assert_eq!(written(&header), bytes[..bytes.len() - 64], "one encoding for each value");
+    assert_eq!(
+        written(&header),
+        bytes[..bytes.len() - 64],
+        "one encoding for each value"
+    );
     let _ = header.is_genuine(&CommunityId::from_name("fuzz"), &Pure);
     Some(header)
 }
@@ -85,14 +89,22 @@ fn many(mut bytes: &[u8]) -> Vec<EntryHeader> {
 }
 
 fn namespaces() -> Namespaces {
-    let budget = Quota { entries: 2, bytes: 100, writes_per_hour: 10 };
+    let budget = Quota {
+        entries: 2,
+        bytes: 100,
+        writes_per_hour: 10,
+    };
     let all = Namespaces::default().declare("notes", Rule::Own, budget);
     let all = all.and_then(|all| all.declare("topics", Rule::Shared, budget));
-    all.and_then(|all| all.declare("bans", Rule::Threshold(2), budget)).expect("good names")
+    all.and_then(|all| all.declare("bans", Rule::Threshold(2), budget))
+        .expect("good names")
 }
 
 /// What a store comes to, with its records.
-fn filled<'a>(members: &Members, headers: impl Iterator<Item = &'a EntryHeader>) -> (Store, Vec<(Bytes, Bytes)>) {
+fn filled<'a>(
+    members: &Members,
+    headers: impl Iterator<Item = &'a EntryHeader>,
+) -> (Store, Vec<(Bytes, Bytes)>) {
     let (me, community) = (Identity::from_seed([1; 32]), CommunityId::from_name("fuzz"));
     let mut store = Store::new(Arc::new(Believer), &me, community, namespaces());
     store.set_members(members.clone());
@@ -114,7 +126,10 @@ fn filled<'a>(members: &Members, headers: impl Iterator<Item = &'a EntryHeader>)
                 records.push((key, value));
             }
         }
-        for (_, key, _) in ["notes", "topics", "bans"].iter().flat_map(|name| store.list(NOW, name)) {
+        for (_, key, _) in ["notes", "topics", "bans"]
+            .iter()
+            .flat_map(|name| store.list(NOW, name))
+        {
             assert!(!key.is_empty());
         }
     }
@@ -122,7 +137,9 @@ fn filled<'a>(members: &Members, headers: impl Iterator<Item = &'a EntryHeader>)
 }
 
 fuzz_target!(|data: &[u8]| {
-    let Some((kind, bytes)) = data.split_first() else { return };
+    let Some((kind, bytes)) = data.split_first() else {
+        return;
+    };
     if kind % 2 == 0 {
         one(bytes);
         return;
@@ -137,6 +154,7 @@ fuzz_target!(|data: &[u8]| {
     let (mut backwards, _) = filled(&members, headers.iter().rev());
     assert_eq!(store.root(), backwards.root(), "the order does not matter");
     let (me, community) = (Identity::from_seed([1; 32]), CommunityId::from_name("fuzz"));
-    let (mut again, damaged) = Store::restore(Arc::new(Believer), &me, community, namespaces(), records);
+    let (mut again, damaged) =
+        Store::restore(Arc::new(Believer), &me, community, namespaces(), records);
     assert_eq!((again.root(), damaged), (store.root(), Vec::new()));
 });

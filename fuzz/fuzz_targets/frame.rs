@@ -25,22 +25,44 @@ struct Input {
 
 #[derive(Arbitrary, Debug)]
 enum Part {
-    Frame { kind: u8, len: u16, limit: bool, fill: u8 },
-    Header { length: u32, kind: u8 },
+    Frame {
+        kind: u8,
+        len: u16,
+        limit: bool,
+        fill: u8,
+    },
+    Header {
+        length: u32,
+        kind: u8,
+    },
     Raw(Vec<u8>),
 }
 
-const KINDS: [FrameKind; 5] =
-    [FrameKind::Connect, FrameKind::ConnectAck, FrameKind::Ack, FrameKind::ClearKo, FrameKind::Record];
+const KINDS: [FrameKind; 5] = [
+    FrameKind::Connect,
+    FrameKind::ConnectAck,
+    FrameKind::Ack,
+    FrameKind::ClearKo,
+    FrameKind::Record,
+];
 
 fn wire(parts: &[Part]) -> Vec<u8> {
     let mut out = Vec::new();
     for part in parts.iter().take(16) {
         match part {
-            Part::Frame { kind, len, limit, fill } => {
+            Part::Frame {
+                kind,
+                len,
+                limit,
+                fill,
+            } => {
                 let kind = KINDS[usize::from(*kind) % KINDS.len()];
                 // Around the limit, or anywhere below it.
-                let len = if *limit { kind.max_body() + 2 - usize::from(*len) % 4 } else { usize::from(*len) };
+                let len = if *limit {
+                    kind.max_body() + 2 - usize::from(*len) % 4
+                } else {
+                    usize::from(*len)
+                };
                 let len = len.min(kind.max_body() + 2);
                 out.extend_from_slice(&u32::try_from(len + 1).expect("a limit fits").to_be_bytes());
                 out.push(kind as u8);
@@ -65,7 +87,10 @@ struct Read {
 
 /// How long a body may be, by a bit for each kind that is not expected at all, and three for a limit of the caller's.
 fn limit(limits: u8, kind: FrameKind) -> Option<usize> {
-    let at = KINDS.iter().position(|known| *known == kind).expect("all kinds are known");
+    let at = KINDS
+        .iter()
+        .position(|known| *known == kind)
+        .expect("all kinds are known");
     let most = match limits >> 5 {
         0 => kind.max_body(),
         7 => usize::MAX,
@@ -75,7 +100,14 @@ fn limit(limits: u8, kind: FrameKind) -> Option<usize> {
 }
 
 fn read<'a>(pieces: impl Iterator<Item = &'a [u8]>, limits: u8, keep: bool) -> Read {
-    let (mut reader, mut read) = (FrameReader::default(), Read { frames: Vec::new(), error: None, held: 0 });
+    let (mut reader, mut read) = (
+        FrameReader::default(),
+        Read {
+            frames: Vec::new(),
+            error: None,
+            held: 0,
+        },
+    );
     let mut kept = Vec::new();
     // A buffer that grows doubles.
     let most = 2 * (FrameKind::Record.max_body() + 128);
@@ -88,7 +120,10 @@ fn read<'a>(pieces: impl Iterator<Item = &'a [u8]>, limits: u8, keep: bool) -> R
             assert!(allocated <= most, "{allocated} bytes for one frame");
             match next {
                 Ok(None) => {
-                    assert!(piece.is_empty(), "a reader that has no frame took all there was");
+                    assert!(
+                        piece.is_empty(),
+                        "a reader that has no frame took all there was"
+                    );
                     break;
                 }
                 Ok(Some(frame)) => {
@@ -99,15 +134,23 @@ fn read<'a>(pieces: impl Iterator<Item = &'a [u8]>, limits: u8, keep: bool) -> R
                     );
                     assert!(frame.body.capacity() <= most);
                     if read.frames.is_empty() {
-                        assert!(allocated <= frame.kind.max_body() + 128, "{allocated} for {:?}", frame.kind);
+                        assert!(
+                            allocated <= frame.kind.max_body() + 128,
+                            "{allocated} for {:?}",
+                            frame.kind
+                        );
                     }
-                    read.frames.push((frame.kind, frame.header, frame.body.to_vec()));
+                    read.frames
+                        .push((frame.kind, frame.header, frame.body.to_vec()));
                     if keep {
                         kept.push(frame.body.split().freeze());
                     }
                 }
                 Err(error) => {
-                    assert_eq!(allocated, 0, "nothing is allocated for a frame that is refused");
+                    assert_eq!(
+                        allocated, 0,
+                        "nothing is allocated for a frame that is refused"
+                    );
                     read.error = Some(error);
                     return read;
                 }
@@ -125,9 +168,16 @@ fn read<'a>(pieces: impl Iterator<Item = &'a [u8]>, limits: u8, keep: bool) -> R
 
 /// The same by the book.
 fn expected(mut bytes: &[u8], limits: u8) -> Read {
-    let mut read = Read { frames: Vec::new(), error: None, held: 0 };
+    let mut read = Read {
+        frames: Vec::new(),
+        error: None,
+        held: 0,
+    };
     while let Some((header, rest)) = bytes.split_first_chunk::<HEADER_LEN>() {
-        let (length, number) = (u32::from_be_bytes([header[0], header[1], header[2], header[3]]), header[4]);
+        let (length, number) = (
+            u32::from_be_bytes([header[0], header[1], header[2], header[3]]),
+            header[4],
+        );
         let Some(kind) = KINDS.into_iter().find(|kind| *kind as u8 == number) else {
             read.error = Some(FrameError::Kind(number));
             return read;
@@ -137,10 +187,15 @@ fn expected(mut bytes: &[u8], limits: u8) -> Read {
             return read;
         };
         if length == 0 || length as usize > most + 1 {
-            read.error = Some(FrameError::Length { kind: number, length });
+            read.error = Some(FrameError::Length {
+                kind: number,
+                length,
+            });
             return read;
         }
-        let Some((body, rest)) = rest.split_at_checked(length as usize - 1) else { break };
+        let Some((body, rest)) = rest.split_at_checked(length as usize - 1) else {
+            break;
+        };
         read.frames.push((kind, *header, body.to_vec()));
         bytes = rest;
     }
@@ -171,5 +226,8 @@ fuzz_target!(|input: Input| {
         assert_eq!(put_header(&mut again, *kind, body.len()), *header);
         again.extend_from_slice(body);
     }
-    assert!(bytes.starts_with(&again), "frames that are put together are the stream they came from");
+    assert!(
+        bytes.starts_with(&again),
+        "frames that are put together are the stream they came from"
+    );
 });

@@ -5,7 +5,8 @@ use bytes::{Bytes, BytesMut};
 use interbot::crypto::Pure;
 use interbot::protocol::join::Token;
 use interbot::protocol::ledger::{
-    Application, Ask, Certificate, HeaderId, Height, LedgerMessage, Listing, Place, Proof, Rules, Statement,
+    Application, Ask, Certificate, HeaderId, Height, LedgerMessage, Listing, Place, Proof, Rules,
+    Statement,
 };
 use interbot::{CommunityId, Genesis, Identity, Invitation, UnixMillis};
 use libfuzzer_sys::fuzz_target;
@@ -15,17 +16,33 @@ use libfuzzer_sys::fuzz_target;
 fn invitation(text: &str) {
     let ann = Identity::from_seed([1; 32]).id();
     let (community, token) = (CommunityId::from_name("fuzz"), Token::from_bytes([2; 16]));
-    let newest = Place { height: Height(0), header: HeaderId(*community.as_bytes()) };
-    let made = Invitation::new(community, ann, &text.lines().collect::<Vec<_>>(), token, UnixMillis(0), newest);
+    let newest = Place {
+        height: Height(0),
+        header: HeaderId(*community.as_bytes()),
+    };
+    let made = Invitation::new(
+        community,
+        ann,
+        &text.lines().collect::<Vec<_>>(),
+        token,
+        UnixMillis(0),
+        newest,
+    );
     for invitation in [made.ok(), text.parse().ok()].into_iter().flatten() {
         let line = invitation.to_string();
         assert!(line.len() < 400);
-        assert_eq!(line.parse(), Ok(invitation), "what was taken is written so that it is taken");
+        assert_eq!(
+            line.parse(),
+            Ok(invitation),
+            "what was taken is written so that it is taken"
+        );
     }
 }
 
 fuzz_target!(|data: &[u8]| {
-    let Some((kind, bytes)) = data.split_first() else { return };
+    let Some((kind, bytes)) = data.split_first() else {
+        return;
+    };
     let community = CommunityId::from_name("fuzz");
     let shared = Bytes::copy_from_slice(bytes);
     let again = match kind % 10 {
@@ -33,20 +50,34 @@ fuzz_target!(|data: &[u8]| {
             let _ = statement.is_genuine(&community, &Pure);
             statement.bytes().to_vec()
         }),
-        1 => Certificate::from_bytes(bytes).ok().map(|certificate| certificate.to_bytes()),
+        1 => Certificate::from_bytes(bytes)
+            .ok()
+            .map(|certificate| certificate.to_bytes()),
         2 => Ask::from_bytes(bytes).ok().map(|ask| ask.to_bytes()),
-        3 => Genesis::from_bytes(bytes, &Pure).ok().map(|genesis| genesis.to_bytes()),
-        4 => Application::from_bytes(bytes).ok().map(|application| application.to_bytes()),
-        5 => Rules::from_bytes(bytes).ok().map(|rules| rules.to_bytes().to_vec()),
-        6 => Listing::from_bytes(bytes).ok().map(|listing| listing.to_bytes()),
+        3 => Genesis::from_bytes(bytes, &Pure)
+            .ok()
+            .map(|genesis| genesis.to_bytes()),
+        4 => Application::from_bytes(bytes)
+            .ok()
+            .map(|application| application.to_bytes()),
+        5 => Rules::from_bytes(bytes)
+            .ok()
+            .map(|rules| rules.to_bytes().to_vec()),
+        6 => Listing::from_bytes(bytes)
+            .ok()
+            .map(|listing| listing.to_bytes()),
         7 => return core::str::from_utf8(bytes).map_or((), invitation),
         8 => LedgerMessage::decode(&shared).ok().map(|message| {
-            assert!(interbot::wire::MessageKind::of(bytes) == Some(interbot::wire::MessageKind::Ledger));
+            assert!(
+                interbot::wire::MessageKind::of(bytes) == Some(interbot::wire::MessageKind::Ledger)
+            );
             let mut again = BytesMut::new();
             message.encode(&mut again);
             again.to_vec()
         }),
-        _ => Proof::from_bytes(&shared).ok().map(|proof| proof.to_bytes()),
+        _ => Proof::from_bytes(&shared)
+            .ok()
+            .map(|proof| proof.to_bytes()),
     };
     if let Some(again) = again {
         assert_eq!(again, bytes, "one encoding for each value");

@@ -67,9 +67,15 @@ fuzz_target!(|bytes: &[u8]| {
     let mut reader = CborReader::new(bytes);
     let ours = item(&mut reader, DEPTH).and_then(|value| reader.end().map(|()| value));
     let mut rest = bytes;
-    let theirs = ciborium::from_reader::<Value, _>(&mut rest).ok().filter(|_| rest.is_empty());
+    let theirs = ciborium::from_reader::<Value, _>(&mut rest)
+        .ok()
+        .filter(|_| rest.is_empty());
     if let Ok(value) = &ours {
-        assert_eq!(theirs.as_ref(), Some(value), "what we accept, the other library reads alike");
+        assert_eq!(
+            theirs.as_ref(),
+            Some(value),
+            "what we accept, the other library reads alike"
+        );
         let mut out = BytesMut::new();
         write(value, &mut out);
         assert_eq!(&out[..], bytes, "one encoding");
@@ -106,7 +112,10 @@ fuzz_target!(|bytes: &[u8]| {
         kinds += 1;
     }
     if kinds > 0 {
-        assert!(ours.is_ok() && kinds == 1, "it is CBOR, and means one thing");
+        assert!(
+            ours.is_ok() && kinds == 1,
+            "it is CBOR, and means one thing"
+        );
         assert_eq!(out, message, "one encoding");
     }
 });

@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use interbot::dialect::microblog::{
-    BlogAction, BlogConfig, BlogDatagram, BlogEvent, BlogHash, BlogKey, BlogMessage, BlogName, BlogRequest, Microblog,
+    BlogAction, BlogConfig, BlogDatagram, BlogEvent, BlogHash, BlogKey, BlogMessage, BlogName,
+    BlogRequest, Microblog,
 };
 use interbot::{Instant, Now, UnixMillis};
 use libfuzzer_sys::fuzz_target;
@@ -46,8 +47,12 @@ impl Scene {
                     }
                 }
                 BlogAction::Request(request) => {
-                    let (status, body) = self.nonsense.take().unwrap_or_else(|| self.listed(&request));
-                    self.blog.handle_response(self.now, &request, Some((status, &body)));
+                    let (status, body) = self
+                        .nonsense
+                        .take()
+                        .unwrap_or_else(|| self.listed(&request));
+                    self.blog
+                        .handle_response(self.now, &request, Some((status, &body)));
                 }
                 BlogAction::Notify(BlogEvent::Post { hash, .. }) => {
                     assert!(self.told.insert(hash), "{hash} is told twice");
@@ -59,7 +64,11 @@ impl Scene {
 
     /// What an honest server says. Server and peer are at one address.
     fn listed(&self, request: &BlogRequest) -> (u16, Vec<u8>) {
-        let address = format!(r#"[{{"ip":"{}","port":{}}}]"#, self.peer.ip(), self.peer.port());
+        let address = format!(
+            r#"[{{"ip":"{}","port":{}}}]"#,
+            self.peer.ip(),
+            self.peer.port()
+        );
         match request {
             BlogRequest::ServerKey => (404, Vec::new()),
             BlogRequest::UdpAddress => (200, address.into()),
@@ -72,12 +81,19 @@ impl Scene {
     fn answer(&self, asked: &[u8]) -> Bytes {
         let asked = BlogDatagram::decode(asked).expect("it was read before");
         let reply = match asked.message {
-            BlogMessage::RootRequest => BlogMessage::Root(self.nodes.last().map_or(BlogHash::EMPTY, |(hash, _)| *hash)),
-            BlogMessage::GetDatum(wanted) => match self.nodes.iter().find(|(hash, _)| *hash == wanted) {
-                Some((hash, value)) => BlogMessage::Datum { hash: *hash, value },
-                None => BlogMessage::NoDatum(wanted),
+            BlogMessage::RootRequest => {
+                BlogMessage::Root(self.nodes.last().map_or(BlogHash::EMPTY, |(hash, _)| *hash))
+            }
+            BlogMessage::GetDatum(wanted) => {
+                match self.nodes.iter().find(|(hash, _)| *hash == wanted) {
+                    Some((hash, value)) => BlogMessage::Datum { hash: *hash, value },
+                    None => BlogMessage::NoDatum(wanted),
+                }
+            }
+            _ => BlogMessage::HelloReply {
+                flags: 0,
+                name: b"peer",
             },
-            _ => BlogMessage::HelloReply { flags: 0, name: b"peer" },
         };
         reply.encode(asked.id, None)
     }
@@ -86,14 +102,21 @@ impl Scene {
         if let Ok(datagram) = BlogDatagram::decode(bytes) {
             let again = datagram.message.encode(datagram.id, None);
             let again = BlogDatagram::decode(&again).expect("it was read before");
-            assert_eq!((again.id, again.message), (datagram.id, datagram.message), "one meaning");
+            assert_eq!(
+                (again.id, again.message),
+                (datagram.id, datagram.message),
+                "one meaning"
+            );
         }
         self.blog.handle_datagram(self.now, self.peer, bytes);
     }
 }
 
 fuzz_target!(|input: &[u8]| {
-    let now = Now { instant: Instant::from_millis(1), wall: UnixMillis(1_674_302_604_000) };
+    let now = Now {
+        instant: Instant::from_millis(1),
+        wall: UnixMillis(1_674_302_604_000),
+    };
     let key = BlogKey::from_bytes(&[7; 32]).expect("a key");
     let [own, peer] = ["gull", "tern"].map(|name| BlogName::new(name).expect("a name"));
     let region = Region::new(ALLOCATOR);
@@ -101,7 +124,15 @@ fuzz_target!(|input: &[u8]| {
     blog.follow(now, peer, []);
     let (nodes, asked, told) = (Vec::new(), VecDeque::new(), BTreeSet::new());
     let peer = SocketAddr::from(([192, 0, 2, 2], 4_000));
-    let mut scene = Scene { now, blog, peer, nodes, asked, nonsense: None, told };
+    let mut scene = Scene {
+        now,
+        blog,
+        peer,
+        nodes,
+        asked,
+        nonsense: None,
+        told,
+    };
     scene.work();
     let mut rest = input;
     while let Some((&[what, number, length], after)) = rest.split_first_chunk() {
@@ -116,7 +147,9 @@ fuzz_target!(|input: &[u8]| {
             }
             1 => {
                 // Out of order, or lost.
-                scene.asked.rotate_left(usize::from(number).min(scene.asked.len()));
+                scene
+                    .asked
+                    .rotate_left(usize::from(number).min(scene.asked.len()));
                 if number > 200 {
                     scene.asked.pop_front();
                 }
@@ -128,7 +161,12 @@ fuzz_target!(|input: &[u8]| {
             3 => {
                 let mut value = vec![1];
                 for at in bytes {
-                    value.extend(scene.nodes.get(usize::from(*at)).map_or([*at; 32], |(hash, _)| hash.0));
+                    value.extend(
+                        scene
+                            .nodes
+                            .get(usize::from(*at))
+                            .map_or([*at; 32], |(hash, _)| hash.0),
+                    );
                 }
                 scene.nodes.push((BlogHash::of(&value), value));
             }
@@ -142,12 +180,18 @@ fuzz_target!(|input: &[u8]| {
             }
             _ => {
                 // The right id, and anything else.
-                let id = scene.asked.front().map_or([0; 4], |asked| [asked[0], asked[1], asked[2], asked[3]]);
+                let id = scene
+                    .asked
+                    .front()
+                    .map_or([0; 4], |asked| [asked[0], asked[1], asked[2], asked[3]]);
                 scene.hear(&[&id[..], &[number, 0, length], bytes].concat());
             }
         }
         scene.work();
-        assert!(scene.blog.wake_at() > scene.now.instant, "the host would spin");
+        assert!(
+            scene.blog.wake_at() > scene.now.instant,
+            "the host would spin"
+        );
         let used = region.change();
         let live = used.bytes_allocated.saturating_sub(used.bytes_deallocated);
         assert!(live < MOST, "{live} bytes are in memory");

@@ -76,7 +76,11 @@ impl Scene {
                 HeadAction::HasMessages(id) => {
                     while let Some(message) = self.heads.next_message(id) {
                         message.encode(&mut out);
-                        assert_eq!(HeadMessage::decode(&out.clone().freeze()), Ok(message), "others can read it");
+                        assert_eq!(
+                            HeadMessage::decode(&out.clone().freeze()),
+                            Ok(message),
+                            "others can read it"
+                        );
                         self.said += out.split().len();
                     }
                 }
@@ -90,29 +94,43 @@ impl Scene {
                     SpreadAction::Pass { bytes, .. } => self.said += bytes.len(),
                     SpreadAction::Send { message, .. } => {
                         message.encode(&mut out);
-                        assert_eq!(SpreadMessage::decode(&out), Ok(message), "others can read it");
+                        assert_eq!(
+                            SpreadMessage::decode(&out),
+                            Ok(message),
+                            "others can read it"
+                        );
                         self.said += out.split().len();
                     }
-                    SpreadAction::Eager { link: id, is_eager } => self.neighbours.note_eager(id, is_eager),
+                    SpreadAction::Eager { link: id, is_eager } => {
+                        self.neighbours.note_eager(id, is_eager)
+                    }
                     SpreadAction::Compared { link: id, has_news } => {
-                        self.neighbours.handle_compared(self.now.instant, id, has_news);
+                        self.neighbours
+                            .handle_compared(self.now.instant, id, has_news);
                     }
                     SpreadAction::Informed { link: id } => {
                         self.neighbours.handle_informed(self.now.instant, id);
                     }
                     SpreadAction::Unreliable { link: id, times } => {
-                        self.neighbours.handle_unreliable(self.now.instant, id, times);
+                        self.neighbours
+                            .handle_unreliable(self.now.instant, id, times);
                     }
                 }
             } else if let Some(action) = self.neighbours.poll() {
                 match action {
                     NeighbourAction::Send { message, .. } => {
                         message.encode(&mut out);
-                        assert_eq!(NeighbourMessage::decode(&out), Ok(message), "others can read it");
+                        assert_eq!(
+                            NeighbourMessage::decode(&out),
+                            Ok(message),
+                            "others can read it"
+                        );
                         self.said += out.split().len();
                     }
                     NeighbourAction::Close { link: id, .. } => self.down(id),
-                    NeighbourAction::Dial { peer, .. } => self.neighbours.handle_dial_failed(self.now.instant, peer),
+                    NeighbourAction::Dial { peer, .. } => {
+                        self.neighbours.handle_dial_failed(self.now.instant, peer)
+                    }
                     NeighbourAction::SetEager { link: id, is_eager } => {
                         self.spread.set_eager(self.now.instant, id, is_eager);
                     }
@@ -124,11 +142,22 @@ impl Scene {
         }
         for seen in self.heads.iter() {
             let before = self.newest.insert(seen.head.origin(), seen.head.version());
-            assert!(before <= Some(seen.head.version()), "what is known gets older");
+            assert!(
+                before <= Some(seen.head.version()),
+                "what is known gets older"
+            );
         }
-        let deadlines =
-            [Some(self.neighbours.wake_at()), self.heads.wake_at(), self.spread.wake_at()].into_iter().flatten();
-        assert!(deadlines.min() > Some(self.now.instant), "the host would spin");
+        let deadlines = [
+            Some(self.neighbours.wake_at()),
+            self.heads.wake_at(),
+            self.spread.wake_at(),
+        ]
+        .into_iter()
+        .flatten();
+        assert!(
+            deadlines.min() > Some(self.now.instant),
+            "the host would spin"
+        );
     }
 
     fn down(&mut self, id: LinkId) {
@@ -159,9 +188,14 @@ impl Scene {
             self.spread.handle_message(self.now.instant, id, message);
         } else if let Ok(message) = NeighbourMessage::decode(bytes) {
             message.encode(&mut out);
-            let beat = if let NeighbourMessage::Place(place) = &message { Some(place.beat) } else { None };
+            let beat = if let NeighbourMessage::Place(place) = &message {
+                Some(place.beat)
+            } else {
+                None
+            };
             if beat.is_none_or(|beat| beat.is_genuine(&community(), &Believer)) {
-                self.neighbours.handle_message(self.now.instant, id, message);
+                self.neighbours
+                    .handle_message(self.now.instant, id, message);
             } else {
                 self.down(id);
             }
@@ -178,19 +212,44 @@ impl Scene {
 fuzz_target!(|input: &[u8]| {
     static IDS: std::sync::OnceLock<Vec<BotId>> = std::sync::OnceLock::new();
     let ids = IDS.get_or_init(|| {
-        let all: BTreeSet<BotId> = (0..MEMBERS as u8).map(|seed| Identity::from_seed([seed; 32]).id()).collect();
+        let all: BTreeSet<BotId> = (0..MEMBERS as u8)
+            .map(|seed| Identity::from_seed([seed; 32]).id())
+            .collect();
         all.into_iter().collect()
     });
     let identity = Identity::from_seed([0; 32]);
-    let now = Now { instant: Instant::from_millis(1), wall: UnixMillis(WALL) };
+    let now = Now {
+        instant: Instant::from_millis(1),
+        wall: UnixMillis(WALL),
+    };
     let region = Region::new(ALLOCATOR);
-    let mut heads = Heads::new(Arc::new(Believer), &identity, community(), [1; 32], now, None);
+    let mut heads = Heads::new(
+        Arc::new(Believer),
+        &identity,
+        community(),
+        [1; 32],
+        now,
+        None,
+    );
     heads.set_members(now, Epoch::default(), ids.as_slice().into());
-    let config = NeighbourConfig { address: Some("here:1".into()), children: 4, ..NeighbourConfig::default() };
+    let config = NeighbourConfig {
+        address: Some("here:1".into()),
+        children: 4,
+        ..NeighbourConfig::default()
+    };
     let mut neighbours = Neighbours::new(identity.id(), config, [2; 32], now.instant);
     neighbours.set_members(now.instant, Arc::new(ids.iter().copied().collect()));
     let (links, newest, live) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
-    let mut scene = Scene { now, heads, spread: Spread::default(), neighbours, links, newest, live, said: 0 };
+    let mut scene = Scene {
+        now,
+        heads,
+        spread: Spread::default(),
+        neighbours,
+        links,
+        newest,
+        live,
+        said: 0,
+    };
     let mut rest = input;
     while let Some((&[what, high, low], after)) = rest.split_first_chunk() {
         let number = usize::from(u16::from_be_bytes([high, low]));
@@ -226,16 +285,30 @@ fuzz_target!(|input: &[u8]| {
                     continue;
                 }
                 scene.links.insert(id, number % ids.len());
-                scene.heads.handle_link_up(scene.now, id, peer, high % 2 == 0);
-                scene.spread.handle_link_up(scene.now.instant, id, Duration::from_millis(50));
-                scene.neighbours.handle_link_up(scene.now.instant, id, peer, high % 2 == 0, high % 4 == 0);
+                scene
+                    .heads
+                    .handle_link_up(scene.now, id, peer, high % 2 == 0);
+                scene
+                    .spread
+                    .handle_link_up(scene.now.instant, id, Duration::from_millis(50));
+                scene.neighbours.handle_link_up(
+                    scene.now.instant,
+                    id,
+                    peer,
+                    high % 2 == 0,
+                    high % 4 == 0,
+                );
                 heard = 100_000;
             }
             _ => {}
         }
         scene.work();
         // What one message brings on all of up to 32 links.
-        assert!(scene.said <= 32 * (64 * heard + 100_000), "{} bytes for {heard}", scene.said);
+        assert!(
+            scene.said <= 32 * (64 * heard + 100_000),
+            "{} bytes for {heard}",
+            scene.said
+        );
         let used = region.change();
         let live = used.bytes_allocated.saturating_sub(used.bytes_deallocated);
         assert!(live < MOST, "{live} bytes are in memory");

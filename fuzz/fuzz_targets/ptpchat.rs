@@ -10,7 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use interbot::crypto::Pure;
-use interbot::dialect::ptpchat::{ChatNode, ChatTransport, Ptpchat, PtpchatAction, PtpchatConfig, PtpchatEvent};
+use interbot::dialect::ptpchat::{
+    ChatNode, ChatTransport, Ptpchat, PtpchatAction, PtpchatConfig, PtpchatEvent,
+};
 use interbot::{Identity, Instant, Now, UnixMillis};
 use libfuzzer_sys::fuzz_target;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
@@ -49,7 +51,10 @@ impl Scene {
                 self.now.instant = now.instant + Duration::from_millis(length.into());
                 self.now.wall.0 += u64::from(length);
                 self.node.handle_tick(self.now);
-                assert!(self.node.wake_at() > self.now.instant, "it makes its host spin");
+                assert!(
+                    self.node.wake_at() > self.now.instant,
+                    "it makes its host spin"
+                );
             }
             3 => drop(self.node.say(now, "tea", &String::from_utf8_lossy(bytes))),
             4 => self.asked.take().into_iter().for_each(|node| {
@@ -64,8 +69,16 @@ impl Scene {
         while let Some(action) = self.node.poll() {
             match action {
                 PtpchatAction::Send(_, bytes) => {
-                    let json = if self.transport == ChatTransport::Tcp { &bytes[4..] } else { &bytes };
-                    assert!(json.is_ascii() && json.len() <= 16_384, "{}", String::from_utf8_lossy(json));
+                    let json = if self.transport == ChatTransport::Tcp {
+                        &bytes[4..]
+                    } else {
+                        &bytes
+                    };
+                    assert!(
+                        json.is_ascii() && json.len() <= 16_384,
+                        "{}",
+                        String::from_utf8_lossy(json)
+                    );
                 }
                 PtpchatAction::Notify(PtpchatEvent::Asks(_, node)) => self.asked = Some(node),
                 _ => {}
@@ -75,22 +88,52 @@ impl Scene {
 }
 
 fuzz_target!(|input: &[u8]| {
-    let Some((first, mut rest)) = input.split_first() else { return };
-    let transport = if first % 2 == 0 { ChatTransport::Udp } else { ChatTransport::Tcp };
+    let Some((first, mut rest)) = input.split_first() else {
+        return;
+    };
+    let transport = if first % 2 == 0 {
+        ChatTransport::Udp
+    } else {
+        ChatTransport::Tcp
+    };
     let memory = Region::new(ALLOCATOR);
-    let now = Now { instant: Instant::ZERO, wall: UnixMillis(WALL) };
-    let config = PtpchatConfig { transport, name: "node1".into(), neighbours: 4 };
-    let node = Ptpchat::new(Arc::new(Pure), &Identity::from_seed([1; 32]), config, [1; 32], now);
-    let mut scene = Scene { node, transport, now, asked: None };
+    let now = Now {
+        instant: Instant::ZERO,
+        wall: UnixMillis(WALL),
+    };
+    let config = PtpchatConfig {
+        transport,
+        name: "node1".into(),
+        neighbours: 4,
+    };
+    let node = Ptpchat::new(
+        Arc::new(Pure),
+        &Identity::from_seed([1; 32]),
+        config,
+        [1; 32],
+        now,
+    );
+    let mut scene = Scene {
+        node,
+        transport,
+        now,
+        asked: None,
+    };
     while let Some((&[what, low, high], after)) = rest.split_first_chunk() {
         let length = u16::from_be_bytes([high, low]);
         // Only what has bytes takes some.
-        let count = if matches!(what >> 2 & 7, 0 | 1 | 3 | 7) { usize::from(length).min(after.len()) } else { 0 };
+        let count = if matches!(what >> 2 & 7, 0 | 1 | 3 | 7) {
+            usize::from(length).min(after.len())
+        } else {
+            0
+        };
         let (bytes, after) = after.split_at(count);
         scene.step(what, length, bytes);
         rest = after;
     }
     let change = memory.change();
-    let used = change.bytes_allocated.saturating_sub(change.bytes_deallocated);
+    let used = change
+        .bytes_allocated
+        .saturating_sub(change.bytes_deallocated);
     assert!(used <= MOST, "{used} bytes");
 });

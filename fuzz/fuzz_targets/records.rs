@@ -5,7 +5,9 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use arbitrary::Arbitrary;
-use interbot::protocol::link::{Fault, KEY_LIFETIME, Link, LinkKind, LinkStep, MAX_MESSAGE, Side, Strings, Times};
+use interbot::protocol::link::{
+    Fault, KEY_LIFETIME, Link, LinkKind, LinkStep, MAX_MESSAGE, Side, Strings, Times,
+};
 use interbot::{Binding, CloseReason, Code, Instant};
 use interbot_fuzz::edit::{Edit, apply};
 use interbot_fuzz::flow::Flow;
@@ -60,7 +62,11 @@ struct Run {
 }
 
 fn open_pair(aes: bool, now: Instant) -> [Link; 2] {
-    let variant = Variant { cheap: true, aes, elsewhere: false };
+    let variant = Variant {
+        cheap: true,
+        aes,
+        elsewhere: false,
+    };
     let (expect, strings) = (id(NODE), &mut Strings::default());
     let client = Link::dial(
         setup(BELOW, variant),
@@ -72,7 +78,13 @@ fn open_pair(aes: bool, now: Instant) -> [Link; 2] {
         strings,
         Times::default(),
     );
-    let server = Link::accept(setup(NODE, variant), now, [2; 32], Binding::None, Times::default());
+    let server = Link::accept(
+        setup(NODE, variant),
+        now,
+        [2; 32],
+        Binding::None,
+        Times::default(),
+    );
     let mut client = Watched::new(client, Side::Client, Verdict::Admit);
     let mut server = Watched::new(server, Side::Server, Verdict::Admit);
     for _ in 0..2 {
@@ -116,8 +128,14 @@ impl Run {
                 let was_open = self.ends[end].is_open();
                 let reason = self.ends[end].handle_timeout(now);
                 assert!(reason.is_none() || was_open, "said once");
-                assert!(reason.is_none_or(|reason| reason == CloseReason::Fault(Fault::Silence)), "{reason:?}");
-                assert!(self.ends[end].wake_at().is_none_or(|at| at > now), "a deadline that was met is gone");
+                assert!(
+                    reason.is_none_or(|reason| reason == CloseReason::Fault(Fault::Silence)),
+                    "{reason:?}"
+                );
+                assert!(
+                    self.ends[end].wake_at().is_none_or(|at| at > now),
+                    "a deadline that was met is gone"
+                );
                 self.collect(end);
             }
             Op::Hour => self.now = now + KEY_LIFETIME,
@@ -126,10 +144,18 @@ impl Run {
                 self.collect(usize::from(*end));
             }
             Op::Pause { end, paused } => self.ends[usize::from(*end)].set_paused(now, *paused),
-            Op::Close { end, code, silently } => {
+            Op::Close {
+                end,
+                code,
+                silently,
+            } => {
                 let end = usize::from(*end);
                 let says_why = self.ends[end].is_open() && !silently;
-                self.ends[end].close(now, Code::from_wire(*code), Duration::from_secs(u64::from(*code)));
+                self.ends[end].close(
+                    now,
+                    Code::from_wire(*code),
+                    Duration::from_secs(u64::from(*code)),
+                );
                 if *silently {
                     drop(self.ends[end].take_output());
                 }
@@ -141,13 +167,19 @@ impl Run {
         }
         for end in &self.ends {
             assert_eq!(end.is_open(), !end.is_closed());
-            assert!(end.is_open() || (end.wake_at().is_none() && end.output_len() == 0 && end.peer().is_none()));
+            assert!(
+                end.is_open()
+                    || (end.wake_at().is_none() && end.output_len() == 0 && end.peer().is_none())
+            );
         }
     }
 
     fn collect(&mut self, from: usize) {
         let (bytes, way) = (self.ends[from].take_output(), &mut self.ways[from]);
-        assert!(way.farewell.is_none() || bytes.is_empty(), "a closed link says nothing");
+        assert!(
+            way.farewell.is_none() || bytes.is_empty(),
+            "a closed link says nothing"
+        );
         way.flow.emitted.extend_from_slice(&bytes);
         way.wire.extend_from_slice(&bytes);
     }
@@ -164,34 +196,58 @@ impl Run {
         let mut input = &bytes[..];
         loop {
             let step = self.ends[to].step(now, &mut input);
-            let Way { flow, sent, farewell, .. } = &mut self.ways[from];
+            let Way {
+                flow,
+                sent,
+                farewell,
+                ..
+            } = &mut self.ways[from];
             match step {
                 LinkStep::NeedMore => break,
                 LinkStep::Message(message) => {
-                    let (end, len, fill) = sent.pop_front().expect("nothing arrives that was not sent");
+                    let (end, len, fill) =
+                        sent.pop_front().expect("nothing arrives that was not sent");
                     assert!(end <= flow.clean, "nothing arrives of an altered record");
-                    assert!(message.len() == len && message.iter().all(|byte| *byte == fill), "in order, and whole");
+                    assert!(
+                        message.len() == len && message.iter().all(|byte| *byte == fill),
+                        "in order, and whole"
+                    );
                 }
                 LinkStep::Closed(CloseReason::Peer { code, .. }) => {
-                    assert!(farewell.is_some_and(|end| end <= flow.clean), "{code:?} was said");
+                    assert!(
+                        farewell.is_some_and(|end| end <= flow.clean),
+                        "{code:?} was said"
+                    );
                     assert!(sent.is_empty(), "what was sent before arrived before");
                 }
-                LinkStep::Closed(CloseReason::Fault(fault)) => assert!(flow.is_altered(), "{fault:?} on a good stream"),
+                LinkStep::Closed(CloseReason::Fault(fault)) => {
+                    assert!(flow.is_altered(), "{fault:?} on a good stream")
+                }
                 other => panic!("{other:?} on an open link"),
             }
         }
         self.collect(to);
         let Way { flow, sent, .. } = &self.ways[from];
         if self.ends[to].is_open() {
-            assert!(sent.front().is_none_or(|(end, ..)| *end > flow.clean), "what arrived whole is delivered");
-            assert!(!flow.is_altered() || !flow.altered_record_is_whole(), "an altered record ends the link");
+            assert!(
+                sent.front().is_none_or(|(end, ..)| *end > flow.clean),
+                "what arrived whole is delivered"
+            );
+            assert!(
+                !flow.is_altered() || !flow.altered_record_is_whole(),
+                "an altered record ends the link"
+            );
         }
     }
 }
 
 fuzz_target!(|input: Input| {
     let now = Instant::from_millis(1_000);
-    let mut run = Run { now, ends: open_pair(input.aes, now), ways: Default::default() };
+    let mut run = Run {
+        now,
+        ends: open_pair(input.aes, now),
+        ways: Default::default(),
+    };
     for op in input.ops.iter().take(128) {
         run.step(op);
     }

@@ -13,7 +13,8 @@ use interbot::crypto::Crypto;
 use interbot::protocol::data::replica::{DataRefusal, SyncState};
 use interbot::protocol::data::store::Store;
 use interbot::protocol::data::{
-    DataAction, DataMessage, EntryHeader, EntryVersion, Members, Places, Quota, Replica, Rule, TreeEntry, Value, sync,
+    DataAction, DataMessage, EntryHeader, EntryVersion, Members, Places, Quota, Replica, Rule,
+    TreeEntry, Value, sync,
 };
 use interbot::wire::CborWriter;
 use interbot::{BotId, Instant, LinkId, Namespaces, Now, UnixMillis};
@@ -108,7 +109,10 @@ fn value(said: &Said) -> Bytes {
 }
 
 fn hash(value: &[u8]) -> [u8; 32] {
-    Value::of(value).expect("no longer than the longest").hash().0
+    Value::of(value)
+        .expect("no longer than the longest")
+        .hash()
+        .0
 }
 
 fn version(time: i16) -> EntryVersion {
@@ -170,13 +174,24 @@ fn message(number: u64, fields: &[&[u8]]) -> Vec<u8> {
 
 fn part(hash: &[u8], at: u64, bytes: &[u8]) -> Vec<u8> {
     let mut out = BytesMut::new();
-    CborWriter(&mut out).array(4).uint(48).bytes(hash).uint(at).bytes(bytes);
+    CborWriter(&mut out)
+        .array(4)
+        .uint(48)
+        .bytes(hash)
+        .uint(at)
+        .bytes(bytes);
     out.to_vec()
 }
 
 fn namespaces() -> Namespaces {
-    let budget = Quota { entries: 20, bytes: 1 << 20, writes_per_hour: 1_000 };
-    Namespaces::default().declare("notes", Rule::Own, budget).expect("a good name")
+    let budget = Quota {
+        entries: 20,
+        bytes: 1 << 20,
+        writes_per_hour: 1_000,
+    };
+    Namespaces::default()
+        .declare("notes", Rule::Own, budget)
+        .expect("a good name")
 }
 
 fn members() -> Members {
@@ -191,10 +206,20 @@ struct Bot {
 
 impl Bot {
     fn new(who: usize, now: Now) -> Self {
-        let (mut replica, _) =
-            Replica::restore(Arc::new(Cheap), identity(who), community(), namespaces(), [who as u8; 32], now, []);
+        let (mut replica, _) = Replica::restore(
+            Arc::new(Cheap),
+            identity(who),
+            community(),
+            namespaces(),
+            [who as u8; 32],
+            now,
+            [],
+        );
         replica.set_members(now, members());
-        Self { replica, disk: BTreeMap::new() }
+        Self {
+            replica,
+            disk: BTreeMap::new(),
+        }
     }
 
     fn attend(&mut self, now: Now) {
@@ -205,19 +230,32 @@ impl Bot {
                     self.replica.persisted(now, write);
                 }
                 DataAction::LoadValue { key } => {
-                    let value = self.disk.get(&key).filter(|value| !value.is_empty()).cloned();
+                    let value = self
+                        .disk
+                        .get(&key)
+                        .filter(|value| !value.is_empty())
+                        .cloned();
                     self.replica.handle_value(now, &key, value);
                 }
                 DataAction::HasMessages(_) | DataAction::Notify(_) => {}
             }
         }
-        assert!(self.replica.wake_at() > now.instant, "it wants to be woken in the past");
+        assert!(
+            self.replica.wake_at() > now.instant,
+            "it wants to be woken in the past"
+        );
     }
 
     fn put(&mut self, now: Now, key: u8, value: u8) {
         let key = format!("{}", key % 20);
         // The budget may be spent.
-        let _ = self.replica.put(now, "notes", &key, vec![value; usize::from(value)].into(), None);
+        let _ = self.replica.put(
+            now,
+            "notes",
+            &key,
+            vec![value; usize::from(value)].into(),
+            None,
+        );
         self.attend(now);
     }
 }
@@ -238,7 +276,9 @@ struct Scene {
 impl Scene {
     /// The liar says something; its link is closed for what no honest member says.
     fn say(&mut self, bytes: Vec<u8>) {
-        let Ok(message) = DataMessage::decode(&bytes.into()) else { return };
+        let Ok(message) = DataMessage::decode(&bytes.into()) else {
+            return;
+        };
         if self.is_linked {
             let taken = self.bot.replica.handle_message(self.now, LIAR, message);
             if is_fault(taken) {
@@ -270,11 +310,19 @@ impl Scene {
     }
 
     fn head(&mut self, stand: &Stand, cut: Option<EntryVersion>) -> Vec<u8> {
-        let root = if stand.same { self.bot.replica.status().root.0 } else { [stand.flags; 32] };
+        let root = if stand.same {
+            self.bot.replica.status().root.0
+        } else {
+            [stand.flags; 32]
+        };
         let flags = stand.flags % 8;
         let mut out = vec![flags];
         out.extend(if flags & 2 == 0 { [0; 32] } else { root });
-        let numbers = [cut.unwrap_or(version(stand.cut)).0, stand.entries.into(), version(stand.cut).0];
+        let numbers = [
+            cut.unwrap_or(version(stand.cut)).0,
+            stand.entries.into(),
+            version(stand.cut).0,
+        ];
         out.extend(numbers.iter().flat_map(|number| number.to_be_bytes()));
         out
     }
@@ -295,20 +343,40 @@ impl Scene {
             }
             Step::Entry { said, carried } => {
                 let value = value(&said);
-                let value = if carried && (33..16_000).contains(&value.len()) { value } else { Bytes::new() };
+                let value = if carried && (33..16_000).contains(&value.len()) {
+                    value
+                } else {
+                    Bytes::new()
+                };
                 self.say(message(42, &[&said.header(), &value]));
             }
-            Step::Poll { asker, at, cut, forged } => {
+            Step::Poll {
+                asker,
+                at,
+                cut,
+                forged,
+            } => {
                 let asker = who(asker);
                 let mut poll = id(asker).as_bytes().to_vec();
-                poll.extend(self.now.wall.0.saturating_add_signed(i64::from(at) * 100).to_be_bytes());
+                poll.extend(
+                    self.now
+                        .wall
+                        .0
+                        .saturating_add_signed(i64::from(at) * 100)
+                        .to_be_bytes(),
+                );
                 poll.extend(version(cut).0.to_be_bytes());
                 poll.extend([7; 8]);
                 sign(asker, b"interbot poll 1\0", &mut poll, forged);
                 self.polls.push(poll_id(&poll));
                 self.say(message(43, &[&poll]));
             }
-            Step::Claim { poll, member, stand, forged } => {
+            Step::Claim {
+                poll,
+                member,
+                stand,
+                forged,
+            } => {
                 let member = who(member);
                 let mut claim = self.poll(poll).to_vec();
                 claim.extend(id(member).as_bytes());
@@ -337,17 +405,36 @@ impl Scene {
                 } else {
                     out.push(answer_to(&question, &body).into());
                 }
-                out.iter().for_each(|answer| self.say(message(46, &[answer])));
+                out.iter()
+                    .for_each(|answer| self.say(message(46, &[answer])));
             }
             Step::Want { said } => {
                 let key = [b'a' + said.key % 26];
-                let key = Places::new(&community()).key_id("notes", &id(ABOVE), &String::from_utf8_lossy(&key));
+                let key = Places::new(&community()).key_id(
+                    "notes",
+                    &id(ABOVE),
+                    &String::from_utf8_lossy(&key),
+                );
                 self.say(message(47, &[&key.0, &hash(&value(&said))]));
             }
-            Step::Value { said, at, most, wrong } => {
+            Step::Value {
+                said,
+                at,
+                most,
+                wrong,
+            } => {
                 let value = value(&said);
-                let at = if at % 4 == 0 { 0 } else { usize::from(at).min(value.len()) };
-                let end = if most % 4 == 0 { at + 16_128 } else { at + usize::from(most) % 16_128 }.min(value.len());
+                let at = if at % 4 == 0 {
+                    0
+                } else {
+                    usize::from(at).min(value.len())
+                };
+                let end = if most % 4 == 0 {
+                    at + 16_128
+                } else {
+                    at + usize::from(most) % 16_128
+                }
+                .min(value.len());
                 let mut bytes = value[at..end].to_vec();
                 if let Some(first) = bytes.first_mut() {
                     *first ^= u8::from(wrong);
@@ -377,14 +464,20 @@ impl Scene {
 
 fn poll_id(poll: &[u8]) -> [u8; 16] {
     use sha2::Digest as _;
-    let hash = sha2::Sha256::new().chain_update(b"interbot poll 1\0").chain_update(poll).finalize();
+    let hash = sha2::Sha256::new()
+        .chain_update(b"interbot poll 1\0")
+        .chain_update(poll)
+        .finalize();
     *hash.first_chunk().expect("32 is more than 16")
 }
 
 /// Whatever is here was signed by a member.
 fn check(replica: &mut Replica, tree: &[TreeEntry]) {
     for entry in tree {
-        let header = replica.store().header(&entry.key).expect("the tree has what the store has");
+        let header = replica
+            .store()
+            .header(&entry.key)
+            .expect("the tree has what the store has");
         assert!(header.is_genuine(&community(), &Cheap), "nobody signed it");
         let members: [BotId; 3] = [BELOW, NODE, ABOVE].map(id);
         assert!(members.contains(&header.author()) && header.version() < EntryVersion(1 << 63));
@@ -397,10 +490,17 @@ fn entries(bot: &mut Bot) -> Vec<TreeEntry> {
     let places = Places::new(&community());
     let mut all = Vec::new();
     for author in members {
-        let keys = (0..20).map(|key| format!("{key}")).chain((b'a'..=b'z').map(|key| char::from(key).to_string()));
+        let keys = (0..20)
+            .map(|key| format!("{key}"))
+            .chain((b'a'..=b'z').map(|key| char::from(key).to_string()));
         for key in keys {
             let place = places.key_id("notes", &author, &key);
-            all.extend(bot.replica.store().header(&place).map(|header| bot.replica.store().entry_of(&header)));
+            all.extend(
+                bot.replica
+                    .store()
+                    .header(&place)
+                    .map(|header| bot.replica.store().entry_of(&header)),
+            );
         }
     }
     all
@@ -408,11 +508,21 @@ fn entries(bot: &mut Bot) -> Vec<TreeEntry> {
 
 fuzz_target!(|steps: Vec<Step>| {
     let region = Region::new(ALLOCATOR);
-    let now = Now { instant: Instant::from_millis(1), wall: UnixMillis(WALL) };
+    let now = Now {
+        instant: Instant::from_millis(1),
+        wall: UnixMillis(WALL),
+    };
     let mut own = Store::new(Arc::new(Cheap), identity(ABOVE), community(), namespaces());
     own.set_members(members());
     let bot = Bot::new(NODE, now);
-    let mut scene = Scene { bot, now, own, polls: Vec::new(), questions: Vec::new(), is_linked: false };
+    let mut scene = Scene {
+        bot,
+        now,
+        own,
+        polls: Vec::new(),
+        questions: Vec::new(),
+        is_linked: false,
+    };
     scene.step(Step::Reconnect);
     scene.bot.put(now, 1, 40);
     for step in steps.into_iter().take(200) {
@@ -421,9 +531,15 @@ fuzz_target!(|steps: Vec<Step>| {
         let live = used.bytes_allocated.saturating_sub(used.bytes_deallocated);
         assert!(live < MOST, "{live} bytes are in memory");
     }
-    let Scene { mut bot, mut now, .. } = scene;
+    let Scene {
+        mut bot, mut now, ..
+    } = scene;
     let all = entries(&mut bot);
-    assert_eq!(all.len() as u64, bot.replica.status().entries, "it has nothing else");
+    assert_eq!(
+        all.len() as u64,
+        bot.replica.status().entries,
+        "it has nothing else"
+    );
     check(&mut bot.replica, &all);
     // An honest neighbour, while the liar stays and says no more.
     let mut friend = Bot::new(BELOW, now);
@@ -450,11 +566,19 @@ fuzz_target!(|steps: Vec<Step>| {
             continue;
         }
         let both = [bot.replica.status(), friend.replica.status()];
-        if both[0].root == both[1].root && both.iter().all(|one| matches!(one.state, SyncState::Synchronised { .. })) {
+        if both[0].root == both[1].root
+            && both
+                .iter()
+                .all(|one| matches!(one.state, SyncState::Synchronised { .. }))
+        {
             break;
         }
         assert!(now.instant < end, "they do not come to the same: {both:?}");
-        let next = bot.replica.wake_at().min(friend.replica.wake_at()).max(now.instant + Duration::from_millis(5));
+        let next = bot
+            .replica
+            .wake_at()
+            .min(friend.replica.wake_at())
+            .max(now.instant + Duration::from_millis(5));
         now.wall.0 += next.since(now.instant).as_millis() as u64;
         now.instant = next;
         bot.replica.handle_tick(now);

@@ -7,7 +7,9 @@ use libfuzzer_sys::fuzz_target;
 
 // The first byte says what follows: a question, or answers with their lengths.
 fuzz_target!(|data: &[u8]| {
-    let Some((kind, bytes)) = data.split_first() else { return };
+    let Some((kind, bytes)) = data.split_first() else {
+        return;
+    };
     let mut store = Store::new((0..u64::from(kind >> 4) * 20).map(common));
     let before = store.entries();
     if kind & 1 == 0 {
@@ -21,7 +23,10 @@ fuzz_target!(|data: &[u8]| {
         while let (Some(question), Some((length, rest))) = (up.pop(), bytes.split_first_chunk()) {
             let (body, rest) = rest.split_at(rest.len().min(u16::from_le_bytes(*length).into()));
             bytes = rest;
-            let Ok(progress) = session.handle(&mut store, &answer_to(&question, body), &mut up) else { continue };
+            let Ok(progress) = session.handle(&mut store, &answer_to(&question, body), &mut up)
+            else {
+                continue;
+            };
             assert!(progress.found.is_empty(), "only a label confirms");
             assert!(up.iter().map(|question| question.len()).sum::<usize>() < 4 << 20);
         }

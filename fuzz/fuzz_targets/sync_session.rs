@@ -34,15 +34,23 @@ fn compare(asker: &mut Store, holder: &mut Store, differing: u32, events: Vec<Ev
         for question in core::mem::take(&mut up) {
             match events.next() {
                 Some(Event::Break) => return End::GaveUp,
-                Some(Event::Write { holder: true, entry }) => holder.write(entry.entry()),
-                Some(Event::Write { holder: false, entry }) => asker.write(entry.entry()),
+                Some(Event::Write {
+                    holder: true,
+                    entry,
+                }) => holder.write(entry.entry()),
+                Some(Event::Write {
+                    holder: false,
+                    entry,
+                }) => asker.write(entry.entry()),
                 Some(Event::Nothing) | None => {}
             }
             let given = answer(holder, &question, &mut down).expect("an honest asker");
             holder.merge(given);
         }
         for answer in down {
-            let progress = session.handle(asker, &answer, &mut up).expect("an honest holder");
+            let progress = session
+                .handle(asker, &answer, &mut up)
+                .expect("an honest holder");
             asker.merge(progress.found);
             if let Some(end) = progress.end {
                 return end;

@@ -18,12 +18,26 @@ const KINDS: [DocumentKind; 6] = [
 ];
 
 fuzz_target!(|input: &str| {
-    let kind = input.bytes().next().and_then(|digit| KINDS.get(usize::from(digit.wrapping_sub(b'0'))));
-    let Some((kind, json)) = kind.zip(input.get(1..)) else { return };
+    let kind = input
+        .bytes()
+        .next()
+        .and_then(|digit| KINDS.get(usize::from(digit.wrapping_sub(b'0'))));
+    let Some((kind, json)) = kind.zip(input.get(1..)) else {
+        return;
+    };
     if let Ok(document) = Document::from_json(*kind, json, "g1", &Believing) {
-        assert_eq!(Document::from_json(*kind, document.json(), "g1", &Believing).as_ref(), Ok(&document));
+        assert_eq!(
+            Document::from_json(*kind, document.json(), "g1", &Believing).as_ref(),
+            Ok(&document)
+        );
         let text = document.signed_text();
-        assert!(text.ends_with('\n') && !text.contains(|letter: char| letter.is_control() && letter != '\n'));
-        assert_eq!(text.matches("\nType: ").count(), usize::from(*kind != DocumentKind::Block));
+        assert!(
+            text.ends_with('\n')
+                && !text.contains(|letter: char| letter.is_control() && letter != '\n')
+        );
+        assert_eq!(
+            text.matches("\nType: ").count(),
+            usize::from(*kind != DocumentKind::Block)
+        );
     }
 });

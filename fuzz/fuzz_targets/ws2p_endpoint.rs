@@ -8,6 +8,9 @@ fuzz_target!(|line: &str| {
     if let Ok(endpoint) = line.parse::<Endpoint>() {
         assert_eq!(endpoint.to_string().parse().as_ref(), Ok(&endpoint));
         let url = endpoint.url();
-        assert!(url.starts_with("ws") && !url.contains(char::is_control), "{url}");
+        assert!(
+            url.starts_with("ws") && !url.contains(char::is_control),
+            "{url}"
+        );
     }
 });

@@ -31,5 +31,8 @@ fuzz_target!(|input: &str| {
         scene.work();
     }
     let used = region.change();
-    assert!(used.bytes_allocated.saturating_sub(used.bytes_deallocated) < MOST, "{used:?}");
+    assert!(
+        used.bytes_allocated.saturating_sub(used.bytes_deallocated) < MOST,
+        "{used:?}"
+    );
 });

@@ -5,18 +5,39 @@ use interbot::dialect::ws2p::HeadLine;
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|line: &str| {
-    let Some(head) = HeadLine::parse(line) else { return };
-    let HeadLine { api, version, pubkey, stamp, node, software: [name, release], pow_prefix, free, conf } = head;
+    let Some(head) = HeadLine::parse(line) else {
+        return;
+    };
+    let HeadLine {
+        api,
+        version,
+        pubkey,
+        stamp,
+        node,
+        software: [name, release],
+        pow_prefix,
+        free,
+        conf,
+    } = head;
     let again = match version {
         0 => format!("{api}:HEAD:{pubkey}:{stamp}"),
         3 => {
             let ([dials, accepts], [members, others]) = conf.zip(free).expect("it has them");
-            format!("3:{api}:{dials}:{accepts}:{members}:{others}:{:x}:{pubkey}:{stamp}:{name}:{release}", node.0)
+            format!(
+                "3:{api}:{dials}:{accepts}:{members}:{others}:{:x}:{pubkey}:{stamp}:{name}:{release}",
+                node.0
+            )
         }
         _ => format!("{api}:HEAD:{version}:{pubkey}:{stamp}:{node}:{name}:{release}:{pow_prefix}"),
     };
-    let free =
-        free.filter(|_| version == 2).map_or_else(String::new, |[members, others]| format!(":{members}:{others}"));
+    let free = free
+        .filter(|_| version == 2)
+        .map_or_else(String::new, |[members, others]| {
+            format!(":{members}:{others}")
+        });
     let rest = line.strip_prefix(&(again + &free)).expect("the same line");
-    assert!(rest.is_empty() || version == 2 && rest.starts_with(':'), "only a time may follow");
+    assert!(
+        rest.is_empty() || version == 2 && rest.starts_with(':'),
+        "only a time may follow"
+    );
 });

@@ -20,14 +20,32 @@ static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 const MOST: usize = 64 << 20;
 
 fuzz_target!(|input: &[u8]| {
-    if let Some(endpoint) = core::str::from_utf8(input).ok().and_then(|line| line.parse::<EndpointV2>().ok()) {
+    if let Some(endpoint) = core::str::from_utf8(input)
+        .ok()
+        .and_then(|line| line.parse::<EndpointV2>().ok())
+    {
         assert_eq!(endpoint.to_string().as_bytes(), input);
-        assert!(endpoint.url().is_none_or(|url| url.starts_with("ws") && !url.contains(char::is_control)));
+        assert!(
+            endpoint
+                .url()
+                .is_none_or(|url| url.starts_with("ws") && !url.contains(char::is_control))
+        );
     }
     let region = Region::new(ALLOCATOR);
-    let endpoints = vec!["WS2P V2 WS 0x6 127.0.0.1 20900 v2".parse().expect("it is one")];
-    let v2 = Some(V2Config { endpoints, takes_clear: true, ..V2Config::default() });
-    let mut scene = Scene::new(Ws2pConfig { v2, ..Ws2pConfig::new("g1", Ws2pId(1)) });
+    let endpoints = vec![
+        "WS2P V2 WS 0x6 127.0.0.1 20900 v2"
+            .parse()
+            .expect("it is one"),
+    ];
+    let v2 = Some(V2Config {
+        endpoints,
+        takes_clear: true,
+        ..V2Config::default()
+    });
+    let mut scene = Scene::new(Ws2pConfig {
+        v2,
+        ..Ws2pConfig::new("g1", Ws2pId(1))
+    });
     let mut rest = input;
     while let Some((length, more)) = rest.split_first_chunk() {
         let length = usize::from(u16::from_le_bytes(*length));
@@ -47,5 +65,8 @@ fuzz_target!(|input: &[u8]| {
         scene.work();
     }
     let used = region.change();
-    assert!(used.bytes_allocated.saturating_sub(used.bytes_deallocated) < MOST, "{used:?}");
+    assert!(
+        used.bytes_allocated.saturating_sub(used.bytes_deallocated) < MOST,
+        "{used:?}"
+    );
 });

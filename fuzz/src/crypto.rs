@@ -57,8 +57,13 @@ impl Crypto for Cheap {
     }
 
     fn signer(&self, seed: &[u8; 32]) -> Box<dyn Signer> {
-        let known = keys().iter().find(|key| key.seed == *seed).map(|key| key.identity.id());
-        Box::new(Key(*known.unwrap_or_else(|| Identity::from_seed(*seed).id()).as_bytes()))
+        let known = keys()
+            .iter()
+            .find(|key| key.seed == *seed)
+            .map(|key| key.identity.id());
+        Box::new(Key(*known
+            .unwrap_or_else(|| Identity::from_seed(*seed).id())
+            .as_bytes()))
     }
 
     fn verify(&self, key: &[u8; 32], message: &[u8], signed: &[u8; 64]) -> bool {
@@ -78,7 +83,11 @@ impl Ephemeral for Pair {
     }
 
     fn agree(self: Box<Self>, peer: &[u8; 32]) -> Option<Zeroizing<[u8; 32]>> {
-        let (low, high) = if self.0 < *peer { (&self.0, peer) } else { (peer, &self.0) };
+        let (low, high) = if self.0 < *peer {
+            (&self.0, peer)
+        } else {
+            (peer, &self.0)
+        };
         (*peer != [0; 32]).then(|| Zeroizing::new(hash(b"shared", [low, high])))
     }
 }

@@ -50,8 +50,9 @@ const POINTS: [[u8; 32]; 5] = [
         one
     },
     [
-        0xe0, 0xeb, 0x7a, 0x7c, 0x3b, 0x41, 0xb8, 0xae, 0x16, 0x56, 0xe3, 0xfa, 0xf1, 0x9f, 0xc4, 0x6a, 0xda, 0x09,
-        0x8d, 0xeb, 0x9c, 0x32, 0xb1, 0xfd, 0x86, 0x62, 0x05, 0x16, 0x5f, 0x49, 0xb8, 0x00,
+        0xe0, 0xeb, 0x7a, 0x7c, 0x3b, 0x41, 0xb8, 0xae, 0x16, 0x56, 0xe3, 0xfa, 0xf1, 0x9f, 0xc4,
+        0x6a, 0xda, 0x09, 0x8d, 0xeb, 0x9c, 0x32, 0xb1, 0xfd, 0x86, 0x62, 0x05, 0x16, 0x5f, 0x49,
+        0xb8, 0x00,
     ],
     {
         let mut minus_one = [0xff; 32];
@@ -91,7 +92,9 @@ impl Edit {
                 bytes.splice(at..at, part);
             }
             Self::Length { frame: n, length } => {
-                if let Some(head) = frame(*n).and_then(|frame| bytes.get_mut(frame.start..frame.start + 4)) {
+                if let Some(head) =
+                    frame(*n).and_then(|frame| bytes.get_mut(frame.start..frame.start + 4))
+                {
                     head.copy_from_slice(&length.to_be_bytes());
                 }
             }
@@ -101,7 +104,10 @@ impl Edit {
                 }
             }
             Self::SwapFrames { a, b } => {
-                let mut parts: Vec<Vec<u8>> = frames.iter().map(|frame| bytes[frame.clone()].to_vec()).collect();
+                let mut parts: Vec<Vec<u8>> = frames
+                    .iter()
+                    .map(|frame| bytes[frame.clone()].to_vec())
+                    .collect();
                 let count = parts.len();
                 parts.swap(usize::from(*a) % count, usize::from(*b) % count);
                 *bytes = parts.concat();
@@ -119,7 +125,11 @@ impl Edit {
             }
             Self::Point { which } => {
                 // CONNECT: header, two versions, kind, count, two suites. CONNECT+ACK: header, version, suite.
-                let at = if bytes.get(4) == Some(&1) { HEADER_LEN + 6 } else { HEADER_LEN + 2 };
+                let at = if bytes.get(4) == Some(&1) {
+                    HEADER_LEN + 6
+                } else {
+                    HEADER_LEN + 2
+                };
                 if let Some(key) = bytes.get_mut(at..at + 32) {
                     key.copy_from_slice(&POINTS[usize::from(*which) % POINTS.len()]);
                 }
@@ -141,8 +151,13 @@ pub fn apply(edits: &[Edit], bytes: &mut Vec<u8>) {
 pub fn frames(bytes: &[u8]) -> Vec<Range<usize>> {
     let (mut start, mut out) = (0, Vec::new());
     while start < bytes.len() {
-        let claimed = bytes[start..].first_chunk().map_or(usize::MAX, |head| u32::from_be_bytes(*head) as usize);
-        let end = start.saturating_add(4).saturating_add(claimed).clamp(start + 1, bytes.len());
+        let claimed = bytes[start..]
+            .first_chunk()
+            .map_or(usize::MAX, |head| u32::from_be_bytes(*head) as usize);
+        let end = start
+            .saturating_add(4)
+            .saturating_add(claimed)
+            .clamp(start + 1, bytes.len());
         out.push(start..end);
         start = end;
     }
@@ -151,16 +166,21 @@ pub fn frames(bytes: &[u8]) -> Vec<Range<usize>> {
 
 fn retag(bytes: &mut [u8]) {
     const TAG_LEN: usize = 16;
-    let Some((header, body)) = bytes.split_first_chunk_mut::<HEADER_LEN>() else { return };
+    let Some((header, body)) = bytes.split_first_chunk_mut::<HEADER_LEN>() else {
+        return;
+    };
     let len = u32::try_from(body.len() + 1).expect("an input is short");
     header[..4].copy_from_slice(&len.to_be_bytes());
     header[4] = 1;
-    let Some((head, tag)) = body.split_last_chunk_mut::<TAG_LEN>() else { return };
+    let Some((head, tag)) = body.split_last_chunk_mut::<TAG_LEN>() else {
+        return;
+    };
     let mut key = [0; 32];
     Hkdf::<Sha256>::new(Some(b"interbot link 1 tag"), community().as_bytes())
         .expand(&[], &mut key)
         .expect("32 bytes are one hash");
-    let mut mac = <Hmac<Sha256> as KeyInit>::new_from_slice(&key).expect("HMAC takes a key of any length");
+    let mut mac =
+        <Hmac<Sha256> as KeyInit>::new_from_slice(&key).expect("HMAC takes a key of any length");
     mac.update(b"interbot link 1\0");
     mac.update(&[0; 33]);
     mac.update(community().as_bytes());

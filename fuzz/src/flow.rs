@@ -20,7 +20,11 @@ impl Flow {
     pub fn fed(&mut self, bytes: &[u8]) {
         let mut same = 0;
         if self.altered.is_empty() {
-            same = self.emitted[self.clean..].iter().zip(bytes).take_while(|(a, b)| a == b).count();
+            same = self.emitted[self.clean..]
+                .iter()
+                .zip(bytes)
+                .take_while(|(a, b)| a == b)
+                .count();
         }
         self.clean += same;
         self.altered.extend_from_slice(&bytes[same..]);
@@ -36,10 +40,16 @@ impl Flow {
     #[must_use]
     pub fn altered_record_is_whole(&self) -> bool {
         let ends = frames(&self.emitted).into_iter().map(|record| record.end);
-        let start = ends.take_while(|end| *end <= self.clean).last().unwrap_or(0);
+        let start = ends
+            .take_while(|end| *end <= self.clean)
+            .last()
+            .unwrap_or(0);
         let record = [&self.emitted[start..self.clean], &self.altered[..]].concat();
-        let Some(([a, b, c, d, kind], body)) = record.split_first_chunk::<HEADER_LEN>() else { return false };
+        let Some(([a, b, c, d, kind], body)) = record.split_first_chunk::<HEADER_LEN>() else {
+            return false;
+        };
         let len = u32::from_be_bytes([*a, *b, *c, *d]) as usize;
-        self.is_altered() && (*kind != 16 || len == 0 || len > 1 + MAX_PLAINTEXT + 16 || body.len() >= len - 1)
+        self.is_altered()
+            && (*kind != 16 || len == 0 || len > 1 + MAX_PLAINTEXT + 16 || body.len() >= len - 1)
     }
 }

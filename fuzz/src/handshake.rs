@@ -26,13 +26,26 @@ pub struct Input {
 #[derive(Arbitrary, Debug)]
 enum Op {
     /// Passes on what one of the others said, perhaps changed, in pieces.
-    Forward { from: u8, edits: Vec<Edit>, piece: u16 },
+    Forward {
+        from: u8,
+        edits: Vec<Edit>,
+        piece: u16,
+    },
     /// Passes on what the subject said.
-    Back { to: u8, edits: Vec<Edit>, piece: u16 },
+    Back {
+        to: u8,
+        edits: Vec<Edit>,
+        piece: u16,
+    },
     /// Everything goes both ways, unaltered, until nobody says anything.
     Honest { with: u8 },
     /// Something that was said before.
-    Again { from: u8, start: u16, len: u16, edits: Vec<Edit> },
+    Again {
+        from: u8,
+        start: u16,
+        len: u16,
+        edits: Vec<Edit>,
+    },
     /// What the subject said, sent back to it.
     Mirror { start: u16, len: u16 },
     /// Bytes out of the air.
@@ -72,19 +85,48 @@ pub fn run(side: Side, input: &Input) {
         Some((true, code)) => Verdict::RefuseHello(Code::from_wire(code)),
         Some((false, code)) => Verdict::RefuseProved(Code::from_wire(code)),
     };
-    let binding = if input.bound { Binding::TlsExporter([7; 32]) } else { Binding::None };
-    let variant = Variant { aes: input.aes[0], ..Variant::default() };
+    let binding = if input.bound {
+        Binding::TlsExporter([7; 32])
+    } else {
+        Binding::None
+    };
+    let variant = Variant {
+        aes: input.aes[0],
+        ..Variant::default()
+    };
     let now = Instant::from_millis(1_000);
     let subject = match side {
-        Side::Server => Link::accept(setup(NODE, variant), now, [100; 32], binding, Times::default()),
+        Side::Server => Link::accept(
+            setup(NODE, variant),
+            now,
+            [100; 32],
+            binding,
+            Times::default(),
+        ),
         Side::Client => {
             let (expect, mut strings) = (id(NODE), Strings::default());
             let setup = setup(BELOW, variant);
-            Link::dial(setup, now, [100; 32], binding, LinkKind::Member, expect, &mut strings, Times::default())
+            Link::dial(
+                setup,
+                now,
+                [100; 32],
+                binding,
+                LinkKind::Member,
+                expect,
+                &mut strings,
+                Times::default(),
+            )
         }
     };
     let subject = Watched::new(subject, side, verdict);
-    let mut run = Run { side, now, subject, others: Default::default(), aes: input.aes[1], verdict };
+    let mut run = Run {
+        side,
+        now,
+        subject,
+        others: Default::default(),
+        aes: input.aes[1],
+        verdict,
+    };
     for op in input.ops.iter().take(24) {
         run.step(op);
         run.check(input.bound);
@@ -96,7 +138,11 @@ impl Run {
         let at = usize::from(at) % OTHERS;
         let (side, now, aes, verdict) = (self.side, self.now, self.aes, self.verdict);
         self.others[at].get_or_insert_with(|| {
-            let variant = Variant { cheap: false, aes, elsewhere: at == 3 };
+            let variant = Variant {
+                cheap: false,
+                aes,
+                elsewhere: at == 3,
+            };
             let (setup, seed) = (setup(who(side, at), variant), [at as u8; 32]);
             match side {
                 Side::Server => {
@@ -106,7 +152,16 @@ impl Run {
                         _ => (LinkKind::Member, id(NODE)),
                     };
                     let strings = &mut Strings::default();
-                    let link = Link::dial(setup, now, seed, Binding::None, kind, expect, strings, Times::default());
+                    let link = Link::dial(
+                        setup,
+                        now,
+                        seed,
+                        Binding::None,
+                        kind,
+                        expect,
+                        strings,
+                        Times::default(),
+                    );
                     Watched::new(link, Side::Client, verdict)
                 }
                 Side::Client => {
@@ -143,7 +198,12 @@ impl Run {
                     break;
                 }
             },
-            Op::Again { from, start, len, edits } => {
+            Op::Again {
+                from,
+                start,
+                len,
+                edits,
+            } => {
                 let said = &self.other(*from).emitted;
                 let mut bytes = part(said, *start, *len).to_vec();
                 apply(edits, &mut bytes);
@@ -155,7 +215,10 @@ impl Run {
             }
             Op::Garbage { bytes } => self.subject.feed(now, bytes),
             Op::Frame { kind, bytes } => {
-                let mut frame = u32::try_from(bytes.len() + 1).expect("an input is short").to_be_bytes().to_vec();
+                let mut frame = u32::try_from(bytes.len() + 1)
+                    .expect("an input is short")
+                    .to_be_bytes()
+                    .to_vec();
                 frame.push(*kind);
                 frame.extend_from_slice(bytes);
                 self.subject.feed(now, &frame);
@@ -182,21 +245,33 @@ impl Run {
         if let (Some(taken), Some(transcript)) = (subject.open_after, subject.transcript) {
             assert!(!bound, "the two hosts disagree about the link");
             let taken = &subject.taken[..taken];
-            let found = self.others.iter().position(|o| o.as_ref().is_some_and(|o| o.emitted.starts_with(taken)));
+            let found = self
+                .others
+                .iter()
+                .position(|o| o.as_ref().is_some_and(|o| o.emitted.starts_with(taken)));
             let at = found.expect("an open link took the flights of one honest peer, unaltered");
-            assert!(at < 2, "neither the wrong key nor another community opens: {at}");
+            assert!(
+                at < 2,
+                "neither the wrong key nor another community opens: {at}"
+            );
             let other = self.others[at].as_ref().expect("just found");
             if let Some(peer) = subject.link.peer() {
                 assert_eq!(peer.peer, id(who(self.side, at)));
             }
             match self.side {
-                Side::Client => assert_eq!(other.transcript, Some(transcript), "the server opened before"),
+                Side::Client => assert_eq!(
+                    other.transcript,
+                    Some(transcript),
+                    "the server opened before"
+                ),
                 Side::Server => assert!(other.transcript.is_none_or(|theirs| theirs == transcript)),
             }
         }
         for (at, other) in self.others.iter().enumerate() {
             let Some(other) = other else { continue };
-            let (Some(taken), Some(theirs)) = (other.open_after, other.transcript) else { continue };
+            let (Some(taken), Some(theirs)) = (other.open_after, other.transcript) else {
+                continue;
+            };
             assert!(!bound && at < 2);
             assert!(subject.emitted.starts_with(&other.taken[..taken]));
             match self.side {
@@ -209,7 +284,11 @@ impl Run {
 
 fn pieces(bytes: &[u8], piece: u16) -> impl Iterator<Item = &[u8]> {
     // At most some hundred pieces of each flight.
-    let len = if piece == 0 { bytes.len() } else { usize::from(piece).max(bytes.len() / 128) };
+    let len = if piece == 0 {
+        bytes.len()
+    } else {
+        usize::from(piece).max(bytes.len() / 128)
+    };
     bytes.chunks(len.max(1))
 }
 

@@ -30,7 +30,10 @@ pub(crate) struct Key {
 pub(crate) fn keys() -> &'static [Key; COUNT] {
     static KEYS: OnceLock<[Key; COUNT]> = OnceLock::new();
     KEYS.get_or_init(|| {
-        let mut keys = [1u8, 2, 3, 4].map(|seed| Key { seed: [seed; 32], identity: Identity::from_seed([seed; 32]) });
+        let mut keys = [1u8, 2, 3, 4].map(|seed| Key {
+            seed: [seed; 32],
+            identity: Identity::from_seed([seed; 32]),
+        });
         keys.sort_by_key(|key| key.identity.id());
         keys
     })
@@ -76,12 +79,27 @@ pub struct Variant {
 #[must_use]
 pub fn setup(who: usize, variant: Variant) -> Arc<Setup> {
     static SETUPS: [OnceLock<Arc<Setup>>; 8 * COUNT] = [const { OnceLock::new() }; 8 * COUNT];
-    let Variant { cheap, aes, elsewhere } = variant;
+    let Variant {
+        cheap,
+        aes,
+        elsewhere,
+    } = variant;
     let at = who * 8 + usize::from(cheap) * 4 + usize::from(aes) * 2 + usize::from(elsewhere);
     let make = || {
-        let crypto: Arc<dyn Crypto> = if cheap { Arc::new(Cheap) } else { Arc::new(Pure) };
-        let community = if elsewhere { CommunityId::from_name("elsewhere") } else { community() };
-        Arc::new(Setup::new(crypto, identity(who), community, aes, Default::default()).expect("no credentials"))
+        let crypto: Arc<dyn Crypto> = if cheap {
+            Arc::new(Cheap)
+        } else {
+            Arc::new(Pure)
+        };
+        let community = if elsewhere {
+            CommunityId::from_name("elsewhere")
+        } else {
+            community()
+        };
+        Arc::new(
+            Setup::new(crypto, identity(who), community, aes, Default::default())
+                .expect("no credentials"),
+        )
     };
     SETUPS[at].get_or_init(make).clone()
 }

@@ -55,15 +55,28 @@ impl<'a> Model<'a> {
     #[must_use]
     pub fn new(scenario: &'a Scenario, schedule: &'a Schedule) -> Self {
         let steps = &schedule.steps[..];
-        let end = steps.last().map_or(0, |step| step.at_ms).max(scenario.seconds * 1000);
-        let mut model = Self { scenario, steps, end, posts: Vec::new() };
+        let end = steps
+            .last()
+            .map_or(0, |step| step.at_ms)
+            .max(scenario.seconds * 1000);
+        let mut model = Self {
+            scenario,
+            steps,
+            end,
+            posts: Vec::new(),
+        };
         for (number, step) in steps.iter().enumerate() {
             if let Act::Publish { bot, bytes } = step.act {
                 let mut body = format!("{number}:").into_bytes();
                 body.resize(bytes.max(body.len()), b'.');
                 body.truncate(MAX_POST_BODY);
                 let leaves = model.is_liar(bot) || model.lets_leave(number, bot);
-                model.posts.push(Post { at: step.at_ms, author: bot, body, leaves });
+                model.posts.push(Post {
+                    at: step.at_ms,
+                    author: bot,
+                    body,
+                    leaves,
+                });
             }
         }
         let at = end + scenario.settle_seconds * 1000;
@@ -87,8 +100,13 @@ impl<'a> Model<'a> {
         let mut before: Vec<(usize, u64)> = Vec::new();
         for Handed { at, author, body } in handed {
             let at = u64::try_from(at.as_millis()).unwrap_or(u64::MAX);
-            let mut complain = |what: &str| complaints.push(format!("bot {bot} at {at} ms: {what}, of bot {author}"));
-            let Some(number) = self.posts.iter().position(|post| post.author == *author && self.says(post, body))
+            let mut complain = |what: &str| {
+                complaints.push(format!("bot {bot} at {at} ms: {what}, of bot {author}"))
+            };
+            let Some(number) = self
+                .posts
+                .iter()
+                .position(|post| post.author == *author && self.says(post, body))
             else {
                 complain("never published");
                 continue;
@@ -100,19 +118,35 @@ impl<'a> Model<'a> {
             if !post.leaves || post.at > at {
                 complain("not out yet");
             }
-            if before.iter().any(|(other, since)| *other == number && !self.forgets(bot, *since, at)) {
+            if before
+                .iter()
+                .any(|(other, since)| *other == number && !self.forgets(bot, *since, at))
+            {
                 complain("twice");
             }
-            let overtaken = before.iter().any(|(other, _)| *other > number && self.posts[*other].author == *author);
+            let overtaken = before
+                .iter()
+                .any(|(other, _)| *other > number && self.posts[*other].author == *author);
             if overtaken && self.is_honest_tree() {
                 complain("out of order");
             }
             before.push((number, at));
         }
-        for (number, post) in self.posts.iter().enumerate().filter(|(number, _)| self.must_reach(*number, bot)) {
+        for (number, post) in self
+            .posts
+            .iter()
+            .enumerate()
+            .filter(|(number, _)| self.must_reach(*number, bot))
+        {
             let latest = post.at + ARRIVES_MS;
-            if !before.iter().any(|(other, at)| *other == number && *at <= latest) {
-                complaints.push(format!("bot {bot}: no post of bot {} at {} ms, by {latest}", post.author, post.at));
+            if !before
+                .iter()
+                .any(|(other, at)| *other == number && *at <= latest)
+            {
+                complaints.push(format!(
+                    "bot {bot}: no post of bot {} at {} ms, by {latest}",
+                    post.author, post.at
+                ));
             }
         }
         complaints
@@ -121,8 +155,14 @@ impl<'a> Model<'a> {
     /// Whether a post is sure to reach a bot.
     fn must_reach(&self, number: usize, bot: usize) -> bool {
         let post = &self.posts[number];
-        let around = |other: &&Post| other.at + FLOOD_MS >= post.at && other.at <= post.at + ARRIVES_MS;
-        let bytes: usize = self.posts.iter().filter(around).map(|post| post.body.len()).sum();
+        let around =
+            |other: &&Post| other.at + FLOOD_MS >= post.at && other.at <= post.at + ARRIVES_MS;
+        let bytes: usize = self
+            .posts
+            .iter()
+            .filter(around)
+            .map(|post| post.body.len())
+            .sum();
         if bot == post.author || self.is_liar(post.author) || !post.leaves || bytes > FLOOD_BYTES {
             return false;
         }
@@ -151,18 +191,22 @@ impl<'a> Model<'a> {
 
     /// Whether a body is that of a post; a liar may tell another story.
     fn says(&self, post: &Post, body: &[u8]) -> bool {
-        body == post.body || (self.is_liar(post.author) && body.strip_suffix(b" (twin)") == Some(&post.body[..]))
+        body == post.body
+            || (self.is_liar(post.author) && body.strip_suffix(b" (twin)") == Some(&post.body[..]))
     }
 
     /// Whether a post of this step can get out: its bot is up, awake, and stays up until the post is durable.
     fn lets_leave(&self, number: usize, bot: usize) -> bool {
         let at = self.steps[number].at_ms;
-        let is_up = self.steps[..number].iter().rev().find_map(|step| match step.act {
-            Act::Restart { bot: of } if of == bot => Some(true),
-            // A crash that waits for a write strikes at the post's.
-            Act::Crash { bot: of, .. } | Act::Stop { bot: of } if of == bot => Some(false),
-            _ => None,
-        });
+        let is_up = self.steps[..number]
+            .iter()
+            .rev()
+            .find_map(|step| match step.act {
+                Act::Restart { bot: of } if of == bot => Some(true),
+                // A crash that waits for a write strikes at the post's.
+                Act::Crash { bot: of, .. } | Act::Stop { bot: of } if of == bot => Some(false),
+                _ => None,
+            });
         let mut asleep = false;
         for step in &self.steps[..number] {
             match step.act {
@@ -176,7 +220,10 @@ impl<'a> Model<'a> {
             Act::Stop { bot: of } => of == bot,
             _ => false,
         };
-        let durable = !self.steps[number..].iter().take_while(|step| step.at_ms == at).any(ends);
+        let durable = !self.steps[number..]
+            .iter()
+            .take_while(|step| step.at_ms == at)
+            .any(ends);
         // Who is started again at once was not struck yet.
         let spared = self.restart_after(number, bot) == at;
         (is_up != Some(false) || spared) && !asleep && durable
@@ -191,12 +238,18 @@ impl<'a> Model<'a> {
     }
 
     fn restart_after(&self, number: usize, bot: usize) -> u64 {
-        self.next(number, |act| matches!(act, Act::Restart { bot: of } if *of == bot))
+        self.next(
+            number,
+            |act| matches!(act, Act::Restart { bot: of } if *of == bot),
+        )
     }
 
     /// When the next step of a kind comes; all comes at the end.
     fn next(&self, number: usize, is_it: impl Fn(&Act) -> bool) -> u64 {
-        self.steps[number + 1..].iter().find(|step| is_it(&step.act)).map_or(self.end, |step| step.at_ms)
+        self.steps[number + 1..]
+            .iter()
+            .find(|step| is_it(&step.act))
+            .map_or(self.end, |step| step.at_ms)
     }
 
     /// Whether nothing disturbs the link of two bots while a post passes, and nothing did for so long that it is open.
@@ -204,9 +257,16 @@ impl<'a> Model<'a> {
         let mut trouble: Option<(u64, u64)> = None;
         for number in 0..self.steps.len() {
             let from = self.steps[number].at_ms;
-            let Some(to) = self.troubled_until(number, a, b).filter(|_| from <= at + ARRIVES_MS) else { continue };
+            let Some(to) = self
+                .troubled_until(number, a, b)
+                .filter(|_| from <= at + ARRIVES_MS)
+            else {
+                continue;
+            };
             trouble = match trouble {
-                Some((since, until)) if from <= open_again(since, until) + FORGIVEN_MS => Some((since, until.max(to))),
+                Some((since, until)) if from <= open_again(since, until) + FORGIVEN_MS => {
+                    Some((since, until.max(to)))
+                }
                 _ => Some((from, to)),
             };
         }
@@ -218,18 +278,25 @@ impl<'a> Model<'a> {
         let TimedAct { at_ms, act } = &self.steps[number];
         let is_end = |bot: &usize| *bot == a || *bot == b;
         match act {
-            Act::Crash { bot, .. } | Act::Stop { bot } => is_end(bot).then(|| self.restart_after(number, *bot)),
+            Act::Crash { bot, .. } | Act::Stop { bot } => {
+                is_end(bot).then(|| self.restart_after(number, *bot))
+            }
             Act::Pause { bot, ms } => is_end(bot).then_some(at_ms + ms),
             // A node stands still until its clock, which may be slow, has made up for all steps back.
-            Act::JumpClock { bot, .. } => is_end(bot).then(|| at_ms + 2 * self.behind(number, *bot)),
+            Act::JumpClock { bot, .. } => {
+                is_end(bot).then(|| at_ms + 2 * self.behind(number, *bot))
+            }
             Act::Partition { partitions } => {
-                let partition = |bot: usize| partitions.iter().position(|partition| partition.contains(&bot));
+                let partition = |bot: usize| {
+                    partitions
+                        .iter()
+                        .position(|partition| partition.contains(&bot))
+                };
                 let joined = |act: &Act| matches!(act, Act::Partition { .. } | Act::Heal);
                 (partition(a) != partition(b)).then(|| self.next(number, joined))
             }
-            Act::Block { from, to } => {
-                (is_end(from) && is_end(to)).then(|| self.next(number, |act| matches!(act, Act::Heal)))
-            }
+            Act::Block { from, to } => (is_end(from) && is_end(to))
+                .then(|| self.next(number, |act| matches!(act, Act::Heal))),
             Act::Publish { .. } | Act::Restart { .. } | Act::Heal | Act::Drift { .. } => None,
             _ => Some(self.end),
         }

@@ -12,12 +12,17 @@ use interbot::node::{AcceptError, DialError, Limits, PersistId, PublishError};
 use interbot::protocol::link::{Link, LinkKind, Side, Strings, Times};
 use interbot::protocol::live::{Counter, Feeds, MAX_POST_BODY, Marks, PostId};
 use interbot::wire::MessageKind;
-use interbot::{Action, Binding, BotId, CloseReason, Code, Config, Event, Instant, LinkId, Node, Output, Post, Record};
+use interbot::{
+    Action, Binding, BotId, CloseReason, Code, Config, Event, Instant, LinkId, Node, Output, Post,
+    Record,
+};
 
 use crate::crypto::Cheap;
 use crate::edit::{Edit, apply};
 use crate::flow::Flow;
-use crate::keys::{ABOVE, BELOW, COUNT, NODE, STRANGER, Variant, community, id, identity, members, setup};
+use crate::keys::{
+    ABOVE, BELOW, COUNT, NODE, STRANGER, Variant, community, id, identity, members, setup,
+};
 use crate::watched::{Verdict, Watched};
 
 /// A whole run.
@@ -155,12 +160,18 @@ fn limits(roomy: bool) -> Limits {
         half_open: 3,
         children: if roomy { 2 } else { 1 },
         dials: 2,
-        handshakes: Rate { per_second: 5, burst: 8 },
+        handshakes: Rate {
+            per_second: 5,
+            burst: 8,
+        },
         window_bytes: WINDOW_BYTES,
         queue_high_bytes: 2048,
         queue_low_bytes: 512,
         queue_max_bytes: 8192,
-        posts: Rate { per_second: 10, burst: 5 },
+        posts: Rate {
+            per_second: 10,
+            burst: 5,
+        },
         author_posts: 16,
         unpersisted_posts: 3,
         outbox: 24,
@@ -181,7 +192,11 @@ fn config(roomy: bool) -> Config {
     Config {
         crypto: Arc::new(Cheap),
         limits: limits(roomy),
-        ..Config::new(community(), members, interbot::UnixMillis(1_700_000_000_000))
+        ..Config::new(
+            community(),
+            members,
+            interbot::UnixMillis(1_700_000_000_000),
+        )
     }
 }
 
@@ -340,15 +355,27 @@ pub fn run(input: &Input) {
 fn post(author: u8, stream: u8, seq: u64, len: u16) -> Post {
     let author = usize::from(author) % COUNT;
     let stream = u64::from(stream) % 4;
-    let counter = Counter { boot: stream, next: seq };
+    let counter = Counter {
+        boot: stream,
+        next: seq,
+    };
     let crypto: Arc<dyn Crypto> = Arc::new(Cheap);
-    let mut hub = Feeds::new(crypto, identity(author), community(), members().clone(), counter, Marks::default());
+    let mut hub = Feeds::new(
+        crypto,
+        identity(author),
+        community(),
+        members().clone(),
+        counter,
+        Marks::default(),
+    );
     hub.publish(&vec![seq as u8; usize::from(len) % (MAX_POST_BODY + 1)])
 }
 
 impl Run {
     fn at(&self, n: u8) -> Option<LinkId> {
-        self.ids.get(usize::from(n) % self.ids.len().max(1)).copied()
+        self.ids
+            .get(usize::from(n) % self.ids.len().max(1))
+            .copied()
     }
 
     fn step(&mut self, op: &Op) {
@@ -434,7 +461,9 @@ impl Run {
                 self.node.handle_timeout(self.now);
             }
             Op::Back { millis } => {
-                let nanos = now.as_nanos().saturating_sub(u64::from(*millis) * 1_000_000);
+                let nanos = now
+                    .as_nanos()
+                    .saturating_sub(u64::from(*millis) * 1_000_000);
                 self.node.handle_timeout(Instant::from_nanos(nanos));
             }
             Op::Wake => {
@@ -469,7 +498,11 @@ impl Run {
     }
 
     fn accept(&mut self, who: Who, bound: bool) {
-        let binding = if bound { Binding::TlsExporter([9; 32]) } else { Binding::None };
+        let binding = if bound {
+            Binding::TlsExporter([9; 32])
+        } else {
+            Binding::None
+        };
         let link = match self.node.handle_accepted(self.now, Binding::None) {
             Ok(link) => link,
             Err(AcceptError::Undrained(_) | AcceptError::Full) => return,
@@ -485,18 +518,41 @@ impl Run {
         };
         let mut stream = Stream::new(None);
         stream.peer = at.map(|at| {
-            let setup = setup(at, Variant { cheap: true, ..Variant::default() });
+            let setup = setup(
+                at,
+                Variant {
+                    cheap: true,
+                    ..Variant::default()
+                },
+            );
             let (expect, seed) = (id(NODE), self.seed());
-            let end = Link::dial(setup, self.now, seed, binding, kind, expect, &mut self.strings, Times::default());
+            let end = Link::dial(
+                setup,
+                self.now,
+                seed,
+                binding,
+                kind,
+                expect,
+                &mut self.strings,
+                Times::default(),
+            );
             let end = Watched::new(end, Side::Client, Verdict::Admit);
-            Peer { end, who: at, member: matches!(who, Who::Below | Who::Above) && !bound, heard: 0 }
+            Peer {
+                end,
+                who: at,
+                member: matches!(who, Who::Below | Who::Above) && !bound,
+                heard: 0,
+            }
         });
         stream.collect();
         self.made(link, stream);
     }
 
     fn made(&mut self, link: LinkId, stream: Stream) {
-        assert!(self.streams.insert(link, stream).is_none(), "an id is used once");
+        assert!(
+            self.streams.insert(link, stream).is_none(),
+            "an id is used once"
+        );
         self.ids.push(link);
     }
 
@@ -509,7 +565,9 @@ impl Run {
 
     fn dialled(&mut self, link: LinkId, who: Who, refuse: Option<u8>) {
         let seed = self.seed();
-        let Some(stream) = self.streams.get_mut(&link) else { return };
+        let Some(stream) = self.streams.get_mut(&link) else {
+            return;
+        };
         if stream.dialled.is_some() && !stream.up && !stream.ended && !stream.close_seen {
             stream.up = true;
             let at = match who {
@@ -525,25 +583,45 @@ impl Run {
                 Some(code) => Verdict::RefuseProved(Code::from_wire(code / 2)),
             };
             stream.peer = at.map(|at| {
-                let setup = setup(at, Variant { cheap: true, ..Variant::default() });
+                let setup = setup(
+                    at,
+                    Variant {
+                        cheap: true,
+                        ..Variant::default()
+                    },
+                );
                 let end = Link::accept(setup, self.now, seed, Binding::None, Times::default());
                 let member = stream.dialled == Some(id(at));
-                Peer { end: Watched::new(end, Side::Server, verdict), who: at, member, heard: 0 }
+                Peer {
+                    end: Watched::new(end, Side::Server, verdict),
+                    who: at,
+                    member,
+                    heard: 0,
+                }
             });
         }
         self.node.handle_dialled(self.now, link, Binding::None);
     }
 
     fn feed_node(&mut self, link: LinkId, len: usize) {
-        let Some(stream) = self.streams.get_mut(&link) else { return };
+        let Some(stream) = self.streams.get_mut(&link) else {
+            return;
+        };
         let len = len.min(stream.to_node.len());
         stream.gulp = stream.gulp.max(len);
         if !stream.is_alive() {
             // A host that reads on: whatever comes is ignored.
             let bytes: Vec<u8> = stream.to_node.drain(..len).collect();
-            return self.node.handle_bytes(self.now, link, &bytes).unwrap_or_default();
+            return self
+                .node
+                .handle_bytes(self.now, link, &bytes)
+                .unwrap_or_default();
         }
-        if self.node.handle_bytes(self.now, link, &stream.to_node[..len]).is_ok() {
+        if self
+            .node
+            .handle_bytes(self.now, link, &stream.to_node[..len])
+            .is_ok()
+        {
             let bytes: Vec<u8> = stream.to_node.drain(..len).collect();
             stream.flow.fed(&bytes);
         }
@@ -551,7 +629,9 @@ impl Run {
 
     fn feed_peer(&mut self, link: LinkId) {
         let now = self.now;
-        let Some(stream) = self.streams.get_mut(&link) else { return };
+        let Some(stream) = self.streams.get_mut(&link) else {
+            return;
+        };
         let bytes = core::mem::take(&mut stream.to_peer);
         let Some(peer) = &mut stream.peer else { return };
         peer.end.feed(now, &bytes);
@@ -575,11 +655,16 @@ impl Run {
             // HEADs, and names of posts: other targets look at them.
             return;
         }
-        let Ok(post) = Post::decode(message) else { panic!("a node says what is in order") };
+        let Ok(post) = Post::decode(message) else {
+            panic!("a node says what is in order")
+        };
         let name = post.id();
         if name.origin == id(NODE) {
             let write = self.own.get(&name).expect("a post that was published");
-            assert!(*write <= self.durable, "an own post left before its number was durable");
+            assert!(
+                *write <= self.durable,
+                "an own post left before its number was durable"
+            );
             let body = self.public.entry(name).or_insert_with(|| post.body());
             assert_eq!(*body, post.body(), "one name, one post");
         } else {
@@ -593,18 +678,36 @@ impl Run {
     fn say(&mut self, at: u8, what: &Say) {
         let now = self.now;
         let Some(link) = self.at(at) else { return };
-        let Some(stream) = self.streams.get_mut(&link) else { return };
+        let Some(stream) = self.streams.get_mut(&link) else {
+            return;
+        };
         let Some(peer) = &mut stream.peer else { return };
         let mut out = BytesMut::new();
         match what {
-            Say::Post { author, stream, seq, far, len } => {
-                let seq = if *far { u64::MAX - u64::from(*seq) } else { u64::from(*seq) };
+            Say::Post {
+                author,
+                stream,
+                seq,
+                far,
+                len,
+            } => {
+                let seq = if *far {
+                    u64::MAX - u64::from(*seq)
+                } else {
+                    u64::from(*seq)
+                };
                 // The author's own counter goes no further.
                 let post = post(*author, *stream, seq.min(u64::MAX - 1), *len);
                 self.longest = self.longest.max(post.body().len());
                 out.extend_from_slice(post.message());
             }
-            Say::Altered { author, stream, seq, at, bit } => {
+            Say::Altered {
+                author,
+                stream,
+                seq,
+                at,
+                bit,
+            } => {
                 let post = post(*author, *stream, u64::from(*seq), 20);
                 self.longest = self.longest.max(post.body().len());
                 out.extend_from_slice(post.message());
@@ -614,7 +717,8 @@ impl Run {
             Say::Bytes(bytes) => out.extend_from_slice(bytes),
             Say::Pings(times) => return self.pings(link, 2 * usize::from(*times)),
             Say::Close(code) => {
-                peer.end.with(|link| link.close(now, Code::from_wire(*code), Duration::from_secs(7)));
+                peer.end
+                    .with(|link| link.close(now, Code::from_wire(*code), Duration::from_secs(7)));
                 return stream.collect();
             }
         }
@@ -627,8 +731,12 @@ impl Run {
     /// not told that any of them was written.
     fn pings(&mut self, link: LinkId, times: usize) {
         for _ in 0..times {
-            let Some(stream) = self.streams.get_mut(&link) else { return };
-            let Some(peer) = stream.peer.as_mut().filter(|peer| peer.end.link.is_open()) else { return };
+            let Some(stream) = self.streams.get_mut(&link) else {
+                return;
+            };
+            let Some(peer) = stream.peer.as_mut().filter(|peer| peer.end.link.is_open()) else {
+                return;
+            };
             if !stream.to_node.is_empty() || stream.paused || stream.close_seen {
                 return;
             }
@@ -653,12 +761,23 @@ impl Run {
         match self.node.publish(self.now, &body) {
             Ok(name) => {
                 assert!(body.len() <= MAX_POST_BODY && name.origin == id(NODE));
-                assert!(self.own.insert(name, u64::MAX).is_none(), "a name is given once");
-                assert!(!self.public.contains_key(&name), "a name is given once, in all lives");
+                assert!(
+                    self.own.insert(name, u64::MAX).is_none(),
+                    "a name is given once"
+                );
+                assert!(
+                    !self.public.contains_key(&name),
+                    "a name is given once, in all lives"
+                );
                 self.unasked.push_back(name);
-                assert!(self.own.len() - self.published.len() <= 32, "few posts wait");
+                assert!(
+                    self.own.len() - self.published.len() <= 32,
+                    "few posts wait"
+                );
             }
-            Err(PublishError::TooLong(found)) => assert!(found == body.len() && found > MAX_POST_BODY),
+            Err(PublishError::TooLong(found)) => {
+                assert!(found == body.len() && found > MAX_POST_BODY)
+            }
             Err(PublishError::Busy) => {
                 self.refused = true;
                 self.refusals += 1;
@@ -699,7 +818,10 @@ impl Run {
             _ => None,
         };
         if let Some(link) = link {
-            let stream = self.streams.get_mut(&link).expect("a link that the host knows");
+            let stream = self
+                .streams
+                .get_mut(&link)
+                .expect("a link that the host knows");
             assert!(!stream.close_seen, "after CloseLink comes {action:?}");
         }
         let most = WINDOW_BYTES + self.longest + MAX_CONTROL_BYTES;
@@ -709,7 +831,11 @@ impl Run {
                 assert!(stream.up && !bytes.is_empty());
                 if !stream.ended {
                     stream.unwritten += bytes.len();
-                    assert!(stream.unwritten <= most + stream.gulp, "{} bytes wait at the host", stream.unwritten);
+                    assert!(
+                        stream.unwritten <= most + stream.gulp,
+                        "{} bytes wait at the host",
+                        stream.unwritten
+                    );
                     stream.to_peer.extend_from_slice(&bytes);
                 }
             }
@@ -720,7 +846,15 @@ impl Run {
             (Action::ResumeReading { .. }, Some(stream)) => {
                 assert!(stream.ended || core::mem::replace(&mut stream.paused, false));
             }
-            (Action::Dial { link, peer, address, .. }, _) => {
+            (
+                Action::Dial {
+                    link,
+                    peer,
+                    address,
+                    ..
+                },
+                _,
+            ) => {
                 assert!(address == "address" && members().contains(&peer) && peer != id(NODE));
                 self.made(link, Stream::new(Some(peer)));
             }
@@ -728,7 +862,10 @@ impl Run {
                 assert!(id.0 > self.last_write, "writes grow");
                 self.last_write = id.0;
                 if record.key == "posts/counter" {
-                    let name = self.unasked.pop_front().expect("one write for each own post");
+                    let name = self
+                        .unasked
+                        .pop_front()
+                        .expect("one write for each own post");
                     self.own.insert(name, id.0);
                 }
                 self.issued.push(id);
@@ -742,20 +879,45 @@ impl Run {
 
     fn event(&mut self, event: Event) {
         match event {
-            Event::LinkUp { link, peer, side, .. } => {
-                let stream = self.streams.get_mut(&link).expect("a link that the host knows");
-                assert!(!stream.link_up && stream.closed.is_none(), "once, and before it closes");
+            Event::LinkUp {
+                link, peer, side, ..
+            } => {
+                let stream = self
+                    .streams
+                    .get_mut(&link)
+                    .expect("a link that the host knows");
+                assert!(
+                    !stream.link_up && stream.closed.is_none(),
+                    "once, and before it closes"
+                );
                 stream.link_up = true;
                 let known = stream.peer.as_ref().expect("raw bytes open no link");
-                assert!(known.member && id(known.who) == peer, "{peer:?} is {}", known.who);
-                let (expected, least) =
-                    if stream.dialled.is_some() { (Side::Client, SERVER_BYTES) } else { (Side::Server, CLIENT_BYTES) };
+                assert!(
+                    known.member && id(known.who) == peer,
+                    "{peer:?} is {}",
+                    known.who
+                );
+                let (expected, least) = if stream.dialled.is_some() {
+                    (Side::Client, SERVER_BYTES)
+                } else {
+                    (Side::Server, CLIENT_BYTES)
+                };
                 assert!(side == expected && stream.dialled.is_none_or(|dialled| dialled == peer));
-                assert!(stream.flow.clean >= least, "a handshake that was altered opens no link");
+                assert!(
+                    stream.flow.clean >= least,
+                    "a handshake that was altered opens no link"
+                );
             }
             Event::Closed { link, reason, .. } => {
-                let stream = self.streams.get_mut(&link).expect("a link that the host knows");
-                assert!(stream.closed.is_none(), "{link:?} is closed once: {:?}, {reason:?}", stream.closed);
+                let stream = self
+                    .streams
+                    .get_mut(&link)
+                    .expect("a link that the host knows");
+                assert!(
+                    stream.closed.is_none(),
+                    "{link:?} is closed once: {:?}, {reason:?}",
+                    stream.closed
+                );
                 stream.closed = Some(reason);
             }
             Event::Post { post, link } => {
@@ -765,10 +927,18 @@ impl Run {
                 assert!(Cheap.verify(name.origin.as_bytes(), &signed, post.signature()));
                 self.delivered.insert(name, link);
                 let before = self.last.insert(name.origin, name);
-                assert!(before < Some(name), "{name:?} comes once and in order, and not after {before:?}");
+                assert!(
+                    before < Some(name),
+                    "{name:?} comes once and in order, and not after {before:?}"
+                );
             }
             Event::Published { id } => {
-                assert!(self.own.get(&id).is_some_and(|write| *write <= self.durable), "durable before it is said");
+                assert!(
+                    self.own
+                        .get(&id)
+                        .is_some_and(|write| *write <= self.durable),
+                    "durable before it is said"
+                );
                 assert!(self.published.insert(id), "said once");
             }
             Event::Ready => {
@@ -787,17 +957,30 @@ impl Run {
             assert!(polls < 20_000, "a node that gets no input is idle at last");
         }
         // What the node says about its links is what it told.
-        let links: BTreeMap<_, _> = self.node.links().map(|info| (info.link, info.open_since.is_some())).collect();
+        let links: BTreeMap<_, _> = self
+            .node
+            .links()
+            .map(|info| (info.link, info.open_since.is_some()))
+            .collect();
         for (link, stream) in &self.streams {
             let known = links.get(link).copied();
-            assert_eq!(known, stream.closed.is_none().then_some(stream.link_up), "{link:?}");
+            assert_eq!(
+                known,
+                stream.closed.is_none().then_some(stream.link_up),
+                "{link:?}"
+            );
         }
         assert!(links.keys().all(|link| self.streams.contains_key(link)));
         let behind = self.own.len() - self.published.len();
         let quiet = links.is_empty() && behind < limits(self.roomy).unpersisted_posts;
         // One that said as much as it may has to wait, and nothing else ends that.
-        let waits = self.wake_at.is_some_and(|at| at <= self.now + Duration::from_secs(10));
-        assert!(!self.refused || !quiet || waits, "a host that was refused is told when it may go on");
+        let waits = self
+            .wake_at
+            .is_some_and(|at| at <= self.now + Duration::from_secs(10));
+        assert!(
+            !self.refused || !quiet || waits,
+            "a host that was refused is told when it may go on"
+        );
     }
 
     /// Acts on the deadline, when all else is done.
@@ -807,28 +990,51 @@ impl Run {
         }
         self.node.handle_timeout(self.now);
         self.drain();
-        assert!(self.wake_at.is_none_or(|at| at > self.now), "{:?} at {:?} spins", self.wake_at, self.now);
+        assert!(
+            self.wake_at.is_none_or(|at| at > self.now),
+            "{:?} at {:?} spins",
+            self.wake_at,
+            self.now
+        );
     }
 
     fn settle(&mut self) {
         for _ in 0..256 {
             let mut busy = self.poll();
             self.drain();
-            for write in self.writes.last().map(|(write, _)| *write).into_iter().collect::<Vec<_>>() {
+            for write in self
+                .writes
+                .last()
+                .map(|(write, _)| *write)
+                .into_iter()
+                .collect::<Vec<_>>()
+            {
                 self.persisted(write);
                 busy = true;
             }
             for link in self.ids.clone() {
                 self.drain();
                 let stream = &self.streams[&link];
-                if let Some(peer) = stream.dialled.filter(|_| !stream.up && stream.closed.is_none()) {
+                if let Some(peer) = stream
+                    .dialled
+                    .filter(|_| !stream.up && stream.closed.is_none())
+                {
                     busy = true;
-                    let who = if peer == id(BELOW) { Who::Below } else { Who::Above };
+                    let who = if peer == id(BELOW) {
+                        Who::Below
+                    } else {
+                        Who::Above
+                    };
                     self.dialled(link, who, None);
                     self.drain();
                 }
-                let Some(stream) = self.streams.get_mut(&link) else { continue };
-                let (written, heard) = (core::mem::take(&mut stream.unwritten), !stream.to_peer.is_empty());
+                let Some(stream) = self.streams.get_mut(&link) else {
+                    continue;
+                };
+                let (written, heard) = (
+                    core::mem::take(&mut stream.unwritten),
+                    !stream.to_peer.is_empty(),
+                );
                 self.node.handle_written(self.now, link, written);
                 self.drain();
                 self.feed_peer(link);
@@ -839,7 +1045,10 @@ impl Run {
                     self.drain();
                 }
                 let stream = &self.streams[&link];
-                let gone = stream.peer.as_ref().is_some_and(|peer| peer.end.closed.is_some());
+                let gone = stream
+                    .peer
+                    .as_ref()
+                    .is_some_and(|peer| peer.end.closed.is_some());
                 if gone && stream.is_alive() && !stream.paused && stream.to_node.is_empty() {
                     self.ended(link);
                     busy = true;
@@ -879,7 +1088,13 @@ impl Run {
         }
         self.lives += 1;
         let records = self.disk.values().cloned();
-        let restored = Node::restore(config(self.roomy), identity(NODE), [self.lives; 32], self.now, records);
+        let restored = Node::restore(
+            config(self.roomy),
+            identity(NODE),
+            [self.lives; 32],
+            self.now,
+            records,
+        );
         self.node = restored.expect("a node reads its own records");
         self.delivered.clear();
         for gone in [&mut self.last_write, &mut self.durable] {
@@ -909,13 +1124,22 @@ impl Run {
                 break;
             }
             assert!(self.wake_at.is_some(), "nobody dials {lacking:?}");
-            assert!(self.now.since(start) < Duration::from_secs(2 * 3600), "nobody dials {lacking:?} for hours");
+            assert!(
+                self.now.since(start) < Duration::from_secs(2 * 3600),
+                "nobody dials {lacking:?} for hours"
+            );
             self.wake();
         }
         assert!(lacking.is_empty(), "nobody dials {lacking:?}");
         self.check_end();
         let records = self.disk.values().cloned();
-        Node::restore(config(self.roomy), identity(NODE), [0; 32], self.now, records)
-            .expect("a node reads its own records");
+        Node::restore(
+            config(self.roomy),
+            identity(NODE),
+            [0; 32],
+            self.now,
+            records,
+        )
+        .expect("a node reads its own records");
     }
 }

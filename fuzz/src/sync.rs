@@ -22,20 +22,42 @@ pub struct Odd {
 impl Odd {
     /// The entry.
     pub fn entry(self) -> TreeEntry {
-        let spot = if self.spot < 256 { u32::from(self.spot) } else { u32::from(self.spot).wrapping_mul(0x9e37_79b9) };
+        let spot = if self.spot < 256 {
+            u32::from(self.spot)
+        } else {
+            u32::from(self.spot).wrapping_mul(0x9e37_79b9)
+        };
         let mut key = [0; 32];
         key[..4].copy_from_slice(&spot.to_be_bytes());
         key[31] = self.last;
         // The weight of all versions above 191 is the same.
-        let version = if self.version > 191 { u64::from(self.version) << 56 } else { self.version.into() };
-        TreeEntry { key: KeyId(key), version: EntryVersion(version), header: HeaderHash([self.version / 64; 32]) }
+        let version = if self.version > 191 {
+            u64::from(self.version) << 56
+        } else {
+            self.version.into()
+        };
+        TreeEntry {
+            key: KeyId(key),
+            version: EntryVersion(version),
+            header: HeaderHash([self.version / 64; 32]),
+        }
     }
 }
 
 /// The entry numbered `number` of a set that both sides have.
 pub fn common(number: u64) -> TreeEntry {
-    let hash = |what: u8| Sha256::new().chain_update([what]).chain_update(number.to_be_bytes()).finalize().into();
-    TreeEntry { key: KeyId(hash(0)), version: EntryVersion(1), header: HeaderHash(hash(1)) }
+    let hash = |what: u8| {
+        Sha256::new()
+            .chain_update([what])
+            .chain_update(number.to_be_bytes())
+            .finalize()
+            .into()
+    };
+    TreeEntry {
+        key: KeyId(hash(0)),
+        version: EntryVersion(1),
+        header: HeaderHash(hash(1)),
+    }
 }
 
 /// A store of entries whose 72 bytes are their headers.
@@ -48,7 +70,9 @@ pub struct Store {
 impl Store {
     /// A store of these entries.
     pub fn new(entries: impl IntoIterator<Item = TreeEntry>) -> Self {
-        Self { tree: Tree::build([7; 32], entries.into_iter().collect()) }
+        Self {
+            tree: Tree::build([7; 32], entries.into_iter().collect()),
+        }
     }
 
     /// Puts an entry in.
@@ -81,7 +105,10 @@ impl SyncSide for Store {
 
     fn read_first(&self, headers: &[u8]) -> Option<Found> {
         let header = headers.first_chunk()?;
-        Some(Found { entry: TreeEntry::from_bytes(header), header: Bytes::copy_from_slice(header) })
+        Some(Found {
+            entry: TreeEntry::from_bytes(header),
+            header: Bytes::copy_from_slice(header),
+        })
     }
 }
 

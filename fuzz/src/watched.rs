@@ -80,7 +80,10 @@ impl Watched {
             }
             match step {
                 LinkStep::NeedMore => {
-                    assert!(input.is_empty(), "a link that needs more took all there was");
+                    assert!(
+                        input.is_empty(),
+                        "a link that needs more took all there was"
+                    );
                     break;
                 }
                 LinkStep::Hello => {
@@ -142,7 +145,10 @@ impl Watched {
     }
 
     fn opened(&mut self) {
-        assert!(self.link.is_open() && self.open_after.is_none(), "a link opens once");
+        assert!(
+            self.link.is_open() && self.open_after.is_none(),
+            "a link opens once"
+        );
         let peer = self.link.peer().expect("an open link has a peer");
         assert_eq!(peer.side, self.side);
         self.transcript = Some(peer.transcript);
@@ -150,7 +156,11 @@ impl Watched {
     }
 
     fn close(&mut self, reason: Option<CloseReason>) {
-        assert!(self.closed.is_none(), "a link is closed once: {:?}, then {reason:?}", self.closed);
+        assert!(
+            self.closed.is_none(),
+            "a link is closed once: {:?}, then {reason:?}",
+            self.closed
+        );
         assert!(self.link.is_closed());
         self.closed = Some(reason);
     }
@@ -159,7 +169,11 @@ impl Watched {
         let out = self.link.take_output();
         assert!(!was_closed || out.is_empty(), "a closed link says nothing");
         self.emitted.extend_from_slice(&out);
-        assert_eq!(self.link.is_closed(), self.closed.is_some(), "a closed link says so");
+        assert_eq!(
+            self.link.is_closed(),
+            self.closed.is_some(),
+            "a closed link says so"
+        );
         assert_eq!(
             self.link.wake_at().is_none(),
             self.closed.is_some(),
@@ -171,6 +185,9 @@ impl Watched {
             self.side == Side::Client || self.knocked || refused || self.emitted.is_empty(),
             "a server is silent before a good CONNECT"
         );
-        assert!(self.open_after.is_some() || self.emitted.len() <= MAX_FLIGHTS_BYTES, "a handshake is short");
+        assert!(
+            self.open_after.is_some() || self.emitted.len() <= MAX_FLIGHTS_BYTES,
+            "a handshake is short"
+        );
     }
 }

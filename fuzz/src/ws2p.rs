@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use interbot::dialect::ws2p::{BlockSource, Blockstamp, Query, Ws2p, Ws2pAction, Ws2pConfig, Ws2pEvent};
+use interbot::dialect::ws2p::{
+    BlockSource, Blockstamp, Query, Ws2p, Ws2pAction, Ws2pConfig, Ws2pEvent,
+};
 use interbot::{Identity, Instant, LinkId};
 
 use crate::crypto::Believing;
@@ -48,15 +50,31 @@ impl Scene {
     #[must_use]
     pub fn new(config: Ws2pConfig) -> Self {
         let (now, is_v2) = (Instant::from_millis(1), config.v2.is_some());
-        let mut node = Ws2p::new(Arc::new(Believing), &Identity::from_seed([1; 32]), config, [2; 32], now);
+        let mut node = Ws2p::new(
+            Arc::new(Believing),
+            &Identity::from_seed([1; 32]),
+            config,
+            [2; 32],
+            now,
+        );
         node.set_current(now, Blockstamp::none());
-        let mut scene = Self { node, now, link: LinkId(0), challenge: MARK, is_v2 };
+        let mut scene = Self {
+            node,
+            now,
+            link: LinkId(0),
+            challenge: MARK,
+            is_v2,
+        };
         scene.connect();
         scene
     }
 
     fn connect(&mut self) {
-        let accept = if self.is_v2 { Ws2p::handle_accepted_v2 } else { Ws2p::handle_accepted };
+        let accept = if self.is_v2 {
+            Ws2p::handle_accepted_v2
+        } else {
+            Ws2p::handle_accepted
+        };
         self.link = accept(&mut self.node, self.now).expect("there is room for one");
         self.work();
     }
@@ -69,29 +87,50 @@ impl Scene {
                 Ws2pAction::Dial { link, .. } => self.node.handle_closed(self.now, link),
                 Ws2pAction::Send { link, text } => {
                     assert!(!self.is_v2, "nobody speaks version 1");
-                    assert!(!has_ended || link != self.link, "nothing goes to a link that is closed");
+                    assert!(
+                        !has_ended || link != self.link,
+                        "nothing goes to a link that is closed"
+                    );
                     serde_json::from_str::<serde_json::Value>(&text).expect("what is sent is JSON");
                 }
                 Ws2pAction::SendBinary { link, bytes } => {
                     assert!(self.is_v2, "nobody speaks version 2");
-                    assert!(!has_ended || link != self.link, "nothing goes to a link that is closed");
-                    let is_connect = bytes.starts_with(&[2]) && bytes.get(CHALLENGE - 4..CHALLENGE) == Some(&[0; 4]);
-                    if let Some(challenge) = bytes.get(CHALLENGE..).and_then(<[u8]>::first_chunk).filter(|_| is_connect)
+                    assert!(
+                        !has_ended || link != self.link,
+                        "nothing goes to a link that is closed"
+                    );
+                    let is_connect = bytes.starts_with(&[2])
+                        && bytes.get(CHALLENGE - 4..CHALLENGE) == Some(&[0; 4]);
+                    if let Some(challenge) = bytes
+                        .get(CHALLENGE..)
+                        .and_then(<[u8]>::first_chunk)
+                        .filter(|_| is_connect)
                     {
                         self.challenge = *challenge;
                     }
                 }
-                Ws2pAction::Answer { link, request, query, .. } => {
+                Ws2pAction::Answer {
+                    link,
+                    request,
+                    query,
+                    ..
+                } => {
                     self.node.answer(self.now, link, &request, query, &OneBlock);
                 }
                 Ws2pAction::Notify(Ws2pEvent::Connected { link, .. }) => {
-                    let query = if self.is_v2 { Query::Blocks { count: 9, from: 0 } } else { Query::Current };
+                    let query = if self.is_v2 {
+                        Query::Blocks { count: 9, from: 0 }
+                    } else {
+                        Query::Current
+                    };
                     self.node.ask(self.now, link, query);
                 }
-                Ws2pAction::Notify(Ws2pEvent::Document { link, document }) => match document.hash()[0] % 2 {
-                    0 => self.node.publish(self.now, &document),
-                    _ => self.node.refuse(self.now, link, &document),
-                },
+                Ws2pAction::Notify(Ws2pEvent::Document { link, document }) => {
+                    match document.hash()[0] % 2 {
+                        0 => self.node.publish(self.now, &document),
+                        _ => self.node.refuse(self.now, link, &document),
+                    }
+                }
                 Ws2pAction::Notify(Ws2pEvent::Disconnected { link, .. }) if link == self.link => {
                     assert!(!has_ended, "a link ends once");
                     has_ended = true;

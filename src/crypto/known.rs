@@ -56,9 +56,22 @@ pub(super) fn verify(key: &[u8; 32], message: &[u8], signature: &[u8; 64]) -> Op
         let comb = keys[usize::from(key[0]) % KEYS].meet(key)?;
         let base = base.get_or_insert_with(|| Comb::new(ED25519_BASEPOINT_POINT));
         let (r, s) = (signature.first_chunk::<32>()?, signature.last_chunk()?);
-        let Some(s) = Option::from(Scalar::from_canonical_bytes(*s)) else { return Some(false) };
-        let h = Sha512::new().chain_update(r).chain_update(key).chain_update(message).finalize();
-        Some(sum([(base, s), (comb, Scalar::from_bytes_mod_order_wide(&h.into()))]).compress().0 == *r)
+        let Some(s) = Option::from(Scalar::from_canonical_bytes(*s)) else {
+            return Some(false);
+        };
+        let h = Sha512::new()
+            .chain_update(r)
+            .chain_update(key)
+            .chain_update(message)
+            .finalize();
+        Some(
+            sum([
+                (base, s),
+                (comb, Scalar::from_bytes_mod_order_wide(&h.into())),
+            ])
+            .compress()
+            .0 == *r,
+        )
     });
     verdict.ok()?
 }
@@ -71,7 +84,10 @@ impl SeenKey {
             if self.credit > 0 {
                 return None;
             }
-            *self = Self { key: *key, ..Self::default() };
+            *self = Self {
+                key: *key,
+                ..Self::default()
+            };
         }
         self.credit = MAX_CREDIT.min(self.credit + 1);
         if self.comb.is_none() && self.credit >= EARNED {
@@ -96,13 +112,20 @@ impl Comb {
         for block in 0..BLOCKS {
             let (mut lowest, mut twice) = (EdwardsPoint::identity(), [point; TEETH]);
             for (at, twice) in twice.iter_mut().enumerate() {
-                lowest = if at == TEETH - 1 { lowest + tooth } else { lowest - tooth };
+                lowest = if at == TEETH - 1 {
+                    lowest + tooth
+                } else {
+                    lowest - tooth
+                };
                 *twice = tooth + tooth;
                 tooth = (1..SPACING).fold(*twice, |tooth, _| tooth + tooth);
             }
             tables.push(lowest);
             for index in 1..POINTS {
-                tables.push(tables[block * POINTS + (index & (index - 1))] + twice[index.trailing_zeros() as usize]);
+                tables.push(
+                    tables[block * POINTS + (index & (index - 1))]
+                        + twice[index.trailing_zeros() as usize],
+                );
             }
         }
         Self { point, tables }
@@ -111,9 +134,14 @@ impl Comb {
     /// Adds what the teeth meet at one of their positions.
     fn add_to(&self, sum: &mut EdwardsPoint, signs: &[u64; BLOCKS], position: usize) {
         for (table, signs) in self.tables.chunks(POINTS).zip(signs) {
-            let index =
-                (0..TEETH).fold(0, |index, at| index | ((signs >> (position + at * SPACING)) as usize & 1) << at);
-            if index >= POINTS { *sum += &table[index - POINTS] } else { *sum -= &table[POINTS - 1 - index] }
+            let index = (0..TEETH).fold(0, |index, at| {
+                index | ((signs >> (position + at * SPACING)) as usize & 1) << at
+            });
+            if index >= POINTS {
+                *sum += &table[index - POINTS]
+            } else {
+                *sum -= &table[POINTS - 1 - index]
+            }
         }
     }
 }
@@ -127,14 +155,22 @@ fn signs(number: &Scalar) -> [u64; BLOCKS] {
 
 /// The sum of multiples of points, which share their doublings. It holds for points of any order.
 fn sum(terms: [(&Comb, Scalar); 2]) -> EdwardsPoint {
-    let (mut sum, signs) = (EdwardsPoint::identity(), terms.map(|(_, number)| signs(&number)));
+    let (mut sum, signs) = (
+        EdwardsPoint::identity(),
+        terms.map(|(_, number)| signs(&number)),
+    );
     for position in (0..SPACING).rev() {
-        terms.iter().zip(&signs).for_each(|((comb, _), signs)| comb.add_to(&mut sum, signs, position));
+        terms
+            .iter()
+            .zip(&signs)
+            .for_each(|((comb, _), signs)| comb.add_to(&mut sum, signs, position));
         if position > 0 {
             sum += sum;
         }
     }
-    let even = terms.iter().filter(|(_, number)| number.as_bytes()[0] & 1 == 0);
+    let even = terms
+        .iter()
+        .filter(|(_, number)| number.as_bytes()[0] & 1 == 0);
     even.fold(sum, |sum, (comb, _)| sum - comb.point)
 }
 
@@ -147,13 +183,19 @@ mod tests {
     #[test]
     fn combs_give_the_multiples_of_points_of_any_order() {
         let drawn = |seed: u8| Scalar::from_bytes_mod_order_wide(&Sha512::digest([seed]).into());
-        let edges = [0_u128, 1, 2, u128::MAX].map(Scalar::from).into_iter().flat_map(|number| [number, -number]);
+        let edges = [0_u128, 1, 2, u128::MAX]
+            .map(Scalar::from)
+            .into_iter()
+            .flat_map(|number| [number, -number]);
         let numbers: Vec<Scalar> = edges.chain((0..8).map(drawn)).collect();
         let base = Comb::new(ED25519_BASEPOINT_POINT);
         for (seed, torsion) in (8..).zip(EIGHT_TORSION) {
             let point = EdwardsPoint::mul_base(&drawn(seed)) + torsion;
             let comb = Comb::new(point);
-            for (s, h) in numbers.iter().flat_map(|s| numbers.iter().map(move |h| (*s, *h))) {
+            for (s, h) in numbers
+                .iter()
+                .flat_map(|s| numbers.iter().map(move |h| (*s, *h)))
+            {
                 let wanted = EdwardsPoint::vartime_double_scalar_mul_basepoint(&h, &point, &s);
                 assert_eq!(sum([(&base, s), (&comb, h)]), wanted, "{seed}: {s:?} {h:?}");
             }
@@ -162,11 +204,15 @@ mod tests {
 
     #[test]
     fn a_key_earns_its_comb_and_passers_by_do_not_take_it() {
-        let [member, other] = [1_u8, 2].map(|number| EdwardsPoint::mul_base(&number.into()).compress().0);
+        let [member, other] =
+            [1_u8, 2].map(|number| EdwardsPoint::mul_base(&number.into()).compress().0);
         let mut place = SeenKey::default();
         let mut meet = |key, times| (0..times).filter(|_| place.meet(key).is_some()).count();
         assert_eq!([meet(&member, 7), meet(&member, 20)], [0, 20]);
         assert_eq!([meet(&other, 15), meet(&member, 1)], [0, 1]);
-        assert_eq!([meet(&other, 8), meet(&other, 1), meet(&member, 1)], [0, 1, 0]);
+        assert_eq!(
+            [meet(&other, 8), meet(&other, 1), meet(&member, 1)],
+            [0, 1, 0]
+        );
     }
 }

@@ -110,7 +110,10 @@ pub struct Providers {
 impl Providers {
     /// One for all.
     pub fn new(crypto: Arc<dyn Crypto>) -> Self {
-        Self { links: crypto.clone(), rest: crypto }
+        Self {
+            links: crypto.clone(),
+            rest: crypto,
+        }
     }
 }
 
@@ -133,7 +136,12 @@ pub trait Aead: Send {
     /// Encrypts `text` in place and returns its tag.
     fn seal(&self, counter: u64, associated: &[u8], text: &mut [u8]) -> [u8; TAG_LEN];
     /// Decrypts a text with its tag at the end, in place, and returns the text; nothing when the tag does not match.
-    fn open<'a>(&self, counter: u64, associated: &[u8], sealed: &'a mut [u8]) -> Option<&'a mut [u8]>;
+    fn open<'a>(
+        &self,
+        counter: u64,
+        associated: &[u8],
+        sealed: &'a mut [u8],
+    ) -> Option<&'a mut [u8]>;
 }
 
 fn nonce(counter: u64) -> [u8; 12] {
@@ -175,17 +183,27 @@ pub(crate) struct Random {
 impl Random {
     pub(crate) fn child(seed: &[u8; 32], purpose: &str) -> Self {
         let mut key = Zeroizing::new([0; 32]);
-        expand(&extract(b"interbot random", seed), &[purpose.as_bytes()], &mut key[..]);
+        expand(
+            &extract(b"interbot random", seed),
+            &[purpose.as_bytes()],
+            &mut key[..],
+        );
         Self::from_seed(&key)
     }
 
     pub(crate) fn from_seed(seed: &[u8; 32]) -> Self {
-        Self { stream: ChaCha20Rng::from_seed(*seed), crypto: None }
+        Self {
+            stream: ChaCha20Rng::from_seed(*seed),
+            crypto: None,
+        }
     }
 
     /// The same, and a provider is shown what is drawn.
     pub(crate) fn shown_to(self, crypto: &Arc<dyn Crypto>) -> Self {
-        Self { crypto: Some(crypto.clone()), ..self }
+        Self {
+            crypto: Some(crypto.clone()),
+            ..self
+        }
     }
 
     /// Bytes that may be seen: whoever draws a secret says so.
@@ -213,7 +231,8 @@ impl Random {
     /// Uniform below `bound`; 0 when the bound is 0.
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
         // Widening multiplication; its bias of bound / 2^64 is far below anything a host could see.
-        u64::try_from((u128::from(self.u64()) * u128::from(bound)) >> 64).expect("the upper half of a product fits")
+        u64::try_from((u128::from(self.u64()) * u128::from(bound)) >> 64)
+            .expect("the upper half of a product fits")
     }
 
     /// Leaves so many of them, each as likely as the others.
@@ -273,7 +292,11 @@ pub(crate) mod tests {
     fn hkdf_matches_rfc_5869_case_1() {
         let prk = extract(&core::array::from_fn::<u8, 13, _>(|i| i as u8), &[0x0b; 22]);
         let mut okm = [0; 42];
-        expand(&prk, &[&core::array::from_fn::<u8, 10, _>(|i| 0xf0 + i as u8)], &mut okm);
+        expand(
+            &prk,
+            &[&core::array::from_fn::<u8, 10, _>(|i| 0xf0 + i as u8)],
+            &mut okm,
+        );
         assert_eq!(prk[..4], [0x07, 0x77, 0x09, 0x36]);
         assert_eq!(okm[..4], [0x3c, 0xb2, 0x5f, 0x25]);
         assert_eq!(okm[38..], [0x87, 0x18, 0x58, 0x65]);

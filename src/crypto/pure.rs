@@ -36,7 +36,10 @@ impl Crypto for Pure {
         if let Some(verdict) = known::verify(key, message, signature) {
             return verdict;
         }
-        VerifyingKey::from_bytes(key).is_ok_and(|key| key.verify(message, &Signature::from_bytes(signature)).is_ok())
+        VerifyingKey::from_bytes(key).is_ok_and(|key| {
+            key.verify(message, &Signature::from_bytes(signature))
+                .is_ok()
+        })
     }
 
     fn aead(&self, suite: Suite, key: &[u8; 32]) -> Box<dyn Aead> {
@@ -59,13 +62,17 @@ impl Ephemeral for KeyPair {
 
     fn agree(self: Box<Self>, peer: &[u8; 32]) -> Option<Zeroizing<[u8; 32]>> {
         let shared = self.secret.diffie_hellman(&PublicKey::from(*peer));
-        shared.was_contributory().then(|| Zeroizing::new(shared.to_bytes()))
+        shared
+            .was_contributory()
+            .then(|| Zeroizing::new(shared.to_bytes()))
     }
 }
 
 impl Signer for SigningKey {
     fn sign(&self, message: &[u8]) -> [u8; 64] {
-        self.try_sign(message).expect("signing with a key in memory cannot fail").to_bytes()
+        self.try_sign(message)
+            .expect("signing with a key in memory cannot fail")
+            .to_bytes()
     }
 }
 
@@ -73,7 +80,8 @@ struct AeadKey<A>(A);
 
 impl<A> Aead for AeadKey<A>
 where
-    A: AeadInOut<NonceSize = aes_gcm::aead::consts::U12, TagSize = aes_gcm::aead::consts::U16> + Send,
+    A: AeadInOut<NonceSize = aes_gcm::aead::consts::U12, TagSize = aes_gcm::aead::consts::U16>
+        + Send,
 {
     fn seal(&self, counter: u64, associated: &[u8], text: &mut [u8]) -> [u8; TAG_LEN] {
         self.0
@@ -82,10 +90,19 @@ where
             .into()
     }
 
-    fn open<'a>(&self, counter: u64, associated: &[u8], sealed: &'a mut [u8]) -> Option<&'a mut [u8]> {
+    fn open<'a>(
+        &self,
+        counter: u64,
+        associated: &[u8],
+        sealed: &'a mut [u8],
+    ) -> Option<&'a mut [u8]> {
         let (text, tag) = sealed.split_last_chunk_mut::<TAG_LEN>()?;
-        let opened =
-            self.0.decrypt_inout_detached(&nonce(counter).into(), associated, (&mut *text).into(), (&*tag).into());
+        let opened = self.0.decrypt_inout_detached(
+            &nonce(counter).into(),
+            associated,
+            (&mut *text).into(),
+            (&*tag).into(),
+        );
         opened.is_ok().then_some(text)
     }
 }

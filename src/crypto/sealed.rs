@@ -15,8 +15,16 @@ use super::{Aead, Crypto, Random, Suite, TAG_LEN, expand, extract};
 pub(crate) const SEAL_LEN: usize = 32 + TAG_LEN;
 
 /// Seals a text to this key; nothing when it is no key.
-pub(crate) fn seal(crypto: &dyn Crypto, random: &mut Random, to: &[u8; 32], text: &[u8]) -> Option<Vec<u8>> {
-    let theirs = VerifyingKey::from_bytes(to).ok()?.to_montgomery().to_bytes();
+pub(crate) fn seal(
+    crypto: &dyn Crypto,
+    random: &mut Random,
+    to: &[u8; 32],
+    text: &[u8],
+) -> Option<Vec<u8>> {
+    let theirs = VerifyingKey::from_bytes(to)
+        .ok()?
+        .to_montgomery()
+        .to_bytes();
     let ephemeral = crypto.ephemeral(random.secret());
     let public = ephemeral.public();
     let cipher = cipher(crypto, &*ephemeral.agree(&theirs)?, &public, to);
@@ -27,20 +35,37 @@ pub(crate) fn seal(crypto: &dyn Crypto, random: &mut Random, to: &[u8; 32], text
 }
 
 /// Opens a box with the seed of the key that it was sealed to.
-pub(crate) fn open(crypto: &dyn Crypto, seed: &[u8; 32], sealed: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
+pub(crate) fn open(
+    crypto: &dyn Crypto,
+    seed: &[u8; 32],
+    sealed: &[u8],
+) -> Option<Zeroizing<Vec<u8>>> {
     let (public, sealed) = sealed.split_first_chunk()?;
     let key = SigningKey::from_bytes(seed);
-    let shared = crypto.ephemeral(Zeroizing::new(key.to_scalar_bytes())).agree(public)?;
+    let shared = crypto
+        .ephemeral(Zeroizing::new(key.to_scalar_bytes()))
+        .agree(public)?;
     let mut text = Zeroizing::new(sealed.to_vec());
-    let length = cipher(crypto, &shared, public, key.verifying_key().as_bytes()).open(0, &[], &mut text)?.len();
+    let length = cipher(crypto, &shared, public, key.verifying_key().as_bytes())
+        .open(0, &[], &mut text)?
+        .len();
     text.truncate(length);
     Some(text)
 }
 
 /// It seals one text only, so that its counter stays 0.
-fn cipher(crypto: &dyn Crypto, shared: &[u8; 32], public: &[u8; 32], to: &[u8; 32]) -> Box<dyn Aead> {
+fn cipher(
+    crypto: &dyn Crypto,
+    shared: &[u8; 32],
+    public: &[u8; 32],
+    to: &[u8; 32],
+) -> Box<dyn Aead> {
     let mut key = Zeroizing::new([0; 32]);
-    expand(&extract(b"interbot sealed box 1", shared), &[public, to], &mut key[..]);
+    expand(
+        &extract(b"interbot sealed box 1", shared),
+        &[public, to],
+        &mut key[..],
+    );
     crypto.aead(Suite::ChaCha20Poly1305, &key)
 }
 
@@ -53,16 +78,27 @@ mod tests {
     fn a_box_opens_for_its_receiver_alone_and_unaltered() {
         let [ann, bob] = [1, 2].map(|seed| SigningKey::from_bytes(&[seed; 32]));
         let mut random = Random::from_seed(&[3; 32]);
-        let sealed = seal(&Pure, &mut random, ann.verifying_key().as_bytes(), b"hello").expect("a good key");
+        let sealed =
+            seal(&Pure, &mut random, ann.verifying_key().as_bytes(), b"hello").expect("a good key");
         assert_eq!(sealed.len(), SEAL_LEN + 5);
-        assert_eq!(open(&Pure, ann.as_bytes(), &sealed).as_deref().map(Vec::as_slice), Some(&b"hello"[..]));
+        assert_eq!(
+            open(&Pure, ann.as_bytes(), &sealed)
+                .as_deref()
+                .map(Vec::as_slice),
+            Some(&b"hello"[..])
+        );
         assert!(open(&Pure, bob.as_bytes(), &sealed).is_none());
         for at in 0..sealed.len() {
             let mut altered = sealed.clone();
             altered[at] ^= 1;
             assert!(open(&Pure, ann.as_bytes(), &altered).is_none(), "byte {at}");
         }
-        assert!((0..SEAL_LEN).all(|length| open(&Pure, ann.as_bytes(), &sealed[..length]).is_none()));
-        assert_ne!(seal(&Pure, &mut random, ann.verifying_key().as_bytes(), b"hello"), Some(sealed));
+        assert!(
+            (0..SEAL_LEN).all(|length| open(&Pure, ann.as_bytes(), &sealed[..length]).is_none())
+        );
+        assert_ne!(
+            seal(&Pure, &mut random, ann.verifying_key().as_bytes(), b"hello"),
+            Some(sealed)
+        );
     }
 }

@@ -18,7 +18,9 @@ impl Crypto for ToyCrypto {
     }
 
     fn signer(&self, seed: &[u8; 32]) -> Box<dyn Signer> {
-        Box::new(ToySigner(SigningKey::from_bytes(seed).verifying_key().to_bytes()))
+        Box::new(ToySigner(
+            SigningKey::from_bytes(seed).verifying_key().to_bytes(),
+        ))
     }
 
     fn verify(&self, key: &[u8; 32], message: &[u8], signature: &[u8; 64]) -> bool {
@@ -75,7 +77,12 @@ impl Aead for ToyAead {
         self.tag(counter, associated, text)
     }
 
-    fn open<'a>(&self, counter: u64, associated: &[u8], sealed: &'a mut [u8]) -> Option<&'a mut [u8]> {
+    fn open<'a>(
+        &self,
+        counter: u64,
+        associated: &[u8],
+        sealed: &'a mut [u8],
+    ) -> Option<&'a mut [u8]> {
         let (text, tag) = sealed.split_last_chunk_mut::<TAG_LEN>()?;
         (self.tag(counter, associated, text) == *tag).then_some(text)
     }
@@ -152,8 +159,14 @@ pub(super) mod tests {
             altered[at] ^= 1;
             assert!(aead.open(7, b"head", &mut altered).is_none(), "byte {at}");
         }
-        assert_eq!(aead.open(7, b"head", &mut sealed).map(|text| text.to_vec()), Some(b"some text".to_vec()));
-        let (a, b) = (toy.ephemeral(Zeroizing::new([1; 32])), toy.ephemeral(Zeroizing::new([2; 32])));
+        assert_eq!(
+            aead.open(7, b"head", &mut sealed).map(|text| text.to_vec()),
+            Some(b"some text".to_vec())
+        );
+        let (a, b) = (
+            toy.ephemeral(Zeroizing::new([1; 32])),
+            toy.ephemeral(Zeroizing::new([2; 32])),
+        );
         let (pa, pb) = (a.public(), b.public());
         assert_eq!(a.agree(&pb).map(|s| *s), b.agree(&pa).map(|s| *s));
     }

@@ -40,16 +40,22 @@ pub struct HostMask(String);
 #[non_exhaustive]
 pub enum BanError {
     /// The text is no mask.
-    #[error("`{0}` is no mask: write nick!user@host, with `*` for whatever may stand there, such as *!*@spam.example")]
+    #[error(
+        "`{0}` is no mask: write nick!user@host, with `*` for whatever may stand there, such as *!*@spam.example"
+    )]
     NoMask(String),
     /// It is too long for a key.
     #[error("a mask has at most {MAX_MASK} bytes, this has {0}: put `*` in place of a part")]
     Long(usize),
     /// No part of it has two letters or digits in a row.
-    #[error("a ban of {0} would hit everybody: write a mask with at least two letters or digits in a row")]
+    #[error(
+        "a ban of {0} would hit everybody: write a mask with at least two letters or digits in a row"
+    )]
     Everybody(HostMask),
     /// It could hit somebody whom this bot was told to spare.
-    #[error("a ban of {0} could hit this bot's owner, who is {1}: write a mask that fits fewer people")]
+    #[error(
+        "a ban of {0} could hit this bot's owner, who is {1}: write a mask that fits fewer people"
+    )]
     Owner(HostMask, HostMask),
     /// Nobody says it.
     #[error("nobody has banned {0}: see `bans`")]
@@ -60,7 +66,10 @@ impl HostMask {
     /// Whether somebody is meant, who is named as `nick!user@host`. A mask is meant when all are whom it means.
     #[must_use]
     pub fn fits(&self, who: &str) -> bool {
-        let (mask, who): (Vec<char>, Vec<char>) = (self.0.chars().collect(), who.to_lowercase().chars().collect());
+        let (mask, who): (Vec<char>, Vec<char>) = (
+            self.0.chars().collect(),
+            who.to_lowercase().chars().collect(),
+        );
         let (mut at, mut to, mut star) = (0, 0, None);
         while to < who.len() {
             match (mask.get(at), star) {
@@ -68,7 +77,9 @@ impl HostMask {
                     star = Some((at, to));
                     at += 1;
                 }
-                (Some(letter), _) if *letter == '?' || *letter == who[to] => (at, to) = (at + 1, to + 1),
+                (Some(letter), _) if *letter == '?' || *letter == who[to] => {
+                    (at, to) = (at + 1, to + 1)
+                }
                 // The last star takes one more.
                 (_, Some((stands, reaches))) => {
                     star = Some((stands, reaches + 1));
@@ -88,7 +99,10 @@ impl HostMask {
     }
 
     fn fits_everybody(&self) -> bool {
-        !self.0.as_bytes().windows(2).any(|two| two.iter().all(|byte| byte.is_ascii_alphanumeric() || !byte.is_ascii()))
+        !self.0.as_bytes().windows(2).any(|two| {
+            two.iter()
+                .all(|byte| byte.is_ascii_alphanumeric() || !byte.is_ascii())
+        })
     }
 
     fn reason_key(&self) -> String {
@@ -101,8 +115,12 @@ impl FromStr for HostMask {
 
     /// Reads a mask in whatever letters; the same people have one text then.
     fn from_str(text: &str) -> Result<Self, BanError> {
-        let parts = text.split_once('!').and_then(|(nick, rest)| Some((nick, rest.split_once('@')?)));
-        let is_odd = |letter: char| letter.is_whitespace() || letter.is_control() || matches!(letter, '!' | '@' | ',');
+        let parts = text
+            .split_once('!')
+            .and_then(|(nick, rest)| Some((nick, rest.split_once('@')?)));
+        let is_odd = |letter: char| {
+            letter.is_whitespace() || letter.is_control() || matches!(letter, '!' | '@' | ',')
+        };
         let is_whole = |part: &str| !part.is_empty() && !part.contains(is_odd);
         if !parts.is_some_and(|(nick, (user, host))| [nick, user, host].into_iter().all(is_whole)) {
             return Err(BanError::NoMask(text.chars().take(MAX_MASK).collect()));
@@ -111,7 +129,11 @@ impl FromStr for HostMask {
         while mask.contains("**") {
             mask = mask.replace("**", "*");
         }
-        if mask.len() > MAX_MASK { Err(BanError::Long(mask.len())) } else { Ok(Self(mask)) }
+        if mask.len() > MAX_MASK {
+            Err(BanError::Long(mask.len()))
+        } else {
+            Ok(Self(mask))
+        }
     }
 }
 
@@ -168,26 +190,51 @@ pub(super) struct BanWatch {
 
 impl BanWatch {
     /// What changed under a key by this time, and whether that is news.
-    pub(super) fn look(&mut self, node: &Node, at: UnixMillis, key: &str, is_news: bool) -> Option<CommunityEvent> {
+    pub(super) fn look(
+        &mut self,
+        node: &Node,
+        at: UnixMillis,
+        key: &str,
+        is_news: bool,
+    ) -> Option<CommunityEvent> {
         let mask = canonical(key)?;
-        let holds = node.data()?.get(at, BANS, None, key).is_some() && self.spared_by(&mask).is_none();
+        let holds =
+            node.data()?.get(at, BANS, None, key).is_some() && self.spared_by(&mask).is_none();
         if holds {
-            self.told.insert(mask.clone()).then_some(CommunityEvent::Banned { mask, is_news })
+            self.told
+                .insert(mask.clone())
+                .then_some(CommunityEvent::Banned { mask, is_news })
         } else {
             // Where it holds for all others, it is not over.
-            let holds_there = node.data()?.why(at, BANS, None, key).is_some_and(|why| why.community.is_some());
-            self.told.remove(&mask).then_some(CommunityEvent::BanOver { mask, is_news: is_news && !holds_there })
+            let holds_there = node
+                .data()?
+                .why(at, BANS, None, key)
+                .is_some_and(|why| why.community.is_some());
+            self.told.remove(&mask).then_some(CommunityEvent::BanOver {
+                mask,
+                is_news: is_news && !holds_there,
+            })
         }
     }
 
     /// What changed under any key, but by nobody's word: what begins to hold so is told together.
     pub(super) fn look_at_all(&mut self, node: &Node) -> Vec<CommunityEvent> {
-        let Some(data) = node.data() else { return Vec::new() };
+        let Some(data) = node.data() else {
+            return Vec::new();
+        };
         let mut keys: BTreeSet<String> = self.told.iter().map(ToString::to_string).collect();
-        keys.extend(data.list(wall_clock(), BANS).map(|(_, key, _)| key.to_owned()));
-        let changes = keys.iter().filter_map(|key| self.look(node, wall_clock(), key, true));
+        keys.extend(
+            data.list(wall_clock(), BANS)
+                .map(|(_, key, _)| key.to_owned()),
+        );
+        let changes = keys
+            .iter()
+            .filter_map(|key| self.look(node, wall_clock(), key, true));
         let told = changes.map(|event| match event {
-            CommunityEvent::Banned { mask, .. } => CommunityEvent::Banned { mask, is_news: false },
+            CommunityEvent::Banned { mask, .. } => CommunityEvent::Banned {
+                mask,
+                is_news: false,
+            },
             event => event,
         });
         told.collect()
@@ -224,12 +271,20 @@ impl Community {
     ///
     /// # Errors
     /// [`CommunityError::Ban`], [`CommunityError::Put`].
-    pub async fn ban(&self, mask: &HostMask, reason: &str, days: u32) -> Result<(), CommunityError> {
+    pub async fn ban(
+        &self,
+        mask: &HostMask,
+        reason: &str,
+        days: u32,
+    ) -> Result<(), CommunityError> {
         if mask.fits_everybody() {
             return Err(BanError::Everybody(mask.clone()).into());
         }
         let wanted = mask.clone();
-        let (end, reason) = (UnixMillis(wall_clock().0 + u64::from(days) * DAY_MS), Bytes::from(reason.to_owned()));
+        let (end, reason) = (
+            UnixMillis(wall_clock().0 + u64::from(days) * DAY_MS),
+            Bytes::from(reason.to_owned()),
+        );
         // In one order, so that whatever is asked next finds it done.
         let say = move |node: &mut Node, now, requests: &OpenRequests| {
             if let Some(owner) = requests.bans.spared_by(&wanted).cloned() {
@@ -252,7 +307,8 @@ impl Community {
     pub async fn unban(&self, mask: &HostMask) -> Result<(), CommunityError> {
         let unwanted = mask.clone();
         let take_back = move |node: &mut Node, now, requests: &OpenRequests| {
-            let ban = read(node, &requests.bans, unwanted.clone()).ok_or(BanError::NotBanned(unwanted))?;
+            let ban = read(node, &requests.bans, unwanted.clone())
+                .ok_or(BanError::NotBanned(unwanted))?;
             if ban.said_by.iter().any(|voice| voice.bot != node.id()) {
                 node.set_override(now, BANS, None, &ban.mask.0, None)?;
             }
@@ -286,9 +342,17 @@ impl Community {
         let found = self.0.orders.ask(move |node, _, requests, reply| {
             let masks: Vec<HostMask> = match only {
                 Some(mask) => vec![mask],
-                None => node.data().into_iter().flat_map(|data| data.keys(BANS)).filter_map(canonical).collect(),
+                None => node
+                    .data()
+                    .into_iter()
+                    .flat_map(|data| data.keys(BANS))
+                    .filter_map(canonical)
+                    .collect(),
             };
-            let found: Vec<SharedBan> = masks.into_iter().filter_map(|mask| read(node, &requests.bans, mask)).collect();
+            let found: Vec<SharedBan> = masks
+                .into_iter()
+                .filter_map(|mask| read(node, &requests.bans, mask))
+                .collect();
             let _ = reply.send(found);
         });
         let mut found = found.await?;
@@ -299,7 +363,8 @@ impl Community {
                     // Programs write it into lists and channels, where a line of its own would be taken for theirs.
                     Ok(reason) => {
                         let reason = reason.unwrap_or_default();
-                        voice.reason = String::from_utf8_lossy(&reason).replace(char::is_control, " ");
+                        voice.reason =
+                            String::from_utf8_lossy(&reason).replace(char::is_control, " ");
                     }
                     Err(CommunityError::NoValue) => {}
                     Err(error) => return Err(error),
@@ -330,9 +395,16 @@ fn read(node: &Node, watch: &BanWatch, mask: HostMask) -> Option<SharedBan> {
     });
     let mut said: Vec<_> = said.collect();
     said.sort_unstable_by_key(|header| header.since());
-    let mut ends: Vec<UnixMillis> = said.iter().map(|header| header.expiry().unwrap_or(UnixMillis(u64::MAX))).collect();
+    let mut ends: Vec<UnixMillis> = said
+        .iter()
+        .map(|header| header.expiry().unwrap_or(UnixMillis(u64::MAX)))
+        .collect();
     ends.sort_unstable_by(|a, b| b.cmp(a));
-    let least = if let Rule::Threshold(least) = why.rule { least as usize } else { 1 };
+    let least = if let Rule::Threshold(least) = why.rule {
+        least as usize
+    } else {
+        1
+    };
     let holds = why.community.is_some();
     Some(SharedBan {
         // With fewer than that it does not hold any more.
@@ -341,7 +413,11 @@ fn read(node: &Node, watch: &BanWatch, mask: HostMask) -> Option<SharedBan> {
         ignored_here: holds && (why.holds.is_none() || watch.spared_by(&mask).is_some()),
         said_by: said
             .iter()
-            .map(|header| BanVoice { bot: header.author(), reason: String::new(), since: header.since().time() })
+            .map(|header| BanVoice {
+                bot: header.author(),
+                reason: String::new(),
+                since: header.since().time(),
+            })
             .collect(),
         mask,
         holds,
@@ -393,12 +469,27 @@ mod tests {
     #[test]
     fn the_same_people_have_one_mask_and_nothing_else_is_one() {
         assert_eq!(mask("***!*@Spam.Example").to_string(), "*!*@spam.example");
-        for wrong in
-            ["", "bob", "bob@host", "bob!host", "!u@h", "a!b!c@d", "a!b@c@d", "a b!c@d", "a!b@c,d", "a!\x02b@c"]
-        {
-            assert_eq!(wrong.parse::<HostMask>(), Err(BanError::NoMask(wrong.into())));
+        for wrong in [
+            "",
+            "bob",
+            "bob@host",
+            "bob!host",
+            "!u@h",
+            "a!b!c@d",
+            "a!b@c@d",
+            "a b!c@d",
+            "a!b@c,d",
+            "a!\x02b@c",
+        ] {
+            assert_eq!(
+                wrong.parse::<HostMask>(),
+                Err(BanError::NoMask(wrong.into()))
+            );
         }
-        assert_eq!(format!("a!b@{}", "c".repeat(200)).parse::<HostMask>(), Err(BanError::Long(204)));
+        assert_eq!(
+            format!("a!b@{}", "c".repeat(200)).parse::<HostMask>(),
+            Err(BanError::Long(204))
+        );
         for everybody in ["*!*@*", "*!~*@*.*", "?*!*@*", "*e*!*@*", "*!*@*.*.?"] {
             assert!(mask(everybody).fits_everybody(), "{everybody}");
         }

@@ -41,8 +41,8 @@ use tokio::sync::{Semaphore, oneshot};
 
 use super::events::EventQueue;
 use super::{
-    ChatCommands, ChatLine, ChatReply, CommunityBuilder, CommunityError, CommunityEvent, DutyPlace, HandlerError,
-    HostMask, PendingQuestion, RecordStore, Relocation, SharedBan, StartError,
+    ChatCommands, ChatLine, ChatReply, CommunityBuilder, CommunityError, CommunityEvent, DutyPlace,
+    HandlerError, HostMask, PendingQuestion, RecordStore, Relocation, SharedBan, StartError,
 };
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::join::Invitation;
@@ -66,7 +66,10 @@ impl Drop for Runtime {
     fn drop(&mut self) {
         self.in_use = None;
         // A handler may have had the last handle.
-        if let Some(thread) = self.thread.take_if(|thread| thread.thread().id() != thread::current().id()) {
+        if let Some(thread) = self
+            .thread
+            .take_if(|thread| thread.thread().id() != thread::current().id())
+        {
             let _ = thread.join();
         }
     }
@@ -147,27 +150,36 @@ impl Community {
     pub(super) fn start(bot: CommunityBuilder) -> Result<Self, StartError> {
         let (tell, told) = mpsc::channel();
         let (in_use, is_let_go) = oneshot::channel();
-        let thread = thread::Builder::new().name("interbot".into()).spawn(move || {
-            let runtime = match Builder::new_current_thread().enable_all().build() {
-                Ok(runtime) => runtime,
-                Err(error) => return drop(tell.send(Err(StartError::Thread(error)))),
-            };
-            runtime.block_on(async {
-                let started = bot.start().await;
-                let orders = started.as_ref().ok().map(|bot| bot.0.orders.clone());
-                let _ = tell.send(started.map(|bot| (bot, Handle::current())));
-                if let Some(orders) = orders {
-                    let _ = is_let_go.await;
-                    orders.stop();
-                    let _ = orders.ended().await;
-                }
+        let thread = thread::Builder::new()
+            .name("interbot".into())
+            .spawn(move || {
+                let runtime = match Builder::new_current_thread().enable_all().build() {
+                    Ok(runtime) => runtime,
+                    Err(error) => return drop(tell.send(Err(StartError::Thread(error)))),
+                };
+                runtime.block_on(async {
+                    let started = bot.start().await;
+                    let orders = started.as_ref().ok().map(|bot| bot.0.orders.clone());
+                    let _ = tell.send(started.map(|bot| (bot, Handle::current())));
+                    if let Some(orders) = orders {
+                        let _ = is_let_go.await;
+                        orders.stop();
+                        let _ = orders.ended().await;
+                    }
+                });
+                // A name that is still being looked up holds up nobody.
+                runtime.shutdown_background();
             });
-            // A name that is still being looked up holds up nobody.
-            runtime.shutdown_background();
-        });
         let thread = Some(thread.map_err(StartError::Thread)?);
         let (bot, handle) = told.recv().expect("the thread says how it went")?;
-        Ok(Self { bot, runtime: Arc::new(Runtime { handle, in_use: Some(in_use), thread }) })
+        Ok(Self {
+            bot,
+            runtime: Arc::new(Runtime {
+                handle,
+                in_use: Some(in_use),
+                thread,
+            }),
+        })
     }
 
     /// This bot's id.
@@ -194,7 +206,10 @@ impl Community {
     /// The same.
     pub fn subscribe(&self) -> Result<Self, CommunityError> {
         let bot = self.runtime.handle.block_on(self.bot.subscribe())?;
-        Ok(Self { bot, runtime: self.runtime.clone() })
+        Ok(Self {
+            bot,
+            runtime: self.runtime.clone(),
+        })
     }
 
     /// As [`Community::overhear`](super::Community::overhear).
@@ -221,13 +236,18 @@ impl Community {
 
     /// Waits for [`ChatCommands::answer`](super::ChatCommands::answer).
     pub fn answer(&self, typed: &ChatLine<'_>) -> ChatReply {
-        self.runtime.handle.block_on(ChatCommands::new(self.bot.clone()).answer(typed))
+        self.runtime
+            .handle
+            .block_on(ChatCommands::new(self.bot.clone()).answer(typed))
     }
 
     /// All that happens, until the bot has stopped. It may go to another thread, and does not keep the bot running. Each event goes to one
     /// iterator.
     pub fn events(&self) -> Events {
-        Events { events: self.bot.0.events.clone(), handle: self.runtime.handle.clone() }
+        Events {
+            events: self.bot.0.events.clone(),
+            handle: self.runtime.handle.clone(),
+        }
     }
 
     /// As [`Community::offer`](super::Community::offer), with a handler that may take its time: each call has a thread of its own, up to 64
@@ -248,7 +268,9 @@ impl Community {
         let run = move |caller, arguments| {
             let (handler, places) = (handler.clone(), places.clone());
             async move {
-                let place = places.try_acquire_owned().map_err(|_| "too many calls of it are still running")?;
+                let place = places
+                    .try_acquire_owned()
+                    .map_err(|_| "too many calls of it are still running")?;
                 let (reply, answer) = oneshot::channel();
                 // Not one of the runtime's threads: its disk needs those.
                 thread::Builder::new().spawn(move || {

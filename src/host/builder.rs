@@ -48,7 +48,9 @@ const INVITER: &[u8] = b"host/inviter/";
 #[non_exhaustive]
 pub enum StartError {
     /// The folder or a file in it cannot be made or read.
-    #[error("{0} cannot be used: {1}; name a folder that this program may write to, on a disk with some room")]
+    #[error(
+        "{0} cannot be used: {1}; name a folder that this program may write to, on a disk with some room"
+    )]
     Folder(PathBuf, io::Error),
     /// The key's file holds none.
     #[error(
@@ -64,7 +66,9 @@ pub enum StartError {
     #[error(transparent)]
     Records(#[from] RecordFileError),
     /// A newer version of this program wrote the records.
-    #[error("a newer version of this program wrote the records here: start that one again; nothing was changed")]
+    #[error(
+        "a newer version of this program wrote the records here: start that one again; nothing was changed"
+    )]
     Newer,
     /// The records cannot be read or written.
     #[error("the records cannot be kept: {0}; see whether the disk is full")]
@@ -141,7 +145,11 @@ enum Home {
 type Configure = Box<dyn FnOnce(Config) -> Config + Send>;
 
 /// What each bot may write in one of the usual namespaces: lists that somebody pastes fit, and a hundred such bots are no burden to a disk.
-pub const USUAL_QUOTA: Quota = Quota { entries: 10_000, bytes: 16 * 1024 * 1024, writes_per_hour: 100_000 };
+pub const USUAL_QUOTA: Quota = Quota {
+    entries: 10_000,
+    bytes: 16 * 1024 * 1024,
+    writes_per_hour: 100_000,
+};
 
 /// The namespaces of communities whose bots have nothing special: `all`, where the newest word holds, `own`, where each bot has keys of its own,
 /// and [`bans`](BANS), where a value holds once two members say it.
@@ -152,7 +160,8 @@ pub const USUAL_QUOTA: Quota = Quota { entries: 10_000, bytes: 16 * 1024 * 1024,
 pub fn usual_namespaces() -> Namespaces {
     let all = Namespaces::default().declare("own", Rule::Own, USUAL_QUOTA);
     let all = all.and_then(|all| all.declare("all", Rule::Shared, USUAL_QUOTA));
-    all.and_then(|all| all.declare(BANS, Rule::Threshold(2), USUAL_QUOTA)).expect("three good names")
+    all.and_then(|all| all.declare(BANS, Rule::Threshold(2), USUAL_QUOTA))
+        .expect("three good names")
 }
 
 /// A bot that is about to start; made by [`Community::open`].
@@ -234,7 +243,11 @@ impl CommunityBuilder {
     /// Shares the [namespaces that the program `interbot` has](usual_namespaces), too: bots in all languages fit into one community then, and
     /// [`ChatCommands`](super::ChatCommands) find what they need.
     pub fn share_usual(self) -> Self {
-        usual_namespaces().iter().fold(self, |builder, (name, rule, quota)| builder.share_by(name, rule, quota))
+        usual_namespaces()
+            .iter()
+            .fold(self, |builder, (name, rule, quota)| {
+                builder.share_by(name, rule, quota)
+            })
     }
 
     /// Founds a community unless the folder knows one.
@@ -267,7 +280,10 @@ impl CommunityBuilder {
     /// Names all members of a community in which nobody votes; this bot may be among them. Every bot has the same list and the same name, at
     /// each start.
     pub fn members(mut self, community: &str, members: impl IntoIterator<Item = BotId>) -> Self {
-        self.beginning = FirstRun::List(CommunityId::from_name(community), members.into_iter().collect());
+        self.beginning = FirstRun::List(
+            CommunityId::from_name(community),
+            members.into_iter().collect(),
+        );
         self
     }
 
@@ -310,8 +326,16 @@ impl CommunityBuilder {
         let stops_on_signals = self.stops_on_signals;
         // Whoever waits for a disk holds up nobody else.
         let prepared = spawn_blocking(move || self.prepare()).await;
-        let prepared = prepared.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))?;
-        let Prepared { id, community, address, listener, host, luggage } = prepared;
+        let prepared =
+            prepared.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))?;
+        let Prepared {
+            id,
+            community,
+            address,
+            listener,
+            host,
+            luggage,
+        } = prepared;
         let (over, ending) = watch::channel(None);
         let (orders, to_pass) = Orders::new(ending);
         if stops_on_signals {
@@ -337,32 +361,70 @@ impl CommunityBuilder {
     fn prepare(mut self) -> Result<Prepared, StartError> {
         let home = core::mem::replace(&mut self.home, Home::Folder(PathBuf::new()));
         let (identity, mut store, kept) = home.open()?;
-        let (mut notes, mut kept): (Vec<_>, Vec<_>) = kept.into_iter().partition(|record| record.key.starts_with(NOTE));
-        if notes.iter().any(|note| note.key == EDITION && is_newer(&note.value)) {
+        let (mut notes, mut kept): (Vec<_>, Vec<_>) = kept
+            .into_iter()
+            .partition(|record| record.key.starts_with(NOTE));
+        if notes
+            .iter()
+            .any(|note| note.key == EDITION && is_newer(&note.value))
+        {
             return Err(StartError::Newer);
         }
         let mut forgotten = Vec::new();
-        if let Some(there) = self.relocation.as_ref().map(|relocation| relocation.invitation.community())
-            && !notes.iter().any(|note| note.key == COMMUNITY && note.value == there.as_bytes()[..])
+        if let Some(there) = self
+            .relocation
+            .as_ref()
+            .map(|relocation| relocation.invitation.community())
+            && !notes
+                .iter()
+                .any(|note| note.key == COMMUNITY && note.value == there.as_bytes()[..])
         {
             let old = notes.drain(..).chain(kept.drain(..));
-            forgotten = old.map(|record| Record { value: Bytes::new(), ..record }).collect();
+            forgotten = old
+                .map(|record| Record {
+                    value: Bytes::new(),
+                    ..record
+                })
+                .collect();
         }
         let listener = self.open_listener()?;
-        let listens_at = listener.as_ref().and_then(|listener| listener.local_addr().ok());
-        let named = self.address.iter().chain(self.known.iter().map(|(_, address)| address));
-        named.flat_map(|addresses| addresses.split(',')).try_for_each(super::check_address)?;
-        let address = self.address.clone().or_else(|| Some(own_address(listens_at?)?.to_string()));
+        let listens_at = listener
+            .as_ref()
+            .and_then(|listener| listener.local_addr().ok());
+        let named = self
+            .address
+            .iter()
+            .chain(self.known.iter().map(|(_, address)| address));
+        named
+            .flat_map(|addresses| addresses.split(','))
+            .try_for_each(super::check_address)?;
+        let address = self
+            .address
+            .clone()
+            .or_else(|| Some(own_address(listens_at?)?.to_string()));
         let (mut config, invitation) = self.begin(&notes, kept.is_empty(), &identity)?;
         for (name, rule, quota) in &self.shared {
-            config.data = Some(config.data.take().unwrap_or_default().declare(name, *rule, *quota)?);
+            config.data = Some(
+                config
+                    .data
+                    .take()
+                    .unwrap_or_default()
+                    .declare(name, *rule, *quota)?,
+            );
         }
         if listener.is_none() {
             config.capabilities = Capabilities::CLIENT_ONLY;
         }
         config.aes = has_aes();
-        let card = Card { endpoints: address.iter().cloned().collect(), ..Card::default() };
-        let neighbours = NeighbourConfig { address: address.clone(), children: CHILDREN, ..NeighbourConfig::default() };
+        let card = Card {
+            endpoints: address.iter().cloned().collect(),
+            ..Card::default()
+        };
+        let neighbours = NeighbourConfig {
+            address: address.clone(),
+            children: CHILDREN,
+            ..NeighbourConfig::default()
+        };
         config = config.announcing(&card)?.finding_neighbours(neighbours);
         #[cfg(feature = "tracing")]
         super::log_to_tracing(&mut config);
@@ -375,27 +437,49 @@ impl CommunityBuilder {
             RestoreError::OtherCommunity => StartError::OtherCommunity,
             error => error.into(),
         })?;
-        let note = |key: &[u8], value: &[u8]| Record { key: key.to_vec().into(), value: value.to_vec().into() };
+        let note = |key: &[u8], value: &[u8]| Record {
+            key: key.to_vec().into(),
+            value: value.to_vec().into(),
+        };
         let mut new = vec![note(EDITION, &[record::FORMAT])];
         if !matches!(self.beginning, FirstRun::List(..)) {
             new.push(note(COMMUNITY, community.as_bytes()));
         }
         if let Some(invitation) = &invitation {
             let addresses: Vec<&str> = invitation.addresses().collect();
-            new.push(note(&[INVITER, invitation.inviter().as_bytes()].concat(), addresses.join(",").as_bytes()));
+            new.push(note(
+                &[INVITER, invitation.inviter().as_bytes()].concat(),
+                addresses.join(",").as_bytes(),
+            ));
         }
         let luggage = match self.relocation {
             Some(relocation) => relocation.values,
-            None => notes.iter().filter_map(|note| TakenValue::from_note(note, identity.id())).collect(),
+            None => notes
+                .iter()
+                .filter_map(|note| TakenValue::from_note(note, identity.id()))
+                .collect(),
         };
         new.extend(luggage.iter().map(TakenValue::to_note));
-        store.put(&[forgotten, new.clone()].concat()).map_err(StartError::Store)?;
+        store
+            .put(&[forgotten, new.clone()].concat())
+            .map_err(StartError::Store)?;
         let mut known = Vec::new();
         // Whoever stopped before it knew anybody else finds the others by them.
-        for note in notes.iter().filter(|old| new.iter().all(|new| new.key != old.key)).chain(&new) {
-            let id = note.key.strip_prefix(INVITER).and_then(|id| BotId::from_bytes(id.try_into().ok()?).ok());
+        for note in notes
+            .iter()
+            .filter(|old| new.iter().all(|new| new.key != old.key))
+            .chain(&new)
+        {
+            let id = note
+                .key
+                .strip_prefix(INVITER)
+                .and_then(|id| BotId::from_bytes(id.try_into().ok()?).ok());
             let addresses = String::from_utf8_lossy(&note.value);
-            known.extend(addresses.split(',').filter_map(|address| Some((id?, address.to_owned()))));
+            known.extend(
+                addresses
+                    .split(',')
+                    .filter_map(|address| Some((id?, address.to_owned()))),
+            );
         }
         let mut host = Host::new(node, clock, Some(Tls::new()), store);
         for (id, address) in known.into_iter().chain(self.known) {
@@ -403,13 +487,26 @@ impl CommunityBuilder {
             host.own_addresses.insert(address);
         }
         host.is_local = listens_at.is_some_and(|at| at.ip().is_loopback());
-        Ok(Prepared { id: identity.id(), community, address, listener, host, luggage })
+        Ok(Prepared {
+            id: identity.id(),
+            community,
+            address,
+            listener,
+            host,
+            luggage,
+        })
     }
 
     fn open_listener(&self) -> Result<Option<TcpListener>, StartError> {
-        let Some(text) = &self.listen else { return Ok(None) };
-        let address: SocketAddr = text.parse().map_err(|_| StartError::Address(text.clone()))?;
-        Ok(Some(listen(address).map_err(|error| StartError::Listen(address, error))?))
+        let Some(text) = &self.listen else {
+            return Ok(None);
+        };
+        let address: SocketAddr = text
+            .parse()
+            .map_err(|_| StartError::Address(text.clone()))?;
+        Ok(Some(
+            listen(address).map_err(|error| StartError::Listen(address, error))?,
+        ))
     }
 
     /// With records the bot goes on; a new invitation counts all the same.
@@ -422,7 +519,8 @@ impl CommunityBuilder {
         // A founder that a crash stopped before its first records founds again.
         let has_begun = !is_new || notes.iter().any(|note| note.key.starts_with(INVITER));
         let known = notes.iter().find(|note| has_begun && note.key == COMMUNITY);
-        let known = known.and_then(|note| Some(CommunityId::from_bytes(note.value[..].try_into().ok()?)));
+        let known =
+            known.and_then(|note| Some(CommunityId::from_bytes(note.value[..].try_into().ok()?)));
         let wall = wall_clock();
         match (&self.beginning, known) {
             (FirstRun::Join(line), known) => {
@@ -431,7 +529,10 @@ impl CommunityBuilder {
                     invitation.check_expiry(wall)?;
                 }
                 let words = Bytes::from(self.words.clone());
-                Ok((Config::invited(invitation.clone(), words, wall), Some(invitation)))
+                Ok((
+                    Config::invited(invitation.clone(), words, wall),
+                    Some(invitation),
+                ))
             }
             (FirstRun::List(..), Some(_)) => Err(StartError::Votes),
             (FirstRun::List(community, members), None) => {
@@ -442,10 +543,22 @@ impl CommunityBuilder {
                 self.rules.check()?;
                 let nonce = *random_seed().first_chunk().expect("16 of 32 bytes");
                 let founders = [identity.id()].into();
-                let founding = Founding { rules: self.rules.clone(), nonce, text: Bytes::new(), founders };
+                let founding = Founding {
+                    rules: self.rules.clone(),
+                    nonce,
+                    text: Bytes::new(),
+                    founders,
+                };
                 let signature = founding.sign(&*identity.signer(&Pure));
                 let genesis = Genesis::new(founding, &[(identity.id(), signature)], &Pure);
-                Ok((Config::founded(genesis.expect("its only founder signed"), Journal::New, wall), None))
+                Ok((
+                    Config::founded(
+                        genesis.expect("its only founder signed"),
+                        Journal::New,
+                        wall,
+                    ),
+                    None,
+                ))
             }
             (FirstRun::Nothing, None) => Err(StartError::NoCommunity),
         }
@@ -458,7 +571,10 @@ impl fmt::Debug for CommunityBuilder {
             Home::Folder(folder) => Some(folder),
             Home::Own(..) => None,
         };
-        f.debug_struct("CommunityBuilder").field("folder", &home).field("listen", &self.listen).finish_non_exhaustive()
+        f.debug_struct("CommunityBuilder")
+            .field("folder", &home)
+            .field("listen", &self.listen)
+            .finish_non_exhaustive()
     }
 }
 
@@ -477,7 +593,10 @@ impl Home {
                 let mut records = RecordFile::open(&folder.join("records"))?;
                 let kept = records.read_all().map_err(StartError::Store)?;
                 // Behind the lock on the records, so that no two processes make a key at once.
-                let identity = key(&folder.join("key"), kept.iter().all(|record| record.key.starts_with(NOTE)))?;
+                let identity = key(
+                    &folder.join("key"),
+                    kept.iter().all(|record| record.key.starts_with(NOTE)),
+                )?;
                 Ok((identity, Box::new(records), kept))
             }
         }
@@ -488,7 +607,10 @@ fn make_folder(folder: &Path) -> Result<(), StartError> {
     let mut builder = fs::DirBuilder::new();
     #[cfg(unix)]
     std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-    builder.recursive(true).create(folder).map_err(|error| StartError::Folder(folder.into(), error))
+    builder
+        .recursive(true)
+        .create(folder)
+        .map_err(|error| StartError::Folder(folder.into(), error))
 }
 
 /// The bot's key; a new one where neither a key nor records are.
@@ -497,17 +619,30 @@ fn key(file: &Path, is_new: bool) -> Result<Identity, StartError> {
     match fs::read_to_string(file).map(Zeroizing::new) {
         Ok(text) => {
             // `interbot keygen` writes above it what it is.
-            let secret = text.lines().map(str::trim).find(|line| !line.is_empty() && !line.starts_with('#'));
-            Identity::from_secret_text(secret.unwrap_or_default()).map_err(|error| StartError::Key(file.into(), error))
+            let secret = text
+                .lines()
+                .map(str::trim)
+                .find(|line| !line.is_empty() && !line.starts_with('#'));
+            Identity::from_secret_text(secret.unwrap_or_default())
+                .map_err(|error| StartError::Key(file.into(), error))
         }
-        Err(error) if error.kind() == ErrorKind::NotFound && !is_new => Err(StartError::LostKey(file.into())),
+        Err(error) if error.kind() == ErrorKind::NotFound && !is_new => {
+            Err(StartError::LostKey(file.into()))
+        }
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            let (identity, unfinished) = (Identity::from_seed(random_seed()), file.with_extension("new"));
+            let (identity, unfinished) = (
+                Identity::from_seed(random_seed()),
+                file.with_extension("new"),
+            );
             // A crash in the middle leaves half a key under another name.
             let _ = fs::remove_file(&unfinished);
             let mut out = create_private(&unfinished).map_err(cannot)?;
-            out.write_all(identity.secret_text().as_bytes()).and_then(|()| out.sync_all()).map_err(cannot)?;
-            fs::rename(&unfinished, file).and_then(|()| make_name_durable(file)).map_err(cannot)?;
+            out.write_all(identity.secret_text().as_bytes())
+                .and_then(|()| out.sync_all())
+                .map_err(cannot)?;
+            fs::rename(&unfinished, file)
+                .and_then(|()| make_name_durable(file))
+                .map_err(cannot)?;
             Ok(identity)
         }
         Err(error) => Err(cannot(error)),

@@ -49,7 +49,11 @@ pub(super) struct WallWatch {
 
 impl WallWatch {
     pub(super) fn new(clock: HostClock) -> Self {
-        Self { told_at: clock.now(), told: wall_clock(), looked_at: clock.now() }
+        Self {
+            told_at: clock.now(),
+            told: wall_clock(),
+            looked_at: clock.now(),
+        }
     }
 
     /// When to look again at the latest.
@@ -60,7 +64,10 @@ impl WallWatch {
     /// Every minute, and at once when the clock went another way than the host's own.
     pub(super) fn look(&mut self, now: Instant) -> Option<UnixMillis> {
         let (wall, since) = (wall_clock(), now.since(self.told_at));
-        let expected = self.told.0.saturating_add(u64::try_from(since.as_millis()).unwrap_or(u64::MAX));
+        let expected = self
+            .told
+            .0
+            .saturating_add(u64::try_from(since.as_millis()).unwrap_or(u64::MAX));
         let is_due = since >= TELL_TIME || wall.0.abs_diff(expected) >= JUMP_MS;
         self.looked_at = now;
         is_due.then(|| {

@@ -23,7 +23,9 @@ use super::relocation::{RelocationError, TakenValue};
 use super::requests::{Handler, WaitingPost, is_alone};
 use super::store::RecordStore;
 use super::writer::ValueWriter;
-use crate::commands::{Answer, CallError, CommandName, NameError, Outcome, Request, Target, Which, Who, Words};
+use crate::commands::{
+    Answer, CallError, CommandName, NameError, Outcome, Request, Target, Which, Who, Words,
+};
 use crate::data::Value;
 use crate::data::replica::SyncState;
 use crate::data::store::WriteError;
@@ -53,7 +55,9 @@ pub enum CommunityError {
     #[error("the records cannot be kept: {0}; free the disk and start again")]
     Disk(Arc<dyn std::error::Error + Send + Sync>),
     /// The bot stopped, and nobody was linked to take its last posts.
-    #[error("nobody was linked to take the last posts, {0} in all: post them again after the next start")]
+    #[error(
+        "nobody was linked to take the last posts, {0} in all: post them again after the next start"
+    )]
     Unsent(usize),
     /// The bot stopped, and none of its links answered any more.
     #[error(
@@ -107,7 +111,9 @@ pub enum CommunityError {
     #[error(transparent)]
     Wish(#[from] WishError),
     /// A list of members is given to a community that votes on them.
-    #[error("the members of this community are voted on: invite a newcomer, or propose to remove somebody")]
+    #[error(
+        "the members of this community are voted on: invite a newcomer, or propose to remove somebody"
+    )]
     Votes,
     /// It is no name of a command.
     #[error(transparent)]
@@ -135,7 +141,10 @@ impl fmt::Debug for CommunityError {
 
 fn is_on_its_way(node: &Node) -> bool {
     use JoinState::{Asked, Dialling, Reading, WaitsForSponsor};
-    matches!(node.join_state(), Some(Dialling | Reading { .. } | WaitsForSponsor | Asked { .. }))
+    matches!(
+        node.join_state(),
+        Some(Dialling | Reading { .. } | WaitsForSponsor | Asked { .. })
+    )
 }
 
 fn told(answer: &Answer) -> String {
@@ -190,7 +199,15 @@ impl Community {
         events: Arc<EventQueue>,
     ) -> Self {
         let (luggage, overheard) = (Arc::default(), Arc::default());
-        Self(Arc::new(Inner { id, community, address, orders, events, luggage, overheard }))
+        Self(Arc::new(Inner {
+            id,
+            community,
+            address,
+            orders,
+            events,
+            luggage,
+            overheard,
+        }))
     }
 
     /// This bot's id.
@@ -219,7 +236,10 @@ impl Community {
         &self,
         act: impl FnOnce(&mut Node, Instant) -> T + Send + 'static,
     ) -> Result<T, CommunityError> {
-        self.0.orders.ask(move |node, now, _, reply| drop(reply.send(act(node, now)))).await
+        self.0
+            .orders
+            .ask(move |node, now, _, reply| drop(reply.send(act(node, now))))
+            .await
     }
 
     // ---- events ----
@@ -234,8 +254,15 @@ impl Community {
     /// # Errors
     /// [`CommunityError::Stopped`].
     pub async fn subscribe(&self) -> Result<Self, CommunityError> {
-        let events = self.0.orders.ask(|_, _, requests, reply| drop(reply.send(requests.events.add()))).await?;
-        Ok(Self(Arc::new(Inner { events, ..Inner::clone(&self.0) })))
+        let events = self
+            .0
+            .orders
+            .ask(|_, _, requests, reply| drop(reply.send(requests.events.add())))
+            .await?;
+        Ok(Self(Arc::new(Inner {
+            events,
+            ..Inner::clone(&self.0)
+        })))
     }
 
     // ---- people ----
@@ -254,7 +281,10 @@ impl Community {
             let way = self.0.orders.ask(|node, _, requests, reply| {
                 let waits = matches!(node.join_state(), Some(JoinState::WaitsForSponsor));
                 let stuck = requests.unreached.clone().map(CommunityError::Unreached);
-                drop(reply.send((is_on_its_way(node), stuck.or(waits.then_some(CommunityError::NoSponsor)))));
+                drop(reply.send((
+                    is_on_its_way(node),
+                    stuck.or(waits.then_some(CommunityError::NoSponsor)),
+                )));
             });
             let (is_on_its_way, stuck) = way.await?;
             match stuck {
@@ -263,9 +293,17 @@ impl Community {
                 None => moved_at = tokio::time::Instant::now(),
             }
             let address = address.clone();
-            let made =
-                self.0.orders.ask_and_write(move |node, now, _| node.invite(now, &address, None, INVITATION)).await;
-            if !is_on_its_way || !matches!(made, Err(CommunityError::Invite(InviteWishError::NotAMember))) {
+            let made = self
+                .0
+                .orders
+                .ask_and_write(move |node, now, _| node.invite(now, &address, None, INVITATION))
+                .await;
+            if !is_on_its_way
+                || !matches!(
+                    made,
+                    Err(CommunityError::Invite(InviteWishError::NotAMember))
+                )
+            {
                 return made;
             }
             sleep(LOOK).await;
@@ -278,7 +316,8 @@ impl Community {
     /// [`CommunityError::Stopped`].
     pub async fn questions(&self) -> Result<Vec<PendingQuestion>, CommunityError> {
         let orders = self.0.orders.downgrade();
-        self.with(move |node, _| PendingQuestion::all(node.ledger(), node.id(), &orders)).await
+        self.with(move |node, _| PendingQuestion::all(node.ledger(), node.id(), &orders))
+            .await
     }
 
     /// Answers a question for this bot's owner; the last answer before it is decided counts.
@@ -286,7 +325,10 @@ impl Community {
     /// # Errors
     /// [`CommunityError::Wish`].
     pub async fn vote(&self, question: StatementId, answer: Vote) -> Result<(), CommunityError> {
-        self.0.orders.ask_and_write(move |node, now, _| node.vote(now, question, answer)).await
+        self.0
+            .orders
+            .ask_and_write(move |node, now, _| node.vote(now, question, answer))
+            .await
     }
 
     /// Asks all members to remove one of them ([`Ask::Remove`]) or to live by other rules ([`Ask::Amend`]), and says yes for this bot. Each bot
@@ -296,7 +338,10 @@ impl Community {
     /// [`CommunityError::Wish`].
     pub async fn propose(&self, ask: Ask, words: &str) -> Result<StatementId, CommunityError> {
         let words = Bytes::copy_from_slice(words.as_bytes());
-        self.0.orders.ask_and_write(move |node, now, _| node.propose(now, ask, words)).await
+        self.0
+            .orders
+            .ask_and_write(move |node, now, _| node.propose(now, ask, words))
+            .await
     }
 
     /// Takes this bot's question back.
@@ -304,7 +349,10 @@ impl Community {
     /// # Errors
     /// [`CommunityError::Wish`].
     pub async fn withdraw(&self) -> Result<(), CommunityError> {
-        self.0.orders.ask_and_write(|node, now, _| node.withdraw(now)).await
+        self.0
+            .orders
+            .ask_and_write(|node, now, _| node.withdraw(now))
+            .await
     }
 
     /// Asks all members to let somebody in who [applied](CommunityEvent::Applied) here without an invitation. It takes the place of this bot's
@@ -312,9 +360,16 @@ impl Community {
     ///
     /// # Errors
     /// [`CommunityError::Wish`].
-    pub async fn sponsor(&self, applicant: BotId, words: &str) -> Result<StatementId, CommunityError> {
+    pub async fn sponsor(
+        &self,
+        applicant: BotId,
+        words: &str,
+    ) -> Result<StatementId, CommunityError> {
         let words = Bytes::copy_from_slice(words.as_bytes());
-        self.0.orders.ask_and_write(move |node, now, _| node.sponsor(now, applicant, words)).await
+        self.0
+            .orders
+            .ask_and_write(move |node, now, _| node.sponsor(now, applicant, words))
+            .await
     }
 
     /// Does not speak for somebody who applied here, and tells it so.
@@ -322,7 +377,8 @@ impl Community {
     /// # Errors
     /// [`CommunityError::Stopped`].
     pub async fn dismiss(&self, applicant: BotId) -> Result<(), CommunityError> {
-        self.with(move |node, now| node.dismiss(now, applicant)).await
+        self.with(move |node, now| node.dismiss(now, applicant))
+            .await
     }
 
     /// Why a question was decided as it was: who said what, and what counted. Nothing as long as it is open, and where this bot took no part.
@@ -330,9 +386,14 @@ impl Community {
     ///
     /// # Errors
     /// [`CommunityError::Stopped`].
-    pub async fn explain(&self, question: StatementId) -> Result<Option<Explanation>, CommunityError> {
+    pub async fn explain(
+        &self,
+        question: StatementId,
+    ) -> Result<Option<Explanation>, CommunityError> {
         self.with(move |node, _| {
-            node.ledger().and_then(|ledger| Ledger::explain(ledger, &question)).map(|(_, why)| why)
+            node.ledger()
+                .and_then(|ledger| Ledger::explain(ledger, &question))
+                .map(|(_, why)| why)
         })
         .await
     }
@@ -357,7 +418,11 @@ impl Community {
             }
             !votes
         });
-        if set.await? { Ok(()) } else { Err(CommunityError::Votes) }
+        if set.await? {
+            Ok(())
+        } else {
+            Err(CommunityError::Votes)
+        }
     }
 
     // ---- posts and data ----
@@ -369,9 +434,10 @@ impl Community {
     /// [`CommunityError::Publish`].
     pub async fn post(&self, body: impl Into<Bytes>) -> Result<PostId, CommunityError> {
         let body = body.into();
-        let publish = move |node: &mut Node, now, requests: &mut super::requests::OpenRequests, reply| {
-            requests.publish(node, now, WaitingPost { body, reply });
-        };
+        let publish =
+            move |node: &mut Node, now, requests: &mut super::requests::OpenRequests, reply| {
+                requests.publish(node, now, WaitingPost { body, reply });
+            };
         Ok(self.0.orders.ask(publish).await??)
     }
 
@@ -380,9 +446,17 @@ impl Community {
     ///
     /// # Errors
     /// [`CommunityError::Put`].
-    pub async fn put(&self, namespace: &str, key: &str, value: impl Into<Bytes>) -> Result<(), CommunityError> {
+    pub async fn put(
+        &self,
+        namespace: &str,
+        key: &str,
+        value: impl Into<Bytes>,
+    ) -> Result<(), CommunityError> {
         let (namespace, key, value) = (namespace.to_owned(), key.to_owned(), value.into());
-        self.0.orders.ask_and_write(move |node, now, _| node.put(now, &namespace, &key, value, None)).await
+        self.0
+            .orders
+            .ask_and_write(move |node, now, _| node.put(now, &namespace, &key, value, None))
+            .await
     }
 
     /// Puts many values, and says how many; `progress` hears now and then how many are durable, and at the end. For
@@ -421,7 +495,10 @@ impl Community {
     /// [`CommunityError::Put`].
     pub async fn delete(&self, namespace: &str, key: &str) -> Result<(), CommunityError> {
         let (namespace, key) = (namespace.to_owned(), key.to_owned());
-        self.0.orders.ask_and_write(move |node, now, _| node.delete(now, &namespace, &key)).await
+        self.0
+            .orders
+            .ask_and_write(move |node, now, _| node.delete(now, &namespace, &key))
+            .await
     }
 
     /// Waits until another member has confirmed that this bot has all shared data; not at all where there is no other. That takes a moment
@@ -431,8 +508,12 @@ impl Community {
     /// [`CommunityError::Stopped`].
     pub async fn synchronised(&self) -> Result<(), CommunityError> {
         let is_so = |node: &mut Node, _| {
-            let is_confirmed = |state| matches!(state, SyncState::Synchronised { witnesses } if witnesses > 0);
-            is_alone(node) || node.data_status().is_none_or(|status| is_confirmed(status.state))
+            let is_confirmed =
+                |state| matches!(state, SyncState::Synchronised { witnesses } if witnesses > 0);
+            is_alone(node)
+                || node
+                    .data_status()
+                    .is_none_or(|status| is_confirmed(status.state))
         };
         while !self.with(is_so).await? {
             sleep(LOOK).await;
@@ -453,7 +534,12 @@ impl Community {
     ///
     /// # Errors
     /// [`CommunityError::NoValue`].
-    pub async fn get_of(&self, member: BotId, namespace: &str, key: &str) -> Result<Option<Bytes>, CommunityError> {
+    pub async fn get_of(
+        &self,
+        member: BotId,
+        namespace: &str,
+        key: &str,
+    ) -> Result<Option<Bytes>, CommunityError> {
         self.fetch(Some(member), namespace, key).await
     }
 
@@ -466,7 +552,9 @@ impl Community {
         let (namespace, key) = (namespace.to_owned(), key.to_owned());
         let found = self.0.orders.ask(move |node, now, requests, reply| {
             let (fetched, value) = oneshot::channel();
-            let found = node.data().and_then(|data| data.get(wall_clock(), &namespace, owner.as_ref(), &key));
+            let found = node
+                .data()
+                .and_then(|data| data.get(wall_clock(), &namespace, owner.as_ref(), &key));
             let is_there = match found.map(|reading| reading.value) {
                 None => false,
                 Some(Value::Inside(value)) => fetched.send(Some(value)).is_ok(),
@@ -478,8 +566,15 @@ impl Community {
             };
             let _ = reply.send(is_there.then_some(value));
         });
-        let Some(value) = found.await? else { return Ok(None) };
-        self.0.orders.hear(value).await?.map(Some).ok_or(CommunityError::NoValue)
+        let Some(value) = found.await? else {
+            return Ok(None);
+        };
+        self.0
+            .orders
+            .hear(value)
+            .await?
+            .map(Some)
+            .ok_or(CommunityError::NoValue)
     }
 
     /// The same as text; invalid UTF-8 is replaced.
@@ -487,7 +582,10 @@ impl Community {
     /// # Errors
     /// [`CommunityError::NoValue`].
     pub async fn text(&self, namespace: &str, key: &str) -> Result<Option<String>, CommunityError> {
-        Ok(self.get(namespace, key).await?.map(|value| String::from_utf8_lossy(&value).into_owned()))
+        Ok(self
+            .get(namespace, key)
+            .await?
+            .map(|value| String::from_utf8_lossy(&value).into_owned()))
     }
 
     // ---- commands ----
@@ -570,7 +668,12 @@ impl Community {
             let called = requests.call(node, now, request, ended);
             let _ = reply.send(called.map(|()| ending));
         });
-        let result = self.0.orders.hear(called.await??).await?.map_err(CommunityError::NoResult)?;
+        let result = self
+            .0
+            .orders
+            .hear(called.await??)
+            .await?
+            .map_err(CommunityError::NoResult)?;
         ciborium::from_reader(&result[..]).map_err(|error| CommunityError::Codec(error.to_string()))
     }
 
@@ -596,7 +699,9 @@ impl Community {
 
 impl fmt::Debug for Community {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Community").field("id", &self.0.id).finish_non_exhaustive()
+        f.debug_struct("Community")
+            .field("id", &self.0.id)
+            .finish_non_exhaustive()
     }
 }
 
@@ -606,6 +711,7 @@ fn words(error: &impl Display) -> Words {
 
 fn encode(value: &(impl Serialize + ?Sized)) -> Result<Bytes, CommunityError> {
     let mut out = Vec::new();
-    ciborium::into_writer(value, &mut out).map_err(|error| CommunityError::Codec(error.to_string()))?;
+    ciborium::into_writer(value, &mut out)
+        .map_err(|error| CommunityError::Codec(error.to_string()))?;
     Ok(out.into())
 }

@@ -50,8 +50,17 @@ impl DiskBatch {
 
 impl DiskWorker {
     pub(super) fn new(store: impl RecordStore) -> Self {
-        let batch = DiskBatch { store: Box::new(store), errands: Vec::new(), done: None };
-        Self { batch: Arc::new(Mutex::new(batch)), away: JoinSet::new(), errands: Vec::new(), has_failed: false }
+        let batch = DiskBatch {
+            store: Box::new(store),
+            errands: Vec::new(),
+            done: None,
+        };
+        Self {
+            batch: Arc::new(Mutex::new(batch)),
+            away: JoinSet::new(),
+            errands: Vec::new(),
+            has_failed: false,
+        }
     }
 
     pub(super) fn add(&mut self, errand: Errand) {
@@ -67,7 +76,8 @@ impl DiskWorker {
             return self.collect();
         }
         let batch = self.batch.clone();
-        self.away.spawn_blocking(move || batch.lock().iter_mut().for_each(|batch| batch.work()));
+        self.away
+            .spawn_blocking(move || batch.lock().iter_mut().for_each(|batch| batch.work()));
         Ok(Vec::new())
     }
 
@@ -108,10 +118,14 @@ impl DiskWorker {
 
     /// What the last batch came to. It is done here unless another thread has begun it.
     fn collect(&mut self) -> Done {
-        let done = self.batch.lock().map_err(|_| PANICKED.into()).and_then(|mut batch| {
-            batch.work();
-            batch.done.take().unwrap_or(Ok(Vec::new()))
-        });
+        let done = self
+            .batch
+            .lock()
+            .map_err(|_| PANICKED.into())
+            .and_then(|mut batch| {
+                batch.work();
+                batch.done.take().unwrap_or(Ok(Vec::new()))
+            });
         self.has_failed |= done.is_err();
         done
     }
@@ -138,5 +152,9 @@ fn carry_out(store: &mut dyn RecordStore, errands: Vec<Errand>) -> Done {
             Happened::Loaded(key, value)
         })
     });
-    last.map(Happened::Persisted).into_iter().map(Ok).chain(read).collect()
+    last.map(Happened::Persisted)
+        .into_iter()
+        .map(Ok)
+        .chain(read)
+        .collect()
 }

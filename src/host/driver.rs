@@ -132,7 +132,8 @@ impl Host {
         on_event: impl FnMut(&mut Node, Instant, Event, Option<Error>) -> Then,
         on_command: impl FnMut(&mut Node, Instant, C) -> Then,
     ) -> Result<bool, StoreError> {
-        self.run_with(listener, commands, on_event, on_command, |_, _| Then::GoOn).await
+        self.run_with(listener, commands, on_event, on_command, |_, _| Then::GoOn)
+            .await
     }
 
     /// The same, and `on_idle` hears after all that was to be done which records are durable: for what may be shown only then.
@@ -150,7 +151,11 @@ impl Host {
         // Ends with this method.
         let mut accepting = JoinSet::new();
         if let Some(listener) = listener {
-            accepting.spawn(listener::serve(listener, self.tls.clone(), self.inputs.clone()));
+            accepting.spawn(listener::serve(
+                listener,
+                self.tls.clone(),
+                self.inputs.clone(),
+            ));
         }
         let mut wall = WallWatch::new(self.clock);
         // The timer is set anew only for an earlier deadline. So most inputs leave it alone, and sometimes it rings in vain.
@@ -215,7 +220,9 @@ impl Host {
     ) -> Then {
         let end = self.clock.now() + TOGETHER;
         loop {
-            let then = next.map_or(Then::Stop, |command| on_command(&mut self.node, self.clock.now(), command));
+            let then = next.map_or(Then::Stop, |command| {
+                on_command(&mut self.node, self.clock.now(), command)
+            });
             if then == Then::Stop || self.clock.now() >= end {
                 return then;
             }
@@ -264,7 +271,9 @@ impl Host {
         loop {
             while let Output::Do(action) = self.node.poll() {
                 match action {
-                    Action::Notify(event) => drop(on_event(&mut self.node, self.clock.now(), event, None)),
+                    Action::Notify(event) => {
+                        drop(on_event(&mut self.node, self.clock.now(), event, None))
+                    }
                     action => self.carry_out(action),
                 }
             }
@@ -291,7 +300,9 @@ impl Host {
                     self.carry_out(action);
                 }
             }
-            let Ok(mut done) = self.disk.finish_blocking() else { return };
+            let Ok(mut done) = self.disk.finish_blocking() else {
+                return;
+            };
             let _ = self.wires.poll(&mut cx, &mut done);
             done.retain(|input| matches!(input, Happened::Persisted(_) | Happened::Written(..)));
             if done.is_empty() {
@@ -306,7 +317,10 @@ impl Host {
         let mut happened = Vec::new();
         poll_fn(|cx| self.wires.poll(cx, &mut happened)).await;
         let is_news = |input: &Happened| matches!(input, Happened::Bytes(..));
-        happened.into_iter().filter(|input| !is_news(input)).for_each(|input| self.take(input));
+        happened
+            .into_iter()
+            .filter(|input| !is_news(input))
+            .for_each(|input| self.take(input));
     }
 
     /// Gives the node back once all that it wrote is durable, and the store is closed.
@@ -317,8 +331,7 @@ impl Host {
     }
 
     fn cause_of(&mut self, event: &Event) -> Option<Error> {
-        let closed =
-            |(link, _): &mut (LinkId, _)| matches!(event, Event::Closed { link: closed, .. } if closed == link);
+        let closed = |(link, _): &mut (LinkId, _)| matches!(event, Event::Closed { link: closed, .. } if closed == link);
         self.cause.take_if(closed).map(|(_, cause)| cause)
     }
 
@@ -326,7 +339,9 @@ impl Host {
         let now = self.clock.now();
         match input {
             Happened::Bytes(link, bytes) => {
-                self.node.handle_bytes(now, link, &bytes).expect("outputs are drained after every batch");
+                self.node
+                    .handle_bytes(now, link, &bytes)
+                    .expect("outputs are drained after every batch");
             }
             Happened::Written(link, bytes) => self.node.handle_written(now, link, bytes),
             Happened::Ended(link) => {
@@ -363,9 +378,15 @@ impl Host {
         match action {
             Action::Send { link, bytes } => self.wires.send(link, &bytes),
             Action::CloseLink { link } => self.let_go(link),
-            Action::Dial { link, address, is_hearsay, .. } => {
+            Action::Dial {
+                link,
+                address,
+                is_hearsay,
+                ..
+            } => {
                 let is_hearsay = is_hearsay && !self.own_addresses.contains(&address);
-                let (inputs, tls, is_local) = (self.inputs.clone(), self.tls.clone(), self.is_local);
+                let (inputs, tls, is_local) =
+                    (self.inputs.clone(), self.tls.clone(), self.is_local);
                 tokio::spawn(async move {
                     let opened = async {
                         if is_hearsay {
@@ -377,7 +398,9 @@ impl Host {
                     let input = match opened {
                         Ok(Ok((stream, binding))) => Happened::Dialled(link, stream, binding),
                         Ok(Err(cause)) => Happened::Unreachable(link, at(&address, cause)),
-                        Err(_) => Happened::Unreachable(link, at(&address, ErrorKind::TimedOut.into())),
+                        Err(_) => {
+                            Happened::Unreachable(link, at(&address, ErrorKind::TimedOut.into()))
+                        }
                     };
                     let _ = inputs.send(input).await;
                 });
@@ -395,7 +418,10 @@ impl Host {
 
     /// Lets the stream end by itself, beside the node.
     fn let_go(&mut self, link: LinkId) {
-        self.wires.remove(link).into_iter().for_each(|wire| drop(self.closing.spawn(wire.close())));
+        self.wires
+            .remove(link)
+            .into_iter()
+            .for_each(|wire| drop(self.closing.spawn(wire.close())));
     }
 
     fn start_wire(&mut self, link: LinkId, stream: Box<dyn ByteStream>) {
@@ -410,11 +436,16 @@ fn at(address: &str, cause: Error) -> Error {
     if cause.kind() == ErrorKind::Other {
         return cause;
     }
-    Error::new(cause.kind(), format!("{cause}, at {}", address.escape_debug()))
+    Error::new(
+        cause.kind(),
+        format!("{cause}, at {}", address.escape_debug()),
+    )
 }
 
 impl fmt::Debug for Host {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Host").field("node", &self.node).finish_non_exhaustive()
+        f.debug_struct("Host")
+            .field("node", &self.node)
+            .finish_non_exhaustive()
     }
 }

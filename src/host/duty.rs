@@ -52,7 +52,11 @@ impl Community {
         let place = self.with(move |node, now| {
             // The ages of HEADs are as of now.
             node.handle_timeout(now);
-            if !node.commands().offers().any(|(offered, _)| *offered == name) {
+            if !node
+                .commands()
+                .offers()
+                .any(|(offered, _)| *offered == name)
+            {
                 node.offer(now, name.clone(), &words)?;
             }
             Ok(place_of(node, &name))
@@ -66,7 +70,8 @@ impl Community {
     /// [`CommunityError::Stopped`].
     pub async fn off_duty(&self, duty: &str) -> Result<(), CommunityError> {
         let name = name_of(duty)?;
-        self.with(move |node, now| node.withdraw_offer(now, name.as_str())).await
+        self.with(move |node, now| node.withdraw_offer(now, name.as_str()))
+            .await
     }
 }
 
@@ -104,10 +109,17 @@ impl Community {
             return;
         }
         let (channel, from) = (channel.to_lowercase(), from.to_lowercase());
-        let heard = OverheardLine { at: Instant::now(), channel, from, line: line.to_owned() };
+        let heard = OverheardLine {
+            at: Instant::now(),
+            channel,
+            from,
+            line: line.to_owned(),
+        };
         self.0.overheard.send_modify(|lines| {
             lines.push_back(heard);
-            while lines.len() > MAX_LINES || lines.front().is_some_and(|line| line.at.elapsed() > MEMORY) {
+            while lines.len() > MAX_LINES
+                || lines.front().is_some_and(|line| line.at.elapsed() > MEMORY)
+            {
                 lines.pop_front();
             }
         });
@@ -124,37 +136,59 @@ impl Community {
     /// have heard them first, and told them within the last minute.
     #[must_use = "ask whether it comes"]
     pub fn turn_to_tell(&self, channel: &str, line: &str) -> SpeakingTurn {
-        let end = line.match_indices(' ').nth(SAME_WORDS - 1).map_or(line.len(), |(at, _)| at);
+        let end = line
+            .match_indices(' ')
+            .nth(SAME_WORDS - 1)
+            .map_or(line.len(), |(at, _)| at);
         self.turn(channel, line[..end].to_owned(), MEMORY, true)
     }
 
     fn turn(&self, channel: &str, begins: String, back: Duration, is_news: bool) -> SpeakingTurn {
         let now = Instant::now();
         let since = now.checked_sub(back).unwrap_or(now);
-        SpeakingTurn { village: self.clone(), channel: channel.to_lowercase(), begins, since, is_news }
+        SpeakingTurn {
+            village: self.clone(),
+            channel: channel.to_lowercase(),
+            begins,
+            since,
+            is_news,
+        }
     }
 }
 
 impl SpeakingTurn {
     /// Waits for those that come before this bot, 3 seconds for each with an answer and 10 with news; false when one of them has said it.
     pub async fn comes(&self) -> bool {
-        self.comes_after(if self.is_news { NEWS } else { ANSWER }).await
+        self.comes_after(if self.is_news { NEWS } else { ANSWER })
+            .await
     }
 
     /// The same with so much time for each.
     pub(super) async fn comes_after(&self, patience: Duration) -> bool {
-        let duty = self.village.on_duty(&format!("answer {}", self.channel)).await;
+        let duty = self
+            .village
+            .on_duty(&format!("answer {}", self.channel))
+            .await;
         // Who has too many duties to take part waits for nobody.
         let before = duty.map_or(0, |duty| u32::try_from(duty.place).unwrap_or(u32::MAX));
         // Somebody waits for the first one's answer, whatever else is said.
-        before == 0 && !self.is_news || timeout(patience.saturating_mul(before), self.passes()).await.is_err()
+        before == 0 && !self.is_news
+            || timeout(patience.saturating_mul(before), self.passes())
+                .await
+                .is_err()
     }
 
     /// Returns once another bot has said it: what still waits to be written need not be said any more.
     pub async fn passes(&self) {
         let names = self.village.with(|node, _| {
-            let names = node.heads().members().iter().filter_map(|member| name(node, member));
-            names.map(|name| name.to_lowercase()).collect::<BTreeSet<_>>()
+            let names = node
+                .heads()
+                .members()
+                .iter()
+                .filter_map(|member| name(node, member));
+            names
+                .map(|name| name.to_lowercase())
+                .collect::<BTreeSet<_>>()
         });
         let names = names.await.unwrap_or_default();
         let is_it = |heard: &OverheardLine| {
@@ -162,7 +196,13 @@ impl SpeakingTurn {
             is_here && heard.line.starts_with(&self.begins) && names.contains(&heard.from)
         };
         // The bot has the other end.
-        let _ = self.village.0.overheard.subscribe().wait_for(|lines| lines.iter().any(is_it)).await;
+        let _ = self
+            .village
+            .0
+            .overheard
+            .subscribe()
+            .wait_for(|lines| lines.iter().any(is_it))
+            .await;
     }
 }
 
@@ -172,24 +212,41 @@ fn answer_to(asker: &str) -> String {
 
 /// A duty is an offer that nobody may call, so that all members hear of it.
 fn name_of(duty: &str) -> Result<CommandName, NameError> {
-    CommandName::new(&format!("duty.{}", &blake3::hash(duty.as_bytes()).to_hex()[..16]))
+    CommandName::new(&format!(
+        "duty.{}",
+        &blake3::hash(duty.as_bytes()).to_hex()[..16]
+    ))
 }
 
 fn place_of(node: &Node, name: &CommandName) -> DutyPlace {
     let (own, heads) = (node.id(), node.heads());
     // By their HEADs, which all have: whoever also looked at its own links would count other bots than the rest.
     let takes_part = |member: &&BotId| {
-        let is_fresh = heads.get(member).is_some_and(|seen| seen.freshness() == Freshness::Fresh);
+        let is_fresh = heads
+            .get(member)
+            .is_some_and(|seen| seen.freshness() == Freshness::Fresh);
         is_fresh && node.commands().does_offer(member, name.as_str())
     };
     // Each duty has an order of its own, and whoever comes or goes changes no other's turn (rendezvous hashing). Who lags behind, by its own
     // signed word, comes last.
     let rank = |member: &BotId| {
-        let lags = heads.get(member).is_none_or(|seen| !seen.head.state().is_synchronised);
-        (lags, *blake3::hash(&[name.as_str().as_bytes(), member.as_bytes()].concat()).as_bytes())
+        let lags = heads
+            .get(member)
+            .is_none_or(|seen| !seen.head.state().is_synchronised);
+        (
+            lags,
+            *blake3::hash(&[name.as_str().as_bytes(), member.as_bytes()].concat()).as_bytes(),
+        )
     };
-    let others = heads.members().iter().filter(|member| **member != own).filter(takes_part);
+    let others = heads
+        .members()
+        .iter()
+        .filter(|member| **member != own)
+        .filter(takes_part);
     let others: Vec<_> = others.map(rank).collect();
     let own = rank(&own);
-    DutyPlace { place: others.iter().filter(|other| **other < own).count(), of: others.len() + 1 }
+    DutyPlace {
+        place: others.iter().filter(|other| **other < own).count(),
+        of: others.len() + 1,
+    }
 }

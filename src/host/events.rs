@@ -124,8 +124,16 @@ impl Waiting {
 
     /// Drops the oldest of what floods the queue, changed keys or posts: no import and no talker pushes out a question to the owner.
     fn make_room(&mut self) {
-        let floods = if self.bytes <= MAX_BYTES && self.changes > MAX_WAITING / 2 { is_change } else { is_post };
-        let at = self.events.iter().position(floods).or_else(|| self.events.iter().position(is_change));
+        let floods = if self.bytes <= MAX_BYTES && self.changes > MAX_WAITING / 2 {
+            is_change
+        } else {
+            is_post
+        };
+        let at = self
+            .events
+            .iter()
+            .position(floods)
+            .or_else(|| self.events.iter().position(is_change));
         self.remove(at.unwrap_or(0));
         self.missed += 1;
     }
@@ -140,7 +148,11 @@ fn is_post(event: &CommunityEvent) -> bool {
 }
 
 fn post_length(event: &CommunityEvent) -> usize {
-    if let CommunityEvent::Post { body, .. } = event { body.len() } else { 0 }
+    if let CommunityEvent::Post { body, .. } = event {
+        body.len()
+    } else {
+        0
+    }
 }
 
 /// The queues into which the events go. They end when this is dropped, whatever ended the bot.
@@ -157,13 +169,19 @@ impl Subscribers {
     }
 
     pub(super) fn push(&self, event: CommunityEvent) {
-        self.0.iter().filter_map(Weak::upgrade).for_each(|queue| queue.push(event.clone()));
+        self.0
+            .iter()
+            .filter_map(Weak::upgrade)
+            .for_each(|queue| queue.push(event.clone()));
     }
 }
 
 impl Drop for Subscribers {
     fn drop(&mut self) {
-        self.0.iter().filter_map(Weak::upgrade).for_each(|queue| queue.end());
+        self.0
+            .iter()
+            .filter_map(Weak::upgrade)
+            .for_each(|queue| queue.end());
     }
 }
 
@@ -204,7 +222,8 @@ impl EventQueue {
             let news = self.news.notified();
             {
                 let mut waiting = self.lock();
-                waiting.is_told = waiting.missed > 0 && (!waiting.is_told || waiting.events.is_empty());
+                waiting.is_told =
+                    waiting.missed > 0 && (!waiting.is_told || waiting.events.is_empty());
                 if waiting.is_told {
                     return Some(CommunityEvent::Missed(core::mem::take(&mut waiting.missed)));
                 }
@@ -232,10 +251,19 @@ mod tests {
     #[tokio::test]
     async fn a_flood_pushes_out_its_own_kind_and_is_counted() {
         let from = Identity::from_seed([1; 32]).id();
-        let post = |bytes: usize| CommunityEvent::Post { from, body: vec![0; bytes].into() };
-        let change = CommunityEvent::Changed { namespace: "all".into(), key: "tea".into() };
-        let floods =
-            [(change.clone(), post(1), 4_094), (post(1), change.clone(), 4_094), (post(16_384), change, 1_024)];
+        let post = |bytes: usize| CommunityEvent::Post {
+            from,
+            body: vec![0; bytes].into(),
+        };
+        let change = CommunityEvent::Changed {
+            namespace: "all".into(),
+            key: "tea".into(),
+        };
+        let floods = [
+            (change.clone(), post(1), 4_094),
+            (post(1), change.clone(), 4_094),
+            (post(16_384), change, 1_024),
+        ];
         for (flood, other, kept) in floods {
             let queue = EventQueue::default();
             queue.push(CommunityEvent::Admitted(from));
@@ -246,7 +274,14 @@ mod tests {
             while let Some(event) = queue.next().await {
                 all.push(event);
             }
-            assert_eq!(all[..3], [CommunityEvent::Missed(10_000 - kept), CommunityEvent::Admitted(from), other]);
+            assert_eq!(
+                all[..3],
+                [
+                    CommunityEvent::Missed(10_000 - kept),
+                    CommunityEvent::Admitted(from),
+                    other
+                ]
+            );
             assert_eq!(all.len() as u64, 3 + kept);
         }
     }
@@ -255,8 +290,17 @@ mod tests {
     async fn a_slow_reader_gets_on_in_a_flood() {
         let (from, queue) = (Identity::from_seed([1; 32]).id(), EventQueue::default());
         queue.push(CommunityEvent::Admitted(from));
-        for wanted in [CommunityEvent::Missed(905), CommunityEvent::Admitted(from), CommunityEvent::Missed(9_999)] {
-            (0..5_000).for_each(|_| queue.push(CommunityEvent::Post { from, body: Bytes::new() }));
+        for wanted in [
+            CommunityEvent::Missed(905),
+            CommunityEvent::Admitted(from),
+            CommunityEvent::Missed(9_999),
+        ] {
+            (0..5_000).for_each(|_| {
+                queue.push(CommunityEvent::Post {
+                    from,
+                    body: Bytes::new(),
+                })
+            });
             assert_eq!(queue.next().await, Some(wanted));
         }
     }

@@ -47,7 +47,9 @@ pub(super) async fn serve(listener: TcpListener, tls: Option<Tls>, inputs: mpsc:
         }
         let (inputs, tls, turns) = (inputs.clone(), tls.clone(), turns.clone());
         let task = tokio::spawn(async move {
-            if let Ok(Ok((stream, binding))) = timeout(OPEN_TIMEOUT, open(stream, tls, &turns)).await {
+            if let Ok(Ok((stream, binding))) =
+                timeout(OPEN_TIMEOUT, open(stream, tls, &turns)).await
+            {
                 let _ = inputs.send(Happened::Accepted(stream, binding)).await;
             }
         });

@@ -43,7 +43,11 @@ pub(super) struct LateNews {
 
 impl LateNews {
     pub(super) fn new() -> Self {
-        Self { since: wall_clock(), merge: Merge::default(), last: None }
+        Self {
+            since: wall_clock(),
+            merge: Merge::default(),
+            last: None,
+        }
     }
 
     /// This bot is a member from now on.
@@ -54,10 +58,25 @@ impl LateNews {
     /// Looks at what another member wrote, and says whether it comes late.
     pub(super) fn look(&mut self, node: &Node, header: &EntryHeader) -> bool {
         let author = header.author();
-        let ahead = if let Presence::There { ahead_secs } = node.presence(&author) { ahead_secs } else { 0 };
-        let written = header.version().time().0.saturating_add_signed(ahead.saturating_mul(-1_000));
-        let (age, is_old) = (Duration::from_millis(wall_clock().0.saturating_sub(written)), written < self.since.0);
-        if !is_old && age >= LATE && header.value().is_some() && [FACTS, BANS].contains(&header.namespace()) {
+        let ahead = if let Presence::There { ahead_secs } = node.presence(&author) {
+            ahead_secs
+        } else {
+            0
+        };
+        let written = header
+            .version()
+            .time()
+            .0
+            .saturating_add_signed(ahead.saturating_mul(-1_000));
+        let (age, is_old) = (
+            Duration::from_millis(wall_clock().0.saturating_sub(written)),
+            written < self.since.0,
+        );
+        if !is_old
+            && age >= LATE
+            && header.value().is_some()
+            && [FACTS, BANS].contains(&header.namespace())
+        {
             self.merge.from.insert(author);
             self.merge.age = self.merge.age.max(age);
             self.merge.facts += usize::from(header.namespace() == FACTS);

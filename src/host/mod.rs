@@ -85,7 +85,11 @@ pub use crate::ledger::{Ask, Preset, Vote};
 pub fn log_to_tracing(config: &mut crate::node::Config) {
     use tracing::level_filters::LevelFilter;
     if LevelFilter::current() != LevelFilter::OFF {
-        config.monitors.push(std::sync::Arc::new(crate::trace::Tracer::new(|event| crate::trace::emit(&event))));
+        config
+            .monitors
+            .push(std::sync::Arc::new(crate::trace::Tracer::new(|event| {
+                crate::trace::emit(&event)
+            })));
     }
 }
 

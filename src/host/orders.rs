@@ -59,12 +59,23 @@ impl Orders {
         let (stop, is_over) = mpsc::channel(1);
         tokio::spawn(stop_in_time(is_over, to_node.clone()));
         tokio::spawn(post_in_time(to_node.downgrade()));
-        (Self { to_node, stop, ending }, orders)
+        (
+            Self {
+                to_node,
+                stop,
+                ending,
+            },
+            orders,
+        )
     }
 
     pub(super) fn downgrade(&self) -> WeakOrders {
         let (to_node, stop) = (self.to_node.downgrade(), self.stop.downgrade());
-        WeakOrders { to_node, stop, ending: self.ending.clone() }
+        WeakOrders {
+            to_node,
+            stop,
+            ending: self.ending.clone(),
+        }
     }
 
     /// Has the bot send what waits, and stop.
@@ -130,7 +141,10 @@ impl Orders {
     pub(super) async fn ended(&self) -> Result<(), CommunityError> {
         let mut ending = self.ending.clone();
         // Without a word it ended when its runtime did.
-        let ended = ending.wait_for(Option::is_some).await.map_err(|_| CommunityError::Stopped)?;
+        let ended = ending
+            .wait_for(Option::is_some)
+            .await
+            .map_err(|_| CommunityError::Stopped)?;
         ended.clone().unwrap_or(Ok(()))
     }
 
@@ -151,12 +165,23 @@ impl WeakOrders {
 
     /// Tells that a command has run; also when the last handle is gone.
     pub(super) fn finish(&self, answer: Option<(RunId, Outcome)>) {
-        let _ = self.to_node.upgrade().map(|to_node| to_node.try_send(Order::Finish(answer)));
+        let _ = self
+            .to_node
+            .upgrade()
+            .map(|to_node| to_node.try_send(Order::Finish(answer)));
     }
 
     pub(super) fn upgrade(&self) -> Result<Orders, CommunityError> {
-        let (to_node, stop) = self.to_node.upgrade().zip(self.stop.upgrade()).ok_or(CommunityError::Stopped)?;
-        Ok(Orders { to_node, stop, ending: self.ending.clone() })
+        let (to_node, stop) = self
+            .to_node
+            .upgrade()
+            .zip(self.stop.upgrade())
+            .ok_or(CommunityError::Stopped)?;
+        Ok(Orders {
+            to_node,
+            stop,
+            ending: self.ending.clone(),
+        })
     }
 }
 
@@ -164,7 +189,9 @@ impl WeakOrders {
 async fn post_in_time(to_node: mpsc::WeakSender<Order>) {
     sleep(FIRST_LINK).await;
     let publish: Job = Box::new(|node, now, requests| requests.publish_waiting(node, now));
-    let _ = to_node.upgrade().map(|to_node| to_node.try_send(Order::Do(publish)));
+    let _ = to_node
+        .upgrade()
+        .map(|to_node| to_node.try_send(Order::Do(publish)));
 }
 
 /// Passes the word on, and after some time for what waits the last one.

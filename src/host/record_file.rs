@@ -62,13 +62,19 @@ pub struct RecordFile {
 #[non_exhaustive]
 pub enum RecordFileError {
     /// Another process has it open.
-    #[error("{0} is in use by another process: is this bot running already? One key belongs to one running bot")]
+    #[error(
+        "{0} is in use by another process: is this bot running already? One key belongs to one running bot"
+    )]
     InUse(PathBuf),
     /// The system does not open it.
-    #[error("the records {0} cannot be opened: {1}; see who may write there, and whether the disk is full")]
+    #[error(
+        "the records {0} cannot be opened: {1}; see who may write there, and whether the disk is full"
+    )]
     System(PathBuf, io::Error),
     /// A newer version of this program wrote it.
-    #[error("a newer version of this program wrote the records {0}: start that one again; nothing was changed")]
+    #[error(
+        "a newer version of this program wrote the records {0}: start that one again; nothing was changed"
+    )]
     Newer(PathBuf),
     /// It is not what was written.
     #[error(
@@ -90,7 +96,10 @@ impl RecordFile {
         let mut journal = RecordJournal::open(path)?;
         match journal.get(&Bytes::from_static(EDITION)) {
             Ok(Some(edition)) if is_newer(&edition) => Err(RecordFileError::Newer(journal.path)),
-            Ok(_) => Ok(Self { journal: Arc::new(Mutex::new(journal)), _lock: Arc::new(lock) }),
+            Ok(_) => Ok(Self {
+                journal: Arc::new(Mutex::new(journal)),
+                _lock: Arc::new(lock),
+            }),
             Err(error) => Err(RecordFileError::System(journal.path, error)),
         }
     }
@@ -100,7 +109,12 @@ impl RecordFile {
     /// # Errors
     /// [`StoreError`].
     pub fn records(&self) -> Result<Vec<Record>, StoreError> {
-        Ok(self.lock().read()?.into_iter().filter(|record| !record.key.starts_with(NOTE)).collect())
+        Ok(self
+            .lock()
+            .read()?
+            .into_iter()
+            .filter(|record| !record.key.starts_with(NOTE))
+            .collect())
     }
 
     /// The host's notes.
@@ -109,8 +123,12 @@ impl RecordFile {
     /// [`StoreError`].
     pub fn notes(&self) -> Result<Vec<Record>, StoreError> {
         let all = self.lock().read()?.into_iter();
-        let note =
-            |Record { key, value }| key.starts_with(NOTE).then(|| Record { key: key.slice(NOTE.len()..), value });
+        let note = |Record { key, value }| {
+            key.starts_with(NOTE).then(|| Record {
+                key: key.slice(NOTE.len()..),
+                value,
+            })
+        };
         Ok(all.filter_map(note).collect())
     }
 
@@ -168,7 +186,16 @@ struct RecordJournal {
 impl RecordJournal {
     fn new(path: PathBuf, file: File) -> Self {
         let (places, end, took) = (HashMap::new(), HEADER as u64, Duration::MAX);
-        Self { path, file, places, end, live: 0, patience: 0, took, has_failed: false }
+        Self {
+            path,
+            file,
+            places,
+            end,
+            live: 0,
+            patience: 0,
+            took,
+            has_failed: false,
+        }
     }
 
     fn open(path: PathBuf) -> Result<Self, RecordFileError> {
@@ -193,16 +220,26 @@ impl RecordJournal {
         let system = |error| RecordFileError::System(path.clone(), error);
         let damaged = |why: String| RecordFileError::Damaged(path.clone(), why);
         let mut start = Vec::new();
-        (&self.file).take(HEADER as u64).read_to_end(&mut start).map_err(system)?;
+        (&self.file)
+            .take(HEADER as u64)
+            .read_to_end(&mut start)
+            .map_err(system)?;
         if !start.starts_with(MAGIC) {
             return Err(damaged("it is no file with records".into()));
         }
-        if start.get(MAGIC.len()).is_some_and(|version| *version > VERSION) {
+        if start
+            .get(MAGIC.len())
+            .is_some_and(|version| *version > VERSION)
+        {
             return Err(RecordFileError::Newer(path));
         }
-        let durable = start.get(MAGIC.len() + 1..).and_then(<[u8]>::first_chunk).map(|end| u64::from_le_bytes(*end));
+        let durable = start
+            .get(MAGIC.len() + 1..)
+            .and_then(<[u8]>::first_chunk)
+            .map(|end| u64::from_le_bytes(*end));
         let durable = durable.filter(|end| start == header(*end));
-        let durable = durable.ok_or_else(|| damaged("its first bytes are not what was written".into()))?;
+        let durable =
+            durable.ok_or_else(|| damaged("its first bytes are not what was written".into()))?;
         let length = self.file.metadata().map_err(system)?.len();
         // The end of a life that had no time to say that this is durable.
         let mut late = Vec::new();
@@ -214,7 +251,10 @@ impl RecordJournal {
             self.take(&batch);
         }
         if self.end < durable {
-            return Err(damaged(format!("what was written at byte {} is not there any more", self.end)));
+            return Err(damaged(format!(
+                "what was written at byte {} is not there any more",
+                self.end
+            )));
         }
         if durable < length {
             // After an error the system may have it in memory alone: it is written once more.
@@ -232,9 +272,14 @@ impl RecordJournal {
         let mut at = file.seek(SeekFrom::Start(HEADER as u64))?;
         while at < self.end {
             let batch = read_batch(&mut file, self.end - at)?;
-            let batch = batch.ok_or_else(|| io::Error::other(format!("the records are damaged at byte {at}")))?;
+            let batch = batch
+                .ok_or_else(|| io::Error::other(format!("the records are damaged at byte {at}")))?;
             for (place, key, value) in split_records(&batch) {
-                if self.places.get(key).is_some_and(|(counts, _)| *counts == at + place) {
+                if self
+                    .places
+                    .get(key)
+                    .is_some_and(|(counts, _)| *counts == at + place)
+                {
                     let [key, value] = [key, value].map(Bytes::copy_from_slice);
                     take(Record { key, value })?;
                 }
@@ -254,7 +299,9 @@ impl RecordJournal {
     }
 
     fn get(&mut self, key: &Bytes) -> io::Result<Option<Bytes>> {
-        let Some((at, length)) = self.places.get(key) else { return Ok(None) };
+        let Some((at, length)) = self.places.get(key) else {
+            return Ok(None);
+        };
         let mut value = vec![0; *length as usize];
         self.file.seek(SeekFrom::Start(*at))?;
         self.file.read_exact(&mut value)?;
@@ -387,7 +434,11 @@ fn beside(path: &Path, end: &str) -> PathBuf {
 
 fn lock(path: &Path) -> Result<File, RecordFileError> {
     let system = |error| RecordFileError::System(path.into(), error);
-    let lock = OpenOptions::new().write(true).create(true).truncate(false).open(beside(path, ".lock"));
+    let lock = OpenOptions::new()
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .open(beside(path, ".lock"));
     let lock = lock.map_err(system)?;
     for _ in 0..LOCK_TRIES {
         match lock.try_lock() {
@@ -415,14 +466,19 @@ fn is_at(file: &File, path: &Path) -> io::Result<bool> {
 pub(super) fn make_name_durable(path: &Path) -> io::Result<()> {
     // Elsewhere a folder cannot be opened.
     if cfg!(unix) {
-        let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
+        let folder = path
+            .parent()
+            .filter(|folder| !folder.as_os_str().is_empty());
         File::open(folder.unwrap_or(Path::new(".")))?.sync_all()?;
     }
     Ok(())
 }
 
 fn hash(bytes: &[u8]) -> [u8; 16] {
-    *blake3::hash(bytes).as_bytes().first_chunk().expect("it has 32")
+    *blake3::hash(bytes)
+        .as_bytes()
+        .first_chunk()
+        .expect("it has 32")
 }
 
 fn header(durable: u64) -> [u8; HEADER] {
@@ -436,12 +492,19 @@ fn header(durable: u64) -> [u8; HEADER] {
 }
 
 fn batch(records: &[Record]) -> io::Result<Vec<u8>> {
-    let length = records.iter().map(|record| 8 + record.key.len() + record.value.len()).sum::<usize>();
+    let length = records
+        .iter()
+        .map(|record| 8 + record.key.len() + record.value.len())
+        .sum::<usize>();
     let mut batch = Vec::with_capacity(BATCH_HEADER + length);
     batch.resize(BATCH_HEADER, 0);
     for Record { key, value } in records {
         for part in [key, value] {
-            batch.extend(u32::try_from(part.len()).map_err(io::Error::other)?.to_le_bytes());
+            batch.extend(
+                u32::try_from(part.len())
+                    .map_err(io::Error::other)?
+                    .to_le_bytes(),
+            );
         }
         batch.extend_from_slice(key);
         batch.extend_from_slice(value);
@@ -454,11 +517,18 @@ fn batch(records: &[Record]) -> io::Result<Vec<u8>> {
 
 /// Reads the next batch, if it is whole and no longer than what is left.
 fn read_batch(file: &mut impl Read, left: u64) -> io::Result<Option<Vec<u8>>> {
-    let Some(left) = left.checked_sub(BATCH_HEADER as u64) else { return Ok(None) };
+    let Some(left) = left.checked_sub(BATCH_HEADER as u64) else {
+        return Ok(None);
+    };
     let mut batch = vec![0; BATCH_HEADER];
     file.read_exact(&mut batch)?;
     let length = u64::from_le_bytes(*batch.first_chunk().expect("it has 24"));
-    let Some(length) = usize::try_from(length).ok().filter(|length| *length as u64 <= left) else { return Ok(None) };
+    let Some(length) = usize::try_from(length)
+        .ok()
+        .filter(|length| *length as u64 <= left)
+    else {
+        return Ok(None);
+    };
     batch.resize(BATCH_HEADER + length, 0);
     file.read_exact(&mut batch[BATCH_HEADER..])?;
     Ok((hash(&batch[BATCH_HEADER..]) == batch[8..BATCH_HEADER]).then_some(batch))
@@ -469,7 +539,8 @@ fn split_records(batch: &[u8]) -> impl Iterator<Item = (u64, &[u8], &[u8])> {
     let mut records = &batch[BATCH_HEADER..];
     std::iter::from_fn(move || {
         let (lengths, rest) = records.split_at_checked(8)?;
-        let [key, value] = [0, 4].map(|at| u32::from_le_bytes([0, 1, 2, 3].map(|byte| lengths[at + byte])) as usize);
+        let [key, value] = [0, 4]
+            .map(|at| u32::from_le_bytes([0, 1, 2, 3].map(|byte| lengths[at + byte])) as usize);
         let (key, rest) = rest.split_at_checked(key)?;
         let (value, behind) = rest.split_at_checked(value)?;
         records = behind;

@@ -50,9 +50,18 @@ pub(super) struct TakenValue {
 
 impl TakenValue {
     pub(super) fn to_note(&self) -> Record {
-        let name = [&[u8::from(self.owner.is_some())], self.namespace.as_bytes(), &[0], self.key.as_bytes()].concat();
+        let name = [
+            &[u8::from(self.owner.is_some())],
+            self.namespace.as_bytes(),
+            &[0],
+            self.key.as_bytes(),
+        ]
+        .concat();
         // A record without a value is deleted, and this one may have none.
-        Record { key: [LUGGAGE, &name].concat().into(), value: [&[0], &self.value[..]].concat().into() }
+        Record {
+            key: [LUGGAGE, &name].concat().into(),
+            value: [&[0], &self.value[..]].concat().into(),
+        }
     }
 
     pub(super) fn from_note(note: &Record, own: BotId) -> Option<Self> {
@@ -60,13 +69,21 @@ impl TakenValue {
         note.value.first()?;
         let (namespace, key) = str::from_utf8(name).ok()?.split_once('\0')?;
         let owner = (*is_own != 0).then_some(own);
-        Some(Self { owner, namespace: namespace.to_owned(), key: key.to_owned(), value: note.value.slice(1..) })
+        Some(Self {
+            owner,
+            namespace: namespace.to_owned(),
+            key: key.to_owned(),
+            value: note.value.slice(1..),
+        })
     }
 
     /// Puts it where the bot is now, unless somebody has said something else there; false if that cannot be now.
     async fn arrives(&self, village: &Community) -> bool {
         match village.fetch(self.owner, &self.namespace, &self.key).await {
-            Ok(None) => village.put(&self.namespace, &self.key, self.value.clone()).await.is_ok(),
+            Ok(None) => village
+                .put(&self.namespace, &self.key, self.value.clone())
+                .await
+                .is_ok(),
             found => found.is_ok(),
         }
     }
@@ -87,24 +104,42 @@ impl Community {
     ///
     /// # Errors
     /// [`CommunityError::Relocation`].
-    pub async fn relocate(&self, invitation: Invitation, namespaces: &[&str]) -> Result<Relocation, CommunityError> {
+    pub async fn relocate(
+        &self,
+        invitation: Invitation,
+        namespaces: &[&str],
+    ) -> Result<Relocation, CommunityError> {
         let there = invitation.community();
-        invitation.check_expiry(wall_clock()).map_err(RelocationError::from)?;
+        invitation
+            .check_expiry(wall_clock())
+            .map_err(RelocationError::from)?;
         let here = self.community();
-        self.with(move |node, _| may_leave(node, here, there)).await??;
+        self.with(move |node, _| may_leave(node, here, there))
+            .await??;
         // An earlier invitation may have led nowhere.
         let mut values = self.luggage().clone();
         // Who comes back has its records.
         for namespace in namespaces.iter().filter(|_| here != there) {
             let name = (*namespace).to_owned();
             let keys = self.with(move |node, _| {
-                let said = node.data().into_iter().flat_map(|data| data.list(wall_clock(), &name));
-                let own = said.filter(|(_, _, reading)| matches!(reading.by, By::Member(who, _) if who == node.id()));
-                own.map(|(owner, key, _)| (owner, key.to_owned())).collect::<Vec<_>>()
+                let said = node
+                    .data()
+                    .into_iter()
+                    .flat_map(|data| data.list(wall_clock(), &name));
+                let own = said.filter(
+                    |(_, _, reading)| matches!(reading.by, By::Member(who, _) if who == node.id()),
+                );
+                own.map(|(owner, key, _)| (owner, key.to_owned()))
+                    .collect::<Vec<_>>()
             });
             for (owner, key) in keys.await? {
                 let value = self.fetch(owner, namespace, &key).await?;
-                let taken = |value| TakenValue { owner, namespace: (*namespace).to_owned(), key, value };
+                let taken = |value| TakenValue {
+                    owner,
+                    namespace: (*namespace).to_owned(),
+                    key,
+                    value,
+                };
                 values.extend(value.map(taken));
             }
         }
@@ -112,7 +147,10 @@ impl Community {
     }
 
     fn luggage(&self) -> MutexGuard<'_, Vec<TakenValue>> {
-        self.0.luggage.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0
+            .luggage
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Puts what it has taken along where it is now, as soon as it may. Each value stays noted until then.
@@ -125,17 +163,27 @@ impl Community {
                 if village.luggage().is_empty() {
                     return;
                 }
-                let Ok((mut goes, knows_others)) = village.with(|node, _| (is_member(node), knows_others(node))).await
+                let Ok((mut goes, knows_others)) = village
+                    .with(|node, _| (is_member(node), knows_others(node)))
+                    .await
                 else {
                     return;
                 };
                 while goes {
-                    let next = village.luggage().iter().position(|value| value.owner.is_some() || knows_others);
+                    let next = village
+                        .luggage()
+                        .iter()
+                        .position(|value| value.owner.is_some() || knows_others);
                     let Some(next) = next else { break };
                     let value = village.luggage().remove(next);
                     goes = value.arrives(&village).await;
                     if goes {
-                        let _ = host.send(Happened::Noted(Record { value: Bytes::new(), ..value.to_note() })).await;
+                        let _ = host
+                            .send(Happened::Noted(Record {
+                                value: Bytes::new(),
+                                ..value.to_note()
+                            }))
+                            .await;
                     } else {
                         // Its budget is spent for now: the others are tried before it next time.
                         village.luggage().push(value);

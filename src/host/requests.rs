@@ -18,8 +18,8 @@ use super::merge::LateNews;
 use super::orders::{Order, WeakOrders};
 use super::question::PendingQuestion;
 use crate::commands::{
-    Answer, CallError, CallId, CommandEvent, CommandName, MAX_CALLS, MAX_VALUE, Outcome, Request, Run, RunId, Target,
-    Words,
+    Answer, CallError, CallId, CommandEvent, CommandName, MAX_CALLS, MAX_VALUE, Outcome, Request,
+    Run, RunId, Target, Words,
 };
 use crate::data::store::StoreEvent;
 use crate::data::{DataEvent, ValueHash};
@@ -36,7 +36,8 @@ use crate::time::{Instant, UnixMillis};
 const DEAD_LINK: Duration = Duration::from_secs(45);
 
 /// Runs a command for somebody, with its arguments.
-pub(super) type Handler = Arc<dyn Fn(BotId, Bytes) -> Pin<Box<dyn Future<Output = Outcome> + Send>> + Send + Sync>;
+pub(super) type Handler =
+    Arc<dyn Fn(BotId, Bytes) -> Pin<Box<dyn Future<Output = Outcome> + Send>> + Send + Sync>;
 
 /// Why a call brought no result.
 pub(super) type CallResult = Result<Bytes, Option<Answer>>;
@@ -124,7 +125,11 @@ impl OpenRequests {
         self.posts.push_back(post);
     }
 
-    pub(super) fn wait_for_value(&mut self, hash: ValueHash, reply: oneshot::Sender<Option<Bytes>>) {
+    pub(super) fn wait_for_value(
+        &mut self,
+        hash: ValueHash,
+        reply: oneshot::Sender<Option<Bytes>>,
+    ) {
         self.values.push((hash, reply));
     }
 
@@ -136,7 +141,16 @@ impl OpenRequests {
         request: Request,
         reply: oneshot::Sender<CallResult>,
     ) -> Result<(), CallError> {
-        let (own, Request { target, name, arguments, within, .. }) = (node.id(), request.clone());
+        let (
+            own,
+            Request {
+                target,
+                name,
+                arguments,
+                within,
+                ..
+            },
+        ) = (node.id(), request.clone());
         match node.call(now, request) {
             Ok(call) => drop(self.calls.insert(call, reply)),
             Err(CallError::Nobody) if [Target::Any, Target::One(own)].contains(&target) => {
@@ -172,7 +186,10 @@ impl OpenRequests {
     /// What runs a command that this bot offers.
     fn handler(&self, node: &Node, name: &CommandName) -> Option<Handler> {
         let is_offered = node.commands().offers().any(|(offered, _)| offered == name);
-        self.handlers.get(name.as_str()).filter(|_| is_offered).cloned()
+        self.handlers
+            .get(name.as_str())
+            .filter(|_| is_offered)
+            .cloned()
     }
 
     /// Whether a post may have gone into links that were dead already.
@@ -187,7 +204,9 @@ impl OpenRequests {
             Order::Do(job) => job(node, now, self),
             Order::Finish(answer) => {
                 self.running -= 1;
-                answer.into_iter().for_each(|(run, outcome)| finish(node, now, &run, outcome));
+                answer
+                    .into_iter()
+                    .for_each(|(run, outcome)| finish(node, now, &run, outcome));
             }
             Order::Stop => {
                 self.is_stopping = true;
@@ -200,31 +219,57 @@ impl OpenRequests {
 
     /// After all that was to be done: what is durable may be shown, and who is told to stop does so once nothing waits.
     pub(super) fn on_idle(&mut self, node: &Node, writes: Durability) -> Then {
-        self.late.take().into_iter().for_each(|merge| self.events.push(CommunityEvent::Merged(merge)));
+        self.late
+            .take()
+            .into_iter()
+            .for_each(|merge| self.events.push(CommunityEvent::Merged(merge)));
         for (write, _) in &mut self.written {
             *write = write.or(writes.asked);
         }
-        for (_, reply) in self.written.extract_if(.., |(write, _)| *write <= writes.durable) {
+        for (_, reply) in self
+            .written
+            .extract_if(.., |(write, _)| *write <= writes.durable)
+        {
             let _ = reply.send(());
         }
         let waits = || node.unsent() + node.unsent_values() + self.running + self.posts.len();
-        if self.is_stopping && waits() == 0 && writes.is_whole() { Then::Stop } else { Then::GoOn }
+        if self.is_stopping && waits() == 0 && writes.is_whole() {
+            Then::Stop
+        } else {
+            Then::GoOn
+        }
     }
 
-    pub(super) fn on_event(&mut self, node: &mut Node, now: Instant, event: Event, cause: Option<std::io::Error>) {
+    pub(super) fn on_event(
+        &mut self,
+        node: &mut Node,
+        now: Instant,
+        event: Event,
+        cause: Option<std::io::Error>,
+    ) {
         match event {
             Event::Post { post, .. } => {
-                self.events.push(CommunityEvent::Post { from: post.id().origin, body: post.body() });
+                self.events.push(CommunityEvent::Post {
+                    from: post.id().origin,
+                    body: post.body(),
+                });
             }
             Event::Published { .. } => self.posted_at = Some(std::time::Instant::now()),
-            Event::Closed { peer: Some(_), reason, .. } if is_dialling(node) && !self.is_stopping => {
+            Event::Closed {
+                peer: Some(_),
+                reason,
+                ..
+            } if is_dialling(node) && !self.is_stopping => {
                 let why = cause.map_or(reason.to_string(), |cause| cause.to_string());
                 if self.unreached.replace(why.clone()).is_none() {
                     self.warn(CommunityError::Unreached(why).to_string());
                 }
             }
             Event::Ready => self.publish_waiting(node, now),
-            Event::LinkUp { kind: LinkKind::Member, .. } if self.is_linking => self.publish_waiting(node, now),
+            Event::LinkUp {
+                kind: LinkKind::Member,
+                ..
+            } if self.is_linking => self.publish_waiting(node, now),
             Event::Ledger(event) => self.on_ledger(node, *event),
             Event::Data(event) => self.on_data(node, *event),
             Event::Command(event) => self.on_command(node, now, *event),
@@ -238,11 +283,14 @@ impl OpenRequests {
             }
             Event::Applied { applicant, words } => {
                 let words = String::from_utf8_lossy(&words).into_owned();
-                self.events.push(CommunityEvent::Applied { applicant, words });
+                self.events
+                    .push(CommunityEvent::Applied { applicant, words });
             }
             Event::DamagedData { records } => {
                 let damaged = records.len();
-                self.warn(format!("{damaged} records cannot be read; what was in them comes back from the others"));
+                self.warn(format!(
+                    "{damaged} records cannot be read; what was in them comes back from the others"
+                ));
             }
             _ => {}
         }
@@ -256,9 +304,17 @@ impl OpenRequests {
         let open = |question: Box<Question>| {
             let ledger = node.ledger()?;
             // Some may have answered since.
-            let newest = ledger.questions().into_iter().find(|open| open.id == question.id);
+            let newest = ledger
+                .questions()
+                .into_iter()
+                .find(|open| open.id == question.id);
             let question = newest.unwrap_or(*question);
-            Some(Box::new(PendingQuestion::new(ledger, node.id(), question, self.orders.clone())))
+            Some(Box::new(PendingQuestion::new(
+                ledger,
+                node.id(),
+                question,
+                self.orders.clone(),
+            )))
         };
         match event {
             LedgerEvent::Proposed(question) => {
@@ -303,23 +359,43 @@ impl OpenRequests {
 
     fn why_removed(&self, node: &Node, header: &Header, member: &BotId) -> Option<Removal> {
         let is_it = |decision: &&Decision| decision.change == Some(Change::Removed(*member));
-        let decision = header.decisions.iter().find(is_it).filter(|decision| decision.author != *member)?;
-        let why = node.ledger().and_then(|ledger| ledger.explain(&decision.question)).map(|(_, why)| why);
-        let charge = self.charges.get(&decision.author).filter(|(question, _)| *question == decision.question);
+        let decision = header
+            .decisions
+            .iter()
+            .find(is_it)
+            .filter(|decision| decision.author != *member)?;
+        let why = node
+            .ledger()
+            .and_then(|ledger| ledger.explain(&decision.question))
+            .map(|(_, why)| why);
+        let charge = self
+            .charges
+            .get(&decision.author)
+            .filter(|(question, _)| *question == decision.question);
         Some(Removal {
             asked_by: decision.author,
-            words: why.as_ref().map(|why| &why.words).or(charge.map(|(_, words)| words)).cloned(),
+            words: why
+                .as_ref()
+                .map(|why| &why.words)
+                .or(charge.map(|(_, words)| words))
+                .cloned(),
             votes: why.map(|why| (why.tally, why.before.voters)),
         })
     }
 
     /// Tells which bans began and ended.
     pub(super) fn look_at_bans(&mut self, node: &Node) {
-        self.bans.look_at_all(node).into_iter().for_each(|event| self.tell_ban(event));
+        self.bans
+            .look_at_all(node)
+            .into_iter()
+            .for_each(|event| self.tell_ban(event));
     }
 
     pub(super) fn look_at_ban(&mut self, node: &Node, at: UnixMillis, key: &str, is_news: bool) {
-        self.bans.look(node, at, key, is_news).into_iter().for_each(|event| self.tell_ban(event));
+        self.bans
+            .look(node, at, key, is_news)
+            .into_iter()
+            .for_each(|event| self.tell_ban(event));
     }
 
     fn tell_ban(&mut self, event: CommunityEvent) {
@@ -332,20 +408,31 @@ impl OpenRequests {
     fn on_data(&mut self, node: &Node, event: DataEvent) {
         match event {
             DataEvent::Store(event) => {
-                let is_late = matches!(&event, StoreEvent::Changed(header) if self.late.look(node, header));
+                let is_late =
+                    matches!(&event, StoreEvent::Changed(header) if self.late.look(node, header));
                 match &event {
-                    StoreEvent::Changed(header) | StoreEvent::Released(header) | StoreEvent::Expired(header)
+                    StoreEvent::Changed(header)
+                    | StoreEvent::Released(header)
+                    | StoreEvent::Expired(header)
                         if header.namespace() == BANS =>
                     {
                         // The node's clock may be a little ahead.
-                        let at = header.expiry().filter(|_| matches!(event, StoreEvent::Expired(_)));
-                        self.look_at_ban(node, at.unwrap_or_default().max(wall_clock()), header.key(), !is_late);
+                        let at = header
+                            .expiry()
+                            .filter(|_| matches!(event, StoreEvent::Expired(_)));
+                        self.look_at_ban(
+                            node,
+                            at.unwrap_or_default().max(wall_clock()),
+                            header.key(),
+                            !is_late,
+                        );
                     }
                     StoreEvent::Lapsed { .. } => self.look_at_bans(node),
                     _ => {}
                 }
                 if let StoreEvent::Changed(header) = event {
-                    let (namespace, key) = (header.namespace().to_string(), header.key().to_string());
+                    let (namespace, key) =
+                        (header.namespace().to_string(), header.key().to_string());
                     self.events.push(CommunityEvent::Changed { namespace, key });
                 }
             }
@@ -361,15 +448,23 @@ impl OpenRequests {
     fn on_head(&self, node: &Node, event: &HeadEvent) {
         match event {
             HeadEvent::SecondLife { .. } => {
-                self.warn("another bot was started with this bot's key: stop one of the two".into());
+                self.warn(
+                    "another bot was started with this bot's key: stop one of the two".into(),
+                );
             }
             HeadEvent::Equivocation { .. } if event.member() == node.id() => {
                 self.warn("another bot runs with this bot's key: stop one of the two".into());
             }
             HeadEvent::ClockDiffers { ahead_secs, .. } => {
-                let side = if *ahead_secs > 0 { "ahead of" } else { "behind" };
+                let side = if *ahead_secs > 0 {
+                    "ahead of"
+                } else {
+                    "behind"
+                };
                 let minutes = ahead_secs.unsigned_abs() / 60;
-                self.warn(format!("this machine's clock is {minutes} minutes {side} most others': set it"));
+                self.warn(format!(
+                    "this machine's clock is {minutes} minutes {side} most others': set it"
+                ));
             }
             _ => {}
         }
@@ -378,29 +473,46 @@ impl OpenRequests {
     fn on_command(&mut self, node: &mut Node, now: Instant, event: CommandEvent) {
         match event {
             CommandEvent::Run(run) if self.is_stopping => {
-                finish(node, now, &run.id, Outcome::Refused(Words::new("the bot there is stopping")));
+                finish(
+                    node,
+                    now,
+                    &run.id,
+                    Outcome::Refused(Words::new("the bot there is stopping")),
+                );
             }
             CommandEvent::Run(run) => self.run(now, run),
             CommandEvent::Answer { call, answer, .. } if answer.is_last() => {
                 if let Some(reply) = self.calls.remove(&call) {
-                    let _ = reply.send(if let Answer::Done(result) = answer { Ok(result) } else { Err(Some(answer)) });
+                    let _ = reply.send(if let Answer::Done(result) = answer {
+                        Ok(result)
+                    } else {
+                        Err(Some(answer))
+                    });
                 }
             }
             CommandEvent::Ended { call, missing } => {
                 let last = missing.into_iter().find_map(|(_, answer)| answer);
-                self.calls.remove(&call).into_iter().for_each(|reply| drop(reply.send(Err(last.clone()))));
+                self.calls
+                    .remove(&call)
+                    .into_iter()
+                    .for_each(|reply| drop(reply.send(Err(last.clone()))));
             }
             CommandEvent::Answer { .. } => {}
         }
     }
 
     fn run(&mut self, now: Instant, run: Run) {
-        let (orders, handler) = (self.orders.clone(), self.handlers.get(run.name.as_str()).cloned());
+        let (orders, handler) = (
+            self.orders.clone(),
+            self.handlers.get(run.name.as_str()).cloned(),
+        );
         let time = run.until.since(now).max(Duration::from_millis(1));
         self.running += 1;
         tokio::spawn(async move {
             let outcome = match handler {
-                None => Some(Outcome::Refused(Words::new("the program here does not run it"))),
+                None => Some(Outcome::Refused(Words::new(
+                    "the program here does not run it",
+                ))),
                 Some(handler) => run_apart(handler, run.id.caller, run.arguments, time).await,
             };
             orders.finish(outcome.map(|outcome| (run.id, outcome)));
@@ -409,7 +521,12 @@ impl OpenRequests {
 }
 
 /// Runs a command in a task of its own: one that panics or never ends harms nobody else. Nothing when its time is over.
-async fn run_apart(handler: Handler, caller: BotId, arguments: Bytes, time: Duration) -> Option<Outcome> {
+async fn run_apart(
+    handler: Handler,
+    caller: BotId,
+    arguments: Bytes,
+    time: Duration,
+) -> Option<Outcome> {
     let mut task = tokio::spawn(handler(caller, arguments));
     let ended = tokio::time::timeout(time, &mut task).await;
     task.abort();
@@ -430,12 +547,21 @@ fn finish(node: &mut Node, now: Instant, run: &RunId, outcome: Outcome) {
 
 /// Whether there is nobody else, and this bot is on its way to nobody.
 pub(super) fn is_alone(node: &Node) -> bool {
-    let is_joining = node.join_state().is_some_and(|state| state != JoinState::Member);
-    !is_joining && node.heads().members().iter().all(|member| *member == node.id())
+    let is_joining = node
+        .join_state()
+        .is_some_and(|state| state != JoinState::Member);
+    !is_joining
+        && node
+            .heads()
+            .members()
+            .iter()
+            .all(|member| *member == node.id())
 }
 
 /// Whether this bot is no member, and has not reached its inviter.
 fn is_dialling(node: &Node) -> bool {
-    let is_member = node.ledger().is_some_and(|ledger| ledger.state().get(&node.id()).is_some());
+    let is_member = node
+        .ledger()
+        .is_some_and(|ledger| ledger.state().get(&node.id()).is_some());
     !is_member && matches!(node.join_state(), Some(JoinState::Dialling))
 }

@@ -44,18 +44,26 @@ pub fn own_address(listens_at: SocketAddr) -> Option<SocketAddr> {
         socket.connect(to)?;
         socket.local_addr()
     };
-    let out = way_out((Ipv4Addr::UNSPECIFIED, 0).into(), (Ipv4Addr::new(192, 0, 2, 1), 9).into());
+    let out = way_out(
+        (Ipv4Addr::UNSPECIFIED, 0).into(),
+        (Ipv4Addr::new(192, 0, 2, 1), 9).into(),
+    );
     let out = out.or_else(|error| match listens_at {
         SocketAddr::V4(_) => Err(error),
-        SocketAddr::V6(_) => {
-            way_out((Ipv6Addr::UNSPECIFIED, 0).into(), (Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1), 9).into())
-        }
+        SocketAddr::V6(_) => way_out(
+            (Ipv6Addr::UNSPECIFIED, 0).into(),
+            (Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1), 9).into(),
+        ),
     });
     Some(SocketAddr::new(out.ok()?.ip(), listens_at.port()))
 }
 
 fn socket_for(address: SocketAddr) -> Result<TcpSocket> {
-    let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+    let socket = if address.is_ipv4() {
+        TcpSocket::new_v4()?
+    } else {
+        TcpSocket::new_v6()?
+    };
     socket.set_send_buffer_size(SEND_BUFFER)?;
     Ok(socket)
 }
@@ -64,9 +72,13 @@ fn socket_for(address: SocketAddr) -> Result<TcpSocket> {
 async fn first<T: Send + 'static>(
     attempts: impl Iterator<Item = impl Future<Output = Result<T>> + Send + 'static>,
 ) -> Result<T> {
-    let (mut attempts, mut begun, mut failure) = (attempts.fuse(), JoinSet::new(), ErrorKind::NotFound.into());
+    let (mut attempts, mut begun, mut failure) =
+        (attempts.fuse(), JoinSet::new(), ErrorKind::NotFound.into());
     loop {
-        attempts.next().into_iter().for_each(|attempt| drop(begun.spawn(attempt)));
+        attempts
+            .next()
+            .into_iter()
+            .for_each(|attempt| drop(begun.spawn(attempt)));
         match timeout(HEAD_START, begun.join_next()).await {
             Ok(Some(ended)) => match ended? {
                 Ok(done) => return Ok(done),
@@ -80,9 +92,14 @@ async fn first<T: Send + 'static>(
 
 /// Connects to where another member says: to one address at most.
 pub(super) async fn connect_by_hearsay(address: &str, is_local: bool) -> Result<TcpStream> {
-    let found = lookup_host(address).await?.next().ok_or(ErrorKind::NotFound)?;
+    let found = lookup_host(address)
+        .await?
+        .next()
+        .ok_or(ErrorKind::NotFound)?;
     if !address::is_believed(found.ip(), is_local) {
-        return Err(Error::other(format!("others say {address}, which leads nowhere from here")));
+        return Err(Error::other(format!(
+            "others say {address}, which leads nowhere from here"
+        )));
     }
     socket_for(found)?.connect(found).await
 }
@@ -92,10 +109,20 @@ pub(super) async fn connect_by_hearsay(address: &str, is_local: bool) -> Result<
 /// # Errors
 /// Nobody answers there, or somebody else does.
 pub async fn dial(addresses: &str, tls: Option<Tls>) -> Result<(Box<dyn ByteStream>, Binding)> {
-    let open = |address: SocketAddr, tls| async move { wrap(socket_for(address)?.connect(address).await?, tls).await };
-    let names: Vec<(String, Option<Tls>)> = addresses.split(',').map(|name| (name.into(), tls.clone())).collect();
+    let open = |address: SocketAddr, tls| async move {
+        wrap(socket_for(address)?.connect(address).await?, tls).await
+    };
+    let names: Vec<(String, Option<Tls>)> = addresses
+        .split(',')
+        .map(|name| (name.into(), tls.clone()))
+        .collect();
     first(names.into_iter().map(|(name, tls)| async move {
-        first(lookup_host(name).await?.map(|address| open(address, tls.clone()))).await
+        first(
+            lookup_host(name)
+                .await?
+                .map(|address| open(address, tls.clone())),
+        )
+        .await
     }))
     .await
 }
@@ -113,14 +140,25 @@ impl CalmStream {
     const REMINDER: Duration = Duration::from_millis(20);
 
     pub(super) fn new(tcp: TcpStream) -> Self {
-        Self { tcp, calmed_at: None }
+        Self {
+            tcp,
+            calmed_at: None,
+        }
     }
 }
 
 impl AsyncRead for CalmStream {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<Result<()>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        into: &mut ReadBuf<'_>,
+    ) -> Poll<Result<()>> {
         let read = Pin::new(&mut self.tcp).poll_read(cx, into);
-        if read.is_ready() && self.calmed_at.is_none_or(|at| at.elapsed() >= Self::REMINDER) {
+        if read.is_ready()
+            && self
+                .calmed_at
+                .is_none_or(|at| at.elapsed() >= Self::REMINDER)
+        {
             self.calmed_at = Some(Instant::now());
             #[cfg(target_os = "linux")]
             let _ = self.tcp.set_quickack(false);
@@ -130,7 +168,11 @@ impl AsyncRead for CalmStream {
 }
 
 impl AsyncWrite for CalmStream {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<Result<usize>> {
         Pin::new(&mut self.tcp).poll_write(cx, bytes)
     }
 

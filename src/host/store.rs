@@ -78,7 +78,10 @@ impl MemoryStore {
 
 impl RecordStore for MemoryStore {
     fn read_all(&mut self) -> Result<Vec<Record>, StoreError> {
-        let record = |(key, value): (&Bytes, &Bytes)| Record { key: key.clone(), value: value.clone() };
+        let record = |(key, value): (&Bytes, &Bytes)| Record {
+            key: key.clone(),
+            value: value.clone(),
+        };
         Ok(self.lock().iter().map(record).collect())
     }
 

@@ -56,8 +56,14 @@ async fn run(
     };
     let on_order = |node: &mut Node, now, order| locked().on_order(node, now, order);
     let on_idle = |node: &Node, writes| locked().on_idle(node, writes);
-    let mut running = RunningHost { host: &mut host, has_ended: false };
-    let ended = running.host.run_with(listener, orders, on_event, on_order, on_idle).await;
+    let mut running = RunningHost {
+        host: &mut host,
+        has_ended: false,
+    };
+    let ended = running
+        .host
+        .run_with(listener, orders, on_event, on_order, on_idle)
+        .await;
     running.has_ended = true;
     drop(running);
     let lost = host.close().await.unsent();
@@ -74,7 +80,9 @@ async fn run(
 pub(super) fn stop_on_signals(orders: WeakOrders) {
     let (terminated, mut interrupted) = (termination(), Box::pin(tokio::signal::ctrl_c()));
     // It listens only from its first poll on, and the task may begin late.
-    let early = interrupted.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+    let early = interrupted
+        .as_mut()
+        .poll(&mut Context::from_waker(Waker::noop()));
     tokio::spawn(async move {
         let terminated = async {
             match terminated {

@@ -18,7 +18,8 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
 pub(super) const TLS_ALERT: [u8; 2] = [21, 3];
 pub(super) const TLS_THERE: &str =
     "the bot there speaks TLS, and this one runs without: start both with it, or both without";
-const BARE_THERE: &str = "the bot there runs without TLS, and this one does not: start both with it, or both without";
+const BARE_THERE: &str =
+    "the bot there runs without TLS, and this one does not: start both with it, or both without";
 
 const TLS_13: &str = "the provider speaks TLS 1.3";
 
@@ -37,7 +38,10 @@ impl Tls {
     /// The system has no random generator.
     #[must_use]
     pub fn new() -> Self {
-        #[allow(deprecated, reason = "newer versions ask for post-quantum algorithms, which take a C compiler")]
+        #[allow(
+            deprecated,
+            reason = "newer versions ask for post-quantum algorithms, which take a C compiler"
+        )]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let made = rcgen::generate_simple_self_signed(vec!["interbot".to_string()])
             .expect("the system has a random generator");
@@ -54,7 +58,10 @@ impl Tls {
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(Unchecked(provider)))
             .with_no_client_auth();
-        Self { client: Arc::new(client).into(), server: Arc::new(server) }
+        Self {
+            client: Arc::new(client).into(),
+            server: Arc::new(server),
+        }
     }
 }
 
@@ -101,7 +108,12 @@ impl rustls::client::danger::ServerCertVerifier for Unchecked {
         cert: &rustls::pki_types::CertificateDer<'_>,
         signed: &rustls::DigitallySignedStruct,
     ) -> Result<rustls::client::danger::HandshakeSignatureValid, rustls::Error> {
-        rustls::crypto::verify_tls13_signature(message, cert, signed, &self.0.signature_verification_algorithms)
+        rustls::crypto::verify_tls13_signature(
+            message,
+            cert,
+            signed,
+            &self.0.signature_verification_algorithms,
+        )
     }
 
     fn supported_verify_schemes(&self) -> Vec<rustls::SignatureScheme> {
@@ -110,16 +122,27 @@ impl rustls::client::danger::ServerCertVerifier for Unchecked {
 }
 
 /// Speaks TLS over a stream that this bot opened.
-pub(super) async fn wrap(stream: TcpStream, tls: Option<Tls>) -> io::Result<(Box<dyn ByteStream>, Binding)> {
+pub(super) async fn wrap(
+    stream: TcpStream,
+    tls: Option<Tls>,
+) -> io::Result<(Box<dyn ByteStream>, Binding)> {
     stream.set_nodelay(true)?;
     let stream = CalmStream::new(stream);
-    let Some(tls) = tls else { return Ok((Box::new(stream), Binding::None)) };
+    let Some(tls) = tls else {
+        return Ok((Box::new(stream), Binding::None));
+    };
     let name = rustls::pki_types::ServerName::try_from("interbot").expect("a valid name");
-    let stream = tls.client.connect(name, stream).await.map_err(|error| match tls_error(&error) {
-        Some(rustls::Error::AlertReceived(rustls::AlertDescription::ProtocolVersion)) => Error::other(BARE_THERE),
-        Some(wrong) => Error::other(format!("what answers there is no bot: {wrong}")),
-        None => error,
-    })?;
+    let stream =
+        tls.client
+            .connect(name, stream)
+            .await
+            .map_err(|error| match tls_error(&error) {
+                Some(rustls::Error::AlertReceived(rustls::AlertDescription::ProtocolVersion)) => {
+                    Error::other(BARE_THERE)
+                }
+                Some(wrong) => Error::other(format!("what answers there is no bot: {wrong}")),
+                None => error,
+            })?;
     let secret = export(stream.get_ref().1)?;
     Ok((Box::new(stream), Binding::TlsExporter(secret)))
 }
@@ -129,5 +152,6 @@ fn tls_error(error: &Error) -> Option<&rustls::Error> {
 }
 
 pub(super) fn export<D>(tls: &rustls::ConnectionCommon<D>) -> io::Result<[u8; 32]> {
-    tls.export_keying_material([0; 32], Binding::TLS_LABEL, Some(&[])).map_err(Error::other)
+    tls.export_keying_material([0; 32], Binding::TLS_LABEL, Some(&[]))
+        .map_err(Error::other)
 }

@@ -31,7 +31,10 @@ struct Bell {
 impl Bell {
     /// It rings at first: nobody has looked yet.
     fn new(task: Waker) -> Arc<Self> {
-        Arc::new(Self { has_rung: AtomicBool::new(true), task })
+        Arc::new(Self {
+            has_rung: AtomicBool::new(true),
+            task,
+        })
     }
 }
 
@@ -71,7 +74,15 @@ impl WireSet {
     pub(super) fn add(&mut self, link: LinkId, stream: Box<dyn ByteStream>, may_be_tls: bool) {
         let (to_write, unflushed, is_paused) = (BytesMut::new(), 0, false);
         let bell = Bell::new(Waker::noop().clone());
-        self.all.push(Wire { link, bell, stream, to_write, unflushed, is_paused, may_be_tls });
+        self.all.push(Wire {
+            link,
+            bell,
+            stream,
+            to_write,
+            unflushed,
+            is_paused,
+            may_be_tls,
+        });
     }
 
     /// Takes a stream out, once it has what it takes at once.
@@ -84,16 +95,22 @@ impl WireSet {
     }
 
     pub(super) fn send(&mut self, link: LinkId, bytes: &[u8]) {
-        self.get(link).into_iter().for_each(|wire| wire.to_write.extend_from_slice(bytes));
+        self.get(link)
+            .into_iter()
+            .for_each(|wire| wire.to_write.extend_from_slice(bytes));
     }
 
     pub(super) fn set_paused(&mut self, link: LinkId, is_paused: bool) {
-        self.get(link).into_iter().for_each(|wire| wire.is_paused = is_paused);
+        self.get(link)
+            .into_iter()
+            .for_each(|wire| wire.is_paused = is_paused);
     }
 
     /// Whether the streams took everything.
     pub(super) fn is_written(&self) -> bool {
-        self.all.iter().all(|wire| wire.to_write.is_empty() && wire.unflushed == 0)
+        self.all
+            .iter()
+            .all(|wire| wire.to_write.is_empty() && wire.unflushed == 0)
     }
 
     fn get(&mut self, link: LinkId) -> Option<&mut Wire> {
@@ -107,10 +124,18 @@ impl WireSet {
             if happened.len() >= MAX_INPUTS {
                 break;
             }
-            self.turn = if self.turn + 1 < self.all.len() { self.turn + 1 } else { 0 };
+            self.turn = if self.turn + 1 < self.all.len() {
+                self.turn + 1
+            } else {
+                0
+            };
             self.all[self.turn].poll(cx, &mut self.buffer, happened);
         }
-        if happened.is_empty() { Poll::Pending } else { Poll::Ready(()) }
+        if happened.is_empty() {
+            Poll::Pending
+        } else {
+            Poll::Ready(())
+        }
     }
 }
 
@@ -134,7 +159,11 @@ impl Wire {
             }
         };
         let mut buffer = ReadBuf::new(buffer);
-        let read = if self.is_paused { Poll::Pending } else { Pin::new(&mut self.stream).poll_read(cx, &mut buffer) };
+        let read = if self.is_paused {
+            Poll::Pending
+        } else {
+            Pin::new(&mut self.stream).poll_read(cx, &mut buffer)
+        };
         // Nobody rings for what is there already.
         if self.is_paused || read.is_ready() {
             self.bell.has_rung.store(true, Ordering::Release);
@@ -146,10 +175,15 @@ impl Wire {
             }
             return;
         };
-        let is_tls = core::mem::take(&mut self.may_be_tls) && buffer.filled().starts_with(&TLS_ALERT);
+        let is_tls =
+            core::mem::take(&mut self.may_be_tls) && buffer.filled().starts_with(&TLS_ALERT);
         happened.push(match (read, buffer.filled()) {
-            (Ok(()), _) if is_tls => Happened::Unreachable(self.link, std::io::Error::other(TLS_THERE)),
-            (Ok(()), [_, ..]) => Happened::Bytes(self.link, Bytes::copy_from_slice(buffer.filled())),
+            (Ok(()), _) if is_tls => {
+                Happened::Unreachable(self.link, std::io::Error::other(TLS_THERE))
+            }
+            (Ok(()), [_, ..]) => {
+                Happened::Bytes(self.link, Bytes::copy_from_slice(buffer.filled()))
+            }
             _ => Happened::Ended(self.link),
         });
     }
@@ -182,8 +216,13 @@ impl Wire {
         let mut nowhere = sink();
         let both = async { tokio::join!(write, copy(&mut from, &mut nowhere)) };
         // One that ends without TLS's last word has read all; one that resets has not.
-        let is_closed = |read: std::io::Result<u64>| read.err().is_none_or(|it| it.kind() == ErrorKind::UnexpectedEof);
-        timeout(LINGER, both).await.is_ok_and(|(_, read)| is_closed(read))
+        let is_closed = |read: std::io::Result<u64>| {
+            read.err()
+                .is_none_or(|it| it.kind() == ErrorKind::UnexpectedEof)
+        };
+        timeout(LINGER, both)
+            .await
+            .is_ok_and(|(_, read)| is_closed(read))
     }
 }
 
@@ -203,6 +242,8 @@ mod tests {
         let (mut cx, mut happened) = (Context::from_waker(Waker::noop()), Vec::new());
         assert!(wires.poll(&mut cx, &mut happened).is_ready());
         assert!(wires.poll(&mut cx, &mut happened).is_ready());
-        assert!(matches!(&happened[..], [Happened::Bytes(_, said), Happened::Ended(_)] if said == "bye"));
+        assert!(
+            matches!(&happened[..], [Happened::Bytes(_, said), Happened::Ended(_)] if said == "bye")
+        );
     }
 }

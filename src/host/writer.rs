@@ -42,7 +42,14 @@ pub struct ValueWriter {
 
 impl ValueWriter {
     pub(super) fn new(orders: Orders, namespace: &str) -> Self {
-        Self { orders, namespace: namespace.into(), batch: Vec::new(), bytes: 0, waiting: VecDeque::new(), kept: 0 }
+        Self {
+            orders,
+            namespace: namespace.into(),
+            batch: Vec::new(),
+            bytes: 0,
+            waiting: VecDeque::new(),
+            kept: 0,
+        }
     }
 
     /// Takes one more entry, and waits as long as the disk is behind.
@@ -50,11 +57,19 @@ impl ValueWriter {
     /// # Errors
     /// [`CommunityError::PutMany`] names an entry that is not taken, perhaps an earlier one. Those before it are kept; it and those behind it
     /// are not.
-    pub async fn put(&mut self, key: impl Into<String>, value: impl Into<Bytes>) -> Result<(), CommunityError> {
+    pub async fn put(
+        &mut self,
+        key: impl Into<String>,
+        value: impl Into<Bytes>,
+    ) -> Result<(), CommunityError> {
         let (key, value) = (key.into(), value.into());
         self.bytes += value.len();
         self.batch.push((key, value));
-        if self.batch.len() >= BATCH || self.bytes >= BATCH_BYTES { self.write().await } else { Ok(()) }
+        if self.batch.len() >= BATCH || self.bytes >= BATCH_BYTES {
+            self.write().await
+        } else {
+            Ok(())
+        }
     }
 
     /// How many entries are durable.
@@ -89,9 +104,15 @@ impl ValueWriter {
         });
         let (count, refused) = put.await?;
         self.waiting.push_back((count, is_written));
-        let Some((key, why)) = refused else { return self.wait_for(MAX_WAITING).await };
+        let Some((key, why)) = refused else {
+            return self.wait_for(MAX_WAITING).await;
+        };
         self.wait_for(0).await?;
-        Err(CommunityError::PutMany { kept: self.kept, key, why })
+        Err(CommunityError::PutMany {
+            kept: self.kept,
+            key,
+            why,
+        })
     }
 
     /// Waits until the disk is taking no more than so many batches.

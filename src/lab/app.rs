@@ -53,7 +53,9 @@ pub trait App: Any + Send {
 /// Makes a program, from what it was before a crash if its disk is still there.
 pub(super) type StartApp = Arc<dyn Fn(Option<&dyn App>) -> Box<dyn App> + Send + Sync>;
 
-pub(super) fn start_app<A: App>(start: impl Fn(Option<&A>) -> A + Send + Sync + 'static) -> StartApp {
+pub(super) fn start_app<A: App>(
+    start: impl Fn(Option<&A>) -> A + Send + Sync + 'static,
+) -> StartApp {
     Arc::new(move |before| {
         let before = before.and_then(|app| (app as &dyn Any).downcast_ref());
         Box::new(start(before))
@@ -74,7 +76,13 @@ pub(super) struct Program {
 impl Program {
     pub(super) fn new(start: StartApp) -> Self {
         let app = start(None);
-        Self { start, app, has_disk: true, awaits_disk: true, said: Vec::new() }
+        Self {
+            start,
+            app,
+            has_disk: true,
+            awaits_disk: true,
+            said: Vec::new(),
+        }
     }
 
     pub(super) fn restart(&mut self) {
@@ -135,7 +143,11 @@ impl Network {
     /// # Panics
     /// When the bot is down, or has no program.
     pub fn tell(&mut self, bot: BotRef, text: &str) -> Option<String> {
-        assert!(self.is_up(bot) && self.hosts[bot.0].program.is_some(), "bot {} is down or has no program", bot.0);
+        assert!(
+            self.is_up(bot) && self.hosts[bot.0].program.is_some(),
+            "bot {} is down or has no program",
+            bot.0
+        );
         let answer = self.with_app(bot.0, |app, node, now| app.handle_text(node, now, text));
         self.drain(bot.0);
         answer
@@ -144,7 +156,10 @@ impl Network {
     /// All that a bot's program said, with the true time; crashes do not erase it.
     #[must_use]
     pub fn said(&self, bot: BotRef) -> &[(Instant, String)] {
-        self.hosts[bot.0].program.as_ref().map_or(&[], |program| &program.said)
+        self.hosts[bot.0]
+            .program
+            .as_ref()
+            .map_or(&[], |program| &program.said)
     }
 
     /// A bot's program; of one that is down as it was at the end.
@@ -153,7 +168,10 @@ impl Network {
     /// When the bot has no program of this type.
     #[must_use]
     pub fn app<A: App>(&self, bot: BotRef) -> &A {
-        let app = self.hosts[bot.0].program.as_ref().and_then(|program| (&*program.app as &dyn Any).downcast_ref());
+        let app = self.hosts[bot.0]
+            .program
+            .as_ref()
+            .and_then(|program| (&*program.app as &dyn Any).downcast_ref());
         app.unwrap_or_else(|| panic!("bot {} has no such program", bot.0))
     }
 
@@ -165,7 +183,9 @@ impl Network {
     ) -> Option<String> {
         let (now, clock) = (self.now, self.clock(bot));
         let host = &mut self.hosts[bot];
-        let (Some(Actor::Node(node)), Some(program)) = (&mut host.actor, &mut host.program) else { return None };
+        let (Some(Actor::Node(node)), Some(program)) = (&mut host.actor, &mut host.program) else {
+            return None;
+        };
         program.awaits_disk = true;
         let answer = hear(&mut *program.app, node, clock)?;
         program.said.push((now, answer.clone()));
@@ -176,23 +196,37 @@ impl Network {
     /// Tells a program that all is durable, once after each change; returns whether it was told.
     pub(super) fn tell_durable(&mut self, bot: usize) -> bool {
         let host = &mut self.hosts[bot];
-        if !host.program.as_ref().is_some_and(|program| program.awaits_disk) || !host.rest.writes.is_empty() {
+        if !host
+            .program
+            .as_ref()
+            .is_some_and(|program| program.awaits_disk)
+            || !host.rest.writes.is_empty()
+        {
             return false;
         }
         self.with_app(bot, |app, node, now| app.handle_durable(node, now));
         // It need not hear that what it did itself wrote nothing.
-        self.hosts[bot].program.iter_mut().for_each(|program| program.awaits_disk = false);
+        self.hosts[bot]
+            .program
+            .iter_mut()
+            .for_each(|program| program.awaits_disk = false);
         true
     }
 
     pub(super) fn wake_app(&mut self, bot: usize) {
         let is_due = |net: &Self| {
-            let wake_at = net.hosts[bot].program.as_ref().and_then(|program| program.wake_at());
+            let wake_at = net.hosts[bot]
+                .program
+                .as_ref()
+                .and_then(|program| program.wake_at());
             wake_at.is_some_and(|at| at <= net.clock(bot))
         };
         if is_due(self) {
             self.with_app(bot, |app, node, now| app.handle_timeout(node, now));
-            assert!(!is_due(self), "the program of bot {bot} was woken, and `wake_at` names a time that has passed");
+            assert!(
+                !is_due(self),
+                "the program of bot {bot} was woken, and `wake_at` names a time that has passed"
+            );
         }
     }
 }
@@ -250,7 +284,12 @@ mod tests {
         net.dial(bots[0], bots[1]);
         net.run_for(3 * SECOND + SECOND / 2);
         let app = |net: &Network| {
-            let Clockwork { lives, seconds, met, .. } = net.app(bots[0]);
+            let Clockwork {
+                lives,
+                seconds,
+                met,
+                ..
+            } = net.app(bots[0]);
             (*lives, *seconds, met.len())
         };
         assert_eq!(app(&net), (1, 3, 1));
@@ -264,7 +303,11 @@ mod tests {
         net.replace_disk(bots[0], true);
         net.restart(bots[0]);
         assert_eq!(app(&net), (1, 0, 0));
-        let said: Vec<&str> = net.said(bots[0]).iter().map(|(_, text)| text.as_str()).collect();
+        let said: Vec<&str> = net
+            .said(bots[0])
+            .iter()
+            .map(|(_, text)| text.as_str())
+            .collect();
         assert_eq!(said, ["life 1", "life 2", "life 1"]);
     }
 }

@@ -62,7 +62,13 @@ pub enum Check {
 
 impl Check {
     /// Those that hold whatever goes wrong.
-    pub const ALWAYS: [Self; 5] = [Self::Once, Self::OneNameOnePost, Self::Authentic, Self::OneLink, Self::Heals];
+    pub const ALWAYS: [Self; 5] = [
+        Self::Once,
+        Self::OneNameOnePost,
+        Self::Authentic,
+        Self::OneLink,
+        Self::Heals,
+    ];
 }
 
 /// A check that did not hold.
@@ -105,12 +111,16 @@ pub(super) fn examine(
     let mut failures = Vec::new();
     let honest: Vec<BotRef> = net.bots().filter(|bot| net.lie(*bot).is_none()).collect();
     let partitions = partitions(net, &honest);
-    let here: Vec<BTreeSet<PostId>> =
-        net.bots().map(|bot| net.posts(bot).iter().map(crate::live::Post::id).collect()).collect();
+    let here: Vec<BTreeSet<PostId>> = net
+        .bots()
+        .map(|bot| net.posts(bot).iter().map(crate::live::Post::id).collect())
+        .collect();
     for bot in &honest {
         for check in checks {
-            let is_of_the_end =
-                matches!(check, Check::Heals | Check::Complete | Check::Known | Check::OneRoot | Check::FewLinks);
+            let is_of_the_end = matches!(
+                check,
+                Check::Heals | Check::Complete | Check::Known | Check::OneRoot | Check::FewLinks
+            );
             if is_of_the_end && !net.is_up(*bot) {
                 continue;
             }
@@ -121,18 +131,27 @@ pub(super) fn examine(
                 Check::Authentic => authentic(net, *bot, published),
                 Check::OneLink => one_link(net, *bot).or_else(|| link_lost(net, *bot, &here)),
                 Check::Paced => paced(net, *bot),
-                Check::Heals => {
-                    links_are_back(net, *bot, dials).or_else(|| probes_arrived(net, *bot, published, &partitions))
-                }
+                Check::Heals => links_are_back(net, *bot, dials)
+                    .or_else(|| probes_arrived(net, *bot, published, &partitions)),
                 Check::Complete => complete(net, *bot, published),
                 Check::Known => known(net, *bot, &honest),
                 Check::OneRoot => one_root(net, *bot, &honest),
                 Check::FewLinks => few_links(net, *bot),
                 // Models of their own look at shared data and votes.
-                Check::Kept | Check::Ended | Check::SameData | Check::Voted | Check::Decided | Check::Survives => None,
+                Check::Kept
+                | Check::Ended
+                | Check::SameData
+                | Check::Voted
+                | Check::Decided
+                | Check::Survives => None,
             };
             if let Some((at, text)) = found {
-                failures.push(Failure { check: *check, bot: bot.0, at, text });
+                failures.push(Failure {
+                    check: *check,
+                    bot: bot.0,
+                    at,
+                    text,
+                });
             }
         }
     }
@@ -146,7 +165,9 @@ fn once(net: &Network, bot: BotRef) -> Finding {
     net.memories(bot).find_map(|memory| {
         let mut seen = BTreeSet::new();
         memory.iter().find_map(|(at, event)| match event {
-            Event::Post { post, .. } if !seen.insert(post.id()) => Some((*at, format!("{:?} came twice", post.id()))),
+            Event::Post { post, .. } if !seen.insert(post.id()) => {
+                Some((*at, format!("{:?} came twice", post.id())))
+            }
             _ => None,
         })
     })
@@ -156,10 +177,17 @@ fn in_order(net: &Network, bot: BotRef, published: &Published) -> Finding {
     net.memories(bot).find_map(|memory| {
         let mut last = SortedMap::new();
         memory.iter().find_map(|(at, event)| {
-            let Event::Post { post, .. } = event else { return None };
+            let Event::Post { post, .. } = event else {
+                return None;
+            };
             let number = *published.order.get(&post.body())?;
-            let before = last.insert(post.id().origin, number).filter(|before| *before >= number)?;
-            Some((*at, format!("post {number}, {:?}, came after {before}", post.id())))
+            let before = last
+                .insert(post.id().origin, number)
+                .filter(|before| *before >= number)?;
+            Some((
+                *at,
+                format!("post {number}, {:?}, came after {before}", post.id()),
+            ))
         })
     })
 }
@@ -167,21 +195,33 @@ fn in_order(net: &Network, bot: BotRef, published: &Published) -> Finding {
 fn one_name(net: &Network, bot: BotRef) -> Finding {
     let mut left = BTreeSet::new();
     net.events(bot).iter().find_map(|(at, event)| match event {
-        Event::Published { id } if !left.insert(*id) => Some((*at, format!("two posts left as {id:?}"))),
+        Event::Published { id } if !left.insert(*id) => {
+            Some((*at, format!("two posts left as {id:?}")))
+        }
         _ => None,
     })
 }
 
 fn authentic(net: &Network, bot: BotRef, published: &Published) -> Finding {
     net.events(bot).iter().find_map(|(at, event)| {
-        let Event::Post { post, .. } = event else { return None };
+        let Event::Post { post, .. } = event else {
+            return None;
+        };
         let origin = net.places.get(&post.id().origin).copied();
         let honest = origin.is_some_and(|origin| net.lie(BotRef(origin)).is_none());
         // What a bot's program posts by itself is known to nobody else.
         let may_be = origin.is_some_and(|origin| net.hosts[origin].program.is_some());
-        let known = published.posts.get(&post.id()).map_or(may_be, |bodies| bodies.contains(&post.body()));
+        let known = published
+            .posts
+            .get(&post.id())
+            .map_or(may_be, |bodies| bodies.contains(&post.body()));
         let wrong = origin.is_none() || (honest && !known);
-        wrong.then(|| (*at, format!("{:?} was never published like this", post.id())))
+        wrong.then(|| {
+            (
+                *at,
+                format!("{:?} was never published like this", post.id()),
+            )
+        })
     })
 }
 
@@ -190,7 +230,9 @@ fn one_link(net: &Network, bot: BotRef) -> Finding {
         let (mut open, mut closed) = (SortedMap::new(), BTreeSet::new());
         life.iter().find_map(|(at, event)| {
             let text = match event {
-                Event::LinkUp { link, .. } if closed.contains(link) => format!("{link:?} opened after its end"),
+                Event::LinkUp { link, .. } if closed.contains(link) => {
+                    format!("{link:?} opened after its end")
+                }
                 Event::LinkUp { link, peer, .. } => {
                     if open.values().any(|other| other == peer) {
                         format!("{link:?} is a second link with {peer:?}")
@@ -233,8 +275,17 @@ fn link_lost(net: &Network, bot: BotRef, here: &[BTreeSet<PostId>]) -> Finding {
     let since = open_since(net, bot);
     let life = net.lives(bot).last().unwrap_or(&[]);
     for (peer, here_since) in &since {
-        let Some(there) = net.places.get(peer).copied().filter(|there| net.is_up(BotRef(*there))) else { continue };
-        let Some(there_since) = open_since(net, BotRef(there)).get(&net.id(bot)).copied() else { continue };
+        let Some(there) = net
+            .places
+            .get(peer)
+            .copied()
+            .filter(|there| net.is_up(BotRef(*there)))
+        else {
+            continue;
+        };
+        let Some(there_since) = open_since(net, BotRef(there)).get(&net.id(bot)).copied() else {
+            continue;
+        };
         let from = (*here_since).max(there_since) + UNSHOWN;
         for (at, event) in life {
             let id = match event {
@@ -242,14 +293,21 @@ fn link_lost(net: &Network, bot: BotRef, here: &[BTreeSet<PostId>]) -> Finding {
                 Event::Post { post, .. } => post.id(),
                 _ => continue,
             };
-            let origin = net.places.get(&id.origin).copied().filter(|origin| honest(*origin));
+            let origin = net
+                .places
+                .get(&id.origin)
+                .copied()
+                .filter(|origin| honest(*origin));
             let in_time = *at > from && *at + ON_THE_WAY <= net.now();
             if origin.is_some_and(|origin| origin != there)
                 && in_time
                 && !here[there].contains(&id)
                 && !is_over(net, there, id, *at)
             {
-                return Some((*at, format!("bot {there} never got {id:?}, though the link with it stayed open")));
+                return Some((
+                    *at,
+                    format!("bot {there} never got {id:?}, though the link with it stayed open"),
+                ));
             }
         }
     }
@@ -267,7 +325,10 @@ fn is_over(net: &Network, there: usize, id: PostId, by: Instant) -> bool {
             && life.first().is_some_and(|(start, _)| at < start)
     };
     before.any(|(_, event)| matches!(event, Event::Post { post, .. } if is_later(post)))
-        || net.places.get(&id.origin).is_some_and(|author| net.lives(BotRef(*author)).flatten().any(|it| is_said(&it)))
+        || net
+            .places
+            .get(&id.origin)
+            .is_some_and(|author| net.lives(BotRef(*author)).flatten().any(|it| is_said(&it)))
 }
 
 /// Peers with which a link is open at the end, and since when.
@@ -278,7 +339,9 @@ fn open_since(net: &Network, bot: BotRef) -> SortedMap<BotId, Instant> {
             Event::LinkUp { peer, .. } => {
                 open.insert(*peer, *at);
             }
-            Event::Closed { peer: Some(peer), .. } if !net.peers(bot).contains(peer) => {
+            Event::Closed {
+                peer: Some(peer), ..
+            } if !net.peers(bot).contains(peer) => {
                 open.remove(peer);
             }
             _ => {}
@@ -302,8 +365,14 @@ fn paced(net: &Network, bot: BotRef) -> Finding {
                 *count += 1;
                 let seconds = at.since(*since).as_secs() + 1;
                 let most = 5 * u64::from(budget.burst) + u64::from(budget.per_second) * seconds;
-                (*count > most)
-                    .then(|| (*at, format!("{count} posts in {seconds} s by {link:?}, at most {most} are allowed")))
+                (*count > most).then(|| {
+                    (
+                        *at,
+                        format!(
+                            "{count} posts in {seconds} s by {link:?}, at most {most} are allowed"
+                        ),
+                    )
+                })
             }
             _ => None,
         })
@@ -311,21 +380,40 @@ fn paced(net: &Network, bot: BotRef) -> Finding {
 }
 
 fn links_are_back(net: &Network, bot: BotRef, dials: &[(BotRef, BotRef)]) -> Finding {
-    let speaks = |bot: BotRef| !matches!(net.lie(bot), Some(Lie::Silent | Lie::SlowLoris | Lie::ClockLiar));
-    let missing = dials.iter().find(|(from, to)| *from == bot && speaks(*to) && !net.peers(bot).contains(&net.id(*to)));
+    let speaks = |bot: BotRef| {
+        !matches!(
+            net.lie(bot),
+            Some(Lie::Silent | Lie::SlowLoris | Lie::ClockLiar)
+        )
+    };
+    let missing = dials
+        .iter()
+        .find(|(from, to)| *from == bot && speaks(*to) && !net.peers(bot).contains(&net.id(*to)));
     missing.map(|(_, to)| (net.now(), format!("no link to bot {}", to.0)))
 }
 
-fn probes_arrived(net: &Network, bot: BotRef, published: &Published, partitions: &[usize]) -> Finding {
+fn probes_arrived(
+    net: &Network,
+    bot: BotRef,
+    published: &Published,
+    partitions: &[usize],
+) -> Finding {
     if published.mute.contains(&bot.0) {
-        return Some((net.now(), "it did not take its last post for publishing".into()));
+        return Some((
+            net.now(),
+            "it did not take its last post for publishing".into(),
+        ));
     }
     let here: BTreeSet<PostId> = net.posts(bot).iter().map(crate::live::Post::id).collect();
-    let missing = published
-        .probes
-        .iter()
-        .find(|(origin, id)| **origin != bot.0 && partitions[**origin] == partitions[bot.0] && !here.contains(*id));
-    missing.map(|(origin, _)| (net.now(), format!("the last post of bot {origin} did not come")))
+    let missing = published.probes.iter().find(|(origin, id)| {
+        **origin != bot.0 && partitions[**origin] == partitions[bot.0] && !here.contains(*id)
+    });
+    missing.map(|(origin, _)| {
+        (
+            net.now(),
+            format!("the last post of bot {origin} did not come"),
+        )
+    })
 }
 
 fn complete(net: &Network, bot: BotRef, published: &Published) -> Finding {
@@ -341,10 +429,17 @@ fn complete(net: &Network, bot: BotRef, published: &Published) -> Finding {
         .posts
         .keys()
         .filter(|id| id.origin != net.id(bot) && !here.contains(*id))
-        .filter(|id| net.places.get(&id.origin).is_some_and(|at| was_up(BotRef(*at))))
+        .filter(|id| {
+            net.places
+                .get(&id.origin)
+                .is_some_and(|at| was_up(BotRef(*at)))
+        })
         .collect();
     let first = missing.first()?;
-    Some((net.now(), format!("{} posts did not come, {first:?} first", missing.len())))
+    Some((
+        net.now(),
+        format!("{} posts did not come, {first:?} first", missing.len()),
+    ))
 }
 
 /// How old the newest HEAD may be that another bot does not have yet: neighbours compare every 72 s or sooner (H-15).
@@ -354,13 +449,22 @@ const MOST_LINKS: usize = 14;
 
 fn known(net: &Network, bot: BotRef, honest: &[BotRef]) -> Finding {
     let heads = net.node(bot).heads();
-    honest.iter().filter(|other| net.is_up(**other)).find_map(|other| {
-        let own = net.node(*other).heads().get(&net.id(*other))?;
-        let held = heads.get(&net.id(*other)).map(|seen| seen.head.version());
-        let is_old = own.age.as_secs() > NEWS_SECS && held != Some(own.head.version());
-        let text = || format!("of bot {} it has {held:?}, not {:?}", other.0, own.head.version());
-        is_old.then(|| (net.now(), text()))
-    })
+    honest
+        .iter()
+        .filter(|other| net.is_up(**other))
+        .find_map(|other| {
+            let own = net.node(*other).heads().get(&net.id(*other))?;
+            let held = heads.get(&net.id(*other)).map(|seen| seen.head.version());
+            let is_old = own.age.as_secs() > NEWS_SECS && held != Some(own.head.version());
+            let text = || {
+                format!(
+                    "of bot {} it has {held:?}, not {:?}",
+                    other.0,
+                    own.head.version()
+                )
+            };
+            is_old.then(|| (net.now(), text()))
+        })
 }
 
 fn one_root(net: &Network, bot: BotRef, honest: &[BotRef]) -> Finding {
@@ -369,13 +473,23 @@ fn one_root(net: &Network, bot: BotRef, honest: &[BotRef]) -> Finding {
     if root(bot) != root(*first) {
         return Some((
             net.now(),
-            format!("its root is {:?}, and {:?} that of bot {}", root(bot), root(*first), first.0),
+            format!(
+                "its root is {:?}, and {:?} that of bot {}",
+                root(bot),
+                root(*first),
+                first.0
+            ),
         ));
     }
     let mut at = bot;
     for _ in honest {
         let parent = net.node(at).neighbours()?.parent()?;
-        at = net.places.get(&parent).copied().map(BotRef).filter(|parent| net.is_up(*parent))?;
+        at = net
+            .places
+            .get(&parent)
+            .copied()
+            .map(BotRef)
+            .filter(|parent| net.is_up(*parent))?;
     }
     Some((net.now(), "its way up leads in a circle".into()))
 }
@@ -387,14 +501,21 @@ fn few_links(net: &Network, bot: BotRef) -> Finding {
 
 /// For each place the least place of the honest bots that it is linked with through honest bots.
 fn partitions(net: &Network, honest: &[BotRef]) -> Vec<usize> {
-    if honest.iter().any(|bot| net.is_up(*bot) && net.node(*bot).neighbours().is_some()) {
+    if honest
+        .iter()
+        .any(|bot| net.is_up(*bot) && net.node(*bot).neighbours().is_some())
+    {
         return alloc::vec![0; net.bots().count()];
     }
     let mut partition: Vec<usize> = (0..net.bots().count()).collect();
     let mut links = Vec::new();
     for bot in honest {
         for peer in net.peers(*bot) {
-            let peer = net.places.get(&peer).copied().filter(|peer| net.lie(BotRef(*peer)).is_none());
+            let peer = net
+                .places
+                .get(&peer)
+                .copied()
+                .filter(|peer| net.lie(BotRef(*peer)).is_none());
             links.extend(peer.map(|peer| (bot.0, peer)));
         }
     }

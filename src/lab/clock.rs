@@ -19,13 +19,22 @@ impl SimClock {
     /// What the clock says at a true time.
     pub(super) fn at(&self, true_time: Instant) -> Instant {
         let passed = true_time.since(self.since);
-        self.said + if self.drift_ppm == 0 { passed } else { scaled(passed, self.rate(), 1_000_000) }
+        self.said
+            + if self.drift_ppm == 0 {
+                passed
+            } else {
+                scaled(passed, self.rate(), 1_000_000)
+            }
     }
 
     /// The true time at which the clock will say this, rounded up; now when it has said so already.
     pub(super) fn when(&self, says: Instant, now: Instant) -> Instant {
         let ahead = says.since(self.said);
-        let passed = if self.drift_ppm == 0 { ahead } else { scaled(ahead, 1_000_000, self.rate()) };
+        let passed = if self.drift_ppm == 0 {
+            ahead
+        } else {
+            scaled(ahead, 1_000_000, self.rate())
+        };
         let mut at = self.since + passed;
         if self.at(at) < says {
             at = at + Duration::from_nanos(1);
@@ -36,7 +45,11 @@ impl SimClock {
     pub(super) fn jump(&mut self, now: Instant, by_ms: i64) {
         let says = self.at(now);
         let span = Duration::from_millis(by_ms.unsigned_abs());
-        self.said = if by_ms < 0 { Instant::ZERO + says.since(Instant::ZERO + span) } else { says + span };
+        self.said = if by_ms < 0 {
+            Instant::ZERO + says.since(Instant::ZERO + span)
+        } else {
+            says + span
+        };
         self.since = now;
     }
 

@@ -35,8 +35,16 @@ const fn ethernet() -> usize {
 impl Default for Weather {
     /// 10 to 50 ms, nothing lost and nothing doubled.
     fn default() -> Self {
-        let latency = Latency::Between { min_ms: 10, max_ms: 50 };
-        Self { latency, loss_ppm: 0, twice_ppm: 0, most_bytes: ethernet() }
+        let latency = Latency::Between {
+            min_ms: 10,
+            max_ms: 50,
+        };
+        Self {
+            latency,
+            loss_ppm: 0,
+            twice_ppm: 0,
+            most_bytes: ethernet(),
+        }
     }
 }
 
@@ -86,17 +94,32 @@ impl Datagrams {
     pub fn new(seed: u64, weather: Weather) -> Self {
         let mut full = [0xda; 32];
         full[..8].copy_from_slice(&seed.to_be_bytes());
-        Self { weather, random: Random::child(&full, "datagrams"), number: 0, under_way: BinaryHeap::new() }
+        Self {
+            weather,
+            random: Random::child(&full, "datagrams"),
+            number: 0,
+            under_way: BinaryHeap::new(),
+        }
     }
 
     /// Sends one; nobody is told what becomes of it.
     pub fn send(&mut self, now: Instant, from: usize, to: usize, bytes: Bytes) {
         self.number += 1;
         let lost = self.chance(self.weather.loss_ppm) || bytes.len() > self.weather.most_bytes;
-        let copies = if lost { 0 } else { 1 + usize::from(self.chance(self.weather.twice_ppm)) };
+        let copies = if lost {
+            0
+        } else {
+            1 + usize::from(self.chance(self.weather.twice_ppm))
+        };
         for _ in 0..copies {
             let at = now + self.weather.latency.draw(&mut self.random);
-            let datagram = Datagram { at, number: self.number, from, to, bytes: bytes.clone() };
+            let datagram = Datagram {
+                at,
+                number: self.number,
+                from,
+                to,
+                bytes: bytes.clone(),
+            };
             self.under_way.push(Reverse(datagram));
         }
     }
@@ -129,17 +152,29 @@ mod tests {
         for n in 0..200u8 {
             net.send(Instant::from_millis(u64::from(n)), 3, 4, vec![n].into());
         }
-        core::iter::from_fn(|| net.next(Instant::from_millis(10_000))).map(|d| (d.at, d.bytes[0])).collect()
+        core::iter::from_fn(|| net.next(Instant::from_millis(10_000)))
+            .map(|d| (d.at, d.bytes[0]))
+            .collect()
     }
 
     #[test]
     fn a_bad_line_loses_doubles_and_reorders_and_repeats_for_its_seed() {
-        let bad = Weather { loss_ppm: 200_000, twice_ppm: 200_000, ..Weather::default() };
+        let bad = Weather {
+            loss_ppm: 200_000,
+            twice_ppm: 200_000,
+            ..Weather::default()
+        };
         let run = arrivals(1, bad);
         assert_eq!(run, arrivals(1, bad));
         assert_ne!(run, arrivals(2, bad));
-        assert!(run.windows(2).all(|two| two[0].0 <= two[1].0), "in the order of their arrival");
-        assert!(run.windows(2).any(|two| two[0].1 > two[1].1), "not in that of their sending");
+        assert!(
+            run.windows(2).all(|two| two[0].0 <= two[1].0),
+            "in the order of their arrival"
+        );
+        assert!(
+            run.windows(2).any(|two| two[0].1 > two[1].1),
+            "not in that of their sending"
+        );
         let distinct: std::collections::BTreeSet<u8> = run.iter().map(|(_, n)| *n).collect();
         assert!((130..190).contains(&distinct.len()) && run.len() > distinct.len() + 10);
     }
@@ -149,7 +184,10 @@ mod tests {
         assert_eq!(arrivals(1, Weather::default()).len(), 200);
         let mut net = Datagrams::new(1, Weather::default());
         net.send(Instant::ZERO, 0, 1, vec![0; 1473].into());
-        assert_eq!((net.wake_at(), net.next(Instant::from_millis(1_000))), (None, None));
+        assert_eq!(
+            (net.wake_at(), net.next(Instant::from_millis(1_000))),
+            (None, None)
+        );
         net.send(Instant::ZERO, 0, 1, vec![0; 1472].into());
         assert_eq!(net.next(Instant::ZERO), None);
         assert!(net.next(Instant::from_millis(50)).is_some());

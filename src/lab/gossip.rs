@@ -49,7 +49,13 @@ pub(super) struct Gossip {
 }
 
 impl Gossip {
-    pub(super) fn begin(lie: Lie, config: &Config, identity: &Identity, seed: &[u8; 32], now: Instant) -> Self {
+    pub(super) fn begin(
+        lie: Lie,
+        config: &Config,
+        identity: &Identity,
+        seed: &[u8; 32],
+        now: Instant,
+    ) -> Self {
         let ahead = match lie {
             Lie::WrongDate { days } => i64::from(days) * DAY_MS,
             // Somebody started a copy of the machine later.
@@ -59,10 +65,20 @@ impl Gossip {
         let wall = UnixMillis(config.wall.0.saturating_add_signed(ahead));
         let both = Now { instant: now, wall };
         let seed = Random::child(seed, "gossip").secret();
-        let mut heads = Heads::new(config.crypto.clone(), identity, config.community, *seed, both, None);
+        let mut heads = Heads::new(
+            config.crypto.clone(),
+            identity,
+            config.community,
+            *seed,
+            both,
+            None,
+        );
         let members: Arc<[BotId]> = config.members.iter().copied().collect();
         heads.set_members(both, Epoch::of_list(&*members), members);
-        let address = config.neighbours.as_ref().and_then(|neighbours| neighbours.address.clone());
+        let address = config
+            .neighbours
+            .as_ref()
+            .and_then(|neighbours| neighbours.address.clone());
         let lures = matches!(lie, Lie::SelectiveForwarder { .. }) && address.is_some();
         Self {
             lie,
@@ -92,14 +108,28 @@ impl Gossip {
 
     pub(super) fn open(&mut self, now: Instant, id: LinkId, peer: BotId, dialled: bool) -> Sends {
         self.links.insert(id, dialled);
-        let mut said = self.work(now, |heads, now| heads.handle_link_up(now, id, peer, dialled));
+        let mut said = self.work(now, |heads, now| {
+            heads.handle_link_up(now, id, peer, dialled)
+        });
         said.extend(self.work_live(|spread| spread.handle_link_up(now, id, Duration::ZERO)));
         if self.lures() {
-            let own = self.address.clone().map(|address| Contact { id: self.id, address, free: u8::MAX });
-            said.push((id, encoded(|out| NeighbourMessage::Contacts(own.into_iter().collect()).encode(out))));
+            let own = self.address.clone().map(|address| Contact {
+                id: self.id,
+                address,
+                free: u8::MAX,
+            });
+            said.push((
+                id,
+                encoded(|out| NeighbourMessage::Contacts(own.into_iter().collect()).encode(out)),
+            ));
             said.extend(self.place().map(|place| (id, place)));
             // So it is told where others are.
-            said.extend(dialled.then(|| (id, encoded(|out| NeighbourMessage::Role(Role::Spare).encode(out)))));
+            said.extend(dialled.then(|| {
+                (
+                    id,
+                    encoded(|out| NeighbourMessage::Role(Role::Spare).encode(out)),
+                )
+            }));
         }
         said
     }
@@ -113,7 +143,9 @@ impl Gossip {
     /// Whether a message was for this, and what is said to it.
     pub(super) fn hear(&mut self, now: Instant, from: LinkId, bytes: &Bytes) -> Option<Sends> {
         if MessageKind::of(bytes) == Some(MessageKind::Neighbour) {
-            let message = NeighbourMessage::decode(bytes).ok().filter(|_| self.lures());
+            let message = NeighbourMessage::decode(bytes)
+                .ok()
+                .filter(|_| self.lures());
             return Some(if let Some(NeighbourMessage::Place(place)) = message {
                 self.hear_place(now, &place)
             } else {
@@ -145,12 +177,22 @@ impl Gossip {
             // Its number, two bytes from the end of what says how new it is.
             head.0[22] = head.0[22].wrapping_add(1);
         }
-        let told = Told { step: 0, age: 0, head };
+        let told = Told {
+            step: 0,
+            age: 0,
+            head,
+        };
         Some(encoded(|out| HeadMessage::Heads([told].into()).encode(out)))
     }
 
     /// Takes a post and says what follows, where it passes on posts as an honest bot does.
-    pub(super) fn take_post(&mut self, now: Instant, from: LinkId, post: &Post, is_new: bool) -> Option<Sends> {
+    pub(super) fn take_post(
+        &mut self,
+        now: Instant,
+        from: LinkId,
+        post: &Post,
+        is_new: bool,
+    ) -> Option<Sends> {
         let name = LiveName::of(post.signature());
         self.lures().then(|| {
             self.work_live(|spread| {
@@ -172,31 +214,46 @@ impl Gossip {
     fn place(&self) -> Option<Bytes> {
         let (beat, _) = self.beat?;
         let path = [beat.root, self.id].iter().map(ShortId::from).collect();
-        let place = NeighbourMessage::Place(Position { beat, path, free: u8::MAX });
+        let place = NeighbourMessage::Place(Position {
+            beat,
+            path,
+            free: u8::MAX,
+        });
         Some(encoded(|out| place.encode(out)))
     }
 
     fn hear_place(&mut self, now: Instant, Position { beat: new, .. }: &Position) -> Sends {
         let is_news = self.beat.is_none_or(|(beat, at)| {
-            new.root < beat.root || now.since(at) > SILENCE || (new.root == beat.root && new.count > beat.count)
+            new.root < beat.root
+                || now.since(at) > SILENCE
+                || (new.root == beat.root && new.count > beat.count)
         });
         if new.count == 0 || !is_news {
             return Sends::new();
         }
         self.beat = Some((*new, now));
-        self.links.keys().filter_map(|id| Some((*id, self.place()?))).collect()
+        self.links
+            .keys()
+            .filter_map(|id| Some((*id, self.place()?)))
+            .collect()
     }
 
     fn work(&mut self, now: Instant, work: impl FnOnce(&mut Heads, Now)) -> Sends {
         let lived = u64::try_from(now.since(self.started).as_millis()).unwrap_or(u64::MAX);
-        let both = Now { instant: now, wall: UnixMillis(self.wall.0.saturating_add(lived)) };
+        let both = Now {
+            instant: now,
+            wall: UnixMillis(self.wall.0.saturating_add(lived)),
+        };
         work(&mut self.heads, both);
         let mut said = Sends::new();
         while let Some(action) = self.heads.poll() {
             match action {
                 HeadAction::HasMessages(id) => {
                     while let Some(message) = self.heads.next_message(id) {
-                        said.extend(self.censored(message).map(|message| (id, encoded(|out| message.encode(out)))));
+                        said.extend(
+                            self.censored(message)
+                                .map(|message| (id, encoded(|out| message.encode(out)))),
+                        );
                     }
                 }
                 HeadAction::Persist { write, .. } => self.heads.persisted(both, write),
@@ -208,19 +265,26 @@ impl Gossip {
 
     /// It believes that it sent what it keeps back; who keeps back everything names nothing, either.
     fn work_live(&mut self, work: impl FnOnce(&mut Spread)) -> Sends {
-        let Some(spread) = &mut self.spread else { return Sends::new() };
+        let Some(spread) = &mut self.spread else {
+            return Sends::new();
+        };
         work(spread);
         let mut said = Sends::new();
         while let Some(action) = spread.poll() {
             let (id, bytes) = match action {
                 SpreadAction::Pass { link: id, bytes } => {
-                    let Ok(post) = Post::decode(&bytes) else { continue };
+                    let Ok(post) = Post::decode(&bytes) else {
+                        continue;
+                    };
                     if self.lie.drops(post.id().origin.as_bytes()[0]) {
                         continue;
                     }
                     (id, bytes)
                 }
-                SpreadAction::Send { link: id, mut message } => {
+                SpreadAction::Send {
+                    link: id,
+                    mut message,
+                } => {
                     if let SpreadMessage::Told { names } = &mut message {
                         names.retain(|_| self.lie != Lie::SelectiveForwarder { drops_one_in: 1 });
                     }
@@ -235,7 +299,9 @@ impl Gossip {
 
     /// Whose posts it keeps back, of those it says nothing either.
     fn censored(&self, message: HeadMessage) -> Option<HeadMessage> {
-        let HeadMessage::Heads(mut told) = message else { return Some(message) };
+        let HeadMessage::Heads(mut told) = message else {
+            return Some(message);
+        };
         told.retain(|told| !self.lie.drops(told.head.0[0]));
         (!told.is_empty()).then_some(HeadMessage::Heads(told))
     }

@@ -34,12 +34,35 @@ pub(super) struct Hoard {
 }
 
 impl Hoard {
-    pub(super) fn begin(lie: Lie, config: &Config, identity: &Identity, seed: &[u8; 32], now: Instant) -> Option<Self> {
+    pub(super) fn begin(
+        lie: Lie,
+        config: &Config,
+        identity: &Identity,
+        seed: &[u8; 32],
+        now: Instant,
+    ) -> Option<Self> {
         let namespaces = config.data.clone()?;
-        let (both, seed) = (Now { instant: now, wall: config.wall }, Random::child(seed, "hoard").secret());
+        let (both, seed) = (
+            Now {
+                instant: now,
+                wall: config.wall,
+            },
+            Random::child(seed, "hoard").secret(),
+        );
         let crypto = config.crypto.clone();
-        let (mut replica, _) = Replica::restore(crypto, identity, config.community, namespaces, *seed, both, []);
-        replica.set_members(both, Members::new(config.members.iter().copied().chain([identity.id()])));
+        let (mut replica, _) = Replica::restore(
+            crypto,
+            identity,
+            config.community,
+            namespaces,
+            *seed,
+            both,
+            [],
+        );
+        replica.set_members(
+            both,
+            Members::new(config.members.iter().copied().chain([identity.id()])),
+        );
         Some(Self {
             lie,
             id: identity.id(),
@@ -96,7 +119,10 @@ impl Hoard {
 
     fn work(&mut self, now: Instant, work: impl FnOnce(&mut Replica, Now)) -> Sends {
         let lived = u64::try_from(now.since(self.started).as_millis()).unwrap_or(u64::MAX);
-        let both = Now { instant: now, wall: UnixMillis(self.wall.0.saturating_add(lived)) };
+        let both = Now {
+            instant: now,
+            wall: UnixMillis(self.wall.0.saturating_add(lived)),
+        };
         work(&mut self.replica, both);
         let mut said = Sends::new();
         while let Some(action) = self.replica.poll() {
@@ -115,7 +141,11 @@ impl Hoard {
                     self.replica.persisted(both, write);
                 }
                 DataAction::LoadValue { key } => {
-                    let value = self.disk.get(&key).filter(|value| !value.is_empty()).cloned();
+                    let value = self
+                        .disk
+                        .get(&key)
+                        .filter(|value| !value.is_empty())
+                        .cloned();
                     self.replica.handle_value(both, &key, value);
                 }
                 DataAction::Notify(_) => {}
@@ -131,7 +161,9 @@ impl Hoard {
         }
         match message {
             // Whatever its neighbour has, it has the same.
-            DataMessage::Here(head) => Some(DataMessage::Here(self.heads.get(&to).copied().unwrap_or(head))),
+            DataMessage::Here(head) => Some(DataMessage::Here(
+                self.heads.get(&to).copied().unwrap_or(head),
+            )),
             DataMessage::Entry { ref header, .. } => {
                 let author = EntryHeader::read(header.clone()).ok()?.author();
                 // It keeps back what a third of the others say, and questions of all.

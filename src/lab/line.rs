@@ -43,7 +43,11 @@ impl Latency {
                 let span = nanos(max_ms).saturating_sub(nanos(min_ms));
                 nanos(min_ms).saturating_add(random.below(span.saturating_add(1)))
             }
-            Self::LongTail { ms, rare_ms, one_in } => {
+            Self::LongTail {
+                ms,
+                rare_ms,
+                one_in,
+            } => {
                 if random.below(u64::from(one_in)) == 0 {
                     nanos(rare_ms)
                 } else {
@@ -75,7 +79,11 @@ const fn capacity() -> usize {
 impl Default for Line {
     /// 10 ms, any bandwidth, 128 KiB.
     fn default() -> Self {
-        Self { latency: Latency::Fixed { ms: 10 }, bytes_per_second: None, capacity_bytes: capacity() }
+        Self {
+            latency: Latency::Fixed { ms: 10 },
+            bytes_per_second: None,
+            capacity_bytes: capacity(),
+        }
     }
 }
 
@@ -84,14 +92,17 @@ impl Line {
     #[must_use]
     pub fn fixed(latency: Duration) -> Self {
         Self {
-            latency: Latency::Fixed { ms: u64::try_from(latency.as_millis()).unwrap_or(u64::MAX) },
+            latency: Latency::Fixed {
+                ms: u64::try_from(latency.as_millis()).unwrap_or(u64::MAX),
+            },
             ..Self::default()
         }
     }
 
     /// How long the line is busy with so many bytes.
     pub(super) fn busy(&self, bytes: usize) -> Duration {
-        let nanos = |rate: u32| (bytes as u64).saturating_mul(1_000_000_000) / u64::from(rate.max(1));
+        let nanos =
+            |rate: u32| (bytes as u64).saturating_mul(1_000_000_000) / u64::from(rate.max(1));
         Duration::from_nanos(self.bytes_per_second.map_or(0, nanos))
     }
 }
@@ -103,20 +114,40 @@ mod tests {
     #[test]
     fn latencies_stay_within_their_bounds_and_long_tails_are_rare() {
         let mut random = Random::child(&[1; 32], "latency");
-        let between = Latency::Between { min_ms: 10, max_ms: 100 };
-        let drawn: Vec<_> = (0..1000).map(|_| between.draw(&mut random).as_millis()).collect();
+        let between = Latency::Between {
+            min_ms: 10,
+            max_ms: 100,
+        };
+        let drawn: Vec<_> = (0..1000)
+            .map(|_| between.draw(&mut random).as_millis())
+            .collect();
         assert!(drawn.iter().all(|ms| (10..=100).contains(ms)));
         assert!(drawn.iter().any(|ms| *ms < 20) && drawn.iter().any(|ms| *ms > 90));
-        let tail = Latency::LongTail { ms: 5, rare_ms: 900, one_in: 10 };
-        let rare = (0..1000).filter(|_| tail.draw(&mut random) == Duration::from_millis(900)).count();
+        let tail = Latency::LongTail {
+            ms: 5,
+            rare_ms: 900,
+            one_in: 10,
+        };
+        let rare = (0..1000)
+            .filter(|_| tail.draw(&mut random) == Duration::from_millis(900))
+            .count();
         assert!((50..200).contains(&rare), "{rare}");
-        let backwards = Latency::Between { min_ms: 7, max_ms: 3 };
+        let backwards = Latency::Between {
+            min_ms: 7,
+            max_ms: 3,
+        };
         assert_eq!(backwards.draw(&mut random), Duration::from_millis(7));
     }
 
     #[test]
     fn a_line_is_busy_for_as_long_as_its_bandwidth_says() {
-        let line = Line { bytes_per_second: Some(1_000), ..Line::default() };
-        assert_eq!((line.busy(500), Line::default().busy(500)), (Duration::from_millis(500), Duration::ZERO));
+        let line = Line {
+            bytes_per_second: Some(1_000),
+            ..Line::default()
+        };
+        assert_eq!(
+            (line.busy(500), Line::default().busy(500)),
+            (Duration::from_millis(500), Duration::ZERO)
+        );
     }
 }

@@ -11,8 +11,18 @@ use crate::wire::FrameKind;
 
 #[derive(Clone, Debug)]
 pub(super) enum Logged {
-    Frames { from: usize, to: usize, label: String, bytes: usize, fate: Fate },
-    Note { bot: usize, text: String, good: Option<bool> },
+    Frames {
+        from: usize,
+        to: usize,
+        label: String,
+        bytes: usize,
+        fate: Fate,
+    },
+    Note {
+        bot: usize,
+        text: String,
+        good: Option<bool>,
+    },
     Down(usize),
     Up(usize),
 }
@@ -41,14 +51,21 @@ impl Log {
     }
 
     pub(super) fn set_fate(&mut self, place: Option<usize>, end: Fate) {
-        if let Some((_, Logged::Frames { fate, .. })) = place.and_then(|place| self.entries.get_mut(place)) {
+        if let Some((_, Logged::Frames { fate, .. })) =
+            place.and_then(|place| self.entries.get_mut(place))
+        {
             *fate = end;
         }
     }
 
     pub(super) fn link_up(&mut self, at: Instant, bot: usize, link: LinkId, peer: usize) {
         self.open.insert((bot, link), self.spans.len());
-        self.spans.push(LinkLife { bot, peer, from: at, to: None });
+        self.spans.push(LinkLife {
+            bot,
+            peer,
+            from: at,
+            to: None,
+        });
     }
 
     pub(super) fn link_down(&mut self, at: Instant, bot: usize, link: LinkId, why: String) {
@@ -59,7 +76,12 @@ impl Log {
 
     /// All links of a bot that is gone.
     pub(super) fn all_down(&mut self, at: Instant, bot: usize) {
-        let links: Vec<LinkId> = self.open.keys().filter(|(owner, _)| *owner == bot).map(|(_, link)| *link).collect();
+        let links: Vec<LinkId> = self
+            .open
+            .keys()
+            .filter(|(owner, _)| *owner == bot)
+            .map(|(_, link)| *link)
+            .collect();
         for link in links {
             self.link_down(at, bot, link, "crash".into());
         }
@@ -91,7 +113,13 @@ pub(super) fn label(mut bytes: &[u8]) -> String {
     }
     let names: Vec<String> = names
         .into_iter()
-        .map(|(name, count)| if count == 1 { name.into() } else { format!("{name} × {count}") })
+        .map(|(name, count)| {
+            if count == 1 {
+                name.into()
+            } else {
+                format!("{name} × {count}")
+            }
+        })
         .collect();
     names.join(" + ")
 }

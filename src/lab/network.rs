@@ -71,7 +71,10 @@ impl Due {
     }
 
     pub(super) fn arrive(stream: usize, side: usize) -> Self {
-        Self::Arrive { stream: number(stream), side: side as u8 }
+        Self::Arrive {
+            stream: number(stream),
+            side: side as u8,
+        }
     }
 }
 
@@ -168,7 +171,10 @@ impl Network {
     pub(super) fn set_latency_to(&mut self, latency: Latency) {
         self.line.latency = latency;
         for stream in self.streams.iter_mut().flatten() {
-            stream.pipes.iter_mut().for_each(|pipe| pipe.line.latency = latency);
+            stream
+                .pipes
+                .iter_mut()
+                .for_each(|pipe| pipe.line.latency = latency);
         }
     }
 
@@ -201,7 +207,12 @@ impl Network {
     /// The recordings of a bot's lives, to be [replayed](super::replay).
     #[must_use]
     pub fn recordings(&self, bot: BotRef) -> Vec<Vec<u8>> {
-        self.hosts[bot.0].rest.reels.iter().map(super::recordings::Reel::bytes).collect()
+        self.hosts[bot.0]
+            .rest
+            .reels
+            .iter()
+            .map(super::recordings::Reel::bytes)
+            .collect()
     }
 
     /// Adds `count` bots that all know each other as members of the named community.
@@ -229,14 +240,26 @@ impl Network {
         let own = identity(at);
         let reel = (self.records && lie.is_none()).then(super::recordings::Reel::default);
         let mut first = config.clone();
-        first.monitors.extend(reel.as_ref().map(super::recordings::Reel::recorder));
+        first
+            .monitors
+            .extend(reel.as_ref().map(super::recordings::Reel::recorder));
         let actor = match lie {
             None => Actor::Node(Box::new(Node::new(first, &own, seed, self.now))),
-            Some(lie) => Actor::Puppet(Box::new(Puppet::new(lie, first, &key_of(at, lie), &seed, self.now))),
+            Some(lie) => Actor::Puppet(Box::new(Puppet::new(
+                lie,
+                first,
+                &key_of(at, lie),
+                &seed,
+                self.now,
+            ))),
         };
         let mut host = SimHost::new(own, seed, self.now, config, lie, actor);
         host.rest.reels.extend(reel);
-        host.program = self.app.clone().filter(|_| lie.is_none()).map(|start| Box::new(Program::new(start)));
+        host.program = self
+            .app
+            .clone()
+            .filter(|_| lie.is_none())
+            .map(|start| Box::new(Program::new(start)));
         self.places.insert(host.rest.identity.id(), at);
         self.hosts.push(host);
         self.partitions.push(0);
@@ -327,7 +350,9 @@ impl Network {
     /// When the bot is down or a liar.
     pub fn with<T>(&mut self, bot: BotRef, act: impl FnOnce(&mut Node, Instant) -> T) -> T {
         let now = self.clock(bot.0);
-        let Some(Actor::Node(node)) = &mut self.hosts[bot.0].actor else { panic!("bot {} is down or no node", bot.0) };
+        let Some(Actor::Node(node)) = &mut self.hosts[bot.0].actor else {
+            panic!("bot {} is down or no node", bot.0)
+        };
         let done = act(node, now);
         self.drain(bot.0);
         done
@@ -337,9 +362,15 @@ impl Network {
     ///
     /// # Panics
     /// When the bot is down or honest.
-    pub fn with_puppet<T>(&mut self, bot: BotRef, act: impl FnOnce(&mut Puppet, Instant) -> T) -> T {
+    pub fn with_puppet<T>(
+        &mut self,
+        bot: BotRef,
+        act: impl FnOnce(&mut Puppet, Instant) -> T,
+    ) -> T {
         let now = self.clock(bot.0);
-        let Some(Actor::Puppet(puppet)) = &mut self.hosts[bot.0].actor else { panic!("bot {} is no liar", bot.0) };
+        let Some(Actor::Puppet(puppet)) = &mut self.hosts[bot.0].actor else {
+            panic!("bot {} is no liar", bot.0)
+        };
         let done = act(puppet, now);
         self.drain(bot.0);
         done
@@ -378,8 +409,11 @@ impl Network {
     pub fn break_links(&mut self, percent: u32) {
         for stream in 0..self.streams.len() {
             // A machine that stands still would not notice.
-            let is_awake = |stream: &Stream| stream.ends.iter().all(|end| !self.hosts[end.bot].paused);
-            if self.streams[stream].as_ref().is_some_and(is_awake) && self.random.below(100) < u64::from(percent) {
+            let is_awake =
+                |stream: &Stream| stream.ends.iter().all(|end| !self.hosts[end.bot].paused);
+            if self.streams[stream].as_ref().is_some_and(is_awake)
+                && self.random.below(100) < u64::from(percent)
+            {
                 self.break_stream(stream);
             }
         }
@@ -464,13 +498,21 @@ impl Network {
         let own = &host.rest.identity;
         let mut outcome = Restart::Restored;
         let actor = match host.rest.lie {
-            Some(lie) => Actor::Puppet(Box::new(Puppet::new(lie, config, &key_of(bot.0, lie), &seed, now))),
+            Some(lie) => Actor::Puppet(Box::new(Puppet::new(
+                lie,
+                config,
+                &key_of(bot.0, lie),
+                &seed,
+                now,
+            ))),
             None => {
                 let records: Vec<Record> = host.rest.disk.values().cloned().collect();
-                let node = Node::restore(config.clone(), own, seed, now, records).unwrap_or_else(|error| {
-                    outcome = Restart::FromNothing(error);
-                    Node::new(config, own, seed, now)
-                });
+                let node = Node::restore(config.clone(), own, seed, now, records).unwrap_or_else(
+                    |error| {
+                        outcome = Restart::FromNothing(error);
+                        Node::new(config, own, seed, now)
+                    },
+                );
                 if outcome != Restart::Restored {
                     host.rest.disk.clear();
                     host.forget();
@@ -479,7 +521,9 @@ impl Network {
             }
         };
         host.actor = Some(actor);
-        host.program.iter_mut().for_each(|program| program.restart());
+        host.program
+            .iter_mut()
+            .for_each(|program| program.restart());
         self.note(Logged::Up(bot.0));
         self.with_app(bot.0, |app, node, now| app.handle_start(node, now));
         self.drain(bot.0);
@@ -498,7 +542,9 @@ impl Network {
             None => panic!("bot {} is down", bot.0),
         }
         self.drain(bot.0);
-        while !self.hosts[bot.0].rest.writes.is_empty() && self.hosts[bot.0].rest.full_until <= self.now {
+        while !self.hosts[bot.0].rest.writes.is_empty()
+            && self.hosts[bot.0].rest.full_until <= self.now
+        {
             self.finish_write(bot.0);
         }
         self.power_off(bot.0);
@@ -521,9 +567,15 @@ impl Network {
     pub fn replace_disk(&mut self, bot: BotRef, is_empty: bool) {
         self.power_off(bot.0);
         let host = &mut self.hosts[bot.0];
-        host.rest.disk = if is_empty { SortedMap::new() } else { host.rest.copy.clone() };
+        host.rest.disk = if is_empty {
+            SortedMap::new()
+        } else {
+            host.rest.copy.clone()
+        };
         host.rest.full_until = self.now;
-        host.program.iter_mut().for_each(|program| program.lose_disk());
+        host.program
+            .iter_mut()
+            .for_each(|program| program.lose_disk());
         host.forget();
     }
 
@@ -532,7 +584,11 @@ impl Network {
         self.hosts[bot.0].rest.moves += 1;
         let address = self.address(bot.0);
         let config = &mut self.hosts[bot.0].rest.config;
-        if let Some(neighbours) = config.neighbours.as_mut().filter(|neighbours| neighbours.address.is_some()) {
+        if let Some(neighbours) = config
+            .neighbours
+            .as_mut()
+            .filter(|neighbours| neighbours.address.is_some())
+        {
             neighbours.address = Some(address.clone());
         }
         if !config.card.endpoints.is_empty() {
@@ -589,10 +645,14 @@ impl Network {
     /// The posts that a bot was handed, in order.
     #[must_use]
     pub fn posts(&self, bot: BotRef) -> Vec<Post> {
-        let posts = self.hosts[bot.0].rest.events.iter().filter_map(|(_, event)| match event {
-            Event::Post { post, .. } => Some(post.clone()),
-            _ => None,
-        });
+        let posts = self.hosts[bot.0]
+            .rest
+            .events
+            .iter()
+            .filter_map(|(_, event)| match event {
+                Event::Post { post, .. } => Some(post.clone()),
+                _ => None,
+            });
         posts.collect()
     }
 
@@ -600,9 +660,11 @@ impl Network {
     #[must_use]
     pub fn peers(&self, bot: BotRef) -> Vec<BotId> {
         match &self.hosts[bot.0].actor {
-            Some(Actor::Node(node)) => {
-                node.links().filter(|link| link.open_since.is_some()).filter_map(|link| link.peer).collect()
-            }
+            Some(Actor::Node(node)) => node
+                .links()
+                .filter(|link| link.open_since.is_some())
+                .filter_map(|link| link.peer)
+                .collect(),
             Some(Actor::Puppet(puppet)) => puppet.links().map(|(_, peer)| peer).collect(),
             None => Vec::new(),
         }
@@ -611,12 +673,18 @@ impl Network {
     /// A hash of every output of every bot so far, with its time and bytes; zeros after [`Network::run_fast`].
     #[must_use]
     pub fn transcript(&self) -> [u8; 32] {
-        self.transcript.as_ref().map_or([0; 32], |hash| hash.clone().finalize().into())
+        self.transcript
+            .as_ref()
+            .map_or([0; 32], |hash| hash.clone().finalize().into())
     }
 
     /// Writes into the log what a reader of its pictures should know.
     pub fn remark(&mut self, bot: BotRef, text: impl Into<String>) {
-        self.note(Logged::Note { bot: bot.0, text: text.into(), good: None });
+        self.note(Logged::Note {
+            bot: bot.0,
+            text: text.into(),
+            good: None,
+        });
     }
 
     pub(super) fn note(&mut self, entry: Logged) {
@@ -646,7 +714,8 @@ impl Network {
 
     /// Whether bytes get through in this direction.
     pub(super) fn carries(&self, from: usize, to: usize) -> bool {
-        self.partitions[from] == self.partitions[to] && (self.blocked.is_empty() || !self.blocked.contains(&(from, to)))
+        self.partitions[from] == self.partitions[to]
+            && (self.blocked.is_empty() || !self.blocked.contains(&(from, to)))
     }
 
     pub(super) fn disk_latency(&mut self) -> Duration {
@@ -656,7 +725,10 @@ impl Network {
 
 impl core::fmt::Debug for Network {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        f.debug_struct("Network").field("now", &self.now).field("bots", &self.hosts.len()).finish_non_exhaustive()
+        f.debug_struct("Network")
+            .field("now", &self.now)
+            .field("bots", &self.hosts.len())
+            .finish_non_exhaustive()
     }
 }
 
@@ -680,7 +752,11 @@ fn identity(at: usize) -> Identity {
 
 /// The key that a liar uses.
 fn key_of(at: usize, lie: Lie) -> Identity {
-    identity(if let Lie::SecondLife { of } = lie { of } else { at })
+    identity(if let Lie::SecondLife { of } = lie {
+        of
+    } else {
+        at
+    })
 }
 
 /// Says what a link id and a reason look like in a picture.

@@ -101,7 +101,11 @@ struct HeldBack {
 
 impl HeldBack {
     fn new(link: Link) -> Self {
-        Self { link, withheld: VecDeque::new(), quiet: false }
+        Self {
+            link,
+            withheld: VecDeque::new(),
+            quiet: false,
+        }
     }
 }
 
@@ -134,13 +138,38 @@ pub struct Puppet {
 }
 
 impl Puppet {
-    pub(super) fn new(lie: Lie, config: Config, identity: &Identity, seed: &[u8; 32], now: Instant) -> Self {
-        let facts = Facts { capabilities: config.capabilities, ..Facts::default() };
-        let setup = Setup::new(config.crypto.clone(), identity, config.community, config.aes, facts);
-        let counter = Counter { boot: Random::child(seed, "puppet stream").u64(), next: 1 };
+    pub(super) fn new(
+        lie: Lie,
+        config: Config,
+        identity: &Identity,
+        seed: &[u8; 32],
+        now: Instant,
+    ) -> Self {
+        let facts = Facts {
+            capabilities: config.capabilities,
+            ..Facts::default()
+        };
+        let setup = Setup::new(
+            config.crypto.clone(),
+            identity,
+            config.community,
+            config.aes,
+            facts,
+        );
+        let counter = Counter {
+            boot: Random::child(seed, "puppet stream").u64(),
+            next: 1,
+        };
         let feeds = || {
             let members = config.members.clone();
-            Feeds::new(config.crypto.clone(), identity, config.community, members, counter, Marks::default())
+            Feeds::new(
+                config.crypto.clone(),
+                identity,
+                config.community,
+                members,
+                counter,
+                Marks::default(),
+            )
         };
         Self {
             lie,
@@ -171,7 +200,10 @@ impl Puppet {
     /// Its open links, with who is there.
     pub fn links(&self) -> impl Iterator<Item = (LinkId, BotId)> {
         let open = |(id, held): (&LinkId, &Option<HeldBack>)| {
-            let link = held.as_ref().map(|held| &held.link).filter(|link| link.is_open())?;
+            let link = held
+                .as_ref()
+                .map(|held| &held.link)
+                .filter(|link| link.is_open())?;
             Some((*id, link.peer()?.peer))
         };
         self.links.iter().filter_map(open)
@@ -207,7 +239,10 @@ impl Puppet {
 
     /// Sends any bytes on the stream, unsealed.
     pub fn send_bytes(&mut self, link: LinkId, bytes: &[u8]) {
-        self.out.push_back(Action::Send { link, bytes: bytes.to_vec().into() });
+        self.out.push_back(Action::Send {
+            link,
+            bytes: bytes.to_vec().into(),
+        });
     }
 
     pub(super) fn dial(&mut self, now: Instant, peer: BotId, address: String) {
@@ -215,9 +250,18 @@ impl Puppet {
             wish.address = address;
             return;
         }
-        let count = if let Lie::Sybil { links } = self.lie { links } else { 1 };
+        let count = if let Lie::Sybil { links } = self.lie {
+            links
+        } else {
+            1
+        };
         for _ in 0..count {
-            self.wishes.push(PuppetDial { peer, address: address.clone(), link: None, at: now });
+            self.wishes.push(PuppetDial {
+                peer,
+                address: address.clone(),
+                link: None,
+                at: now,
+            });
         }
         self.dial_due(now);
     }
@@ -229,7 +273,11 @@ impl Puppet {
         let lies = self.lie == Lie::Equivocator;
         let links: Vec<LinkId> = self.links().map(|(link, _)| link).collect();
         for (at, link) in links.into_iter().enumerate() {
-            let post = if lies && at % 2 == 1 { twin.clone() } else { post.clone() };
+            let post = if lies && at % 2 == 1 {
+                twin.clone()
+            } else {
+                post.clone()
+            };
             self.send(now, link, &post);
         }
         post
@@ -237,16 +285,38 @@ impl Puppet {
 
     pub(super) fn handle_accepted(&mut self, now: Instant, binding: Binding) -> LinkId {
         let (id, seed, clock) = (self.next_link(), *self.random.secret(), self.lied(now));
-        let link = Link::accept(self.setup.clone(), clock, seed, binding, self.config.limits.times);
+        let link = Link::accept(
+            self.setup.clone(),
+            clock,
+            seed,
+            binding,
+            self.config.limits.times,
+        );
         self.links.insert(id, Some(HeldBack::new(link)));
         id
     }
 
     pub(super) fn handle_dialled(&mut self, now: Instant, id: LinkId, binding: Binding) {
-        let Some(peer) = self.wishes.iter().find(|wish| wish.link == Some(id)).map(|wish| wish.peer) else { return };
+        let Some(peer) = self
+            .wishes
+            .iter()
+            .find(|wish| wish.link == Some(id))
+            .map(|wish| wish.peer)
+        else {
+            return;
+        };
         let (setup, seed, clock) = (self.mask(), *self.random.secret(), self.lied(now));
         let (expect, times) = (peer, self.config.limits.times);
-        let link = Link::dial(setup, clock, seed, binding, LinkKind::Member, expect, &mut self.strings, times);
+        let link = Link::dial(
+            setup,
+            clock,
+            seed,
+            binding,
+            LinkKind::Member,
+            expect,
+            &mut self.strings,
+            times,
+        );
         self.links.insert(id, Some(HeldBack::new(link)));
         self.flush(id);
     }
@@ -254,7 +324,9 @@ impl Puppet {
     pub(super) fn handle_bytes(&mut self, now: Instant, id: LinkId, mut bytes: &[u8]) {
         let clock = self.lied(now);
         loop {
-            let Some(held) = self.links.get_mut(&id).and_then(Option::as_mut) else { return };
+            let Some(held) = self.links.get_mut(&id).and_then(Option::as_mut) else {
+                return;
+            };
             match held.link.step(clock, &mut bytes) {
                 LinkStep::NeedMore => break,
                 LinkStep::Hello => {
@@ -293,7 +365,9 @@ impl Puppet {
         let clock = self.lied(now);
         let ids: Vec<LinkId> = self.links.keys().copied().collect();
         for id in ids {
-            let Some(held) = self.links.get_mut(&id).and_then(Option::as_mut) else { continue };
+            let Some(held) = self.links.get_mut(&id).and_then(Option::as_mut) else {
+                continue;
+            };
             match held.link.handle_timeout(clock) {
                 Some(reason) => self.end(now, id, reason),
                 None => self.flush(id),
@@ -318,12 +392,27 @@ impl Puppet {
         if let Some(action) = self.out.pop_front() {
             return Output::Do(action);
         }
-        let links = self.links.values().flatten().filter_map(|held| held.link.wake_at());
+        let links = self
+            .links
+            .values()
+            .flatten()
+            .filter_map(|held| held.link.wake_at());
         let links = links.map(|at| self.truly(at));
-        let wishes = self.wishes.iter().filter(|wish| wish.link.is_none()).map(|wish| wish.at);
+        let wishes = self
+            .wishes
+            .iter()
+            .filter(|wish| wish.link.is_none())
+            .map(|wish| wish.at);
         let gossip = self.gossip.wake_at();
         let hoard = self.hoard.as_ref().map(Hoard::wake_at);
-        Output::Idle { wake_at: links.chain(wishes).chain(self.tick_at).chain(gossip).chain(hoard).min() }
+        Output::Idle {
+            wake_at: links
+                .chain(wishes)
+                .chain(self.tick_at)
+                .chain(gossip)
+                .chain(hoard)
+                .min(),
+        }
     }
 
     /// What its own clock says.
@@ -349,12 +438,23 @@ impl Puppet {
             return self.setup.clone();
         }
         let (config, identity) = (&self.config, Identity::from_seed(*self.random.secret()));
-        let setup = Setup::new(config.crypto.clone(), &identity, config.community, config.aes, Facts::default());
+        let setup = Setup::new(
+            config.crypto.clone(),
+            &identity,
+            config.community,
+            config.aes,
+            Facts::default(),
+        );
         Arc::new(setup.expect("there are no credentials"))
     }
 
     fn open_gossip(&mut self, now: Instant, id: LinkId, dialled: bool) {
-        let peer = self.links.get(&id).and_then(Option::as_ref).and_then(|held| held.link.peer()).map(|peer| peer.peer);
+        let peer = self
+            .links
+            .get(&id)
+            .and_then(Option::as_ref)
+            .and_then(|held| held.link.peer())
+            .map(|peer| peer.peer);
         if let Some(peer) = peer {
             let said = self.gossip.open(now, id, peer, dialled);
             self.say(now, said);
@@ -382,7 +482,12 @@ impl Puppet {
                 let link = self.next_link();
                 let PuppetDial { peer, address, .. } = &self.wishes[at];
                 let (peer, address) = (*peer, address.clone());
-                self.out.push_back(Action::Dial { link, peer, address, is_hearsay: false });
+                self.out.push_back(Action::Dial {
+                    link,
+                    peer,
+                    address,
+                    is_hearsay: false,
+                });
                 self.links.insert(link, None);
                 self.wishes[at].link = Some(link);
             }
@@ -396,7 +501,10 @@ impl Puppet {
         if !is_new {
             return self.say(now, passed.unwrap_or_default());
         }
-        self.out.push_back(Action::Notify(Event::Post { post: post.clone(), link: from }));
+        self.out.push_back(Action::Notify(Event::Post {
+            post: post.clone(),
+            link: from,
+        }));
         if self.heard.len() == KEPT {
             self.heard.pop_front();
         }
@@ -404,10 +512,16 @@ impl Puppet {
         if let Some(said) = passed {
             return self.say(now, said);
         }
-        if self.lie.drops(id.origin.as_bytes()[0]) || matches!(self.lie, Lie::Silent | Lie::SlowLoris) {
+        if self.lie.drops(id.origin.as_bytes()[0])
+            || matches!(self.lie, Lie::Silent | Lie::SlowLoris)
+        {
             return;
         }
-        let links: Vec<LinkId> = self.links().map(|(link, _)| link).filter(|link| *link != from).collect();
+        let links: Vec<LinkId> = self
+            .links()
+            .map(|(link, _)| link)
+            .filter(|link| *link != from)
+            .collect();
         for link in links {
             self.send(now, link, &post);
         }
@@ -448,7 +562,10 @@ impl Puppet {
             Lie::SlowLoris => {
                 for (id, held) in &mut self.links {
                     if let Some(byte) = held.as_mut().and_then(|held| held.withheld.pop_front()) {
-                        self.out.push_back(Action::Send { link: *id, bytes: [byte].to_vec().into() });
+                        self.out.push_back(Action::Send {
+                            link: *id,
+                            bytes: [byte].to_vec().into(),
+                        });
                     }
                 }
             }
@@ -458,7 +575,9 @@ impl Puppet {
 
     /// Hands over what a link has sealed, as the lie allows.
     fn flush(&mut self, id: LinkId) {
-        let Some(held) = self.links.get_mut(&id).and_then(Option::as_mut) else { return };
+        let Some(held) = self.links.get_mut(&id).and_then(Option::as_mut) else {
+            return;
+        };
         let bytes = held.link.take_output();
         if bytes.is_empty() {
             return;
@@ -475,12 +594,22 @@ impl Puppet {
     }
 
     fn end(&mut self, now: Instant, id: LinkId, reason: CloseReason) {
-        let Some(held) = self.links.remove(&id) else { return };
+        let Some(held) = self.links.remove(&id) else {
+            return;
+        };
         if reason != CloseReason::Ended {
             self.out.push_back(Action::CloseLink { link: id });
         }
-        let peer = held.as_ref().and_then(|held| held.link.peer()).map(|peer| peer.peer);
-        self.out.push_back(Action::Notify(Event::Closed { link: id, peer, reason, retry_at: None }));
+        let peer = held
+            .as_ref()
+            .and_then(|held| held.link.peer())
+            .map(|peer| peer.peer);
+        self.out.push_back(Action::Notify(Event::Closed {
+            link: id,
+            peer,
+            reason,
+            retry_at: None,
+        }));
         for wish in &mut self.wishes {
             if wish.link == Some(id) {
                 (wish.link, wish.at) = (None, now + RETRY);
@@ -510,7 +639,10 @@ impl Puppet {
 
 impl fmt::Debug for Puppet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Puppet").field("lie", &self.lie).field("links", &self.links.len()).finish_non_exhaustive()
+        f.debug_struct("Puppet")
+            .field("lie", &self.lie)
+            .field("links", &self.links.len())
+            .finish_non_exhaustive()
     }
 }
 

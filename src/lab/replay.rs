@@ -41,7 +41,9 @@ use std::sync::mpsc;
 
 use crate::identity::Identity;
 use crate::node::{Config, Input, Node, RestoreError};
-use crate::tape::{CryptoAnswer, Recorder, Recording, TapeEntry, TapeStart, input_line, output_line};
+use crate::tape::{
+    CryptoAnswer, Recorder, Recording, TapeEntry, TapeStart, input_line, output_line,
+};
 use crate::time::Instant;
 use crate::trace::{TraceEvent, Tracer};
 
@@ -117,7 +119,11 @@ pub struct Divergence {
 
 impl fmt::Display for Divergence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "the node diverges from its recording at {:?}, input {}", self.at, self.input)?;
+        writeln!(
+            f,
+            "the node diverges from its recording at {:?}, input {}",
+            self.at, self.input
+        )?;
         for line in &self.before {
             writeln!(f, "  {line}")?;
         }
@@ -144,7 +150,9 @@ pub enum ReplayOutcome {
 impl fmt::Display for ReplayOutcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Same { inputs, outputs } => write!(f, "the same: {inputs} inputs, {outputs} outputs"),
+            Self::Same { inputs, outputs } => {
+                write!(f, "the same: {inputs} inputs, {outputs} outputs")
+            }
             Self::Diverged(divergence) => divergence.fmt(f),
         }
     }
@@ -210,7 +218,9 @@ impl Replay {
         };
         let number = if self.is_started { self.inputs + 1 } else { 0 };
         let at = input.as_ref().map_or(self.start.now, |(at, _)| *at);
-        let text = input.as_ref().map_or_else(|| "start".to_string(), |(_, input)| input_line(input));
+        let text = input
+            .as_ref()
+            .map_or_else(|| "start".to_string(), |(_, input)| input_line(input));
         if self.before.len() == SHOWN {
             self.before.pop_front();
         }
@@ -246,7 +256,10 @@ impl Replay {
         while self.step().is_some() {}
         match &self.divergence {
             Some(divergence) => ReplayOutcome::Diverged(Box::new(divergence.clone())),
-            None => ReplayOutcome::Same { inputs: self.inputs, outputs: self.outputs },
+            None => ReplayOutcome::Same {
+                inputs: self.inputs,
+                outputs: self.outputs,
+            },
         }
     }
 
@@ -284,7 +297,13 @@ impl Replay {
                 Ok(started) => self.node = Some(started),
                 // It did not start when it was recorded, either.
                 Err(_) if may_be_cut => return,
-                Err(error) => return self.diverge(step, "the node starts", format!("it does not start: {error}")),
+                Err(error) => {
+                    return self.diverge(
+                        step,
+                        "the node starts",
+                        format!("it does not start: {error}"),
+                    );
+                }
             },
         }
         let (wrong, mut returned) = (self.player.wrong(), self.player.take_result());
@@ -299,7 +318,9 @@ impl Replay {
         for (kind, expected) in segment.lines {
             let actual = match (&mut self.node, kind) {
                 (Some(node), LineKind::Output) => output_line(&node.poll()),
-                _ => returned.take().unwrap_or_else(|| "(returns nothing)".into()),
+                _ => returned
+                    .take()
+                    .unwrap_or_else(|| "(returns nothing)".into()),
             };
             if actual != expected {
                 return self.diverge(step, &expected, actual);
@@ -322,7 +343,10 @@ impl Replay {
     /// Everything up to the next input.
     fn segment(&mut self) -> Segment {
         let mut segment = Segment::default();
-        while let Some(entry) = self.entries.next_if(|entry| !matches!(entry, TapeEntry::Input(..))) {
+        while let Some(entry) = self
+            .entries
+            .next_if(|entry| !matches!(entry, TapeEntry::Input(..)))
+        {
             match entry {
                 TapeEntry::Answer(answer) => segment.answers.push(answer),
                 TapeEntry::Result(line) => segment.lines.push((LineKind::Result, line)),
@@ -346,7 +370,10 @@ impl Replay {
 
 impl fmt::Debug for Replay {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Replay").field("node", &self.node).field("inputs", &self.inputs).finish_non_exhaustive()
+        f.debug_struct("Replay")
+            .field("node", &self.node)
+            .field("inputs", &self.inputs)
+            .finish_non_exhaustive()
     }
 }
 
@@ -357,7 +384,13 @@ fn numbered(number: u64, at: Instant, input: &str) -> String {
 fn start(start: &TapeStart) -> Result<Node, RestoreError> {
     let (identity, config) = (Identity::without_secret(start.node), start.config.clone());
     match &start.records {
-        Some(records) => Node::restore(config, &identity, [0; 32], start.now, records.iter().cloned()),
+        Some(records) => Node::restore(
+            config,
+            &identity,
+            [0; 32],
+            start.now,
+            records.iter().cloned(),
+        ),
         None => Ok(Node::new(config, &identity, [0; 32], start.now)),
     }
 }

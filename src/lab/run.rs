@@ -25,9 +25,15 @@ impl Network {
         while let Some(Reverse((at, _))) = self.queue.peek().filter(|Reverse((at, _))| *at <= end) {
             let at = *at;
             self.wake_some_early(at);
-            let Some(Reverse((at, due))) = self.queue.pop() else { break };
+            let Some(Reverse((at, due))) = self.queue.pop() else {
+                break;
+            };
             self.at_once = if at > self.now { 0 } else { self.at_once + 1 };
-            assert!(self.at_once < SPINNING, "a machine makes its host spin at {:?}", self.now);
+            assert!(
+                self.at_once < SPINNING,
+                "a machine makes its host spin at {:?}",
+                self.now
+            );
             self.now = self.now.max(at);
             self.happen(at, due);
         }
@@ -66,7 +72,13 @@ impl Network {
         if self.hosts[bot].rest.full_until > now {
             return;
         }
-        while !self.hosts[bot].paused && self.hosts[bot].rest.writes.first().is_some_and(|(at, ..)| *at <= now) {
+        while !self.hosts[bot].paused
+            && self.hosts[bot]
+                .rest
+                .writes
+                .first()
+                .is_some_and(|(at, ..)| *at <= now)
+        {
             self.finish_write(bot);
         }
     }
@@ -76,7 +88,11 @@ impl Network {
         let (_, id, record) = self.hosts[bot].rest.writes.remove(0);
         let whole = record.value.len();
         let torn = self.hosts[bot].rest.crash_at == Some(FaultPoint::TornRecord);
-        let bytes = if torn { usize::try_from(self.random.below(whole as u64)).unwrap_or(0) } else { whole };
+        let bytes = if torn {
+            usize::try_from(self.random.below(whole as u64)).unwrap_or(0)
+        } else {
+            whole
+        };
         self.hosts[bot].store(record, bytes);
         if torn {
             self.hosts[bot].rest.is_torn = true;
@@ -99,7 +115,14 @@ impl Network {
     fn on_dialled(&mut self, bot: usize) {
         let now = self.now;
         while !self.hosts[bot].paused {
-            let Some(place) = self.hosts[bot].rest.dials.iter().position(|(at, ..)| *at <= now) else { return };
+            let Some(place) = self.hosts[bot]
+                .rest
+                .dials
+                .iter()
+                .position(|(at, ..)| *at <= now)
+            else {
+                return;
+            };
             let (_, link, to) = self.hosts[bot].rest.dials.remove(place);
             self.connect(bot, link, to);
         }
@@ -159,7 +182,10 @@ impl Network {
     fn wake_streams_now(&mut self, bot: usize) {
         for stream in 0..self.streams.len() {
             for side in 0..2 {
-                if self.streams[stream].as_ref().is_some_and(|stream| stream.ends[1 - side].bot == bot) {
+                if self.streams[stream]
+                    .as_ref()
+                    .is_some_and(|stream| stream.ends[1 - side].bot == bot)
+                {
                     self.deliver(stream, side);
                 }
             }
@@ -170,16 +196,23 @@ impl Network {
     fn flows(&self, stream: &Stream, side: usize) -> bool {
         let (from, to) = (stream.ends[side], stream.ends[1 - side]);
         let host = &self.hosts[to.bot];
-        let reads = !to.paused && !host.paused && (host.deaf_to.is_empty() || !host.deaf_to.contains(&from.bot));
+        let reads = !to.paused
+            && !host.paused
+            && (host.deaf_to.is_empty() || !host.deaf_to.contains(&from.bot));
         to.alive && reads && self.carries(from.bot, to.bot)
     }
 
     /// Hands over what has arrived.
     fn deliver(&mut self, at: usize, side: usize) {
         let now = self.now;
-        while let Some(stream) = self.streams[at].as_ref().filter(|stream| self.flows(stream, side)) {
+        while let Some(stream) = self.streams[at]
+            .as_ref()
+            .filter(|stream| self.flows(stream, side))
+        {
             let to = stream.ends[1 - side];
-            let Some(stream) = &mut self.streams[at] else { return };
+            let Some(stream) = &mut self.streams[at] else {
+                return;
+            };
             let Some(piece) = stream.pipes[side].take(now) else {
                 if stream.pipes[side].has_ended(now) {
                     self.end_reached(at, side);
@@ -191,13 +224,19 @@ impl Network {
             }
             // Streams have no borders: what was written at once may be read in pieces.
             let whole = piece.bytes.len();
-            let cut = if self.cut_pieces { self.random.below(whole as u64 + 1) } else { 0 };
+            let cut = if self.cut_pieces {
+                self.random.below(whole as u64 + 1)
+            } else {
+                0
+            };
             let (first, rest) = piece.bytes.split_at(usize::try_from(cut).unwrap_or(0));
             if !first.is_empty() {
                 self.hand_in(to, first);
             }
             self.hand_in(to, rest);
-            if self.streams[at].as_ref().is_some_and(|stream| stream.pipes[side].has_backlog())
+            if self.streams[at]
+                .as_ref()
+                .is_some_and(|stream| stream.pipes[side].has_backlog())
                 && let Some(writer) = self.pump(at, side, None)
             {
                 self.drain(writer);
@@ -208,7 +247,9 @@ impl Network {
     fn hand_in(&mut self, to: StreamEnd, bytes: &[u8]) {
         let clock = self.clock(to.bot);
         match &mut self.hosts[to.bot].actor {
-            Some(Actor::Node(node)) => node.handle_bytes(clock, to.link, bytes).expect("every input is drained"),
+            Some(Actor::Node(node)) => node
+                .handle_bytes(clock, to.link, bytes)
+                .expect("every input is drained"),
             Some(Actor::Puppet(puppet)) => puppet.handle_bytes(clock, to.link, bytes),
             None => {}
         }
@@ -216,7 +257,9 @@ impl Network {
     }
 
     fn end_reached(&mut self, at: usize, side: usize) {
-        let Some(stream) = &mut self.streams[at] else { return };
+        let Some(stream) = &mut self.streams[at] else {
+            return;
+        };
         let to = stream.ends[1 - side];
         stream.ends[1 - side].alive = false;
         stream.pipes[1 - side].closing = true;
@@ -236,7 +279,9 @@ impl Network {
     }
 
     pub(super) fn break_stream(&mut self, at: usize) {
-        let Some(stream) = &mut self.streams[at] else { return };
+        let Some(stream) = &mut self.streams[at] else {
+            return;
+        };
         let ends = stream.ends;
         stream.ends.iter_mut().for_each(|end| end.alive = false);
         self.drop_stream_if_done(at);
@@ -247,7 +292,10 @@ impl Network {
     }
 
     fn drop_stream_if_done(&mut self, at: usize) {
-        if self.streams[at].as_ref().is_some_and(|stream| stream.ends.iter().all(|end| !end.alive)) {
+        if self.streams[at]
+            .as_ref()
+            .is_some_and(|stream| stream.ends.iter().all(|end| !end.alive))
+        {
             if let (Some(stream), Some(log)) = (self.streams[at].take(), &mut self.log) {
                 for piece in stream.pipes.iter().flat_map(Pipe::under_way) {
                     log.set_fate(piece.logged, Fate::Lost);
@@ -268,7 +316,16 @@ impl Network {
             queue.push(Reverse((arrives, Due::arrive(at, side))));
             let log = log.as_mut()?;
             let (from, to, fate) = (from.bot, to.bot, Fate::UnderWay);
-            Some(log.add(now, Logged::Frames { from, to, label: label(bytes), bytes: bytes.len(), fate }))
+            Some(log.add(
+                now,
+                Logged::Frames {
+                    from,
+                    to,
+                    label: label(bytes),
+                    bytes: bytes.len(),
+                    fate,
+                },
+            ))
         });
         if accepted == 0 || !from.alive {
             return None;
@@ -281,16 +338,30 @@ impl Network {
     }
 
     fn connect(&mut self, from: usize, link: LinkId, to: usize) {
-        let reachable =
-            to < self.hosts.len() && self.carries(from, to) && self.carries(to, from) && !self.hosts[to].paused;
+        let reachable = to < self.hosts.len()
+            && self.carries(from, to)
+            && self.carries(to, from)
+            && !self.hosts[to].paused;
         let clock = if reachable { self.clock(to) } else { self.now };
-        let accepted = match self.hosts.get_mut(to).filter(|_| reachable).and_then(|host| host.actor.as_mut()) {
+        let accepted = match self
+            .hosts
+            .get_mut(to)
+            .filter(|_| reachable)
+            .and_then(|host| host.actor.as_mut())
+        {
             Some(Actor::Node(node)) => node.handle_accepted(clock, Binding::None).ok(),
             Some(Actor::Puppet(puppet)) => Some(puppet.handle_accepted(clock, Binding::None)),
             None => None,
         };
-        let Some(other) = accepted else { return self.ended(from, link) };
-        let ends = [(from, link), (to, other)].map(|(bot, link)| StreamEnd { bot, link, alive: true, paused: false });
+        let Some(other) = accepted else {
+            return self.ended(from, link);
+        };
+        let ends = [(from, link), (to, other)].map(|(bot, link)| StreamEnd {
+            bot,
+            link,
+            alive: true,
+            paused: false,
+        });
         let pipes = [self.line_between(from, to), self.line_between(to, from)].map(Pipe::new);
         let stream = Stream { ends, pipes };
         let at = self.free.pop().unwrap_or_else(|| {
@@ -318,7 +389,9 @@ impl Network {
         let wires = core::mem::take(&mut self.hosts[bot].wires);
         self.hosts[bot].power_off();
         for (at, side) in wires.into_streams() {
-            let Some(stream) = &mut self.streams[at] else { continue };
+            let Some(stream) = &mut self.streams[at] else {
+                continue;
+            };
             stream.ends[side].alive = false;
             stream.pipes[side].break_off();
             let when = stream.pipes[side].last_arrival.max(self.now);
@@ -358,10 +431,16 @@ impl Network {
     }
 
     fn write_down(&mut self, bot: usize, action: &Action) {
-        let Some(transcript) = &mut self.transcript else { return };
+        let Some(transcript) = &mut self.transcript else {
+            return;
+        };
         match action {
             Action::Send { link, bytes } => {
-                transcript.update(format!("{bot} {:?} send {link:?} {}\n", self.now, bytes.len()));
+                transcript.update(format!(
+                    "{bot} {:?} send {link:?} {}\n",
+                    self.now,
+                    bytes.len()
+                ));
                 transcript.update(bytes);
             }
             other => transcript.update(format!("{bot} {:?} {other:?}\n", self.now)),
@@ -372,27 +451,42 @@ impl Network {
         let now = self.now;
         match action {
             Action::Send { link, bytes } => {
-                let Some((at, side)) = self.hosts[bot].wires.get(link) else { return };
+                let Some((at, side)) = self.hosts[bot].wires.get(link) else {
+                    return;
+                };
                 // Draining goes on anyway.
                 let _ = self.pump(at, side, Some(bytes));
             }
             Action::CloseLink { link } => {
-                self.hosts[bot].rest.dials.retain(|(_, dialled, _)| *dialled != link);
-                let Some((at, side)) = self.hosts[bot].wires.remove(link) else { return };
-                let Some(stream) = &mut self.streams[at] else { return };
+                self.hosts[bot]
+                    .rest
+                    .dials
+                    .retain(|(_, dialled, _)| *dialled != link);
+                let Some((at, side)) = self.hosts[bot].wires.remove(link) else {
+                    return;
+                };
+                let Some(stream) = &mut self.streams[at] else {
+                    return;
+                };
                 stream.ends[side].alive = false;
                 let pipe = &mut stream.pipes[side];
                 pipe.closing = true;
-                pipe.last_arrival = pipe.last_arrival.max(now + pipe.line.latency.draw(&mut self.random));
+                pipe.last_arrival = pipe
+                    .last_arrival
+                    .max(now + pipe.line.latency.draw(&mut self.random));
                 let when = pipe.last_arrival;
                 self.schedule(when, Due::arrive(at, side));
                 self.drop_stream_if_done(at);
             }
             Action::Dial { link, address, .. } => {
                 // Who moved away is not there any more.
-                let place = address.split('/').next().and_then(|place| place.parse().ok());
-                let to =
-                    place.filter(|to| *to < self.hosts.len() && self.address(*to) == address).unwrap_or(usize::MAX);
+                let place = address
+                    .split('/')
+                    .next()
+                    .and_then(|place| place.parse().ok());
+                let to = place
+                    .filter(|to| *to < self.hosts.len() && self.address(*to) == address)
+                    .unwrap_or(usize::MAX);
                 let latency = self.line_between(bot, to).latency;
                 let at = now + latency.draw(&mut self.random);
                 self.hosts[bot].rest.dials.push((at, link, to));
@@ -404,10 +498,17 @@ impl Network {
                 if self.hosts[bot].rest.crash_at == Some(FaultPoint::BeforePersist) {
                     return self.power_off(bot);
                 }
-                let last = self.hosts[bot].rest.writes.last().map_or(now, |(at, ..)| *at);
+                let last = self.hosts[bot]
+                    .rest
+                    .writes
+                    .last()
+                    .map_or(now, |(at, ..)| *at);
                 let at = last.max(now + self.disk_latency());
                 self.hosts[bot].rest.writes.push((at, id, record));
-                self.hosts[bot].program.iter_mut().for_each(|program| program.awaits_disk = true);
+                self.hosts[bot]
+                    .program
+                    .iter_mut()
+                    .for_each(|program| program.awaits_disk = true);
                 self.schedule(at, Due::durable(bot));
                 if self.confirm_early {
                     self.confirm(bot, id);
@@ -416,9 +517,16 @@ impl Network {
             Action::Load { key } => {
                 // As it was stored last, whether that is durable or not.
                 let rest = &self.hosts[bot].rest;
-                let newest = rest.writes.iter().rev().map(|(.., record)| record).find(|record| record.key == key);
+                let newest = rest
+                    .writes
+                    .iter()
+                    .rev()
+                    .map(|(.., record)| record)
+                    .find(|record| record.key == key);
                 let record = newest.or_else(|| rest.disk.get(&key[..]));
-                let value = record.map(|record| record.value.clone()).filter(|value| !value.is_empty());
+                let value = record
+                    .map(|record| record.value.clone())
+                    .filter(|value| !value.is_empty());
                 let clock = self.clock(bot);
                 if let Some(Actor::Node(node)) = &mut self.hosts[bot].actor {
                     node.handle_loaded(clock, &key, value);
@@ -439,24 +547,49 @@ impl Network {
         let Some(log) = &mut self.log else { return };
         match event {
             Event::LinkUp { link, peer, .. } => {
-                let Some(peer) = self.places.get(peer).copied() else { return };
+                let Some(peer) = self.places.get(peer).copied() else {
+                    return;
+                };
                 log.link_up(now, bot, *link, peer);
-                log.add(now, Logged::Note { bot, text: format!("{link:?} open with bot {peer}"), good: Some(true) });
+                log.add(
+                    now,
+                    Logged::Note {
+                        bot,
+                        text: format!("{link:?} open with bot {peer}"),
+                        good: Some(true),
+                    },
+                );
             }
             Event::Closed { link, reason, .. } => {
                 log.link_down(now, bot, *link, reason.to_string());
-                log.add(now, Logged::Note { bot, text: closed_text(*link, reason), good: Some(false) });
+                log.add(
+                    now,
+                    Logged::Note {
+                        bot,
+                        text: closed_text(*link, reason),
+                        good: Some(false),
+                    },
+                );
             }
             Event::Post { post, .. } => {
                 let text = format!("post {} of {:?}", post.id().seq, post.id().origin);
-                log.add(now, Logged::Note { bot, text, good: None });
+                log.add(
+                    now,
+                    Logged::Note {
+                        bot,
+                        text,
+                        good: None,
+                    },
+                );
             }
             _ => {}
         }
     }
 
     fn set_paused(&mut self, bot: usize, link: LinkId, paused: bool) {
-        let Some((at, side)) = self.hosts[bot].wires.get(link) else { return };
+        let Some((at, side)) = self.hosts[bot].wires.get(link) else {
+            return;
+        };
         if let Some(stream) = &mut self.streams[at] {
             stream.ends[side].paused = paused;
             if !paused {
@@ -468,9 +601,14 @@ impl Network {
     fn wake_some_early(&mut self, before: Instant) {
         let Some(early) = &mut self.early else { return };
         let span = before.as_nanos().saturating_sub(self.now.as_nanos());
-        let (bot, after) = (early.below(self.hosts.len() as u64), early.below(span.max(1)));
+        let (bot, after) = (
+            early.below(self.hosts.len() as u64),
+            early.below(span.max(1)),
+        );
         let bot = usize::try_from(bot).unwrap_or(0);
-        let clock = self.hosts[bot].clock.at(self.now + core::time::Duration::from_nanos(after));
+        let clock = self.hosts[bot]
+            .clock
+            .at(self.now + core::time::Duration::from_nanos(after));
         if let Some(Actor::Node(node)) = &mut self.hosts[bot].actor {
             node.handle_timeout(clock);
         }

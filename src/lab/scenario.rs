@@ -211,7 +211,10 @@ impl Scenario {
             disk_ms: one(),
             seconds: 60,
             settle_seconds: settle(),
-            posts: Some(Posts { count: 20, bytes: 100 }),
+            posts: Some(Posts {
+                count: 20,
+                bytes: 100,
+            }),
             posts_budget: None,
             writes: None,
             data: None,
@@ -281,8 +284,12 @@ impl Scenario {
     pub fn beside_a_liar(mut self) -> Self {
         self.bots = self.founders();
         self.votes = None;
-        self.checks.retain(|check| !matches!(check, Check::Voted | Check::Decided));
-        self.liars.push(Liar { bot: self.bots - 1, lie: Lie::FalseData });
+        self.checks
+            .retain(|check| !matches!(check, Check::Voted | Check::Decided));
+        self.liars.push(Liar {
+            bot: self.bots - 1,
+            lie: Lie::FalseData,
+        });
         self
     }
 
@@ -293,32 +300,62 @@ impl Scenario {
     pub fn validate(&self) -> Result<(), ScenarioError> {
         let number = |key: &str, value: u64, least: u64, most: u64| {
             let allowed = || format!("allowed is {least} to {most}");
-            if (least..=most).contains(&value) { Ok(()) } else { Err(wrong(key, value, allowed())) }
+            if (least..=most).contains(&value) {
+                Ok(())
+            } else {
+                Err(wrong(key, value, allowed()))
+            }
         };
-        let bot = |key: &str, value: usize| number(key, value as u64, 0, self.bots.saturating_sub(1) as u64);
+        let bot = |key: &str, value: usize| {
+            number(key, value as u64, 0, self.bots.saturating_sub(1) as u64)
+        };
         number("bots", self.bots as u64, 1, Self::MAX_BOTS as u64)?;
         number("seconds", self.seconds, 1, Self::MAX_SECONDS)?;
         number("settle_seconds", self.settle_seconds, 0, Self::MAX_SECONDS)?;
         number("disk_ms", self.disk_ms, 0, 60_000)?;
-        number("line.capacity_bytes", self.line.capacity_bytes as u64, 1, 1 << 30)?;
+        number(
+            "line.capacity_bytes",
+            self.line.capacity_bytes as u64,
+            1,
+            1 << 30,
+        )?;
         check_latency("line.latency", self.line.latency)?;
         if let Some(rate) = self.line.bytes_per_second {
-            number("line.bytes_per_second", u64::from(rate), 1, u64::from(u32::MAX))?;
+            number(
+                "line.bytes_per_second",
+                u64::from(rate),
+                1,
+                u64::from(u32::MAX),
+            )?;
         }
         if let Shape::Tree { children } = self.shape {
             number("shape.tree.children", children as u64, 1, 32)?;
         }
         if let (Shape::Star, true) = (self.shape, self.bots > 33) {
-            return Err(wrong("shape", "star", "a bot takes 32 children, so a star has at most 33 bots".to_string()));
+            return Err(wrong(
+                "shape",
+                "star",
+                "a bot takes 32 children, so a star has at most 33 bots".to_string(),
+            ));
         }
         if let Some(posts) = self.posts {
             number("posts.count", u64::from(posts.count), 0, 1_000_000)?;
-            number("posts.bytes", posts.bytes as u64, 0, crate::live::MAX_POST_BODY as u64)?;
+            number(
+                "posts.bytes",
+                posts.bytes as u64,
+                0,
+                crate::live::MAX_POST_BODY as u64,
+            )?;
         }
         if let Some(writes) = self.writes {
             number("writes.count", u64::from(writes.count), 0, 1_000_000)?;
             number("writes.keys", u64::from(writes.keys), 1, 1_000)?;
-            number("writes.bytes", writes.bytes as u64, 0, crate::data::MAX_VALUE as u64)?;
+            number(
+                "writes.bytes",
+                writes.bytes as u64,
+                0,
+                crate::data::MAX_VALUE as u64,
+            )?;
             if self.data.is_some() {
                 return Err(wrong(
                     "data",
@@ -330,12 +367,19 @@ impl Scenario {
         for check in &self.checks {
             let (is_possible, takes) = match check {
                 Check::Kept | Check::Ended => (self.writes.is_some(), "`writes`"),
-                Check::SameData => (self.writes.is_some() || self.data.is_some(), "`data` or `writes`"),
+                Check::SameData => (
+                    self.writes.is_some() || self.data.is_some(),
+                    "`data` or `writes`",
+                ),
                 Check::Voted | Check::Decided => (self.votes.is_some(), "`votes`"),
                 _ => continue,
             };
             if !is_possible {
-                return Err(wrong("checks", format!("{check:?}"), format!("this one takes {takes}")));
+                return Err(wrong(
+                    "checks",
+                    format!("{check:?}"),
+                    format!("this one takes {takes}"),
+                ));
             }
         }
         if let Some(chat) = &self.chat {
@@ -344,12 +388,29 @@ impl Scenario {
         }
         if let Some(votes) = self.votes {
             if self.shape.topology().is_none() {
-                let allowed = "with votes bots find their neighbours themselves: hub or peer_to_peer".to_string();
+                let allowed =
+                    "with votes bots find their neighbours themselves: hub or peer_to_peer"
+                        .to_string();
                 return Err(wrong("shape", format!("{:?}", self.shape), allowed));
             }
-            number("votes.window_seconds", votes.window_seconds, 1, 366 * 86_400)?;
-            number("votes.newcomers", votes.newcomers as u64, 0, self.bots.saturating_sub(1) as u64)?;
-            number("votes.lost_keys", votes.lost_keys as u64, 0, votes.newcomers as u64)?;
+            number(
+                "votes.window_seconds",
+                votes.window_seconds,
+                1,
+                366 * 86_400,
+            )?;
+            number(
+                "votes.newcomers",
+                votes.newcomers as u64,
+                0,
+                self.bots.saturating_sub(1) as u64,
+            )?;
+            number(
+                "votes.lost_keys",
+                votes.lost_keys as u64,
+                0,
+                votes.newcomers as u64,
+            )?;
             number("votes.removals", votes.removals as u64, 0, 10_000)?;
         }
         if let Some(sittings) = self.sittings {
@@ -377,28 +438,56 @@ impl Scenario {
         ] {
             number(&format!("faults.{name}"), u64::from(count), 0, 10_000)?;
         }
-        number("faults.deaths", u64::from(f.deaths), 0, self.bots.saturating_sub(1) as u64)?;
+        number(
+            "faults.deaths",
+            u64::from(f.deaths),
+            0,
+            self.bots.saturating_sub(1) as u64,
+        )?;
         if let Some(rate) = self.posts_budget {
             number("posts_budget", u64::from(rate), 1, 1_000_000)?;
         }
         if self.checks.is_empty() {
-            return Err(wrong("checks", "empty", "name at least one check, or nothing is looked at".to_string()));
+            return Err(wrong(
+                "checks",
+                "empty",
+                "name at least one check, or nothing is looked at".to_string(),
+            ));
         }
         for (at, liar) in self.liars.iter().enumerate() {
             bot(&format!("liars[{at}].bot"), liar.bot)?;
             if liar.bot >= self.founders() {
-                return Err(wrong(&format!("liars[{at}].bot"), liar.bot, "liars are founders".to_string()));
+                return Err(wrong(
+                    &format!("liars[{at}].bot"),
+                    liar.bot,
+                    "liars are founders".to_string(),
+                ));
             }
             let key = |name: &str| format!("liars[{at}].lie.{name}");
             match liar.lie {
                 Lie::Flooder { posts_per_second } => {
-                    number(&key("flooder.posts_per_second"), u64::from(posts_per_second), 1, 10_000)?;
+                    number(
+                        &key("flooder.posts_per_second"),
+                        u64::from(posts_per_second),
+                        1,
+                        10_000,
+                    )?;
                 }
                 Lie::SelectiveForwarder { drops_one_in } => {
-                    number(&key("selective_forwarder.drops_one_in"), u64::from(drops_one_in), 1, u64::from(u32::MAX))?;
+                    number(
+                        &key("selective_forwarder.drops_one_in"),
+                        u64::from(drops_one_in),
+                        1,
+                        u64::from(u32::MAX),
+                    )?;
                 }
                 Lie::WrongDate { days } => {
-                    number(&key("wrong_date.days"), days.unsigned_abs().into(), 0, 10_000)?;
+                    number(
+                        &key("wrong_date.days"),
+                        days.unsigned_abs().into(),
+                        0,
+                        10_000,
+                    )?;
                 }
                 Lie::SecondLife { of } => {
                     bot(&key("second_life.of"), of)?;
@@ -416,7 +505,11 @@ impl Scenario {
             }
         }
         if self.liars.len() == self.bots {
-            return Err(wrong("liars", self.bots, "at least one bot is honest, or nothing can be checked".to_string()));
+            return Err(wrong(
+                "liars",
+                self.bots,
+                "at least one bot is honest, or nothing can be checked".to_string(),
+            ));
         }
         self.check_schedule(&self.schedule)
     }
@@ -429,7 +522,11 @@ impl Scenario {
         for (at, step) in schedule.steps.iter().enumerate() {
             let key = |name: &str| format!("schedule[{at}].{name}");
             if step.at_ms > Self::MAX_SECONDS * 1000 {
-                return Err(wrong(&key("at_ms"), step.at_ms, format!("allowed is 0 to {}", Self::MAX_SECONDS * 1000)));
+                return Err(wrong(
+                    &key("at_ms"),
+                    step.at_ms,
+                    format!("allowed is 0 to {}", Self::MAX_SECONDS * 1000),
+                ));
             }
             if let Some(bot) = step.act.bots().into_iter().find(|bot| *bot >= self.bots) {
                 let allowed = format!("allowed is 0 to {}", self.bots.saturating_sub(1));
@@ -453,15 +550,28 @@ impl Scenario {
                 Act::Drift { ppm, .. } => within("do.drift.ppm", i64::from(*ppm), 900_000)?,
                 Act::Pause { ms, .. } => within("do.pause.ms", span(*ms), most_ms)?,
                 Act::Fill { ms, .. } => within("do.fill.ms", span(*ms), most_ms)?,
-                Act::Put { bytes, .. } => within("do.put.bytes", span(*bytes as u64), crate::data::MAX_VALUE as i64)?,
+                Act::Put { bytes, .. } => within(
+                    "do.put.bytes",
+                    span(*bytes as u64),
+                    crate::data::MAX_VALUE as i64,
+                )?,
                 Act::Disk { ms } => within("do.disk.ms", span(*ms), 60_000)?,
                 Act::Block { from, to } if from == to => {
-                    return Err(wrong(&key("do.block.to"), to, "a bot has no line to itself".to_string()));
+                    return Err(wrong(
+                        &key("do.block.to"),
+                        to,
+                        "a bot has no line to itself".to_string(),
+                    ));
                 }
                 Act::Partition { partitions } => {
                     let mut seen = alloc::collections::BTreeSet::new();
-                    if let Some(twice) = partitions.iter().flatten().find(|bot| !seen.insert(**bot)) {
-                        return Err(wrong(&key("do.partition"), twice, "a bot is in one partition".to_string()));
+                    if let Some(twice) = partitions.iter().flatten().find(|bot| !seen.insert(**bot))
+                    {
+                        return Err(wrong(
+                            &key("do.partition"),
+                            twice,
+                            "a bot is in one partition".to_string(),
+                        ));
                     }
                 }
                 Act::Latency { line } => check_latency(&key("do.latency.line"), *line)?,
@@ -484,42 +594,93 @@ impl Scenario {
         let (mut schedule, span_ms) = (self.schedule.clone(), self.seconds * 1000);
         let times = ActTimes::new(span_ms, self.sittings, random);
         schedule.add_faults(&self.faults, self.bots, &times, random);
-        let honest: Vec<usize> = (0..self.bots).filter(|bot| self.lie_of(*bot).is_none()).collect();
+        let honest: Vec<usize> = (0..self.bots)
+            .filter(|bot| self.lie_of(*bot).is_none())
+            .collect();
         if let (Some(posts), false) = (self.posts, honest.is_empty()) {
             for _ in 0..posts.count {
                 let bot = honest[usize::try_from(random.below(honest.len() as u64)).unwrap_or(0)];
-                schedule.push(times.any(random), Act::Publish { bot, bytes: posts.bytes });
+                schedule.push(
+                    times.any(random),
+                    Act::Publish {
+                        bot,
+                        bytes: posts.bytes,
+                    },
+                );
             }
         }
         if let Some(writes) = self.writes {
             // A liar would forget what it brings again.
-            schedule.steps.retain(|step| step.act.bots().iter().all(|bot| honest.contains(bot)));
+            schedule
+                .steps
+                .retain(|step| step.act.bots().iter().all(|bot| honest.contains(bot)));
             for _ in 0..writes.count {
                 let bot = honest[usize::try_from(random.below(honest.len() as u64)).unwrap_or(0)];
                 let number = u32::try_from(random.below(writes.keys.into())).unwrap_or(0);
-                let key = if random.below(2) == 0 { Key::Own(number) } else { Key::Shared(number) };
+                let key = if random.below(2) == 0 {
+                    Key::Own(number)
+                } else {
+                    Key::Shared(number)
+                };
                 let bytes = usize::try_from(random.below(writes.bytes as u64 + 1)).unwrap_or(0);
-                let act = if random.below(3) == 0 { Act::Delete { bot, key } } else { Act::Put { bot, key, bytes } };
+                let act = if random.below(3) == 0 {
+                    Act::Delete { bot, key }
+                } else {
+                    Act::Put { bot, key, bytes }
+                };
                 schedule.push(times.any(random), act);
             }
         }
         if let (Some(chat), false) = (&self.chat, honest.is_empty()) {
             for _ in 0..chat.count {
-                let [bot, text] =
-                    [honest.len(), chat.texts.len()].map(|of| usize::try_from(random.below(of as u64)).unwrap_or(0));
-                schedule.push(times.any(random), Act::Tell { bot: honest[bot], text: chat.texts[text].clone() });
+                let [bot, text] = [honest.len(), chat.texts.len()]
+                    .map(|of| usize::try_from(random.below(of as u64)).unwrap_or(0));
+                schedule.push(
+                    times.any(random),
+                    Act::Tell {
+                        bot: honest[bot],
+                        text: chat.texts[text].clone(),
+                    },
+                );
             }
         }
         // An equivocator lies by publishing.
-        for liar in self.liars.iter().filter(|liar| liar.lie == Lie::Equivocator) {
+        for liar in self
+            .liars
+            .iter()
+            .filter(|liar| liar.lie == Lie::Equivocator)
+        {
             for _ in 0..self.posts.map_or(0, |posts| posts.count.div_ceil(4)) {
-                schedule.push(random.below(span_ms), Act::Publish { bot: liar.bot, bytes: 16 });
+                schedule.push(
+                    random.below(span_ms),
+                    Act::Publish {
+                        bot: liar.bot,
+                        bytes: 16,
+                    },
+                );
             }
         }
         if let Some(votes) = self.votes {
-            let founders: Vec<usize> = honest.iter().copied().filter(|bot| *bot < self.founders()).collect();
-            let votes = if self.liars.is_empty() { votes } else { Votes { lost_keys: 0, ..votes } };
-            schedule.add_votes(&votes, &founders, self.founders()..self.bots, &times, random);
+            let founders: Vec<usize> = honest
+                .iter()
+                .copied()
+                .filter(|bot| *bot < self.founders())
+                .collect();
+            let votes = if self.liars.is_empty() {
+                votes
+            } else {
+                Votes {
+                    lost_keys: 0,
+                    ..votes
+                }
+            };
+            schedule.add_votes(
+                &votes,
+                &founders,
+                self.founders()..self.bots,
+                &times,
+                random,
+            );
         }
         if self.sittings.is_some() {
             // Who is still on holiday comes back when everything has to settle.
@@ -535,12 +696,19 @@ impl Scenario {
     }
 
     pub(super) fn lie_of(&self, bot: usize) -> Option<Lie> {
-        self.liars.iter().find(|liar| liar.bot == bot).map(|liar| liar.lie)
+        self.liars
+            .iter()
+            .find(|liar| liar.bot == bot)
+            .map(|liar| liar.lie)
     }
 }
 
 fn wrong(key: &str, value: impl ToString, allowed: String) -> ScenarioError {
-    ScenarioError { key: key.to_string(), value: value.to_string(), allowed }
+    ScenarioError {
+        key: key.to_string(),
+        value: value.to_string(),
+        allowed,
+    }
 }
 
 fn check_latency(key: &str, latency: Latency) -> Result<(), ScenarioError> {
@@ -548,10 +716,18 @@ fn check_latency(key: &str, latency: Latency) -> Result<(), ScenarioError> {
     let (values, ordered) = match latency {
         Latency::Fixed { ms } => ([ms, 0], true),
         Latency::Between { min_ms, max_ms } => ([min_ms, max_ms], min_ms <= max_ms),
-        Latency::LongTail { ms, rare_ms, one_in } => ([ms, rare_ms], one_in > 0),
+        Latency::LongTail {
+            ms,
+            rare_ms,
+            one_in,
+        } => ([ms, rare_ms], one_in > 0),
     };
     if let Some(ms) = values.into_iter().find(|ms| *ms > MOST) {
-        return Err(wrong(key, format!("{ms} ms"), format!("allowed is at most {MOST} ms")));
+        return Err(wrong(
+            key,
+            format!("{ms} ms"),
+            format!("allowed is at most {MOST} ms"),
+        ));
     }
     if !ordered {
         let allowed = "min_ms is at most max_ms, and one_in at least 1".to_string();

@@ -194,7 +194,9 @@ impl Act {
             Self::Deafen { bots } => bots.clone(),
             Self::Block { from, to } => [*from, *to].into(),
             Self::Partition { partitions } => partitions.iter().flatten().copied().collect(),
-            Self::Heal | Self::Latency { .. } | Self::Disk { .. } | Self::Break { .. } => Vec::new(),
+            Self::Heal | Self::Latency { .. } | Self::Disk { .. } | Self::Break { .. } => {
+                Vec::new()
+            }
         }
     }
 }
@@ -261,10 +263,17 @@ pub(super) struct ActTimes {
 
 impl ActTimes {
     pub(super) fn new(span_ms: u64, sittings: Option<Sittings>, random: &mut Random) -> Self {
-        let Sittings { count, seconds } = sittings.unwrap_or(Sittings { count: 0, seconds: 0 });
+        let Sittings { count, seconds } = sittings.unwrap_or(Sittings {
+            count: 0,
+            seconds: 0,
+        });
         let mut sittings: Vec<u64> = (0..count).map(|_| random.below(span_ms)).collect();
         sittings.sort_unstable();
-        Self { span_ms, sittings, sitting_ms: seconds * 1000 }
+        Self {
+            span_ms,
+            sittings,
+            sitting_ms: seconds * 1000,
+        }
     }
 
     pub(super) fn any(&self, random: &mut Random) -> u64 {
@@ -277,7 +286,9 @@ impl ActTimes {
 
     /// At this time, or when somebody sits down to it next.
     fn from(&self, at: u64, random: &mut Random) -> u64 {
-        let next = self.sittings.get(self.sittings.partition_point(|sitting| *sitting < at));
+        let next = self
+            .sittings
+            .get(self.sittings.partition_point(|sitting| *sitting < at));
         next.map_or(at, |sitting| sitting + random.below(self.sitting_ms))
     }
 }
@@ -311,11 +322,22 @@ impl Schedule {
     }
 
     /// Adds random faults of `bots` bots.
-    pub(super) fn add_faults(&mut self, faults: &Faults, bots: usize, times: &ActTimes, random: &mut Random) {
+    pub(super) fn add_faults(
+        &mut self,
+        faults: &Faults,
+        bots: usize,
+        times: &ActTimes,
+        random: &mut Random,
+    ) {
         let place = |random: &mut Random| usize::try_from(random.below(bots as u64)).unwrap_or(0);
         for _ in 0..faults.crashes {
             let (bot, at) = (place(random), times.any(random));
-            let points = [FaultPoint::Now, FaultPoint::BeforePersist, FaultPoint::AfterPersist, FaultPoint::TornRecord];
+            let points = [
+                FaultPoint::Now,
+                FaultPoint::BeforePersist,
+                FaultPoint::AfterPersist,
+                FaultPoint::TornRecord,
+            ];
             let point = points[usize::try_from(random.below(4)).unwrap_or(0)];
             self.push(at, Act::Crash { bot, point });
             self.push(at + random.below(30_000), Act::Restart { bot });
@@ -323,33 +345,67 @@ impl Schedule {
         for _ in 0..faults.partitions {
             let at = times.any(random);
             let partition = (0..bots).filter(|_| random.below(2) == 0).collect();
-            self.push(at, Act::Partition { partitions: [partition].into() });
+            self.push(
+                at,
+                Act::Partition {
+                    partitions: [partition].into(),
+                },
+            );
             self.push(at + random.below(60_000), Act::Heal);
         }
         for _ in 0..faults.blocks {
             let (from, to, at) = (place(random), place(random), times.any(random));
             // A bot alone has nobody to be cut off from.
             if bots > 1 {
-                self.push(at, Act::Block { from, to: if to == from { (to + 1) % bots } else { to } });
+                self.push(
+                    at,
+                    Act::Block {
+                        from,
+                        to: if to == from { (to + 1) % bots } else { to },
+                    },
+                );
                 self.push(at + random.below(60_000), Act::Heal);
             }
         }
         for _ in 0..faults.pauses {
-            self.push(times.any(random), Act::Pause { bot: place(random), ms: random.below(120_000) });
+            self.push(
+                times.any(random),
+                Act::Pause {
+                    bot: place(random),
+                    ms: random.below(120_000),
+                },
+            );
         }
         for _ in 0..faults.clock_jumps {
             let ms = i64::try_from(random.below(3_900_000)).unwrap_or(0) - 300_000;
-            self.push(times.any(random), Act::JumpClock { bot: place(random), ms });
+            self.push(
+                times.any(random),
+                Act::JumpClock {
+                    bot: place(random),
+                    ms,
+                },
+            );
         }
         for _ in 0..faults.drifts {
             let ppm = i32::try_from(random.below(200_000)).unwrap_or(0) - 100_000;
-            self.push(times.any(random), Act::Drift { bot: place(random), ppm });
+            self.push(
+                times.any(random),
+                Act::Drift {
+                    bot: place(random),
+                    ppm,
+                },
+            );
         }
         if faults.deaths > 0 {
             let (mut left, at) = ((0..bots).collect::<Vec<_>>(), times.any(random));
             for _ in 0..faults.deaths {
                 let lot = random.below(left.len() as u64);
-                self.push(at, Act::Die { bot: left.swap_remove(usize::try_from(lot).unwrap_or(0)) });
+                self.push(
+                    at,
+                    Act::Die {
+                        bot: left.swap_remove(usize::try_from(lot).unwrap_or(0)),
+                    },
+                );
             }
         }
         for _ in 0..faults.rolling_restarts {
@@ -362,7 +418,12 @@ impl Schedule {
         }
         for _ in 0..faults.one_way {
             let at = times.any(random);
-            self.push(at, Act::Deafen { bots: (0..bots).filter(|_| random.below(2) == 0).collect() });
+            self.push(
+                at,
+                Act::Deafen {
+                    bots: (0..bots).filter(|_| random.below(2) == 0).collect(),
+                },
+            );
             self.push(at + random.below(60_000), Act::Heal);
         }
         for _ in 0..faults.breaks {
@@ -370,17 +431,34 @@ impl Schedule {
         }
         for _ in 0..faults.wrong_dates {
             let ms = i64::try_from(random.below(22 * 3_600_000)).unwrap_or(0) - 11 * 3_600_000;
-            self.push(times.any(random), Act::Misdate { bot: place(random), ms });
+            self.push(
+                times.any(random),
+                Act::Misdate {
+                    bot: place(random),
+                    ms,
+                },
+            );
         }
         for _ in 0..faults.wrong_clocks {
             let (bot, at, hours) = (place(random), times.any(random), 3_600_000);
-            let most = [hours / 2, 14 * hours, 20 * 365 * 24 * hours][usize::try_from(random.below(3)).unwrap_or(0)];
+            let most = [hours / 2, 14 * hours, 20 * 365 * 24 * hours]
+                [usize::try_from(random.below(3)).unwrap_or(0)];
             let ms = random.below(most).cast_signed();
             // An empty battery sets a clock back by years; nothing sets one ahead by so much.
             let is_back = most > 14 * hours || random.below(2) == 0;
-            self.push(at, Act::Misdate { bot, ms: if is_back { -ms } else { ms } });
+            self.push(
+                at,
+                Act::Misdate {
+                    bot,
+                    ms: if is_back { -ms } else { ms },
+                },
+            );
             // Sooner or later somebody looks at the clock, or the network does.
-            let within = if random.below(2) == 0 { 300_000 } else { 3 * DAY_MS };
+            let within = if random.below(2) == 0 {
+                300_000
+            } else {
+                3 * DAY_MS
+            };
             let right_at = at + random.below(within);
             self.push(times.from(right_at, random), Act::Misdate { bot, ms: 0 });
         }
@@ -391,9 +469,18 @@ impl Schedule {
             self.push(times.from(back_at, random), Act::Restart { bot });
         }
         for _ in 0..faults.full_disks {
-            self.push(times.any(random), Act::Fill { bot: place(random), ms: random.below(3_600_000) });
+            self.push(
+                times.any(random),
+                Act::Fill {
+                    bot: place(random),
+                    ms: random.below(3_600_000),
+                },
+            );
         }
-        for is_empty in (0..faults.old_copies).map(|_| false).chain((0..faults.lost_disks).map(|_| true)) {
+        for is_empty in (0..faults.old_copies)
+            .map(|_| false)
+            .chain((0..faults.lost_disks).map(|_| true))
+        {
             let (bot, one, other) = (place(random), times.any(random), times.any(random));
             let (copied_at, at) = (one.min(other), one.max(other));
             if !is_empty {
@@ -417,7 +504,9 @@ impl Schedule {
         random: &mut Random,
     ) {
         let mut left = honest.to_vec();
-        let lot = |left: &[usize], random: &mut Random| usize::try_from(random.below(left.len() as u64)).unwrap_or(0);
+        let lot = |left: &[usize], random: &mut Random| {
+            usize::try_from(random.below(left.len() as u64)).unwrap_or(0)
+        };
         for (number, bot) in newcomers.enumerate() {
             let at = times.any(random);
             if number < votes.lost_keys && left.len() > 1 {
@@ -449,7 +538,9 @@ impl Schedule {
             let (mut from, mut smaller) = (0, false);
             while from < best.steps.len() && left > 0 {
                 let mut candidate = best.clone();
-                candidate.steps.drain(from..(from + part).min(best.steps.len()));
+                candidate
+                    .steps
+                    .drain(from..(from + part).min(best.steps.len()));
                 if still_fails(&candidate, &mut left) {
                     (best, smaller) = (candidate, true);
                 } else {
@@ -482,10 +573,19 @@ mod tests {
     fn a_schedule_shrinks_to_what_fails() {
         let mut schedule = Schedule::default();
         for n in 0..100 {
-            schedule.push(n * 137, Act::Publish { bot: 1, bytes: n as usize });
+            schedule.push(
+                n * 137,
+                Act::Publish {
+                    bot: 1,
+                    bytes: n as usize,
+                },
+            );
         }
         let needs = |schedule: &Schedule, bytes| {
-            schedule.steps.iter().any(|step| matches!(step.act, Act::Publish { bytes: b, .. } if b == bytes))
+            schedule
+                .steps
+                .iter()
+                .any(|step| matches!(step.act, Act::Publish { bytes: b, .. } if b == bytes))
         };
         let mut asked = 0;
         let small = schedule.shrink(1_000, |schedule| {
@@ -493,7 +593,11 @@ mod tests {
             needs(schedule, 17) && needs(schedule, 83)
         });
         let bytes: Vec<u64> = small.steps.iter().map(|step| step.at_ms).collect();
-        assert_eq!((small.steps.len(), bytes), (2, [0, 10_000].into()), "{small:?}");
+        assert_eq!(
+            (small.steps.len(), bytes),
+            (2, [0, 10_000].into()),
+            "{small:?}"
+        );
         assert!(asked < 200, "{asked}");
         assert_eq!(schedule.shrink(0, |_| true), schedule);
     }
@@ -528,8 +632,17 @@ mod tests {
         };
         assert_eq!(draw(1), draw(1));
         assert_ne!(draw(1), draw(2));
-        assert!(draw(1).steps.iter().flat_map(|step| step.act.bots()).all(|bot| bot < 5));
+        assert!(
+            draw(1)
+                .steps
+                .iter()
+                .flat_map(|step| step.act.bots())
+                .all(|bot| bot < 5)
+        );
         let text = serde_json::to_string(&draw(1)).expect("plain data");
-        assert_eq!(serde_json::from_str::<Schedule>(&text).expect("its own text"), draw(1));
+        assert_eq!(
+            serde_json::from_str::<Schedule>(&text).expect("its own text"),
+            draw(1)
+        );
     }
 }

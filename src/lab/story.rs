@@ -16,14 +16,24 @@ impl Network {
     #[must_use]
     pub fn story(&self, title: &str) -> Story {
         let entries = self.log.iter().flat_map(|log| &log.entries);
-        let events = entries.map(|(at, entry)| Happening { at: *at, lane: lane(entry), what: what(entry) });
-        Story { title: title.to_string(), lanes: self.lanes(), events: events.collect() }
+        let events = entries.map(|(at, entry)| Happening {
+            at: *at,
+            lane: lane(entry),
+            what: what(entry),
+        });
+        Story {
+            title: title.to_string(),
+            lanes: self.lanes(),
+            events: events.collect(),
+        }
     }
 
     /// Who was linked with whom, and when, as an SVG; empty unless a [log is kept](Network::keep_log).
     #[must_use]
     pub fn link_map(&self, title: &str) -> String {
-        let Some(log) = &self.log else { return draw::link_map(title, &self.lanes(), &[], &[], self.now) };
+        let Some(log) = &self.log else {
+            return draw::link_map(title, &self.lanes(), &[], &[], self.now);
+        };
         // Both ends tell of a link: one story is enough, that of the end which saw it longer.
         let mut spans: SortedMap<(usize, usize, u64), LinkSpan> = SortedMap::new();
         for span in &log.spans {
@@ -33,14 +43,18 @@ impl Network {
                 Some((to, why)) => (Some(*to), why.clone()),
                 None => (None, String::new()),
             };
-            let key = (0..=1).map(|early| (a, b, second.saturating_sub(early))).find(|key| spans.contains_key(key));
-            let known = spans.entry(key.unwrap_or((a, b, second))).or_insert(LinkSpan {
-                a,
-                b,
-                from: span.from,
-                to,
-                end: end.clone(),
-            });
+            let key = (0..=1)
+                .map(|early| (a, b, second.saturating_sub(early)))
+                .find(|key| spans.contains_key(key));
+            let known = spans
+                .entry(key.unwrap_or((a, b, second)))
+                .or_insert(LinkSpan {
+                    a,
+                    b,
+                    from: span.from,
+                    to,
+                    end: end.clone(),
+                });
             if known.to.is_some_and(|known| to.is_none_or(|to| to > known)) {
                 (known.to, known.end) = (to, end);
             }
@@ -66,7 +80,9 @@ impl Network {
         }
         let mut delays: Vec<u64> = copies
             .iter()
-            .filter_map(|(id, at)| Some(at.as_nanos().saturating_sub(published.get(id)?.as_nanos())))
+            .filter_map(|(id, at)| {
+                Some(at.as_nanos().saturating_sub(published.get(id)?.as_nanos()))
+            })
             .collect();
         delays.sort_unstable();
         let all = delays.len().max(1);
@@ -74,7 +90,10 @@ impl Network {
         for (number, delay) in delays.iter().enumerate() {
             // A thousand steps are more than a picture has pixels.
             if number % all.div_ceil(1000) == 0 || number + 1 == delays.len() {
-                points.push((Instant::from_nanos(*delay), (number + 1) as f64 / all as f64));
+                points.push((
+                    Instant::from_nanos(*delay),
+                    (number + 1) as f64 / all as f64,
+                ));
             }
         }
         let name = format!("{} copies of {} posts", delays.len(), published.len());
@@ -83,10 +102,21 @@ impl Network {
 
     fn lanes(&self) -> Vec<String> {
         let name = |host: &super::host::SimHost, at: usize| match host.rest.lie {
-            Some(lie) => format!("bot {at}, {}", format!("{lie:?}").split(' ').next().unwrap_or("liar").to_lowercase()),
+            Some(lie) => format!(
+                "bot {at}, {}",
+                format!("{lie:?}")
+                    .split(' ')
+                    .next()
+                    .unwrap_or("liar")
+                    .to_lowercase()
+            ),
             None => format!("bot {at}"),
         };
-        self.hosts.iter().enumerate().map(|(at, host)| name(host, at)).collect()
+        self.hosts
+            .iter()
+            .enumerate()
+            .map(|(at, host)| name(host, at))
+            .collect()
     }
 }
 
@@ -99,16 +129,29 @@ fn lane(entry: &Logged) -> usize {
 
 fn what(entry: &Logged) -> What {
     match entry {
-        Logged::Frames { to, label, bytes, fate, .. } => {
-            What::Frame { to: *to, label: label.clone(), bytes: *bytes, fate: *fate, retransmit: false }
-        }
+        Logged::Frames {
+            to,
+            label,
+            bytes,
+            fate,
+            ..
+        } => What::Frame {
+            to: *to,
+            label: label.clone(),
+            bytes: *bytes,
+            fate: *fate,
+            retransmit: false,
+        },
         Logged::Note { text, good, .. } => {
             let mood = match good {
                 Some(true) => Mood::Good,
                 Some(false) => Mood::Bad,
                 None => Mood::Plain,
             };
-            What::Note { text: text.clone(), mood }
+            What::Note {
+                text: text.clone(),
+                mood,
+            }
         }
         Logged::Down(_) => What::Down,
         Logged::Up(_) => What::Up,
@@ -119,7 +162,11 @@ fn outages(log: &log::Log) -> Vec<Outage> {
     let mut outages: Vec<Outage> = Vec::new();
     for (at, entry) in &log.entries {
         match entry {
-            Logged::Down(lane) => outages.push(Outage { lane: *lane, from: *at, to: None }),
+            Logged::Down(lane) => outages.push(Outage {
+                lane: *lane,
+                from: *at,
+                to: None,
+            }),
             Logged::Up(lane) => {
                 if let Some(outage) = outages.iter_mut().rev().find(|outage| outage.lane == *lane) {
                     outage.to.get_or_insert(*at);

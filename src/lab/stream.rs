@@ -55,7 +55,9 @@ impl Pipe {
     }
 
     pub(super) fn has_backlog(&self) -> bool {
-        self.queues.as_ref().is_some_and(|queues| !queues.backlog.is_empty())
+        self.queues
+            .as_ref()
+            .is_some_and(|queues| !queues.backlog.is_empty())
     }
 
     /// Accepts what fits of what waits and of what is written now; how many bytes were. The closure sees each piece and when
@@ -71,7 +73,10 @@ impl Pipe {
         if self.has_backlog() {
             self.queues.get_or_insert_default().backlog.extend(written);
             while self.has_room()
-                && let Some(bytes) = self.queues.as_mut().and_then(|queues| queues.backlog.pop_front())
+                && let Some(bytes) = self
+                    .queues
+                    .as_mut()
+                    .and_then(|queues| queues.backlog.pop_front())
             {
                 self.accept(now, bytes, random, &mut log);
             }
@@ -100,7 +105,9 @@ impl Pipe {
 
     /// All that is under way.
     pub(super) fn under_way(&self) -> impl Iterator<Item = &StreamPiece> {
-        self.first.iter().chain(self.queues.iter().flat_map(|queues| &queues.under_way))
+        self.first
+            .iter()
+            .chain(self.queues.iter().flat_map(|queues| &queues.under_way))
     }
 
     /// The writer is gone, with what the line had not taken yet.
@@ -128,12 +135,21 @@ impl Pipe {
     ) {
         self.under_way_bytes += bytes.len();
         self.free_at = self.free_at.max(now) + self.line.busy(bytes.len());
-        self.last_arrival = self.last_arrival.max(self.free_at + self.line.latency.draw(random));
-        let piece = StreamPiece { arrives: self.last_arrival, logged: log(self.last_arrival, &bytes), bytes };
+        self.last_arrival = self
+            .last_arrival
+            .max(self.free_at + self.line.latency.draw(random));
+        let piece = StreamPiece {
+            arrives: self.last_arrival,
+            logged: log(self.last_arrival, &bytes),
+            bytes,
+        };
         if self.first.is_none() {
             self.first = Some(piece);
         } else {
-            self.queues.get_or_insert_default().under_way.push_back(piece);
+            self.queues
+                .get_or_insert_default()
+                .under_way
+                .push_back(piece);
         }
     }
 

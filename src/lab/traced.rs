@@ -14,12 +14,19 @@ impl Story {
     /// in the picture at the moment at which they leave.
     #[must_use]
     pub fn from_trace(title: &str, events: &[TraceEvent]) -> Self {
-        let mut story = Self { title: title.to_string(), ..Self::default() };
-        let Some(first) = events.first() else { return story };
+        let mut story = Self {
+            title: title.to_string(),
+            ..Self::default()
+        };
+        let Some(first) = events.first() else {
+            return story;
+        };
         story.lanes.push(format!("{:?}", first.node));
         let mut lanes: SortedMap<u64, usize> = SortedMap::new();
         for event in events {
-            let Some(span) = event.span.map(|span| span.0) else { continue };
+            let Some(span) = event.span.map(|span| span.0) else {
+                continue;
+            };
             let next = story.lanes.len();
             let lane = *lanes.entry(span).or_insert(next);
             if lane == next {
@@ -38,11 +45,23 @@ impl Story {
 }
 
 fn happening(event: &TraceEvent, lane: Option<usize>) -> Option<Happening> {
-    let happens = |lane, what| Some(Happening { at: event.t_mono, lane, what });
+    let happens = |lane, what| {
+        Some(Happening {
+            at: event.t_mono,
+            lane,
+            what,
+        })
+    };
     let frame = |to| {
         let (label, bytes) = (String::new(), event.fields["bytes"].as_u64().unwrap_or(0));
         let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
-        What::Frame { to, label, bytes, fate: Fate::Arrived(event.t_mono), retransmit: false }
+        What::Frame {
+            to,
+            label,
+            bytes,
+            fate: Fate::Arrived(event.t_mono),
+            retransmit: false,
+        }
     };
     match (event.kind, lane) {
         (TraceKind::BytesOut, Some(lane)) => happens(0, frame(lane)),
@@ -57,7 +76,13 @@ fn happening(event: &TraceEvent, lane: Option<usize>) -> Option<Happening> {
                 _ => Mood::Plain,
             };
             let link = lane.map(|_| event.span.map_or(0, |span| span.0));
-            happens(0, What::Note { text: note(event, link), mood })
+            happens(
+                0,
+                What::Note {
+                    text: note(event, link),
+                    mood,
+                },
+            )
         }
     }
 }
@@ -65,7 +90,9 @@ fn happening(event: &TraceEvent, lane: Option<usize>) -> Option<Happening> {
 fn note(event: &TraceEvent, link: Option<u64>) -> String {
     let mut words: Vec<String> = [event.kind.to_string().replace('_', " ")].into();
     words.extend(link.map(|link| format!("link {link}")));
-    for name in ["reason", "message", "suite", "post_seq", "members", "what", "state", "height"] {
+    for name in [
+        "reason", "message", "suite", "post_seq", "members", "what", "state", "height",
+    ] {
         match &event.fields[name] {
             Value::Null => {}
             Value::String(text) => words.push(text.clone()),

@@ -33,9 +33,21 @@ pub struct Counterexample {
 
 impl fmt::Display for Counterexample {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { seed, failure, schedule, steps } = self;
-        write!(f, "seed {seed}: {failure}\nthe shortest schedule found, {} of {steps} steps:", schedule.steps.len())?;
-        schedule.steps.iter().try_for_each(|step| write!(f, "\n  {:>6} ms  {:?}", step.at_ms, step.act))
+        let Self {
+            seed,
+            failure,
+            schedule,
+            steps,
+        } = self;
+        write!(
+            f,
+            "seed {seed}: {failure}\nthe shortest schedule found, {} of {steps} steps:",
+            schedule.steps.len()
+        )?;
+        schedule
+            .steps
+            .iter()
+            .try_for_each(|step| write!(f, "\n  {:>6} ms  {:?}", step.at_ms, step.act))
     }
 }
 
@@ -67,11 +79,13 @@ impl Scenario {
         start: impl Fn(Option<&A>) -> A + Send + Sync + 'static,
         holds: impl Fn(&mut Network) -> Result<(), String>,
     ) -> Result<(), Counterexample> {
-        self.validate().unwrap_or_else(|error| panic!("the scenario makes no sense: {error}"));
+        self.validate()
+            .unwrap_or_else(|error| panic!("the scenario makes no sense: {error}"));
         let start = start_app(start);
         let fault = |seed, schedule: &Schedule| -> Option<(Option<Check>, String)> {
             let run = self.run_schedule(seed, schedule, |net| net.app = Some(Arc::clone(&start)));
-            let mut run = run.unwrap_or_else(|error| panic!("the scenario makes no sense: {error}"));
+            let mut run =
+                run.unwrap_or_else(|error| panic!("the scenario makes no sense: {error}"));
             match run.failures.first() {
                 Some(failure) => Some((Some(failure.check), failure.to_string())),
                 // It asks the programs, which may panic.
@@ -90,13 +104,20 @@ impl Scenario {
                     *point = FaultPoint::Now;
                 }
             }
-            let Some((kind, mut failure)) = fault(seed, &schedule) else { continue };
+            let Some((kind, mut failure)) = fault(seed, &schedule) else {
+                continue;
+            };
             let steps = schedule.steps.len();
             let schedule = schedule.shrink(TRIES, |candidate| {
                 let same = fault(seed, candidate).filter(|(other, _)| *other == kind);
                 same.map(|(_, text)| failure = text).is_some()
             });
-            return Err(Counterexample { seed, failure, schedule, steps });
+            return Err(Counterexample {
+                seed,
+                failure,
+                schedule,
+                steps,
+            });
         }
         Ok(())
     }
@@ -126,8 +147,15 @@ mod tests {
         let mut village = Scenario::new(4);
         let facts = Namespaces::default().declare("facts", Rule::Shared, Quota::default());
         village.data = Some(facts.expect("a good name"));
-        village.chat = Some(Chat { count: 20, texts: (0..20).map(|n| format!("key{n}")).collect() });
-        village.faults = Faults { crashes: 10, partitions: 2, ..Faults::default() };
+        village.chat = Some(Chat {
+            count: 20,
+            texts: (0..20).map(|n| format!("key{n}")).collect(),
+        });
+        village.faults = Faults {
+            crashes: 10,
+            partitions: 2,
+            ..Faults::default()
+        };
         (village.posts, village.settle_seconds) = (None, 120);
         village
     }
@@ -138,22 +166,36 @@ mod tests {
             1..=100,
             |_| Hasty,
             |net| {
-                let said: Vec<String> = net.bots().flat_map(|bot| net.said(bot)).map(|(_, key)| key.clone()).collect();
+                let said: Vec<String> = net
+                    .bots()
+                    .flat_map(|bot| net.said(bot))
+                    .map(|(_, key)| key.clone())
+                    .collect();
                 let knows = |bot, key: &str| {
                     let data = net.node(bot).data();
                     data.is_some_and(|data| data.get(UnixMillis(0), "facts", None, key).is_some())
                 };
-                let lost = said.iter().find(|key| !net.bots().all(|bot| knows(bot, key)));
+                let lost = said
+                    .iter()
+                    .find(|key| !net.bots().all(|bot| knows(bot, key)));
                 lost.map_or(Ok(()), |key| Err(format!("{key} is lost")))
             },
         );
         let found = found.expect_err("a crash comes between the promise and the disk");
         let acts: Vec<&Act> = found.schedule.steps.iter().map(|step| &step.act).collect();
         assert!(
-            matches!(acts[..], [Act::Crash { .. }, Act::Tell { .. }] | [Act::Tell { .. }, Act::Crash { .. }]),
+            matches!(
+                acts[..],
+                [Act::Crash { .. }, Act::Tell { .. }] | [Act::Tell { .. }, Act::Crash { .. }]
+            ),
             "{found}"
         );
-        assert!(found.to_string().contains("the shortest schedule found, 2 of "), "{found}");
+        assert!(
+            found
+                .to_string()
+                .contains("the shortest schedule found, 2 of "),
+            "{found}"
+        );
     }
 
     /// Panics when it is told a third text in one life.
@@ -169,7 +211,12 @@ mod tests {
 
     #[test]
     fn a_bot_that_panics_is_found_like_any_other() {
-        let found = village().test_app([1], |_| Brittle(0), |_| Ok(())).expect_err("there are 20 texts for 4 bots");
-        assert!(found.failure.contains("one text too many") && found.schedule.steps.len() == 3, "{found}");
+        let found = village()
+            .test_app([1], |_| Brittle(0), |_| Ok(()))
+            .expect_err("there are 20 texts for 4 bots");
+        assert!(
+            found.failure.contains("one text too many") && found.schedule.steps.len() == 3,
+            "{found}"
+        );
     }
 }

@@ -16,7 +16,8 @@ use crate::crypto::Crypto;
 use crate::identity::{BotId, Identity};
 use crate::join::Invitation;
 use crate::ledger::{
-    Ask, Certificate, Change, Founding, Genesis, Height, Ledger, LedgerEvent, Preset, Rules, StatementId, Vote,
+    Ask, Certificate, Change, Founding, Genesis, Height, Ledger, LedgerEvent, Preset, Rules,
+    StatementId, Vote,
 };
 use crate::node::{Event, Node};
 use crate::sorted::SortedMap;
@@ -46,12 +47,16 @@ impl Votes {
     /// What the founders sign.
     pub(super) fn genesis(&self, founders: &[Identity], crypto: &dyn Crypto) -> Genesis {
         let founding = Founding {
-            rules: Rules::preset(Preset::Village).with_vote_window(Duration::from_secs(self.window_seconds)),
+            rules: Rules::preset(Preset::Village)
+                .with_vote_window(Duration::from_secs(self.window_seconds)),
             nonce: [0; 16],
             text: Bytes::from_static(b"lab"),
             founders: founders.iter().map(Identity::id).collect(),
         };
-        let signatures: Vec<_> = founders.iter().map(|it| (it.id(), founding.sign(&*it.signer(crypto)))).collect();
+        let signatures: Vec<_> = founders
+            .iter()
+            .map(|it| (it.id(), founding.sign(&*it.signer(crypto))))
+            .collect();
         Genesis::new(founding, &signatures, crypto).expect("all founders signed")
     }
 }
@@ -76,25 +81,39 @@ pub(super) struct Owners {
 
 /// Whether a bot that is up knows itself as a member; where nobody votes all are.
 pub(super) fn is_member(net: &Network, bot: BotRef) -> bool {
-    let is_known = || net.node(bot).ledger().is_some_and(|ledger| ledger.state().get(&net.id(bot)).is_some());
+    let is_known = || {
+        net.node(bot)
+            .ledger()
+            .is_some_and(|ledger| ledger.state().get(&net.id(bot)).is_some())
+    };
     net.is_up(bot) && (net.hosts[bot.0].rest.config.ledger.is_none() || is_known())
 }
 
 /// The same, by the newest height that anybody has: what a bot writes without knowing that it is out does not count.
 pub(super) fn is_counted(net: &Network, bot: BotRef) -> bool {
-    let ledgers = net.bots().filter(|other| net.is_up(*other)).filter_map(|other| net.node(other).ledger());
-    let newest = ledgers.map(Ledger::state).max_by_key(|state| state.place().height);
+    let ledgers = net
+        .bots()
+        .filter(|other| net.is_up(*other))
+        .filter_map(|other| net.node(other).ledger());
+    let newest = ledgers
+        .map(Ledger::state)
+        .max_by_key(|state| state.place().height);
     is_member(net, bot) && newest.is_none_or(|state| state.get(&net.id(bot)).is_some())
 }
 
 fn members(net: &Network) -> Vec<BotRef> {
-    net.bots().filter(|bot| is_member(net, *bot) && !net.hosts[bot.0].paused).collect()
+    net.bots()
+        .filter(|bot| is_member(net, *bot) && !net.hosts[bot.0].paused)
+        .collect()
 }
 
 impl Owners {
     /// These bots come later.
     pub(super) fn awaiting(newcomers: impl IntoIterator<Item = usize>) -> Self {
-        Self { newcomers: newcomers.into_iter().collect(), ..Self::default() }
+        Self {
+            newcomers: newcomers.into_iter().collect(),
+            ..Self::default()
+        }
     }
 
     pub(super) fn awaits(&self, bot: usize) -> bool {
@@ -109,17 +128,35 @@ impl Owners {
 
     /// Whether the others could still decide something if this one were gone, too: those who know what they have signed.
     pub(super) fn can_spare(&self, net: &Network, bot: usize, dead: &BTreeSet<usize>) -> bool {
-        let Some(ledger) = members(net).first().and_then(|first| net.node(*first).ledger()) else { return false };
-        let is_sure = |at: usize| net.is_up(BotRef(at)) && net.node(BotRef(at)).ledger().is_some_and(Ledger::is_sure);
-        let is_there = |at: &usize| *at != bot && !dead.contains(at) && !self.unwanted.contains(at) && is_sure(*at);
-        let voters = ledger.state().voters().iter().filter_map(|key| net.places.get(key));
+        let Some(ledger) = members(net)
+            .first()
+            .and_then(|first| net.node(*first).ledger())
+        else {
+            return false;
+        };
+        let is_sure = |at: usize| {
+            net.is_up(BotRef(at)) && net.node(BotRef(at)).ledger().is_some_and(Ledger::is_sure)
+        };
+        let is_there = |at: &usize| {
+            *at != bot && !dead.contains(at) && !self.unwanted.contains(at) && is_sure(*at)
+        };
+        let voters = ledger
+            .state()
+            .voters()
+            .iter()
+            .filter_map(|key| net.places.get(key));
         voters.filter(|at| is_there(at)).count() >= ledger.state().numbers().quorum as usize
     }
 
     /// Whether somebody is a member still whose key is lost.
     pub(super) fn mourn(&self, net: &Network, dead: &BTreeSet<usize>) -> bool {
-        let states = members(net).into_iter().filter_map(|bot| Some(net.node(bot).ledger()?.state()));
-        let mut still = states.flat_map(|state| dead.iter().filter(|at| state.get(&net.id(BotRef(**at))).is_some()));
+        let states = members(net)
+            .into_iter()
+            .filter_map(|bot| Some(net.node(bot).ledger()?.state()));
+        let mut still = states.flat_map(|state| {
+            dead.iter()
+                .filter(|at| state.get(&net.id(BotRef(**at))).is_some())
+        });
         still.next().is_some()
     }
 
@@ -131,7 +168,12 @@ impl Owners {
 
     /// In the end everybody is welcome whose key is not lost.
     pub(super) fn make_peace(&mut self, dead: &BTreeSet<usize>) {
-        let back: Vec<usize> = self.unwanted.difference(dead).chain(&self.newcomers).copied().collect();
+        let back: Vec<usize> = self
+            .unwanted
+            .difference(dead)
+            .chain(&self.newcomers)
+            .copied()
+            .collect();
         back.into_iter().for_each(|bot| self.welcome(bot));
     }
 
@@ -139,7 +181,11 @@ impl Owners {
     pub(super) fn look(&mut self, net: &mut Network) {
         let members = members(net);
         for bot in &members {
-            let questions = net.node(*bot).ledger().map(|ledger| ledger.questions()).unwrap_or_default();
+            let questions = net
+                .node(*bot)
+                .ledger()
+                .map(|ledger| ledger.questions())
+                .unwrap_or_default();
             for question in questions {
                 let answer = self.answer(net, &question.ask);
                 if question.answer != Some(answer) {
@@ -157,18 +203,36 @@ impl Owners {
 
     fn answer(&self, net: &Network, ask: &Ask) -> Vote {
         match ask {
-            Ask::Remove(key) if !net.places.get(key).is_some_and(|bot| self.unwanted.contains(bot)) => Vote::No,
+            Ask::Remove(key)
+                if !net
+                    .places
+                    .get(key)
+                    .is_some_and(|bot| self.unwanted.contains(bot)) =>
+            {
+                Vote::No
+            }
             _ => Vote::Yes,
         }
     }
 
     fn ask(&self, net: &mut Network, bot: BotRef) {
-        let unwanted: Vec<BotId> = self.unwanted.iter().map(|bot| net.id(BotRef(*bot))).collect();
+        let unwanted: Vec<BotId> = self
+            .unwanted
+            .iter()
+            .map(|bot| net.id(BotRef(*bot)))
+            .collect();
         net.with(bot, |node, now| {
-            let Some(ledger) = node.ledger().filter(|ledger| !ledger.has_asked()) else { return };
+            let Some(ledger) = node.ledger().filter(|ledger| !ledger.has_asked()) else {
+                return;
+            };
             let open = ledger.questions();
-            let is_asked = |key: &BotId| open.iter().any(|question| question.ask == Ask::Remove(*key));
-            let subject = unwanted.into_iter().find(|key| ledger.state().get(key).is_some() && !is_asked(key));
+            let is_asked = |key: &BotId| {
+                open.iter()
+                    .any(|question| question.ask == Ask::Remove(*key))
+            };
+            let subject = unwanted
+                .into_iter()
+                .find(|key| ledger.state().get(key).is_some() && !is_asked(key));
             if let Some(subject) = subject {
                 // Who has no vote yet cannot ask; the next minute somebody else does.
                 let _ = node.propose(now, Ask::Remove(subject), &b"not any more"[..]);
@@ -177,17 +241,36 @@ impl Owners {
     }
 
     fn look_who_went(&mut self, net: &Network, members: &[BotRef]) {
-        let ledgers = || members.iter().filter_map(|bot| Some((*bot, net.node(*bot).ledger()?)));
+        let ledgers = || {
+            members
+                .iter()
+                .filter_map(|bot| Some((*bot, net.node(*bot).ledger()?)))
+        };
         for (bot, ledger) in ledgers() {
             for height in self.seen + 1..=ledger.state().place().height.0 {
-                let certificate = ledger.certificate(Height(height)).map(|bytes| Certificate::from_bytes(bytes));
-                let Some(Ok(certificate)) = certificate else { continue };
+                let certificate = ledger
+                    .certificate(Height(height))
+                    .map(|bytes| Certificate::from_bytes(bytes));
+                let Some(Ok(certificate)) = certificate else {
+                    continue;
+                };
                 self.seen = height;
                 for decision in &certificate.header.decisions {
-                    let Some(Change::Removed(key)) = &decision.change else { continue };
+                    let Some(Change::Removed(key)) = &decision.change else {
+                        continue;
+                    };
                     self.unproved.push((decision.question, *key));
-                    if !net.places.get(key).is_some_and(|at| self.ever_unwanted.contains(at)) {
-                        self.fail(net, Check::Voted, bot, format!("{key:?} is out, and no owner wanted that"));
+                    if !net
+                        .places
+                        .get(key)
+                        .is_some_and(|at| self.ever_unwanted.contains(at))
+                    {
+                        self.fail(
+                            net,
+                            Check::Voted,
+                            bot,
+                            format!("{key:?} is out, and no owner wanted that"),
+                        );
                     }
                 }
             }
@@ -200,20 +283,37 @@ impl Owners {
 
     /// Who is to get an invitation now.
     pub(super) fn uninvited(&mut self, net: &Network, dead: &BTreeSet<usize>) -> Vec<usize> {
-        let is_out = |bot: &BotRef| net.is_up(*bot) && !net.hosts[bot.0].paused && !is_member(net, *bot);
-        let out = net.bots().filter(|bot| is_out(bot) && !self.unwanted.contains(&bot.0));
+        let is_out =
+            |bot: &BotRef| net.is_up(*bot) && !net.hosts[bot.0].paused && !is_member(net, *bot);
+        let out = net
+            .bots()
+            .filter(|bot| is_out(bot) && !self.unwanted.contains(&bot.0));
         for bot in out {
             self.coming.entry(bot.0).or_default();
         }
-        self.coming.retain(|bot, _| !is_member(net, BotRef(*bot)) && !dead.contains(bot));
+        self.coming
+            .retain(|bot, _| !is_member(net, BotRef(*bot)) && !dead.contains(bot));
         let is_due = |at: &Option<Instant>| at.is_none_or(|at| net.now().since(at) >= PATIENCE);
-        self.coming.iter().filter(|(_, at)| is_due(at)).map(|(bot, _)| *bot).collect()
+        self.coming
+            .iter()
+            .filter(|(_, at)| is_due(at))
+            .map(|(bot, _)| *bot)
+            .collect()
     }
 
     /// A member makes a line for a bot.
-    pub(super) fn invite(&mut self, net: &mut Network, by: BotRef, bot: usize) -> Option<Box<Invitation>> {
+    pub(super) fn invite(
+        &mut self,
+        net: &mut Network,
+        by: BotRef,
+        bot: usize,
+    ) -> Option<Box<Invitation>> {
         let address = net.address(by.0);
-        let line = net.with(by, |node: &mut Node, now| node.invite(now, &address, None, GOOD_FOR)).ok()?;
+        let line = net
+            .with(by, |node: &mut Node, now| {
+                node.invite(now, &address, None, GOOD_FOR)
+            })
+            .ok()?;
         self.newcomers.remove(&bot);
         self.coming.insert(bot, Some(net.now()));
         Some(Box::new(line))
@@ -223,8 +323,13 @@ impl Owners {
     pub(super) fn ask_last(&self, net: &mut Network) -> Option<Rules> {
         members(net).into_iter().find_map(|bot| {
             let rules = net.node(bot).ledger()?.state().rules().clone();
-            let other = Rules { least: rules.least + 1, ..rules };
-            let asked = net.with(bot, |node, now| node.propose(now, Ask::Amend(other.clone()), &b"the last one"[..]));
+            let other = Rules {
+                least: rules.least + 1,
+                ..rules
+            };
+            let asked = net.with(bot, |node, now| {
+                node.propose(now, Ask::Amend(other.clone()), &b"the last one"[..])
+            });
             asked.ok().map(|_| other)
         })
     }
@@ -240,28 +345,67 @@ impl Owners {
             };
             let state = ledger.state();
             if Some(state.rules()) != rules.as_ref() {
-                self.fail(net, Check::Decided, *bot, format!("the last question is open: {:?}", ledger.questions()));
+                self.fail(
+                    net,
+                    Check::Decided,
+                    *bot,
+                    format!("the last question is open: {:?}", ledger.questions()),
+                );
             }
-            for other in honest.iter().filter(|other| state.get(&net.id(**other)).is_none()) {
-                self.fail(net, Check::Voted, *bot, format!("bot {} is no member", other.0));
+            for other in honest
+                .iter()
+                .filter(|other| state.get(&net.id(**other)).is_none())
+            {
+                self.fail(
+                    net,
+                    Check::Voted,
+                    *bot,
+                    format!("bot {} is no member", other.0),
+                );
             }
-            for gone in dead.iter().filter(|gone| state.get(&net.id(BotRef(**gone))).is_some()) {
-                self.fail(net, Check::Decided, *bot, format!("the lost key of bot {gone} is still a member"));
+            for gone in dead
+                .iter()
+                .filter(|gone| state.get(&net.id(BotRef(**gone))).is_some())
+            {
+                self.fail(
+                    net,
+                    Check::Decided,
+                    *bot,
+                    format!("the lost key of bot {gone} is still a member"),
+                );
             }
         }
         for (question, key) in core::mem::take(&mut self.unproved) {
-            self.fail(net, Check::Voted, BotRef(0), format!("nobody can prove {question:?}, which put {key:?} out"));
+            self.fail(
+                net,
+                Check::Voted,
+                BotRef(0),
+                format!("nobody can prove {question:?}, which put {key:?} out"),
+            );
         }
     }
 
     fn examine_events(&mut self, net: &Network, bot: BotRef) {
-        let is_honest = |key: &BotId| net.places.get(key).is_some_and(|at| net.lie(BotRef(*at)).is_none());
+        let is_honest = |key: &BotId| {
+            net.places
+                .get(key)
+                .is_some_and(|at| net.lie(BotRef(*at)).is_none())
+        };
         for (_, event) in net.events(bot) {
-            let Event::Ledger(event) = event else { continue };
+            let Event::Ledger(event) = event else {
+                continue;
+            };
             match &**event {
-                LedgerEvent::Forked(_) => self.fail(net, Check::Decided, bot, "it knows two stories".to_string()),
+                LedgerEvent::Forked(_) => {
+                    self.fail(net, Check::Decided, bot, "it knows two stories".to_string())
+                }
                 LedgerEvent::Contradicted(who) if is_honest(who) => {
-                    self.fail(net, Check::Voted, bot, format!("{who:?}, which is honest, contradicts itself"));
+                    self.fail(
+                        net,
+                        Check::Voted,
+                        bot,
+                        format!("{who:?}, which is honest, contradicts itself"),
+                    );
                 }
                 _ => {}
             }
@@ -269,6 +413,11 @@ impl Owners {
     }
 
     fn fail(&mut self, net: &Network, check: Check, bot: BotRef, text: String) {
-        self.failures.push(Failure { check, bot: bot.0, at: net.now(), text });
+        self.failures.push(Failure {
+            check,
+            bot: bot.0,
+            at: net.now(),
+            text,
+        });
     }
 }

@@ -98,15 +98,23 @@ impl Scenario {
             world.play(schedule);
             world.settle();
             let mut found = examine(&world.net, &self.checks, &world.published, &world.dials);
-            let models =
-                world.values.failures.drain(..).chain(world.owners.iter_mut().flat_map(|it| it.failures.drain(..)));
+            let models = world
+                .values
+                .failures
+                .drain(..)
+                .chain(world.owners.iter_mut().flat_map(|it| it.failures.drain(..)));
             found.extend(models.filter(|failure| self.checks.contains(&failure.check)));
             found
         });
         match played {
             Ok(found) => failures.extend(found),
             Err(text) => {
-                failures.push(Failure { check: Check::Survives, bot: 0, at: world.net.now(), text });
+                failures.push(Failure {
+                    check: Check::Survives,
+                    bot: 0,
+                    at: world.net.now(),
+                    text,
+                });
             }
         }
         Ok(world.finish(failures))
@@ -117,10 +125,20 @@ impl Scenario {
     /// # Errors
     /// [`ScenarioError`], when it or the schedule makes no sense.
     pub fn shrink(&self, seed: u64, schedule: &Schedule) -> Result<Schedule, ScenarioError> {
-        let first = self.run_schedule(seed, schedule, |_| {})?.failures.first().map(|failure| failure.check);
+        let first = self
+            .run_schedule(seed, schedule, |_| {})?
+            .failures
+            .first()
+            .map(|failure| failure.check);
         Ok(schedule.shrink(300, |candidate| {
             let run = self.run_schedule(seed, candidate, |_| {});
-            run.is_ok_and(|run| first.is_some() && run.failures.iter().any(|failure| Some(failure.check) == first))
+            run.is_ok_and(|run| {
+                first.is_some()
+                    && run
+                        .failures
+                        .iter()
+                        .any(|failure| Some(failure.check) == first)
+            })
         }))
     }
 }
@@ -157,7 +175,10 @@ impl<'a> World<'a> {
         let mut config = Config::new(CommunityId::from_name("lab"), ids, Network::DATE);
         config.capabilities = Capabilities::NONE;
         if let Some(per_second) = scenario.posts_budget {
-            config.limits.posts = Rate { per_second, burst: 2 * per_second };
+            config.limits.posts = Rate {
+                per_second,
+                burst: 2 * per_second,
+            };
         }
         if scenario.writes.is_some() {
             config = config.sharing(namespaces());
@@ -165,7 +186,11 @@ impl<'a> World<'a> {
         if let Some(data) = &scenario.data {
             config = config.sharing(data.clone());
         }
-        let crypto: &dyn Crypto = if scenario.real_crypto { &Pure } else { &ToyCrypto };
+        let crypto: &dyn Crypto = if scenario.real_crypto {
+            &Pure
+        } else {
+            &ToyCrypto
+        };
         let founders: Vec<Identity> = (0..scenario.founders()).map(Network::identity_of).collect();
         let genesis = scenario.votes.map(|votes| votes.genesis(&founders, crypto));
         if let Some(genesis) = &genesis {
@@ -175,10 +200,17 @@ impl<'a> World<'a> {
         for at in 0..scenario.bots {
             let mut config = config.clone();
             if let (Some(genesis), None) = (&genesis, scenario.lie_of(at)) {
-                let origin = Origin::Genesis { genesis: Box::new(genesis.clone()), journal: Journal::New };
+                let origin = Origin::Genesis {
+                    genesis: Box::new(genesis.clone()),
+                    journal: Journal::New,
+                };
                 config.ledger = Some(origin);
             }
-            let config = if let Some(topology) = topology { sociable(config, at, topology) } else { config };
+            let config = if let Some(topology) = topology {
+                sociable(config, at, topology)
+            } else {
+                config
+            };
             match scenario.lie_of(at) {
                 Some(lie) => net.add_liar(config, lie),
                 None => net.add(config),
@@ -202,7 +234,9 @@ impl<'a> World<'a> {
             replaced: BTreeSet::new(),
             published: Published::default(),
             values: Values::default(),
-            owners: scenario.votes.map(|_| Owners::awaiting(scenario.founders()..scenario.bots)),
+            owners: scenario
+                .votes
+                .map(|_| Owners::awaiting(scenario.founders()..scenario.bots)),
             figures: Figures::default(),
         };
         if topology.is_some() {
@@ -214,7 +248,12 @@ impl<'a> World<'a> {
     /// Lets the bots link up.
     fn begin(&mut self) {
         (0..self.scenario.bots).for_each(|bot| self.instruct(bot, true));
-        self.net.run_for(if self.scenario.shape.topology().is_some() { FIRST_MEETING } else { WARM_UP });
+        self.net
+            .run_for(if self.scenario.shape.topology().is_some() {
+                FIRST_MEETING
+            } else {
+                WARM_UP
+            });
         self.started = self.net.now();
     }
 
@@ -222,10 +261,16 @@ impl<'a> World<'a> {
     fn make_contacts(&mut self) {
         let mut known = Vec::new();
         for bot in 0..self.scenario.bots {
-            let mut one = || known.get(usize::try_from(self.net.random.below(known.len().max(1) as u64)).unwrap_or(0));
+            let mut one = || {
+                known.get(
+                    usize::try_from(self.net.random.below(known.len().max(1) as u64)).unwrap_or(0),
+                )
+            };
             if self.scenario.lie_of(bot).is_some() {
-                let both: BTreeSet<BotRef> = [one(), one()].into_iter().flatten().copied().collect();
-                self.dials.extend(both.into_iter().map(|to| (BotRef(bot), to)));
+                let both: BTreeSet<BotRef> =
+                    [one(), one()].into_iter().flatten().copied().collect();
+                self.dials
+                    .extend(both.into_iter().map(|to| (BotRef(bot), to)));
             } else {
                 self.contacts.extend(one().map(|to| (bot, *to)));
                 known.push(BotRef(bot));
@@ -235,7 +280,12 @@ impl<'a> World<'a> {
 
     /// What an owner tells a bot that starts; whom it knew before stands in its records.
     fn instruct(&mut self, bot: usize, is_new: bool) {
-        for (from, to) in self.dials.clone().into_iter().filter(|(from, _)| from.0 == bot) {
+        for (from, to) in self
+            .dials
+            .clone()
+            .into_iter()
+            .filter(|(from, _)| from.0 == bot)
+        {
             self.net.dial(from, to);
         }
         if let Some(to) = self.contacts.get(&bot).copied().filter(|_| is_new) {
@@ -247,17 +297,21 @@ impl<'a> World<'a> {
     fn introduce(&mut self, bot: usize, to: BotRef) {
         let (peer, address) = (self.net.id(to), self.net.address(to.0));
         if self.net.is_up(BotRef(bot)) && bot != to.0 {
-            self.net.with(BotRef(bot), |node, now| node.introduce(now, peer, address));
+            self.net
+                .with(BotRef(bot), |node, now| node.introduce(now, peer, address));
         }
     }
 
     /// Somebody whom an owner can ask where the others are, or for an invitation. It may not know yet that it is no member any more: so
     /// each time somebody else is asked.
     fn friend(&mut self, bot: usize) -> Option<BotRef> {
-        let is_friend =
-            |other: &BotRef| other.0 != bot && is_member(&self.net, *other) && !self.net.hosts[other.0].paused;
+        let is_friend = |other: &BotRef| {
+            other.0 != bot && is_member(&self.net, *other) && !self.net.hosts[other.0].paused
+        };
         let friends: Vec<BotRef> = self.net.bots().filter(is_friend).collect();
-        friends.get(usize::try_from(self.net.random.below(friends.len() as u64)).unwrap_or(0)).copied()
+        friends
+            .get(usize::try_from(self.net.random.below(friends.len() as u64)).unwrap_or(0))
+            .copied()
     }
 
     fn play(&mut self, schedule: &Schedule) {
@@ -278,7 +332,8 @@ impl<'a> World<'a> {
                 self.live_until(asleep_at);
                 self.values.look_around(&mut self.net);
                 for bot in self.net.bots() {
-                    let early = Duration::from_millis(self.net.random.below(WAKING.as_millis() as u64));
+                    let early =
+                        Duration::from_millis(self.net.random.below(WAKING.as_millis() as u64));
                     if self.net.hosts[bot.0].actor.is_some() {
                         self.net.pause(bot, end.since(asleep_at) - early);
                     }
@@ -299,7 +354,9 @@ impl<'a> World<'a> {
     }
 
     fn let_owners_look(&mut self) {
-        let Some(owners) = &mut self.owners else { return };
+        let Some(owners) = &mut self.owners else {
+            return;
+        };
         owners.look(&mut self.net);
         let uninvited = owners.uninvited(&self.net, &self.dead);
         uninvited.into_iter().for_each(|bot| self.invite(bot));
@@ -307,23 +364,36 @@ impl<'a> World<'a> {
 
     /// A bot starts with a line of a member.
     fn invite(&mut self, bot: usize) {
-        let (Some(friend), Some(owners)) = (self.friend(bot), &mut self.owners) else { return };
-        let Some(invitation) = owners.invite(&mut self.net, friend, bot) else { return };
+        let (Some(friend), Some(owners)) = (self.friend(bot), &mut self.owners) else {
+            return;
+        };
+        let Some(invitation) = owners.invite(&mut self.net, friend, bot) else {
+            return;
+        };
         if self.net.is_up(BotRef(bot)) {
             self.net.stop(BotRef(bot));
         }
-        let origin = Origin::Invitation { invitation, words: Bytes::from_static(b"let me in") };
+        let origin = Origin::Invitation {
+            invitation,
+            words: Bytes::from_static(b"let me in"),
+        };
         self.net.hosts[bot].rest.config.ledger = Some(origin);
         self.restart(bot);
     }
 
     fn act(&mut self, number: usize, act: &Act) {
-        assert!(number < 2 || self.scenario.planted != Some(Planted::Panics), "a planted panic");
+        assert!(
+            number < 2 || self.scenario.planted != Some(Planted::Panics),
+            "a planted panic"
+        );
         match act {
             // Nobody can help a community of which too many are gone for good.
             Act::Die { bot } | Act::Remove { bot } if !self.can_spare(*bot) => {}
             Act::Replace { .. } if self.mourns() => {}
-            Act::Crash { bot, point: FaultPoint::TornRecord } if self.mourns() => self.net.crash(BotRef(*bot)),
+            Act::Crash {
+                bot,
+                point: FaultPoint::TornRecord,
+            } if self.mourns() => self.net.crash(BotRef(*bot)),
             Act::Publish { bot, bytes } => {
                 let mut body = format!("{number}:").into_bytes();
                 body.resize((*bytes).max(body.len()), b'.');
@@ -342,9 +412,16 @@ impl<'a> World<'a> {
                 }
             }
             Act::Partition { partitions } => {
-                let partitions: Vec<Vec<BotRef>> =
-                    partitions.iter().map(|partition| partition.iter().map(|bot| BotRef(*bot)).collect()).collect();
-                self.net.partition(&partitions.iter().map(|partition| &partition[..]).collect::<Vec<_>>());
+                let partitions: Vec<Vec<BotRef>> = partitions
+                    .iter()
+                    .map(|partition| partition.iter().map(|bot| BotRef(*bot)).collect())
+                    .collect();
+                self.net.partition(
+                    &partitions
+                        .iter()
+                        .map(|partition| &partition[..])
+                        .collect::<Vec<_>>(),
+                );
             }
             Act::Block { from, to } => self.net.set_blocked(BotRef(*from), BotRef(*to), true),
             Act::Heal => self.net.heal(),
@@ -360,7 +437,11 @@ impl<'a> World<'a> {
                 self.figures.ends += 1;
             }
             Act::Deafen { bots } => {
-                for (from, to) in self.net.bots().flat_map(|from| bots.iter().map(move |to| (from, BotRef(*to)))) {
+                for (from, to) in self
+                    .net
+                    .bots()
+                    .flat_map(|from| bots.iter().map(move |to| (from, BotRef(*to))))
+                {
                     if !bots.contains(&from.0) {
                         self.net.set_blocked(from, to, true);
                     }
@@ -389,20 +470,32 @@ impl<'a> World<'a> {
                 self.figures.ends += 1;
             }
             Act::Move { bot } => self.relocate(*bot),
-            Act::Remove { bot } => self.owners.iter_mut().for_each(|owners| owners.reject(*bot)),
+            Act::Remove { bot } => self
+                .owners
+                .iter_mut()
+                .for_each(|owners| owners.reject(*bot)),
             Act::Invite { bot } => {
-                self.owners.iter_mut().for_each(|owners| owners.welcome(*bot));
+                self.owners
+                    .iter_mut()
+                    .for_each(|owners| owners.welcome(*bot));
                 self.let_owners_look();
             }
         }
         if let (false, Some(bot)) = (matches!(act, Act::Publish { .. }), act.bots().first()) {
             let (bot, text) = (*bot, format!("{act:?}"));
-            self.net.note(Logged::Note { bot, text, good: None });
+            self.net.note(Logged::Note {
+                bot,
+                text,
+                good: None,
+            });
         }
     }
 
     fn write(&mut self, bot: usize, key: Key, bytes: Option<usize>) {
-        if self.scenario.writes.is_some() && is_counted(&self.net, BotRef(bot)) && !self.net.hosts[bot].paused {
+        if self.scenario.writes.is_some()
+            && is_counted(&self.net, BotRef(bot))
+            && !self.net.hosts[bot].paused
+        {
             // What has spread by now counts, whatever becomes of it.
             self.values.look_around(&mut self.net);
             self.values.write(&mut self.net, bot, key, bytes);
@@ -434,14 +527,18 @@ impl<'a> World<'a> {
             Ok(id) => id,
             Err(error) => {
                 if honest {
-                    self.published.refused.push((self.net.now(), bot, error.to_string()));
+                    self.published
+                        .refused
+                        .push((self.net.now(), bot, error.to_string()));
                 }
                 return None;
             }
         };
         if honest {
             let body = Bytes::from(body);
-            self.published.order.insert(body.clone(), self.figures.published);
+            self.published
+                .order
+                .insert(body.clone(), self.figures.published);
             self.published.posts.entry(id).or_default().push(body);
             self.figures.published += 1;
         }
@@ -451,7 +548,10 @@ impl<'a> World<'a> {
     fn restart(&mut self, bot: usize) {
         // A crash that waits for its point has not come; it will not come any more.
         self.net.hosts[bot].rest.crash_at = None;
-        if self.net.hosts[bot].actor.is_some() || self.dead.contains(&bot) || self.is_yet_to_come(bot) {
+        if self.net.hosts[bot].actor.is_some()
+            || self.dead.contains(&bot)
+            || self.is_yet_to_come(bot)
+        {
             return;
         }
         let is_torn = core::mem::take(&mut self.net.hosts[bot].rest.is_torn);
@@ -460,7 +560,9 @@ impl<'a> World<'a> {
             self.values.lose(bot, false);
         }
         if self.replaced.remove(&bot) || is_new && self.owners.is_some() {
-            self.friend(bot).into_iter().for_each(|friend| self.introduce(bot, friend));
+            self.friend(bot)
+                .into_iter()
+                .for_each(|friend| self.introduce(bot, friend));
         }
         self.figures.from_nothing += usize::from(is_new);
         self.instruct(bot, is_new);
@@ -473,11 +575,15 @@ impl<'a> World<'a> {
 
     /// Whether a key is lost, and the others have not removed it yet.
     fn mourns(&self) -> bool {
-        self.owners.as_ref().is_some_and(|owners| owners.mourn(&self.net, &self.dead))
+        self.owners
+            .as_ref()
+            .is_some_and(|owners| owners.mourn(&self.net, &self.dead))
     }
 
     fn is_yet_to_come(&self, bot: usize) -> bool {
-        self.owners.as_ref().is_some_and(|owners| owners.awaits(bot))
+        self.owners
+            .as_ref()
+            .is_some_and(|owners| owners.awaits(bot))
     }
 
     /// Ends all faults, waits, and lets everybody say a last word.
@@ -494,7 +600,13 @@ impl<'a> World<'a> {
         }
         if !self.contacts.is_empty() && self.scenario.sittings.is_some() {
             // All may have moved while nobody was there.
-            for friend in self.net.bots().filter(|bot| is_member(&self.net, *bot)).take(2).collect::<Vec<_>>() {
+            for friend in self
+                .net
+                .bots()
+                .filter(|bot| is_member(&self.net, *bot))
+                .take(2)
+                .collect::<Vec<_>>()
+            {
                 (0..self.scenario.bots).for_each(|bot| self.introduce(bot, friend));
             }
         }
@@ -505,7 +617,9 @@ impl<'a> World<'a> {
         if let (Some(owners), Some(votes)) = (&mut self.owners, self.scenario.votes) {
             let rules = owners.ask_last(&mut self.net);
             self.live_until(self.net.now() + Duration::from_secs(2 * votes.window_seconds));
-            self.owners.iter_mut().for_each(|owners| owners.examine(&self.net, rules.clone(), &self.dead));
+            self.owners
+                .iter_mut()
+                .for_each(|owners| owners.examine(&self.net, rules.clone(), &self.dead));
         }
         for bot in 0..self.scenario.bots {
             if self.scenario.lie_of(bot).is_some() || self.dead.contains(&bot) {
@@ -536,7 +650,12 @@ impl<'a> World<'a> {
                 self.figures.links += usize::from(matches!(event, Event::LinkUp { .. }));
             }
         }
-        RunReport { net: self.net, started: self.started, failures, figures: self.figures }
+        RunReport {
+            net: self.net,
+            started: self.started,
+            failures,
+            figures: self.figures,
+        }
     }
 }
 
@@ -544,14 +663,27 @@ impl<'a> World<'a> {
 pub(super) fn catch_panic<T>(run: impl FnOnce() -> T) -> Result<T, String> {
     catch_unwind(AssertUnwindSafe(run)).map_err(|panic| {
         let text = panic.downcast_ref::<&str>().map(ToString::to_string);
-        text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_else(|| "a panic".into())
+        text.or_else(|| panic.downcast_ref::<String>().cloned())
+            .unwrap_or_else(|| "a panic".into())
     })
 }
 
 /// A bot that announces itself and finds its neighbours.
 fn sociable(config: Config, at: usize, topology: Topology) -> Config {
     let address = at.to_string();
-    let card = Card { software: "lab".into(), endpoints: [address.clone()].into(), ..Card::default() };
-    let wanted = NeighbourConfig { topology, address: Some(address), children: 3, ..NeighbourConfig::default() };
-    config.announcing(&card).expect("a short card").finding_neighbours(wanted)
+    let card = Card {
+        software: "lab".into(),
+        endpoints: [address.clone()].into(),
+        ..Card::default()
+    };
+    let wanted = NeighbourConfig {
+        topology,
+        address: Some(address),
+        children: 3,
+        ..NeighbourConfig::default()
+    };
+    config
+        .announcing(&card)
+        .expect("a short card")
+        .finding_neighbours(wanted)
 }

@@ -61,7 +61,11 @@ impl Config {
     /// A server member with the pure provider, no AES instructions, and the default limits. `wall` is the wall clock's time at the
     /// start: a bot without records tells its lives apart by it.
     #[must_use]
-    pub fn new(community: CommunityId, members: impl IntoIterator<Item = BotId>, wall: UnixMillis) -> Self {
+    pub fn new(
+        community: CommunityId,
+        members: impl IntoIterator<Item = BotId>,
+        wall: UnixMillis,
+    ) -> Self {
         Self {
             community,
             members: Arc::new(members.into_iter().collect()),
@@ -84,7 +88,13 @@ impl Config {
     /// finds itself among the members.
     #[must_use]
     pub fn founded(genesis: Genesis, journal: Journal, wall: UnixMillis) -> Self {
-        Self::with_ledger(Origin::Genesis { genesis: Box::new(genesis), journal }, wall)
+        Self::with_ledger(
+            Origin::Genesis {
+                genesis: Box::new(genesis),
+                journal,
+            },
+            wall,
+        )
     }
 
     /// An applicant: begins with an invitation, and asks the inviter to speak for it with these words, in UTF-8, of which
@@ -94,7 +104,13 @@ impl Config {
     /// came in with is nothing new.
     #[must_use]
     pub fn invited(invitation: Invitation, words: impl Into<Bytes>, wall: UnixMillis) -> Self {
-        Self::with_ledger(Origin::Invitation { invitation: Box::new(invitation), words: words.into() }, wall)
+        Self::with_ledger(
+            Origin::Invitation {
+                invitation: Box::new(invitation),
+                words: words.into(),
+            },
+            wall,
+        )
     }
 
     /// A bot that starts again where members are voted in: goes on from its records. With a fixed list, use [`Config::new`] again.
@@ -128,6 +144,9 @@ impl Config {
     }
 
     fn with_ledger(origin: Origin, wall: UnixMillis) -> Self {
-        Self { ledger: Some(origin.clone()), ..Self::new(origin.community(), [], wall) }
+        Self {
+            ledger: Some(origin.clone()),
+            ..Self::new(origin.community(), [], wall)
+        }
     }
 }

@@ -37,7 +37,11 @@ enum NodeTimer {
 
 impl NodeTimer {
     fn all() -> impl Iterator<Item = Self> {
-        MachineId::ALL.iter().copied().map(Self::Machine).chain([Self::Links, Self::Publishing, Self::Work])
+        MachineId::ALL.iter().copied().map(Self::Machine).chain([
+            Self::Links,
+            Self::Publishing,
+            Self::Work,
+        ])
     }
 }
 
@@ -129,7 +133,9 @@ impl Node {
     /// Says what to do next.
     pub fn poll(&mut self) -> Output {
         let output = self.next_output();
-        self.monitors.iter().for_each(|monitor| monitor.output(&output));
+        self.monitors
+            .iter()
+            .for_each(|monitor| monitor.output(&output));
         output
     }
 
@@ -139,7 +145,11 @@ impl Node {
                 // A full outbox may have refused a post, and is empty now.
                 None if self.tell_ready() => {}
                 None => {
-                    return Output::Idle { wake_at: NodeTimer::all().filter_map(|timer| self.deadline(timer)).min() };
+                    return Output::Idle {
+                        wake_at: NodeTimer::all()
+                            .filter_map(|timer| self.deadline(timer))
+                            .min(),
+                    };
                 }
                 Some(Item::Do(action)) => return Output::Do(*action),
                 Some(Item::Send(id)) => {
@@ -155,17 +165,28 @@ impl Node {
     pub(super) fn enter(&mut self, now: Instant, input: impl FnOnce(&Self) -> Input) -> Instant {
         if !self.monitors.is_empty() {
             let input = input(self);
-            self.monitors.iter().for_each(|monitor| monitor.input(now, &input));
+            self.monitors
+                .iter()
+                .for_each(|monitor| monitor.input(now, &input));
         }
         self.work.steps = 0;
         self.clock(now)
     }
 
     /// Every method that may refuse ends with this: the loop runs until all is done, and whoever looks on hears what it came to.
-    pub(super) fn end<R: fmt::Debug, E: fmt::Display>(&mut self, now: Instant, result: Result<R, E>) -> Result<R, E> {
+    pub(super) fn end<R: fmt::Debug, E: fmt::Display>(
+        &mut self,
+        now: Instant,
+        result: Result<R, E>,
+    ) -> Result<R, E> {
         self.settle(now);
-        let shown = result.as_ref().map(|it| it as &dyn fmt::Debug).map_err(|it| it as &dyn fmt::Display);
-        self.monitors.iter().for_each(|monitor| monitor.result(shown));
+        let shown = result
+            .as_ref()
+            .map(|it| it as &dyn fmt::Debug)
+            .map_err(|it| it as &dyn fmt::Display);
+        self.monitors
+            .iter()
+            .for_each(|monitor| monitor.result(shown));
         result
     }
 
@@ -214,13 +235,25 @@ impl Node {
     // ---- messages ----
 
     pub(super) fn send(&mut self, now: Instant, link: LinkId, bytes: Bytes) {
-        let Some(entry) = self.links.touch(link) else { return };
-        self.monitors.iter().for_each(|monitor| monitor.message(link, entry.peer(), MessageWay::Out, &bytes));
-        entry.applicant.iter_mut().for_each(|applicant| applicant.given += bytes.len());
+        let Some(entry) = self.links.touch(link) else {
+            return;
+        };
+        self.monitors
+            .iter()
+            .for_each(|monitor| monitor.message(link, entry.peer(), MessageWay::Out, &bytes));
+        entry
+            .applicant
+            .iter_mut()
+            .for_each(|applicant| applicant.given += bytes.len());
         entry.enqueue(now, bytes, &self.limits);
     }
 
-    pub(super) fn send_encoded(&mut self, now: Instant, link: LinkId, encode: impl FnOnce(&mut BytesMut)) {
+    pub(super) fn send_encoded(
+        &mut self,
+        now: Instant,
+        link: LinkId,
+        encode: impl FnOnce(&mut BytesMut),
+    ) {
         let mut bytes = BytesMut::new();
         encode(&mut bytes);
         self.send(now, link, bytes.freeze());
@@ -236,14 +269,21 @@ impl Node {
     fn fill(&mut self, now: Instant, id: LinkId) {
         let (clocks, mut scratch) = (self.clocks(now), BytesMut::new());
         while let Some(entry) = self.links.touch(id).filter(|entry| entry.is_open()) {
-            if entry.applicant.as_ref().is_some_and(|applicant| applicant.given > ApplicantLink::MAX_GIVEN) {
+            if entry
+                .applicant
+                .as_ref()
+                .is_some_and(|applicant| applicant.given > ApplicantLink::MAX_GIVEN)
+            {
                 // It comes again, and goes on where this ended.
                 return self.close_link(now, id, Code::Full);
             }
             entry.flow.more_waits = entry.flow.queued_bytes >= self.limits.queue_low_bytes;
             let has_room = !entry.flow.more_waits;
-            let writes =
-                |it: &MachineId| self.machines.get(*it).is_some_and(|it| it.next_message(clocks, id, &mut scratch));
+            let writes = |it: &MachineId| {
+                self.machines
+                    .get(*it)
+                    .is_some_and(|it| it.next_message(clocks, id, &mut scratch))
+            };
             if !(has_room && MachineId::ALL.iter().any(writes)) {
                 return;
             }
@@ -257,7 +297,10 @@ impl Node {
     pub(super) fn persist(&mut self, key: Bytes, value: Bytes) -> PersistId {
         self.last_persist += 1;
         let id = PersistId(self.last_persist);
-        self.outbox.push(Action::Persist { id, record: Record { key, value } });
+        self.outbox.push(Action::Persist {
+            id,
+            record: Record { key, value },
+        });
         id
     }
 
@@ -270,7 +313,8 @@ impl Node {
     /// Every machine hears of its last write that is durable now.
     fn machines_persisted(&mut self, now: Instant, durable: PersistId) {
         let (clocks, mut last) = (self.clocks(now), [None; MachineId::ALL.len()]);
-        while let Some(&(_, id, write)) = self.work.writes.front().filter(|(id, ..)| *id <= durable) {
+        while let Some(&(_, id, write)) = self.work.writes.front().filter(|(id, ..)| *id <= durable)
+        {
             self.work.writes.pop_front();
             last[id as usize] = Some(write);
         }
@@ -285,18 +329,26 @@ impl Node {
 
     /// Both clocks at this moment.
     pub(super) fn clocks(&self, now: Instant) -> Now {
-        Now { instant: now, wall: self.wall.at(now) }
+        Now {
+            instant: now,
+            wall: self.wall.at(now),
+        }
     }
 
     /// The table of deadlines.
     fn deadline(&mut self, timer: NodeTimer) -> Option<Instant> {
         match timer {
             NodeTimer::Machine(id) => {
-                let (clocks, earliest) = (self.clocks(self.now), self.work.ticks[id as usize] + LEAST_PAUSE);
+                let (clocks, earliest) = (
+                    self.clocks(self.now),
+                    self.work.ticks[id as usize] + LEAST_PAUSE,
+                );
                 Some(self.machines.get(id)?.wake_at(clocks)?.max(earliest))
             }
             NodeTimer::Links => self.links.wake_at(),
-            NodeTimer::Publishing => self.publish_refused.then(|| self.machines.live.silent_until(self.now))?,
+            NodeTimer::Publishing => self
+                .publish_refused
+                .then(|| self.machines.live.silent_until(self.now))?,
             NodeTimer::Work => self.work.waits_for_room.then(|| self.now + LEAST_PAUSE),
         }
     }

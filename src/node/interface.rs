@@ -75,7 +75,11 @@ impl Node {
     ///
     /// # Errors
     /// The method's own.
-    pub fn handle(&mut self, now: Instant, input: Input) -> Result<(), Box<dyn Error + Send + Sync>> {
+    pub fn handle(
+        &mut self,
+        now: Instant,
+        input: Input,
+    ) -> Result<(), Box<dyn Error + Send + Sync>> {
         match input {
             Input::Accepted(binding) => drop(self.handle_accepted(now, binding)?),
             Input::Dialled(link, binding) => self.handle_dialled(now, link, binding),
@@ -92,20 +96,26 @@ impl Node {
             Input::Close(link, code) => self.close(now, link, code),
             Input::ShutDown => self.shut_down(now),
             Input::Publish(body) => drop(self.publish(now, &body)?),
-            Input::Invite(address, second, lasts) => drop(self.invite(now, &address, second.as_deref(), lasts)?),
+            Input::Invite(address, second, lasts) => {
+                drop(self.invite(now, &address, second.as_deref(), lasts)?)
+            }
             Input::Sponsor(applicant, words) => drop(self.sponsor(now, applicant, words)?),
             Input::Dismiss(applicant) => self.dismiss(now, applicant),
             Input::Propose(ask, words) => drop(self.propose(now, ask, words)?),
             Input::Withdraw => self.withdraw(now)?,
             Input::Vote(question, answer) => self.vote(now, question, answer)?,
             Input::SetMembers(members) => self.set_members(now, members),
-            Input::Put(namespace, key, value, expiry) => self.put(now, &namespace, &key, value, expiry)?,
+            Input::Put(namespace, key, value, expiry) => {
+                self.put(now, &namespace, &key, value, expiry)?
+            }
             Input::Delete(namespace, key) => self.delete(now, &namespace, &key)?,
             Input::SetMode(namespace, mode) => self.set_mode(now, &namespace, mode),
             Input::SetOverride(namespace, owner, key, value) => {
                 self.set_override(now, &namespace, owner, &key, value)?;
             }
-            Input::ClearOverride(namespace, owner, key) => self.clear_override(now, &namespace, owner, &key),
+            Input::ClearOverride(namespace, owner, key) => {
+                self.clear_override(now, &namespace, owner, &key)
+            }
             Input::Synchronise => self.synchronise(now),
             Input::Load(value) => self.load(now, value),
             Input::SetCard(card) => self.set_card(now, &card)?,

@@ -9,8 +9,12 @@ use super::interface::{Event, Input};
 use super::{MessageWay, Node};
 use crate::identity::BotId;
 use crate::ids::LinkId;
-use crate::link::{Authenticated, Binding, Capabilities, CloseReason, Code, Fault, Link, LinkKind, LinkStep, Side};
-use crate::link_table::{AcceptError, ApplicantLink, DialError, LinkEntry, LinkInfo, Stage, Undrained};
+use crate::link::{
+    Authenticated, Binding, Capabilities, CloseReason, Code, Fault, Link, LinkKind, LinkStep, Side,
+};
+use crate::link_table::{
+    AcceptError, ApplicantLink, DialError, LinkEntry, LinkInfo, Stage, Undrained,
+};
 use crate::protocol::OpenLink;
 use crate::time::Instant;
 use crate::wire::MessageKind;
@@ -35,7 +39,11 @@ impl Node {
     ///
     /// # Errors
     /// [`AcceptError`]; close the stream.
-    pub fn handle_accepted(&mut self, now: Instant, binding: Binding) -> Result<LinkId, AcceptError> {
+    pub fn handle_accepted(
+        &mut self,
+        now: Instant,
+        binding: Binding,
+    ) -> Result<LinkId, AcceptError> {
         let now = self.enter(now, |_| Input::Accepted(binding));
         let link = self.accept(now, binding);
         self.end(now, link)
@@ -44,20 +52,31 @@ impl Node {
     /// Tells that the stream of an [`Action::Dial`](crate::Action::Dial) is open.
     pub fn handle_dialled(&mut self, now: Instant, id: LinkId, binding: Binding) {
         let now = self.enter(now, |_| Input::Dialled(id, binding));
-        let Some(entry) = self.links.touch(id) else { return };
-        let (Stage::Dialling { .. }, Some(peer)) = (&entry.stage, entry.dialled) else { return };
+        let Some(entry) = self.links.touch(id) else {
+            return;
+        };
+        let (Stage::Dialling { .. }, Some(peer)) = (&entry.stage, entry.dialled) else {
+            return;
+        };
         let kind = self.dialled_kind(&peer);
-        if let Some((other, _)) = self.links.rival(id, peer).filter(|_| kind == LinkKind::Member) {
+        if let Some((other, _)) = self
+            .links
+            .rival(id, peer)
+            .filter(|_| kind == LinkKind::Member)
+        {
             // The peer came by itself meanwhile. An applicant's link is another one.
             self.links.serve_target(other);
             self.close_entry(now, id, CloseReason::Here(Code::AlreadyConnected), true);
             return self.settle(now);
         }
-        let applicant = (kind == LinkKind::Applicant).then(|| ApplicantLink::dialled(now, self.limits.times.handshake));
+        let applicant = (kind == LinkKind::Applicant)
+            .then(|| ApplicantLink::dialled(now, self.limits.times.handshake));
         let (seed, setup) = (*self.random.secret(), self.setup_for(kind));
         let (strings, times) = (&mut self.own_strings, self.limits.times);
         let link = Link::dial(setup, now, seed, binding, kind, peer, strings, times);
-        let Some(entry) = self.links.touch(id) else { return };
+        let Some(entry) = self.links.touch(id) else {
+            return;
+        };
         entry.stage = Stage::Live(link);
         entry.applicant = applicant;
         self.settle(now);
@@ -68,11 +87,22 @@ impl Node {
     ///
     /// # Errors
     /// [`Undrained`]; poll, then hand in the same bytes again.
-    pub fn handle_bytes(&mut self, now: Instant, id: LinkId, bytes: &[u8]) -> Result<(), Undrained> {
+    pub fn handle_bytes(
+        &mut self,
+        now: Instant,
+        id: LinkId,
+        bytes: &[u8],
+    ) -> Result<(), Undrained> {
         let now = self.enter(now, |node| {
-            let is_taken =
-                node.check_drained().is_ok() && node.links.get(id).is_some_and(|entry| entry.link().is_some());
-            Input::Bytes(id, Bytes::copy_from_slice(if is_taken { bytes } else { &[] }))
+            let is_taken = node.check_drained().is_ok()
+                && node
+                    .links
+                    .get(id)
+                    .is_some_and(|entry| entry.link().is_some());
+            Input::Bytes(
+                id,
+                Bytes::copy_from_slice(if is_taken { bytes } else { &[] }),
+            )
         });
         let taken = self.check_drained().map(|()| {
             if self.links.is_too_much(id, bytes.len()) {
@@ -88,7 +118,9 @@ impl Node {
     /// [`Limits::window_bytes`](crate::node::Limits::window_bytes) are on their way.
     pub fn handle_written(&mut self, now: Instant, id: LinkId, bytes: usize) {
         let now = self.enter(now, |_| Input::Written(id, bytes));
-        let Some(entry) = self.links.get_mut(id) else { return };
+        let Some(entry) = self.links.get_mut(id) else {
+            return;
+        };
         let waited = entry.written(now, bytes, &self.limits);
         while let Some(post) = entry.flow.next_own_post() {
             self.machines.live.note_sent(post);
@@ -103,8 +135,14 @@ impl Node {
     /// Tells that a link's stream ended or broke, or that it could not be opened.
     pub fn handle_ended(&mut self, now: Instant, id: LinkId) {
         let now = self.enter(now, |_| Input::Ended(id));
-        let Some(entry) = self.links.get(id) else { return };
-        let reason = if entry.link().is_some() { CloseReason::Ended } else { CloseReason::Unreachable };
+        let Some(entry) = self.links.get(id) else {
+            return;
+        };
+        let reason = if entry.link().is_some() {
+            CloseReason::Ended
+        } else {
+            CloseReason::Unreachable
+        };
         self.close_entry(now, id, reason, false);
         self.settle(now);
     }
@@ -115,7 +153,12 @@ impl Node {
     ///
     /// # Errors
     /// [`DialError`].
-    pub fn dial(&mut self, now: Instant, peer: BotId, address: impl Into<String>) -> Result<(), DialError> {
+    pub fn dial(
+        &mut self,
+        now: Instant,
+        peer: BotId,
+        address: impl Into<String>,
+    ) -> Result<(), DialError> {
         let address = address.into();
         let now = self.enter(now, |_| Input::Dial(peer, address.clone()));
         let done = if peer == self.id() {
@@ -123,7 +166,8 @@ impl Node {
         } else if !self.members.contains(&peer) {
             Err(DialError::NotAMember(peer))
         } else {
-            self.links.add_target(now, peer, address, &self.limits, self.check_drained())
+            self.links
+                .add_target(now, peer, address, &self.limits, self.check_drained())
         };
         if done.is_ok() {
             self.run_link_timers(now);
@@ -163,7 +207,12 @@ impl Node {
 
     fn accept(&mut self, now: Instant, binding: Binding) -> Result<LinkId, AcceptError> {
         self.check_drained()?;
-        if self.setup.facts().capabilities.has(Capabilities::CLIENT_ONLY) {
+        if self
+            .setup
+            .facts()
+            .capabilities
+            .has(Capabilities::CLIENT_ONLY)
+        {
             return Err(AcceptError::ClientOnly);
         }
         if self.links.half_open() >= self.limits.half_open {
@@ -196,17 +245,28 @@ impl Node {
     }
 
     fn on_hello(&mut self, now: Instant, id: LinkId) {
-        let is_applicant =
-            self.links.get(id).and_then(LinkEntry::link).and_then(Link::knocks_as) == Some(LinkKind::Applicant);
+        let is_applicant = self
+            .links
+            .get(id)
+            .and_then(LinkEntry::link)
+            .and_then(Link::knocks_as)
+            == Some(LinkKind::Applicant);
         let allowed = self.handshakes.try_take(now);
-        if allowed && is_applicant && self.links.applicants_knocking().count() >= HALF_OPEN_APPLICANTS {
+        if allowed
+            && is_applicant
+            && self.links.applicants_knocking().count() >= HALF_OPEN_APPLICANTS
+        {
             let oldest = self.links.applicants_knocking().next();
-            oldest.into_iter().for_each(|oldest| self.close_entry(now, oldest, CloseReason::Here(Code::Full), true));
+            oldest.into_iter().for_each(|oldest| {
+                self.close_entry(now, oldest, CloseReason::Here(Code::Full), true)
+            });
         }
         if let Some(entry) = self.links.touch(id).filter(|_| is_applicant) {
             entry.applicant = Some(ApplicantLink::taken(now));
         }
-        let Some(link) = self.links.touch(id).and_then(LinkEntry::link_mut) else { return };
+        let Some(link) = self.links.touch(id).and_then(LinkEntry::link_mut) else {
+            return;
+        };
         if !allowed {
             link.refuse(now, Code::Full, Duration::from_secs(1));
             self.close_entry(now, id, CloseReason::Here(Code::Full), true);
@@ -218,8 +278,14 @@ impl Node {
     fn on_proved(&mut self, now: Instant, id: LinkId) {
         if let Some(entry) = self.links.touch(id) {
             // A signature does not show that a stranger's key is of prime order, as an id is.
-            let is_id = |peer: &BotId| self.members.contains(peer) || BotId::from_bytes(*peer.as_bytes()).is_ok();
-            entry.proved = entry.link().and_then(Link::peer).map(|proof| proof.peer).filter(is_id);
+            let is_id = |peer: &BotId| {
+                self.members.contains(peer) || BotId::from_bytes(*peer.as_bytes()).is_ok()
+            };
+            entry.proved = entry
+                .link()
+                .and_then(Link::peer)
+                .map(|proof| proof.peer)
+                .filter(is_id);
         }
         match self.verdict(now, id) {
             PeerVerdict::Admit { instead_of } => {
@@ -250,7 +316,9 @@ impl Node {
         let Some(link) = self.links.get(id).and_then(LinkEntry::link) else {
             return PeerVerdict::Drop(Fault::BadFrame);
         };
-        let Some(proof) = link.peer() else { return PeerVerdict::Drop(Fault::BadFrame) };
+        let Some(proof) = link.peer() else {
+            return PeerVerdict::Drop(Fault::BadFrame);
+        };
         let Some(peer) = self.links.get(id).and_then(LinkEntry::peer) else {
             return PeerVerdict::Refuse(Code::UnknownMember, Duration::ZERO);
         };
@@ -264,12 +332,17 @@ impl Node {
         if let Some(rest) = self.links.penalties.rest(now, &peer) {
             return PeerVerdict::Refuse(Code::Full, rest);
         }
-        if !link.take_string(&self.strings_key, self.peer_strings.entry(peer).or_default()) {
+        if !link.take_string(
+            &self.strings_key,
+            self.peer_strings.entry(peer).or_default(),
+        ) {
             return PeerVerdict::Drop(Fault::BadChallenge);
         }
         match self.links.rival(id, peer) {
             // Opposite directions: the link that the lower id dialled stays.
-            Some((old, Side::Client)) if peer < self.setup.id() => PeerVerdict::Admit { instead_of: Some(old) },
+            Some((old, Side::Client)) if peer < self.setup.id() => PeerVerdict::Admit {
+                instead_of: Some(old),
+            },
             Some(_) => PeerVerdict::Refuse(Code::AlreadyConnected, Duration::ZERO),
             None if self.links.children() >= self.most_children() => {
                 PeerVerdict::Refuse(Code::Full, Duration::from_secs(60))
@@ -281,39 +354,80 @@ impl Node {
     /// With neighbours that it finds itself a bot has room for twice its children, for those who keep it in reserve, and for
     /// visitors.
     fn most_children(&self) -> usize {
-        let needed = self.machines.neighbours.as_ref().map_or(0, |neighbours| 2 * neighbours.children() + RESERVE);
+        let needed = self
+            .machines
+            .neighbours
+            .as_ref()
+            .map_or(0, |neighbours| 2 * neighbours.children() + RESERVE);
         self.limits.children.max(needed)
     }
 
     /// Without a ledger there is nothing to apply for. An applicant that is of no use makes room.
-    fn verdict_on_applicant(&mut self, now: Instant, id: LinkId, peer: BotId, credentials: &[u8]) -> PeerVerdict {
+    fn verdict_on_applicant(
+        &mut self,
+        now: Instant,
+        id: LinkId,
+        peer: BotId,
+        credentials: &[u8],
+    ) -> PeerVerdict {
         let (clocks, most) = (self.clocks(now), self.limits.applicants);
         if most == 0 || !self.serves_applicants() {
             return PeerVerdict::Refuse(Code::UnknownMember, Duration::ZERO);
         }
-        let Some(goes) = self.machines.admissions.handle_link_up(clocks, id, peer, credentials, most) else {
+        let Some(goes) =
+            self.machines
+                .admissions
+                .handle_link_up(clocks, id, peer, credentials, most)
+        else {
             return PeerVerdict::Refuse(Code::Full, Duration::from_secs(60));
         };
-        goes.into_iter().for_each(|(link, code)| self.close_link(now, link, code));
+        goes.into_iter()
+            .for_each(|(link, code)| self.close_link(now, link, code));
         PeerVerdict::Admit { instead_of: None }
     }
 
     fn announce(&mut self, now: Instant, id: LinkId) {
-        let Some(entry) = self.links.touch(id) else { return };
-        let Some(proof) = entry.link().and_then(Link::peer) else { return };
+        let Some(entry) = self.links.touch(id) else {
+            return;
+        };
+        let Some(proof) = entry.link().and_then(Link::peer) else {
+            return;
+        };
         let (peer, is_with_member) = (proof.peer, entry.applicant.is_none());
-        let Authenticated { kind, side, suite, bound, .. } = *proof;
-        let opened = Event::LinkUp { link: id, peer, kind, side, suite, bound, facts: proof.facts.clone() };
+        let Authenticated {
+            kind,
+            side,
+            suite,
+            bound,
+            ..
+        } = *proof;
+        let opened = Event::LinkUp {
+            link: id,
+            peer,
+            kind,
+            side,
+            suite,
+            bound,
+            facts: proof.facts.clone(),
+        };
         (entry.opened_at, entry.proved) = (Some(now), Some(peer));
         self.links.serve_target(id);
         // An applicant's link never replaces a member's, even when a member applies.
         if is_with_member {
             // A dial that is still under way has become needless.
             if let Some(needless) = self.links.dialling(peer) {
-                self.close_entry(now, needless, CloseReason::Here(Code::AlreadyConnected), true);
+                self.close_entry(
+                    now,
+                    needless,
+                    CloseReason::Here(Code::AlreadyConnected),
+                    true,
+                );
             }
             // The verdict saw to it at the server; the client's own dial is closed there when the peer's link opens.
-            promised!(self.links.rival(id, peer).is_none(), "one link with one key");
+            promised!(
+                self.links.rival(id, peer).is_none(),
+                "one link with one key"
+            );
         }
         self.handshakes_done += 1;
         self.outbox.notify(opened);
@@ -322,13 +436,27 @@ impl Node {
 
     /// Every machine hears of an open link with a member, and those that have to do with joining of one with an applicant.
     pub(super) fn tell_link_up(&mut self, now: Instant, id: LinkId) {
-        let (clocks, Some(entry)) = (self.clocks(now), self.links.get(id)) else { return };
-        let Some((link, proof)) = entry.link().and_then(|link| Some((link, link.peer()?))) else { return };
+        let (clocks, Some(entry)) = (self.clocks(now), self.links.get(id)) else {
+            return;
+        };
+        let Some((link, proof)) = entry.link().and_then(|link| Some((link, link.peer()?))) else {
+            return;
+        };
         let (peer, height, round_trip) = (proof.peer, proof.facts.epoch_height, link.round_trip());
-        let (is_own, is_fixed) = (entry.dialled.is_some(), self.links.targets.contains_key(&peer));
-        let link = OpenLink { id, peer, is_own, is_fixed, round_trip };
+        let (is_own, is_fixed) = (
+            entry.dialled.is_some(),
+            self.links.targets.contains_key(&peer),
+        );
+        let link = OpenLink {
+            id,
+            peer,
+            is_own,
+            is_fixed,
+            round_trip,
+        };
         if entry.applicant.is_none() {
-            self.machines.for_each(|machine| machine.handle_link_up(clocks, &link));
+            self.machines
+                .for_each(|machine| machine.handle_link_up(clocks, &link));
         } else {
             self.tell_applying(clocks, &link, height);
         }
@@ -336,12 +464,25 @@ impl Node {
     }
 
     /// Every machine hears of a link that is closed, or could not be opened.
-    pub(super) fn tell_link_down(&mut self, now: Instant, id: LinkId, entry: &LinkEntry, reason: &CloseReason) {
+    pub(super) fn tell_link_down(
+        &mut self,
+        now: Instant,
+        id: LinkId,
+        entry: &LinkEntry,
+        reason: &CloseReason,
+    ) {
         let clocks = self.clocks(now);
-        self.machines.for_each(|machine| machine.handle_link_down(clocks, id));
+        self.machines
+            .for_each(|machine| machine.handle_link_down(clocks, id));
         if let Some(peer) = entry.peer().filter(|_| self.has_ledger()) {
             // Who was removed while it was off is told so by nobody that it may link with as a member.
-            let is_refused = matches!(reason, CloseReason::Peer { code: Code::UnknownMember, .. });
+            let is_refused = matches!(
+                reason,
+                CloseReason::Peer {
+                    code: Code::UnknownMember,
+                    ..
+                }
+            );
             if is_refused && entry.applicant.is_none() {
                 self.strangers_to.insert(peer);
             } else {
@@ -349,7 +490,9 @@ impl Node {
             }
             self.lose_inviter(now, id, peer, entry);
         }
-        let failed = entry.dialled.filter(|peer| entry.opened_at.is_none() && !self.links.targets.contains_key(peer));
+        let failed = entry
+            .dialled
+            .filter(|peer| entry.opened_at.is_none() && !self.links.targets.contains_key(peer));
         if let (Some(peer), Some(neighbours)) = (failed, &mut self.machines.neighbours) {
             neighbours.handle_dial_failed(now, peer);
         }
@@ -357,13 +500,17 @@ impl Node {
     }
 
     fn on_message(&mut self, now: Instant, id: LinkId, bytes: &Bytes) {
-        let Some(entry) = self.links.touch(id) else { return };
+        let Some(entry) = self.links.touch(id) else {
+            return;
+        };
         entry.over_budget_until = entry.posts.spend(now, 1);
         if entry.posts.debt() > 4 * u64::from(self.limits.posts.burst) {
             // The host was asked to stop reading and did not.
             return self.close_entry(now, id, Fault::OverBudget.into(), true);
         }
-        self.monitors.iter().for_each(|monitor| monitor.message(id, entry.peer(), MessageWay::In, bytes));
+        self.monitors
+            .iter()
+            .for_each(|monitor| monitor.message(id, entry.peer(), MessageWay::In, bytes));
         let is_for_joining = entry.applicant.is_some();
         let is_applying = is_for_joining && entry.dialled.is_some();
         if let Some(applicant) = entry.applicant.as_mut().filter(|_| is_applying) {
@@ -376,12 +523,16 @@ impl Node {
             MessageKind::Ledger => true,
             _ => !is_for_joining,
         };
-        let kind = MessageKind::of(bytes).filter(is_allowed).ok_or(Fault::BadMessage);
+        let kind = MessageKind::of(bytes)
+            .filter(is_allowed)
+            .ok_or(Fault::BadMessage);
         match kind.and_then(|kind| self.hear(self.clocks(now), id, kind, bytes)) {
             Ok(0) => {}
             Ok(posts) => {
                 if let Some(entry) = self.links.touch(id) {
-                    entry.over_budget_until = entry.posts.spend(now, u32::try_from(posts).unwrap_or(u32::MAX));
+                    entry.over_budget_until = entry
+                        .posts
+                        .spend(now, u32::try_from(posts).unwrap_or(u32::MAX));
                 }
             }
             Err(fault) => return self.close_entry(now, id, fault.into(), true),

@@ -104,7 +104,12 @@ impl Node {
         self.machines.live.hand_over();
         self.drain(now);
         // It would look for others; whom it knows is for the next start.
-        if let Some((key, value)) = self.machines.neighbours.take().and_then(|neighbours| neighbours.into_record()) {
+        if let Some((key, value)) = self
+            .machines
+            .neighbours
+            .take()
+            .and_then(|neighbours| neighbours.into_record())
+        {
             self.persist(key, value);
         }
         let all: Vec<LinkId> = self.links.ids().collect();
@@ -118,8 +123,13 @@ impl Node {
     /// calls it goes on with the host's clock.
     pub fn set_wall_clock(&mut self, now: Instant, wall: UnixMillis) {
         let now = self.enter(now, |_| Input::SetWallClock(wall));
-        self.wall = Wall { told_at: now, told: wall };
-        MachineId::ALL.iter().for_each(|id| self.tick(self.clocks(now), *id));
+        self.wall = Wall {
+            told_at: now,
+            told: wall,
+        };
+        MachineId::ALL
+            .iter()
+            .for_each(|id| self.tick(self.clocks(now), *id));
         self.settle(now);
     }
 
@@ -132,7 +142,11 @@ impl Node {
     /// Counters.
     #[must_use]
     pub fn stats(&self) -> Stats {
-        Stats { live: self.machines.live.stats(), sent_bytes: self.links.sent_bytes, handshakes: self.handshakes_done }
+        Stats {
+            live: self.machines.live.stats(),
+            sent_bytes: self.links.sent_bytes,
+            handshakes: self.handshakes_done,
+        }
     }
 
     /// The node's clock never goes back, whatever the host says, and stops before the end, where the deadlines are that never
@@ -145,7 +159,11 @@ impl Node {
     }
 
     fn check_drained(&self) -> Result<(), Undrained> {
-        if self.outbox.len() < self.limits.outbox { Ok(()) } else { Err(Undrained) }
+        if self.outbox.len() < self.limits.outbox {
+            Ok(())
+        } else {
+            Err(Undrained)
+        }
     }
 }
 

@@ -52,8 +52,11 @@ impl Node {
     /// With [`Config::remembered`] there is nothing to go on from, and nobody is a member: that is for [`Node::restore`].
     #[must_use]
     pub fn new(mut config: Config, identity: &Identity, seed: [u8; 32], now: Instant) -> Self {
-        config.ledger.take_if(|origin| matches!(origin, Origin::Records { .. }));
-        Self::start(config, identity, seed, now, None).expect("without records there are none to refuse")
+        config
+            .ledger
+            .take_if(|origin| matches!(origin, Origin::Records { .. }));
+        Self::start(config, identity, seed, now, None)
+            .expect("without records there are none to refuse")
     }
 
     /// Starts a bot with the records that the host stored for it, in any order.
@@ -67,7 +70,13 @@ impl Node {
         now: Instant,
         records: impl IntoIterator<Item = Record>,
     ) -> Result<Self, RestoreError> {
-        Self::start(config, identity, seed, now, Some(records.into_iter().collect()))
+        Self::start(
+            config,
+            identity,
+            seed,
+            now,
+            Some(records.into_iter().collect()),
+        )
     }
 
     fn start(
@@ -83,13 +92,28 @@ impl Node {
             let records = records.as_ref().map(Records::to_vec);
             crypto = monitor.start(identity.id(), now, &config, records.as_deref(), crypto);
         }
-        let facts = Facts { capabilities: config.capabilities.named(), ..Facts::default() };
-        let setup = Setup::new(crypto.links.clone(), identity, config.community, config.aes, facts);
-        let wall = Wall { told_at: now, told: config.wall };
+        let facts = Facts {
+            capabilities: config.capabilities.named(),
+            ..Facts::default()
+        };
+        let setup = Setup::new(
+            crypto.links.clone(),
+            identity,
+            config.community,
+            config.aes,
+            facts,
+        );
+        let wall = Wall {
+            told_at: now,
+            told: config.wall,
+        };
         let mut start = Start {
             identity,
             crypto,
-            now: Now { instant: now, wall: config.wall },
+            now: Now {
+                instant: now,
+                wall: config.wall,
+            },
             records: records.unwrap_or_default(),
             seed: &seed,
             damaged: Vec::new(),
@@ -118,7 +142,9 @@ impl Node {
             monitors: config.monitors,
         };
         if !start.damaged.is_empty() {
-            node.outbox.notify(Event::DamagedData { records: start.damaged });
+            node.outbox.notify(Event::DamagedData {
+                records: start.damaged,
+            });
         }
         node.follow_members(now);
         node.seek_inviter(now);

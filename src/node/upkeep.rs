@@ -30,7 +30,11 @@ impl Node {
             if pause != entry.flow.paused {
                 entry.flow.paused = pause;
                 let link = id;
-                self.outbox.push(if pause { Action::PauseReading { link } } else { Action::ResumeReading { link } });
+                self.outbox.push(if pause {
+                    Action::PauseReading { link }
+                } else {
+                    Action::ResumeReading { link }
+                });
             }
             if !entry.flow.send_waits && entry.link().is_some_and(|link| link.output_len() > 0) {
                 entry.flow.send_waits = true;
@@ -57,20 +61,40 @@ impl Node {
     }
 
     /// The one place where a link ends: its last bytes, its stream, its event, and the next attempt.
-    pub(super) fn close_entry(&mut self, now: Instant, id: LinkId, reason: CloseReason, stream_is_up: bool) {
+    pub(super) fn close_entry(
+        &mut self,
+        now: Instant,
+        id: LinkId,
+        reason: CloseReason,
+        stream_is_up: bool,
+    ) {
         if stream_is_up && self.links.get(id).is_some() {
             if let Some(bytes) = self.links.take_output(id) {
                 self.outbox.push(Action::Send { link: id, bytes });
             }
             self.outbox.push(Action::CloseLink { link: id });
         }
-        let ended = self.links.end(now, id, &reason, &self.members, &self.limits, &mut self.random);
-        let Some((entry, is_retried)) = ended else { return };
+        let ended = self.links.end(
+            now,
+            id,
+            &reason,
+            &self.members,
+            &self.limits,
+            &mut self.random,
+        );
+        let Some((entry, is_retried)) = ended else {
+            return;
+        };
         let peer = entry.peer();
         self.tell_link_down(now, id, &entry, &reason);
         let wanted = peer.filter(|_| is_retried);
         let retry_at = wanted.and_then(|peer| self.links.targets.get(&peer)?.dial_at());
-        self.outbox.notify(Event::Closed { link: id, peer, reason, retry_at });
+        self.outbox.notify(Event::Closed {
+            link: id,
+            peer,
+            reason,
+            retry_at,
+        });
     }
 
     /// Acts on the deadlines of links and dials that have come.
@@ -87,15 +111,24 @@ impl Node {
         let due: Vec<BotId> = self.links.due_dials(now).collect();
         for peer in due {
             let link = self.links.dial(now, peer, &self.limits, &mut self.random);
-            let Some(target) = self.links.targets.get_mut(&peer) else { continue };
+            let Some(target) = self.links.targets.get_mut(&peer) else {
+                continue;
+            };
             target.state = DialState::Linked(link);
             let address = target.address.clone();
-            self.outbox.push(Action::Dial { link, peer, address, is_hearsay: false });
+            self.outbox.push(Action::Dial {
+                link,
+                peer,
+                address,
+                is_hearsay: false,
+            });
         }
     }
 
     fn run_link_timer(&mut self, now: Instant, id: LinkId) {
-        let Some(entry) = self.links.touch(id) else { return };
+        let Some(entry) = self.links.touch(id) else {
+            return;
+        };
         if entry.over_budget_until.is_some_and(|until| until <= now) {
             entry.over_budget_until = None;
         }
@@ -103,7 +136,10 @@ impl Node {
             Stage::Dialling { until } => (*until <= now).then_some(CloseReason::Unreachable),
             Stage::Live(link) => link.handle_timeout(now),
         };
-        let is_over = entry.applicant.as_ref().is_some_and(|applicant| applicant.is_over(now));
+        let is_over = entry
+            .applicant
+            .as_ref()
+            .is_some_and(|applicant| applicant.is_over(now));
         let stalled = entry.flow.is_stalled(now, &self.limits);
         if let Some(reason) = reason.or(stalled.then_some(Fault::Stalled.into())) {
             self.close_entry(now, id, reason, true);

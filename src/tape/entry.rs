@@ -34,7 +34,12 @@ pub(crate) struct TapeStart {
 }
 
 impl TapeStart {
-    pub(super) fn new(node: BotId, now: Instant, config: &Config, records: Option<&[Record]>) -> Self {
+    pub(super) fn new(
+        node: BotId,
+        now: Instant,
+        config: &Config,
+        records: Option<&[Record]>,
+    ) -> Self {
         let mut records = records.map(<[Record]>::to_vec);
         for record in records.iter_mut().flatten() {
             record.value = Applicant::without_token(&record.key, &record.value);
@@ -44,7 +49,12 @@ impl TapeStart {
             // Then it is in no output, and its tags are answered by the recording.
             config.community = CommunityId::from_bytes([0; 32]);
         }
-        Self { node, now, config, records }
+        Self {
+            node,
+            now,
+            config,
+            records,
+        }
     }
 }
 

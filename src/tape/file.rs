@@ -71,7 +71,8 @@ impl Recording {
     /// [`RecordingError`].
     pub fn read(bytes: &[u8]) -> Result<Self, RecordingError> {
         let mut rest = bytes;
-        let Ok(Some((name, schema, version))) = next::<(String, u16, String)>(bytes, &mut rest) else {
+        let Ok(Some((name, schema, version))) = next::<(String, u16, String)>(bytes, &mut rest)
+        else {
             return Err(RecordingError::NotARecording);
         };
         if name != NAME {
@@ -81,7 +82,8 @@ impl Recording {
             return Err(RecordingError::Schema { schema, version });
         }
         let start = next(bytes, &mut rest)?.ok_or(RecordingError::NotARecording)?;
-        let entries = core::iter::from_fn(|| next(bytes, &mut rest).transpose()).collect::<Result<_, _>>()?;
+        let entries =
+            core::iter::from_fn(|| next(bytes, &mut rest).transpose()).collect::<Result<_, _>>()?;
         Ok(Self { start, entries })
     }
 
@@ -98,6 +100,9 @@ fn next<T: DeserializeOwned>(bytes: &[u8], rest: &mut &[u8]) -> Result<Option<T>
     match ciborium::from_reader(rest) {
         Ok(item) => Ok(Some(item)),
         Err(ciborium::de::Error::Io(_)) => Ok(None),
-        Err(error) => Err(RecordingError::Malformed { offset, why: error.to_string() }),
+        Err(error) => Err(RecordingError::Malformed {
+            offset,
+            why: error.to_string(),
+        }),
     }
 }

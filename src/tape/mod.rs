@@ -50,7 +50,10 @@
 //! Whatever changes what stands there is a new schema, and recordings of another one are refused; a new input, or a new kind of answer, is
 //! none.
 
-#![cfg_attr(not(feature = "sim"), allow(dead_code, unused_imports, reason = "only the laboratory plays"))]
+#![cfg_attr(
+    not(feature = "sim"),
+    allow(dead_code, unused_imports, reason = "only the laboratory plays")
+)]
 
 mod entry;
 mod file;
@@ -158,7 +161,11 @@ impl Recorder {
     }
 
     fn make(mode: TapeState) -> Self {
-        Self(Arc::new(Mutex::new(Shared { mode, error: None, is_looking: false })))
+        Self(Arc::new(Mutex::new(Shared {
+            mode,
+            error: None,
+            is_looking: false,
+        })))
     }
 
     fn lock(&self) -> MutexGuard<'_, Shared> {
@@ -169,9 +176,13 @@ impl Recorder {
     /// What the recording says, if it is one that is played: nothing for a no, or `len` bytes.
     fn played(&self, to: CryptoQuestion, len: usize) -> Option<Option<Bytes>> {
         let mut shared = self.lock();
-        let Shared { mode, is_looking, .. } = &mut *shared;
+        let Shared {
+            mode, is_looking, ..
+        } = &mut *shared;
         match mode {
-            TapeState::Playing(player) if !*is_looking => player.next(to, len).map(|answer| answer.said),
+            TapeState::Playing(player) if !*is_looking => {
+                player.next(to, len).map(|answer| answer.said)
+            }
             _ => None,
         }
     }
@@ -210,21 +221,36 @@ impl Recorder {
         let mut shared = self.lock();
         shared.is_looking = false;
         if let TapeState::Playing(player) = &mut shared.mode {
-            *player = Player { answers: answers.into(), ..Player::default() };
+            *player = Player {
+                answers: answers.into(),
+                ..Player::default()
+            };
         }
     }
 
     /// What the input came to, if it can be refused.
     pub(crate) fn take_result(&self) -> Option<String> {
-        if let TapeState::Playing(player) = &mut self.lock().mode { player.result.take() } else { None }
+        if let TapeState::Playing(player) = &mut self.lock().mode {
+            player.result.take()
+        } else {
+            None
+        }
     }
 
     /// What did not fit since the last [`Self::load`].
     pub(crate) fn wrong(&self) -> Option<Wrong> {
-        let TapeState::Playing(player) = &mut self.lock().mode else { return None };
-        let left =
-            |answer: &CryptoAnswer| Wrong { recorded: Some(answer.to_string()), asked: String::new(), is_left: true };
-        player.wrong.take().or_else(|| player.answers.front().map(left))
+        let TapeState::Playing(player) = &mut self.lock().mode else {
+            return None;
+        };
+        let left = |answer: &CryptoAnswer| Wrong {
+            recorded: Some(answer.to_string()),
+            asked: String::new(),
+            is_left: true,
+        };
+        player
+            .wrong
+            .take()
+            .or_else(|| player.answers.front().map(left))
     }
 }
 
@@ -241,15 +267,26 @@ impl Monitor for Recorder {
         match core::mem::replace(&mut shared.mode, TapeState::Done) {
             TapeState::Ready(writer) => {
                 shared.mode = TapeState::Recording(writer);
-                shared.write(|writer| file::begin(writer, &TapeStart::new(node, now, config, records)));
+                shared.write(|writer| {
+                    file::begin(writer, &TapeStart::new(node, now, config, records))
+                });
             }
             TapeState::Playing(player) => shared.mode = TapeState::Playing(player),
             TapeState::Recording(_) | TapeState::Done => {
                 shared.error.get_or_insert(RecorderError::Used);
             }
         }
-        let taped = |inner, signs| Arc::new(Taped { inner, recorder: self.clone(), signs });
-        Providers { links: taped(providers.links, false), rest: taped(providers.rest, true) }
+        let taped = |inner, signs| {
+            Arc::new(Taped {
+                inner,
+                recorder: self.clone(),
+                signs,
+            })
+        };
+        Providers {
+            links: taped(providers.links, false),
+            rest: taped(providers.rest, true),
+        }
     }
 
     fn input(&self, now: Instant, input: &Input) {
@@ -257,7 +294,10 @@ impl Monitor for Recorder {
         shared.is_looking = false;
         // It stands in the file before it is worked off, so that one which brings the node down is there.
         shared.write(|writer| {
-            file::put(writer, &TapeEntry::Input(now, shade::without_secrets(input.clone())))?;
+            file::put(
+                writer,
+                &TapeEntry::Input(now, shade::without_secrets(input.clone())),
+            )?;
             writer.flush()
         });
     }
@@ -277,7 +317,11 @@ impl Monitor for Recorder {
     fn output(&self, output: &Output) {
         self.lock().write(|writer| {
             file::put(writer, &TapeEntry::Output(output_line(output)))?;
-            if matches!(output, Output::Idle { .. }) { writer.flush() } else { Ok(()) }
+            if matches!(output, Output::Idle { .. }) {
+                writer.flush()
+            } else {
+                Ok(())
+            }
         });
     }
 
@@ -292,7 +336,9 @@ impl Monitor for Recorder {
 
 impl fmt::Debug for Recorder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Recorder").field("error", &self.error()).finish_non_exhaustive()
+        f.debug_struct("Recorder")
+            .field("error", &self.error())
+            .finish_non_exhaustive()
     }
 }
 
@@ -302,12 +348,22 @@ impl Player {
             return None;
         }
         let recorded = self.answers.pop_front();
-        let fits = |answer: &CryptoAnswer| answer.to == to && answer.said.as_ref().is_none_or(|said| said.len() == len);
+        let fits = |answer: &CryptoAnswer| {
+            answer.to == to && answer.said.as_ref().is_none_or(|said| said.len() == len)
+        };
         if recorded.as_ref().is_some_and(fits) {
             return recorded;
         }
-        let asked = if len > 0 { format!("{to} of {len} bytes") } else { to.to_string() };
-        self.wrong = Some(Wrong { recorded: recorded.as_ref().map(ToString::to_string), asked, is_left: false });
+        let asked = if len > 0 {
+            format!("{to} of {len} bytes")
+        } else {
+            to.to_string()
+        };
+        self.wrong = Some(Wrong {
+            recorded: recorded.as_ref().map(ToString::to_string),
+            asked,
+            is_left: false,
+        });
         None
     }
 }

@@ -31,20 +31,36 @@ impl Crypto for Taped {
         let inner = self.inner.ephemeral(secret);
         let mut public = inner.public();
         self.recorder.bytes(CryptoQuestion::Public, &mut public);
-        Box::new(TapedEphemeral { inner, public, recorder: self.recorder.clone() })
+        Box::new(TapedEphemeral {
+            inner,
+            public,
+            recorder: self.recorder.clone(),
+        })
     }
 
     fn signer(&self, seed: &[u8; 32]) -> Box<dyn Signer> {
         let inner = self.inner.signer(seed);
-        if self.signs { Box::new(TapedSigner { inner, recorder: self.recorder.clone() }) } else { inner }
+        if self.signs {
+            Box::new(TapedSigner {
+                inner,
+                recorder: self.recorder.clone(),
+            })
+        } else {
+            inner
+        }
     }
 
     fn verify(&self, key: &[u8; 32], message: &[u8], signature: &[u8; 64]) -> bool {
-        self.recorder.verdict(CryptoQuestion::Verify, || self.inner.verify(key, message, signature))
+        self.recorder.verdict(CryptoQuestion::Verify, || {
+            self.inner.verify(key, message, signature)
+        })
     }
 
     fn aead(&self, suite: Suite, key: &[u8; 32]) -> Box<dyn Aead> {
-        Box::new(TapedAead { inner: self.inner.aead(suite, key), recorder: self.recorder.clone() })
+        Box::new(TapedAead {
+            inner: self.inner.aead(suite, key),
+            recorder: self.recorder.clone(),
+        })
     }
 
     fn drawn(&self, bytes: &mut [u8]) {
@@ -82,7 +98,9 @@ impl Ephemeral for TapedEphemeral {
 
     fn agree(self: Box<Self>, peer: &[u8; 32]) -> Option<Zeroizing<[u8; 32]>> {
         let shared = self.inner.agree(peer);
-        let is_good = self.recorder.verdict(CryptoQuestion::Agree, || shared.is_some());
+        let is_good = self
+            .recorder
+            .verdict(CryptoQuestion::Agree, || shared.is_some());
         shared.filter(|_| is_good)
     }
 }
@@ -97,7 +115,12 @@ impl Aead for TapedAead {
         self.inner.seal(counter, associated, text)
     }
 
-    fn open<'a>(&self, counter: u64, associated: &[u8], sealed: &'a mut [u8]) -> Option<&'a mut [u8]> {
+    fn open<'a>(
+        &self,
+        counter: u64,
+        associated: &[u8],
+        sealed: &'a mut [u8],
+    ) -> Option<&'a mut [u8]> {
         // The recorded text must have this length. If it has another one, the node opens something else than it did then.
         let len = sealed.len().saturating_sub(TAG_LEN);
         if let Some(text) = self.recorder.played(CryptoQuestion::Open, len) {

@@ -12,7 +12,13 @@ use crate::wire::{FrameKind, MessageKind};
 const MESSAGE: u8 = 16;
 
 pub(super) fn without_secrets(input: Input) -> Input {
-    let hidden = |binding| if binding == Binding::None { binding } else { Binding::TlsExporter([0; 32]) };
+    let hidden = |binding| {
+        if binding == Binding::None {
+            binding
+        } else {
+            Binding::TlsExporter([0; 32])
+        }
+    };
     match input {
         Input::Accepted(binding) => Input::Accepted(hidden(binding)),
         Input::Dialled(link, binding) => Input::Dialled(link, hidden(binding)),
@@ -25,7 +31,9 @@ pub(super) fn without_secrets(input: Input) -> Input {
 /// afterwards, either.
 pub(super) fn hide(associated: &[u8], text: &mut [u8]) {
     let is_record = associated.last() == Some(&(FrameKind::Record as u8));
-    let Some((&mut MESSAGE, message)) = text.split_first_mut().filter(|_| is_record) else { return };
+    let Some((&mut MESSAGE, message)) = text.split_first_mut().filter(|_| is_record) else {
+        return;
+    };
     match MessageKind::of(message) {
         Some(MessageKind::Apply | MessageKind::Receipt) => {
             match JoinMessage::decode(&Bytes::copy_from_slice(message)) {

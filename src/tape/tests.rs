@@ -13,21 +13,32 @@ fn l24_a_string_that_was_sent_to_one_server_is_drawn_again_for_another() {
     let identity = |seed| Identity::from_seed([seed; 32]);
     let members = [1, 2, 3].map(|seed| identity(seed).id());
     let player = Recorder::player();
-    let mut config = Config::new(CommunityId::from_name("test"), members, UnixMillis(1_700_000_000_000));
+    let mut config = Config::new(
+        CommunityId::from_name("test"),
+        members,
+        UnixMillis(1_700_000_000_000),
+    );
     config.monitors.push(Arc::new(player.clone()));
     let mut node = Node::new(config, &identity(1), [9; 32], Instant::ZERO);
     let asked: Vec<String> = members[1..]
         .iter()
         .map(|peer| {
-            node.dial(Instant::ZERO, *peer, "somewhere").expect("a member");
+            node.dial(Instant::ZERO, *peer, "somewhere")
+                .expect("a member");
             let link = node.links().last().expect("a dial").link;
             player.load(
                 (0..32)
-                    .map(|byte| CryptoAnswer { to: CryptoQuestion::Draw, said: Some(Bytes::copy_from_slice(&[byte])) })
+                    .map(|byte| CryptoAnswer {
+                        to: CryptoQuestion::Draw,
+                        said: Some(Bytes::copy_from_slice(&[byte])),
+                    })
                     .collect(),
             );
             node.handle_dialled(Instant::ZERO, link, Binding::None);
-            player.wrong().expect("more is asked for than the 32 characters").asked
+            player
+                .wrong()
+                .expect("more is asked for than the 32 characters")
+                .asked
         })
         .collect();
     assert_eq!(asked, ["an ephemeral key of 32 bytes", "a draw of 1 bytes"]);

@@ -26,10 +26,17 @@ pub(crate) fn input_line(input: &Input) -> String {
 /// One line for one output. It has everything that a replay can know: no sealed bytes, no bodies of posts, and of records a hash.
 pub(crate) fn output_line(output: &Output) -> String {
     match output {
-        Output::Do(Action::Send { link, bytes }) => format!("Send({link:?}, {} bytes)", bytes.len()),
+        Output::Do(Action::Send { link, bytes }) => {
+            format!("Send({link:?}, {} bytes)", bytes.len())
+        }
         Output::Do(Action::Persist { id, record }) => {
             let hash = sha256(&[&Applicant::without_token(&record.key, &record.value)]);
-            format!("Persist({id:?}, {:?}, {} bytes, {:02x?})", record.key, record.value.len(), &hash[..4])
+            format!(
+                "Persist({id:?}, {:?}, {} bytes, {:02x?})",
+                record.key,
+                record.value.len(),
+                &hash[..4]
+            )
         }
         Output::Do(Action::Notify(event)) => format!("{event:?}"),
         Output::Do(action) => format!("{action:?}"),

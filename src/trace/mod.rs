@@ -161,7 +161,10 @@ impl TraceEvent {
             #[serde(flatten)]
             event: &'a TraceEvent,
         }
-        let line = serde_json::to_string(&JsonLine { schema: SCHEMA, event: self });
+        let line = serde_json::to_string(&JsonLine {
+            schema: SCHEMA,
+            event: self,
+        });
         out.push_str(&line.expect("numbers and texts have their JSON"));
         out.push('\n');
     }
@@ -215,14 +218,23 @@ mod tests {
     #[test]
     fn every_kind_is_in_the_table_and_in_no_two_rows() {
         let source = include_str!("mod.rs");
-        let (_, kinds) = source.split_once("pub enum TraceKind {\n").expect("it is here");
-        let kinds = kinds.lines().take_while(|line| *line != "}").filter_map(|line| line.trim().strip_suffix(','));
+        let (_, kinds) = source
+            .split_once("pub enum TraceKind {\n")
+            .expect("it is here");
+        let kinds = kinds
+            .lines()
+            .take_while(|line| *line != "}")
+            .filter_map(|line| line.trim().strip_suffix(','));
         assert_eq!(written("BytesIn"), TraceKind::BytesIn.to_string());
         assert!(kinds.clone().count() > 20);
         for kind in kinds.filter(|kind| !kind.starts_with("//")) {
             let rows = source.lines().filter(|line| line.starts_with("//! | `"));
             let name = alloc::format!("`{}`", written(kind));
-            let first = |row: &str| row.split(" | ").nth(1).is_some_and(|cell| cell.contains(&name));
+            let first = |row: &str| {
+                row.split(" | ")
+                    .nth(1)
+                    .is_some_and(|cell| cell.contains(&name))
+            };
             assert_eq!(rows.filter(|row| first(row)).count(), 1, "{kind}");
         }
     }

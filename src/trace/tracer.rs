@@ -39,7 +39,13 @@ impl Tracer {
     #[must_use]
     pub fn new(tell: impl FnMut(TraceEvent) + Send + 'static) -> Self {
         let (tell, wall) = (Box::new(tell), Wall::default());
-        Self(Mutex::new(TracerState { tell, node: None, now: Instant::ZERO, wall, input: None }))
+        Self(Mutex::new(TracerState {
+            tell,
+            node: None,
+            now: Instant::ZERO,
+            wall,
+            input: None,
+        }))
     }
 
     fn lock(&self) -> MutexGuard<'_, TracerState> {
@@ -52,7 +58,15 @@ impl TracerState {
     fn note(&mut self, kind: TraceKind, peer: Option<BotId>, span: Option<LinkId>, fields: Value) {
         let Some(node) = self.node else { return };
         let (t_mono, t_wall) = (self.now, self.wall.at(self.now));
-        (self.tell)(TraceEvent { node, t_mono, t_wall, kind, peer, span, fields });
+        (self.tell)(TraceEvent {
+            node,
+            t_mono,
+            t_wall,
+            kind,
+            peer,
+            span,
+            fields,
+        });
     }
 }
 
@@ -67,8 +81,16 @@ impl Monitor for Tracer {
     ) -> Providers {
         let mut shared = self.lock();
         (shared.node, shared.now) = (Some(node), now);
-        shared.wall = Wall { told_at: now, told: config.wall };
-        shared.note(TraceKind::Started, None, None, json!({ "members": config.members.len() }));
+        shared.wall = Wall {
+            told_at: now,
+            told: config.wall,
+        };
+        shared.note(
+            TraceKind::Started,
+            None,
+            None,
+            json!({ "members": config.members.len() }),
+        );
         providers
     }
 
@@ -77,13 +99,24 @@ impl Monitor for Tracer {
         shared.now = shared.now.max(now);
         shared.input = Some(input.clone());
         let (kind, link, fields) = match input {
-            Input::Dialled(link, binding) => {
-                (TraceKind::Dialled, Some(*link), json!({ "bound": *binding != Binding::None }))
-            }
-            Input::Bytes(link, bytes) => (TraceKind::BytesIn, Some(*link), json!({ "bytes": bytes.len() })),
+            Input::Dialled(link, binding) => (
+                TraceKind::Dialled,
+                Some(*link),
+                json!({ "bound": *binding != Binding::None }),
+            ),
+            Input::Bytes(link, bytes) => (
+                TraceKind::BytesIn,
+                Some(*link),
+                json!({ "bytes": bytes.len() }),
+            ),
             Input::Persisted(id) => (TraceKind::Persisted, None, json!({ "write": id.0 })),
             Input::ShutDown => (TraceKind::ShutDown, None, json!({})),
-            Input::SetWallClock(wall) => return shared.wall = Wall { told_at: shared.now, told: *wall },
+            Input::SetWallClock(wall) => {
+                return shared.wall = Wall {
+                    told_at: shared.now,
+                    told: *wall,
+                };
+            }
             _ => return,
         };
         shared.note(kind, None, link, fields);
@@ -92,8 +125,16 @@ impl Monitor for Tracer {
     fn result(&self, result: Result<&dyn fmt::Debug, &dyn fmt::Display>) {
         let mut shared = self.lock();
         if let (Err(reason), Some(input)) = (result, &shared.input) {
-            let name = format!("{input:?}").chars().take_while(|letter| letter.is_alphanumeric()).collect::<String>();
-            shared.note(TraceKind::Refused, None, None, json!({ "input": name, "reason": reason.to_string() }));
+            let name = format!("{input:?}")
+                .chars()
+                .take_while(|letter| letter.is_alphanumeric())
+                .collect::<String>();
+            shared.note(
+                TraceKind::Refused,
+                None,
+                None,
+                json!({ "input": name, "reason": reason.to_string() }),
+            );
         }
     }
 
@@ -114,7 +155,11 @@ impl Monitor for Tracer {
             fields["origin"] = json!(post.id().origin);
             name_post(&mut fields, post.id());
         }
-        let kind = if way == MessageWay::In { TraceKind::MessageIn } else { TraceKind::MessageOut };
+        let kind = if way == MessageWay::In {
+            TraceKind::MessageIn
+        } else {
+            TraceKind::MessageOut
+        };
         self.lock().note(kind, peer, Some(link), fields);
     }
 }
@@ -141,12 +186,22 @@ type EventParts = (TraceKind, Option<BotId>, Option<LinkId>, Value);
 fn told(action: &Action) -> Option<EventParts> {
     Some(match action {
         Action::Dial { link, peer, .. } => (TraceKind::Dial, Some(*peer), Some(*link), json!({})),
-        Action::Send { link, bytes } => (TraceKind::BytesOut, None, Some(*link), json!({ "bytes": bytes.len() })),
+        Action::Send { link, bytes } => (
+            TraceKind::BytesOut,
+            None,
+            Some(*link),
+            json!({ "bytes": bytes.len() }),
+        ),
         Action::PauseReading { link } => (TraceKind::Pause, None, Some(*link), json!({})),
         Action::ResumeReading { link } => (TraceKind::Resume, None, Some(*link), json!({})),
         Action::Persist { id, record } => {
             let key = String::from_utf8_lossy(&record.key);
-            (TraceKind::Persist, None, None, json!({ "write": id.0, "key": key, "bytes": record.value.len() }))
+            (
+                TraceKind::Persist,
+                None,
+                None,
+                json!({ "write": id.0, "key": key, "bytes": record.value.len() }),
+            )
         }
         Action::Notify(event) => return told_event(event),
         _ => return None,
@@ -155,13 +210,28 @@ fn told(action: &Action) -> Option<EventParts> {
 
 fn told_event(event: &Event) -> Option<EventParts> {
     Some(match event {
-        Event::LinkUp { link, peer, side, suite, bound, .. } => {
+        Event::LinkUp {
+            link,
+            peer,
+            side,
+            suite,
+            bound,
+            ..
+        } => {
             let fields = json!({ "side": word(side), "suite": suite.to_string(), "bound": bound });
             (TraceKind::LinkUp, Some(*peer), Some(*link), fields)
         }
-        Event::Closed { link, peer, reason, retry_at } => {
-            (TraceKind::Closed, *peer, Some(*link), json!({ "reason": reason.to_string(), "retry_at": retry_at }))
-        }
+        Event::Closed {
+            link,
+            peer,
+            reason,
+            retry_at,
+        } => (
+            TraceKind::Closed,
+            *peer,
+            Some(*link),
+            json!({ "reason": reason.to_string(), "retry_at": retry_at }),
+        ),
         Event::Published { id } => {
             let mut fields = json!({});
             name_post(&mut fields, *id);
@@ -169,18 +239,52 @@ fn told_event(event: &Event) -> Option<EventParts> {
         }
         Event::Ready => (TraceKind::Ready, None, None, json!({})),
         Event::Data(event) => {
-            let state = if let DataEvent::State(state) = &**event { Some(state.name()) } else { None };
-            (TraceKind::Data, None, None, json!({ "what": event.name(), "state": state }))
+            let state = if let DataEvent::State(state) = &**event {
+                Some(state.name())
+            } else {
+                None
+            };
+            (
+                TraceKind::Data,
+                None,
+                None,
+                json!({ "what": event.name(), "state": state }),
+            )
         }
         Event::DamagedData { .. } => (TraceKind::Data, None, None, json!({ "what": "damaged" })),
-        Event::Head(event) => (TraceKind::Head, Some(event.member()), None, json!({ "what": event.name() })),
-        Event::Command(event) => (TraceKind::Command, event.peer(), None, json!({ "what": event.name() })),
+        Event::Head(event) => (
+            TraceKind::Head,
+            Some(event.member()),
+            None,
+            json!({ "what": event.name() }),
+        ),
+        Event::Command(event) => (
+            TraceKind::Command,
+            event.peer(),
+            None,
+            json!({ "what": event.name() }),
+        ),
         Event::Ledger(event) => {
             let height = event.height().map(|height| height.0);
-            (TraceKind::Ledger, None, None, json!({ "what": event.name(), "height": height }))
+            (
+                TraceKind::Ledger,
+                None,
+                None,
+                json!({ "what": event.name(), "height": height }),
+            )
         }
-        Event::Applied { applicant, .. } => (TraceKind::Ledger, Some(*applicant), None, json!({ "what": "applied" })),
-        Event::Joining(state) => (TraceKind::Ledger, None, None, json!({ "what": "joining", "state": state.name() })),
+        Event::Applied { applicant, .. } => (
+            TraceKind::Ledger,
+            Some(*applicant),
+            None,
+            json!({ "what": "applied" }),
+        ),
+        Event::Joining(state) => (
+            TraceKind::Ledger,
+            None,
+            None,
+            json!({ "what": "joining", "state": state.name() }),
+        ),
         _ => return None,
     })
 }

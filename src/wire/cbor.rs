@@ -86,7 +86,11 @@ impl<'a> CborReader<'a> {
     /// # Errors
     /// [`CborError::Trailing`].
     pub fn end(self) -> Result<(), CborError> {
-        if self.0.is_empty() { Ok(()) } else { Err(CborError::Trailing) }
+        if self.0.is_empty() {
+            Ok(())
+        } else {
+            Err(CborError::Trailing)
+        }
     }
 
     fn head(&mut self, major: u8) -> Result<u64, CborError> {
@@ -100,7 +104,9 @@ impl<'a> CborReader<'a> {
             24..=27 => {
                 let width = 1usize << (short - 24);
                 let (digits, rest) = rest.split_at_checked(width).ok_or(CborError::Short)?;
-                let value = digits.iter().fold(0, |value, digit| value << 8 | u64::from(*digit));
+                let value = digits
+                    .iter()
+                    .fold(0, |value, digit| value << 8 | u64::from(*digit));
                 let least = [24, 1 << 8, 1 << 16, 1 << 32][usize::from(short - 24)];
                 (value, least, rest)
             }
@@ -172,13 +178,26 @@ mod tests {
             &[0x1a, 0, 0, 255, 255],
             &[0x1b, 0, 0, 0, 0, 255, 255, 255, 255],
         ] {
-            assert_eq!(CborReader::new(wide).uint(), Err(CborError::NotShortest), "{wide:x?}");
+            assert_eq!(
+                CborReader::new(wide).uint(),
+                Err(CborError::NotShortest),
+                "{wide:x?}"
+            );
         }
         for indefinite in [0x1fu8, 0x1c, 0x1d, 0x1e] {
-            assert_eq!(CborReader::new(&[indefinite]).uint(), Err(CborError::NotShortest));
+            assert_eq!(
+                CborReader::new(&[indefinite]).uint(),
+                Err(CborError::NotShortest)
+            );
         }
-        assert_eq!(CborReader::new(&[0x5f, 0xff]).bytes(), Err(CborError::NotShortest));
-        assert_eq!(CborReader::new(&[0x9f, 0xff]).array(), Err(CborError::NotShortest));
+        assert_eq!(
+            CborReader::new(&[0x5f, 0xff]).bytes(),
+            Err(CborError::NotShortest)
+        );
+        assert_eq!(
+            CborReader::new(&[0x9f, 0xff]).array(),
+            Err(CborError::NotShortest)
+        );
     }
 
     #[test]
@@ -207,9 +226,15 @@ mod tests {
         assert_eq!(CborReader::new(&[0x20]).uint(), Err(CborError::Type));
         assert_eq!(CborReader::new(&[0x61, 0x61]).bytes(), Err(CborError::Type));
         assert_eq!(CborReader::new(&[0x42, 1]).bytes(), Err(CborError::Short));
-        assert_eq!(CborReader::new(&[0x5b, 255, 255, 255, 255, 255, 255, 255, 255]).bytes(), Err(CborError::Short));
+        assert_eq!(
+            CborReader::new(&[0x5b, 255, 255, 255, 255, 255, 255, 255, 255]).bytes(),
+            Err(CborError::Short)
+        );
         assert_eq!(CborReader::new(&[0x19, 1, 0]).u8(), Err(CborError::Range));
-        assert_eq!(CborReader::new(&[0x41, 1]).byte_array::<2>(), Err(CborError::Range));
+        assert_eq!(
+            CborReader::new(&[0x41, 1]).byte_array::<2>(),
+            Err(CborError::Range)
+        );
         assert_eq!(CborReader::new(&[]).array(), Err(CborError::Short));
         assert_eq!(CborReader::new(&[0]).end(), Err(CborError::Trailing));
     }

@@ -91,7 +91,11 @@ impl<'a> FixedReader<'a> {
     /// # Errors
     /// [`LayoutError`] when a byte is left.
     pub fn end(self) -> Result<(), LayoutError> {
-        if self.0.is_empty() { Ok(()) } else { Err(LayoutError) }
+        if self.0.is_empty() {
+            Ok(())
+        } else {
+            Err(LayoutError)
+        }
     }
 }
 
@@ -103,9 +107,15 @@ mod tests {
     fn a_layout_is_read_in_order_and_nothing_may_be_left() {
         let bytes = [1, 0, 2, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0, 4, 9, 9];
         let mut r = FixedReader::new(&bytes);
-        assert_eq!((r.u8(), r.u16(), r.u32(), r.u64()), (Ok(1), Ok(2), Ok(3), Ok(4)));
+        assert_eq!(
+            (r.u8(), r.u16(), r.u32(), r.u64()),
+            (Ok(1), Ok(2), Ok(3), Ok(4))
+        );
         assert_eq!(r.end(), Err(LayoutError));
-        assert_eq!((r.bytes(3), r.bytes(2)), (Err(LayoutError), Ok(&[9, 9][..])));
+        assert_eq!(
+            (r.bytes(3), r.bytes(2)),
+            (Err(LayoutError), Ok(&[9, 9][..]))
+        );
         assert_eq!((r.end(), r.u8()), (Ok(()), Err(LayoutError)));
     }
 }

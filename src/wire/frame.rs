@@ -119,9 +119,14 @@ impl FrameReader {
         let length = u32::from_be_bytes([a, b, c, d]);
         let kind = FrameKind::from_wire(number).ok_or(FrameError::Kind(number))?;
         if begins {
-            let limit = limit(kind).ok_or(FrameError::Kind(number))?.min(kind.max_body());
+            let limit = limit(kind)
+                .ok_or(FrameError::Kind(number))?
+                .min(kind.max_body());
             if length == 0 || length as usize - 1 > limit {
-                return Err(FrameError::Length { kind: number, length });
+                return Err(FrameError::Length {
+                    kind: number,
+                    length,
+                });
             }
         }
         let body_len = length as usize - 1;
@@ -140,7 +145,11 @@ impl FrameReader {
             return Ok(None);
         }
         self.done = true;
-        Ok(Some(Frame { kind, header: self.header, body: &mut self.body }))
+        Ok(Some(Frame {
+            kind,
+            header: self.header,
+            body: &mut self.body,
+        }))
     }
 
     /// Takes what is missing of the header; whether it is whole now.
@@ -156,7 +165,11 @@ impl FrameReader {
     /// Bytes of an unfinished frame that are held, and whether there is one.
     #[must_use]
     pub fn held_bytes(&self) -> usize {
-        if self.done { 0 } else { self.header_len + self.body.len() }
+        if self.done {
+            0
+        } else {
+            self.header_len + self.body.len()
+        }
     }
 }
 
@@ -165,7 +178,10 @@ impl FrameReader {
 /// # Panics
 /// When the body is longer than its kind allows; callers check their own input before.
 pub fn put_header(out: &mut BytesMut, kind: FrameKind, body_len: usize) -> [u8; HEADER_LEN] {
-    assert!(body_len <= kind.max_body(), "a frame is built within its limit");
+    assert!(
+        body_len <= kind.max_body(),
+        "a frame is built within its limit"
+    );
     let length = u32::try_from(body_len + 1).expect("a limit fits 32 bits");
     let [a, b, c, d] = length.to_be_bytes();
     let header = [a, b, c, d, kind as u8];
@@ -205,9 +221,12 @@ mod tests {
 
     #[test]
     fn frames_are_the_same_however_the_stream_is_cut() {
-        let wire =
-            [frame(FrameKind::Connect, b"abc"), frame(FrameKind::ClearKo, b""), frame(FrameKind::Record, &[7; 300])]
-                .concat();
+        let wire = [
+            frame(FrameKind::Connect, b"abc"),
+            frame(FrameKind::ClearKo, b""),
+            frame(FrameKind::Record, &[7; 300]),
+        ]
+        .concat();
         let whole = read_all(&wire, wire.len()).expect("good frames");
         assert_eq!(whole.len(), 3);
         for step in 1..wire.len() {
@@ -217,10 +236,26 @@ mod tests {
 
     #[test]
     fn a_short_body_does_not_hold_the_memory_of_a_long_one() {
-        let wire = [frame(FrameKind::Record, &[7; 60_000]), frame(FrameKind::Record, &[7; 300])].concat();
+        let wire = [
+            frame(FrameKind::Record, &[7; 60_000]),
+            frame(FrameKind::Record, &[7; 300]),
+        ]
+        .concat();
         let (mut reader, mut input) = (FrameReader::default(), &wire[..]);
-        drop(reader.next(&mut input, any).expect("good").expect("whole").body.split());
-        let short = reader.next(&mut input, any).expect("good").expect("whole").body.capacity();
+        drop(
+            reader
+                .next(&mut input, any)
+                .expect("good")
+                .expect("whole")
+                .body
+                .split(),
+        );
+        let short = reader
+            .next(&mut input, any)
+            .expect("good")
+            .expect("whole")
+            .body
+            .capacity();
         assert!((300..3_000).contains(&short), "{short}");
     }
 
@@ -229,7 +264,10 @@ mod tests {
         let wire = frame(FrameKind::Ack, &[1; 40]);
         for cut in 0..wire.len() {
             let mut reader = FrameReader::default();
-            assert!(matches!(reader.next(&mut &wire[..cut], any), Ok(None)), "cut {cut}");
+            assert!(
+                matches!(reader.next(&mut &wire[..cut], any), Ok(None)),
+                "cut {cut}"
+            );
             assert_eq!(reader.held_bytes(), cut);
         }
     }
@@ -237,12 +275,24 @@ mod tests {
     #[test]
     fn an_oversized_length_is_refused_before_anything_is_allocated() {
         for (kind, limit) in [(1u8, 128u32), (2, 2048), (3, 2048), (4, 5), (16, 65_552)] {
-            for (length, good) in [(0, false), (limit + 1, true), (limit + 2, false), (u32::MAX, false)] {
+            for (length, good) in [
+                (0, false),
+                (limit + 1, true),
+                (limit + 2, false),
+                (u32::MAX, false),
+            ] {
                 let mut header = length.to_be_bytes().to_vec();
                 header.push(kind);
                 let mut reader = FrameReader::default();
                 let got = reader.next(&mut &header[..], any).map(|f| f.is_some());
-                assert_eq!(got, if good { Ok(false) } else { Err(FrameError::Length { kind, length }) });
+                assert_eq!(
+                    got,
+                    if good {
+                        Ok(false)
+                    } else {
+                        Err(FrameError::Length { kind, length })
+                    }
+                );
                 assert!(good || reader.body.capacity() == 0);
             }
         }
@@ -253,10 +303,27 @@ mod tests {
         let next = |length: u32, limit| {
             let mut header = length.to_be_bytes().to_vec();
             header.push(16);
-            FrameReader::default().next(&mut &header[..], |_| Some(limit)).map(|f| f.is_some())
+            FrameReader::default()
+                .next(&mut &header[..], |_| Some(limit))
+                .map(|f| f.is_some())
         };
-        assert_eq!((next(276, 275), next(277, 275)), (Ok(false), Err(FrameError::Length { kind: 16, length: 277 })));
-        assert_eq!(next(65_554, usize::MAX), Err(FrameError::Length { kind: 16, length: 65_554 }));
+        assert_eq!(
+            (next(276, 275), next(277, 275)),
+            (
+                Ok(false),
+                Err(FrameError::Length {
+                    kind: 16,
+                    length: 277
+                })
+            )
+        );
+        assert_eq!(
+            next(65_554, usize::MAX),
+            Err(FrameError::Length {
+                kind: 16,
+                length: 65_554
+            })
+        );
     }
 
     #[test]
@@ -266,8 +333,11 @@ mod tests {
             assert_eq!(read_all(&wire, 6), Err(FrameError::Kind(kind)));
         }
         let wire = frame(FrameKind::Record, b"x");
-        let got =
-            FrameReader::default().next(&mut &wire[..], |kind| (kind != FrameKind::Record).then_some(9)).map(|_| ());
+        let got = FrameReader::default()
+            .next(&mut &wire[..], |kind| {
+                (kind != FrameKind::Record).then_some(9)
+            })
+            .map(|_| ());
         assert_eq!(got, Err(FrameError::Kind(16)));
     }
 }

@@ -40,7 +40,9 @@ async fn a_post_that_waits_for_a_slow_disk_leaves_before_the_bot_stops() {
         let node = Node::new(config, &identity, random_seed(), clock.now());
         Host::new(node, clock, None, SlowStore(MemoryStore::default()))
     });
-    bob.node.dial(clock.now(), ids[0], address).expect("a member");
+    bob.node
+        .dial(clock.now(), ids[0], address)
+        .expect("a member");
 
     let (to_bob, orders) = mpsc::channel(1);
     let author = tokio::spawn(async move {
@@ -54,7 +56,10 @@ async fn a_post_that_waits_for_a_slow_disk_leaves_before_the_bot_stops() {
             node.publish(now, b"last words").expect("not busy");
             Then::Stop
         };
-        let is_heard = bob.run(None, orders, on_event, on_order).await.expect("its records are in memory");
+        let is_heard = bob
+            .run(None, orders, on_event, on_order)
+            .await
+            .expect("its records are in memory");
         (is_heard, bob.close().await.unsent())
     });
     let (_keeps_ann, no_orders) = mpsc::channel::<()>(1);
@@ -68,9 +73,16 @@ async fn a_post_that_waits_for_a_slow_disk_leaves_before_the_bot_stops() {
         _ => Then::GoOn,
     };
     let run = ann.run(Some(listener), no_orders, on_event, |_, _, ()| Then::GoOn);
-    timeout(SOON, run).await.expect("the author goes").expect("its records are in memory");
+    timeout(SOON, run)
+        .await
+        .expect("the author goes")
+        .expect("its records are in memory");
     assert_eq!(heard, [&b"last words"[..]]);
-    assert_eq!(author.await.expect("it ends"), (true, 0), "somebody heard it, and nothing is left");
+    assert_eq!(
+        author.await.expect("it ends"),
+        (true, 0),
+        "somebody heard it, and nothing is left"
+    );
 }
 
 #[tokio::test]
@@ -82,8 +94,13 @@ async fn the_last_post_of_a_program_that_just_ends_arrives() {
     let (seed, store) = (random_seed(), MemoryStore::default());
     for text in ["hello", "again", "and again", "bye"] {
         // It takes no links, so it has to believe the invitation's address also after a restart.
-        let bob = Community::with_store(Identity::from_seed(seed), SlowStore(store.clone())).share("facts");
-        let bob = if text == "hello" { bob.join(&line) } else { bob };
+        let bob = Community::with_store(Identity::from_seed(seed), SlowStore(store.clone()))
+            .share("facts");
+        let bob = if text == "hello" {
+            bob.join(&line)
+        } else {
+            bob
+        };
         // As `#[tokio::main]` does it.
         let program = thread::spawn(move || {
             let runtime = tokio::runtime::Runtime::new().expect("a runtime");
@@ -95,7 +112,11 @@ async fn the_last_post_of_a_program_that_just_ends_arrives() {
                 bob.post(text).await.expect("it is taken");
             });
         });
-        until(&ann, |event| matches!(event, CommunityEvent::Post { body, .. } if body == text)).await;
+        until(
+            &ann,
+            |event| matches!(event, CommunityEvent::Post { body, .. } if body == text),
+        )
+        .await;
         program.join().expect("it ends");
     }
 }
@@ -108,7 +129,12 @@ async fn a_command_that_runs_is_answered_before_its_bot_stops() {
     let add = move |_, (a, b): (u32, u32)| {
         let owner = owner.clone();
         async move {
-            assert!(timeout(Duration::from_millis(100), owner.stop()).await.is_err(), "it waits for this");
+            assert!(
+                timeout(Duration::from_millis(100), owner.stop())
+                    .await
+                    .is_err(),
+                "it waits for this"
+            );
             owner.put("facts", "sum", "asked for").await?;
             Ok(a + b)
         }
@@ -122,19 +148,28 @@ async fn a_command_that_runs_is_answered_before_its_bot_stops() {
 async fn a_bot_whose_neighbour_has_hung_says_that_its_last_post_may_be_lost() {
     let place = Place::new();
     let ann = place.bot("ann").found().start().await.expect("it founds");
-    let bob = place.bot("bob").join(ann.invite().await.expect("a member invites").to_string());
+    let bob = place
+        .bot("bob")
+        .join(ann.invite().await.expect("a member invites").to_string());
     let (goes_on, hangs) = std::sync::mpsc::channel::<()>();
     let (hung, has_hung) = tokio::sync::oneshot::channel();
     let program = thread::spawn(move || {
         let bob = bob.start_blocking().expect("it joins");
-        bob.events().find(|event| matches!(event, CommunityEvent::Post { .. }));
+        bob.events()
+            .find(|event| matches!(event, CommunityEvent::Post { .. }));
         let hang = move |_: &mut Node, _| hung.send(()).is_ok() && hangs.recv().is_ok();
         bob.with(hang).expect("it runs");
     });
     until(&ann, |event| matches!(event, CommunityEvent::Admitted(_))).await;
     ann.post("hello").await.expect("it is taken");
-    timeout(SOON, has_hung).await.expect("it comes soon").expect("it hangs");
-    ann.with(|node, now| node.publish(now, b"bye")).await.expect("it runs").expect("it is taken");
+    timeout(SOON, has_hung)
+        .await
+        .expect("it comes soon")
+        .expect("it hangs");
+    ann.with(|node, now| node.publish(now, b"bye"))
+        .await
+        .expect("it runs")
+        .expect("it is taken");
     assert!(matches!(ann.stop().await, Err(CommunityError::Unheard)));
     drop(goes_on);
     program.join().expect("it ends");

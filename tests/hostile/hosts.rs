@@ -31,12 +31,17 @@ fn a_host_that_never_polls_is_refused_wishes_too() {
 fn capabilities_without_a_name_are_sent_as_zero() {
     let mut node = node_with(|config| config.capabilities = Capabilities::from_bits(u32::MAX));
     node.dial(T0, id(2), "here").expect("a member");
-    let Output::Do(Action::Dial { link, .. }) = node.poll() else { panic!("a dial") };
+    let Output::Do(Action::Dial { link, .. }) = node.poll() else {
+        panic!("a dial")
+    };
     node.handle_dialled(T0, link, Binding::None);
     let mut server = Link::accept(setup(2), T0, [1; 32], Binding::None, Times::default());
     let mut steps = Vec::new();
     for _ in 0..2 {
-        let bytes = drain(&mut node, T0).sent.remove(&link).expect("the client speaks");
+        let bytes = drain(&mut node, T0)
+            .sent
+            .remove(&link)
+            .expect("the client speaks");
         let mut input = &bytes[..];
         loop {
             match server.step(T0, &mut input) {
@@ -48,7 +53,8 @@ fn capabilities_without_a_name_are_sent_as_zero() {
                 }
             }
         }
-        node.handle_bytes(T0, link, &server.take_output()).expect("drained");
+        node.handle_bytes(T0, link, &server.take_output())
+            .expect("drained");
     }
     assert_eq!(steps, [LinkStep::Proved]);
     let facts = &server.peer().expect("proved").facts;
@@ -58,7 +64,10 @@ fn capabilities_without_a_name_are_sent_as_zero() {
 #[test]
 fn i2_a_client_only_bot_refuses_streams() {
     let mut node = node_with(|config| config.capabilities = Capabilities::CLIENT_ONLY);
-    assert_eq!(node.handle_accepted(T0, Binding::None), Err(AcceptError::ClientOnly));
+    assert_eq!(
+        node.handle_accepted(T0, Binding::None),
+        Err(AcceptError::ClientOnly)
+    );
     assert!(node.links().count() == 0 && is_idle(&mut node));
 }
 
@@ -87,16 +96,31 @@ fn a_host_that_never_polls_is_refused_and_loses_nothing() {
 fn the_hosts_mistakes_are_refused_with_advice_and_change_nothing() {
     let mut node = node();
     assert_eq!(node.dial(T0, id(1), "me"), Err(DialError::OurOwnKey));
-    assert_eq!(node.dial(T0, id(8), "stranger"), Err(DialError::NotAMember(id(8))));
-    let error = node.dial(T0, id(8), "stranger").expect_err("no member").to_string();
-    assert!(error.ends_with("is not among the members: add it to the list of members first"), "{error}");
-    assert_eq!(node.publish(T0, &vec![0; MAX_POST_BODY + 1]), Err(PublishError::TooLong(MAX_POST_BODY + 1)));
+    assert_eq!(
+        node.dial(T0, id(8), "stranger"),
+        Err(DialError::NotAMember(id(8)))
+    );
+    let error = node
+        .dial(T0, id(8), "stranger")
+        .expect_err("no member")
+        .to_string();
+    assert!(
+        error.ends_with("is not among the members: add it to the list of members first"),
+        "{error}"
+    );
+    assert_eq!(
+        node.publish(T0, &vec![0; MAX_POST_BODY + 1]),
+        Err(PublishError::TooLong(MAX_POST_BODY + 1))
+    );
     assert!(is_idle(&mut node));
     let mut full = node_with(|config| config.limits.dials = 1);
     assert_eq!(full.dial(T0, id(2), "a"), Ok(()));
     assert_eq!(full.dial(T0, id(3), "b"), Err(DialError::TooMany(1)));
     assert_eq!(full.dial(T0, id(2), "another address"), Ok(()));
-    let record = Record { key: "posts/counter".into(), value: "?".into() };
+    let record = Record {
+        key: "posts/counter".into(),
+        value: "?".into(),
+    };
     let damaged = Node::restore(config(&[1]), &identity(1), [1; 32], T0, [record]).err();
     assert_eq!(damaged, Some(RestoreError::Damaged("posts/counter".into())));
 }
@@ -106,7 +130,10 @@ fn input_for_links_that_are_gone_is_ignored() {
     let mut node = node();
     let puppet = linked(&mut node, 2);
     node.close(T0, puppet.at, Code::GoingAway);
-    assert_eq!(drain(&mut node, T0).reasons(), [CloseReason::Here(Code::GoingAway)]);
+    assert_eq!(
+        drain(&mut node, T0).reasons(),
+        [CloseReason::Here(Code::GoingAway)]
+    );
     node.handle_bytes(T0, puppet.at, b"late").expect("drained");
     node.handle_written(T0, puppet.at, 1_000_000);
     node.handle_ended(T0, puppet.at);
@@ -151,10 +178,14 @@ fn a_clock_at_its_end_makes_deadlines_that_never_come_and_no_busy_loop() {
     let mut node = node();
     node.dial(end, id(2), "nowhere").expect("a member");
     for _ in 0..100 {
-        let Output::Do(Action::Dial { link, .. }) = node.poll() else { break };
+        let Output::Do(Action::Dial { link, .. }) = node.poll() else {
+            break;
+        };
         node.handle_ended(end, link);
         node.handle_timeout(end);
-        let Output::Do(Action::Notify(Event::Closed { .. })) = node.poll() else { panic!("one event") };
+        let Output::Do(Action::Notify(Event::Closed { .. })) = node.poll() else {
+            panic!("one event")
+        };
     }
     assert_eq!(node.poll(), Output::Idle { wake_at: Some(end) });
 }
@@ -173,7 +204,9 @@ fn a_host_clock_that_goes_back_is_one_that_stands_still() {
         let mut note = |node: &mut Node| loop {
             let output = node.poll();
             match &output {
-                Output::Do(Action::Send { link, bytes }) => node.handle_written(then, *link, bytes.len()),
+                Output::Do(Action::Send { link, bytes }) => {
+                    node.handle_written(then, *link, bytes.len())
+                }
                 Output::Do(Action::Persist { id, .. }) => node.persisted(then, *id),
                 _ => {}
             }
@@ -186,8 +219,13 @@ fn a_host_clock_that_goes_back_is_one_that_stands_still() {
         note(&mut node);
         node.handle_timeout(then);
         note(&mut node);
-        assert!(friend.link.send(at(10_000), &wire(&author(2, 1).publish(b"hello"))));
-        node.handle_bytes(then, friend.at, &friend.link.take_output()).expect("drained");
+        assert!(
+            friend
+                .link
+                .send(at(10_000), &wire(&author(2, 1).publish(b"hello")))
+        );
+        node.handle_bytes(then, friend.at, &friend.link.take_output())
+            .expect("drained");
         note(&mut node);
         node.publish(then, b"mine").expect("nothing is busy");
         note(&mut node);
@@ -202,7 +240,10 @@ fn a_host_clock_that_goes_back_is_one_that_stands_still() {
     let still = run(at(10_000));
     let idle = |output: &&Output| matches!(output, Output::Idle { .. });
     assert_eq!(still.iter().filter(idle).count(), 7);
-    let closings = still.iter().filter(|output| matches!(output, Output::Do(Action::CloseLink { .. }))).count();
+    let closings = still
+        .iter()
+        .filter(|output| matches!(output, Output::Do(Action::CloseLink { .. })))
+        .count();
     assert_eq!(closings, 1, "only what the host closed");
     for then in [Instant::ZERO, T0, at(9_999)] {
         assert_eq!(run(then), still, "{then:?}");

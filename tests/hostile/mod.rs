@@ -12,11 +12,13 @@ use std::time::Duration;
 use interbot::budget::Rate;
 use interbot::crypto::Pure;
 use interbot::node::{AcceptError, DialError, PublishError, RestoreError, Undrained};
-use interbot::protocol::link::{Capabilities, Facts, Fault, Link, LinkKind, LinkStep, Setup, Strings, Times};
+use interbot::protocol::link::{
+    Capabilities, Facts, Fault, Link, LinkKind, LinkStep, Setup, Strings, Times,
+};
 use interbot::protocol::live::{Counter, Feeds, MAX_POST_BODY, Marks};
 use interbot::{
-    Action, Binding, BotId, CloseReason, Code, CommunityId, Config, Event, Identity, Instant, LinkId, Node, Output,
-    Post, Record,
+    Action, Binding, BotId, CloseReason, Code, CommunityId, Config, Event, Identity, Instant,
+    LinkId, Node, Output, Post, Record,
 };
 
 const T0: Instant = Instant::from_millis(1_000);
@@ -108,12 +110,30 @@ struct Puppet {
 
 fn setup(seed: u8) -> Arc<Setup> {
     let community = CommunityId::from_name("test");
-    Arc::new(Setup::new(Arc::new(Pure), &identity(seed), community, false, Facts::default()).expect("no credentials"))
+    Arc::new(
+        Setup::new(
+            Arc::new(Pure),
+            &identity(seed),
+            community,
+            false,
+            Facts::default(),
+        )
+        .expect("no credentials"),
+    )
 }
 
 fn dial_as(seed: u8, kind: LinkKind, link_seed: u8) -> Link {
     let (expect, strings) = (id(1), &mut Strings::default());
-    Link::dial(setup(seed), T0, [link_seed; 32], Binding::None, kind, expect, strings, Times::default())
+    Link::dial(
+        setup(seed),
+        T0,
+        [link_seed; 32],
+        Binding::None,
+        kind,
+        expect,
+        strings,
+        Times::default(),
+    )
 }
 
 /// Passes bytes between a puppet and the node until both are quiet.
@@ -143,9 +163,17 @@ fn talk(node: &mut Node, puppet: &mut Puppet, now: Instant) -> (Done, Vec<LinkSt
     }
 }
 
-fn linked_at(node: &mut Node, seed: u8, link_seed: u8, now: Instant) -> (Puppet, Done, Vec<LinkStep>) {
+fn linked_at(
+    node: &mut Node,
+    seed: u8,
+    link_seed: u8,
+    now: Instant,
+) -> (Puppet, Done, Vec<LinkStep>) {
     let at = node.handle_accepted(now, Binding::None).expect("a slot");
-    let mut puppet = Puppet { link: dial_as(seed, LinkKind::Member, link_seed), at };
+    let mut puppet = Puppet {
+        link: dial_as(seed, LinkKind::Member, link_seed),
+        at,
+    };
     let (done, steps) = talk(node, &mut puppet, now);
     (puppet, done, steps)
 }
@@ -158,7 +186,10 @@ fn linked(node: &mut Node, seed: u8) -> Puppet {
 
 /// Whether a link opened; what the node has to say comes behind it.
 fn opens(steps: &[LinkStep]) -> bool {
-    steps.first() == Some(&LinkStep::Open) && steps[1..].iter().all(|step| matches!(step, LinkStep::Message(_)))
+    steps.first() == Some(&LinkStep::Open)
+        && steps[1..]
+            .iter()
+            .all(|step| matches!(step, LinkStep::Message(_)))
 }
 
 fn author(seed: u8, next: u64) -> Feeds {
@@ -168,7 +199,14 @@ fn author(seed: u8, next: u64) -> Feeds {
 fn author_of_stream(stream: u64, seed: u8, next: u64) -> Feeds {
     let counter = Counter { boot: stream, next };
     let (community, members) = (CommunityId::from_name("test"), Arc::default());
-    Feeds::new(Arc::new(Pure), &identity(seed), community, members, counter, Marks::default())
+    Feeds::new(
+        Arc::new(Pure),
+        &identity(seed),
+        community,
+        members,
+        counter,
+        Marks::default(),
+    )
 }
 
 fn wire(post: &Post) -> Vec<u8> {
@@ -177,9 +215,17 @@ fn wire(post: &Post) -> Vec<u8> {
 
 /// A node that dialled bot 2, and the stream's other end; the node's CONNECT is answered.
 fn dialled(node: &mut Node, now: Instant, link_seed: u8) -> Puppet {
-    let Output::Do(Action::Dial { link: at, .. }) = node.poll() else { panic!("a dial") };
+    let Output::Do(Action::Dial { link: at, .. }) = node.poll() else {
+        panic!("a dial")
+    };
     node.handle_dialled(now, at, Binding::None);
-    let mut link = Link::accept(setup(2), now, [link_seed; 32], Binding::None, Times::default());
+    let mut link = Link::accept(
+        setup(2),
+        now,
+        [link_seed; 32],
+        Binding::None,
+        Times::default(),
+    );
     for _ in 0..2 {
         let sent = drain(node, now).sent.remove(&at).expect("the node's turn");
         match link.step(now, &mut &sent[..]) {

@@ -19,16 +19,27 @@ fn a_stalled_reader_is_cut_off_by_a_host_that_ticks_slowly_too() {
         }
         let closed = (1..30).find_map(|tick| {
             node.handle_timeout(at(tick * 4_000));
-            drain(&mut node, at(tick * 4_000)).closed.contains(&deaf.at).then_some(tick * 4_000)
+            drain(&mut node, at(tick * 4_000))
+                .closed
+                .contains(&deaf.at)
+                .then_some(tick * 4_000)
         });
         // A span, forgiven once because its timer came late, and another.
-        assert!(closed.is_some_and(|ms| ms <= 40_000), "seed {seed}: {closed:?}");
+        assert!(
+            closed.is_some_and(|ms| ms <= 40_000),
+            "seed {seed}: {closed:?}"
+        );
     }
 }
 
 #[test]
 fn a_flood_of_posts_pauses_its_link_and_a_host_that_goes_on_reading_loses_it() {
-    let mut node = node_with(|config| config.limits.posts = Rate { per_second: 10, burst: 10 });
+    let mut node = node_with(|config| {
+        config.limits.posts = Rate {
+            per_second: 10,
+            burst: 10,
+        }
+    });
     let (mut puppet, other) = (linked(&mut node, 2), linked(&mut node, 3));
     let mut hub = author(2, 1);
     let mut flood = |node: &mut Node, puppet: &mut Puppet, now, count| {
@@ -39,7 +50,12 @@ fn a_flood_of_posts_pauses_its_link_and_a_host_that_goes_on_reading_loses_it() {
     };
     let done = flood(&mut node, &mut puppet, T0, 12);
     assert_eq!((done.events.len(), done.paused), (12, vec![puppet.at]));
-    assert_eq!(node.poll(), Output::Idle { wake_at: Some(at(200)) });
+    assert_eq!(
+        node.poll(),
+        Output::Idle {
+            wake_at: Some(at(200))
+        }
+    );
     node.handle_timeout(at(200));
     assert_eq!(drain(&mut node, at(200)).resumed, [puppet.at]);
     let done = flood(&mut node, &mut puppet, at(200), 60);
@@ -64,7 +80,10 @@ fn an_author_who_says_too_much_is_heard_up_to_a_limit_and_the_others_as_before()
     // The next one waits for those that were dropped.
     assert_eq!(say(&mut node, at(10_000), &mut loud, 1), 0);
     node.handle_timeout(at(13_000));
-    assert!(matches!(drain(&mut node, at(13_000)).events[..], [Event::Post { .. }]));
+    assert!(matches!(
+        drain(&mut node, at(13_000)).events[..],
+        [Event::Post { .. }]
+    ));
 }
 
 #[test]
@@ -76,8 +95,19 @@ fn letters_count_among_what_their_author_says() {
     let mut puppet = linked_at(&mut node, 2, 102, T0).0;
     let signer = identity(3).signer(&Pure);
     for count in 0..9 {
-        let stamp = Stamp { boot: wall.0 / 1_000, seq: 1, count };
-        let letter = Letter::new(id(3), stamp, Some(id(4)), &[7; 9_500], &CommunityId::from_name("test"), &*signer);
+        let stamp = Stamp {
+            boot: wall.0 / 1_000,
+            seq: 1,
+            count,
+        };
+        let letter = Letter::new(
+            id(3),
+            stamp,
+            Some(id(4)),
+            &[7; 9_500],
+            &CommunityId::from_name("test"),
+            &*signer,
+        );
         assert!(puppet.link.send(T0, letter.message()));
     }
     talk(&mut node, &mut puppet, T0);
@@ -95,7 +125,10 @@ fn l61_a_forger_gets_no_link_for_ten_minutes_then_for_twenty() {
         *post.last_mut().expect("a signature") ^= 1;
         if is_linked {
             assert!(puppet.link.send(now, &post));
-            assert_eq!(talk(&mut node, &mut puppet, now).0.reasons(), [Fault::BadSignature.into()]);
+            assert_eq!(
+                talk(&mut node, &mut puppet, now).0.reasons(),
+                [Fault::BadSignature.into()]
+            );
         }
         is_linked
     };
@@ -108,7 +141,9 @@ fn l61_a_forger_gets_no_link_for_ten_minutes_then_for_twenty() {
 fn a_bot_says_no_more_than_others_take_and_tells_when_it_may_go_on() {
     let mut node = node_with(|config| config.limits.author_posts = 100);
     let mut say = |now, body: &[u8]| {
-        let said = (0..100).take_while(|_| node.publish(now, body).is_ok()).count();
+        let said = (0..100)
+            .take_while(|_| node.publish(now, body).is_ok())
+            .count();
         (said, drain(&mut node, now).events.contains(&Event::Ready))
     };
     assert_eq!(say(T0, &[7; 4 * 1024]), (10, false), "each counts as five");
@@ -121,18 +156,31 @@ fn a_bot_says_no_more_than_others_take_and_tells_when_it_may_go_on() {
 fn an_author_with_ever_new_streams_is_heard_once_all_the_same() {
     let mut node = node();
     let mut puppet = linked_at(&mut node, 2, 102, T0).0;
-    let posts: Vec<Vec<u8>> = (1..10).map(|stream| wire(&author_of_stream(stream, 3, 1).publish(b"new"))).collect();
+    let posts: Vec<Vec<u8>> = (1..10)
+        .map(|stream| wire(&author_of_stream(stream, 3, 1).publish(b"new")))
+        .collect();
     for post in posts.iter().chain(&posts) {
         assert!(puppet.link.send(T0, post));
     }
     let heard = talk(&mut node, &mut puppet, T0).0.events;
-    assert_eq!(heard.iter().filter(|event| matches!(event, Event::Post { .. })).count(), 9);
+    assert_eq!(
+        heard
+            .iter()
+            .filter(|event| matches!(event, Event::Post { .. }))
+            .count(),
+        9
+    );
     assert_eq!(node.stats().live.duplicates, 9);
 }
 
 #[test]
 fn l49_a_link_that_is_not_read_is_not_judged_by_its_silence() {
-    let mut node = node_with(|config| config.limits.posts = Rate { per_second: 1, burst: 10 });
+    let mut node = node_with(|config| {
+        config.limits.posts = Rate {
+            per_second: 1,
+            burst: 10,
+        }
+    });
     let (mut puppet, mut hub) = (linked(&mut node, 2), author(2, 1));
     for _ in 0..50 {
         assert!(puppet.link.send(T0, &wire(&hub.publish(b"again"))));
@@ -146,8 +194,14 @@ fn l49_a_link_that_is_not_read_is_not_judged_by_its_silence() {
         assert_eq!(tick(second).closed, [], "second {second}");
     }
     assert_eq!(tick(40).resumed, [puppet.at]);
-    let reasons: Vec<_> = (41..=65).flat_map(|second| tick(second).reasons()).collect();
-    assert_eq!(reasons, [Fault::Silence.into()], "judged again once it is read");
+    let reasons: Vec<_> = (41..=65)
+        .flat_map(|second| tick(second).reasons())
+        .collect();
+    assert_eq!(
+        reasons,
+        [Fault::Silence.into()],
+        "judged again once it is read"
+    );
 }
 
 #[test]
@@ -166,13 +220,18 @@ fn a_link_that_nobody_reads_is_closed_when_its_queue_is_full() {
             match action {
                 Action::Persist { id, .. } => node.persisted(T0, id),
                 Action::Notify(Event::Post { .. }) => events += 1,
-                Action::Notify(Event::Closed { link, reason, .. }) => stalled = Some((n, link, reason)),
+                Action::Notify(Event::Closed { link, reason, .. }) => {
+                    stalled = Some((n, link, reason))
+                }
                 _ => {}
             }
         }
     }
     let (n, link, reason) = stalled.expect("closed");
-    assert_eq!((link, reason, events), (deaf.at, Fault::Stalled.into(), 200));
+    assert_eq!(
+        (link, reason, events),
+        (deaf.at, Fault::Stalled.into(), 200)
+    );
     // 32 KiB on their way and 1 MiB waiting, in posts of some 10 kB.
     assert!((105..=115).contains(&n), "{n}");
 }
@@ -204,10 +263,14 @@ fn a_slow_reader_is_kept_as_long_as_it_moves_and_closed_when_it_stops() {
     for second in 1..=40 {
         if second % 10 == 9 {
             node.handle_written(at(second * 1000), slow.at, 16 * 1024);
-            node.handle_bytes(at(second * 1000), loud.at, &[]).expect("drained");
+            node.handle_bytes(at(second * 1000), loud.at, &[])
+                .expect("drained");
         }
         node.handle_timeout(at(second * 1000));
-        assert!(collect(&mut node).iter().all(|(link, _)| *link != slow.at), "second {second}");
+        assert!(
+            collect(&mut node).iter().all(|(link, _)| *link != slow.at),
+            "second {second}"
+        );
     }
     // A byte less, in two spans of at most fifteen seconds each, is too little for one of them.
     node.handle_written(at(40_001), slow.at, 16 * 1024 - 1);
@@ -217,7 +280,10 @@ fn a_slow_reader_is_kept_as_long_as_it_moves_and_closed_when_it_stops() {
             collect(&mut node)
         })
         .collect();
-    assert!(closed.contains(&(slow.at, Fault::Stalled.into())), "{closed:?}");
+    assert!(
+        closed.contains(&(slow.at, Fault::Stalled.into())),
+        "{closed:?}"
+    );
 }
 
 #[test]
@@ -240,7 +306,9 @@ fn p10_reading_resumes_when_the_queue_is_below_8_kib_and_not_before() {
     while resumed.is_empty() {
         while let Output::Do(action) = node.poll() {
             match action {
-                Action::Send { link, bytes } if link == slow.at => sealed += bytes.len() / record_len,
+                Action::Send { link, bytes } if link == slow.at => {
+                    sealed += bytes.len() / record_len
+                }
                 Action::PauseReading { link } => paused.push(link),
                 Action::ResumeReading { link } => resumed.push(link),
                 _ => {}
@@ -250,7 +318,10 @@ fn p10_reading_resumes_when_the_queue_is_below_8_kib_and_not_before() {
     }
     let queued = (POSTS - sealed) * message_len;
     assert_eq!((paused, resumed), (vec![loud.at], vec![loud.at]));
-    assert!(queued < 8 * 1024 && queued + message_len >= 8 * 1024, "{queued} bytes wait");
+    assert!(
+        queued < 8 * 1024 && queued + message_len >= 8 * 1024,
+        "{queued} bytes wait"
+    );
 }
 
 #[test]
@@ -277,7 +348,10 @@ fn posts_that_a_slow_disk_held_back_fit_the_queues() {
         poll_all(&mut node, &mut last);
         node.persisted(T0, last.expect("writes"));
         poll_all(&mut node, &mut last);
-        assert!(accepted > 0 && (ready || accepted == most), "{accepted} posts of {bytes} bytes");
+        assert!(
+            accepted > 0 && (ready || accepted == most),
+            "{accepted} posts of {bytes} bytes"
+        );
     }
 }
 

@@ -2,7 +2,10 @@
 //!
 //! `bash .ci/run irc` installs what it needs. All of it runs on this machine, and nothing outside is asked.
 #![cfg(target_os = "linux")]
-#![allow(clippy::unwrap_used, reason = "a test that panics has failed; its helpers are no tests to clippy")]
+#![allow(
+    clippy::unwrap_used,
+    reason = "a test that panics has failed; its helpers are no tests to clippy"
+)]
 
 mod person;
 mod stage;
@@ -46,7 +49,8 @@ fn bots_of_all_kinds_live_in_one_community() {
         let line = ann.ask("egg", "invite", "ibot1");
         ann.ask(bot, &format!("join \x02{line}\x02"), "goes over");
     }
-    BOTS.iter().for_each(|bot| drop(ann.ask(bot, "community", "5 members")));
+    BOTS.iter()
+        .for_each(|bot| drop(ann.ask(bot, "community", "5 members")));
     told("five founders are one community");
 
     // Whose bot it is hears at once from each what speaks for it, and nobody else hears anything.
@@ -55,15 +59,26 @@ fn bots_of_all_kinds_live_in_one_community() {
         who.say(CHANNEL, "!vote 7 yes");
     }
     for bot in &BOTS[..4] {
-        let is_answer = |heard: &Heard| heard.from == *bot && heard.text.starts_with("ann: no question has the number");
-        ann.wait_for("an answer to its owner", 0, |heard| heard.is_said_in(CHANNEL) && is_answer(heard));
+        let is_answer = |heard: &Heard| {
+            heard.from == *bot && heard.text.starts_with("ann: no question has the number")
+        };
+        ann.wait_for("an answer to its owner", 0, |heard| {
+            heard.is_said_in(CHANNEL) && is_answer(heard)
+        });
     }
-    assert!(!ann.heard.iter().any(|heard| heard.text.starts_with("ann_: ")), "{:#?}", ann.heard);
+    assert!(
+        !ann.heard
+            .iter()
+            .any(|heard| heard.text.starts_with("ann_: ")),
+        "{:#?}",
+        ann.heard
+    );
     let together = ann.heard.len();
 
     // What one learns, all know.
     ann.ask("egg", "learn tea = hot 🍵, süß", "all bots know it now");
-    BOTS.iter().for_each(|bot| drop(ann.ask(bot, "what tea", "tea = hot 🍵, süß")));
+    BOTS.iter()
+        .for_each(|bot| drop(ann.ask(bot, "what tea", "tea = hot 🍵, süß")));
     for bot in &BOTS[1..] {
         ann.ask(bot, "call egg weather Köln", "rain in Köln");
     }
@@ -72,16 +87,22 @@ fn bots_of_all_kinds_live_in_one_community() {
     ann.ask("lim", "what käse", "gut");
     let since = ann.heard.len();
     ann.write(b"PRIVMSG tea :!learn k\xe4se = gut");
-    ann.wait_for("advice", since, |heard| heard.from == "tea" && heard.text.contains("set your chat program to UTF-8"));
+    ann.wait_for("advice", since, |heard| {
+        heard.from == "tea" && heard.text.contains("set your chat program to UTF-8")
+    });
     told("they share facts and commands");
 
     // Whoever looks like the owner is none; but `bit` goes by the host alone, which all have here.
-    BOTS[..4].iter().for_each(|bot| drop(eve.ask(bot, "invite", "owner")));
+    BOTS[..4]
+        .iter()
+        .for_each(|bot| drop(eve.ask(bot, "invite", "owner")));
 
     // One of them answers.
     let since = ann.heard.len();
     ann.say(CHANNEL, "!what tea");
-    ann.wait_for("an answer", since, |heard| heard.is_said_in(CHANNEL) && heard.text == "ann: tea = hot 🍵, süß");
+    ann.wait_for("an answer", since, |heard| {
+        heard.is_said_in(CHANNEL) && heard.text == "ann: tea = hot 🍵, süß"
+    });
 
     // Two have to want a ban.
     let since = ann.heard.len();
@@ -90,7 +111,11 @@ fn bots_of_all_kinds_live_in_one_community() {
     ann.ask("mug", &format!("ban add {mask} floods"), "holds for");
     let is_set = |heard: &Heard| heard.command == "MODE" && heard.text == format!("+b {mask}");
     let ban = ann.wait_for("a ban", since, is_set);
-    assert!(["egg", "tea"].contains(&ban.from.as_str()), "{} only tells of bans", ban.from);
+    assert!(
+        ["egg", "tea"].contains(&ban.from.as_str()),
+        "{} only tells of bans",
+        ban.from
+    );
     told("two ask for a ban, and it is set");
 
     // Whatever dies comes back with all that it had, and hears what it missed.
@@ -99,7 +124,8 @@ fn bots_of_all_kinds_live_in_one_community() {
     stage.kill_program("lim");
     ann.ask("tea", "learn milk = cold", "all bots know it now");
     stage.start("mug");
-    BOTS.iter().for_each(|bot| drop(ann.ask(bot, "what milk", "milk = cold")));
+    BOTS.iter()
+        .for_each(|bot| drop(ann.ask(bot, "what milk", "milk = cold")));
     told("a bot and two programs died, and are back");
 
     // Two halves that do not hear each other go on, and are one again.
@@ -116,8 +142,9 @@ fn bots_of_all_kinds_live_in_one_community() {
     stage.wires.cut_off(&[]);
     ann.ask("lim", "what west", "sunset");
     ann.ask("mug", "what east", "sunrise");
-    let is_merge =
-        |heard: &Heard| heard.is_said_in(CHANNEL) && heard.text.starts_with("The community is together again: ");
+    let is_merge = |heard: &Heard| {
+        heard.is_said_in(CHANNEL) && heard.text.starts_with("The community is together again: ")
+    };
     let merge = ann.wait_for("what came together", since, is_merge);
     assert!(merge.text.contains(": 1 fact of the last "), "{merge:?}");
     told("it is one again, and says so");
@@ -128,12 +155,21 @@ fn bots_of_all_kinds_live_in_one_community() {
     let is_asked = |heard: &Heard| heard.from == "lim" && heard.text.contains("Answer with `vote ");
     let asked = ann.wait_for("a question", since, is_asked);
     // It has the same number everywhere.
-    let number = asked.text.split("`vote ").nth(1).unwrap().split(' ').next().unwrap();
+    let number = asked
+        .text
+        .split("`vote ")
+        .nth(1)
+        .unwrap()
+        .split(' ')
+        .next()
+        .unwrap();
     for bot in ["lim", "tea", "bit"] {
         ann.ask(bot, &format!("vote {number} yes"), "says yes");
     }
     let is_reason = |heard: &Heard| {
-        heard.from == "mug" && heard.text.contains("egg") && heard.text.contains("\"nobody looks after it\"")
+        heard.from == "mug"
+            && heard.text.contains("egg")
+            && heard.text.contains("\"nobody looks after it\"")
     };
     ann.wait_for("a reason", since, |heard| {
         heard.text.starts_with("This bot is no member any more.") && is_reason(heard)
@@ -156,8 +192,16 @@ fn sign(bot: &str) -> &'static str {
 fn check_news(ann: &mut Person, since: usize) {
     ann.catch_up();
     let mut said = BTreeMap::<_, Vec<&Heard>>::new();
-    for heard in ann.heard[since..].iter().filter(|heard| heard.is_said_in(CHANNEL) && heard.from != ann.nick) {
-        said.entry(heard.text.split(' ').take(5).collect::<Vec<_>>()).or_default().push(heard);
+    for heard in ann.heard[since..]
+        .iter()
+        .filter(|heard| heard.is_said_in(CHANNEL) && heard.from != ann.nick)
+    {
+        said.entry(heard.text.split(' ').take(5).collect::<Vec<_>>())
+            .or_default()
+            .push(heard);
     }
-    assert!(said.len() > 2 && said.values().all(|all| all.len() == 1), "{said:#?}");
+    assert!(
+        said.len() > 2 && said.values().all(|all| all.len() == 1),
+        "{said:#?}"
+    );
 }

@@ -21,13 +21,29 @@ pub(crate) struct Heard {
 
 impl Heard {
     fn new(line: &str) -> Self {
-        let (from, rest) = line.strip_prefix(':').and_then(|line| line.split_once(' ')).unwrap_or(("", line));
+        let (from, rest) = line
+            .strip_prefix(':')
+            .and_then(|line| line.split_once(' '))
+            .unwrap_or(("", line));
         let (head, text) = rest.split_once(" :").unwrap_or((rest, ""));
         let mut words = head.splitn(3, ' ').map(str::to_owned);
-        let (command, to) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
+        let (command, to) = (
+            words.next().unwrap_or_default(),
+            words.next().unwrap_or_default(),
+        );
         // The last word may stand without its sign.
-        let text = words.next().into_iter().chain([text.to_owned()]).collect::<Vec<_>>().join(" ");
-        Self { from: from.split('!').next().unwrap_or_default().to_owned(), command, to, text: text.trim().to_owned() }
+        let text = words
+            .next()
+            .into_iter()
+            .chain([text.to_owned()])
+            .collect::<Vec<_>>()
+            .join(" ");
+        Self {
+            from: from.split('!').next().unwrap_or_default().to_owned(),
+            command,
+            to,
+            text: text.trim().to_owned(),
+        }
     }
 
     pub(crate) fn is_said_in(&self, channel: &str) -> bool {
@@ -53,9 +69,16 @@ impl Person {
             reader
                 .split(b'\n')
                 .map_while(Result::ok)
-                .try_for_each(|line| sender.send(String::from_utf8_lossy(&line).trim_end().to_owned()))
+                .try_for_each(|line| {
+                    sender.send(String::from_utf8_lossy(&line).trim_end().to_owned())
+                })
         });
-        let mut person = Self { nick: nick.to_owned(), chat, lines, heard: Vec::new() };
+        let mut person = Self {
+            nick: nick.to_owned(),
+            chat,
+            lines,
+            heard: Vec::new(),
+        };
         person.write(format!("NICK {nick}\r\nUSER {user} 0 * :{nick}"));
         person.wait_for("a welcome", 0, |heard| heard.command == "001");
         person.write(format!("JOIN {channel_name}"));
@@ -64,7 +87,9 @@ impl Person {
     }
 
     pub(crate) fn write(&mut self, line: impl AsRef<[u8]>) {
-        self.chat.write_all(&[line.as_ref(), b"\r\n"].concat()).unwrap();
+        self.chat
+            .write_all(&[line.as_ref(), b"\r\n"].concat())
+            .unwrap();
     }
 
     pub(crate) fn say(&mut self, to: &str, text: &str) {
@@ -72,7 +97,12 @@ impl Person {
     }
 
     /// The first such line after `since` lines, if it comes in time.
-    fn hear(&mut self, since: usize, patience: Duration, is_it: impl Fn(&Heard) -> bool) -> Option<Heard> {
+    fn hear(
+        &mut self,
+        since: usize,
+        patience: Duration,
+        is_it: impl Fn(&Heard) -> bool,
+    ) -> Option<Heard> {
         let (until, mut at) = (Instant::now() + patience, since);
         loop {
             while let Some(heard) = self.heard.get(at) {
@@ -81,8 +111,13 @@ impl Person {
                 }
                 at += 1;
             }
-            match self.lines.recv_timeout(until.saturating_duration_since(Instant::now())) {
-                Ok(line) if line.starts_with("PING") => self.write(line.replacen("PING", "PONG", 1)),
+            match self
+                .lines
+                .recv_timeout(until.saturating_duration_since(Instant::now()))
+            {
+                Ok(line) if line.starts_with("PING") => {
+                    self.write(line.replacen("PING", "PONG", 1))
+                }
                 Ok(line) => {
                     if std::env::var_os("IRC_LOG").is_some() {
                         eprintln!("{} hears {line}", self.nick);
@@ -90,15 +125,26 @@ impl Person {
                     self.heard.push(Heard::new(&line));
                 }
                 Err(RecvTimeoutError::Timeout) => return None,
-                Err(RecvTimeoutError::Disconnected) => panic!("the server has closed the connection of {}", self.nick),
+                Err(RecvTimeoutError::Disconnected) => {
+                    panic!("the server has closed the connection of {}", self.nick)
+                }
             }
         }
     }
 
-    pub(crate) fn wait_for(&mut self, what: &str, since: usize, is_it: impl Fn(&Heard) -> bool) -> Heard {
+    pub(crate) fn wait_for(
+        &mut self,
+        what: &str,
+        since: usize,
+        is_it: impl Fn(&Heard) -> bool,
+    ) -> Heard {
         let found = self.hear(since, DEADLINE, is_it);
         found.unwrap_or_else(|| {
-            panic!("{} waited in vain for {what}; the last lines were {:#?}", self.nick, self.last())
+            panic!(
+                "{} waited in vain for {what}; the last lines were {:#?}",
+                self.nick,
+                self.last()
+            )
         })
     }
 
@@ -118,11 +164,17 @@ impl Person {
         loop {
             let since = self.heard.len();
             self.say(bot, &line);
-            let is_it = |heard: &Heard| heard.from == bot && !heard.to.starts_with('#') && heard.text.contains(wanted);
+            let is_it = |heard: &Heard| {
+                heard.from == bot && !heard.to.starts_with('#') && heard.text.contains(wanted)
+            };
             if let Some(answer) = self.hear(since, PATIENCE, is_it) {
                 return answer.text;
             }
-            assert!(Instant::now() < until, "{bot} was asked `{line}` for `{wanted}`, and said {:#?}", self.last());
+            assert!(
+                Instant::now() < until,
+                "{bot} was asked `{line}` for `{wanted}`, and said {:#?}",
+                self.last()
+            );
         }
     }
 

@@ -31,7 +31,11 @@ pub(crate) struct Stage {
 
 /// A port that is free now.
 fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
+    TcpListener::bind("127.0.0.1:0")
+        .unwrap()
+        .local_addr()
+        .unwrap()
+        .port()
 }
 
 /// Whether this bot runs as `nobody`.
@@ -47,20 +51,39 @@ impl Stage {
         fs::create_dir_all(folder.join("server")).unwrap();
         fs::set_permissions(&folder, Permissions::from_mode(0o755)).unwrap();
         // Where `nobody` may read it.
-        fs::copy(env!("CARGO_BIN_EXE_interbot-for-tests"), folder.join("interbot")).unwrap();
+        fs::copy(
+            env!("CARGO_BIN_EXE_interbot-for-tests"),
+            folder.join("interbot"),
+        )
+        .unwrap();
         let port = free_port();
-        let mut stage =
-            Self { folder, port, wires: Wires::default(), irc_bot, running: BTreeMap::new(), bots: BTreeMap::new() };
+        let mut stage = Self {
+            folder,
+            port,
+            wires: Wires::default(),
+            irc_bot,
+            running: BTreeMap::new(),
+            bots: BTreeMap::new(),
+        };
         let config = format!(
             "[Global]\nName = irc.example.org\nListen = 127.0.0.1\nPorts = {port}\nServerUID = nobody\nServerGID = nogroup\n\
              [Limits]\nMaxConnectionsIP = 0\nMaxNickLength = 30\nMaxPenaltyTime = 0\n[Options]\nDNS = no\nIdent = no\nPAM = no\n"
         );
         stage.write("server", "ngircd.conf", &config);
-        stage.bots.insert("server".into(), ["ngircd", "-n", "-f", "ngircd.conf"].map(String::from).into());
+        stage.bots.insert(
+            "server".into(),
+            ["ngircd", "-n", "-f", "ngircd.conf"]
+                .map(String::from)
+                .into(),
+        );
         stage.start("server");
         let until = Instant::now() + DEADLINE;
         while TcpStream::connect(("127.0.0.1", port)).is_err() {
-            assert!(Instant::now() < until, "ngircd does not listen:\n{}", stage.log("server"));
+            assert!(
+                Instant::now() < until,
+                "ngircd does not listen:\n{}",
+                stage.log("server")
+            );
             std::thread::sleep(Duration::from_millis(50));
         }
         stage
@@ -75,17 +98,34 @@ impl Stage {
     /// Starts what has its folder and its command, in a process group of its own.
     pub(crate) fn start(&mut self, name: &str) {
         let (folder, line) = (self.folder.join(name), &self.bots[name]);
-        let log = File::options().create(true).append(true).open(folder.join("log")).unwrap();
-        let path = format!("{}:{}", self.folder.display(), std::env::var("PATH").unwrap());
+        let log = File::options()
+            .create(true)
+            .append(true)
+            .open(folder.join("log"))
+            .unwrap();
+        let path = format!(
+            "{}:{}",
+            self.folder.display(),
+            std::env::var("PATH").unwrap()
+        );
         let mut command = Command::new(&line[0]);
         command.env("PATH", path);
-        command.args(&line[1..]).current_dir(&folder).env("HOME", &folder).process_group(0);
-        command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);
+        command
+            .args(&line[1..])
+            .current_dir(&folder)
+            .env("HOME", &folder)
+            .process_group(0);
+        command
+            .stdin(Stdio::null())
+            .stdout(log.try_clone().unwrap())
+            .stderr(log);
         if is_humble(name) {
             give_to_nobody(&folder);
             command.uid(NOBODY).gid(NOBODY);
         }
-        let child = command.spawn().unwrap_or_else(|error| panic!("{}: {error}; `.ci/run irc` installs it", line[0]));
+        let child = command
+            .spawn()
+            .unwrap_or_else(|error| panic!("{}: {error}; `.ci/run irc` installs it", line[0]));
         self.wires.plug(child.id(), name);
         self.running.insert(name.to_owned(), child);
     }
@@ -100,15 +140,20 @@ impl Stage {
     pub(crate) fn kill_program(&mut self, name: &str) {
         let group = self.running[name].id();
         let programs = processes().filter(|it| it.group == group && it.name == "interbot");
-        let program =
-            programs.map(|it| it.id).next().unwrap_or_else(|| panic!("{name} has no program:\n{}", self.log(name)));
+        let program = programs
+            .map(|it| it.id)
+            .next()
+            .unwrap_or_else(|| panic!("{name} has no program:\n{}", self.log(name)));
         kill_process(Pid::from_raw(program).unwrap(), Signal::KILL).unwrap();
     }
 
     pub(crate) fn log(&self, name: &str) -> String {
         let log = fs::read(self.folder.join(name).join("log")).unwrap_or_default();
         let log = String::from_utf8_lossy(&log);
-        log.lines().skip(log.lines().count().saturating_sub(30)).map(|line| format!("{line}\n")).collect()
+        log.lines()
+            .skip(log.lines().count().saturating_sub(30))
+            .map(|line| format!("{line}\n"))
+            .collect()
     }
 
     /// Where a bot listens, and the port through which others reach it.
@@ -121,7 +166,8 @@ impl Stage {
     pub(crate) fn add_eggdrop(&mut self, name: &str, window: &str) {
         let (listen, reached) = self.ports(name);
         let interbot = self.folder.join("interbot");
-        let script = fs::read_to_string(Path::new(ROOT).join("examples/eggdrop/interbot.tcl")).unwrap();
+        let script =
+            fs::read_to_string(Path::new(ROOT).join("examples/eggdrop/interbot.tcl")).unwrap();
         self.write(name, "scripts/interbot.tcl", &script);
         let port = self.port;
         let config = format!(
@@ -146,18 +192,39 @@ source scripts/interbot.tcl
             interbot.display()
         );
         self.write(name, "eggdrop.conf", &config);
-        self.bots.insert(name.into(), ["eggdrop", "-m", "-n", "eggdrop.conf"].map(String::from).into());
+        self.bots.insert(
+            name.into(),
+            ["eggdrop", "-m", "-n", "eggdrop.conf"]
+                .map(String::from)
+                .into(),
+        );
         // By default the members have a week.
         let folder = self.folder.join(name);
         give_to_nobody(&folder);
         let mut found = Command::new(interbot);
-        found.args(["found", "--json", "--folder", "interbot", "--listen", "127.0.0.1:0", "--window", window]);
+        found.args([
+            "found",
+            "--json",
+            "--folder",
+            "interbot",
+            "--listen",
+            "127.0.0.1:0",
+            "--window",
+            window,
+        ]);
         if is_humble(name) {
             found.uid(NOBODY).gid(NOBODY);
         }
-        let mut found = found.current_dir(folder).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        let mut found = found
+            .current_dir(folder)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
         let mut ready = String::new();
-        BufReader::new(found.stdout.take().unwrap()).read_line(&mut ready).unwrap();
+        BufReader::new(found.stdout.take().unwrap())
+            .read_line(&mut ready)
+            .unwrap();
         assert!(ready.contains("ready"), "{ready}");
         drop(found.stdin.take());
         found.wait().unwrap();
@@ -166,10 +233,25 @@ source scripts/interbot.tcl
     pub(crate) fn add_limnoria(&mut self, name: &str) {
         let (listen, reached) = self.ports(name);
         for file in ["__init__.py", "config.py", "interbot.py", "plugin.py"] {
-            let source = Path::new(ROOT).join("examples/limnoria/Interbot").join(file);
-            self.write(name, &format!("plugins/Interbot/{file}"), &fs::read_to_string(source).unwrap());
+            let source = Path::new(ROOT)
+                .join("examples/limnoria/Interbot")
+                .join(file);
+            self.write(
+                name,
+                &format!("plugins/Interbot/{file}"),
+                &fs::read_to_string(source).unwrap(),
+            );
         }
-        let plugins = ["Admin", "Channel", "Config", "Interbot", "Misc", "Owner", "User", "Utilities"];
+        let plugins = [
+            "Admin",
+            "Channel",
+            "Config",
+            "Interbot",
+            "Misc",
+            "Owner",
+            "User",
+            "Utilities",
+        ];
         let mut config = format!(
             "supybot.nick: {name}\nsupybot.ident: {name}\nsupybot.networks: test\nsupybot.networks.test.servers: 127.0.0.1:{}\n\
              supybot.networks.test.ssl: False\nsupybot.networks.test.channels: {CHANNEL}\nsupybot.directories.conf: conf\n\
@@ -181,13 +263,20 @@ source scripts/interbot.tcl
             plugins.join(" "),
             self.folder.join("interbot").display(),
         );
-        plugins.iter().for_each(|plugin| config += &format!("supybot.plugins.{plugin}: True\n"));
+        plugins
+            .iter()
+            .for_each(|plugin| config += &format!("supybot.plugins.{plugin}: True\n"));
         self.write(name, "limnoria.conf", &config);
         let users = format!(
             "user 1\n  name {OWNER}\n  hashed True\n  password x|y\n  capability owner\n  hostmask {OWNER_MASK}\n\n"
         );
         self.write(name, "conf/users.conf", &users);
-        self.bots.insert(name.into(), ["supybot", "--allow-root", "limnoria.conf"].map(String::from).into());
+        self.bots.insert(
+            name.into(),
+            ["supybot", "--allow-root", "limnoria.conf"]
+                .map(String::from)
+                .into(),
+        );
     }
 
     /// The 20 lines of Python that use the module of Limnoria's plugin.
@@ -195,13 +284,18 @@ source scripts/interbot.tcl
         let (listen, reached) = self.ports(name);
         for file in ["small_bot.py", "Interbot/interbot.py"] {
             let source = Path::new(ROOT).join("examples/limnoria").join(file);
-            self.write(name, file.trim_start_matches("Interbot/"), &fs::read_to_string(source).unwrap());
+            self.write(
+                name,
+                file.trim_start_matches("Interbot/"),
+                &fs::read_to_string(source).unwrap(),
+            );
         }
         let line = format!(
             "python3 small_bot.py 127.0.0.1 {} {name} {CHANNEL} 127.0.0.1 --listen 127.0.0.1:{listen} --address 127.0.0.1:{reached}",
             self.port
         );
-        self.bots.insert(name.into(), line.split(' ').map(String::from).collect());
+        self.bots
+            .insert(name.into(), line.split(' ').map(String::from).collect());
     }
 
     pub(crate) fn add_irc_bot(&mut self, name: &str, bans: &str) {
@@ -212,7 +306,8 @@ source scripts/interbot.tcl
             self.port
         );
         self.write(name, "irc_bot.toml", &config);
-        self.bots.insert(name.into(), vec![self.irc_bot.display().to_string()]);
+        self.bots
+            .insert(name.into(), vec![self.irc_bot.display().to_string()]);
     }
 }
 
@@ -221,8 +316,15 @@ fn irc_bot() -> PathBuf {
     let target = Path::new(env!("CARGO_TARGET_TMPDIR")).parent().unwrap();
     let manifest = Path::new(ROOT).join("examples/irc_bot/Cargo.toml");
     let mut build = Command::new(env!("CARGO"));
-    build.args(["build", "--quiet", "--locked", "--manifest-path"]).arg(manifest).arg("--target-dir").arg(target);
-    assert!(build.status().unwrap().success(), "examples/irc_bot is not built");
+    build
+        .args(["build", "--quiet", "--locked", "--manifest-path"])
+        .arg(manifest)
+        .arg("--target-dir")
+        .arg(target);
+    assert!(
+        build.status().unwrap().success(),
+        "examples/irc_bot is not built"
+    );
     target.join("debug/irc_bot")
 }
 
@@ -233,7 +335,11 @@ fn give_to_nobody(folder: &Path) {
     chown(folder, Some(NOBODY), Some(NOBODY)).unwrap();
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
-        if path.is_dir() { give_to_nobody(&path) } else { chown(&path, Some(NOBODY), Some(NOBODY)).unwrap() }
+        if path.is_dir() {
+            give_to_nobody(&path)
+        } else {
+            chown(&path, Some(NOBODY), Some(NOBODY)).unwrap()
+        }
     }
 }
 

@@ -39,7 +39,9 @@ impl Wires {
         let (wires, bot) = (self.clone(), bot.to_owned());
         thread::spawn(move || {
             for near in listener.incoming().map_while(Result::ok) {
-                let Some(from) = wires.dialler(&near) else { continue };
+                let Some(from) = wires.dialler(&near) else {
+                    continue;
+                };
                 let mut state = wires.0.lock().unwrap();
                 if state.is_cut(&from, &bot) {
                     continue;
@@ -73,14 +75,22 @@ impl Wires {
         let theirs = format!(":{:04X}", stream.peer_addr().ok()?.port());
         let ours = format!(":{:04X}", stream.local_addr().ok()?.port());
         let sockets = fs::read_to_string("/proc/net/tcp").ok()?;
-        let found = sockets.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
-        let socket = found.into_iter().find(|it| it.len() > 9 && it[1].ends_with(&theirs) && it[2].ends_with(&ours))?;
+        let found = sockets
+            .lines()
+            .map(|line| line.split_whitespace().collect::<Vec<_>>());
+        let socket = found
+            .into_iter()
+            .find(|it| it.len() > 9 && it[1].ends_with(&theirs) && it[2].ends_with(&ours))?;
         let wanted = PathBuf::from(format!("socket:[{}]", socket[9]));
         let groups = self.0.lock().unwrap().groups.clone();
         processes().find_map(|process| {
             let bot = groups.get(&process.group)?;
-            let mut files = fs::read_dir(process.folder.join("fd")).ok()?.map_while(Result::ok);
-            files.any(|file| fs::read_link(file.path()).is_ok_and(|to| to == wanted)).then(|| bot.clone())
+            let mut files = fs::read_dir(process.folder.join("fd"))
+                .ok()?
+                .map_while(Result::ok);
+            files
+                .any(|file| fs::read_link(file.path()).is_ok_and(|to| to == wanted))
+                .then(|| bot.clone())
         })
     }
 }
@@ -94,18 +104,28 @@ pub(crate) struct Process {
 
 /// All that run on this machine.
 pub(crate) fn processes() -> impl Iterator<Item = Process> {
-    let folders = fs::read_dir("/proc").unwrap().map_while(Result::ok).map(|entry| entry.path());
+    let folders = fs::read_dir("/proc")
+        .unwrap()
+        .map_while(Result::ok)
+        .map(|entry| entry.path());
     folders.filter_map(|folder| {
         let stat = fs::read_to_string(folder.join("stat")).ok()?;
         // The name may have any letters. Behind it are state, parent and group.
         let (id, rest) = stat.split_once(" (")?;
         let (name, rest) = rest.rsplit_once(") ")?;
-        Some(Process { id: id.parse().ok()?, name: name.into(), group: rest.split(' ').nth(2)?.parse().ok()?, folder })
+        Some(Process {
+            id: id.parse().ok()?,
+            name: name.into(),
+            group: rest.split(' ').nth(2)?.parse().ok()?,
+            folder,
+        })
     })
 }
 
 fn pass(from: &TcpStream, to: &TcpStream) {
-    let (Ok(mut from), Ok(mut to)) = (from.try_clone(), to.try_clone()) else { return };
+    let (Ok(mut from), Ok(mut to)) = (from.try_clone(), to.try_clone()) else {
+        return;
+    };
     thread::spawn(move || {
         let _ = io::copy(&mut from, &mut to);
         let _ = to.shutdown(Shutdown::Both);

@@ -21,7 +21,12 @@ const VECTORS: [(&str, &str, &str, &str); 9] = [
     ("heads", "messages", "refused", MESSAGE),
     ("data-messages", "messages", "refused", MESSAGE),
     ("ledger-messages", "messages", "refused_messages", MESSAGE),
-    ("ledger-messages", "join_messages", "refused_join_messages", MESSAGE),
+    (
+        "ledger-messages",
+        "join_messages",
+        "refused_join_messages",
+        MESSAGE,
+    ),
     ("command-messages", "messages", "refused", LETTER_BODY),
     ("cluster", "messages", "refused", "cluster-message"),
 ];
@@ -66,7 +71,9 @@ struct Rules(BasicContext);
 
 impl Rules {
     fn read() -> Self {
-        Self(BasicContext::new(flatten_from_str(&cddl()).expect("good CDDL")))
+        Self(BasicContext::new(
+            flatten_from_str(&cddl()).expect("good CDDL"),
+        ))
     }
 
     fn allow(&self, rule: &str, message: &Value) -> Result<(), String> {
@@ -78,32 +85,55 @@ impl Rules {
         let message: Value = ciborium::from_reader(bytes).map_err(|error| error.to_string())?;
         let mut again = Vec::new();
         ciborium::into_writer(&message, &mut again).expect("a vector takes it");
-        if again == bytes { self.allow(rule, &message) } else { Err("another encoding".into()) }
+        if again == bytes {
+            self.allow(rule, &message)
+        } else {
+            Err("another encoding".into())
+        }
     }
 }
 
 /// Names and bytes of one list of a vector file.
 fn vectors(file: &str, list: &str) -> Vec<(String, Vec<u8>)> {
     let path = format!("{}/tests/vectors/{file}.json", crate::ROOT);
-    let all: Json = serde_json::from_str(&fs::read_to_string(path).expect("vectors")).expect("JSON");
+    let all: Json =
+        serde_json::from_str(&fs::read_to_string(path).expect("vectors")).expect("JSON");
     let read = |vector: &Json| {
         // What is dropped, or badly signed, is a message all the same.
-        let is_message = vector.get("reason").is_none_or(|reason| reason == "bad message");
-        let hex = vector.get("message").or(vector.get("bytes")).and_then(Json::as_str).expect("hex");
+        let is_message = vector
+            .get("reason")
+            .is_none_or(|reason| reason == "bad message");
+        let hex = vector
+            .get("message")
+            .or(vector.get("bytes"))
+            .and_then(Json::as_str)
+            .expect("hex");
         let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).expect("hex");
         let bytes = (0..hex.len()).step_by(2).map(byte).collect();
         is_message.then(|| (vector["name"].as_str().expect("a name").to_owned(), bytes))
     };
-    all[list].as_array().into_iter().flatten().filter_map(read).collect()
+    all[list]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(read)
+        .collect()
 }
 
 fn good() -> impl Iterator<Item = (&'static str, String, Vec<u8>)> {
-    let of = |(file, list, _, rule)| vectors(file, list).into_iter().map(move |(name, bytes)| (rule, name, bytes));
+    let of = |(file, list, _, rule)| {
+        vectors(file, list)
+            .into_iter()
+            .map(move |(name, bytes)| (rule, name, bytes))
+    };
     VECTORS.into_iter().flat_map(of)
 }
 
 fn number(items: &[Value]) -> u64 {
-    items[0].as_integer().and_then(|number| number.try_into().ok()).expect("a message begins with its number")
+    items[0]
+        .as_integer()
+        .and_then(|number| number.try_into().ok())
+        .expect("a message begins with its number")
 }
 
 #[test]
@@ -142,13 +172,19 @@ fn altered_messages_are_refused() {
             if items[at].is_bytes() {
                 refused("a number in place of bytes", &|items| items[at] = 0.into());
                 if kind != 20 {
-                    refused("too many bytes", &|items| items[at] = Value::Bytes(vec![0; 65_536]));
+                    refused("too many bytes", &|items| {
+                        items[at] = Value::Bytes(vec![0; 65_536])
+                    });
                 }
             } else {
-                refused("bytes in place of a number", &|items| items[at] = Value::Bytes(vec![0]));
+                refused("bytes in place of a number", &|items| {
+                    items[at] = Value::Bytes(vec![0])
+                });
                 refused("a number below 0", &|items| items[at] = (-1).into());
                 if !ANY_NUMBER.contains(&(kind, at)) {
-                    refused("too great a number", &|items| items[at] = (1_u64 << 32).into());
+                    refused("too great a number", &|items| {
+                        items[at] = (1_u64 << 32).into()
+                    });
                 }
             }
         }
@@ -159,7 +195,9 @@ fn altered_messages_are_refused() {
 fn what_the_vectors_refuse_is_refused() {
     let rules = Rules::read();
     let refused = VECTORS.into_iter().flat_map(|(file, _, list, rule)| {
-        vectors(file, list).into_iter().map(move |(name, bytes)| (rule, name, bytes))
+        vectors(file, list)
+            .into_iter()
+            .map(move |(name, bytes)| (rule, name, bytes))
     });
     let allowed = refused.filter(|(rule, _, bytes)| rules.allow_bytes(rule, bytes).is_ok());
     assert_eq!(allowed.map(|(_, name, _)| name).collect::<Vec<_>>(), BEYOND);
@@ -168,11 +206,18 @@ fn what_the_vectors_refuse_is_refused() {
 #[test]
 fn cddl_in_the_manuals_pages_is_that_of_the_file() {
     let (file, mut seen) = (cddl(), 0);
-    for page in fs::read_dir(manual()).expect("the manual").map(|entry| entry.expect("an entry").path()) {
+    for page in fs::read_dir(manual())
+        .expect("the manual")
+        .map(|entry| entry.expect("an entry").path())
+    {
         let text = fs::read_to_string(&page).expect("a text");
         for block in text.split("```cddl\n").skip(1) {
             let block = block.split("```").next().unwrap_or_default();
-            assert!(file.contains(block), "{}: not as in interbot.cddl:\n{block}", page.display());
+            assert!(
+                file.contains(block),
+                "{}: not as in interbot.cddl:\n{block}",
+                page.display()
+            );
             seen += 1;
         }
     }

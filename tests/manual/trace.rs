@@ -39,7 +39,11 @@ impl Crypto for Noting {
     }
 
     fn signer(&self, seed: &[u8; 32]) -> Box<dyn Signer> {
-        Box::new(Noted { inner: Pure.signer(seed), key: *seed, notes: self.clone() })
+        Box::new(Noted {
+            inner: Pure.signer(seed),
+            key: *seed,
+            notes: self.clone(),
+        })
     }
 
     fn verify(&self, key: &[u8; 32], message: &[u8], signature: &[u8; 64]) -> bool {
@@ -47,7 +51,11 @@ impl Crypto for Noting {
     }
 
     fn aead(&self, suite: Suite, key: &[u8; 32]) -> Box<dyn Aead> {
-        Box::new(Noted { inner: Pure.aead(suite, key), key: *key, notes: self.clone() })
+        Box::new(Noted {
+            inner: Pure.aead(suite, key),
+            key: *key,
+            notes: self.clone(),
+        })
     }
 }
 
@@ -66,11 +74,17 @@ impl Signer for Noted<dyn Signer> {
 
 impl Aead for Noted<dyn Aead> {
     fn seal(&self, counter: u64, associated: &[u8], text: &mut [u8]) -> [u8; 16] {
-        self.notes.note(|notes| notes.sealed.push((self.key, counter, text.to_vec())));
+        self.notes
+            .note(|notes| notes.sealed.push((self.key, counter, text.to_vec())));
         self.inner.seal(counter, associated, text)
     }
 
-    fn open<'a>(&self, counter: u64, associated: &[u8], sealed: &'a mut [u8]) -> Option<&'a mut [u8]> {
+    fn open<'a>(
+        &self,
+        counter: u64,
+        associated: &[u8],
+        sealed: &'a mut [u8],
+    ) -> Option<&'a mut [u8]> {
         self.inner.open(counter, associated, sealed)
     }
 }
@@ -105,7 +119,8 @@ impl Page {
             let (field, after) = rest.split_at(*len);
             rest = after;
             if field.len() > 32 && field.iter().all(|byte| *byte == 0) {
-                writeln!(self.0, "{:64}  {what}", format!("00 … 00, {len} times")).expect("a string takes it");
+                writeln!(self.0, "{:64}  {what}", format!("00 … 00, {len} times"))
+                    .expect("a string takes it");
                 continue;
             }
             for (at, line) in field.chunks(32).enumerate() {
@@ -123,20 +138,30 @@ impl Page {
         let sealed = [(text.len(), "sealed"), (16, "its AEAD tag")];
         self.fields(frame, &[&HEADER, clear, &sealed].concat());
         let secret = hex(&secret);
-        self.say(&format!("Sealed with counter {counter} under `{key}`, which is `{secret}`:\n"));
+        self.say(&format!(
+            "Sealed with counter {counter} under `{key}`, which is `{secret}`:\n"
+        ));
         self.fields(&text, inside);
     }
 
     /// What the last signature of a side is over.
     fn signed(&mut self, by: &Noting, text: &str) {
         let signed = by.0.lock().expect("one thread").signed.clone();
-        let hash = signed.strip_prefix(text.as_bytes()).and_then(|rest| rest.strip_prefix(&[0])).expect("its text");
-        self.say(&format!("The signature is over `\"{text}\" ‖ 0x00 ‖ {}`.\n", hex(hash)));
+        let hash = signed
+            .strip_prefix(text.as_bytes())
+            .and_then(|rest| rest.strip_prefix(&[0]))
+            .expect("its text");
+        self.say(&format!(
+            "The signature is over `\"{text}\" ‖ 0x00 ‖ {}`.\n",
+            hex(hash)
+        ));
     }
 }
 
 fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |text, byte| text + &format!("{byte:02x}"))
+    bytes
+        .iter()
+        .fold(String::new(), |text, byte| text + &format!("{byte:02x}"))
 }
 
 /// Hands a side what the other one wrote.
@@ -152,12 +177,27 @@ fn page() -> String {
     let [ann, bob] = [1, 2].map(|seed| Identity::from_seed([seed; 32]));
     let [anns, bobs] = [(); 2].map(|()| Noting::default());
     let setup = |notes: &Noting, identity| {
-        let setup = Setup::new(Arc::new(notes.clone()), identity, community, true, Facts::default());
+        let setup = Setup::new(
+            Arc::new(notes.clone()),
+            identity,
+            community,
+            true,
+            Facts::default(),
+        );
         Arc::new(setup.expect("no credentials"))
     };
     let (now, expect, mut strings) = (Instant::ZERO, bob.id(), Strings::default());
     let (kind, times) = (LinkKind::Member, Times::default());
-    let mut client = Link::dial(setup(&anns, &ann), now, [3; 32], Binding::None, kind, expect, &mut strings, times);
+    let mut client = Link::dial(
+        setup(&anns, &ann),
+        now,
+        [3; 32],
+        Binding::None,
+        kind,
+        expect,
+        &mut strings,
+        times,
+    );
     let mut server = Link::accept(setup(&bobs, &bob), now, [4; 32], Binding::None, times);
 
     let connect = client.take_output();
@@ -166,7 +206,8 @@ fn page() -> String {
     let connect_ack = server.take_output();
     assert_eq!(step(&mut client, now, &connect_ack), LinkStep::NeedMore);
 
-    let secrets = [&anns, &bobs].map(|notes| hex(&notes.0.lock().expect("one thread").ephemeral_secret));
+    let secrets =
+        [&anns, &bobs].map(|notes| hex(&notes.0.lock().expect("one thread").ephemeral_secret));
     let mut page = Page(String::new());
     page.say("# A link, byte by byte\n");
     page.say(
@@ -175,9 +216,15 @@ fn page() -> String {
     page.say("runs the link and writes this page. Whoever starts from the same values gets the same bytes.\n");
     page.say("| | client | server |\n| --- | --- | --- |");
     page.say("| seed of its key | 32 times 0x01 | 32 times 0x02 |");
-    page.say(&format!("| ephemeral secret | `{}` | `{}` |", secrets[0], secrets[1]));
+    page.say(&format!(
+        "| ephemeral secret | `{}` | `{}` |",
+        secrets[0], secrets[1]
+    ));
     page.say("| prefers | AES-256-GCM | AES-256-GCM |\n");
-    page.say(&format!("The community is `example`, so `com` is `{}`.", hex(community.as_bytes())));
+    page.say(&format!(
+        "The community is `example`, so `com` is `{}`.",
+        hex(community.as_bytes())
+    ));
     page.say("The stream is bare: the binding is 33 zeros. What else is drawn by chance shows below: two challenges, the string, and the bytes of");
     page.say("the PING. `tests/vectors/handshake.json` has all values between, for other links.\n");
 
@@ -196,7 +243,12 @@ fn page() -> String {
     page.fields(&connect, &[&HEADER[..], &clear].concat());
 
     page.say("## 2. CONNECT+ACK, from the server\n");
-    let clear = [(1, "version"), (1, "suite: AES-256-GCM"), (32, "e_s"), (32, "challenge")];
+    let clear = [
+        (1, "version"),
+        (1, "suite: AES-256-GCM"),
+        (32, "e_s"),
+        (32, "challenge"),
+    ];
     page.sealed(&connect_ack, &clear, "k_hs_s", &bobs, &PROOF);
     page.signed(&bobs, "interbot link 1 server");
 
@@ -206,24 +258,45 @@ fn page() -> String {
     page.sealed(ack, &[], "k_hs_c", &anns, &PROOF);
     page.signed(&anns, "interbot link 1 client");
     page.say("And in the same write a RECORD:\n");
-    page.sealed(challenge, &[], "k_app_c", &anns, &[(1, "CHALLENGE"), (32, "string")]);
+    page.sealed(
+        challenge,
+        &[],
+        "k_app_c",
+        &anns,
+        &[(1, "CHALLENGE"), (32, "string")],
+    );
 
     page.say("## 4. OK, from the server\n");
     assert_eq!(step(&mut server, now, &third), LinkStep::Proved);
     server.admit(now);
     let ok = server.take_output();
-    let inside = [(1, "OK"), (2, "length of the string"), (32, "string, reversed"), (224, "filled up")];
+    let inside = [
+        (1, "OK"),
+        (2, "length of the string"),
+        (32, "string, reversed"),
+        (224, "filled up"),
+    ];
     page.sealed(&ok, &[], "k_app_s", &bobs, &inside);
     assert_eq!(step(&mut client, now, &ok), LinkStep::Open);
     let transcript = client.peer().expect("open").transcript;
     assert_eq!(Some(transcript), server.peer().map(|peer| peer.transcript));
-    page.say(&format!("The link is open at both ends, and its name, `th4`, is `{}`.\n", hex(&transcript)));
+    page.say(&format!(
+        "The link is open at both ends, and its name, `th4`, is `{}`.\n",
+        hex(&transcript)
+    ));
 
     page.say("## 5. A post, from the client\n");
     page.say("Bots that do more than posts say other things first ([13.3][protocol]).\n");
     let members = Arc::new(BTreeSet::from([ann.id(), bob.id()]));
     let counter = Counter::begin(None, 1_800_000_000);
-    let mut hub = Feeds::new(Arc::new(Pure), &ann, community, members, counter, Marks::default());
+    let mut hub = Feeds::new(
+        Arc::new(Pure),
+        &ann,
+        community,
+        members,
+        counter,
+        Marks::default(),
+    );
     let post = hub.publish(b"hello");
     assert!(client.send(now, post.message()));
     let record = client.take_output();
@@ -240,25 +313,53 @@ fn page() -> String {
         (64, "signature"),
     ];
     page.sealed(&record, &[], "k_app_c", &anns, &inside);
-    assert_eq!(step(&mut server, now, &record), LinkStep::Message(post.message().clone()));
+    assert_eq!(
+        step(&mut server, now, &record),
+        LinkStep::Message(post.message().clone())
+    );
 
     page.say("## 6. Ten seconds later: PING, from the server\n");
     let now = now + Duration::from_secs(10);
     assert_eq!(server.handle_timeout(now), None);
     let ping = server.take_output();
-    page.sealed(&ping, &[], "k_app_s", &bobs, &[(1, "PING"), (16, "drawn by chance")]);
+    page.sealed(
+        &ping,
+        &[],
+        "k_app_s",
+        &bobs,
+        &[(1, "PING"), (16, "drawn by chance")],
+    );
 
     page.say("## 7. ECHO, from the client\n");
     assert_eq!(step(&mut client, now, &ping), LinkStep::NeedMore);
     let echo = client.take_output();
-    page.sealed(&echo, &[], "k_app_c", &anns, &[(1, "ECHO"), (16, "the same")]);
+    page.sealed(
+        &echo,
+        &[],
+        "k_app_c",
+        &anns,
+        &[(1, "ECHO"), (16, "the same")],
+    );
     assert_eq!(step(&mut server, now, &echo), LinkStep::NeedMore);
 
     page.say("## 8. CLOSE, from the client\n");
     client.close(now, Code::GoingAway, Duration::ZERO);
     let close = client.take_output();
-    page.sealed(&close, &[], "k_app_c", &anns, &[(1, "CLOSE"), (1, "code: going away"), (4, "retry after: no wish")]);
-    assert!(matches!(step(&mut server, now, &close), LinkStep::Closed(_)));
+    page.sealed(
+        &close,
+        &[],
+        "k_app_c",
+        &anns,
+        &[
+            (1, "CLOSE"),
+            (1, "code: going away"),
+            (4, "retry after: no wish"),
+        ],
+    );
+    assert!(matches!(
+        step(&mut server, now, &close),
+        LinkStep::Closed(_)
+    ));
     page.say("Both ends close the stream.\n\n[protocol]: protocol.md");
     page.0
 }
@@ -269,6 +370,10 @@ fn the_manuals_trace_is_what_a_link_does() {
     if std::env::var_os("INTERBOT_WRITE_GOLDEN").is_some() {
         std::fs::write(&path, &page).expect("the manual can be written");
     }
-    let there = std::fs::read_to_string(&path).expect("the page; INTERBOT_WRITE_GOLDEN=1 writes it");
-    assert!(there == page, "stale: run this test with INTERBOT_WRITE_GOLDEN=1");
+    let there =
+        std::fs::read_to_string(&path).expect("the page; INTERBOT_WRITE_GOLDEN=1 writes it");
+    assert!(
+        there == page,
+        "stale: run this test with INTERBOT_WRITE_GOLDEN=1"
+    );
 }

@@ -24,7 +24,9 @@ pub(crate) fn items(mut bytes: &[u8]) -> Vec<Value> {
 /// Puts a recording together again.
 pub(crate) fn joined(items: &[Value]) -> Vec<u8> {
     let mut out = Vec::new();
-    items.iter().for_each(|item| ciborium::into_writer(item, &mut out).expect("memory"));
+    items
+        .iter()
+        .for_each(|item| ciborium::into_writer(item, &mut out).expect("memory"));
     out
 }
 
@@ -35,7 +37,9 @@ fn variant(name: &str, item: impl Into<Value>) -> Value {
 
 /// Whether an entry is of this kind.
 pub(crate) fn is(entry: &Value, kind: &str) -> bool {
-    entry.as_map().is_some_and(|items| items[0].0 == kind.into())
+    entry
+        .as_map()
+        .is_some_and(|items| items[0].0 == kind.into())
 }
 
 #[test]
@@ -48,23 +52,37 @@ fn an_expected_line_that_was_changed_is_a_divergence() {
     let new = old.replace("Post", "Letter");
     all[at] = variant("Output", new.clone());
     let changed = Recording::read(&joined(&all)).expect("good entries");
-    let ReplayOutcome::Diverged(divergence) = Replay::new(changed).run() else { panic!("no difference") };
+    let ReplayOutcome::Diverged(divergence) = Replay::new(changed).run() else {
+        panic!("no difference")
+    };
     assert_eq!((&divergence.expected, &divergence.actual), (&new, &old));
-    assert_eq!((divergence.at, divergence.before.len()), (Instant::from_millis(1_000), 8));
-    assert!(divergence.before[7].ends_with("  Persisted(PersistId(3))"), "{divergence}");
+    assert_eq!(
+        (divergence.at, divergence.before.len()),
+        (Instant::from_millis(1_000), 8)
+    );
+    assert!(
+        divergence.before[7].ends_with("  Persisted(PersistId(3))"),
+        "{divergence}"
+    );
 }
 
 #[test]
 fn answers_that_are_missing_too_many_or_of_another_kind_are_divergences() {
     let all = items(&recorded());
     // At the very end a missing one may be the host's crash.
-    let last = all.iter().rposition(|entry| is(entry, "Input")).expect("inputs");
+    let last = all
+        .iter()
+        .rposition(|entry| is(entry, "Input"))
+        .expect("inputs");
     let answers: Vec<usize> = (0..last).filter(|at| is(&all[*at], "Answer")).collect();
     assert!(answers.len() > 8);
     for at in answers {
         // An exchange went well; where it did, a tag was good.
         let [agreed, tag] = ["Agree", "Compare"].map(|to| {
-            let yes = vec![("to".into(), to.into()), ("said".into(), Value::Bytes(vec![]))];
+            let yes = vec![
+                ("to".into(), to.into()),
+                ("said".into(), Value::Bytes(vec![])),
+            ];
             variant("Answer", Value::Map(yes))
         });
         let other = if agreed == all[at] { tag } else { agreed };
@@ -88,9 +106,15 @@ fn a_cut_recording_replays_up_to_there() {
         match Recording::read(&bytes[..cut]) {
             Ok(recording) => {
                 let outcome = Replay::new(recording).run();
-                assert!(matches!(outcome, ReplayOutcome::Same { .. }), "cut {cut}: {outcome}");
+                assert!(
+                    matches!(outcome, ReplayOutcome::Same { .. }),
+                    "cut {cut}: {outcome}"
+                );
             }
-            Err(error) => assert!(cut < 2_000 && error == RecordingError::NotARecording, "cut {cut}: {error}"),
+            Err(error) => assert!(
+                cut < 2_000 && error == RecordingError::NotARecording,
+                "cut {cut}: {error}"
+            ),
         }
     }
 }
@@ -123,9 +147,13 @@ fn nonsense_is_malformed() {
         variant("Answer", variant("Verify", 2)),
         variant("Output", Value::Bytes([0xff].into())),
     ] {
-        let error = Recording::read(&joined(&[all[0].clone(), all[1].clone(), nonsense])).expect_err("nonsense");
+        let error = Recording::read(&joined(&[all[0].clone(), all[1].clone(), nonsense]))
+            .expect_err("nonsense");
         let begins = joined(&all[..2]).len();
-        assert!(matches!(error, RecordingError::Malformed { offset, .. } if offset >= begins), "{error}");
+        assert!(
+            matches!(error, RecordingError::Malformed { offset, .. } if offset >= begins),
+            "{error}"
+        );
     }
 }
 
@@ -134,7 +162,10 @@ struct Full(usize);
 
 impl Write for Full {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0 = self.0.checked_sub(bytes.len()).ok_or(io::ErrorKind::StorageFull)?;
+        self.0 = self
+            .0
+            .checked_sub(bytes.len())
+            .ok_or(io::ErrorKind::StorageFull)?;
         Ok(bytes.len())
     }
 
@@ -147,7 +178,8 @@ fn outputs(config: Config) -> Vec<Output> {
     let mut node = Node::new(config, &identity(1), seed("node"), Instant::ZERO);
     let mut outputs = Vec::new();
     for millis in 0..20 {
-        node.publish(Instant::from_millis(millis), b"one of many").expect("not busy");
+        node.publish(Instant::from_millis(millis), b"one of many")
+            .expect("not busy");
         outputs.push(node.poll());
     }
     outputs
@@ -162,7 +194,11 @@ fn a_writer_that_fails_stops_the_recording_and_not_the_node() {
         let recorder = Recorder::new(Full(room));
         config.monitors = vec![Arc::new(recorder.clone())];
         assert_eq!(outputs(config.clone()), undisturbed);
-        assert_eq!(recorder.error(), Some(RecorderError::Write(io::ErrorKind::StorageFull)), "{room}");
+        assert_eq!(
+            recorder.error(),
+            Some(RecorderError::Write(io::ErrorKind::StorageFull)),
+            "{room}"
+        );
     }
 }
 
@@ -174,7 +210,13 @@ fn a_second_node_with_one_recorder_is_not_recorded() {
     assert_eq!(recorder.error(), Some(RecorderError::Used));
     drop((second, first));
     let recording = Recording::read(&file.bytes()).expect("whole");
-    assert_eq!(Replay::new(recording).run(), ReplayOutcome::Same { inputs: 0, outputs: 0 });
+    assert_eq!(
+        Replay::new(recording).run(),
+        ReplayOutcome::Same {
+            inputs: 0,
+            outputs: 0
+        }
+    );
 }
 
 #[test]
@@ -182,12 +224,19 @@ fn a_host_that_dies_leaves_a_recording() {
     let (config, file, _) = config();
     let node = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
         let mut node = Node::new(config, &identity(1), seed("node"), Instant::ZERO);
-        node.publish(Instant::ZERO, b"the last words").expect("not busy");
+        node.publish(Instant::ZERO, b"the last words")
+            .expect("not busy");
         std::panic::resume_unwind(Box::new("the host's bug"));
     }));
     assert!(node.is_err());
     let recording = Recording::read(&file.bytes()).expect("a beginning");
-    assert_eq!(Replay::new(recording).run(), ReplayOutcome::Same { inputs: 1, outputs: 1 });
+    assert_eq!(
+        Replay::new(recording).run(),
+        ReplayOutcome::Same {
+            inputs: 1,
+            outputs: 1
+        }
+    );
 }
 
 proptest! {

@@ -12,7 +12,9 @@ use interbot::lab::replay::{Divergence, Replay, ReplayOutcome};
 use interbot::node::{Origin, RestoreError};
 use interbot::protocol::ledger::{Ask, Founding, Journal, Rules, StatementId, Vote};
 use interbot::tape::{Recorder, Recording};
-use interbot::{CommunityId, Config, Genesis, Instant, Invitation, JoinState, Node, Record, UnixMillis};
+use interbot::{
+    CommunityId, Config, Genesis, Instant, Invitation, JoinState, Node, Record, UnixMillis,
+};
 use proptest::prelude::*;
 
 use super::damage::{is, items, joined};
@@ -38,9 +40,16 @@ fn recorded_town(founders: usize) -> (Town, Lives) {
         let file = File::default();
         let recorder = Recorder::new(file.clone());
         config.monitors.push(Arc::new(recorder.clone()));
-        keep.borrow_mut().push(Life { bot, file, recorder });
+        keep.borrow_mut().push(Life {
+            bot,
+            file,
+            recorder,
+        });
     };
-    (Town::found_configured(rules(), founders, Box::new(configure)), lives)
+    (
+        Town::found_configured(rules(), founders, Box::new(configure)),
+        lives,
+    )
 }
 
 /// A bot and the recording of one of its lives.
@@ -50,7 +59,10 @@ fn tapes(town: Town, lives: &Lives) -> Tapes {
     drop(town);
     let lives = lives.borrow();
     assert!(lives.iter().all(|life| life.recorder.error().is_none()));
-    lives.iter().map(|life| (life.bot, life.file.bytes())).collect()
+    lives
+        .iter()
+        .map(|life| (life.bot, life.file.bytes()))
+        .collect()
 }
 
 struct Story {
@@ -66,14 +78,22 @@ fn tell() -> Story {
     town.everybody_says(Vote::Yes);
     let used = town.invite(0);
     let newcomer = town.invited(&used);
-    assert!(town.run_until(400, |town| (0..5).all(|at| town.is_member(at, 4))), "{:?}", town.states(newcomer));
+    assert!(
+        town.run_until(400, |town| (0..5).all(|at| town.is_member(at, 4))),
+        "{:?}",
+        town.states(newcomer)
+    );
     town.do_at(0, |node, now| node.publish(now, POST).expect("not busy"));
     town.run(2);
 
     let unused = town.invite(1);
     let late = town.invited(&used);
-    assert!(town.run_until(60, |town| town.states(late).contains(&JoinState::WaitsForSponsor)));
-    let asked = town.do_at(0, |node, now| node.sponsor(now, id(5), &b"I know who that is"[..]));
+    assert!(town.run_until(60, |town| {
+        town.states(late).contains(&JoinState::WaitsForSponsor)
+    }));
+    let asked = town.do_at(0, |node, now| {
+        node.sponsor(now, id(5), &b"I know who that is"[..])
+    });
     let question = asked.expect("it waits");
     town.crash(2);
     town.run(20);
@@ -82,7 +102,12 @@ fn tell() -> Story {
     town.crash(late);
     town.run(3);
     town.restart(late);
-    assert!(town.run_until(400, |town| (0..6).all(|at| at == 3 || town.is_member(at, 5))), "{:?}", town.states(late));
+    assert!(
+        town.run_until(400, |town| (0..6)
+            .all(|at| at == 3 || town.is_member(at, 5))),
+        "{:?}",
+        town.states(late)
+    );
 
     town.crash(3);
     town.bots[3].disk.clear();
@@ -94,11 +119,24 @@ fn tell() -> Story {
     // Reading is no input, and leaves nothing in a recording.
     let explained = town.node(0).ledger().expect("a member").explain(&question);
     explained.expect("it was there");
-    let amended = Rules { least: 2, ..rules() };
-    town.do_at(1, |node, now| node.propose(now, Ask::Amend(amended), &b"two will do"[..])).expect("a member asks");
-    town.do_at(4, |node, now| node.propose(now, Ask::Remove(id(4)), &b""[..])).expect("a member");
+    let amended = Rules {
+        least: 2,
+        ..rules()
+    };
+    town.do_at(1, |node, now| {
+        node.propose(now, Ask::Amend(amended), &b"two will do"[..])
+    })
+    .expect("a member asks");
+    town.do_at(4, |node, now| {
+        node.propose(now, Ask::Remove(id(4)), &b""[..])
+    })
+    .expect("a member");
     assert!(town.run_until(400, |town| (0..4).all(|at| !town.is_member(at, 4))));
-    Story { tapes: tapes(town, &lives), invitations: [used, unused], question }
+    Story {
+        tapes: tapes(town, &lives),
+        invitations: [used, unused],
+        question,
+    }
 }
 
 static STORY: LazyLock<Story> = LazyLock::new(tell);
@@ -106,7 +144,12 @@ static STORY: LazyLock<Story> = LazyLock::new(tell);
 impl Story {
     /// The recording of a bot's first life.
     fn tape(&self, bot: usize) -> &[u8] {
-        &self.tapes.iter().find(|(of, _)| *of == bot).expect("it was recorded").1
+        &self
+            .tapes
+            .iter()
+            .find(|(of, _)| *of == bot)
+            .expect("it was recorded")
+            .1
     }
 }
 
@@ -116,10 +159,16 @@ fn read(bytes: &[u8]) -> Recording {
 
 #[test]
 fn every_bot_of_a_story_replays_to_the_same() {
-    assert_eq!(STORY.tapes.len(), 9, "six bots, of which three were started twice");
+    assert_eq!(
+        STORY.tapes.len(),
+        9,
+        "six bots, of which three were started twice"
+    );
     for (bot, bytes) in &STORY.tapes {
         match Replay::new(read(bytes)).run() {
-            ReplayOutcome::Same { inputs, outputs } => assert!(inputs > 100 && outputs > inputs, "bot {bot}"),
+            ReplayOutcome::Same { inputs, outputs } => {
+                assert!(inputs > 100 && outputs > inputs, "bot {bot}")
+            }
             diverged => panic!("bot {bot}: {diverged}"),
         }
     }
@@ -130,14 +179,22 @@ fn a_replayed_ledger_can_be_read_and_explains_what_was_decided() {
     let mut replay = Replay::new(read(STORY.tape(0)));
     let half = Instant::from_nanos(5 * 1_000_000_000);
     let _ = replay.until(half);
-    let ledger = |replay: &Replay| replay.node().and_then(Node::ledger).map(|ledger| ledger.state().place().height.0);
+    let ledger = |replay: &Replay| {
+        replay
+            .node()
+            .and_then(Node::ledger)
+            .map(|ledger| ledger.state().place().height.0)
+    };
     assert!(ledger(&replay).is_some_and(|height| height > 0));
     assert!(matches!(replay.run(), ReplayOutcome::Same { .. }));
     let node = replay.node().expect("it was started");
     let ledger = node.ledger().expect("a member");
     assert!(ledger.state().get(&id(4)).is_none() && ledger.state().get(&id(5)).is_some());
     let (_, explanation) = ledger.explain(&STORY.question).expect("it was there");
-    assert!(explanation.to_string().contains("voters said yes"), "{explanation}");
+    assert!(
+        explanation.to_string().contains("voters said yes"),
+        "{explanation}"
+    );
 }
 
 fn holds(file: &[u8], part: &[u8]) -> bool {
@@ -155,9 +212,15 @@ fn no_recording_of_a_story_holds_a_key_or_a_token() {
         }
         for invitation in &STORY.invitations {
             let (token, line) = (invitation.token().as_bytes(), invitation.to_string());
-            assert!(!holds(bytes, &token[..8]) && !holds(bytes, &token[8..]), "bot {bot}");
+            assert!(
+                !holds(bytes, &token[..8]) && !holds(bytes, &token[8..]),
+                "bot {bot}"
+            );
             // Of the line, the characters that stand for bytes 72 to 80: the token is 70 to 86.
-            assert!(!holds(bytes, &line.as_bytes()[5 + 9 * 11..][..11]), "bot {bot}");
+            assert!(
+                !holds(bytes, &line.as_bytes()[5 + 9 * 11..][..11]),
+                "bot {bot}"
+            );
         }
     }
     // The rest of the line is there.
@@ -179,12 +242,19 @@ fn a_recording_of_a_ledger_that_is_cut_replays_up_to_there() {
     for bot in [0, 4] {
         let bytes = STORY.tape(bot);
         // Replays are dear: a sample of all places, more where the ledger begins.
-        let cuts = (0..40_000).step_by(1_999).chain((0..bytes.len()).step_by(bytes.len() / 12 - 1));
+        let cuts = (0..40_000)
+            .step_by(1_999)
+            .chain((0..bytes.len()).step_by(bytes.len() / 12 - 1));
         let mut replayed = 0;
         for cut in cuts.filter(|cut| *cut < bytes.len()) {
-            let Ok(recording) = Recording::read(&bytes[..cut]) else { continue };
+            let Ok(recording) = Recording::read(&bytes[..cut]) else {
+                continue;
+            };
             let outcome = Replay::new(recording).run();
-            assert!(matches!(outcome, ReplayOutcome::Same { .. }), "bot {bot}, cut {cut}: {outcome}");
+            assert!(
+                matches!(outcome, ReplayOutcome::Same { .. }),
+                "bot {bot}, cut {cut}: {outcome}"
+            );
             replayed += 1;
         }
         assert!(replayed > 20, "{replayed}");
@@ -216,46 +286,104 @@ fn origin(config: &mut Config) -> &mut Origin {
 #[test]
 fn with_other_rules_or_another_clock_it_diverges_where_that_is_written_down() {
     let other = diverges(STORY.tape(0), |config| {
-        let Origin::Genesis { genesis, .. } = origin(config) else { panic!("a founder") };
+        let Origin::Genesis { genesis, .. } = origin(config) else {
+            panic!("a founder")
+        };
         let old = genesis.founding().clone();
-        let founding = Founding { rules: Rules { least: 1, ..old.rules.clone() }, ..old };
+        let founding = Founding {
+            rules: Rules {
+                least: 1,
+                ..old.rules.clone()
+            },
+            ..old
+        };
         let sign = |at| (id(at), founding.sign(&*identity(at).signer(&Pure)));
         let signatures: Vec<_> = (0..4).map(sign).collect();
         **genesis = Genesis::new(founding, &signatures, &Pure).expect("all founders signed");
     });
     assert_eq!(other.input, 2, "when two writes are durable: {other}");
-    assert!(other.expected.starts_with("Persist(PersistId(3), b\"ledger/genesis\", "), "{other}");
-    assert!(other.actual.starts_with("Persist(PersistId(3), b\"ledger/genesis\", "), "{other}");
+    assert!(
+        other
+            .expected
+            .starts_with("Persist(PersistId(3), b\"ledger/genesis\", "),
+        "{other}"
+    );
+    assert!(
+        other
+            .actual
+            .starts_with("Persist(PersistId(3), b\"ledger/genesis\", "),
+        "{other}"
+    );
     let later = diverges(STORY.tape(0), |config| config.wall.0 += 60_000);
-    assert!(later.expected.starts_with("Persist(PersistId(1), b\"ledger/clock\", "), "{later}");
+    assert!(
+        later
+            .expected
+            .starts_with("Persist(PersistId(1), b\"ledger/clock\", "),
+        "{later}"
+    );
 }
 
 #[test]
 fn where_nobody_may_apply_it_diverges_at_the_applicants_link() {
     let divergence = diverges(STORY.tape(0), |config| config.limits.applicants = 0);
-    assert!(divergence.expected.starts_with("LinkUp { link: link#4, peer: bot1"), "{divergence}");
-    assert!(divergence.expected.contains("kind: Applicant"), "{divergence}");
+    assert!(
+        divergence
+            .expected
+            .starts_with("LinkUp { link: link#4, peer: bot1"),
+        "{divergence}"
+    );
+    assert!(
+        divergence.expected.contains("kind: Applicant"),
+        "{divergence}"
+    );
 }
 
 #[test]
 fn a_founder_that_is_replayed_as_one_without_its_journal_diverges_where_it_writes_that_down() {
     let divergence = diverges(STORY.tape(1), |config| {
-        let Origin::Genesis { journal, .. } = origin(config) else { panic!("a founder") };
+        let Origin::Genesis { journal, .. } = origin(config) else {
+            panic!("a founder")
+        };
         *journal = Journal::Lost;
     });
-    assert!(divergence.expected.starts_with("Persist(PersistId(2), b\"ledger/self\", 46 bytes"), "{divergence}");
-    assert!(divergence.actual.starts_with("Persist(PersistId(2), b\"ledger/self\", 58 bytes"), "{divergence}");
-    assert!(divergence.to_string().starts_with("the node diverges from its recording at "), "{divergence}");
+    assert!(
+        divergence
+            .expected
+            .starts_with("Persist(PersistId(2), b\"ledger/self\", 46 bytes"),
+        "{divergence}"
+    );
+    assert!(
+        divergence
+            .actual
+            .starts_with("Persist(PersistId(2), b\"ledger/self\", 58 bytes"),
+        "{divergence}"
+    );
+    assert!(
+        divergence
+            .to_string()
+            .starts_with("the node diverges from its recording at "),
+        "{divergence}"
+    );
 }
 
 #[test]
 fn a_signature_that_is_altered_shows_in_the_next_record_and_one_that_is_missing_at_once() {
     let all = items(STORY.tape(1));
-    let answer = |entry: &Value| entry.as_map().map(|items| items[0].1.clone()).filter(|_| is(entry, "Answer"));
-    let is_signature =
-        |entry: &Value| answer(entry).is_some_and(|answer| answer.as_map().is_some_and(|it| it[0].1 == "Sign".into()));
+    let answer = |entry: &Value| {
+        entry
+            .as_map()
+            .map(|items| items[0].1.clone())
+            .filter(|_| is(entry, "Answer"))
+    };
+    let is_signature = |entry: &Value| {
+        answer(entry)
+            .is_some_and(|answer| answer.as_map().is_some_and(|it| it[0].1 == "Sign".into()))
+    };
     // The first one is that of its HEAD, which is no record.
-    let at = (0..all.len()).filter(|at| is_signature(&all[*at])).nth(1).expect("it signed more");
+    let at = (0..all.len())
+        .filter(|at| is_signature(&all[*at]))
+        .nth(1)
+        .expect("it signed more");
     let changed = |change: &dyn Fn(&mut Vec<Value>)| {
         let mut all = all.clone();
         change(&mut all);
@@ -263,7 +391,12 @@ fn a_signature_that_is_altered_shows_in_the_next_record_and_one_that_is_missing_
     };
     let altered = changed(&|all| {
         let answer = &mut all[at].as_map_mut().expect("an answer")[0].1;
-        *answer.as_map_mut().expect("its parts")[1].1.as_bytes_mut().expect("64 bytes").last_mut().expect("64") ^= 1;
+        *answer.as_map_mut().expect("its parts")[1]
+            .1
+            .as_bytes_mut()
+            .expect("64 bytes")
+            .last_mut()
+            .expect("64") ^= 1;
     });
     assert!(altered.expected.starts_with("Persist("), "{altered}");
     let missing = changed(&|all| drop(all.remove(at)));
@@ -274,32 +407,56 @@ fn a_signature_that_is_altered_shows_in_the_next_record_and_one_that_is_missing_
 fn a_beginning_that_is_none_is_malformed() {
     let mut bytes = STORY.tape(0).to_vec();
     let text = b"a town";
-    let at = bytes.windows(text.len()).position(|window| window == text).expect("what the genesis says");
+    let at = bytes
+        .windows(text.len())
+        .position(|window| window == text)
+        .expect("what the genesis says");
     // The text's length.
     bytes[at - 1] ^= 1;
     let error = Recording::read(&bytes).expect_err("no genesis");
-    assert!(error.to_string().contains("no ledger begins like this"), "{error}");
+    assert!(
+        error.to_string().contains("no ledger begins like this"),
+        "{error}"
+    );
 }
 
 #[test]
 fn a_start_that_was_refused_is_refused_again() {
     let (mut town, lives) = recorded_town(1);
     town.run(5);
-    let disk: Vec<Record> =
-        town.bots[0].disk.iter().map(|(key, value)| Record { key: key.clone(), value: value.clone() }).collect();
+    let disk: Vec<Record> = town.bots[0]
+        .disk
+        .iter()
+        .map(|(key, value)| Record {
+            key: key.clone(),
+            value: value.clone(),
+        })
+        .collect();
     let elsewhere = CommunityId::from_name("elsewhere");
-    for (records, expected) in [(disk, RestoreError::OtherCommunity), (Vec::new(), RestoreError::NoLedger)] {
+    for (records, expected) in [
+        (disk, RestoreError::OtherCommunity),
+        (Vec::new(), RestoreError::NoLedger),
+    ] {
         let (mut config, file) = (Config::remembered(elsewhere, town.wall()), File::default());
         config.monitors.push(Arc::new(Recorder::new(file.clone())));
         let error = Node::restore(config, &identity(0), [9; 32], Instant::ZERO, records).err();
         assert_eq!(error, Some(expected));
         let bytes = file.bytes();
-        assert_eq!(Replay::new(read(&bytes)).run(), ReplayOutcome::Same { inputs: 0, outputs: 0 });
+        assert_eq!(
+            Replay::new(read(&bytes)).run(),
+            ReplayOutcome::Same {
+                inputs: 0,
+                outputs: 0
+            }
+        );
     }
     // What is damaged may hold a token, and nobody can tell where: nothing of it is recorded.
     let (mut config, file) = (Config::remembered(elsewhere, town.wall()), File::default());
     config.monitors.push(Arc::new(Recorder::new(file.clone())));
-    let odd = Record { key: "join/applicant".into(), value: "this may be a line with a token".into() };
+    let odd = Record {
+        key: "join/applicant".into(),
+        value: "this may be a line with a token".into(),
+    };
     let error = Node::restore(config, &identity(0), [9; 32], Instant::ZERO, [odd]).err();
     assert_eq!(error, Some(RestoreError::Damaged("join/applicant".into())));
     assert!(!file.bytes().windows(5).any(|part| part == b"token"));
@@ -317,7 +474,15 @@ fn an_applicant_that_is_started_with_another_line_forgets_the_first_one_in_its_r
             let line = town.invite(at);
             let addresses: Vec<&str> = line.addresses().collect();
             let (token, newest) = (line.token().clone(), line.checkpoint());
-            Invitation::new(line.community(), line.inviter(), &addresses, token, end, newest).expect("it fits")
+            Invitation::new(
+                line.community(),
+                line.inviter(),
+                &addresses,
+                token,
+                end,
+                newest,
+            )
+            .expect("it fits")
         });
         assert!(first != second);
         let newcomer = town.invited(&first);
@@ -329,10 +494,16 @@ fn an_applicant_that_is_started_with_another_line_forgets_the_first_one_in_its_r
         town.restart_with(newcomer, config);
         town.run(30);
         let node = town.node(0);
-        assert!(node.ledger().is_some_and(|ledger| !ledger.questions().is_empty()));
+        assert!(
+            node.ledger()
+                .is_some_and(|ledger| !ledger.questions().is_empty())
+        );
         for (bot, bytes) in tapes(town, &lives) {
             let outcome = Replay::new(read(&bytes)).run();
-            assert!(matches!(outcome, ReplayOutcome::Same { .. }), "bot {bot}: {outcome}");
+            assert!(
+                matches!(outcome, ReplayOutcome::Same { .. }),
+                "bot {bot}: {outcome}"
+            );
         }
     }
 }
@@ -361,16 +532,32 @@ proptest! {
 fn an_invitation_lasts_and_is_dismissed_as_it_was_recorded() {
     let (mut town, lives) = recorded_town(1);
     let line = town.do_at(0, |node, now| {
-        assert!(node.invite(now, "no address", None, Duration::from_secs(60)).is_err());
-        node.invite(now, "bot0.example:7000", Some("192.0.2.1:7"), Duration::from_secs(60)).expect("a member invites")
+        assert!(
+            node.invite(now, "no address", None, Duration::from_secs(60))
+                .is_err()
+        );
+        node.invite(
+            now,
+            "bot0.example:7000",
+            Some("192.0.2.1:7"),
+            Duration::from_secs(60),
+        )
+        .expect("a member invites")
     });
     town.run(120);
     let newcomer = town.invited(&line);
-    assert!(town.run_until(60, |town| town.states(newcomer).contains(&JoinState::WaitsForSponsor)));
+    assert!(town.run_until(60, |town| {
+        town.states(newcomer).contains(&JoinState::WaitsForSponsor)
+    }));
     town.do_at(0, |node, now| node.dismiss(now, id(1)));
-    assert!(town.run_until(60, |town| town.states(newcomer).contains(&JoinState::Declined)));
+    assert!(town.run_until(60, |town| {
+        town.states(newcomer).contains(&JoinState::Declined)
+    }));
     for (bot, bytes) in tapes(town, &lives) {
         let outcome = Replay::new(read(&bytes)).run();
-        assert!(matches!(outcome, ReplayOutcome::Same { .. }), "bot {bot}: {outcome}");
+        assert!(
+            matches!(outcome, ReplayOutcome::Same { .. }),
+            "bot {bot}: {outcome}"
+        );
     }
 }

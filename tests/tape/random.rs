@@ -66,7 +66,9 @@ fn act(stage: &mut Stage, deed: Deed) {
         Deed::Drain => drop(stage.drain()),
         Deed::Poll => drop(stage.node.poll()),
         Deed::Wait(millis) => stage.wait(millis),
-        Deed::Post(bot, seq, len) => stage.send(&message(&author(bot, seq).publish(&vec![b'p'; len]))),
+        Deed::Post(bot, seq, len) => {
+            stage.send(&message(&author(bot, seq).publish(&vec![b'p'; len])))
+        }
         Deed::Say(bytes) => stage.send(&bytes),
         Deed::Garbage(bytes) => {
             if let Some(link) = first {
@@ -77,10 +79,18 @@ fn act(stage: &mut Stage, deed: Deed) {
         Deed::Dial(bot) => drop(stage.node.dial(now, id(bot), format!("address {bot}"))),
         Deed::Forget(bot) => stage.node.forget(now, id(bot)),
         Deed::Close(code) => {
-            let code = if code % 2 == 0 { Code::from_wire(code) } else { Code::Other(code) };
-            first.into_iter().for_each(|link| stage.node.close(now, link, code));
+            let code = if code % 2 == 0 {
+                Code::from_wire(code)
+            } else {
+                Code::Other(code)
+            };
+            first
+                .into_iter()
+                .for_each(|link| stage.node.close(now, link, code));
         }
-        Deed::End => first.into_iter().for_each(|link| stage.node.handle_ended(now, link)),
+        Deed::End => first
+            .into_iter()
+            .for_each(|link| stage.node.handle_ended(now, link)),
         Deed::Reports(reports) => stage.reports = reports,
         Deed::Bind(tls) => stage.binding = if tls { TLS } else { Binding::None },
         Deed::WallClock(millis) => stage.node.set_wall_clock(now, UnixMillis(millis)),

@@ -8,7 +8,10 @@ use zeroize::Zeroizing;
 
 use super::stage::{COMMUNITY, Stage, TLS, author, config, id, identity, message, seed};
 
-const BODIES: [&str; 2] = ["what a child says to everybody", "what it says to everybody itself"];
+const BODIES: [&str; 2] = [
+    "what a child says to everybody",
+    "what it says to everybody itself",
+];
 
 /// Keeps every secret that it is given or makes.
 #[derive(Clone, Debug, Default)]
@@ -65,14 +68,27 @@ fn run(binding: Binding) -> (Vec<u8>, Vec<[u8; 32]>) {
     stage.visit(2);
     stage.node.dial(now, id(3), "somewhere").expect("a member");
     stage.talk(4096);
-    assert_eq!(stage.node.links().filter(|link| link.open_since.is_some()).count(), 2);
+    assert_eq!(
+        stage
+            .node
+            .links()
+            .filter(|link| link.open_since.is_some())
+            .count(),
+        2
+    );
     stage.send(&message(&author(2, 1).publish(BODIES[0].as_bytes())));
-    stage.node.publish(now, BODIES[1].as_bytes()).expect("not busy");
+    stage
+        .node
+        .publish(now, BODIES[1].as_bytes())
+        .expect("not busy");
     stage.talk(100);
     assert_eq!(stage.node.stats().live.posts, 1);
     // Keys are replaced after an hour.
     stage.wait(3_600_000);
-    stage.node.publish(stage.now, BODIES[1].as_bytes()).expect("not busy");
+    stage
+        .node
+        .publish(stage.now, BODIES[1].as_bytes())
+        .expect("not busy");
     stage.talk(100);
     drop(stage);
     spy.keep(&seed("node"));
@@ -93,7 +109,10 @@ fn no_recording_holds_a_key_a_seed_or_a_secret() {
         let (file, secrets) = run(binding);
         assert!(secrets.len() > 15, "{}", secrets.len());
         for secret in &secrets {
-            assert!(!holds(&file, &secret[..12]) && !holds(&file, &secret[20..]), "{secret:02x?}");
+            assert!(
+                !holds(&file, &secret[..12]) && !holds(&file, &secret[20..]),
+                "{secret:02x?}"
+            );
         }
     }
 }
@@ -104,7 +123,13 @@ fn no_recording_holds_a_post_or_a_signature_of_one() {
     let (file, _) = run(Binding::None);
     assert!(holds(&file, &signature[..8]));
     // Its first eight bytes are the post's name.
-    for part in [BODIES[0].as_bytes(), BODIES[1].as_bytes(), &signature, &signature[8..32], &signature[32..]] {
+    for part in [
+        BODIES[0].as_bytes(),
+        BODIES[1].as_bytes(),
+        &signature,
+        &signature[8..32],
+        &signature[32..],
+    ] {
         assert!(!holds(&file, part));
     }
 }

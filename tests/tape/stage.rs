@@ -11,7 +11,8 @@ use interbot::protocol::link::{Facts, Link, LinkKind, LinkStep, Setup, Strings, 
 use interbot::protocol::live::{Counter, Feeds, Marks};
 use interbot::tape::Recorder;
 use interbot::{
-    Action, Binding, BotId, Code, CommunityId, Config, Identity, Instant, LinkId, Node, Output, Post, Record,
+    Action, Binding, BotId, Code, CommunityId, Config, Identity, Instant, LinkId, Node, Output,
+    Post, Record,
 };
 use sha2::{Digest, Sha256};
 
@@ -55,7 +56,11 @@ impl Write for File {
 /// Members 1 to 4; number 1 is recorded.
 pub(crate) fn config() -> (Config, File, Recorder) {
     let (mut config, file) = (
-        Config::new(CommunityId::from_name(COMMUNITY), (1..=4).map(id), interbot::UnixMillis(1_700_000_000_000)),
+        Config::new(
+            CommunityId::from_name(COMMUNITY),
+            (1..=4).map(id),
+            interbot::UnixMillis(1_700_000_000_000),
+        ),
         File::default(),
     );
     let recorder = Recorder::new(file.clone());
@@ -65,7 +70,16 @@ pub(crate) fn config() -> (Config, File, Recorder) {
 
 fn setup(bot: u8) -> Arc<Setup> {
     let community = CommunityId::from_name(COMMUNITY);
-    Arc::new(Setup::new(Arc::new(Pure), &identity(bot), community, false, Facts::default()).expect("no credentials"))
+    Arc::new(
+        Setup::new(
+            Arc::new(Pure),
+            &identity(bot),
+            community,
+            false,
+            Facts::default(),
+        )
+        .expect("no credentials"),
+    )
 }
 
 pub(crate) struct Puppet {
@@ -88,7 +102,15 @@ pub(crate) struct Stage {
 
 impl Stage {
     pub(crate) fn new(node: Node, now: Instant) -> Self {
-        Self { node, puppets: Vec::new(), now, binding: Binding::None, reports: true, disk: BTreeMap::new(), links: 0 }
+        Self {
+            node,
+            puppets: Vec::new(),
+            now,
+            binding: Binding::None,
+            reports: true,
+            disk: BTreeMap::new(),
+            links: 0,
+        }
     }
 
     fn link_seed(&mut self) -> [u8; 32] {
@@ -99,10 +121,20 @@ impl Stage {
     /// A puppet dials the node.
     pub(crate) fn visit(&mut self, bot: u8) {
         let seed = self.link_seed();
-        let Ok(at) = self.node.handle_accepted(self.now, self.binding) else { return };
+        let Ok(at) = self.node.handle_accepted(self.now, self.binding) else {
+            return;
+        };
         let (expect, strings) = (id(1), &mut Strings::default());
-        let link =
-            Link::dial(setup(bot), self.now, seed, self.binding, LinkKind::Member, expect, strings, Times::default());
+        let link = Link::dial(
+            setup(bot),
+            self.now,
+            seed,
+            self.binding,
+            LinkKind::Member,
+            expect,
+            strings,
+            Times::default(),
+        );
         self.puppets.push(Puppet { link, at });
     }
 
@@ -123,8 +155,17 @@ impl Stage {
                 Action::Dial { link, peer, .. } => match (1..=4).find(|bot| id(*bot) == peer) {
                     Some(bot) if bot != 4 => {
                         let seed = self.link_seed();
-                        let link_there = Link::accept(setup(bot), self.now, seed, self.binding, Times::default());
-                        self.puppets.push(Puppet { link: link_there, at: link });
+                        let link_there = Link::accept(
+                            setup(bot),
+                            self.now,
+                            seed,
+                            self.binding,
+                            Times::default(),
+                        );
+                        self.puppets.push(Puppet {
+                            link: link_there,
+                            at: link,
+                        });
                         self.node.handle_dialled(self.now, link, self.binding);
                     }
                     // Nobody is at number 4's address.
@@ -135,7 +176,9 @@ impl Stage {
                     self.disk.insert(record.key.clone(), record);
                     self.node.persisted(self.now, id);
                 }
-                Action::PauseReading { .. } | Action::ResumeReading { .. } | Action::Load { .. } => {}
+                Action::PauseReading { .. }
+                | Action::ResumeReading { .. }
+                | Action::Load { .. } => {}
                 Action::Notify(_) => {}
             }
         }
@@ -147,7 +190,9 @@ impl Stage {
         loop {
             let mut quiet = self.drain() == 0;
             for at in 0..self.puppets.len() {
-                let Some(puppet) = self.puppets.get_mut(at) else { continue };
+                let Some(puppet) = self.puppets.get_mut(at) else {
+                    continue;
+                };
                 let (link, bytes) = (puppet.at, puppet.link.take_output());
                 for piece in bytes.chunks(piece) {
                     quiet = false;
@@ -191,7 +236,14 @@ fn listen(puppet: &mut Puppet, now: Instant, mut bytes: &[u8]) {
 pub(crate) fn author(bot: u8, next: u64) -> Feeds {
     let counter = Counter { boot: 7, next };
     let (community, members) = (CommunityId::from_name(COMMUNITY), Arc::default());
-    Feeds::new(Arc::new(Pure), &identity(bot), community, members, counter, Marks::default())
+    Feeds::new(
+        Arc::new(Pure),
+        &identity(bot),
+        community,
+        members,
+        counter,
+        Marks::default(),
+    )
 }
 
 pub(crate) fn message(post: &Post) -> Vec<u8> {

@@ -10,7 +10,9 @@ use interbot::protocol::ledger::{
     Application, Ask, HeaderId, Height, Journal, LedgerMessage, Place, StatementId, Vote, Whole,
 };
 use interbot::protocol::link::{Facts, Fault, Link, LinkKind, LinkStep, Setup, Strings, Times};
-use interbot::{Binding, CloseReason, Code, Config, Event, Invitation, JoinState, LinkId, UnixMillis};
+use interbot::{
+    Binding, CloseReason, Code, Config, Event, Invitation, JoinState, LinkId, UnixMillis,
+};
 
 use crate::town::{DAWN, Town, address, id, identity, rules};
 
@@ -26,7 +28,16 @@ struct Played {
 }
 
 fn setup(town: &Town, who: usize, facts: Facts) -> Arc<Setup> {
-    Arc::new(Setup::new(Arc::new(Pure), &identity(who), town.community(), false, facts).expect("few credentials"))
+    Arc::new(
+        Setup::new(
+            Arc::new(Pure),
+            &identity(who),
+            town.community(),
+            false,
+            facts,
+        )
+        .expect("few credentials"),
+    )
 }
 
 impl Played {
@@ -44,15 +55,33 @@ impl Played {
     /// Dials and says nothing yet.
     fn begin(town: &mut Town, who: usize, at: usize, kind: LinkKind, facts: Facts) -> Self {
         let now = town.instant();
-        let link_id = town.node(at).handle_accepted(now, Binding::None).expect("a slot");
+        let link_id = town
+            .node(at)
+            .handle_accepted(now, Binding::None)
+            .expect("a slot");
         town.outside.insert((at, link_id), Default::default());
         let mut seed = [who as u8; 32];
         seed[..8].copy_from_slice(&link_id.0.to_be_bytes());
         seed[8..16].copy_from_slice(&town.now.to_be_bytes());
         let (setup, strings) = (setup(town, who, facts), &mut Strings::default());
         let expect = id(at);
-        let link = Link::dial(setup, now, seed, Binding::None, kind, expect, strings, Times::default());
-        Self { link, at: (at, link_id), heard: Vec::new(), is_open: false, closed: None }
+        let link = Link::dial(
+            setup,
+            now,
+            seed,
+            Binding::None,
+            kind,
+            expect,
+            strings,
+            Times::default(),
+        );
+        Self {
+            link,
+            at: (at, link_id),
+            heard: Vec::new(),
+            is_open: false,
+            closed: None,
+        }
     }
 
     /// Takes the stream that a bot just opened to it.
@@ -62,8 +91,20 @@ impl Played {
         let mut seed = [who as u8; 32];
         seed[..8].copy_from_slice(&at.1.0.to_be_bytes());
         seed[8..16].copy_from_slice(&town.now.to_be_bytes());
-        let link = Link::accept(setup(town, who, facts), now, seed, Binding::None, Times::default());
-        let mut played = Self { link, at, heard: Vec::new(), is_open: false, closed: None };
+        let link = Link::accept(
+            setup(town, who, facts),
+            now,
+            seed,
+            Binding::None,
+            Times::default(),
+        );
+        let mut played = Self {
+            link,
+            at,
+            heard: Vec::new(),
+            is_open: false,
+            closed: None,
+        };
         played.talk(town);
         played
     }
@@ -79,7 +120,9 @@ impl Played {
                 node.handle_bytes(now, self.at.1, &bytes).expect("drained");
             }
             town.pump();
-            let Some(outside) = town.outside.get_mut(&self.at) else { return };
+            let Some(outside) = town.outside.get_mut(&self.at) else {
+                return;
+            };
             let back = std::mem::take(&mut outside.bytes);
             let is_closed = outside.is_closed;
             let mut input = &back[..];
@@ -122,20 +165,30 @@ impl Played {
     fn apply(&mut self, town: &mut Town, application: &Application, token: Option<&Token>) {
         let mut out = BytesMut::new();
         let token = token.cloned().unwrap_or_else(|| Token::from_bytes([0; 16]));
-        JoinMessage::Apply { application: application.clone(), token }.encode(&mut out);
+        JoinMessage::Apply {
+            application: application.clone(),
+            token,
+        }
+        .encode(&mut out);
         self.send(town, &out);
     }
 
     fn receipts(&self) -> Vec<Receipt> {
-        let receipts = self.heard.iter().filter_map(|bytes| match JoinMessage::decode(bytes) {
-            Ok(JoinMessage::Receipt(receipt)) => Some(receipt),
-            _ => None,
-        });
+        let receipts = self
+            .heard
+            .iter()
+            .filter_map(|bytes| match JoinMessage::decode(bytes) {
+                Ok(JoinMessage::Receipt(receipt)) => Some(receipt),
+                _ => None,
+            });
         receipts.collect()
     }
 
     fn ledger_messages(&self) -> Vec<LedgerMessage> {
-        self.heard.iter().filter_map(|bytes| LedgerMessage::decode(bytes).ok()).collect()
+        self.heard
+            .iter()
+            .filter_map(|bytes| LedgerMessage::decode(bytes).ok())
+            .collect()
     }
 
     /// Why the bot's end closed.
@@ -155,16 +208,30 @@ impl Played {
 
 fn application(town: &Town, who: usize, by: usize) -> Application {
     let words = Bytes::from_static(b"let me in");
-    Application::new(&town.community(), id(who), id(by), words, &*identity(who).signer(&Pure))
+    Application::new(
+        &town.community(),
+        id(who),
+        id(by),
+        words,
+        &*identity(who).signer(&Pure),
+    )
 }
 
 #[test]
 fn a_member_that_is_linked_may_dial_as_an_applicant_too() {
     let mut town = Town::found(4);
     let member = Played::knock(&mut town, 1, 0, LinkKind::Applicant);
-    assert!(member.is_open && member.closed.is_none(), "{:?}", member.closed);
+    assert!(
+        member.is_open && member.closed.is_none(),
+        "{:?}",
+        member.closed
+    );
     town.run(1);
-    let open = town.node(0).links().filter(|link| link.peer == Some(id(1)) && link.open_since.is_some()).count();
+    let open = town
+        .node(0)
+        .links()
+        .filter(|link| link.peer == Some(id(1)) && link.open_since.is_some())
+        .count();
     assert_eq!(open, 2, "its own link as a member is not disturbed");
 }
 
@@ -175,31 +242,62 @@ fn i3_inv32_a_stranger_may_do_nothing_but_apply_and_follow() {
     town.run(5);
     let stranger = 100;
     let refused = Played::knock(&mut town, stranger, 0, LinkKind::Member);
-    assert_eq!(refused.reason(&town), Some(CloseReason::Here(Code::UnknownMember)));
+    assert_eq!(
+        refused.reason(&town),
+        Some(CloseReason::Here(Code::UnknownMember))
+    );
     let place = town.node(0).ledger().expect("a ledger").state().place();
     let question = town.node(0).ledger().expect("a ledger").questions()[0].id;
     let mut played = Played::knock(&mut town, stranger, 0, LinkKind::Applicant);
     assert!(played.is_open);
     for message in [
-        LedgerMessage::Have { above: StatementId([0; 32]), names: Vec::new() },
-        LedgerMessage::Want { names: vec![question] },
+        LedgerMessage::Have {
+            above: StatementId([0; 32]),
+            names: Vec::new(),
+        },
+        LedgerMessage::Want {
+            names: vec![question],
+        },
         LedgerMessage::Statements(vec![Bytes::from_static(b"garbage")]),
     ] {
         played.say(&mut town, &message);
     }
     let is_place = |message: &LedgerMessage| matches!(message, LedgerMessage::Here { .. });
-    assert!(played.ledger_messages().iter().all(is_place), "{:?}", played.ledger_messages());
+    assert!(
+        played.ledger_messages().iter().all(is_place),
+        "{:?}",
+        played.ledger_messages()
+    );
     let mut played = Played::knock(&mut town, stranger, 0, LinkKind::Applicant);
     played.say(&mut town, &LedgerMessage::AskCertificates { after: None });
-    played.say(&mut town, &LedgerMessage::Here { place, whole: [0; 16] });
-    town.do_at(0, |node, now| node.publish(now, b"members only").expect("published"));
+    played.say(
+        &mut town,
+        &LedgerMessage::Here {
+            place,
+            whole: [0; 16],
+        },
+    );
+    town.do_at(0, |node, now| {
+        node.publish(now, b"members only").expect("published")
+    });
     town.run(5);
     played.talk(&mut town);
     // Where the community stands and how it began, and no question and no post.
     let is_allowed = |message: &LedgerMessage| {
-        matches!(message, LedgerMessage::Here { .. } | LedgerMessage::Part { whole: Whole::Genesis, .. })
+        matches!(
+            message,
+            LedgerMessage::Here { .. }
+                | LedgerMessage::Part {
+                    whole: Whole::Genesis,
+                    ..
+                }
+        )
     };
-    assert!(played.ledger_messages().iter().all(is_allowed), "{:?}", played.ledger_messages());
+    assert!(
+        played.ledger_messages().iter().all(is_allowed),
+        "{:?}",
+        played.ledger_messages()
+    );
     assert_eq!(played.ledger_messages().len(), played.heard.len());
     assert_eq!(played.closed, None);
     // Its time is over whatever it does.
@@ -216,8 +314,16 @@ fn applications_that_are_not_the_applicants_own_close_the_link() {
     let mut forged = application(&town, 100, 0);
     forged.text = Bytes::from_static(b"other words");
     let cases = [
-        ("for another sponsor", application(&town, 100, 1), Fault::BadMessage),
-        ("of somebody else", application(&town, 101, 0), Fault::BadMessage),
+        (
+            "for another sponsor",
+            application(&town, 100, 1),
+            Fault::BadMessage,
+        ),
+        (
+            "of somebody else",
+            application(&town, 101, 0),
+            Fault::BadMessage,
+        ),
         ("with a wrong signature", forged, Fault::BadSignature),
     ];
     for (name, application, fault) in cases {
@@ -242,7 +348,10 @@ fn each_application_is_answered_and_tokens_of_nobody_ask_nobody() {
     stranger.talk(&mut town);
     stranger.apply(&mut town, &application, None);
     let (waits, declined) = (Receipt::Waiting, Receipt::Declined);
-    assert_eq!(stranger.receipts(), [waits, waits, waits, waits, declined, declined]);
+    assert_eq!(
+        stranger.receipts(),
+        [waits, waits, waits, waits, declined, declined]
+    );
     let shown = |event: &&Event| matches!(event, Event::Applied { .. });
     assert_eq!(town.bots[0].events.iter().filter(shown).count(), 1);
     assert!(town.questions(0).is_empty());
@@ -258,7 +367,13 @@ fn a_token_asks_for_one_newcomer_also_while_two_wait_for_a_slot() {
     let other = town.invited(&shared);
     town.run(3);
     // The first one's question is open: the one waits for its end, the other has no good invitation.
-    assert_eq!(town.node(0).applicants().map(|it| it.key).collect::<Vec<_>>(), [id(other)]);
+    assert_eq!(
+        town.node(0)
+            .applicants()
+            .map(|it| it.key)
+            .collect::<Vec<_>>(),
+        [id(other)]
+    );
     town.everybody_answers(Vote::Yes);
     assert!(town.run_until(ROUND, |town| town.is_member(0, one)));
     town.run(2 * ROUND);
@@ -271,13 +386,22 @@ fn who_waits_for_a_slot_keeps_its_place_when_its_invitation_ends_meanwhile() {
     let first = town.invite(0);
     town.invited(&first);
     town.run(3);
-    let short = town.do_at(0, |node, now| node.invite(now, &address(0), None, Duration::from_secs(60)));
+    let short = town.do_at(0, |node, now| {
+        node.invite(now, &address(0), None, Duration::from_secs(60))
+    });
     let second = town.invited(&short.expect("a member invites"));
     town.run(3);
-    assert_eq!(town.states(second).last(), Some(&JoinState::WaitsForSponsor));
+    assert_eq!(
+        town.states(second).last(),
+        Some(&JoinState::WaitsForSponsor)
+    );
     town.run(120);
     town.everybody_answers(Vote::Yes);
-    assert!(town.run_until(ROUND, |town| town.is_member(0, second)), "{:?}", town.states(second));
+    assert!(
+        town.run_until(ROUND, |town| town.is_member(0, second)),
+        "{:?}",
+        town.states(second)
+    );
 }
 
 #[test]
@@ -295,7 +419,10 @@ fn strangers_that_wait_keep_no_invited_newcomer_out() {
     assert!(town.node(0).applicants().count() <= 8);
     let newcomer = town.invited(&invitation);
     assert!(
-        town.run_until(90, |town| matches!(town.states(newcomer).last(), Some(JoinState::Member))),
+        town.run_until(90, |town| matches!(
+            town.states(newcomer).last(),
+            Some(JoinState::Member)
+        )),
         "{:?}",
         town.states(newcomer)
     );
@@ -310,12 +437,18 @@ fn handshakes_that_do_not_go_on_keep_no_newcomer_out() {
         // CONNECT, and silence.
         let mut played = Played::begin(&mut town, who, 0, LinkKind::Applicant, Facts::default());
         let (now, bytes) = (town.instant(), played.link.take_output());
-        town.node(0).handle_bytes(now, played.at.1, &bytes).expect("drained");
+        town.node(0)
+            .handle_bytes(now, played.at.1, &bytes)
+            .expect("drained");
         town.pump();
     }
     let newcomer = town.invited(&invitation);
     town.run(2);
-    assert!(matches!(town.states(newcomer).last(), Some(JoinState::Member)), "{:?}", town.states(newcomer));
+    assert!(
+        matches!(town.states(newcomer).last(), Some(JoinState::Member)),
+        "{:?}",
+        town.states(newcomer)
+    );
 }
 
 #[test]
@@ -330,8 +463,14 @@ fn an_applicant_that_reads_nothing_slows_nobody() {
         played.apply(&mut town, &application, Some(invitation.token()));
         played.say(&mut town, &LedgerMessage::AskCertificates { after: None });
     }
-    assert!(town.bots[0].paused <= 1, "no link but its own is kept from being read");
-    assert!(town.do_at(0, |node, now| node.publish(now, b"on we go")).is_ok());
+    assert!(
+        town.bots[0].paused <= 1,
+        "no link but its own is kept from being read"
+    );
+    assert!(
+        town.do_at(0, |node, now| node.publish(now, b"on we go"))
+            .is_ok()
+    );
 }
 
 #[test]
@@ -360,14 +499,19 @@ fn revive(town: &mut Town, starts: &[Start]) {
             continue;
         }
         let wall = town.wall();
-        town.try_restart(at, start(wall)).unwrap_or_else(|error| panic!("bot {at} does not start: {error}"));
+        town.try_restart(at, start(wall))
+            .unwrap_or_else(|error| panic!("bot {at} does not start: {error}"));
         let now = town.instant();
         if at != 0 && town.bots[at].node.is_some() {
             let _ = town.node(at).dial(now, id(0), address(0));
             town.pump();
         }
         // Its owner looks at what is open.
-        let questions = town.bots[at].node.as_ref().and_then(|node| node.ledger()).map(|ledger| ledger.questions());
+        let questions = town.bots[at]
+            .node
+            .as_ref()
+            .and_then(|node| node.ledger())
+            .map(|ledger| ledger.questions());
         for question in questions.into_iter().flatten() {
             let habit = town.bots[at].habit;
             if let (Some(node), Some(answer)) = (&mut town.bots[at].node, habit) {
@@ -382,7 +526,10 @@ fn no_liar_was_seen(town: &Town) {
     use interbot::LedgerEvent;
     for (at, bot) in town.bots.iter().enumerate() {
         let is_bad = |event: &&Event| match event {
-            Event::Ledger(event) => matches!(**event, LedgerEvent::Contradicted(_) | LedgerEvent::Forked(_)),
+            Event::Ledger(event) => matches!(
+                **event,
+                LedgerEvent::Contradicted(_) | LedgerEvent::Forked(_)
+            ),
             _ => false,
         };
         assert_eq!(bot.events.iter().find(is_bad), None, "bot {at}");
@@ -397,7 +544,9 @@ fn comes_in_all_the_same(founders: usize, dies: usize, after: u64) -> bool {
     let mut starts: Vec<Start> = Vec::new();
     for _ in 0..founders {
         let genesis = genesis.clone();
-        starts.push(Box::new(move |wall| Config::founded(genesis.clone(), Journal::New, wall)));
+        starts.push(Box::new(move |wall| {
+            Config::founded(genesis.clone(), Journal::New, wall)
+        }));
     }
     let newcomer = founders;
     if dies == newcomer {
@@ -414,7 +563,9 @@ fn comes_in_all_the_same(founders: usize, dies: usize, after: u64) -> bool {
         revive(&mut town, &starts);
     };
     let line = invitation.clone();
-    starts.push(Box::new(move |wall| Config::invited(line.clone(), &b"let me in"[..], wall)));
+    starts.push(Box::new(move |wall| {
+        Config::invited(line.clone(), &b"let me in"[..], wall)
+    }));
     town.invited(&invitation);
     let is_in = |town: &mut Town| {
         (0..=newcomer).all(|at| town.bots[at].node.is_some() && town.is_member(at, newcomer))
@@ -431,7 +582,11 @@ fn comes_in_all_the_same(founders: usize, dies: usize, after: u64) -> bool {
         }
     }
     if !is_in(&mut town) {
-        let state = (town.states(newcomer), town.node(newcomer).is_uninvited(), town.height(0));
+        let state = (
+            town.states(newcomer),
+            town.node(newcomer).is_uninvited(),
+            town.height(0),
+        );
         panic!("bot {dies} of {founders} and one died after {after} writes: {state:?}");
     }
     assert!(!town.node(newcomer).is_uninvited());
@@ -449,9 +604,15 @@ fn comes_in_all_the_same(founders: usize, dies: usize, after: u64) -> bool {
 
 /// A death at each of the first writes, and then at each so many-th, or with `TOWN_ALL` set at each, until none is left to die at.
 fn dies_at_each_write(founders: usize, dies: usize, first: u64, step: usize) {
-    let step = if std::env::var_os("TOWN_ALL").is_some() { 1 } else { step };
+    let step = if std::env::var_os("TOWN_ALL").is_some() {
+        1
+    } else {
+        step
+    };
     let all = (0..first).chain((first..).step_by(step));
-    let deaths = all.take_while(|after| comes_in_all_the_same(founders, dies, *after)).count();
+    let deaths = all
+        .take_while(|after| comes_in_all_the_same(founders, dies, *after))
+        .count();
     assert!(deaths >= 3, "{deaths}");
 }
 
@@ -517,11 +678,22 @@ fn no_clock_makes_a_node_spin_and_none_stops_it_for_good() {
             let before = town.ticks;
             town.run(5);
             let ticks = town.ticks - before;
-            assert!(ticks <= 5 * 1_000 * 4 / 5 + 200, "{window:?}, clock at {wall}: {ticks} in 5 s");
+            assert!(
+                ticks <= 5 * 1_000 * 4 / 5 + 200,
+                "{window:?}, clock at {wall}: {ticks} in 5 s"
+            );
             let now = town.instant();
             for at in 0..4 {
-                let interbot::node::Output::Idle { wake_at: Some(wake) } = town.node(at).poll() else { panic!("idle") };
-                assert!(wake > now, "{window:?}, clock at {wall}: {wake:?} is over at {now:?}");
+                let interbot::node::Output::Idle {
+                    wake_at: Some(wake),
+                } = town.node(at).poll()
+                else {
+                    panic!("idle")
+                };
+                assert!(
+                    wake > now,
+                    "{window:?}, clock at {wall}: {wake:?} is over at {now:?}"
+                );
             }
         }
         if window > Duration::from_secs(1_000) {
@@ -532,7 +704,10 @@ fn no_clock_makes_a_node_spin_and_none_stops_it_for_good() {
             town.do_at(at, |node, now| node.set_wall_clock(now, wall));
         }
         if town.height(0) == 0 {
-            assert!(town.run_until(ROUND, |town| town.height(0) >= 1), "{window:?}");
+            assert!(
+                town.run_until(ROUND, |town| town.height(0) >= 1),
+                "{window:?}"
+            );
         }
         no_liar_was_seen(&town);
     }
@@ -546,7 +721,10 @@ fn one_member_whose_clock_is_years_off_stops_nobody() {
         town.do_at(2, |node, now| node.set_wall_clock(now, UnixMillis(wall)));
         let invitation = town.invite(0);
         let newcomer = town.invited(&invitation);
-        assert!(town.run_until(ROUND, |town| (0..4).all(|at| town.is_member(at, newcomer))), "clock at {wall}");
+        assert!(
+            town.run_until(ROUND, |town| (0..4).all(|at| town.is_member(at, newcomer))),
+            "clock at {wall}"
+        );
         no_liar_was_seen(&town);
     }
 }
@@ -563,7 +741,13 @@ fn who_promises_heights_and_brings_none_keeps_nobody_behind() {
     town.restart(3);
     let mut liar = Played::knock(&mut town, 2, 3, LinkKind::Member);
     assert!(liar.is_open);
-    let lie = LedgerMessage::Here { place: Place { height: Height(1_000), header: HeaderId([9; 32]) }, whole: [0; 16] };
+    let lie = LedgerMessage::Here {
+        place: Place {
+            height: Height(1_000),
+            header: HeaderId([9; 32]),
+        },
+        whole: [0; 16],
+    };
     liar.say(&mut town, &lie);
     town.dial(3, 0);
     for _ in 0..100 {
@@ -584,14 +768,21 @@ fn one_that_lost_its_records_is_not_kept_waiting_by_who_promises_heights() {
     town.restart_with(3, Config::founded(genesis, Journal::Lost, wall));
     town.crash(2);
     let mut liar = Played::knock(&mut town, 2, 3, LinkKind::Member);
-    let lie = LedgerMessage::Here { place: Place { height: Height(1_000), header: HeaderId([9; 32]) }, whole: [0; 16] };
+    let lie = LedgerMessage::Here {
+        place: Place {
+            height: Height(1_000),
+            header: HeaderId([9; 32]),
+        },
+        whole: [0; 16],
+    };
     liar.say(&mut town, &lie);
     town.dial(3, 0);
     for _ in 0..60 {
         liar.say(&mut town, &lie);
         town.run_millis(100);
     }
-    town.node(3).close(interbot::Instant::ZERO, liar.at.1, Code::GoingAway);
+    town.node(3)
+        .close(interbot::Instant::ZERO, liar.at.1, Code::GoingAway);
     let asked = |event: &Event| match event {
         Event::Ledger(event) => matches!(**event, interbot::protocol::ledger::LedgerEvent::Lost),
         _ => false,
@@ -600,7 +791,9 @@ fn one_that_lost_its_records_is_not_kept_waiting_by_who_promises_heights() {
     town.restart(2);
     town.dial(2, 0);
     town.run(10);
-    assert!(town.run_until(72, |town| town.node(3).ledger().is_some_and(|ledger| ledger.is_sure())));
+    assert!(town.run_until(72, |town| {
+        town.node(3).ledger().is_some_and(|ledger| ledger.is_sure())
+    }));
 }
 
 /// A newcomer whose invitation leads to somebody that a test plays, who has the sponsor's key.
@@ -609,7 +802,8 @@ fn led_astray(town: &mut Town, second: Option<&str>) -> (usize, Played) {
     let token = Token::from_bytes([3; 16]);
     let addresses: Vec<&str> = ["played:1"].into_iter().chain(second).collect();
     let founding = town.genesis.state().place();
-    let line = Invitation::new(town.community(), id(0), &addresses, token, end, founding).expect("a line");
+    let line =
+        Invitation::new(town.community(), id(0), &addresses, token, end, founding).expect("a line");
     let newcomer = town.invited(&line);
     let sponsor = Played::answer(town, 0, Facts::default());
     assert!(sponsor.is_open);
@@ -667,11 +861,25 @@ type Plan<'a> = &'a dyn Fn(&mut Town, &mut Played);
 fn a_sponsor_that_tells_nothing_is_left_for_its_other_address() {
     let silent = |_: &mut Town, _: &mut Played| {};
     let slow = |town: &mut Town, sponsor: &mut Played| {
-        let place = Place { height: Height(1_000), header: HeaderId([1; 32]) };
-        sponsor.say(town, &LedgerMessage::Here { place, whole: [0; 16] });
+        let place = Place {
+            height: Height(1_000),
+            header: HeaderId([1; 32]),
+        };
+        sponsor.say(
+            town,
+            &LedgerMessage::Here {
+                place,
+                whole: [0; 16],
+            },
+        );
     };
     let endless = |town: &mut Town, sponsor: &mut Played| {
-        let part = |at| LedgerMessage::Part { whole: Whole::Genesis, at, of: 65_535, bytes: vec![7; 16_000].into() };
+        let part = |at| LedgerMessage::Part {
+            whole: Whole::Genesis,
+            at,
+            of: 65_535,
+            bytes: vec![7; 16_000].into(),
+        };
         (0..80).for_each(|at| sponsor.say(town, &part(at)));
     };
     let plans: [Plan<'_>; 3] = [&silent, &slow, &endless];
@@ -681,11 +889,19 @@ fn a_sponsor_that_tells_nothing_is_left_for_its_other_address() {
         let honest = town.invite(0);
         let end = UnixMillis(DAWN + 1_000_000_000);
         let (addresses, founding) = (["played:1", &address(0)], town.genesis.state().place());
-        let line = Invitation::new(town.community(), id(0), &addresses, honest.token().clone(), end, founding);
+        let line = Invitation::new(
+            town.community(),
+            id(0),
+            &addresses,
+            honest.token().clone(),
+            end,
+            founding,
+        );
         let line = line.expect("a line");
         let newcomer = town.invited(&line);
         let mut sponsor = Played::answer(&mut town, 0, Facts::default());
-        let is_in_town = |town: &Town| matches!(town.states(newcomer).last(), Some(JoinState::Member));
+        let is_in_town =
+            |town: &Town| matches!(town.states(newcomer).last(), Some(JoinState::Member));
         for _ in 0..60 {
             plan(&mut town, &mut sponsor);
             town.run(5);
@@ -696,7 +912,11 @@ fn a_sponsor_that_tells_nothing_is_left_for_its_other_address() {
                 break;
             }
         }
-        assert!(is_in_town(&town), "plan {number}: {:?}", town.states(newcomer));
+        assert!(
+            is_in_town(&town),
+            "plan {number}: {:?}",
+            town.states(newcomer)
+        );
     }
 }
 
@@ -710,8 +930,14 @@ fn a_member_that_lost_its_records_comes_back_by_an_invitation() {
     town.restart_with(3, Config::invited(invitation, &b"it is me"[..], wall));
     town.run(5);
     assert_eq!(town.states(3).last(), Some(&JoinState::Member));
-    assert_eq!(town.node(1).applicants().count(), 0, "nobody is asked about a member");
-    assert!(town.run_until(72, |town| town.node(3).ledger().is_some_and(|ledger| ledger.is_sure())));
+    assert_eq!(
+        town.node(1).applicants().count(),
+        0,
+        "nobody is asked about a member"
+    );
+    assert!(town.run_until(72, |town| {
+        town.node(3).ledger().is_some_and(|ledger| ledger.is_sure())
+    }));
     no_liar_was_seen(&town);
 }
 
@@ -734,7 +960,11 @@ fn a_member_loses_nothing_by_a_false_invitation() {
     town.dial(3, 1);
     town.run(10);
     assert_eq!(town.states(3).last(), Some(&JoinState::OtherHistory));
-    assert!(town.node(3).links().any(|link| link.peer == Some(id(1)) && link.open_since.is_some()));
+    assert!(
+        town.node(3)
+            .links()
+            .any(|link| link.peer == Some(id(1)) && link.open_since.is_some())
+    );
     assert_eq!(town.node(3).join_state(), None);
 }
 
@@ -742,9 +972,16 @@ fn a_member_loses_nothing_by_a_false_invitation() {
 fn a_member_in_the_middle_that_goes_tells_everybody_before_its_links_close() {
     let mut town = Town::found(5);
     // Nobody else is linked with anybody.
-    town.do_at(0, |node, now| node.propose(now, Ask::Remove(id(0)), &b""[..])).expect("a member leaves");
+    town.do_at(0, |node, now| {
+        node.propose(now, Ask::Remove(id(0)), &b""[..])
+    })
+    .expect("a member leaves");
     let is_gone = |town: &mut Town| (0..5).all(|at| !town.is_member(at, 0));
-    assert!(town.run_until(ROUND, is_gone), "{:?}", [0, 1, 2, 3, 4].map(|at| town.height(at)));
+    assert!(
+        town.run_until(ROUND, is_gone),
+        "{:?}",
+        [0, 1, 2, 3, 4].map(|at| town.height(at))
+    );
     assert_eq!(town.node(0).links().count(), 0);
 }
 
@@ -774,15 +1011,22 @@ fn a_member_that_makes_a_bot_search_again_and_again_is_not_read_for_a_while() {
     let mut member = Played::knock(&mut town, 3, 0, LinkKind::Member);
     assert!(member.is_open);
     let searches = [
-        LedgerMessage::Have { above: StatementId([0; 32]), names: Vec::new() },
+        LedgerMessage::Have {
+            above: StatementId([0; 32]),
+            names: Vec::new(),
+        },
         LedgerMessage::AskCertificates { after: None },
     ];
     for _ in 0..90 {
-        searches.iter().for_each(|search| member.say(&mut town, search));
+        searches
+            .iter()
+            .for_each(|search| member.say(&mut town, search));
     }
     assert_eq!(town.bots[0].paused, 0, "nobody honest asks so often");
     for _ in 0..90 {
-        searches.iter().for_each(|search| member.say(&mut town, search));
+        searches
+            .iter()
+            .for_each(|search| member.say(&mut town, search));
     }
     assert!(town.bots[0].paused > 0);
     assert_eq!(member.closed, None);

@@ -10,7 +10,10 @@ use crate::town::{Town, id};
 const ROUND: u64 = 400;
 
 fn remove(town: &mut Town, at: usize, subject: usize) {
-    town.do_at(at, |node, now| node.propose(now, Ask::Remove(id(subject)), &b"spam"[..])).expect("a member asks");
+    town.do_at(at, |node, now| {
+        node.propose(now, Ask::Remove(id(subject)), &b"spam"[..])
+    })
+    .expect("a member asks");
 }
 
 #[test]
@@ -19,7 +22,10 @@ fn a_removed_member_loses_its_links_and_nobody_hears_it_any_more() {
     town.everybody_says(Vote::Yes);
     town.bots[4].habit = Some(Vote::No);
     remove(&mut town, 1, 4);
-    assert!(town.run_until(5, |town| !town.is_member(0, 4)), "four of five decide at once");
+    assert!(
+        town.run_until(5, |town| !town.is_member(0, 4)),
+        "four of five decide at once"
+    );
     town.run(5);
     assert!(town.node(0).links().all(|link| link.peer != Some(id(4))));
     assert_eq!(town.node(4).links().count(), 0);
@@ -27,12 +33,20 @@ fn a_removed_member_loses_its_links_and_nobody_hears_it_any_more() {
         matches!(
             event,
             Event::Closed {
-                reason: CloseReason::Here(Code::UnknownMember) | CloseReason::Peer { code: Code::UnknownMember, .. },
+                reason: CloseReason::Here(Code::UnknownMember)
+                    | CloseReason::Peer {
+                        code: Code::UnknownMember,
+                        ..
+                    },
                 ..
             }
         )
     };
-    assert!(town.bots[4].events.iter().any(reason), "{:?}", town.bots[4].events.last());
+    assert!(
+        town.bots[4].events.iter().any(reason),
+        "{:?}",
+        town.bots[4].events.last()
+    );
     let refused = town.do_at(0, |node, now| node.dial(now, id(4), "bot4.example:7000"));
     assert_eq!(refused, Err(DialError::NotAMember(id(4))));
     assert!(knows_that_it_is_out(&town, 4));
@@ -72,7 +86,11 @@ fn who_was_removed_while_it_was_off_learns_it_at_its_next_start() {
     assert!(town.run_until(60, |town| !town.is_member(4, 4)));
     assert!(knows_that_it_is_out(&town, 4));
     town.run(200);
-    assert_eq!(town.node(4).links().count(), 0, "it leaves the others alone");
+    assert_eq!(
+        town.node(4).links().count(),
+        0,
+        "it leaves the others alone"
+    );
 }
 
 #[test]
@@ -92,7 +110,8 @@ fn who_was_away_reads_on_from_one_that_was_removed_and_is_back() {
         }
         let (line, wall) = (town.invite(0), town.wall());
         town.restart_with(1, Config::invited(line, &b""[..], wall));
-        assert!(town.run_until(ROUND, |town| town.is_member(0, 1) && town.node(1).join_state().is_none()));
+        assert!(town.run_until(ROUND, |town| town.is_member(0, 1)
+            && town.node(1).join_state().is_none()));
         let height = town.height(1);
         town.crash(0);
         town.crash(2);
@@ -102,7 +121,8 @@ fn who_was_away_reads_on_from_one_that_was_removed_and_is_back() {
         } else {
             town.dial(3, 1);
         }
-        assert!(town.run_until(60, |town| town.height(3) == height && town.node(3).links().count() == 1));
+        assert!(town.run_until(60, |town| town.height(3) == height
+            && town.node(3).links().count() == 1));
     }
 }
 
@@ -124,7 +144,8 @@ fn nothing_is_said_before_it_is_durable_and_what_was_said_stays() {
     town.amend(0, 3);
     let question = town.questions(3)[0];
     town.bots[3].slow_disk = true;
-    town.do_at(3, |node, now| node.vote(now, question, Vote::No)).expect("a member votes");
+    town.do_at(3, |node, now| node.vote(now, question, Vote::No))
+        .expect("a member votes");
     let is_counted = |town: &mut Town| town.voted(3, question, Vote::No);
     town.run(5);
     assert!(!is_counted(&mut town), "the disk has not said so");
@@ -134,9 +155,14 @@ fn nothing_is_said_before_it_is_durable_and_what_was_said_stays() {
     town.dial(3, 0);
     town.run(5);
     // What was not durable was never said; the owner is asked again.
-    let answer = |town: &mut Town| town.node(3).ledger().map(|ledger| ledger.questions()[0].answer);
+    let answer = |town: &mut Town| {
+        town.node(3)
+            .ledger()
+            .map(|ledger| ledger.questions()[0].answer)
+    };
     assert_eq!(answer(&mut town), Some(None));
-    town.do_at(3, |node, now| node.vote(now, question, Vote::No)).expect("a member votes");
+    town.do_at(3, |node, now| node.vote(now, question, Vote::No))
+        .expect("a member votes");
     town.run(5);
     assert!(is_counted(&mut town));
     town.crash(3);
@@ -161,12 +187,14 @@ fn a_bot_that_slept_through_heights_catches_up_from_its_records() {
     town.dial(3, 0);
     town.run(2);
     assert_eq!((town.height(3), town.height(0)), (3, 3));
-    let here = |town: &mut Town, at: usize| town.node(at).ledger().map(|ledger| ledger.state().place());
+    let here =
+        |town: &mut Town, at: usize| town.node(at).ledger().map(|ledger| ledger.state().place());
     assert_eq!(here(&mut town, 3), here(&mut town, 0));
 }
 
 #[test]
-fn a_founder_that_lost_its_records_comes_back_with_the_genesis_and_signs_again_after_a_day_or_two() {
+fn a_founder_that_lost_its_records_comes_back_with_the_genesis_and_signs_again_after_a_day_or_two()
+{
     let mut town = Town::found(4);
     town.everybody_says(Vote::Yes);
     town.amend(1, 2);
@@ -193,13 +221,20 @@ fn i18_who_sleeps_for_four_weeks_is_asked_about_once_and_wakes_by_itself() {
     // A question that few answer is decided after a week.
     let asked = town.amend(0, 2);
     let standing = |town: &mut Town, at: usize, who: usize| {
-        town.node(at).ledger().and_then(|ledger| ledger.state().get(&id(who)).map(|known| known.standing))
+        town.node(at)
+            .ledger()
+            .and_then(|ledger| ledger.state().get(&id(who)).map(|known| known.standing))
     };
     assert!(town.run_until(ROUND, |town| standing(town, 0, 5) == Some(Standing::Asleep)));
     assert!(town.questions(0).iter().all(|open| *open != asked));
     let is_asked = |town: &mut Town| {
         let ledger = town.node(0).ledger().expect("it has one");
-        ledger.questions().iter().filter(|question| question.ask == Ask::Remove(id(5))).count() == 1
+        ledger
+            .questions()
+            .iter()
+            .filter(|question| question.ask == Ask::Remove(id(5)))
+            .count()
+            == 1
     };
     assert!(town.run_until(6 * 168, is_asked));
     // Nobody says yes, and nobody asks again.
@@ -208,7 +243,9 @@ fn i18_who_sleeps_for_four_weeks_is_asked_about_once_and_wakes_by_itself() {
     assert!(town.questions(0).is_empty() && town.is_member(0, 5));
     town.restart(5);
     town.dial(5, 0);
-    assert!(town.run_until(168, |town| (0..6).all(|at| standing(town, at, 5) == Some(Standing::Voter))));
+    assert!(town.run_until(168, |town| {
+        (0..6).all(|at| standing(town, at, 5) == Some(Standing::Voter))
+    }));
 }
 
 #[test]
@@ -218,18 +255,41 @@ fn every_decision_explains_itself_and_its_proof_holds_offline() {
     town.bots[3].habit = Some(Vote::No);
     let question = town.amend(0, 2);
     assert!(town.run_until(ROUND, |town| (0..4).all(|at| town.height(at) == 1)));
-    let (proof, explanation) = town.node(2).ledger().expect("it has one").explain(&question).expect("it was there");
-    assert!(matches!(explanation.decision.change, Some(Change::Amended(_))));
+    let (proof, explanation) = town
+        .node(2)
+        .ledger()
+        .expect("it has one")
+        .explain(&question)
+        .expect("it was there");
+    assert!(matches!(
+        explanation.decision.change,
+        Some(Change::Amended(_))
+    ));
     let read = Proof::from_bytes(&proof.to_bytes().into()).expect("its own bytes");
-    assert_eq!(read.verify_from_genesis(&town.genesis, [], &Pure), Ok(explanation));
+    assert_eq!(
+        read.verify_from_genesis(&town.genesis, [], &Pure),
+        Ok(explanation)
+    );
     // It is kept.
     town.crash(2);
     town.restart(2);
-    assert!(town.node(2).ledger().expect("it has one").explain(&question).is_some());
+    assert!(
+        town.node(2)
+            .ledger()
+            .expect("it has one")
+            .explain(&question)
+            .is_some()
+    );
     // Who was not there has no proof.
     let invitation = town.invite(0);
     town.everybody_says(Vote::Yes);
     let late = town.invited(&invitation);
     assert!(town.run_until(ROUND, |town| town.is_member(late, late)));
-    assert!(town.node(late).ledger().expect("it has one").explain(&question).is_none());
+    assert!(
+        town.node(late)
+            .ledger()
+            .expect("it has one")
+            .explain(&question)
+            .is_none()
+    );
 }

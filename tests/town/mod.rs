@@ -18,8 +18,8 @@ use interbot::crypto::Pure;
 use interbot::node::{PersistId, RestoreError};
 use interbot::protocol::ledger::{Ask, Founding, Journal, Preset, Rules, StatementId, Vote};
 use interbot::{
-    Action, Binding, BotId, CommunityId, Config, Event, Genesis, Identity, Instant, Invitation, JoinState, LedgerEvent,
-    LinkId, Node, Output, Record, UnixMillis,
+    Action, Binding, BotId, CommunityId, Config, Event, Genesis, Identity, Instant, Invitation,
+    JoinState, LedgerEvent, LinkId, Node, Output, Record, UnixMillis,
 };
 
 /// When every town is founded.
@@ -174,14 +174,20 @@ impl Town {
     }
 
     pub(crate) fn invited(&mut self, invitation: &Invitation) -> usize {
-        let line: Invitation = invitation.to_string().parse().expect("a line is read as it was written");
+        let line: Invitation = invitation
+            .to_string()
+            .parse()
+            .expect("a line is read as it was written");
         let wall = self.wall();
         self.start(Config::invited(line, &b"let me in"[..], wall))
     }
 
     pub(crate) fn invite(&mut self, at: usize) -> Invitation {
         let (now, address) = (self.instant(), address(at));
-        let made = self.node(at).invite(now, &address, None, Duration::from_secs(86_400)).expect("a member invites");
+        let made = self
+            .node(at)
+            .invite(now, &address, None, Duration::from_secs(86_400))
+            .expect("a member invites");
         self.pump();
         made
     }
@@ -193,7 +199,12 @@ impl Town {
     }
 
     fn lose_power(&mut self, at: usize) {
-        let gone: Vec<_> = self.streams.keys().filter(|(bot, _)| *bot == at).copied().collect();
+        let gone: Vec<_> = self
+            .streams
+            .keys()
+            .filter(|(bot, _)| *bot == at)
+            .copied()
+            .collect();
         for end in gone {
             self.cut(end);
         }
@@ -213,15 +224,28 @@ impl Town {
         self.try_restart(at, config).expect("its own records");
     }
 
-    pub(crate) fn try_restart(&mut self, at: usize, mut config: Config) -> Result<(), RestoreError> {
+    pub(crate) fn try_restart(
+        &mut self,
+        at: usize,
+        mut config: Config,
+    ) -> Result<(), RestoreError> {
         config.crypto = Arc::new(Pure);
         (self.configure)(at, &mut config);
         let now = self.instant();
         let bot = &mut self.bots[at];
         bot.starts += 1;
-        let records = bot.disk.iter().map(|(key, value)| Record { key: key.clone(), value: value.clone() });
+        let records = bot.disk.iter().map(|(key, value)| Record {
+            key: key.clone(),
+            value: value.clone(),
+        });
         let seed = [at as u8 ^ 0x5a ^ bot.starts << 4; 32];
-        let node = Node::restore(config, &bot.identity, seed, now, records.collect::<Vec<_>>());
+        let node = Node::restore(
+            config,
+            &bot.identity,
+            seed,
+            now,
+            records.collect::<Vec<_>>(),
+        );
         bot.node = Some(node?);
         self.pump();
         Ok(())
@@ -233,7 +257,9 @@ impl Town {
 
     pub(crate) fn dial(&mut self, from: usize, to: usize) {
         let (now, peer) = (self.instant(), id(to));
-        self.node(from).dial(now, peer, address(to)).expect("a member");
+        self.node(from)
+            .dial(now, peer, address(to))
+            .expect("a member");
         self.pump();
     }
 
@@ -284,7 +310,9 @@ impl Town {
             is_idle = true;
             for at in 0..self.bots.len() {
                 while let Some(node) = &mut self.bots[at].node {
-                    let Output::Do(action) = node.poll() else { break };
+                    let Output::Do(action) = node.poll() else {
+                        break;
+                    };
                     is_idle = false;
                     self.act(at, action);
                 }
@@ -325,11 +353,20 @@ impl Town {
                 self.calls.push_back((at, link));
                 self.node(at).handle_dialled(now, link, Binding::None);
             }
-            Action::Dial { link, address: wanted, .. } => {
+            Action::Dial {
+                link,
+                address: wanted,
+                ..
+            } => {
                 let found = (0..self.bots.len()).find(|other| address(*other) == wanted);
-                let found = found.filter(|other| !self.away.contains(other) && !self.away.contains(&at));
+                let found =
+                    found.filter(|other| !self.away.contains(other) && !self.away.contains(&at));
                 let accepted = found.and_then(|other| {
-                    let link = self.bots[other].node.as_mut()?.handle_accepted(now, Binding::None).ok()?;
+                    let link = self.bots[other]
+                        .node
+                        .as_mut()?
+                        .handle_accepted(now, Binding::None)
+                        .ok()?;
                     Some((other, link))
                 });
                 match accepted {
@@ -359,9 +396,17 @@ impl Town {
             Action::ResumeReading { .. } => {}
             Action::Load { key } => {
                 let bot = &self.bots[at];
-                let newest = bot.unsynced.iter().rev().find(|(_, record)| record.key == key);
-                let value = newest.map(|(_, record)| &record.value).or_else(|| bot.disk.get(&key)).cloned();
-                self.node(at).handle_loaded(now, &key, value.filter(|value| !value.is_empty()));
+                let newest = bot
+                    .unsynced
+                    .iter()
+                    .rev()
+                    .find(|(_, record)| record.key == key);
+                let value = newest
+                    .map(|(_, record)| &record.value)
+                    .or_else(|| bot.disk.get(&key))
+                    .cloned();
+                self.node(at)
+                    .handle_loaded(now, &key, value.filter(|value| !value.is_empty()));
             }
             Action::Notify(event) => {
                 if let (Event::Ledger(event), Some(answer)) = (&event, self.bots[at].habit)
@@ -384,10 +429,13 @@ impl Town {
         let end = self.now + millis * 1_000_000;
         loop {
             self.pump();
-            let wakes = self.bots.iter_mut().filter_map(|bot| match bot.node.as_mut()?.poll() {
-                Output::Idle { wake_at } => wake_at,
-                Output::Do(_) => unreachable!("it was pumped"),
-            });
+            let wakes = self
+                .bots
+                .iter_mut()
+                .filter_map(|bot| match bot.node.as_mut()?.poll() {
+                    Output::Idle { wake_at } => wake_at,
+                    Output::Do(_) => unreachable!("it was pumped"),
+                });
             let next = wakes.min().map_or(end, |at| at.as_nanos()).min(end);
             if next >= end {
                 self.now = end;
@@ -411,7 +459,11 @@ impl Town {
     }
 
     /// Runs until something holds, at most so many seconds; whether it does.
-    pub(crate) fn run_until(&mut self, seconds: u64, mut holds: impl FnMut(&mut Self) -> bool) -> bool {
+    pub(crate) fn run_until(
+        &mut self,
+        seconds: u64,
+        mut holds: impl FnMut(&mut Self) -> bool,
+    ) -> bool {
         for _ in 0..seconds {
             if holds(self) {
                 return true;
@@ -422,7 +474,9 @@ impl Town {
     }
 
     pub(crate) fn everybody_says(&mut self, answer: Vote) {
-        self.bots.iter_mut().for_each(|bot| bot.habit = Some(answer));
+        self.bots
+            .iter_mut()
+            .for_each(|bot| bot.habit = Some(answer));
     }
 
     /// Everybody answers what is open, and all that follows.
@@ -436,11 +490,15 @@ impl Town {
     }
 
     pub(crate) fn is_member(&mut self, at: usize, who: usize) -> bool {
-        self.node(at).ledger().is_some_and(|ledger| ledger.state().get(&id(who)).is_some())
+        self.node(at)
+            .ledger()
+            .is_some_and(|ledger| ledger.state().get(&id(who)).is_some())
     }
 
     pub(crate) fn height(&mut self, at: usize) -> u64 {
-        self.node(at).ledger().map_or(0, |ledger| ledger.state().place().height.0)
+        self.node(at)
+            .ledger()
+            .map_or(0, |ledger| ledger.state().place().height.0)
     }
 
     pub(crate) fn states(&self, at: usize) -> Vec<JoinState> {
@@ -453,14 +511,24 @@ impl Town {
 
     /// Asks for rules that differ in how many voters have to stay when some are silent.
     pub(crate) fn amend(&mut self, at: usize, least: u32) -> StatementId {
-        let rules = self.node(at).ledger().expect("it has a ledger").state().rules().clone();
+        let rules = self
+            .node(at)
+            .ledger()
+            .expect("it has a ledger")
+            .state()
+            .rules()
+            .clone();
         let ask = Ask::Amend(Rules { least, ..rules });
-        self.do_at(at, |node, now| node.propose(now, ask, &b"other rules"[..])).expect("a member asks")
+        self.do_at(at, |node, now| node.propose(now, ask, &b"other rules"[..]))
+            .expect("a member asks")
     }
 
     /// Whether a bot's application was handed such a post.
     pub(crate) fn heard(&self, at: usize, body: &[u8]) -> bool {
-        self.bots[at].events.iter().any(|event| matches!(event, Event::Post { post, .. } if *post.body() == *body))
+        self.bots[at]
+            .events
+            .iter()
+            .any(|event| matches!(event, Event::Post { post, .. } if *post.body() == *body))
     }
 
     /// Whether the first bot counts this answer of another one.
@@ -471,7 +539,13 @@ impl Town {
 
     pub(crate) fn questions(&mut self, at: usize) -> Vec<StatementId> {
         let ledger = self.bots[at].node.as_ref().and_then(Node::ledger);
-        ledger.map_or_else(Vec::new, |ledger| ledger.questions().iter().map(|question| question.id).collect())
+        ledger.map_or_else(Vec::new, |ledger| {
+            ledger
+                .questions()
+                .iter()
+                .map(|question| question.id)
+                .collect()
+        })
     }
 }
 

@@ -5,7 +5,9 @@ use std::time::Duration;
 use interbot::protocol::commands::{Answer, Outcome, Run, Target, Which, Who};
 use interbot::protocol::heads::Freshness;
 use interbot::protocol::neighbours::Topology;
-use interbot::{BotId, Card, CommandEvent, CommandName, Event, HeadEvent, NeighbourConfig, Node, Request};
+use interbot::{
+    BotId, Card, CommandEvent, CommandName, Event, HeadEvent, NeighbourConfig, Node, Request,
+};
 
 use crate::town::{Town, address, id, rules};
 
@@ -14,7 +16,11 @@ fn name(text: &str) -> CommandName {
 }
 
 fn card(bot: usize) -> Card {
-    Card { software: "town".into(), endpoints: vec![address(bot)], ..Card::default() }
+    Card {
+        software: "town".into(),
+        endpoints: vec![address(bot)],
+        ..Card::default()
+    }
 }
 
 /// Members that announce themselves, all linked with the first, and offer `ping`.
@@ -35,7 +41,8 @@ fn talkative(members: usize) -> Town {
 
 fn offer(town: &mut Town, bot: usize) {
     town.do_at(bot, |node, now| {
-        node.offer(now, name("ping"), "answers its argument").expect("there is room");
+        node.offer(now, name("ping"), "answers its argument")
+            .expect("there is room");
         node.allow(now, Who::Everybody, Which::All);
     });
 }
@@ -66,7 +73,8 @@ fn work(town: &mut Town) -> Vec<usize> {
         for (bot, run) in runs {
             ran.push(bot);
             let result = Outcome::Done(run.arguments.clone());
-            town.do_at(bot, |node, now| node.finish(now, &run.id, result)).expect("it runs");
+            town.do_at(bot, |node, now| node.finish(now, &run.id, result))
+                .expect("it runs");
         }
     }
 }
@@ -87,7 +95,8 @@ fn answers(town: &mut Town, bot: usize) -> Vec<(BotId, Answer)> {
 }
 
 fn call(node: &mut Node, now: interbot::Instant, target: Target) {
-    node.call(now, Request::new(target, name("ping"), &[0x18, 42][..])).expect("a good call");
+    node.call(now, Request::new(target, name("ping"), &[0x18, 42][..]))
+        .expect("a good call");
 }
 
 #[test]
@@ -100,7 +109,10 @@ fn every_bot_knows_how_every_other_is() {
             let seen = heads.get(&id(other)).expect("it was heard");
             assert_eq!(seen.freshness(), Freshness::Fresh);
             let shown = heads.card(&id(other)).expect("it has a card");
-            assert_eq!((shown.endpoints, shown.offers.len()), (vec![address(other)], 1));
+            assert_eq!(
+                (shown.endpoints, shown.offers.len()),
+                (vec![address(other)], 1)
+            );
         }
         let appeared = town.bots[bot]
             .events
@@ -111,8 +123,14 @@ fn every_bot_knows_how_every_other_is() {
     town.crash(3);
     town.run(3_700);
     let heads = town.node(1).heads();
-    assert_eq!(heads.get(&id(3)).map(|seen| seen.freshness()), Some(Freshness::Silent));
-    assert_eq!(heads.get(&id(4)).map(|seen| seen.freshness()), Some(Freshness::Fresh));
+    assert_eq!(
+        heads.get(&id(3)).map(|seen| seen.freshness()),
+        Some(Freshness::Silent)
+    );
+    assert_eq!(
+        heads.get(&id(4)).map(|seen| seen.freshness()),
+        Some(Freshness::Fresh)
+    );
 }
 
 #[test]
@@ -125,7 +143,12 @@ fn a_command_for_all_runs_once_at_each_and_every_answer_comes_back() {
     town.run(40);
     let answers = answers(&mut town, 4);
     assert_eq!(answers.len(), 6);
-    assert!(answers.iter().all(|(_, answer)| *answer == Answer::Done([0x18, 42][..].into())), "{answers:?}");
+    assert!(
+        answers
+            .iter()
+            .all(|(_, answer)| *answer == Answer::Done([0x18, 42][..].into())),
+        "{answers:?}"
+    );
     assert_eq!(work(&mut town), [0_usize; 0]);
 }
 
@@ -135,7 +158,10 @@ fn a_command_for_one_runs_there_and_one_for_whoever_offers_it_runs_at_one() {
     town.do_at(4, |node, now| call(node, now, Target::One(id(5))));
     assert_eq!(work(&mut town), [5]);
     town.run(1);
-    assert_eq!(answers(&mut town, 4), [(id(5), Answer::Done([0x18, 42][..].into()))]);
+    assert_eq!(
+        answers(&mut town, 4),
+        [(id(5), Answer::Done([0x18, 42][..].into()))]
+    );
     town.do_at(5, |node, now| call(node, now, Target::Any));
     let mut ran = work(&mut town);
     for _ in 0..40 {
@@ -173,31 +199,48 @@ fn a_ring_of_links_carries_each_post_and_each_head_once_after_a_while() {
     }
     for round in 0..5 {
         for bot in 0..6 {
-            town.do_at(bot, |node, now| node.publish(now, b"hello")).expect("there is room");
+            town.do_at(bot, |node, now| node.publish(now, b"hello"))
+                .expect("there is room");
             town.run(1);
             let heard = |town: &Town| {
-                let posts =
-                    |bot: usize| town.bots[bot].events.iter().filter(|event| matches!(event, Event::Post { .. }));
+                let posts = |bot: usize| {
+                    town.bots[bot]
+                        .events
+                        .iter()
+                        .filter(|event| matches!(event, Event::Post { .. }))
+                };
                 (0..6).map(|bot| posts(bot).count()).sum::<usize>()
             };
             assert_eq!(heard(&town), 5, "round {round}: everybody hears it once");
             town.bots.iter_mut().for_each(|bot| bot.events.clear());
         }
     }
-    let duplicates = |town: &mut Town| (0..6).map(|bot| town.node(bot).stats().live.duplicates).sum::<u64>();
+    let duplicates = |town: &mut Town| {
+        (0..6)
+            .map(|bot| town.node(bot).stats().live.duplicates)
+            .sum::<u64>()
+    };
     let before = duplicates(&mut town);
     for bot in 0..6 {
-        town.do_at(bot, |node, now| node.publish(now, b"hello")).expect("there is room");
+        town.do_at(bot, |node, now| node.publish(now, b"hello"))
+            .expect("there is room");
         town.run(1);
     }
-    assert!(duplicates(&mut town) - before <= 2, "the links that are too many have become lazy");
+    assert!(
+        duplicates(&mut town) - before <= 2,
+        "the links that are too many have become lazy"
+    );
 }
 
 #[test]
 fn a_call_that_a_crash_interrupts_is_not_run_again() {
     let mut town = talkative(4);
     town.do_at(1, |node, now| call(node, now, Target::One(id(2))));
-    let began = town.bots[2].events.iter().filter(|event| matches!(event, Event::Command(_))).count();
+    let began = town.bots[2]
+        .events
+        .iter()
+        .filter(|event| matches!(event, Event::Command(_)))
+        .count();
     assert_eq!(began, 1);
     town.bots[2].events.clear();
     town.crash(2);
@@ -221,8 +264,17 @@ fn self_made(members: usize, topology: Topology) -> Town {
         members,
         Box::new(move |bot, config| {
             let address = Some(address(bot));
-            let wanted = NeighbourConfig { topology, address, children: 3, ..NeighbourConfig::default() };
-            *config = config.clone().announcing(&card(bot)).expect("a short card").finding_neighbours(wanted);
+            let wanted = NeighbourConfig {
+                topology,
+                address,
+                children: 3,
+                ..NeighbourConfig::default()
+            };
+            *config = config
+                .clone()
+                .announcing(&card(bot))
+                .expect("a short card")
+                .finding_neighbours(wanted);
         }),
     );
     town.run(60);
@@ -234,18 +286,25 @@ fn self_made(members: usize, topology: Topology) -> Town {
 }
 
 fn everybody_hears(town: &mut Town, from: usize, word: &[u8]) -> Vec<usize> {
-    town.do_at(from, |node, now| node.publish(now, word)).expect("there is room");
+    town.do_at(from, |node, now| node.publish(now, word))
+        .expect("there is room");
     town.run(5);
     let is_up = |bot: &usize| town.bots[*bot].node.is_some() && *bot != from;
     let all: Vec<usize> = (0..town.bots.len()).filter(is_up).collect();
-    all.into_iter().filter(|bot| !town.heard(*bot, word)).collect()
+    all.into_iter()
+        .filter(|bot| !town.heard(*bot, word))
+        .collect()
 }
 
 #[test]
 fn members_find_neighbours_and_go_on_when_a_third_of_them_dies() {
     for topology in [Topology::Hub, Topology::PeerToPeer] {
         let mut town = self_made(15, topology);
-        assert_eq!(everybody_hears(&mut town, 7, b"one"), [0_usize; 0], "{topology:?}");
+        assert_eq!(
+            everybody_hears(&mut town, 7, b"one"),
+            [0_usize; 0],
+            "{topology:?}"
+        );
         let links: usize = (0..15).map(|bot| town.node(bot).links().count()).sum();
         assert!(links <= 15 * 10, "{topology:?}: {links} ends of links");
         // The one that all knew first among them.
@@ -254,12 +313,20 @@ fn members_find_neighbours_and_go_on_when_a_third_of_them_dies() {
         }
         town.run(90);
         for (from, word) in [(7, b"two"), (14, b"six")] {
-            assert_eq!(everybody_hears(&mut town, from, word), [0_usize; 0], "{topology:?}");
+            assert_eq!(
+                everybody_hears(&mut town, from, word),
+                [0_usize; 0],
+                "{topology:?}"
+            );
         }
         // Who comes back with its records needs nobody to tell it where the others are.
         town.restart(4);
         town.run(90);
-        assert_eq!(everybody_hears(&mut town, 14, b"ten"), [0_usize; 0], "{topology:?}");
+        assert_eq!(
+            everybody_hears(&mut town, 14, b"ten"),
+            [0_usize; 0],
+            "{topology:?}"
+        );
     }
 }
 
@@ -268,7 +335,14 @@ fn a_call_for_which_there_was_no_time_runs_when_there_is() {
     let mut town = talkative(3);
     (0..9).for_each(|_| town.do_at(1, |node, now| call(node, now, Target::One(id(2)))));
     let busy = |event: &Event| matches!(event, Event::Command(event) if matches!(**event, CommandEvent::Answer { answer: Answer::Busy, .. }));
-    assert_eq!(town.bots[1].events.iter().filter(|event| busy(event)).count(), 1);
+    assert_eq!(
+        town.bots[1]
+            .events
+            .iter()
+            .filter(|event| busy(event))
+            .count(),
+        1
+    );
     assert_eq!(work(&mut town).len(), 8);
     town.run(10);
     assert_eq!(work(&mut town), [2]);

@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex};
 
 use interbot::node::Monitor;
 use interbot::{
-    Action, CommandName, Config, Event, Genesis, Namespaces, Output, Post, Quota, Request, Rule, Target, Vote, Which,
-    Who,
+    Action, CommandName, Config, Event, Genesis, Namespaces, Output, Post, Quota, Request, Rule,
+    Target, Vote, Which, Who,
 };
 
 use crate::town::{Town, id, rules};
@@ -25,25 +25,33 @@ fn outputs() -> (Genesis, Vec<Output>) {
     let outputs = Arc::new(Outputs::default());
     let monitor = outputs.clone();
     let configure = move |_, config: &mut Config| {
-        config.data =
-            Some(Namespaces::default().declare("facts", Rule::Shared, Quota::default()).expect("a good name"));
+        config.data = Some(
+            Namespaces::default()
+                .declare("facts", Rule::Shared, Quota::default())
+                .expect("a good name"),
+        );
         config.monitors.push(monitor.clone());
     };
     let mut town = Town::found_configured(rules(), 3, Box::new(configure));
     town.everybody_says(Vote::Yes);
     let invitation = town.invite(0);
     let newcomer = town.invited(&invitation);
-    assert!(town.run_until(400, |town| (0..=newcomer).all(|at| town.is_member(at, newcomer))));
+    assert!(town.run_until(400, |town| {
+        (0..=newcomer).all(|at| town.is_member(at, newcomer))
+    }));
     let ping = CommandName::new("ping").expect("a good name");
     town.do_at(0, |node, now| {
-        node.offer(now, ping.clone(), "answers").expect("there is room");
+        node.offer(now, ping.clone(), "answers")
+            .expect("there is room");
         node.allow(now, Who::Everybody, Which::All);
     });
     town.run(30);
     town.do_at(newcomer, |node, now| {
         node.publish(now, b"hello").expect("not busy");
-        node.put(now, "facts", "tea", "hot", None).expect("there is room");
-        node.call(now, Request::new(Target::One(id(0)), ping, "")).expect("a member");
+        node.put(now, "facts", "tea", "hot", None)
+            .expect("there is room");
+        node.call(now, Request::new(Target::One(id(0)), ping, ""))
+            .expect("a member");
     });
     town.crash(1);
     town.run(30);
@@ -59,17 +67,29 @@ fn every_output_is_the_same_after_json() {
         let text = serde_json::to_string(&output).expect("plain data");
         assert_eq!(serde_json::from_str::<Output>(&text).expect(&text), output);
         events.extend(
-            text.strip_prefix(r#"{"Do":{"Notify":{""#).and_then(|rest| Some(rest.split_once('"')?.0.to_owned())),
+            text.strip_prefix(r#"{"Do":{"Notify":{""#)
+                .and_then(|rest| Some(rest.split_once('"')?.0.to_owned())),
         );
         if let Output::Do(Action::Notify(Event::Post { post, .. })) = output {
             let cut = serde_json::to_value(&post.message()[..60]).expect("bytes");
             assert!(serde_json::from_value::<Post>(cut).is_err());
         }
     }
-    let all = ["Closed", "Command", "Data", "Head", "Joining", "Ledger", "LinkUp", "Post", "Published"];
+    let all = [
+        "Closed",
+        "Command",
+        "Data",
+        "Head",
+        "Joining",
+        "Ledger",
+        "LinkUp",
+        "Post",
+        "Published",
+    ];
     assert_eq!(Vec::from_iter(events), all);
 
-    let mut bytes: Vec<u8> = serde_json::from_value(serde_json::to_value(&genesis).expect("bytes")).expect("bytes");
+    let mut bytes: Vec<u8> =
+        serde_json::from_value(serde_json::to_value(&genesis).expect("bytes")).expect("bytes");
     let read = |bytes: &[u8]| serde_json::from_value::<Genesis>(bytes.into()).ok();
     assert_eq!(read(&bytes), Some(genesis));
     *bytes.last_mut().expect("a signature") ^= 1;

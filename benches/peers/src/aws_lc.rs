@@ -12,18 +12,29 @@ pub(crate) struct AwsLc;
 
 impl Crypto for AwsLc {
     fn ephemeral(&self, secret: Zeroizing<[u8; 32]>) -> Box<dyn Ephemeral> {
-        let secret = PrivateKey::from_private_key(&X25519, &secret[..]).expect("any 32 bytes are an X25519 key");
-        let public = secret.compute_public_key().expect("an X25519 key has a public half");
-        let public = public.as_ref().try_into().expect("an X25519 public key has 32 bytes");
+        let secret = PrivateKey::from_private_key(&X25519, &secret[..])
+            .expect("any 32 bytes are an X25519 key");
+        let public = secret
+            .compute_public_key()
+            .expect("an X25519 key has a public half");
+        let public = public
+            .as_ref()
+            .try_into()
+            .expect("an X25519 public key has 32 bytes");
         Box::new(KeyPair { secret, public })
     }
 
     fn signer(&self, seed: &[u8; 32]) -> Box<dyn Signer> {
-        Box::new(SigningKey(Ed25519KeyPair::from_seed_unchecked(seed).expect("any 32 bytes are an Ed25519 seed")))
+        Box::new(SigningKey(
+            Ed25519KeyPair::from_seed_unchecked(seed).expect("any 32 bytes are an Ed25519 seed"),
+        ))
     }
 
     fn verify(&self, key: &[u8; 32], message: &[u8], signature: &[u8; 64]) -> bool {
-        are_sound(key, signature) && VerifyKey::new(&ED25519, key).verify(message, signature).is_ok()
+        are_sound(key, signature)
+            && VerifyKey::new(&ED25519, key)
+                .verify(message, signature)
+                .is_ok()
     }
 
     fn aead(&self, suite: Suite, key: &[u8; 32]) -> Box<dyn Aead> {
@@ -47,10 +58,15 @@ impl Ephemeral for KeyPair {
     }
 
     fn agree(self: Box<Self>, peer: &[u8; 32]) -> Option<Zeroizing<[u8; 32]>> {
-        agree(&self.secret, UnparsedPublicKey::new(&X25519, peer), (), |shared| {
-            let shared = Zeroizing::new(<[u8; 32]>::try_from(shared).map_err(|_| ())?);
-            (*shared != [0; 32]).then_some(shared).ok_or(())
-        })
+        agree(
+            &self.secret,
+            UnparsedPublicKey::new(&X25519, peer),
+            (),
+            |shared| {
+                let shared = Zeroizing::new(<[u8; 32]>::try_from(shared).map_err(|_| ())?);
+                (*shared != [0; 32]).then_some(shared).ok_or(())
+            },
+        )
         .ok()
     }
 }
@@ -59,7 +75,11 @@ struct SigningKey(Ed25519KeyPair);
 
 impl Signer for SigningKey {
     fn sign(&self, message: &[u8]) -> [u8; 64] {
-        self.0.sign(message).as_ref().try_into().expect("an Ed25519 signature has 64 bytes")
+        self.0
+            .sign(message)
+            .as_ref()
+            .try_into()
+            .expect("an Ed25519 signature has 64 bytes")
     }
 }
 
@@ -75,8 +95,15 @@ impl Aead for AeadKey {
             .expect("both ciphers have tags of 16 bytes")
     }
 
-    fn open<'a>(&self, counter: u64, associated: &[u8], sealed: &'a mut [u8]) -> Option<&'a mut [u8]> {
-        self.0.open_in_place(nonce(counter), Aad::from(associated), sealed).ok()
+    fn open<'a>(
+        &self,
+        counter: u64,
+        associated: &[u8],
+        sealed: &'a mut [u8],
+    ) -> Option<&'a mut [u8]> {
+        self.0
+            .open_in_place(nonce(counter), Aad::from(associated), sealed)
+            .ok()
     }
 }
 

@@ -69,7 +69,10 @@ pub(crate) fn held() -> f64 {
 /// Counts no more.
 pub(crate) fn stop() -> Memory {
     ON.store(false, Relaxed);
-    Memory { held: held(), peak: PEAK.load(Relaxed) as f64 }
+    Memory {
+        held: held(),
+        peak: PEAK.load(Relaxed) as f64,
+    }
 }
 
 /// Runs something and tells what it left on the heap.

@@ -26,7 +26,11 @@ pub(crate) struct Report {
 impl Report {
     /// Adds a quotient ours / theirs; without a bar it is there for information.
     pub(crate) fn ratio(&mut self, name: impl Into<String>, ratio: f64, bar: Option<f64>) {
-        self.rows.push(Row { name: name.into(), ratio, bar });
+        self.rows.push(Row {
+            name: name.into(),
+            ratio,
+            bar,
+        });
     }
 
     /// Adds a value that is no quotient.
@@ -36,7 +40,12 @@ impl Report {
 
     /// Adds a line to the table of goals, which then stands in place of that of the quotients. An infinite bar is none.
     pub(crate) fn goal(&mut self, what: impl Into<String>, value: f64, must: f64, stretch: f64) {
-        self.goals.push(Goal { what: what.into(), value, must, stretch });
+        self.goals.push(Goal {
+            what: what.into(),
+            value,
+            must,
+            stretch,
+        });
     }
 
     pub(crate) fn print(&self) {
@@ -46,7 +55,11 @@ impl Report {
         for (name, value) in &self.figures {
             println!("figure {name} {value:.3}");
         }
-        if self.goals.is_empty() { self.print_quotients() } else { self.print_goals() }
+        if self.goals.is_empty() {
+            self.print_quotients()
+        } else {
+            self.print_goals()
+        }
     }
 
     fn print_quotients(&self) {
@@ -63,7 +76,10 @@ impl Report {
     }
 
     fn print_goals(&self) {
-        println!("\n{:<64} {:>8} {:>8}        {:>8}", "goal", "value", "must", "stretch");
+        println!(
+            "\n{:<64} {:>8} {:>8}        {:>8}",
+            "goal", "value", "must", "stretch"
+        );
         let short = |value: f64| match value {
             100.0.. => format!("{value:>8.0}"),
             1.0.. => format!("{value:>8.2}"),
@@ -71,10 +87,25 @@ impl Report {
         };
         let verdict = |value: f64, bar: f64| match bar {
             f64::INFINITY => format!("{:>8}        ", "-"),
-            _ => format!("{} {:<7}", short(bar), if value <= bar { "met" } else { "MISSED" }),
+            _ => format!(
+                "{} {:<7}",
+                short(bar),
+                if value <= bar { "met" } else { "MISSED" }
+            ),
         };
-        for Goal { what, value, must, stretch } in &self.goals {
-            println!("{what:<64} {} {}{}", short(*value), verdict(*value, *must), verdict(*value, *stretch));
+        for Goal {
+            what,
+            value,
+            must,
+            stretch,
+        } in &self.goals
+        {
+            println!(
+                "{what:<64} {} {}{}",
+                short(*value),
+                verdict(*value, *must),
+                verdict(*value, *stretch)
+            );
         }
     }
 }

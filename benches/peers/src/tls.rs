@@ -3,16 +3,21 @@
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{AlwaysResolvesClientRawPublicKeys, Resumption};
 use rustls::crypto::{
-    CryptoProvider, SupportedKxGroup, WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key,
+    CryptoProvider, SupportedKxGroup, WebPkiSupportedAlgorithms,
+    verify_tls13_signature_with_raw_key,
 };
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
+use rustls::pki_types::{
+    CertificateDer, PrivateKeyDer, ServerName, SubjectPublicKeyInfoDer, UnixTime,
+};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{AlwaysResolvesServerRawPublicKeys, NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::server::{
+    AlwaysResolvesServerRawPublicKeys, NoServerSessionStorage, WebPkiClientVerifier,
+};
 use rustls::sign::CertifiedKey;
 use rustls::version::TLS13;
 use rustls::{
-    ClientConfig, ClientConnection, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, ServerConfig,
-    ServerConnection, SignatureScheme,
+    ClientConfig, ClientConnection, DigitallySignedStruct, DistinguishedName, Error, RootCertStore,
+    ServerConfig, ServerConnection, SignatureScheme,
 };
 use std::sync::Arc;
 
@@ -24,11 +29,19 @@ pub(crate) struct Tls {
 
 impl Tls {
     /// Each side has a self-signed Ed25519 certificate that the other trusts: rustls checks its signature and its name.
-    pub(crate) fn with_certificates(provider: CryptoProvider, group: &'static dyn SupportedKxGroup) -> Self {
+    pub(crate) fn with_certificates(
+        provider: CryptoProvider,
+        group: &'static dyn SupportedKxGroup,
+    ) -> Self {
         let provider = with_one_group(provider, group);
         let key = key_pair();
-        let parameters = rcgen::CertificateParams::new(["localhost".to_owned()]).expect("a DNS name");
-        let certificate = parameters.self_signed(&key).expect("the key signs").der().clone();
+        let parameters =
+            rcgen::CertificateParams::new(["localhost".to_owned()]).expect("a DNS name");
+        let certificate = parameters
+            .self_signed(&key)
+            .expect("the key signs")
+            .der()
+            .clone();
         let mut roots = RootCertStore::empty();
         roots.add(certificate.clone()).expect("a good certificate");
         let roots = Arc::new(roots);
@@ -49,18 +62,35 @@ impl Tls {
     }
 
     /// Each side knows the other's raw public key (RFC 7250): one signature check a side, as on our link.
-    pub(crate) fn with_raw_keys(provider: CryptoProvider, group: &'static dyn SupportedKxGroup) -> Self {
+    pub(crate) fn with_raw_keys(
+        provider: CryptoProvider,
+        group: &'static dyn SupportedKxGroup,
+    ) -> Self {
         let provider = with_one_group(provider, group);
-        let loaded = provider.key_provider.load_private_key(private_key(&key_pair())).expect("an Ed25519 key");
-        let public = loaded.public_key().expect("providers tell the public half").into_owned();
-        let own = Arc::new(CertifiedKey::new(vec![CertificateDer::from(public.to_vec())], loaded));
-        let pinned = Arc::new(Pinned { key: public, algorithms: provider.signature_verification_algorithms });
+        let loaded = provider
+            .key_provider
+            .load_private_key(private_key(&key_pair()))
+            .expect("an Ed25519 key");
+        let public = loaded
+            .public_key()
+            .expect("providers tell the public half")
+            .into_owned();
+        let own = Arc::new(CertifiedKey::new(
+            vec![CertificateDer::from(public.to_vec())],
+            loaded,
+        ));
+        let pinned = Arc::new(Pinned {
+            key: public,
+            algorithms: provider.signature_verification_algorithms,
+        });
         let client = ClientConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&TLS13])
             .expect("the provider has TLS 1.3")
             .dangerous()
             .with_custom_certificate_verifier(pinned.clone())
-            .with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(own.clone())));
+            .with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(
+                own.clone(),
+            )));
         let server = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])
             .expect("the provider has TLS 1.3")
@@ -73,13 +103,17 @@ impl Tls {
         client.resumption = Resumption::disabled();
         server.send_tls13_tickets = 0;
         server.session_storage = Arc::new(NoServerSessionStorage {});
-        Self { client: Arc::new(client), server: Arc::new(server) }
+        Self {
+            client: Arc::new(client),
+            server: Arc::new(server),
+        }
     }
 
     /// One handshake until both sides can send data.
     pub(crate) fn handshake(&self) -> (ClientConnection, ServerConnection) {
         let name = ServerName::try_from("localhost").expect("a DNS name");
-        let mut client = ClientConnection::new(self.client.clone(), name).expect("a good configuration");
+        let mut client =
+            ClientConnection::new(self.client.clone(), name).expect("a good configuration");
         let mut server = ServerConnection::new(self.server.clone()).expect("a good configuration");
         let mut wire = Vec::with_capacity(4096);
         while client.is_handshaking() || server.is_handshaking() {
@@ -90,8 +124,14 @@ impl Tls {
     }
 }
 
-fn with_one_group(provider: CryptoProvider, group: &'static dyn SupportedKxGroup) -> Arc<CryptoProvider> {
-    Arc::new(CryptoProvider { kx_groups: vec![group], ..provider })
+fn with_one_group(
+    provider: CryptoProvider,
+    group: &'static dyn SupportedKxGroup,
+) -> Arc<CryptoProvider> {
+    Arc::new(CryptoProvider {
+        kx_groups: vec![group],
+        ..provider
+    })
 }
 
 fn key_pair() -> rcgen::KeyPair {
@@ -131,10 +171,18 @@ struct Pinned {
 impl Pinned {
     fn compare(&self, presented: &CertificateDer<'_>) -> Result<(), Error> {
         let same = presented.as_ref() == self.key.as_ref();
-        if same { Ok(()) } else { Err(Error::General("another key".into())) }
+        if same {
+            Ok(())
+        } else {
+            Err(Error::General("another key".into()))
+        }
     }
 
-    fn check(&self, message: &[u8], dss: &DigitallySignedStruct) -> Result<HandshakeSignatureValid, Error> {
+    fn check(
+        &self,
+        message: &[u8],
+        dss: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
         verify_tls13_signature_with_raw_key(message, &self.key, dss, &self.algorithms)
     }
 }
@@ -152,7 +200,8 @@ impl ServerCertVerifier for Pinned {
         _: &[u8],
         _: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.compare(presented).map(|()| ServerCertVerified::assertion())
+        self.compare(presented)
+            .map(|()| ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -193,7 +242,8 @@ impl ClientCertVerifier for Pinned {
         _: &[CertificateDer<'_>],
         _: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.compare(presented).map(|()| ClientCertVerified::assertion())
+        self.compare(presented)
+            .map(|()| ClientCertVerified::assertion())
     }
 
     fn verify_tls12_signature(

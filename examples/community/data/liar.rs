@@ -24,7 +24,10 @@ impl Lie {
                 header[at] ^= 1;
                 // Newer than the true one, or nobody would look.
                 header[39] |= 0x40;
-                DataMessage::Entry { header: header.into(), value: Bytes::new() }
+                DataMessage::Entry {
+                    header: header.into(),
+                    value: Bytes::new(),
+                }
             }
             Self::Boast => {
                 let now = EntryVersion::at(host::wall_clock());
@@ -44,7 +47,9 @@ impl Lie {
     /// What it says when it is asked for entries.
     pub(super) fn answer(message: &Bytes) -> Option<DataMessage> {
         match DataMessage::decode(message) {
-            Ok(DataMessage::Ask(_)) => Some(DataMessage::Answer(Bytes::from_static(b"take my word for it"))),
+            Ok(DataMessage::Ask(_)) => Some(DataMessage::Answer(Bytes::from_static(
+                b"take my word for it",
+            ))),
             _ => None,
         }
     }

@@ -16,8 +16,8 @@ use interbot::protocol::data::replica::DataStatus;
 use interbot::protocol::data::{DataMessage, Root, Value};
 use interbot::protocol::link::{Facts, Setup};
 use interbot::{
-    BotId, CloseReason, CommunityId, Config, DataEvent, Event, Instant, Namespaces, Node, Quota, Rule, StoreEvent,
-    SyncState,
+    BotId, CloseReason, CommunityId, Config, DataEvent, Event, Instant, Namespaces, Node, Quota,
+    Rule, StoreEvent, SyncState,
 };
 use liar::Lie;
 
@@ -45,7 +45,12 @@ const SPACE: &str = "things";
 /// What did not go as it should.
 pub(crate) async fn run(seed: u64, is_plain: bool, entries: u32) -> Done {
     let tls = if is_plain { None } else { Some(Tls::new()) };
-    Story { cast: Cast::new(seed, tls), entries }.tell().await
+    Story {
+        cast: Cast::new(seed, tls),
+        entries,
+    }
+    .tell()
+    .await
 }
 
 struct Story {
@@ -55,8 +60,14 @@ struct Story {
 
 impl Story {
     async fn tell(&mut self) -> Done {
-        let wires = if self.cast.tls().is_some() { "TCP and TLS 1.3" } else { "bare TCP" };
-        println!("Bots share data: what one puts under a key, all others have a moment later. On loopback, {wires}.");
+        let wires = if self.cast.tls().is_some() {
+            "TCP and TLS 1.3"
+        } else {
+            "bare TCP"
+        };
+        println!(
+            "Bots share data: what one puts under a key, all others have a moment later. On loopback, {wires}."
+        );
         self.begin().await?;
         self.join().await?;
         self.speak().await?;
@@ -79,12 +90,20 @@ impl Story {
             next = end;
         }
         let look = async || Ok((self.cast.records(Ann) >= self.entries as usize).then_some(()));
-        self.cast.until(LONG, "ann's disk has them all", look).await?;
+        self.cast
+            .until(LONG, "ann's disk has them all", look)
+            .await?;
         let status = self.status(Ann).await?;
-        self.expect(status.entries >= u64::from(self.entries), "ann has them all")?;
+        self.expect(
+            status.entries >= u64::from(self.entries),
+            "ann has them all",
+        )?;
         let took = seconds(self.cast.clock.now().since(began));
         let (count, root) = (thousands(self.entries.into()), short(&status.root));
-        self.say(Ann, format!("puts {count} entries, signs each, and has them on her disk: {took}"));
+        self.say(
+            Ann,
+            format!("puts {count} entries, signs each, and has them on her disk: {took}"),
+        );
         self.more(format!("one hash stands for all of them: {root}"));
         Ok(())
     }
@@ -107,7 +126,10 @@ impl Story {
             );
         }
         self.settled(&[Ann, Bob, Cleo, Dan]).await?;
-        self.say("all 4", "are synchronised: each asked the others whether they have the same");
+        self.say(
+            "all 4",
+            "are synchronised: each asked the others whether they have the same",
+        );
         Ok(())
     }
 
@@ -127,7 +149,8 @@ impl Story {
     async fn come_back(&mut self) -> Done {
         self.act("One was away");
         self.cast.cut_off(Bob).await;
-        self.put(Ann, 100..100 + MISSED, "while bob was away").await?;
+        self.put(Ann, 100..100 + MISSED, "while bob was away")
+            .await?;
         self.settled(&[Ann, Cleo, Dan]).await?;
         let sent = self.sent(Ann).await?;
         self.start(Bob, Some(Ann))?;
@@ -137,33 +160,60 @@ impl Story {
             Bob,
             format!("had no power while {MISSED} entries changed; he goes on from his records, asks, and takes"),
         );
-        self.more(format!("what changed and no more: {:.1} kB from ann, handshake and all", bytes as f64 / 1e3));
+        self.more(format!(
+            "what changed and no more: {:.1} kB from ann, handshake and all",
+            bytes as f64 / 1e3
+        ));
         Ok(())
     }
 
     async fn part_and_merge(&mut self) -> Done {
         self.act("Two halves that do not hear each other");
         let ann = self.cast.id(Ann);
-        self.cast.with(Cleo, move |node, now| node.forget(now, ann)).await?;
+        self.cast
+            .with(Cleo, move |node, now| node.forget(now, ann))
+            .await?;
         let cleo = self.cast.id(Cleo);
-        let is_alone = move |node: &Node| node.links().all(|link| link.peer != Some(cleo)).then_some(());
-        self.cast.shows(SOON, Ann, "has no link with cleo", is_alone).await?;
+        let is_alone = move |node: &Node| {
+            node.links()
+                .all(|link| link.peer != Some(cleo))
+                .then_some(())
+        };
+        self.cast
+            .shows(SOON, Ann, "has no link with cleo", is_alone)
+            .await?;
         // Some of them are the same keys.
-        self.put(Ann, 1_000 % self.entries..(1_000 % self.entries) + APART.min(self.entries / 4), "ann's half").await?;
+        self.put(
+            Ann,
+            1_000 % self.entries..(1_000 % self.entries) + APART.min(self.entries / 4),
+            "ann's half",
+        )
+        .await?;
         self.put(
             Dan,
             1_000 % self.entries + 50..(1_000 % self.entries) + 50 + APART.min(self.entries / 4),
             "dan's half",
         )
         .await?;
-        self.say("ann, dan", "write on both sides, partly under the same keys");
+        self.say(
+            "ann, dan",
+            "write on both sides, partly under the same keys",
+        );
         let (one, other) = (self.status(Ann).await?, self.status(Cleo).await?);
         self.expect(one.root != other.root, "the halves differ")?;
         let address = self.cast.address(Ann).to_owned();
         let began = self.cast.clock.now();
-        self.cast.with(Cleo, move |node, now| node.dial(now, ann, address)).await??;
+        self.cast
+            .with(Cleo, move |node, now| node.dial(now, ann, address))
+            .await??;
         let took = self.same(&[Ann, Bob, Cleo, Dan]).await?.since(began);
-        self.say("all 4", format!("have the same again after {}; under each key the newest word holds", seconds(took)));
+        self.say(
+            "all 4",
+            format!(
+                "have the same again after {}; under each key the newest word holds",
+                seconds(took)
+            ),
+        );
         self.settled(&[Ann, Bob, Cleo, Dan]).await?;
         self.say("all 4", "have asked the others, and know it");
         for who in [Ann, Bob, Cleo, Dan] {
@@ -200,23 +250,39 @@ impl Story {
                 "bad message",
             ),
             // Last, since a forger gets no link for a while.
-            (Lie::Forge(word), "hands ann a word of dan's that he never said", "bad signature"),
+            (
+                Lie::Forge(word),
+                "hands ann a word of dan's that he never said",
+                "bad signature",
+            ),
         ] {
             let told = self.cast.clock.now();
             let reason = self.call(Ann, lie).await?;
             self.say(Eve, says);
-            self.expect(matches!(reason, CloseReason::Ended | CloseReason::Peer { .. }), "ann ends the link")?;
+            self.expect(
+                matches!(reason, CloseReason::Ended | CloseReason::Peer { .. }),
+                "ann ends the link",
+            )?;
             let eve = self.cast.id(Eve);
             let look = async || {
                 let closed = self.cast.saw_last(Ann, |event| match event {
-                    Event::Closed { peer: Some(peer), reason, .. } if *peer == eve => Some(reason.to_string()),
+                    Event::Closed {
+                        peer: Some(peer),
+                        reason,
+                        ..
+                    } if *peer == eve => Some(reason.to_string()),
                     _ => None,
                 });
                 Ok(closed.filter(|(at, _)| *at > told).map(|(_, why)| why))
             };
-            let why = self.cast.until(SOON, "ann has closed eve's link", look).await?;
+            let why = self
+                .cast
+                .until(SOON, "ann has closed eve's link", look)
+                .await?;
             self.expect(why.contains(end), &format!("ann says `{end}`, not `{why}`"))?;
-            self.more(format!("ann checks, closes the link ({why}), and nothing has changed"));
+            self.more(format!(
+                "ann checks, closes the link ({why}), and nothing has changed"
+            ));
         }
         let after = self.status(Ann).await?;
         self.expect(before.root == after.root, "ann's data are as they were")
@@ -225,7 +291,14 @@ impl Story {
     async fn compare(&mut self) -> Done {
         self.act("In the end");
         let first = self.settled(&[Ann, Bob, Cleo, Dan]).await?;
-        self.say("all 4", format!("{} entries, one hash: {}", thousands(first.entries), short(&first.root)));
+        self.say(
+            "all 4",
+            format!(
+                "{} entries, one hash: {}",
+                thousands(first.entries),
+                short(&first.root)
+            ),
+        );
         for who in [Dan, Cleo, Bob, Ann] {
             self.cast.stop(who).await?;
         }
@@ -235,15 +308,22 @@ impl Story {
     // ---- doing ----
 
     fn start(&mut self, who: Who, parent: Option<Who>) -> Done {
-        let budget = Quota { entries: 2_000_000, bytes: 1 << 30, writes_per_hour: u32::MAX };
+        let budget = Quota {
+            entries: 2_000_000,
+            bytes: 1 << 30,
+            writes_per_hour: u32::MAX,
+        };
         let namespaces = Namespaces::default().declare(SPACE, Rule::Shared, budget)?;
         let members: Vec<BotId> = Who::ALL.map(|who| self.cast.id(who)).into();
-        let config = Config::new(CommunityId::from_name(NAME), members, host::wall_clock()).sharing(namespaces);
-        let dial = parent.map(|parent| (self.cast.id(parent), self.cast.address(parent).to_owned()));
-        self.cast.start_with(who, config, move |node, now| match dial {
-            Some((parent, address)) => node.dial(now, parent, address),
-            None => Ok(()),
-        })
+        let config = Config::new(CommunityId::from_name(NAME), members, host::wall_clock())
+            .sharing(namespaces);
+        let dial =
+            parent.map(|parent| (self.cast.id(parent), self.cast.address(parent).to_owned()));
+        self.cast
+            .start_with(who, config, move |node, now| match dial {
+                Some((parent, address)) => node.dial(now, parent, address),
+                None => Ok(()),
+            })
     }
 
     async fn put(&self, who: Who, places: std::ops::Range<u32>, text: &'static str) -> Done {
@@ -285,7 +365,11 @@ impl Story {
     // ---- looking ----
 
     async fn status(&self, who: Who) -> Done<DataStatus> {
-        Ok(self.cast.with(who, |node, _| node.data_status()).await?.ok_or("every bot here shares data")?)
+        Ok(self
+            .cast
+            .with(who, |node, _| node.data_status())
+            .await?
+            .ok_or("every bot here shares data")?)
     }
 
     async fn sent(&self, who: Who) -> Done<u64> {
@@ -298,7 +382,9 @@ impl Story {
         if !std::io::stderr().is_terminal() {
             bar.set_draw_target(ProgressDrawTarget::hidden());
         }
-        let style = ProgressStyle::with_template("            {msg:<8}  {wide_bar} {human_pos} of {human_len}")?;
+        let style = ProgressStyle::with_template(
+            "            {msg:<8}  {wide_bar} {human_pos} of {human_len}",
+        )?;
         bar.set_style(style);
         bar.set_message(who.name());
         let look = async || {
@@ -306,7 +392,10 @@ impl Story {
             bar.set_position(status.entries);
             Ok(matches!(status.state, SyncState::Synchronised { .. }).then_some(()))
         };
-        let done = self.cast.until(LONG, &format!("{} has everything", who.name()), look).await;
+        let done = self
+            .cast
+            .until(LONG, &format!("{} has everything", who.name()), look)
+            .await;
         bar.finish_and_clear();
         done
     }
@@ -318,11 +407,17 @@ impl Story {
             for who in whos {
                 all.push(self.status(*who).await?);
             }
-            let is_same = all.windows(2).all(|two| two[0].root == two[1].root && two[0].entries == two[1].entries);
-            let is_done = all.iter().all(|status| matches!(status.state, SyncState::Synchronised { .. }));
+            let is_same = all
+                .windows(2)
+                .all(|two| two[0].root == two[1].root && two[0].entries == two[1].entries);
+            let is_done = all
+                .iter()
+                .all(|status| matches!(status.state, SyncState::Synchronised { .. }));
             Ok(if is_same && is_done { all.pop() } else { None })
         };
-        self.cast.until(LONG, "all have the same and know it", look).await
+        self.cast
+            .until(LONG, "all have the same and know it", look)
+            .await
     }
 
     /// Waits until all of them have the same, whether they know it or not; when that was.
@@ -345,22 +440,32 @@ impl Story {
             let look = async || {
                 Ok(self.cast.saw_last(*who, |event| match event {
                     Event::Data(event) => match &**event {
-                        DataEvent::Store(StoreEvent::Changed(header)) if header.key() == key(place) => {
-                            matches!(header.value(), Some(Value::Inside(value)) if value == text).then_some(())
+                        DataEvent::Store(StoreEvent::Changed(header))
+                            if header.key() == key(place) =>
+                        {
+                            matches!(header.value(), Some(Value::Inside(value)) if value == text)
+                                .then_some(())
                         }
                         _ => None,
                     },
                     _ => None,
                 }))
             };
-            let (at, ()) = self.cast.until(SOON, &format!("{} reads it", who.name()), look).await?;
+            let (at, ()) = self
+                .cast
+                .until(SOON, &format!("{} reads it", who.name()), look)
+                .await?;
             last = last.max(at);
         }
         Ok(last)
     }
 
     fn expect(&self, holds: bool, what: &str) -> Done {
-        if holds { Ok(()) } else { Err(format!("{}: it does not hold that {what}", self.cast.act).into()) }
+        if holds {
+            Ok(())
+        } else {
+            Err(format!("{}: it does not hold that {what}", self.cast.act).into())
+        }
     }
 
     // ---- telling ----
@@ -386,7 +491,11 @@ fn key(place: u32) -> String {
 }
 
 fn short(root: &Root) -> String {
-    root.0[..8].iter().map(|byte| format!("{byte:02x}")).collect::<String>() + "…"
+    root.0[..8]
+        .iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect::<String>()
+        + "…"
 }
 
 fn seconds(took: Duration) -> String {
@@ -399,7 +508,11 @@ fn millis(took: Duration) -> String {
 
 fn thousands(number: u64) -> String {
     let digits = number.to_string();
-    let groups: Vec<&str> =
-        digits.as_bytes().rchunks(3).rev().map(|group| std::str::from_utf8(group).unwrap_or("")).collect();
+    let groups: Vec<&str> = digits
+        .as_bytes()
+        .rchunks(3)
+        .rev()
+        .map(|group| std::str::from_utf8(group).unwrap_or(""))
+        .collect();
     groups.join(",")
 }

@@ -11,12 +11,25 @@ type Outcome<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Outcome<()> {
     let config = Config::load("small.toml")?;
-    let option =
-        |name| config.get_option(name).map(str::to_owned).ok_or(format!("small.toml: [options] lacks `{name}`"));
+    let option = |name| {
+        config
+            .get_option(name)
+            .map(str::to_owned)
+            .ok_or(format!("small.toml: [options] lacks `{name}`"))
+    };
     let (listen, owner, channel) = (option("listen")?, option("owner")?, option("channel")?);
     let (invitation, started) = (std::env::args().nth(1), Instant::now());
-    let village = Community::open("state").listen(listen).share_usual().found_or_join(invitation).start().await?;
-    village.offer("uptime", move |_, ()| async move { Ok(format!("{} s", started.elapsed().as_secs())) }).await?;
+    let village = Community::open("state")
+        .listen(listen)
+        .share_usual()
+        .found_or_join(invitation)
+        .start()
+        .await?;
+    village
+        .offer("uptime", move |_, ()| async move {
+            Ok(format!("{} s", started.elapsed().as_secs()))
+        })
+        .await?;
 
     let mut client = Client::from_config(config).await?;
     client.identify()?;
@@ -59,20 +72,35 @@ fn quoted(text: &str) -> String {
 async fn answer(village: &Community, is_owner: bool, text: &str) -> Outcome<String> {
     let (verb, rest) = text.split_once(' ').unwrap_or((text, ""));
     Ok(match (verb, rest.split_once('=')) {
-        ("!learn", Some((key, fact))) => {
-            village.put("all", key.trim(), fact.trim().to_owned()).await.map(|()| "ok".into())?
-        }
-        ("!what", _) => village.text("all", rest.trim()).await?.map_or("no idea".into(), |text| quoted(&text)),
+        ("!learn", Some((key, fact))) => village
+            .put("all", key.trim(), fact.trim().to_owned())
+            .await
+            .map(|()| "ok".into())?,
+        ("!what", _) => village
+            .text("all", rest.trim())
+            .await?
+            .map_or("no idea".into(), |text| quoted(&text)),
         ("!ask", _) => quoted(&village.call::<String>(rest.trim(), &()).await?),
-        ("!relay" | "!invite" | "!vote", _) if !is_owner => "only this bot's owner may do that".into(),
+        ("!relay" | "!invite" | "!vote", _) if !is_owner => {
+            "only this bot's owner may do that".into()
+        }
         ("!relay", _) => village.post(rest.to_owned()).await.map(|_| "sent".into())?,
         ("!invite", _) => village.invite().await?.to_string(),
         ("!vote", _) => {
-            let said = rest.trim().split_once(' ').filter(|(_, word)| ["yes", "no"].contains(word));
+            let said = rest
+                .trim()
+                .split_once(' ')
+                .filter(|(_, word)| ["yes", "no"].contains(word));
             let (name, word) = said.ok_or("write !vote QUESTION yes, or no")?;
             let open = village.questions().await?;
-            let question = open.iter().find(|it| it.name() == name).ok_or("no such question is open")?;
-            question.vote(if word == "yes" { Vote::Yes } else { Vote::No }).await.map(|()| "counted".into())?
+            let question = open
+                .iter()
+                .find(|it| it.name() == name)
+                .ok_or("no such question is open")?;
+            question
+                .vote(if word == "yes" { Vote::Yes } else { Vote::No })
+                .await
+                .map(|()| "counted".into())?
         }
         _ => String::new(),
     })

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use interbot::host::{
-    BANS, ChatCommands, ChatLine, Community, CommunityBuilder, CommunityError, CommunityEvent, HostMask, Mode,
-    Relocation, SpeakingTurn,
+    BANS, ChatCommands, ChatLine, Community, CommunityBuilder, CommunityError, CommunityEvent,
+    HostMask, Mode, Relocation, SpeakingTurn,
 };
 use irc::client::prelude::{ChannelExt, ChannelMode, Command, Message, Mode as IrcMode, Response};
 use tokio::sync::mpsc;
@@ -52,8 +52,15 @@ struct Bot {
 }
 
 fn builder(settings: &Settings) -> CommunityBuilder {
-    let builder = Community::open(&settings.folder).listen(&settings.listen).share_usual().found().stop_on_signals();
-    settings.address.iter().fold(builder, |builder, address| builder.address(address))
+    let builder = Community::open(&settings.folder)
+        .listen(&settings.listen)
+        .share_usual()
+        .found()
+        .stop_on_signals();
+    settings
+        .address
+        .iter()
+        .fold(builder, |builder, address| builder.address(address))
 }
 
 /// Runs the bot until it is interrupted or terminated.
@@ -115,14 +122,19 @@ fn duty(channel: &str) -> String {
 impl Bot {
     /// Tells its community who it is.
     async fn begin(&self) -> Result<(), CommunityError> {
-        self.village.put("own", "name", self.nickname.clone()).await.or_else(|error| match error {
-            // It is on its way in.
-            CommunityError::Put(_) => Ok(()),
-            error => Err(error),
-        })?;
+        self.village
+            .put("own", "name", self.nickname.clone())
+            .await
+            .or_else(|error| match error {
+                // It is on its way in.
+                CommunityError::Put(_) => Ok(()),
+                error => Err(error),
+            })?;
         self.village.set_owners(self.owners.clone()).await?;
         if self.settings.bans == BanMode::Ignore {
-            self.village.with(|node, now| node.set_mode(now, BANS, Mode::Ignore)).await?;
+            self.village
+                .with(|node, now| node.set_mode(now, BANS, Mode::Ignore))
+                .await?;
         }
         for channel in &self.channels {
             self.village.on_duty(&duty(channel)).await?;
@@ -137,11 +149,15 @@ impl Bot {
         if self.settings.bans == BanMode::Apply {
             match &event {
                 CommunityEvent::Banned { mask, .. } => {
-                    self.rules.iter().for_each(|channel| self.set_bans(channel, '+', std::slice::from_ref(mask)));
+                    self.rules.iter().for_each(|channel| {
+                        self.set_bans(channel, '+', std::slice::from_ref(mask))
+                    });
                 }
                 // The list says which of them this bot set; those that people set are theirs.
                 CommunityEvent::BanOver { .. } => {
-                    self.rules.iter().for_each(|channel| self.send("MODE", &[channel, "+b"]));
+                    self.rules
+                        .iter()
+                        .for_each(|channel| self.send("MODE", &[channel, "+b"]));
                 }
                 // Bans may have been among them.
                 CommunityEvent::Missed(_) => {
@@ -154,7 +170,9 @@ impl Bot {
         }
         match event {
             // All members know it, so that one of them says it in a channel.
-            CommunityEvent::Banned { .. } | CommunityEvent::BanOver { .. } | CommunityEvent::Merged(_) => {
+            CommunityEvent::Banned { .. }
+            | CommunityEvent::BanOver { .. }
+            | CommunityEvent::Merged(_) => {
                 for channel in &self.channels {
                     self.say_once(channel.clone(), lines.clone());
                 }
@@ -184,7 +202,10 @@ impl Bot {
     /// Says something that other members in the channel say, too, unless one of them has.
     fn say_once(&self, channel: String, lines: Vec<String>) {
         let Some(first) = lines.first() else { return };
-        let (turn, writer) = (self.village.turn_to_tell(&channel, first), self.writer.clone());
+        let (turn, writer) = (
+            self.village.turn_to_tell(&channel, first),
+            self.writer.clone(),
+        );
         tokio::spawn(async move {
             if turn.comes().await {
                 say(writer, channel, lines, Some(turn)).await;
@@ -210,13 +231,21 @@ impl Bot {
             }
             Command::PART(channel, _) if is_own => self.leave(channel).await?,
             Command::KICK(channel, who, _) if *who == self.nickname => {
-                eprintln!("{from} has put this bot out of {channel}: invite it with /invite {who} {channel}");
+                eprintln!(
+                    "{from} has put this bot out of {channel}: invite it with /invite {who} {channel}"
+                );
                 self.leave(channel).await?;
             }
-            Command::INVITE(_, channel) if self.settings.is_from_owner(&message) => self.send("JOIN", &[channel]),
+            Command::INVITE(_, channel) if self.settings.is_from_owner(&message) => {
+                self.send("JOIN", &[channel])
+            }
             Command::NICK(nickname) if is_own => self.nickname.clone_from(nickname),
-            Command::NICK(nickname) if self.owner.as_ref() == Some(&from) => self.owner = Some(nickname.clone()),
-            Command::PART(..) | Command::QUIT(_) => drop(self.owner.take_if(|owner| *owner == from)),
+            Command::NICK(nickname) if self.owner.as_ref() == Some(&from) => {
+                self.owner = Some(nickname.clone())
+            }
+            Command::PART(..) | Command::QUIT(_) => {
+                drop(self.owner.take_if(|owner| *owner == from))
+            }
             Command::ChannelMODE(channel, modes) => {
                 for mode in modes {
                     match mode {
@@ -242,14 +271,19 @@ impl Bot {
         Ok(())
     }
 
-    async fn on_response(&mut self, response: Response, words: &[String]) -> Result<(), CommunityError> {
+    async fn on_response(
+        &mut self,
+        response: Response,
+        words: &[String],
+    ) -> Result<(), CommunityError> {
         match (response, words) {
             (Response::RPL_WELCOME, [nickname, ..]) => {
                 self.nickname.clone_from(nickname);
                 eprintln!("{nickname} is on IRC");
             }
             (Response::RPL_NAMREPLY, [_, _, channel, names]) => {
-                let is_operator = |name: &str| name.starts_with(['~', '&', '@']) && name[1..] == self.nickname;
+                let is_operator =
+                    |name: &str| name.starts_with(['~', '&', '@']) && name[1..] == self.nickname;
                 if names.split(' ').any(is_operator) {
                     self.take_rule(channel).await?;
                 }
@@ -265,14 +299,21 @@ impl Bot {
                 if setter.split('!').next() == Some(&self.nickname) =>
             {
                 if let Ok(mask) = mask.parse::<HostMask>()
-                    && !self.village.find_ban(&mask).await?.is_some_and(|ban| ban.holds && !ban.ignored_here)
+                    && !self
+                        .village
+                        .find_ban(&mask)
+                        .await?
+                        .is_some_and(|ban| ban.holds && !ban.ignored_here)
                 {
                     self.set_bans(channel, '-', &[mask]);
                 }
             }
             (Response::ERR_NOSUCHNICK, [_, who, ..]) if self.owner.as_ref() == Some(who) => {
                 self.owner = None;
-                self.told.drain(..).rev().for_each(|line| self.news.push_front(line));
+                self.told
+                    .drain(..)
+                    .rev()
+                    .for_each(|line| self.news.push_front(line));
             }
             (
                 Response::ERR_INVITEONLYCHAN
@@ -315,7 +356,12 @@ impl Bot {
     }
 
     async fn look_at_bans(&self, channel: &str) -> Result<(), CommunityError> {
-        let bans = self.village.bans().await?.into_iter().filter(|ban| ban.holds && !ban.ignored_here);
+        let bans = self
+            .village
+            .bans()
+            .await?
+            .into_iter()
+            .filter(|ban| ban.holds && !ban.ignored_here);
         let masks: Vec<HostMask> = bans.map(|ban| ban.mask).collect();
         self.send("MODE", &[channel, "+b"]);
         self.set_bans(channel, '+', &masks);
@@ -326,7 +372,10 @@ impl Bot {
         for masks in masks.chunks(MAX_MASKS) {
             let masks: Vec<String> = masks.iter().map(ToString::to_string).collect();
             let modes = format!("{sign}{}", "b".repeat(masks.len()));
-            let words: Vec<&str> = [channel, &modes].into_iter().chain(masks.iter().map(String::as_str)).collect();
+            let words: Vec<&str> = [channel, &modes]
+                .into_iter()
+                .chain(masks.iter().map(String::as_str))
+                .collect();
             self.send("MODE", &words);
         }
     }
@@ -346,9 +395,15 @@ impl Bot {
         if line.ends_with(TOO_MUCH) {
             self.flooded = Some(Instant::now());
         }
-        let Some(line) = ChatCommands::behind_sign(line, &self.settings.sign) else { return };
-        self.asking.retain(|_, commands| Arc::strong_count(commands) > 1);
-        let asked = self.asking.get(from).map_or(0, |commands| Arc::strong_count(commands) - 1);
+        let Some(line) = ChatCommands::behind_sign(line, &self.settings.sign) else {
+            return;
+        };
+        self.asking
+            .retain(|_, commands| Arc::strong_count(commands) > 1);
+        let asked = self
+            .asking
+            .get(from)
+            .map_or(0, |commands| Arc::strong_count(commands) - 1);
         let is_owner = self.settings.is_from_owner(message);
         // Strangers must not lock the owner out.
         if !is_owner && (asked >= MAX_COMMANDS || asked == 0 && self.asking.len() >= MAX_PEOPLE) {
@@ -357,26 +412,50 @@ impl Bot {
                 let lines = vec![format!("{from}: {TOO_MUCH}")];
                 match channel {
                     Some(channel) => self.say_once(channel, lines),
-                    None => drop(tokio::spawn(say(self.writer.clone(), from.into(), lines, None))),
+                    None => drop(tokio::spawn(say(
+                        self.writer.clone(),
+                        from.into(),
+                        lines,
+                        None,
+                    ))),
                 }
             }
             return;
         }
         let command = self.asking.entry(from.to_owned()).or_default().clone();
         let from = from.to_owned();
-        let turn = channel.as_ref().map(|channel| self.village.turn_to_answer(channel, &from));
-        let (chat, writer, relocate) =
-            (ChatCommands::new(self.village.clone()), self.writer.clone(), self.relocate.clone());
+        let turn = channel
+            .as_ref()
+            .map(|channel| self.village.turn_to_answer(channel, &from));
+        let (chat, writer, relocate) = (
+            ChatCommands::new(self.village.clone()),
+            self.writer.clone(),
+            self.relocate.clone(),
+        );
         tokio::spawn(async move {
-            let typed = ChatLine { line: &line, from: &from, is_owner, is_private: channel.is_none() };
+            let typed = ChatLine {
+                line: &line,
+                from: &from,
+                is_owner,
+                is_private: channel.is_none(),
+            };
             let mut reply = match &turn {
                 Some(turn) => chat.answer_in_turn(&typed, turn).await,
                 None => chat.answer(&typed).await,
             };
             match channel.filter(|_| !reply.is_secret) {
                 Some(channel) => {
-                    reply.lines.iter_mut().for_each(|line| line.insert_str(0, &format!("{from}: ")));
-                    say(writer, channel, reply.lines, turn.filter(|_| !ChatCommands::is_for_owner(&line))).await;
+                    reply
+                        .lines
+                        .iter_mut()
+                        .for_each(|line| line.insert_str(0, &format!("{from}: ")));
+                    say(
+                        writer,
+                        channel,
+                        reply.lines,
+                        turn.filter(|_| !ChatCommands::is_for_owner(&line)),
+                    )
+                    .await;
                 }
                 None => say(writer, from, reply.lines, None).await,
             }

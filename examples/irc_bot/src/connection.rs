@@ -34,21 +34,28 @@ impl Writer {
         let bytes = u32::try_from(String::from(&command).len()).unwrap_or(u32::MAX);
         let mut counted_to = self.counted_to.lock().await;
         sleep_until(*counted_to - AHEAD).await;
-        *counted_to = (*counted_to).max(Instant::now()) + Duration::from_secs(2) + Duration::from_secs(1) * bytes / 120;
+        *counted_to = (*counted_to).max(Instant::now())
+            + Duration::from_secs(2)
+            + Duration::from_secs(1) * bytes / 120;
         drop(counted_to);
         let _ = self.to_server.send(command).await;
     }
 
     /// Says good-bye, whatever waits.
     pub fn quit(&self) {
-        let _ = self.to_server.try_send(Command::QUIT(Some("see you later".into())));
+        let _ = self
+            .to_server
+            .try_send(Command::QUIT(Some("see you later".into())));
     }
 }
 
 /// Keeps up a connection until it is told to quit. The end of each one is heard as an ERROR.
 pub fn open(config: Config) -> (Writer, mpsc::Receiver<Message>, JoinHandle<()>) {
     let ((to_server, to_send), (hear, heard)) = (mpsc::channel(MAX_WAITING), mpsc::channel(64));
-    let writer = Writer { to_server, counted_to: Arc::new(Mutex::new(Instant::now() + AHEAD)) };
+    let writer = Writer {
+        to_server,
+        counted_to: Arc::new(Mutex::new(Instant::now() + AHEAD)),
+    };
     (writer, heard, tokio::spawn(keep(config, to_send, hear)))
 }
 
@@ -56,7 +63,9 @@ async fn keep(config: Config, mut to_send: mpsc::Receiver<Command>, heard: mpsc:
     let mut wait = WAIT[0];
     loop {
         let began = Instant::now();
-        let Some(why) = connect(&config, &mut to_send, &heard).await else { return };
+        let Some(why) = connect(&config, &mut to_send, &heard).await else {
+            return;
+        };
         if began.elapsed() > WAIT[1] {
             wait = WAIT[0];
         }
@@ -75,7 +84,8 @@ async fn connect(
 ) -> Option<String> {
     let (server, port) = (config.server().unwrap_or_default(), config.port());
     let told = |error: Error| {
-        let cause = std::error::Error::source(&error).map_or(String::new(), |cause| format!(": {cause}"));
+        let cause =
+            std::error::Error::source(&error).map_or(String::new(), |cause| format!(": {cause}"));
         format!("{server}:{port}: {error}{cause}")
     };
     let opened = async {

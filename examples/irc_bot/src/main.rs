@@ -21,9 +21,9 @@ async fn main() -> ExitCode {
         [] => start(Path::new(FILE)).await,
         ["init"] => init(),
         [file] if !file.starts_with('-') => start(Path::new(file)).await,
-        _ => {
-            Err(format!("write `irc_bot init` for a new {FILE}, and then `irc_bot`, or `irc_bot FILE` for another one"))
-        }
+        _ => Err(format!(
+            "write `irc_bot init` for a new {FILE}, and then `irc_bot`, or `irc_bot FILE` for another one"
+        )),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
@@ -36,7 +36,8 @@ async fn main() -> ExitCode {
 
 fn init() -> Result<(), String> {
     // There will be passwords in it.
-    let written = create_private(Path::new(FILE)).and_then(|mut file| file.write_all(TEMPLATE.as_bytes()));
+    let written =
+        create_private(Path::new(FILE)).and_then(|mut file| file.write_all(TEMPLATE.as_bytes()));
     written.map_err(|error| {
         format!("{FILE} cannot be written: {error}; go to an empty folder, or start the bot that is here")
     })?;
@@ -45,5 +46,7 @@ fn init() -> Result<(), String> {
 }
 
 async fn start(file: &Path) -> Result<(), String> {
-    bot::run(Settings::read(file)?).await.map_err(|error| error.to_string())
+    bot::run(Settings::read(file)?)
+        .await
+        .map_err(|error| error.to_string())
 }

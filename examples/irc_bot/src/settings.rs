@@ -63,10 +63,19 @@ impl TryFrom<String> for Owner {
         if let Some(account) = text.strip_prefix("account:") {
             return Ok(Self::Account(account.into()));
         }
-        let mask: HostMask = text.parse().map_err(|error| format!("{error}; or an account, such as account:ann"))?;
+        let mask: HostMask = text
+            .parse()
+            .map_err(|error| format!("{error}; or an account, such as account:ann"))?;
         let host = text.rsplit('@').next().unwrap_or_default();
-        if host.chars().filter(|letter| letter.is_alphanumeric()).count() < 2 {
-            return Err(format!("anybody could be `{text}`: write the host, too, as /whois shows it, or account:ann"));
+        if host
+            .chars()
+            .filter(|letter| letter.is_alphanumeric())
+            .count()
+            < 2
+        {
+            return Err(format!(
+                "anybody could be `{text}`: write the host, too, as /whois shows it, or account:ann"
+            ));
         }
         Ok(Self::Mask(mask))
     }
@@ -87,34 +96,55 @@ impl Settings {
             port: Some(self.port),
             use_tls: Some(self.tls),
             nickname: Some(self.nickname.clone()),
-            alt_nicks: vec![format!("{}_", self.nickname), format!("{}__", self.nickname)],
+            alt_nicks: vec![
+                format!("{}_", self.nickname),
+                format!("{}__", self.nickname),
+            ],
             username: Some(self.nickname.clone()),
             realname: Some("a bot of an interbot community".into()),
             password: self.password.clone(),
             nick_password: self.nickserv.clone(),
             // One command for all of them: servers count commands.
-            channels: if self.channels.is_empty() { Vec::new() } else { vec![self.channels.join(",")] },
+            channels: if self.channels.is_empty() {
+                Vec::new()
+            } else {
+                vec![self.channels.join(",")]
+            },
             ..Config::default()
         }
     }
 
     pub fn owner_masks(&self) -> Vec<HostMask> {
-        let masks =
-            self.owners.iter().filter_map(|owner| if let Owner::Mask(mask) = owner { Some(mask) } else { None });
+        let masks = self.owners.iter().filter_map(|owner| {
+            if let Owner::Mask(mask) = owner {
+                Some(mask)
+            } else {
+                None
+            }
+        });
         masks.cloned().collect()
     }
 
     pub fn is_owner(&self, who: &str, account: Option<&str>) -> bool {
         self.owners.iter().any(|owner| match owner {
-            Owner::Account(name) => account.is_some_and(|account| account.eq_ignore_ascii_case(name)),
+            Owner::Account(name) => {
+                account.is_some_and(|account| account.eq_ignore_ascii_case(name))
+            }
             Owner::Mask(mask) => mask.fits(who),
         })
     }
 
     /// Whether an owner sent this: by the account that the server names, or by nick!user@host.
     pub fn is_from_owner(&self, message: &Message) -> bool {
-        let Some(prefix @ Prefix::Nickname(..)) = &message.prefix else { return false };
-        let account = message.tags.iter().flatten().find(|tag| tag.0 == "account").and_then(|tag| tag.1.as_deref());
+        let Some(prefix @ Prefix::Nickname(..)) = &message.prefix else {
+            return false;
+        };
+        let account = message
+            .tags
+            .iter()
+            .flatten()
+            .find(|tag| tag.0 == "account")
+            .and_then(|tag| tag.1.as_deref());
         self.is_owner(&prefix.to_string(), account)
     }
 }

@@ -22,7 +22,14 @@ impl Bot {
         );
         std::fs::write(folder.join("irc_bot.toml"), settings).expect("the folder is writable");
         let mut command = Command::new(env!("CARGO_BIN_EXE_irc_bot"));
-        Self(command.current_dir(&folder).stderr(Stdio::piped()).spawn().expect("it was built"), folder)
+        Self(
+            command
+                .current_dir(&folder)
+                .stderr(Stdio::piped())
+                .spawn()
+                .expect("it was built"),
+            folder,
+        )
     }
 }
 
@@ -45,14 +52,20 @@ impl Server {
     }
 
     fn say(&mut self, line: &[u8]) {
-        self.0.get_mut().write_all(&[line, b"\r\n"].concat()).expect("the bot is there");
+        self.0
+            .get_mut()
+            .write_all(&[line, b"\r\n"].concat())
+            .expect("the bot is there");
     }
 
     /// The next line with this in it.
     fn hear(&mut self, wanted: &str) -> String {
         loop {
             let mut line = String::new();
-            assert!(self.0.read_line(&mut line).expect("the bot says it soon") > 0, "the bot left before {wanted}");
+            assert!(
+                self.0.read_line(&mut line).expect("the bot says it soon") > 0,
+                "the bot left before {wanted}"
+            );
             if let Some(ping) = line.strip_prefix("PING") {
                 self.say(format!("PONG{}", ping.trim_end()).as_bytes());
             }
@@ -76,34 +89,71 @@ impl Server {
 #[test]
 fn owners_are_known_by_account_or_host_and_nothing_that_people_write_ends_the_bot() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let _bot = Bot::start("owners", listener.local_addr().expect("it listens").port(), "");
+    let _bot = Bot::start(
+        "owners",
+        listener.local_addr().expect("it listens").port(),
+        "",
+    );
     let mut server = Server::welcome(&listener);
     // Neither a nickname nor the tag of another account makes an owner.
-    for line in [":ann!~ann@eve.example", "@account=eve :ann!~ann@eve.example"] {
+    for line in [
+        ":ann!~ann@eve.example",
+        "@account=eve :ann!~ann@eve.example",
+    ] {
         server.say(format!("{line} PRIVMSG teabot :!invite").as_bytes());
-        assert_eq!(server.hear("PRIVMSG"), "PRIVMSG ann :`invite` is for this bot's owner: ask them");
+        assert_eq!(
+            server.hear("PRIVMSG"),
+            "PRIVMSG ann :`invite` is for this bot's owner: ask them"
+        );
     }
-    for line in ["@time=x;account=Ann :ann_!~x@eve.example", ":ann_!~x@ann.example"] {
+    for line in [
+        "@time=x;account=Ann :ann_!~x@eve.example",
+        ":ann_!~x@ann.example",
+    ] {
         server.say(format!("{line} PRIVMSG #tea :!invite").as_bytes());
         let invitation = server.hear("PRIVMSG");
         assert!(invitation.starts_with("PRIVMSG ann_ ibot1"), "{invitation}");
     }
     // Whoever is known by an account is spared from bans, too.
     server.say(b"@account=ann :ann_!~x@eve.example PRIVMSG teabot :!ban add *!*@eve.example spam");
-    assert!(server.hear("PRIVMSG").contains("could hit this bot's owner, who is ann_!~x@eve.example"));
+    assert!(
+        server
+            .hear("PRIVMSG")
+            .contains("could hit this bot's owner, who is ann_!~x@eve.example")
+    );
     server.say(b":bob!~b@bob.example PRIVMSG #tea :!what caf\xe9");
-    assert!(server.hear("PRIVMSG").starts_with("PRIVMSG #tea :bob: some letters of this line cannot be read"));
-    for broken in [&b"\xff\xfe"[..], b"", b":", b"@", b": :", b"MODE", b":x MODE #tea +zzz", b"\x01"] {
+    assert!(
+        server
+            .hear("PRIVMSG")
+            .starts_with("PRIVMSG #tea :bob: some letters of this line cannot be read")
+    );
+    for broken in [
+        &b"\xff\xfe"[..],
+        b"",
+        b":",
+        b"@",
+        b": :",
+        b"MODE",
+        b":x MODE #tea +zzz",
+        b"\x01",
+    ] {
         server.say(broken);
     }
     server.say(b":bob!~b@bob.example PRIVMSG #tea :\x02!learn\x02 tea = \x0304hot");
-    assert_eq!(server.hear("PRIVMSG"), "PRIVMSG #tea :bob: tea = hot: all bots know it now.");
+    assert_eq!(
+        server.hear("PRIVMSG"),
+        "PRIVMSG #tea :bob: tea = hot: all bots know it now."
+    );
 }
 
 #[test]
 fn a_flood_of_commands_makes_no_flood_of_answers() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let _bot = Bot::start("flood", listener.local_addr().expect("it listens").port(), "");
+    let _bot = Bot::start(
+        "flood",
+        listener.local_addr().expect("it listens").port(),
+        "",
+    );
     let mut server = Server::welcome(&listener);
     let began = Instant::now();
     for n in 0..1_000 {
@@ -113,22 +163,34 @@ fn a_flood_of_commands_makes_no_flood_of_answers() {
     while began.elapsed() < Duration::from_secs(15) {
         let line = server.hear("PRIVMSG");
         // As servers count it.
-        counted +=
-            Duration::from_secs(2) + Duration::from_secs(1) * u32::try_from(line.len()).expect("it is short") / 120;
-        assert!(counted < began.elapsed() + Duration::from_secs(14), "{counted:?} after {:?}", began.elapsed());
+        counted += Duration::from_secs(2)
+            + Duration::from_secs(1) * u32::try_from(line.len()).expect("it is short") / 120;
+        assert!(
+            counted < began.elapsed() + Duration::from_secs(14),
+            "{counted:?} after {:?}",
+            began.elapsed()
+        );
     }
 }
 
 #[test]
 fn strangers_do_not_lock_the_owner_out() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let _bot = Bot::start("crowd", listener.local_addr().expect("it listens").port(), "");
+    let _bot = Bot::start(
+        "crowd",
+        listener.local_addr().expect("it listens").port(),
+        "",
+    );
     let mut server = Server::welcome(&listener);
     for n in 0..20 {
         server.say(format!(":eve{n}!~e@eve.example PRIVMSG teabot :!what tea").as_bytes());
     }
     server.say(b":ann!~ann@ann.example PRIVMSG teabot :!what tea");
-    assert!(server.hear("PRIVMSG ann ").contains("nobody has said what `tea` is"));
+    assert!(
+        server
+            .hear("PRIVMSG ann ")
+            .contains("nobody has said what `tea` is")
+    );
 }
 
 #[test]
@@ -143,6 +205,8 @@ fn a_wrong_password_is_said_with_the_next_step() {
     let said = said.next().expect("it says why").expect("a text");
     assert_eq!(
         said,
-        format!("127.0.0.1:{port} wants another password: write it as `password` into the file; trying again in 5 s")
+        format!(
+            "127.0.0.1:{port} wants another password: write it as `password` into the file; trying again in 5 s"
+        )
     );
 }

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use interbot::dialect::microblog::{
-    BlogAction, BlogConfig, BlogEvent, BlogHash, BlogName, BlogPeerState, BlogPost, BlogRequest, Microblog,
+    BlogAction, BlogConfig, BlogEvent, BlogHash, BlogName, BlogPeerState, BlogPost, BlogRequest,
+    Microblog,
 };
 use serde_json::json;
 use tokio::sync::mpsc;
@@ -43,7 +44,9 @@ struct Host {
 }
 
 pub async fn run(options: Options) -> Result<(), Failure> {
-    let (Some(name), Some(server)) = (options.name, options.server) else { return Err("no name or no server".into()) };
+    let (Some(name), Some(server)) = (options.name, options.server) else {
+        return Err("no name or no server".into());
+    };
     let key = read_key(&options.key)?;
     let mut records = options.key.into_os_string();
     records.push(".records");
@@ -55,7 +58,9 @@ pub async fn run(options: Options) -> Result<(), Failure> {
     let mut host = Host {
         name: name.clone(),
         clock,
-        socket: Socket::bind(options.udp).await.map_err(|error| format!("{}: {error}", options.udp))?,
+        socket: Socket::bind(options.udp)
+            .await
+            .map_err(|error| format!("{}: {error}", options.udp))?,
         server: Arc::new(Https::new(&server, &options.ca)?),
         requests: JoinSet::new(),
         records: Records::open(records.as_ref())?,
@@ -65,7 +70,10 @@ pub async fn run(options: Options) -> Result<(), Failure> {
     };
     let own = host.recall(&name)?;
     host.blog.restore(own);
-    options.follow.into_iter().try_for_each(|peer| host.follow(peer))?;
+    options
+        .follow
+        .into_iter()
+        .try_for_each(|peer| host.follow(peer))?;
     for text in &options.post {
         host.blog.publish(clock.now(), text, None)?;
     }
@@ -77,7 +85,10 @@ fn read_lines() -> mpsc::Receiver<String> {
     let (lines, typed) = mpsc::channel(64);
     std::thread::spawn(move || {
         for line in std::io::stdin().lock().split(b'\n').map_while(Result::ok) {
-            if lines.blocking_send(String::from_utf8_lossy(&line).trim_end().into()).is_err() {
+            if lines
+                .blocking_send(String::from_utf8_lossy(&line).trim_end().into())
+                .is_err()
+            {
                 break;
             }
         }
@@ -185,10 +196,17 @@ impl Host {
                 self.blog.list_peers();
                 None
             }
-            ("read", _) => self.timeline.as_ref().map(|timeline| timeline.threads().join("\n")),
+            ("read", _) => self
+                .timeline
+                .as_ref()
+                .map(|timeline| timeline.threads().join("\n")),
             ("reply", _) => {
                 let (number, text) = rest.split_once(' ').unwrap_or_default();
-                match number.parse().ok().and_then(|number| self.timeline.as_ref()?.hash(number)) {
+                match number
+                    .parse()
+                    .ok()
+                    .and_then(|number| self.timeline.as_ref()?.hash(number))
+                {
                     Some(hash) => self.publish(text, Some(hash)),
                     None => Some("Answers go like this: /reply 7 That is true.".into()),
                 }
@@ -200,7 +218,10 @@ impl Host {
 
     /// Publishes a message, or returns why not.
     fn publish(&mut self, text: &str, reply_to: Option<BlogHash>) -> Option<String> {
-        self.blog.publish(self.clock.now(), text, reply_to).err().map(|error| error.to_string())
+        self.blog
+            .publish(self.clock.now(), text, reply_to)
+            .err()
+            .map(|error| error.to_string())
     }
 
     fn show(&mut self, event: BlogEvent) -> Result<(), Failure> {
@@ -221,22 +242,32 @@ impl Host {
             (BlogEvent::Refused { reason }, _) => {
                 let name = &self.name;
                 let advice = "Take another name, or the key file with which it was registered.";
-                return Err(format!("the server does not register {name}: {}\n{advice}", clean(&reason)).into());
+                return Err(format!(
+                    "the server does not register {name}: {}\n{advice}",
+                    clean(&reason)
+                )
+                .into());
             }
             (BlogEvent::Post { peer, hash, post }, Some(timeline)) => {
                 let number = timeline.add(peer, hash, post);
                 timeline.line(number)
             }
             (BlogEvent::Post { peer, hash, post }, None) => {
-                let (hash, reply_to) = (hash.to_string(), post.reply_to.map(|hash| hash.to_string()));
+                let (hash, reply_to) =
+                    (hash.to_string(), post.reply_to.map(|hash| hash.to_string()));
                 let peer = peer.as_str();
                 json!({ "event": "post", "peer": peer, "hash": hash, "reply_to": reply_to, "text": post.text })
                     .to_string()
             }
-            (BlogEvent::Registered, None) => json!({ "event": "registered", "name": self.name.as_str() }).to_string(),
+            (BlogEvent::Registered, None) => {
+                json!({ "event": "registered", "name": self.name.as_str() }).to_string()
+            }
             (BlogEvent::Registered, Some(_)) => {
                 self.blog.list_peers();
-                format!("You are registered as {}. /help shows what you can do.", self.name)
+                format!(
+                    "You are registered as {}. /help shows what you can do.",
+                    self.name
+                )
             }
             (event, timeline) => {
                 let words = in_words(&event);
@@ -270,7 +301,9 @@ fn in_words(event: &BlogEvent) -> String {
                     "does not answer; it is asked again. If it is switched on, your routers let nothing through: \
                      one of you needs --udp with a port that the router forwards"
                 }
-                BlogPeerState::Unsigned => "does not sign its answers; --unsigned takes them all the same",
+                BlogPeerState::Unsigned => {
+                    "does not sign its answers; --unsigned takes them all the same"
+                }
                 BlogPeerState::Read => "is read to the end, and asked for news",
                 BlogPeerState::TooLarge => "has written more than this program takes of one peer",
                 _ => "is followed",

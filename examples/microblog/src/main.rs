@@ -33,7 +33,11 @@ struct Options {
     #[arg(long, value_name = "URL", required_unless_present = "serve")]
     server: Option<String>,
     /// Certificates that the server may have. With --serve its own, which is made if there is none; its key is FILE.key.
-    #[arg(long, value_name = "PEM", default_value = "/etc/ssl/certs/ca-certificates.crt")]
+    #[arg(
+        long,
+        value_name = "PEM",
+        default_value = "/etc/ssl/certs/ca-certificates.crt"
+    )]
     ca: PathBuf,
     /// Where to take datagrams; port 0 is any that is free.
     #[arg(long, value_name = "IP:PORT", default_value = "0.0.0.0:0")]
@@ -87,19 +91,28 @@ fn read_key(path: &Path) -> Result<BlogKey, Failure> {
         }
         bytes => bytes.map_err(|error| format!("{}: {error}", path.display()))?,
     };
-    let key = bytes.as_slice().try_into().ok().and_then(BlogKey::from_bytes);
+    let key = bytes
+        .as_slice()
+        .try_into()
+        .ok()
+        .and_then(BlogKey::from_bytes);
     Ok(key.ok_or_else(|| format!("{} is no key: a key has 32 bytes", path.display()))?)
 }
 
 /// Writes a new file that only its owner can read.
 fn write_secret(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
-    let file = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
+    let file = std::fs::OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(path);
     let written = file.and_then(|mut file| file.write_all(bytes).and_then(|()| file.sync_all()));
     Ok(written.map_err(|error| format!("{}: {error}", path.display()))?)
 }
 
 fn random() -> Result<[u8; 32], Failure> {
     let mut bytes = [0; 32];
-    getrandom::fill(&mut bytes).map_err(|error| format!("the system has no random numbers: {error}"))?;
+    getrandom::fill(&mut bytes)
+        .map_err(|error| format!("the system has no random numbers: {error}"))?;
     Ok(bytes)
 }

@@ -17,7 +17,10 @@ impl Clock {
 
     pub fn now(&self) -> Now {
         let nanos = u64::try_from(self.0.elapsed().as_nanos()).unwrap_or(u64::MAX);
-        Now { instant: Instant::from_nanos(nanos), wall: SystemTime::now().into() }
+        Now {
+            instant: Instant::from_nanos(nanos),
+            wall: SystemTime::now().into(),
+        }
     }
 
     /// Waits until then; for ever if there is nothing to wait for.
@@ -37,7 +40,10 @@ pub struct Socket {
 
 impl Socket {
     pub async fn bind(at: SocketAddr) -> std::io::Result<Self> {
-        Ok(Self { udp: UdpSocket::bind(at).await?, is_ipv6: at.is_ipv6() })
+        Ok(Self {
+            udp: UdpSocket::bind(at).await?,
+            is_ipv6: at.is_ipv6(),
+        })
     }
 
     pub fn address(&self) -> std::io::Result<SocketAddr> {

@@ -30,17 +30,24 @@ type Shared = Arc<Mutex<Rendezvous>>;
 pub async fn run(options: &Options, address: &str) -> Result<(), Failure> {
     let named = |error: std::io::Error| format!("{address}: {error}");
     let listener = TcpListener::bind(address).await.map_err(named)?;
-    let socket = Socket::bind(options.udp).await.map_err(|error| format!("{}: {error}", options.udp))?;
+    let socket = Socket::bind(options.udp)
+        .await
+        .map_err(|error| format!("{}: {error}", options.udp))?;
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let tls = read_certificate(&options.ca, host.trim_matches(['[', ']']))?;
     let (clock, udp) = (Clock::start(), socket.address()?);
     let server = Rendezvous::new(read_key(&options.key)?, random()?, udp, clock.now().instant);
     let server = Arc::new(Mutex::new(server));
-    let (url, ca) = (format!("https://{host}:{}", listener.local_addr()?.port()), options.ca.display());
+    let (url, ca) = (
+        format!("https://{host}:{}", listener.local_addr()?.port()),
+        options.ca.display(),
+    );
     let line = if options.json {
         json!({ "event": "serving", "url": url, "udp": udp.to_string() }).to_string()
     } else {
-        format!("Peers find each other here with --server {url} --ca {ca}\nTheir datagrams go to {udp}.")
+        format!(
+            "Peers find each other here with --server {url} --ca {ca}\nTheir datagrams go to {udp}."
+        )
     };
     writeln!(std::io::stdout(), "{line}")?;
     tokio::select! {
@@ -90,7 +97,12 @@ async fn take_connections(
     }
 }
 
-async fn answer(stream: TcpStream, server: &Shared, tls: &TlsAcceptor, clock: Clock) -> Result<(), Failure> {
+async fn answer(
+    stream: TcpStream,
+    server: &Shared,
+    tls: &TlsAcceptor,
+    clock: Clock,
+) -> Result<(), Failure> {
     let reached = stream.local_addr()?.ip().to_canonical();
     let mut stream = tls.accept(stream).await?;
     let mut request = Vec::new();
@@ -106,10 +118,16 @@ async fn answer(stream: TcpStream, server: &Shared, tls: &TlsAcceptor, clock: Cl
     let mut head = format!("HTTP/1.1 {reason}\r\nConnection: close\r\n");
     // 204 has neither.
     if status != 204 {
-        let kind = if body.starts_with(b"{") || body.starts_with(b"[") { "application/json" } else { "text/plain" };
+        let kind = if body.starts_with(b"{") || body.starts_with(b"[") {
+            "application/json"
+        } else {
+            "text/plain"
+        };
         head += &format!("Content-Type: {kind}\r\nContent-Length: {}\r\n", body.len());
     }
-    stream.write_all(&[head.as_bytes(), b"\r\n", &body].concat()).await?;
+    stream
+        .write_all(&[head.as_bytes(), b"\r\n", &body].concat())
+        .await?;
     Ok(stream.shutdown().await?)
 }
 
@@ -117,26 +135,49 @@ async fn answer(stream: TcpStream, server: &Shared, tls: &TlsAcceptor, clock: Cl
 fn read_request(request: &[u8]) -> Result<Option<(&str, &str, &[u8])>, httparse::Error> {
     let mut headers = [httparse::EMPTY_HEADER; 64];
     let mut head = httparse::Request::new(&mut headers);
-    let httparse::Status::Complete(end) = head.parse(request)? else { return Ok(None) };
-    let length = head.headers.iter().find(|header| header.name.eq_ignore_ascii_case("content-length"));
-    let length = length.and_then(|header| std::str::from_utf8(header.value).ok()?.trim().parse().ok()).unwrap_or(0);
+    let httparse::Status::Complete(end) = head.parse(request)? else {
+        return Ok(None);
+    };
+    let length = head
+        .headers
+        .iter()
+        .find(|header| header.name.eq_ignore_ascii_case("content-length"));
+    let length = length
+        .and_then(|header| std::str::from_utf8(header.value).ok()?.trim().parse().ok())
+        .unwrap_or(0);
     let body = request[end..].get(..length);
-    Ok(body.map(|body| (head.method.unwrap_or_default(), head.path.unwrap_or_default(), body)))
+    Ok(body.map(|body| {
+        (
+            head.method.unwrap_or_default(),
+            head.path.unwrap_or_default(),
+            body,
+        )
+    }))
 }
 
 /// Reads the server's certificate and its key, or makes both for this host.
 fn read_certificate(path: &Path, host: &str) -> Result<TlsAcceptor, Failure> {
     let key_path = format!("{}.key", path.display());
     if !path.exists() {
-        let made = rcgen::generate_simple_self_signed(vec![host.to_string(), "localhost".to_string()])?;
-        crate::write_secret(Path::new(&key_path), made.signing_key.serialize_pem().as_bytes())?;
-        std::fs::write(path, made.cert.pem()).map_err(|error| format!("{}: {error}", path.display()))?;
+        let made =
+            rcgen::generate_simple_self_signed(vec![host.to_string(), "localhost".to_string()])?;
+        crate::write_secret(
+            Path::new(&key_path),
+            made.signing_key.serialize_pem().as_bytes(),
+        )?;
+        std::fs::write(path, made.cert.pem())
+            .map_err(|error| format!("{}: {error}", path.display()))?;
     }
-    let named = |error: &dyn std::fmt::Display| format!("{} with {key_path}: {error}", path.display());
-    let chain: Result<Vec<_>, _> = CertificateDer::pem_file_iter(path).map_err(|error| named(&error))?.collect();
+    let named =
+        |error: &dyn std::fmt::Display| format!("{} with {key_path}: {error}", path.display());
+    let chain: Result<Vec<_>, _> = CertificateDer::pem_file_iter(path)
+        .map_err(|error| named(&error))?
+        .collect();
     let key = PrivateKeyDer::from_pem_file(&key_path).map_err(|error| named(&error))?;
     let config = ServerConfig::builder().with_no_client_auth();
-    let config = config.with_single_cert(chain.map_err(|error| named(&error))?, key).map_err(|error| named(&error))?;
+    let config = config
+        .with_single_cert(chain.map_err(|error| named(&error))?, key)
+        .map_err(|error| named(&error))?;
     Ok(Arc::new(config).into())
 }
 

@@ -33,21 +33,35 @@ impl Timeline {
     /// One message in one line.
     pub fn line(&self, number: usize) -> String {
         let (peer, _, post) = &self.posts[number - 1];
-        let date = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(post.unix_seconds())).to_string();
-        let depth = std::iter::successors(self.parent(number), |number| self.parent(*number)).take(MAX_DEPTH).count();
+        let date = humantime::format_rfc3339_seconds(
+            UNIX_EPOCH + Duration::from_secs(post.unix_seconds()),
+        )
+        .to_string();
+        let depth = std::iter::successors(self.parent(number), |number| self.parent(*number))
+            .take(MAX_DEPTH)
+            .count();
         let answered = match (post.reply_to, self.parent(number)) {
             (Some(_), Some(parent)) => format!("  (answers {parent})"),
             (Some(_), None) => "  (answers somebody you do not follow)".into(),
             (None, _) => String::new(),
         };
-        let (date, indent, text) = (date[..16].replace('T', " "), "  ".repeat(depth), clean(&post.text));
-        format!("{number:>5}  {date}  {indent}{}: {text}{answered}", clean(peer.as_str()))
+        let (date, indent, text) = (
+            date[..16].replace('T', " "),
+            "  ".repeat(depth),
+            clean(&post.text),
+        );
+        format!(
+            "{number:>5}  {date}  {indent}{}: {text}{answered}",
+            clean(peer.as_str())
+        )
     }
 
     /// All messages, thread by thread.
     pub fn threads(&self) -> Vec<String> {
         let mut answers = BTreeMap::<Option<usize>, Vec<usize>>::new();
-        (1..=self.posts.len()).rev().for_each(|number| answers.entry(self.parent(number)).or_default().push(number));
+        (1..=self.posts.len())
+            .rev()
+            .for_each(|number| answers.entry(self.parent(number)).or_default().push(number));
         let mut open = answers.remove(&None).unwrap_or_default();
         let next = std::iter::from_fn(move || {
             let number = open.pop()?;
@@ -58,13 +72,17 @@ impl Timeline {
     }
 
     fn parent(&self, number: usize) -> Option<usize> {
-        self.numbers.get(&self.posts[number - 1].2.reply_to?).copied()
+        self.numbers
+            .get(&self.posts[number - 1].2.reply_to?)
+            .copied()
     }
 }
 
 /// A stranger's text without what would move the cursor or change colours.
 pub fn clean(text: &str) -> String {
-    text.chars().map(|letter| if letter.is_control() { ' ' } else { letter }).collect()
+    text.chars()
+        .map(|letter| if letter.is_control() { ' ' } else { letter })
+        .collect()
 }
 
 #[cfg(test)]
@@ -76,7 +94,11 @@ mod tests {
         let mut timeline = Timeline::default();
         let mut add = |name: &str, text: &str, reply_to| {
             let hash = BlogHash::of(text.as_bytes());
-            let post = BlogPost { date: 33_307_404, reply_to, text: text.into() };
+            let post = BlogPost {
+                date: 33_307_404,
+                reply_to,
+                text: text.into(),
+            };
             timeline.add(BlogName::new(name).expect("a name"), hash, post);
             Some(hash)
         };

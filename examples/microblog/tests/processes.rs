@@ -25,16 +25,30 @@ impl Program {
     }
 
     fn start_by(mut command: Command, folder: &Path, arguments: &[&str]) -> Self {
-        command.current_dir(folder).args(arguments).args(["--json", "--ca", "server.pem"]);
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("it starts");
-        let (input, output) = (child.stdin.take().expect("a pipe"), child.stdout.take().expect("a pipe"));
+        command
+            .current_dir(folder)
+            .args(arguments)
+            .args(["--json", "--ca", "server.pem"]);
+        let mut child = command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .expect("it starts");
+        let (input, output) = (
+            child.stdin.take().expect("a pipe"),
+            child.stdout.take().expect("a pipe"),
+        );
         let (to, lines) = channel();
         std::thread::spawn(move || {
             for line in BufReader::new(output).lines().map_while(Result::ok) {
                 let _ = to.send(serde_json::from_str(&line).expect("each line is JSON"));
             }
         });
-        Self { child, input, lines }
+        Self {
+            child,
+            input,
+            lines,
+        }
     }
 
     fn next(&self) -> Value {
@@ -45,7 +59,10 @@ impl Program {
     fn posts(&self, count: usize) -> Vec<(String, String)> {
         let text = |value: &Value| value.as_str().expect("a text").to_string();
         let posts = std::iter::repeat_with(|| self.next()).filter(|line| line["event"] == "post");
-        posts.take(count).map(|line| (text(&line["peer"]), text(&line["text"]))).collect()
+        posts
+            .take(count)
+            .map(|line| (text(&line["peer"]), text(&line["text"])))
+            .collect()
     }
 
     fn type_line(&mut self, line: &str) {
@@ -74,15 +91,42 @@ fn post(peer: &str, text: &str) -> (String, String) {
 #[test]
 fn two_people_follow_each_other_through_the_server() {
     let folder = folder("two");
-    let server = Program::start(&folder, &["--serve", "127.0.0.1:0", "--udp", "127.0.0.1:0", "--key", "server.key"]);
-    let url = server.next()["url"].as_str().expect("an address").to_string();
+    let server = Program::start(
+        &folder,
+        &[
+            "--serve",
+            "127.0.0.1:0",
+            "--udp",
+            "127.0.0.1:0",
+            "--key",
+            "server.key",
+        ],
+    );
+    let url = server.next()["url"]
+        .as_str()
+        .expect("an address")
+        .to_string();
     let peer = |name: &str, more: &[&str]| {
         let key = format!("{name}.key");
-        let own = ["--name", name, "--key", &key, "--server", &url, "--udp", "127.0.0.1:0", "--every", "1"];
+        let own = [
+            "--name",
+            name,
+            "--key",
+            &key,
+            "--server",
+            &url,
+            "--udp",
+            "127.0.0.1:0",
+            "--every",
+            "1",
+        ];
         Program::start(&folder, &[&own[..], more].concat())
     };
 
-    let mut ann = peer("ann", &["--follow", "bob", "--post", "one", "--post", "two"]);
+    let mut ann = peer(
+        "ann",
+        &["--follow", "bob", "--post", "one", "--post", "two"],
+    );
     assert_eq!(ann.posts(2), [post("ann", "one"), post("ann", "two")]);
     assert_eq!(ann.next(), json!({ "event": "registered", "name": "ann" }));
     let mut bob = peer("bob", &["--follow", "ann"]);
@@ -118,8 +162,20 @@ impl Networks {
     /// Nothing where they cannot be made.
     fn make() -> Option<Self> {
         let mut command = Command::new("unshare");
-        command.args(["--user", "--map-root-user", "--mount", "--net", "sh", "-c", include_str!("networks.sh")]);
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().ok()?;
+        command.args([
+            "--user",
+            "--map-root-user",
+            "--mount",
+            "--net",
+            "sh",
+            "-c",
+            include_str!("networks.sh"),
+        ]);
+        let mut child = command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .ok()?;
         let mut line = String::new();
         let _ = BufReader::new(child.stdout.take()?).read_line(&mut line);
         let networks = Self(child);
@@ -129,7 +185,15 @@ impl Networks {
     /// Begins a command on one of their hosts.
     fn on(&self, host: &str) -> Command {
         let (pid, mut command) = (self.0.id().to_string(), Command::new("nsenter"));
-        command.args(["--target", &pid, "--user", "--preserve-credentials", "--mount", "--net", "--wd=."]);
+        command.args([
+            "--target",
+            &pid,
+            "--user",
+            "--preserve-credentials",
+            "--mount",
+            "--net",
+            "--wd=.",
+        ]);
         command.args(["ip", "netns", "exec", host, PROGRAM]);
         command
     }
@@ -153,17 +217,31 @@ fn people_behind_routers_follow_each_other() {
     let at = "198.51.100.1:0";
     let server = ["--serve", at, "--udp", at, "--key", "server.key"];
     let server = Program::start_by(networks.on("internet"), &folder, &server);
-    let url = server.next()["url"].as_str().expect("an address").to_string();
+    let url = server.next()["url"]
+        .as_str()
+        .expect("an address")
+        .to_string();
     let peer = |host: &str, name: &str, follows: &str| {
         let key = format!("{name}.key");
-        let own =
-            ["--name", name, "--key", &key, "--server", &url, "--every", "1", "--post", name, "--follow", follows];
+        let own = [
+            "--name", name, "--key", &key, "--server", &url, "--every", "1", "--post", name,
+            "--follow", follows,
+        ];
         Program::start_by(networks.on(host), &folder, &own)
     };
     // The router of the last one lets her be found by those alone who have none.
-    let all = [("ann", "ann", "bob"), ("bob", "bob", "ann"), ("cleo", "cleo", "ann"), ("internet", "dan", "cleo")];
+    let all = [
+        ("ann", "ann", "bob"),
+        ("bob", "bob", "ann"),
+        ("cleo", "cleo", "ann"),
+        ("internet", "dan", "cleo"),
+    ];
     let peers = all.map(|(host, name, follows)| peer(host, name, follows));
-    for (peer, (_, name, follows)) in peers.iter().zip(all).filter(|(_, (_, name, _))| *name != "cleo") {
+    for (peer, (_, name, follows)) in peers
+        .iter()
+        .zip(all)
+        .filter(|(_, (_, name, _))| *name != "cleo")
+    {
         assert_eq!(peer.posts(2), [post(name, name), post(follows, follows)]);
     }
     drop((peers, server));

@@ -100,13 +100,16 @@ fn identity(file: Option<&Path>) -> Result<Identity, Box<dyn std::error::Error>>
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
     let identity = match options.open(file) {
         Ok(mut out) => {
-            let written = out.write_all(new.secret_text().as_bytes()).and_then(|()| out.sync_all());
+            let written = out
+                .write_all(new.secret_text().as_bytes())
+                .and_then(|()| out.sync_all());
             // Half a key would be in the way of every later start.
-            written.inspect_err(|_| drop(fs::remove_file(file))).map(|()| new)
+            written
+                .inspect_err(|_| drop(fs::remove_file(file)))
+                .map(|()| new)
         }
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-            fs::read_to_string(file).and_then(|text| Identity::from_secret_text(text.trim()).map_err(io::Error::other))
-        }
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => fs::read_to_string(file)
+            .and_then(|text| Identity::from_secret_text(text.trim()).map_err(io::Error::other)),
         Err(error) => Err(error),
     };
     Ok(identity.map_err(|error| format!("the key in {}: {error}", file.display()))?)
@@ -124,14 +127,29 @@ async fn run(args: Args) -> Result<(), Box<dyn std::error::Error>> {
         Transport::Tcp => Net::tcp(args.listen).await,
     };
     let net = net.map_err(|error| format!("{} is not free: {error}", args.listen))?;
-    let config = PtpchatConfig { transport, name: args.name.clone(), neighbours: NEIGHBOURS };
+    let config = PtpchatConfig {
+        transport,
+        name: args.name.clone(),
+        neighbours: NEIGHBOURS,
+    };
     let node = Ptpchat::new(Arc::new(Pure), &identity, config, seed, now(start));
-    let mut chat = Chat { args, node, net, start, waiting: VecDeque::new(), asking: Vec::new() };
+    let mut chat = Chat {
+        args,
+        node,
+        net,
+        start,
+        waiting: VecDeque::new(),
+        asking: Vec::new(),
+    };
     chat.begin()?;
 
     let (typed, mut lines) = tokio::sync::mpsc::channel(1);
     std::thread::spawn(move || {
-        io::stdin().lock().lines().map_while(Result::ok).try_for_each(|line| typed.blocking_send(line))
+        io::stdin()
+            .lock()
+            .lines()
+            .map_while(Result::ok)
+            .try_for_each(|line| typed.blocking_send(line))
     });
     // One for the whole loop: a new one each time would miss what is pressed in between.
     let mut interrupt = std::pin::pin!(tokio::signal::ctrl_c());
@@ -161,18 +179,27 @@ async fn run(args: Args) -> Result<(), Box<dyn std::error::Error>> {
 /// Both clocks.
 fn now(start: Instant) -> Now {
     let nanos = u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX);
-    Now { instant: interbot::Instant::from_nanos(nanos), wall: SystemTime::now().into() }
+    Now {
+        instant: interbot::Instant::from_nanos(nanos),
+        wall: SystemTime::now().into(),
+    }
 }
 
 impl Chat {
     fn begin(&mut self) -> Result<(), Box<dyn std::error::Error>> {
         let (own, address) = (self.node.own().clone(), self.net.own()?);
         let says = format!("you are {} ({}), at {address}", own.name, own.id);
-        self.say("listening", json!({"node_id": own.id.to_string(), "address": address.to_string()}), &says)?;
+        self.say(
+            "listening",
+            json!({"node_id": own.id.to_string(), "address": address.to_string()}),
+            &says,
+        )?;
         for address in self.args.dial.clone() {
             self.node.dial(now(self.start), address);
         }
-        Ok(self.node.join(now(self.start), &self.args.join, self.args.closed)?)
+        Ok(self
+            .node
+            .join(now(self.start), &self.args.join, self.args.closed)?)
     }
 
     fn take(&mut self, input: Input) {
@@ -205,7 +232,8 @@ impl Chat {
     /// Takes a line that was typed.
     fn read(&mut self, line: String) -> io::Result<()> {
         if let Some(who) = line.strip_prefix("/admit ").filter(|_| self.args.ask) {
-            let is_meant = |node: &ChatNode| node.id.to_string() == who.trim() || *node.name == *who.trim();
+            let is_meant =
+                |node: &ChatNode| node.id.to_string() == who.trim() || *node.name == *who.trim();
             let Some(at) = self.asking.iter().position(is_meant) else {
                 let why = "nobody of that name asked";
                 return self.say("refused", json!({"why": why}), why);
@@ -214,9 +242,17 @@ impl Chat {
             self.admit(node);
         } else if !line.trim().is_empty() {
             match self.node.say(now(self.start), &self.args.join, &line) {
-                Ok(copies) if copies.is_empty() && self.waiting.len() < MAX_WAITING => self.waiting.push_back(line),
+                Ok(copies) if copies.is_empty() && self.waiting.len() < MAX_WAITING => {
+                    self.waiting.push_back(line)
+                }
                 Ok(_) => {}
-                Err(error) => return self.say("refused", json!({"why": error.to_string()}), &error.to_string()),
+                Err(error) => {
+                    return self.say(
+                        "refused",
+                        json!({"why": error.to_string()}),
+                        &error.to_string(),
+                    );
+                }
             }
         }
         Ok(())
@@ -231,16 +267,33 @@ impl Chat {
         match event {
             Event::Node(node, version) => {
                 let says = format!("{} is near ({version})", name(&node));
-                self.say("node", json!({"node_id": node.id.to_string(), "version": version}), &says)
+                self.say(
+                    "node",
+                    json!({"node_id": node.id.to_string(), "version": version}),
+                    &says,
+                )
             }
-            Event::Gone(node) => {
-                self.say("gone", json!({"node_id": node.id.to_string()}), &format!("{} is gone", name(&node)))
-            }
+            Event::Gone(node) => self.say(
+                "gone",
+                json!({"node_id": node.id.to_string()}),
+                &format!("{} is gone", name(&node)),
+            ),
             Event::Channel(channel, members) => {
                 let ids: Vec<String> = members.iter().map(|node| node.id.to_string()).collect();
-                let says = format!("in {channel}: {}", members.iter().map(name).collect::<Vec<_>>().join(", "));
-                self.say("channel", json!({"channel": channel, "members": ids}), &says)?;
-                let lines = if members.len() > 1 { std::mem::take(&mut self.waiting) } else { VecDeque::new() };
+                let says = format!(
+                    "in {channel}: {}",
+                    members.iter().map(name).collect::<Vec<_>>().join(", ")
+                );
+                self.say(
+                    "channel",
+                    json!({"channel": channel, "members": ids}),
+                    &says,
+                )?;
+                let lines = if members.len() > 1 {
+                    std::mem::take(&mut self.waiting)
+                } else {
+                    VecDeque::new()
+                };
                 lines.into_iter().try_for_each(|line| self.read(line))
             }
             Event::Asks(channel, node) if self.args.ask => {
@@ -251,7 +304,11 @@ impl Chat {
                 if self.asking.len() > MAX_WAITING {
                     self.asking.remove(0);
                 }
-                let says = format!("{} wants to be in {channel}: type /admit {}", name(&node), node.id);
+                let says = format!(
+                    "{} wants to be in {channel}: type /admit {}",
+                    name(&node),
+                    node.id
+                );
                 self.say(
                     "asks",
                     json!({"channel": channel, "node_id": node.id.to_string(), "name": &*node.name}),
@@ -262,7 +319,12 @@ impl Chat {
                 self.admit(node);
                 Ok(())
             }
-            Event::Said { channel, from, text, time } => {
+            Event::Said {
+                channel,
+                from,
+                text,
+                time,
+            } => {
                 let says = format!("<{}> {text}", name(&from));
                 let (id, name) = (from.id.to_string(), &*from.name);
                 self.say(
@@ -271,16 +333,24 @@ impl Chat {
                     &says,
                 )
             }
-            Event::Acked(to, id) if self.args.json => {
-                self.say("acked", json!({"node_id": to.id.to_string(), "msg_id": id.to_string()}), "")
-            }
+            Event::Acked(to, id) if self.args.json => self.say(
+                "acked",
+                json!({"node_id": to.id.to_string(), "msg_id": id.to_string()}),
+                "",
+            ),
             Event::Undelivered(to, id) => {
                 let says = format!("{} did not get a message", name(&to));
-                self.say("undelivered", json!({"node_id": to.id.to_string(), "msg_id": id.to_string()}), &says)
+                self.say(
+                    "undelivered",
+                    json!({"node_id": to.id.to_string(), "msg_id": id.to_string()}),
+                    &says,
+                )
             }
-            Event::Refused(from, why) if self.args.json => {
-                self.say("refused", json!({"address": from.to_string(), "why": why.to_string()}), "")
-            }
+            Event::Refused(from, why) if self.args.json => self.say(
+                "refused",
+                json!({"address": from.to_string(), "why": why.to_string()}),
+                "",
+            ),
             _ => Ok(()),
         }
     }
@@ -298,5 +368,9 @@ impl Chat {
 
 /// How people call a node. Names are not unique, and in datagrams not known at once.
 fn name(node: &ChatNode) -> String {
-    if node.name.is_empty() { node.id.to_string()[..8].into() } else { node.name.to_string() }
+    if node.name.is_empty() {
+        node.id.to_string()[..8].into()
+    } else {
+        node.name.to_string()
+    }
 }

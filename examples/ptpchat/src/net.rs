@@ -54,7 +54,11 @@ pub(crate) struct Streams {
 
 /// A socket on an address that others of this process use, too: who connects from where it listens gets through its NAT.
 fn socket_on(own: SocketAddr) -> io::Result<TcpSocket> {
-    let socket = if own.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    let socket = if own.is_ipv4() {
+        TcpSocket::new_v4()
+    } else {
+        TcpSocket::new_v6()
+    }?;
     socket.set_reuseaddr(true)?;
     #[cfg(unix)]
     socket.set_reuseport(true)?;
@@ -65,7 +69,9 @@ fn socket_on(own: SocketAddr) -> io::Result<TcpSocket> {
 async fn connect(own: SocketAddr, to: SocketAddr) -> io::Result<TcpStream> {
     match socket_on(own)?.connect(to).await {
         // The last stream between the two ports ended a moment ago: another port does for now.
-        Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => TcpStream::connect(to).await,
+        Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => {
+            TcpStream::connect(to).await
+        }
         result => result,
     }
 }
@@ -78,7 +84,15 @@ impl Net {
     pub(crate) async fn tcp(own: SocketAddr) -> io::Result<Self> {
         let listener = socket_on(own)?.listen(64)?;
         let ((tell, told), own) = (channel(64), listener.local_addr()?);
-        Ok(Self::Tcp(Streams { listener, own, open: HashMap::new(), dialling: HashSet::new(), count: 0, tell, told }))
+        Ok(Self::Tcp(Streams {
+            listener,
+            own,
+            open: HashMap::new(),
+            dialling: HashSet::new(),
+            count: 0,
+            tell,
+            told,
+        }))
     }
 
     pub(crate) fn own(&self) -> io::Result<SocketAddr> {
@@ -117,7 +131,12 @@ impl Net {
                 let _ = socket.send_to(&bytes, to).await;
                 return true;
             }
-            Self::Tcp(streams) if streams.open.get(&to).is_none_or(|it| it.queue.try_send(bytes).is_ok()) => {
+            Self::Tcp(streams)
+                if streams
+                    .open
+                    .get(&to)
+                    .is_none_or(|it| it.queue.try_send(bytes).is_ok()) =>
+            {
                 return true;
             }
             Self::Tcp(_) => {}
@@ -132,7 +151,10 @@ impl Net {
         let (own, tell) = (streams.own, streams.tell.clone());
         if !streams.open.contains_key(&to) && streams.dialling.insert(to) {
             tokio::spawn(async move {
-                let stream = timeout(PATIENCE, connect(own, to)).await.ok().and_then(Result::ok);
+                let stream = timeout(PATIENCE, connect(own, to))
+                    .await
+                    .ok()
+                    .and_then(Result::ok);
                 let _ = tell.send(Told::Dialled(to, stream)).await;
             });
         }
@@ -140,7 +162,11 @@ impl Net {
 
     pub(crate) fn disconnect(&mut self, peer: SocketAddr) {
         if let Self::Tcp(streams) = self {
-            streams.open.remove(&peer).into_iter().for_each(|stream| stream.task.abort());
+            streams
+                .open
+                .remove(&peer)
+                .into_iter()
+                .for_each(|stream| stream.task.abort());
         }
     }
 }
@@ -159,7 +185,9 @@ impl Streams {
                     None => (!self.open.contains_key(&peer)).then_some(Input::Disconnected(peer)),
                 }
             }
-            Told::Bytes(peer, number, bytes) => self.is_open(peer, number).then_some(Input::Bytes(peer, bytes)),
+            Told::Bytes(peer, number, bytes) => self
+                .is_open(peer, number)
+                .then_some(Input::Bytes(peer, bytes)),
             Told::Ended(peer, number) if self.is_open(peer, number) => {
                 self.open.remove(&peer);
                 Some(Input::Disconnected(peer))
@@ -175,23 +203,43 @@ impl Streams {
         }
         self.count += 1;
         let ((queue, messages), number) = (channel(QUEUE), self.count);
-        let task = tokio::spawn(carry(stream, peer, number, self.tell.clone(), messages)).abort_handle();
-        self.open.insert(peer, Stream { number, queue, task });
+        let task =
+            tokio::spawn(carry(stream, peer, number, self.tell.clone(), messages)).abort_handle();
+        self.open.insert(
+            peer,
+            Stream {
+                number,
+                queue,
+                task,
+            },
+        );
         Some(Input::Connected(peer))
     }
 
     fn is_open(&self, peer: SocketAddr, number: u64) -> bool {
-        self.open.get(&peer).is_some_and(|open| open.number == number)
+        self.open
+            .get(&peer)
+            .is_some_and(|open| open.number == number)
     }
 }
 
 /// Reads and writes until one of the two ends.
-async fn carry(stream: TcpStream, peer: SocketAddr, number: u64, tell: Sender<Told>, mut messages: Receiver<Vec<u8>>) {
+async fn carry(
+    stream: TcpStream,
+    peer: SocketAddr,
+    number: u64,
+    tell: Sender<Told>,
+    mut messages: Receiver<Vec<u8>>,
+) {
     let (mut from, mut to) = stream.into_split();
     let reading = async {
         let mut buffer = vec![0; 16_384];
         while let Ok(length @ 1..) = from.read(&mut buffer).await {
-            if tell.send(Told::Bytes(peer, number, buffer[..length].to_vec())).await.is_err() {
+            if tell
+                .send(Told::Bytes(peer, number, buffer[..length].to_vec()))
+                .await
+                .is_err()
+            {
                 break;
             }
         }

@@ -38,7 +38,9 @@ impl Chain {
     }
 
     pub(crate) fn has(&self, stamp: &Blockstamp) -> bool {
-        self.blocks.get(&stamp.number).is_some_and(|block| block.stamp() == *stamp)
+        self.blocks
+            .get(&stamp.number)
+            .is_some_and(|block| block.stamp() == *stamp)
     }
 
     /// Whether a block's content has to be what its issuer signed. On a test network somebody may have made it up; then so it is for
@@ -51,20 +53,28 @@ impl Chain {
     pub(crate) fn adopt(&mut self, blocks: Vec<Document>) -> Adopted {
         let wants_whole = self.wants_whole();
         let mut new: Vec<Document> = Vec::new();
-        for block in blocks.into_iter().skip_while(|block| self.has(&block.stamp())) {
+        for block in blocks
+            .into_iter()
+            .skip_while(|block| self.has(&block.stamp()))
+        {
             let follows = new.last().is_none_or(|last| {
                 let (last, next) = (last.stamp(), block.stamp());
-                last.number.checked_add(1) == Some(next.number) && block.previous() == Some(last.hash)
+                last.number.checked_add(1) == Some(next.number)
+                    && block.previous() == Some(last.hash)
             });
             if !follows || wants_whole && !block.is_whole() {
                 break;
             }
             new.push(block);
         }
-        let (Some(first), Some(last)) = (new.first(), new.last()) else { return Adopted::Known };
+        let (Some(first), Some(last)) = (new.first(), new.last()) else {
+            return Adopted::Known;
+        };
         let (first_number, last) = (first.stamp().number, last.stamp().number);
         if let Some(newest) = self.newest() {
-            let before = first_number.checked_sub(1).and_then(|number| self.blocks.get(&number));
+            let before = first_number
+                .checked_sub(1)
+                .and_then(|number| self.blocks.get(&number));
             if before.map(|block| block.stamp().hash) != first.previous() {
                 return Adopted::Apart;
             }
@@ -73,7 +83,10 @@ impl Chain {
             }
         }
         self.blocks.split_off(&first_number);
-        self.blocks.extend(new.iter().map(|block| (block.stamp().number, block.clone())));
+        self.blocks.extend(
+            new.iter()
+                .map(|block| (block.stamp().number, block.clone())),
+        );
         while self.blocks.len() as u64 > KEPT {
             self.blocks.pop_first();
         }

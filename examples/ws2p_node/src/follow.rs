@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use interbot::dialect::ws2p::{Blockstamp, Document, DocumentKind, Query, QueryId, Response, Ws2p, Ws2pEvent};
+use interbot::dialect::ws2p::{
+    Blockstamp, Document, DocumentKind, Query, QueryId, Response, Ws2p, Ws2pEvent,
+};
 use interbot::{Instant, LinkId};
 
 use crate::chain::{Adopted, Chain, KEPT};
@@ -47,7 +49,9 @@ impl Follower {
     /// Begins with some blocks.
     pub(crate) fn begin(&mut self, now: Instant, node: &mut Ws2p, blocks: Vec<Document>) {
         if let Adopted::New(blocks) = self.chain.adopt(blocks) {
-            blocks.iter().for_each(|block| node.add_block(now, block.stamp()));
+            blocks
+                .iter()
+                .for_each(|block| node.add_block(now, block.stamp()));
             self.say(now, node);
         }
     }
@@ -55,20 +59,35 @@ impl Follower {
     /// Dials a peer of version 2 for its chain, and then to stay.
     pub(crate) fn fetch_from(&mut self, now: Instant, node: &mut Ws2p, url: String) {
         if let Some(link) = node.dial_v2_for_sync(now, &url, None) {
-            self.sources.insert(link, Source { url, left: VecDeque::new() });
+            self.sources.insert(
+                link,
+                Source {
+                    url,
+                    left: VecDeque::new(),
+                },
+            );
         }
     }
 
     /// Does what follows from an event, and shows every document that is new.
-    pub(crate) fn follow(&mut self, now: Instant, node: &mut Ws2p, event: Ws2pEvent, mut show: impl FnMut(&Document)) {
+    pub(crate) fn follow(
+        &mut self,
+        now: Instant,
+        node: &mut Ws2p,
+        event: Ws2pEvent,
+        mut show: impl FnMut(&Document),
+    ) {
         match event {
             Ws2pEvent::Connected { link, .. } if self.sources.contains_key(&link) => {}
-            Ws2pEvent::Connected { link, .. } => self.ask(now, node, link, Query::Current, Purpose::Newest),
+            Ws2pEvent::Connected { link, .. } => {
+                self.ask(now, node, link, Query::Current, Purpose::Newest)
+            }
             Ws2pEvent::SyncTarget { link, target } => {
                 let oldest = (target.last().number + 1).saturating_sub(KEPT);
                 let newest = self.chain.newest().map(|newest| newest.number);
-                let is_wanted =
-                    |end: &Blockstamp| end.number >= oldest && newest.is_none_or(|newest| end.number > newest);
+                let is_wanted = |end: &Blockstamp| {
+                    end.number >= oldest && newest.is_none_or(|newest| end.number > newest)
+                };
                 if let Some(source) = self.sources.get_mut(&link) {
                     source.left = target.chunks().filter(is_wanted).collect();
                 }
@@ -94,11 +113,19 @@ impl Follower {
                     node.publish(now, &document);
                 }
             }
-            Ws2pEvent::Response { link, query, response } => {
+            Ws2pEvent::Response {
+                link,
+                query,
+                response,
+            } => {
                 let purpose = self.asked.remove(&query);
                 match (purpose, response) {
-                    (Some(Purpose::Newest), Response::Block(Some(block))) => self.want(now, node, link, block.stamp()),
-                    (Some(Purpose::Newest), Response::Newest(stamp)) => self.want(now, node, link, stamp),
+                    (Some(Purpose::Newest), Response::Block(Some(block))) => {
+                        self.want(now, node, link, block.stamp())
+                    }
+                    (Some(Purpose::Newest), Response::Newest(stamp)) => {
+                        self.want(now, node, link, stamp)
+                    }
                     (Some(Purpose::Whole), Response::Documents(blocks)) => {
                         if let Adopted::New(blocks) = self.chain.adopt(blocks) {
                             for block in blocks {
@@ -114,7 +141,11 @@ impl Follower {
                         self.take(now, node, link, block, &mut show)
                     }
                     (Some(Purpose::Chunk { is_deep }), response) => {
-                        let blocks = if let Response::Documents(blocks) = response { blocks } else { Vec::new() };
+                        let blocks = if let Response::Documents(blocks) = response {
+                            blocks
+                        } else {
+                            Vec::new()
+                        };
                         self.take_chunk(now, node, link, blocks, is_deep, &mut show);
                     }
                     _ => {}
@@ -127,7 +158,11 @@ impl Follower {
     /// Asks everybody for its newest block.
     pub(crate) fn ask_all(&mut self, now: Instant, node: &mut Ws2p) {
         let links: Vec<LinkId> = node.connected().map(|(link, ..)| link).collect();
-        for link in links.into_iter().filter(|link| !self.sources.contains_key(link)).collect::<Vec<_>>() {
+        for link in links
+            .into_iter()
+            .filter(|link| !self.sources.contains_key(link))
+            .collect::<Vec<_>>()
+        {
             self.ask(now, node, link, Query::Current, Purpose::Newest);
         }
     }
@@ -159,25 +194,56 @@ impl Follower {
         if self.chain.has(&stamp) {
             return;
         }
-        if self.chain.newest().is_none_or(|newest| stamp.number > newest.number) {
+        if self
+            .chain
+            .newest()
+            .is_none_or(|newest| stamp.number > newest.number)
+        {
             self.wanted.insert(link, stamp);
             self.fetch(now, node, false);
         } else {
-            self.ask(now, node, link, Query::Block { number: stamp.number }, Purpose::Branch);
+            self.ask(
+                now,
+                node,
+                link,
+                Query::Block {
+                    number: stamp.number,
+                },
+                Purpose::Branch,
+            );
         }
     }
 
     /// Asks the peer that is furthest, one at a time.
     fn fetch(&mut self, now: Instant, node: &mut Ws2p, is_deep: bool) {
         let newest = self.chain.newest().map(|newest| newest.number);
-        self.wanted.retain(|_, stamp| newest.is_none_or(|newest| stamp.number > newest));
-        let is_busy = self.asked.values().any(|purpose| matches!(purpose, Purpose::Chunk { .. }));
-        let furthest = self.wanted.iter().max_by_key(|(_, stamp)| stamp.number).map(|(link, stamp)| (*link, *stamp));
-        let Some((link, stamp)) = furthest.filter(|_| !is_busy) else { return };
+        self.wanted
+            .retain(|_, stamp| newest.is_none_or(|newest| stamp.number > newest));
+        let is_busy = self
+            .asked
+            .values()
+            .any(|purpose| matches!(purpose, Purpose::Chunk { .. }));
+        let furthest = self
+            .wanted
+            .iter()
+            .max_by_key(|(_, stamp)| stamp.number)
+            .map(|(link, stamp)| (*link, *stamp));
+        let Some((link, stamp)) = furthest.filter(|_| !is_busy) else {
+            return;
+        };
         let query = match newest {
-            None => Query::Blocks { from: (stamp.number + 1).saturating_sub(KEPT), count: CHUNK },
-            Some(newest) if is_deep => Query::Blocks { from: newest.saturating_sub(FORK), count: FORK + CHUNK },
-            Some(newest) => Query::Blocks { from: newest + 1, count: CHUNK },
+            None => Query::Blocks {
+                from: (stamp.number + 1).saturating_sub(KEPT),
+                count: CHUNK,
+            },
+            Some(newest) if is_deep => Query::Blocks {
+                from: newest.saturating_sub(FORK),
+                count: FORK + CHUNK,
+            },
+            Some(newest) => Query::Blocks {
+                from: newest + 1,
+                count: CHUNK,
+            },
         };
         self.ask(now, node, link, query, Purpose::Chunk { is_deep });
     }
@@ -212,17 +278,32 @@ impl Follower {
     }
 
     /// A block by itself: a new one, or one of another branch.
-    fn take(&mut self, now: Instant, node: &mut Ws2p, link: LinkId, block: Document, show: &mut impl FnMut(&Document)) {
+    fn take(
+        &mut self,
+        now: Instant,
+        node: &mut Ws2p,
+        link: LinkId,
+        block: Document,
+        show: &mut impl FnMut(&Document),
+    ) {
         if self.chain.wants_whole() && !block.is_whole() {
             return node.refuse(now, link, &block);
         }
         // A chain begins with its first block, or with what a peer has before this one.
         let is_alone = self.chain.newest().is_none() && block.stamp().number > 0;
-        let adopted = if is_alone { Adopted::Apart } else { self.chain.adopt(vec![block.clone()]) };
+        let adopted = if is_alone {
+            Adopted::Apart
+        } else {
+            self.chain.adopt(vec![block.clone()])
+        };
         match adopted {
             Adopted::Known => {}
             Adopted::Apart => {
-                if self.chain.newest().is_none_or(|newest| block.stamp().number > newest.number) {
+                if self
+                    .chain
+                    .newest()
+                    .is_none_or(|newest| block.stamp().number > newest.number)
+                {
                     self.want(now, node, link, block.stamp());
                 }
                 self.loose.insert(link, block);
@@ -258,7 +339,10 @@ impl Follower {
 
     /// Says which block is the newest, once nothing more is on its way.
     fn say(&mut self, now: Instant, node: &mut Ws2p) {
-        let is_busy = self.asked.values().any(|purpose| matches!(purpose, Purpose::Chunk { .. }));
+        let is_busy = self
+            .asked
+            .values()
+            .any(|purpose| matches!(purpose, Purpose::Chunk { .. }));
         if let Some(newest) = self.chain.newest().filter(|_| !is_busy) {
             self.has_caught_up = true;
             node.set_current(now, newest);

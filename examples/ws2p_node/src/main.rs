@@ -15,7 +15,8 @@ use std::time::Duration;
 
 use interbot::crypto::Pure;
 use interbot::dialect::ws2p::{
-    Endpoint, EndpointV2, LinkEnd, PubKey, V2Config, Ws2p, Ws2pAction, Ws2pConfig, Ws2pEvent, Ws2pId,
+    Endpoint, EndpointV2, LinkEnd, PubKey, V2Config, Ws2p, Ws2pAction, Ws2pConfig, Ws2pEvent,
+    Ws2pId,
 };
 use interbot::{Instant, LinkId};
 use tokio::net::TcpListener;
@@ -46,19 +47,35 @@ async fn main() {
 }
 
 async fn run(options: Options) -> Result<(), String> {
-    let Options { identity, currency, listen, dial, dial_v2, speaks_v2, is_clear, blocks, is_json } = options;
+    let Options {
+        identity,
+        currency,
+        listen,
+        dial,
+        dial_v2,
+        speaks_v2,
+        is_clear,
+        blocks,
+        is_json,
+    } = options;
     let mut seed = [0; 32];
     getrandom::fill(&mut seed).map_err(|error| format!("no randomness: {error}"))?;
     // One key has one node here, so its id may follow from the key and stays the same.
     let key = PubKey::of(&identity);
-    let id = Ws2pId(u32::from_be_bytes(*key.as_bytes().first_chunk().expect("a key is longer")));
+    let id = Ws2pId(u32::from_be_bytes(
+        *key.as_bytes().first_chunk().expect("a key is longer"),
+    ));
     let listener = match listen {
-        Some(address) => {
-            Some(TcpListener::bind(address).await.map_err(|error| format!("cannot listen at {address}: {error}"))?)
-        }
+        Some(address) => Some(
+            TcpListener::bind(address)
+                .await
+                .map_err(|error| format!("cannot listen at {address}: {error}"))?,
+        ),
         None => None,
     };
-    let address = listener.as_ref().and_then(|listener| listener.local_addr().ok());
+    let address = listener
+        .as_ref()
+        .and_then(|listener| listener.local_addr().ok());
     let mut config = Ws2pConfig::new(&currency, id);
     // Others cannot dial "any address".
     let public = address.filter(|address| !address.ip().is_unspecified());
@@ -85,7 +102,11 @@ async fn run(options: Options) -> Result<(), String> {
         voice: Voice::new(is_json),
         follower: Follower::default(),
         writers: HashMap::new(),
-        named: dial.iter().chain(&dial_v2).map(|url| (url.clone(), None)).collect(),
+        named: dial
+            .iter()
+            .chain(&dial_v2)
+            .map(|url| (url.clone(), None))
+            .collect(),
         dialled: HashMap::new(),
         inputs: inputs.clone(),
         clock,
@@ -156,16 +177,22 @@ impl Host {
         let now = self.clock.now();
         match input {
             Input::Accepted(socket, is_v2) => {
-                let accept = if is_v2 { Ws2p::handle_accepted_v2 } else { Ws2p::handle_accepted };
+                let accept = if is_v2 {
+                    Ws2p::handle_accepted_v2
+                } else {
+                    Ws2p::handle_accepted
+                };
                 // Whoever finds no room sees the socket closed.
                 if let Some(link) = accept(&mut self.node, now) {
-                    self.writers.insert(link, sockets::run(link, socket, self.inputs.clone()));
+                    self.writers
+                        .insert(link, sockets::run(link, socket, self.inputs.clone()));
                 }
             }
             Input::Dialled(link, socket) => {
                 // It may have been given up meanwhile.
                 if self.writers.contains_key(&link) {
-                    self.writers.insert(link, sockets::run(link, socket, self.inputs.clone()));
+                    self.writers
+                        .insert(link, sockets::run(link, socket, self.inputs.clone()));
                     self.node.handle_dialled(now, link);
                 }
             }
@@ -186,18 +213,32 @@ impl Host {
                     if self.named.contains_key(&url) {
                         self.dialled.insert(link, url.clone());
                     }
-                    self.writers.insert(link, sockets::dial(link, url, self.inputs.clone()));
+                    self.writers
+                        .insert(link, sockets::dial(link, url, self.inputs.clone()));
                 }
                 Ws2pAction::Send { link, text } => self.send(link, Message::text(&*text)),
-                Ws2pAction::SendBinary { link, bytes } => self.send(link, Message::binary(bytes.to_vec())),
+                Ws2pAction::SendBinary { link, bytes } => {
+                    self.send(link, Message::binary(bytes.to_vec()))
+                }
                 Ws2pAction::Close { link, is_abrupt } => {
                     if let Some(writer) = self.writers.remove(&link) {
                         writer.close(is_abrupt);
                     }
                 }
-                Ws2pAction::Answer { link, key, request, query } => {
+                Ws2pAction::Answer {
+                    link,
+                    key,
+                    request,
+                    query,
+                } => {
                     self.voice.request(&key, query.name());
-                    self.node.answer(self.clock.now(), link, &request, query, &self.follower.chain);
+                    self.node.answer(
+                        self.clock.now(),
+                        link,
+                        &request,
+                        query,
+                        &self.follower.chain,
+                    );
                 }
                 Ws2pAction::Notify(event) => self.follow(event),
             }
@@ -205,7 +246,11 @@ impl Host {
     }
 
     fn send(&mut self, link: LinkId, frame: Message) {
-        if self.writers.get(&link).is_some_and(|writer| !writer.send(frame)) {
+        if self
+            .writers
+            .get(&link)
+            .is_some_and(|writer| !writer.send(frame))
+        {
             // It reads nothing, and more is not kept for it.
             self.writers.remove(&link);
             self.node.handle_closed(self.clock.now(), link);
@@ -222,7 +267,9 @@ impl Host {
 
     fn follow(&mut self, event: Ws2pEvent) {
         match &event {
-            Ws2pEvent::Connected { key, is_dialled, .. } => self.voice.connected(key, *is_dialled),
+            Ws2pEvent::Connected {
+                key, is_dialled, ..
+            } => self.voice.connected(key, *is_dialled),
             Ws2pEvent::Disconnected { link, key, why } => {
                 let url = self.dialled.remove(link);
                 match key {
@@ -234,7 +281,10 @@ impl Host {
             _ => {}
         }
         let (now, voice) = (self.clock.now(), &mut self.voice);
-        self.follower.follow(now, &mut self.node, event, |document| voice.document(document));
+        self.follower
+            .follow(now, &mut self.node, event, |document| {
+                voice.document(document)
+            });
     }
 }
 

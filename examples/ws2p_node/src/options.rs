@@ -38,21 +38,33 @@ impl Options {
         let (mut dial, mut dial_v2) = (Vec::new(), Vec::new());
         let (mut speaks_v2, mut is_clear, mut is_json) = (false, false, false);
         while let Some(word) = words.next() {
-            let mut value = || words.next().ok_or_else(|| format!("{word} needs a value\n\n{USAGE}"));
+            let mut value = || {
+                words
+                    .next()
+                    .ok_or_else(|| format!("{word} needs a value\n\n{USAGE}"))
+            };
             match word.as_str() {
                 "--key" => key = Some(value()?),
                 "--currency" => currency = Some(value()?),
                 "--listen" => {
                     let address = value()?;
-                    let read = address.parse().map_err(|_| format!("--listen {address}: this is no IP:PORT"));
+                    let read = address
+                        .parse()
+                        .map_err(|_| format!("--listen {address}: this is no IP:PORT"));
                     listen = Some(read?);
                 }
                 "--dial" | "--dial-v2" => {
                     let url = value()?;
                     if !url.starts_with("ws://") && !url.starts_with("wss://") {
-                        return Err(format!("{word} {url}: an address begins with ws:// or wss://"));
+                        return Err(format!(
+                            "{word} {url}: an address begins with ws:// or wss://"
+                        ));
                     }
-                    if word == "--dial" { dial.push(url) } else { dial_v2.push(url) }
+                    if word == "--dial" {
+                        dial.push(url)
+                    } else {
+                        dial_v2.push(url)
+                    }
                 }
                 "--v2" => speaks_v2 = true,
                 "--clear" => is_clear = true,
@@ -68,19 +80,33 @@ impl Options {
         let (Some(key), Some(currency)) = (key, currency) else {
             return Err(format!("--key and --currency are needed\n\n{USAGE}"));
         };
-        let text = std::fs::read_to_string(&key).map_err(|error| format!("--key {key}: {error}"))?;
+        let text =
+            std::fs::read_to_string(&key).map_err(|error| format!("--key {key}: {error}"))?;
         let identity = read_pubsec(&text).map_err(|error| format!("--key {key}: {error}"))?;
         if listen.is_none() && dial.is_empty() && dial_v2.is_empty() {
-            return Err(format!("without --listen and --dial nobody is there\n\n{USAGE}"));
+            return Err(format!(
+                "without --listen and --dial nobody is there\n\n{USAGE}"
+            ));
         }
         let blocks = blocks.map_or_else(|| Ok(Vec::new()), |path| read_blocks(&path, &currency))?;
         let speaks_v2 = speaks_v2 || !dial_v2.is_empty();
-        Ok(Self { identity, currency, listen, dial, dial_v2, speaks_v2, is_clear, blocks, is_json })
+        Ok(Self {
+            identity,
+            currency,
+            listen,
+            dial,
+            dial_v2,
+            speaks_v2,
+            is_clear,
+            blocks,
+            is_json,
+        })
     }
 }
 
 fn read_blocks(path: &str, currency: &str) -> Result<Vec<Document>, String> {
-    let text = std::fs::read_to_string(path).map_err(|error| format!("--blocks {path}: {error}"))?;
+    let text =
+        std::fs::read_to_string(path).map_err(|error| format!("--blocks {path}: {error}"))?;
     let read = |(at, line): (usize, &str)| {
         let block = Document::from_json(DocumentKind::Block, line, currency, &Pure);
         block.map_err(|error| format!("--blocks {path}, line {}: {error}", at + 1))

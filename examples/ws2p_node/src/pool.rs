@@ -23,7 +23,13 @@ impl Pool {
     pub(crate) fn keep(&mut self, document: &Document) -> bool {
         let fields: Value = serde_json::from_str(document.json()).unwrap_or_default();
         // Each field goes by several names.
-        let any = |names: &[&str]| names.iter().find_map(|name| fields.get(*name)).cloned().unwrap_or_default();
+        let any = |names: &[&str]| {
+            names
+                .iter()
+                .find_map(|name| fields.get(*name))
+                .cloned()
+                .unwrap_or_default()
+        };
         let (issuer, stamp) = (document.issuer().to_string(), document.stamp().to_string());
         let sig = any(&["sig", "signature"]);
         let (all, told) = match document.kind() {
@@ -38,7 +44,10 @@ impl Pool {
             }
             DocumentKind::Certification => {
                 let to = any(&["idty_issuer", "to"]);
-                (&mut self.certifications, json!({ "from": issuer, "to": to, "blockstamp": stamp, "sig": sig }))
+                (
+                    &mut self.certifications,
+                    json!({ "from": issuer, "to": to, "blockstamp": stamp, "sig": sig }),
+                )
             }
             DocumentKind::Membership => {
                 let (way, certts) = (any(&["type", "membership"]), any(&["certts"]));
@@ -63,7 +72,10 @@ impl Pool {
     /// What others ask for: the identities with at least so many certifications.
     pub(crate) fn to_json(&self, min_cert: u64) -> String {
         let of = |all: &Documents, field: &str, key: &Value| -> Vec<Value> {
-            all.iter().filter(|(_, one)| one[field] == *key).map(|(_, one)| one.clone()).collect()
+            all.iter()
+                .filter(|(_, one)| one[field] == *key)
+                .map(|(_, one)| one.clone())
+                .collect()
         };
         let identities = self.identities.iter().filter_map(|(_, identity)| {
             let key = &identity["pubkey"];

@@ -16,7 +16,9 @@ use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::handshake::server::{Request, Response};
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, WebSocketConfig};
-use tokio_tungstenite::{MaybeTlsStream, WebSocketStream, accept_hdr_async_with_config, connect_async_with_config};
+use tokio_tungstenite::{
+    MaybeTlsStream, WebSocketStream, accept_hdr_async_with_config, connect_async_with_config,
+};
 
 /// How long a WebSocket may take to open, and to say goodbye.
 const OPEN: Duration = Duration::from_secs(10);
@@ -75,7 +77,10 @@ impl Writer {
     }
 
     pub(crate) fn close(mut self, is_abrupt: bool) {
-        let goodbye = CloseFrame { code: CloseCode::Normal, reason: "".into() };
+        let goodbye = CloseFrame {
+            code: CloseCode::Normal,
+            reason: "".into(),
+        };
         if !is_abrupt && self.frames.send(Message::Close(Some(goodbye))).is_ok() {
             // The writer ends by itself, and the reader with it.
             self.tasks.clear();
@@ -90,14 +95,18 @@ impl Drop for Writer {
 }
 
 fn config() -> WebSocketConfig {
-    WebSocketConfig::default().max_message_size(Some(MAX_ANSWER + 1)).max_frame_size(Some(MAX_ANSWER + 1))
+    WebSocketConfig::default()
+        .max_message_size(Some(MAX_ANSWER + 1))
+        .max_frame_size(Some(MAX_ANSWER + 1))
 }
 
 /// Accepts sockets for ever.
 pub(crate) async fn accept(listener: TcpListener, inputs: mpsc::Sender<Input>) {
     let places = Arc::new(Semaphore::new(OPENING));
     loop {
-        let Ok(place) = places.clone().acquire_owned().await else { return };
+        let Ok(place) = places.clone().acquire_owned().await else {
+            return;
+        };
         let Ok((stream, _)) = listener.accept().await else {
             // No file descriptor is free, for example.
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -112,7 +121,8 @@ pub(crate) async fn accept(listener: TcpListener, inputs: mpsc::Sender<Input>) {
                 is_v2 = request.uri().path() == V2_PATH;
                 Ok(response)
             };
-            let open = accept_hdr_async_with_config(MaybeTlsStream::Plain(stream), look, Some(config()));
+            let open =
+                accept_hdr_async_with_config(MaybeTlsStream::Plain(stream), look, Some(config()));
             if let Ok(Ok(socket)) = timeout(OPEN, open).await {
                 let _ = inputs.send(Input::Accepted(Box::new(socket), is_v2)).await;
             }
@@ -132,7 +142,11 @@ pub(crate) fn dial(link: LinkId, url: String, inputs: mpsc::Sender<Input>) -> Wr
         };
         let _ = inputs.send(input).await;
     });
-    Writer { frames, waiting: Arc::default(), tasks: vec![task.abort_handle()] }
+    Writer {
+        frames,
+        waiting: Arc::default(),
+        tasks: vec![task.abort_handle()],
+    }
 }
 
 /// Reads and writes an open socket.
@@ -142,7 +156,11 @@ pub(crate) fn run(link: LinkId, socket: Box<Socket>, inputs: mpsc::Sender<Input>
     let (sink, stream) = (*socket).split();
     let reader = tokio::spawn(read(link, stream, inputs)).abort_handle();
     let writer = tokio::spawn(write(sink, unsent, waiting.clone(), reader.clone())).abort_handle();
-    Writer { frames, waiting, tasks: vec![reader, writer] }
+    Writer {
+        frames,
+        waiting,
+        tasks: vec![reader, writer],
+    }
 }
 
 async fn read<S>(

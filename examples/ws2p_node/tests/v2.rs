@@ -31,15 +31,36 @@ struct Running {
 impl Running {
     /// Starts a node with one of the keys of Duniter's own tests.
     fn start(folder: &Path, name: &str, more: &[&str]) -> Self {
-        let vectors = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/vectors/ws2p/signatures.json");
-        let vectors: Value = serde_json::from_str(&std::fs::read_to_string(vectors).expect("vectors")).expect("JSON");
+        let vectors =
+            Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/vectors/ws2p/signatures.json");
+        let vectors: Value =
+            serde_json::from_str(&std::fs::read_to_string(vectors).expect("vectors"))
+                .expect("JSON");
         let keys = vectors["keys"].as_array().expect("a list");
-        let key = keys.iter().find(|key| key["name"] == name).expect("a known name");
-        let [public, secret] = ["public", "secret"].map(|field| key[field].as_str().expect("a text"));
+        let key = keys
+            .iter()
+            .find(|key| key["name"] == name)
+            .expect("a known name");
+        let [public, secret] =
+            ["public", "secret"].map(|field| key[field].as_str().expect("a text"));
         let path = folder.join(name);
-        std::fs::write(&path, format!("Type: PubSec\nVersion: 1\npub: {public}\nsec: {secret}\n")).expect("a file");
+        std::fs::write(
+            &path,
+            format!("Type: PubSec\nVersion: 1\npub: {public}\nsec: {secret}\n"),
+        )
+        .expect("a file");
         let mut command = Command::new(env!("CARGO_BIN_EXE_ws2p_node"));
-        command.args(["--currency", "g1", "--json", "--listen", "127.0.0.1:0", "--key"]).arg(path).args(more);
+        command
+            .args([
+                "--currency",
+                "g1",
+                "--json",
+                "--listen",
+                "127.0.0.1:0",
+                "--key",
+            ])
+            .arg(path)
+            .args(more);
         let mut child = command.stdout(Stdio::piped()).spawn().expect("it starts");
         let output = child.stdout.take().expect("a pipe");
         let (to, lines) = channel();
@@ -48,21 +69,33 @@ impl Running {
                 let _ = to.send(serde_json::from_str(&line).expect("each line is JSON"));
             }
         });
-        let mut node = Self { child, lines, said: Vec::new(), address: String::new(), key: public.into() };
-        node.address = node.wait("listening", &json!({}))["address"].as_str().expect("a text").into();
+        let mut node = Self {
+            child,
+            lines,
+            said: Vec::new(),
+            address: String::new(),
+            key: public.into(),
+        };
+        node.address = node.wait("listening", &json!({}))["address"]
+            .as_str()
+            .expect("a text")
+            .into();
         node
     }
 
     /// Waits until it said a line with these fields.
     fn wait(&mut self, event: &str, fields: &Value) -> Value {
         let fields = fields.as_object().expect("an object");
-        let is_it = |line: &&Value| line["event"] == event && fields.iter().all(|(name, value)| line[name] == *value);
+        let is_it = |line: &&Value| {
+            line["event"] == event && fields.iter().all(|(name, value)| line[name] == *value)
+        };
         loop {
             if let Some(line) = self.said.iter().find(is_it) {
                 return line.clone();
             }
             let line = self.lines.recv_timeout(PATIENCE);
-            self.said.push(line.unwrap_or_else(|_| panic!("no {event} {fields:?} comes")));
+            self.said
+                .push(line.unwrap_or_else(|_| panic!("no {event} {fields:?} comes")));
         }
     }
 
@@ -81,11 +114,22 @@ impl Drop for Running {
 /// A file of blocks that follow from one another, and the stamp of the last one.
 fn chain(folder: &Path) -> (PathBuf, String) {
     let (seed, mut previous, mut lines) = ([9; 32], String::new(), String::new());
-    let (signer, issuer) = (Pure.signer(&seed), PubKey::of(&Identity::from_seed(seed)).to_string());
-    let hex = |text: &str| Sha256::digest(text).iter().map(|byte| format!("{byte:02X}")).collect::<String>();
+    let (signer, issuer) = (
+        Pure.signer(&seed),
+        PubKey::of(&Identity::from_seed(seed)).to_string(),
+    );
+    let hex = |text: &str| {
+        Sha256::digest(text)
+            .iter()
+            .map(|byte| format!("{byte:02X}"))
+            .collect::<String>()
+    };
     for number in 0..BLOCKS {
-        let before =
-            if number == 0 { String::new() } else { format!("PreviousHash: {previous}\nPreviousIssuer: {issuer}\n") };
+        let before = if number == 0 {
+            String::new()
+        } else {
+            format!("PreviousHash: {previous}\nPreviousIssuer: {issuer}\n")
+        };
         let inner = hex(&format!(
             "Version: 10\nType: Block\nCurrency: g1\nNumber: {number}\nPoWMin: 1\nTime: 1\nMedianTime: 1\nUnitBase: 0\n\
              Issuer: {issuer}\nIssuersFrame: 1\nIssuersFrameVar: 0\nDifferentIssuersCount: 1\n{before}MembersCount: 1\n\
@@ -114,12 +158,27 @@ fn a_chain_goes_from_node_to_node_in_chunks_and_on_to_version_1() {
     let folder = std::env::temp_dir().join(format!("ws2p_node-{}", std::process::id()));
     std::fs::create_dir_all(&folder).expect("a folder");
     let (blocks, last) = chain(&folder);
-    let (newest, has_head) =
-        (json!({ "type": "BLOCK", "blockstamp": last }), |key: &str| json!({ "pubkey": key, "blockstamp": last }));
+    let (newest, has_head) = (
+        json!({ "type": "BLOCK", "blockstamp": last }),
+        |key: &str| json!({ "pubkey": key, "blockstamp": last }),
+    );
 
     // These two do without the secure layer.
-    let mut first = Running::start(&folder, "cat", &["--v2", "--clear", "--blocks", blocks.to_str().expect("a text")]);
-    let mut second = Running::start(&folder, "tac", &["--v2", "--clear", "--dial-v2", &first.v2()]);
+    let mut first = Running::start(
+        &folder,
+        "cat",
+        &[
+            "--v2",
+            "--clear",
+            "--blocks",
+            blocks.to_str().expect("a text"),
+        ],
+    );
+    let mut second = Running::start(
+        &folder,
+        "tac",
+        &["--v2", "--clear", "--dial-v2", &first.v2()],
+    );
     second.wait("document", &newest);
     first.wait("request", &json!({ "name": "CHUNK_BY_HASH" }));
     // Both stay linked, and say which block they have.
@@ -127,7 +186,11 @@ fn a_chain_goes_from_node_to_node_in_chunks_and_on_to_version_1() {
     second.wait("head", &has_head(&first.key));
 
     // A node of version 1 has its place beside them.
-    let mut old = Running::start(&folder, "toc", &["--dial", &format!("ws://{}", second.address)]);
+    let mut old = Running::start(
+        &folder,
+        "toc",
+        &["--dial", &format!("ws://{}", second.address)],
+    );
     old.wait("document", &newest);
     second.wait("head", &has_head(&old.key));
     first.wait("head", &has_head(&old.key));

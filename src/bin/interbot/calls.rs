@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use interbot::protocol::commands::{Answer, CallError, CallId, Outcome, Run, RunId, Target, Which, Who, Words};
+use interbot::protocol::commands::{
+    Answer, CallError, CallId, Outcome, Run, RunId, Target, Which, Who, Words,
+};
 use interbot::{BotId, CommandEvent, CommandName, Instant, Node, Request};
 use serde_json::{Value, json};
 
@@ -29,7 +31,12 @@ pub(crate) struct Calls {
 }
 
 /// Carries out a command about commands; nothing when it is none. The error says what to do instead.
-pub(crate) fn command(app: &mut TerminalApp, node: &mut Node, now: Instant, line: &str) -> Option<Result<(), String>> {
+pub(crate) fn command(
+    app: &mut TerminalApp,
+    node: &mut Node,
+    now: Instant,
+    line: &str,
+) -> Option<Result<(), String>> {
     let (verb, rest) = split(line.trim());
     let (first, more) = split(rest);
     Some(match verb {
@@ -38,7 +45,9 @@ pub(crate) fn command(app: &mut TerminalApp, node: &mut Node, now: Instant, line
         "unoffer" if !first.is_empty() && more.is_empty() => {
             let card = node.heads().card(&node.id()).unwrap_or_default();
             if !card.offers.iter().any(|offer| offer.name == first) {
-                return Some(Err(format!("this bot does not offer `{first}`: see `offers`")));
+                return Some(Err(format!(
+                    "this bot does not offer `{first}`: see `offers`"
+                )));
             }
             app.calls.texts.remove(first);
             node.withdraw_offer(now, first);
@@ -47,9 +56,9 @@ pub(crate) fn command(app: &mut TerminalApp, node: &mut Node, now: Instant, line
         }
         "unoffer" => Err("write `unoffer NAME`".to_string()),
         "offers" if rest.is_empty() => offers(node),
-        "answer" | "refuse" if first.is_empty() => {
-            Err(format!("write `{verb} CALL TEXT`, with the `call` that `called` named"))
-        }
+        "answer" | "refuse" if first.is_empty() => Err(format!(
+            "write `{verb} CALL TEXT`, with the `call` that `called` named"
+        )),
         "answer" => finish(app, node, now, first, Outcome::Done(text(more))),
         "refuse" => finish(app, node, now, first, Outcome::Refused(Words::new(more))),
         "call" => call(node, now, first, more),
@@ -58,17 +67,29 @@ pub(crate) fn command(app: &mut TerminalApp, node: &mut Node, now: Instant, line
 }
 
 fn split(text: &str) -> (&str, &str) {
-    text.split_once(char::is_whitespace).map_or((text, ""), |(first, rest)| (first, rest.trim_start()))
+    text.split_once(char::is_whitespace)
+        .map_or((text, ""), |(first, rest)| (first, rest.trim_start()))
 }
 
 fn command_name(typed: &str) -> Result<CommandName, String> {
     CommandName::new(typed).map_err(|error| format!("`{typed}`: {error}"))
 }
 
-fn offer(app: &mut TerminalApp, node: &mut Node, now: Instant, typed: &str, text: &str) -> Result<(), String> {
+fn offer(
+    app: &mut TerminalApp,
+    node: &mut Node,
+    now: Instant,
+    typed: &str,
+    text: &str,
+) -> Result<(), String> {
     let offered = command_name(typed)?;
-    let help = if text.is_empty() { "its owner answers" } else { "answers by itself" };
-    node.offer(now, offered.clone(), help).map_err(|error| error.to_string())?;
+    let help = if text.is_empty() {
+        "its owner answers"
+    } else {
+        "answers by itself"
+    };
+    node.offer(now, offered.clone(), help)
+        .map_err(|error| error.to_string())?;
     node.allow(now, Who::Everybody, Which::One(offered));
     app.calls.texts.remove(typed);
     if !text.is_empty() {
@@ -83,7 +104,14 @@ fn offers(node: &Node) -> Result<(), String> {
     let mut count = 0;
     for member in heads.members() {
         for offer in heads.card(member).into_iter().flat_map(|card| card.offers) {
-            say("offer", &[("command", json!(offer.name)), ("by", name(*member)), ("help", json!(offer.help))]);
+            say(
+                "offer",
+                &[
+                    ("command", json!(offer.name)),
+                    ("by", name(*member)),
+                    ("help", json!(offer.help)),
+                ],
+            );
             count += 1;
         }
     }
@@ -94,38 +122,65 @@ fn offers(node: &Node) -> Result<(), String> {
 fn call(node: &mut Node, now: Instant, whom: &str, rest: &str) -> Result<(), String> {
     let (typed, argument) = split(rest);
     if typed.is_empty() {
-        return Err("write `call all NAME`, `call any NAME` or `call ID NAME`, with a text if you like".to_string());
+        return Err(
+            "write `call all NAME`, `call any NAME` or `call ID NAME`, with a text if you like"
+                .to_string(),
+        );
     }
     let target = match whom {
         "all" => Target::All,
         "any" => Target::Any,
         id => Target::One(find(node, id)?),
     };
-    let call = node.call(now, Request::new(target, command_name(typed)?, text(argument)));
+    let call = node.call(
+        now,
+        Request::new(target, command_name(typed)?, text(argument)),
+    );
     let call = call.map_err(|error| match error {
-        CallError::Nobody if whom == "any" => format!("nobody else offers `{typed}`: `offers` shows what there is"),
+        CallError::Nobody if whom == "any" => {
+            format!("nobody else offers `{typed}`: `offers` shows what there is")
+        }
         error => error.to_string(),
     })?;
-    say("calling", &[("call", short(&call)), ("command", json!(typed))]);
+    say(
+        "calling",
+        &[("call", short(&call)), ("command", json!(typed))],
+    );
     Ok(())
 }
 
 /// A member, by the first characters of its id.
 fn find(node: &Node, typed: &str) -> Result<BotId, String> {
     let members = node.heads().members();
-    let mut found = members.iter().filter(|member| typed.len() > 4 && member.to_string().starts_with(typed));
+    let mut found = members
+        .iter()
+        .filter(|member| typed.len() > 4 && member.to_string().starts_with(typed));
     match (found.next(), found.next()) {
         (Some(member), None) => Ok(*member),
-        (Some(_), Some(_)) => Err(format!("`{typed}` stands for several members: write more of the id")),
+        (Some(_), Some(_)) => Err(format!(
+            "`{typed}` stands for several members: write more of the id"
+        )),
         (None, _) => Err(format!("no member is named `{typed}`: see `who`")),
     }
 }
 
-fn finish(app: &mut TerminalApp, node: &mut Node, now: Instant, typed: &str, outcome: Outcome) -> Result<(), String> {
-    let found =
-        app.calls.waiting.iter().position(|run| !typed.is_empty() && words::hex(&run.call.0).starts_with(typed));
-    let Some(at) = found else { return Err(format!("no call named `{typed}` waits for an answer")) };
-    node.finish(now, &app.calls.waiting[at], outcome).map_err(|error| error.to_string())?;
+fn finish(
+    app: &mut TerminalApp,
+    node: &mut Node,
+    now: Instant,
+    typed: &str,
+    outcome: Outcome,
+) -> Result<(), String> {
+    let found = app
+        .calls
+        .waiting
+        .iter()
+        .position(|run| !typed.is_empty() && words::hex(&run.call.0).starts_with(typed));
+    let Some(at) = found else {
+        return Err(format!("no call named `{typed}` waits for an answer"));
+    };
+    node.finish(now, &app.calls.waiting[at], outcome)
+        .map_err(|error| error.to_string())?;
     app.calls.waiting.remove(at);
     Ok(())
 }
@@ -141,7 +196,10 @@ pub(crate) fn tell(app: &mut TerminalApp, node: &mut Node, now: Instant, event: 
         }
         CommandEvent::Ended { call, missing } => {
             let missing: Vec<Value> = missing.iter().map(|(who, _)| name(*who)).collect();
-            say("call_over", &[("call", short(call)), ("no_answer", json!(missing))]);
+            say(
+                "call_over",
+                &[("call", short(call)), ("no_answer", json!(missing))],
+            );
         }
         // Nothing that this version knows.
         _ => {}
@@ -150,15 +208,25 @@ pub(crate) fn tell(app: &mut TerminalApp, node: &mut Node, now: Instant, event: 
 
 fn on_run(app: &mut TerminalApp, node: &mut Node, now: Instant, run: &Run) {
     let called = run.name.as_str();
-    let mut fields: Fields =
-        [("call", short(&run.id.call)), ("by", name(run.id.caller)), ("command", json!(called))].into();
+    let mut fields: Fields = [
+        ("call", short(&run.id.call)),
+        ("by", name(run.id.caller)),
+        ("command", json!(called)),
+    ]
+    .into();
     fields.push(("text", value(&run.arguments)));
     if let Some(answer) = app.calls.texts.get(called) {
         // It was begun just now.
         let _ = node.finish(now, &run.id, Outcome::Done(text(answer)));
     } else {
         app.calls.waiting.push(run.id);
-        fields.push(("says", json!(format!("type `answer {} TEXT`", &words::hex(&run.id.call.0)[..8]))));
+        fields.push((
+            "says",
+            json!(format!(
+                "type `answer {} TEXT`",
+                &words::hex(&run.id.call.0)[..8]
+            )),
+        ));
     }
     say("called", &fields);
 }
@@ -169,8 +237,12 @@ fn about(answer: &Answer) -> Fields {
         Answer::Busy => "is busy, and asked again",
         Answer::ClocksApart => "has a clock that is more than a day off",
         Answer::Done(result) => return [("says", json!("done")), ("text", value(result))].into(),
-        Answer::Failed(why) => return [("says", json!("failed")), ("why", json!(why.as_str()))].into(),
-        Answer::Refused(why) => return [("says", json!("refused")), ("why", json!(why.as_str()))].into(),
+        Answer::Failed(why) => {
+            return [("says", json!("failed")), ("why", json!(why.as_str()))].into();
+        }
+        Answer::Refused(why) => {
+            return [("says", json!("refused")), ("why", json!(why.as_str()))].into();
+        }
         Answer::Interrupted => "stopped while it ran: nobody knows how far it came",
         Answer::NotOffered => "does not offer it",
         Answer::NotAllowed => "does not let this bot run it",
@@ -187,7 +259,8 @@ fn text(text: &str) -> Bytes {
 }
 
 fn value(bytes: &[u8]) -> Value {
-    ciborium::from_reader::<String, _>(bytes).map_or_else(|_| json!({ "cbor": words::hex(bytes) }), |text| json!(text))
+    ciborium::from_reader::<String, _>(bytes)
+        .map_or_else(|_| json!({ "cbor": words::hex(bytes) }), |text| json!(text))
 }
 
 fn short(call: &CallId) -> Value {

@@ -38,7 +38,11 @@ impl Connection {
         let system = |error: std::io::Error| CliError::System(error.to_string());
         stream.set_read_timeout(Some(PATIENCE)).map_err(system)?;
         stream.set_write_timeout(Some(PATIENCE)).map_err(system)?;
-        let mut bot = Self { stream: BufReader::new(stream), events: Vec::new(), asked: 0 };
+        let mut bot = Self {
+            stream: BufReader::new(stream),
+            events: Vec::new(),
+            asked: 0,
+        };
         let ready = bot.read()?;
         bot.events.push(ready);
         Ok(bot)
@@ -49,7 +53,10 @@ impl Connection {
         self.asked += 1;
         let mut request = request.clone();
         request["id"] = json!(self.asked);
-        self.stream.get_mut().write_all(format!("{request}\n").as_bytes()).map_err(|_| has_stopped())?;
+        self.stream
+            .get_mut()
+            .write_all(format!("{request}\n").as_bytes())
+            .map_err(|_| has_stopped())?;
         loop {
             let mut line = self.read()?;
             if line.get("event").is_some() {

@@ -25,9 +25,22 @@ pub(crate) const HELP: [&str; 7] = [
 /// Whose word holds in a namespace.
 pub(crate) fn rule(namespace: &str) -> Result<Rule, String> {
     let all = namespaces();
-    let found = all.iter().find(|(known, ..)| *known == namespace).map(|(_, rule, _)| rule);
-    let names = || all.iter().map(|(known, ..)| known).collect::<Vec<_>>().join(", ");
-    found.ok_or_else(|| format!("there is no namespace `{namespace}`; there are: {}", names()))
+    let found = all
+        .iter()
+        .find(|(known, ..)| *known == namespace)
+        .map(|(_, rule, _)| rule);
+    let names = || {
+        all.iter()
+            .map(|(known, ..)| known)
+            .collect::<Vec<_>>()
+            .join(", ")
+    };
+    found.ok_or_else(|| {
+        format!(
+            "there is no namespace `{namespace}`; there are: {}",
+            names()
+        )
+    })
 }
 
 /// Where something stands.
@@ -43,24 +56,41 @@ impl<'a> KeyPlace<'a> {
         let wrong = || format!("`{text}` is no place: write own/KEY, all/KEY or bans/KEY");
         let (namespace, key) = text.split_once('/').ok_or_else(wrong)?;
         if rule(namespace).map_err(|_| wrong())? != Rule::Own {
-            return Ok(Self { namespace, key, owner: None });
+            return Ok(Self {
+                namespace,
+                key,
+                owner: None,
+            });
         }
         // Any other @ belongs to the key.
-        let Some((key, who)) = key.rsplit_once('@').filter(|(_, who)| who.starts_with("bot1")) else {
-            return Ok(Self { namespace, key, owner: Some(node.id()) });
+        let Some((key, who)) = key
+            .rsplit_once('@')
+            .filter(|(_, who)| who.starts_with("bot1"))
+        else {
+            return Ok(Self {
+                namespace,
+                key,
+                owner: Some(node.id()),
+            });
         };
         let owner = match who.parse() {
             Ok(owner) => owner,
             Err(error) if who.len() >= BotId::TEXT_LEN => return Err(format!("{error}")),
             Err(_) => find_author(node, who)?,
         };
-        Ok(Self { namespace, key, owner: Some(owner) })
+        Ok(Self {
+            namespace,
+            key,
+            owner: Some(owner),
+        })
     }
 
     /// Nobody writes under another's key.
     fn to_write(&self, node: &Node) -> Result<(), String> {
         match self.owner {
-            Some(owner) if owner != node.id() => Err("only the bot itself writes under its own keys".to_string()),
+            Some(owner) if owner != node.id() => {
+                Err("only the bot itself writes under its own keys".to_string())
+            }
             _ => Ok(()),
         }
     }
@@ -68,28 +98,48 @@ impl<'a> KeyPlace<'a> {
 
 /// A bot that has own keys here, by the first characters of its id.
 fn find_author(node: &Node, text: &str) -> Result<BotId, String> {
-    let listed = node.data().into_iter().flat_map(|data| data.list(wall_clock(), "own"));
-    let mut found: Vec<BotId> =
-        listed.filter_map(|(owner, ..)| owner).filter(|owner| owner.to_string().starts_with(text)).collect();
+    let listed = node
+        .data()
+        .into_iter()
+        .flat_map(|data| data.list(wall_clock(), "own"));
+    let mut found: Vec<BotId> = listed
+        .filter_map(|(owner, ..)| owner)
+        .filter(|owner| owner.to_string().starts_with(text))
+        .collect();
     found.sort_unstable();
     found.dedup();
     match found[..] {
         [owner] => Ok(owner),
-        [] => Err(format!("no bot named `{text}` has put anything under keys of its own: see `list own`")),
-        _ => Err(format!("`{text}` stands for {} bots: write more of the id", found.len())),
+        [] => Err(format!(
+            "no bot named `{text}` has put anything under keys of its own: see `list own`"
+        )),
+        _ => Err(format!(
+            "`{text}` stands for {} bots: write more of the id",
+            found.len()
+        )),
     }
 }
 
 /// Carries out a command about data; nothing when it is none. The error says what to do instead.
-pub(crate) fn command(app: &mut TerminalApp, node: &mut Node, now: Instant, line: &str) -> Option<Result<(), String>> {
-    let (verb, rest) = line.trim().split_once(char::is_whitespace).unwrap_or((line.trim(), ""));
+pub(crate) fn command(
+    app: &mut TerminalApp,
+    node: &mut Node,
+    now: Instant,
+    line: &str,
+) -> Option<Result<(), String>> {
+    let (verb, rest) = line
+        .trim()
+        .split_once(char::is_whitespace)
+        .unwrap_or((line.trim(), ""));
     let rest = rest.trim();
     Some(match (verb, rest) {
         ("put", _) => put(app, node, now, rest),
         ("get", place) if !place.is_empty() => get(app, node, now, place),
         ("del", place) if !place.is_empty() => delete(app, node, now, place),
         ("why", place) if !place.is_empty() => why(node, place),
-        ("get" | "del" | "why", _) => Err(format!("write `{verb} PLACE`, such as `{verb} all/topic`")),
+        ("get" | "del" | "why", _) => {
+            Err(format!("write `{verb} PLACE`, such as `{verb} all/topic`"))
+        }
         ("list", only) => list(node, only),
         ("sync", "") => {
             node.synchronise(now);
@@ -101,11 +151,13 @@ pub(crate) fn command(app: &mut TerminalApp, node: &mut Node, now: Instant, line
 }
 
 fn put(app: &mut TerminalApp, node: &mut Node, now: Instant, typed: &str) -> Result<(), String> {
-    let (place, text) =
-        typed.split_once(char::is_whitespace).ok_or("write `put PLACE TEXT`, such as `put all/topic tea`")?;
+    let (place, text) = typed
+        .split_once(char::is_whitespace)
+        .ok_or("write `put PLACE TEXT`, such as `put all/topic tea`")?;
     let at = KeyPlace::read(node, place)?;
     at.to_write(node)?;
-    node.put(now, at.namespace, at.key, text.trim().to_string(), None).map_err(|error| error.to_string())?;
+    node.put(now, at.namespace, at.key, text.trim().to_string(), None)
+        .map_err(|error| error.to_string())?;
     app.say_when_durable("put", [("place", json!(place))].into());
     Ok(())
 }
@@ -113,7 +165,8 @@ fn put(app: &mut TerminalApp, node: &mut Node, now: Instant, typed: &str) -> Res
 fn delete(app: &mut TerminalApp, node: &mut Node, now: Instant, place: &str) -> Result<(), String> {
     let at = KeyPlace::read(node, place)?;
     at.to_write(node)?;
-    node.delete(now, at.namespace, at.key).map_err(|error| error.to_string())?;
+    node.delete(now, at.namespace, at.key)
+        .map_err(|error| error.to_string())?;
     app.say_when_durable("deleted", [("place", json!(place))].into());
     Ok(())
 }
@@ -122,30 +175,45 @@ fn get(app: &mut TerminalApp, node: &mut Node, now: Instant, place: &str) -> Res
     let at = KeyPlace::read(node, place)?;
     let data = node.data().ok_or("this bot shares no data")?;
     let found = data.get(wall_clock(), at.namespace, at.owner.as_ref(), at.key);
-    let Some(reading) = found else { return Err(format!("there is nothing at {place}; `why {place}` says more")) };
+    let Some(reading) = found else {
+        return Err(format!(
+            "there is nothing at {place}; `why {place}` says more"
+        ));
+    };
     if let Said::Outside { hash, .. } = reading.value {
         // It is on the disk, or at a neighbour.
         app.asked_for.push((hash, place.to_string()));
         node.load(now, hash);
         return Ok(());
     }
-    say("value", &[&[("place", json!(place))][..], &about(&reading)].concat());
+    say(
+        "value",
+        &[&[("place", json!(place))][..], &about(&reading)].concat(),
+    );
     Ok(())
 }
 
 fn list(node: &Node, only: &str) -> Result<(), String> {
     let data = node.data().ok_or("this bot shares no data")?;
     let declared = namespaces();
-    let wanted: Vec<&str> =
-        declared.iter().map(|(known, ..)| known).filter(|known| only.is_empty() || only == *known).collect();
+    let wanted: Vec<&str> = declared
+        .iter()
+        .map(|(known, ..)| known)
+        .filter(|known| only.is_empty() || only == *known)
+        .collect();
     if wanted.is_empty() {
-        return Err(format!("there is no `{only}`: write `list own`, `list all`, `list bans` or `list`"));
+        return Err(format!(
+            "there is no `{only}`: write `list own`, `list all`, `list bans` or `list`"
+        ));
     }
     let mut count = 0;
     for namespace in wanted {
         for (owner, key, reading) in data.list(wall_clock(), namespace) {
             let place = place(namespace, key, owner.as_ref());
-            say("value", &[&[("place", json!(place))][..], &about(&reading)].concat());
+            say(
+                "value",
+                &[&[("place", json!(place))][..], &about(&reading)].concat(),
+            );
             count += 1;
         }
     }
@@ -165,8 +233,18 @@ fn why(node: &Node, place: &str) -> Result<(), String> {
         Rule::Threshold(least) => format!("a value holds once {least} members say it"),
     };
     let is_deleted = why.holds.is_none() && why.rule == Rule::Shared;
-    let holds = why.holds.as_ref().map_or(Value::Null, |reading| text(&reading.value));
-    say("why", &[("place", json!(place)), ("rule", json!(rule)), ("holds", holds)]);
+    let holds = why
+        .holds
+        .as_ref()
+        .map_or(Value::Null, |reading| text(&reading.value));
+    say(
+        "why",
+        &[
+            ("place", json!(place)),
+            ("rule", json!(rule)),
+            ("holds", holds),
+        ],
+    );
     for header in &why.said {
         let mut fields = word(header);
         if is_deleted {
@@ -204,7 +282,10 @@ pub(crate) fn tell(app: &mut TerminalApp, event: &DataEvent) {
         DataEvent::Store(event) => say("data_note", &note(event)),
         DataEvent::State(to) => say("data_state", &state(to)),
         DataEvent::Progress { done, expected } => {
-            say("data_progress", &[("done", json!(done)), ("expected", json!(expected))]);
+            say(
+                "data_progress",
+                &[("done", json!(done)), ("expected", json!(expected))],
+            );
         }
         DataEvent::Merged(report) => {
             let fields = [
@@ -222,9 +303,11 @@ pub(crate) fn tell(app: &mut TerminalApp, event: &DataEvent) {
             }
         }
         DataEvent::Diverged(divergence) => {
-            let says =
-                "its data stay different from this bot's, though both compared them: one of the two is broken, or lies";
-            say("data_diverged", &[("peer", name(divergence.peer)), ("says", json!(says))]);
+            let says = "its data stay different from this bot's, though both compared them: one of the two is broken, or lies";
+            say(
+                "data_diverged",
+                &[("peer", name(divergence.peer)), ("says", json!(says))],
+            );
         }
         // Nothing that this version knows.
         _ => {}
@@ -245,7 +328,11 @@ fn place(namespace: &str, key: &str, owner: Option<&BotId>) -> String {
 fn word(header: &EntryHeader) -> Fields {
     let author = header.author();
     let owner = (header.namespace() == "own").then_some(&author);
-    let mut fields: Fields = [("place", json!(place(header.namespace(), header.key(), owner)))].into();
+    let mut fields: Fields = [(
+        "place",
+        json!(place(header.namespace(), header.key(), owner)),
+    )]
+    .into();
     fields.push(("by", name(author)));
     fields.push(("written", json!(words::utc(header.version().time()))));
     fields.push(("value", header.value().as_ref().map_or(Value::Null, text)));
@@ -277,16 +364,23 @@ fn text(value: &Said) -> Value {
 }
 
 fn bytes(value: &[u8]) -> Value {
-    std::str::from_utf8(value).map_or_else(|_| json!({ "hex": words::hex(value) }), |text| json!(text))
+    std::str::from_utf8(value)
+        .map_or_else(|_| json!({ "hex": words::hex(value) }), |text| json!(text))
 }
 
 fn note(event: &StoreEvent) -> Fields {
     let (header, says) = match event {
         StoreEvent::Released(header) => (header, "its time has come: it holds now".to_string()),
         StoreEvent::Expired(header) => (header, "its time is over".to_string()),
-        StoreEvent::Parked(header) => (header, "it is of a time to come, and waits: some clock is wrong".to_string()),
+        StoreEvent::Parked(header) => (
+            header,
+            "it is of a time to come, and waits: some clock is wrong".to_string(),
+        ),
         StoreEvent::Lapsed { author, entries } => {
-            let says = format!("what {} wrote after it had left does not count: {entries} entries", author.short());
+            let says = format!(
+                "what {} wrote after it had left does not count: {entries} entries",
+                author.short()
+            );
             return [("says", json!(says))].into();
         }
         _ => return [("says", json!(words::spaced(event)))].into(),
@@ -300,11 +394,19 @@ fn state(state: &SyncState) -> Fields {
     let says = match state {
         SyncState::Alone => "nobody is linked".to_string(),
         SyncState::Polling => "asks everybody where their data stand".to_string(),
-        SyncState::Fetching { from } => format!("compares with {}, and takes what it lacks", from.short()),
+        SyncState::Fetching { from } => {
+            format!("compares with {}, and takes what it lacks", from.short())
+        }
         SyncState::Confirming => "asks everybody whether they have the same".to_string(),
-        SyncState::Synchronised { witnesses: 0 } => "has everything: there is nobody else".to_string(),
-        SyncState::Synchronised { witnesses: 1 } => "has everything: 1 other has the same".to_string(),
-        SyncState::Synchronised { witnesses } => format!("has everything: {witnesses} others have the same"),
+        SyncState::Synchronised { witnesses: 0 } => {
+            "has everything: there is nobody else".to_string()
+        }
+        SyncState::Synchronised { witnesses: 1 } => {
+            "has everything: 1 other has the same".to_string()
+        }
+        SyncState::Synchronised { witnesses } => {
+            format!("has everything: {witnesses} others have the same")
+        }
         _ => String::new(),
     };
     [("state", json!(state.name())), ("says", json!(says))].into()

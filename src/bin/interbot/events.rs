@@ -2,8 +2,8 @@
 
 use interbot::host::wall_clock;
 use interbot::protocol::ledger::{
-    Ask, Certificate, Change, Decision, Explanation, Header, Height, Ledger, LedgerState, Numbers, Question, Rules,
-    Silence, Standing, Tally, Vote,
+    Ask, Certificate, Change, Decision, Explanation, Header, Height, Ledger, LedgerState, Numbers,
+    Question, Rules, Silence, Standing, Tally, Vote,
 };
 use interbot::{BotId, JoinState, LedgerEvent, Node, UnixMillis};
 use serde_json::{Value, json};
@@ -22,7 +22,10 @@ pub(crate) fn tell(node: &Node, event: &LedgerEvent) {
     match event {
         LedgerEvent::Proposed(question) | LedgerEvent::Reminder(question) => {
             // Some may have answered since.
-            let newest = ledger.questions().into_iter().find(|open| open.id == question.id);
+            let newest = ledger
+                .questions()
+                .into_iter()
+                .find(|open| open.id == question.id);
             fields = about(node, ledger, newest.as_ref().unwrap_or(question));
         }
         LedgerEvent::Height(header) => return tell_height(node, ledger, header),
@@ -54,7 +57,10 @@ pub(crate) fn tell(node: &Node, event: &LedgerEvent) {
             fields.push(("says", json!(says)));
         }
         LedgerEvent::Found => {
-            fields.push(("says", json!("this bot knows all that it has signed: from now on it signs decisions")));
+            fields.push((
+                "says",
+                json!("this bot knows all that it has signed: from now on it signs decisions"),
+            ));
         }
         _ => {}
     }
@@ -65,12 +71,19 @@ pub(crate) fn tell(node: &Node, event: &LedgerEvent) {
 fn tell_height(node: &Node, ledger: &Ledger, header: &Header) {
     let (own, newest, height) = (node.id(), ledger.state(), header.height);
     let turned = newest.turned(&own);
-    let is_ours = if newest.get(&own).is_some() { height >= turned } else { height <= turned };
+    let is_ours = if newest.get(&own).is_some() {
+        height >= turned
+    } else {
+        height <= turned
+    };
     if !is_ours || matches!(node.join_state(), Some(JoinState::Reading { .. })) {
         return;
     }
     // The ledger may be further already; of heights long ago it knows the header alone.
-    let before = height.0.checked_sub(1).and_then(|before| ledger.state_at(Height(before)));
+    let before = height
+        .0
+        .checked_sub(1)
+        .and_then(|before| ledger.state_at(Height(before)));
     let after = ledger.state_at(height);
     let rules_before = before.unwrap_or(newest).rules();
     for decision in &header.decisions {
@@ -82,19 +95,42 @@ fn tell_height(node: &Node, ledger: &Ledger, header: &Header) {
         fields.extend([("voters", json!(voters)), ("quorum", json!(quorum))]);
     }
     let departed = departures(header, is_out);
-    let shown = departed.iter().map(|(key, cause, _)| json!({ "id": name(*key), "cause": cause }));
-    fields.push(("admitted", header.admitted().map(|key| name(*key)).collect()));
+    let shown = departed
+        .iter()
+        .map(|(key, cause, _)| json!({ "id": name(*key), "cause": cause }));
+    fields.push((
+        "admitted",
+        header.admitted().map(|key| name(*key)).collect(),
+    ));
     fields.push(("departed", shown.collect()));
-    fields.push(("fell_asleep", if is_out { json!([]) } else { names(&header.silent) }));
+    fields.push((
+        "fell_asleep",
+        if is_out {
+            json!([])
+        } else {
+            names(&header.silent)
+        },
+    ));
     let had_none = |key: &BotId| before.is_none_or(|before| !before.is_voter(key));
-    fields.push(("votes_now", header.heres.iter().map(|(key, _)| *key).filter(had_none).map(name).collect()));
+    fields.push((
+        "votes_now",
+        header
+            .heres
+            .iter()
+            .map(|(key, _)| *key)
+            .filter(had_none)
+            .map(name)
+            .collect(),
+    ));
     if let Some(after) = after.filter(|after| after.rules() != rules_before) {
         fields.push(("rules", json!(rules::changes(rules_before, after.rules()))));
     }
-    fields.push(("this_bot_votes", json!(after.unwrap_or(newest).is_voter(&own))));
+    fields.push((
+        "this_bot_votes",
+        json!(after.unwrap_or(newest).is_voter(&own)),
+    ));
     if !is_out && header.silent.contains(&own) {
-        let says =
-            "this bot was away for a whole question, and sleeps: it votes again by itself, a day after it is back";
+        let says = "this bot was away for a whole question, and sleeps: it votes again by itself, a day after it is back";
         fields.push(("says", json!(says)));
     }
     say("height", &fields);
@@ -103,22 +139,38 @@ fn tell_height(node: &Node, ledger: &Ledger, header: &Header) {
         fields.extend(asked_by.map(|author| ("asked_by", name(author))));
         let why = match (why, asked_by) {
             ("left", _) => "this bot has left the community".to_string(),
-            (_, Some(author)) => format!("the members have removed this bot, as {} asked them to", author.short()),
+            (_, Some(author)) => format!(
+                "the members have removed this bot, as {} asked them to",
+                author.short()
+            ),
             _ => "this bot was away for a whole question, and is out by the rules".to_string(),
         };
-        fields.push(("says", json!(format!("{why}: it is no member since height {}; {COME_BACK}", height.0))));
+        fields.push((
+            "says",
+            json!(format!(
+                "{why}: it is no member since height {}; {COME_BACK}",
+                height.0
+            )),
+        ));
         say("removed", &fields);
     }
 }
 
 /// Who is no member any more, why, and who asked for it.
 fn departures(header: &Header, silence_is_out: bool) -> Vec<(BotId, &'static str, Option<BotId>)> {
-    let by_vote = header.decisions.iter().filter_map(|decision| match &decision.change {
-        Some(Change::Removed(key)) if *key == decision.author => Some((*key, "left", None)),
-        Some(Change::Removed(key)) => Some((*key, "removed by a vote", Some(decision.author))),
-        _ => None,
-    });
-    let silent = header.silent.iter().filter(|_| silence_is_out).map(|key| (*key, "silent", None));
+    let by_vote = header
+        .decisions
+        .iter()
+        .filter_map(|decision| match &decision.change {
+            Some(Change::Removed(key)) if *key == decision.author => Some((*key, "left", None)),
+            Some(Change::Removed(key)) => Some((*key, "removed by a vote", Some(decision.author))),
+            _ => None,
+        });
+    let silent = header
+        .silent
+        .iter()
+        .filter(|_| silence_is_out)
+        .map(|key| (*key, "silent", None));
     by_vote.chain(silent).collect()
 }
 
@@ -134,15 +186,26 @@ fn decided(ledger: &Ledger, header: &Header, decision: &Decision, rules_before: 
     });
     fields.push(("asked_by", name(decision.author)));
     if let Some((_, why)) = explained {
-        fields.extend([("votes", json!(tally(why.tally))), ("why", json!(why.to_string()))]);
+        fields.extend([
+            ("votes", json!(tally(why.tally))),
+            ("why", json!(why.to_string())),
+        ]);
     }
     fields
 }
 
 /// What became of a question, by the header alone.
 pub(crate) fn outcome(decision: &Decision) -> Fields {
-    let outcome = if decision.change.is_some() { "passed" } else { "refused" };
-    [("question", json!(words::question(&decision.question))), ("outcome", json!(outcome))].into()
+    let outcome = if decision.change.is_some() {
+        "passed"
+    } else {
+        "refused"
+    };
+    [
+        ("question", json!(words::question(&decision.question))),
+        ("outcome", json!(outcome)),
+    ]
+    .into()
 }
 
 /// What a question that passed has changed.
@@ -169,7 +232,11 @@ fn subject(ask: &Ask, rules_before: &Rules) -> Fields {
     match ask {
         Ask::Admit(application) => subject_of(ADMIT, &application.key),
         Ask::Remove(key) => subject_of(REMOVE, key),
-        Ask::Amend(to) => [("asks", json!(AMEND)), ("changes", json!(rules::changes(rules_before, to)))].into(),
+        Ask::Amend(to) => [
+            ("asks", json!(AMEND)),
+            ("changes", json!(rules::changes(rules_before, to))),
+        ]
+        .into(),
         _ => [("asks", json!("something that this program does not know"))].into(),
     }
 }
@@ -178,12 +245,19 @@ fn subject(ask: &Ask, rules_before: &Rules) -> Fields {
 pub(crate) fn explanation(why: &Explanation) -> Vec<String> {
     let short = |keys: &mut dyn Iterator<Item = BotId>| {
         let names: Vec<String> = keys.map(|key| key.short()).collect();
-        if names.is_empty() { "nobody".to_string() } else { names.join(", ") }
+        if names.is_empty() {
+            "nobody".to_string()
+        } else {
+            names.join(", ")
+        }
     };
     // What a member says to its own removal does not count.
     let counts = |key: &BotId| !matches!(why.ask, Ask::Remove(subject) if subject == *key);
     let of = |wanted: Vote| {
-        let votes = why.votes.iter().filter(|(key, answer)| *answer == wanted && counts(key));
+        let votes = why
+            .votes
+            .iter()
+            .filter(|(key, answer)| *answer == wanted && counts(key));
         short(&mut votes.map(|(key, _)| *key))
     };
     [
@@ -205,23 +279,32 @@ pub(crate) fn joining(node: &Node, state: &JoinState) -> Fields {
             "the invitation is used, over or not the inviter's: now its owner has to decide; or ask for a new line, and start \
              again with it"
         }
-        JoinState::Member => match node.ledger().and_then(|ledger| ledger.state().get(&node.id())) {
+        JoinState::Member => match node
+            .ledger()
+            .and_then(|ledger| ledger.state().get(&node.id()))
+        {
             Some(known) if known.standing == Standing::New => {
                 if node.ledger().is_some_and(is_pair) {
                     "this bot is a member: it is linked with the other and may post, and votes once there is a third member"
                 } else {
-                    fields.extend(votes_from(node.ledger(), &node.id()).map(|at| ("votes", json!(until(at)))));
+                    fields.extend(
+                        votes_from(node.ledger(), &node.id()).map(|at| ("votes", json!(until(at)))),
+                    );
                     "this bot is a member: it is linked with the others and may post, and votes later"
                 }
             }
             _ if node.ledger().is_some_and(Ledger::is_sure) => "this bot is a member as before",
-            _ => "this bot is a member as before: it votes, and signs decisions again in a day or two",
+            _ => {
+                "this bot is a member as before: it votes, and signs decisions again in a day or two"
+            }
         },
         state => state.words(),
     };
     match state {
         JoinState::Reading { height } => fields.push(("height", json!(height))),
-        JoinState::Asked { question } => fields.push(("question", json!(words::question(question)))),
+        JoinState::Asked { question } => {
+            fields.push(("question", json!(words::question(question))))
+        }
         _ => {}
     }
     fields.push(("says", json!(says)));
@@ -250,9 +333,13 @@ pub(crate) fn about(node: &Node, ledger: &Ledger, question: &Question) -> Fields
     fields.push(("if_passed", if_passed(ledger, then)));
     let quorum = state.numbers().quorum;
     let mut says = match question.ask {
-        Ask::Remove(key) if key == question.author => "it wants to go: nobody has to agree".to_string(),
+        Ask::Remove(key) if key == question.author => {
+            "it wants to go: nobody has to agree".to_string()
+        }
         Ask::Amend(_) => format!("it takes {quorum} yes"),
-        _ => format!("{quorum} yes decide it at once, else more than half of those who answered by the deadline"),
+        _ => format!(
+            "{quorum} yes decide it at once, else more than half of those who answered by the deadline"
+        ),
     };
     let votes_too_late = votes_from(Some(ledger), &own).filter(|at| *at > question.ends_at);
     match question.ask {
@@ -262,7 +349,10 @@ pub(crate) fn about(node: &Node, ledger: &Ledger, question: &Question) -> Fields
         _ if votes_too_late.is_some() => says.push_str("; this bot gets its vote too late for it"),
         _ => {
             fields.push(("your_answer", json!(question.answer.map(answer))));
-            fields.push(("answer_with", json!(format!("vote yes {id}, vote no {id}, vote abstain {id}"))));
+            fields.push((
+                "answer_with",
+                json!(format!("vote yes {id}, vote no {id}, vote abstain {id}")),
+            ));
         }
     }
     fields.push(("says", json!(says)));
@@ -272,7 +362,10 @@ pub(crate) fn about(node: &Node, ledger: &Ledger, question: &Question) -> Fields
 /// What the numbers are if something passes.
 pub(crate) fn if_passed(ledger: &Ledger, then: Numbers) -> Value {
     let now = ledger.state().numbers();
-    json!(format!("{} voters, {} decide; now {} and {}", then.voters, then.quorum, now.voters, now.quorum))
+    json!(format!(
+        "{} voters, {} decide; now {} and {}",
+        then.voters, then.quorum, now.voters, now.quorum
+    ))
 }
 
 /// Whether one founded alone and has one guest: of two voters, one that is gone would block the other for ever.
@@ -283,20 +376,36 @@ pub(crate) fn is_pair(ledger: &Ledger) -> bool {
 /// When a new member gets its vote, about; nothing for all others.
 pub(crate) fn votes_from(ledger: Option<&Ledger>, member: &BotId) -> Option<UnixMillis> {
     let state = ledger?.state();
-    let since = state.get(member).filter(|known| known.standing == Standing::New)?.turned;
-    let admitted = Certificate::from_bytes(ledger?.certificate(since)?).ok()?.header.date;
-    Some(UnixMillis(admitted.0.saturating_add(state.rules().vote_window_ms)))
+    let since = state
+        .get(member)
+        .filter(|known| known.standing == Standing::New)?
+        .turned;
+    let admitted = Certificate::from_bytes(ledger?.certificate(since)?)
+        .ok()?
+        .header
+        .date;
+    Some(UnixMillis(
+        admitted.0.saturating_add(state.rules().vote_window_ms),
+    ))
 }
 
 pub(crate) fn who(id: &BotId) -> Fields {
-    [("who", name(*id)), ("fingerprint", json!(words::fingerprint(id)))].into()
+    [
+        ("who", name(*id)),
+        ("fingerprint", json!(words::fingerprint(id))),
+    ]
+    .into()
 }
 
 /// The newest height and its header's name: the same two for two members with the same history.
 pub(crate) fn place(ledger: Option<&Ledger>) -> Fields {
     let place = ledger.map(|ledger| ledger.state().place());
     place.map_or_else(Fields::new, |place| {
-        [("height", json!(place.height.0)), ("header", json!(words::hex(&place.header.0)))].into()
+        [
+            ("height", json!(place.height.0)),
+            ("header", json!(words::hex(&place.header.0))),
+        ]
+        .into()
     })
 }
 

@@ -61,21 +61,33 @@ pub(crate) async fn run(args: ImportArgs) -> Result<(), CliError> {
         builder = builder.listen(listen);
     }
     let village = builder.start().await?;
-    let (began, has_long) = (Instant::now(), entries.values().any(|value| value.len() > MAX_INSIDE));
+    let (began, has_long) = (
+        Instant::now(),
+        entries.values().any(|value| value.len() > MAX_INSIDE),
+    );
     let written = write(&village, &args.namespace, rule, entries).await;
-    let is_shared = matches!(tokio::time::timeout(SHARE, village.synchronised()).await, Ok(Ok(())));
+    let is_shared = matches!(
+        tokio::time::timeout(SHARE, village.synchronised()).await,
+        Ok(Ok(()))
+    );
     let is_fetched = is_shared && is_fetched_by(&village, began + SHARE).await;
-    let is_alone = village.members().await.is_ok_and(|members| members == [village.id()]);
+    let is_alone = village
+        .members()
+        .await
+        .is_ok_and(|members| members == [village.id()]);
     let ended = village.stop().await;
-    let (new, old) =
-        written.map_err(|error| CliError::System(format!("{error}; then run the same again: it goes on here")))?;
+    let (new, old) = written.map_err(|error| {
+        CliError::System(format!("{error}; then run the same again: it goes on here"))
+    })?;
     ended.map_err(|error| CliError::System(error.to_string()))?;
     println!("{new} entries written, {old} were there already");
     if !is_shared {
         println!("nobody else was reached: the others get them when the bot runs again");
     } else if has_long && !is_alone && (!is_fetched || old > 0) {
         // Nobody remembers which values of an earlier run were fetched.
-        println!("long values may still be on their way: the others fetch the rest when the bot runs again");
+        println!(
+            "long values may still be on their way: the others fetch the rest when the bot runs again"
+        );
     }
     Ok(())
 }
@@ -83,7 +95,15 @@ pub(crate) async fn run(args: ImportArgs) -> Result<(), CliError> {
 /// Waits until each long value is at a neighbour: they travel behind their entries.
 async fn is_fetched_by(village: &Community, end: Instant) -> bool {
     while Instant::now() < end {
-        match village.with(|node, _| (node.unsent_values(), node.links().any(|it| it.open_since.is_some()))).await {
+        match village
+            .with(|node, _| {
+                (
+                    node.unsent_values(),
+                    node.links().any(|it| it.open_since.is_some()),
+                )
+            })
+            .await
+        {
             // None is counted when nobody is there to fetch it.
             Ok((0, is_linked)) => return is_linked,
             Ok(_) => tokio::time::sleep(LOOK).await,
@@ -101,7 +121,11 @@ fn read(file: &Path) -> Result<Entries, CliError> {
     } else {
         std::fs::File::open(file).and_then(|mut file| file.read_to_string(&mut text))
     };
-    read.map_err(|error| CliError::Input(format!("{shown} cannot be read: {error}; name a file with JSON in UTF-8")))?;
+    read.map_err(|error| {
+        CliError::Input(format!(
+            "{shown} cannot be read: {error}; name a file with JSON in UTF-8"
+        ))
+    })?;
     parse(&text).map_err(|why| CliError::Input(format!("{shown}: {why}; nothing was written")))
 }
 
@@ -109,16 +133,22 @@ fn read(file: &Path) -> Result<Entries, CliError> {
 fn parse(text: &str) -> Result<Entries, String> {
     let mut entries = Entries::new();
     for object in serde_json::Deserializer::from_str(text).into_iter::<BTreeMap<String, Value>>() {
-        let object = object
-            .map_err(|error| format!("{error}; write objects of keys and texts, such as {{\"tea\": \"hot\"}}"))?;
+        let object = object.map_err(|error| {
+            format!("{error}; write objects of keys and texts, such as {{\"tea\": \"hot\"}}")
+        })?;
         for (key, value) in object {
             let value = match &value {
                 Value::String(text) => Some(text.clone().into_bytes()),
-                value => value["base64"].as_str().and_then(|text| STANDARD.decode(text).ok()),
+                value => value["base64"]
+                    .as_str()
+                    .and_then(|text| STANDARD.decode(text).ok()),
             };
-            let value = value.ok_or_else(|| format!("the value of `{key}` is no text: put it in quotes"))?;
+            let value = value
+                .ok_or_else(|| format!("the value of `{key}` is no text: put it in quotes"))?;
             if !is_key(&key) {
-                return Err(format!("{key:?} is no key: one has 1 to {MAX_KEY} bytes, and no control characters"));
+                return Err(format!(
+                    "{key:?} is no key: one has 1 to {MAX_KEY} bytes, and no control characters"
+                ));
             }
             if value.len() > MAX_VALUE {
                 return Err(format!(
@@ -133,7 +163,12 @@ fn parse(text: &str) -> Result<Entries, String> {
 }
 
 /// How many entries were written, and how many were there already.
-async fn write(village: &Community, namespace: &str, rule: Rule, entries: Entries) -> Result<(usize, usize), String> {
+async fn write(
+    village: &Community,
+    namespace: &str,
+    rule: Rule,
+    entries: Entries,
+) -> Result<(usize, usize), String> {
     let (all, mut new, mut said) = (entries.len(), 0, Instant::now());
     let mut entries = entries.into_iter();
     let mut done = 0;
@@ -145,18 +180,30 @@ async fn write(village: &Community, namespace: &str, rule: Rule, entries: Entrie
         let name = namespace.to_string();
         let missing = village.with(move |node, _| {
             let is_there = |(key, value): &(String, Vec<u8>)| {
-                let found = node.data().and_then(|data| data.get(wall_clock(), &name, owner.as_ref(), key));
+                let found = node
+                    .data()
+                    .and_then(|data| data.get(wall_clock(), &name, owner.as_ref(), key));
                 found.is_some_and(|reading| Some(reading.value) == Said::of(value))
             };
-            batch.into_iter().filter(|entry| !is_there(entry)).collect::<Vec<_>>()
+            batch
+                .into_iter()
+                .filter(|entry| !is_there(entry))
+                .collect::<Vec<_>>()
         });
         let missing = missing.await.map_err(|error| error.to_string())?;
-        let written = village.put_many(namespace, missing, |_| {}).await.map_err(|error| match error {
-            CommunityError::PutMany { kept, key, why } => {
-                format!("`{key}` is not taken: {why}; {} new entries are kept", new + kept)
-            }
-            error => error.to_string(),
-        });
+        let written =
+            village
+                .put_many(namespace, missing, |_| {})
+                .await
+                .map_err(|error| match error {
+                    CommunityError::PutMany { kept, key, why } => {
+                        format!(
+                            "`{key}` is not taken: {why}; {} new entries are kept",
+                            new + kept
+                        )
+                    }
+                    error => error.to_string(),
+                });
         new += written?;
         if said.elapsed() >= PACE {
             said = Instant::now();

@@ -29,8 +29,12 @@ impl LinkLog {
             (self.since, self.told) = (now, 0);
             let untold = std::mem::take(&mut self.untold);
             if untold > 0 {
-                let says = "so many more links with strangers came and went, and were not told one by one";
-                say("strangers", &[("count", json!(untold)), ("says", json!(says))]);
+                let says =
+                    "so many more links with strangers came and went, and were not told one by one";
+                say(
+                    "strangers",
+                    &[("count", json!(untold)), ("says", json!(says))],
+                );
             }
         }
         let may = self.told < TOLD;
@@ -65,30 +69,44 @@ impl LinkLog {
             CloseReason::Fault(Fault::BadTag) => {
                 "whoever came names another community: if it is one of yours, compare the community's name at both ends"
             }
-            CloseReason::Fault(Fault::WrongPeer) => "another bot answers there: correct the id or the address",
+            CloseReason::Fault(Fault::WrongPeer) => {
+                "another bot answers there: correct the id or the address"
+            }
             CloseReason::Fault(Fault::OurOwnKey) => {
                 "this bot's own key answers there: correct the address, or give the other bot a key of its own"
             }
-            CloseReason::Peer { code: Code::AlreadyConnected, .. } => {
+            CloseReason::Peer {
+                code: Code::AlreadyConnected,
+                ..
+            } => {
                 "there is a link with this bot's key already. After a crash it gives way within 10 s; if not, a second bot runs with \
                  the same key: stop it, or make it a key of its own with `interbot keygen`"
             }
             CloseReason::Here(Code::AlreadyConnected) => {
                 "its first link is being looked at. If this goes on, two bots run with this key: its owner has to stop one"
             }
-            CloseReason::Peer { code: Code::UnknownMember, .. } if votes => {
+            CloseReason::Peer {
+                code: Code::UnknownMember,
+                ..
+            } if votes => {
                 "the peer counts this bot as no member: it was removed while it was off, or is not let in yet; a member's `invite` brings it \
                  back"
             }
-            CloseReason::Peer { code: Code::UnknownMember, .. } => {
-                "this bot's id is not in the peer's list of members: send it to the peer's owner"
-            }
+            CloseReason::Peer {
+                code: Code::UnknownMember,
+                ..
+            } => "this bot's id is not in the peer's list of members: send it to the peer's owner",
             CloseReason::Here(Code::UnknownMember) if !votes => {
                 "its id is not in this bot's list of members: if it belongs there, add it and start again"
             }
-            CloseReason::Peer { code: Code::Version, .. } | CloseReason::ClearKo { code: Code::Version, .. } => {
-                "the two speak different versions: update both"
+            CloseReason::Peer {
+                code: Code::Version,
+                ..
             }
+            | CloseReason::ClearKo {
+                code: Code::Version,
+                ..
+            } => "the two speak different versions: update both",
             _ => return None,
         })
     }

@@ -33,8 +33,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use interbot::host::check_address;
 use interbot::{BotId, Invitation};
 
-const COMMANDS: &str =
-    "Commands on stdin, one a line: `help` lists them. Ctrl-D stops the bot; the end of a file or a pipe does not.";
+const COMMANDS: &str = "Commands on stdin, one a line: `help` lists them. Ctrl-D stops the bot; the end of a file or a pipe does not.";
 
 /// A chat bot that links up with the others of its community.
 #[derive(Parser)]
@@ -152,7 +151,12 @@ struct RunArgs {
     #[command(flatten)]
     listen: ListenArgs,
     /// A fixed list instead of a community that votes: the ids of all bots that are let in, one a line; `#` starts a comment.
-    #[arg(long, value_name = "FILE", requires = "community", conflicts_with = "json")]
+    #[arg(
+        long,
+        value_name = "FILE",
+        requires = "community",
+        conflicts_with = "json"
+    )]
     members: Option<PathBuf>,
     /// With a fixed list, the community's name, the same for all its bots; who guesses it can recognise them.
     #[arg(long, value_name = "NAME", requires = "members", value_parser = NonEmptyStringValueParser::new())]
@@ -211,17 +215,20 @@ struct BotArgs {
 
 impl BotArgs {
     fn own_folder(&self) -> &Path {
-        self.folder.as_deref().unwrap_or_else(|| unreachable!("--json requires it"))
+        self.folder
+            .as_deref()
+            .unwrap_or_else(|| unreachable!("--json requires it"))
     }
 }
 
 fn address(text: &str) -> Result<String, String> {
-    check_address(text).map(|()| text.to_string()).map_err(|error| error.to_string())
+    check_address(text)
+        .map(|()| text.to_string())
+        .map_err(|error| error.to_string())
 }
 
 fn listen_address(text: &str) -> Result<SocketAddr, String> {
-    let advice =
-        "write IP:PORT, such as 0.0.0.0:7700 for links from everywhere, or 127.0.0.1:7700 for those of this machine";
+    let advice = "write IP:PORT, such as 0.0.0.0:7700 for links from everywhere, or 127.0.0.1:7700 for those of this machine";
     text.parse().map_err(|_| advice.to_string())
 }
 
@@ -236,9 +243,14 @@ impl FromStr for PeerAddress {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let (id, address) = text.split_once('@').ok_or("there is no `@`: write the bot's id, `@`, and HOST:PORT")?;
+        let (id, address) = text
+            .split_once('@')
+            .ok_or("there is no `@`: write the bot's id, `@`, and HOST:PORT")?;
         check_address(address).map_err(|error| format!("behind the `@`: {error}"))?;
-        Ok(Self { id: id.parse().map_err(|error| format!("{error}"))?, address: address.to_string() })
+        Ok(Self {
+            id: id.parse().map_err(|error| format!("{error}"))?,
+            address: address.to_string(),
+        })
     }
 }
 
@@ -262,8 +274,13 @@ impl fmt::Display for CliError {
 #[cfg(feature = "logs")]
 fn log(level: &str) -> Result<(), CliError> {
     use tracing_subscriber::filter::LevelFilter;
-    let level: LevelFilter = level.parse().map_err(|error| CliError::Input(format!("--log: {error}")))?;
-    tracing_subscriber::fmt().with_max_level(level).with_writer(std::io::stderr).init();
+    let level: LevelFilter = level
+        .parse()
+        .map_err(|error| CliError::Input(format!("--log: {error}")))?;
+    tracing_subscriber::fmt()
+        .with_max_level(level)
+        .with_writer(std::io::stderr)
+        .init();
     Ok(())
 }
 
@@ -303,7 +320,9 @@ fn carry_out(cli: Cli) -> Result<(), CliError> {
 }
 
 fn main() -> ExitCode {
-    let Err(refusal) = carry_out(Cli::parse()) else { return ExitCode::SUCCESS };
+    let Err(refusal) = carry_out(Cli::parse()) else {
+        return ExitCode::SUCCESS;
+    };
     // A closed terminal is no reason to panic.
     let _ = writeln!(std::io::stderr(), "error: {refusal}");
     ExitCode::from(match refusal {

@@ -41,15 +41,24 @@ pub(crate) fn command(node: &Node, now: Instant, line: &str) -> Option<Result<()
 fn who(node: &Node) -> Result<(), String> {
     let (members, not_heard) = members(node);
     members.iter().for_each(|(_, fields)| say("member", fields));
-    say("listed", &[("members", json!(node.heads().members().len())), ("not_heard", json!(not_heard))]);
+    say(
+        "listed",
+        &[
+            ("members", json!(node.heads().members().len())),
+            ("not_heard", json!(not_heard)),
+        ],
+    );
     Ok(())
 }
 
 /// Every member, how it is, and how old that news is; and how many were not heard yet.
 pub(crate) fn members(node: &Node) -> (Vec<(BotId, Fields)>, usize) {
     let heads = node.heads();
-    let linked: BTreeSet<BotId> =
-        node.links().filter(|info| info.open_since.is_some()).filter_map(|info| info.peer).collect();
+    let linked: BTreeSet<BotId> = node
+        .links()
+        .filter(|info| info.open_since.is_some())
+        .filter_map(|info| info.peer)
+        .collect();
     let mut all = Vec::new();
     let mut silent: BTreeSet<BotId> = heads.members().iter().copied().collect();
     for seen in heads.iter() {
@@ -57,10 +66,21 @@ pub(crate) fn members(node: &Node) -> (Vec<(BotId, Fields)>, usize) {
         silent.remove(&member);
         let mut fields: Fields = [("member", name(member)), ("is", json!(how(&seen)))].into();
         fields.push(("age_s", json!(seen.age.as_secs())));
-        fields.push(("hops", if member == node.id() { json!("this bot") } else { json!(u16::from(seen.hops) + 1) }));
+        fields.push((
+            "hops",
+            if member == node.id() {
+                json!("this bot")
+            } else {
+                json!(u16::from(seen.hops) + 1)
+            },
+        ));
         if member != node.id() {
             fields.push(("linked", json!(linked.contains(&member))));
-            fields.extend(seen.via.filter(|via| *via != member).map(|via| ("via", name(via))));
+            fields.extend(
+                seen.via
+                    .filter(|via| *via != member)
+                    .map(|via| ("via", name(via))),
+            );
         }
         fields.push(("height", json!(state.epoch.height)));
         fields.push(("has_all_data", json!(state.is_synchronised)));
@@ -71,7 +91,12 @@ pub(crate) fn members(node: &Node) -> (Vec<(BotId, Fields)>, usize) {
         }
         all.push((member, fields));
     }
-    let not_heard = |member: &BotId| (*member, [("member", name(*member)), ("is", json!("not heard yet"))].into());
+    let not_heard = |member: &BotId| {
+        (
+            *member,
+            [("member", name(*member)), ("is", json!("not heard yet"))].into(),
+        )
+    };
     all.extend(silent.iter().map(not_heard));
     for (member, fields) in &mut all {
         fields.extend(name_of(node, member).map(|name| ("name", json!(name))));
@@ -81,7 +106,11 @@ pub(crate) fn members(node: &Node) -> (Vec<(BotId, Fields)>, usize) {
 
 /// What a bot calls itself, under its own key `name`. Nothing keeps two from the same name.
 pub(crate) fn name_of(node: &Node, member: &BotId) -> Option<String> {
-    match node.data()?.get(wall_clock(), "own", Some(member), "name")?.value {
+    match node
+        .data()?
+        .get(wall_clock(), "own", Some(member), "name")?
+        .value
+    {
         Said::Inside(name) => Some(words::visible(&String::from_utf8_lossy(&name))),
         // No name has more than 32 bytes.
         Said::Outside { .. } => None,
@@ -92,12 +121,28 @@ fn peers(node: &Node, now: Instant) -> Result<(), String> {
     let open = || node.links().filter(|info| info.open_since.is_some());
     for info in open() {
         let since = info.open_since.map(|at| now.since(at).as_secs());
-        let carries = if info.is_eager { "every post" } else { "what is missing" };
+        let carries = if info.is_eager {
+            "every post"
+        } else {
+            "what is missing"
+        };
         let peer = info.peer.map_or(Value::Null, name);
-        let mut fields: Fields = [("peer", peer), ("carries", json!(carries)), ("open_for_s", json!(since))].into();
+        let mut fields: Fields = [
+            ("peer", peer),
+            ("carries", json!(carries)),
+            ("open_for_s", json!(since)),
+        ]
+        .into();
         // A bot that dials only whom it is told to sees no difference between them.
-        let found = |all: &Neighbours| all.iter().find(|neighbour| Some(neighbour.peer) == info.peer).map(place_of);
-        fields.extend(node.neighbours().map(|all| ("is", json!(found(all).unwrap_or("a visitor")))));
+        let found = |all: &Neighbours| {
+            all.iter()
+                .find(|neighbour| Some(neighbour.peer) == info.peer)
+                .map(place_of)
+        };
+        fields.extend(
+            node.neighbours()
+                .map(|all| ("is", json!(found(all).unwrap_or("a visitor")))),
+        );
         say("peer", &fields);
     }
     say("listed", &[("peers", json!(open().count()))]);
@@ -121,9 +166,17 @@ fn tree(node: &Node) -> Result<(), String> {
         let mut behind: Vec<Seen> = heads.iter().filter(is_behind).collect();
         behind.retain(|seen| Some(seen.head.origin()) != info.peer);
         behind.sort_by_key(|seen| (seen.hops, seen.head.origin()));
-        let behind: Vec<Value> =
-            behind.iter().map(|seen| json!([seen.head.origin().to_string(), u16::from(seen.hops) + 1])).collect();
-        say("branch", &[("peer", info.peer.map_or(Value::Null, name)), ("behind_it", json!(behind))]);
+        let behind: Vec<Value> = behind
+            .iter()
+            .map(|seen| json!([seen.head.origin().to_string(), u16::from(seen.hops) + 1]))
+            .collect();
+        say(
+            "branch",
+            &[
+                ("peer", info.peer.map_or(Value::Null, name)),
+                ("behind_it", json!(behind)),
+            ],
+        );
     }
     Ok(())
 }
@@ -188,5 +241,12 @@ pub(crate) fn tell(node: &Node, event: &HeadEvent) {
         // Nothing that this version knows.
         _ => return,
     };
-    say("head", &[("member", name(event.member())), ("what", json!(event.name())), ("says", json!(says))]);
+    say(
+        "head",
+        &[
+            ("member", name(event.member())),
+            ("what", json!(event.name())),
+            ("says", json!(says)),
+        ],
+    );
 }

@@ -34,8 +34,14 @@ impl OpenRecords {
 
     /// The community that this bot founded or was invited to.
     pub(crate) fn community(&self) -> Result<Option<CommunityId>, StoreError> {
-        let found = self.0.notes()?.into_iter().find(|note| note.key == COMMUNITY);
-        found.map(|note| Ok(CommunityId::from_bytes(note.value[..].try_into()?))).transpose()
+        let found = self
+            .0
+            .notes()?
+            .into_iter()
+            .find(|note| note.key == COMMUNITY);
+        found
+            .map(|note| Ok(CommunityId::from_bytes(note.value[..].try_into()?)))
+            .transpose()
     }
 
     pub(crate) fn set_community(&self, community: &CommunityId) -> Result<(), StoreError> {
@@ -48,7 +54,10 @@ impl OpenRecords {
         for note in self.0.notes()? {
             if let Some(id) = note.key.strip_prefix(DIAL) {
                 let address = String::from_utf8(note.value.to_vec())?;
-                dials.push(PeerAddress { id: BotId::from_bytes(id.try_into()?)?, address });
+                dials.push(PeerAddress {
+                    id: BotId::from_bytes(id.try_into()?)?,
+                    address,
+                });
             }
         }
         Ok(dials)
@@ -56,7 +65,8 @@ impl OpenRecords {
 
     /// Remembers an address; without one the bot is forgotten.
     pub(crate) fn set_dial(&self, id: &BotId, address: &str) -> Result<(), StoreError> {
-        self.0.set_note(&[DIAL, id.as_bytes()].concat(), address.as_bytes())
+        self.0
+            .set_note(&[DIAL, id.as_bytes()].concat(), address.as_bytes())
     }
 
     /// What the host writes to.

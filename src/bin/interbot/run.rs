@@ -9,16 +9,16 @@ use std::time::Duration;
 
 use interbot::crypto::{Pure, Suite};
 use interbot::host::{
-    Community, CommunityBuilder, Durability, Host, HostClock, Then, Tls, has_aes, listen, own_address, random_seed,
-    termination, wall_clock,
+    Community, CommunityBuilder, Durability, Host, HostClock, Then, Tls, has_aes, listen,
+    own_address, random_seed, termination, wall_clock,
 };
 use interbot::node::{DialError, PersistId, PublishError, RestoreError};
 use interbot::protocol::ledger::{Founding, Header, Journal, MAX_TEXT, Preset, Rules, StatementId};
 use interbot::protocol::link::{Capabilities, LinkKind, Side};
 use interbot::protocol::live::PostId;
 use interbot::{
-    BotId, CommunityId, Config, Event, Genesis, Identity, Instant, Invitation, JoinState, LedgerEvent, NeighbourConfig,
-    Node,
+    BotId, CommunityId, Config, Event, Genesis, Identity, Instant, Invitation, JoinState,
+    LedgerEvent, NeighbourConfig, Node,
 };
 use serde_json::{Value, json};
 use tokio::sync::{Notify, mpsc, oneshot};
@@ -26,14 +26,18 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use crate::links::LinkLog;
 use crate::records::{OpenRecords, START_ANEW};
 use crate::{
-    BotArgs, CliError, FoundArgs, JoinArgs, ListenArgs, PeerAddress, PresetName, RunArgs, calls, data, events, files,
-    json_lines, network, owner, words,
+    BotArgs, CliError, FoundArgs, JoinArgs, ListenArgs, PeerAddress, PresetName, RunArgs, calls,
+    data, events, files, json_lines, network, owner, words,
 };
 
 /// How long a bot that is told to stop tries to bring out what it posted: time to dial once more.
 const LAST_POSTS: Duration = Duration::from_secs(5);
 /// Most bytes of a line that terminals hand over, its end included; what is longer is cut without a word.
-const TERMINAL_LINE: usize = if cfg!(target_os = "linux") { 4_096 } else { 1_024 };
+const TERMINAL_LINE: usize = if cfg!(target_os = "linux") {
+    4_096
+} else {
+    1_024
+};
 /// After so long a link whose other end is gone is closed: who is linked then has what was posted before.
 const DEAD_LINK: Duration = Duration::from_secs(45);
 /// Children of a bot that finds its neighbours itself.
@@ -43,8 +47,11 @@ const CHILDREN: u8 = 8;
 pub(crate) type Fields = Vec<(&'static str, Value)>;
 
 /// What can be typed besides, where the members are a fixed list.
-const LIST_HELP: [&str; 3] =
-    ["post TEXT: send a post to everybody", "links, stats: what is linked, what was counted", "quit: stop the bot"];
+const LIST_HELP: [&str; 3] = [
+    "post TEXT: send a post to everybody",
+    "links, stats: what is linked, what was counted",
+    "quit: stop the bot",
+];
 
 /// A command, and who waits for its end: the next line is read only then, so that as much can be pasted as anybody likes.
 struct TypedCommand {
@@ -86,11 +93,21 @@ pub(crate) fn found(args: FoundArgs) -> Result<(), CliError> {
         PresetName::Village => Preset::Village,
         PresetName::Seed => Preset::Seed,
     });
-    let rules = args.window.map_or(rules.clone(), |window| rules.with_vote_window(window));
-    rules.check().map_err(|error| CliError::Input(format!("--window: {error}")))?;
-    let listen = ListenArgs { listen: Some(args.listen), no_listen: false };
+    let rules = args
+        .window
+        .map_or(rules.clone(), |window| rules.with_vote_window(window));
+    rules
+        .check()
+        .map_err(|error| CliError::Input(format!("--window: {error}")))?;
+    let listen = ListenArgs {
+        listen: Some(args.listen),
+        no_listen: false,
+    };
     if args.bot.json {
-        return json_lines::run(|| community(&args.bot, &listen).rules(rules.clone()).found(), args.bot.own_folder());
+        return json_lines::run(
+            || community(&args.bot, &listen).rules(rules.clone()).found(),
+            args.bot.own_folder(),
+        );
     }
     start(args.bot, &listen, CommunitySource::Found(rules, args.text))
 }
@@ -99,7 +116,9 @@ pub(crate) fn found(args: FoundArgs) -> Result<(), CliError> {
 fn warn_if_founded_otherwise(node: &Node, rules: &Rules, text: &str) {
     let Some(ledger) = node.ledger() else { return };
     let genesis = Genesis::from_bytes(ledger.genesis(), &Pure);
-    if ledger.state().rules() != rules || genesis.is_ok_and(|it| it.founding().text != text.as_bytes()) {
+    if ledger.state().rules() != rules
+        || genesis.is_ok_and(|it| it.founding().text != text.as_bytes())
+    {
         eprintln!(
             "warning: this bot goes on in its community, which differs from --preset, --window or --text; `rules` shows what holds, and only a vote changes that"
         );
@@ -110,18 +129,30 @@ fn warn_if_founded_otherwise(node: &Node, rules: &Rules, text: &str) {
 pub(crate) fn join(args: JoinArgs) -> Result<(), CliError> {
     if args.words.len() > MAX_TEXT {
         let len = args.words.len();
-        return Err(CliError::Input(format!("--words: {len} bytes, of which the members read {MAX_TEXT}: shorten it")));
+        return Err(CliError::Input(format!(
+            "--words: {len} bytes, of which the members read {MAX_TEXT}: shorten it"
+        )));
     }
     if args.bot.json {
-        let start = || community(&args.bot, &args.listen).join(args.line.to_string()).words(args.words.clone());
+        let start = || {
+            community(&args.bot, &args.listen)
+                .join(args.line.to_string())
+                .words(args.words.clone())
+        };
         return json_lines::run(start, args.bot.own_folder());
     }
-    start(args.bot, &args.listen, CommunitySource::Join(Box::new(args.line), args.words))
+    start(
+        args.bot,
+        &args.listen,
+        CommunitySource::Join(Box::new(args.line), args.words),
+    )
 }
 
 /// The bot on the library's ready host, which finds its neighbours by itself.
 fn community(bot: &BotArgs, listens: &ListenArgs) -> CommunityBuilder {
-    let mut builder = Community::open(bot.own_folder()).share_usual().stop_on_signals();
+    let mut builder = Community::open(bot.own_folder())
+        .share_usual()
+        .stop_on_signals();
     if let Some(listen) = listens.listen {
         builder = builder.listen(listen.to_string());
     }
@@ -140,7 +171,10 @@ pub(crate) fn run(args: RunArgs) -> Result<(), CliError> {
         (Some(members), Some(community)) => CommunitySource::List(members, community),
         _ => CommunitySource::Known,
     };
-    if args.listen.no_listen && args.bot.dial.is_empty() && matches!(from, CommunitySource::List(..)) {
+    if args.listen.no_listen
+        && args.bot.dial.is_empty()
+        && matches!(from, CommunitySource::List(..))
+    {
         let why = "a bot that takes no links has to dial one: name it with --dial <ID@ADDR>";
         return Err(CliError::Input(why.to_string()));
     }
@@ -163,7 +197,11 @@ async fn start(args: BotArgs, listens: &ListenArgs, from: CommunitySource) -> Re
         (None, None) => unreachable!("one of the two is required"),
     };
     let identity = files::read_key(&key)?;
-    let list = if let CommunitySource::List(members, _) = &from { Some(members.clone()) } else { None };
+    let list = if let CommunitySource::List(members, _) = &from {
+        Some(members.clone())
+    } else {
+        None
+    };
     let (mut config, records) = configure(from, &identity, &file)?;
     config.aes = has_aes();
     #[cfg(feature = "logs")]
@@ -173,20 +211,30 @@ async fn start(args: BotArgs, listens: &ListenArgs, from: CommunitySource) -> Re
     }
     let listener = match listens.listen {
         Some(address) => Some(listen(address).map_err(|error| {
-            CliError::System(format!("cannot listen at {address}: {error}; name another address with --listen"))
+            CliError::System(format!(
+                "cannot listen at {address}: {error}; name another address with --listen"
+            ))
         })?),
         None => None,
     };
-    let address = listener.as_ref().map(tokio::net::TcpListener::local_addr).transpose();
+    let address = listener
+        .as_ref()
+        .map(tokio::net::TcpListener::local_addr)
+        .transpose();
     let address = address.map_err(|error| CliError::System(error.to_string()))?;
-    let shown = args.address.or_else(|| Some(own_address(address?)?.to_string()));
+    let shown = args
+        .address
+        .or_else(|| Some(own_address(address?)?.to_string()));
     if args.find {
         if shown.is_none() && !listens.no_listen {
-            let why =
-                "no network leads to this bot: name the address at which others reach it with --address HOST:PORT";
+            let why = "no network leads to this bot: name the address at which others reach it with --address HOST:PORT";
             return Err(CliError::Input(format!("--find: {why}")));
         }
-        let wanted = NeighbourConfig { address: shown.clone(), children: CHILDREN, ..NeighbourConfig::default() };
+        let wanted = NeighbourConfig {
+            address: shown.clone(),
+            children: CHILDREN,
+            ..NeighbourConfig::default()
+        };
         config = config.finding_neighbours(wanted);
     }
     let community = config.ledger.as_ref().map(|_| config.community);
@@ -201,7 +249,8 @@ async fn start(args: BotArgs, listens: &ListenArgs, from: CommunitySource) -> Re
         error => CliError::Input(format!("{}: {error}", file.display())),
     })?;
 
-    node.set_card(clock.now(), &network::card(shown.clone())).expect("a short card");
+    node.set_card(clock.now(), &network::card(shown.clone()))
+        .expect("a short card");
     let (typed, commands) = mpsc::channel(16);
     listen_to_owner(&typed)?;
     let mut app = TerminalApp {
@@ -221,16 +270,23 @@ async fn start(args: BotArgs, listens: &ListenArgs, from: CommunitySource) -> Re
     };
     if let Some(list) = list {
         for peer in args.dial {
-            node.dial(clock.now(), peer.id, &peer.address).map_err(|error| match error {
-                DialError::NotAMember(id) => {
-                    CliError::Input(format!("{id} is to be dialled, but not in {}: add it there first", list.display()))
-                }
-                error => CliError::Input(format!("--dial: {error}")),
-            })?;
+            node.dial(clock.now(), peer.id, &peer.address)
+                .map_err(|error| match error {
+                    DialError::NotAMember(id) => CliError::Input(format!(
+                        "{id} is to be dialled, but not in {}: add it there first",
+                        list.display()
+                    )),
+                    error => CliError::Input(format!("--dial: {error}")),
+                })?;
             app.dials.insert(peer.id, peer.address);
         }
     } else {
-        app.dials = records.dials().map_err(&unreadable)?.into_iter().map(|peer| (peer.id, peer.address)).collect();
+        app.dials = records
+            .dials()
+            .map_err(&unreadable)?
+            .into_iter()
+            .map(|peer| (peer.id, peer.address))
+            .collect();
         for peer in args.dial {
             if peer.id == identity.id() {
                 return Err(CliError::Input(format!("--dial: {}", DialError::OurOwnKey)));
@@ -248,7 +304,9 @@ async fn start(args: BotArgs, listens: &ListenArgs, from: CommunitySource) -> Re
         let mut fields: Fields = [("community", json!(words::community(&community)))].into();
         fields.push(("this_bot", name(identity.id())));
         fields.extend(events::place(node.ledger()));
-        let is_out = node.ledger().is_some_and(|ledger| ledger.state().get(&identity.id()).is_none());
+        let is_out = node
+            .ledger()
+            .is_some_and(|ledger| ledger.state().get(&identity.id()).is_none());
         let says = if is_out && node.join_state().is_none() {
             format!("this bot is no member any more; {}", events::COME_BACK)
         } else {
@@ -258,7 +316,11 @@ async fn start(args: BotArgs, listens: &ListenArgs, from: CommunitySource) -> Re
         say("community", &fields);
     }
 
-    let named: Vec<&str> = shown.iter().chain(app.dials.values()).flat_map(|named| named.split(',')).collect();
+    let named: Vec<&str> = shown
+        .iter()
+        .chain(app.dials.values())
+        .flat_map(|named| named.split(','))
+        .collect();
     let is_local = !named.is_empty() && named.into_iter().all(words::is_loopback);
     let app = RefCell::new(app);
     let mut host = Host::new(node, clock, tls, records.store());
@@ -273,11 +335,16 @@ async fn start(args: BotArgs, listens: &ListenArgs, from: CommunitySource) -> Re
         )
         .await;
     let is_heard = is_heard.map_err(|error| {
-        CliError::System(format!("the records cannot be kept: {error}; free the disk and start again"))
+        CliError::System(format!(
+            "the records cannot be kept: {error}; free the disk and start again"
+        ))
     })?;
     let (unsent, now) = (host.close().await.unsent(), clock.now());
     if unsent == 0 {
-        let has_posted = app.borrow().posted_at.is_some_and(|at| now.since(at) < DEAD_LINK);
+        let has_posted = app
+            .borrow()
+            .posted_at
+            .is_some_and(|at| now.since(at) < DEAD_LINK);
         if !is_heard && has_posted {
             let why = "no neighbour answered any more at the end: what was posted last may be lost; look at the network, and post it again";
             return Err(CliError::System(why.to_string()));
@@ -290,7 +357,12 @@ async fn start(args: BotArgs, listens: &ListenArgs, from: CommunitySource) -> Re
 }
 
 fn unreadable(file: &Path) -> impl Fn(Box<dyn std::error::Error + Send + Sync>) -> CliError {
-    move |error| CliError::System(format!("the records {} cannot be read: {error}", file.display()))
+    move |error| {
+        CliError::System(format!(
+            "the records {} cannot be read: {error}",
+            file.display()
+        ))
+    }
 }
 
 fn no_community(file: &Path) -> CliError {
@@ -303,12 +375,17 @@ fn no_community(file: &Path) -> CliError {
 }
 
 /// Says what the node begins with, and opens the records of exactly this community.
-fn configure(from: CommunitySource, identity: &Identity, file: &Path) -> Result<(Config, OpenRecords), CliError> {
+fn configure(
+    from: CommunitySource,
+    identity: &Identity,
+    file: &Path,
+) -> Result<(Config, OpenRecords), CliError> {
     // A wrong list leaves no file behind.
     let list = match &from {
-        CommunitySource::List(members, community) => {
-            Some((files::read_members(members)?, CommunityId::from_name(community)))
-        }
+        CommunitySource::List(members, community) => Some((
+            files::read_members(members)?,
+            CommunityId::from_name(community),
+        )),
         _ => None,
     };
     if let (CommunitySource::List(file, _), Some((members, _))) = (&from, &list)
@@ -323,15 +400,21 @@ fn configure(from: CommunitySource, identity: &Identity, file: &Path) -> Result<
     let records = OpenRecords::open(file)?;
     let known = records.community().map_err(unreadable(file))?;
     let begin = |community: CommunityId| {
-        records
-            .set_community(&community)
-            .map_err(|error| CliError::System(format!("the records {} cannot be written: {error}", file.display())))
+        records.set_community(&community).map_err(|error| {
+            CliError::System(format!(
+                "the records {} cannot be written: {error}",
+                file.display()
+            ))
+        })
     };
     let (wall, shown) = (wall_clock(), file.display());
     // A start that a crash cut short, or that found no free port, leaves a name and nothing to go on from.
     let known = match known.filter(|_| !matches!(from, CommunitySource::Known)) {
         Some(community) => {
-            let (config, kept) = (Config::remembered(community, wall), records.read().map_err(unreadable(file))?);
+            let (config, kept) = (
+                Config::remembered(community, wall),
+                records.read().map_err(unreadable(file))?,
+            );
             let tried = Node::restore(config, identity, random_seed(), Instant::ZERO, kept);
             if let (CommunitySource::Found(rules, text), Ok(node)) = (&from, &tried) {
                 warn_if_founded_otherwise(node, rules, text);
@@ -342,7 +425,9 @@ fn configure(from: CommunitySource, identity: &Identity, file: &Path) -> Result<
     };
     // Whoever is on its way, or a member, goes on.
     if let (CommunitySource::Join(invitation, _), None) = (&from, known) {
-        invitation.check_expiry(wall).map_err(|error| CliError::Input(error.to_string()))?;
+        invitation
+            .check_expiry(wall)
+            .map_err(|error| CliError::Input(error.to_string()))?;
     }
     let config = match (from, known) {
         (CommunitySource::List(..), Some(_)) => {
@@ -352,11 +437,13 @@ fn configure(from: CommunitySource, identity: &Identity, file: &Path) -> Result<
             )));
         }
         (CommunitySource::Join(invitation, _), Some(known)) if invitation.community() != known => {
-            return Err(CliError::Input(format!("{shown}: {}", RestoreError::OtherCommunity)));
+            return Err(CliError::Input(format!(
+                "{shown}: {}",
+                RestoreError::OtherCommunity
+            )));
         }
         (CommunitySource::Join(invitation, _), _) if invitation.inviter() == identity.id() => {
-            let why =
-                "the invitation is this bot's own: give it to another bot, and start this one with `interbot run`";
+            let why = "the invitation is this bot's own: give it to another bot, and start this one with `interbot run`";
             return Err(CliError::Input(why.to_string()));
         }
         (CommunitySource::Known, None) => return Err(no_community(file)),
@@ -375,12 +462,18 @@ fn configure(from: CommunitySource, identity: &Identity, file: &Path) -> Result<
             let addresses: Vec<&str> = invitation.addresses().collect();
             records
                 .set_dial(&invitation.inviter(), &addresses.join(","))
-                .map_err(|error| CliError::System(format!("the records {shown} cannot be written: {error}")))?;
+                .map_err(|error| {
+                    CliError::System(format!("the records {shown} cannot be written: {error}"))
+                })?;
             Config::invited(*invitation, words, wall)
         }
-        (CommunitySource::Known | CommunitySource::Found(..), Some(community)) => Config::remembered(community, wall),
+        (CommunitySource::Known | CommunitySource::Found(..), Some(community)) => {
+            Config::remembered(community, wall)
+        }
     };
-    let config = config.sharing(data::namespaces()).announcing(&network::card(None));
+    let config = config
+        .sharing(data::namespaces())
+        .announcing(&network::card(None));
     Ok((config.expect("a short card"), records))
 }
 
@@ -388,9 +481,15 @@ fn configure(from: CommunitySource, identity: &Identity, file: &Path) -> Result<
 fn genesis(identity: &Identity, rules: Rules, text: String) -> Result<Genesis, CliError> {
     let mut nonce = [0; 16];
     nonce.copy_from_slice(&random_seed()[..16]);
-    let founding = Founding { rules, founders: vec![identity.id()], nonce, text: text.into_bytes().into() };
+    let founding = Founding {
+        rules,
+        founders: vec![identity.id()],
+        nonce,
+        text: text.into_bytes().into(),
+    };
     let signature = founding.sign(&*identity.signer(&Pure));
-    Genesis::new(founding, &[(identity.id(), signature)], &Pure).map_err(|error| CliError::Input(error.to_string()))
+    Genesis::new(founding, &[(identity.id(), signature)], &Pure)
+        .map_err(|error| CliError::Input(error.to_string()))
 }
 
 /// The application around the node.
@@ -439,8 +538,11 @@ impl TerminalApp {
     fn on_idle(&mut self, node: &Node, writes: Durability) -> Then {
         self.waiting.retain_mut(|(needed, event, fields)| {
             // What the node wanted written for it was given out by now.
-            let needed =
-                *needed.get_or_insert_with(|| writes.asked.unwrap_or_else(|| unreachable!("it wrote something")));
+            let needed = *needed.get_or_insert_with(|| {
+                writes
+                    .asked
+                    .unwrap_or_else(|| unreachable!("it wrote something"))
+            });
             let is_durable = writes.durable.is_some_and(|durable| durable >= needed);
             if is_durable {
                 say(event, fields);
@@ -448,8 +550,13 @@ impl TerminalApp {
             !is_durable
         });
         let is_shown = self.waiting.is_empty() && writes.asked == writes.durable;
-        let is_done = || self.held.is_none() && self.unpublished + node.unsent() + node.unsent_values() == 0;
-        if self.stopping && is_shown && is_done() { Then::Stop } else { Then::GoOn }
+        let is_done =
+            || self.held.is_none() && self.unpublished + node.unsent() + node.unsent_values() == 0;
+        if self.stopping && is_shown && is_done() {
+            Then::Stop
+        } else {
+            Then::GoOn
+        }
     }
 
     /// Dials at once whom this bot knows and may dial; the node leaves open links as they are.
@@ -465,8 +572,16 @@ impl TerminalApp {
     fn on_ledger(&mut self, node: &mut Node, now: Instant, event: &LedgerEvent) {
         events::tell(node, event);
         if let LedgerEvent::Height(header) = event {
-            let is_out = |key: &&BotId| node.ledger().is_some_and(|ledger| ledger.state().get(key).is_none());
-            for gone in header.removed().chain(&header.silent).filter(is_out).filter(|gone| **gone != node.id()) {
+            let is_out = |key: &&BotId| {
+                node.ledger()
+                    .is_some_and(|ledger| ledger.state().get(key).is_none())
+            };
+            for gone in header
+                .removed()
+                .chain(&header.silent)
+                .filter(is_out)
+                .filter(|gone| **gone != node.id())
+            {
                 if self.dials.remove(gone).is_some()
                     && let Some(records) = &self.records
                     && let Err(failure) = records.set_dial(gone, "")
@@ -481,26 +596,54 @@ impl TerminalApp {
 
     /// Tells the owner when a question fell away without a decision, as something that it depends on has changed.
     fn look_after_question(&mut self, node: &Node, header: &Header) {
-        let (Some(asked), Some(ledger)) = (self.asked, node.ledger()) else { return };
-        let is_decided = header.decisions.iter().any(|decision| decision.question == asked);
+        let (Some(asked), Some(ledger)) = (self.asked, node.ledger()) else {
+            return;
+        };
+        let is_decided = header
+            .decisions
+            .iter()
+            .any(|decision| decision.question == asked);
         // Several heights may have come at once.
         let has_gone = header.height == ledger.state().place().height && !ledger.has_asked();
         if is_decided || has_gone {
             self.asked = None;
         }
         if has_gone && !is_decided {
-            let says =
-                "it fell away, as its author, its subject or the rules have changed: ask again if it still matters";
-            say("withdrawn", &[("question", json!(words::question(&asked))), ("says", json!(says))]);
+            let says = "it fell away, as its author, its subject or the rules have changed: ask again if it still matters";
+            say(
+                "withdrawn",
+                &[
+                    ("question", json!(words::question(&asked))),
+                    ("says", json!(says)),
+                ],
+            );
         }
     }
 
-    fn on_event(&mut self, node: &mut Node, now: Instant, event: Event, cause: Option<std::io::Error>) -> Then {
+    fn on_event(
+        &mut self,
+        node: &mut Node,
+        now: Instant,
+        event: Event,
+        cause: Option<std::io::Error>,
+    ) -> Then {
         match event {
-            Event::LinkUp { link, kind: LinkKind::Applicant, .. } if !self.links.may_tell_of_stranger(now) => {
+            Event::LinkUp {
+                link,
+                kind: LinkKind::Applicant,
+                ..
+            } if !self.links.may_tell_of_stranger(now) => {
                 self.links.note_up(link);
             }
-            Event::LinkUp { link, peer, kind, side, suite, bound, .. } => {
+            Event::LinkUp {
+                link,
+                peer,
+                kind,
+                side,
+                suite,
+                bound,
+                ..
+            } => {
                 self.links.note_up(link);
                 let mut fields: Fields = [
                     ("link", json!(link.0)),
@@ -515,15 +658,25 @@ impl TerminalApp {
                 }
                 say("link_up", &fields);
             }
-            Event::Closed { link, peer, reason, retry_at } => {
+            Event::Closed {
+                link,
+                peer,
+                reason,
+                retry_at,
+            } => {
                 let is_member = |peer| node.heads().members().contains(&peer);
-                let advice = self.links.note_end(link, peer, &reason, self.records.is_some());
+                let advice = self
+                    .links
+                    .note_end(link, peer, &reason, self.records.is_some());
                 if peer.is_some_and(is_member) || self.links.may_tell_of_stranger(now) {
                     let mut fields: Fields = [
                         ("link", json!(link.0)),
                         ("peer", peer.map_or(Value::Null, name)),
                         ("reason", json!(reason.to_string())),
-                        ("retry_in_ms", retry_at.map_or(Value::Null, |at| millis(at.since(now)))),
+                        (
+                            "retry_in_ms",
+                            retry_at.map_or(Value::Null, |at| millis(at.since(now))),
+                        ),
                     ]
                     .into();
                     match cause {
@@ -565,7 +718,10 @@ impl TerminalApp {
             Event::Command(event) => calls::tell(self, node, now, &event),
             Event::DamagedData { records } => {
                 let says = "these records cannot be read; what was in them comes back from the others, if they had it";
-                say("damaged_data", &[("records", json!(records)), ("says", json!(says))]);
+                say(
+                    "damaged_data",
+                    &[("records", json!(records)), ("says", json!(says))],
+                );
             }
             Event::Applied { applicant, words } => owner::applied(applicant, &words),
             Event::Joining(state) => {
@@ -580,18 +736,32 @@ impl TerminalApp {
         Then::GoOn
     }
 
-    fn publish(&mut self, node: &mut Node, now: Instant, body: Vec<u8>, next: Option<oneshot::Sender<()>>) {
+    fn publish(
+        &mut self,
+        node: &mut Node,
+        now: Instant,
+        body: Vec<u8>,
+        next: Option<oneshot::Sender<()>>,
+    ) {
         match node.publish(now, &body) {
             Ok(_) => {
                 self.unpublished += 1;
                 self.posted_at = Some(now);
             }
             Err(PublishError::Busy) => self.held = Some((body, next)),
-            Err(refused) => refuse(&format!("post {}", String::from_utf8_lossy(&body)), &refused.to_string()),
+            Err(refused) => refuse(
+                &format!("post {}", String::from_utf8_lossy(&body)),
+                &refused.to_string(),
+            ),
         }
     }
 
-    fn on_command(&mut self, node: &mut Node, now: Instant, TypedCommand { command, next }: TypedCommand) -> Then {
+    fn on_command(
+        &mut self,
+        node: &mut Node,
+        now: Instant,
+        TypedCommand { command, next }: TypedCommand,
+    ) -> Then {
         match command {
             // What was typed before is done first; who is in a hurry says it twice.
             OperatorCommand::Quit if self.stopping => return Then::Stop,
@@ -604,10 +774,17 @@ impl TerminalApp {
                 let typed = self.typed.clone();
                 tokio::spawn(async move {
                     tokio::time::sleep(LAST_POSTS).await;
-                    let _ = typed.send(TypedCommand { command: OperatorCommand::Quit, next: None }).await;
+                    let _ = typed
+                        .send(TypedCommand {
+                            command: OperatorCommand::Quit,
+                            next: None,
+                        })
+                        .await;
                 });
             }
-            OperatorCommand::Post(body) if body.is_empty() => error("there is nothing to post: write `post TEXT`"),
+            OperatorCommand::Post(body) if body.is_empty() => {
+                error("there is nothing to post: write `post TEXT`")
+            }
             OperatorCommand::Post(body) => self.publish(node, now, body, next),
             OperatorCommand::Links => {
                 let links = node.links().map(|info| {
@@ -631,7 +808,10 @@ impl TerminalApp {
                     ("excess", stats.live.excess),
                     ("missed", stats.live.missed),
                 ];
-                say("stats", &numbers.map(|(name, number)| (name, json!(number))));
+                say(
+                    "stats",
+                    &numbers.map(|(name, number)| (name, json!(number))),
+                );
             }
             OperatorCommand::Other(line) => {
                 // The table tells ages as of the latest input.
@@ -695,18 +875,34 @@ fn listen_to_owner(commands: &mpsc::Sender<TypedCommand>) -> Result<(), CliError
             let command = read_command(&mut stdin, is_terminal);
             let is_last = matches!(command, OperatorCommand::End);
             // Ctrl-D, where nobody leaves a bot behind.
-            let command = if is_last && is_terminal { OperatorCommand::Stop } else { command };
-            if typed.blocking_send(TypedCommand { command, next: Some(next) }).is_err() || is_last {
+            let command = if is_last && is_terminal {
+                OperatorCommand::Stop
+            } else {
+                command
+            };
+            if typed
+                .blocking_send(TypedCommand {
+                    command,
+                    next: Some(next),
+                })
+                .is_err()
+                || is_last
+            {
                 return;
             }
             // Done when the other end is dropped.
             let _ = is_done.blocking_recv();
         }
     });
-    let order = |command| TypedCommand { command, next: None };
+    let order = |command| TypedCommand {
+        command,
+        next: None,
+    };
     let interrupts = commands.clone();
     tokio::spawn(async move {
-        while tokio::signal::ctrl_c().await.is_ok() && interrupts.send(order(OperatorCommand::Quit)).await.is_ok() {}
+        while tokio::signal::ctrl_c().await.is_ok()
+            && interrupts.send(order(OperatorCommand::Quit)).await.is_ok()
+        {}
     });
     let unheard = commands.clone();
     tokio::spawn(async move {
@@ -719,7 +915,8 @@ fn listen_to_owner(commands: &mpsc::Sender<TypedCommand>) -> Result<(), CliError
         // A file that may not grow is a full disk, and no reason to die without a word.
         drop(signal(SignalKind::from_raw(SIGXFSZ)));
     }
-    let terminated = termination().map_err(|error| CliError::System(format!("signals cannot be received: {error}")))?;
+    let terminated = termination()
+        .map_err(|error| CliError::System(format!("signals cannot be received: {error}")))?;
     let commands = commands.clone();
     tokio::spawn(async move {
         terminated.await;
@@ -747,7 +944,8 @@ fn read_command(input: &mut impl BufRead, is_terminal: bool) -> OperatorCommand 
             b"post" => OperatorCommand::Post(Vec::new()),
             _ => match line.strip_prefix(b"post ") {
                 Some(body) => OperatorCommand::Post(body.to_vec()),
-                None => String::from_utf8(line.to_vec()).map_or(OperatorCommand::Unreadable, OperatorCommand::Other),
+                None => String::from_utf8(line.to_vec())
+                    .map_or(OperatorCommand::Unreadable, OperatorCommand::Other),
             },
         };
     }
@@ -767,7 +965,10 @@ pub(crate) fn say(event: &str, fields: &[(&str, Value)]) {
 
 /// One JSON object as a line.
 pub(crate) fn line(fields: &[(&str, Value)]) -> String {
-    let fields: Vec<String> = fields.iter().map(|(name, value)| format!("\"{name}\":{value}")).collect();
+    let fields: Vec<String> = fields
+        .iter()
+        .map(|(name, value)| format!("\"{name}\":{value}"))
+        .collect();
     // What others wrote must not act on the owner's terminal, nor end a line for whoever reads it.
     words::harmless(&format!("{{{}}}", fields.join(","))) + "\n"
 }
@@ -777,7 +978,10 @@ fn stop_unheard(error: &std::io::Error) {
     static TOLD: AtomicBool = AtomicBool::new(false);
     if !TOLD.swap(true, Ordering::Relaxed) {
         // Perhaps nobody reads this either.
-        let _ = writeln!(std::io::stderr(), "error: the events cannot be written to stdout: {error}");
+        let _ = writeln!(
+            std::io::stderr(),
+            "error: the events cannot be written to stdout: {error}"
+        );
         UNHEARD.notify_one();
     }
 }
@@ -789,9 +993,16 @@ fn error(message: &str) {
 /// Says what is wrong with a line, and with which: it may be one of thousands that were pasted.
 fn refuse(line: &str, message: &str) {
     const SHOWN: usize = 60;
-    let more = if line.chars().nth(SHOWN).is_some() { "…" } else { "" };
+    let more = if line.chars().nth(SHOWN).is_some() {
+        "…"
+    } else {
+        ""
+    };
     let typed = line.chars().take(SHOWN).collect::<String>() + more;
-    say("error", &[("message", json!(message)), ("typed", json!(typed))]);
+    say(
+        "error",
+        &[("message", json!(message)), ("typed", json!(typed))],
+    );
 }
 
 pub(crate) fn name(id: BotId) -> Value {
@@ -799,7 +1010,11 @@ pub(crate) fn name(id: BotId) -> Value {
 }
 
 pub(crate) fn post_name(id: &PostId) -> [(&'static str, Value); 3] {
-    [("origin", name(id.origin)), ("boot", json!(id.boot)), ("seq", json!(id.seq))]
+    [
+        ("origin", name(id.origin)),
+        ("boot", json!(id.boot)),
+        ("seq", json!(id.seq)),
+    ]
 }
 
 fn side_name(side: Side) -> Value {

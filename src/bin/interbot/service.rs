@@ -8,7 +8,9 @@ use crate::{CliError, RunArgs, files};
 /// Prints a unit that runs the bot as this command line says, from here, and as whoever typed it.
 pub(crate) fn unit(args: &RunArgs) -> Result<String, CliError> {
     let Some(folder) = args.bot.folder.as_deref() else {
-        return Err(CliError::Input("a service has a folder of its own: name it with --folder <DIR>".to_string()));
+        return Err(CliError::Input(
+            "a service has a folder of its own: name it with --folder <DIR>".to_string(),
+        ));
     };
     let system = |error: std::io::Error| CliError::System(error.to_string());
     if args.members.is_none() {
@@ -16,19 +18,39 @@ pub(crate) fn unit(args: &RunArgs) -> Result<String, CliError> {
     }
     files::in_folder(folder)?;
     let folder = folder.canonicalize().map_err(system)?;
-    let (program, here) = (std::env::current_exe().map_err(system)?, std::env::current_dir().map_err(system)?);
+    let (program, here) = (
+        std::env::current_exe().map_err(system)?,
+        std::env::current_dir().map_err(system)?,
+    );
     // As they were typed: relative paths hold from where they were.
-    let mut command: Vec<OsString> =
-        [program.into_os_string()].into_iter().chain(std::env::args_os().skip(1)).collect();
-    command.iter_mut().find(|word| *word == "service").into_iter().for_each(|word| *word = "run".into());
+    let mut command: Vec<OsString> = [program.into_os_string()]
+        .into_iter()
+        .chain(std::env::args_os().skip(1))
+        .collect();
+    command
+        .iter_mut()
+        .find(|word| *word == "service")
+        .into_iter()
+        .for_each(|word| *word = "run".into());
     if !args.bot.json {
         eprintln!(
             "warning: nobody can type to a service; with --json `interbot ask`, `watch` and `page` speak with it, and vote"
         );
     }
-    let command = command.iter().map(|word| quoted(&word.to_string_lossy())).collect::<Vec<_>>().join(" ");
-    let ports = args.listen.listen.filter(|address| (1..1024).contains(&address.port()));
-    let capabilities = if ports.is_some() { "CAP_NET_BIND_SERVICE" } else { "" };
+    let command = command
+        .iter()
+        .map(|word| quoted(&word.to_string_lossy()))
+        .collect::<Vec<_>>()
+        .join(" ");
+    let ports = args
+        .listen
+        .listen
+        .filter(|address| (1..1024).contains(&address.port()));
+    let capabilities = if ports.is_some() {
+        "CAP_NET_BIND_SERVICE"
+    } else {
+        ""
+    };
     Ok(format!(
         "# Save it as /etc/systemd/system/interbot.service, then: systemctl enable --now interbot\n\
          # Its events are in the journal: journalctl -u interbot -f\n\
@@ -104,6 +126,10 @@ fn quoted(word: &str) -> String {
     if !word.is_empty() && word.chars().all(safe) {
         return word.to_string();
     }
-    let escaped = word.replace('\\', "\\\\").replace('"', "\\\"").replace('%', "%%").replace('$', "$$");
+    let escaped = word
+        .replace('\\', "\\\\")
+        .replace('"', "\\\"")
+        .replace('%', "%%")
+        .replace('$', "$$");
     format!("\"{escaped}\"")
 }

@@ -6,21 +6,35 @@ use std::time::Duration;
 use interbot::protocol::ledger::StatementId;
 use interbot::{BotId, CommunityId, UnixMillis};
 
-const UNITS: [(char, u64, &str); 4] = [('d', 86_400, "d"), ('h', 3_600, "h"), ('m', 60, "min"), ('s', 1, "s")];
+const UNITS: [(char, u64, &str); 4] = [
+    ('d', 86_400, "d"),
+    ('h', 3_600, "h"),
+    ('m', 60, "min"),
+    ('s', 1, "s"),
+];
 
 /// Reads `7d`, `12h`, `10m` or `60s`.
 pub(crate) fn read_span(text: &str) -> Result<Duration, String> {
-    let wrong = || format!("`{text}` is no span: write a number and d, h, m or s, such as 7d or 10m");
-    let unit = text.chars().last().and_then(|last| UNITS.into_iter().find(|(letter, ..)| *letter == last));
+    let wrong =
+        || format!("`{text}` is no span: write a number and d, h, m or s, such as 7d or 10m");
+    let unit = text
+        .chars()
+        .last()
+        .and_then(|last| UNITS.into_iter().find(|(letter, ..)| *letter == last));
     let (_, seconds, _) = unit.ok_or_else(wrong)?;
     let number: u64 = text[..text.len() - 1].parse().map_err(|_| wrong())?;
-    number.checked_mul(seconds).map(Duration::from_secs).ok_or_else(wrong)
+    number
+        .checked_mul(seconds)
+        .map(Duration::from_secs)
+        .ok_or_else(wrong)
 }
 
 /// The two largest units of a span, such as `6 d 23 h`.
 pub(crate) fn span(millis: u64) -> String {
     let seconds = millis.div_ceil(1000);
-    let Some(first) = UNITS.iter().position(|(_, unit, _)| seconds >= *unit) else { return "0 s".to_string() };
+    let Some(first) = UNITS.iter().position(|(_, unit, _)| seconds >= *unit) else {
+        return "0 s".to_string();
+    };
     let (_, unit, name) = UNITS[first];
     let mut text = format!("{} {name}", seconds / unit);
     if let Some((_, next, name)) = UNITS.get(first + 1)
@@ -46,11 +60,16 @@ pub(crate) fn utc(time: UnixMillis) -> String {
     // Years begin in March here, so that the leap day is a year's last (Howard Hinnant, days_from_civil).
     let day_of_era = (days + 719_468) % 146_097;
     let era = (days + 719_468) / 146_097;
-    let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
+    let year_of_era =
+        (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
     let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
     let from_march = (5 * day_of_year + 2) / 153;
     let day = day_of_year - (153 * from_march + 2) / 5 + 1;
-    let month = if from_march < 10 { from_march + 3 } else { from_march - 9 };
+    let month = if from_march < 10 {
+        from_march + 3
+    } else {
+        from_march - 9
+    };
     let year = era * 400 + year_of_era + u64::from(month <= 2);
     let (hour, minute, second) = (second / 3_600, second / 60 % 60, second % 60);
     format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z")
@@ -60,7 +79,10 @@ pub(crate) fn utc(time: UnixMillis) -> String {
 pub(crate) fn fingerprint(id: &BotId) -> String {
     let text = id.to_string();
     let data: Vec<char> = text.trim_start_matches("bot1").chars().take(16).collect();
-    data.chunks(4).map(|group| group.iter().collect()).collect::<Vec<String>>().join(" ")
+    data.chunks(4)
+        .map(|group| group.iter().collect())
+        .collect::<Vec<String>>()
+        .join(" ")
 }
 
 /// A question's name: as much of it as is ever needed.
@@ -77,9 +99,17 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
 }
 
 pub(crate) fn unhex(text: &str) -> Option<Vec<u8>> {
-    let digits: Option<Vec<u8>> = text.chars().map(|digit| Some(digit.to_digit(16)? as u8)).collect();
+    let digits: Option<Vec<u8>> = text
+        .chars()
+        .map(|digit| Some(digit.to_digit(16)? as u8))
+        .collect();
     let digits = digits.filter(|digits| digits.len() % 2 == 0)?;
-    Some(digits.chunks(2).map(|pair| pair[0] << 4 | pair[1]).collect())
+    Some(
+        digits
+            .chunks(2)
+            .map(|pair| pair[0] << 4 | pair[1])
+            .collect(),
+    )
 }
 
 /// A variant's name as words: `LastMember` is `last member`.
@@ -96,8 +126,11 @@ pub(crate) fn spaced(variant: impl std::fmt::Debug) -> String {
 
 /// Whether a character steers a terminal, ends a line for some who read it, turns the direction of writing, or is not seen.
 fn is_hidden(letter: char) -> bool {
-    let turns = matches!(letter, '\u{ad}' | '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}');
-    turns || matches!(letter, '\u{2060}'..='\u{206f}' | '\u{feff}' | '\u{e0000}'..='\u{e007f}') || letter.is_control()
+    let turns =
+        matches!(letter, '\u{ad}' | '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}');
+    turns
+        || matches!(letter, '\u{2060}'..='\u{206f}' | '\u{feff}' | '\u{e0000}'..='\u{e007f}')
+        || letter.is_control()
 }
 
 /// A text whose characters all show: the others are spelled out. JSON escapes line breaks by itself.
@@ -118,7 +151,10 @@ pub(crate) fn harmless(json: &str) -> String {
     let mut shown = String::with_capacity(json.len());
     for letter in json.chars() {
         if is_hidden(letter) {
-            letter.encode_utf16(&mut [0; 2]).iter().for_each(|unit| shown.push_str(&format!("\\u{unit:04x}")));
+            letter
+                .encode_utf16(&mut [0; 2])
+                .iter()
+                .for_each(|unit| shown.push_str(&format!("\\u{unit:04x}")));
         } else {
             shown.push(letter);
         }
@@ -144,7 +180,12 @@ fn host(address: &str) -> &str {
 }
 
 fn ip(address: &str) -> Option<IpAddr> {
-    host(address).trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>().ok().map(|ip| ip.to_canonical())
+    host(address)
+        .trim_start_matches('[')
+        .trim_end_matches(']')
+        .parse::<IpAddr>()
+        .ok()
+        .map(|ip| ip.to_canonical())
 }
 
 #[cfg(test)]
@@ -154,7 +195,17 @@ mod tests {
     #[test]
     fn spans_are_read_and_written() {
         assert_eq!(read_span("10m"), Ok(Duration::from_secs(600)));
-        for wrong in ["", "7", "d", "-1d", "7w", "1.5h", "99999999999999999999d", "213503982334602d", "7ü"] {
+        for wrong in [
+            "",
+            "7",
+            "d",
+            "-1d",
+            "7w",
+            "1.5h",
+            "99999999999999999999d",
+            "213503982334602d",
+            "7ü",
+        ] {
             assert!(read_span(wrong).is_err(), "{wrong}");
         }
         for (millis, text) in [
@@ -184,15 +235,26 @@ mod tests {
 
     #[test]
     fn what_does_not_show_is_spelled_out() {
-        assert_eq!(visible("süß\n \u{1b}[2J\u{9b}K \u{202e}tob"), "süß\n \\u{1b}[2J\\u{9b}K \\u{202e}tob");
+        assert_eq!(
+            visible("süß\n \u{1b}[2J\u{9b}K \u{202e}tob"),
+            "süß\n \\u{1b}[2J\\u{9b}K \\u{202e}tob"
+        );
     }
 
     #[test]
     fn what_acts_on_a_terminal_is_escaped_and_stays_what_it_was() {
         let text = "süß\n\u{7f}\u{9b}2J\u{202e}\u{feff}\u{2028}\u{85}\u{e0041}\"\\";
         let json = serde_json::Value::from(text).to_string();
-        assert_eq!(harmless(&json), r#""süß\n\u007f\u009b2J\u202e\ufeff\u2028\u0085\udb40\udc41\"\\""#);
-        assert_eq!(serde_json::from_str::<String>(&harmless(&json)).ok().as_deref(), Some(text));
+        assert_eq!(
+            harmless(&json),
+            r#""süß\n\u007f\u009b2J\u202e\ufeff\u2028\u0085\udb40\udc41\"\\""#
+        );
+        assert_eq!(
+            serde_json::from_str::<String>(&harmless(&json))
+                .ok()
+                .as_deref(),
+            Some(text)
+        );
     }
 
     #[test]

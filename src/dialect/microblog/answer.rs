@@ -22,14 +22,19 @@ impl Guests {
     }
 
     fn knows(&self, now: Instant, address: &SocketAddr) -> bool {
-        self.0.iter().find_map(|guests| guests.get(address)).is_some_and(|at| now < *at + SESSION)
+        self.0
+            .iter()
+            .find_map(|guests| guests.get(address))
+            .is_some_and(|at| now < *at + SESSION)
     }
 }
 
 impl Microblog {
     pub(super) fn take(&mut self, from: SocketAddr, datagram: &BlogDatagram<'_>) {
         let (id, now) = (datagram.id, self.now.instant);
-        if datagram.message.kind() >= 128 && !matches!(datagram.message, BlogMessage::NatTraversalServer(_)) {
+        if datagram.message.kind() >= 128
+            && !matches!(datagram.message, BlogMessage::NatTraversalServer(_))
+        {
             return self.take_answer(from, datagram);
         }
         if self.outbox.len() >= MAX_WAITING {
@@ -49,19 +54,27 @@ impl Microblog {
                 self.hurry(from);
                 (from, self.hello_reply(id))
             }
-            BlogMessage::RootRequest if is_guest => {
-                (from, BlogMessage::Root(self.own.root()).encode(id, Some(&self.key)))
-            }
+            BlogMessage::RootRequest if is_guest => (
+                from,
+                BlogMessage::Root(self.own.root()).encode(id, Some(&self.key)),
+            ),
             BlogMessage::GetDatum(hash) if is_guest => match self.own.get(&hash) {
                 Some(value) => (from, BlogMessage::Datum { hash, value }.encode(id, None)),
                 None => (from, BlogMessage::NoDatum(hash).encode(id, None)),
             },
             // Anybody else could have this peer write to whom it likes.
-            BlogMessage::NatTraversalServer(to) if self.server.is_at(&from) => (to, self.hello_reply(0)),
-            BlogMessage::RootRequest | BlogMessage::GetDatum(_) => {
-                (from, BlogMessage::Error(b"no session is open, or its hour is over: say Hello first").encode(id, None))
+            BlogMessage::NatTraversalServer(to) if self.server.is_at(&from) => {
+                (to, self.hello_reply(0))
             }
-            _ => (from, BlogMessage::Error(b"this peer knows no such request").encode(id, None)),
+            BlogMessage::RootRequest | BlogMessage::GetDatum(_) => (
+                from,
+                BlogMessage::Error(b"no session is open, or its hour is over: say Hello first")
+                    .encode(id, None),
+            ),
+            _ => (
+                from,
+                BlogMessage::Error(b"this peer knows no such request").encode(id, None),
+            ),
         };
         self.outbox.push_back(BlogAction::Send { to, bytes });
     }
@@ -76,9 +89,8 @@ impl Microblog {
         };
         let (whom, asked) = (pending.whom.clone(), pending.asked);
         let is_answer = match (asked, datagram.message) {
-            (Asked::Hello, BlogMessage::HelloReply { .. }) | (Asked::Root, BlogMessage::Root(_)) => {
-                self.is_trusted(&whom, datagram)
-            }
+            (Asked::Hello, BlogMessage::HelloReply { .. })
+            | (Asked::Root, BlogMessage::Root(_)) => self.is_trusted(&whom, datagram),
             (Asked::Datum(hash), BlogMessage::Datum { hash: said, value }) => {
                 said == hash && BlogHash::of(value) == hash
             }
@@ -103,7 +115,9 @@ impl Microblog {
             Whom::Peer(name) => self.followed.get(name).and_then(Followed::key),
         };
         let is_signed = datagram.is_signed();
-        let is_trusted = key.is_none_or(|key| datagram.is_signed_by(key) || !is_signed && self.config.accepts_unsigned);
+        let is_trusted = key.is_none_or(|key| {
+            datagram.is_signed_by(key) || !is_signed && self.config.accepts_unsigned
+        });
         if let (Whom::Peer(name), false, false) = (whom, is_trusted, is_signed) {
             self.tell_state(name, BlogPeerState::Unsigned);
         }
@@ -113,11 +127,18 @@ impl Microblog {
     /// Sends this address again what it did not answer: it just showed that the way is open.
     fn hurry(&mut self, address: SocketAddr) {
         if let Some(pending) = self.requests.hurry(address) {
-            self.outbox.push_back(BlogAction::Send { to: address, bytes: pending.bytes.clone() });
+            self.outbox.push_back(BlogAction::Send {
+                to: address,
+                bytes: pending.bytes.clone(),
+            });
         }
     }
 
     fn hello_reply(&self, id: u32) -> Bytes {
-        BlogMessage::HelloReply { flags: 0, name: self.config.name.as_str().as_bytes() }.encode(id, Some(&self.key))
+        BlogMessage::HelloReply {
+            flags: 0,
+            name: self.config.name.as_str().as_bytes(),
+        }
+        .encode(id, Some(&self.key))
     }
 }

@@ -77,26 +77,37 @@ impl Microblog {
     /// Asks those for news whose turn it is.
     pub(super) fn visit_followed(&mut self) {
         let now = self.now.instant;
-        while let Some((name, followed)) = self.followed.iter_mut().find(|(_, it)| it.due.is_some_and(|at| at <= now)) {
+        while let Some((name, followed)) = self
+            .followed
+            .iter_mut()
+            .find(|(_, it)| it.due.is_some_and(|at| at <= now))
+        {
             let name = name.clone();
             followed.session = followed.session.filter(|(_, until)| now < *until);
             if let Some((at, _)) = followed.session {
                 self.ask_followed(&name, at, Asked::Root);
             } else {
                 followed.due = Some(now + RESPONSE_WAIT);
-                self.outbox.push_back(BlogAction::Request(BlogRequest::Peer(name)));
+                self.outbox
+                    .push_back(BlogAction::Request(BlogRequest::Peer(name)));
             }
         }
     }
 
     /// Takes what the server says of a peer, and tries all its addresses.
     pub(super) fn take_listed(&mut self, name: &BlogName, response: Option<(u16, &[u8])>) {
-        let Some(followed) = self.followed.get_mut(name) else { return };
+        let Some(followed) = self.followed.get_mut(name) else {
+            return;
+        };
         if followed.under_way > 0 || followed.session.is_some() {
             return;
         }
-        let listed = response.filter(|(status, _)| *status == 200).and_then(|(_, body)| read_peer(body));
-        let Some(listed) = listed else { return self.rest(name, BlogPeerState::Unlisted) };
+        let listed = response
+            .filter(|(status, _)| *status == 200)
+            .and_then(|(_, body)| read_peer(body));
+        let Some(listed) = listed else {
+            return self.rest(name, BlogPeerState::Unlisted);
+        };
         followed.key = listed.key;
         for address in listed.addresses {
             self.ask_followed(name, address, Asked::Hello);
@@ -111,8 +122,16 @@ impl Microblog {
     }
 
     /// Takes an answer that was checked.
-    pub(super) fn go_on(&mut self, name: &BlogName, from: SocketAddr, asked: Asked, message: BlogMessage<'_>) {
-        let Some(followed) = self.followed.get_mut(name) else { return };
+    pub(super) fn go_on(
+        &mut self,
+        name: &BlogName,
+        from: SocketAddr,
+        asked: Asked,
+        message: BlogMessage<'_>,
+    ) {
+        let Some(followed) = self.followed.get_mut(name) else {
+            return;
+        };
         followed.under_way -= 1;
         followed.window = (followed.window + 1).min(MAX_WINDOW);
         match (asked, message) {
@@ -148,7 +167,9 @@ impl Microblog {
                 let is_first = asked == Asked::Root && followed.failures == 0;
                 self.leave(name);
                 match self.followed.get_mut(name) {
-                    Some(followed) if is_first => (followed.failures, followed.due) = (1, Some(self.now.instant)),
+                    Some(followed) if is_first => {
+                        (followed.failures, followed.due) = (1, Some(self.now.instant))
+                    }
                     _ => self.rest(name, BlogPeerState::Silent),
                 }
             }
@@ -157,13 +178,22 @@ impl Microblog {
 
     /// Hands over what was read, and asks for more.
     fn read_on(&mut self, name: &BlogName) {
-        let Some(followed) = self.followed.get_mut(name) else { return };
+        let Some(followed) = self.followed.get_mut(name) else {
+            return;
+        };
         loop {
             match followed.reader.next() {
                 Ok(Some((passed, record))) => {
-                    self.outbox.push_back(BlogAction::Keep { peer: name.clone(), record });
+                    self.outbox.push_back(BlogAction::Keep {
+                        peer: name.clone(),
+                        record,
+                    });
                     if let Visited::Post(hash, post) = passed {
-                        let event = BlogEvent::Post { peer: name.clone(), hash, post };
+                        let event = BlogEvent::Post {
+                            peer: name.clone(),
+                            hash,
+                            post,
+                        };
                         self.outbox.push_back(BlogAction::Notify(event));
                     }
                 }
@@ -174,7 +204,9 @@ impl Microblog {
                 }
             }
         }
-        let Some((at, _)) = followed.session else { return };
+        let Some((at, _)) = followed.session else {
+            return;
+        };
         if followed.reader.is_done() {
             self.rest(name, BlogPeerState::Read);
         } else if followed.is_torn {
@@ -199,15 +231,28 @@ impl Microblog {
         }
         if let (Asked::Hello | Asked::Root, Some(server)) = (asked, self.server.address()) {
             let bytes = BlogMessage::NatTraversalClient(to).encode(0, Some(&self.key));
-            self.outbox.push_back(BlogAction::Send { to: server, bytes });
+            self.outbox
+                .push_back(BlogAction::Send { to: server, bytes });
         }
     }
 
     /// Somebody said `HelloReply` unasked. Some routers give a peer another port for each address that it writes to: the listed one leads
     /// nowhere then, and this one to the peer.
     pub(super) fn note_port(&mut self, from: SocketAddr, name: &[u8], datagram: &BlogDatagram<'_>) {
-        let peer = self.followed.iter().find(|(peer, _)| peer.as_str().as_bytes() == name);
-        let Some((peer, Followed { key: Some(key), session: None, under_way: 1..MAX_GREETED, .. })) = peer else {
+        let peer = self
+            .followed
+            .iter()
+            .find(|(peer, _)| peer.as_str().as_bytes() == name);
+        let Some((
+            peer,
+            Followed {
+                key: Some(key),
+                session: None,
+                under_way: 1..MAX_GREETED,
+                ..
+            },
+        )) = peer
+        else {
             return;
         };
         let is_new = !self.requests.is_greeting(from) && self.signatures.try_take(self.now.instant);
@@ -218,7 +263,9 @@ impl Microblog {
 
     /// A request was never answered.
     pub(super) fn note_silence(&mut self, name: &BlogName, asked: Asked) {
-        let Some(followed) = self.followed.get_mut(name) else { return };
+        let Some(followed) = self.followed.get_mut(name) else {
+            return;
+        };
         followed.under_way -= 1;
         if let Asked::Datum(hash) = asked {
             followed.reader.give_up(&hash);
@@ -227,13 +274,22 @@ impl Microblog {
         if asked != Asked::Hello || followed.under_way == 0 {
             let is_unsigned = followed.state == Some(BlogPeerState::Unsigned);
             self.leave(name);
-            self.rest(name, if is_unsigned { BlogPeerState::Unsigned } else { BlogPeerState::Silent });
+            self.rest(
+                name,
+                if is_unsigned {
+                    BlogPeerState::Unsigned
+                } else {
+                    BlogPeerState::Silent
+                },
+            );
         }
     }
 
     /// Ends the session and all requests of it.
     fn leave(&mut self, name: &BlogName) {
-        let Some(followed) = self.followed.get_mut(name) else { return };
+        let Some(followed) = self.followed.get_mut(name) else {
+            return;
+        };
         for pending in self.requests.cancel(&Whom::Peer(name.clone())) {
             if let Asked::Datum(hash) = pending.asked {
                 followed.reader.give_up(&hash);
@@ -244,11 +300,21 @@ impl Microblog {
 
     /// Leaves a peer alone for a while.
     fn rest(&mut self, name: &BlogName, state: BlogPeerState) {
-        let (now, every) = (self.now.instant, self.config.every.max(Duration::from_secs(1)));
-        let Some(followed) = self.followed.get_mut(name) else { return };
+        let (now, every) = (
+            self.now.instant,
+            self.config.every.max(Duration::from_secs(1)),
+        );
+        let Some(followed) = self.followed.get_mut(name) else {
+            return;
+        };
         let mut pause = every;
         if followed.session.is_none() {
-            pause = backoff::wait(FIRST_PAUSE.min(every), MAX_PAUSE.max(every), followed.failures, &mut self.random);
+            pause = backoff::wait(
+                FIRST_PAUSE.min(every),
+                MAX_PAUSE.max(every),
+                followed.failures,
+                &mut self.random,
+            );
             followed.failures += 1;
         }
         followed.due = Some(now + pause);
@@ -256,10 +322,15 @@ impl Microblog {
     }
 
     pub(super) fn tell_state(&mut self, name: &BlogName, state: BlogPeerState) {
-        let Some(followed) = self.followed.get_mut(name) else { return };
+        let Some(followed) = self.followed.get_mut(name) else {
+            return;
+        };
         if followed.state != Some(state) {
             followed.state = Some(state);
-            self.notify(BlogEvent::Peer { peer: name.clone(), state });
+            self.notify(BlogEvent::Peer {
+                peer: name.clone(),
+                state,
+            });
         }
     }
 }

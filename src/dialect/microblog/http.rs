@@ -39,7 +39,11 @@ impl BlogRequest {
     /// `GET` or `POST`.
     #[must_use]
     pub const fn method(&self) -> &'static str {
-        if let Self::Register { .. } = self { "POST" } else { "GET" }
+        if let Self::Register { .. } = self {
+            "POST"
+        } else {
+            "GET"
+        }
     }
 
     /// The path below the server's address, with a `/` at its beginning.
@@ -57,7 +61,9 @@ impl BlogRequest {
     /// What to send with it, as `application/json`.
     #[must_use]
     pub fn body(&self) -> Option<String> {
-        let Self::Register { name, key } = self else { return None };
+        let Self::Register { name, key } = self else {
+            return None;
+        };
         Some(json!({ "name": name.as_str(), "key": key.to_string() }).to_string())
     }
 }
@@ -76,7 +82,10 @@ pub(super) fn read_peer(body: &[u8]) -> Option<Listed> {
         "" => None,
         text => Some(BlogPublicKey::from_text(text)?),
     };
-    Some(Listed { key, addresses: addresses(&peer["addresses"])? })
+    Some(Listed {
+        key,
+        addresses: addresses(&peer["addresses"])?,
+    })
 }
 
 pub(super) fn read_addresses(body: &[u8]) -> Option<Vec<SocketAddr>> {
@@ -87,7 +96,9 @@ pub(super) fn read_addresses(body: &[u8]) -> Option<Vec<SocketAddr>> {
 fn addresses(list: &Value) -> Option<Vec<SocketAddr>> {
     let one = |entry: &Value| {
         let ip = entry["ip"].as_str()?.parse::<IpAddr>().ok()?.to_canonical();
-        let port = u16::try_from(entry["port"].as_u64()?).ok().filter(|port| *port != 0)?;
+        let port = u16::try_from(entry["port"].as_u64()?)
+            .ok()
+            .filter(|port| *port != 0)?;
         let is_usable = !ip.is_unspecified() && !ip.is_multicast() && ip != IpAddr::from([255; 4]);
         is_usable.then(|| SocketAddr::new(ip, port))
     };
@@ -100,6 +111,11 @@ fn addresses(list: &Value) -> Option<Vec<SocketAddr>> {
 
 /// The names of a list, less those that are none.
 pub(super) fn read_names(body: &[u8]) -> Vec<BlogName> {
-    let lines = body.split(|byte| *byte == b'\n').filter_map(|line| core::str::from_utf8(line).ok());
-    lines.filter_map(|line| BlogName::new(line.trim_end_matches('\r')).ok()).take(MAX_NAMES).collect()
+    let lines = body
+        .split(|byte| *byte == b'\n')
+        .filter_map(|line| core::str::from_utf8(line).ok());
+    lines
+        .filter_map(|line| BlogName::new(line.trim_end_matches('\r')).ok())
+        .take(MAX_NAMES)
+        .collect()
 }

@@ -170,17 +170,28 @@ impl<'a> BlogDatagram<'a> {
     /// # Errors
     /// [`BlogDatagramError`]: drop it.
     pub fn decode(bytes: &'a [u8]) -> Result<Self, BlogDatagramError> {
-        let Some(([a, b, c, d, kind, high, low], rest)) = bytes.split_first_chunk::<HEADER_LEN>() else {
+        let Some(([a, b, c, d, kind, high, low], rest)) = bytes.split_first_chunk::<HEADER_LEN>()
+        else {
             return Err(BlogDatagramError::Short(bytes.len()));
         };
         let said = u16::from_be_bytes([*high, *low]);
         let Some((body, tail)) = rest.split_at_checked(said.into()) else {
-            return Err(BlogDatagramError::Length { said, left: rest.len() });
+            return Err(BlogDatagramError::Length {
+                said,
+                left: rest.len(),
+            });
         };
         let message = read(*kind, body).ok_or(BlogDatagramError::Body(*kind))?;
-        let signature = tail.first_chunk().filter(|signature| signature.iter().any(|byte| *byte != 0));
+        let signature = tail
+            .first_chunk()
+            .filter(|signature| signature.iter().any(|byte| *byte != 0));
         let signed = &bytes[..HEADER_LEN + body.len()];
-        Ok(Self { id: u32::from_be_bytes([*a, *b, *c, *d]), message, signed, signature })
+        Ok(Self {
+            id: u32::from_be_bytes([*a, *b, *c, *d]),
+            message,
+            signed,
+            signature,
+        })
     }
 
     /// Whether there is a signature, good or bad.
@@ -192,7 +203,8 @@ impl<'a> BlogDatagram<'a> {
     /// Whether there is a signature of this key.
     #[must_use]
     pub fn is_signed_by(&self, key: &BlogPublicKey) -> bool {
-        self.signature.is_some_and(|signature| key.verify(self.signed, signature))
+        self.signature
+            .is_some_and(|signature| key.verify(self.signed, signature))
     }
 }
 
@@ -201,15 +213,25 @@ fn read(kind: u8, body: &[u8]) -> Option<BlogMessage<'_>> {
     Some(match kind {
         0 | 128 => {
             let ([a, b, c, d, length], rest) = body.split_first_chunk()?;
-            let (flags, name) = (u32::from_be_bytes([*a, *b, *c, *d]), rest.get(..usize::from(*length))?);
-            if kind == 0 { BlogMessage::Hello { flags, name } } else { BlogMessage::HelloReply { flags, name } }
+            let (flags, name) = (
+                u32::from_be_bytes([*a, *b, *c, *d]),
+                rest.get(..usize::from(*length))?,
+            );
+            if kind == 0 {
+                BlogMessage::Hello { flags, name }
+            } else {
+                BlogMessage::HelloReply { flags, name }
+            }
         }
         1 => BlogMessage::RootRequest,
         2 => BlogMessage::GetDatum(hash()?),
         129 => BlogMessage::Root(hash()?),
         130 => {
             let (hash, value) = body.split_first_chunk()?;
-            BlogMessage::Datum { hash: BlogHash(*hash), value }
+            BlogMessage::Datum {
+                hash: BlogHash(*hash),
+                value,
+            }
         }
         131 => BlogMessage::NoDatum(hash()?),
         132 => BlogMessage::NatTraversalClient(address(body)?),
@@ -226,5 +248,8 @@ fn address(body: &[u8]) -> Option<SocketAddr> {
         4 => IpAddr::from(Ipv4Addr::from(<[u8; 4]>::try_from(ip).ok()?)),
         _ => IpAddr::from(Ipv6Addr::from(<[u8; 16]>::try_from(ip).ok()?)),
     };
-    Some(SocketAddr::new(ip.to_canonical(), u16::from_be_bytes(*port)))
+    Some(SocketAddr::new(
+        ip.to_canonical(),
+        u16::from_be_bytes(*port),
+    ))
 }

@@ -56,7 +56,10 @@ use crate::crypto::Random;
 use crate::time::{Instant, Now};
 
 /// What strangers may have signed: a twentieth of a core. Whoever gets no answer asks again.
-const SIGNATURES: Rate = Rate { per_second: 1_000, burst: 1_000 };
+const SIGNATURES: Rate = Rate {
+    per_second: 1_000,
+    burst: 1_000,
+};
 /// As long as so many actions wait for the host, strangers get no answers, as when its socket is full.
 const MAX_WAITING: usize = 4_096;
 /// The host is not woken less often.
@@ -81,7 +84,12 @@ impl BlogConfig {
     /// News every 30 s, dates from 2022, nothing unsigned from those who have a key.
     #[must_use]
     pub const fn new(name: BlogName) -> Self {
-        Self { name, every: Duration::from_secs(30), has_unix_dates: false, accepts_unsigned: false }
+        Self {
+            name,
+            every: Duration::from_secs(30),
+            has_unix_dates: false,
+            accepts_unsigned: false,
+        }
     }
 }
 
@@ -221,14 +229,23 @@ impl Microblog {
     }
 
     /// Takes the server's status and answer to a [request](BlogAction::Request); nothing when there is none after half a minute.
-    pub fn handle_response(&mut self, now: Now, request: &BlogRequest, response: Option<(u16, &[u8])>) {
+    pub fn handle_response(
+        &mut self,
+        now: Now,
+        request: &BlogRequest,
+        response: Option<(u16, &[u8])>,
+    ) {
         self.tell_time(now);
         match request {
             BlogRequest::Peers => {
-                let names = response.filter(|(status, _)| *status == 200).map(|(_, body)| http::read_names(body));
+                let names = response
+                    .filter(|(status, _)| *status == 200)
+                    .map(|(_, body)| http::read_names(body));
                 self.notify(BlogEvent::Peers(names.unwrap_or_default()));
             }
-            BlogRequest::Peer(name) if *name != self.config.name => self.take_listed(name, response),
+            BlogRequest::Peer(name) if *name != self.config.name => {
+                self.take_listed(name, response)
+            }
             _ => self.take_registration(request, response),
         }
         self.settle();
@@ -238,10 +255,16 @@ impl Microblog {
     pub fn handle_tick(&mut self, now: Now) {
         self.tell_time(now);
         for id in self.requests.due(self.now.instant) {
-            match self.requests.handle_due(self.now.instant, &mut self.random, id) {
+            match self
+                .requests
+                .handle_due(self.now.instant, &mut self.random, id)
+            {
                 Some(Overdue::Again(pending)) => {
                     let (to, whom, asked) = (pending.to, pending.whom.clone(), pending.asked);
-                    self.outbox.push_back(BlogAction::Send { to, bytes: pending.bytes.clone() });
+                    self.outbox.push_back(BlogAction::Send {
+                        to,
+                        bytes: pending.bytes.clone(),
+                    });
                     self.note_loss(to, &whom, asked);
                 }
                 Some(Overdue::Over(pending)) => match pending.whom {
@@ -258,10 +281,19 @@ impl Microblog {
     ///
     /// # Errors
     /// [`BlogTextTooLong`]: nothing happened.
-    pub fn publish(&mut self, now: Now, text: &str, reply_to: Option<BlogHash>) -> Result<BlogHash, BlogTextTooLong> {
+    pub fn publish(
+        &mut self,
+        now: Now,
+        text: &str,
+        reply_to: Option<BlogHash>,
+    ) -> Result<BlogHash, BlogTextTooLong> {
         self.tell_time(now);
         let date = BlogPost::date_at(now.wall, self.config.has_unix_dates);
-        let mut post = BlogPost { date, reply_to, text: text.into() };
+        let mut post = BlogPost {
+            date,
+            reply_to,
+            text: text.into(),
+        };
         let mut record = post.encode()?;
         // The same words in the same second would be the same message.
         while self.own.get(&BlogHash::of(&record)).is_some() {
@@ -270,7 +302,10 @@ impl Microblog {
         }
         let (peer, hash) = (self.config.name.clone(), BlogHash::of(&record));
         self.own.push(record.clone());
-        self.outbox.push_back(BlogAction::Keep { peer: peer.clone(), record });
+        self.outbox.push_back(BlogAction::Keep {
+            peer: peer.clone(),
+            record,
+        });
         self.notify(BlogEvent::Post { peer, hash, post });
         self.settle();
         Ok(hash)
@@ -283,8 +318,13 @@ impl Microblog {
         if peer == self.config.name {
             return;
         }
-        let followed = self.followed.entry(peer).or_insert_with(|| Followed::new(now.instant));
-        records.into_iter().for_each(|record| followed.restore(&record));
+        let followed = self
+            .followed
+            .entry(peer)
+            .or_insert_with(|| Followed::new(now.instant));
+        records
+            .into_iter()
+            .for_each(|record| followed.restore(&record));
         followed.hurry(now.instant);
         self.settle();
     }
@@ -299,7 +339,8 @@ impl Microblog {
 
     /// Asks the server who is there; [`BlogEvent::Peers`] tells.
     pub fn list_peers(&mut self) {
-        self.outbox.push_back(BlogAction::Request(BlogRequest::Peers));
+        self.outbox
+            .push_back(BlogAction::Request(BlogRequest::Peers));
     }
 
     /// What to do next; nothing when all is done.
@@ -311,7 +352,10 @@ impl Microblog {
     #[must_use]
     pub fn wake_at(&self) -> Instant {
         let followed = self.followed.values().filter_map(Followed::due);
-        let next = followed.chain(self.server.due()).chain(self.requests.wake_at()).min();
+        let next = followed
+            .chain(self.server.due())
+            .chain(self.requests.wake_at())
+            .min();
         let last = self.now.instant + MAX_SLEEP;
         next.map_or(last, |next| next.min(last))
     }
@@ -324,7 +368,10 @@ impl Microblog {
 
     /// The host's clock does not go back; people's may.
     fn tell_time(&mut self, now: Now) {
-        self.now = Now { instant: self.now.instant.max(now.instant), wall: now.wall };
+        self.now = Now {
+            instant: self.now.instant.max(now.instant),
+            wall: now.wall,
+        };
     }
 
     /// Does what is due.
@@ -335,15 +382,26 @@ impl Microblog {
 
     /// Asks somebody, and goes on asking.
     fn ask(&mut self, to: SocketAddr, whom: Whom, asked: Asked) {
-        let (id, name) = (self.requests.free_id(&mut self.random), self.config.name.as_str().as_bytes());
+        let (id, name) = (
+            self.requests.free_id(&mut self.random),
+            self.config.name.as_str().as_bytes(),
+        );
         let bytes = match asked {
             Asked::Hello => BlogMessage::Hello { flags: 0, name }.encode(id, Some(&self.key)),
             Asked::Root => BlogMessage::RootRequest.encode(id, Some(&self.key)),
             // Its answer proves itself.
             Asked::Datum(hash) => BlogMessage::GetDatum(hash).encode(id, None),
         };
-        self.outbox.push_back(BlogAction::Send { to, bytes: bytes.clone() });
-        self.requests.insert(self.now.instant, &mut self.random, id, (to, whom, asked, bytes));
+        self.outbox.push_back(BlogAction::Send {
+            to,
+            bytes: bytes.clone(),
+        });
+        self.requests.insert(
+            self.now.instant,
+            &mut self.random,
+            id,
+            (to, whom, asked, bytes),
+        );
     }
 
     fn notify(&mut self, event: BlogEvent) {

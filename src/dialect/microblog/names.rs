@@ -23,7 +23,11 @@ impl BlogName {
     /// [`BlogNameError`].
     pub fn new(name: &str) -> Result<Self, BlogNameError> {
         let is_name = (1..=255).contains(&name.len()) && !name.chars().any(char::is_control);
-        if is_name { Ok(Self(name.into())) } else { Err(BlogNameError) }
+        if is_name {
+            Ok(Self(name.into()))
+        } else {
+            Err(BlogNameError)
+        }
     }
 
     /// The name.
@@ -35,7 +39,13 @@ impl BlogName {
     /// As a part of a path.
     pub(super) fn escaped(&self) -> String {
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
-        let part = |byte| if is_plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") };
+        let part = |byte| {
+            if is_plain(byte) {
+                char::from(byte).to_string()
+            } else {
+                format!("%{byte:02X}")
+            }
+        };
         self.0.bytes().map(part).collect()
     }
 }

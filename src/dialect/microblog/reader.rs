@@ -70,7 +70,9 @@ impl TreeReader {
     /// Takes back what was to be kept.
     pub(super) fn restore(&mut self, record: &[u8]) {
         let (hash, is_post) = match record {
-            [READ, hash @ ..] if hash.len() == 32 => (BlogHash(hash.try_into().unwrap_or_default()), false),
+            [READ, hash @ ..] if hash.len() == 32 => {
+                (BlogHash(hash.try_into().unwrap_or_default()), false)
+            }
             _ => (BlogHash::of(record), true),
         };
         self.post_bytes += if is_post { record.len() } else { 0 };
@@ -103,7 +105,8 @@ impl TreeReader {
             self.drop_held();
         }
         // Nobody has a node for nothing.
-        self.nodes.insert(BlogHash::EMPTY, TreeNodeState::Read { is_post: true });
+        self.nodes
+            .insert(BlogHash::EMPTY, TreeNodeState::Read { is_post: true });
         self.steps.push(WalkStep::Visit(root));
     }
 
@@ -125,7 +128,9 @@ impl TreeReader {
     /// Goes on to the next node that was not read before, as far as nodes are there. The record is to be kept.
     pub(super) fn next(&mut self) -> Result<Option<(Visited, Bytes)>, TooLarge> {
         while let Some(step) = self.steps.last().copied() {
-            if self.steps.len().max(self.nodes.len()) > MAX_NODES || self.post_bytes > MAX_POST_BYTES {
+            if self.steps.len().max(self.nodes.len()) > MAX_NODES
+                || self.post_bytes > MAX_POST_BYTES
+            {
                 self.steps.clear();
                 self.drop_held();
                 return Err(TooLarge);
@@ -134,8 +139,9 @@ impl TreeReader {
                 WalkStep::Visit(hash) => hash,
                 WalkStep::Leave(hash) => {
                     self.steps.pop();
-                    if let Some(TreeNodeState::Held(value)) =
-                        self.nodes.insert(hash, TreeNodeState::Read { is_post: false })
+                    if let Some(TreeNodeState::Held(value)) = self
+                        .nodes
+                        .insert(hash, TreeNodeState::Read { is_post: false })
                     {
                         self.held_bytes -= value.len();
                     }
@@ -147,10 +153,17 @@ impl TreeReader {
                 _ => return Ok(None),
             };
             self.steps.pop();
-            let TreeNodeState::Held(value) = node else { continue };
+            let TreeNodeState::Held(value) = node else {
+                continue;
+            };
             if let Some(children) = children(value) {
                 self.steps.push(WalkStep::Leave(hash));
-                self.steps.extend(children.iter().rev().map(|child| WalkStep::Visit(BlogHash(*child))));
+                self.steps.extend(
+                    children
+                        .iter()
+                        .rev()
+                        .map(|child| WalkStep::Visit(BlogHash(*child))),
+                );
                 if self.held_bytes > MAX_HELD_BYTES {
                     self.held_bytes -= value.len();
                     *node = TreeNodeState::Open;
@@ -160,8 +173,12 @@ impl TreeReader {
             let record = Bytes::from(core::mem::take(value));
             self.held_bytes -= record.len();
             let post = BlogPost::decode(&record);
-            *node = TreeNodeState::Read { is_post: post.is_some() };
-            let Some(post) = post else { return Ok(Some(passed(hash))) };
+            *node = TreeNodeState::Read {
+                is_post: post.is_some(),
+            };
+            let Some(post) = post else {
+                return Ok(Some(passed(hash)));
+            };
             self.post_bytes += record.len();
             return Ok(Some((Visited::Post(hash, post), record)));
         }
@@ -173,7 +190,11 @@ impl TreeReader {
     pub(super) fn wanted(&mut self, most: usize) -> Vec<BlogHash> {
         let (mut wanted, mut ahead) = (Vec::new(), Vec::new());
         // Of what cannot be held only the next is of use.
-        let far = if self.held_bytes > MAX_HELD_BYTES / 2 { 1 } else { LOOK_AHEAD };
+        let far = if self.held_bytes > MAX_HELD_BYTES / 2 {
+            1
+        } else {
+            LOOK_AHEAD
+        };
         let mut steps = self.steps.iter().rev();
         for _ in 0..far {
             if wanted.len() >= most {
@@ -205,7 +226,8 @@ impl TreeReader {
     /// Drops nodes of former trees.
     fn drop_held(&mut self) {
         if self.held_bytes > 0 {
-            self.nodes.retain(|_, node| !matches!(node, TreeNodeState::Held(_)));
+            self.nodes
+                .retain(|_, node| !matches!(node, TreeNodeState::Held(_)));
             self.held_bytes = 0;
         }
     }

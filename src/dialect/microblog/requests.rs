@@ -76,7 +76,17 @@ impl Requests {
         id: u32,
         (to, whom, asked, bytes): (SocketAddr, Whom, Asked, Bytes),
     ) {
-        self.pending.insert(id, Pending { to, whom, asked, bytes, tries: 1, is_hurried: false });
+        self.pending.insert(
+            id,
+            Pending {
+                to,
+                whom,
+                asked,
+                bytes,
+                tries: 1,
+                is_hurried: false,
+            },
+        );
         self.deadlines.set(id, Some(now + wait(1, random)));
     }
 
@@ -91,19 +101,26 @@ impl Requests {
 
     /// Ends all that wait for one peer's answer.
     pub(super) fn cancel(&mut self, whom: &Whom) -> Vec<Pending> {
-        let ids: Vec<u32> =
-            self.pending.iter().filter(|(_, pending)| pending.whom == *whom).map(|(id, _)| *id).collect();
+        let ids: Vec<u32> = self
+            .pending
+            .iter()
+            .filter(|(_, pending)| pending.whom == *whom)
+            .map(|(id, _)| *id)
+            .collect();
         ids.into_iter().filter_map(|id| self.remove(id)).collect()
     }
 
     /// Whether a `Hello` waits for an answer from this address.
     pub(super) fn is_greeting(&self, to: SocketAddr) -> bool {
-        self.pending.values().any(|pending| pending.to == to && pending.asked == Asked::Hello)
+        self.pending
+            .values()
+            .any(|pending| pending.to == to && pending.asked == Asked::Hello)
     }
 
     /// What waits for an answer from this address and begins a talk, if it may be sent once more out of turn.
     pub(super) fn hurry(&mut self, to: SocketAddr) -> Option<&Pending> {
-        let begins = |pending: &Pending| !matches!(pending.asked, Asked::Datum(_)) && !pending.is_hurried;
+        let begins =
+            |pending: &Pending| !matches!(pending.asked, Asked::Datum(_)) && !pending.is_hurried;
         let is_it = |pending: &&mut Pending| pending.to == to && begins(pending);
         let pending = self.pending.values_mut().find(is_it)?;
         pending.is_hurried = true;
@@ -115,13 +132,19 @@ impl Requests {
     }
 
     /// Sends a request again, or ends it.
-    pub(super) fn handle_due(&mut self, now: Instant, random: &mut Random, id: u32) -> Option<Overdue<'_>> {
+    pub(super) fn handle_due(
+        &mut self,
+        now: Instant,
+        random: &mut Random,
+        id: u32,
+    ) -> Option<Overdue<'_>> {
         if self.pending.get(&id)?.tries >= TRIES {
             return self.remove(id).map(Overdue::Over);
         }
         let pending = self.pending.get_mut(&id)?;
         pending.tries += 1;
-        self.deadlines.set(id, Some(now + wait(pending.tries, random)));
+        self.deadlines
+            .set(id, Some(now + wait(pending.tries, random)));
         Some(Overdue::Again(pending))
     }
 

@@ -114,7 +114,10 @@ impl Microblog {
         let request = match self.server.stage {
             RegistrationStage::Key => BlogRequest::ServerKey,
             RegistrationStage::Address => BlogRequest::UdpAddress,
-            RegistrationStage::Name => BlogRequest::Register { name, key: self.key.public() },
+            RegistrationStage::Name => BlogRequest::Register {
+                name,
+                key: self.key.public(),
+            },
             RegistrationStage::Look => BlogRequest::Peer(name),
             RegistrationStage::Hello => return self.greet_server(self.server.addresses.clone()),
             RegistrationStage::Listed => {
@@ -132,11 +135,17 @@ impl Microblog {
     }
 
     fn greet_server(&mut self, addresses: Vec<SocketAddr>) {
-        addresses.into_iter().for_each(|address| self.ask(address, Whom::Server, Asked::Hello));
+        addresses
+            .into_iter()
+            .for_each(|address| self.ask(address, Whom::Server, Asked::Hello));
     }
 
     /// Takes what the server says about itself and this peer.
-    pub(super) fn take_registration(&mut self, request: &BlogRequest, response: Option<(u16, &[u8])>) {
+    pub(super) fn take_registration(
+        &mut self,
+        request: &BlogRequest,
+        response: Option<(u16, &[u8])>,
+    ) {
         let (now, server) = (self.now.instant, &mut self.server);
         match (server.stage, request, response) {
             (RegistrationStage::Key, BlogRequest::ServerKey, Some((404, _))) => {
@@ -145,7 +154,11 @@ impl Microblog {
             }
             (RegistrationStage::Key, BlogRequest::ServerKey, Some((200, body))) => {
                 server.key = body.try_into().ok().and_then(BlogPublicKey::from_bytes);
-                if server.key.is_some() { server.enter(RegistrationStage::Address, now) } else { self.begin_again() }
+                if server.key.is_some() {
+                    server.enter(RegistrationStage::Address, now)
+                } else {
+                    self.begin_again()
+                }
             }
             (RegistrationStage::Address, BlogRequest::UdpAddress, Some((200, body))) => {
                 server.addresses = read_addresses(body).unwrap_or_default();
@@ -158,9 +171,15 @@ impl Microblog {
             (RegistrationStage::Name, BlogRequest::Register { .. }, Some((200..=299, _))) => {
                 server.enter(RegistrationStage::Hello, now)
             }
-            (RegistrationStage::Name, BlogRequest::Register { .. }, Some((400 | 403 | 409, body))) => {
+            (
+                RegistrationStage::Name,
+                BlogRequest::Register { .. },
+                Some((400 | 403 | 409, body)),
+            ) => {
                 server.stage = RegistrationStage::Refused;
-                let reason = String::from_utf8_lossy(&body[..body.len().min(MAX_REASON)]).trim().into();
+                let reason = String::from_utf8_lossy(&body[..body.len().min(MAX_REASON)])
+                    .trim()
+                    .into();
                 self.notify(BlogEvent::Refused { reason });
             }
             (

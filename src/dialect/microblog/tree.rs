@@ -29,8 +29,9 @@ pub struct BlogHash(pub [u8; 32]);
 impl BlogHash {
     /// The root of a tree without any message: the hash of nothing.
     pub const EMPTY: Self = Self([
-        0xe3, 0xb0, 0xc4, 0x42, 0x98, 0xfc, 0x1c, 0x14, 0x9a, 0xfb, 0xf4, 0xc8, 0x99, 0x6f, 0xb9, 0x24, 0x27, 0xae,
-        0x41, 0xe4, 0x64, 0x9b, 0x93, 0x4c, 0xa4, 0x95, 0x99, 0x1b, 0x78, 0x52, 0xb8, 0x55,
+        0xe3, 0xb0, 0xc4, 0x42, 0x98, 0xfc, 0x1c, 0x14, 0x9a, 0xfb, 0xf4, 0xc8, 0x99, 0x6f, 0xb9,
+        0x24, 0x27, 0xae, 0x41, 0xe4, 0x64, 0x9b, 0x93, 0x4c, 0xa4, 0x95, 0x99, 0x1b, 0x78, 0x52,
+        0xb8, 0x55,
     ]);
 
     /// The hash of a node.
@@ -86,7 +87,10 @@ impl BlogPost {
     /// Reads the node of a message; nothing if it is another one.
     #[must_use]
     pub fn decode(value: &[u8]) -> Option<Self> {
-        let ([POST, a, b, c, d, rest @ ..], text) = value.split_first_chunk::<POST_HEADER>()? else { return None };
+        let ([POST, a, b, c, d, rest @ ..], text) = value.split_first_chunk::<POST_HEADER>()?
+        else {
+            return None;
+        };
         let (answered, length) = rest.split_first_chunk::<32>()?;
         // Some programs pad their nodes behind the text.
         let text = text.get(..usize::from(u16::from_be_bytes(length.try_into().ok()?)))?;
@@ -129,7 +133,9 @@ impl BlogPost {
 
 /// The children of an inner node, from left to right; nothing for a node of any other kind.
 pub(super) fn children(value: &[u8]) -> Option<&[[u8; 32]]> {
-    let [INNER, hashes @ ..] = value else { return None };
+    let [INNER, hashes @ ..] = value else {
+        return None;
+    };
     let (children, rest) = hashes.as_chunks();
     (rest.is_empty() && children.len() <= MAX_CHILDREN).then_some(children)
 }
@@ -150,7 +156,11 @@ pub(super) struct OwnTree {
 
 impl OwnTree {
     pub(super) fn root(&self) -> BlogHash {
-        self.levels.last().and_then(|level| level.first()).copied().unwrap_or(BlogHash::EMPTY)
+        self.levels
+            .last()
+            .and_then(|level| level.first())
+            .copied()
+            .unwrap_or(BlogHash::EMPTY)
     }
 
     pub(super) fn get(&self, hash: &BlogHash) -> Option<&Bytes> {
@@ -189,7 +199,10 @@ impl OwnTree {
         if let [alone] = children {
             return *alone;
         }
-        let value: Vec<u8> = [INNER].into_iter().chain(children.iter().flat_map(|hash| hash.0)).collect();
+        let value: Vec<u8> = [INNER]
+            .into_iter()
+            .chain(children.iter().flat_map(|hash| hash.0))
+            .collect();
         let hash = BlogHash::of(&value);
         self.nodes.insert(hash, value.into());
         hash
@@ -199,8 +212,11 @@ impl OwnTree {
     fn retire(&mut self, level: usize, at: usize, old: BlogHash) {
         // What went up alone may still be in use on some level below, or was replaced there just now.
         let first_below = core::iter::successors(Some(at), |at| Some(at * MAX_CHILDREN)).skip(1);
-        let is_in_use =
-            self.levels[..level].iter().rev().zip(first_below).any(|(below, at)| below.get(at) == Some(&old));
+        let is_in_use = self.levels[..level]
+            .iter()
+            .rev()
+            .zip(first_below)
+            .any(|(below, at)| below.get(at) == Some(&old));
         if is_in_use || self.replaced.back() == Some(&old) {
             return;
         }

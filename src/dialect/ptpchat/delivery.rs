@@ -44,16 +44,27 @@ pub(super) struct Held {
 
 impl Held {
     pub(super) fn whole(&self) -> Message {
-        Message { data: serde_json::from_str(&self.data).unwrap_or_default(), ..self.message.clone() }
+        Message {
+            data: serde_json::from_str(&self.data).unwrap_or_default(),
+            ..self.message.clone()
+        }
     }
 }
 
 impl Ptpchat {
     /// Signs something and sends it to a node, or to all. Nothing when too much is under way.
-    pub(super) fn post(&mut self, verb: &'static str, to: Option<ChatNode>, data: Object) -> Option<Guid> {
+    pub(super) fn post(
+        &mut self,
+        verb: &'static str,
+        to: Option<ChatNode>,
+        data: Object,
+    ) -> Option<Guid> {
         let mut message = self.message(verb, to, MAX_TTL, data);
         if is_for_all(verb) {
-            message.data.insert("certificate".into(), to_base64(&self.keys.certificate.bytes).into());
+            message.data.insert(
+                "certificate".into(),
+                to_base64(&self.keys.certificate.bytes).into(),
+            );
         }
         self.keys.sign(&mut message);
         self.hold(message, None)
@@ -61,27 +72,51 @@ impl Ptpchat {
 
     fn hold(&mut self, mut message: Message, source: Option<SocketAddr>) -> Option<Guid> {
         // What others can cause leaves room for what the host wants to say.
-        let most = if message.verb == "MESSAGE" { MAX_OWN } else { MAX_OWN / 2 };
+        let most = if message.verb == "MESSAGE" {
+            MAX_OWN
+        } else {
+            MAX_OWN / 2
+        };
         if source.is_none() && self.count_held(source) >= most {
             return None;
         }
         let (id, since) = (message.id, self.now.instant);
         let data = Value::Object(core::mem::take(&mut message.data)).to_string();
-        let others = self.neighbours.keys().copied().filter(|at| message.to.is_none() && Some(*at) != source);
+        let others = self
+            .neighbours
+            .keys()
+            .copied()
+            .filter(|at| message.to.is_none() && Some(*at) != source);
         let open = others.collect();
-        self.held.push(Held { message, data, source, open, sends: 0, since, due_at: since });
+        self.held.push(Held {
+            message,
+            data,
+            source,
+            open,
+            sends: 0,
+            since,
+            due_at: since,
+        });
         id
     }
 
     /// How many messages are here that a neighbour brought, or this node wrote.
     fn count_held(&self, source: Option<SocketAddr>) -> usize {
-        self.held.iter().filter(|held| held.source == source).count()
+        self.held
+            .iter()
+            .filter(|held| held.source == source)
+            .count()
     }
 
     /// Takes a message for this node, for another one or for all, and acknowledges it once it is safe.
-    pub(super) fn receive(&mut self, via: SocketAddr, mut message: Message) -> Result<(), ChatRefusal> {
+    pub(super) fn receive(
+        &mut self,
+        via: SocketAddr,
+        mut message: Message,
+    ) -> Result<(), ChatRefusal> {
         let (from, id) = message.key()?;
-        let (is_for_all, is_for_me) = (message.to.is_none(), message.to.as_ref() == Some(&self.own));
+        let (is_for_all, is_for_me) =
+            (message.to.is_none(), message.to.as_ref() == Some(&self.own));
         // What comes back went in a circle: it is sent on again, until its time is over and its sender is told.
         let turn = (!is_for_all && !is_for_me).then_some((via, message.ttl));
         let mut taken = Ok(true);
@@ -104,7 +139,12 @@ impl Ptpchat {
             }
         }
         // The original's programs expect no answer to what is for all.
-        if !is_for_all || self.neighbours.get(&via).is_some_and(|neighbour| neighbour.relays) {
+        if !is_for_all
+            || self
+                .neighbours
+                .get(&via)
+                .is_some_and(|neighbour| neighbour.relays)
+        {
             self.tell(via, "ACK", json!({"msg_id": id.to_string()}));
         }
         taken.map(drop)
@@ -122,13 +162,20 @@ impl Ptpchat {
         let from = message.from.as_ref().ok_or(ChatRefusal::Field("node_id"))?;
         match message.verb {
             "RELAY" => {
-                let inner = Message::read(message.get("message", |inner| inner.as_object().cloned())?, &self.own)?;
+                let inner = Message::read(
+                    message.get("message", |inner| inner.as_object().cloned())?,
+                    &self.own,
+                )?;
                 if inner.verb == "RELAY" || inner.to.as_ref() != Some(&self.own) {
                     return Err(ChatRefusal::Field("message"));
                 }
                 let (from, id) = inner.key()?;
                 let is_new = (from, id) == message.key()? || !self.seen.contains(&(from, id, None));
-                let taken = if is_new { self.deliver(&inner) } else { Ok(true) };
+                let taken = if is_new {
+                    self.deliver(&inner)
+                } else {
+                    Ok(true)
+                };
                 if is_new && taken == Ok(true) {
                     self.remember((from, id, None));
                 }
@@ -142,7 +189,13 @@ impl Ptpchat {
                 let certificate = to_base64(&self.keys.certificate.bytes);
                 let data = json!({"recipient_id": self.config.transport.id_of(from), "certificate": certificate});
                 let answer = self.message("CERTIFICATE", Some(from.clone()), MAX_TTL, object(data));
-                self.hold(Message { id: message.id, ..answer }, None);
+                self.hold(
+                    Message {
+                        id: message.id,
+                        ..answer
+                    },
+                    None,
+                );
             }
             "CERTIFICATE" if self.certificates.contains_key(&from.id) => {
                 self.note_certificate(from, message.get("certificate", base64)?)?;
@@ -156,11 +209,24 @@ impl Ptpchat {
     /// A neighbour has a message, and is responsible for it now.
     pub(super) fn note_ack(&mut self, from: SocketAddr, id: Option<Guid>) {
         let is_this = |held: &Held| held.message.id == id && held.source != Some(from);
-        let Some(at) = self.held.iter().position(is_this) else { return };
+        let Some(at) = self.held.iter().position(is_this) else {
+            return;
+        };
         self.held[at].open.retain(|open| *open != from);
         if self.held[at].open.is_empty() {
-            let Held { message, source, .. } = self.held.remove(at);
-            if let (Message { verb: "MESSAGE", id: Some(id), to: Some(to), .. }, None) = (message, source) {
+            let Held {
+                message, source, ..
+            } = self.held.remove(at);
+            if let (
+                Message {
+                    verb: "MESSAGE",
+                    id: Some(id),
+                    to: Some(to),
+                    ..
+                },
+                None,
+            ) = (message, source)
+            {
                 self.notify(PtpchatEvent::Acked(to, id));
             }
         }
@@ -183,23 +249,32 @@ impl Ptpchat {
         let now = self.now.instant;
         // Each hop and each full second take one of its time to live.
         let seconds = now.since(held.since).as_secs();
-        let ttl = u8::try_from(seconds).map_or(0, |seconds| held.message.ttl.saturating_sub(seconds));
-        let mut message = Message { ttl, ..held.whole() };
+        let ttl =
+            u8::try_from(seconds).map_or(0, |seconds| held.message.ttl.saturating_sub(seconds));
+        let mut message = Message {
+            ttl,
+            ..held.whole()
+        };
         if ttl == 0 {
             self.give_up(message);
             return false;
         }
         let mut next = held.open.clone();
         if let Some(to) = &message.to {
-            let mut ways: Vec<_> = self.ways(to).filter(|(.., at)| Some(*at) != held.source).collect();
+            let mut ways: Vec<_> = self
+                .ways(to)
+                .filter(|(.., at)| Some(*at) != held.source)
+                .collect();
             ways.sort();
-            let Some((hops, _, way)) = ways.iter().cycle().nth((held.sends / TRIES) as usize) else {
+            let Some((hops, _, way)) = ways.iter().cycle().nth((held.sends / TRIES) as usize)
+            else {
                 held.due_at = now + LOOK;
                 return true;
             };
             // In datagrams nothing but RELAY goes further than to a neighbour.
             if *hops > 0 && self.config.transport == ChatTransport::Udp && message.verb != "RELAY" {
-                message.data = object(json!({"message": message.write(ChatTransport::Udp), "delay": 0}));
+                message.data =
+                    object(json!({"message": message.write(ChatTransport::Udp), "delay": 0}));
                 message.verb = "RELAY";
             }
             next.push(*way);
@@ -208,7 +283,11 @@ impl Ptpchat {
             *delay = delay.as_u64().unwrap_or(0).saturating_add(seconds).into();
         }
         next.into_iter().for_each(|at| self.send(at, &message));
-        held.open.retain(|at| self.neighbours.get(at).is_some_and(|neighbour| neighbour.relays));
+        held.open.retain(|at| {
+            self.neighbours
+                .get(at)
+                .is_some_and(|neighbour| neighbour.relays)
+        });
         held.due_at = now + PATIENCE * 2_u32.pow(held.sends % TRIES);
         held.sends += 1;
         message.to.is_some() || !held.open.is_empty() && held.sends <= TRIES
@@ -216,10 +295,24 @@ impl Ptpchat {
 
     /// Tells the sender that a message found no way in time, unless it was to tell just that.
     fn give_up(&mut self, message: Message) {
-        let Message { verb, id: Some(id), from, to: Some(to), data, .. } = message else { return };
-        let verb = data.get("message").and_then(|inner| inner["msg_type"].as_str()).unwrap_or(verb);
+        let Message {
+            verb,
+            id: Some(id),
+            from,
+            to: Some(to),
+            data,
+            ..
+        } = message
+        else {
+            return;
+        };
+        let verb = data
+            .get("message")
+            .and_then(|inner| inner["msg_type"].as_str())
+            .unwrap_or(verb);
         if from.as_ref() != Some(&self.own) && verb != "NACK" {
-            let data = json!({"msg_id": id.to_string(), "recipient_id": self.config.transport.id_of(&to)});
+            let data =
+                json!({"msg_id": id.to_string(), "recipient_id": self.config.transport.id_of(&to)});
             let nack = self.message("NACK", from, MAX_TTL, object(data));
             self.hold(nack, None);
         } else if verb == "MESSAGE" {

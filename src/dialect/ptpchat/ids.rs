@@ -41,23 +41,45 @@ impl Guid {
         if let Some(numbers) = within("{0x", "}}") {
             for (at, number) in numbers.splitn(12, ',').enumerate() {
                 let width = [8, 4, 4].get(at).copied().unwrap_or(2);
-                let number = number.trim().trim_start_matches('{').trim_start_matches("0x");
+                let number = number
+                    .trim()
+                    .trim_start_matches('{')
+                    .trim_start_matches("0x");
                 digits += &format!("{number:0>width$}");
             }
         } else {
-            let bare = within("{", "}").or_else(|| within("(", ")")).unwrap_or(text);
+            let bare = within("{", "}")
+                .or_else(|| within("(", ")"))
+                .unwrap_or(text);
             let has_hyphens = bare.split('-').map(str::len).eq([8, 4, 4, 4, 12]);
-            digits = if has_hyphens { bare.replace('-', "") } else { bare.to_string() };
+            digits = if has_hyphens {
+                bare.replace('-', "")
+            } else {
+                bare.to_string()
+            };
         }
         let is_whole = digits.len() == 32 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
-        u128::from_str_radix(&digits, 16).ok().filter(|number| is_whole && *number != 0).map(Self)
+        u128::from_str_radix(&digits, 16)
+            .ok()
+            .filter(|number| is_whole && *number != 0)
+            .map(Self)
     }
 }
 
 impl fmt::Display for Guid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let part = |from: u32, digits: u32| self.0 >> (128 - 4 * (from + digits)) & ((1 << (4 * digits)) - 1);
-        write!(f, "{:08x}-{:04x}-{:04x}-{:04x}-{:012x}", part(0, 8), part(8, 4), part(12, 4), part(16, 4), part(20, 12))
+        let part = |from: u32, digits: u32| {
+            self.0 >> (128 - 4 * (from + digits)) & ((1 << (4 * digits)) - 1)
+        };
+        write!(
+            f,
+            "{:08x}-{:04x}-{:04x}-{:04x}-{:012x}",
+            part(0, 8),
+            part(8, 4),
+            part(12, 4),
+            part(16, 4),
+            part(20, 12)
+        )
     }
 }
 
@@ -78,8 +100,12 @@ pub struct ChatNode {
 
 impl ChatNode {
     pub(super) fn new(id: Guid, name: &str) -> Option<Self> {
-        let is_name = name.len() <= MAX_NAME && name.bytes().all(|letter| letter.is_ascii_alphanumeric());
-        is_name.then(|| Self { id, name: name.into() })
+        let is_name =
+            name.len() <= MAX_NAME && name.bytes().all(|letter| letter.is_ascii_alphanumeric());
+        is_name.then(|| Self {
+            id,
+            name: name.into(),
+        })
     }
 
     /// Reads `name@guid`, or a GUID alone.

@@ -39,7 +39,13 @@ fn signed(message: &Message) -> Vec<u8> {
     let mut data = message.data.clone();
     data.remove("signature");
     let id = |node: &Option<ChatNode>| node.as_ref().map(|node| node.id.to_string());
-    let mut all = json!([message.verb, message.id.map(|id| id.to_string()), id(&message.from), id(&message.to), data]);
+    let mut all = json!([
+        message.verb,
+        message.id.map(|id| id.to_string()),
+        id(&message.from),
+        id(&message.to),
+        data
+    ]);
     all.sort_all_objects();
     [b"interbot ptpchat message\0", all.to_string().as_bytes()].concat()
 }
@@ -53,13 +59,23 @@ impl ChatCertificate {
         let node = ChatNode::new(Guid::of_key(sign_key), core::str::from_utf8(name).ok()?)?;
         let is_genuine = crypto.verify(sign_key, &certified(contents), signature);
         let (sign_key, seal_key) = (*sign_key, *seal_key);
-        is_genuine.then_some(Self { node, sign_key, seal_key, bytes })
+        is_genuine.then_some(Self {
+            node,
+            sign_key,
+            seal_key,
+            bytes,
+        })
     }
 
     /// Whether its owner signed a message.
     pub(super) fn proves(&self, message: &Message, crypto: &dyn Crypto) -> bool {
-        let signature = message.data.get("signature").and_then(base64).and_then(|it| it.try_into().ok());
-        signature.is_some_and(|signature| crypto.verify(&self.sign_key, &signed(message), &signature))
+        let signature = message
+            .data
+            .get("signature")
+            .and_then(base64)
+            .and_then(|it| it.try_into().ok());
+        signature
+            .is_some_and(|signature| crypto.verify(&self.sign_key, &signed(message), &signature))
     }
 }
 
@@ -74,28 +90,62 @@ pub(super) struct Keys {
 impl Keys {
     pub(super) fn new(crypto: Arc<dyn Crypto>, identity: &Identity, name: &str) -> Self {
         let mut secret = Zeroizing::new([0; 32]);
-        expand(&extract(b"interbot ptpchat", identity.seed()), &[b"exchange"], &mut secret[..]);
+        expand(
+            &extract(b"interbot ptpchat", identity.seed()),
+            &[b"exchange"],
+            &mut secret[..],
+        );
         let (signer, sign_key) = (identity.signer(&*crypto), *identity.id().as_bytes());
         let seal_key = crypto.ephemeral(secret.clone()).public();
-        let name: String = name.chars().filter(char::is_ascii_alphanumeric).take(MAX_NAME).collect();
+        let name: String = name
+            .chars()
+            .filter(char::is_ascii_alphanumeric)
+            .take(MAX_NAME)
+            .collect();
         let contents = [&sign_key, &seal_key, name.as_bytes()].concat();
         let bytes = [&signer.sign(&certified(&contents))[..], &contents].concat();
-        let node = ChatNode { id: Guid::of_key(&sign_key), name: name.into() };
-        Self { signer, secret, crypto, certificate: ChatCertificate { node, sign_key, seal_key, bytes } }
+        let node = ChatNode {
+            id: Guid::of_key(&sign_key),
+            name: name.into(),
+        };
+        Self {
+            signer,
+            secret,
+            crypto,
+            certificate: ChatCertificate {
+                node,
+                sign_key,
+                seal_key,
+                bytes,
+            },
+        }
     }
 
     pub(super) fn sign(&self, message: &mut Message) {
         let signature = to_base64(&self.signer.sign(&signed(message)));
-        message.data.insert("signature".into(), Value::String(signature));
+        message
+            .data
+            .insert("signature".into(), Value::String(signature));
     }
 
     /// Seals a channel's key to a node: X25519 key of this one letter ‖ sealed key.
-    pub(super) fn seal(&self, key: &ChannelKey, to: &ChatCertificate, random: &mut Random) -> Option<Vec<u8>> {
+    pub(super) fn seal(
+        &self,
+        key: &ChannelKey,
+        to: &ChatCertificate,
+        random: &mut Random,
+    ) -> Option<Vec<u8>> {
         let ephemeral = self.crypto.ephemeral(random.secret());
         let public = ephemeral.public();
         let cipher = wrapping(&*ephemeral.agree(&to.seal_key)?, &public, &to.seal_key);
         let contents = Zeroizing::new([&key.created.0.to_be_bytes()[..], &key.secret[..]].concat());
-        Some([&public[..], &cipher.encrypt(&XNonce::default(), &contents[..]).ok()?].concat())
+        Some(
+            [
+                &public[..],
+                &cipher.encrypt(&XNonce::default(), &contents[..]).ok()?,
+            ]
+            .concat(),
+        )
     }
 
     pub(super) fn open(&self, sealed: &[u8]) -> Option<ChannelKey> {
@@ -104,14 +154,21 @@ impl Keys {
         let cipher = wrapping(&shared, public, &self.certificate.seal_key);
         let contents = Zeroizing::new(cipher.decrypt(&XNonce::default(), sealed).ok()?);
         let (created, secret) = contents.split_first_chunk()?;
-        Some(ChannelKey::new(Zeroizing::new(secret.try_into().ok()?), UnixMillis(u64::from_be_bytes(*created))))
+        Some(ChannelKey::new(
+            Zeroizing::new(secret.try_into().ok()?),
+            UnixMillis(u64::from_be_bytes(*created)),
+        ))
     }
 }
 
 /// A cipher that seals one key only, and so needs no nonce.
 fn wrapping(shared: &[u8; 32], public: &[u8; 32], to: &[u8; 32]) -> XChaCha20Poly1305 {
     let mut key = Zeroizing::new([0; 32]);
-    expand(&extract(b"interbot ptpchat key", shared), &[public, to], &mut key[..]);
+    expand(
+        &extract(b"interbot ptpchat key", shared),
+        &[public, to],
+        &mut key[..],
+    );
     XChaCha20Poly1305::new((&*key).into())
 }
 
@@ -127,7 +184,12 @@ pub(super) struct ChannelKey {
 
 impl ChannelKey {
     pub(super) fn new(secret: Zeroizing<[u8; 32]>, created: UnixMillis) -> Self {
-        Self { secret, created, sealed: 0, opened: SeenWindow::default() }
+        Self {
+            secret,
+            created,
+            sealed: 0,
+            opened: SeenWindow::default(),
+        }
     }
 
     /// Seals a text: nonce ‖ sealed number and text.
@@ -136,16 +198,24 @@ impl ChannelKey {
         random.fill(&mut nonce);
         self.sealed += 1;
         let msg = &[&self.sealed.to_be_bytes()[..], text.as_bytes()].concat();
-        let sealed = XChaCha20Poly1305::new((&*self.secret).into()).encrypt(&nonce, Payload { msg, aad });
-        [&nonce, &sealed.expect("a text is far shorter than the cipher's limit")[..]].concat()
+        let sealed =
+            XChaCha20Poly1305::new((&*self.secret).into()).encrypt(&nonce, Payload { msg, aad });
+        [
+            &nonce,
+            &sealed.expect("a text is far shorter than the cipher's limit")[..],
+        ]
+        .concat()
     }
 
     /// Opens a text that was sealed with this key, once.
     pub(super) fn open(&mut self, sealed: &[u8], aad: &[u8]) -> Option<Vec<u8>> {
         let (nonce, msg) = sealed.split_first_chunk::<24>()?;
-        let text =
-            XChaCha20Poly1305::new((&*self.secret).into()).decrypt(&(*nonce).into(), Payload { msg, aad }).ok()?;
+        let text = XChaCha20Poly1305::new((&*self.secret).into())
+            .decrypt(&(*nonce).into(), Payload { msg, aad })
+            .ok()?;
         let (number, text) = text.split_first_chunk()?;
-        self.opened.take(u64::from_be_bytes(*number)).then(|| text.to_vec())
+        self.opened
+            .take(u64::from_be_bytes(*number))
+            .then(|| text.to_vec())
     }
 }

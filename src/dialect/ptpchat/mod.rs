@@ -37,7 +37,10 @@ use crate::time::{Instant, Now};
 /// Longest text of a message: sealed and in JSON it fits the 8,192 bytes that the original's server reads of a datagram.
 pub const MAX_TEXT: usize = 4_096;
 /// Messages that all strangers together may send: some milliseconds of work a second.
-const STRANGERS: Rate = Rate { per_second: 100, burst: 200 };
+const STRANGERS: Rate = Rate {
+    per_second: 100,
+    burst: 200,
+};
 
 /// What carries messages, and so which version of the document is spoken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,7 +54,11 @@ pub enum ChatTransport {
 impl ChatTransport {
     /// A node as messages name it: on TCP with its name.
     fn id_of(self, node: &ChatNode) -> String {
-        if self == Self::Udp { node.id.to_string() } else { node.to_string() }
+        if self == Self::Udp {
+            node.id.to_string()
+        } else {
+            node.to_string()
+        }
     }
 }
 
@@ -171,7 +178,13 @@ pub struct Ptpchat {
 impl Ptpchat {
     /// Starts alone. The node's id follows from its identity; `seed` is 32 random bytes, new ones at each start.
     #[must_use]
-    pub fn new(crypto: Arc<dyn Crypto>, identity: &Identity, config: PtpchatConfig, seed: [u8; 32], now: Now) -> Self {
+    pub fn new(
+        crypto: Arc<dyn Crypto>,
+        identity: &Identity,
+        config: PtpchatConfig,
+        seed: [u8; 32],
+        now: Now,
+    ) -> Self {
         let keys = Keys::new(crypto, identity, &config.name);
         Self {
             config,
@@ -214,7 +227,11 @@ impl Ptpchat {
     /// When to tell the time again.
     #[must_use]
     pub fn wake_at(&self) -> Instant {
-        let due = self.held.iter().map(|held| held.due_at).chain(self.channels.values().map(|it| it.announce_at));
+        let due = self
+            .held
+            .iter()
+            .map(|held| held.due_at)
+            .chain(self.channels.values().map(|it| it.announce_at));
         due.fold(self.hello_at.min(self.routing_at), Instant::min)
     }
 
@@ -225,7 +242,10 @@ impl Ptpchat {
     }
 
     fn tell_time(&mut self, now: Now) {
-        self.now = Now { instant: self.now.instant.max(now.instant), wall: now.wall };
+        self.now = Now {
+            instant: self.now.instant.max(now.instant),
+            wall: now.wall,
+        };
     }
 
     /// Takes one message. Whoever said no HELLO is not listened to.
@@ -259,8 +279,21 @@ impl Ptpchat {
         self.carry();
     }
 
-    fn message(&mut self, verb: &'static str, to: Option<ChatNode>, ttl: u8, data: Object) -> Message {
-        Message { verb, id: Some(self.new_id()), from: Some(self.own.clone()), to, ttl, data }
+    fn message(
+        &mut self,
+        verb: &'static str,
+        to: Option<ChatNode>,
+        ttl: u8,
+        data: Object,
+    ) -> Message {
+        Message {
+            verb,
+            id: Some(self.new_id()),
+            from: Some(self.own.clone()),
+            to,
+            ttl,
+            data,
+        }
     }
 
     fn new_id(&mut self) -> Guid {
@@ -296,6 +329,8 @@ impl Ptpchat {
 
 impl fmt::Debug for Ptpchat {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Ptpchat").field("own", &self.own).finish_non_exhaustive()
+        f.debug_struct("Ptpchat")
+            .field("own", &self.own)
+            .finish_non_exhaustive()
     }
 }

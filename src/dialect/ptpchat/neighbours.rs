@@ -25,9 +25,15 @@ const HELLO: [u64; 2] = [1_500, 2_500];
 const ROUTING: [u64; 2] = [8_000, 10_000];
 const APART: Duration = Duration::from_secs(1);
 /// What one neighbour may say, in messages: some milliseconds of work a second.
-const MESSAGES: Rate = Rate { per_second: 200, burst: 1_000 };
+const MESSAGES: Rate = Rate {
+    per_second: 200,
+    burst: 1_000,
+};
 /// How often one neighbour is helped to meet others.
-const HELP: Rate = Rate { per_second: 1, burst: 16 };
+const HELP: Rate = Rate {
+    per_second: 1,
+    burst: 16,
+};
 
 /// A node that a neighbour can reach, over how many hops, and where the neighbour sees it.
 pub(super) type Route = (ChatNode, u8, Option<SocketAddr>);
@@ -67,7 +73,9 @@ impl Ptpchat {
     /// Takes what came on a stream, cut anywhere.
     pub fn handle_bytes(&mut self, now: Now, peer: SocketAddr, bytes: &[u8]) {
         self.tell_time(now);
-        let Some(neighbour) = self.neighbours.get_mut(&peer) else { return };
+        let Some(neighbour) = self.neighbours.get_mut(&peer) else {
+            return;
+        };
         let mut all = core::mem::take(&mut neighbour.rest);
         all.extend_from_slice(bytes);
         let mut rest = &all[..];
@@ -78,7 +86,9 @@ impl Ptpchat {
                 self.lose(peer);
                 return self.settle();
             }
-            let Some((frame, after)) = after.split_at_checked(length) else { break };
+            let Some((frame, after)) = after.split_at_checked(length) else {
+                break;
+            };
             rest = after;
             if length > 0 {
                 self.hear(peer, frame);
@@ -86,7 +96,10 @@ impl Ptpchat {
                 neighbour.lost_at = Some(self.now.instant + SILENCE);
             }
         }
-        self.neighbours.get_mut(&peer).into_iter().for_each(|neighbour| neighbour.rest = rest.to_vec());
+        self.neighbours
+            .get_mut(&peer)
+            .into_iter()
+            .for_each(|neighbour| neighbour.rest = rest.to_vec());
         self.settle();
     }
 
@@ -121,13 +134,19 @@ impl Ptpchat {
 
     fn say_hello(&mut self, to: SocketAddr) {
         let version = concat!("interbot; ", env!("CARGO_PKG_VERSION"));
-        self.tell(to, "HELLO", json!({"version": version, "attributes": {"node_type": "client", "relay": "yes"}}));
+        self.tell(
+            to,
+            "HELLO",
+            json!({"version": version, "attributes": {"node_type": "client", "relay": "yes"}}),
+        );
     }
 
     /// Takes a HELLO.
     pub(super) fn greet(&mut self, from: SocketAddr, hello: &Message) -> Result<(), ChatRefusal> {
         let version = hello.find("version", words)?.unwrap_or_default();
-        let relays = hello.find("attributes", |all| Some(all.as_object()?.contains_key("relay")))? == Some(true);
+        let relays = hello.find("attributes", |all| {
+            Some(all.as_object()?.contains_key("relay"))
+        })? == Some(true);
         let is_udp = self.config.transport == ChatTransport::Udp;
         if hello.from.as_ref() == Some(&self.own) {
             return Ok(());
@@ -135,12 +154,20 @@ impl Ptpchat {
         if is_udp && !self.neighbours.contains_key(&from) {
             self.meet(from);
         }
-        let Some(neighbour) = self.neighbours.get_mut(&from) else { return Ok(()) };
+        let Some(neighbour) = self.neighbours.get_mut(&from) else {
+            return Ok(());
+        };
         neighbour.relays = relays;
         neighbour.lost_at = Some(self.now.instant + SILENCE).filter(|_| is_udp || relays);
-        if let Some(node) = hello.from.clone().filter(|node| neighbour.node.as_ref() != Some(node)) {
+        if let Some(node) = hello
+            .from
+            .clone()
+            .filter(|node| neighbour.node.as_ref() != Some(node))
+        {
             let before = neighbour.node.replace(node.clone());
-            before.into_iter().for_each(|node| self.notify(PtpchatEvent::Gone(node)));
+            before
+                .into_iter()
+                .for_each(|node| self.notify(PtpchatEvent::Gone(node)));
             self.notify(PtpchatEvent::Node(node, version));
             self.note_change();
         }
@@ -149,21 +176,39 @@ impl Ptpchat {
 
     /// Greets everybody, and drops who was not heard for too long.
     pub(super) fn greet_all(&mut self) {
-        let (now, is_udp) = (self.now.instant, self.config.transport == ChatTransport::Udp);
+        let (now, is_udp) = (
+            self.now.instant,
+            self.config.transport == ChatTransport::Udp,
+        );
         if now < self.hello_at {
             return;
         }
         let is_lost = |it: &ChatNeighbour| it.lost_at.is_some_and(|at| at <= now);
-        let lost: Vec<_> = self.neighbours.iter().filter(|(_, it)| is_lost(it)).map(|(at, _)| *at).collect();
+        let lost: Vec<_> = self
+            .neighbours
+            .iter()
+            .filter(|(_, it)| is_lost(it))
+            .map(|(at, _)| *at)
+            .collect();
         lost.into_iter().for_each(|peer| self.lose(peer));
-        self.dials.retain(|_, until| until.is_none_or(|until| now < until));
+        self.dials
+            .retain(|_, until| until.is_none_or(|until| now < until));
         let neighbours: Vec<_> = self.neighbours.keys().copied().collect();
-        let missing: Vec<_> = self.dials.keys().copied().filter(|at| !neighbours.contains(at)).collect();
+        let missing: Vec<_> = self
+            .dials
+            .keys()
+            .copied()
+            .filter(|at| !neighbours.contains(at))
+            .collect();
         missing.into_iter().for_each(|at| self.greet_at(at));
         if is_udp {
             neighbours.into_iter().for_each(|at| self.say_hello(at));
         } else {
-            self.outbox.extend(neighbours.into_iter().map(|at| PtpchatAction::Send(at, [0; 4].into())));
+            self.outbox.extend(
+                neighbours
+                    .into_iter()
+                    .map(|at| PtpchatAction::Send(at, [0; 4].into())),
+            );
         }
         self.hello_at = now + self.between(HELLO);
     }
@@ -183,10 +228,16 @@ impl Ptpchat {
     }
 
     fn lose(&mut self, peer: SocketAddr) {
-        let Some(neighbour) = self.neighbours.remove(&peer) else { return };
+        let Some(neighbour) = self.neighbours.remove(&peer) else {
+            return;
+        };
         self.disconnect(peer);
         if let Some(node) = neighbour.node {
-            if self.neighbours.values().all(|other| other.node.as_ref() != Some(&node)) {
+            if self
+                .neighbours
+                .values()
+                .all(|other| other.node.as_ref() != Some(&node))
+            {
                 self.notify(PtpchatEvent::Gone(node));
             }
             self.note_change();
@@ -198,14 +249,29 @@ impl Ptpchat {
     /// Takes whom a neighbour can reach. Who is not named any more is lost. What cannot be read is left out, as others do.
     pub(super) fn learn(&mut self, from: SocketAddr, routing: &Message) -> Result<(), ChatRefusal> {
         let route = |value: &Value| {
-            let hops = value.get("ttl").map_or(Some(1), Value::as_u64).and_then(|hops| u8::try_from(hops).ok())?;
-            let address = value.get("address").and_then(Value::as_str).and_then(|address| address.parse().ok());
+            let hops = value
+                .get("ttl")
+                .map_or(Some(1), Value::as_u64)
+                .and_then(|hops| u8::try_from(hops).ok())?;
+            let address = value
+                .get("address")
+                .and_then(Value::as_str)
+                .and_then(|address| address.parse().ok());
             let node = node(value).filter(|_| (1..MAX_TTL).contains(&hops))?;
             Some((node.id, (node, hops, address)))
         };
-        let routes =
-            routing.get("nodes", |all| Some(all.as_array()?.iter().filter_map(route).take(MAX_NODES).collect()))?;
-        let Some(neighbour) = self.neighbours.get_mut(&from) else { return Ok(()) };
+        let routes = routing.get("nodes", |all| {
+            Some(
+                all.as_array()?
+                    .iter()
+                    .filter_map(route)
+                    .take(MAX_NODES)
+                    .collect(),
+            )
+        })?;
+        let Some(neighbour) = self.neighbours.get_mut(&from) else {
+            return Ok(());
+        };
         if core::mem::replace(&mut neighbour.routes, routes) != neighbour.routes {
             self.note_change();
         }
@@ -216,8 +282,17 @@ impl Ptpchat {
     /// nobody takes over an id that is in use.
     pub(super) fn ways(&self, to: &ChatNode) -> impl Iterator<Item = (u8, Instant, SocketAddr)> {
         self.neighbours.iter().filter_map(move |(at, it)| {
-            let further = || it.routes.get(&to.id).filter(|_| it.relays).map(|(_, hops, _)| *hops);
-            let hops = if it.node.as_ref() == Some(to) { Some(0) } else { further() };
+            let further = || {
+                it.routes
+                    .get(&to.id)
+                    .filter(|_| it.relays)
+                    .map(|(_, hops, _)| *hops)
+            };
+            let hops = if it.node.as_ref() == Some(to) {
+                Some(0)
+            } else {
+                further()
+            };
             Some((hops?, it.since, *at))
         })
     }
@@ -227,14 +302,21 @@ impl Ptpchat {
         let mut best = SortedMap::<&ChatNode, (u8, Option<SocketAddr>)>::new();
         for (at, it) in &self.neighbours {
             let direct = it.node.iter().map(|node| (node, (1, Some(*at))));
-            let further = it.routes.values().filter(|(_, hops, _)| it.relays && *at != asker && hops + 1 < MAX_TTL);
-            for (node, way) in direct.chain(further.map(|(node, hops, _)| (node, (hops + 1, None)))) {
+            let further = it
+                .routes
+                .values()
+                .filter(|(_, hops, _)| it.relays && *at != asker && hops + 1 < MAX_TTL);
+            for (node, way) in direct.chain(further.map(|(node, hops, _)| (node, (hops + 1, None))))
+            {
                 let known = best.entry(node).or_insert(way);
                 *known = way.min(*known);
             }
         }
         best.remove(&self.own);
-        let mut all: Vec<_> = best.into_iter().map(|(node, (hops, address))| (node.clone(), hops, address)).collect();
+        let mut all: Vec<_> = best
+            .into_iter()
+            .map(|(node, (hops, address))| (node.clone(), hops, address))
+            .collect();
         all.sort_by_key(|(_, hops, _)| *hops);
         all.truncate(MAX_NODES);
         all
@@ -242,7 +324,9 @@ impl Ptpchat {
 
     /// Others hear soon that somebody came or went.
     fn note_change(&mut self) {
-        self.routing_at = self.routing_at.min(self.now.instant.max(self.routed_at + APART));
+        self.routing_at = self
+            .routing_at
+            .min(self.now.instant.max(self.routed_at + APART));
         self.announce_soon(None);
     }
 
@@ -254,7 +338,9 @@ impl Ptpchat {
         for at in self.neighbours.keys().copied().collect::<Vec<_>>() {
             let entry = |(node, hops, address): Route| {
                 let mut entry = json!({"node_id": transport.id_of(&node), "ttl": hops});
-                address.into_iter().for_each(|address| entry["address"] = address.to_string().into());
+                address
+                    .into_iter()
+                    .for_each(|address| entry["address"] = address.to_string().into());
                 entry
             };
             let nodes: Vec<_> = self.reach(at).into_iter().map(entry).collect();

@@ -83,12 +83,23 @@ pub(super) struct Access {
 
 impl Access {
     pub(super) fn new(own: PubKey, node: Ws2pId) -> Self {
-        let (banned, syncs) = (Remembered::new(BAN, MAX_BANNED), Remembered::new(SYNC_BAN, MAX_BANNED));
-        Self { own, node, members: None, banned, syncs }
+        let (banned, syncs) = (
+            Remembered::new(BAN, MAX_BANNED),
+            Remembered::new(SYNC_BAN, MAX_BANNED),
+        );
+        Self {
+            own,
+            node,
+            members: None,
+            banned,
+            syncs,
+        }
     }
 
     pub(super) fn is_member(&self, key: &PubKey) -> bool {
-        self.members.as_ref().is_some_and(|members| members.contains(key))
+        self.members
+            .as_ref()
+            .is_some_and(|members| members.contains(key))
     }
 
     pub(super) fn weight(&self, level: &Level, key: &PubKey) -> u8 {
@@ -98,9 +109,16 @@ impl Access {
     }
 
     /// Whether a key may fetch the chain: it may come again as long as its first link would live, and then not for as long.
-    pub(super) fn admits_sync(&mut self, now: Instant, key: &PubKey, open: usize) -> Result<(), Rejection> {
+    pub(super) fn admits_sync(
+        &mut self,
+        now: Instant,
+        key: &PubKey,
+        open: usize,
+    ) -> Result<(), Rejection> {
         match self.syncs.since(now, key) {
-            Some(since) if now.since(since) < SYNC_LIFE && open < MAX_SYNCS * MAX_SYNCS_OF_ONE => Ok(()),
+            Some(since) if now.since(since) < SYNC_LIFE && open < MAX_SYNCS * MAX_SYNCS_OF_ONE => {
+                Ok(())
+            }
             None if open < MAX_SYNCS => Ok(()),
             _ => Err(Rejection::SyncTooOften),
         }
@@ -114,12 +132,23 @@ impl Access {
         wanted: Holder,
         holders: impl Iterator<Item = Holder> + Clone,
     ) -> Result<(), Rejection> {
-        let Holder { key, node, is_dialled } = wanted;
+        let Holder {
+            key,
+            node,
+            is_dialled,
+        } = wanted;
         // Whoever dials does so only if the key has no link at all.
-        let mut same = holders.clone().filter(|held| held.key == key && (is_dialled || !held.is_dialled));
+        let mut same = holders
+            .clone()
+            .filter(|held| held.key == key && (is_dialled || !held.is_dialled));
         if key == self.own {
-            let is_free = node.is_none_or(|node| node != self.node && same.all(|held| held.node != Some(node)));
-            return if is_free { Ok(()) } else { Err(Rejection::OwnNode) };
+            let is_free = node
+                .is_none_or(|node| node != self.node && same.all(|held| held.node != Some(node)));
+            return if is_free {
+                Ok(())
+            } else {
+                Err(Rejection::OwnNode)
+            };
         }
         if self.banned.since(now, &key).is_some() {
             return Err(Rejection::Banned);
@@ -131,8 +160,17 @@ impl Access {
             return Err(Rejection::AlreadyLinked);
         }
         let others = holders.filter(|held| held.is_dialled == is_dialled && held.key != self.own);
-        let least = others.clone().map(|held| self.weight(level, &held.key)).min().unwrap_or(HIGHEST);
-        let has_room = others.count() < level.most || (level.most > 0 && self.weight(level, &key) > least);
-        if has_room { Ok(()) } else { Err(Rejection::Full) }
+        let least = others
+            .clone()
+            .map(|held| self.weight(level, &held.key))
+            .min()
+            .unwrap_or(HIGHEST);
+        let has_room =
+            others.count() < level.most || (level.most > 0 && self.weight(level, &key) > least);
+        if has_room {
+            Ok(())
+        } else {
+            Err(Rejection::Full)
+        }
     }
 }

@@ -44,7 +44,11 @@ const LISTS: [(&str, &str); 7] = [
 pub(super) fn content_hash(block: &Map<String, Value>) -> Option<[u8; 32]> {
     let mut out = String::new();
     for (title, name, is_optional) in VALUES {
-        let value = if name.is_empty() { "Block".into() } else { plain(block.get(name)?)? };
+        let value = if name.is_empty() {
+            "Block".into()
+        } else {
+            plain(block.get(name)?)?
+        };
         if !is_optional || !matches!(value.as_str(), "" | "0") {
             let _ = writeln!(out, "{title}: {value}");
         }
@@ -55,7 +59,11 @@ pub(super) fn content_hash(block: &Map<String, Value>) -> Option<[u8; 32]> {
         lines(block, name, &mut out)?;
     }
     out.push_str("Transactions:\n");
-    block.get("transactions")?.as_array()?.iter().try_for_each(|one| compact(one.as_object()?, &mut out))?;
+    block
+        .get("transactions")?
+        .as_array()?
+        .iter()
+        .try_for_each(|one| compact(one.as_object()?, &mut out))?;
     Some(sha256(&[out.as_bytes()]))
 }
 
@@ -63,14 +71,25 @@ pub(super) fn content_hash(block: &Map<String, Value>) -> Option<[u8; 32]> {
 fn compact(transaction: &Map<String, Value>, out: &mut String) -> Option<()> {
     const PARTS: [&str; 4] = ["issuers", "inputs", "unlocks", "outputs"];
     let value = |name: &str| plain(transaction.get(name)?);
-    let counts: Option<Vec<usize>> = PARTS.iter().map(|name| Some(transaction.get(*name)?.as_array()?.len())).collect();
+    let counts: Option<Vec<usize>> = PARTS
+        .iter()
+        .map(|name| Some(transaction.get(*name)?.as_array()?.len()))
+        .collect();
     let _ = write!(out, "TX:{}", value("version")?);
     counts?.iter().for_each(|count| {
         let _ = write!(out, ":{count}");
     });
     let comment = value("comment")?;
-    let _ = writeln!(out, ":{}:{}\n{}", u8::from(!comment.is_empty()), value("locktime")?, value("blockstamp")?);
-    PARTS.iter().try_for_each(|name| lines(transaction, name, out))?;
+    let _ = writeln!(
+        out,
+        ":{}:{}\n{}",
+        u8::from(!comment.is_empty()),
+        value("locktime")?,
+        value("blockstamp")?
+    );
+    PARTS
+        .iter()
+        .try_for_each(|name| lines(transaction, name, out))?;
     if !comment.is_empty() {
         let _ = writeln!(out, "{comment}");
     }

@@ -8,7 +8,9 @@ use core::fmt::Write as _;
 use serde_json::{Map, Value, json};
 
 use super::block::content_hash;
-use super::text::{Blockstamp, HashText, PubKey, is_one_line, read_hash, read_signature, signature_text};
+use super::text::{
+    Blockstamp, HashText, PubKey, is_one_line, read_hash, read_signature, signature_text,
+};
 use crate::crypto::{Crypto, Signer, sha256};
 
 /// The kinds of documents, by their numbers in the reference.
@@ -31,8 +33,14 @@ pub enum DocumentKind {
 
 impl DocumentKind {
     /// All of them, in the order in which a receiver looks for them.
-    pub(super) const ALL: [Self; 6] =
-        [Self::Block, Self::Identity, Self::Certification, Self::Membership, Self::Transaction, Self::Peer];
+    pub(super) const ALL: [Self; 6] = [
+        Self::Block,
+        Self::Identity,
+        Self::Certification,
+        Self::Membership,
+        Self::Transaction,
+        Self::Peer,
+    ];
 
     /// The name on the wire.
     #[must_use]
@@ -110,32 +118,66 @@ impl Document {
         crypto: &dyn Crypto,
     ) -> Result<Self, DocumentError> {
         let fields = JsonFields(value.as_object().ok_or(DocumentError::Field(kind.key()))?);
-        if fields.0.get("currency").is_some_and(|it| it.as_str() != Some(currency)) {
+        if fields
+            .0
+            .get("currency")
+            .is_some_and(|it| it.as_str() != Some(currency))
+        {
             return Err(DocumentError::Currency);
         }
-        let DocumentParts { issuers, signatures, stamp, signed } = fields.parts(kind, currency)?;
+        let DocumentParts {
+            issuers,
+            signatures,
+            stamp,
+            signed,
+        } = fields.parts(kind, currency)?;
         let is_signed = |(issuer, signature): (&PubKey, &&str)| {
-            read_signature(signature)
-                .is_some_and(|signature| crypto.verify(issuer.as_bytes(), signed.as_bytes(), &signature))
+            read_signature(signature).is_some_and(|signature| {
+                crypto.verify(issuer.as_bytes(), signed.as_bytes(), &signature)
+            })
         };
-        let is_whole = issuers.len() == signatures.len() && (1..=MAX_ISSUERS).contains(&issuers.len());
+        let is_whole =
+            issuers.len() == signatures.len() && (1..=MAX_ISSUERS).contains(&issuers.len());
         if !is_whole || !issuers.iter().zip(&signatures).all(is_signed) {
             return Err(DocumentError::Signature);
         }
-        let signatures = signatures.iter().fold(String::new(), |all, signature| all + signature + "\n");
+        let signatures = signatures
+            .iter()
+            .fold(String::new(), |all, signature| all + signature + "\n");
         let hash = sha256(&[signed.as_bytes(), signatures.as_bytes()]);
         if kind == DocumentKind::Block && hash != stamp.hash {
             return Err(DocumentError::Signature);
         }
         let previous = if kind == DocumentKind::Block && stamp.number > 0 {
-            Some(fields.text(&["previousHash"]).ok().and_then(read_hash).ok_or(DocumentError::Field("previousHash"))?)
+            Some(
+                fields
+                    .text(&["previousHash"])
+                    .ok()
+                    .and_then(read_hash)
+                    .ok_or(DocumentError::Field("previousHash"))?,
+            )
         } else {
             None
         };
-        let content = if kind == DocumentKind::Block { content_hash(fields.0) } else { None };
+        let content = if kind == DocumentKind::Block {
+            content_hash(fields.0)
+        } else {
+            None
+        };
         let is_whole = kind != DocumentKind::Block
-            || content.is_some_and(|hash| fields.text(&["inner_hash"]).ok().and_then(read_hash) == Some(hash));
-        Ok(Self { kind, issuer: issuers[0], stamp, signed, hash, previous, is_whole, json: value.to_string() })
+            || content.is_some_and(|hash| {
+                fields.text(&["inner_hash"]).ok().and_then(read_hash) == Some(hash)
+            });
+        Ok(Self {
+            kind,
+            issuer: issuers[0],
+            stamp,
+            signed,
+            hash,
+            previous,
+            is_whole,
+            json: value.to_string(),
+        })
     }
 
     /// Signs this node's peer document.
@@ -146,7 +188,9 @@ impl Document {
         stamp: Blockstamp,
         endpoints: &[String],
     ) -> Self {
-        let lines = endpoints.iter().fold(String::new(), |all, line| all + line + "\n");
+        let lines = endpoints
+            .iter()
+            .fold(String::new(), |all, line| all + line + "\n");
         let signed = format!(
             "Version: 10\nType: Peer\nCurrency: {currency}\nPublicKey: {key}\nBlock: {stamp}\nEndpoints:\n{lines}"
         );
@@ -157,7 +201,16 @@ impl Document {
             "endpoints": endpoints, "signature": signature, "status": "UP",
         });
         let json = json.to_string();
-        Self { kind: DocumentKind::Peer, issuer: key, stamp, signed, hash, previous: None, is_whole: true, json }
+        Self {
+            kind: DocumentKind::Peer,
+            issuer: key,
+            stamp,
+            signed,
+            hash,
+            previous: None,
+            is_whole: true,
+            json,
+        }
     }
 
     /// What it is.
@@ -211,7 +264,10 @@ impl Document {
 
     /// The endpoints of a peer document.
     pub(super) fn lines(&self) -> impl Iterator<Item = &str> {
-        let lines = self.signed.split_once("\nEndpoints:\n").map_or("", |(_, lines)| lines);
+        let lines = self
+            .signed
+            .split_once("\nEndpoints:\n")
+            .map_or("", |(_, lines)| lines);
         lines.lines().filter(|_| self.kind == DocumentKind::Peer)
     }
 }
@@ -230,38 +286,68 @@ struct JsonFields<'a>(&'a Map<String, Value>);
 impl<'a> JsonFields<'a> {
     fn text(&self, names: &[&'static str]) -> Result<&'a str, DocumentError> {
         let found = names.iter().find_map(|name| self.0.get(*name)?.as_str());
-        found.filter(|text| is_one_line(text)).ok_or(DocumentError::Field(names[0]))
+        found
+            .filter(|text| is_one_line(text))
+            .ok_or(DocumentError::Field(names[0]))
     }
 
     fn parsed<T: core::str::FromStr>(&self, names: &[&'static str]) -> Result<T, DocumentError> {
-        self.text(names)?.parse().map_err(|_| DocumentError::Field(names[0]))
+        self.text(names)?
+            .parse()
+            .map_err(|_| DocumentError::Field(names[0]))
     }
 
     /// Numbers come as such, and in quotes.
     fn number(&self, name: &'static str) -> Result<u64, DocumentError> {
-        let value = self.0.get(name).and_then(|value| value.as_u64().or_else(|| value.as_str()?.parse().ok()));
+        let value = self
+            .0
+            .get(name)
+            .and_then(|value| value.as_u64().or_else(|| value.as_str()?.parse().ok()));
         value.ok_or(DocumentError::Field(name))
     }
 
     fn version(&self) -> Result<u64, DocumentError> {
-        if self.0.contains_key("version") { self.number("version") } else { Ok(10) }
+        if self.0.contains_key("version") {
+            self.number("version")
+        } else {
+            Ok(10)
+        }
     }
 
     fn list(&self, name: &'static str) -> Result<Vec<&'a str>, DocumentError> {
-        let all = self.0.get(name).and_then(Value::as_array).ok_or(DocumentError::Field(name))?;
-        let texts = all.iter().map(|one| one.as_str().filter(|text| is_one_line(text)));
-        texts.collect::<Option<_>>().ok_or(DocumentError::Field(name))
+        let all = self
+            .0
+            .get(name)
+            .and_then(Value::as_array)
+            .ok_or(DocumentError::Field(name))?;
+        let texts = all
+            .iter()
+            .map(|one| one.as_str().filter(|text| is_one_line(text)));
+        texts
+            .collect::<Option<_>>()
+            .ok_or(DocumentError::Field(name))
     }
 
     /// A stamp, or a number and a hash in fields of their own.
     fn stamp(&self, names: &[&'static str]) -> Result<Blockstamp, DocumentError> {
         self.parsed(names).or_else(|error| {
-            let hash = self.text(&["block_hash"]).ok().and_then(read_hash).ok_or(error)?;
-            Ok(Blockstamp { number: self.number("block_number")?, hash })
+            let hash = self
+                .text(&["block_hash"])
+                .ok()
+                .and_then(read_hash)
+                .ok_or(error)?;
+            Ok(Blockstamp {
+                number: self.number("block_number")?,
+                hash,
+            })
         })
     }
 
-    fn parts(&self, kind: DocumentKind, currency: &str) -> Result<DocumentParts<'a>, DocumentError> {
+    fn parts(
+        &self,
+        kind: DocumentKind,
+        currency: &str,
+    ) -> Result<DocumentParts<'a>, DocumentError> {
         let mut signed = String::new();
         let mut line = |name: &str, value: &dyn core::fmt::Display| {
             let _ = writeln!(signed, "{name}: {value}");
@@ -284,7 +370,10 @@ impl<'a> JsonFields<'a> {
                 let issuer = self.parsed(&["pubkey", "issuer", "from"])?;
                 let stamp = self.stamp(&["buid", "blockstamp"])?;
                 line("Issuer", &issuer);
-                line("IdtyIssuer", &self.parsed::<PubKey>(&["idty_issuer", "to"])?);
+                line(
+                    "IdtyIssuer",
+                    &self.parsed::<PubKey>(&["idty_issuer", "to"])?,
+                );
                 line("IdtyUniqueID", &self.text(&["idty_uid"])?);
                 line("IdtyTimestamp", &self.parsed::<Blockstamp>(&["idty_buid"])?);
                 line("IdtySignature", &self.text(&["idty_sig"])?);
@@ -294,7 +383,10 @@ impl<'a> JsonFields<'a> {
             DocumentKind::Membership => {
                 let issuer = self.parsed(&["issuer", "pubkey"])?;
                 let stamp = self.stamp(&["blockstamp", "block"])?;
-                let word = self.text(&["type", "membership"]).ok().filter(|word| matches!(*word, "IN" | "OUT"));
+                let word = self
+                    .text(&["type", "membership"])
+                    .ok()
+                    .filter(|word| matches!(*word, "IN" | "OUT"));
                 line("Issuer", &issuer);
                 line("Block", &stamp);
                 line("Membership", &word.ok_or(DocumentError::Field("type"))?);
@@ -308,34 +400,69 @@ impl<'a> JsonFields<'a> {
                 line("PublicKey", &issuer);
                 line("Block", &stamp);
                 signed.push_str("Endpoints:\n");
-                self.list("endpoints")?.iter().for_each(|endpoint| signed.extend([endpoint, "\n"]));
+                self.list("endpoints")?
+                    .iter()
+                    .for_each(|endpoint| signed.extend([endpoint, "\n"]));
                 (issuer, self.text(&["signature", "sig"])?, stamp)
             }
             DocumentKind::Block => {
-                let hash = self.text(&["hash"]).ok().and_then(read_hash).ok_or(DocumentError::Field("hash"))?;
+                let hash = self
+                    .text(&["hash"])
+                    .ok()
+                    .and_then(read_hash)
+                    .ok_or(DocumentError::Field("hash"))?;
                 let inner = self.text(&["inner_hash"]).ok().and_then(read_hash);
-                line("InnerHash", &HashText(&inner.ok_or(DocumentError::Field("inner_hash"))?));
+                line(
+                    "InnerHash",
+                    &HashText(&inner.ok_or(DocumentError::Field("inner_hash"))?),
+                );
                 line("Nonce", &self.number("nonce")?);
-                let stamp = Blockstamp { number: self.number("number")?, hash };
+                let stamp = Blockstamp {
+                    number: self.number("number")?,
+                    hash,
+                };
                 (self.parsed(&["issuer"])?, self.text(&["signature"])?, stamp)
             }
             DocumentKind::Transaction => return self.transaction(signed),
         };
-        Ok(DocumentParts { issuers: [issuer].into(), signatures: [signature].into(), stamp, signed })
+        Ok(DocumentParts {
+            issuers: [issuer].into(),
+            signatures: [signature].into(),
+            stamp,
+            signed,
+        })
     }
 
     fn transaction(&self, mut signed: String) -> Result<DocumentParts<'a>, DocumentError> {
         let stamp: Blockstamp = self.parsed(&["blockstamp"])?;
-        let _ = write!(signed, "Blockstamp: {stamp}\nLocktime: {}\n", self.number("locktime")?);
-        for (title, name) in
-            [("Issuers", "issuers"), ("Inputs", "inputs"), ("Unlocks", "unlocks"), ("Outputs", "outputs")]
-        {
+        let _ = write!(
+            signed,
+            "Blockstamp: {stamp}\nLocktime: {}\n",
+            self.number("locktime")?
+        );
+        for (title, name) in [
+            ("Issuers", "issuers"),
+            ("Inputs", "inputs"),
+            ("Unlocks", "unlocks"),
+            ("Outputs", "outputs"),
+        ] {
             let _ = writeln!(signed, "{title}:");
-            self.list(name)?.iter().for_each(|one| signed.extend([one, "\n"]));
+            self.list(name)?
+                .iter()
+                .for_each(|one| signed.extend([one, "\n"]));
         }
         let _ = writeln!(signed, "Comment: {}", self.text(&["comment"])?);
-        let issuers: Result<_, _> = self.list("issuers")?.iter().map(|key| key.parse()).collect();
+        let issuers: Result<_, _> = self
+            .list("issuers")?
+            .iter()
+            .map(|key| key.parse())
+            .collect();
         let issuers = issuers.map_err(|_| DocumentError::Field("issuers"))?;
-        Ok(DocumentParts { issuers, signatures: self.list("signatures")?, stamp, signed })
+        Ok(DocumentParts {
+            issuers,
+            signatures: self.list("signatures")?,
+            stamp,
+            signed,
+        })
     }
 }

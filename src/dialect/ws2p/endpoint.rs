@@ -39,7 +39,12 @@ impl Endpoint {
     /// What to dial: TLS on port 443, else none.
     #[must_use]
     pub fn url(&self) -> String {
-        url(self.port == 443, &self.host, self.port, self.path.strip_prefix(' ').unwrap_or(&self.path))
+        url(
+            self.port == 443,
+            &self.host,
+            self.port,
+            self.path.strip_prefix(' ').unwrap_or(&self.path),
+        )
     }
 
     /// Reads what follows the optional version.
@@ -50,22 +55,39 @@ impl Endpoint {
         let port = port.parse().ok().filter(|_| is_port)?;
         let path = parts.next();
         let is_whole = is_host(host, is_tor) && path != Some("");
-        is_whole.then(|| Self { is_tor, version, node, host: host.into(), port, path: path.unwrap_or_default().into() })
+        is_whole.then(|| Self {
+            is_tor,
+            version,
+            node,
+            host: host.into(),
+            port,
+            path: path.unwrap_or_default().into(),
+        })
     }
 }
 
 /// The address of a WebSocket.
 pub(super) fn url(is_tls: bool, host: &str, port: u16, path: &str) -> String {
     let scheme = if is_tls { "wss" } else { "ws" };
-    let (open, close) = if host.contains(':') { ("[", "]") } else { ("", "") };
-    let slash = if path.is_empty() || path.starts_with('/') { "" } else { "/" };
+    let (open, close) = if host.contains(':') {
+        ("[", "]")
+    } else {
+        ("", "")
+    };
+    let slash = if path.is_empty() || path.starts_with('/') {
+        ""
+    } else {
+        "/"
+    };
     format!("{scheme}://{open}{host}{close}:{port}{slash}{path}")
 }
 
 fn is_host(host: &str, is_tor: bool) -> bool {
     let has_only = |is_it: fn(u8) -> bool| !host.is_empty() && host.bytes().all(is_it);
-    let is_name = has_only(|letter| matches!(letter, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.'))
-        && (is_tor || host.starts_with(|letter: char| letter.is_ascii_lowercase() || letter == '_'));
+    let is_name =
+        has_only(|letter| matches!(letter, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.'))
+            && (is_tor
+                || host.starts_with(|letter: char| letter.is_ascii_lowercase() || letter == '_'));
     is_name
         || has_only(|letter| matches!(letter, b'0'..=b'9' | b'.'))
         || has_only(|letter| matches!(letter, b'0'..=b'9' | b'a'..=b'f' | b':'))
@@ -83,23 +105,31 @@ impl FromStr for Endpoint {
             }
             // A WS2PID of digits alone looks like a version until the next word is read.
             let versioned = rest.split_once(' ').and_then(|(version, rest)| {
-                let is_version = version.bytes().all(|digit| digit.is_ascii_digit()) && !version.starts_with('0');
+                let is_version = version.bytes().all(|digit| digit.is_ascii_digit())
+                    && !version.starts_with('0');
                 let version = version.parse().ok().filter(|_| is_version)?;
                 Self::read(is_tor, Some(version), rest)
             });
             versioned.or_else(|| Self::read(is_tor, None, rest))
         };
         let is_short = line.len() <= MAX_LINE && super::text::is_one_line(line);
-        read(line).filter(|_| is_short).ok_or(Malformed("a WS2P endpoint"))
+        read(line)
+            .filter(|_| is_short)
+            .ok_or(Malformed("a WS2P endpoint"))
     }
 }
 
 impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(if self.is_tor { "WS2PTOR " } else { "WS2P " })?;
-        self.version.map_or(Ok(()), |version| write!(f, "{version} "))?;
+        self.version
+            .map_or(Ok(()), |version| write!(f, "{version} "))?;
         write!(f, "{} {} {}", self.node, self.host, self.port)?;
-        if self.path.is_empty() { Ok(()) } else { write!(f, " {}", self.path) }
+        if self.path.is_empty() {
+            Ok(())
+        } else {
+            write!(f, " {}", self.path)
+        }
     }
 }
 
@@ -122,7 +152,10 @@ impl Reach {
     #[must_use]
     pub fn choose(self, endpoints: &[Endpoint]) -> Option<&Endpoint> {
         let best = |is_tor| {
-            let all = endpoints.iter().rev().filter(move |endpoint| endpoint.is_tor == is_tor);
+            let all = endpoints
+                .iter()
+                .rev()
+                .filter(move |endpoint| endpoint.is_tor == is_tor);
             all.max_by_key(|endpoint| endpoint.version.unwrap_or(1))
         };
         self.prefer(best)

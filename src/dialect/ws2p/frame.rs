@@ -68,13 +68,22 @@ struct BundleBody<'a> {
 }
 
 pub(super) fn read(text: &str) -> Result<V1Message<'_>, ProtocolError> {
-    if let Ok(Bundle { body: BundleBody { name: "HEAD", heads } }) = serde_json::from_str(text)
+    if let Ok(Bundle {
+        body: BundleBody {
+            name: "HEAD",
+            heads,
+        },
+    }) = serde_json::from_str(text)
         && !heads.is_empty()
     {
         return Ok(V1Message::Heads(heads));
     }
-    let Ok(value) = serde_json::from_str::<Value>(text) else { return Ok(V1Message::Nothing) };
-    let Value::Object(mut object) = value else { return Err(ProtocolError::NotAnObject) };
+    let Ok(value) = serde_json::from_str::<Value>(text) else {
+        return Ok(V1Message::Nothing);
+    };
+    let Value::Object(mut object) = value else {
+        return Err(ProtocolError::NotAnObject);
+    };
     if object.contains_key("auth") {
         return Auth::read(&object).map(V1Message::Auth);
     }
@@ -86,7 +95,9 @@ pub(super) fn read(text: &str) -> Result<V1Message<'_>, ProtocolError> {
     Ok(match (asks, answers, object.remove("body")) {
         (Some(id), _, body) => V1Message::Request(id, body.filter(|body| !body.is_null())),
         (None, Some(id), body) => {
-            let result = object.remove("err").map_or_else(|| Ok(body.unwrap_or_default()), Err);
+            let result = object
+                .remove("err")
+                .map_or_else(|| Ok(body.unwrap_or_default()), Err);
             V1Message::Response(id, result)
         }
         (None, None, Some(Value::Object(body))) => V1Message::Push(body),

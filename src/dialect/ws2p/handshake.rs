@@ -25,29 +25,57 @@ const MAX_CHALLENGE: usize = 256;
 /// A message of the handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Auth {
-    Connect { is_sync: bool, key: String, challenge: String, signature: String, currency: Option<String> },
-    Ack { key: String, signature: String },
-    Ok { signature: String },
+    Connect {
+        is_sync: bool,
+        key: String,
+        challenge: String,
+        signature: String,
+        currency: Option<String>,
+    },
+    Ack {
+        key: String,
+        signature: String,
+    },
+    Ok {
+        signature: String,
+    },
 }
 
 impl Auth {
     pub(super) fn read(object: &Map<String, Value>) -> Result<Self, ProtocolError> {
-        let text = |name| object.get(name).and_then(Value::as_str).filter(|text| !text.is_empty()).map(String::from);
+        let text = |name| {
+            object
+                .get(name)
+                .and_then(Value::as_str)
+                .filter(|text| !text.is_empty())
+                .map(String::from)
+        };
         let word = text("auth");
         match word.as_deref() {
             Some("CONNECT" | "SYNC") => {
                 let currency = text("currency");
                 let is_typed = currency.is_some() || !object.contains_key("currency");
-                let challenge = text("challenge").filter(|it| it.len() <= MAX_CHALLENGE && is_typed);
+                let challenge =
+                    text("challenge").filter(|it| it.len() <= MAX_CHALLENGE && is_typed);
                 let fields = text("pub").zip(text("sig")).zip(challenge);
                 let ((key, signature), challenge) = fields.ok_or(ProtocolError::ConnectFields)?;
-                Ok(Self::Connect { is_sync: word.as_deref() == Some("SYNC"), key, challenge, signature, currency })
+                Ok(Self::Connect {
+                    is_sync: word.as_deref() == Some("SYNC"),
+                    key,
+                    challenge,
+                    signature,
+                    currency,
+                })
             }
             Some("ACK") => {
-                let (key, signature) = text("pub").zip(text("sig")).ok_or(ProtocolError::AckFields)?;
+                let (key, signature) = text("pub")
+                    .zip(text("sig"))
+                    .ok_or(ProtocolError::AckFields)?;
                 Ok(Self::Ack { key, signature })
             }
-            Some("OK") => Ok(Self::Ok { signature: text("sig").ok_or(ProtocolError::OkFields)? }),
+            Some("OK") => Ok(Self::Ok {
+                signature: text("sig").ok_or(ProtocolError::OkFields)?,
+            }),
             _ => Err(ProtocolError::UnknownAuth),
         }
     }
@@ -67,13 +95,19 @@ impl Signatory<'_> {
     }
 
     fn sign(&self, word: &str, challenge: &str) -> String {
-        signature_text(&self.signer.sign(self.text(word, &self.key, challenge).as_bytes()))
+        signature_text(
+            &self
+                .signer
+                .sign(self.text(word, &self.key, challenge).as_bytes()),
+        )
     }
 
     fn verify(&self, word: &str, key: &PubKey, challenge: &str, signature: &str) -> bool {
         let text = self.text(word, key, challenge);
-        read_signature(signature)
-            .is_some_and(|signature| self.crypto.verify(key.as_bytes(), text.as_bytes(), &signature))
+        read_signature(signature).is_some_and(|signature| {
+            self.crypto
+                .verify(key.as_bytes(), text.as_bytes(), &signature)
+        })
     }
 }
 
@@ -126,12 +160,27 @@ pub(super) struct Handshake {
 
 impl Handshake {
     pub(super) fn new(challenge: String, key: Option<PubKey>, is_sync: bool) -> Self {
-        Self { challenge, party: Party { key, is_sync, ..Party::default() }, acknowledged: None }
+        Self {
+            challenge,
+            party: Party {
+                key,
+                is_sync,
+                ..Party::default()
+            },
+            acknowledged: None,
+        }
     }
 
     /// What to say first. The challenge has no letters that need escapes.
     pub(super) fn hello(&self, me: &Signatory<'_>) -> String {
-        let (word, challenge) = (if self.party.is_sync { "SYNC" } else { "CONNECT" }, &self.challenge);
+        let (word, challenge) = (
+            if self.party.is_sync {
+                "SYNC"
+            } else {
+                "CONNECT"
+            },
+            &self.challenge,
+        );
         let (signature, currency) = (me.sign(word, challenge), quoted(me.currency));
         let key = me.key;
         format!(
@@ -155,25 +204,47 @@ impl Handshake {
             Auth::Connect { .. } | Auth::Ok { .. } if self.party.is_confirmed => {
                 HandshakeStep::Error(ProtocolError::AlreadyAuthenticated)
             }
-            Auth::Connect { is_sync, key, challenge, signature, currency } => {
-                if currency.as_ref().is_some_and(|currency| currency != me.currency) {
+            Auth::Connect {
+                is_sync,
+                key,
+                challenge,
+                signature,
+                currency,
+            } => {
+                if currency
+                    .as_ref()
+                    .is_some_and(|currency| currency != me.currency)
+                {
                     return HandshakeStep::Refused(Rejection::OtherCurrency);
                 }
-                let Some(key) = self.expected(key) else { return HandshakeStep::Refused(Rejection::OtherKey) };
+                let Some(key) = self.expected(key) else {
+                    return HandshakeStep::Refused(Rejection::OtherKey);
+                };
                 if let Err(rejection) = admits(&key, *is_sync || self.party.is_sync) {
                     return HandshakeStep::Refused(rejection);
                 }
-                if !me.verify(if *is_sync { "SYNC" } else { "CONNECT" }, &key, challenge, signature) {
+                if !me.verify(
+                    if *is_sync { "SYNC" } else { "CONNECT" },
+                    &key,
+                    challenge,
+                    signature,
+                ) {
                     return HandshakeStep::Refused(Rejection::BadSignature);
                 }
                 (self.party.key, self.party.is_peer_sync) = (Some(key), *is_sync);
                 self.acknowledged = Some(challenge.clone());
                 let (own, signature) = (me.key, me.sign("ACK", challenge));
-                HandshakeStep::Reply(format!(r#"{{"auth":"ACK","pub":"{own}","sig":"{signature}"}}"#))
+                HandshakeStep::Reply(format!(
+                    r#"{{"auth":"ACK","pub":"{own}","sig":"{signature}"}}"#
+                ))
             }
-            Auth::Ack { .. } if self.party.is_authenticated => HandshakeStep::Error(ProtocolError::AlreadyAcknowledged),
+            Auth::Ack { .. } if self.party.is_authenticated => {
+                HandshakeStep::Error(ProtocolError::AlreadyAcknowledged)
+            }
             Auth::Ack { key, signature } => {
-                let Some(key) = self.expected(key) else { return HandshakeStep::Refused(Rejection::OtherKey) };
+                let Some(key) = self.expected(key) else {
+                    return HandshakeStep::Refused(Rejection::OtherKey);
+                };
                 if let Err(rejection) = admits(&key, self.party.is_for_sync()) {
                     return HandshakeStep::Refused(rejection);
                 }
@@ -181,11 +252,16 @@ impl Handshake {
                     return HandshakeStep::Forged;
                 }
                 (self.party.key, self.party.is_authenticated) = (Some(key), true);
-                HandshakeStep::Reply(format!(r#"{{"auth":"OK","sig":"{}"}}"#, me.sign("OK", &self.challenge)))
+                HandshakeStep::Reply(format!(
+                    r#"{{"auth":"OK","sig":"{}"}}"#,
+                    me.sign("OK", &self.challenge)
+                ))
             }
             Auth::Ok { signature } => {
                 // Before a CONNECT nobody knows whose word it is.
-                if let Some((challenge, key)) = self.acknowledged.as_ref().zip(self.party.key.as_ref()) {
+                if let Some((challenge, key)) =
+                    self.acknowledged.as_ref().zip(self.party.key.as_ref())
+                {
                     if !me.verify("OK", key, challenge, signature) {
                         return HandshakeStep::Forged;
                     }
@@ -198,6 +274,8 @@ impl Handshake {
 
     /// The key that a peer says, if it is the one that it has to be.
     fn expected(&self, text: &str) -> Option<PubKey> {
-        text.parse().ok().filter(|key| self.party.key.is_none_or(|expected| expected == *key))
+        text.parse()
+            .ok()
+            .filter(|key| self.party.key.is_none_or(|expected| expected == *key))
     }
 }

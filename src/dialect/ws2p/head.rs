@@ -8,7 +8,9 @@ use core::fmt::Write as _;
 
 use serde::Deserialize;
 
-use super::text::{Blockstamp, PubKey, Ws2pId, is_key, read_number, read_signature, signature_text};
+use super::text::{
+    Blockstamp, PubKey, Ws2pId, is_key, read_number, read_signature, signature_text,
+};
 use crate::crypto::{Crypto, Signer};
 
 /// What one signed line of a HEAD says. Versions 0, 1 and 2 say more and more; version 3 belongs to the second version of the protocol.
@@ -50,9 +52,25 @@ impl<'a> HeadLine<'a> {
         };
         let pubkey = if version == 0 { third } else { parts.next()? };
         let stamp = parts.next()?.parse().ok()?;
-        let is_head = kind == "HEAD" && is_key(pubkey) && if version == 0 { api == "WS2P" } else { is_api(api) };
+        let is_head = kind == "HEAD"
+            && is_key(pubkey)
+            && if version == 0 {
+                api == "WS2P"
+            } else {
+                is_api(api)
+            };
         let (node, software) = (Ws2pId(0), [""; 2]);
-        let mut head = Self { api, version, pubkey, stamp, node, software, pow_prefix: 0, free: None, conf: None };
+        let mut head = Self {
+            api,
+            version,
+            pubkey,
+            stamp,
+            node,
+            software,
+            pow_prefix: 0,
+            free: None,
+            conf: None,
+        };
         if version > 0 {
             head.node = parts.next()?.parse().ok()?;
             head.software = [parts.next()?, parts.next()?];
@@ -62,27 +80,54 @@ impl<'a> HeadLine<'a> {
         if version == 2 {
             head.free = Some([read_number(parts.next()?)?, read_number(parts.next()?)?]);
             // The time is optional, and of no use.
-            if parts.next().is_some_and(|time| read_number(time).is_none_or(|time| time == 0)) {
+            if parts
+                .next()
+                .is_some_and(|time| read_number(time).is_none_or(|time| time == 0))
+            {
                 return None;
             }
         }
         let is_word = |word: &str| {
-            let is_letter = |letter| matches!(letter, b'0'..=b'9' | b'a'..=b'z' | b'.' | b'_' | b'-');
+            let is_letter =
+                |letter| matches!(letter, b'0'..=b'9' | b'a'..=b'z' | b'.' | b'_' | b'-');
             (2..=15).contains(&word.len()) && word.bytes().all(is_letter)
         };
-        let is_whole = is_head && parts.next().is_none() && (version == 0 || head.software.into_iter().all(is_word));
+        let is_whole = is_head
+            && parts.next().is_none()
+            && (version == 0 || head.software.into_iter().all(is_word));
         is_whole.then_some(head)
     }
 
     fn parse_v3(line: &'a str) -> Option<Self> {
         let parts: [&str; 11] = line.split(':').collect::<Vec<_>>().try_into().ok()?;
-        let [_, currency, dials, accepts, members, others, node, pubkey, stamp, software, release] = parts;
+        let [
+            _,
+            currency,
+            dials,
+            accepts,
+            members,
+            others,
+            node,
+            pubkey,
+            stamp,
+            software,
+            release,
+        ] = parts;
         let byte = |text| u8::try_from(read_number(text)?).ok();
-        let is_letter = |letter: u8| letter.is_ascii_alphanumeric() || matches!(letter, b'_' | b'-' | b'.');
-        let is_word = |word: &str, most| (1..=most).contains(&word.len()) && word.bytes().all(is_letter);
+        let is_letter =
+            |letter: u8| letter.is_ascii_alphanumeric() || matches!(letter, b'_' | b'-' | b'.');
+        let is_word =
+            |word: &str, most| (1..=most).contains(&word.len()) && word.bytes().all(is_letter);
         // Here the node's id has no zeros before it.
-        let id = Ws2pId(u32::from_str_radix(node, 16).ok().filter(|id| format!("{id:x}") == node)?);
-        let is_whole = is_word(currency, 256) && is_key(pubkey) && is_word(software, 32) && is_word(release, 32);
+        let id = Ws2pId(
+            u32::from_str_radix(node, 16)
+                .ok()
+                .filter(|id| format!("{id:x}") == node)?,
+        );
+        let is_whole = is_word(currency, 256)
+            && is_key(pubkey)
+            && is_word(software, 32)
+            && is_word(release, 32);
         is_whole.then_some(Self {
             api: currency,
             version: 3,
@@ -105,7 +150,9 @@ impl<'a> HeadLine<'a> {
 }
 
 fn is_api(api: &str) -> bool {
-    let Some(mut rest) = api.strip_prefix("WS2P") else { return false };
+    let Some(mut rest) = api.strip_prefix("WS2P") else {
+        return false;
+    };
     if let Some(out) = rest.strip_prefix("OC").or_else(|| rest.strip_prefix("OT")) {
         rest = out.strip_prefix(['S', 'A', 'M']).unwrap_or(out);
     }
@@ -149,26 +196,49 @@ pub(super) struct RawWs2pHead<'a> {
 impl<'a> RawWs2pHead<'a> {
     /// What the newest line says.
     pub(super) fn parse(&self) -> Option<HeadLine<'a>> {
-        HeadLine::parse(if self.newer.is_empty() { self.message } else { self.newer })
+        HeadLine::parse(if self.newer.is_empty() {
+            self.message
+        } else {
+            self.newer
+        })
     }
 
     /// Checks the rest, and the signatures last.
-    pub(super) fn verify(&self, key: &PubKey, newest: &HeadLine<'_>, rules: HeadRules, crypto: &dyn Crypto) -> bool {
-        let Some(line) = HeadLine::parse(self.message).filter(|line| line.version != 2) else { return false };
+    pub(super) fn verify(
+        &self,
+        key: &PubKey,
+        newest: &HeadLine<'_>,
+        rules: HeadRules,
+        crypto: &dyn Crypto,
+    ) -> bool {
+        let Some(line) = HeadLine::parse(self.message).filter(|line| line.version != 2) else {
+            return false;
+        };
         if line.version == 3 {
             // The end of its line is signed, too.
             let text = format!("{}\n", self.message);
             let signature = read_signature(self.sig).filter(|_| self.newer.is_empty());
-            return signature.is_some_and(|signature| crypto.verify(key.as_bytes(), text.as_bytes(), &signature));
+            return signature.is_some_and(|signature| {
+                crypto.verify(key.as_bytes(), text.as_bytes(), &signature)
+            });
         }
         let is_signed = |line: &str, signature: &str| {
             read_signature(signature)
                 .is_some_and(|signature| crypto.verify(key.as_bytes(), line.as_bytes(), &signature))
         };
-        let is_letter = |letter: u8| letter.is_ascii_alphanumeric() || matches!(letter, b'+' | b'/' | b'=');
-        let has_form = |signature: &str| matches!(signature.len(), 87 | 88) && signature.bytes().all(is_letter);
+        let is_letter =
+            |letter: u8| letter.is_ascii_alphanumeric() || matches!(letter, b'+' | b'/' | b'=');
+        let has_form = |signature: &str| {
+            matches!(signature.len(), 87 | 88) && signature.bytes().all(is_letter)
+        };
         let is_strict = rules == HeadRules::Strict;
-        let is_good = |sig| if is_strict { newest.agrees(&line) && is_signed(self.newer, sig) } else { has_form(sig) };
+        let is_good = |sig| {
+            if is_strict {
+                newest.agrees(&line) && is_signed(self.newer, sig)
+            } else {
+                has_form(sig)
+            }
+        };
         let has_newer = self.newer.is_empty() || newest.version == 2 && is_good(self.newer_sig);
         has_newer && is_signed(self.message, self.sig)
     }
@@ -198,7 +268,12 @@ impl SignedHead {
         let (line, newer) = (line(1), format!("{}:{members}:{others}", line(2)));
         let sign = |line: &str| signature_text(&signer.sign(line.as_bytes())).into();
         let (signature, newer) = (sign(&line), Some([newer.as_str().into(), sign(&newer)]));
-        Self { line: line.into(), signature, newer, step: Some(0) }
+        Self {
+            line: line.into(),
+            signature,
+            newer,
+            step: Some(0),
+        }
     }
 
     /// Signs the same in version 3: which links a node makes and accepts, as bits of [`EndpointV2`](super::EndpointV2).
@@ -211,15 +286,32 @@ impl SignedHead {
     ) -> Self {
         let [members, others] = free.map(|free| free.min(255));
         let software = concat!("interbot:", env!("CARGO_PKG_VERSION"));
-        let line = format!("3:{currency}:{dials}:{accepts}:{members}:{others}:{:x}:{key}:{stamp}:{software}\n", node.0);
+        let line = format!(
+            "3:{currency}:{dials}:{accepts}:{members}:{others}:{:x}:{key}:{stamp}:{software}\n",
+            node.0
+        );
         let signature = signature_text(&signer.sign(line.as_bytes())).into();
-        Self { line: line.trim_end().into(), signature, newer: None, step: Some(0) }
+        Self {
+            line: line.trim_end().into(),
+            signature,
+            newer: None,
+            step: Some(0),
+        }
     }
 
     /// The same, as it would come.
     pub(super) fn as_raw(&self) -> RawWs2pHead<'_> {
-        let [newer, newer_sig] = self.newer.as_ref().map_or([""; 2], |newer| newer.each_ref().map(|text| &**text));
-        RawWs2pHead { message: &self.line, sig: &self.signature, newer, newer_sig, step: self.step }
+        let [newer, newer_sig] = self
+            .newer
+            .as_ref()
+            .map_or([""; 2], |newer| newer.each_ref().map(|text| &**text));
+        RawWs2pHead {
+            message: &self.line,
+            sig: &self.signature,
+            newer,
+            newer_sig,
+            step: self.step,
+        }
     }
 
     /// What it says, in the newest version that it has.
@@ -237,7 +329,12 @@ impl SignedHead {
 
     /// Writes what goes to the next node. Nothing in it needs escapes.
     pub(super) fn write(&self, out: &mut String) {
-        let Self { line, signature, newer, step } = self;
+        let Self {
+            line,
+            signature,
+            newer,
+            step,
+        } = self;
         let _ = write!(out, r#"{{"message":"{line}","sig":"{signature}""#);
         if let Some([line, signature]) = newer {
             let _ = write!(out, r#","messageV2":"{line}","sigV2":"{signature}""#);

@@ -34,7 +34,9 @@ pub(super) struct Author([u8; 44], Ws2pId, bool);
 impl Author {
     fn new(pubkey: &str, node: Ws2pId, is_v3: bool) -> Self {
         let mut key = [0; 44];
-        key.iter_mut().zip(pubkey.bytes()).for_each(|(to, from)| *to = from);
+        key.iter_mut()
+            .zip(pubkey.bytes())
+            .for_each(|(to, from)| *to = from);
         Self(key, node, is_v3)
     }
 
@@ -65,17 +67,28 @@ impl HeadTable {
     pub(super) fn free(&self, key: &PubKey) -> Option<[u64; 2]> {
         let first = Author::new(&alloc::format!("{key}"), Ws2pId(0), false);
         let key = first.0;
-        let mut nodes = self.kept.range(first..).take_while(|(author, _)| author.0 == key);
+        let mut nodes = self
+            .kept
+            .range(first..)
+            .take_while(|(author, _)| author.0 == key);
         nodes.find_map(|(_, kept)| kept.head.line().free)
     }
 
     /// The newest HEAD of each node, in whichever version.
     pub(super) fn newest(&self) -> impl Iterator<Item = &SignedHead> {
         let is_newest = |(author, kept): &(&Author, &Kept)| {
-            let other = self.kept.get(&Author(author.0, author.1, !author.2)).map(|other| other.stamp.number);
-            other.is_none_or(|other| other < kept.stamp.number || author.2 && other == kept.stamp.number)
+            let other = self
+                .kept
+                .get(&Author(author.0, author.1, !author.2))
+                .map(|other| other.stamp.number);
+            other.is_none_or(|other| {
+                other < kept.stamp.number || author.2 && other == kept.stamp.number
+            })
         };
-        self.kept.iter().filter(is_newest).map(|(_, kept)| &*kept.head)
+        self.kept
+            .iter()
+            .filter(is_newest)
+            .map(|(_, kept)| &*kept.head)
     }
 
     fn knows(&self, stamp: &Blockstamp) -> bool {
@@ -86,7 +99,9 @@ impl HeadTable {
     fn keep(&mut self, author: Author, kept: Kept) -> bool {
         if self.kept.len() >= MAX_HEADS && !self.kept.contains_key(&author) {
             let last = self.kept.iter().min_by_key(|(_, kept)| kept.stamp.number);
-            let Some(last) = last.filter(|(_, last)| last.stamp.number < kept.stamp.number).map(|(last, _)| *last)
+            let Some(last) = last
+                .filter(|(_, last)| last.stamp.number < kept.stamp.number)
+                .map(|(last, _)| *last)
             else {
                 return false;
             };
@@ -99,7 +114,11 @@ impl HeadTable {
 
 impl Ws2p {
     /// Takes a bundle. One bad HEAD does not spoil the others.
-    pub(super) fn take_heads<'a>(&mut self, link: LinkId, heads: impl IntoIterator<Item = RawWs2pHead<'a>>) {
+    pub(super) fn take_heads<'a>(
+        &mut self,
+        link: LinkId,
+        heads: impl IntoIterator<Item = RawWs2pHead<'a>>,
+    ) {
         let takes_v3 = self.ties.get(&link).is_some_and(Ws2pLink::is_v2);
         for raw in heads {
             let Some(line) = raw.parse() else { continue };
@@ -108,34 +127,58 @@ impl Ws2p {
             }
             let author = Author::of(&line);
             let held = self.heads.kept.get(&author);
-            let worth = newness(held.map(|held| (held.stamp.number, held.head.step())), (line.stamp.number, raw.step));
+            let worth = newness(
+                held.map(|held| (held.stamp.number, held.head.step())),
+                (line.stamp.number, raw.step),
+            );
             // A node that took another branch is heard once it is further than before.
             let is_same = held.is_none_or(|held| held.stamp == line.stamp);
             if !(worth == Newness::New || worth == Newness::Nearer && is_same) {
                 continue;
             }
-            let Ok(key) = line.pubkey.parse() else { continue };
+            let Ok(key) = line.pubkey.parse() else {
+                continue;
+            };
             let is_own = key == self.key && line.node == self.config.node;
             let knows_author = key == self.key
                 || self.access.members.is_none()
                 || self.access.is_member(&key)
                 || self.ties.values().any(|tie| tie.key() == Some(key));
-            let is_waiting = self.heads.waiting.get(&author).is_some_and(|(_, kept)| kept.stamp == line.stamp);
+            let is_waiting = self
+                .heads
+                .waiting
+                .get(&author)
+                .is_some_and(|(_, kept)| kept.stamp == line.stamp);
             if is_own || !knows_author || is_waiting && self.config.heads == HeadRules::Strict {
                 continue;
             }
             let (rules, now) = (self.config.heads, self.now);
-            let has_budget =
-                self.ties.get_mut(&link).is_some_and(|tie| tie.checks.try_take(now) && tie.checks.try_take(now));
+            let has_budget = self
+                .ties
+                .get_mut(&link)
+                .is_some_and(|tie| tie.checks.try_take(now) && tie.checks.try_take(now));
             if !has_budget || !raw.verify(&key, &line, rules, &*self.crypto) {
                 continue;
             }
-            let kept = Kept { stamp: line.stamp, head: Arc::new(raw.to_head()) };
+            let kept = Kept {
+                stamp: line.stamp,
+                head: Arc::new(raw.to_head()),
+            };
             if is_waiting || self.heads.knows(&kept.stamp) {
                 self.take_head(link, author, kept);
-            } else if self.heads.waiting.len() < MAX_WAITING || self.heads.waiting.contains_key(&author) {
-                if self.heads.waiting.values().all(|(_, other)| other.stamp != kept.stamp) {
-                    self.notify(Ws2pEvent::UnknownBlock { link, stamp: kept.stamp });
+            } else if self.heads.waiting.len() < MAX_WAITING
+                || self.heads.waiting.contains_key(&author)
+            {
+                if self
+                    .heads
+                    .waiting
+                    .values()
+                    .all(|(_, other)| other.stamp != kept.stamp)
+                {
+                    self.notify(Ws2pEvent::UnknownBlock {
+                        link,
+                        stamp: kept.stamp,
+                    });
                 }
                 self.heads.waiting.insert(author, (link, kept));
             }
@@ -162,22 +205,34 @@ impl Ws2p {
     pub(super) fn relay(&mut self) {
         let fresh = core::mem::take(&mut self.heads.fresh);
         let mut all = String::from("[");
-        for kept in fresh.iter().filter(|author| !author.2).filter_map(|author| self.heads.kept.get(author)) {
+        for kept in fresh
+            .iter()
+            .filter(|author| !author.2)
+            .filter_map(|author| self.heads.kept.get(author))
+        {
             all.push_str(if all.len() > 1 { "," } else { "" });
             kept.head.write(&mut all);
         }
         all.push(']');
-        let (newer, older): (Vec<_>, Vec<_>) =
-            self.ties.iter().filter(|(_, tie)| tie.takes_heads()).partition(|(_, tie)| tie.is_v2());
+        let (newer, older): (Vec<_>, Vec<_>) = self
+            .ties
+            .iter()
+            .filter(|(_, tie)| tie.takes_heads())
+            .partition(|(_, tie)| tie.is_v2());
         if all.len() > 2 {
             let text: Arc<str> = frame::push("HEAD", "heads", &all).into();
             for (link, _) in older {
-                self.outbox.push_back(Ws2pAction::Send { link: *link, text: text.clone() });
+                self.outbox.push_back(Ws2pAction::Send {
+                    link: *link,
+                    text: text.clone(),
+                });
             }
         }
         if !newer.is_empty() {
             let links = newer.into_iter().map(|(link, _)| *link).collect();
-            let heads = fresh.iter().filter_map(|author| Some(self.heads.kept.get(author)?.head.clone()));
+            let heads = fresh
+                .iter()
+                .filter_map(|author| Some(self.heads.kept.get(author)?.head.clone()));
             self.say_heads(links, heads.collect());
         }
     }
@@ -204,8 +259,16 @@ impl Ws2p {
     /// Says what this node's newest block is: at once, and again with the next bundle, because whoever did not store the block yet
     /// passes over the first one.
     pub(super) fn say_head(&mut self, stamp: Blockstamp) {
-        let listens = self.config.endpoints.first().map_or("", |endpoint| if endpoint.is_tor { "IT" } else { "IC" });
-        let dials = if self.config.dialled.most > 0 { self.config.reach.letters() } else { "" };
+        let listens = self
+            .config
+            .endpoints
+            .first()
+            .map_or("", |endpoint| if endpoint.is_tor { "IT" } else { "IC" });
+        let dials = if self.config.dialled.most > 0 {
+            self.config.reach.letters()
+        } else {
+            ""
+        };
         let (api, free) = (alloc::format!("WS2P{dials}{listens}"), self.free_rooms());
         let (signer, me) = (&*self.signer, (self.key, self.config.node));
         let mut own = Vec::from([SignedHead::sign(signer, &api, me, stamp, free)]);
@@ -215,7 +278,15 @@ impl Ws2p {
             // Its line has no place for every name of a currency.
             own.extend(Some(newer).filter(|newer| newer.as_raw().parse().is_some()));
         }
-        let own = own.into_iter().map(|head| (Author::of(&head.line()), Kept { stamp, head: Arc::new(head) }));
+        let own = own.into_iter().map(|head| {
+            (
+                Author::of(&head.line()),
+                Kept {
+                    stamp,
+                    head: Arc::new(head),
+                },
+            )
+        });
         let mut said: Vec<Author> = Vec::new();
         for (author, kept) in own {
             if self.heads.keep(author, kept) {
@@ -229,14 +300,29 @@ impl Ws2p {
 
     /// How many more members, and how many others, this node accepts.
     fn free_rooms(&self) -> [usize; 2] {
-        if self.config.endpoints.is_empty() && self.config.v2.as_ref().is_none_or(|v2| v2.endpoints.is_empty()) {
+        if self.config.endpoints.is_empty()
+            && self
+                .config
+                .v2
+                .as_ref()
+                .is_none_or(|v2| v2.endpoints.is_empty())
+        {
             return [0; 2];
         }
         let level = &self.config.accepted;
-        let served = self.ties.values().filter_map(|tie| tie.holder()).filter(|held| !held.is_dialled);
-        let weights: Vec<u8> =
-            served.filter(|held| held.key != self.key).map(|held| self.access.weight(level, &held.key)).collect();
+        let served = self
+            .ties
+            .values()
+            .filter_map(|tie| tie.holder())
+            .filter(|held| !held.is_dialled);
+        let weights: Vec<u8> = served
+            .filter(|held| held.key != self.key)
+            .map(|held| self.access.weight(level, &held.key))
+            .collect();
         let others = level.most.saturating_sub(weights.len());
-        [others + weights.iter().filter(|weight| **weight == 0).count(), others]
+        [
+            others + weights.iter().filter(|weight| **weight == 0).count(),
+            others,
+        ]
     }
 }

@@ -107,8 +107,14 @@ impl Ws2pConfig {
             node,
             endpoints: Vec::new(),
             reach: Reach::Clear,
-            dialled: Level { most: 5, ..Level::default() },
-            accepted: Level { most: 20, ..Level::default() },
+            dialled: Level {
+                most: 5,
+                ..Level::default()
+            },
+            accepted: Level {
+                most: 20,
+                ..Level::default()
+            },
             closes_refused: false,
             heads: HeadRules::Strict,
             v2: None,
@@ -130,7 +136,15 @@ impl QueryId {
 impl fmt::Display for QueryId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let digits = alloc::format!("{:032x}", self.0);
-        write!(f, "{}-{}-{}-{}-{}", &digits[..8], &digits[8..12], &digits[12..16], &digits[16..20], &digits[20..])
+        write!(
+            f,
+            "{}-{}-{}-{}-{}",
+            &digits[..8],
+            &digits[8..12],
+            &digits[12..16],
+            &digits[16..20],
+            &digits[20..]
+        )
     }
 }
 
@@ -315,7 +329,13 @@ pub struct Ws2p {
 impl Ws2p {
     /// Begins without links. `seed` is 32 random bytes, new ones at each start.
     #[must_use]
-    pub fn new(crypto: Arc<dyn Crypto>, identity: &Identity, config: Ws2pConfig, seed: [u8; 32], now: Instant) -> Self {
+    pub fn new(
+        crypto: Arc<dyn Crypto>,
+        identity: &Identity,
+        config: Ws2pConfig,
+        seed: [u8; 32],
+        now: Instant,
+    ) -> Self {
         let key = PubKey::of(identity);
         let mut deadlines = Deadlines::default();
         deadlines.set(Ws2pTimer::Round, Some(now));
@@ -347,7 +367,11 @@ impl Ws2p {
 
     /// The same for somebody who speaks version 2: by its path, for example, which is in this node's endpoints.
     pub fn handle_accepted_v2(&mut self, now: Instant) -> Option<LinkId> {
-        if self.config.v2.is_some() { self.accept(now, Speech::V2(ConnectKind::Incoming)) } else { None }
+        if self.config.v2.is_some() {
+            self.accept(now, Speech::V2(ConnectKind::Incoming))
+        } else {
+            None
+        }
     }
 
     /// Tells that a WebSocket which was to be dialled is open.
@@ -410,7 +434,12 @@ impl Ws2p {
 
     /// The same in version 2. [`Ws2pEvent::SyncTarget`] says what the peer has; or, if only the chunk is wanted that ends with `last`, it
     /// comes as a [`Ws2pEvent::Response`]. Nobody is dialled while [`Ws2pConfig::v2`] is nothing.
-    pub fn dial_v2_for_sync(&mut self, now: Instant, url: &str, last: Option<Blockstamp>) -> Option<LinkId> {
+    pub fn dial_v2_for_sync(
+        &mut self,
+        now: Instant,
+        url: &str,
+        last: Option<Blockstamp>,
+    ) -> Option<LinkId> {
         self.tell_time(now);
         self.config.v2.as_ref()?;
         let kind = last.map_or(ConnectKind::Sync(None), ConnectKind::Chunk);
@@ -436,12 +465,26 @@ impl Ws2p {
     }
 
     /// Answers a request from a store of blocks; what is asked about peers is known here.
-    pub fn answer(&mut self, now: Instant, link: LinkId, request: &str, query: Query, store: &impl BlockSource) {
+    pub fn answer(
+        &mut self,
+        now: Instant,
+        link: LinkId,
+        request: &str,
+        query: Query,
+        store: &impl BlockSource,
+    ) {
         self.tell_time(now);
-        let Some(tie) = self.ties.get_mut(&link) else { return };
+        let Some(tie) = self.ties.get_mut(&link) else {
+            return;
+        };
         let is_v2 = tie.is_v2();
         if tie.requests.spend(self.now, 0).is_some() {
-            return self.reply(now, link, request, &Reply::Error(frame::quoted("Too many requests")));
+            return self.reply(
+                now,
+                link,
+                request,
+                &Reply::Error(frame::quoted("Too many requests")),
+            );
         }
         if is_v2 {
             self.answer_v2(link, request, query, store);
@@ -534,7 +577,9 @@ impl Ws2p {
 
     /// Who is connected, and whether this node dialled it.
     pub fn connected(&self) -> impl Iterator<Item = (LinkId, PubKey, bool)> {
-        self.ties.iter().filter_map(|(link, tie)| Some((*link, tie.key()?, tie.is_dialled())))
+        self.ties
+            .iter()
+            .filter_map(|(link, tie)| Some((*link, tie.key()?, tie.is_dialled())))
     }
 
     fn accept(&mut self, now: Instant, speech: Speech) -> Option<LinkId> {
@@ -548,7 +593,8 @@ impl Ws2p {
 
     fn keep_link(&mut self, url: &str, speech: Speech) {
         let place = self.peers.fix(url, speech);
-        self.deadlines.set(Ws2pTimer::Address(place), Some(self.now));
+        self.deadlines
+            .set(Ws2pTimer::Address(place), Some(self.now));
         self.settle();
     }
 
@@ -570,7 +616,12 @@ impl Ws2p {
     }
 
     fn signatory(&self) -> Signatory<'_> {
-        Signatory { currency: &self.config.currency, key: self.key, signer: &*self.signer, crypto: &*self.crypto }
+        Signatory {
+            currency: &self.config.currency,
+            key: self.key,
+            signer: &*self.signer,
+            crypto: &*self.crypto,
+        }
     }
 
     fn uuid(&mut self) -> QueryId {
@@ -592,6 +643,9 @@ impl Ws2p {
 
 impl fmt::Debug for Ws2p {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Ws2p").field("key", &self.key).field("links", &self.ties.len()).finish_non_exhaustive()
+        f.debug_struct("Ws2p")
+            .field("key", &self.key)
+            .field("links", &self.ties.len())
+            .finish_non_exhaustive()
     }
 }

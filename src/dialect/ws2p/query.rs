@@ -104,7 +104,10 @@ pub trait BlockSource {
     /// The number and hash of a block. Override it if you have them at hand.
     fn stamp(&self, number: u64) -> Option<Blockstamp> {
         let block: Value = serde_json::from_str(self.block(number)?).ok()?;
-        Some(Blockstamp { number, hash: read_hash(block.get("hash")?.as_str()?)? })
+        Some(Blockstamp {
+            number,
+            hash: read_hash(block.get("hash")?.as_str()?)?,
+        })
     }
     /// Identities that are not members yet, as `{"identities":[…]}`.
     fn pending(&self, _min_cert: u64) -> String {
@@ -113,7 +116,10 @@ pub trait BlockSource {
 }
 
 /// Blocks up to the first that is missing, or for which an answer has no room: whoever asks takes no longer frame.
-pub(super) fn blocks_that_fit(store: &impl BlockSource, mut numbers: impl Iterator<Item = u64>) -> Vec<&str> {
+pub(super) fn blocks_that_fit(
+    store: &impl BlockSource,
+    mut numbers: impl Iterator<Item = u64>,
+) -> Vec<&str> {
     let mut room = MAX_ANSWER - MAX_FRAME;
     let next = || {
         let block = store.block(numbers.next()?)?;
@@ -150,8 +156,13 @@ impl Query {
             Self::Blocks { count, from } => format!(r#"{{"count":{count},"fromNumber":{from}}}"#),
             Self::Block { number } => format!(r#"{{"number":{number}}}"#),
             Self::Milestones { page } => format!(r#"{{"page":{page}}}"#),
-            Self::KnownPeers | Self::PeerDocument | Self::Current | Self::MilestonesPage => "{}".into(),
-            Self::Hashes { .. } | Self::Chunk { .. } | Self::Folders { .. } | Self::SyncTarget { .. } => return None,
+            Self::KnownPeers | Self::PeerDocument | Self::Current | Self::MilestonesPage => {
+                "{}".into()
+            }
+            Self::Hashes { .. }
+            | Self::Chunk { .. }
+            | Self::Folders { .. }
+            | Self::SyncTarget { .. } => return None,
         };
         Some(format!(r#"{{"name":"{}","params":{params}}}"#, self.name()))
     }
@@ -159,24 +170,37 @@ impl Query {
     /// Reads a request's body; what is wrong with it is said as the reference says it.
     pub(super) fn read(body: &Value) -> Result<Self, Reply> {
         let number = |name| {
-            let params = body.get("params").filter(|params| params.is_object()).ok_or_else(Reply::unknown)?;
+            let params = body
+                .get("params")
+                .filter(|params| params.is_object())
+                .ok_or_else(Reply::unknown)?;
             // A number in quotes is one to JavaScript.
-            let value = params.get(name).and_then(|it| it.as_u64().or_else(|| it.as_str()?.parse().ok()));
+            let value = params
+                .get(name)
+                .and_then(|it| it.as_u64().or_else(|| it.as_str()?.parse().ok()));
             value.ok_or_else(|| Reply::Error(quoted(&format!("Wrong param `{name}`"))))
         };
-        let Some(name) = body.get("name") else { return Err(Reply::Body("{}".into())) };
+        let Some(name) = body.get("name") else {
+            return Err(Reply::Body("{}".into()));
+        };
         match name.as_str().unwrap_or_default() {
             "KNOWN_PEERS" => Ok(Self::KnownPeers),
             "PEER_DOCUMENT" => Ok(Self::PeerDocument),
-            "WOT_REQUIREMENTS_OF_PENDING" => Ok(Self::PendingRequirements { min_cert: number("minCert")? }),
+            "WOT_REQUIREMENTS_OF_PENDING" => Ok(Self::PendingRequirements {
+                min_cert: number("minCert")?,
+            }),
             "BLOCKS_CHUNK" => match (number("count")?, number("fromNumber")?) {
                 (count, _) if count > MAX_BLOCKS => Err(Reply::Error(quoted("Count is too high"))),
                 (count, from) => Ok(Self::Blocks { count, from }),
             },
-            "BLOCK_BY_NUMBER" => Ok(Self::Block { number: number("number")? }),
+            "BLOCK_BY_NUMBER" => Ok(Self::Block {
+                number: number("number")?,
+            }),
             "CURRENT" => Ok(Self::Current),
             "MILESTONES_PAGE" => Ok(Self::MilestonesPage),
-            "MILESTONES" => Ok(Self::Milestones { page: number("page")? }),
+            "MILESTONES" => Ok(Self::Milestones {
+                page: number("page")?,
+            }),
             _ => Err(Reply::unknown()),
         }
     }
@@ -185,32 +209,47 @@ impl Query {
     #[must_use]
     pub fn answer(&self, store: &impl BlockSource) -> Reply {
         let current = store.current();
-        let list = |numbers: &mut dyn Iterator<Item = u64>| format!("[{}]", blocks_that_fit(store, numbers).join(","));
-        let pages = current.map_or(0, |current| current.saturating_sub(FORK_WINDOW) / MILESTONE / PAGE);
-        let sizes = format!(r#""totalPages":{pages},"chunkSize":{MILESTONE},"milestonesPerPage":{PAGE}"#);
+        let list = |numbers: &mut dyn Iterator<Item = u64>| {
+            format!("[{}]", blocks_that_fit(store, numbers).join(","))
+        };
+        let pages = current.map_or(0, |current| {
+            current.saturating_sub(FORK_WINDOW) / MILESTONE / PAGE
+        });
+        let sizes =
+            format!(r#""totalPages":{pages},"chunkSize":{MILESTONE},"milestonesPerPage":{PAGE}"#);
         match *self {
             Self::KnownPeers | Self::PeerDocument => Reply::unknown(),
-            Self::Hashes { .. } | Self::Chunk { .. } | Self::Folders { .. } | Self::SyncTarget { .. } => {
-                Reply::unknown()
-            }
+            Self::Hashes { .. }
+            | Self::Chunk { .. }
+            | Self::Folders { .. }
+            | Self::SyncTarget { .. } => Reply::unknown(),
             Self::PendingRequirements { min_cert } => Reply::Body(store.pending(min_cert)),
             Self::Blocks { count, from } => {
                 let last = current.map_or(0, |current| current.saturating_add(1));
                 Reply::Body(list(&mut (from..last.min(from.saturating_add(count)))))
             }
-            Self::Block { number } => {
-                store.block(number).map_or_else(Reply::unknown, |block| Reply::Body(block.into()))
-            }
-            Self::Current => Reply::Body(current.and_then(|number| store.block(number)).unwrap_or("null").into()),
+            Self::Block { number } => store
+                .block(number)
+                .map_or_else(Reply::unknown, |block| Reply::Body(block.into())),
+            Self::Current => Reply::Body(
+                current
+                    .and_then(|number| store.block(number))
+                    .unwrap_or("null")
+                    .into(),
+            ),
             Self::MilestonesPage => Reply::Body(format!("{{{sizes}}}")),
             Self::Milestones { page } if (1..=pages).contains(&page) => {
                 let first = (page - 1) * PAGE + 1;
-                let blocks = list(&mut (first..first + PAGE).map(|milestone| milestone * MILESTONE - 1));
-                Reply::Body(format!(r#"{{{sizes},"currentPage":{page},"blocks":{blocks}}}"#))
+                let blocks =
+                    list(&mut (first..first + PAGE).map(|milestone| milestone * MILESTONE - 1));
+                Reply::Body(format!(
+                    r#"{{{sizes},"currentPage":{page},"blocks":{blocks}}}"#
+                ))
             }
-            Self::Milestones { .. } => {
-                Reply::Error(r#"{"httpCode":400,"uerr":{"ucode":2035,"message":"Incorrect page number"}}"#.into())
-            }
+            Self::Milestones { .. } => Reply::Error(
+                r#"{"httpCode":400,"uerr":{"ucode":2035,"message":"Incorrect page number"}}"#
+                    .into(),
+            ),
         }
     }
 }
@@ -240,27 +279,34 @@ pub enum Response {
 }
 
 impl Response {
-    pub(super) fn read(query: Query, body: Value, document: impl Fn(DocumentKind, Value) -> Option<Document>) -> Self {
+    pub(super) fn read(
+        query: Query,
+        body: Value,
+        document: impl Fn(DocumentKind, Value) -> Option<Document>,
+    ) -> Self {
         let list = |kind, body| match body {
-            Value::Array(all) => Self::Documents(all.into_iter().map_while(|one| document(kind, one)).collect()),
+            Value::Array(all) => Self::Documents(
+                all.into_iter()
+                    .map_while(|one| document(kind, one))
+                    .collect(),
+            ),
             _ => Self::Invalid,
         };
         match query {
             Query::Block { .. } | Query::Current if body.is_null() => Self::Block(None),
-            Query::Block { .. } | Query::Current => {
-                document(DocumentKind::Block, body).map_or(Self::Invalid, |block| Self::Block(Some(block)))
-            }
+            Query::Block { .. } | Query::Current => document(DocumentKind::Block, body)
+                .map_or(Self::Invalid, |block| Self::Block(Some(block))),
             Query::Blocks { .. } => list(DocumentKind::Block, body),
             Query::KnownPeers => list(DocumentKind::Peer, body),
-            Query::PeerDocument => {
-                document(DocumentKind::Peer, body).map_or(Self::Invalid, |peer| Self::Documents([peer].into()))
-            }
-            Query::PendingRequirements { .. } | Query::MilestonesPage | Query::Milestones { .. } => {
-                Self::Json(body.to_string())
-            }
-            Query::Hashes { .. } | Query::Chunk { .. } | Query::Folders { .. } | Query::SyncTarget { .. } => {
-                Self::Invalid
-            }
+            Query::PeerDocument => document(DocumentKind::Peer, body)
+                .map_or(Self::Invalid, |peer| Self::Documents([peer].into())),
+            Query::PendingRequirements { .. }
+            | Query::MilestonesPage
+            | Query::Milestones { .. } => Self::Json(body.to_string()),
+            Query::Hashes { .. }
+            | Query::Chunk { .. }
+            | Query::Folders { .. }
+            | Query::SyncTarget { .. } => Self::Invalid,
         }
     }
 }

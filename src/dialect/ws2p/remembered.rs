@@ -19,7 +19,12 @@ pub(crate) struct Remembered<K, V> {
 impl<K: Copy + Ord, V: Default> Remembered<K, V> {
     /// Remembers each name for `span`, at most `most` of them: the oldest make room.
     pub(crate) const fn new(span: Duration, most: usize) -> Self {
-        Self { span, most, by_name: SortedMap::new(), order: VecDeque::new() }
+        Self {
+            span,
+            most,
+            by_name: SortedMap::new(),
+            order: VecDeque::new(),
+        }
     }
 
     /// Notes a name; false when it was there. Its time does not begin anew.
@@ -38,7 +43,11 @@ impl<K: Copy + Ord, V: Default> Remembered<K, V> {
             }
             self.order.push_back(name);
         }
-        &mut self.by_name.entry(name).or_insert_with(|| (now, V::default())).1
+        &mut self
+            .by_name
+            .entry(name)
+            .or_insert_with(|| (now, V::default()))
+            .1
     }
 
     /// Since when a name is remembered.
@@ -55,7 +64,12 @@ impl<K: Copy + Ord, V: Default> Remembered<K, V> {
     }
 
     fn forget(&mut self, now: Instant) {
-        while self.order.front().and_then(|name| self.by_name.get(name)).is_some_and(|(at, _)| *at + self.span <= now) {
+        while self
+            .order
+            .front()
+            .and_then(|name| self.by_name.get(name))
+            .is_some_and(|(at, _)| *at + self.span <= now)
+        {
             self.drop_first();
         }
     }
@@ -73,13 +87,25 @@ mod tests {
 
     #[test]
     fn a_name_is_forgotten_after_its_time_or_when_others_need_the_room() {
-        let (mut recent, at) = (Remembered::<u8, u8>::new(Duration::from_secs(60), 3), Instant::from_millis);
+        let (mut recent, at) = (
+            Remembered::<u8, u8>::new(Duration::from_secs(60), 3),
+            Instant::from_millis,
+        );
         assert!(recent.insert(at(0), 1) && !recent.insert(at(59_000), 1));
         *recent.note(at(59_999), 1) += 5;
-        assert_eq!((*recent.note(at(59_999), 1), recent.since(at(59_999), &1)), (5, Some(at(0))));
-        assert_eq!((recent.since(at(60_000), &1), *recent.note(at(60_000), 1)), (None, 0));
+        assert_eq!(
+            (*recent.note(at(59_999), 1), recent.since(at(59_999), &1)),
+            (5, Some(at(0)))
+        );
+        assert_eq!(
+            (recent.since(at(60_000), &1), *recent.note(at(60_000), 1)),
+            (None, 0)
+        );
         (2..=4).for_each(|name| assert!(recent.insert(at(60_001), name)));
-        assert_eq!([1, 2, 3, 4].map(|name| recent.since(at(60_002), &name).is_some()), [false, true, true, true]);
+        assert_eq!(
+            [1, 2, 3, 4].map(|name| recent.since(at(60_002), &name).is_some()),
+            [false, true, true, true]
+        );
         recent.remove(&3);
         assert!(recent.insert(at(60_003), 5) && recent.since(at(60_003), &2).is_some());
     }

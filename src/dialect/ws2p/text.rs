@@ -46,7 +46,11 @@ impl FromStr for PubKey {
     fn from_str(text: &str) -> Result<Self, Malformed> {
         let mut key = [0; 32];
         let is_read = is_key(text) && bs58::decode(text).onto(&mut key) == Ok(32);
-        if is_read { Ok(Self(key)) } else { Err(Malformed("a public key")) }
+        if is_read {
+            Ok(Self(key))
+        } else {
+            Err(Malformed("a public key"))
+        }
     }
 }
 
@@ -64,15 +68,22 @@ impl fmt::Debug for PubKey {
 
 /// Whether a text has a key's length and letters; what it says is read where it is needed.
 pub(super) fn is_key(text: &str) -> bool {
-    let is_letter = |letter: u8| letter.is_ascii_alphanumeric() && !matches!(letter, b'0' | b'I' | b'O' | b'l');
+    let is_letter =
+        |letter: u8| letter.is_ascii_alphanumeric() && !matches!(letter, b'0' | b'I' | b'O' | b'l');
     matches!(text.len(), 43 | 44) && text.bytes().all(is_letter)
 }
 
 /// Reads a signature in its one encoding: Base64 with padding, 88 letters.
 pub(super) fn read_signature(text: &str) -> Option<[u8; 64]> {
     let mut out = [0; 66];
-    let length = if text.len() == 88 { STANDARD.decode_slice(text, &mut out).ok() } else { None };
-    length.filter(|length| *length == 64).and_then(|_| out.first_chunk().copied())
+    let length = if text.len() == 88 {
+        STANDARD.decode_slice(text, &mut out).ok()
+    } else {
+        None
+    };
+    length
+        .filter(|length| *length == 64)
+        .and_then(|_| out.first_chunk().copied())
 }
 
 pub(super) fn signature_text(signature: &[u8; 64]) -> String {
@@ -92,7 +103,10 @@ impl Blockstamp {
     /// What stands for a block before there is one: number 0 and the hash of nothing.
     #[must_use]
     pub fn none() -> Self {
-        Self { number: 0, hash: sha256(&[]) }
+        Self {
+            number: 0,
+            hash: sha256(&[]),
+        }
     }
 }
 
@@ -100,8 +114,12 @@ impl FromStr for Blockstamp {
     type Err = Malformed;
 
     fn from_str(text: &str) -> Result<Self, Malformed> {
-        let stamp = text.split_once('-').and_then(|(number, hash)| Some((read_number(number)?, read_hash(hash)?)));
-        stamp.map(|(number, hash)| Self { number, hash }).ok_or(Malformed("a blockstamp"))
+        let stamp = text
+            .split_once('-')
+            .and_then(|(number, hash)| Some((read_number(number)?, read_hash(hash)?)));
+        stamp
+            .map(|(number, hash)| Self { number, hash })
+            .ok_or(Malformed("a blockstamp"))
     }
 }
 
@@ -113,7 +131,11 @@ impl fmt::Display for Blockstamp {
 
 impl fmt::Debug for Blockstamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{:02X}{:02X}{:02X}…", self.number, self.hash[0], self.hash[1], self.hash[2])
+        write!(
+            f,
+            "{}-{:02X}{:02X}{:02X}…",
+            self.number, self.hash[0], self.hash[1], self.hash[2]
+        )
     }
 }
 
@@ -131,7 +153,9 @@ pub(super) fn read_hash(text: &str) -> Option<[u8; 32]> {
     let mut hash = [0; 32];
     let has_length = text.len() == 2 * hash.len();
     for (at, letter) in text.bytes().enumerate().filter(|_| has_length) {
-        let digit = char::from(letter).to_digit(16).filter(|_| !letter.is_ascii_lowercase())?;
+        let digit = char::from(letter)
+            .to_digit(16)
+            .filter(|_| !letter.is_ascii_lowercase())?;
         hash[at / 2] = hash[at / 2] << 4 | digit as u8;
     }
     has_length.then_some(hash)
@@ -153,8 +177,15 @@ impl FromStr for Ws2pId {
     type Err = Malformed;
 
     fn from_str(text: &str) -> Result<Self, Malformed> {
-        let is_id = text.len() == 8 && text.bytes().all(|letter| matches!(letter, b'0'..=b'9' | b'a'..=b'f'));
-        u32::from_str_radix(text, 16).ok().filter(|_| is_id).map(Self).ok_or(Malformed("a WS2PID"))
+        let is_id = text.len() == 8
+            && text
+                .bytes()
+                .all(|letter| matches!(letter, b'0'..=b'9' | b'a'..=b'f'));
+        u32::from_str_radix(text, 16)
+            .ok()
+            .filter(|_| is_id)
+            .map(Self)
+            .ok_or(Malformed("a WS2PID"))
     }
 }
 
@@ -169,16 +200,28 @@ impl fmt::Display for Ws2pId {
 /// # Errors
 /// [`Malformed`] when a line is missing or damaged, or the two do not belong together.
 pub fn read_pubsec(text: &str) -> Result<Identity, Malformed> {
-    let line = |name: &str| text.lines().find_map(|line| line.trim().strip_prefix(name)).map(str::trim);
+    let line = |name: &str| {
+        text.lines()
+            .find_map(|line| line.trim().strip_prefix(name))
+            .map(str::trim)
+    };
     let secret = line("sec:").and_then(|text| {
         let mut secret = Zeroizing::new([0; 64]);
         (bs58::decode(text).onto(&mut secret[..]) == Ok(64)).then_some(secret)
     });
-    let seed = secret.as_ref().and_then(|secret| secret.first_chunk().copied());
-    let identity = seed.map(Identity::from_seed).ok_or(Malformed("the secret of a PubSec file"))?;
+    let seed = secret
+        .as_ref()
+        .and_then(|secret| secret.first_chunk().copied());
+    let identity = seed
+        .map(Identity::from_seed)
+        .ok_or(Malformed("the secret of a PubSec file"))?;
     let is_whole = secret.is_some_and(|secret| secret.ends_with(identity.id().as_bytes()));
     let is_named = line("pub:").is_some_and(|key| key.parse() == Ok(PubKey::of(&identity)));
-    if is_whole && is_named { Ok(identity) } else { Err(Malformed("a PubSec file of one key")) }
+    if is_whole && is_named {
+        Ok(identity)
+    } else {
+        Err(Malformed("a PubSec file of one key"))
+    }
 }
 
 /// Whether a name can stand in a signed line: currencies, user names and comments cannot have lines of their own.

@@ -17,13 +17,24 @@ pub(super) fn cut(text: &str, most: usize) -> Vec<String> {
         let mut rest = line.trim();
         while !rest.is_empty() {
             if lines.len() == most {
-                lines.last_mut().into_iter().for_each(|last| last.push_str(MORE));
+                lines
+                    .last_mut()
+                    .into_iter()
+                    .for_each(|last| last.push_str(MORE));
                 return lines;
             }
-            let ends = rest.char_indices().map(|(at, letter)| at + letter.len_utf8());
-            let mut end = ends.take_while(|end| *end <= MAX_LINE).last().unwrap_or_default();
+            let ends = rest
+                .char_indices()
+                .map(|(at, letter)| at + letter.len_utf8());
+            let mut end = ends
+                .take_while(|end| *end <= MAX_LINE)
+                .last()
+                .unwrap_or_default();
             if end < rest.len() {
-                end = rest[..end].rfind(' ').filter(|blank| *blank > MAX_LINE / 2).unwrap_or(end);
+                end = rest[..end]
+                    .rfind(' ')
+                    .filter(|blank| *blank > MAX_LINE / 2)
+                    .unwrap_or(end);
             }
             let is_sign = |letter: char| letter.is_ascii_punctuation() && letter != '`';
             let mark = if rest.starts_with(is_sign) { MARK } else { "" };
@@ -46,7 +57,9 @@ pub(super) fn shown(value: &Value) -> String {
         Value::Tag(_, value) => shown(value),
         Value::Array(all) => all.iter().map(shown).collect::<Vec<_>>().join(", "),
         Value::Map(all) => {
-            let pairs = all.iter().map(|(key, value)| format!("{}: {}", shown(key), shown(value)));
+            let pairs = all
+                .iter()
+                .map(|(key, value)| format!("{}: {}", shown(key), shown(value)));
             pairs.collect::<Vec<_>>().join(", ")
         }
         other => format!("{other:?}"),
@@ -59,14 +72,30 @@ mod tests {
 
     #[test]
     fn lines_fit_end_at_words_and_are_no_commands() {
-        assert_eq!(cut("tea\x02 = hot\r\n\n  !quit  ", 4), ["tea  = hot", "> !quit"]);
+        assert_eq!(
+            cut("tea\x02 = hot\r\n\n  !quit  ", 4),
+            ["tea  = hot", "> !quit"]
+        );
         let long = cut(&"süße Worte, ".repeat(1_000), 4);
         assert_eq!(long.len(), 4);
-        assert!(long.iter().all(|line| line.len() <= 350 && !line.starts_with(' ')), "{long:?}");
-        assert!(long[0].ends_with(',') || long[0].ends_with("süße"), "{long:?}");
-        assert!(long[3].ends_with(MORE) && !long[2].ends_with(MORE), "{long:?}");
+        assert!(
+            long.iter()
+                .all(|line| line.len() <= 350 && !line.starts_with(' ')),
+            "{long:?}"
+        );
+        assert!(
+            long[0].ends_with(',') || long[0].ends_with("süße"),
+            "{long:?}"
+        );
+        assert!(
+            long[3].ends_with(MORE) && !long[2].ends_with(MORE),
+            "{long:?}"
+        );
         let solid = cut(&"!ü".repeat(300), 4);
-        assert!(solid.len() == 3 && solid.iter().all(|line| line.len() <= 350), "{solid:?}");
+        assert!(
+            solid.len() == 3 && solid.iter().all(|line| line.len() <= 350),
+            "{solid:?}"
+        );
         assert_eq!(cut("", 4), [""; 0]);
     }
 }

@@ -40,7 +40,10 @@ impl Drop for TestFolder {
 }
 
 fn record(key: &str, value: &str) -> Record {
-    Record { key: key.as_bytes().to_vec().into(), value: value.as_bytes().to_vec().into() }
+    Record {
+        key: key.as_bytes().to_vec().into(),
+        value: value.as_bytes().to_vec().into(),
+    }
 }
 
 fn sorted(file: &RecordFile) -> Vec<Record> {
@@ -52,46 +55,79 @@ fn sorted(file: &RecordFile) -> Vec<Record> {
 #[test]
 fn a_flipped_bit_anywhere_is_found_when_the_file_is_opened() {
     let folder = TestFolder::new("flipped");
-    let whole = folder.write(&[&[record("a", "1"), record("b", "2")], &[record("a", ""), record("c", "3")]]).remove(1);
-    assert_eq!(folder.read(&whole).expect("it is whole"), [record("b", "2"), record("c", "3")]);
+    let whole = folder
+        .write(&[
+            &[record("a", "1"), record("b", "2")],
+            &[record("a", ""), record("c", "3")],
+        ])
+        .remove(1);
+    assert_eq!(
+        folder.read(&whole).expect("it is whole"),
+        [record("b", "2"), record("c", "3")]
+    );
     for bit in 0..whole.len() * 8 {
         let mut odd = whole.clone();
         odd[bit / 8] ^= 1 << (bit % 8);
         let found = folder.read(&odd);
-        let is_refused = matches!(found, Err(RecordFileError::Damaged(..) | RecordFileError::Newer(_)));
+        let is_refused = matches!(
+            found,
+            Err(RecordFileError::Damaged(..) | RecordFileError::Newer(_))
+        );
         assert!(is_refused, "bit {bit}: {found:?}");
-        assert_eq!(std::fs::read(folder.file()).expect("it is there"), odd, "nothing is changed");
+        assert_eq!(
+            std::fs::read(folder.file()).expect("it is there"),
+            odd,
+            "nothing is changed"
+        );
     }
 }
 
 #[test]
 fn a_file_that_became_shorter_is_refused() {
     let folder = TestFolder::new("shorter");
-    let whole = folder.write(&[&[record("a", "1")], &[record("a", "2")]]).remove(1);
+    let whole = folder
+        .write(&[&[record("a", "1")], &[record("a", "2")]])
+        .remove(1);
     for length in 0..whole.len() {
         let found = folder.read(&whole[..length]);
-        assert!(matches!(found, Err(RecordFileError::Damaged(..))), "{length}: {found:?}");
+        assert!(
+            matches!(found, Err(RecordFileError::Damaged(..))),
+            "{length}: {found:?}"
+        );
     }
 }
 
 #[test]
 fn a_batch_that_a_crash_cut_off_is_left_out_wherever_it_ends() {
     let folder = TestFolder::new("torn");
-    let [before, after] = <[_; 2]>::try_from(folder.write(&[&[record("a", "1")], &[record("a", "2")]])).expect("two");
+    let [before, after] =
+        <[_; 2]>::try_from(folder.write(&[&[record("a", "1")], &[record("a", "2")]])).expect("two");
     for length in before.len()..=after.len() {
         // The word that the second batch is durable is written when it is.
         let mut torn = [&before[..], &after[before.len()..length]].concat();
         let value = if length == after.len() { "2" } else { "1" };
-        assert_eq!(folder.read(&torn).expect("nothing durable is lost"), [record("a", value)], "{length}");
+        assert_eq!(
+            folder.read(&torn).expect("nothing durable is lost"),
+            [record("a", value)],
+            "{length}"
+        );
         // The disk may know its new length, and not what is there.
         torn.resize(after.len() + 100, 0);
-        assert_eq!(folder.read(&torn).expect("nothing durable is lost"), [record("a", value)], "{length}");
+        assert_eq!(
+            folder.read(&torn).expect("nothing durable is lost"),
+            [record("a", value)],
+            "{length}"
+        );
         // It goes on from there, and what was cut off does not come back.
         let mut file = RecordFile::open(&folder.file()).expect("it is whole");
         file.put(&[record("b", "3")]).expect("there is room");
         drop(file);
         let file = RecordFile::open(&folder.file()).expect("it is whole");
-        assert_eq!(sorted(&file), [record("a", value), record("b", "3")], "{length}");
+        assert_eq!(
+            sorted(&file),
+            [record("a", value), record("b", "3")],
+            "{length}"
+        );
     }
 }
 
@@ -106,20 +142,36 @@ fn a_file_that_is_written_again_and_again_stays_short_and_has_one_owner() {
     let mut was_shorter = false;
     for n in 0..100 {
         let before = folder.file().metadata().expect("it is there").len();
-        file.put(&[record(&format!("{}", n % 3), &format!("{n}{long}")), record("last", &n.to_string())])
-            .expect("room");
+        file.put(&[
+            record(&format!("{}", n % 3), &format!("{n}{long}")),
+            record("last", &n.to_string()),
+        ])
+        .expect("room");
         let length = folder.file().metadata().expect("it is there").len();
         assert!(length < 3 << 20, "{length}");
         was_shorter |= length < before;
-        assert!(matches!(RecordFile::open(&folder.file()), Err(RecordFileError::InUse(_))));
-        assert_eq!(file.get(&"last".into()).expect("it is open"), Some(n.to_string().into()));
+        assert!(matches!(
+            RecordFile::open(&folder.file()),
+            Err(RecordFileError::InUse(_))
+        ));
+        assert_eq!(
+            file.get(&"last".into()).expect("it is open"),
+            Some(n.to_string().into())
+        );
     }
     assert!(was_shorter);
     drop(file);
     let file = RecordFile::open(&folder.file()).expect("nobody has it open");
-    let expected = [(0, 99), (1, 97), (2, 98)].map(|(key, n)| record(&format!("{key}"), &format!("{n}{long}")));
-    assert_eq!(sorted(&file), [&expected[..], &[record("last", "99")]].concat());
-    assert_eq!(file.notes().expect("it is open"), [record("community", "ours")]);
+    let expected = [(0, 99), (1, 97), (2, 98)]
+        .map(|(key, n)| record(&format!("{key}"), &format!("{n}{long}")));
+    assert_eq!(
+        sorted(&file),
+        [&expected[..], &[record("last", "99")]].concat()
+    );
+    assert_eq!(
+        file.notes().expect("it is open"),
+        [record("community", "ours")]
+    );
 }
 
 #[test]
@@ -129,20 +181,29 @@ fn after_a_write_that_failed_nothing_more_is_written() {
     file.put(&[record("a", "1")]).expect("there is room");
     // This one cannot be written.
     file.lock().file = File::open(folder.file()).expect("it is there");
-    file.put(&[record("a", "2")]).expect_err("it is open for reading");
+    file.put(&[record("a", "2")])
+        .expect_err("it is open for reading");
     assert_eq!(
-        file.put(&[record("a", "3")]).expect_err("nobody knows what the disk has").to_string(),
+        file.put(&[record("a", "3")])
+            .expect_err("nobody knows what the disk has")
+            .to_string(),
         "an earlier write failed"
     );
     drop(file);
-    assert_eq!(sorted(&RecordFile::open(&folder.file()).expect("it is whole")), [record("a", "1")]);
+    assert_eq!(
+        sorted(&RecordFile::open(&folder.file()).expect("it is whole")),
+        [record("a", "1")]
+    );
 }
 
 /// Writes until the file would be written anew, and returns what is in it last.
 fn write_much(file: &mut RecordFile) -> Record {
     let long = "long".repeat(100_000);
     let all = [0, 1, 2, 3, 4, 5, 6].map(|n| record("a", &format!("{n}{long}")));
-    all.iter().for_each(|record| file.put(std::slice::from_ref(record)).expect("there is room"));
+    all.iter().for_each(|record| {
+        file.put(std::slice::from_ref(record))
+            .expect("there is room")
+    });
     all[6].clone()
 }
 
@@ -154,7 +215,10 @@ fn a_file_that_cannot_be_written_anew_becomes_longer() {
     let last = write_much(&mut file);
     assert!(folder.file().metadata().expect("it is there").len() > 2 << 20);
     drop(file);
-    assert_eq!(sorted(&RecordFile::open(&folder.file()).expect("it is whole")), [last]);
+    assert_eq!(
+        sorted(&RecordFile::open(&folder.file()).expect("it is whole")),
+        [last]
+    );
 }
 
 #[cfg(unix)]
@@ -165,11 +229,17 @@ fn a_link_to_the_file_stays_a_link() {
     drop(RecordFile::open(&there).expect("it is new"));
     std::os::unix::fs::symlink(&there, &link).expect("it is a place of its own");
     let mut file = RecordFile::open(&link).expect("it is there");
-    assert!(matches!(RecordFile::open(&there), Err(RecordFileError::InUse(_))));
+    assert!(matches!(
+        RecordFile::open(&there),
+        Err(RecordFileError::InUse(_))
+    ));
     let last = write_much(&mut file);
     drop(file);
     assert!(link.is_symlink() && there.metadata().expect("it is there").len() < 2 << 20);
-    assert_eq!(sorted(&RecordFile::open(&there).expect("it is whole")), [last]);
+    assert_eq!(
+        sorted(&RecordFile::open(&there).expect("it is whole")),
+        [last]
+    );
 }
 
 #[cfg(unix)]
@@ -178,13 +248,22 @@ fn whoever_was_moved_away_leaves_the_next_one_alone() {
     let folder = TestFolder::new("moved");
     let mut old = RecordFile::open(&folder.file()).expect("it is new");
     for end in ["", ".lock"] {
-        std::fs::rename(folder.0.join(format!("records{end}")), folder.0.join(format!("old{end}")))
-            .expect("it is there");
+        std::fs::rename(
+            folder.0.join(format!("records{end}")),
+            folder.0.join(format!("old{end}")),
+        )
+        .expect("it is there");
     }
     let mut new = RecordFile::open(&folder.file()).expect("its name is free");
     new.put(&[record("b", "2")]).expect("there is room");
     let last = write_much(&mut old);
     drop((old, new));
-    assert_eq!(sorted(&RecordFile::open(&folder.file()).expect("it is whole")), [record("b", "2")]);
-    assert_eq!(sorted(&RecordFile::open(&folder.0.join("old")).expect("it is whole")), [last]);
+    assert_eq!(
+        sorted(&RecordFile::open(&folder.file()).expect("it is whole")),
+        [record("b", "2")]
+    );
+    assert_eq!(
+        sorted(&RecordFile::open(&folder.0.join("old")).expect("it is whole")),
+        [last]
+    );
 }

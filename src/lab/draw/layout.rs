@@ -24,10 +24,20 @@ impl Page {
         // 50 lanes just fit on a screen of 1,400 pixels; two are not farther apart than the eye likes.
         let column = (1_100.0 / gaps).floor().clamp(24.0, 400.0);
         let slanted = column < 90.0;
-        let left = if slanted { 36.0 } else { (column / 2.0).min(110.0) };
+        let left = if slanted {
+            36.0
+        } else {
+            (column / 2.0).min(110.0)
+        };
         let right = if slanted { 96.0 } else { left };
         let width = left + column * lanes.saturating_sub(1) as f64 + right;
-        Self { column, left, width: width.max(440.0), font: if slanted { 10.0 } else { 12.0 }, slanted }
+        Self {
+            column,
+            left,
+            width: width.max(440.0),
+            font: if slanted { 10.0 } else { 12.0 },
+            slanted,
+        }
     }
 
     pub(super) fn x(&self, lane: usize) -> f64 {
@@ -45,11 +55,18 @@ pub(super) struct Area {
 
 impl Area {
     pub(super) fn meets(&self, other: &Self) -> bool {
-        self.left < other.right && other.left < self.right && self.top < other.bottom && other.top < self.bottom
+        self.left < other.right
+            && other.left < self.right
+            && self.top < other.bottom
+            && other.top < self.bottom
     }
 
     pub(super) fn down(self, by: f64) -> Self {
-        Self { top: self.top + by, bottom: self.bottom + by, ..self }
+        Self {
+            top: self.top + by,
+            bottom: self.bottom + by,
+            ..self
+        }
     }
 }
 

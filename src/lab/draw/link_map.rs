@@ -7,7 +7,9 @@ use core::fmt::Write as _;
 use super::axis::Axis;
 use super::plot::{open, time_scale};
 use super::style::{Colour, SHARED};
-use super::text::{Anchor, Point, Px, Rect, count, exact, one_line, shorten, span, title, width, xml};
+use super::text::{
+    Anchor, Point, Px, Rect, count, exact, one_line, shorten, span, title, width, xml,
+};
 use crate::sorted::SortedMap;
 use crate::time::Instant;
 
@@ -47,7 +49,8 @@ const NAME_ROOM: f64 = 105.0;
 const MOST_ROWS: usize = 1_000;
 /// From this height on the times stand above as well.
 const TALL: f64 = 300.0;
-const KEY: &str = "bar: linked · cross: ended, and why · wedge: still linked · shaded: one end was down";
+const KEY: &str =
+    "bar: linked · cross: ended, and why · wedge: still linked · shaded: one end was down";
 /// Spans and outages that are drawn, each.
 const MOST_BARS: usize = 5_000;
 
@@ -71,9 +74,19 @@ struct LinkRow<'a> {
 /// link's ends means nothing; spans of one link that overlap, such as the views of its two ends, stand one
 /// above the other. `end` is the end of the run.
 #[must_use]
-pub fn link_map(heading: &str, lanes: &[String], spans: &[LinkSpan], outages: &[Outage], end: Instant) -> String {
+pub fn link_map(
+    heading: &str,
+    lanes: &[String],
+    spans: &[LinkSpan],
+    outages: &[Outage],
+    end: Instant,
+) -> String {
     let rows = rows(lanes.len(), spans);
-    let down: Vec<&Outage> = outages.iter().filter(|outage| outage.lane < lanes.len()).take(MOST_BARS).collect();
+    let down: Vec<&Outage> = outages
+        .iter()
+        .filter(|outage| outage.lane < lanes.len())
+        .take(MOST_BARS)
+        .collect();
     let mut sick: Vec<usize> = down.iter().map(|outage| outage.lane).collect();
     sick.sort_unstable();
     sick.dedup();
@@ -85,26 +98,66 @@ pub fn link_map(heading: &str, lanes: &[String], spans: &[LinkSpan], outages: &[
             .flatten()
     };
     let last = instants().fold(end, Ord::max);
-    let names: Vec<String> = lanes.iter().map(|name| xml(&shorten(name, FONT, NAME_ROOM))).collect();
+    let names: Vec<String> = lanes
+        .iter()
+        .map(|name| xml(&shorten(name, FONT, NAME_ROOM)))
+        .collect();
     let name = |lane: usize| names.get(lane).map(String::as_str).unwrap_or_default();
-    let name_width = |lane: usize| lanes.get(lane).map_or(0.0, |name| width(&shorten(name, FONT, NAME_ROOM), FONT));
-    let labels = rows.keys().map(|(a, b)| name_width(*a) + name_width(*b) + 24.0);
-    let left = labels.chain(sick.iter().map(|lane| name_width(*lane) + 48.0)).fold(60.0, f64::max) + 20.0;
+    let name_width = |lane: usize| {
+        lanes
+            .get(lane)
+            .map_or(0.0, |name| width(&shorten(name, FONT, NAME_ROOM), FONT))
+    };
+    let labels = rows
+        .keys()
+        .map(|(a, b)| name_width(*a) + name_width(*b) + 24.0);
+    let left = labels
+        .chain(sick.iter().map(|lane| name_width(*lane) + 48.0))
+        .fold(60.0, f64::max)
+        + 20.0;
     // A run begins at the origin of its clock, unless it is far from there.
     let first = instants().fold(end, Ord::min);
-    let begin = if first.since(Instant::ZERO) <= last.since(first) { Instant::ZERO } else { first };
+    let begin = if first.since(Instant::ZERO) <= last.since(first) {
+        Instant::ZERO
+    } else {
+        first
+    };
     let axis = Axis::new(begin, last, left, PLOT_WIDTH);
     let tracks: usize = rows.values().map(|row| row.tracks.len()).sum();
-    let gap = if sick.is_empty() || rows.is_empty() { 0.0 } else { 10.0 };
-    let high =
-        ((tracks + sick.len()) as f64 * TRACK + rows.len() as f64 * 4.0 + sick.len() as f64 * 4.0 + gap).max(40.0);
-    let mut out = open("interbot-links", heading, (left + PLOT_WIDTH + 40.0, TOP + high + 40.0), &[&SHARED, &COLOURS]);
+    let gap = if sick.is_empty() || rows.is_empty() {
+        0.0
+    } else {
+        10.0
+    };
+    let high = ((tracks + sick.len()) as f64 * TRACK
+        + rows.len() as f64 * 4.0
+        + sick.len() as f64 * 4.0
+        + gap)
+        .max(40.0);
+    let mut out = open(
+        "interbot-links",
+        heading,
+        (left + PLOT_WIDTH + 40.0, TOP + high + 40.0),
+        &[&SHARED, &COLOURS],
+    );
     let mut body = String::new();
     let mut y = TOP;
     for lane in &sick {
-        row_name(&mut body, &format!("{} down", name(*lane)), left, y + TRACK - 1.0);
+        row_name(
+            &mut body,
+            &format!("{} down", name(*lane)),
+            left,
+            y + TRACK - 1.0,
+        );
         for outage in down.iter().filter(|outage| outage.lane == *lane) {
-            outage_rect(&mut body, lanes, outage, &axis, ("downbar", last), (y + 4.0, BAR));
+            outage_rect(
+                &mut body,
+                lanes,
+                outage,
+                &axis,
+                ("downbar", last),
+                (y + 4.0, BAR),
+            );
         }
         y += TRACK + 4.0;
     }
@@ -112,40 +165,89 @@ pub fn link_map(heading: &str, lanes: &[String], spans: &[LinkSpan], outages: &[
     for (place, ((a, b), row)) in rows.iter().enumerate() {
         let tall = row.tracks.len() as f64 * TRACK + 4.0;
         if place % 2 == 0 {
-            let _ = writeln!(out, "<rect class=\"band\" {}/>", Rect(0.0, y, left + PLOT_WIDTH + 40.0, tall));
+            let _ = writeln!(
+                out,
+                "<rect class=\"band\" {}/>",
+                Rect(0.0, y, left + PLOT_WIDTH + 40.0, tall)
+            );
         }
-        row_name(&mut body, &format!("{} – {}", name(*a), name(*b)), left, y + tall / 2.0 + 4.0);
-        for outage in down.iter().filter(|outage| outage.lane == *a || outage.lane == *b) {
-            outage_rect(&mut body, lanes, outage, &axis, ("shade", last), (y + 0.5, tall - 1.0));
+        row_name(
+            &mut body,
+            &format!("{} – {}", name(*a), name(*b)),
+            left,
+            y + tall / 2.0 + 4.0,
+        );
+        for outage in down
+            .iter()
+            .filter(|outage| outage.lane == *a || outage.lane == *b)
+        {
+            outage_rect(
+                &mut body,
+                lanes,
+                outage,
+                &axis,
+                ("shade", last),
+                (y + 0.5, tall - 1.0),
+            );
         }
         for (track, bars) in row.tracks.iter().enumerate() {
-            draw_track(&mut body, lanes, bars, &axis, last, y + 4.0 + track as f64 * TRACK);
+            draw_track(
+                &mut body,
+                lanes,
+                bars,
+                &axis,
+                last,
+                y + 4.0 + track as f64 * TRACK,
+            );
         }
         y += tall;
     }
     if rows.is_empty() && sick.is_empty() {
         let spot = Anchor(left + PLOT_WIDTH / 2.0, TOP + 24.0);
-        let _ = writeln!(body, "<text class=\"dim\" font-size=\"14\" text-anchor=\"middle\" {spot}>no links</text>");
+        let _ = writeln!(
+            body,
+            "<text class=\"dim\" font-size=\"14\" text-anchor=\"middle\" {spot}>no links</text>"
+        );
     }
     time_scale(&mut out, &axis, TOP, TOP + high);
     for (at, name) in axis.ticks(8).into_iter().filter(|_| high > TALL) {
         let spot = Anchor(axis.x(at), TOP - 8.0);
-        let _ = writeln!(out, "<text class=\"dim\" font-size=\"12\" text-anchor=\"middle\" {spot}>{name}</text>");
+        let _ = writeln!(
+            out,
+            "<text class=\"dim\" font-size=\"12\" text-anchor=\"middle\" {spot}>{name}</text>"
+        );
     }
-    let _ = writeln!(out, "<text class=\"dim\" font-size=\"11\" x=\"16\" y=\"44\">{KEY}</text>");
-    let drawn: usize = rows.values().flat_map(|row| &row.tracks).map(Vec::len).sum();
+    let _ = writeln!(
+        out,
+        "<text class=\"dim\" font-size=\"11\" x=\"16\" y=\"44\">{KEY}</text>"
+    );
+    let drawn: usize = rows
+        .values()
+        .flat_map(|row| &row.tracks)
+        .map(Vec::len)
+        .sum();
     out += &body;
     let left_out = (spans.len() - drawn, outages.len() - down.len());
     if left_out != (0, 0) {
-        let words = format!("Not drawn: {}, {}", count(left_out.0, "link"), count(left_out.1, "outage"));
+        let words = format!(
+            "Not drawn: {}, {}",
+            count(left_out.0, "link"),
+            count(left_out.1, "outage")
+        );
         let spot = Anchor(left + PLOT_WIDTH + 24.0, 44.0);
-        let _ = writeln!(out, "<text class=\"badtext\" font-size=\"12\" text-anchor=\"end\" {spot}>{words}</text>");
+        let _ = writeln!(
+            out,
+            "<text class=\"badtext\" font-size=\"12\" text-anchor=\"end\" {spot}>{words}</text>"
+        );
     }
     out + "</svg>\n"
 }
 
 fn rows(lanes: usize, spans: &[LinkSpan]) -> SortedMap<(usize, usize), LinkRow<'_>> {
-    let mut sorted: Vec<&LinkSpan> = spans.iter().filter(|link| link.a < lanes && link.b < lanes).collect();
+    let mut sorted: Vec<&LinkSpan> = spans
+        .iter()
+        .filter(|link| link.a < lanes && link.b < lanes)
+        .collect();
     sorted.sort_by_key(|link| (link.from, link.to.is_none(), link.to));
     let mut rows: SortedMap<(usize, usize), LinkRow<'_>> = SortedMap::new();
     for link in sorted.into_iter().take(MOST_BARS) {
@@ -154,8 +256,13 @@ fn rows(lanes: usize, spans: &[LinkSpan]) -> SortedMap<(usize, usize), LinkRow<'
             continue;
         }
         let row = rows.entry(key).or_default();
-        let ended = |before: &&LinkSpan| before.to.is_some_and(|to| to.max(before.from) <= link.from);
-        match row.tracks.iter_mut().find(|track| track.last().is_none_or(ended)) {
+        let ended =
+            |before: &&LinkSpan| before.to.is_some_and(|to| to.max(before.from) <= link.from);
+        match row
+            .tracks
+            .iter_mut()
+            .find(|track| track.last().is_none_or(ended))
+        {
             Some(track) => track.push(link),
             None => row.tracks.push(Vec::from([link])),
         }
@@ -165,7 +272,10 @@ fn rows(lanes: usize, spans: &[LinkSpan]) -> SortedMap<(usize, usize), LinkRow<'
 
 fn row_name(out: &mut String, escaped: &str, left: f64, y: f64) {
     let (font, spot) = (Px(FONT), Anchor(left - 10.0, y));
-    let _ = writeln!(out, "<text font-size=\"{font}\" text-anchor=\"end\" {spot}>{escaped}</text>");
+    let _ = writeln!(
+        out,
+        "<text font-size=\"{font}\" text-anchor=\"end\" {spot}>{escaped}</text>"
+    );
 }
 
 fn outage_rect(
@@ -177,22 +287,52 @@ fn outage_rect(
     (y, tall): (f64, f64),
 ) {
     let (x, right) = (axis.x(outage.from), axis.x(outage.to.unwrap_or(end)));
-    let name = lanes.get(outage.lane).map(|name| one_line(name)).unwrap_or_default();
+    let name = lanes
+        .get(outage.lane)
+        .map(|name| one_line(name))
+        .unwrap_or_default();
     let until = outage.to.map_or("the end".into(), exact);
-    let told = title(&format!("{name} was down from {} to {until}", exact(outage.from)));
+    let told = title(&format!(
+        "{name} was down from {} to {until}",
+        exact(outage.from)
+    ));
     let area = Rect(x, y, (right - x).max(1.5), tall);
-    let _ = writeln!(out, "<g><title>{told}</title><rect class=\"{class}\" stroke-dasharray=\"3 2\" {area}/></g>");
+    let _ = writeln!(
+        out,
+        "<g><title>{told}</title><rect class=\"{class}\" stroke-dasharray=\"3 2\" {area}/></g>"
+    );
 }
 
 /// Bars side by side, each with its end.
-fn draw_track(out: &mut String, lanes: &[String], bars: &[&LinkSpan], axis: &Axis, end: Instant, y: f64) {
+fn draw_track(
+    out: &mut String,
+    lanes: &[String],
+    bars: &[&LinkSpan],
+    axis: &Axis,
+    end: Instant,
+    y: f64,
+) {
     for (place, link) in bars.iter().enumerate() {
         let to = link.to.unwrap_or(end).max(link.from);
         let (x, right) = (axis.x(link.from), axis.x(to));
         let wide = (right - x).max(2.0);
-        let name = |lane: usize| lanes.get(lane).map(|name| one_line(name)).unwrap_or_default();
-        let why = if link.end.trim().is_empty() { "no reason given".into() } else { one_line(&link.end) };
-        let mut told = format!("{} – {}\nfrom {}", name(link.a), name(link.b), exact(link.from));
+        let name = |lane: usize| {
+            lanes
+                .get(lane)
+                .map(|name| one_line(name))
+                .unwrap_or_default()
+        };
+        let why = if link.end.trim().is_empty() {
+            "no reason given".into()
+        } else {
+            one_line(&link.end)
+        };
+        let mut told = format!(
+            "{} – {}\nfrom {}",
+            name(link.a),
+            name(link.b),
+            exact(link.from)
+        );
         match link.to {
             Some(_) => told += &format!(" to {} ({})\n{why}", exact(to), span(to.since(link.from))),
             None => told += ", still up at the end",
@@ -202,17 +342,30 @@ fn draw_track(out: &mut String, lanes: &[String], bars: &[&LinkSpan], axis: &Axi
             let from = Point(x + wide - 2.0, middle - 3.0);
             format!("<path class=\"bad\" stroke-width=\"1.8\" d=\"M{from}l6 6m0 -6l-6 6\"/>")
         } else {
-            format!("<path class=\"still\" d=\"M{0}l8 {1}l-8 {1}z\"/>", Point(x + wide, y), Px(BAR / 2.0))
+            format!(
+                "<path class=\"still\" d=\"M{0}l8 {1}l-8 {1}z\"/>",
+                Point(x + wide, y),
+                Px(BAR / 2.0)
+            )
         };
         let (told, area) = (title(&told), Rect(x, y, wide, BAR));
-        let _ = write!(out, "<g><title>{told}</title><rect class=\"bar\" {area}/>{mark}");
+        let _ = write!(
+            out,
+            "<g><title>{told}</title><rect class=\"bar\" {area}/>{mark}"
+        );
         let begin = x + wide + 8.0;
-        let next = bars.get(place + 1).map_or(axis.x(end), |next| axis.x(next.from)) - 4.0;
+        let next = bars
+            .get(place + 1)
+            .map_or(axis.x(end), |next| axis.x(next.from))
+            - 4.0;
         let short = shorten(&why, 10.0, (next - begin).max(0.0));
         // A reason of two letters and dots is worse than none: it is in the title.
         if link.to.is_some() && (short == why || short.chars().count() >= 10) {
             let (spot, words) = (Anchor(begin, middle + 3.5), xml(&short));
-            let _ = write!(out, "<text class=\"badtext\" font-size=\"10\" {spot}>{words}</text>");
+            let _ = write!(
+                out,
+                "<text class=\"badtext\" font-size=\"10\" {spot}>{words}</text>"
+            );
         }
         *out += "</g>\n";
     }

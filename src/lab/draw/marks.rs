@@ -10,14 +10,21 @@ use super::text::{Anchor, Point, Px, Rect, count, exact, one_line, shorten, span
 use super::{Fate, Mood, Story};
 
 pub(super) fn outage_bar(out: &mut String, story: &Story, page: &Page, outage: &OutageBar) {
-    let name = story.lanes.get(outage.lane).map(String::as_str).unwrap_or_default();
+    let name = story
+        .lanes
+        .get(outage.lane)
+        .map(String::as_str)
+        .unwrap_or_default();
     let from = outage.from.1.map_or("the beginning".into(), exact);
     let to = outage.to.1.map_or("the end".into(), exact);
     let wide = if page.slanted { 8.0 } else { 12.0 };
     let high = (outage.to.0 - outage.from.0).max(1.0);
     let area = Rect(page.x(outage.lane) - wide / 2.0, outage.from.0, wide, high);
     let told = title(&format!("{name} was down from {from} to {to}"));
-    let _ = writeln!(out, "<rect class=\"shade\" {area}><title>{told}</title></rect>");
+    let _ = writeln!(
+        out,
+        "<rect class=\"shade\" {area}><title>{told}</title></rect>"
+    );
 }
 
 pub(super) fn class(mood: Mood) -> &'static str {
@@ -39,14 +46,26 @@ pub(super) fn sign(mood: Mood, x: f64, y: f64) -> String {
 }
 
 pub(super) fn note_box(out: &mut String, scene: &Scene<'_>, note: &Note) {
-    let Some(SceneItem::Note { at, text, mood, .. }) = scene.items.get(note.item) else { return };
+    let Some(SceneItem::Note { at, text, mood, .. }) = scene.items.get(note.item) else {
+        return;
+    };
     let (class, told) = (class(*mood), title(&format!("{}: {text}", exact(*at))));
-    let area = Rect(note.area.left, note.area.top, note.area.right - note.area.left, note.area.bottom - note.area.top);
-    let _ = writeln!(out, "<g class=\"{class}\"><title>{told}</title><rect class=\"box\" {area} rx=\"3\"/></g>");
+    let area = Rect(
+        note.area.left,
+        note.area.top,
+        note.area.right - note.area.left,
+        note.area.bottom - note.area.top,
+    );
+    let _ = writeln!(
+        out,
+        "<g class=\"{class}\"><title>{told}</title><rect class=\"box\" {area} rx=\"3\"/></g>"
+    );
 }
 
 pub(super) fn note_text(out: &mut String, scene: &Scene<'_>, page: &Page, note: &Note) {
-    let Some(SceneItem::Note { at, text, mood, .. }) = scene.items.get(note.item) else { return };
+    let Some(SceneItem::Note { at, text, mood, .. }) = scene.items.get(note.item) else {
+        return;
+    };
     let area = note.area;
     let _ = write!(
         out,
@@ -71,9 +90,13 @@ pub(super) enum LineEnd {
 }
 
 pub(super) fn frame(out: &mut String, story: &Story, scene: &Scene<'_>, place: &Arrow) {
-    let Some(item) = scene.items.get(place.item) else { return };
+    let Some(item) = scene.items.get(place.item) else {
+        return;
+    };
     let (end, again) = match item {
-        SceneItem::Fan(Fan { heads, retransmit, .. }) => match heads.get(place.head) {
+        SceneItem::Fan(Fan {
+            heads, retransmit, ..
+        }) => match heads.get(place.head) {
             Some((_, Fate::Lost)) => (LineEnd::Lost, *retransmit),
             Some((_, Fate::UnderWay)) => (LineEnd::UnderWay, *retransmit),
             _ => (LineEnd::Arrived, *retransmit),
@@ -81,7 +104,11 @@ pub(super) fn frame(out: &mut String, story: &Story, scene: &Scene<'_>, place: &
         _ => (LineEnd::Arrived, false),
     };
     let drawn = arrow(place.from, place.to, end, again);
-    let _ = writeln!(out, "<g><title>{}</title>{drawn}</g>", title(&told(story, item, Some(place.head))));
+    let _ = writeln!(
+        out,
+        "<g><title>{}</title>{drawn}</g>",
+        title(&told(story, item, Some(place.head)))
+    );
 }
 
 /// A slanted line with its end: a head, a cross, or a ring.
@@ -93,20 +120,32 @@ pub(super) fn arrow(from: (f64, f64), to: (f64, f64), end: LineEnd, again: bool)
     } else {
         format!("M{}L{}", Point(from.0, from.1), Point(to.0, to.1))
     };
-    let (across, fall) = if hook { (-1.0, 0.0) } else { (to.0 - from.0, to.1 - from.1) };
+    let (across, fall) = if hook {
+        (-1.0, 0.0)
+    } else {
+        (to.0 - from.0, to.1 - from.1)
+    };
     let length = (across * across + fall * fall).sqrt().max(0.1);
     let (ux, uy) = (across / length, fall / length);
     let end_path = match end {
         LineEnd::Arrived => {
-            let corner = |half: f64| Point(to.0 - ux * 8.0 - uy * half, to.1 - uy * 8.0 + ux * half);
+            let corner =
+                |half: f64| Point(to.0 - ux * 8.0 - uy * half, to.1 - uy * 8.0 + ux * half);
             let (tip, left, right) = (Point(to.0, to.1), corner(3.2), corner(-3.2));
             format!("<path class=\"head\" d=\"M{tip}L{left}L{right}z\"/>")
         }
         LineEnd::Lost => {
-            format!("<path class=\"cross bad\" d=\"M{}l10 10m0 -10l-10 10\"/>", Point(to.0 - 5.0, to.1 - 5.0))
+            format!(
+                "<path class=\"cross bad\" d=\"M{}l10 10m0 -10l-10 10\"/>",
+                Point(to.0 - 5.0, to.1 - 5.0)
+            )
         }
         LineEnd::UnderWay => {
-            format!("<circle class=\"dot paper\" cx=\"{}\" cy=\"{}\" r=\"3.5\"/>", Px(to.0), Px(to.1))
+            format!(
+                "<circle class=\"dot paper\" cx=\"{}\" cy=\"{}\" r=\"3.5\"/>",
+                Px(to.0),
+                Px(to.1)
+            )
         }
     };
     let class = match (end, again) {
@@ -117,14 +156,36 @@ pub(super) fn arrow(from: (f64, f64), to: (f64, f64), end: LineEnd, again: bool)
         (LineEnd::Arrived, false) => "line",
         (LineEnd::Arrived, true) => "line again",
     };
-    format!("<g class=\"arrow {class}\"><path class=\"hit\" d=\"{path}\"/><path d=\"{path}\"/>{end_path}</g>")
+    format!(
+        "<g class=\"arrow {class}\"><path class=\"hit\" d=\"{path}\"/><path d=\"{path}\"/>{end_path}</g>"
+    )
 }
 
-pub(super) fn frame_label(out: &mut String, story: &Story, scene: &Scene<'_>, page: &Page, label: &LabelBox) {
-    let Some(item) = scene.items.get(label.item) else { return };
-    let head = if matches!(item, SceneItem::Fan(fan) if fan.heads.len() > 1) { None } else { Some(label.head) };
-    let (x, anchor) = if label.ends { (label.area.right, " text-anchor=\"end\"") } else { (label.area.left, "") };
-    let class = if matches!(item, SceneItem::Down { .. }) { "halo badtext" } else { "halo" };
+pub(super) fn frame_label(
+    out: &mut String,
+    story: &Story,
+    scene: &Scene<'_>,
+    page: &Page,
+    label: &LabelBox,
+) {
+    let Some(item) = scene.items.get(label.item) else {
+        return;
+    };
+    let head = if matches!(item, SceneItem::Fan(fan) if fan.heads.len() > 1) {
+        None
+    } else {
+        Some(label.head)
+    };
+    let (x, anchor) = if label.ends {
+        (label.area.right, " text-anchor=\"end\"")
+    } else {
+        (label.area.left, "")
+    };
+    let class = if matches!(item, SceneItem::Down { .. }) {
+        "halo badtext"
+    } else {
+        "halo"
+    };
     let (font, spot) = (Px(page.font), Anchor(x, label.area.bottom - 3.0));
     let (told, words) = (title(&told(story, item, head)), xml(&label.text));
     let _ = writeln!(
@@ -135,27 +196,58 @@ pub(super) fn frame_label(out: &mut String, story: &Story, scene: &Scene<'_>, pa
 
 /// Everything about an item, for its hover title.
 fn told(story: &Story, item: &SceneItem<'_>, head: Option<usize>) -> String {
-    let name = |lane: usize| story.lanes.get(lane).map(|name| shorten(name, 12.0, 300.0)).unwrap_or_default();
+    let name = |lane: usize| {
+        story
+            .lanes
+            .get(lane)
+            .map(|name| shorten(name, 12.0, 300.0))
+            .unwrap_or_default()
+    };
     match item {
-        SceneItem::Fan(Fan { at, lane, label, bytes, retransmit, heads }) => {
+        SceneItem::Fan(Fan {
+            at,
+            lane,
+            label,
+            bytes,
+            retransmit,
+            heads,
+        }) => {
             let again = if *retransmit { ", sent again" } else { "" };
             let (label, bytes, from) = (one_line(label), count(*bytes, "byte"), name(*lane));
             match head.and_then(|head| heads.get(head)) {
-                None => format!("{label}, {bytes}{again}\n{from} → {} at {}", count(heads.len(), "bot"), exact(*at)),
+                None => format!(
+                    "{label}, {bytes}{again}\n{from} → {} at {}",
+                    count(heads.len(), "bot"),
+                    exact(*at)
+                ),
                 Some((to, fate)) => {
                     let end = match fate {
                         Fate::Arrived(end) => {
-                            format!("arrived at {} ({} later)", exact(*end), span(end.since(*at)))
+                            format!(
+                                "arrived at {} ({} later)",
+                                exact(*end),
+                                span(end.since(*at))
+                            )
                         }
                         Fate::Lost => "lost".into(),
                         Fate::UnderWay => "under way at the end".into(),
                     };
-                    format!("{label}, {bytes}{again}\n{from} → {}\nleft at {}, {end}", name(*to), exact(*at))
+                    format!(
+                        "{label}, {bytes}{again}\n{from} → {}\nleft at {}, {end}",
+                        name(*to),
+                        exact(*at)
+                    )
                 }
             }
         }
         SceneItem::Run { from, to, frames } => match head.and_then(|head| frames.get(head)) {
-            Some(Repeated { lane, to: other, label, bytes, count: times }) => format!(
+            Some(Repeated {
+                lane,
+                to: other,
+                label,
+                bytes,
+                count: times,
+            }) => format!(
                 "{times} times {}, {} each\n{} → {}\nbetween {} and {}",
                 one_line(label),
                 count(*bytes, "byte"),

@@ -29,14 +29,22 @@ pub(super) fn draw(story: &Story) -> String {
     }
     for (lane, name) in story.lanes.iter().enumerate() {
         let name = escape(&shorten(name, 12.0, NOTE_WIDTH));
-        let name = if name.is_empty() { format!("{lane}") } else { name };
+        let name = if name.is_empty() {
+            format!("{lane}")
+        } else {
+            name
+        };
         let _ = writeln!(out, "    participant B{lane} as {name}");
     }
     let Some(last) = story.lanes.len().checked_sub(1) else {
         out += "    participant B0 as nobody\n    Note over B0: There are no bots.\n";
         return out;
     };
-    let everybody = if last == 0 { "B0".into() } else { format!("B0,B{last}") };
+    let everybody = if last == 0 {
+        "B0".into()
+    } else {
+        format!("B0,B{last}")
+    };
     let mut left_out = scene.frames_left_out + scene.others_left_out + scene.nowhere;
     let mut used = utf16(&out);
     let mut clock = None;
@@ -56,7 +64,11 @@ pub(super) fn draw(story: &Story) -> String {
         }
     }
     if left_out > 0 {
-        let _ = writeln!(out, "    Note over {everybody}: {} not drawn", count(left_out, "event"));
+        let _ = writeln!(
+            out,
+            "    Note over {everybody}: {} not drawn",
+            count(left_out, "event")
+        );
     } else if story.events.is_empty() {
         let _ = writeln!(out, "    Note over {everybody}: Nothing happened.");
     }
@@ -72,8 +84,13 @@ fn ended(item: &SceneItem<'_>) -> crate::time::Instant {
     match item {
         SceneItem::Run { to, .. } => *to,
         SceneItem::Fan(fan) => {
-            let arrivals =
-                fan.heads.iter().filter_map(|(_, fate)| if let Fate::Arrived(at) = fate { Some(*at) } else { None });
+            let arrivals = fan.heads.iter().filter_map(|(_, fate)| {
+                if let Fate::Arrived(at) = fate {
+                    Some(*at)
+                } else {
+                    None
+                }
+            });
             arrivals.fold(fan.at, Ord::max)
         }
         _ => item.at(),
@@ -93,7 +110,13 @@ fn write_item(out: &mut String, item: &SceneItem<'_>) {
     let _ = match item {
         SceneItem::Fan(fan) => {
             for (to, fate) in &fan.heads {
-                let _ = writeln!(out, "    B{}{}B{to}: {}", fan.lane, line(fan, *fate), frame(fan.label, fan.bytes));
+                let _ = writeln!(
+                    out,
+                    "    B{}{}B{to}: {}",
+                    fan.lane,
+                    line(fan, *fate),
+                    frame(fan.label, fan.bytes)
+                );
             }
             Ok(())
         }
@@ -106,14 +129,23 @@ fn write_item(out: &mut String, item: &SceneItem<'_>) {
             let length: Duration = to.since(*from);
             writeln!(out, "    Note over B{first}: … for {}", about(length))
         }
-        SceneItem::Note { lane, text, mood, .. } => {
+        SceneItem::Note {
+            lane, text, mood, ..
+        } => {
             let sign = match mood {
                 Mood::Good => "✓ ",
                 Mood::Plain => "",
                 Mood::Bad => "✗ ",
             };
-            let lines: Vec<String> = wrap(text, 12.0, NOTE_WIDTH, NOTE_LINES).iter().map(|line| escape(line)).collect();
-            let words = if lines.is_empty() { "–".into() } else { lines.join("<br/>") };
+            let lines: Vec<String> = wrap(text, 12.0, NOTE_WIDTH, NOTE_LINES)
+                .iter()
+                .map(|line| escape(line))
+                .collect();
+            let words = if lines.is_empty() {
+                "–".into()
+            } else {
+                lines.join("<br/>")
+            };
             writeln!(out, "    Note over B{lane}: {sign}{words}")
         }
         SceneItem::Down { lane, .. } => writeln!(out, "    Note over B{lane}: ✗ down"),
@@ -134,7 +166,11 @@ fn line(fan: &Fan<'_>, fate: Fate) -> &'static str {
 
 fn frame(label: &str, bytes: usize) -> String {
     let label = escape(&shorten(label, 12.0, LABEL_WIDTH));
-    if label.is_empty() { size(bytes) } else { format!("{label}, {}", size(bytes)) }
+    if label.is_empty() {
+        size(bytes)
+    } else {
+        format!("{label}, {}", size(bytes))
+    }
 }
 
 /// Text that means nothing to Mermaid: whatever is not a letter, a digit or harmless becomes an entity code.

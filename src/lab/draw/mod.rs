@@ -168,9 +168,18 @@ impl Story {
             }
         }
         let still_down = down.iter().enumerate().filter(|(_, down)| **down);
-        let mut events: Vec<Happening> =
-            still_down.map(|(lane, _)| Happening { at: from, lane, what: What::Down }).collect();
-        for event in self.events.iter().filter(|event| event.at >= from && event.at <= to) {
+        let mut events: Vec<Happening> = still_down
+            .map(|(lane, _)| Happening {
+                at: from,
+                lane,
+                what: What::Down,
+            })
+            .collect();
+        for event in self
+            .events
+            .iter()
+            .filter(|event| event.at >= from && event.at <= to)
+        {
             let mut event = event.clone();
             if let What::Frame { fate, .. } = &mut event.what
                 && matches!(fate, Fate::Arrived(at) if *at > to)
@@ -179,7 +188,11 @@ impl Story {
             }
             events.push(event);
         }
-        Self { title: self.title.clone(), lanes: self.lanes.clone(), events }
+        Self {
+            title: self.title.clone(),
+            lanes: self.lanes.clone(),
+            events,
+        }
     }
 
     /// The story of some lanes, in the order given: their notes and outages, and the frames among them.
@@ -190,19 +203,27 @@ impl Story {
         let mut places: Vec<Option<usize>> = self.lanes.iter().map(|_| None).collect();
         let mut names = Vec::new();
         for lane in lanes {
-            if let (Some(place @ None), Some(name)) = (places.get_mut(*lane), self.lanes.get(*lane)) {
+            if let (Some(place @ None), Some(name)) = (places.get_mut(*lane), self.lanes.get(*lane))
+            {
                 *place = Some(names.len());
                 names.push(name.clone());
             }
         }
         let place = |lane: usize| places.get(lane).copied().flatten();
         let events = self.events.iter().filter_map(|event| {
-            let mut event = Happening { lane: place(event.lane)?, ..event.clone() };
+            let mut event = Happening {
+                lane: place(event.lane)?,
+                ..event.clone()
+            };
             if let What::Frame { to, .. } = &mut event.what {
                 *to = place(*to)?;
             }
             Some(event)
         });
-        Self { title: self.title.clone(), lanes: names, events: events.collect() }
+        Self {
+            title: self.title.clone(),
+            lanes: names,
+            events: events.collect(),
+        }
     }
 }

@@ -56,15 +56,32 @@ const DASHES: [&str; 5] = ["none", "7 3", "2 3", "9 3 2 3", "14 4"];
 #[must_use]
 pub fn convergence(title: &str, series: &[Series]) -> String {
     let curves: Vec<Curve<'_>> = series.iter().take(MOST_SERIES).map(Curve::new).collect();
-    let from = curves.iter().filter_map(|curve| Some(curve.points.first()?.0)).min();
-    let to = curves.iter().filter_map(|curve| Some(curve.points.last()?.0)).max();
-    let (from, to) = (from.unwrap_or_default(), to.unwrap_or(Instant::from_millis(1_000)));
+    let from = curves
+        .iter()
+        .filter_map(|curve| Some(curve.points.first()?.0))
+        .min();
+    let to = curves
+        .iter()
+        .filter_map(|curve| Some(curve.points.last()?.0))
+        .max();
+    let (from, to) = (
+        from.unwrap_or_default(),
+        to.unwrap_or(Instant::from_millis(1_000)),
+    );
     // A little more than the last step, which would else be part of the frame.
     let axis = Axis::new(from, to + to.since(from) / 25, LEFT, PLOT_WIDTH);
     let high = PLOT_HEIGHT.max(curves.len() as f64 * NAME_LINE);
-    let names = curves.iter().map(|curve| width(&curve.words, 12.0)).fold(60.0, f64::max);
+    let names = curves
+        .iter()
+        .map(|curve| width(&curve.words, 12.0))
+        .fold(60.0, f64::max);
     let (wide, tall) = (LEFT + PLOT_WIDTH + 60.0 + names + 12.0, TOP + high + 50.0);
-    let mut out = open("interbot-convergence", title, (wide, tall), &[&SHARED, &COLOURS]);
+    let mut out = open(
+        "interbot-convergence",
+        title,
+        (wide, tall),
+        &[&SHARED, &COLOURS],
+    );
     scales(&mut out, &axis, high);
     let ends: Vec<f64> = curves.iter().map(|curve| y(curve.last(), high)).collect();
     for (place, curve) in curves.iter().enumerate() {
@@ -72,7 +89,11 @@ pub fn convergence(title: &str, series: &[Series]) -> String {
     }
     for ((place, curve), at) in curves.iter().enumerate().zip(spread(&ends, high)) {
         let (x, hue) = (LEFT + PLOT_WIDTH, place % HUES);
-        let (end, begin, spot) = (Point(x + 2.0, ends[place]), Point(x + 18.0, at), Anchor(x + 56.0, at + 4.0));
+        let (end, begin, spot) = (
+            Point(x + 2.0, ends[place]),
+            Point(x + 18.0, at),
+            Anchor(x + 56.0, at + 4.0),
+        );
         let _ = write!(
             out,
             "<path class=\"s{hue}\" fill=\"none\" d=\"M{end}L{begin}\"/><path class=\"s{hue}\" fill=\"none\" \
@@ -85,13 +106,18 @@ pub fn convergence(title: &str, series: &[Series]) -> String {
     }
     if curves.iter().all(|curve| curve.points.is_empty()) {
         let spot = Anchor(LEFT + PLOT_WIDTH / 2.0, TOP + high / 2.0);
-        let _ =
-            writeln!(out, "<text class=\"dim\" font-size=\"14\" text-anchor=\"middle\" {spot}>nothing to show</text>");
+        let _ = writeln!(
+            out,
+            "<text class=\"dim\" font-size=\"14\" text-anchor=\"middle\" {spot}>nothing to show</text>"
+        );
     }
     if series.len() > MOST_SERIES {
         let words = text::count(series.len() - MOST_SERIES, "more curve");
         let spot = Anchor(LEFT, TOP - 8.0);
-        let _ = writeln!(out, "<text class=\"badtext\" font-size=\"12\" {spot}>Not drawn: {words}</text>");
+        let _ = writeln!(
+            out,
+            "<text class=\"badtext\" font-size=\"12\" {spot}>Not drawn: {words}</text>"
+        );
     }
     out + "</svg>\n"
 }
@@ -105,10 +131,19 @@ struct Curve<'a> {
 
 impl<'a> Curve<'a> {
     fn new(series: &'a Series) -> Self {
-        let good = series.points.iter().filter(|(_, fraction)| !fraction.is_nan());
-        let mut points: Vec<(Instant, f64)> = good.map(|(at, fraction)| (*at, fraction.clamp(0.0, 1.0))).collect();
+        let good = series
+            .points
+            .iter()
+            .filter(|(_, fraction)| !fraction.is_nan());
+        let mut points: Vec<(Instant, f64)> = good
+            .map(|(at, fraction)| (*at, fraction.clamp(0.0, 1.0)))
+            .collect();
         points.sort_by_key(|(at, _)| *at);
-        let name = if series.name.trim().is_empty() { "unnamed" } else { &series.name };
+        let name = if series.name.trim().is_empty() {
+            "unnamed"
+        } else {
+            &series.name
+        };
         let complete = points.iter().find(|(_, fraction)| *fraction >= 1.0);
         let far = match (complete, points.last()) {
             (Some((at, _)), _) => format!("all at {}", text::about(at.since(Instant::ZERO))),
@@ -120,7 +155,12 @@ impl<'a> Curve<'a> {
             Some((at, _)) => format!("{name}: all at {}", text::exact(*at)),
             None => format!("{name}: {far}"),
         };
-        Self { series, points, words, told }
+        Self {
+            series,
+            points,
+            words,
+            told,
+        }
     }
 
     fn last(&self) -> f64 {
@@ -128,12 +168,19 @@ impl<'a> Curve<'a> {
     }
 
     fn draw(&self, out: &mut String, place: usize, axis: &Axis, high: f64) {
-        let Some((first, _)) = self.points.first() else { return };
+        let Some((first, _)) = self.points.first() else {
+            return;
+        };
         let mut path = format!("M{}", Point(axis.x(*first), y(0.0, high)));
         // Of steps within one pixel the last one counts, as it would on paper.
         let every = self.points.len().div_ceil(MOST_STEPS).max(1);
         let last = self.points.len() - 1;
-        for (_, (at, fraction)) in self.points.iter().enumerate().filter(|(n, _)| n % every == 0 || *n == last) {
+        for (_, (at, fraction)) in self
+            .points
+            .iter()
+            .enumerate()
+            .filter(|(n, _)| n % every == 0 || *n == last)
+        {
             let _ = write!(path, "H{}V{}", Px(axis.x(*at)), Px(y(*fraction, high)));
         }
         let _ = write!(path, "H{}", Px(LEFT + PLOT_WIDTH));
@@ -141,7 +188,11 @@ impl<'a> Curve<'a> {
             out,
             "<g><title>{}</title><path class=\"s{}\" fill=\"none\" stroke-width=\"2\" stroke-linejoin=\"round\" \
              stroke-dasharray=\"{}\" d=\"{path}\"/></g>",
-            text::title(&format!("{}\n{}", self.told, text::count(self.series.points.len(), "point"))),
+            text::title(&format!(
+                "{}\n{}",
+                self.told,
+                text::count(self.series.points.len(), "point")
+            )),
             place % HUES,
             dashes(place)
         );
@@ -195,7 +246,12 @@ pub(super) fn time_scale(out: &mut String, axis: &Axis, top: f64, bottom: f64) {
 }
 
 /// Begins a picture with its paper and its title.
-pub(super) fn open(class: &str, title: &str, (wide, tall): (f64, f64), colours: &[&[Colour]]) -> String {
+pub(super) fn open(
+    class: &str,
+    title: &str,
+    (wide, tall): (f64, f64),
+    colours: &[&[Colour]],
+) -> String {
     let heading = text::shorten(title, 16.0, wide - 32.0);
     format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" class=\"{class}\" width=\"{0}\" height=\"{1}\" viewBox=\"0 0 {0} \

@@ -38,10 +38,25 @@ pub(super) struct Repeated<'a> {
 #[derive(Debug)]
 pub(super) enum SceneItem<'a> {
     Fan(Fan<'a>),
-    Run { from: Instant, to: Instant, frames: Vec<Repeated<'a>> },
-    Note { at: Instant, lane: usize, text: &'a str, mood: Mood },
-    Down { at: Instant, lane: usize },
-    Up { at: Instant, lane: usize },
+    Run {
+        from: Instant,
+        to: Instant,
+        frames: Vec<Repeated<'a>>,
+    },
+    Note {
+        at: Instant,
+        lane: usize,
+        text: &'a str,
+        mood: Mood,
+    },
+    Down {
+        at: Instant,
+        lane: usize,
+    },
+    Up {
+        at: Instant,
+        lane: usize,
+    },
 }
 
 impl SceneItem<'_> {
@@ -80,8 +95,9 @@ const QUIET_TRANSITS: u32 = 6;
 impl<'a> Scene<'a> {
     pub(super) fn new(story: &'a Story) -> Self {
         let lanes = story.lanes.len();
-        let exists =
-            |event: &&Happening| event.lane < lanes && !matches!(event.what, What::Frame { to, .. } if to >= lanes);
+        let exists = |event: &&Happening| {
+            event.lane < lanes && !matches!(event.what, What::Frame { to, .. } if to >= lanes)
+        };
         let mut events: Vec<&Happening> = story.events.iter().filter(exists).collect();
         events.sort_by_key(|event| event.at);
         let mut scene = Scene {
@@ -112,7 +128,13 @@ impl<'a> Scene<'a> {
 
     fn count(&mut self, event: &Happening) {
         let mut last = event.at;
-        if let What::Frame { bytes, fate, retransmit, .. } = &event.what {
+        if let What::Frame {
+            bytes,
+            fate,
+            retransmit,
+            ..
+        } = &event.what
+        {
             self.frames += 1;
             self.bytes += *bytes as u128;
             self.lost += usize::from(*fate == Fate::Lost);
@@ -138,20 +160,38 @@ impl<'a> Scene<'a> {
                 }
                 if !frames.is_empty() {
                     drawn += frames.len();
-                    self.items.push(SceneItem::Run { from: event.at, to: events[to - 1].at, frames });
+                    self.items.push(SceneItem::Run {
+                        from: event.at,
+                        to: events[to - 1].at,
+                        frames,
+                    });
                 }
                 continue;
             }
             next += 1;
             let at = event.at;
             let lane = event.lane;
-            if let What::Frame { to, label, bytes, fate, retransmit } = &event.what {
+            if let What::Frame {
+                to,
+                label,
+                bytes,
+                fate,
+                retransmit,
+            } = &event.what
+            {
                 if drawn >= MOST_FRAMES {
                     self.leave_out(at, 1);
                     continue;
                 }
                 drawn += 1;
-                let fan = Fan { at, lane, label, bytes: *bytes, retransmit: *retransmit, heads: vec![(*to, *fate)] };
+                let fan = Fan {
+                    at,
+                    lane,
+                    label,
+                    bytes: *bytes,
+                    retransmit: *retransmit,
+                    heads: vec![(*to, *fate)],
+                };
                 match self.items.last_mut() {
                     Some(SceneItem::Fan(last)) if last.takes(&fan) => last.heads.push((*to, *fate)),
                     _ => self.items.push(SceneItem::Fan(fan)),
@@ -161,7 +201,12 @@ impl<'a> Scene<'a> {
             } else {
                 others += 1;
                 self.items.push(match &event.what {
-                    What::Note { text, mood } => SceneItem::Note { at, lane, text, mood: *mood },
+                    What::Note { text, mood } => SceneItem::Note {
+                        at,
+                        lane,
+                        text,
+                        mood: *mood,
+                    },
                     What::Down => SceneItem::Down { at, lane },
                     What::Up | What::Frame { .. } => SceneItem::Up { at, lane },
                 });
@@ -180,7 +225,13 @@ impl Fan<'_> {
     fn takes(&self, other: &Fan<'_>) -> bool {
         let to = other.heads.first().map(|(to, _)| *to);
         (self.at, self.lane, self.label, self.bytes, self.retransmit)
-            == (other.at, other.lane, other.label, other.bytes, other.retransmit)
+            == (
+                other.at,
+                other.lane,
+                other.label,
+                other.bytes,
+                other.retransmit,
+            )
             && self.heads.iter().all(|(head, _)| Some(*head) != to)
             && to != Some(self.lane)
     }
@@ -189,7 +240,10 @@ impl Fan<'_> {
 /// The median transit time; without one, the median time from event to event; one nanosecond at least.
 fn usual(events: &[&Happening]) -> Duration {
     let transit = |event: &&Happening| match event.what {
-        What::Frame { fate: Fate::Arrived(at), .. } => Some(at.since(event.at)),
+        What::Frame {
+            fate: Fate::Arrived(at),
+            ..
+        } => Some(at.since(event.at)),
         _ => None,
     };
     let median = |spans: &mut dyn Iterator<Item = Duration>| {
@@ -198,7 +252,9 @@ fn usual(events: &[&Happening]) -> Duration {
         spans.get(spans.len() / 2).copied()
     };
     let gaps = &mut events.windows(2).map(|pair| pair[1].at.since(pair[0].at));
-    median(&mut events.iter().filter_map(transit)).or_else(|| median(gaps)).unwrap_or(Duration::from_nanos(1))
+    median(&mut events.iter().filter_map(transit))
+        .or_else(|| median(gaps))
+        .unwrap_or(Duration::from_nanos(1))
 }
 
 type Sort<'a> = (usize, usize, &'a str, usize);
@@ -206,9 +262,13 @@ type Sort<'a> = (usize, usize, &'a str, usize);
 /// What a frame is, if it may be one of many: it came straight and at the first time.
 fn sort<'a>(event: &&'a Happening) -> Option<Sort<'a>> {
     match &event.what {
-        What::Frame { to, label, bytes, fate: Fate::Arrived(_), retransmit: false } => {
-            Some((event.lane, *to, label, *bytes))
-        }
+        What::Frame {
+            to,
+            label,
+            bytes,
+            fate: Fate::Arrived(_),
+            retransmit: false,
+        } => Some((event.lane, *to, label, *bytes)),
         _ => None,
     }
 }
@@ -220,7 +280,13 @@ fn repeated<'a>(events: &[&'a Happening]) -> Vec<Repeated<'a>> {
         let place = *places.entry((lane, to, label, bytes)).or_insert(all.len());
         match all.get_mut(place) {
             Some(same) => same.count += 1,
-            None => all.push(Repeated { lane, to, label, bytes, count: 1 }),
+            None => all.push(Repeated {
+                lane,
+                to,
+                label,
+                bytes,
+                count: 1,
+            }),
         }
     }
     all
@@ -242,10 +308,12 @@ fn runs(events: &[&Happening], quiet: Duration) -> Vec<(usize, usize)> {
             }
         }
         let repeats = |event: &&Happening| {
-            sort(event).and_then(|sort| seen.get(&sort)).is_some_and(|(count, first, last)| {
-                let times = u32::try_from(*count - 1).unwrap_or(u32::MAX);
-                *count >= LEAST_RUN && last.since(*first) > quiet.saturating_mul(times)
-            })
+            sort(event)
+                .and_then(|sort| seen.get(&sort))
+                .is_some_and(|(count, first, last)| {
+                    let times = u32::try_from(*count - 1).unwrap_or(u32::MAX);
+                    *count >= LEAST_RUN && last.since(*first) > quiet.saturating_mul(times)
+                })
         };
         if !piece.is_empty() && piece.iter().all(repeats) {
             found.push((from, to));

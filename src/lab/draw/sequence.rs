@@ -6,11 +6,16 @@ use alloc::vec::Vec;
 use core::fmt::Write as _;
 
 use super::layout::{Fold, Layout, Page};
-use super::marks::{LineEnd, arrow, class, frame, frame_label, note_box, note_text, outage_bar, sign};
+use super::marks::{
+    LineEnd, arrow, class, frame, frame_label, note_box, note_text, outage_bar, sign,
+};
 use super::pen::lay_out;
 use super::scene::{Scene, SceneItem};
 use super::style::{Colour, SHARED, css};
-use super::text::{Anchor, Point, Px, about, count, exact, grouped, one_line, shorten, span, time, title, width, xml};
+use super::text::{
+    Anchor, Point, Px, about, count, exact, grouped, one_line, shorten, span, time, title, width,
+    xml,
+};
 use super::{Fate, Mood, Story};
 
 const COLOURS: [Colour; 17] = [
@@ -80,7 +85,11 @@ body{color:#e4e8ec}
 pub(super) fn draw(story: &Story) -> String {
     let scene = Scene::new(story);
     let layout = lay_out(&scene, story.lanes.len());
-    let heading = if story.title.trim().is_empty() { "A run".into() } else { title(&one_line(&story.title)) };
+    let heading = if story.title.trim().is_empty() {
+        "A run".into()
+    } else {
+        title(&one_line(&story.title))
+    };
     let mut out = format!(
         "<!DOCTYPE html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\
          <meta name=\"viewport\" content=\"width=device-width\">\n<title>{heading}</title>\n<style>\n{PAGE}{}{}\
@@ -117,10 +126,17 @@ fn halo() -> String {
 fn summary(story: &Story, scene: &Scene<'_>) -> String {
     let mut parts = Vec::from([count(story.lanes.len(), "bot")]);
     if scene.frames > 0 {
-        parts.push(format!("{} of {} bytes", count(scene.frames, "frame"), grouped(scene.bytes)));
+        parts.push(format!(
+            "{} of {} bytes",
+            count(scene.frames, "frame"),
+            grouped(scene.bytes)
+        ));
     }
     if scene.retransmitted > 0 {
-        parts.push(format!("{} sent again", grouped(scene.retransmitted as u128)));
+        parts.push(format!(
+            "{} sent again",
+            grouped(scene.retransmitted as u128)
+        ));
     }
     if scene.lost > 0 {
         parts.push(format!("{} lost", grouped(scene.lost as u128)));
@@ -136,13 +152,23 @@ fn summary(story: &Story, scene: &Scene<'_>) -> String {
 fn remarks(scene: &Scene<'_>) -> Vec<String> {
     let mut out = Vec::new();
     if let Some(from) = scene.frames_end {
-        out.push(format!("Not drawn: {}, all frames from {} on.", count(scene.frames_left_out, "frame"), time(from)));
+        out.push(format!(
+            "Not drawn: {}, all frames from {} on.",
+            count(scene.frames_left_out, "frame"),
+            time(from)
+        ));
     }
     if scene.others_left_out > 0 {
-        out.push(format!("Not drawn: {}, since there are too many.", count(scene.others_left_out, "other event")));
+        out.push(format!(
+            "Not drawn: {}, since there are too many.",
+            count(scene.others_left_out, "other event")
+        ));
     }
     if scene.nowhere > 0 {
-        out.push(format!("Not drawn: {} of bots that have no lane.", count(scene.nowhere, "event")));
+        out.push(format!(
+            "Not drawn: {} of bots that have no lane.",
+            count(scene.nowhere, "event")
+        ));
     }
     out
 }
@@ -153,25 +179,52 @@ fn key(scene: &Scene<'_>, layout: &Layout) -> String {
         format!("<li><svg width=\"{wide}\" height=\"16\">{inside}</svg>{words}</li>\n")
     };
     let sample = |inside: &str, words: &str| swatch(44, inside, words);
-    let fans = || scene.items.iter().filter_map(|item| if let SceneItem::Fan(fan) = item { Some(fan) } else { None });
+    let fans = || {
+        scene.items.iter().filter_map(|item| {
+            if let SceneItem::Fan(fan) = item {
+                Some(fan)
+            } else {
+                None
+            }
+        })
+    };
     let has = |fate: Fate| fans().any(|fan| fan.heads.iter().any(|(_, end)| *end == fate));
-    let noted =
-        |mood: Mood| scene.items.iter().any(|item| matches!(item, SceneItem::Note { mood: this, .. } if *this == mood));
+    let noted = |mood: Mood| {
+        scene
+            .items
+            .iter()
+            .any(|item| matches!(item, SceneItem::Note { mood: this, .. } if *this == mood))
+    };
     let mut out = String::new();
     if scene.frames > 0 {
-        out += &sample(&arrow((2.0, 5.0), (42.0, 11.0), LineEnd::Arrived, false), "arrived");
+        out += &sample(
+            &arrow((2.0, 5.0), (42.0, 11.0), LineEnd::Arrived, false),
+            "arrived",
+        );
     }
     if fans().any(|fan| fan.retransmit) {
-        out += &sample(&arrow((2.0, 5.0), (42.0, 11.0), LineEnd::Arrived, true), "sent again");
+        out += &sample(
+            &arrow((2.0, 5.0), (42.0, 11.0), LineEnd::Arrived, true),
+            "sent again",
+        );
     }
     if has(Fate::Lost) {
-        out += &sample(&arrow((2.0, 5.0), (36.0, 10.0), LineEnd::Lost, false), "lost");
+        out += &sample(
+            &arrow((2.0, 5.0), (36.0, 10.0), LineEnd::Lost, false),
+            "lost",
+        );
     }
     if has(Fate::UnderWay) {
-        out += &sample(&arrow((2.0, 5.0), (36.0, 10.0), LineEnd::UnderWay, false), "under way at the end");
+        out += &sample(
+            &arrow((2.0, 5.0), (36.0, 10.0), LineEnd::UnderWay, false),
+            "under way at the end",
+        );
     }
     if layout.folds.iter().any(|fold| !fold.run) {
-        out += &sample("<rect class=\"fold\" x=\"1\" y=\"3\" width=\"42\" height=\"10\"/>", "folded: nothing happened");
+        out += &sample(
+            "<rect class=\"fold\" x=\"1\" y=\"3\" width=\"42\" height=\"10\"/>",
+            "folded: nothing happened",
+        );
     }
     if layout.folds.iter().any(|fold| fold.run) {
         let inside = "<rect class=\"fold\" x=\"1\" y=\"1\" width=\"42\" height=\"14\"/>";
@@ -181,9 +234,17 @@ fn key(scene: &Scene<'_>, layout: &Layout) -> String {
         );
     }
     if !layout.outages.is_empty() {
-        out += &swatch(12, "<rect class=\"shade\" x=\"1\" y=\"1\" width=\"10\" height=\"14\"/>", "down");
+        out += &swatch(
+            12,
+            "<rect class=\"shade\" x=\"1\" y=\"1\" width=\"10\" height=\"14\"/>",
+            "down",
+        );
     }
-    for (mood, words) in [(Mood::Good, "good"), (Mood::Plain, "note"), (Mood::Bad, "bad")] {
+    for (mood, words) in [
+        (Mood::Good, "good"),
+        (Mood::Plain, "note"),
+        (Mood::Bad, "bad"),
+    ] {
         if noted(mood) {
             let inside = format!(
                 "<g class=\"{}\"><rect class=\"box\" x=\"1\" y=\"1\" width=\"22\" height=\"14\" rx=\"3\"/>{}</g>",
@@ -193,14 +254,23 @@ fn key(scene: &Scene<'_>, layout: &Layout) -> String {
             out += &swatch(24, &inside, words);
         }
     }
-    if out.is_empty() { out } else { format!("<ul class=\"key\">\n{out}</ul>\n") }
+    if out.is_empty() {
+        out
+    } else {
+        format!("<ul class=\"key\">\n{out}</ul>\n")
+    }
 }
 
 fn chart(story: &Story, scene: &Scene<'_>, layout: &Layout) -> String {
     let page = &layout.page;
     let fold_text = |fold: &Fold| format!("⋮ {}", about(fold.length));
     let texts = layout.ticks.iter().map(|tick| width(&tick.text, 11.0));
-    let texts = texts.chain(layout.folds.iter().map(|fold| width(&fold_text(fold), 11.0)));
+    let texts = texts.chain(
+        layout
+            .folds
+            .iter()
+            .map(|fold| width(&fold_text(fold), 11.0)),
+    );
     let axis = texts.fold(40.0, f64::max) + 20.0;
     let (names, height) = lane_names(story, page);
     let mut out = format!(
@@ -212,7 +282,10 @@ fn chart(story: &Story, scene: &Scene<'_>, layout: &Layout) -> String {
         open_svg(axis, layout.height),
     );
     for fold in &layout.folds {
-        let (area, spot) = (fold.area(axis), Anchor(axis - 12.0, fold.top + (fold.bottom - fold.top) / 2.0 + 4.0));
+        let (area, spot) = (
+            fold.area(axis),
+            Anchor(axis - 12.0, fold.top + (fold.bottom - fold.top) / 2.0 + 4.0),
+        );
         let _ = writeln!(
             out,
             "<rect class=\"fold\" {area}/><text class=\"dim halo\" font-size=\"11\" font-style=\"italic\" \
@@ -229,15 +302,27 @@ fn chart(story: &Story, scene: &Scene<'_>, layout: &Layout) -> String {
              font-size=\"11\" text-anchor=\"end\" {spot}>{words}</text></g>"
         );
     }
-    let narrow = if page.slanted { " class=\"narrow\"" } else { "" };
-    let _ = write!(out, "</svg></div>\n<div{narrow}>{}", open_svg(page.width, layout.height));
+    let narrow = if page.slanted {
+        " class=\"narrow\""
+    } else {
+        ""
+    };
+    let _ = write!(
+        out,
+        "</svg></div>\n<div{narrow}>{}",
+        open_svg(page.width, layout.height)
+    );
     drawing(&mut out, story, scene, layout);
     out += "</svg></div>\n</div>\n";
     out
 }
 
 fn open_svg(width: f64, height: f64) -> String {
-    format!("<svg width=\"{0}\" height=\"{1}\" viewBox=\"0 0 {0} {1}\">\n", Px(width), Px(height))
+    format!(
+        "<svg width=\"{0}\" height=\"{1}\" viewBox=\"0 0 {0} {1}\">\n",
+        Px(width),
+        Px(height)
+    )
 }
 
 fn lane_names(story: &Story, page: &Page) -> (String, f64) {
@@ -245,22 +330,44 @@ fn lane_names(story: &Story, page: &Page) -> (String, f64) {
         .lanes
         .iter()
         .map(|name| {
-            let room = if page.slanted { 110.0 } else { page.column.min(230.0) - 14.0 };
+            let room = if page.slanted {
+                110.0
+            } else {
+                page.column.min(230.0) - 14.0
+            };
             shorten(name, 12.0, room)
         })
         .collect();
-    let longest = shown.iter().map(|name| width(name, 12.0)).fold(0.0, f64::max);
-    let height = if page.slanted { (longest * 0.71 + 16.0).ceil() } else { 28.0 };
+    let longest = shown
+        .iter()
+        .map(|name| width(name, 12.0))
+        .fold(0.0, f64::max);
+    let height = if page.slanted {
+        (longest * 0.71 + 16.0).ceil()
+    } else {
+        28.0
+    };
     let mut out = String::new();
     for (lane, (name, short)) in story.lanes.iter().zip(&shown).enumerate() {
         let (x, y) = (page.x(lane), height - 8.0);
         let place = if page.slanted {
-            format!("transform=\"translate({} {}) rotate(-45)\"", Px(x + 3.0), Px(y + 3.0))
+            format!(
+                "transform=\"translate({} {}) rotate(-45)\"",
+                Px(x + 3.0),
+                Px(y + 3.0)
+            )
         } else {
-            format!("{} text-anchor=\"middle\" font-weight=\"bold\"", Anchor(x, y))
+            format!(
+                "{} text-anchor=\"middle\" font-weight=\"bold\"",
+                Anchor(x, y)
+            )
         };
-        let _ =
-            writeln!(out, "<g><title>{}</title><text font-size=\"12\" {place}>{}</text></g>", title(name), xml(short));
+        let _ = writeln!(
+            out,
+            "<g><title>{}</title><text font-size=\"12\" {place}>{}</text></g>",
+            title(name),
+            xml(short)
+        );
     }
     (out, height)
 }
@@ -269,13 +376,24 @@ fn lane_names(story: &Story, page: &Page) -> (String, f64) {
 fn drawing(out: &mut String, story: &Story, scene: &Scene<'_>, layout: &Layout) {
     let page = &layout.page;
     for fold in &layout.folds {
-        let words = if fold.run { "the same again and again for" } else { "nothing happened for" };
+        let words = if fold.run {
+            "the same again and again for"
+        } else {
+            "nothing happened for"
+        };
         let (area, length) = (fold.area(page.width), span(fold.length));
-        let _ = writeln!(out, "<rect class=\"fold\" {area}><title>{words} {length}</title></rect>");
+        let _ = writeln!(
+            out,
+            "<rect class=\"fold\" {area}><title>{words} {length}</title></rect>"
+        );
     }
     for (lane, name) in story.lanes.iter().enumerate() {
         // Every fifth lane is stronger, for the eye to count along.
-        let fifth = if page.slanted && lane % 5 == 0 { " fifth" } else { "" };
+        let fifth = if page.slanted && lane % 5 == 0 {
+            " fifth"
+        } else {
+            ""
+        };
         let path = format!("d=\"M{} 0V{}\"", Px(page.x(lane)), Px(layout.height));
         let _ = writeln!(
             out,

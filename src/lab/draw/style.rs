@@ -29,7 +29,9 @@ pub(super) const SHARED: [Colour; 10] = [
 pub(super) fn css(scope: &str, tables: &[&[Colour]]) -> String {
     let rules = |dark: bool| {
         let mut out = String::new();
-        for (selector, property, light_value, dark_value) in tables.iter().flat_map(|table| table.iter()) {
+        for (selector, property, light_value, dark_value) in
+            tables.iter().flat_map(|table| table.iter())
+        {
             let value = if dark { dark_value } else { light_value };
             out += &format!("{scope} {selector}{{{property}:{value}}}\n");
         }

@@ -11,10 +11,10 @@ use crate::time::Instant;
 /// Widths of the characters from space to `~` in hundredths of the font size: for each the wider one of DejaVu Sans and
 /// Liberation Sans (as wide as Arial and Helvetica), so text is never wider than it was measured.
 const WIDTHS: [u8; 95] = [
-    32, 41, 46, 84, 64, 96, 78, 28, 40, 40, 50, 84, 32, 37, 32, 34, 64, 64, 64, 64, 64, 64, 64, 64, 64, 64, 34, 34, 84,
-    84, 84, 56, 102, 69, 69, 73, 77, 67, 62, 78, 76, 30, 50, 67, 56, 87, 75, 79, 67, 79, 73, 67, 62, 74, 69, 99, 69,
-    67, 69, 40, 34, 40, 84, 56, 50, 62, 64, 55, 64, 62, 36, 64, 64, 28, 28, 58, 28, 98, 64, 62, 64, 64, 42, 53, 40, 64,
-    60, 82, 60, 60, 53, 64, 34, 64, 84,
+    32, 41, 46, 84, 64, 96, 78, 28, 40, 40, 50, 84, 32, 37, 32, 34, 64, 64, 64, 64, 64, 64, 64, 64,
+    64, 64, 34, 34, 84, 84, 84, 56, 102, 69, 69, 73, 77, 67, 62, 78, 76, 30, 50, 67, 56, 87, 75,
+    79, 67, 79, 73, 67, 62, 74, 69, 99, 69, 67, 69, 40, 34, 40, 84, 56, 50, 62, 64, 55, 64, 62, 36,
+    64, 64, 28, 28, 58, 28, 98, 64, 62, 64, 64, 42, 53, 40, 64, 60, 82, 60, 60, 53, 64, 34, 64, 84,
 ];
 
 /// A hover title longer than this is cut: a post of 64 KiB as a label must not make the picture as large.
@@ -27,7 +27,9 @@ pub(super) fn width(text: &str, size: f64) -> f64 {
 }
 
 fn char_width(c: char) -> u32 {
-    let place = u32::from(c).checked_sub(32).and_then(|place| usize::try_from(place).ok());
+    let place = u32::from(c)
+        .checked_sub(32)
+        .and_then(|place| usize::try_from(place).ok());
     match place.and_then(|place| WIDTHS.get(place)) {
         Some(width) => u32::from(*width),
         // East Asian scripts and emoji fill a square and a bit; `…`, `→` and `×` are about as wide.
@@ -57,9 +59,12 @@ pub(super) fn xml(text: &str) -> String {
 fn visible(c: char) -> char {
     match c {
         '\n' | '\t' => c,
-        '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{fffe}' | '\u{ffff}' => {
-            '\u{fffd}'
-        }
+        '\u{200e}'
+        | '\u{200f}'
+        | '\u{202a}'..='\u{202e}'
+        | '\u{2066}'..='\u{2069}'
+        | '\u{fffe}'
+        | '\u{ffff}' => '\u{fffd}',
         c if c.is_control() => '\u{fffd}',
         c => c,
     }
@@ -91,7 +96,11 @@ pub(super) fn shorten(text: &str, size: f64, room: f64) -> String {
     while head < tail {
         // Two thirds of what stays stand before the gap: names are read from the left.
         let from_head = head <= 2 * (chars.len() - tail);
-        let c = if from_head { chars[head] } else { chars[tail - 1] };
+        let c = if from_head {
+            chars[head]
+        } else {
+            chars[tail - 1]
+        };
         used += f64::from(char_width(c)) * size / 100.0;
         if used > room {
             break;
@@ -102,7 +111,11 @@ pub(super) fn shorten(text: &str, size: f64, room: f64) -> String {
             tail -= 1;
         }
     }
-    chars[..head].iter().chain(&['…']).chain(&chars[tail..]).collect()
+    chars[..head]
+        .iter()
+        .chain(&['…'])
+        .chain(&chars[tail..])
+        .collect()
 }
 
 /// Breaks text into at most so many lines that fit; what is left out is marked with `…`.
@@ -111,7 +124,11 @@ pub(super) fn wrap(text: &str, size: f64, room: f64, most: usize) -> Vec<String>
     let mut line = String::new();
     // More words than could stand there are not looked at.
     for word in text.split_whitespace().take(most * 200) {
-        let joined = if line.is_empty() { word.to_string() } else { format!("{line} {word}") };
+        let joined = if line.is_empty() {
+            word.to_string()
+        } else {
+            format!("{line} {word}")
+        };
         if width(&joined, size) <= room {
             line = joined;
             continue;
@@ -156,19 +173,35 @@ pub(super) fn span(span: Duration) -> String {
         1_000..1_000_000 => format!("{} µs", thousandths(nanos)),
         1_000_000..1_000_000_000 => format!("{} ms", thousandths(nanos / 1_000)),
         _ if nanos < minute => format!("{} s", thousandths(nanos / 1_000_000)),
-        _ if nanos < hour => {
-            with_rest(format!("{} min", nanos / minute), nanos % minute / 1_000_000, |ms| thousandths(ms) + " s")
-        }
+        _ if nanos < hour => with_rest(
+            format!("{} min", nanos / minute),
+            nanos % minute / 1_000_000,
+            |ms| thousandths(ms) + " s",
+        ),
         _ if nanos < day => {
-            let minutes = with_rest(format!("{} h", nanos / hour), nanos % hour / minute, |rest| format!("{rest} min"));
-            with_rest(minutes, nanos % minute / 1_000_000_000, |seconds| format!("{seconds} s"))
+            let minutes = with_rest(
+                format!("{} h", nanos / hour),
+                nanos % hour / minute,
+                |rest| format!("{rest} min"),
+            );
+            with_rest(minutes, nanos % minute / 1_000_000_000, |seconds| {
+                format!("{seconds} s")
+            })
         }
-        _ => with_rest(format!("{} d", grouped(nanos / day)), nanos % day / hour, |rest| format!("{rest} h")),
+        _ => with_rest(
+            format!("{} d", grouped(nanos / day)),
+            nanos % day / hour,
+            |rest| format!("{rest} h"),
+        ),
     }
 }
 
 fn with_rest(whole: String, rest: u128, name: impl Fn(u128) -> String) -> String {
-    if rest == 0 { whole } else { format!("{whole} {}", name(rest)) }
+    if rest == 0 {
+        whole
+    } else {
+        format!("{whole} {}", name(rest))
+    }
 }
 
 /// Thousandths as a decimal number without zeros at its end.
@@ -189,7 +222,9 @@ pub(super) fn about(length: Duration) -> String {
         unit = 1_000_000_000;
     }
     let rounded = (nanos + unit / 2) / unit * unit;
-    span(Duration::from_nanos(u64::try_from(rounded).unwrap_or(u64::MAX)))
+    span(Duration::from_nanos(
+        u64::try_from(rounded).unwrap_or(u64::MAX),
+    ))
 }
 
 /// A point in time as on an axis: readable, not always exact.
@@ -203,7 +238,9 @@ pub(super) fn times(instants: &[Instant]) -> Vec<String> {
     let name = |at: &Instant| {
         let words = time(*at);
         match &whole {
-            Some((before, from)) if *before == words && at > from => format!("+{}", span(at.since(*from))),
+            Some((before, from)) if *before == words && at > from => {
+                format!("+{}", span(at.since(*from)))
+            }
             _ => {
                 whole = Some((words.clone(), *at));
                 words
@@ -245,7 +282,11 @@ pub(super) fn size(bytes: usize) -> String {
 
 /// `1 frame`, `2 frames`.
 pub(super) fn count(number: usize, what: &str) -> String {
-    format!("{} {what}{}", grouped(number as u128), if number == 1 { "" } else { "s" })
+    format!(
+        "{} {what}{}",
+        grouped(number as u128),
+        if number == 1 { "" } else { "s" }
+    )
 }
 
 /// A length on paper, with one decimal at most.
@@ -279,10 +320,21 @@ impl fmt::Display for Anchor {
 }
 
 /// Left, top, width and height of a rectangle, as attributes.
-pub(super) struct Rect(pub(super) f64, pub(super) f64, pub(super) f64, pub(super) f64);
+pub(super) struct Rect(
+    pub(super) f64,
+    pub(super) f64,
+    pub(super) f64,
+    pub(super) f64,
+);
 
 impl fmt::Display for Rect {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} width=\"{}\" height=\"{}\"", Anchor(self.0, self.1), Px(self.2), Px(self.3))
+        write!(
+            f,
+            "{} width=\"{}\" height=\"{}\"",
+            Anchor(self.0, self.1),
+            Px(self.2),
+            Px(self.3)
+        )
     }
 }

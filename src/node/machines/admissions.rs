@@ -16,7 +16,9 @@ use crate::time::Instant;
 pub(super) fn begin(start: &mut Start<'_>) -> Result<Box<Admissions>, RestoreError> {
     let mut admissions = Admissions::new(start.identity.id(), start.crypto.links.clone());
     for (key, value) in start.records.take(b"join/") {
-        admissions.restore(&key, &value).map_err(|why| RestoreError::of(&key, why))?;
+        admissions
+            .restore(&key, &value)
+            .map_err(|why| RestoreError::of(&key, why))?;
     }
     Ok(Box::new(admissions))
 }
@@ -36,8 +38,14 @@ impl Node {
         second_address: Option<&str>,
         lasts: Duration,
     ) -> Result<Invitation, InviteWishError> {
-        let now = self.enter(now, |_| Input::Invite(address.into(), second_address.map(Into::into), lasts));
-        let is_client_only = self.setup.facts().capabilities.has(Capabilities::CLIENT_ONLY);
+        let now = self.enter(now, |_| {
+            Input::Invite(address.into(), second_address.map(Into::into), lasts)
+        });
+        let is_client_only = self
+            .setup
+            .facts()
+            .capabilities
+            .has(Capabilities::CLIENT_ONLY);
         let token = Token::from_bytes(*self.random.secret().first_chunk().expect("16 of 32 bytes"));
         let wall = self.wall.at(now);
         let made = if is_client_only {
@@ -74,8 +82,15 @@ impl Node {
     ) -> Result<StatementId, WishError> {
         let words = words.into();
         let now = self.enter(now, |_| Input::Sponsor(applicant, words.clone()));
-        let application = self.applicants().find(|application| application.key == applicant).cloned();
-        let unknown = if self.has_ledger() { WishError::NoSuchApplicant(applicant) } else { WishError::NoLedger };
+        let application = self
+            .applicants()
+            .find(|application| application.key == applicant)
+            .cloned();
+        let unknown = if self.has_ledger() {
+            WishError::NoSuchApplicant(applicant)
+        } else {
+            WishError::NoLedger
+        };
         let application = application.ok_or(unknown);
         let asked = application.and_then(|application| self.ask_to_admit(now, application, words));
         self.end(now, asked)
@@ -91,6 +106,8 @@ impl Node {
     /// Whether this bot is a member of a community that votes.
     pub(in crate::node) fn serves_applicants(&self) -> bool {
         let ledger = self.machines.ledger.as_deref();
-        ledger.is_some_and(|ledger| ledger.fork().is_none() && ledger.state().get(&self.id()).is_some())
+        ledger.is_some_and(|ledger| {
+            ledger.fork().is_none() && ledger.state().get(&self.id()).is_some()
+        })
     }
 }

@@ -16,37 +16,67 @@ impl Node {
     /// [`Event::Joining`](crate::Event::Joining) tells.
     #[must_use]
     pub fn join_state(&self) -> Option<JoinState> {
-        Some(self.machines.applicant.as_ref()?.state(self.machines.ledger.as_deref()))
+        Some(
+            self.machines
+                .applicant
+                .as_ref()?
+                .state(self.machines.ledger.as_deref()),
+        )
     }
 
     /// Whether the inviter did not take this bot's invitation: it was used, is over, or is none of the inviter's. Its owner is
     /// asked instead, see [`JoinState::WaitsForSponsor`].
     #[must_use]
     pub fn is_uninvited(&self) -> bool {
-        self.machines.applicant.as_ref().is_some_and(|applicant| applicant.is_uninvited())
+        self.machines
+            .applicant
+            .as_ref()
+            .is_some_and(|applicant| applicant.is_uninvited())
     }
 
     /// Wishes for a link with the inviter.
     pub(in crate::node) fn seek_inviter(&mut self, now: Instant) {
-        let Some(applicant) = &self.machines.applicant else { return };
+        let Some(applicant) = &self.machines.applicant else {
+            return;
+        };
         let (inviter, address) = (applicant.inviter(), applicant.address());
-        let target = LinkTarget { address, state: DialState::Waiting(now), failures: 0 };
+        let target = LinkTarget {
+            address,
+            state: DialState::Waiting(now),
+            failures: 0,
+        };
         self.links.targets.entry(inviter).or_insert(target);
     }
 
     /// The kind of link with which this bot dials a peer.
     pub(in crate::node) fn dialled_kind(&self, peer: &BotId) -> LinkKind {
-        let applicant = self.machines.applicant.as_ref().filter(|applicant| applicant.inviter() == *peer);
-        let is_joining = applicant.is_some_and(|it| !it.has_read() || !self.members.contains(&self.id()));
-        if is_joining || self.strangers_to.contains(peer) { LinkKind::Applicant } else { LinkKind::Member }
+        let applicant = self
+            .machines
+            .applicant
+            .as_ref()
+            .filter(|applicant| applicant.inviter() == *peer);
+        let is_joining =
+            applicant.is_some_and(|it| !it.has_read() || !self.members.contains(&self.id()));
+        if is_joining || self.strangers_to.contains(peer) {
+            LinkKind::Applicant
+        } else {
+            LinkKind::Member
+        }
     }
 
     /// What this bot says about itself on a link that it dials: an applicant shows its invitation, by the token's hash.
     pub(in crate::node) fn setup_for(&self, kind: LinkKind) -> Arc<Setup> {
-        let applicant = self.machines.applicant.as_ref().filter(|_| kind == LinkKind::Applicant);
+        let applicant = self
+            .machines
+            .applicant
+            .as_ref()
+            .filter(|_| kind == LinkKind::Applicant);
         match applicant {
             Some(applicant) => {
-                let facts = Facts { credentials: applicant.credentials(), ..self.setup.facts().clone() };
+                let facts = Facts {
+                    credentials: applicant.credentials(),
+                    ..self.setup.facts().clone()
+                };
                 Arc::new(self.setup.saying(facts).expect("a hash fits"))
             }
             None => self.setup.clone(),
@@ -54,14 +84,30 @@ impl Node {
     }
 
     /// A link with the inviter ended: the next attempt goes to its next address, or waits for news.
-    pub(in crate::node) fn lose_inviter(&mut self, now: Instant, id: LinkId, peer: BotId, entry: &LinkEntry) {
-        let Some(applicant) = self.machines.applicant.as_mut().filter(|applicant| applicant.inviter() == peer) else {
+    pub(in crate::node) fn lose_inviter(
+        &mut self,
+        now: Instant,
+        id: LinkId,
+        peer: BotId,
+        entry: &LinkEntry,
+    ) {
+        let Some(applicant) = self
+            .machines
+            .applicant
+            .as_mut()
+            .filter(|applicant| applicant.inviter() == peer)
+        else {
             return;
         };
         let (was_open, was_to_apply) = (entry.opened_at.is_some(), entry.applicant.is_some());
         applicant.handle_link_down(id, was_open, was_to_apply);
-        let (address, pause) = (applicant.address(), Applicant::pause(self.machines.ledger.as_deref()));
-        let Some(target) = self.links.targets.get_mut(&peer) else { return };
+        let (address, pause) = (
+            applicant.address(),
+            Applicant::pause(self.machines.ledger.as_deref()),
+        );
+        let Some(target) = self.links.targets.get_mut(&peer) else {
+            return;
+        };
         target.address = address;
         if was_open && was_to_apply {
             // All went well: there was no more to say.
@@ -72,13 +118,18 @@ impl Node {
 
     pub(super) fn stop_applying(&mut self, now: Instant, inviter: BotId) {
         let links = self.links.filter(|entry| entry.is_applying_to(inviter));
-        links.into_iter().for_each(|id| self.close_link(now, id, Code::GoingAway));
+        links
+            .into_iter()
+            .for_each(|id| self.close_link(now, id, Code::GoingAway));
     }
 
     /// Dials those at whom it applied as what this bot has become.
     pub(super) fn come_as_oneself(&mut self, now: Instant) {
-        let inviters =
-            self.links.iter().filter(|(_, entry)| entry.applicant.is_some()).filter_map(|(_, entry)| entry.dialled);
+        let inviters = self
+            .links
+            .iter()
+            .filter(|(_, entry)| entry.applicant.is_some())
+            .filter_map(|(_, entry)| entry.dialled);
         let inviters: Vec<BotId> = inviters.collect();
         for peer in inviters {
             self.stop_applying(now, peer);

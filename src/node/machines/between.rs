@@ -35,13 +35,23 @@ impl Node {
         let mut epoch = Epoch::default();
         if let Some(ledger) = &self.machines.ledger {
             // Nobody, before this bot is one of them.
-            let members = ledger.state().members().filter(|_| ledger.state().get(&own).is_some());
+            let members = ledger
+                .state()
+                .members()
+                .filter(|_| ledger.state().get(&own).is_some());
             self.members = Arc::new(members.map(|(key, _)| *key).collect());
             let Place { height, header } = ledger.state().place();
             let epoch_height = u32::try_from(height.0).unwrap_or(u32::MAX);
-            epoch = Epoch { height: epoch_height, id: core::array::from_fn(|at| header.0[at]) };
+            epoch = Epoch {
+                height: epoch_height,
+                id: core::array::from_fn(|at| header.0[at]),
+            };
             // From now on this bot says on its links where it stands.
-            let facts = Facts { epoch_height, epoch_id: header.0, ..self.setup.facts().clone() };
+            let facts = Facts {
+                epoch_height,
+                epoch_id: header.0,
+                ..self.setup.facts().clone()
+            };
             self.setup = Arc::new(self.setup.saying(facts).expect("no more than before"));
         }
         self.leave_others(now);
@@ -50,13 +60,23 @@ impl Node {
             members.insert(own);
             epoch = Epoch::of_list(&members);
         }
-        let Machines { ledger, data, live, heads, commands, neighbours, .. } = &mut self.machines;
+        let Machines {
+            ledger,
+            data,
+            live,
+            heads,
+            commands,
+            neighbours,
+            ..
+        } = &mut self.machines;
         if let Some(data) = data {
             let all = match ledger {
                 // Also of those who were, up to the height that took them out.
                 Some(ledger) => {
                     let current = Members::new(ledger.state().members().map(|(key, _)| *key));
-                    ledger.former_members().fold(current, |all, (who, until)| all.with_former(who, until))
+                    ledger
+                        .former_members()
+                        .fold(current, |all, (who, until)| all.with_former(who, until))
                 }
                 None => Members::new(members.iter().copied()),
             };
@@ -65,19 +85,30 @@ impl Node {
         live.set_members(self.members.clone());
         commands.set_members(clocks, members.iter().copied());
         heads.set_members(clocks, epoch, members.iter().copied().collect());
-        neighbours.iter_mut().for_each(|neighbours| neighbours.set_members(now, Arc::new(members.clone())));
+        neighbours
+            .iter_mut()
+            .for_each(|neighbours| neighbours.set_members(now, Arc::new(members.clone())));
     }
 
     /// Closes links with whoever is no member, and forgets what concerns them.
     pub(super) fn leave_others(&mut self, now: Instant) {
-        let inviter = self.machines.applicant.as_ref().map(|applicant| applicant.inviter());
+        let inviter = self
+            .machines
+            .applicant
+            .as_ref()
+            .map(|applicant| applicant.inviter());
         let (members, ledger) = (&self.members, self.machines.ledger.as_ref());
         let is_further = |peer: &BotId| ledger.is_some_and(|ledger| ledger.is_further(peer));
         // A peer at a later height may be a member again: this bot keeps the link to read that height.
         let goes = |peer: &BotId| !members.contains(peer) && !is_further(peer);
-        self.links.targets.retain(|peer, _| !goes(peer) || Some(*peer) == inviter);
+        self.links
+            .targets
+            .retain(|peer, _| !goes(peer) || Some(*peer) == inviter);
         let is_members = |entry: &LinkEntry| entry.applicant.is_none() && entry.link().is_some();
-        for id in self.links.filter(|entry| is_members(entry) && entry.peer().as_ref().is_some_and(goes)) {
+        for id in self
+            .links
+            .filter(|entry| is_members(entry) && entry.peer().as_ref().is_some_and(goes))
+        {
             self.close_link(now, id, Code::UnknownMember);
         }
         let members = &self.members;
@@ -89,9 +120,16 @@ impl Node {
 
     /// A link between an applicant and a member is open; the peer says that it stands at this height.
     pub(in crate::node) fn tell_applying(&mut self, now: Now, link: &OpenLink, height: u32) {
-        let Machines { ledger, applicant, .. } = &mut self.machines;
-        ledger.iter_mut().for_each(|ledger| ledger.handle_link_up(now.wall, link.id, link.peer));
-        if let Some(applicant) = applicant.as_mut().filter(|it| link.is_own && link.peer == it.inviter()) {
+        let Machines {
+            ledger, applicant, ..
+        } = &mut self.machines;
+        ledger
+            .iter_mut()
+            .for_each(|ledger| ledger.handle_link_up(now.wall, link.id, link.peer));
+        if let Some(applicant) = applicant
+            .as_mut()
+            .filter(|it| link.is_own && link.peer == it.inviter())
+        {
             applicant.handle_link_up(link.id, height, ledger.as_deref());
         }
         self.work.is_joining_news |= link.is_own;
@@ -99,8 +137,15 @@ impl Node {
 
     /// What an applicant, and a member that lets others apply, make of the ledger now.
     pub(in crate::node) fn follow_joining(&mut self) {
-        let Machines { ledger, applicant, admissions, .. } = &mut self.machines;
-        applicant.iter_mut().for_each(|applicant| applicant.follow(ledger.as_deref()));
+        let Machines {
+            ledger,
+            applicant,
+            admissions,
+            ..
+        } = &mut self.machines;
+        applicant
+            .iter_mut()
+            .for_each(|applicant| applicant.follow(ledger.as_deref()));
         ledger.iter().for_each(|ledger| admissions.follow(ledger));
     }
 
@@ -111,7 +156,9 @@ impl Node {
         words: Bytes,
     ) -> Result<StatementId, WishError> {
         let wall = self.wall.at(now);
-        let Machines { ledger, admissions, .. } = &mut self.machines;
+        let Machines {
+            ledger, admissions, ..
+        } = &mut self.machines;
         let ledger = ledger.as_mut().ok_or(WishError::NoLedger)?;
         let applicant = application.key;
         let asked = ledger.propose(wall, Ask::Admit(application), words.clone());
@@ -123,7 +170,10 @@ impl Node {
     pub(super) fn withdraw_question(&mut self, now: Instant) -> Result<(), WishError> {
         let (own, wall) = (self.id(), self.wall.at(now));
         let ledger = self.machines.ledger.as_mut().ok_or(WishError::NoLedger)?;
-        let open = ledger.questions().into_iter().find(|open| open.author == own);
+        let open = ledger
+            .questions()
+            .into_iter()
+            .find(|open| open.author == own);
         ledger.withdraw(wall)?;
         if let Some(open) = open {
             self.machines.admissions.handle_withdrawn(open.id);
@@ -145,32 +195,54 @@ impl Node {
         let clocks = self.clocks(now);
         let Machines { heads, data, .. } = &mut self.machines;
         let status = data.as_mut().map(|data| data.status());
-        let root = status.as_ref().map_or([0; 16], |status| core::array::from_fn(|at| status.root.0[at]));
-        let is_synchronised = status.is_some_and(|status| matches!(status.state, SyncState::Synchronised { .. }));
+        let root = status.as_ref().map_or([0; 16], |status| {
+            core::array::from_fn(|at| status.root.0[at])
+        });
+        let is_synchronised =
+            status.is_some_and(|status| matches!(status.state, SyncState::Synchronised { .. }));
         heads.set_data(clocks, root, is_synchronised);
     }
 
     pub(in crate::node) fn count_free_slots(&mut self, now: Instant) {
         let clocks = self.clocks(now);
         let free = match &self.machines.neighbours {
-            _ if self.setup.facts().capabilities.has(Capabilities::CLIENT_ONLY) => 0,
+            _ if self
+                .setup
+                .facts()
+                .capabilities
+                .has(Capabilities::CLIENT_ONLY) =>
+            {
+                0
+            }
             Some(neighbours) => neighbours.free().into(),
             None => self.limits.children.saturating_sub(self.links.children()),
         };
-        self.machines.heads.set_free_slots(clocks, u8::try_from(free).unwrap_or(u8::MAX));
+        self.machines
+            .heads
+            .set_free_slots(clocks, u8::try_from(free).unwrap_or(u8::MAX));
     }
 
     /// The host's card with what this bot offers.
     pub(super) fn whole_card(&self) -> Card {
         let offers = self.machines.commands.offers();
-        let offers = offers.map(|(name, help)| Offer { name: name.as_str().into(), help: help.as_str().into() });
-        Card { offers: offers.collect(), ..self.card.clone() }
+        let offers = offers.map(|(name, help)| Offer {
+            name: name.as_str().into(),
+            help: help.as_str().into(),
+        });
+        Card {
+            offers: offers.collect(),
+            ..self.card.clone()
+        }
     }
 
     /// Tells everybody; without room for the offers the host's own card is shown.
     pub(in crate::node) fn show_card(&mut self, now: Instant) {
         let clocks = self.clocks(now);
-        if let Ok(card) = self.whole_card().to_bytes().or_else(|_| self.card.to_bytes()) {
+        if let Ok(card) = self
+            .whole_card()
+            .to_bytes()
+            .or_else(|_| self.card.to_bytes())
+        {
             self.machines.heads.set_card_bytes(clocks, card);
         }
     }
@@ -178,12 +250,20 @@ impl Node {
     /// A member's card is another one: it says where it takes links, and what it offers.
     pub(super) fn read_card(&mut self, now: Instant, member: &BotId) {
         let contact = self.contact(member);
-        let Machines { heads, neighbours, commands, .. } = &mut self.machines;
+        let Machines {
+            heads,
+            neighbours,
+            commands,
+            ..
+        } = &mut self.machines;
         if let (Some(contact), Some(neighbours)) = (contact, neighbours) {
             neighbours.learn(now, contact);
         }
         let card = heads.card(member).unwrap_or_default();
-        let names = card.offers.iter().filter_map(|offer| CommandName::new(&offer.name).ok());
+        let names = card
+            .offers
+            .iter()
+            .filter_map(|offer| CommandName::new(&offer.name).ok());
         commands.set_offers_of(*member, names);
     }
 
@@ -191,14 +271,29 @@ impl Node {
     fn contact(&self, member: &BotId) -> Option<Contact> {
         let heads = &self.machines.heads;
         let (card, seen) = (heads.card(member)?, heads.get(member)?);
-        let address = card.endpoints.into_iter().find(|address| (1..=MAX_ADDRESS).contains(&address.len()))?;
-        Some(Contact { id: *member, address, free: seen.head.state().free_slots })
+        let address = card
+            .endpoints
+            .into_iter()
+            .find(|address| (1..=MAX_ADDRESS).contains(&address.len()))?;
+        Some(Contact {
+            id: *member,
+            address,
+            free: seen.head.state().free_slots,
+        })
     }
 
     pub(super) fn dial_silent(&mut self, now: Instant, turn: usize) {
         let is_silent = |seen: &Seen| seen.freshness() == Freshness::Silent;
-        let silent: Vec<BotId> = self.machines.heads.iter().filter(is_silent).map(|seen| seen.head.origin()).collect();
-        let Some(member) = silent.get(turn % silent.len().max(1)) else { return };
+        let silent: Vec<BotId> = self
+            .machines
+            .heads
+            .iter()
+            .filter(is_silent)
+            .map(|seen| seen.head.origin())
+            .collect();
+        let Some(member) = silent.get(turn % silent.len().max(1)) else {
+            return;
+        };
         if let Some(Contact { id, address, .. }) = self.contact(member) {
             self.dial_once(now, id, address);
         }
@@ -207,15 +302,21 @@ impl Node {
     /// How a member does: by its link, or by its last HEAD, unless that is older than the end of its link.
     pub(crate) fn presence(&self, member: &BotId) -> Presence {
         let seen = self.machines.heads.get(member);
-        let is_linked = self.links.iter().any(|(_, entry)| entry.is_open() && entry.peer() == Some(*member));
+        let is_linked = self
+            .links
+            .iter()
+            .any(|(_, entry)| entry.is_open() && entry.peer() == Some(*member));
         let gone_for = self.links.gone.get(member).map(|at| self.now.since(*at));
-        let is_there =
-            |seen: &Seen| seen.freshness() == Freshness::Fresh && gone_for.is_none_or(|gone| seen.age < gone);
+        let is_there = |seen: &Seen| {
+            seen.freshness() == Freshness::Fresh && gone_for.is_none_or(|gone| seen.age < gone)
+        };
         if *member != self.id() && !is_linked && !seen.as_ref().is_some_and(is_there) {
             return Presence::Away;
         }
         let own = self.wall.at(self.now).0 / 1000;
         let theirs = seen.map(|seen| seen.head.time().0 / 1000 + seen.age.as_secs());
-        Presence::There { ahead_secs: theirs.map_or(0, |theirs| theirs.cast_signed() - own.cast_signed()) }
+        Presence::There {
+            ahead_secs: theirs.map_or(0, |theirs| theirs.cast_signed() - own.cast_signed()),
+        }
     }
 }

@@ -3,7 +3,8 @@
 use alloc::boxed::Box;
 
 use crate::commands::{
-    CallError, CallId, CommandName, Commands, FinishError, Outcome, Request, RunId, Which, Who, Words,
+    CallError, CallId, CommandName, Commands, FinishError, Outcome, Request, RunId, Which, Who,
+    Words,
 };
 use crate::heads::{CardError, Offer};
 use crate::node::start::Start;
@@ -31,7 +32,10 @@ impl Node {
     fn try_offer(&mut self, now: Instant, name: CommandName, help: &str) -> Result<(), CardError> {
         let mut card = self.whole_card();
         card.offers.retain(|offer| offer.name != name.as_str());
-        card.offers.push(Offer { name: name.as_str().into(), help: Words::new(help).as_str().into() });
+        card.offers.push(Offer {
+            name: name.as_str().into(),
+            help: Words::new(help).as_str().into(),
+        });
         card.to_bytes()?;
         self.machines.commands.offer(name, help);
         self.show_card(now);
@@ -73,7 +77,12 @@ impl Node {
     ///
     /// # Errors
     /// [`FinishError`]; nothing is changed.
-    pub fn finish(&mut self, now: Instant, run: &RunId, outcome: Outcome) -> Result<(), FinishError> {
+    pub fn finish(
+        &mut self,
+        now: Instant,
+        run: &RunId,
+        outcome: Outcome,
+    ) -> Result<(), FinishError> {
         let now = self.enter(now, |_| Input::Finish(*run, outcome.clone()));
         let clocks = self.clocks(now);
         let done = self.machines.commands.finish(clocks, run, outcome);

@@ -16,7 +16,15 @@ pub(super) fn begin(config: &mut Config, start: &mut Start<'_>) -> Option<Box<Re
     let (namespaces, community) = (config.data.take()?, config.community);
     let (seed, records) = (start.seed("data"), start.records.take(b"data/"));
     let crypto = start.crypto.rest.clone();
-    let (data, damaged) = Replica::restore(crypto, start.identity, community, namespaces, seed, start.now, records);
+    let (data, damaged) = Replica::restore(
+        crypto,
+        start.identity,
+        community,
+        namespaces,
+        seed,
+        start.now,
+        records,
+    );
     start.damaged.extend(damaged);
     Some(Box::new(data))
 }
@@ -36,8 +44,12 @@ impl Node {
         expiry: Option<UnixMillis>,
     ) -> Result<(), WriteError> {
         let value = value.into();
-        let now = self.enter(now, |_| Input::Put(namespace.into(), key.into(), value.clone(), expiry));
-        let done = self.in_data(now, |replica, now| replica.put(now, namespace, key, value, expiry));
+        let now = self.enter(now, |_| {
+            Input::Put(namespace.into(), key.into(), value.clone(), expiry)
+        });
+        let done = self.in_data(now, |replica, now| {
+            replica.put(now, namespace, key, value, expiry)
+        });
         self.end(now, done.unwrap_or(Err(WriteError::Namespace)))
     }
 
@@ -62,7 +74,10 @@ impl Node {
     /// [`Node::shut_down`], give them some seconds, or the others read them only when this bot is back.
     #[must_use]
     pub fn unsent_values(&self) -> usize {
-        self.machines.data.as_ref().map_or(0, |data| data.ungiven_values())
+        self.machines
+            .data
+            .as_ref()
+            .map_or(0, |data| data.ungiven_values())
     }
 
     /// Checks now, and not in some minutes, whether data is missing.
@@ -99,15 +114,29 @@ impl Node {
         key: &str,
         value: Option<Bytes>,
     ) -> Result<(), WriteError> {
-        let now = self.enter(now, |_| Input::SetOverride(namespace.into(), owner, key.into(), value.clone()));
-        let done = self.in_data(now, |replica, now| replica.set_override(now, namespace, owner.as_ref(), key, value));
+        let now = self.enter(now, |_| {
+            Input::SetOverride(namespace.into(), owner, key.into(), value.clone())
+        });
+        let done = self.in_data(now, |replica, now| {
+            replica.set_override(now, namespace, owner.as_ref(), key, value)
+        });
         self.end(now, done.unwrap_or(Err(WriteError::Namespace)))
     }
 
     /// Takes the owner's value away again.
-    pub fn clear_override(&mut self, now: Instant, namespace: &str, owner: Option<BotId>, key: &str) {
-        let now = self.enter(now, |_| Input::ClearOverride(namespace.into(), owner, key.into()));
-        self.in_data(now, |replica, now| replica.clear_override(now, namespace, owner.as_ref(), key));
+    pub fn clear_override(
+        &mut self,
+        now: Instant,
+        namespace: &str,
+        owner: Option<BotId>,
+        key: &str,
+    ) {
+        let now = self.enter(now, |_| {
+            Input::ClearOverride(namespace.into(), owner, key.into())
+        });
+        self.in_data(now, |replica, now| {
+            replica.clear_override(now, namespace, owner.as_ref(), key)
+        });
         self.settle(now);
     }
 
@@ -124,7 +153,11 @@ impl Node {
     }
 
     /// Gives the shared data an input.
-    fn in_data<R>(&mut self, now: Instant, input: impl FnOnce(&mut Replica, Now) -> R) -> Option<R> {
+    fn in_data<R>(
+        &mut self,
+        now: Instant,
+        input: impl FnOnce(&mut Replica, Now) -> R,
+    ) -> Option<R> {
         let clocks = self.clocks(now);
         Some(input(self.machines.data.as_mut()?, clocks))
     }

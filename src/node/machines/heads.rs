@@ -10,8 +10,18 @@ use crate::time::Instant;
 pub(super) fn begin(config: &Config, start: &mut Start<'_>) -> Box<Heads> {
     // A damaged one is as good as none.
     let records = start.records.take(Heads::RECORD);
-    let (crypto, record) = (start.crypto.rest.clone(), records.first().map(|(_, value)| value));
-    Box::new(Heads::new(crypto, start.identity, config.community, start.seed("heads"), start.now, record))
+    let (crypto, record) = (
+        start.crypto.rest.clone(),
+        records.first().map(|(_, value)| value),
+    );
+    Box::new(Heads::new(
+        crypto,
+        start.identity,
+        config.community,
+        start.seed("heads"),
+        start.now,
+        record,
+    ))
 }
 
 impl Node {
@@ -36,7 +46,10 @@ impl Node {
 
     /// At the start: what this bot can do, and that it has room.
     pub(in crate::node) fn say_capabilities(&mut self, now: Instant) {
-        let (clocks, [.., capabilities]) = (self.clocks(now), self.setup.facts().capabilities.bits().to_be_bytes());
+        let (clocks, [.., capabilities]) = (
+            self.clocks(now),
+            self.setup.facts().capabilities.bits().to_be_bytes(),
+        );
         self.machines.heads.set_capabilities(clocks, capabilities);
         self.count_free_slots(now);
     }

@@ -30,7 +30,12 @@ impl Node {
     ///
     /// # Errors
     /// [`WishError`].
-    pub fn propose(&mut self, now: Instant, ask: Ask, words: impl Into<Bytes>) -> Result<StatementId, WishError> {
+    pub fn propose(
+        &mut self,
+        now: Instant,
+        ask: Ask,
+        words: impl Into<Bytes>,
+    ) -> Result<StatementId, WishError> {
         let words = words.into();
         let now = self.enter(now, |_| Input::Propose(ask.clone(), words.clone()));
         let asked = self.in_ledger(now, |ledger, now| ledger.propose(now, ask, words));
@@ -51,7 +56,12 @@ impl Node {
     ///
     /// # Errors
     /// [`WishError`].
-    pub fn vote(&mut self, now: Instant, question: StatementId, answer: Vote) -> Result<(), WishError> {
+    pub fn vote(
+        &mut self,
+        now: Instant,
+        question: StatementId,
+        answer: Vote,
+    ) -> Result<(), WishError> {
         let now = self.enter(now, |_| Input::Vote(question, answer));
         let done = self.in_ledger(now, |ledger, now| ledger.vote(now, &question, answer));
         self.end(now, done)
@@ -63,7 +73,10 @@ impl Node {
         wish: impl FnOnce(&mut Ledger, UnixMillis) -> Result<R, WishError>,
     ) -> Result<R, WishError> {
         let wall = self.wall.at(now);
-        wish(self.machines.ledger.as_mut().ok_or(WishError::NoLedger)?, wall)
+        wish(
+            self.machines.ledger.as_mut().ok_or(WishError::NoLedger)?,
+            wall,
+        )
     }
 
     /// Says who is a member from now on, where each owner decides and nobody votes; links with others are closed. Where there are

@@ -9,11 +9,23 @@ use crate::node::start::Start;
 use crate::node::{Config, Event, Input, Node, RestoreError};
 use crate::time::Instant;
 
-pub(super) fn begin(config: &Config, start: &mut Start<'_>, boot: u64) -> Result<Box<Live>, RestoreError> {
+pub(super) fn begin(
+    config: &Config,
+    start: &mut Start<'_>,
+    boot: u64,
+) -> Result<Box<Live>, RestoreError> {
     let (crypto, records) = (start.crypto.clone(), start.records.take(b"posts/"));
     let author_posts = config.limits.author_posts;
-    let live = Live::restore(crypto, start.identity, config.community, boot, author_posts, records);
-    live.map(Box::new).map_err(|(key, why)| RestoreError::of(key.as_bytes(), why))
+    let live = Live::restore(
+        crypto,
+        start.identity,
+        config.community,
+        boot,
+        author_posts,
+        records,
+    );
+    live.map(Box::new)
+        .map_err(|(key, why)| RestoreError::of(key.as_bytes(), why))
 }
 
 impl Node {

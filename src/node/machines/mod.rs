@@ -89,8 +89,16 @@ impl Machines {
     pub(super) fn begin(config: &mut Config, start: &mut Start<'_>) -> Result<Self, RestoreError> {
         let (ledger, applicant) = match config.ledger.take() {
             Some(origin) => {
-                let (community, seed, wall) = (config.community, start.seed("ledger"), start.now.wall);
-                origin.begin(community, start.identity, &start.crypto, seed, wall, &mut start.records)?
+                let (community, seed, wall) =
+                    (config.community, start.seed("ledger"), start.now.wall);
+                origin.begin(
+                    community,
+                    start.identity,
+                    &start.crypto,
+                    seed,
+                    wall,
+                    &mut start.records,
+                )?
             }
             None => (None, None),
         };
@@ -100,12 +108,23 @@ impl Machines {
         let commands = commands::begin(start);
         let neighbours = neighbours::begin(config, start);
         let data = data::begin(config, start);
-        Ok(Self { ledger, applicant, admissions, live, heads, neighbours, commands, data })
+        Ok(Self {
+            ledger,
+            applicant,
+            admissions,
+            live,
+            heads,
+            neighbours,
+            commands,
+            data,
+        })
     }
 
     /// Tells all that this bot has.
     pub(super) fn for_each(&mut self, mut tell: impl FnMut(&mut dyn Machine)) {
-        MachineId::ALL.iter().for_each(|id| self.get(*id).into_iter().for_each(&mut tell));
+        MachineId::ALL
+            .iter()
+            .for_each(|id| self.get(*id).into_iter().for_each(&mut tell));
     }
 
     /// A machine, if this bot has it.
@@ -126,23 +145,43 @@ impl Machines {
 impl Node {
     /// Decodes a member's message, and hands it to its machine. Says how many posts it costs besides the first, or why the link is to be
     /// closed.
-    pub(super) fn hear(&mut self, now: Now, link: LinkId, kind: MessageKind, bytes: &Bytes) -> Result<usize, Fault> {
-        let Machines { ledger, applicant, admissions, live, heads, neighbours, data, .. } = &mut self.machines;
+    pub(super) fn hear(
+        &mut self,
+        now: Now,
+        link: LinkId,
+        kind: MessageKind,
+        bytes: &Bytes,
+    ) -> Result<usize, Fault> {
+        let Machines {
+            ledger,
+            applicant,
+            admissions,
+            live,
+            heads,
+            neighbours,
+            data,
+            ..
+        } = &mut self.machines;
         match kind {
-            MessageKind::Post => match live.handle_post(now.instant, link, decoded(Post::decode(bytes))?) {
-                PostVerdict::Forged => Err(Fault::BadSignature),
-                PostVerdict::New | PostVerdict::Duplicate | PostVerdict::Stranger => Ok(0),
-            },
-            MessageKind::Letter => {
-                live.handle_letter(now.instant, link, &decoded(Letter::decode(bytes))?, heads).map(|()| 0)
+            MessageKind::Post => {
+                match live.handle_post(now.instant, link, decoded(Post::decode(bytes))?) {
+                    PostVerdict::Forged => Err(Fault::BadSignature),
+                    PostVerdict::New | PostVerdict::Duplicate | PostVerdict::Stranger => Ok(0),
+                }
             }
+            MessageKind::Letter => live
+                .handle_letter(now.instant, link, &decoded(Letter::decode(bytes))?, heads)
+                .map(|()| 0),
             MessageKind::Spread => {
                 live.handle_message(now.instant, link, decoded(SpreadMessage::decode(bytes))?);
                 Ok(0)
             }
             MessageKind::Ledger => {
                 let message = decoded(LedgerMessage::decode(bytes))?;
-                let is_search = matches!(message, LedgerMessage::Have { .. } | LedgerMessage::AskCertificates { .. });
+                let is_search = matches!(
+                    message,
+                    LedgerMessage::Have { .. } | LedgerMessage::AskCertificates { .. }
+                );
                 match (ledger, applicant) {
                     (Some(ledger), _) => match ledger.handle_message(now.wall, link, message) {
                         Err(Refusal::Forged) => return Err(Fault::BadSignature),
@@ -158,26 +197,32 @@ impl Node {
             }
             MessageKind::Apply => {
                 let ledger = ledger.as_deref().ok_or(Fault::BadMessage)?;
-                admissions.handle_message(now, link, decoded(JoinMessage::decode(bytes))?, ledger).map(|()| 0)
+                admissions
+                    .handle_message(now, link, decoded(JoinMessage::decode(bytes))?, ledger)
+                    .map(|()| 0)
             }
             MessageKind::Receipt => {
                 let JoinMessage::Receipt(receipt) = decoded(JoinMessage::decode(bytes))? else {
                     return Err(Fault::BadMessage);
                 };
-                applicant.iter_mut().for_each(|applicant| applicant.handle_receipt(receipt));
+                applicant
+                    .iter_mut()
+                    .for_each(|applicant| applicant.handle_receipt(receipt));
                 Ok(0)
             }
             MessageKind::Head => {
                 let message = decoded(HeadMessage::decode(bytes))?;
                 let more = match &message {
-                    HeadMessage::Compare { .. } | HeadMessage::Parts { .. } | HeadMessage::Have { .. } => {
-                        POSTS_A_SEARCH
-                    }
+                    HeadMessage::Compare { .. }
+                    | HeadMessage::Parts { .. }
+                    | HeadMessage::Have { .. } => POSTS_A_SEARCH,
                     HeadMessage::Ask(names) => names.len(),
                     HeadMessage::AskCards(cards) => 2 * cards.len(),
                     _ => 0,
                 };
-                heads.handle_message(now, link, message).map_err(|_| Fault::BadSignature)?;
+                heads
+                    .handle_message(now, link, message)
+                    .map_err(|_| Fault::BadSignature)?;
                 Ok(bytes.len() / HEAD_BYTES_A_POST + more)
             }
             MessageKind::Neighbour => {
@@ -193,7 +238,10 @@ impl Node {
             }
             MessageKind::Data => {
                 let message = decoded(DataMessage::decode(bytes))?;
-                match data.as_mut().map(|data| data.handle_message(now, link, message)) {
+                match data
+                    .as_mut()
+                    .map(|data| data.handle_message(now, link, message))
+                {
                     Some(Err(DataRefusal::Forged)) => Err(Fault::BadSignature),
                     Some(Err(DataRefusal::Layout)) => Err(Fault::BadMessage),
                     // What counts for nobody, is too much at once, or comes to a bot that shares no data, closes nothing.
@@ -215,31 +263,57 @@ impl Node {
             MachineId::Heads => self.tell_data(now.instant),
             _ => {}
         }
-        self.machines.get(id).into_iter().for_each(|machine| machine.handle_tick(now));
+        self.machines
+            .get(id)
+            .into_iter()
+            .for_each(|machine| machine.handle_tick(now));
     }
 
     /// Carries out the next thing that a machine asks for; whether there was one.
     pub(super) fn act(&mut self, now: Now, id: MachineId) -> bool {
-        let Machines { ledger, applicant, admissions, live, heads, neighbours, commands, data, .. } =
-            &mut self.machines;
+        let Machines {
+            ledger,
+            applicant,
+            admissions,
+            live,
+            heads,
+            neighbours,
+            commands,
+            data,
+            ..
+        } = &mut self.machines;
         let done = match id {
-            MachineId::Ledger => ledger.as_mut().and_then(|it| it.poll()).map(|action| self.act_for_ledger(action)),
-            MachineId::Applicant => {
-                applicant.as_mut().and_then(|it| it.poll()).map(|action| self.act_for_applicant(now, action))
-            }
-            MachineId::Admissions => admissions.poll().map(|action| self.act_for_admissions(now, action)),
+            MachineId::Ledger => ledger
+                .as_mut()
+                .and_then(|it| it.poll())
+                .map(|action| self.act_for_ledger(action)),
+            MachineId::Applicant => applicant
+                .as_mut()
+                .and_then(|it| it.poll())
+                .map(|action| self.act_for_applicant(now, action)),
+            MachineId::Admissions => admissions
+                .poll()
+                .map(|action| self.act_for_admissions(now, action)),
             MachineId::Live => live.poll().map(|action| self.act_for_live(now, action)),
             MachineId::Heads => heads.poll().map(|action| self.act_for_heads(now, action)),
-            MachineId::Neighbours => {
-                neighbours.as_mut().and_then(|it| it.poll()).map(|action| self.act_for_neighbours(now, action))
-            }
-            MachineId::Commands => commands.poll().map(|action| self.act_for_commands(now, action)),
+            MachineId::Neighbours => neighbours
+                .as_mut()
+                .and_then(|it| it.poll())
+                .map(|action| self.act_for_neighbours(now, action)),
+            MachineId::Commands => commands
+                .poll()
+                .map(|action| self.act_for_commands(now, action)),
             // Data may have thousands of records to delete at once. They leave half of the outbox to the others, unless the node shuts down.
-            MachineId::Data if self.outbox.len() >= self.limits.outbox / 2 && !self.work.is_ending => {
+            MachineId::Data
+                if self.outbox.len() >= self.limits.outbox / 2 && !self.work.is_ending =>
+            {
                 self.work.waits_for_room = true;
                 None
             }
-            MachineId::Data => data.as_mut().and_then(|it| it.poll()).map(|action| self.act_for_data(action)),
+            MachineId::Data => data
+                .as_mut()
+                .and_then(|it| it.poll())
+                .map(|action| self.act_for_data(action)),
         };
         done.is_some()
     }
@@ -247,11 +321,16 @@ impl Node {
     fn act_for_ledger(&mut self, action: LedgerAction) {
         match action {
             LedgerAction::HasMessages(link) => drop(self.work.links.insert(link)),
-            LedgerAction::Persist { write, key, value } => self.write(MachineId::Ledger, write, key, value),
+            LedgerAction::Persist { write, key, value } => {
+                self.write(MachineId::Ledger, write, key, value)
+            }
             LedgerAction::Notify(event) => {
                 if let LedgerEvent::Height(header) = &event {
                     self.work.are_members_new = true;
-                    self.machines.applicant.iter_mut().for_each(|applicant| applicant.handle_height(header));
+                    self.machines
+                        .applicant
+                        .iter_mut()
+                        .for_each(|applicant| applicant.handle_height(header));
                     self.machines.admissions.handle_height(header);
                 }
                 self.outbox.notify(Event::Ledger(Box::new(event)));
@@ -260,7 +339,9 @@ impl Node {
     }
 
     fn act_for_applicant(&mut self, Now { instant: now, wall }: Now, action: ApplicantAction) {
-        let Some(applicant) = &mut self.machines.applicant else { return };
+        let Some(applicant) = &mut self.machines.applicant else {
+            return;
+        };
         let inviter = applicant.inviter();
         match action {
             ApplicantAction::Send { link, bytes } => self.send(now, link, bytes),
@@ -271,7 +352,9 @@ impl Node {
                 self.machines.ledger = Some(Box::new(applicant.begin_ledger(&genesis, seed, wall)));
                 self.work.are_members_new = true;
                 let links = self.links.filter(|entry| entry.is_applying_to(inviter));
-                links.into_iter().for_each(|link| self.tell_link_up(now, link));
+                links
+                    .into_iter()
+                    .for_each(|link| self.tell_link_up(now, link));
             }
             ApplicantAction::Notify(state) => self.outbox.notify(Event::Joining(state)),
             ApplicantAction::Leave => {
@@ -290,29 +373,49 @@ impl Node {
 
     fn act_for_admissions(&mut self, Now { instant: now, .. }: Now, action: AdmissionAction) {
         match action {
-            AdmissionAction::Send { link, message } => self.send_encoded(now, link, |out| message.encode(out)),
+            AdmissionAction::Send { link, message } => {
+                self.send_encoded(now, link, |out| message.encode(out))
+            }
             AdmissionAction::Persist { key, value } => drop(self.persist(key, value)),
-            AdmissionAction::Ask { application, words } => drop(self.ask_to_admit(now, application, words)),
-            AdmissionAction::Applied { applicant, words } => self.outbox.notify(Event::Applied { applicant, words }),
+            AdmissionAction::Ask { application, words } => {
+                drop(self.ask_to_admit(now, application, words))
+            }
+            AdmissionAction::Applied { applicant, words } => {
+                self.outbox.notify(Event::Applied { applicant, words })
+            }
         }
     }
 
     fn act_for_live(&mut self, clocks: Now, action: LiveAction) {
-        let (now, Machines { heads, neighbours, commands, .. }) = (clocks.instant, &mut self.machines);
+        let (
+            now,
+            Machines {
+                heads,
+                neighbours,
+                commands,
+                ..
+            },
+        ) = (clocks.instant, &mut self.machines);
         let neighbours = neighbours.iter_mut();
         match action {
             LiveAction::HasMessages(link) => drop(self.work.links.insert(link)),
-            LiveAction::Persist { write, key, value } => self.write(MachineId::Live, write, key, value),
+            LiveAction::Persist { write, key, value } => {
+                self.write(MachineId::Live, write, key, value)
+            }
             LiveAction::Published(id) => self.outbox.notify(Event::Published { id }),
             LiveAction::Post(post, link) => self.outbox.notify(Event::Post { post, link }),
             // It can only be about commands; its author wrote it, and not the neighbour that brought it.
             LiveAction::Letter { from, body } => {
-                CommandMessage::decode(&body).into_iter().for_each(|it| commands.handle_message(clocks, from, it));
+                CommandMessage::decode(&body)
+                    .into_iter()
+                    .for_each(|it| commands.handle_message(clocks, from, it));
             }
             LiveAction::News { is_own } => neighbours.for_each(|it| it.note_live(now, is_own)),
             LiveAction::Spread(action) => match action {
                 SpreadAction::Pass { link, bytes } => self.send(now, link, bytes),
-                SpreadAction::Send { link, message } => self.send_encoded(now, link, |out| message.encode(out)),
+                SpreadAction::Send { link, message } => {
+                    self.send_encoded(now, link, |out| message.encode(out))
+                }
                 SpreadAction::Eager { link, is_eager } => {
                     heads.set_eager(clocks, link, is_eager);
                     neighbours.for_each(|it| it.note_eager(link, is_eager));
@@ -320,7 +423,9 @@ impl Node {
                 SpreadAction::Compared { link, has_news } => {
                     neighbours.for_each(|it| it.handle_compared(now, link, has_news))
                 }
-                SpreadAction::Informed { link } => neighbours.for_each(|it| it.handle_informed(now, link)),
+                SpreadAction::Informed { link } => {
+                    neighbours.for_each(|it| it.handle_informed(now, link))
+                }
                 SpreadAction::Unreliable { link, times } => {
                     neighbours.for_each(|it| it.handle_unreliable(now, link, times))
                 }
@@ -331,10 +436,14 @@ impl Node {
     fn act_for_heads(&mut self, Now { instant: now, .. }: Now, action: HeadAction) {
         match action {
             HeadAction::HasMessages(link) => drop(self.work.links.insert(link)),
-            HeadAction::Differs(link) => {
-                self.machines.neighbours.iter_mut().for_each(|it| it.handle_compared(now, link, true))
+            HeadAction::Differs(link) => self
+                .machines
+                .neighbours
+                .iter_mut()
+                .for_each(|it| it.handle_compared(now, link, true)),
+            HeadAction::Persist { write, key, value } => {
+                self.write(MachineId::Heads, write, key, value)
             }
-            HeadAction::Persist { write, key, value } => self.write(MachineId::Heads, write, key, value),
             HeadAction::Notify(event) => {
                 match &event {
                     HeadEvent::Card { member } => self.read_card(now, member),
@@ -350,14 +459,29 @@ impl Node {
         match action {
             NeighbourAction::Dial { peer, address } => self.dial_once(now, peer, address),
             NeighbourAction::DialSilent { turn } => self.dial_silent(now, turn),
-            NeighbourAction::Close { link, why: Parting::Unreliable } => {
+            NeighbourAction::Close {
+                link,
+                why: Parting::Unreliable,
+            } => {
                 self.close_entry(now, link, Fault::Unreliable.into(), true);
             }
             NeighbourAction::Close { link, why } => {
-                self.close_link(now, link, if why == Parting::Full { Code::Full } else { Code::OtherBranch });
+                self.close_link(
+                    now,
+                    link,
+                    if why == Parting::Full {
+                        Code::Full
+                    } else {
+                        Code::OtherBranch
+                    },
+                );
             }
-            NeighbourAction::Send { link, message } => self.send_encoded(now, link, |out| message.encode(out)),
-            NeighbourAction::SetEager { link, is_eager } => self.machines.live.set_eager(now, link, is_eager),
+            NeighbourAction::Send { link, message } => {
+                self.send_encoded(now, link, |out| message.encode(out))
+            }
+            NeighbourAction::SetEager { link, is_eager } => {
+                self.machines.live.set_eager(now, link, is_eager)
+            }
             NeighbourAction::Persist { key, value } => drop(self.persist(key, value)),
         }
     }
@@ -367,9 +491,13 @@ impl Node {
             CommandAction::Send { to, message } => {
                 let mut body = BytesMut::new();
                 message.encode(&mut body);
-                self.machines.live.write_letter(now.instant, to, &body, &self.machines.heads);
+                self.machines
+                    .live
+                    .write_letter(now.instant, to, &body, &self.machines.heads);
             }
-            CommandAction::Persist { write, key, value } => self.write(MachineId::Commands, write, key, value),
+            CommandAction::Persist { write, key, value } => {
+                self.write(MachineId::Commands, write, key, value)
+            }
             CommandAction::Notify(event) => self.outbox.notify(Event::Command(Box::new(event))),
         }
     }
@@ -377,7 +505,9 @@ impl Node {
     fn act_for_data(&mut self, action: DataAction) {
         match action {
             DataAction::HasMessages(link) => drop(self.work.links.insert(link)),
-            DataAction::Persist { write, key, value } => self.write(MachineId::Data, write, key, value),
+            DataAction::Persist { write, key, value } => {
+                self.write(MachineId::Data, write, key, value)
+            }
             DataAction::LoadValue { key } => self.outbox.push(Action::Load { key }),
             DataAction::Notify(event) => {
                 self.work.is_other_data |= matches!(event, DataEvent::State(_));

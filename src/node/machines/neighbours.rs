@@ -12,9 +12,14 @@ use crate::time::Instant;
 pub(super) fn begin(config: &mut Config, start: &mut Start<'_>) -> Option<Box<Neighbours>> {
     let (own, wanted) = (start.identity.id(), config.neighbours.take()?);
     let neighbours = Neighbours::new(own, wanted, start.seed("neighbours"), start.now.instant);
-    let mut neighbours = neighbours.signing(start.identity, config.community, start.crypto.rest.clone());
+    let mut neighbours =
+        neighbours.signing(start.identity, config.community, start.crypto.rest.clone());
     neighbours.outdo_past(start.now.wall);
-    start.records.take(b"neighbours/").iter().for_each(|(key, value)| neighbours.restore(key, value));
+    start
+        .records
+        .take(b"neighbours/")
+        .iter()
+        .for_each(|(key, value)| neighbours.restore(key, value));
     Some(Box::new(neighbours))
 }
 
@@ -31,8 +36,15 @@ impl Node {
         let address = address.into();
         let now = self.enter(now, |_| Input::Introduce(peer, address.clone()));
         if (1..=MAX_ADDRESS).contains(&address.len()) {
-            let contact = Contact { id: peer, address, free: 1 };
-            self.machines.neighbours.iter_mut().for_each(|neighbours| neighbours.learn(now, contact.clone()));
+            let contact = Contact {
+                id: peer,
+                address,
+                free: 1,
+            };
+            self.machines
+                .neighbours
+                .iter_mut()
+                .for_each(|neighbours| neighbours.learn(now, contact.clone()));
         }
         self.settle(now);
     }
@@ -42,11 +54,23 @@ impl Node {
         let is_needless = self.links.targets.contains_key(&peer)
             || self.links.penalties.rest(now, &peer).is_some()
             || !self.members.contains(&peer)
-            || self.links.iter().any(|(_, entry)| entry.applicant.is_none() && entry.peer() == Some(peer));
+            || self
+                .links
+                .iter()
+                .any(|(_, entry)| entry.applicant.is_none() && entry.peer() == Some(peer));
         if is_needless {
-            return self.machines.neighbours.iter_mut().for_each(|neighbours| neighbours.handle_dial_failed(now, peer));
+            return self
+                .machines
+                .neighbours
+                .iter_mut()
+                .for_each(|neighbours| neighbours.handle_dial_failed(now, peer));
         }
         let link = self.links.dial(now, peer, &self.limits, &mut self.random);
-        self.outbox.push(Action::Dial { link, peer, address, is_hearsay: true });
+        self.outbox.push(Action::Dial {
+            link,
+            peer,
+            address,
+            is_hearsay: true,
+        });
     }
 }

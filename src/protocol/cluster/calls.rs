@@ -76,9 +76,19 @@ pub(super) struct LastCalls {
 pub(super) enum SealedNote {
     /// Connect to this address and show this password. `taken` is the number of the receiver's last call that its author took, and `answers`
     /// the password of the call to which this is the answer.
-    Call { address: SocketAddr, password: Password, number: u64, taken: u64, answers: Option<Password> },
+    Call {
+        address: SocketAddr,
+        password: Password,
+        number: u64,
+        taken: u64,
+        answers: Option<Password>,
+    },
     /// The receiver's password, a number from 1 on, and what is said.
-    Text { password: Password, number: u32, text: Bytes },
+    Text {
+        password: Password,
+        number: u32,
+        text: Bytes,
+    },
 }
 
 const CALLS: u8 = 1;
@@ -88,12 +98,31 @@ const SAYS: u8 = 3;
 impl SealedNote {
     pub(super) fn to_bytes(&self) -> Vec<u8> {
         match self {
-            Self::Call { address, password, number, taken, answers } => {
-                let (kind, answers) = answers.as_ref().map_or((CALLS, &[][..]), |answers| (ANSWERS, answers));
+            Self::Call {
+                address,
+                password,
+                number,
+                taken,
+                answers,
+            } => {
+                let (kind, answers) = answers
+                    .as_ref()
+                    .map_or((CALLS, &[][..]), |answers| (ANSWERS, answers));
                 let numbers = [number.to_be_bytes(), taken.to_be_bytes()].concat();
-                [&[kind], &address_bytes(address)[..], password, &numbers, answers].concat()
+                [
+                    &[kind],
+                    &address_bytes(address)[..],
+                    password,
+                    &numbers,
+                    answers,
+                ]
+                .concat()
             }
-            Self::Text { password, number, text } => [&[SAYS], &password[..], &number.to_be_bytes(), text].concat(),
+            Self::Text {
+                password,
+                number,
+                text,
+            } => [&[SAYS], &password[..], &number.to_be_bytes(), text].concat(),
         }
     }
 
@@ -102,17 +131,29 @@ impl SealedNote {
         let kind = r.u8()?;
         if kind == SAYS {
             let (password, number, text) = (*r.array()?, r.u32()?, r.rest());
-            let text = Bytes::copy_from_slice(text.get(..text.len().min(MAX_TEXT)).unwrap_or_default());
-            return Ok(Self::Text { password, number, text });
+            let text =
+                Bytes::copy_from_slice(text.get(..text.len().min(MAX_TEXT)).unwrap_or_default());
+            return Ok(Self::Text {
+                password,
+                number,
+                text,
+            });
         }
-        let (address, password, number, taken) = (read_address(&mut r)?, *r.array()?, r.u64()?, r.u64()?);
+        let (address, password, number, taken) =
+            (read_address(&mut r)?, *r.array()?, r.u64()?, r.u64()?);
         let answers = match kind {
             CALLS => None,
             ANSWERS => Some(*r.array()?),
             _ => return Err(LayoutError),
         };
         r.end()?;
-        Ok(Self::Call { address, password, number, taken, answers })
+        Ok(Self::Call {
+            address,
+            password,
+            number,
+            taken,
+            answers,
+        })
     }
 }
 
@@ -173,7 +214,14 @@ impl Cluster {
             (TalkStage::Carried { sent, .. }, Some(password)) => {
                 *sent += 1;
                 let number = *sent;
-                self.write_to(friend, &SealedNote::Text { password, number, text })?;
+                self.write_to(
+                    friend,
+                    &SealedNote::Text {
+                        password,
+                        number,
+                        text,
+                    },
+                )?;
             }
             _ => return Err(ClusterError::NotReached),
         }
@@ -189,14 +237,23 @@ impl Cluster {
     // ---- calls ----
 
     pub(super) fn password(&mut self) -> Password {
-        *self.random.secret().first_chunk().expect("a secret has 32 bytes")
+        *self
+            .random
+            .secret()
+            .first_chunk()
+            .expect("a secret has 32 bytes")
     }
 
     /// Writes a friend down, or that it is none any more.
     fn store_friend(&mut self, friend: &BotId) {
         let key = record::key(FRIEND, friend.as_bytes());
         let value = self.friends.get(friend).map(|LastCalls { sent, taken }| {
-            let body = [&friend.as_bytes()[..], &sent.to_be_bytes(), &taken.to_be_bytes()].concat();
+            let body = [
+                &friend.as_bytes()[..],
+                &sent.to_be_bytes(),
+                &taken.to_be_bytes(),
+            ]
+            .concat();
             record::close(&self.own, &key, &body)
         });
         self.persist(key, value.unwrap_or_default());
@@ -206,25 +263,58 @@ impl Cluster {
     pub(super) fn restore_friend(&mut self, body: &[u8]) -> Result<(), LayoutError> {
         let mut r = FixedReader::new(body);
         let (friend, sent, taken) = (BotId::proved(*r.array()?), r.u64()?, r.u64()?);
-        self.friends.insert(friend, LastCalls { sent: sent.saturating_add(FORGOTTEN), taken });
+        self.friends.insert(
+            friend,
+            LastCalls {
+                sent: sent.saturating_add(FORGOTTEN),
+                taken,
+            },
+        );
         Ok(())
     }
 
     /// `theirs` is the password of a friend that called; without one this bot called.
     fn wait_for(&mut self, friend: BotId, password: Password, theirs: Option<Password>) {
-        let talk = Talk { password, failures: 0, theirs, is_answered: false, stage: TalkStage::Waiting };
+        let talk = Talk {
+            password,
+            failures: 0,
+            theirs,
+            is_answered: false,
+            stage: TalkStage::Waiting,
+        };
         self.calls.insert(friend, talk);
-        self.timers.set(Timer::Call(friend), Some(self.now.instant + CALL));
+        self.timers
+            .set(Timer::Call(friend), Some(self.now.instant + CALL));
     }
 
     /// Tells a friend where to connect, and what to show there. The number grows whatever this bot's clock says; by its clock it goes on
     /// above the old ones when it lost its records.
-    fn send_call(&mut self, friend: BotId, password: Password, answers: Option<Password>) -> Result<(), ClusterError> {
+    fn send_call(
+        &mut self,
+        friend: BotId,
+        password: Password,
+        answers: Option<Password>,
+    ) -> Result<(), ClusterError> {
         let LastCalls { sent, taken } = *self.friends.get(&friend).ok_or(ClusterError::NoFriend)?;
         let address = self.address.ok_or(ClusterError::NoController)?;
         let number = self.now.wall.0.max(sent.saturating_add(1));
-        self.write_to(&friend, &SealedNote::Call { address, password, number, taken, answers })?;
-        self.friends.insert(friend, LastCalls { sent: number, taken });
+        self.write_to(
+            &friend,
+            &SealedNote::Call {
+                address,
+                password,
+                number,
+                taken,
+                answers,
+            },
+        )?;
+        self.friends.insert(
+            friend,
+            LastCalls {
+                sent: number,
+                taken,
+            },
+        );
         self.store_friend(&friend);
         Ok(())
     }
@@ -236,16 +326,30 @@ impl Cluster {
         let text = [&text[..], &signature].concat();
         let sealed = crypto::seal(&*self.crypto, &mut self.random, friend.as_bytes(), &text);
         let sealed = sealed.ok_or(ClusterError::NoFriend)?.into();
-        self.send_note(&ClusterMessage::Parcel { to: *friend, sealed })
+        self.send_note(&ClusterMessage::Parcel {
+            to: *friend,
+            sealed,
+        })
     }
 
     /// A parcel for this bot came. What cannot be read, or was not signed for it, is nothing.
     pub(super) fn open_parcel(&mut self, sealed: &[u8]) {
-        let Some(text) = crypto::open(&*self.crypto, self.identity.seed(), sealed) else { return };
-        let Some((text, signature)) = text.split_last_chunk() else { return };
-        let Some((from, letter)) = text.split_first_chunk() else { return };
+        let Some(text) = crypto::open(&*self.crypto, self.identity.seed(), sealed) else {
+            return;
+        };
+        let Some((text, signature)) = text.split_last_chunk() else {
+            return;
+        };
+        let Some((from, letter)) = text.split_first_chunk() else {
+            return;
+        };
         let from = BotId::proved(*from);
-        if !self.is_signed(&from, "letter", &[self.own.as_bytes(), text].concat(), signature) {
+        if !self.is_signed(
+            &from,
+            "letter",
+            &[self.own.as_bytes(), text].concat(),
+            signature,
+        ) {
             return;
         }
         if !self.friends.contains_key(&from) {
@@ -255,10 +359,20 @@ impl Cluster {
             return;
         }
         match SealedNote::read(letter) {
-            Ok(SealedNote::Call { address, password, number, taken, answers }) if self.is_new(&from, number, taken) => {
+            Ok(SealedNote::Call {
+                address,
+                password,
+                number,
+                taken,
+                answers,
+            }) if self.is_new(&from, number, taken) => {
                 self.take_call(from, address, password, answers);
             }
-            Ok(SealedNote::Text { password, number, text }) => self.take_letter(from, password, number, text),
+            Ok(SealedNote::Text {
+                password,
+                number,
+                text,
+            }) => self.take_letter(from, password, number, text),
             _ => {}
         }
     }
@@ -266,16 +380,34 @@ impl Cluster {
     /// Whether this is no old call of a friend that somebody sends again. The friend says which one it took last: this bot's next one is above
     /// that, whatever it forgot.
     fn is_new(&mut self, from: &BotId, number: u64, sent: u64) -> bool {
-        let Some(last) = self.friends.get_mut(from).filter(|last| last.taken < number) else { return false };
-        *last = LastCalls { sent: last.sent.max(sent), taken: number };
+        let Some(last) = self
+            .friends
+            .get_mut(from)
+            .filter(|last| last.taken < number)
+        else {
+            return false;
+        };
+        *last = LastCalls {
+            sent: last.sent.max(sent),
+            taken: number,
+        };
         self.store_friend(from);
         true
     }
 
     /// A friend calls: this bot connects to it.
-    fn take_call(&mut self, from: BotId, address: SocketAddr, theirs: Password, answers: Option<Password>) {
+    fn take_call(
+        &mut self,
+        from: BotId,
+        address: SocketAddr,
+        theirs: Password,
+        answers: Option<Password>,
+    ) {
         let is_direct = self.is_direct(&from);
-        let open = self.calls.get_mut(&from).filter(|call| call.stage == TalkStage::Waiting);
+        let open = self
+            .calls
+            .get_mut(&from)
+            .filter(|call| call.stage == TalkStage::Waiting);
         match (open, answers) {
             (Some(call), answers) if answers.is_none_or(|answers| answers == call.password) => {
                 (call.theirs, call.is_answered) = (Some(theirs), answers.is_some());
@@ -294,36 +426,67 @@ impl Cluster {
     }
 
     fn is_direct(&self, friend: &BotId) -> bool {
-        self.calls.get(friend).is_some_and(|call| matches!(call.stage, TalkStage::Direct(_)))
+        self.calls
+            .get(friend)
+            .is_some_and(|call| matches!(call.stage, TalkStage::Direct(_)))
     }
 
     /// A link with a friend is open: each has shown that it is who the other called.
     pub(super) fn reach(&mut self, link: LinkId, friend: BotId) {
-        let Some(call) = self.calls.get_mut(&friend) else { return self.close(link, Code::GoingAway) };
-        if let TalkStage::Direct(old) = core::mem::replace(&mut call.stage, TalkStage::Direct(link)) {
+        let Some(call) = self.calls.get_mut(&friend) else {
+            return self.close(link, Code::GoingAway);
+        };
+        if let TalkStage::Direct(old) = core::mem::replace(&mut call.stage, TalkStage::Direct(link))
+        {
             self.close(old, Code::Replaced);
         }
         self.timers.set(Timer::Call(friend), None);
-        self.notify(ClusterEvent::Reached { friend, is_direct: true });
+        self.notify(ClusterEvent::Reached {
+            friend,
+            is_direct: true,
+        });
     }
 
     /// A friend's link is closed, or could not be opened. Then the friend is asked to try, and if that fails too, the controllers carry
     /// what is said.
     pub(super) fn lose_friend(&mut self, friend: BotId) {
-        let is_tried = self.links.values().any(|bond| bond.peer == friend && bond.errand == LinkErrand::Friend);
+        let is_tried = self
+            .links
+            .values()
+            .any(|bond| bond.peer == friend && bond.errand == LinkErrand::Friend);
         if is_tried {
             return;
         }
         if self.is_direct(&friend) {
             return self.lose_call(friend);
         }
-        let Some(call) = self.calls.get_mut(&friend) else { return };
-        let (Some(theirs), password, TalkStage::Waiting) = (call.theirs, call.password, &call.stage) else { return };
+        let Some(call) = self.calls.get_mut(&friend) else {
+            return;
+        };
+        let (Some(theirs), password, TalkStage::Waiting) =
+            (call.theirs, call.password, &call.stage)
+        else {
+            return;
+        };
         let is_sent = if call.is_answered {
-            call.stage = TalkStage::Carried { sent: 1, taken: SeenWindow::default() };
-            self.timers.set(Timer::Call(friend), Some(self.now.instant + CARRIED));
-            self.notify(ClusterEvent::Reached { friend, is_direct: false });
-            self.write_to(&friend, &SealedNote::Text { password: theirs, number: 1, text: Bytes::new() })
+            call.stage = TalkStage::Carried {
+                sent: 1,
+                taken: SeenWindow::default(),
+            };
+            self.timers
+                .set(Timer::Call(friend), Some(self.now.instant + CARRIED));
+            self.notify(ClusterEvent::Reached {
+                friend,
+                is_direct: false,
+            });
+            self.write_to(
+                &friend,
+                &SealedNote::Text {
+                    password: theirs,
+                    number: 1,
+                    text: Bytes::new(),
+                },
+            )
         } else {
             self.send_call(friend, password, Some(theirs))
         };
@@ -334,14 +497,33 @@ impl Cluster {
 
     /// The controllers bring what a friend says. The first one is empty, and tells that there is no other way.
     fn take_letter(&mut self, from: BotId, password: Password, number: u32, text: Bytes) {
-        let Some(call) = self.calls.get_mut(&from).filter(|call| call.password == password) else { return };
+        let Some(call) = self
+            .calls
+            .get_mut(&from)
+            .filter(|call| call.password == password)
+        else {
+            return;
+        };
         if call.stage == TalkStage::Waiting {
-            call.stage = TalkStage::Carried { sent: 0, taken: SeenWindow::default() };
-            self.notify(ClusterEvent::Reached { friend: from, is_direct: false });
+            call.stage = TalkStage::Carried {
+                sent: 0,
+                taken: SeenWindow::default(),
+            };
+            self.notify(ClusterEvent::Reached {
+                friend: from,
+                is_direct: false,
+            });
         }
-        let Some(Talk { stage: TalkStage::Carried { taken, .. }, .. }) = self.calls.get_mut(&from) else { return };
+        let Some(Talk {
+            stage: TalkStage::Carried { taken, .. },
+            ..
+        }) = self.calls.get_mut(&from)
+        else {
+            return;
+        };
         if taken.take(number.into()) {
-            self.timers.set(Timer::Call(from), Some(self.now.instant + CARRIED));
+            self.timers
+                .set(Timer::Call(from), Some(self.now.instant + CARRIED));
             self.take_text(from, text);
         }
     }
@@ -360,7 +542,11 @@ impl Cluster {
 
     fn end_call(&mut self, friend: &BotId) {
         self.timers.set(Timer::Call(*friend), None);
-        if let Some(Talk { stage: TalkStage::Direct(link), .. }) = self.calls.remove(friend) {
+        if let Some(Talk {
+            stage: TalkStage::Direct(link),
+            ..
+        }) = self.calls.remove(friend)
+        {
             self.close(link, Code::GoingAway);
         }
     }

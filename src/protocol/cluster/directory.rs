@@ -44,7 +44,10 @@ impl Edition {
     }
 
     pub(super) fn read(r: &mut FixedReader<'_>) -> Result<Self, LayoutError> {
-        Ok(Self { term: Term(r.u64()?), index: r.u32()? })
+        Ok(Self {
+            term: Term(r.u64()?),
+            index: r.u32()?,
+        })
     }
 }
 
@@ -63,12 +66,22 @@ impl ClusterMember {
     /// How people call it: `ann#70tm60gc`, its name and the first eight characters of its id.
     #[must_use]
     pub fn handle(&self) -> String {
-        format!("{}#{}", self.name, self.key.short().trim_start_matches("bot1"))
+        format!(
+            "{}#{}",
+            self.name,
+            self.key.short().trim_start_matches("bot1")
+        )
     }
 
     pub(super) fn to_bytes(&self) -> Vec<u8> {
         let length = u8::try_from(self.name.len()).unwrap_or(0);
-        [self.key.as_bytes(), &address_bytes(&self.address)[..], &[length], self.name.as_bytes()].concat()
+        [
+            self.key.as_bytes(),
+            &address_bytes(&self.address)[..],
+            &[length],
+            self.name.as_bytes(),
+        ]
+        .concat()
     }
 
     pub(super) fn read(r: &mut FixedReader<'_>) -> Result<Self, LayoutError> {
@@ -76,7 +89,11 @@ impl ClusterMember {
         let (address, length) = (read_address(r)?, usize::from(r.u8()?));
         let name = core::str::from_utf8(r.bytes(length)?).map_err(|_| LayoutError)?;
         if may_be_key(&key) && nickname(name) == name {
-            Ok(Self { key: BotId::proved(key), address, name: name.into() })
+            Ok(Self {
+                key: BotId::proved(key),
+                address,
+                name: name.into(),
+            })
         } else {
             Err(LayoutError)
         }
@@ -88,13 +105,20 @@ impl ClusterMember {
         while !r.rest().is_empty() {
             members.push(Self::read(&mut r)?);
         }
-        if members.len() <= most { Ok(members) } else { Err(LayoutError) }
+        if members.len() <= most {
+            Ok(members)
+        } else {
+            Err(LayoutError)
+        }
     }
 }
 
 /// What may stand in a name.
 pub(super) fn nickname(text: &str) -> String {
-    text.chars().filter(char::is_ascii_alphanumeric).take(MAX_NICKNAME).collect()
+    text.chars()
+        .filter(char::is_ascii_alphanumeric)
+        .take(MAX_NICKNAME)
+        .collect()
 }
 
 pub(super) fn address_bytes(address: &SocketAddr) -> Vec<u8> {
@@ -148,13 +172,22 @@ impl Directory {
         if self.backup == Some(*key) {
             return 0;
         }
-        let before = self.members.iter().filter(|member| member.key < *key && member.key != self.controller);
+        let before = self
+            .members
+            .iter()
+            .filter(|member| member.key < *key && member.key != self.controller);
         1 + u32::try_from(before.count()).unwrap_or(u32::MAX)
     }
 
     fn to_bytes(&self) -> Vec<u8> {
         let backup = self.backup.as_ref().map_or(&[0; 32], BotId::as_bytes);
-        let mut out = [&self.cluster.0[..], &self.edition.to_bytes(), self.controller.as_bytes(), backup].concat();
+        let mut out = [
+            &self.cluster.0[..],
+            &self.edition.to_bytes(),
+            self.controller.as_bytes(),
+            backup,
+        ]
+        .concat();
         out.extend(self.members.iter().flat_map(ClusterMember::to_bytes));
         out
     }
@@ -163,14 +196,26 @@ impl Directory {
         let mut r = FixedReader::new(bytes);
         let (cluster, edition) = (ClusterId(*r.array()?), Edition::read(&mut r)?);
         let (controller, backup) = (BotId::proved(*r.array()?), Some(*r.array()?));
-        let backup = backup.filter(|backup| *backup != [0; 32]).map(BotId::proved);
+        let backup = backup
+            .filter(|backup| *backup != [0; 32])
+            .map(BotId::proved);
         let members = ClusterMember::read_all(r.rest(), MAX_CLUSTER)?;
-        let directory = Self { cluster, edition, controller, backup, members };
+        let directory = Self {
+            cluster,
+            edition,
+            controller,
+            backup,
+            members,
+        };
         let keys: BTreeSet<BotId> = directory.keys().into_iter().collect();
         let is_sound = keys.len() == directory.members.len()
             && keys.contains(&controller)
             && backup.is_none_or(|backup| backup != controller && keys.contains(&backup));
-        if is_sound { Ok(directory) } else { Err(LayoutError) }
+        if is_sound {
+            Ok(directory)
+        } else {
+            Err(LayoutError)
+        }
     }
 }
 
@@ -190,7 +235,14 @@ pub(super) struct SignedDirectory {
 
 /// What stands under the signatures of clusters: what it is, the network, and the bytes themselves.
 pub(super) fn signed(what: &str, network: &CommunityId, bytes: &[u8]) -> Vec<u8> {
-    [b"interbot cluster ", what.as_bytes(), b" 1\0", network.as_bytes(), bytes].concat()
+    [
+        b"interbot cluster ",
+        what.as_bytes(),
+        b" 1\0",
+        network.as_bytes(),
+        bytes,
+    ]
+    .concat()
 }
 
 /// What a member signs that gives its vote.
@@ -199,13 +251,26 @@ pub(super) fn vote_bytes(cluster: &ClusterId, term: Term, candidate: &BotId) -> 
 }
 
 impl SignedDirectory {
-    pub(super) fn new(directory: Directory, votes: Vec<SignedVote>, sign: impl FnOnce(&[u8]) -> [u8; 64]) -> Self {
+    pub(super) fn new(
+        directory: Directory,
+        votes: Vec<SignedVote>,
+        sign: impl FnOnce(&[u8]) -> [u8; 64],
+    ) -> Self {
         let bytes = directory.to_bytes();
-        Self { signature: sign(&bytes), directory, bytes: bytes.into(), votes }
+        Self {
+            signature: sign(&bytes),
+            directory,
+            bytes: bytes.into(),
+            votes,
+        }
     }
 
     /// Reads one; nothing is proved yet.
-    pub(super) fn read(bytes: &[u8], signature: [u8; 64], votes: &[u8]) -> Result<Self, LayoutError> {
+    pub(super) fn read(
+        bytes: &[u8],
+        signature: [u8; 64],
+        votes: &[u8],
+    ) -> Result<Self, LayoutError> {
         let (votes, rest) = votes.as_chunks::<96>();
         if !rest.is_empty() || votes.len() > MAX_CLUSTER {
             return Err(LayoutError);
@@ -215,15 +280,27 @@ impl SignedDirectory {
             Ok((BotId::proved(*r.array()?), *r.array()?))
         };
         let votes = votes.iter().map(vote).collect::<Result<_, _>>()?;
-        Ok(Self { directory: Directory::read(bytes)?, bytes: Bytes::copy_from_slice(bytes), signature, votes })
+        Ok(Self {
+            directory: Directory::read(bytes)?,
+            bytes: Bytes::copy_from_slice(bytes),
+            signature,
+            votes,
+        })
     }
 
     pub(super) fn votes_bytes(&self) -> Vec<u8> {
-        self.votes.iter().flat_map(|(key, signature)| key.as_bytes().iter().chain(signature)).copied().collect()
+        self.votes
+            .iter()
+            .flat_map(|(key, signature)| key.as_bytes().iter().chain(signature))
+            .copied()
+            .collect()
     }
 
     /// The first bytes of its hash: by them two members find that they were told different things.
     pub(super) fn digest(&self) -> [u8; 8] {
-        sha256(&[&self.bytes]).first_chunk().copied().unwrap_or_default()
+        sha256(&[&self.bytes])
+            .first_chunk()
+            .copied()
+            .unwrap_or_default()
     }
 }

@@ -35,9 +35,22 @@ pub struct ClusterConfig {
 impl ClusterConfig {
     /// A bot with the usual limits; without a relay it is the relay.
     #[must_use]
-    pub fn new(network: CommunityId, relay: Option<(BotId, SocketAddr)>, name: &str, port: u16) -> Self {
+    pub fn new(
+        network: CommunityId,
+        relay: Option<(BotId, SocketAddr)>,
+        name: &str,
+        port: u16,
+    ) -> Self {
         let name = super::directory::nickname(name);
-        Self { network, relay, name, port, most_members: 32, lease: Duration::from_secs(30), checks_addresses: true }
+        Self {
+            network,
+            relay,
+            name,
+            port,
+            most_members: 32,
+            lease: Duration::from_secs(30),
+            checks_addresses: true,
+        }
     }
 }
 

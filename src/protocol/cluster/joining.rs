@@ -4,7 +4,9 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::directory::{ClusterId, ClusterMember, Directory, Edition, MAX_CLUSTER, SignedDirectory};
+use super::directory::{
+    ClusterId, ClusterMember, Directory, Edition, MAX_CLUSTER, SignedDirectory,
+};
 use super::events::{ClusterError, ClusterEvent};
 use super::links::{LinkErrand, MAX_NEIGHBOURS};
 use super::message::{ClusterMessage, MAX_ENTRANCES, Newcomer};
@@ -29,7 +31,10 @@ pub(super) enum PlaceSearch {
     /// No cluster had room.
     Refused,
     /// One of these will let it into the cluster that this one leads.
-    Entering { controller: BotId, entrances: Vec<ClusterMember> },
+    Entering {
+        controller: BotId,
+        entrances: Vec<ClusterMember>,
+    },
 }
 
 /// What a newcomer signs that has come.
@@ -44,7 +49,10 @@ impl Cluster {
     /// place keeps it.
     pub fn join(&mut self, now: Now) {
         self.tell_time(now);
-        if self.seat.is_none() && !self.is_relay() && !matches!(self.search, PlaceSearch::Entering { .. }) {
+        if self.seat.is_none()
+            && !self.is_relay()
+            && !matches!(self.search, PlaceSearch::Entering { .. })
+        {
             self.search = PlaceSearch::Relay;
         }
         self.settle();
@@ -57,7 +65,9 @@ impl Cluster {
     /// [`ClusterError::NotRefused`].
     pub fn found(&mut self, now: Now) -> Result<ClusterId, ClusterError> {
         self.tell_time(now);
-        let address = self.address.filter(|_| matches!(self.search, PlaceSearch::Refused) && self.seat.is_none());
+        let address = self
+            .address
+            .filter(|_| matches!(self.search, PlaceSearch::Refused) && self.seat.is_none());
         let founder = ClusterMember {
             key: self.own,
             address: address.ok_or(ClusterError::NotRefused)?,
@@ -65,16 +75,35 @@ impl Cluster {
         };
         let mut cluster = ClusterId([0; 16]);
         self.random.fill(&mut cluster.0);
-        let (edition, controller) = (Edition { term: Term(1), index: 0 }, self.own);
-        let directory = Directory { cluster, edition, controller, backup: None, members: [founder].into() };
-        let list = SignedDirectory::new(directory, Vec::new(), |bytes| self.sign("directory", bytes));
+        let (edition, controller) = (
+            Edition {
+                term: Term(1),
+                index: 0,
+            },
+            self.own,
+        );
+        let directory = Directory {
+            cluster,
+            edition,
+            controller,
+            backup: None,
+            members: [founder].into(),
+        };
+        let list =
+            SignedDirectory::new(directory, Vec::new(), |bytes| self.sign("directory", bytes));
         self.sit_down(list, true);
         self.settle();
         Ok(cluster)
     }
 
     /// The relay says who lets this bot in.
-    pub(super) fn take_entry(&mut self, link: LinkId, own: &ClusterMember, controller: BotId, by: Vec<ClusterMember>) {
+    pub(super) fn take_entry(
+        &mut self,
+        link: LinkId,
+        own: &ClusterMember,
+        controller: BotId,
+        by: Vec<ClusterMember>,
+    ) {
         if own.key != self.own || self.seat.is_some() {
             return;
         }
@@ -84,14 +113,23 @@ impl Cluster {
             self.search = PlaceSearch::Refused;
             self.notify(ClusterEvent::NoRoom);
         } else {
-            self.search = PlaceSearch::Entering { controller, entrances: by };
+            self.search = PlaceSearch::Entering {
+                controller,
+                entrances: by,
+            };
             self.next_entrance();
         }
     }
 
     /// Goes to the next one that lets it in; when all are gone it asks the relay again.
     pub(super) fn next_entrance(&mut self) {
-        let PlaceSearch::Entering { controller, entrances } = &mut self.search else { return };
+        let PlaceSearch::Entering {
+            controller,
+            entrances,
+        } = &mut self.search
+        else {
+            return;
+        };
         if let (controller, Some(member)) = (*controller, entrances.pop()) {
             let arrival = self.arrival(&controller);
             return self.dial(member.key, member.address, LinkErrand::Entrance, &arrival);
@@ -110,9 +148,16 @@ impl Cluster {
     /// Gets the directory from who lets it in, and is a member. The controller must have signed it that has room: whoever lets it in can show
     /// no other list.
     pub(super) fn enter(&mut self, link: LinkId, list: SignedDirectory) {
-        let PlaceSearch::Entering { controller, .. } = self.search else { return };
+        let PlaceSearch::Entering { controller, .. } = self.search else {
+            return;
+        };
         let directory = &list.directory;
-        let Some(entry) = directory.get(&self.own).filter(|_| directory.controller == controller) else { return };
+        let Some(entry) = directory
+            .get(&self.own)
+            .filter(|_| directory.controller == controller)
+        else {
+            return;
+        };
         self.address = Some(entry.address);
         // Whoever leads goes on as a member's link, and the others are left.
         match self.links.get_mut(&link) {
@@ -135,8 +180,12 @@ impl Cluster {
         let entry = &newcomer.entry;
         // Nobody gets a majority by one address.
         let expected = seat.expected.values().map(|it| &it.entry);
-        let others = expected.chain(&directory.members).filter(|it| it.key != entry.key);
-        let near = others.filter(|it| self.is_near(it.address.ip(), entry.address.ip())).count();
+        let others = expected
+            .chain(&directory.members)
+            .filter(|it| it.key != entry.key);
+        let near = others
+            .filter(|it| self.is_near(it.address.ip(), entry.address.ip()))
+            .count();
         let is_known = seat.expected.contains_key(&entry.key);
         // Places are for those who come: if all that are expected had one, whoever asks without coming would fill the cluster.
         let is_free = directory.members.len() + seat.arrivals.len() < most && near < MAX_NEIGHBOURS;
@@ -146,11 +195,15 @@ impl Cluster {
         let is_sound = BotId::from_bytes(*entry.key.as_bytes()).is_ok();
         // A liar would be put out again at once.
         let is_liar = seat.liar == Some(entry.key);
-        let may_come = seat.succession.may_act(now) && is_sound && !is_liar && (is_free || is_known || is_member);
+        let may_come = seat.succession.may_act(now)
+            && is_sound
+            && !is_liar
+            && (is_free || is_known || is_member);
         let mut entrances: Vec<ClusterMember> = Vec::new();
         if may_come {
-            let is_there =
-                |it: &&ClusterMember| it.key != self.own && it.key != entry.key && seat.is_heard(now, &it.key);
+            let is_there = |it: &&ClusterMember| {
+                it.key != self.own && it.key != entry.key && seat.is_heard(now, &it.key)
+            };
             entrances.extend(directory.members.iter().filter(is_there).cloned());
             if entrances.is_empty() {
                 entrances.extend(directory.get(&self.own).cloned());
@@ -161,7 +214,14 @@ impl Cluster {
                 self.tell_members(&ClusterMessage::Expect(newcomer.clone()));
             }
         }
-        self.send(link, &ClusterMessage::Entry { newcomer: newcomer.entry, controller: self.own, entrances });
+        self.send(
+            link,
+            &ClusterMessage::Entry {
+                newcomer: newcomer.entry,
+                controller: self.own,
+                entrances,
+            },
+        );
     }
 
     /// Lets somebody come for a minute; of too many the one that waits longest makes room.
@@ -170,11 +230,17 @@ impl Cluster {
         let key = newcomer.entry.key;
         seat.expected.insert(key, newcomer);
         let until = |key: &&BotId| self.timers.get(Timer::Newcomer(**key));
-        let oldest = seat.expected.keys().filter(|it| **it != key).min_by_key(until).copied();
+        let oldest = seat
+            .expected
+            .keys()
+            .filter(|it| **it != key)
+            .min_by_key(until)
+            .copied();
         if let Some(oldest) = oldest.filter(|_| seat.expected.len() > MAX_EXPECTED) {
             self.forget_newcomer(&oldest);
         }
-        self.timers.set(Timer::Newcomer(key), Some(self.now.instant + EXPECTED));
+        self.timers
+            .set(Timer::Newcomer(key), Some(self.now.instant + EXPECTED));
     }
 
     /// Expects somebody no longer.
@@ -190,24 +256,46 @@ impl Cluster {
     pub(super) fn miss_newcomer(&mut self, newcomer: BotId) {
         self.forget_newcomer(&newcomer);
         let waiting = self.link_with(&newcomer, LinkErrand::Newcomer);
-        waiting.into_iter().for_each(|link| self.close(link, Code::Full));
+        waiting
+            .into_iter()
+            .for_each(|link| self.close(link, Code::Full));
         if self.leads() {
-            self.tell_members(&ClusterMessage::Status { newcomer, controller: self.own, signature: None });
+            self.tell_members(&ClusterMessage::Status {
+                newcomer,
+                controller: self.own,
+                signature: None,
+            });
         }
     }
 
     /// Whether somebody who is expected signed that it came to this controller's cluster. What it signed another time counts no more.
     pub(super) fn has_come(&self, newcomer: &BotId, to: &BotId, signature: &[u8]) -> bool {
-        let expected = self.seat.as_ref().and_then(|seat| seat.expected.get(newcomer));
-        let (Some(expected), Ok(signature)) = (expected, signature.try_into()) else { return false };
-        self.is_signed(newcomer, "arrival", &arrival(&expected.nonce, to, newcomer), signature)
+        let expected = self
+            .seat
+            .as_ref()
+            .and_then(|seat| seat.expected.get(newcomer));
+        let (Some(expected), Ok(signature)) = (expected, signature.try_into()) else {
+            return false;
+        };
+        self.is_signed(
+            newcomer,
+            "arrival",
+            &arrival(&expected.nonce, to, newcomer),
+            signature,
+        )
     }
 
     /// Somebody came to this bot. Its controller gives a newcomer a place; a member that lost its records gets the directory.
     pub(super) fn let_in(&mut self, link: LinkId, newcomer: BotId, signature: [u8; 64]) {
-        let Some(directory) = self.directory() else { return };
+        let Some(directory) = self.directory() else {
+            return;
+        };
         let (controller, is_member) = (directory.controller, directory.get(&newcomer).is_some());
-        let status = ClusterMessage::Status { newcomer, controller, signature: Some(signature) };
+        let status = ClusterMessage::Status {
+            newcomer,
+            controller,
+            signature: Some(signature),
+        };
         if is_member {
             self.show_directory(link);
         } else if self.leads() {
@@ -224,7 +312,9 @@ impl Cluster {
         }
         let most = self.config.most_members.min(MAX_CLUSTER);
         let Some(seat) = &mut self.seat else { return };
-        if seat.list.directory.members.len() + seat.arrivals.len() < most || seat.arrivals.contains_key(&newcomer) {
+        if seat.list.directory.members.len() + seat.arrivals.len() < most
+            || seat.arrivals.contains_key(&newcomer)
+        {
             seat.arrivals.insert(newcomer, signature);
         } else {
             self.miss_newcomer(newcomer);

@@ -11,7 +11,9 @@ use crate::ids::LinkId;
 impl Cluster {
     /// Whether this bot was elected to lead its cluster.
     pub(super) fn leads(&self) -> bool {
-        self.seat.as_ref().is_some_and(|seat| seat.succession.is_controller())
+        self.seat
+            .as_ref()
+            .is_some_and(|seat| seat.succession.is_controller())
     }
 
     /// Sets when this bot is to do something about who leads.
@@ -20,7 +22,9 @@ impl Cluster {
             let (succession, directory) = (&seat.succession, &seat.list.directory);
             if succession.is_controller() {
                 // Nobody answers who has not its first directory.
-                succession.renews_at().filter(|_| seat.stored.0.term == directory.edition.term)
+                succession
+                    .renews_at()
+                    .filter(|_| seat.stored.0.term == directory.edition.term)
             } else if succession.is_candidate() {
                 Some(seat.asked_at + self.config.lease / 30)
             } else {
@@ -40,7 +44,8 @@ impl Cluster {
                 self.tell_members(&ClusterMessage::Renew { edition, round });
                 self.feel_lease();
             }
-        } else if seat.succession.is_candidate() && now.since(seat.stood_at) < self.config.lease / 3 {
+        } else if seat.succession.is_candidate() && now.since(seat.stood_at) < self.config.lease / 3
+        {
             seat.asked_at = now;
             self.ask_votes();
         } else {
@@ -50,7 +55,11 @@ impl Cluster {
 
     /// A controller with a lease is led by itself.
     fn feel_lease(&mut self) {
-        if self.seat.as_ref().is_some_and(|seat| seat.succession.has_lease(self.now.instant)) {
+        if self
+            .seat
+            .as_ref()
+            .is_some_and(|seat| seat.succession.has_lease(self.now.instant))
+        {
             self.is_led();
         }
     }
@@ -80,11 +89,17 @@ impl Cluster {
     pub(super) fn answer_round(&mut self) {
         let now = self.now.instant;
         let Some(seat) = &mut self.seat else { return };
-        let (controller, term) = (seat.list.directory.controller, seat.list.directory.edition.term);
+        let (controller, term) = (
+            seat.list.directory.controller,
+            seat.list.directory.edition.term,
+        );
         if seat.stored.0.term != term || seat.liar == Some(controller) {
             return;
         }
-        let round = seat.round.take().filter(|_| seat.succession.keep_to(now, controller, term));
+        let round = seat
+            .round
+            .take()
+            .filter(|_| seat.succession.keep_to(now, controller, term));
         if round.is_some() {
             self.is_led();
         }
@@ -93,10 +108,19 @@ impl Cluster {
     }
 
     /// A member says which directory it has, and perhaps that it keeps to this bot.
-    pub(super) fn take_held(&mut self, link: LinkId, peer: BotId, edition: Edition, digest: [u8; 8], round: u32) {
+    pub(super) fn take_held(
+        &mut self,
+        link: LinkId,
+        peer: BotId,
+        edition: Edition,
+        digest: [u8; 8],
+        round: u32,
+    ) {
         let now = self.now.instant;
         let Some(seat) = &mut self.seat else { return };
-        let Some(heard) = seat.heard.get_mut(&peer) else { return };
+        let Some(heard) = seat.heard.get_mut(&peer) else {
+            return;
+        };
         *heard = (now, edition);
         if round > 0 {
             let keys = seat.list.directory.keys();
@@ -135,7 +159,13 @@ impl Cluster {
     }
 
     fn ask_vote(&mut self, link: LinkId, peer: &BotId) {
-        let Some(seat) = self.seat.as_ref().filter(|seat| seat.succession.is_candidate()) else { return };
+        let Some(seat) = self
+            .seat
+            .as_ref()
+            .filter(|seat| seat.succession.is_candidate())
+        else {
+            return;
+        };
         if !seat.votes.contains_key(peer) {
             let (term, edition) = (seat.succession.vote().0, seat.stored.0);
             self.send(link, &ClusterMessage::Stand { term, edition });
@@ -157,7 +187,13 @@ impl Cluster {
     }
 
     /// Somebody wants to lead.
-    pub(super) fn take_candidate(&mut self, link: LinkId, peer: BotId, term: Term, edition: Edition) {
+    pub(super) fn take_candidate(
+        &mut self,
+        link: LinkId,
+        peer: BotId,
+        term: Term,
+        edition: Edition,
+    ) {
         let now = self.now.instant;
         let Some(seat) = &mut self.seat else { return };
         let directory = &seat.list.directory;
@@ -184,7 +220,10 @@ impl Cluster {
     /// A vote is durable, and leaves.
     pub(super) fn give_vote(&mut self, link: LinkId, term: Term, candidate: &BotId) {
         let Some(seat) = &self.seat else { return };
-        let signature = self.sign("vote", &vote_bytes(&seat.list.directory.cluster, term, candidate));
+        let signature = self.sign(
+            "vote",
+            &vote_bytes(&seat.list.directory.cluster, term, candidate),
+        );
         self.send(link, &ClusterMessage::Vote { term, signature });
     }
 
@@ -206,10 +245,18 @@ impl Cluster {
         }
         let mut next = seat.list.directory.clone();
         (next.controller, next.edition) = (own, Edition { term, index: 0 });
-        next.backup = keys.into_iter().find(|key| *key != own && seat.votes.contains_key(key));
-        let votes = seat.votes.iter().map(|(key, signature)| (*key, *signature)).collect();
+        next.backup = keys
+            .into_iter()
+            .find(|key| *key != own && seat.votes.contains_key(key));
+        let votes = seat
+            .votes
+            .iter()
+            .map(|(key, signature)| (*key, *signature))
+            .collect();
         // Silence counts from now on.
-        seat.heard.values_mut().for_each(|heard| *heard = (now, Edition::default()));
+        seat.heard
+            .values_mut()
+            .for_each(|heard| *heard = (now, Edition::default()));
         self.publish(next, votes);
     }
 
@@ -220,8 +267,16 @@ impl Cluster {
         let succession = &mut seat.succession;
         let may = succession.is_controller() || succession.is_candidate();
         // One member alone does not make a controller stand again and again.
-        let pause = if succession.has_lease(now) { succession.lease().promise } else { self.config.lease / 6 };
-        if may && now.since(seat.stood_at) >= pause && term >= succession.vote().0 && succession.learn(term) {
+        let pause = if succession.has_lease(now) {
+            succession.lease().promise
+        } else {
+            self.config.lease / 6
+        };
+        if may
+            && now.since(seat.stood_at) >= pause
+            && term >= succession.vote().0
+            && succession.learn(term)
+        {
             self.stand();
         }
     }

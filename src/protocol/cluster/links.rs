@@ -37,8 +37,14 @@ pub(super) const MAX_NEIGHBOURS: usize = 4;
 /// Controllers of one address that a relay knows.
 const MAX_NEAR_CLUSTERS: usize = 16;
 /// What a member may send into the network, and what another controller may pass on, or a relay ask.
-const OWN_NOTES: Rate = Rate { per_second: 1, burst: 30 };
-const PASSED_NOTES: Rate = Rate { per_second: 200, burst: 2_000 };
+const OWN_NOTES: Rate = Rate {
+    per_second: 1,
+    burst: 30,
+};
+const PASSED_NOTES: Rate = Rate {
+    per_second: 200,
+    burst: 2_000,
+};
 
 /// Why two bots are linked, as one end sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,7 +104,10 @@ impl Cluster {
         if self.links.contains_key(&link) {
             self.begin(link, round_trip);
         } else {
-            self.outbox.push_back(ClusterAction::Close { link, code: Code::GoingAway });
+            self.outbox.push_back(ClusterAction::Close {
+                link,
+                code: Code::GoingAway,
+            });
         }
         self.settle();
     }
@@ -112,7 +121,12 @@ impl Cluster {
 
     /// What a caller wants, by its credentials: a port that is a controller's, a password, a newcomer's signature, or nothing.
     fn errand_of(&mut self, caller: &Knock) -> Result<(LinkErrand, u16), Code> {
-        let Knock { key, ip, credentials, .. } = caller;
+        let Knock {
+            key,
+            ip,
+            credentials,
+            ..
+        } = caller;
         let port = credentials[..].try_into().ok().map(u16::from_be_bytes);
         let (errand, most, most_near) = match port {
             Some(_) if self.is_relay() => (LinkErrand::Controller, MAX_CLUSTERS, MAX_NEAR_CLUSTERS),
@@ -126,16 +140,26 @@ impl Cluster {
             None => return self.errand_in_cluster(caller),
         };
         let same = || self.links.values().filter(|bond| bond.errand == errand);
-        let near = same().filter(|bond| bond.peer != *key && !bond.is_dialled && self.is_near(bond.address.ip(), *ip));
+        let near = same().filter(|bond| {
+            bond.peer != *key && !bond.is_dialled && self.is_near(bond.address.ip(), *ip)
+        });
         let is_free = same().count() < most && near.count() < most_near;
-        if is_free { Ok((errand, port.unwrap_or(0))) } else { Err(Code::Full) }
+        if is_free {
+            Ok((errand, port.unwrap_or(0)))
+        } else {
+            Err(Code::Full)
+        }
     }
 
     /// A newcomer comes to the relay. However short its visits are, whoever has a few addresses keeps nobody else out.
     fn take_visit(&mut self, ip: IpAddr) -> Result<(LinkErrand, u16), Code> {
         let now = self.now.instant;
         self.visits.retain(|(at, _)| now.since(*at) < VISIT);
-        let near = self.visits.iter().filter(|(_, other)| are_near(*other, ip)).count();
+        let near = self
+            .visits
+            .iter()
+            .filter(|(_, other)| are_near(*other, ip))
+            .count();
         if self.visits.len() >= MAX_APPLICANTS || near >= MAX_NEAR_APPLICANTS {
             return Err(Code::Full);
         }
@@ -144,19 +168,37 @@ impl Cluster {
     }
 
     /// A member comes, or a newcomer that is expected.
-    fn errand_in_cluster(&self, Knock { key, ip, credentials, .. }: &Knock) -> Result<(LinkErrand, u16), Code> {
+    fn errand_in_cluster(
+        &self,
+        Knock {
+            key,
+            ip,
+            credentials,
+            ..
+        }: &Knock,
+    ) -> Result<(LinkErrand, u16), Code> {
         let seat = self.seat.as_ref().ok_or(Code::UnknownMember)?;
         if let Some(member) = seat.list.directory.get(key) {
             return Ok((LinkErrand::Member, member.address.port()));
         }
         let expected = seat.expected.get(key).ok_or(Code::UnknownMember)?;
-        let is_there = !self.config.checks_addresses || expected.entry.address.ip() == ip.to_canonical();
+        let is_there =
+            !self.config.checks_addresses || expected.entry.address.ip() == ip.to_canonical();
         let has_come = is_there && self.has_come(key, &seat.list.directory.controller, credentials);
-        if has_come { Ok((LinkErrand::Newcomer, 0)) } else { Err(Code::UnknownMember) }
+        if has_come {
+            Ok((LinkErrand::Newcomer, 0))
+        } else {
+            Err(Code::UnknownMember)
+        }
     }
 
     /// Only a friend that was called, and those who bring the answer to a question, know one.
-    fn errand_by_password(&mut self, Knock { key, credentials, .. }: &Knock) -> Result<LinkErrand, Code> {
+    fn errand_by_password(
+        &mut self,
+        Knock {
+            key, credentials, ..
+        }: &Knock,
+    ) -> Result<LinkErrand, Code> {
         let is = |password: &[u8; 16]| bool::from(password[..].ct_eq(&credentials[..]));
         if let Some(call) = self.calls.get_mut(key).filter(|call| call.may_come()) {
             if is(&call.password) {
@@ -164,8 +206,15 @@ impl Cluster {
             }
             call.failures += 1;
         }
-        let is_asked = self.question.as_ref().is_some_and(|question| is(&question.password));
-        if is_asked { Ok(LinkErrand::Voter) } else { Err(Code::UnknownMember) }
+        let is_asked = self
+            .question
+            .as_ref()
+            .is_some_and(|question| is(&question.password));
+        if is_asked {
+            Ok(LinkErrand::Voter)
+        } else {
+            Err(Code::UnknownMember)
+        }
     }
 
     /// Whether two addresses may be one owner's, who is to have few places.
@@ -176,9 +225,14 @@ impl Cluster {
     /// Makes way for another link with the same bot for the same reason. Of two that dial each other, the lower id's dial stays.
     fn make_way(&mut self, peer: BotId, errand: LinkErrand, is_dialled: bool) -> Result<(), Code> {
         // What friends say goes on until their next link is open.
-        let same =
-            |bond: &Bond| bond.peer == peer && bond.errand == errand && !(errand == LinkErrand::Friend && bond.is_open);
-        let Some((old, bond)) = self.links.iter().find(|(_, bond)| same(bond)) else { return Ok(()) };
+        let same = |bond: &Bond| {
+            bond.peer == peer
+                && bond.errand == errand
+                && !(errand == LinkErrand::Friend && bond.is_open)
+        };
+        let Some((old, bond)) = self.links.iter().find(|(_, bond)| same(bond)) else {
+            return Ok(());
+        };
         if bond.is_dialled != is_dialled && (self.own < peer) != is_dialled {
             return Err(Code::AlreadyConnected);
         }
@@ -186,31 +240,65 @@ impl Cluster {
         Ok(())
     }
 
-    fn add_link(&mut self, peer: BotId, errand: LinkErrand, address: SocketAddr, is_dialled: bool) -> LinkId {
+    fn add_link(
+        &mut self,
+        peer: BotId,
+        errand: LinkErrand,
+        address: SocketAddr,
+        is_dialled: bool,
+    ) -> LinkId {
         self.last_link += 1;
         let (link, now) = (LinkId(self.last_link), self.now.instant);
         let is_passing = matches!(errand, LinkErrand::Controller | LinkErrand::Relay);
         let notes = Budget::new(if is_passing { PASSED_NOTES } else { OWN_NOTES }, now);
-        self.links.insert(link, Bond { peer, errand, is_dialled, is_open: false, address, notes });
+        self.links.insert(
+            link,
+            Bond {
+                peer,
+                errand,
+                is_dialled,
+                is_open: false,
+                address,
+                notes,
+            },
+        );
         self.timers.set(Timer::Link(link), Some(now + VISIT));
         link
     }
 
     /// Dials somebody; the credentials are as [`Cluster::errand_of`] reads them.
-    pub(super) fn dial(&mut self, peer: BotId, address: SocketAddr, errand: LinkErrand, credentials: &[u8]) {
+    pub(super) fn dial(
+        &mut self,
+        peer: BotId,
+        address: SocketAddr,
+        errand: LinkErrand,
+        credentials: &[u8],
+    ) {
         if self.make_way(peer, errand, true).is_ok() {
-            let (link, credentials) = (self.add_link(peer, errand, address, true), Bytes::copy_from_slice(credentials));
-            self.outbox.push_back(ClusterAction::Dial { link, peer, address, credentials });
+            let (link, credentials) = (
+                self.add_link(peer, errand, address, true),
+                Bytes::copy_from_slice(credentials),
+            );
+            self.outbox.push_back(ClusterAction::Dial {
+                link,
+                peer,
+                address,
+                credentials,
+            });
         }
     }
 
     /// Does what a link is for, now that it is open.
     fn begin(&mut self, link: LinkId, round_trip: Duration) {
-        let Some(bond) = self.links.get_mut(&link) else { return };
+        let Some(bond) = self.links.get_mut(&link) else {
+            return;
+        };
         bond.is_open = true;
         let (peer, errand) = (bond.peer, bond.errand);
-        let is_lasting = matches!(errand, LinkErrand::Member | LinkErrand::Controller | LinkErrand::Friend)
-            || errand == LinkErrand::Relay && self.seat.is_some();
+        let is_lasting = matches!(
+            errand,
+            LinkErrand::Member | LinkErrand::Controller | LinkErrand::Friend
+        ) || errand == LinkErrand::Relay && self.seat.is_some();
         if is_lasting {
             self.timers.set(Timer::Link(link), None);
         }
@@ -236,13 +324,20 @@ impl Cluster {
 
     /// A link is gone that this bot did not close.
     fn lose(&mut self, link: LinkId, refused: Option<Code>) {
-        let Some(bond) = self.forget_link(link) else { return };
+        let Some(bond) = self.forget_link(link) else {
+            return;
+        };
         match bond.errand {
             LinkErrand::Member if refused == Some(Code::UnknownMember) => {
                 let leads = |seat: &super::seat::Seat| seat.list.directory.controller == bond.peer;
                 // A controller that lost its records knows nobody: the backup has its time first.
-                let left = self.timers.get(Timer::Stranded).map(|at| at.since(self.now.instant));
-                if self.seat.as_deref().is_some_and(leads) && left.is_none_or(|left| left < self.config.lease * 8) {
+                let left = self
+                    .timers
+                    .get(Timer::Stranded)
+                    .map(|at| at.since(self.now.instant));
+                if self.seat.as_deref().is_some_and(leads)
+                    && left.is_none_or(|left| left < self.config.lease * 8)
+                {
                     return self.leave();
                 }
             }
@@ -250,19 +345,32 @@ impl Cluster {
             LinkErrand::Entrance => return self.next_entrance(),
             LinkErrand::Friend => return self.lose_friend(bond.peer),
             // Others are named again and again.
-            LinkErrand::Controller if !bond.is_open => return drop(self.controllers.remove(&bond.peer)),
+            LinkErrand::Controller if !bond.is_open => {
+                return drop(self.controllers.remove(&bond.peer));
+            }
             _ => {}
         }
-        if bond.is_dialled && matches!(bond.errand, LinkErrand::Member | LinkErrand::Relay | LinkErrand::Controller) {
+        if bond.is_dialled
+            && matches!(
+                bond.errand,
+                LinkErrand::Member | LinkErrand::Relay | LinkErrand::Controller
+            )
+        {
             self.retry_later(bond.peer);
         }
     }
 
     pub(super) fn retry_later(&mut self, peer: BotId) {
         let failures = self.retries.entry(peer).or_default();
-        let wait = backoff::wait(self.config.lease / 30, LONGEST_WAIT, *failures, &mut self.random);
+        let wait = backoff::wait(
+            self.config.lease / 30,
+            LONGEST_WAIT,
+            *failures,
+            &mut self.random,
+        );
         *failures += 1;
-        self.timers.set(Timer::Dial(peer), Some(self.now.instant + wait));
+        self.timers
+            .set(Timer::Dial(peer), Some(self.now.instant + wait));
     }
 
     /// Closes a link, which is then as if it had never been.
@@ -283,40 +391,70 @@ impl Cluster {
 
     /// A link had its time: whoever waits for something there goes on without it.
     pub(super) fn give_up(&mut self, link: LinkId) {
-        self.outbox.push_back(ClusterAction::Close { link, code: Code::Timeout });
+        self.outbox.push_back(ClusterAction::Close {
+            link,
+            code: Code::Timeout,
+        });
         self.lose(link, None);
     }
 
     /// An open link with somebody for this reason.
     pub(super) fn link_with(&self, peer: &BotId, errand: LinkErrand) -> Option<LinkId> {
         let is = |bond: &Bond| bond.is_open && bond.errand == errand && bond.peer == *peer;
-        self.links.iter().find(|(_, bond)| is(bond)).map(|(link, _)| *link)
+        self.links
+            .iter()
+            .find(|(_, bond)| is(bond))
+            .map(|(link, _)| *link)
     }
 
     /// All open links of one kind.
     pub(super) fn links_of(&self, errand: LinkErrand) -> Vec<(LinkId, BotId)> {
-        let open = self.links.iter().filter(|(_, bond)| bond.is_open && bond.errand == errand);
+        let open = self
+            .links
+            .iter()
+            .filter(|(_, bond)| bond.is_open && bond.errand == errand);
         open.map(|(link, bond)| (*link, bond.peer)).collect()
     }
 
     /// With whom this bot wants to be linked all the time, and where they are.
     fn wanted(&self) -> Vec<(BotId, SocketAddr, LinkErrand)> {
-        let relay = self.config.relay.map(|(key, address)| (key, address, LinkErrand::Relay));
+        let relay = self
+            .config
+            .relay
+            .map(|(key, address)| (key, address, LinkErrand::Relay));
         let Some(seat) = &self.seat else {
-            return relay.filter(|_| matches!(self.search, PlaceSearch::Relay)).into_iter().collect();
+            return relay
+                .filter(|_| matches!(self.search, PlaceSearch::Relay))
+                .into_iter()
+                .collect();
         };
         let (directory, leads) = (&seat.list.directory, seat.succession.is_controller());
         let calls_all = seat.succession.is_candidate() || directory.is_head(&self.own);
-        let others =
-            directory.members.iter().filter(|it| it.key != self.own && (calls_all || directory.is_head(&it.key)));
-        let mut wanted: Vec<_> = others.map(|it| (it.key, it.address, LinkErrand::Member)).collect();
+        let others = directory
+            .members
+            .iter()
+            .filter(|it| it.key != self.own && (calls_all || directory.is_head(&it.key)));
+        let mut wanted: Vec<_> = others
+            .map(|it| (it.key, it.address, LinkErrand::Member))
+            .collect();
         if leads {
             wanted.extend(relay);
-            let near = || self.links.values().filter(|bond| bond.is_open && bond.errand == LinkErrand::Controller);
-            let others = self.controllers.values().filter(|it| near().all(|bond| bond.peer != it.key));
+            let near = || {
+                self.links
+                    .values()
+                    .filter(|bond| bond.is_open && bond.errand == LinkErrand::Controller)
+            };
+            let others = self
+                .controllers
+                .values()
+                .filter(|it| near().all(|bond| bond.peer != it.key));
             // Those who dialled this bot may do so to keep it from all others.
             let missing = NEAR.saturating_sub(near().filter(|bond| bond.is_dialled).count());
-            wanted.extend(others.take(missing).map(|it| (it.key, it.address, LinkErrand::Controller)));
+            wanted.extend(
+                others
+                    .take(missing)
+                    .map(|it| (it.key, it.address, LinkErrand::Controller)),
+            );
         }
         wanted
     }
@@ -327,39 +465,69 @@ impl Cluster {
             return;
         }
         let (wanted, leads) = (self.wanted(), self.leads());
-        self.retries.retain(|key, _| wanted.iter().any(|(wanted, ..)| wanted == key));
-        let is_wanted = |bond: &Bond| wanted.iter().any(|(key, _, errand)| (*key, *errand) == (bond.peer, bond.errand));
-        let is_member = |key: &BotId| self.seat.as_ref().is_some_and(|seat| seat.list.directory.get(key).is_some());
+        self.retries
+            .retain(|key, _| wanted.iter().any(|(wanted, ..)| wanted == key));
+        let is_wanted = |bond: &Bond| {
+            wanted
+                .iter()
+                .any(|(key, _, errand)| (*key, *errand) == (bond.peer, bond.errand))
+        };
+        let is_member = |key: &BotId| {
+            self.seat
+                .as_ref()
+                .is_some_and(|seat| seat.list.directory.get(key).is_some())
+        };
         let needless = |bond: &Bond| match bond.errand {
             LinkErrand::Member => bond.is_dialled && !is_wanted(bond) || !is_member(&bond.peer),
             LinkErrand::Relay => !is_wanted(bond),
             LinkErrand::Controller => !leads,
             _ => false,
         };
-        let needless: Vec<LinkId> =
-            self.links.iter().filter(|(_, bond)| needless(bond)).map(|(link, _)| *link).collect();
-        needless.into_iter().for_each(|link| self.close(link, Code::GoingAway));
+        let needless: Vec<LinkId> = self
+            .links
+            .iter()
+            .filter(|(_, bond)| needless(bond))
+            .map(|(link, _)| *link)
+            .collect();
+        needless
+            .into_iter()
+            .for_each(|link| self.close(link, Code::GoingAway));
         for (key, address, errand) in wanted {
-            let is_there = self.links.values().any(|bond| (bond.peer, bond.errand) == (key, errand));
+            let is_there = self
+                .links
+                .values()
+                .any(|bond| (bond.peer, bond.errand) == (key, errand));
             if is_there || self.timers.get(Timer::Dial(key)).is_some() {
                 continue;
             }
-            if errand == LinkErrand::Member && self.awaits(&key) && !self.retries.contains_key(&key) {
+            if errand == LinkErrand::Member && self.awaits(&key) && !self.retries.contains_key(&key)
+            {
                 self.retries.insert(key, 0);
-                self.timers.set(Timer::Dial(key), Some(self.now.instant + self.config.lease / 6));
+                self.timers.set(
+                    Timer::Dial(key),
+                    Some(self.now.instant + self.config.lease / 6),
+                );
                 continue;
             }
             let port = self.config.port.to_be_bytes();
-            let shows_port = errand == LinkErrand::Controller || errand == LinkErrand::Relay && leads;
+            let shows_port =
+                errand == LinkErrand::Controller || errand == LinkErrand::Relay && leads;
             self.dial(key, address, errand, if shows_port { &port } else { &[] });
         }
     }
 
     /// Whether a member is to dial this bot: all dial the controller and the backup, and only one that does not come is called.
     fn awaits(&self, key: &BotId) -> bool {
-        let Some(seat) = self.seat.as_ref().filter(|seat| !seat.succession.is_candidate()) else { return false };
+        let Some(seat) = self
+            .seat
+            .as_ref()
+            .filter(|seat| !seat.succession.is_candidate())
+        else {
+            return false;
+        };
         let directory = &seat.list.directory;
-        directory.controller == self.own || directory.backup == Some(self.own) && directory.controller != *key
+        directory.controller == self.own
+            || directory.backup == Some(self.own) && directory.controller != *key
     }
 
     pub(super) fn notify(&mut self, event: ClusterEvent) {
@@ -369,6 +537,8 @@ impl Cluster {
     /// Whether somebody may send one more note into the network.
     pub(super) fn may_note(&mut self, link: LinkId) -> bool {
         let now = self.now.instant;
-        self.links.get_mut(&link).is_some_and(|bond| bond.notes.try_take(now))
+        self.links
+            .get_mut(&link)
+            .is_some_and(|bond| bond.notes.try_take(now))
     }
 }

@@ -57,7 +57,10 @@ const SEAT: &[u8] = b"cluster/seat";
 /// A friend's record: each has its own, as each call changes it.
 const FRIEND: &str = "cluster/friend/";
 /// Strangers of whom the host hears.
-const STRANGERS: Rate = Rate { per_second: 1, burst: 10 };
+const STRANGERS: Rate = Rate {
+    per_second: 1,
+    burst: 10,
+};
 /// By how many milliseconds people's clock may run ahead of the host's between two calls: beyond that the machine slept, or the clock was set.
 const ASLEEP: u64 = 1_000;
 /// Rounds of timers in one call.
@@ -144,7 +147,10 @@ impl Cluster {
             identity: identity.again(),
             signer: identity.signer(&*crypto),
             crypto,
-            config: ClusterConfig { name: directory::nickname(&config.name), ..config },
+            config: ClusterConfig {
+                name: directory::nickname(&config.name),
+                ..config
+            },
             random: Random::child(&seed, "cluster"),
             now,
             timers: Deadlines::default(),
@@ -170,7 +176,9 @@ impl Cluster {
             outbox: VecDeque::new(),
         };
         for (key, value) in records {
-            let Ok(body) = record::open(&cluster.own, &key, &value) else { continue };
+            let Ok(body) = record::open(&cluster.own, &key, &value) else {
+                continue;
+            };
             if key == SEAT {
                 cluster.restore_seat(&body);
             } else if key.starts_with(FRIEND.as_bytes()) {
@@ -202,8 +210,14 @@ impl Cluster {
     /// Tells that this write, and all before it, are durable: what waited for it leaves.
     pub fn persisted(&mut self, now: Now, write: u64) {
         self.tell_time(now);
-        while self.waiting.front().is_some_and(|(waits_for, _)| *waits_for <= write) {
-            let Some((_, then)) = self.waiting.pop_front() else { break };
+        while self
+            .waiting
+            .front()
+            .is_some_and(|(waits_for, _)| *waits_for <= write)
+        {
+            let Some((_, then)) = self.waiting.pop_front() else {
+                break;
+            };
             match then {
                 SeatWrite::Directory(stored) => self.tell_directory(stored),
                 SeatWrite::Stand => self.ask_votes(),
@@ -221,7 +235,11 @@ impl Cluster {
     /// When to tell the time again.
     #[must_use]
     pub fn wake_at(&self) -> Option<Instant> {
-        self.timers.earliest().into_iter().chain(self.spread.wake_at()).min()
+        self.timers
+            .earliest()
+            .into_iter()
+            .chain(self.spread.wake_at())
+            .min()
     }
 
     /// The cluster in which this bot is.
@@ -233,16 +251,32 @@ impl Cluster {
     /// Twenty digits that two friends see alike, to be compared over another way: nobody finds keys that have the same ones.
     #[must_use]
     pub fn code_with(&self, friend: &BotId) -> String {
-        let (one, other) = if self.own < *friend { (&self.own, friend) } else { (friend, &self.own) };
-        let hash = sha256(&[b"interbot cluster friends 1\0", one.as_bytes(), other.as_bytes()]);
+        let (one, other) = if self.own < *friend {
+            (&self.own, friend)
+        } else {
+            (friend, &self.own)
+        };
+        let hash = sha256(&[
+            b"interbot cluster friends 1\0",
+            one.as_bytes(),
+            other.as_bytes(),
+        ]);
         let digits = |pair: &[u8; 2]| format!("{:04x}", u16::from_be_bytes(*pair));
-        hash.as_chunks().0.iter().take(5).map(digits).collect::<Vec<_>>().join(" ")
+        hash.as_chunks()
+            .0
+            .iter()
+            .take(5)
+            .map(digits)
+            .collect::<Vec<_>>()
+            .join(" ")
     }
 
     /// Whether this bot leads its cluster, and nobody else can.
     #[must_use]
     pub fn may_act(&self) -> bool {
-        self.seat.as_ref().is_some_and(|seat| seat.succession.may_act(self.now.instant))
+        self.seat
+            .as_ref()
+            .is_some_and(|seat| seat.succession.may_act(self.now.instant))
     }
 
     // ---- inside ----
@@ -255,44 +289,74 @@ impl Cluster {
         let instant = self.now.instant.max(now.instant);
         let passed = u64::try_from(instant.since(self.now.instant).as_millis()).unwrap_or(u64::MAX);
         let slept = now.wall.0.saturating_sub(self.now.wall.0) > passed.saturating_add(ASLEEP);
-        self.now = Now { instant, wall: now.wall };
+        self.now = Now {
+            instant,
+            wall: now.wall,
+        };
         if let Some(seat) = self.seat.as_mut().filter(|_| slept) {
             seat.succession.void_lease();
         }
     }
 
     fn sign(&self, what: &str, bytes: &[u8]) -> [u8; 64] {
-        self.signer.sign(&directory::signed(what, &self.config.network, bytes))
+        self.signer
+            .sign(&directory::signed(what, &self.config.network, bytes))
     }
 
     fn is_signed(&self, by: &BotId, what: &str, bytes: &[u8], signature: &[u8; 64]) -> bool {
-        self.crypto.verify(by.as_bytes(), &directory::signed(what, &self.config.network, bytes), signature)
+        self.crypto.verify(
+            by.as_bytes(),
+            &directory::signed(what, &self.config.network, bytes),
+            signature,
+        )
     }
 
     fn persist(&mut self, key: impl Into<Bytes>, value: Bytes) -> u64 {
         self.writes += 1;
         let (write, key) = (self.writes, key.into());
-        self.outbox.push_back(ClusterAction::Persist { write, key, value });
+        self.outbox
+            .push_back(ClusterAction::Persist { write, key, value });
         write
     }
 
     /// Hands a message to whom it is for. Between members all are allowed at any time: one that comes late is no fault.
     fn take(&mut self, link: LinkId, bytes: &Bytes) -> Result<(), Fault> {
         use ClusterMessage as M;
-        let Some(bond) = self.links.get(&link).filter(|bond| bond.is_open) else { return Ok(()) };
+        let Some(bond) = self.links.get(&link).filter(|bond| bond.is_open) else {
+            return Ok(());
+        };
         let (peer, errand) = (bond.peer, bond.errand);
         let is_between = errand == LinkErrand::Controller && !self.is_relay();
         if is_between && MessageKind::of(bytes) == Some(MessageKind::Spread) {
             return self.take_spread(link, bytes);
         }
         let message = M::decode(bytes).map_err(|_| Fault::BadMessage)?;
-        let is_led = || self.directory().is_some_and(|directory| directory.controller == peer);
+        let is_led = || {
+            self.directory()
+                .is_some_and(|directory| directory.controller == peer)
+        };
         match (errand, message) {
-            (LinkErrand::Applicant, M::Join { port, name, nonce }) => self.take_join(link, port, name, nonce),
-            (LinkErrand::Controller, M::Entry { newcomer, entrances, .. }) if !is_between => {
+            (LinkErrand::Applicant, M::Join { port, name, nonce }) => {
+                self.take_join(link, port, name, nonce)
+            }
+            (
+                LinkErrand::Controller,
+                M::Entry {
+                    newcomer,
+                    entrances,
+                    ..
+                },
+            ) if !is_between => {
                 self.take_offer(link, peer, newcomer.key, entrances);
             }
-            (LinkErrand::Relay, M::Entry { newcomer, controller, entrances }) => {
+            (
+                LinkErrand::Relay,
+                M::Entry {
+                    newcomer,
+                    controller,
+                    entrances,
+                },
+            ) => {
                 self.take_entry(link, &newcomer, controller, entrances);
             }
             (LinkErrand::Relay, M::Room(newcomer)) => {
@@ -300,26 +364,59 @@ impl Cluster {
                     self.offer_room(link, newcomer);
                 }
             }
-            (LinkErrand::Relay | LinkErrand::Controller, M::Controllers(list)) => self.learn_controllers(list),
+            (LinkErrand::Relay | LinkErrand::Controller, M::Controllers(list)) => {
+                self.learn_controllers(list)
+            }
             (
                 LinkErrand::Controller,
-                note @ (M::Parcel { .. } | M::Inquiry(_) | M::Status { signature: Some(_), .. }),
+                note @ (M::Parcel { .. }
+                | M::Inquiry(_)
+                | M::Status {
+                    signature: Some(_), ..
+                }),
             ) if is_between => {
                 self.take_note(link, note, bytes)?;
             }
-            (LinkErrand::Member, M::Status { newcomer, signature: Some(signature), .. }) if self.leads() => {
+            (
+                LinkErrand::Member,
+                M::Status {
+                    newcomer,
+                    signature: Some(signature),
+                    ..
+                },
+            ) if self.leads() => {
                 self.take_arrival(newcomer, signature);
             }
-            (LinkErrand::Member, M::Status { newcomer, signature: None, .. }) if is_led() => {
+            (
+                LinkErrand::Member,
+                M::Status {
+                    newcomer,
+                    signature: None,
+                    ..
+                },
+            ) if is_led() => {
                 self.miss_newcomer(newcomer);
             }
-            (LinkErrand::Entrance | LinkErrand::Member, M::Directory(list)) => self.take_directory(link, *list)?,
+            (LinkErrand::Entrance | LinkErrand::Member, M::Directory(list)) => {
+                self.take_directory(link, *list)?
+            }
             (LinkErrand::Friend, M::Text(text)) => self.take_text(peer, text),
-            (LinkErrand::Voter, M::Ballot { cluster, members, key }) => self.take_ballot(link, cluster, members, key),
+            (
+                LinkErrand::Voter,
+                M::Ballot {
+                    cluster,
+                    members,
+                    key,
+                },
+            ) => self.take_ballot(link, cluster, members, key),
             (LinkErrand::Member, M::Controllers(list)) if is_led() => self.learn_controllers(list),
             (LinkErrand::Member, M::Expect(newcomer)) if is_led() => self.expect(newcomer),
-            (LinkErrand::Member, M::Poll(inquiry, signature)) => self.take_poll(&peer, inquiry, signature),
-            (LinkErrand::Member, M::Parcel { to, sealed }) if is_led() && to == self.own => self.open_parcel(&sealed),
+            (LinkErrand::Member, M::Poll(inquiry, signature)) => {
+                self.take_poll(&peer, inquiry, signature)
+            }
+            (LinkErrand::Member, M::Parcel { to, sealed }) if is_led() && to == self.own => {
+                self.open_parcel(&sealed)
+            }
             (LinkErrand::Member, note @ (M::Parcel { .. } | M::Inquiry(_))) if self.leads() => {
                 if self.may_note(link) {
                     // This bot signs what it hands out, and has to answer for it.
@@ -331,12 +428,23 @@ impl Cluster {
                     self.carry(&note);
                 }
             }
-            (LinkErrand::Member, M::Renew { edition, round }) => self.take_renewal(link, peer, edition, round),
-            (LinkErrand::Member, M::Held { edition, digest, round }) => {
-                self.take_held(link, peer, edition, digest, round)
+            (LinkErrand::Member, M::Renew { edition, round }) => {
+                self.take_renewal(link, peer, edition, round)
             }
-            (LinkErrand::Member, M::Stand { term, edition }) => self.take_candidate(link, peer, term, edition),
-            (LinkErrand::Member, M::Vote { term, signature }) => self.take_vote(peer, term, signature),
+            (
+                LinkErrand::Member,
+                M::Held {
+                    edition,
+                    digest,
+                    round,
+                },
+            ) => self.take_held(link, peer, edition, digest, round),
+            (LinkErrand::Member, M::Stand { term, edition }) => {
+                self.take_candidate(link, peer, term, edition)
+            }
+            (LinkErrand::Member, M::Vote { term, signature }) => {
+                self.take_vote(peer, term, signature)
+            }
             (LinkErrand::Member, M::Later { term }) => self.take_later(term),
             (LinkErrand::Member, M::Lie(two)) => self.take_lie(two),
             (LinkErrand::Entrance | LinkErrand::Member, _) => {}
@@ -355,7 +463,11 @@ impl Cluster {
             self.lead();
             self.keep_links();
             self.plan();
-            if self.timers.earliest().is_none_or(|at| at > self.now.instant) {
+            if self
+                .timers
+                .earliest()
+                .is_none_or(|at| at > self.now.instant)
+            {
                 break;
             }
         }

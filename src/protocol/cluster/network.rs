@@ -21,7 +21,10 @@ use crate::live::{LiveName, SpreadAction, SpreadMessage};
 const MAX_KNOWN: usize = 64;
 
 /// What a member sends. Its controller takes ten more at once, as some come sooner after each other than they left.
-pub(super) const NOTES: Rate = Rate { per_second: 1, burst: 20 };
+pub(super) const NOTES: Rate = Rate {
+    per_second: 1,
+    burst: 20,
+};
 
 /// A note is named by its hash, so that nobody can make another one of its name.
 fn name_of(note: &[u8]) -> LiveName {
@@ -34,7 +37,8 @@ impl Cluster {
     /// A link with another controller is open, or one of a controller with the relay.
     pub(super) fn greet_controller(&mut self, link: LinkId, round_trip: Duration) {
         if !self.is_relay() {
-            self.spread.handle_link_up(self.now.instant, link, round_trip);
+            self.spread
+                .handle_link_up(self.now.instant, link, round_trip);
             self.brief_backup();
         }
         self.name_controllers(link);
@@ -44,14 +48,21 @@ impl Cluster {
     pub(super) fn brief_backup(&mut self) {
         let backup = self.directory().and_then(|directory| directory.backup);
         let link = backup.and_then(|backup| self.link_with(&backup, LinkErrand::Member));
-        link.into_iter().for_each(|link| self.name_controllers(link));
+        link.into_iter()
+            .for_each(|link| self.name_controllers(link));
     }
 
     /// Somebody names other clusters' controllers.
     pub(super) fn learn_controllers(&mut self, controllers: Vec<ClusterMember>) {
         for controller in controllers {
-            let is_ours = self.seat.as_ref().is_some_and(|seat| seat.list.directory.get(&controller.key).is_some());
-            if !is_ours && (self.controllers.len() < MAX_KNOWN || self.controllers.contains_key(&controller.key)) {
+            let is_ours = self
+                .seat
+                .as_ref()
+                .is_some_and(|seat| seat.list.directory.get(&controller.key).is_some());
+            if !is_ours
+                && (self.controllers.len() < MAX_KNOWN
+                    || self.controllers.contains_key(&controller.key))
+            {
                 self.controllers.insert(controller.key, controller);
             }
         }
@@ -63,8 +74,12 @@ impl Cluster {
             self.carry(note);
             return Ok(());
         }
-        let controller = self.seat.as_ref().map(|seat| seat.list.directory.controller);
-        let link = controller.and_then(|controller| self.link_with(&controller, LinkErrand::Member));
+        let controller = self
+            .seat
+            .as_ref()
+            .map(|seat| seat.list.directory.controller);
+        let link =
+            controller.and_then(|controller| self.link_with(&controller, LinkErrand::Member));
         let link = link.ok_or(ClusterError::NoController)?;
         if !self.notes.try_take(self.now.instant) {
             return Err(ClusterError::TooFast);
@@ -83,11 +98,17 @@ impl Cluster {
     /// Gives a note to all controllers.
     pub(super) fn note(&mut self, note: &ClusterMessage) {
         let bytes = note.encode();
-        self.spread.accept(self.now.instant, None, name_of(&bytes), &bytes);
+        self.spread
+            .accept(self.now.instant, None, name_of(&bytes), &bytes);
     }
 
     /// Another controller passes a note on.
-    pub(super) fn take_note(&mut self, link: LinkId, note: ClusterMessage, bytes: &Bytes) -> Result<(), Fault> {
+    pub(super) fn take_note(
+        &mut self,
+        link: LinkId,
+        note: ClusterMessage,
+        bytes: &Bytes,
+    ) -> Result<(), Fault> {
         let (now, name) = (self.now.instant, name_of(bytes));
         if self.spread.is_recent(name) {
             self.spread.note_duplicate(now, link, name);
@@ -119,7 +140,11 @@ impl Cluster {
                 self.hand_out(inquiry);
                 false
             }
-            ClusterMessage::Status { newcomer, controller, signature: Some(signature) } => {
+            ClusterMessage::Status {
+                newcomer,
+                controller,
+                signature: Some(signature),
+            } => {
                 // Into this cluster only members let somebody.
                 if *controller != self.own && self.has_come(newcomer, controller, signature) {
                     self.miss_newcomer(*newcomer);
@@ -141,7 +166,9 @@ impl Cluster {
                     message.encode(&mut out);
                     self.send_bytes(link, out.freeze());
                 }
-                SpreadAction::Unreliable { link, times: 3.. } => self.close(link, Code::LowerPriority),
+                SpreadAction::Unreliable { link, times: 3.. } => {
+                    self.close(link, Code::LowerPriority)
+                }
                 _ => {}
             }
         }
@@ -174,6 +201,8 @@ impl Cluster {
     /// Tells all members that are linked.
     pub(super) fn tell_members(&mut self, message: &ClusterMessage) {
         let bytes = message.encode();
-        self.links_of(LinkErrand::Member).into_iter().for_each(|(link, _)| self.send_bytes(link, bytes.clone()));
+        self.links_of(LinkErrand::Member)
+            .into_iter()
+            .for_each(|(link, _)| self.send_bytes(link, bytes.clone()));
     }
 }

@@ -6,7 +6,9 @@ use core::net::SocketAddr;
 
 use bytes::Bytes;
 
-use super::directory::{ClusterMember, Directory, Edition, SignedDirectory, SignedVote, vote_bytes};
+use super::directory::{
+    ClusterMember, Directory, Edition, SignedDirectory, SignedVote, vote_bytes,
+};
 use super::events::ClusterEvent;
 use super::joining::PlaceSearch;
 use super::links::{Bond, LinkErrand};
@@ -51,7 +53,12 @@ pub(super) struct Seat {
 
 impl Seat {
     fn new(list: SignedDirectory, succession: Succession, now: Instant) -> Self {
-        let heard = list.directory.keys().into_iter().map(|key| (key, (now, Edition::default()))).collect();
+        let heard = list
+            .directory
+            .keys()
+            .into_iter()
+            .map(|key| (key, (now, Edition::default())))
+            .collect();
         Self {
             list,
             succession,
@@ -69,14 +76,20 @@ impl Seat {
 
     /// Whether somebody answered the controller lately.
     pub(super) fn is_heard(&self, now: Instant, key: &BotId) -> bool {
-        self.heard.get(key).is_some_and(|(at, _)| now.since(*at) < self.succession.lease().promise)
+        self.heard
+            .get(key)
+            .is_some_and(|(at, _)| now.since(*at) < self.succession.lease().promise)
     }
 
     /// Whether a majority has stored this very directory. Before that there is no next one: two lists that differ by one member have no
     /// majorities without a member in common, but two that differ by more may. A controller with old records gets the newest one first.
     fn is_settled(&self) -> bool {
         let edition = self.list.directory.edition;
-        let has_it = self.heard.iter().filter(|(_, (_, stored))| *stored == edition).map(|(key, _)| *key);
+        let has_it = self
+            .heard
+            .iter()
+            .filter(|(_, (_, stored))| *stored == edition)
+            .map(|(key, _)| *key);
         is_majority(&has_it.collect(), &self.list.directory.keys())
     }
 
@@ -88,21 +101,41 @@ impl Seat {
         let mut next = self.list.directory.clone();
         let patience = self.succession.lease().lasts * PATIENCE;
         let is_gone = |key: &BotId| {
-            let is_silent = self.heard.get(key).is_none_or(|(at, _)| now.since(*at) >= patience);
+            let is_silent = self
+                .heard
+                .get(key)
+                .is_none_or(|(at, _)| now.since(*at) >= patience);
             *key != next.controller && (is_silent || self.liar == Some(*key))
         };
         if let Some(gone) = next.members.iter().position(|member| is_gone(&member.key)) {
             next.members.remove(gone);
         } else if let Some((key, _)) = self.arrivals.first_key_value() {
-            next.members.extend(self.expected.get(key).map(|newcomer| newcomer.entry.clone()));
+            next.members.extend(
+                self.expected
+                    .get(key)
+                    .map(|newcomer| newcomer.entry.clone()),
+            );
         } else if let Some(moved) = moved {
-            next.members.iter_mut().filter(|member| member.key == moved.key).for_each(|member| *member = moved.clone());
+            next.members
+                .iter_mut()
+                .filter(|member| member.key == moved.key)
+                .for_each(|member| *member = moved.clone());
         }
-        let others = || next.members.iter().map(|member| member.key).filter(|key| *key != next.controller);
-        let backup = next.backup.filter(|key| next.get(key).is_some() && self.is_heard(now, key));
-        next.backup = backup.or_else(|| others().find(|key| self.is_heard(now, key))).or_else(|| others().next());
+        let others = || {
+            next.members
+                .iter()
+                .map(|member| member.key)
+                .filter(|key| *key != next.controller)
+        };
+        let backup = next
+            .backup
+            .filter(|key| next.get(key).is_some() && self.is_heard(now, key));
+        next.backup = backup
+            .or_else(|| others().find(|key| self.is_heard(now, key)))
+            .or_else(|| others().next());
         next.edition.index += 1;
-        let is_changed = next.backup != self.list.directory.backup || next.members != self.list.directory.members;
+        let is_changed = next.backup != self.list.directory.backup
+            || next.members != self.list.directory.members;
         is_changed.then_some(next)
     }
 }
@@ -112,9 +145,20 @@ impl Cluster {
 
     /// Takes its place in a cluster, as its founder or as a member.
     pub(super) fn sit_down(&mut self, list: SignedDirectory, leads: bool) {
-        let (now, lease, keys) = (self.now.instant, Lease::new(self.config.lease), list.directory.keys());
+        let (now, lease, keys) = (
+            self.now.instant,
+            Lease::new(self.config.lease),
+            list.directory.keys(),
+        );
         let vote = leads.then_some(self.own);
-        let succession = Succession::new(self.own, lease, now, list.directory.edition.term, vote, leads);
+        let succession = Succession::new(
+            self.own,
+            lease,
+            now,
+            list.directory.edition.term,
+            vote,
+            leads,
+        );
         self.search = PlaceSearch::Idle;
         let stored = (list.directory.edition, list.digest());
         self.seat = Some(Seat::new(list, succession, now).into());
@@ -134,7 +178,10 @@ impl Cluster {
 
     /// Somebody leads: this bot stays for ten more leases.
     pub(super) fn is_led(&mut self) {
-        self.timers.set(Timer::Stranded, Some(self.now.instant + self.config.lease * 10));
+        self.timers.set(
+            Timer::Stranded,
+            Some(self.now.instant + self.config.lease * 10),
+        );
     }
 
     /// Writes the seat down; what is to be done then waits for it.
@@ -152,11 +199,22 @@ impl Cluster {
     pub(super) fn restore_seat(&mut self, body: &Bytes) -> Option<()> {
         let (term, rest) = body.split_first_chunk()?;
         let (vote, list) = rest.split_first_chunk::<32>()?;
-        let ClusterMessage::Directory(list) = ClusterMessage::decode(&body.slice_ref(list)).ok()? else { return None };
-        let (term, vote) = (Term(u64::from_be_bytes(*term)), Some(*vote).filter(|vote| *vote != [0; 32]));
-        let (now, lease, edition) = (self.now.instant, Lease::new(self.config.lease), list.directory.edition);
+        let ClusterMessage::Directory(list) = ClusterMessage::decode(&body.slice_ref(list)).ok()?
+        else {
+            return None;
+        };
+        let (term, vote) = (
+            Term(u64::from_be_bytes(*term)),
+            Some(*vote).filter(|vote| *vote != [0; 32]),
+        );
+        let (now, lease, edition) = (
+            self.now.instant,
+            Lease::new(self.config.lease),
+            list.directory.edition,
+        );
         let leads = list.directory.controller == self.own && edition.term == term;
-        let succession = Succession::new(self.own, lease, now, term, vote.map(BotId::proved), leads);
+        let succession =
+            Succession::new(self.own, lease, now, term, vote.map(BotId::proved), leads);
         self.address = list.directory.get(&self.own).map(|entry| entry.address);
         let mut seat = Seat::new(*list, succession, now);
         seat.stored = (edition, seat.list.digest());
@@ -171,15 +229,30 @@ impl Cluster {
     /// A controller signs the next directory, if one is due.
     pub(super) fn lead(&mut self) {
         let (now, moved) = (self.now.instant, self.moved_member());
-        let Some(seat) = self.seat.as_mut().filter(|seat| seat.succession.is_controller()) else { return };
-        let Some(next) = seat.next(now, moved) else { return };
+        let Some(seat) = self
+            .seat
+            .as_mut()
+            .filter(|seat| seat.succession.is_controller())
+        else {
+            return;
+        };
+        let Some(next) = seat.next(now, moved) else {
+            return;
+        };
         let votes = seat.list.votes.clone();
-        let came = seat.arrivals.first_key_value().filter(|(key, _)| next.get(key).is_some());
+        let came = seat
+            .arrivals
+            .first_key_value()
+            .filter(|(key, _)| next.get(key).is_some());
         let came = came.map(|(key, signature)| (*key, Some(*signature)));
         self.publish(next, votes);
         if let Some((newcomer, signature)) = came {
             // Whoever else expects it can forget it.
-            self.note(&ClusterMessage::Status { newcomer, controller: self.own, signature });
+            self.note(&ClusterMessage::Status {
+                newcomer,
+                controller: self.own,
+                signature,
+            });
         }
     }
 
@@ -187,12 +260,17 @@ impl Cluster {
     /// taken in place of a public one.
     fn moved_member(&self) -> Option<ClusterMember> {
         let directory = self.directory().filter(|_| self.config.checks_addresses)?;
-        let is_its = |bond: &&Bond| bond.errand == LinkErrand::Member && bond.is_open && !bond.is_dialled;
+        let is_its =
+            |bond: &&Bond| bond.errand == LinkErrand::Member && bond.is_open && !bond.is_dialled;
         self.links.values().filter(is_its).find_map(|bond| {
             let (member, ip) = (directory.get(&bond.peer)?, bond.address.ip().to_canonical());
-            let has_moved = ip != member.address.ip() && (is_public(ip) || !is_public(member.address.ip()));
+            let has_moved =
+                ip != member.address.ip() && (is_public(ip) || !is_public(member.address.ip()));
             let address = SocketAddr::new(ip, member.address.port());
-            has_moved.then(|| ClusterMember { address, ..member.clone() })
+            has_moved.then(|| ClusterMember {
+                address,
+                ..member.clone()
+            })
         })
     }
 
@@ -204,14 +282,19 @@ impl Cluster {
 
     /// Takes a newer directory for its own.
     fn adopt(&mut self, list: SignedDirectory) {
-        let (now, keys, stored) = (self.now.instant, list.directory.keys(), (list.directory.edition, list.digest()));
+        let (now, keys, stored) = (
+            self.now.instant,
+            list.directory.keys(),
+            (list.directory.edition, list.digest()),
+        );
         let Some(seat) = &mut self.seat else { return };
         let controller = list.directory.controller;
         self.address = list.directory.get(&self.own).map(|entry| entry.address);
         seat.succession.follow(now, controller, stored.0.term);
         let before = core::mem::replace(&mut seat.list, list).directory;
         seat.heard.retain(|key, _| keys.contains(key));
-        keys.iter().for_each(|key| _ = seat.heard.entry(*key).or_insert((now, Edition::default())));
+        keys.iter()
+            .for_each(|key| _ = seat.heard.entry(*key).or_insert((now, Edition::default())));
         keys.iter().for_each(|key| self.forget_newcomer(key));
         self.store_seat(SeatWrite::Directory(stored));
         if before.controller != controller {
@@ -224,21 +307,39 @@ impl Cluster {
 
     /// Whether its controller signed a directory.
     fn is_controllers(&self, list: &SignedDirectory) -> bool {
-        self.is_signed(&list.directory.controller, "directory", &list.bytes, &list.signature)
+        self.is_signed(
+            &list.directory.controller,
+            "directory",
+            &list.bytes,
+            &list.signature,
+        )
     }
 
     /// Whether a majority of the members that this bot knows elected a directory's controller.
     fn is_elected(&self, list: &SignedDirectory) -> bool {
-        let Directory { cluster, edition, controller, .. } = &list.directory;
+        let Directory {
+            cluster,
+            edition,
+            controller,
+            ..
+        } = &list.directory;
         let text = vote_bytes(cluster, edition.term, controller);
         let members = self.directory().map(Directory::keys).unwrap_or_default();
-        let votes = list.votes.iter().filter(|(voter, _)| members.contains(voter));
-        let votes = votes.filter(|(voter, signature)| self.is_signed(voter, "vote", &text, signature));
+        let votes = list
+            .votes
+            .iter()
+            .filter(|(voter, _)| members.contains(voter));
+        let votes =
+            votes.filter(|(voter, signature)| self.is_signed(voter, "vote", &text, signature));
         is_majority(&votes.map(|vote| vote.0).collect(), &members)
     }
 
     /// Another has a directory: it is taken if it is newer, and its controller was elected.
-    pub(super) fn take_directory(&mut self, link: LinkId, new: SignedDirectory) -> Result<(), Fault> {
+    pub(super) fn take_directory(
+        &mut self,
+        link: LinkId,
+        new: SignedDirectory,
+    ) -> Result<(), Fault> {
         if !self.is_controllers(&new) {
             return Err(Fault::BadSignature);
         }
@@ -252,7 +353,8 @@ impl Cluster {
         }
         let (known, shown) = (old.edition, next.edition);
         let is_same_term = shown.term == known.term && next.controller == old.controller;
-        let is_next = shown > known && (is_same_term || shown.term > known.term && self.is_elected(&new));
+        let is_next =
+            shown > known && (is_same_term || shown.term > known.term && self.is_elected(&new));
         if is_same_term && shown == known && new.bytes != seat.list.bytes {
             let two = [seat.list.clone(), new];
             self.convict(&ClusterMessage::Lie(two.into()));
@@ -283,40 +385,63 @@ impl Cluster {
                 bond.errand = LinkErrand::Member;
                 self.timers.set(Timer::Link(*link), None);
                 gets.push(*link);
-            } else if leads && bond.errand == LinkErrand::Member && is_in.is_some_and(|(_, has)| *has < stored.0) {
+            } else if leads
+                && bond.errand == LinkErrand::Member
+                && is_in.is_some_and(|(_, has)| *has < stored.0)
+            {
                 gets.push(*link);
             }
         }
-        gets.into_iter().for_each(|link| self.send_bytes(link, bytes.clone()));
+        gets.into_iter()
+            .for_each(|link| self.send_bytes(link, bytes.clone()));
         if leads {
             self.brief_backup();
         } else {
             let held = self.held(0);
-            backup.into_iter().for_each(|backup| _ = self.tell_member(&backup, &held));
+            backup
+                .into_iter()
+                .for_each(|backup| _ = self.tell_member(&backup, &held));
             self.answer_round();
         }
     }
 
     /// Shows the directory to somebody, once it is durable: nobody may sign another of an edition that others have seen.
     pub(super) fn show_directory(&mut self, link: LinkId) {
-        let Some(seat) = self.seat.as_ref().filter(|seat| seat.stored.0 == seat.list.directory.edition) else { return };
+        let Some(seat) = self
+            .seat
+            .as_ref()
+            .filter(|seat| seat.stored.0 == seat.list.directory.edition)
+        else {
+            return;
+        };
         let list = ClusterMessage::Directory(seat.list.clone().into());
         self.send(link, &list);
     }
 
     /// Tells which directory this bot has stored, and which round it answers.
     pub(super) fn held(&self, round: u32) -> ClusterMessage {
-        let (edition, digest) = self.seat.as_ref().map_or_else(Stored::default, |seat| seat.stored);
-        ClusterMessage::Held { edition, digest, round }
+        let (edition, digest) = self
+            .seat
+            .as_ref()
+            .map_or_else(Stored::default, |seat| seat.stored);
+        ClusterMessage::Held {
+            edition,
+            digest,
+            round,
+        }
     }
 
     // ---- lies ----
 
     /// Two directories that are to be the controller's.
     pub(super) fn take_lie(&mut self, two: Box<[SignedDirectory; 2]>) {
-        let Some(controller) = self.directory().map(|directory| directory.controller) else { return };
+        let Some(controller) = self.directory().map(|directory| directory.controller) else {
+            return;
+        };
         let name = |list: &SignedDirectory| (list.directory.cluster, list.directory.edition);
-        let are_its = two.iter().all(|list| list.directory.controller == controller && self.is_controllers(list));
+        let are_its = two
+            .iter()
+            .all(|list| list.directory.controller == controller && self.is_controllers(list));
         if are_its && name(&two[0]) == name(&two[1]) && two[0].bytes != two[1].bytes {
             self.convict(&ClusterMessage::Lie(two));
         }

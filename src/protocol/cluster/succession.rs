@@ -32,7 +32,10 @@ impl Lease {
     /// A promise that is a thirtieth longer than the lease: clocks may run 1.6 % apart.
     #[must_use]
     pub fn new(lasts: Duration) -> Self {
-        Self { lasts, promise: lasts + lasts / 30 }
+        Self {
+            lasts,
+            promise: lasts + lasts / 30,
+        }
     }
 }
 
@@ -48,8 +51,15 @@ pub enum NoVote {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Office {
     Member,
-    Candidate { votes: BTreeSet<BotId> },
-    Controller { round: u32, asked_at: Instant, answers: BTreeSet<BotId>, until: Instant },
+    Candidate {
+        votes: BTreeSet<BotId>,
+    },
+    Controller {
+        round: u32,
+        asked_at: Instant,
+        answers: BTreeSet<BotId>,
+        until: Instant,
+    },
 }
 
 /// One member's part in who leads.
@@ -69,9 +79,27 @@ impl Succession {
     /// Goes on with what is durable: the term, the vote, and whether this bot was elected in it. What it promised before its start is
     /// forgotten, so nobody gets its vote for as long as that may hold.
     #[must_use]
-    pub fn new(own: BotId, lease: Lease, now: Instant, term: Term, vote: Option<BotId>, is_elected: bool) -> Self {
-        let office = if is_elected { Office::elected(now) } else { Office::Member };
-        Self { own, lease, term, vote, kept: (None, now + lease.promise), office }
+    pub fn new(
+        own: BotId,
+        lease: Lease,
+        now: Instant,
+        term: Term,
+        vote: Option<BotId>,
+        is_elected: bool,
+    ) -> Self {
+        let office = if is_elected {
+            Office::elected(now)
+        } else {
+            Office::Member
+        };
+        Self {
+            own,
+            lease,
+            term,
+            vote,
+            kept: (None, now + lease.promise),
+            office,
+        }
     }
 
     // ---- a member ----
@@ -126,7 +154,9 @@ impl Succession {
         self.term = Term(self.term.0.saturating_add(1));
         self.vote = Some(self.own);
         self.kept = (Some(self.own), now + self.pause());
-        self.office = Office::Candidate { votes: [self.own].into() };
+        self.office = Office::Candidate {
+            votes: [self.own].into(),
+        };
         Some(self.term)
     }
 
@@ -134,7 +164,9 @@ impl Succession {
 
     /// Somebody's vote in this term. Whether it is elected by it.
     pub fn hear_vote(&mut self, now: Instant, from: BotId, term: Term, members: &[BotId]) -> bool {
-        let Office::Candidate { votes } = &mut self.office else { return false };
+        let Office::Candidate { votes } = &mut self.office else {
+            return false;
+        };
         if term == self.term {
             votes.insert(from);
         }
@@ -158,7 +190,15 @@ impl Succession {
 
     /// Begins a round: everybody is to be asked anew. Its number, if this bot is the controller.
     pub fn renew(&mut self, now: Instant, members: &[BotId]) -> Option<u32> {
-        let Office::Controller { round, asked_at, answers, .. } = &mut self.office else { return None };
+        let Office::Controller {
+            round,
+            asked_at,
+            answers,
+            ..
+        } = &mut self.office
+        else {
+            return None;
+        };
         (*round, *asked_at, *answers) = (round.wrapping_add(1), now, [self.own].into());
         let round = *round;
         self.kept = (Some(self.own), self.kept.1.max(now + self.lease.promise));
@@ -168,7 +208,12 @@ impl Succession {
 
     /// Somebody keeps to it, and answers this round.
     pub fn hear_answer(&mut self, from: BotId, to_round: u32, members: &[BotId]) {
-        if let Office::Controller { round, asked_at, answers, until } = &mut self.office
+        if let Office::Controller {
+            round,
+            asked_at,
+            answers,
+            until,
+        } = &mut self.office
             && *round == to_round
         {
             answers.insert(from);
@@ -180,7 +225,13 @@ impl Succession {
 
     /// Gives the lease up, and what is answered to the round that runs: this bot's clock stood still.
     pub fn void_lease(&mut self) {
-        if let Office::Controller { round, answers, until, .. } = &mut self.office {
+        if let Office::Controller {
+            round,
+            answers,
+            until,
+            ..
+        } = &mut self.office
+        {
             (*round, *answers, *until) = (round.wrapping_add(1), BTreeSet::new(), Instant::ZERO);
         }
     }
@@ -189,7 +240,9 @@ impl Succession {
     #[must_use]
     pub fn renews_at(&self) -> Option<Instant> {
         match &self.office {
-            Office::Controller { round: 0, asked_at, .. } => Some(*asked_at),
+            Office::Controller {
+                round: 0, asked_at, ..
+            } => Some(*asked_at),
             Office::Controller { asked_at, .. } => Some(*asked_at + self.lease.lasts / 3),
             _ => None,
         }
@@ -242,11 +295,20 @@ impl Succession {
 impl Office {
     /// Without a lease, until a majority answered.
     const fn elected(now: Instant) -> Self {
-        Self::Controller { round: 0, asked_at: now, answers: BTreeSet::new(), until: Instant::ZERO }
+        Self::Controller {
+            round: 0,
+            asked_at: now,
+            answers: BTreeSet::new(),
+            until: Instant::ZERO,
+        }
     }
 }
 
 /// Whether these are more than half of the members; others do not count.
 pub(super) fn is_majority(these: &BTreeSet<BotId>, members: &[BotId]) -> bool {
-    2 * members.iter().filter(|member| these.contains(member)).count() > members.len()
+    2 * members
+        .iter()
+        .filter(|member| these.contains(member))
+        .count()
+        > members.len()
 }

@@ -58,8 +58,15 @@ impl Callee {
 impl OpenCall {
     /// Looks anew when there is something to do.
     fn plan(&mut self, now: Instant) {
-        let next = self.asked.values().filter(|asked| asked.is_waited_for()).map(|asked| asked.at).min();
-        self.due_at = next.filter(|_| !self.is_untold).map_or(now, |at| at.min(self.deadline));
+        let next = self
+            .asked
+            .values()
+            .filter(|asked| asked.is_waited_for())
+            .map(|asked| asked.at)
+            .min();
+        self.due_at = next
+            .filter(|_| !self.is_untold)
+            .map_or(now, |at| at.min(self.deadline));
     }
 
     /// What goes to one bot now.
@@ -67,8 +74,16 @@ impl OpenCall {
         if asked.answer == Some(Answer::Accepted) {
             return CommandMessage::Ask(self.call.id);
         }
-        let to = if self.target == Target::All { None } else { Some(to) };
-        CommandMessage::Call(Call { to, pass: asked.pass, ..self.call.clone() })
+        let to = if self.target == Target::All {
+            None
+        } else {
+            Some(to)
+        };
+        CommandMessage::Call(Call {
+            to,
+            pass: asked.pass,
+            ..self.call.clone()
+        })
     }
 }
 
@@ -102,8 +117,23 @@ impl Commands {
             pass: None,
         };
         let deadline = self.now.instant + request.within;
-        let (target, is_untold, due_at) = (request.target, request.target == Target::All, self.now.instant);
-        self.calls.insert(id, OpenCall { call, target, chosen: None, asked, deadline, is_untold, due_at });
+        let (target, is_untold, due_at) = (
+            request.target,
+            request.target == Target::All,
+            self.now.instant,
+        );
+        self.calls.insert(
+            id,
+            OpenCall {
+                call,
+                target,
+                chosen: None,
+                asked,
+                deadline,
+                is_untold,
+                due_at,
+            },
+        );
         Ok(id)
     }
 
@@ -113,7 +143,9 @@ impl Commands {
         let mut whom: Vec<BotId> = match request.target {
             Target::One(who) => others.filter(|other| *other == who).collect(),
             Target::All => others.collect(),
-            Target::Any => others.filter(|who| self.does_offer(who, request.name.as_str())).collect(),
+            Target::Any => others
+                .filter(|who| self.does_offer(who, request.name.as_str()))
+                .collect(),
         };
         let (first, apart) = match request.target {
             Target::All => (PAUSE, APART),
@@ -129,7 +161,16 @@ impl Commands {
         let mut at = self.now.instant + first;
         let mut asked = SortedMap::new();
         for who in whom {
-            asked.insert(who, Callee { answer: None, pass: None, passes: 0, times: 0, at });
+            asked.insert(
+                who,
+                Callee {
+                    answer: None,
+                    pass: None,
+                    passes: 0,
+                    times: 0,
+                    at,
+                },
+            );
             at = at + apart;
         }
         asked
@@ -137,8 +178,12 @@ impl Commands {
 
     pub(super) fn take_ready(&mut self, from: BotId, id: CallId, pass: Pass) {
         let now = self.now.instant;
-        let Some(open) = self.calls.get_mut(&id) else { return };
-        let Some(asked) = open.asked.get_mut(&from) else { return };
+        let Some(open) = self.calls.get_mut(&id) else {
+            return;
+        };
+        let Some(asked) = open.asked.get_mut(&from) else {
+            return;
+        };
         // Of a bot that accepted nothing else is wanted than its answer.
         if !asked.is_waited_for() || asked.answer == Some(Answer::Accepted) {
             return;
@@ -154,7 +199,9 @@ impl Commands {
 
     /// Of those who could run a call, this one does.
     fn choose(&mut self, id: CallId, who: BotId) {
-        let Some(open) = self.calls.get_mut(&id) else { return };
+        let Some(open) = self.calls.get_mut(&id) else {
+            return;
+        };
         if open.target != Target::Any || open.chosen.is_some() {
             return;
         }
@@ -165,8 +212,12 @@ impl Commands {
 
     pub(super) fn take_answer(&mut self, from: BotId, id: CallId, answer: Answer) {
         let now = self.now.instant;
-        let Some(open) = self.calls.get_mut(&id) else { return };
-        let Some(asked) = open.asked.get_mut(&from) else { return };
+        let Some(open) = self.calls.get_mut(&id) else {
+            return;
+        };
+        let Some(asked) = open.asked.get_mut(&from) else {
+            return;
+        };
         let is_news = match &asked.answer {
             None => true,
             // Messages overtake each other.
@@ -177,10 +228,17 @@ impl Commands {
             return;
         }
         asked.answer = Some(answer.clone());
-        let has_begun = matches!(answer, Answer::Accepted | Answer::Done(_) | Answer::Failed(_) | Answer::Interrupted);
+        let has_begun = matches!(
+            answer,
+            Answer::Accepted | Answer::Done(_) | Answer::Failed(_) | Answer::Interrupted
+        );
         if open.target == Target::Any && open.chosen.is_none() && !has_begun {
             // Somebody else may be free.
-            let next = open.asked.values_mut().filter(|asked| asked.times == 0).min_by_key(|asked| asked.at);
+            let next = open
+                .asked
+                .values_mut()
+                .filter(|asked| asked.times == 0)
+                .min_by_key(|asked| asked.at);
             if let Some(next) = next {
                 next.at = now;
             }
@@ -189,7 +247,11 @@ impl Commands {
         if has_begun {
             self.choose(id, from);
         }
-        self.notify(CommandEvent::Answer { call: id, from, answer });
+        self.notify(CommandEvent::Answer {
+            call: id,
+            from,
+            answer,
+        });
     }
 
     /// Ends what is over, and says what is due.
@@ -197,9 +259,14 @@ impl Commands {
         let now = self.now.instant;
         let due = self.calls.iter().filter(|(_, open)| open.due_at <= now);
         for id in due.map(|(id, _)| *id).collect::<Vec<_>>() {
-            let Some(mut open) = self.calls.remove(&id) else { continue };
+            let Some(mut open) = self.calls.remove(&id) else {
+                continue;
+            };
             if open.deadline <= now || !open.asked.values().any(Callee::is_waited_for) {
-                let missing = open.asked.into_iter().filter(|(_, asked)| asked.is_waited_for());
+                let missing = open
+                    .asked
+                    .into_iter()
+                    .filter(|(_, asked)| asked.is_waited_for());
                 let missing = missing.map(|(who, asked)| (who, asked.answer)).collect();
                 self.notify(CommandEvent::Ended { call: id, missing });
                 continue;
@@ -215,12 +282,19 @@ impl Commands {
 
     fn write_to(&mut self, open: &mut OpenCall) {
         let now = self.now.instant;
-        let due = open.asked.iter().filter(|(_, asked)| asked.is_waited_for() && asked.at <= now);
+        let due = open
+            .asked
+            .iter()
+            .filter(|(_, asked)| asked.is_waited_for() && asked.at <= now);
         let due: Vec<BotId> = due.map(|(who, _)| *who).collect();
         for who in due {
-            let Some(asked) = open.asked.get_mut(&who) else { continue };
+            let Some(asked) = open.asked.get_mut(&who) else {
+                continue;
+            };
             let pause = PAUSE * (1 << asked.times.min(LONGEST_DOUBLING));
-            let more = self.random.below(u64::try_from(pause.as_millis() / 4).unwrap_or(0));
+            let more = self
+                .random
+                .below(u64::try_from(pause.as_millis() / 4).unwrap_or(0));
             asked.at = now + pause + Duration::from_millis(more);
             asked.times = asked.times.saturating_add(1);
             let message = open.message(who, &open.asked[&who]);

@@ -161,7 +161,12 @@ impl Request {
     /// A call for half a minute.
     pub fn new(target: Target, name: CommandName, arguments: impl Into<Bytes>) -> Self {
         let within = Duration::from_secs(30);
-        Self { target, name, arguments: arguments.into(), within }
+        Self {
+            target,
+            name,
+            arguments: arguments.into(),
+            within,
+        }
     }
 }
 

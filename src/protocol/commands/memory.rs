@@ -30,12 +30,21 @@ pub(super) struct HeardCall {
 
 impl HeardCall {
     pub(super) fn new(call: &Call, answer: Answer) -> Self {
-        Self { made_at: call.made_at, until: call.until(), answer }
+        Self {
+            made_at: call.made_at,
+            until: call.until(),
+            answer,
+        }
     }
 
     fn weight(&self) -> usize {
         // A run has its place for a result from the start.
-        WEIGHT + if self.answer.is_last() { self.answer.parts().1.len() } else { MAX_VALUE }
+        WEIGHT
+            + if self.answer.is_last() {
+                self.answer.parts().1.len()
+            } else {
+                MAX_VALUE
+            }
     }
 }
 
@@ -64,7 +73,11 @@ pub(super) struct Memory {
 
 impl Default for Memory {
     fn default() -> Self {
-        Self { most_of_one: MOST_OF_ONE, most_of_all: MOST_OF_ALL, callers: SortedMap::new() }
+        Self {
+            most_of_one: MOST_OF_ONE,
+            most_of_all: MOST_OF_ALL,
+            callers: SortedMap::new(),
+        }
     }
 }
 
@@ -75,7 +88,9 @@ impl Memory {
 
     /// What ends then or earlier never begins.
     pub(super) fn horizon(&self, caller: &BotId) -> UnixMillis {
-        self.callers.get(caller).map_or(UnixMillis(0), |caller| caller.horizon)
+        self.callers
+            .get(caller)
+            .map_or(UnixMillis(0), |caller| caller.horizon)
     }
 
     fn weight(&self) -> usize {
@@ -85,23 +100,39 @@ impl Memory {
     pub(super) fn has_room(&self, caller: &BotId, entry: &HeardCall) -> bool {
         let weight = entry.weight();
         let own = self.callers.get(caller).map_or(0, |caller| caller.weight) + weight;
-        own <= self.most_of_one && (self.weight() + weight <= self.most_of_all || own <= self.most_of_all / LEAST_SHARE)
+        own <= self.most_of_one
+            && (self.weight() + weight <= self.most_of_all || own <= self.most_of_all / LEAST_SHARE)
     }
 
     /// Adds a call, or takes its answer in place of the one before.
     pub(super) fn put(&mut self, caller: BotId, call: CallId, entry: HeardCall) {
         let all = self.callers.entry(caller).or_default();
         all.weight += entry.weight();
-        all.weight -= all.calls.insert(call, entry).map_or(0, |before| before.weight());
+        all.weight -= all
+            .calls
+            .insert(call, entry)
+            .map_or(0, |before| before.weight());
     }
 
     /// Makes room for a call: its caller says by its date that it waits no longer for what ended before.
-    pub(super) fn make_room(&mut self, caller: &BotId, made_at: UnixMillis, entry: &HeardCall) -> Vec<Forgotten> {
+    pub(super) fn make_room(
+        &mut self,
+        caller: &BotId,
+        made_at: UnixMillis,
+        entry: &HeardCall,
+    ) -> Vec<Forgotten> {
         let mut forgotten: Vec<Forgotten> = self.forget(caller, made_at).into_iter().collect();
         if self.weight() + entry.weight() > self.most_of_all {
             let latest = |all: &Caller| all.calls.values().map(|entry| entry.made_at).max();
-            let all: Vec<_> = self.callers.iter().filter_map(|(who, all)| Some((*who, latest(all)?))).collect();
-            forgotten.extend(all.iter().filter_map(|(who, latest)| self.forget(who, *latest)));
+            let all: Vec<_> = self
+                .callers
+                .iter()
+                .filter_map(|(who, all)| Some((*who, latest(all)?)))
+                .collect();
+            forgotten.extend(
+                all.iter()
+                    .filter_map(|(who, latest)| self.forget(who, *latest)),
+            );
         }
         forgotten
     }
@@ -110,19 +141,32 @@ impl Memory {
     pub(super) fn forget(&mut self, caller: &BotId, by: UnixMillis) -> Option<Forgotten> {
         let all = self.callers.get_mut(caller)?;
         let is_over = |entry: &HeardCall| entry.until <= by && entry.answer.is_last();
-        let calls: Vec<CallId> = all.calls.iter().filter(|(_, entry)| is_over(entry)).map(|(call, _)| *call).collect();
+        let calls: Vec<CallId> = all
+            .calls
+            .iter()
+            .filter(|(_, entry)| is_over(entry))
+            .map(|(call, _)| *call)
+            .collect();
         for call in &calls {
-            let Some(entry) = all.calls.remove(call) else { continue };
+            let Some(entry) = all.calls.remove(call) else {
+                continue;
+            };
             all.horizon = all.horizon.max(entry.until);
             all.weight -= entry.weight();
         }
-        (!calls.is_empty()).then_some(Forgotten { caller: *caller, horizon: all.horizon, calls })
+        (!calls.is_empty()).then_some(Forgotten {
+            caller: *caller,
+            horizon: all.horizon,
+            calls,
+        })
     }
 
     /// Forgets what ended by then, of all.
     pub(super) fn sweep(&mut self, by: UnixMillis) -> Vec<Forgotten> {
         let all: Vec<BotId> = self.callers.keys().copied().collect();
-        all.iter().filter_map(|caller| self.forget(caller, by)).collect()
+        all.iter()
+            .filter_map(|caller| self.forget(caller, by))
+            .collect()
     }
 
     /// Takes a horizon from the records.

@@ -18,7 +18,9 @@ pub const MAX_SPAN_MS: u64 = 24 * 60 * 60 * 1000;
 /// Names a call among those of its caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-pub struct CallId(#[cfg_attr(feature = "serde", serde(with = "crate::ids::as_bytes"))] pub [u8; 16]);
+pub struct CallId(
+    #[cfg_attr(feature = "serde", serde(with = "crate::ids::as_bytes"))] pub [u8; 16],
+);
 
 /// What a bot gives to a caller that is to show that it still waits: it means nothing to anybody else.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -157,10 +159,14 @@ impl CommandMessage {
         let mut r = CborReader::new(bytes);
         let message = match (r.array()?, r.uint()?) {
             (9, CALL) => Self::Call(read_call(bytes, &mut r)?),
-            (3, READY) => Self::Ready { call: CallId(*r.byte_array()?), pass: Pass(*r.byte_array()?) },
+            (3, READY) => Self::Ready {
+                call: CallId(*r.byte_array()?),
+                pass: Pass(*r.byte_array()?),
+            },
             (4, ANSWER) => {
                 let (call, code) = (CallId(*r.byte_array()?), r.u8()?);
-                let answer = Answer::from_parts(code, bytes.slice_ref(r.bytes()?)).ok_or(CborError::Range)?;
+                let answer = Answer::from_parts(code, bytes.slice_ref(r.bytes()?))
+                    .ok_or(CborError::Range)?;
                 Self::Answer { call, answer }
             }
             (2, ASK) => Self::Ask(CallId(*r.byte_array()?)),
@@ -188,7 +194,11 @@ impl CommandMessage {
             Self::Ready { call, pass } => w.array(3).uint(READY).bytes(&call.0).bytes(&pass.0),
             Self::Answer { call, answer } => {
                 let (code, detail) = answer.parts();
-                w.array(4).uint(ANSWER).bytes(&call.0).uint(code.into()).bytes(detail)
+                w.array(4)
+                    .uint(ANSWER)
+                    .bytes(&call.0)
+                    .uint(code.into())
+                    .bytes(detail)
             }
             Self::Ask(call) => w.array(2).uint(ASK).bytes(&call.0),
         };
@@ -214,7 +224,11 @@ fn read_call(whole: &Bytes, r: &mut CborReader<'_>) -> Result<Call, CborError> {
         pass: optional(r)?.map(Pass),
     };
     let is_good = (1..=MAX_SPAN_MS).contains(&call.span_ms) && call.arguments.len() <= MAX_VALUE;
-    if is_good { Ok(call) } else { Err(CborError::Range) }
+    if is_good {
+        Ok(call)
+    } else {
+        Err(CborError::Range)
+    }
 }
 
 /// A byte string of `N` bytes, or an empty one for nothing.

@@ -25,10 +25,13 @@ use zeroize::Zeroizing;
 pub use calls::MAX_CALLS;
 use calls::OpenCall;
 pub use events::{
-    CallError, CommandAction, CommandEvent, FinishError, Outcome, Request, Run, RunId, Target, Which, Who,
+    CallError, CommandAction, CommandEvent, FinishError, Outcome, Request, Run, RunId, Target,
+    Which, Who,
 };
 use memory::Memory;
-pub use message::{Answer, Call, CallId, CommandMessage, MAX_COMMAND_MESSAGE, MAX_SPAN_MS, MAX_VALUE, Pass};
+pub use message::{
+    Answer, Call, CallId, CommandMessage, MAX_COMMAND_MESSAGE, MAX_SPAN_MS, MAX_VALUE, Pass,
+};
 use runs::Allowance;
 pub use text::{CommandName, MAX_NAME, MAX_WORDS, NameError, Words};
 
@@ -197,7 +200,8 @@ impl Commands {
     /// Tells what a member offers, by its own word; of more than [`MAX_OFFERS`] commands the rest is left out.
     pub fn set_offers_of(&mut self, member: BotId, names: impl IntoIterator<Item = CommandName>) {
         if self.members.contains(&member) {
-            self.offered.insert(member, names.into_iter().take(MAX_OFFERS).collect());
+            self.offered
+                .insert(member, names.into_iter().take(MAX_OFFERS).collect());
         }
     }
 
@@ -210,7 +214,8 @@ impl Commands {
     #[must_use]
     pub fn wake_at(&self) -> Instant {
         let ends = self.running.values().copied();
-        ends.chain(self.calls_wake_at()).fold(self.sweep_at, Instant::min)
+        ends.chain(self.calls_wake_at())
+            .fold(self.sweep_at, Instant::min)
     }
 
     // ---- what the host wishes ----
@@ -267,13 +272,18 @@ impl Commands {
     /// Whether another member offers a command, as far as is known.
     #[must_use]
     pub fn does_offer(&self, member: &BotId, name: &str) -> bool {
-        self.offered.get(member).is_some_and(|names| names.contains(name))
+        self.offered
+            .get(member)
+            .is_some_and(|names| names.contains(name))
     }
 
     // ---- inside ----
 
     fn tell_time(&mut self, now: Now) {
-        self.now = Now { instant: now.instant.max(self.now.instant), wall: now.wall };
+        self.now = Now {
+            instant: now.instant.max(self.now.instant),
+            wall: now.wall,
+        };
     }
 
     fn notify(&mut self, event: CommandEvent) {
@@ -298,8 +308,15 @@ impl Commands {
             CommandAction::Notify(CommandEvent::Run(run)) => run.id,
             CommandAction::Send {
                 to: Some(to),
-                message: CommandMessage::Answer { call, answer: Answer::Accepted },
-            } => RunId { caller: *to, call: *call },
+                message:
+                    CommandMessage::Answer {
+                        call,
+                        answer: Answer::Accepted,
+                    },
+            } => RunId {
+                caller: *to,
+                call: *call,
+            },
             _ => return false,
         };
         !self.running.contains_key(&run)
@@ -307,13 +324,22 @@ impl Commands {
 
     fn persist(&mut self, key: Bytes, value: Bytes) {
         self.writes += 1;
-        self.outbox.push_back(CommandAction::Persist { write: self.writes, key, value });
+        self.outbox.push_back(CommandAction::Persist {
+            write: self.writes,
+            key,
+            value,
+        });
     }
 
     /// Does what is due.
     fn settle(&mut self) {
         let now = self.now.instant;
-        while let Some(run) = self.running.iter().find(|(_, until)| **until <= now).map(|(run, _)| *run) {
+        while let Some(run) = self
+            .running
+            .iter()
+            .find(|(_, until)| **until <= now)
+            .map(|(run, _)| *run)
+        {
             self.running.remove(&run);
             self.end_late(run);
         }
@@ -324,7 +350,11 @@ impl Commands {
             self.write_forgotten(forgotten);
         }
         self.tick_calls();
-        while self.held.front().is_some_and(|(write, _)| *write <= self.durable) {
+        while self
+            .held
+            .front()
+            .is_some_and(|(write, _)| *write <= self.durable)
+        {
             match self.held.pop_front() {
                 Some((_, CommandAction::Persist { key, value, .. })) => self.persist(key, value),
                 // Its time was over before the disk was ready.

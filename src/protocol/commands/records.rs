@@ -39,10 +39,23 @@ impl Commands {
         if key.starts_with(RUN.as_bytes()) {
             let (caller, call) = (BotId::proved(*r.array()?), CallId(*r.array()?));
             let (made_at, until) = (UnixMillis(r.u64()?), UnixMillis(r.u64()?));
-            let answer = Answer::from_parts(r.u8()?, Bytes::copy_from_slice(r.rest())).ok_or(LayoutError)?;
+            let answer =
+                Answer::from_parts(r.u8()?, Bytes::copy_from_slice(r.rest())).ok_or(LayoutError)?;
             // It ran when the bot stopped.
-            let answer = if answer.is_last() { answer } else { Answer::Interrupted };
-            self.memory.put(caller, call, HeardCall { made_at, until, answer });
+            let answer = if answer.is_last() {
+                answer
+            } else {
+                Answer::Interrupted
+            };
+            self.memory.put(
+                caller,
+                call,
+                HeardCall {
+                    made_at,
+                    until,
+                    answer,
+                },
+            );
             return Ok(());
         }
         let (horizon, caller) = (UnixMillis(r.u64()?), BotId::proved(*r.array()?));
@@ -57,18 +70,29 @@ impl Commands {
         let body = [caller.as_bytes(), &call.0[..], &times, &[code], detail].concat();
         let key = run_key(&caller, &call);
         // It was forgotten, and is back before its old record was deleted.
-        self.held.retain(|(_, held)| !matches!(held, CommandAction::Persist { key: old, .. } if *old == key));
+        self.held.retain(
+            |(_, held)| !matches!(held, CommandAction::Persist { key: old, .. } if *old == key),
+        );
         self.write(key, &body);
         self.memory.put(caller, call, entry);
     }
 
     /// The records of forgotten calls go once the horizon that stands for them is durable.
     pub(super) fn write_forgotten(&mut self, forgotten: Vec<Forgotten>) {
-        for Forgotten { caller, horizon, calls } in forgotten {
+        for Forgotten {
+            caller,
+            horizon,
+            calls,
+        } in forgotten
+        {
             let body = [&horizon.0.to_be_bytes()[..], caller.as_bytes()].concat();
             self.write(horizon_key(&caller), &body);
             for call in calls {
-                self.hold(CommandAction::Persist { write: 0, key: run_key(&caller, &call), value: Bytes::new() });
+                self.hold(CommandAction::Persist {
+                    write: 0,
+                    key: run_key(&caller, &call),
+                    value: Bytes::new(),
+                });
             }
         }
     }
@@ -81,5 +105,7 @@ impl Commands {
 
 /// Whether a record is this machine's.
 pub(super) fn is_ours(key: &[u8]) -> bool {
-    [RUN, HORIZON].iter().any(|kind| key.starts_with(kind.as_bytes()))
+    [RUN, HORIZON]
+        .iter()
+        .any(|kind| key.starts_with(kind.as_bytes()))
 }

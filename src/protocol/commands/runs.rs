@@ -14,9 +14,15 @@ use crate::identity::BotId;
 use crate::time::{Instant, Now};
 
 /// New calls of one caller: more than people type, and each costs the disk two writes.
-const CALLS: Rate = Rate { per_second: 2, burst: 40 };
+const CALLS: Rate = Rate {
+    per_second: 2,
+    burst: 40,
+};
 /// Messages of one member that are answered at all.
-const MESSAGES: Rate = Rate { per_second: 20, burst: 400 };
+const MESSAGES: Rate = Rate {
+    per_second: 20,
+    burst: 400,
+};
 /// Most runs of one caller at a time, and of all: chosen because handlers work, and somebody else wants to call too.
 pub(super) const RUNNING: (usize, usize) = (8, 64);
 /// A call that seems younger than now is taken for one of now when it is this little.
@@ -36,7 +42,10 @@ pub(super) struct Allowance {
 
 impl Allowance {
     fn new(now: Instant) -> Self {
-        Self { calls: Budget::new(CALLS, now), messages: Budget::new(MESSAGES, now) }
+        Self {
+            calls: Budget::new(CALLS, now),
+            messages: Budget::new(MESSAGES, now),
+        }
     }
 }
 
@@ -46,7 +55,12 @@ impl Commands {
         let now = self.now.instant;
         from != self.own
             && self.members.contains(&from)
-            && self.callers.entry(from).or_insert_with(|| Allowance::new(now)).messages.try_take(now)
+            && self
+                .callers
+                .entry(from)
+                .or_insert_with(|| Allowance::new(now))
+                .messages
+                .try_take(now)
     }
 
     pub(super) fn take_call(&mut self, from: BotId, call: Call) {
@@ -57,7 +71,13 @@ impl Commands {
             return self.say_stored(from, call.id);
         }
         if let Some(answer) = self.take_new(from, &call) {
-            self.send(Some(from), CommandMessage::Answer { call: call.id, answer });
+            self.send(
+                Some(from),
+                CommandMessage::Answer {
+                    call: call.id,
+                    answer,
+                },
+            );
         }
     }
 
@@ -69,36 +89,66 @@ impl Commands {
         if call.made_at.0 > self.now.wall.0.saturating_add(AHEAD_MS) {
             return Some(Answer::ClocksApart);
         }
-        let refusal = match (self.offers.contains_key(&call.name), self.may(from, &call.name)) {
+        let refusal = match (
+            self.offers.contains_key(&call.name),
+            self.may(from, &call.name),
+        ) {
             // Everybody can read in the card what is offered.
             (false, _) => Some(Answer::NotOffered),
             (true, false) => Some(Answer::NotAllowed),
             (true, true) => None,
         };
-        let has_pass = call.pass.is_some_and(|pass| self.is_own(&pass, &from, &call.id));
+        let has_pass = call
+            .pass
+            .is_some_and(|pass| self.is_own(&pass, &from, &call.id));
         let own = self.running.keys().filter(|run| run.caller == from).count();
         if refusal.is_none() && (own >= RUNNING.0 || self.running.len() >= RUNNING.1) {
             return Some(Answer::Busy);
         }
         if refusal.is_none() && !has_pass && (call.needs_pass || !is_timely(call, self.now)) {
             let pass = self.pass(&from, &call.id, self.now.instant);
-            self.send(Some(from), CommandMessage::Ready { call: call.id, pass });
+            self.send(
+                Some(from),
+                CommandMessage::Ready {
+                    call: call.id,
+                    pass,
+                },
+            );
             return None;
         }
         let now = self.now.instant;
         let entry = HeardCall::new(call, refusal.unwrap_or(Answer::Accepted));
-        let is_in_budget = self.callers.get_mut(&from).is_some_and(|caller| caller.calls.try_take(now));
+        let is_in_budget = self
+            .callers
+            .get_mut(&from)
+            .is_some_and(|caller| caller.calls.try_take(now));
         if !is_in_budget || !self.find_room(&from, &entry) {
             return Some(Answer::Busy);
         }
         let (is_last, is_timely) = (entry.answer.is_last(), is_timely(call, self.now));
-        let left = if is_timely { call.until().0 - self.now.wall.0 } else { call.span_ms }.min(call.span_ms);
+        let left = if is_timely {
+            call.until().0 - self.now.wall.0
+        } else {
+            call.span_ms
+        }
+        .min(call.span_ms);
         self.write_run(from, call.id, entry);
         if !is_last {
-            let (id, until) = (RunId { caller: from, call: call.id }, now + Duration::from_millis(left));
+            let (id, until) = (
+                RunId {
+                    caller: from,
+                    call: call.id,
+                },
+                now + Duration::from_millis(left),
+            );
             let (name, arguments) = (call.name.clone(), call.arguments.clone());
             self.running.insert(id, until);
-            self.notify(CommandEvent::Run(Run { id, name, arguments, until }));
+            self.notify(CommandEvent::Run(Run {
+                id,
+                name,
+                arguments,
+                until,
+            }));
         }
         self.say_stored(from, call.id);
         None
@@ -106,8 +156,12 @@ impl Commands {
 
     /// Whether a caller has the right to a command.
     fn may(&self, caller: BotId, name: &CommandName) -> bool {
-        let rights = [Who::Everybody, Who::One(caller)].map(|who| [(who, Which::All), (who, Which::One(name.clone()))]);
-        rights.as_flattened().iter().any(|right| self.rights.contains(right))
+        let rights = [Who::Everybody, Who::One(caller)]
+            .map(|who| [(who, Which::All), (who, Which::One(name.clone()))]);
+        rights
+            .as_flattened()
+            .iter()
+            .any(|right| self.rights.contains(right))
     }
 
     fn find_room(&mut self, from: &BotId, entry: &HeardCall) -> bool {
@@ -123,13 +177,23 @@ impl Commands {
         if self.memory.get(&from, &call).is_some() {
             self.say_stored(from, call);
         } else {
-            self.send(Some(from), CommandMessage::Answer { call, answer: Answer::Late });
+            self.send(
+                Some(from),
+                CommandMessage::Answer {
+                    call,
+                    answer: Answer::Late,
+                },
+            );
         }
     }
 
     /// Says what is written down about a call.
     fn say_stored(&mut self, caller: BotId, call: CallId) {
-        if let Some(answer) = self.memory.get(&caller, &call).map(|entry| entry.answer.clone()) {
+        if let Some(answer) = self
+            .memory
+            .get(&caller, &call)
+            .map(|entry| entry.answer.clone())
+        {
             self.send(Some(caller), CommandMessage::Answer { call, answer });
         }
     }
@@ -137,13 +201,19 @@ impl Commands {
     /// The host did not finish a run in its time.
     pub(super) fn end_late(&mut self, run: RunId) {
         if let Some(entry) = self.memory.get(&run.caller, &run.call) {
-            let entry = HeardCall { answer: Answer::Late, ..entry.clone() };
+            let entry = HeardCall {
+                answer: Answer::Late,
+                ..entry.clone()
+            };
             self.write_run(run.caller, run.call, entry);
         }
     }
 
     pub(super) fn end_run(&mut self, run: &RunId, outcome: Outcome) -> Result<(), FinishError> {
-        let entry = self.memory.get(&run.caller, &run.call).filter(|_| self.running.contains_key(run));
+        let entry = self
+            .memory
+            .get(&run.caller, &run.call)
+            .filter(|_| self.running.contains_key(run));
         let mut entry = entry.ok_or(FinishError::NotRunning)?.clone();
         entry.answer = match outcome {
             Outcome::Done(result) if result.len() > MAX_VALUE => return Err(FinishError::Result),
@@ -160,7 +230,13 @@ impl Commands {
     /// Nothing has to be remembered of a pass: it holds when it was given, and a hash that only this bot can make.
     fn pass(&self, caller: &BotId, call: &CallId, at: Instant) -> Pass {
         let at = at.as_nanos().to_be_bytes();
-        let hash = sha256(&[b"interbot pass\0", &self.secret[..], caller.as_bytes(), &call.0, &at]);
+        let hash = sha256(&[
+            b"interbot pass\0",
+            &self.secret[..],
+            caller.as_bytes(),
+            &call.0,
+            &at,
+        ]);
         let mut pass = [0; 24];
         pass[..8].copy_from_slice(&at);
         pass[8..].copy_from_slice(&hash[..16]);

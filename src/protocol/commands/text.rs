@@ -17,7 +17,9 @@ pub struct CommandName(String);
 
 /// A text that is no name of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a command's name is a lower-case letter, then at most 31 lower-case letters, digits, dots and hyphens")]
+#[error(
+    "a command's name is a lower-case letter, then at most 31 lower-case letters, digits, dots and hyphens"
+)]
 pub struct NameError;
 
 impl CommandName {
@@ -29,7 +31,11 @@ impl CommandName {
         let is_good = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'-');
         let begins_well = name.as_bytes().first().is_some_and(u8::is_ascii_lowercase);
         let is_name = begins_well && name.len() <= MAX_NAME && name.bytes().all(is_good);
-        if is_name { Ok(Self(name.into())) } else { Err(NameError) }
+        if is_name {
+            Ok(Self(name.into()))
+        } else {
+            Err(NameError)
+        }
     }
 
     /// The name.
@@ -71,7 +77,10 @@ impl Words {
     #[must_use]
     pub fn new(text: &str) -> Self {
         let mut words = String::new();
-        for letter in text.chars().map(|letter| if letter.is_control() { ' ' } else { letter }) {
+        for letter in text
+            .chars()
+            .map(|letter| if letter.is_control() { ' ' } else { letter })
+        {
             if words.len() + letter.len_utf8() > MAX_WORDS {
                 break;
             }
@@ -82,7 +91,9 @@ impl Words {
 
     /// Takes what is such a line already.
     pub(super) fn read(bytes: &[u8]) -> Option<Self> {
-        let text = core::str::from_utf8(bytes).ok().filter(|text| text.len() <= MAX_WORDS)?;
+        let text = core::str::from_utf8(bytes)
+            .ok()
+            .filter(|text| text.len() <= MAX_WORDS)?;
         (!text.chars().any(char::is_control)).then(|| Self(text.into()))
     }
 

@@ -12,7 +12,10 @@ pub(super) const NEVER: EntryVersion = EntryVersion(1 << 63);
 
 /// The version of a new entry, above those that were seen. What is ahead of time is not followed: a clock that was wrong once would
 /// be wrong for ever.
-pub(super) fn next_version(now: UnixMillis, seen: impl IntoIterator<Item = EntryVersion>) -> EntryVersion {
+pub(super) fn next_version(
+    now: UnixMillis,
+    seen: impl IntoIterator<Item = EntryVersion>,
+) -> EntryVersion {
     let near = seen.into_iter().filter(|version| !is_ahead(now, *version));
     let last = near.max().unwrap_or_default().max(EntryVersion::at(now));
     EntryVersion((last.0 + 1).min(NEVER.0 - 1))
@@ -34,19 +37,37 @@ mod tests {
         let none = EntryVersion::default();
         let first = next_version(NOW, [none; 3]);
         assert_eq!(first, EntryVersion(EntryVersion::at(NOW).0 + 1));
-        assert_eq!(next_version(NOW, [first, none, none]), EntryVersion(first.0 + 1));
+        assert_eq!(
+            next_version(NOW, [first, none, none]),
+            EntryVersion(first.0 + 1)
+        );
         let ahead = EntryVersion::at(UnixMillis(NOW.0 + MAX_AHEAD_MS));
-        assert_eq!(next_version(NOW, [first, ahead, none]), EntryVersion(ahead.0 + 1));
-        assert_eq!(next_version(NOW, [first, ahead, EntryVersion(ahead.0 + 5)]), EntryVersion(ahead.0 + 6));
+        assert_eq!(
+            next_version(NOW, [first, ahead, none]),
+            EntryVersion(ahead.0 + 1)
+        );
+        assert_eq!(
+            next_version(NOW, [first, ahead, EntryVersion(ahead.0 + 5)]),
+            EntryVersion(ahead.0 + 6)
+        );
     }
 
     #[test]
     fn what_is_ahead_of_time_is_not_followed() {
         let tomorrow = EntryVersion::at(UnixMillis(NOW.0 + MAX_AHEAD_MS + 1));
-        assert_eq!(next_version(NOW, [tomorrow; 3]), EntryVersion(EntryVersion::at(NOW).0 + 1));
+        assert_eq!(
+            next_version(NOW, [tomorrow; 3]),
+            EntryVersion(EntryVersion::at(NOW).0 + 1)
+        );
         // What else was seen counts all the same.
         let near = EntryVersion(EntryVersion::at(NOW).0 + 7);
-        assert_eq!(next_version(NOW, [near, tomorrow, EntryVersion::default()]), EntryVersion(near.0 + 1));
-        assert_eq!(next_version(UnixMillis(u64::MAX >> 16), [EntryVersion::default(); 3]).0, NEVER.0 - 1);
+        assert_eq!(
+            next_version(NOW, [near, tomorrow, EntryVersion::default()]),
+            EntryVersion(near.0 + 1)
+        );
+        assert_eq!(
+            next_version(UnixMillis(u64::MAX >> 16), [EntryVersion::default(); 3]).0,
+            NEVER.0 - 1
+        );
     }
 }

@@ -51,8 +51,13 @@ impl Value {
         if bytes.len() <= MAX_INSIDE {
             return Some(Self::Inside(Bytes::copy_from_slice(bytes)));
         }
-        let length = u32::try_from(bytes.len()).ok().filter(|_| bytes.len() <= MAX_VALUE)?;
-        Some(Self::Outside { length, hash: ValueHash(*blake3::hash(bytes).as_bytes()) })
+        let length = u32::try_from(bytes.len())
+            .ok()
+            .filter(|_| bytes.len() <= MAX_VALUE)?;
+        Some(Self::Outside {
+            length,
+            hash: ValueHash(*blake3::hash(bytes).as_bytes()),
+        })
     }
 
     /// Its length in bytes.
@@ -100,7 +105,13 @@ impl Draft<'_> {
         out.push(flags);
         out.extend(self.author.as_bytes());
         out.extend(
-            [self.version.0, self.since.0, self.expiry.map_or(0, |at| at.0)].map(u64::to_be_bytes).as_flattened(),
+            [
+                self.version.0,
+                self.since.0,
+                self.expiry.map_or(0, |at| at.0),
+            ]
+            .map(u64::to_be_bytes)
+            .as_flattened(),
         );
         for name in [self.namespace, self.key] {
             out.push(u8::try_from(name.len()).expect("names are short"));
@@ -137,7 +148,11 @@ impl EntryHeader {
     /// # Errors
     /// [`LayoutError`] for any other bytes.
     pub fn read(bytes: Bytes) -> Result<Self, LayoutError> {
-        if Self::first_length(&bytes)? == bytes.len() { Ok(Self(bytes)) } else { Err(LayoutError) }
+        if Self::first_length(&bytes)? == bytes.len() {
+            Ok(Self(bytes))
+        } else {
+            Err(LayoutError)
+        }
     }
 
     /// Reads the first of several that stand one after the other.
@@ -159,7 +174,9 @@ impl EntryHeader {
         let namespace = r.bytes(namespace_length.into())?;
         let key_length = r.u8()?;
         let key = r.bytes(key_length.into())?;
-        let is_good = since <= version && is_namespace(namespace) && core::str::from_utf8(key).is_ok_and(is_key);
+        let is_good = since <= version
+            && is_namespace(namespace)
+            && core::str::from_utf8(key).is_ok_and(is_key);
         match flags {
             0 => {
                 let length = r.u32()? as usize;
@@ -180,7 +197,11 @@ impl EntryHeader {
             _ => return Err(LayoutError),
         }
         r.bytes(SIGNATURE)?;
-        if is_good { Ok(headers.len() - r.rest().len()) } else { Err(LayoutError) }
+        if is_good {
+            Ok(headers.len() - r.rest().len())
+        } else {
+            Err(LayoutError)
+        }
     }
 
     /// The one encoding.
@@ -233,11 +254,20 @@ impl EntryHeader {
         let rest = &self.0[HEAD + 2 + namespace.len() + key.len()..];
         match self.0[0] {
             0 => {
-                let (length, hash) = rest.split_first_chunk().expect("the layout was checked on reading");
-                let hash = *hash.first_chunk().expect("the layout was checked on reading");
-                Some(Value::Outside { length: u32::from_be_bytes(*length), hash: ValueHash(hash) })
+                let (length, hash) = rest
+                    .split_first_chunk()
+                    .expect("the layout was checked on reading");
+                let hash = *hash
+                    .first_chunk()
+                    .expect("the layout was checked on reading");
+                Some(Value::Outside {
+                    length: u32::from_be_bytes(*length),
+                    hash: ValueHash(hash),
+                })
             }
-            INSIDE => Some(Value::Inside(Bytes::copy_from_slice(&rest[1..rest.len() - SIGNATURE]))),
+            INSIDE => Some(Value::Inside(Bytes::copy_from_slice(
+                &rest[1..rest.len() - SIGNATURE],
+            ))),
             _ => None,
         }
     }
@@ -297,7 +327,9 @@ impl EntryHeader {
     }
 
     fn array<const N: usize>(&self, at: usize) -> [u8; N] {
-        *self.0[at..].first_chunk().expect("the layout was checked on reading")
+        *self.0[at..]
+            .first_chunk()
+            .expect("the layout was checked on reading")
     }
 }
 
@@ -307,7 +339,15 @@ fn text(name: &[u8]) -> &str {
 
 impl fmt::Debug for EntryHeader {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{:?}/{} {:?} {:?}", self.namespace(), self.author(), self.key(), self.version(), self.value())
+        write!(
+            f,
+            "{}/{:?}/{} {:?} {:?}",
+            self.namespace(),
+            self.author(),
+            self.key(),
+            self.version(),
+            self.value()
+        )
     }
 }
 
@@ -331,14 +371,18 @@ impl Places {
     /// The order of this community.
     #[must_use]
     pub fn new(community: &CommunityId) -> Self {
-        Self(blake3::derive_key("interbot data key 1", community.as_bytes()))
+        Self(blake3::derive_key(
+            "interbot data key 1",
+            community.as_bytes(),
+        ))
     }
 
     /// The place of what an author says about a key.
     #[must_use]
     pub fn key_id(&self, namespace: &str, author: &BotId, key: &str) -> KeyId {
         let mut hash = blake3::Hasher::new_keyed(&self.0);
-        hash.update(&[u8::try_from(namespace.len()).unwrap_or(u8::MAX)]).update(namespace.as_bytes());
+        hash.update(&[u8::try_from(namespace.len()).unwrap_or(u8::MAX)])
+            .update(namespace.as_bytes());
         hash.update(author.as_bytes()).update(key.as_bytes());
         KeyId(*hash.finalize().as_bytes())
     }

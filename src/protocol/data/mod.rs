@@ -11,7 +11,9 @@ pub mod sync;
 pub mod tree;
 
 pub use clock::MAX_AHEAD_MS;
-pub use header::{EntryHeader, MAX_HEADER, MAX_INSIDE, MAX_KEY, MAX_NAMESPACE, MAX_VALUE, Places, Value, is_key};
+pub use header::{
+    EntryHeader, MAX_HEADER, MAX_INSIDE, MAX_KEY, MAX_NAMESPACE, MAX_VALUE, Places, Value, is_key,
+};
 pub use ids::{EntryVersion, HeaderHash, KeyId, ValueHash};
 pub use namespace::{MemberStanding, Members, Mode, NamespaceError, Namespaces, Quota, Rule};
 pub use replica::{DataAction, DataEvent, DataMessage, Replica};

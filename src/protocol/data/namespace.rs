@@ -36,7 +36,11 @@ impl Default for Quota {
     /// 10,000 keys, 10 MiB, 10,000 writes an hour: what another program has collected over years moves in at once, and a member
     /// that uses twice as much costs each of the others 7 MB of memory.
     fn default() -> Self {
-        Self { entries: 10_000, bytes: 10 * 1024 * 1024, writes_per_hour: 10_000 }
+        Self {
+            entries: 10_000,
+            bytes: 10 * 1024 * 1024,
+            writes_per_hour: 10_000,
+        }
     }
 }
 
@@ -83,7 +87,13 @@ pub(super) struct Space(pub(super) u8);
 /// What a community shares: the same list in every bot, except for the modes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[cfg_attr(feature = "serde", serde(try_from = "Vec<(String, Rule, Quota)>", into = "Vec<(String, Rule, Quota)>"))]
+#[cfg_attr(
+    feature = "serde",
+    serde(
+        try_from = "Vec<(String, Rule, Quota)>",
+        into = "Vec<(String, Rule, Quota)>"
+    )
+)]
 pub struct Namespaces(Vec<Declared>);
 
 /// Where members say what they have forgotten, under the names of namespaces: the store's own one.
@@ -94,14 +104,29 @@ const MAX_NAMESPACES: usize = 200;
 
 impl Default for Namespaces {
     fn default() -> Self {
-        let budget = Quota { entries: MAX_NAMESPACES as u32, bytes: 0, writes_per_hour: 0 };
-        Self([Declared { name: FLOOR.into(), rule: Rule::Own, budget, mode: Mode::Ignore }].into())
+        let budget = Quota {
+            entries: MAX_NAMESPACES as u32,
+            bytes: 0,
+            writes_per_hour: 0,
+        };
+        Self(
+            [Declared {
+                name: FLOOR.into(),
+                rule: Rule::Own,
+                budget,
+                mode: Mode::Ignore,
+            }]
+            .into(),
+        )
     }
 }
 
 impl From<Namespaces> for Vec<(String, Rule, Quota)> {
     fn from(declared: Namespaces) -> Self {
-        declared.iter().map(|(name, rule, budget)| (name.into(), rule, budget)).collect()
+        declared
+            .iter()
+            .map(|(name, rule, budget)| (name.into(), rule, budget))
+            .collect()
     }
 }
 
@@ -109,7 +134,11 @@ impl TryFrom<Vec<(String, Rule, Quota)>> for Namespaces {
     type Error = NamespaceError;
 
     fn try_from(declared: Vec<(String, Rule, Quota)>) -> Result<Self, NamespaceError> {
-        declared.into_iter().try_fold(Self::default(), |all, (name, rule, budget)| all.declare(&name, rule, budget))
+        declared
+            .into_iter()
+            .try_fold(Self::default(), |all, (name, rule, budget)| {
+                all.declare(&name, rule, budget)
+            })
     }
 }
 
@@ -118,15 +147,30 @@ impl Namespaces {
     ///
     /// # Errors
     /// [`NamespaceError`]; nothing is declared.
-    pub fn declare(mut self, name: &str, rule: Rule, budget: Quota) -> Result<Self, NamespaceError> {
+    pub fn declare(
+        mut self,
+        name: &str,
+        rule: Rule,
+        budget: Quota,
+    ) -> Result<Self, NamespaceError> {
         if !is_namespace(name.as_bytes()) {
             return Err(NamespaceError::Name);
         }
-        let Err(at) = self.place(name) else { return Err(NamespaceError::Taken) };
+        let Err(at) = self.place(name) else {
+            return Err(NamespaceError::Taken);
+        };
         if self.0.len() > MAX_NAMESPACES {
             return Err(NamespaceError::TooMany);
         }
-        self.0.insert(at, Declared { name: name.into(), rule, budget, mode: Mode::Apply });
+        self.0.insert(
+            at,
+            Declared {
+                name: name.into(),
+                rule,
+                budget,
+                mode: Mode::Apply,
+            },
+        );
         Ok(self)
     }
 
@@ -138,7 +182,11 @@ impl Namespaces {
 
     /// All but the store's own.
     pub(super) fn spaces(&self) -> impl Iterator<Item = Space> {
-        (0..).map(Space).zip(&self.0).filter(|(_, declared)| declared.name != FLOOR).map(|(space, _)| space)
+        (0..)
+            .map(Space)
+            .zip(&self.0)
+            .filter(|(_, declared)| declared.name != FLOOR)
+            .map(|(space, _)| space)
     }
 
     pub(super) fn set_mode(&mut self, name: &str, mode: Mode) {
@@ -148,7 +196,9 @@ impl Namespaces {
     }
 
     pub(super) fn find(&self, name: &str) -> Option<Space> {
-        Some(Space(u8::try_from(self.place(name).ok()?).expect("there are few")))
+        Some(Space(
+            u8::try_from(self.place(name).ok()?).expect("there are few"),
+        ))
     }
 
     pub(super) fn name(&self, space: Space) -> &str {
@@ -165,7 +215,8 @@ impl Namespaces {
     }
 
     fn place(&self, name: &str) -> Result<usize, usize> {
-        self.0.binary_search_by(|declared| declared.name.as_str().cmp(name))
+        self.0
+            .binary_search_by(|declared| declared.name.as_str().cmp(name))
     }
 }
 
@@ -190,13 +241,20 @@ pub struct Members(SortedMap<BotId, MemberStanding>);
 impl Members {
     /// The members of now.
     pub fn new(current: impl IntoIterator<Item = BotId>) -> Self {
-        Self(current.into_iter().map(|who| (who, MemberStanding::Member)).collect())
+        Self(
+            current
+                .into_iter()
+                .map(|who| (who, MemberStanding::Member))
+                .collect(),
+        )
     }
 
     /// Adds one that was a member, unless it is one again.
     #[must_use]
     pub fn with_former(mut self, who: BotId, until: UnixMillis) -> Self {
-        self.0.entry(who).or_insert(MemberStanding::Former { until });
+        self.0
+            .entry(who)
+            .or_insert(MemberStanding::Former { until });
         self
     }
 
@@ -208,6 +266,9 @@ impl Members {
 
     /// The members of now.
     pub fn current(&self) -> impl Iterator<Item = &BotId> {
-        self.0.iter().filter(|(_, standing)| **standing == MemberStanding::Member).map(|(who, _)| who)
+        self.0
+            .iter()
+            .filter(|(_, standing)| **standing == MemberStanding::Member)
+            .map(|(who, _)| who)
     }
 }

@@ -80,13 +80,19 @@ impl Card {
     pub fn to_bytes(&self) -> Result<Bytes, CardError> {
         let mut out = Vec::new();
         text(&mut out, &self.software)?;
-        list(&mut out, &self.endpoints, |out, endpoint| text(out, endpoint))?;
+        list(&mut out, &self.endpoints, |out, endpoint| {
+            text(out, endpoint)
+        })?;
         list(&mut out, &self.features, |out, feature| text(out, feature))?;
         list(&mut out, &self.offers, |out, offer| {
             text(out, &offer.name)?;
             text(out, &offer.help)
         })?;
-        if out.len() <= MAX_CARD { Ok(out.into()) } else { Err(CardError::Long(out.len())) }
+        if out.len() <= MAX_CARD {
+            Ok(out.into())
+        } else {
+            Err(CardError::Long(out.len()))
+        }
     }
 
     /// Reads a card. What is behind the lists that this version knows is left alone: later versions may say more.
@@ -99,7 +105,12 @@ impl Card {
             software: read_text(&mut r)?,
             endpoints: read_list(&mut r, read_text)?,
             features: read_list(&mut r, read_text)?,
-            offers: read_list(&mut r, |r| Ok(Offer { name: read_text(r)?, help: read_text(r)? }))?,
+            offers: read_list(&mut r, |r| {
+                Ok(Offer {
+                    name: read_text(r)?,
+                    help: read_text(r)?,
+                })
+            })?,
         })
     }
 }
@@ -115,14 +126,18 @@ fn list<T>(
     items: &[T],
     mut write: impl FnMut(&mut Vec<u8>, &T) -> Result<(), CardError>,
 ) -> Result<(), CardError> {
-    let count = u8::try_from(items.len()).ok().filter(|count| usize::from(*count) <= MAX_LISTED);
+    let count = u8::try_from(items.len())
+        .ok()
+        .filter(|count| usize::from(*count) <= MAX_LISTED);
     out.push(count.ok_or(CardError::LongList(items.len()))?);
     items.iter().try_for_each(|item| write(out, item))
 }
 
 fn read_text(r: &mut FixedReader<'_>) -> Result<String, LayoutError> {
     let len = r.u8()?;
-    core::str::from_utf8(r.bytes(len.into())?).map(Into::into).map_err(|_| LayoutError)
+    core::str::from_utf8(r.bytes(len.into())?)
+        .map(Into::into)
+        .map_err(|_| LayoutError)
 }
 
 fn read_list<T>(

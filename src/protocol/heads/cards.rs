@@ -48,11 +48,20 @@ impl Cards {
         if card == CardHash::NONE || self.known.contains_key(&card) {
             return;
         }
-        let new = || Want { ask: Some(from), attempts: 0, again_at: now, whose: Vec::new(), waiting: Vec::new() };
+        let new = || Want {
+            ask: Some(from),
+            attempts: 0,
+            again_at: now,
+            whose: Vec::new(),
+            waiting: Vec::new(),
+        };
         let want = self.wants.entry(card).or_insert_with(new);
         if want.attempts >= ATTEMPTS {
-            *want =
-                Want { waiting: core::mem::take(&mut want.waiting), whose: core::mem::take(&mut want.whose), ..new() };
+            *want = Want {
+                waiting: core::mem::take(&mut want.waiting),
+                whose: core::mem::take(&mut want.whose),
+                ..new()
+            };
         }
         if !want.whose.contains(&member) {
             want.whose.push(member);
@@ -61,7 +70,11 @@ impl Cards {
 
     /// A neighbour asks: the card, or nothing while it is on its way, when the neighbour is remembered.
     pub(super) fn serve(&mut self, card: &CardHash, to: LinkId) -> Option<&Bytes> {
-        if let Some(want) = self.wants.get_mut(card).filter(|want| !want.waiting.contains(&to)) {
+        if let Some(want) = self
+            .wants
+            .get_mut(card)
+            .filter(|want| !want.waiting.contains(&to))
+        {
             want.waiting.push(to);
         }
         self.known.get(card)
@@ -88,7 +101,11 @@ impl Cards {
     }
 
     /// Whom to ask for what now. One that did not answer is followed by another of these links.
-    pub(super) fn questions(&mut self, now: Instant, links: &[LinkId]) -> SortedMap<LinkId, Vec<CardHash>> {
+    pub(super) fn questions(
+        &mut self,
+        now: Instant,
+        links: &[LinkId],
+    ) -> SortedMap<LinkId, Vec<CardHash>> {
         let mut questions: SortedMap<LinkId, Vec<CardHash>> = SortedMap::new();
         if links.is_empty() {
             return questions;
@@ -96,7 +113,12 @@ impl Cards {
         for (card, want) in &mut self.wants {
             let next = links[want.attempts as usize % links.len()];
             let is_due = want.again_at <= now && want.attempts < ATTEMPTS;
-            let Some(whom) = want.ask.take().filter(|ask| links.contains(ask)).or(is_due.then_some(next)) else {
+            let Some(whom) = want
+                .ask
+                .take()
+                .filter(|ask| links.contains(ask))
+                .or(is_due.then_some(next))
+            else {
                 continue;
             };
             want.again_at = now + PATIENCE * (1 << want.attempts.min(ATTEMPTS));

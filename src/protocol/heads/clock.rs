@@ -24,7 +24,10 @@ pub(super) struct ClockCheck {
 impl ClockCheck {
     /// Somebody told the time.
     pub(super) fn note(&mut self, now: Instant) {
-        let next = self.last.map_or(now, |last| last + INTERVAL).max(now + DELAY);
+        let next = self
+            .last
+            .map_or(now, |last| last + INTERVAL)
+            .max(now + DELAY);
         self.at.get_or_insert(next);
     }
 
@@ -43,9 +46,12 @@ impl Heads {
         (self.clock.at, self.clock.last) = (None, Some(now));
         let secs = |millis: u64| i64::try_from(millis / 1000).unwrap_or(i64::MAX);
         let own = secs(self.now.wall.0);
-        let others = self.iter().filter(|seen| seen.head.origin() != self.id && seen.freshness() == Freshness::Fresh);
-        let mut ahead: Vec<i64> =
-            others.map(|seen| own - secs(seen.head.time().0) - secs(seen.age.as_millis() as u64)).collect();
+        let others = self
+            .iter()
+            .filter(|seen| seen.head.origin() != self.id && seen.freshness() == Freshness::Fresh);
+        let mut ahead: Vec<i64> = others
+            .map(|seen| own - secs(seen.head.time().0) - secs(seen.age.as_millis() as u64))
+            .collect();
         if ahead.is_empty() {
             return;
         }
@@ -53,7 +59,10 @@ impl Heads {
         let ahead_secs = *ahead.select_nth_unstable(middle).1;
         let differs = ahead_secs.abs() > TOLERANCE_SECS;
         if differs && !self.clock.is_told {
-            self.notify(HeadEvent::ClockDiffers { member: self.id, ahead_secs });
+            self.notify(HeadEvent::ClockDiffers {
+                member: self.id,
+                ahead_secs,
+            });
         }
         self.clock.is_told = differs;
     }

@@ -25,23 +25,41 @@ const MAX_GIVEN: usize = 256;
 impl Heads {
     pub(super) fn start_comparisons(&mut self) {
         let now = self.now.instant;
-        let due = self.peers.iter().filter(|(_, peer)| peer.compare_at.is_some_and(|at| at <= now));
+        let due = self
+            .peers
+            .iter()
+            .filter(|(_, peer)| peer.compare_at.is_some_and(|at| at <= now));
         for link in due.map(|(link, _)| *link).collect::<Vec<_>>() {
             self.compare(link);
         }
     }
 
     fn compare(&mut self, link: LinkId) {
-        let until = u32::try_from((self.now.wall.0 / 1000).saturating_sub(SETTLED)).unwrap_or(u32::MAX);
-        let cut = Cut { salt: self.random.u64() as u32, until };
+        let until =
+            u32::try_from((self.now.wall.0 / 1000).saturating_sub(SETTLED)).unwrap_or(u32::MAX);
+        let cut = Cut {
+            salt: self.random.u64() as u32,
+            until,
+        };
         let sum = self.table.sum(cut);
         self.say(link, HeadMessage::Compare { cut, sum });
-        let Some(peer) = self.peers.get_mut(&link) else { return };
-        peer.differences = if core::mem::take(&mut peer.differs) { peer.differences + 1 } else { 0 };
+        let Some(peer) = self.peers.get_mut(&link) else {
+            return;
+        };
+        peer.differences = if core::mem::take(&mut peer.differs) {
+            peer.differences + 1
+        } else {
+            0
+        };
         // The first time leaves out what was under way while there was no link.
-        let span = if !peer.is_eager || core::mem::take(&mut peer.is_new) { LAZY } else { EAGER };
+        let span = if !peer.is_eager || core::mem::take(&mut peer.is_new) {
+            LAZY
+        } else {
+            EAGER
+        };
         let spread = u64::try_from(span.as_nanos() * 2 / 5).unwrap_or(u64::MAX);
-        let next = self.now.instant + span * 4 / 5 + Duration::from_nanos(self.random.below(spread));
+        let next =
+            self.now.instant + span * 4 / 5 + Duration::from_nanos(self.random.below(spread));
         peer.compare_at = peer.asks.then_some(next);
     }
 
@@ -56,7 +74,12 @@ impl Heads {
     pub(super) fn answer_comparison(&mut self, from: LinkId, cut: Cut, sum: u64) -> bool {
         let differs = self.table.sum(cut) != sum;
         if differs {
-            let sums = self.table.sums(cut, self.table.bits()).into_iter().map(|sum| sum as u32).collect();
+            let sums = self
+                .table
+                .sums(cut, self.table.bits())
+                .into_iter()
+                .map(|sum| sum as u32)
+                .collect();
             self.say(from, HeadMessage::Parts { cut, sums });
         }
         differs
@@ -66,9 +89,15 @@ impl Heads {
     pub(super) fn name_differences(&mut self, from: LinkId, cut: Cut, theirs: &[u32]) {
         let bits = theirs.len().trailing_zeros() as u8;
         let ours = self.table.sums(cut, bits);
-        let differs = ours.iter().zip(theirs).map(|(ours, theirs)| *ours as u32 != *theirs);
-        let mut held: SortedMap<u16, Vec<HeldHead>> =
-            (0..).zip(differs).filter(|(_, differs)| *differs).map(|(part, _)| (part, Vec::new())).collect();
+        let differs = ours
+            .iter()
+            .zip(theirs)
+            .map(|(ours, theirs)| *ours as u32 != *theirs);
+        let mut held: SortedMap<u16, Vec<HeldHead>> = (0..)
+            .zip(differs)
+            .filter(|(_, differs)| *differs)
+            .map(|(part, _)| (part, Vec::new()))
+            .collect();
         for (_, entry) in self.table.iter().filter(|(_, entry)| !entry.is_caught) {
             if let Some(held) = held.get_mut(&table::part(&entry.head.origin(), bits)) {
                 held.push(entry.held());
@@ -85,13 +114,20 @@ impl Heads {
                 held.remove(&part);
             }
         }
-        if let Some(peer) = self.peers.get_mut(&from).filter(|peer| peer.asks || count > MAX_HELD) {
+        if let Some(peer) = self
+            .peers
+            .get_mut(&from)
+            .filter(|peer| peer.asks || count > MAX_HELD)
+        {
             let soon = self.now.instant + SOON * (1 << peer.differences.min(5));
             peer.compare_at = Some(peer.compare_at.map_or(soon, |at| at.min(soon)));
             peer.differs = true;
         }
         if !held.is_empty() {
-            let (parts, held) = (held.keys().copied().collect(), held.into_values().flatten().collect());
+            let (parts, held) = (
+                held.keys().copied().collect(),
+                held.into_values().flatten().collect(),
+            );
             self.say(from, HeadMessage::Have { bits, parts, held });
         }
     }
@@ -99,26 +135,44 @@ impl Heads {
     /// Gives what is newer here, and asks for what is newer there.
     pub(super) fn even_out(&mut self, from: LinkId, bits: u8, parts: &[u16], held: &[HeldHead]) {
         let mut theirs: SortedMap<MemberIndex, &HeldHead> = SortedMap::new();
-        theirs.extend(held.iter().filter_map(|held| Some((self.table.find(&held.name)?, held))));
+        theirs.extend(
+            held.iter()
+                .filter_map(|held| Some((self.table.find(&held.name)?, held))),
+        );
         let mut give = Vec::new();
         for (place, entry) in self.table.iter().filter(|(_, entry)| !entry.is_caught) {
-            let is_named = parts.binary_search(&table::part(&entry.head.origin(), bits)).is_ok();
+            let is_named = parts
+                .binary_search(&table::part(&entry.head.origin(), bits))
+                .is_ok();
             let ours = entry.held();
             let lacks = |theirs: &&HeldHead| theirs.version < ours.version;
             // Two of one version that differ are to meet somewhere: a proof comes of it.
-            let clashes = |theirs: &&HeldHead| theirs.version == ours.version && theirs.tag != ours.tag;
-            if is_named && theirs.get(&place).is_none_or(|theirs| lacks(theirs) || clashes(theirs)) {
+            let clashes =
+                |theirs: &&HeldHead| theirs.version == ours.version && theirs.tag != ours.tag;
+            if is_named
+                && theirs
+                    .get(&place)
+                    .is_none_or(|theirs| lacks(theirs) || clashes(theirs))
+            {
                 give.push(place);
             }
         }
-        let is_caught = |place: &MemberIndex| self.table.get(*place).is_some_and(|entry| entry.is_caught);
+        let is_caught =
+            |place: &MemberIndex| self.table.get(*place).is_some_and(|entry| entry.is_caught);
         let caught: Vec<MemberIndex> = theirs.keys().copied().filter(is_caught).collect();
         let newer = |place: MemberIndex, held: &HeldHead| {
-            self.table.get(place).is_none_or(|ours| ours.held().version < held.version)
+            self.table
+                .get(place)
+                .is_none_or(|ours| ours.held().version < held.version)
         };
-        let ask: Vec<_> =
-            theirs.iter().filter(|(place, held)| newer(**place, held)).map(|(_, held)| held.name).collect();
-        caught.into_iter().for_each(|place| self.show_proof(from, place));
+        let ask: Vec<_> = theirs
+            .iter()
+            .filter(|(place, held)| newer(**place, held))
+            .map(|(_, held)| held.name)
+            .collect();
+        caught
+            .into_iter()
+            .for_each(|place| self.show_proof(from, place));
         for names in ask.chunks(MAX_ASKED) {
             self.say(from, HeadMessage::Ask(names.to_vec()));
         }
@@ -133,7 +187,9 @@ impl Heads {
             places.rotate_left(usize::try_from(first).unwrap_or_default());
             places.truncate(MAX_GIVEN);
         }
-        let Some(peer) = self.peers.get_mut(&to) else { return };
+        let Some(peer) = self.peers.get_mut(&to) else {
+            return;
+        };
         peer.due.extend(places);
         self.speaking.insert(to);
         if is_cut {

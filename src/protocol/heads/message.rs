@@ -102,15 +102,32 @@ impl HeadMessage {
         let mut r = CborReader::new(bytes);
         let (items, kind) = (r.array()?, r.uint()?);
         let message = match (kind, items) {
-            (HEADS, 4..=MAX_HEADS_ITEMS) if items % 3 == 1 => {
-                Self::Heads((0..items / 3).map(|_| read_told(&mut r)).collect::<Result<_, _>>()?)
-            }
-            (COMPARE, 3) => Self::Compare { cut: read_cut(&mut r)?, sum: r.uint()? },
-            (PARTS, 3) => Self::Parts { cut: read_cut(&mut r)?, sums: read_sums(r.bytes()?)? },
+            (HEADS, 4..=MAX_HEADS_ITEMS) if items % 3 == 1 => Self::Heads(
+                (0..items / 3)
+                    .map(|_| read_told(&mut r))
+                    .collect::<Result<_, _>>()?,
+            ),
+            (COMPARE, 3) => Self::Compare {
+                cut: read_cut(&mut r)?,
+                sum: r.uint()?,
+            },
+            (PARTS, 3) => Self::Parts {
+                cut: read_cut(&mut r)?,
+                sums: read_sums(r.bytes()?)?,
+            },
             (HAVE, 4) => read_have(&mut r)?,
-            (ASK, 2) => Self::Ask(read_list(r.bytes()?, 1..=MAX_ASKED, |name: &[u8; NAME_LEN]| *name)?),
-            (PROOF, 3) => Self::Proof(Box::new([RawHead(*r.byte_array()?), RawHead(*r.byte_array()?)])),
-            (ASK_CARDS, 2) => Self::AskCards(read_list(r.bytes()?, 1..=MAX_ASKED, |hash| CardHash(*hash))?),
+            (ASK, 2) => Self::Ask(read_list(
+                r.bytes()?,
+                1..=MAX_ASKED,
+                |name: &[u8; NAME_LEN]| *name,
+            )?),
+            (PROOF, 3) => Self::Proof(Box::new([
+                RawHead(*r.byte_array()?),
+                RawHead(*r.byte_array()?),
+            ])),
+            (ASK_CARDS, 2) => Self::AskCards(read_list(r.bytes()?, 1..=MAX_ASKED, |hash| {
+                CardHash(*hash)
+            })?),
             (CARD, 2) => {
                 let card = r.bytes()?;
                 if !(1..=MAX_CARD).contains(&card.len()) {
@@ -131,18 +148,27 @@ impl HeadMessage {
             Self::Heads(told) => {
                 w.array(1 + 3 * told.len() as u64).uint(HEADS);
                 for Told { step, age, head } in told {
-                    w.uint(u64::from(*step)).uint(u64::from(*age)).bytes(&head.0);
+                    w.uint(u64::from(*step))
+                        .uint(u64::from(*age))
+                        .bytes(&head.0);
                 }
             }
             Self::Compare { cut, sum } => {
                 w.array(3).uint(COMPARE).bytes(&cut_bytes(*cut)).uint(*sum);
             }
             Self::Parts { cut, sums } => {
-                w.array(3).uint(PARTS).bytes(&cut_bytes(*cut)).bytes(&packed(sums, |sum| sum.to_be_bytes()));
+                w.array(3)
+                    .uint(PARTS)
+                    .bytes(&cut_bytes(*cut))
+                    .bytes(&packed(sums, |sum| sum.to_be_bytes()));
             }
             Self::Have { bits, parts, held } => {
                 let parts = packed(parts, |part| part.to_be_bytes());
-                w.array(4).uint(HAVE).uint(u64::from(*bits)).bytes(&parts).bytes(&packed(held, held_bytes));
+                w.array(4)
+                    .uint(HAVE)
+                    .uint(u64::from(*bits))
+                    .bytes(&parts)
+                    .bytes(&packed(held, held_bytes));
             }
             Self::Ask(names) => {
                 w.array(2).uint(ASK).bytes(&names.concat());
@@ -152,7 +178,9 @@ impl HeadMessage {
                 w.array(3).uint(PROOF).bytes(&one.0).bytes(&other.0);
             }
             Self::AskCards(hashes) => {
-                w.array(2).uint(ASK_CARDS).bytes(&packed(hashes, |hash| hash.0));
+                w.array(2)
+                    .uint(ASK_CARDS)
+                    .bytes(&packed(hashes, |hash| hash.0));
             }
             Self::Card(card) => {
                 w.array(2).uint(CARD).bytes(card);
@@ -162,8 +190,15 @@ impl HeadMessage {
 }
 
 fn read_told(r: &mut CborReader<'_>) -> Result<Told, CborError> {
-    let (step, age) = (r.u8()?, u32::try_from(r.uint()?).map_err(|_| CborError::Range)?);
-    Ok(Told { step, age, head: RawHead(*r.byte_array::<HEAD_LEN>()?) })
+    let (step, age) = (
+        r.u8()?,
+        u32::try_from(r.uint()?).map_err(|_| CborError::Range)?,
+    );
+    Ok(Told {
+        step,
+        age,
+        head: RawHead(*r.byte_array::<HEAD_LEN>()?),
+    })
 }
 
 fn cut_bytes(cut: Cut) -> [u8; 8] {
@@ -172,12 +207,19 @@ fn cut_bytes(cut: Cut) -> [u8; 8] {
 
 fn read_cut(r: &mut CborReader<'_>) -> Result<Cut, CborError> {
     let [a, b, c, d, e, f, g, h] = *r.byte_array()?;
-    Ok(Cut { salt: u32::from_be_bytes([a, b, c, d]), until: u32::from_be_bytes([e, f, g, h]) })
+    Ok(Cut {
+        salt: u32::from_be_bytes([a, b, c, d]),
+        until: u32::from_be_bytes([e, f, g, h]),
+    })
 }
 
 fn read_sums(bytes: &[u8]) -> Result<Vec<u32>, CborError> {
     let sums = read_list(bytes, 1..=MAX_PARTS, |sum| u32::from_be_bytes(*sum))?;
-    if sums.len().is_power_of_two() { Ok(sums) } else { Err(CborError::Range) }
+    if sums.len().is_power_of_two() {
+        Ok(sums)
+    } else {
+        Err(CborError::Range)
+    }
 }
 
 fn read_have(r: &mut CborReader<'_>) -> Result<HeadMessage, CborError> {
@@ -185,8 +227,13 @@ fn read_have(r: &mut CborReader<'_>) -> Result<HeadMessage, CborError> {
     let parts = read_list(r.bytes()?, 1..=MAX_PARTS, |part| u16::from_be_bytes(*part))?;
     let held = read_list(r.bytes()?, 0..=MAX_HELD, read_held)?;
     let is_rising = parts.windows(2).all(|pair| pair[0] < pair[1]);
-    let is_inside = 1usize << bits.min(16) <= MAX_PARTS && parts.last().is_some_and(|last| last >> bits == 0);
-    if is_rising && is_inside { Ok(HeadMessage::Have { bits, parts, held }) } else { Err(CborError::Range) }
+    let is_inside =
+        1usize << bits.min(16) <= MAX_PARTS && parts.last().is_some_and(|last| last >> bits == 0);
+    if is_rising && is_inside {
+        Ok(HeadMessage::Have { bits, parts, held })
+    } else {
+        Err(CborError::Range)
+    }
 }
 
 fn held_bytes(held: &HeldHead) -> [u8; HELD_LEN] {
@@ -199,10 +246,17 @@ fn held_bytes(held: &HeldHead) -> [u8; HELD_LEN] {
 }
 
 fn read_held(bytes: &[u8; HELD_LEN]) -> HeldHead {
-    let number = |from: usize, to: usize| bytes[from..to].iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte));
+    let number = |from: usize, to: usize| {
+        bytes[from..to]
+            .iter()
+            .fold(0, |sum, byte| sum << 8 | u64::from(*byte))
+    };
     HeldHead {
         name: core::array::from_fn(|at| bytes[at]),
-        version: HeadVersion { boot: number(NAME_LEN, NAME_LEN + 8), seq: number(NAME_LEN + 8, NAME_LEN + 12) as u32 },
+        version: HeadVersion {
+            boot: number(NAME_LEN, NAME_LEN + 8),
+            seq: number(NAME_LEN + 8, NAME_LEN + 12) as u32,
+        },
         tag: number(NAME_LEN + 12, HELD_LEN) as u32,
     }
 }

@@ -116,8 +116,11 @@ impl Heads {
     pub fn handle_link_up(&mut self, now: Now, link: LinkId, peer: BotId, dialled: bool) {
         self.tell_time(now);
         // Neighbours know each other at once, and a peer learns what it said before, in case it forgot.
-        let both =
-            [self.id, peer].map(|member| self.table.place(&member).filter(|place| self.table.get(*place).is_some()));
+        let both = [self.id, peer].map(|member| {
+            self.table
+                .place(&member)
+                .filter(|place| self.table.get(*place).is_some())
+        });
         let mut peer = HeadPeer::new(peer, dialled, self.now.instant);
         for place in both.into_iter().flatten() {
             peer.due.insert(place);
@@ -139,9 +142,18 @@ impl Heads {
     ///
     /// # Errors
     /// [`ForgedHead`]: close the link.
-    pub fn handle_message(&mut self, now: Now, link: LinkId, message: HeadMessage) -> Result<Heard, ForgedHead> {
+    pub fn handle_message(
+        &mut self,
+        now: Now,
+        link: LinkId,
+        message: HeadMessage,
+    ) -> Result<Heard, ForgedHead> {
         self.tell_time(now);
-        let heard = if self.peers.contains_key(&link) { self.take(link, message) } else { Ok(Heard::default()) };
+        let heard = if self.peers.contains_key(&link) {
+            self.take(link, message)
+        } else {
+            Ok(Heard::default())
+        };
         self.follow_past();
         self.settle();
         heard
@@ -170,7 +182,8 @@ impl Heads {
             }
         }
         let table = &self.table;
-        self.proofs.retain(|member, _| table.place(member).is_some());
+        self.proofs
+            .retain(|member, _| table.place(member).is_some());
         self.own.change(|state| state.epoch = epoch);
         self.drop_cards();
         // What others said of newcomers before this bot knew them is fetched.
@@ -249,7 +262,10 @@ impl Heads {
         let compare_at = self.peers.values().filter_map(|peer| peer.compare_at).min();
         let own = self.table.place(&self.id).and_then(|_| self.own.wake_at());
         let cards = self.cards.wake_at().filter(|_| !self.peers.is_empty());
-        [self.relay_at, compare_at, cards, own, self.clock.wake_at()].into_iter().flatten().min()
+        [self.relay_at, compare_at, cards, own, self.clock.wake_at()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// All members that were heard, by id, this bot among them once it has spoken.
@@ -290,12 +306,20 @@ impl Heads {
 
     fn seen(&self, entry: &HeardHead) -> Seen {
         let age = Duration::from_secs(entry.age_at(self.now.instant).into());
-        Seen { head: entry.head, age, hops: entry.step, via: entry.via }
+        Seen {
+            head: entry.head,
+            age,
+            hops: entry.step,
+            via: entry.via,
+        }
     }
 
     /// The host's clock does not go back; people's may.
     pub(crate) fn tell_time(&mut self, now: Now) {
-        self.now = Now { instant: self.now.instant.max(now.instant), wall: now.wall };
+        self.now = Now {
+            instant: self.now.instant.max(now.instant),
+            wall: now.wall,
+        };
     }
 
     /// Does what is due, and tells the host who has something to say.
@@ -335,7 +359,11 @@ impl Heads {
 
     /// Drops the cards that no HEAD names any more.
     fn drop_cards(&mut self) {
-        let mut named: BTreeSet<CardHash> = self.table.iter().map(|(_, entry)| entry.head.state().card).collect();
+        let mut named: BTreeSet<CardHash> = self
+            .table
+            .iter()
+            .map(|(_, entry)| entry.head.state().card)
+            .collect();
         named.insert(self.own.state.card);
         self.cards.keep(|card| named.contains(card));
     }
@@ -362,7 +390,9 @@ impl Machine for Heads {
     }
 
     fn next_message(&mut self, _: Now, link: LinkId, out: &mut BytesMut) -> bool {
-        self.next_message(link).inspect(|message| message.encode(out)).is_some()
+        self.next_message(link)
+            .inspect(|message| message.encode(out))
+            .is_some()
     }
 
     fn wake_at(&self, _: Now) -> Option<Instant> {

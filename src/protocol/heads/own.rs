@@ -54,14 +54,19 @@ impl Own {
     pub(super) fn new(id: &BotId, now: Now, record: Option<&Bytes>) -> Self {
         let clock = now.wall.0 / 1000;
         let before = record.and_then(|value| record::open(id, Heads::RECORD, value).ok());
-        let is_told_old = before.as_ref().is_some_and(|body| body.len() % VERSION == 1);
-        let mut read = before.iter().flat_map(|body| body.chunks_exact(VERSION)).map(|bytes| {
-            let (boot, seq) = bytes.split_at(8);
-            HeadVersion {
-                boot: u64::from_be_bytes(boot.try_into().expect("8 of 12 bytes")),
-                seq: u32::from_be_bytes(seq.try_into().expect("4 of 12 bytes")),
-            }
-        });
+        let is_told_old = before
+            .as_ref()
+            .is_some_and(|body| body.len() % VERSION == 1);
+        let mut read = before
+            .iter()
+            .flat_map(|body| body.chunks_exact(VERSION))
+            .map(|bytes| {
+                let (boot, seq) = bytes.split_at(8);
+                HeadVersion {
+                    boot: u64::from_be_bytes(boot.try_into().expect("8 of 12 bytes")),
+                    seq: u32::from_be_bytes(seq.try_into().expect("4 of 12 bytes")),
+                }
+            });
         let before = read.next();
         let mut unknown = Vec::new();
         while let (Some(start), Some(end)) = (read.next(), read.next()) {
@@ -71,7 +76,10 @@ impl Own {
         unknown.truncate(MAX_UNKNOWN - 1);
         let boot = before.map_or(clock, |before| clock.max(before.boot.saturating_add(1)));
         // One more may have left before its write was durable.
-        let next = before.map(|before| HeadVersion { seq: before.seq.saturating_add(2), ..before });
+        let next = before.map(|before| HeadVersion {
+            seq: before.seq.saturating_add(2),
+            ..before
+        });
         unknown.push(next.unwrap_or_default()..HeadVersion { boot, seq: 0 });
         Self {
             state: HeadState::default(),
@@ -97,7 +105,11 @@ impl Own {
     }
 
     pub(super) fn wake_at(&self) -> Option<Instant> {
-        let at = if self.is_changed { self.quiet_until } else { self.publish_at };
+        let at = if self.is_changed {
+            self.quiet_until
+        } else {
+            self.publish_at
+        };
         self.is_durable.then_some(at)
     }
 }
@@ -114,7 +126,11 @@ impl Heads {
     fn store_version(&mut self) {
         self.writes += 1;
         let mut body = Vec::new();
-        let unknown = self.own.unknown.iter().flat_map(|range| [range.start, range.end]);
+        let unknown = self
+            .own
+            .unknown
+            .iter()
+            .flat_map(|range| [range.start, range.end]);
         for HeadVersion { boot, seq } in core::iter::once(self.own.version).chain(unknown) {
             body.extend(boot.to_be_bytes());
             body.extend(seq.to_be_bytes());
@@ -123,13 +139,19 @@ impl Heads {
             body.push(1);
         }
         let value = record::close(&self.id, Self::RECORD, &body);
-        self.outbox.push_back(HeadAction::Persist { write: self.writes, key: Bytes::from_static(Self::RECORD), value });
+        self.outbox.push_back(HeadAction::Persist {
+            write: self.writes,
+            key: Bytes::from_static(Self::RECORD),
+            value,
+        });
     }
 
     /// Says where this bot stands when that is due.
     pub(super) fn publish(&mut self) {
         let now = self.now.instant;
-        let Some(place) = self.table.place(&self.id) else { return };
+        let Some(place) = self.table.place(&self.id) else {
+            return;
+        };
         if self.own.wake_at().is_none_or(|at| at > now) {
             return;
         }
@@ -137,9 +159,14 @@ impl Heads {
         self.own.said = self.own.state;
         self.own.version.seq = self.own.version.seq.saturating_add(1);
         let tenth = u64::try_from(INTERVAL.as_nanos() / 5).unwrap_or(u64::MAX);
-        self.own.publish_at = now + INTERVAL * 9 / 10 + Duration::from_nanos(self.random.below(tenth));
+        self.own.publish_at =
+            now + INTERVAL * 9 / 10 + Duration::from_nanos(self.random.below(tenth));
         self.own.quiet_until = now + LEAST_INTERVAL;
-        if let Some(other) = self.table.get(place).filter(|entry| entry.head.version() > self.own.version) {
+        if let Some(other) = self
+            .table
+            .get(place)
+            .filter(|entry| entry.head.version() > self.own.version)
+        {
             // Another life of this key is heard; nobody would take this until that one is over.
             let boot = other.head.version().boot;
             if self.seen(other).freshness() != Freshness::Fresh {
@@ -148,8 +175,16 @@ impl Heads {
             return;
         }
         let Own { version, state, .. } = &self.own;
-        let head = Head::sign(self.id, *version, state, self.now.wall, &self.community, &*self.signer);
-        self.table.set(place, HeardHead::new(head, now, (0, 0), None));
+        let head = Head::sign(
+            self.id,
+            *version,
+            state,
+            self.now.wall,
+            &self.community,
+            &*self.signer,
+        );
+        self.table
+            .set(place, HeardHead::new(head, now, (0, 0), None));
         // Nothing waits for it: it is for a start from an older copy, which learns from others that it is one.
         self.store_version();
         // To everybody, not only along the tree: it is short, and no neighbour can keep it back.
@@ -181,7 +216,13 @@ impl Heads {
 
     /// A neighbour tells what it heard of this bot.
     pub(super) fn recall(&mut self, told: &RawHead) -> Result<(), ForgedHead> {
-        if !self.own.is_told_old && self.own.unknown.iter().any(|range| range.contains(&told.version())) {
+        if !self.own.is_told_old
+            && self
+                .own
+                .unknown
+                .iter()
+                .any(|range| range.contains(&told.version()))
+        {
             let head = told.of(self.id);
             if !head.is_genuine(&self.community, &*self.crypto) {
                 return Err(ForgedHead);
@@ -195,7 +236,10 @@ impl Heads {
 
     /// Others hear this bot rather than the life of its key that began then.
     fn begin_after(&mut self, boot: u64) {
-        self.own.version = HeadVersion { boot: boot.saturating_add(1), seq: 0 };
+        self.own.version = HeadVersion {
+            boot: boot.saturating_add(1),
+            seq: 0,
+        };
         self.own.is_changed = true;
         self.store_boot();
     }

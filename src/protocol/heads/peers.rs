@@ -64,7 +64,12 @@ impl HeadPeer {
         }
     }
 
-    pub(super) fn next(&mut self, now: Instant, table: &Table, cards: &Cards) -> Option<HeadMessage> {
+    pub(super) fn next(
+        &mut self,
+        now: Instant,
+        table: &Table,
+        cards: &Cards,
+    ) -> Option<HeadMessage> {
         let mut told = alloc::vec::Vec::new();
         while told.len() < MAX_TOLD
             && let Some(place) = self.due.pop_first()

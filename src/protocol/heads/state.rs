@@ -44,10 +44,16 @@ impl Epoch {
     /// That of a list which no ledger keeps: two bots that were given different lists see it by this.
     #[must_use]
     pub fn of_list<'a>(members: impl IntoIterator<Item = &'a BotId>) -> Self {
-        let mut members: Vec<&[u8]> = members.into_iter().map(|member| &member.as_bytes()[..]).collect();
+        let mut members: Vec<&[u8]> = members
+            .into_iter()
+            .map(|member| &member.as_bytes()[..])
+            .collect();
         members.sort_unstable();
         members.insert(0, b"interbot members\0");
-        Self { height: 0, id: first(&sha256(&members)) }
+        Self {
+            height: 0,
+            id: first(&sha256(&members)),
+        }
     }
 }
 
@@ -94,18 +100,37 @@ impl Head {
         body.extend_from_slice(&state.epoch.id);
         body.extend_from_slice(&state.data);
         body.extend_from_slice(&state.card.0);
-        body.extend_from_slice(&u32::try_from(time.0 / 1000).unwrap_or(u32::MAX).to_be_bytes());
-        let flags = state.capabilities & !SYNCHRONISED | if state.is_synchronised { SYNCHRONISED } else { 0 };
+        body.extend_from_slice(
+            &u32::try_from(time.0 / 1000)
+                .unwrap_or(u32::MAX)
+                .to_be_bytes(),
+        );
+        let flags = state.capabilities & !SYNCHRONISED
+            | if state.is_synchronised {
+                SYNCHRONISED
+            } else {
+                0
+            };
         body.extend_from_slice(&[flags, state.free_slots]);
         let signature = signer.sign(&signed(community, &origin, &body));
         body.extend_from_slice(&signature);
-        Self { origin, bytes: body.try_into().expect("the layout has this length") }
+        Self {
+            origin,
+            bytes: body.try_into().expect("the layout has this length"),
+        }
     }
 
     /// Whether the signature is its author's.
     pub(super) fn is_genuine(&self, community: &CommunityId, crypto: &dyn Crypto) -> bool {
-        let (body, signature) = self.bytes.split_last_chunk::<64>().expect("a HEAD is longer than its signature");
-        crypto.verify(self.origin.as_bytes(), &signed(community, &self.origin, body), signature)
+        let (body, signature) = self
+            .bytes
+            .split_last_chunk::<64>()
+            .expect("a HEAD is longer than its signature");
+        crypto.verify(
+            self.origin.as_bytes(),
+            &signed(community, &self.origin, body),
+            signature,
+        )
     }
 
     /// Whose it is.
@@ -123,13 +148,17 @@ impl Head {
     /// What it says.
     #[must_use]
     pub fn state(&self) -> HeadState {
-        self.read().expect("every filling of the layout says something").0
+        self.read()
+            .expect("every filling of the layout says something")
+            .0
     }
 
     /// When it was signed, by its author's clock, to the second.
     #[must_use]
     pub fn time(&self) -> UnixMillis {
-        self.read().expect("every filling of the layout says something").1
+        self.read()
+            .expect("every filling of the layout says something")
+            .1
     }
 
     /// The bytes as they travel.
@@ -145,12 +174,22 @@ impl Head {
 
     fn read(&self) -> Result<(HeadState, UnixMillis), LayoutError> {
         let mut r = FixedReader::new(&self.bytes[NAME_LEN + 12..BODY_LEN]);
-        let epoch = Epoch { height: r.u32()?, id: *r.array()? };
+        let epoch = Epoch {
+            height: r.u32()?,
+            id: *r.array()?,
+        };
         let (data, card) = (*r.array()?, CardHash(*r.array()?));
         let time = UnixMillis(u64::from(r.u32()?) * 1000);
         let (flags, free_slots) = (r.u8()?, r.u8()?);
         let (capabilities, is_synchronised) = (flags & !SYNCHRONISED, flags & SYNCHRONISED != 0);
-        let state = HeadState { epoch, data, card, capabilities, is_synchronised, free_slots };
+        let state = HeadState {
+            epoch,
+            data,
+            card,
+            capabilities,
+            is_synchronised,
+            free_slots,
+        };
         r.end()?;
         Ok((state, time))
     }
@@ -165,7 +204,14 @@ impl fmt::Debug for Head {
 
 /// The bytes under the signature.
 fn signed(community: &CommunityId, origin: &BotId, body: &[u8]) -> Box<[u8]> {
-    [DOMAIN, community.as_bytes(), origin.as_bytes(), &body[NAME_LEN..]].concat().into()
+    [
+        DOMAIN,
+        community.as_bytes(),
+        origin.as_bytes(),
+        &body[NAME_LEN..],
+    ]
+    .concat()
+    .into()
 }
 
 fn first<const N: usize>(hash: &[u8; 32]) -> [u8; N] {
@@ -181,9 +227,12 @@ impl RawHead {
     #[must_use]
     pub fn version(&self) -> HeadVersion {
         let word = |at: usize| core::array::from_fn::<u8, 4, _>(|byte| self.0[at + byte]);
-        let boot =
-            u64::from(u32::from_be_bytes(word(NAME_LEN))) << 32 | u64::from(u32::from_be_bytes(word(NAME_LEN + 4)));
-        HeadVersion { boot, seq: u32::from_be_bytes(word(NAME_LEN + 8)) }
+        let boot = u64::from(u32::from_be_bytes(word(NAME_LEN))) << 32
+            | u64::from(u32::from_be_bytes(word(NAME_LEN + 4)));
+        HeadVersion {
+            boot,
+            seq: u32::from_be_bytes(word(NAME_LEN + 8)),
+        }
     }
 
     /// The first bytes of its author's id.
@@ -193,7 +242,10 @@ impl RawHead {
 
     /// The HEAD of the member whose id begins so.
     pub(super) const fn of(self, origin: BotId) -> Head {
-        Head { origin, bytes: self.0 }
+        Head {
+            origin,
+            bytes: self.0,
+        }
     }
 }
 

@@ -40,7 +40,17 @@ pub(super) struct HeardHead {
 impl HeardHead {
     pub(super) fn new(head: Head, heard_at: Instant, told: (u8, u32), via: Option<BotId>) -> Self {
         let (step, age) = told;
-        Self { head, heard_at, age, step, via, next_at: heard_at, is_caught: false, tag: tag(&head), before: None }
+        Self {
+            head,
+            heard_at,
+            age,
+            step,
+            via,
+            next_at: heard_at,
+            is_caught: false,
+            tag: tag(&head),
+            before: None,
+        }
     }
 
     fn time(&self) -> u32 {
@@ -56,7 +66,9 @@ impl HeardHead {
         if is_in(self.time()) {
             return self.tag;
         }
-        self.before.filter(|(_, time)| is_in(*time)).map_or(0, |(tag, _)| tag)
+        self.before
+            .filter(|(_, time)| is_in(*time))
+            .map_or(0, |(tag, _)| tag)
     }
 
     /// How old the HEAD is now, in seconds.
@@ -66,13 +78,25 @@ impl HeardHead {
     }
 
     pub(super) fn told(&self, now: Instant) -> Told {
-        let step = if self.via.is_none() { 0 } else { self.step.saturating_add(1) };
-        Told { step, age: self.age_at(now), head: RawHead(*self.head.as_bytes()) }
+        let step = if self.via.is_none() {
+            0
+        } else {
+            self.step.saturating_add(1)
+        };
+        Told {
+            step,
+            age: self.age_at(now),
+            head: RawHead(*self.head.as_bytes()),
+        }
     }
 
     pub(super) fn held(&self) -> HeldHead {
         let raw = RawHead(*self.head.as_bytes());
-        HeldHead { name: raw.name(), version: raw.version(), tag: (self.tag >> 32) as u32 }
+        HeldHead {
+            name: raw.name(),
+            version: raw.version(),
+            tag: (self.tag >> 32) as u32,
+        }
     }
 }
 
@@ -82,7 +106,9 @@ fn seconds(head: &Head) -> u32 {
 
 fn tag(head: &Head) -> u64 {
     let hash = sha256(&[head.body()]);
-    hash[..8].iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte))
+    hash[..8]
+        .iter()
+        .fold(0, |sum, byte| sum << 8 | u64::from(*byte))
 }
 
 /// Spreads a tag over all bits in a way that no sum undoes (the finaliser of SplitMix64).
@@ -102,7 +128,10 @@ pub(super) struct Table {
 
 impl Table {
     /// Other members from now on; tells where each is that was there before.
-    pub(super) fn set_members(&mut self, members: Arc<[BotId]>) -> impl Fn(MemberIndex) -> Option<MemberIndex> + use<> {
+    pub(super) fn set_members(
+        &mut self,
+        members: Arc<[BotId]>,
+    ) -> impl Fn(MemberIndex) -> Option<MemberIndex> + use<> {
         promised!(members.is_sorted(), "a table is searched by id");
         let before = core::mem::replace(&mut self.members, members.clone());
         let mut entries: Vec<Option<Box<HeardHead>>> = Vec::new();
@@ -115,7 +144,10 @@ impl Table {
         self.entries = entries;
         move |place| {
             let member = before.get(place as usize)?;
-            members.binary_search(member).ok().and_then(|place| MemberIndex::try_from(place).ok())
+            members
+                .binary_search(member)
+                .ok()
+                .and_then(|place| MemberIndex::try_from(place).ok())
         }
     }
 
@@ -124,13 +156,21 @@ impl Table {
     }
 
     pub(super) fn place(&self, member: &BotId) -> Option<MemberIndex> {
-        self.members.binary_search(member).ok().and_then(|place| MemberIndex::try_from(place).ok())
+        self.members
+            .binary_search(member)
+            .ok()
+            .and_then(|place| MemberIndex::try_from(place).ok())
     }
 
     /// The member whose id begins so.
     pub(super) fn find(&self, name: &[u8; NAME_LEN]) -> Option<MemberIndex> {
-        let place = self.members.partition_point(|member| member.as_bytes()[..NAME_LEN] < name[..]);
-        let is_it = self.members.get(place).is_some_and(|member| member.as_bytes().starts_with(name));
+        let place = self
+            .members
+            .partition_point(|member| member.as_bytes()[..NAME_LEN] < name[..]);
+        let is_it = self
+            .members
+            .get(place)
+            .is_some_and(|member| member.as_bytes().starts_with(name));
         MemberIndex::try_from(place).ok().filter(|_| is_it)
     }
 
@@ -148,7 +188,9 @@ impl Table {
 
     /// Takes a newer HEAD.
     pub(super) fn set(&mut self, place: MemberIndex, mut entry: HeardHead) {
-        let Some(slot) = self.entries.get_mut(place as usize) else { return };
+        let Some(slot) = self.entries.get_mut(place as usize) else {
+            return;
+        };
         if let Some(old) = slot {
             entry.before = Some((old.tag, old.time()));
             entry.next_at = old.next_at;
@@ -159,7 +201,9 @@ impl Table {
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (MemberIndex, &HeardHead)> {
-        (0..).zip(&self.entries).filter_map(|(place, entry)| Some((place, entry.as_deref()?)))
+        (0..)
+            .zip(&self.entries)
+            .filter_map(|(place, entry)| Some((place, entry.as_deref()?)))
     }
 
     /// The sum over all HEADs in a cut.
@@ -182,7 +226,9 @@ impl Table {
 
     /// Into how many parts the table is cut, as a power of two.
     pub(super) fn bits(&self) -> u8 {
-        let parts = (self.members.len() / PER_PART).clamp(1, MAX_PARTS).next_power_of_two();
+        let parts = (self.members.len() / PER_PART)
+            .clamp(1, MAX_PARTS)
+            .next_power_of_two();
         parts.trailing_zeros() as u8
     }
 }

@@ -34,7 +34,10 @@ impl Heads {
             HeadMessage::Parts { cut, sums } => self.name_differences(from, cut, &sums),
             HeadMessage::Have { bits, parts, held } => self.even_out(from, bits, &parts, &held),
             HeadMessage::Ask(names) => {
-                let places = names.iter().filter_map(|name| self.table.find(name)).collect();
+                let places = names
+                    .iter()
+                    .filter_map(|name| self.table.find(name))
+                    .collect();
                 self.give(from, places);
             }
             HeadMessage::AskCards(cards) => {
@@ -53,7 +56,9 @@ impl Heads {
         let mut heard = Heard::default();
         for told in told {
             // An author that is no member here may be one elsewhere.
-            let Some(place) = self.table.find(&told.head.name()) else { continue };
+            let Some(place) = self.table.find(&told.head.name()) else {
+                continue;
+            };
             let version = told.head.version();
             if self.table.member(place) == Some(self.id) {
                 self.recall(&told.head)?;
@@ -72,7 +77,10 @@ impl Heads {
                 peer.fresh.remove(&place);
                 peer.due.remove(&place);
             }
-            let held = self.table.get(place).map(|entry| (entry.head.version(), Some(entry.step)));
+            let held = self
+                .table
+                .get(place)
+                .map(|entry| (entry.head.version(), Some(entry.step)));
             let worth = newness(held, (version, Some(told.step)));
             match self.table.get(place) {
                 Some(_) if worth == Newness::Old => {}
@@ -83,7 +91,11 @@ impl Heads {
                         let proof = [*entry.head.as_bytes(), told.head.0].map(RawHead);
                         self.take_proof(from, proof)?;
                         self.show_proof(from, place);
-                    } else if let Some(entry) = self.table.get_mut(place).filter(|_| worth == Newness::Nearer) {
+                    } else if let Some(entry) = self
+                        .table
+                        .get_mut(place)
+                        .filter(|_| worth == Newness::Nearer)
+                    {
                         // A shorter way is good to know and nothing to talk about.
                         entry.step = told.step;
                     }
@@ -101,32 +113,53 @@ impl Heads {
 
     /// Whether a newer HEAD is worth a signature check. Nothing that is not signed counts against its author here.
     fn may_take(&self, place: MemberIndex) -> bool {
-        self.table.get(place).is_none_or(|entry| entry.next_at <= self.now.instant + PACE * (BURST - 1))
+        self.table
+            .get(place)
+            .is_none_or(|entry| entry.next_at <= self.now.instant + PACE * (BURST - 1))
     }
 
     /// Whether there is a proof against this life of a member.
     fn is_caught(&self, place: MemberIndex, version: HeadVersion) -> bool {
-        let proof = self.table.member(place).and_then(|member| self.proofs.get(&member));
+        let proof = self
+            .table
+            .member(place)
+            .and_then(|member| self.proofs.get(&member));
         proof.is_some_and(|([one, _], _)| version.boot <= one.version().boot)
     }
 
     pub(super) fn show_proof(&mut self, to: LinkId, place: MemberIndex) {
-        let proof = self.table.member(place).and_then(|member| self.proofs.get(&member));
+        let proof = self
+            .table
+            .member(place)
+            .and_then(|member| self.proofs.get(&member));
         if let Some(proof) = proof.map(|(proof, _)| proof.map(|head| RawHead(*head.as_bytes()))) {
             self.say(to, HeadMessage::Proof(proof.into()));
         }
     }
 
-    fn take_new(&mut self, from: LinkId, place: MemberIndex, told: &Told) -> Result<(), ForgedHead> {
-        let Some(member) = self.table.member(place) else { return Ok(()) };
+    fn take_new(
+        &mut self,
+        from: LinkId,
+        place: MemberIndex,
+        told: &Told,
+    ) -> Result<(), ForgedHead> {
+        let Some(member) = self.table.member(place) else {
+            return Ok(());
+        };
         let head = told.head.of(member);
         if !head.is_genuine(&self.community, &*self.crypto) {
             return Err(ForgedHead);
         }
         let now = self.now.instant;
-        let before = self.table.get(place).map(|entry| (entry.head, self.seen(entry).freshness()));
+        let before = self
+            .table
+            .get(place)
+            .map(|entry| (entry.head, self.seen(entry).freshness()));
         let via = self.peers.get(&from).map_or(member, |peer| peer.id);
-        self.table.set(place, HeardHead::new(head, now, (told.step, told.age), Some(via)));
+        self.table.set(
+            place,
+            HeardHead::new(head, now, (told.step, told.age), Some(via)),
+        );
         if let Some(entry) = self.table.get_mut(place) {
             entry.next_at = entry.next_at.max(now) + PACE;
         }
@@ -147,8 +180,9 @@ impl Heads {
         let (head, age, hops) = (seen.head, seen.age, seen.hops);
         let (member, state) = (head.origin(), head.state());
         let old = before.map(|(head, _)| head.state());
-        let is_back = before
-            .is_none_or(|(old, freshness)| old.version().boot != head.version().boot || freshness == Freshness::Silent);
+        let is_back = before.is_none_or(|(old, freshness)| {
+            old.version().boot != head.version().boot || freshness == Freshness::Silent
+        });
         if is_back && member != self.id && seen.freshness() != Freshness::Silent {
             self.notify(HeadEvent::Appeared { member, age, hops });
         }
@@ -164,7 +198,10 @@ impl Heads {
         let own = self.own.state.epoch;
         let disagrees = state.epoch.height == own.height && state.epoch.id != own.id;
         if disagrees && old.is_none_or(|old| old.epoch != state.epoch) {
-            self.notify(HeadEvent::OtherMembers { member, epoch: state.epoch });
+            self.notify(HeadEvent::OtherMembers {
+                member,
+                epoch: state.epoch,
+            });
         }
     }
 
@@ -182,19 +219,31 @@ impl Heads {
     /// Two HEADs of one version. Whoever has the proof hands it on once, and takes no more of this life of their author.
     fn take_proof(&mut self, from: LinkId, mut proof: [RawHead; 2]) -> Result<(), ForgedHead> {
         proof.sort_unstable_by_key(|head| head.0);
-        let place = self.table.find(&proof[0].name()).filter(|_| proof[0].name() == proof[1].name());
-        let Some(member) = place.and_then(|place| self.table.member(place)) else { return Ok(()) };
+        let place = self
+            .table
+            .find(&proof[0].name())
+            .filter(|_| proof[0].name() == proof[1].name());
+        let Some(member) = place.and_then(|place| self.table.member(place)) else {
+            return Ok(());
+        };
         let [one, other] = proof.map(|head| head.of(member));
         let now = self.now.instant;
         // An author that is caught again and again is spoken of once a minute.
-        let is_known = self.proofs.get(&member).is_some_and(|([known, _], came_at)| {
-            known.version().boot >= one.version().boot || now < *came_at + PENANCE
-        });
+        let is_known = self
+            .proofs
+            .get(&member)
+            .is_some_and(|([known, _], came_at)| {
+                known.version().boot >= one.version().boot || now < *came_at + PENANCE
+            });
         if is_known || one.version() != other.version() || one.body() == other.body() {
             return Ok(());
         }
         let is_full = self.proofs.len() >= MAX_PROOFS && !self.proofs.contains_key(&member);
-        if is_full || ![one, other].iter().all(|head| head.is_genuine(&self.community, &*self.crypto)) {
+        if is_full
+            || ![one, other]
+                .iter()
+                .all(|head| head.is_genuine(&self.community, &*self.crypto))
+        {
             return if is_full { Ok(()) } else { Err(ForgedHead) };
         }
         self.proofs.insert(member, ([one, other], now));
@@ -206,12 +255,17 @@ impl Heads {
         for link in others.collect::<alloc::vec::Vec<_>>() {
             self.say(link, HeadMessage::Proof(proof.into()));
         }
-        self.notify(HeadEvent::Equivocation { member, proof: [one, other].into() });
+        self.notify(HeadEvent::Equivocation {
+            member,
+            proof: [one, other].into(),
+        });
         Ok(())
     }
 
     fn take_card(&mut self, card: Bytes) {
-        let Some((hash, waiting, whose)) = self.cards.take(card) else { return };
+        let Some((hash, waiting, whose)) = self.cards.take(card) else {
+            return;
+        };
         for link in waiting {
             self.give_card(link, hash);
         }

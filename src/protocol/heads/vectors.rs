@@ -22,16 +22,30 @@ fn community() -> CommunityId {
 
 fn head(seed: u8, version: HeadVersion, state: &HeadState, time: u64) -> Head {
     let identity = identity(seed);
-    Head::sign(identity.id(), version, state, UnixMillis(time * 1000), &community(), &*identity.signer(&Pure))
+    Head::sign(
+        identity.id(),
+        version,
+        state,
+        UnixMillis(time * 1000),
+        &community(),
+        &*identity.signer(&Pure),
+    )
 }
 
 fn card() -> Card {
-    let offer = |name: &str, help: &str| Offer { name: name.into(), help: help.into() };
+    let offer = |name: &str, help: &str| Offer {
+        name: name.into(),
+        help: help.into(),
+    };
     Card {
         software: "gull 1.2".into(),
         endpoints: ["gull.example:7000".into(), "[2001:db8::7]:7000".into()].into(),
         features: ["irc".into()].into(),
-        offers: [offer("weather", "what the sky looks like"), offer("ping", "")].into(),
+        offers: [
+            offer("weather", "what the sky looks like"),
+            offer("ping", ""),
+        ]
+        .into(),
     }
 }
 
@@ -39,7 +53,10 @@ fn states() -> [(&'static str, HeadState); 3] {
     let list = Epoch::of_list([1, 2, 3].map(|seed| identity(seed).id()).iter());
     let card = CardHash::of(&card().to_bytes().expect("short"));
     let full = HeadState {
-        epoch: Epoch { height: 70_000, id: [9; 8] },
+        epoch: Epoch {
+            height: 70_000,
+            id: [9; 8],
+        },
         data: [0xda; 16],
         card,
         capabilities: 2,
@@ -47,15 +64,30 @@ fn states() -> [(&'static str, HeadState); 3] {
         free_slots: 255,
     };
     [
-        ("a list of three, nothing else", HeadState { epoch: list, ..HeadState::default() }),
+        (
+            "a list of three, nothing else",
+            HeadState {
+                epoch: list,
+                ..HeadState::default()
+            },
+        ),
         ("a hub with a ledger, data and a card", full),
-        ("no room", HeadState { free_slots: 0, ..full }),
+        (
+            "no room",
+            HeadState {
+                free_slots: 0,
+                ..full
+            },
+        ),
     ]
 }
 
 fn heads() -> Vec<Value> {
     let one = |(at, (name, state)): (u8, (&str, HeadState))| {
-        let version = HeadVersion { boot: TIME + u64::from(at), seq: u32::from(at) + 1 };
+        let version = HeadVersion {
+            boot: TIME + u64::from(at),
+            seq: u32::from(at) + 1,
+        };
         let head = head(at + 1, version, &state, TIME + 60);
         assert!(head.is_genuine(&community(), &Pure));
         json!({
@@ -71,7 +103,10 @@ fn heads() -> Vec<Value> {
 fn message(name: &str, message: &HeadMessage) -> Value {
     let mut out = BytesMut::new();
     message.encode(&mut out);
-    assert_eq!(HeadMessage::decode(&out.clone().freeze()).as_ref(), Ok(message));
+    assert_eq!(
+        HeadMessage::decode(&out.clone().freeze()).as_ref(),
+        Ok(message)
+    );
     json!({ "name": name, "message": hex(&out) })
 }
 
@@ -79,26 +114,83 @@ fn messages() -> Vec<Value> {
     let [(_, plain), (_, full), _] = states();
     let version = HeadVersion { boot: TIME, seq: 4 };
     let raw = |head: Head| RawHead(*head.as_bytes());
-    let (one, other) = (head(1, version, &plain, TIME), head(1, version, &full, TIME));
-    let cut = Cut { salt: 7, until: TIME as u32 };
+    let (one, other) = (
+        head(1, version, &plain, TIME),
+        head(1, version, &full, TIME),
+    );
+    let cut = Cut {
+        salt: 7,
+        until: TIME as u32,
+    };
     let held = |head: Head| HeardHead::new(head, Instant::ZERO, (0, 0), None).held();
     let card = card().to_bytes().expect("short");
     [
-        ("HEADS: one from its author", HeadMessage::Heads([Told { step: 0, age: 0, head: raw(one) }].into())),
+        (
+            "HEADS: one from its author",
+            HeadMessage::Heads(
+                [Told {
+                    step: 0,
+                    age: 0,
+                    head: raw(one),
+                }]
+                .into(),
+            ),
+        ),
         (
             "HEADS: two from afar",
             HeadMessage::Heads(
-                [Told { step: 3, age: 24, head: raw(one) }, Told { step: 255, age: u32::MAX, head: raw(other) }].into(),
+                [
+                    Told {
+                        step: 3,
+                        age: 24,
+                        head: raw(one),
+                    },
+                    Told {
+                        step: 255,
+                        age: u32::MAX,
+                        head: raw(other),
+                    },
+                ]
+                .into(),
             ),
         ),
         ("COMPARE", HeadMessage::Compare { cut, sum: u64::MAX }),
-        ("PARTS: one", HeadMessage::Parts { cut, sums: [9].into() }),
-        ("PARTS: four", HeadMessage::Parts { cut, sums: [1, 2, 3, u32::MAX].into() }),
-        ("HAVE: nothing", HeadMessage::Have { bits: 0, parts: [0].into(), held: Vec::new() }),
-        ("HAVE: one", HeadMessage::Have { bits: 10, parts: [3, 1023].into(), held: [held(one)].into() }),
+        (
+            "PARTS: one",
+            HeadMessage::Parts {
+                cut,
+                sums: [9].into(),
+            },
+        ),
+        (
+            "PARTS: four",
+            HeadMessage::Parts {
+                cut,
+                sums: [1, 2, 3, u32::MAX].into(),
+            },
+        ),
+        (
+            "HAVE: nothing",
+            HeadMessage::Have {
+                bits: 0,
+                parts: [0].into(),
+                held: Vec::new(),
+            },
+        ),
+        (
+            "HAVE: one",
+            HeadMessage::Have {
+                bits: 10,
+                parts: [3, 1023].into(),
+                held: [held(one)].into(),
+            },
+        ),
         ("ASK", HeadMessage::Ask([raw(one).name()].into())),
         ("PROOF", HeadMessage::Proof([raw(one), raw(other)].into())),
-        ("ASK CARDS", HeadMessage::AskCards([CardHash::of(&card)].into())),
+        (
+            "ASK CARDS",
+            HeadMessage::AskCards([CardHash::of(&card)].into()),
+        ),
         ("CARD", HeadMessage::Card(card)),
     ]
     .iter()
@@ -239,8 +331,14 @@ fn comparison() -> Value {
     let _ = table.set_members(ids.iter().map(|(id, _)| *id).collect());
     let mut said = SortedMap::new();
     for round in 0..2_u64 {
-        for (place, (_, seed)) in (0..).zip(&ids).filter(|(_, (_, seed))| round == 0 || seed % 3 == 0) {
-            let version = HeadVersion { boot: TIME, seq: 1 + round as u32 };
+        for (place, (_, seed)) in (0..)
+            .zip(&ids)
+            .filter(|(_, (_, seed))| round == 0 || seed % 3 == 0)
+        {
+            let version = HeadVersion {
+                boot: TIME,
+                seq: 1 + round as u32,
+            };
             let head = head(*seed, version, &states()[0].1, TIME + 10 * round);
             table.set(place, HeardHead::new(head, Instant::ZERO, (0, 0), None));
             said.entry((round, *seed)).or_insert(hex(head.as_bytes()));
@@ -284,6 +382,9 @@ fn vectors_of_heads() {
         let seed = u8::try_from(case["seed"].as_u64().expect("a number")).expect("small");
         let raw = RawHead(array(case["head"].as_str().expect("a text")));
         assert!(raw.of(identity(seed).id()).is_genuine(&community(), &Pure));
-        assert!(!raw.of(identity(seed + 1).id()).is_genuine(&community(), &Pure));
+        assert!(
+            !raw.of(identity(seed + 1).id())
+                .is_genuine(&community(), &Pure)
+        );
     }
 }

@@ -48,7 +48,10 @@ pub enum InviteWishError {
     #[error("the invitation has expired already: give it a later end")]
     Expired,
     /// As many are open as are remembered.
-    #[error("{} invitations are open: wait until one is used or expires", Invitations::MAX)]
+    #[error(
+        "{} invitations are open: wait until one is used or expires",
+        Invitations::MAX
+    )]
     Full,
 }
 
@@ -160,7 +163,8 @@ impl Admissions {
     pub(crate) fn restore(&mut self, key: &[u8], value: &Bytes) -> Result<(), Unreadable> {
         if key == INVITATIONS {
             let body = record::open(&self.own, key, value)?;
-            self.invitations = Invitations::from_bytes(&body).map_err(|LayoutError| Unreadable::Damaged)?;
+            self.invitations =
+                Invitations::from_bytes(&body).map_err(|LayoutError| Unreadable::Damaged)?;
         }
         Ok(())
     }
@@ -177,7 +181,10 @@ impl Admissions {
         credentials: &[u8],
         most: usize,
     ) -> Option<Vec<(LinkId, Code)>> {
-        let same = self.linked.iter().filter(|(_, applicant)| applicant.peer == peer);
+        let same = self
+            .linked
+            .iter()
+            .filter(|(_, applicant)| applicant.peer == peer);
         let mut goes: Vec<(LinkId, Code)> = same.map(|(link, _)| (*link, Code::Replaced)).collect();
         let is_invited = self.is_invited(now.wall, peer, credentials);
         if self.linked.len() - goes.len() >= most {
@@ -185,12 +192,22 @@ impl Admissions {
                 let is_old = now.instant.since(applicant.opened_at) >= GRACE;
                 // Who shows an invitation comes before who has none, at once.
                 let yields = is_old || is_invited && !applicant.is_invited;
-                yields && !self.is_spoken_for(&applicant.peer) && goes.iter().all(|(other, _)| other != *link)
+                yields
+                    && !self.is_spoken_for(&applicant.peer)
+                    && goes.iter().all(|(other, _)| other != *link)
             };
             let idlest = self.linked.iter().find(idle).map(|(link, _)| *link)?;
             goes.push((idlest, Code::LowerPriority));
         }
-        self.linked.insert(link, ApplicantPeer { peer, opened_at: now.instant, is_invited, told: None });
+        self.linked.insert(
+            link,
+            ApplicantPeer {
+                peer,
+                opened_at: now.instant,
+                is_invited,
+                told: None,
+            },
+        );
         Some(goes)
     }
 
@@ -210,8 +227,12 @@ impl Admissions {
         message: JoinMessage,
         ledger: &Ledger,
     ) -> Result<(), Fault> {
-        let JoinMessage::Apply { application, token } = message else { return Err(Fault::BadMessage) };
-        let Some(applicant) = self.linked.get_mut(&link) else { return Err(Fault::BadMessage) };
+        let JoinMessage::Apply { application, token } = message else {
+            return Err(Fault::BadMessage);
+        };
+        let Some(applicant) = self.linked.get_mut(&link) else {
+            return Err(Fault::BadMessage);
+        };
         let peer = applicant.peer;
         if application.key != peer || application.by != self.own {
             return Err(Fault::BadMessage);
@@ -224,7 +245,10 @@ impl Admissions {
         }
         // Whoever shows one that is not good is as welcome as without any.
         let token = Some(token).filter(|token| self.invitations.lets_in(now.wall, *token, &peer));
-        let known = self.cases.get_mut(&peer).filter(|case| case.application == application);
+        let known = self
+            .cases
+            .get_mut(&peer)
+            .filter(|case| case.application == application);
         if let Some(known) = known.filter(|case| token.is_none() || case.token == token) {
             known.heard_at = now.instant;
             self.answer();
@@ -241,18 +265,33 @@ impl Admissions {
         }
         // One for whom this bot asked before it was started again.
         let is_its = |ask: &Ask| matches!(ask, Ask::Admit(of) if *of == application);
-        let open = ledger.questions().into_iter().find(|open| open.author == self.own && is_its(&open.ask));
+        let open = ledger
+            .questions()
+            .into_iter()
+            .find(|open| open.author == self.own && is_its(&open.ask));
         let question = open.map(|open| open.id);
         let words = (token.is_some() || question.is_some()).then(Bytes::new);
         let (is_strange, text) = (words.is_none(), application.text.clone());
-        self.cases.insert(peer, Case { application, token, words, question, heard_at: now.instant });
+        self.cases.insert(
+            peer,
+            Case {
+                application,
+                token,
+                words,
+                question,
+                heard_at: now.instant,
+            },
+        );
         if let Some(token) = token {
             // It was good when the applicant came, and is this one's from now on.
             self.invitations.keep_for(token, &peer);
             self.declined.retain(|key| *key != peer);
             self.write();
         } else if is_strange && !is_known {
-            self.outbox.push_back(AdmissionAction::Applied { applicant: peer, words: text });
+            self.outbox.push_back(AdmissionAction::Applied {
+                applicant: peer,
+                words: text,
+            });
         }
         self.follow(ledger);
         Ok(())
@@ -260,18 +299,37 @@ impl Admissions {
 
     /// Tells that the community is one height on: whose question is decided needs this bot no more, and its invitation is used.
     pub fn handle_height(&mut self, header: &Header) {
-        let is_decided = |question| header.decisions.iter().any(|decision| Some(decision.question) == question);
-        let decided = self.cases.iter().filter(|(_, case)| is_decided(case.question)).map(|(key, _)| *key);
+        let is_decided = |question| {
+            header
+                .decisions
+                .iter()
+                .any(|decision| Some(decision.question) == question)
+        };
+        let decided = self
+            .cases
+            .iter()
+            .filter(|(_, case)| is_decided(case.question))
+            .map(|(key, _)| *key);
         let decided: Vec<BotId> = decided.collect();
-        let tokens = decided.iter().filter_map(|key| self.cases.remove(key)?.token);
-        if tokens.filter(|token| self.invitations.spend(*token)).count() > 0 {
+        let tokens = decided
+            .iter()
+            .filter_map(|key| self.cases.remove(key)?.token);
+        if tokens
+            .filter(|token| self.invitations.spend(*token))
+            .count()
+            > 0
+        {
             self.write();
         }
     }
 
     /// Tells that the owner took this question back: if it was about an applicant, that one is declined.
     pub fn handle_withdrawn(&mut self, question: StatementId) {
-        let asked = self.cases.iter().filter(|(_, case)| case.question == Some(question)).map(|(key, _)| *key);
+        let asked = self
+            .cases
+            .iter()
+            .filter(|(_, case)| case.question == Some(question))
+            .map(|(key, _)| *key);
         let asked: Vec<BotId> = asked.collect();
         asked.into_iter().for_each(|key| self.dismiss(key));
     }
@@ -285,7 +343,9 @@ impl Admissions {
         ledger: &Ledger,
     ) {
         self.is_asking = false;
-        let Some(case) = self.cases.get_mut(&applicant) else { return self.follow(ledger) };
+        let Some(case) = self.cases.get_mut(&applicant) else {
+            return self.follow(ledger);
+        };
         match asked {
             Ok(question) => (case.words, case.question) = (Some(words), Some(question)),
             // Its owner may ask again, and a member without a vote asks when it has one.
@@ -352,7 +412,10 @@ impl Admissions {
 
     /// Who came without an invitation, and waits for the owner.
     pub fn applicants(&self) -> impl Iterator<Item = &Application> {
-        self.cases.values().filter(|case| case.is_strange()).map(|case| &case.application)
+        self.cases
+            .values()
+            .filter(|case| case.is_strange())
+            .map(|case| &case.application)
     }
 
     // ---- inside ----
@@ -366,7 +429,10 @@ impl Admissions {
 
     fn write(&mut self) {
         let value = record::close(&self.own, INVITATIONS, &self.invitations.to_bytes());
-        self.outbox.push_back(AdmissionAction::Persist { key: Bytes::from_static(INVITATIONS), value });
+        self.outbox.push_back(AdmissionAction::Persist {
+            key: Bytes::from_static(INVITATIONS),
+            value,
+        });
     }
 
     /// Asks for the next one who waits, unless this bot has another question open: only its owner takes that back.
@@ -377,13 +443,16 @@ impl Admissions {
         let open = ledger.questions();
         for case in self.cases.values_mut() {
             // Its owner asked something else meanwhile.
-            case.question = case.question.filter(|question| open.iter().any(|open| open.id == *question));
+            case.question = case
+                .question
+                .filter(|question| open.iter().any(|open| open.id == *question));
         }
         let mut waiting = self.cases.values().filter(|case| case.question.is_none());
         let next = waiting.find_map(|case| Some((case.application.clone(), case.words.clone()?)));
         if let Some((application, words)) = next {
             self.is_asking = true;
-            self.outbox.push_back(AdmissionAction::Ask { application, words });
+            self.outbox
+                .push_back(AdmissionAction::Ask { application, words });
         }
     }
 
@@ -397,19 +466,24 @@ impl Admissions {
             .iter()
             .filter_map(|(link, ApplicantPeer { peer, told, .. })| {
                 let case = self.cases.get(peer).map(Case::receipt);
-                let receipt = case.or_else(|| self.declined.contains(peer).then_some(Receipt::Declined))?;
+                let receipt =
+                    case.or_else(|| self.declined.contains(peer).then_some(Receipt::Declined))?;
                 // Whoever comes again may bring an invitation.
                 let is_early = told.is_none() && receipt == Receipt::Declined;
                 (*told != Some(receipt) && !is_early).then_some((*link, receipt))
             })
             .collect();
-        news.into_iter().for_each(|(link, receipt)| self.tell(link, receipt));
+        news.into_iter()
+            .for_each(|(link, receipt)| self.tell(link, receipt));
     }
 
     fn tell(&mut self, link: LinkId, receipt: Receipt) {
         if let Some(applicant) = self.linked.get_mut(&link) {
             applicant.told = Some(receipt);
-            self.outbox.push_back(AdmissionAction::Send { link, message: JoinMessage::Receipt(receipt) });
+            self.outbox.push_back(AdmissionAction::Send {
+                link,
+                message: JoinMessage::Receipt(receipt),
+            });
         }
     }
 
@@ -420,21 +494,25 @@ impl Admissions {
         if strangers.clone().count() < MAX_WAITING {
             return true;
         }
-        let oldest =
-            strangers.min_by_key(|(_, case)| case.heard_at).filter(|(_, case)| now.since(case.heard_at) >= GRACE);
+        let oldest = strangers
+            .min_by_key(|(_, case)| case.heard_at)
+            .filter(|(_, case)| now.since(case.heard_at) >= GRACE);
         let oldest = oldest.map(|(key, _)| *key);
         oldest.is_some_and(|oldest| self.cases.remove(&oldest).is_some())
     }
 
     /// Whether this bot speaks for an applicant.
     fn is_spoken_for(&self, applicant: &BotId) -> bool {
-        self.cases.get(applicant).is_some_and(|case| !case.is_strange())
+        self.cases
+            .get(applicant)
+            .is_some_and(|case| !case.is_strange())
     }
 
     /// Whether an applicant's handshake shows an invitation that is open, or is kept for it.
     fn is_invited(&self, wall: UnixMillis, applicant: BotId, credentials: &[u8]) -> bool {
         let shown = credentials.try_into().map(TokenName);
-        self.is_spoken_for(&applicant) || shown.is_ok_and(|token| self.invitations.lets_in(wall, token, &applicant))
+        self.is_spoken_for(&applicant)
+            || shown.is_ok_and(|token| self.invitations.lets_in(wall, token, &applicant))
     }
 }
 

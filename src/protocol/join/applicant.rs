@@ -16,7 +16,8 @@ use crate::crypto::Crypto;
 use crate::identity::{BotId, Identity};
 use crate::ids::LinkId;
 use crate::ledger::{
-    Application, Assembly, Genesis, Header, Journal, Ledger, LedgerMessage, MAX_TEXT, StatementId, Whole,
+    Application, Assembly, Genesis, Header, Journal, Ledger, LedgerMessage, MAX_TEXT, StatementId,
+    Whole,
 };
 use crate::protocol::Machine;
 use crate::record::{self, Unreadable};
@@ -80,13 +81,19 @@ impl JoinState {
     pub const fn words(&self) -> &'static str {
         match self {
             Self::Dialling => "the inviter is dialled",
-            Self::Reading { .. } => "the community's history is read and checked, from its founding on",
+            Self::Reading { .. } => {
+                "the community's history is read and checked, from its founding on"
+            }
             Self::WaitsForSponsor => {
                 "the inviter has another question open, or no vote yet, and asks the members after that"
             }
             Self::Asked { .. } => "the members vote",
-            Self::Declined => "the inviter's owner does not speak for this bot: ask another member for an invitation",
-            Self::Refused => "the members did not let this bot in: to be asked for again takes a new invitation",
+            Self::Declined => {
+                "the inviter's owner does not speak for this bot: ask another member for an invitation"
+            }
+            Self::Refused => {
+                "the members did not let this bot in: to be asked for again takes a new invitation"
+            }
             Self::OtherHistory => {
                 "the inviter tells another history than the one that it invited to: do not join, and ask somebody else"
             }
@@ -166,13 +173,23 @@ pub struct Applicant {
 impl Applicant {
     /// Follows an invitation. `words` are what the members' owners read about this bot, in UTF-8, of which the first [`MAX_TEXT`] bytes count.
     #[must_use]
-    pub fn new(invitation: Invitation, words: Bytes, identity: &Identity, crypto: Arc<dyn Crypto>) -> Self {
+    pub fn new(
+        invitation: Invitation,
+        words: Bytes,
+        identity: &Identity,
+        crypto: Arc<dyn Crypto>,
+    ) -> Self {
         let mut applicant = Self::silent(invitation, words, identity, crypto);
         applicant.write();
         applicant
     }
 
-    fn silent(invitation: Invitation, words: Bytes, identity: &Identity, crypto: Arc<dyn Crypto>) -> Self {
+    fn silent(
+        invitation: Invitation,
+        words: Bytes,
+        identity: &Identity,
+        crypto: Arc<dyn Crypto>,
+    ) -> Self {
         // An application with anything else in it is not taken.
         let words = words.slice(..words.len().min(MAX_TEXT));
         let end = core::str::from_utf8(&words).map_or_else(|error| error.valid_up_to(), str::len);
@@ -197,11 +214,18 @@ impl Applicant {
 
     /// Tells that a link with the inviter is open on which this bot applies, and at which height the inviter stands.
     pub fn handle_link_up(&mut self, link: LinkId, height: u32, ledger: Option<&Ledger>) {
-        self.inviter_link = Some(InviterLink { link, height: height.into(), has_applied: false });
+        self.inviter_link = Some(InviterLink {
+            link,
+            height: height.into(),
+            has_applied: false,
+        });
         if ledger.is_none() {
             let mut bytes = BytesMut::new();
             LedgerMessage::AskCertificates { after: None }.encode(&mut bytes);
-            self.outbox.push_back(ApplicantAction::Send { link, bytes: bytes.freeze() });
+            self.outbox.push_back(ApplicantAction::Send {
+                link,
+                bytes: bytes.freeze(),
+            });
         }
     }
 
@@ -230,12 +254,23 @@ impl Applicant {
 
     /// Takes the inviter's message about the ledger, as long as this bot has none: only the genesis counts.
     pub fn handle_message(&mut self, message: &LedgerMessage) {
-        let LedgerMessage::Part { whole: Whole::Genesis, at, of, bytes } = message else { return };
-        let Some(bytes) = self.genesis.take(Whole::Genesis, *at, *of, bytes) else { return };
+        let LedgerMessage::Part {
+            whole: Whole::Genesis,
+            at,
+            of,
+            bytes,
+        } = message
+        else {
+            return;
+        };
+        let Some(bytes) = self.genesis.take(Whole::Genesis, *at, *of, bytes) else {
+            return;
+        };
         let community = self.invitation.community();
         match Genesis::from_bytes(&bytes, &*self.crypto) {
             Ok(genesis) if genesis.founding().community() == community => {
-                self.outbox.push_back(ApplicantAction::Begin(Box::new(genesis)));
+                self.outbox
+                    .push_back(ApplicantAction::Begin(Box::new(genesis)));
             }
             // The handshake proved that the inviter knows the community: this is its own history.
             _ => self.is_other_history = true,
@@ -244,8 +279,14 @@ impl Applicant {
 
     /// Tells that the community is one height on, which may say what became of the application.
     pub fn handle_height(&mut self, header: &Header) {
-        let Prospect::Asked(question) = self.fate else { return };
-        if header.decisions.iter().any(|decision| decision.question == question && decision.change.is_none()) {
+        let Prospect::Asked(question) = self.fate else {
+            return;
+        };
+        if header
+            .decisions
+            .iter()
+            .any(|decision| decision.question == question && decision.change.is_none())
+        {
             self.fate = Prospect::Refused;
             self.write();
         }
@@ -264,8 +305,10 @@ impl Applicant {
             return;
         }
         self.told = Some(state.clone());
-        let is_member = ledger.is_some_and(|ledger| ledger.state().get(&self.identity.id()).is_some());
-        self.outbox.push_back(ApplicantAction::Notify(state.clone()));
+        let is_member =
+            ledger.is_some_and(|ledger| ledger.state().get(&self.identity.id()).is_some());
+        self.outbox
+            .push_back(ApplicantAction::Notify(state.clone()));
         match state {
             JoinState::OtherHistory | JoinState::Refused | JoinState::Declined => {
                 self.outbox.push_back(ApplicantAction::Leave);
@@ -281,22 +324,38 @@ impl Applicant {
 
     /// Signs and sends the application, once on each link, as soon as the history is read.
     fn apply(&mut self, ledger: &Ledger) {
-        let Some(it) = &mut self.inviter_link else { return };
+        let Some(it) = &mut self.inviter_link else {
+            return;
+        };
         let is_read = ledger.state().place().height.0 >= it.height;
         self.is_read |= is_read;
         let own = self.identity.id();
-        let is_over = ledger.state().get(&own).is_some() || self.fate == Prospect::Refused || self.is_other_history;
+        let is_over = ledger.state().get(&own).is_some()
+            || self.fate == Prospect::Refused
+            || self.is_other_history;
         if it.has_applied || !is_read || is_over {
             return;
         }
         it.has_applied = true;
-        let (community, signer) = (self.invitation.community(), self.identity.signer(&*self.crypto));
-        let application = Application::new(&community, own, self.inviter(), self.words.clone(), &*signer);
+        let (community, signer) = (
+            self.invitation.community(),
+            self.identity.signer(&*self.crypto),
+        );
+        let application = Application::new(
+            &community,
+            own,
+            self.inviter(),
+            self.words.clone(),
+            &*signer,
+        );
         let token = self.invitation.token().clone();
         let mut bytes = BytesMut::new();
         JoinMessage::Apply { application, token }.encode(&mut bytes);
         let link = self.inviter_link.map_or(LinkId(0), |it| it.link);
-        self.outbox.push_back(ApplicantAction::Send { link, bytes: bytes.freeze() });
+        self.outbox.push_back(ApplicantAction::Send {
+            link,
+            bytes: bytes.freeze(),
+        });
     }
 
     fn end(&mut self, has_joined: bool) {
@@ -318,9 +377,13 @@ impl Applicant {
         if self.is_other_history {
             return JoinState::OtherHistory;
         }
-        let Some(ledger) = ledger else { return JoinState::Dialling };
+        let Some(ledger) = ledger else {
+            return JoinState::Dialling;
+        };
         let reading = || match self.inviter_link {
-            Some(_) => JoinState::Reading { height: ledger.state().place().height.0 },
+            Some(_) => JoinState::Reading {
+                height: ledger.state().place().height.0,
+            },
             None => JoinState::Dialling,
         };
         match (self.fate, self.receipt) {
@@ -393,7 +456,14 @@ impl Applicant {
     #[must_use]
     pub fn begin_ledger(&self, genesis: &Genesis, seed: [u8; 32], now: UnixMillis) -> Ledger {
         // Whether this key was a member before is not known yet.
-        Ledger::new(self.crypto.clone(), &self.identity, genesis, Journal::Lost, seed, now)
+        Ledger::new(
+            self.crypto.clone(),
+            &self.identity,
+            genesis,
+            Journal::Lost,
+            seed,
+            now,
+        )
     }
 
     // ---- records ----
@@ -401,7 +471,10 @@ impl Applicant {
     fn write(&mut self) {
         let body = put(self.fate, &self.invitation, &self.words);
         let value = record::close(&self.identity.id(), JOINING, &body);
-        self.outbox.push_back(ApplicantAction::Persist { key: Bytes::from_static(JOINING), value });
+        self.outbox.push_back(ApplicantAction::Persist {
+            key: Bytes::from_static(JOINING),
+            value,
+        });
     }
 
     /// Goes on from a record that the host stored; nothing for another one.
@@ -419,7 +492,10 @@ impl Applicant {
         }
         let body = record::open(&identity.id(), key, value)?;
         let (fate, invitation, words) = read(&body).map_err(|LayoutError| Unreadable::Damaged)?;
-        Ok(Some(Self { fate, ..Self::silent(invitation, words, identity, crypto.clone()) }))
+        Ok(Some(Self {
+            fate,
+            ..Self::silent(invitation, words, identity, crypto.clone())
+        }))
     }
 
     /// A record's value as a recording has it: in what an applicant remembers, the token is zeros.
@@ -429,8 +505,13 @@ impl Applicant {
             return value.clone();
         }
         let hidden = record::owner(value).and_then(|owner| {
-            let (fate, invitation, words) = read(&record::open(&owner, JOINING, value).ok()?).ok()?;
-            Some(record::close(&owner, JOINING, &put(fate, &invitation.without_token(), &words)))
+            let (fate, invitation, words) =
+                read(&record::open(&owner, JOINING, value).ok()?).ok()?;
+            Some(record::close(
+                &owner,
+                JOINING,
+                &put(fate, &invitation.without_token(), &words),
+            ))
         });
         // This bot wrote it, so it can be read.
         hidden.unwrap_or_default()
@@ -447,7 +528,14 @@ fn put(fate: Prospect, invitation: &Invitation, words: &[u8]) -> Vec<u8> {
     };
     let line = invitation.to_string();
     let len = u16::try_from(line.len()).unwrap_or(u16::MAX);
-    [&[fate], &question[..], &len.to_be_bytes(), line.as_bytes(), words].concat()
+    [
+        &[fate],
+        &question[..],
+        &len.to_be_bytes(),
+        line.as_bytes(),
+        words,
+    ]
+    .concat()
 }
 
 fn read(body: &Bytes) -> Result<(Prospect, Invitation, Bytes), LayoutError> {
@@ -461,7 +549,11 @@ fn read(body: &Bytes) -> Result<(Prospect, Invitation, Bytes), LayoutError> {
     };
     let len = usize::from(r.u16()?);
     let line = core::str::from_utf8(r.bytes(len)?).map_err(|_| LayoutError)?;
-    Ok((fate, line.parse().map_err(|_| LayoutError)?, body.slice_ref(r.rest())))
+    Ok((
+        fate,
+        line.parse().map_err(|_| LayoutError)?,
+        body.slice_ref(r.rest()),
+    ))
 }
 
 /// It has no timers, and hears only of the link with its inviter.

@@ -77,7 +77,9 @@ pub enum InvitationError {
     #[error("an invitation starts with `ibot1`: this is something else")]
     Foreign,
     /// The checksum is wrong.
-    #[error("the invitation was cut off or mistyped, or more stands behind it: copy it again, whole and alone")]
+    #[error(
+        "the invitation was cut off or mistyped, or more stands behind it: copy it again, whole and alone"
+    )]
     Checksum,
     /// The inviter's key is none that a bot may have.
     #[error("the invitation names a bad key: do not join, and ask somebody else ({0})")]
@@ -109,12 +111,21 @@ impl Invitation {
         expires_at: UnixMillis,
         checkpoint: Place,
     ) -> Result<Self, InviteError> {
-        let is_good = |address: &&str| !address.is_empty() && address.bytes().all(|byte| byte.is_ascii_graphic());
+        let is_good = |address: &&str| {
+            !address.is_empty() && address.bytes().all(|byte| byte.is_ascii_graphic())
+        };
         let all = addresses.join(" ");
         if !addresses.iter().all(is_good) || !(1..=MAX_ADDRESSES).contains(&all.len()) {
             return Err(InviteError);
         }
-        Ok(Self { community, inviter, token, expires_at, checkpoint, addresses: all })
+        Ok(Self {
+            community,
+            inviter,
+            token,
+            expires_at,
+            checkpoint,
+            addresses: all,
+        })
     }
 
     /// The community: a genesis of another id is another community's.
@@ -143,7 +154,10 @@ impl Invitation {
     /// The same with a token of zeros, which lets nobody in.
     #[cfg(feature = "serde")]
     pub(crate) fn without_token(&self) -> Self {
-        Self { token: Token::from_bytes([0; Token::LEN]), ..self.clone() }
+        Self {
+            token: Token::from_bytes([0; Token::LEN]),
+            ..self.clone()
+        }
     }
 
     /// When it ends.
@@ -184,11 +198,16 @@ impl Invitation {
         let community = CommunityId::from_bytes(*r.array()?);
         let inviter = BotId::from_bytes(*r.array()?).map_err(InvitationError::Inviter)?;
         let (token, expires_at) = (Token::from_bytes(*r.array()?), UnixMillis(r.u64()?));
-        let checkpoint = Place { height: Height(r.u64()?), header: HeaderId(*r.array()?) };
+        let checkpoint = Place {
+            height: Height(r.u64()?),
+            header: HeaderId(*r.array()?),
+        };
         let addresses = core::str::from_utf8(r.rest()).map_err(|_| LayoutError)?;
         let addresses: Vec<&str> = addresses.split(' ').collect();
-        Ok(Self::new(community, inviter, &addresses, token, expires_at, checkpoint)
-            .map_err(|InviteError| LayoutError)?)
+        Ok(Self::new(
+            community, inviter, &addresses, token, expires_at, checkpoint,
+        )
+        .map_err(|InviteError| LayoutError)?)
     }
 }
 
@@ -227,10 +246,15 @@ impl FromStr for Invitation {
         if !line.starts_with("ibot1") {
             return Err(InvitationError::Foreign);
         }
-        let checked = CheckedHrpstring::new::<Bech32m>(&line).map_err(|_| InvitationError::Checksum)?;
+        let checked =
+            CheckedHrpstring::new::<Bech32m>(&line).map_err(|_| InvitationError::Checksum)?;
         let read = Self::from_bytes(&checked.byte_iter().collect::<Vec<_>>())?;
         // The last character has bits that are of no byte.
-        if read.to_string() == line { Ok(read) } else { Err(LayoutError.into()) }
+        if read.to_string() == line {
+            Ok(read)
+        } else {
+            Err(LayoutError.into())
+        }
     }
 }
 
@@ -240,14 +264,23 @@ pub(crate) fn unformatted(text: &str) -> String {
     let mut line = String::from(coloured.next().unwrap_or_default());
     line.extend(coloured.map(behind_colours));
     // Bold, reset, monospace, reverse, italics, strikethrough, underline.
-    line.retain(|c| !matches!(c, '\x02' | '\x0f' | '\x11' | '\x16' | '\x1d' | '\x1e' | '\x1f'));
+    line.retain(|c| {
+        !matches!(
+            c,
+            '\x02' | '\x0f' | '\x11' | '\x16' | '\x1d' | '\x1e' | '\x1f'
+        )
+    });
     line
 }
 
 /// What follows a colour, and a comma and another one, as IRC clients do.
 fn behind_colours(text: &str) -> &str {
-    let Some(rest) = behind_colour(text) else { return text };
-    rest.strip_prefix(',').and_then(behind_colour).unwrap_or(rest)
+    let Some(rest) = behind_colour(text) else {
+        return text;
+    };
+    rest.strip_prefix(',')
+        .and_then(behind_colour)
+        .unwrap_or(rest)
 }
 
 /// What follows a colour's one or two digits; nothing where there is none.

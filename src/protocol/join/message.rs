@@ -51,8 +51,12 @@ impl JoinMessage {
         let (items, kind) = (r.array()?, r.uint()?);
         let message = match (kind, items) {
             (APPLY, 3) => {
-                let application = Application::from_bytes(r.bytes()?).map_err(|_| CborError::Range)?;
-                Self::Apply { application, token: Token::from_bytes(*r.byte_array()?) }
+                let application =
+                    Application::from_bytes(r.bytes()?).map_err(|_| CborError::Range)?;
+                Self::Apply {
+                    application,
+                    token: Token::from_bytes(*r.byte_array()?),
+                }
             }
             (RECEIPT, 3) => {
                 let (state, question) = (r.uint()?, r.bytes()?);
@@ -79,7 +83,10 @@ impl JoinMessage {
         let mut w = CborWriter(out);
         match self {
             Self::Apply { application, token } => {
-                w.array(3).uint(APPLY).bytes(&application.to_bytes()).bytes(token.as_bytes());
+                w.array(3)
+                    .uint(APPLY)
+                    .bytes(&application.to_bytes())
+                    .bytes(token.as_bytes());
             }
             Self::Receipt(receipt) => {
                 let (state, question) = match receipt {
@@ -88,7 +95,10 @@ impl JoinMessage {
                     Receipt::Declined => (DECLINED, None),
                     Receipt::Later => (LATER, None),
                 };
-                w.array(3).uint(RECEIPT).uint(state).bytes(question.map_or(&[][..], |question| &question.0[..]));
+                w.array(3)
+                    .uint(RECEIPT)
+                    .uint(state)
+                    .bytes(question.map_or(&[][..], |question| &question.0[..]));
             }
         }
     }
@@ -106,10 +116,19 @@ mod tests {
         let [ann, bob] = [1, 2].map(|seed| Identity::from_seed([seed; 32]));
         let community = CommunityId::from_name("test");
         let words = Bytes::from_static(b"let me in");
-        let application = Application::new(&community, ann.id(), bob.id(), words, &*Pure.signer(ann.seed()));
+        let application = Application::new(
+            &community,
+            ann.id(),
+            bob.id(),
+            words,
+            &*Pure.signer(ann.seed()),
+        );
         let question = StatementId([4; 32]);
         let messages = [
-            JoinMessage::Apply { application, token: Token::from_bytes([5; 16]) },
+            JoinMessage::Apply {
+                application,
+                token: Token::from_bytes([5; 16]),
+            },
             JoinMessage::Receipt(Receipt::Waiting),
             JoinMessage::Receipt(Receipt::Asked(question)),
             JoinMessage::Receipt(Receipt::Declined),
@@ -119,7 +138,10 @@ mod tests {
             let mut out = BytesMut::new();
             message.encode(&mut out);
             let bytes = out.freeze();
-            assert!(matches!(MessageKind::of(&bytes), Some(MessageKind::Apply | MessageKind::Receipt)));
+            assert!(matches!(
+                MessageKind::of(&bytes),
+                Some(MessageKind::Apply | MessageKind::Receipt)
+            ));
             assert_eq!(JoinMessage::decode(&bytes), Ok(message));
             assert!((0..bytes.len()).all(|cut| JoinMessage::decode(&bytes.slice(..cut)).is_err()));
             assert!(JoinMessage::decode(&[&bytes[..], &[0]].concat().into()).is_err());
@@ -128,10 +150,23 @@ mod tests {
 
     #[test]
     fn a_receipt_without_its_question_or_with_one_too_many_is_refused() {
-        for (state, question) in [(ASKED, &[][..]), (ASKED, &[1; 31]), (WAITING, &[1; 32]), (4, &[])] {
+        for (state, question) in [
+            (ASKED, &[][..]),
+            (ASKED, &[1; 31]),
+            (WAITING, &[1; 32]),
+            (4, &[]),
+        ] {
             let mut out = BytesMut::new();
-            CborWriter(&mut out).array(3).uint(RECEIPT).uint(state).bytes(question);
-            assert_eq!(JoinMessage::decode(&out.freeze()), Err(CborError::Range), "state {state}");
+            CborWriter(&mut out)
+                .array(3)
+                .uint(RECEIPT)
+                .uint(state)
+                .bytes(question);
+            assert_eq!(
+                JoinMessage::decode(&out.freeze()),
+                Err(CborError::Range),
+                "state {state}"
+            );
         }
     }
 }

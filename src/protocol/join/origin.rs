@@ -14,7 +14,13 @@ use crate::time::UnixMillis;
 /// What a bot knows of its community before it has records. Records of the same community that it is started with go before it.
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[cfg_attr(feature = "serde", serde(try_from = "super::saved::SavedOrigin", into = "super::saved::SavedOrigin"))]
+#[cfg_attr(
+    feature = "serde",
+    serde(
+        try_from = "super::saved::SavedOrigin",
+        into = "super::saved::SavedOrigin"
+    )
+)]
 #[non_exhaustive]
 pub enum Origin {
     /// Nothing: it has records.
@@ -63,27 +69,49 @@ impl Origin {
         records: &mut Records,
     ) -> Result<LedgerAndApplicant, RestoreError> {
         let kept = records.take(b"ledger/");
-        let has_ledger = kept.iter().any(|(key, value)| key == Ledger::GENESIS && !value.is_empty());
-        let mut ledger =
-            if has_ledger { Some(Ledger::restore(rest.clone(), identity, seed, wall, kept)?) } else { None };
+        let has_ledger = kept
+            .iter()
+            .any(|(key, value)| key == Ledger::GENESIS && !value.is_empty());
+        let mut ledger = if has_ledger {
+            Some(Ledger::restore(rest.clone(), identity, seed, wall, kept)?)
+        } else {
+            None
+        };
         let mut applicant = None;
         for (key, value) in records.iter(b"join/") {
             let read = Applicant::restore(key, value, identity, rest);
-            applicant = read.map_err(|why| RestoreError::of(key, why))?.or(applicant);
+            applicant = read
+                .map_err(|why| RestoreError::of(key, why))?
+                .or(applicant);
         }
         let used = applicant.take_if(|it| it.is_over());
-        let other = ledger.as_ref().is_some_and(|ledger| *ledger.state().community() != community)
-            || applicant.as_ref().is_some_and(|applicant| applicant.invitation().community() != community);
+        let other = ledger
+            .as_ref()
+            .is_some_and(|ledger| *ledger.state().community() != community)
+            || applicant
+                .as_ref()
+                .is_some_and(|applicant| applicant.invitation().community() != community);
         if other {
             return Err(RestoreError::OtherCommunity);
         }
         match self {
-            Self::Records { .. } if ledger.is_none() && applicant.is_none() => return Err(RestoreError::NoLedger),
+            Self::Records { .. } if ledger.is_none() && applicant.is_none() => {
+                return Err(RestoreError::NoLedger);
+            }
             Self::Genesis { genesis, journal } if ledger.is_none() => {
-                ledger = Some(Ledger::new(rest.clone(), identity, &genesis, journal, seed, wall));
+                ledger = Some(Ledger::new(
+                    rest.clone(),
+                    identity,
+                    &genesis,
+                    journal,
+                    seed,
+                    wall,
+                ));
             }
             Self::Invitation { invitation, words } => {
-                let is_member = ledger.as_ref().is_some_and(|ledger| ledger.state().get(&identity.id()).is_some());
+                let is_member = ledger
+                    .as_ref()
+                    .is_some_and(|ledger| ledger.state().get(&identity.id()).is_some());
                 // A new one is followed, whatever the records say: the members may have removed this bot while it was off.
                 let known = applicant.as_ref().or(used.as_ref().filter(|_| is_member));
                 if !known.is_some_and(|known| links.compared(*known.invitation() == *invitation)) {

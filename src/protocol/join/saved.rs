@@ -25,8 +25,12 @@ impl From<Origin> for SavedOrigin {
     fn from(origin: Origin) -> Self {
         match origin {
             Origin::Records { community } => Self::Records(community),
-            Origin::Genesis { genesis, journal } => Self::Genesis(genesis.to_bytes().into(), journal),
-            Origin::Invitation { invitation, words } => Self::Invitation(invitation.without_token().to_string(), words),
+            Origin::Genesis { genesis, journal } => {
+                Self::Genesis(genesis.to_bytes().into(), journal)
+            }
+            Origin::Invitation { invitation, words } => {
+                Self::Invitation(invitation.without_token().to_string(), words)
+            }
         }
     }
 }
@@ -42,9 +46,10 @@ impl TryFrom<SavedOrigin> for Origin {
                 let genesis = Box::new(Genesis::from_bytes(&genesis, &Trusting).map_err(|_| NONE)?);
                 Self::Genesis { genesis, journal }
             }
-            SavedOrigin::Invitation(line, words) => {
-                Self::Invitation { invitation: Box::new(line.parse().map_err(|_| NONE)?), words }
-            }
+            SavedOrigin::Invitation(line, words) => Self::Invitation {
+                invitation: Box::new(line.parse().map_err(|_| NONE)?),
+                words,
+            },
         })
     }
 }

@@ -78,7 +78,11 @@ impl Invitations {
         let (mut r, mut all) = (FixedReader::new(bytes), SortedMap::new());
         while !r.rest().is_empty() {
             let (name, expires_at) = (TokenName(*r.array()?), UnixMillis(r.u64()?));
-            let holder = if r.bool()? { Some(BotId::proved(*r.array()?)) } else { None };
+            let holder = if r.bool()? {
+                Some(BotId::proved(*r.array()?))
+            } else {
+                None
+            };
             all.insert(name, Issued { expires_at, holder });
         }
         Ok(Self(all))
@@ -98,7 +102,13 @@ impl Invitations {
         if self.0.len() >= Self::MAX {
             return Err(InviteWishError::Full);
         }
-        self.0.insert(name, Issued { expires_at, holder: None });
+        self.0.insert(
+            name,
+            Issued {
+                expires_at,
+                holder: None,
+            },
+        );
         Ok(())
     }
 

@@ -14,7 +14,10 @@ use crate::time::UnixMillis;
 use crate::vectors::{check, hex, with};
 
 const END: UnixMillis = UnixMillis(29_000_000 * 60_000);
-const NEWEST: Place = Place { height: Height(52), header: HeaderId([9; 32]) };
+const NEWEST: Place = Place {
+    height: Height(52),
+    header: HeaderId([9; 32]),
+};
 
 /// The key with this number has the seed of 32 such bytes.
 fn key(number: u8) -> BotId {
@@ -32,7 +35,10 @@ fn lines() -> [(&'static str, Invitation); 4] {
         ("the shortest", to(&["a"])),
         ("an IPv6 address", to(&["[2001:db8::1]:7700"])),
         ("a text", to(&["wss://Bot.example.org/y?z#1"])),
-        ("two addresses", to(&["bot.example.org:7700", "192.0.2.7:7700"])),
+        (
+            "two addresses",
+            to(&["bot.example.org:7700", "192.0.2.7:7700"]),
+        ),
     ]
 }
 
@@ -93,7 +99,9 @@ fn refused(line: &str) -> Vec<Value> {
         }),
         ("a word behind it", format!("{line} come")),
         ("a colour's third digit", {
-            let at = 5 + line[5..].find(|c: char| c.is_ascii_digit()).expect("a digit");
+            let at = 5 + line[5..]
+                .find(|c: char| c.is_ascii_digit())
+                .expect("a digit");
             format!("{}\u{3}{}", &line[..at], &line[at..])
         }),
         ("a byte is missing", line_of(&good[..127])),
@@ -103,7 +111,14 @@ fn refused(line: &str) -> Vec<Value> {
         ("an address beyond ASCII", addresses(b"\xc3\xa9")),
         ("addresses of 101 characters", addresses(&[b'a'; 101])),
         ("a key of small order", line_of(&with(&good, 32, &[0; 32]))),
-        ("a key of mixed order", line_of(&with(&good, 32, &crate::crypto::tests::mixed_order(key(1).as_bytes())))),
+        (
+            "a key of mixed order",
+            line_of(&with(
+                &good,
+                32,
+                &crate::crypto::tests::mixed_order(key(1).as_bytes()),
+            )),
+        ),
     ];
     let reason = |text: &str| match text.parse::<Invitation>() {
         Err(InvitationError::Foreign) => "foreign",
@@ -112,14 +127,21 @@ fn refused(line: &str) -> Vec<Value> {
         Err(InvitationError::Malformed(_)) => "malformed",
         Ok(_) => panic!("{text:?} is fine"),
     };
-    cases.into_iter().map(|(name, text)| json!({ "name": name, "reason": reason(&text), "text": text })).collect()
+    cases
+        .into_iter()
+        .map(|(name, text)| json!({ "name": name, "reason": reason(&text), "text": text }))
+        .collect()
 }
 
 #[test]
 fn invitations_are_those_of_the_vectors() {
     let lines = lines();
     for (name, made) in &lines {
-        assert_eq!(made.to_string().parse::<Invitation>().as_ref(), Ok(made), "{name}");
+        assert_eq!(
+            made.to_string().parse::<Invitation>().as_ref(),
+            Ok(made),
+            "{name}"
+        );
     }
     let (_, longest) = lines.last().expect("several");
     let line = longest.to_string();

@@ -26,16 +26,34 @@ pub struct Application {
 impl Application {
     /// Signs an application.
     #[must_use]
-    pub fn new(community: &CommunityId, key: BotId, by: BotId, text: Bytes, signer: &dyn Signer) -> Self {
-        let unsigned = Self { key, by, text, signature: [0; 64] };
+    pub fn new(
+        community: &CommunityId,
+        key: BotId,
+        by: BotId,
+        text: Bytes,
+        signer: &dyn Signer,
+    ) -> Self {
+        let unsigned = Self {
+            key,
+            by,
+            text,
+            signature: [0; 64],
+        };
         let signature = signer.sign(&unsigned.signed(community));
-        Self { signature, ..unsigned }
+        Self {
+            signature,
+            ..unsigned
+        }
     }
 
     /// Whether the key signed it for this community.
     #[must_use]
     pub fn is_genuine(&self, community: &CommunityId, crypto: &dyn Crypto) -> bool {
-        crypto.verify(self.key.as_bytes(), &self.signed(community), &self.signature)
+        crypto.verify(
+            self.key.as_bytes(),
+            &self.signed(community),
+            &self.signature,
+        )
     }
 
     fn signed(&self, community: &CommunityId) -> Vec<u8> {
@@ -72,7 +90,12 @@ impl Application {
     }
 
     pub(super) fn read(r: &mut FixedReader<'_>) -> Result<Self, LayoutError> {
-        Ok(Self { key: read_key(r)?, by: read_known_key(r)?, text: read_text(r)?, signature: *r.array()? })
+        Ok(Self {
+            key: read_key(r)?,
+            by: read_known_key(r)?,
+            text: read_text(r)?,
+            signature: *r.array()?,
+        })
     }
 }
 

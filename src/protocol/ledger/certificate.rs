@@ -66,7 +66,9 @@ impl Founding {
         out.extend(self.nonce);
         put_text(&mut out, &self.text);
         out.push(u8::try_from(founders.len()).unwrap_or(u8::MAX));
-        founders.iter().for_each(|founder| out.extend(founder.as_bytes()));
+        founders
+            .iter()
+            .for_each(|founder| out.extend(founder.as_bytes()));
         out
     }
 }
@@ -82,7 +84,9 @@ pub enum GenesisError {
     #[error(transparent)]
     Rules(#[from] RulesError),
     /// There are none, or too many.
-    #[error("a community has 1 to {MAX_FOUNDERS} founders, this has {0}: let the others be admitted by vote")]
+    #[error(
+        "a community has 1 to {MAX_FOUNDERS} founders, this has {0}: let the others be admitted by vote"
+    )]
     Founders(usize),
     /// Its text cannot be read.
     #[error("the text has {0} bytes: write at most {MAX_TEXT}, in UTF-8")]
@@ -100,7 +104,9 @@ pub struct Genesis {
     signatures: Vec<[u8; 64]>,
 }
 
-serde_as_encoded!(Genesis, Self::to_bytes, |bytes: bytes::Bytes| Self::from_bytes(&bytes, &crate::crypto::Pure));
+serde_as_encoded!(Genesis, Self::to_bytes, |bytes: bytes::Bytes| {
+    Self::from_bytes(&bytes, &crate::crypto::Pure)
+});
 
 impl Genesis {
     /// Puts the founders' signatures together.
@@ -114,11 +120,20 @@ impl Genesis {
     ) -> Result<Self, GenesisError> {
         let founders = founding.sorted();
         let signature = |founder: &BotId| {
-            let found = signatures.iter().find(|(by, _)| by == founder).map(|(_, signature)| *signature);
+            let found = signatures
+                .iter()
+                .find(|(by, _)| by == founder)
+                .map(|(_, signature)| *signature);
             found.ok_or(GenesisError::Signature(*founder))
         };
         let signatures = founders.iter().map(signature).collect::<Result<_, _>>()?;
-        let genesis = Self { founding: Founding { founders, ..founding }, signatures };
+        let genesis = Self {
+            founding: Founding {
+                founders,
+                ..founding
+            },
+            signatures,
+        };
         genesis.check(crypto)?;
         Ok(genesis)
     }
@@ -134,8 +149,11 @@ impl Genesis {
         }
         let signed = Founding::signed(&self.founding.community());
         let mut pairs = founders.iter().zip(&self.signatures);
-        let wrong = pairs.find(|(founder, signature)| !crypto.verify(founder.as_bytes(), &signed, signature));
-        wrong.map_or(Ok(()), |(founder, _)| Err(GenesisError::Signature(*founder)))
+        let wrong = pairs
+            .find(|(founder, signature)| !crypto.verify(founder.as_bytes(), &signed, signature));
+        wrong.map_or(Ok(()), |(founder, _)| {
+            Err(GenesisError::Signature(*founder))
+        })
     }
 
     /// What was founded; the founders are sorted.
@@ -147,15 +165,23 @@ impl Genesis {
     /// The community at height 0.
     #[must_use]
     pub fn state(&self) -> LedgerState {
-        let Founding { rules, founders, .. } = &self.founding;
-        LedgerState::founded(self.founding.community(), rules.clone(), founders.iter().copied())
+        let Founding {
+            rules, founders, ..
+        } = &self.founding;
+        LedgerState::founded(
+            self.founding.community(),
+            rules.clone(),
+            founders.iter().copied(),
+        )
     }
 
     /// The one encoding: rules, nonce, text, founders, signatures.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut out = self.founding.to_bytes();
-        self.signatures.iter().for_each(|signature| out.extend(signature));
+        self.signatures
+            .iter()
+            .for_each(|signature| out.extend(signature));
         out
     }
 
@@ -167,13 +193,25 @@ impl Genesis {
         let mut r = FixedReader::new(bytes);
         let rules = Rules::from_bytes(r.bytes(Rules::LEN)?)?;
         let (nonce, text, count) = (*r.array()?, read_text(&mut r)?, usize::from(r.u8()?));
-        let founders = (0..count).map(|_| read_key(&mut r)).collect::<Result<Vec<_>, _>>()?;
-        let signatures = (0..count).map(|_| r.array().copied()).collect::<Result<_, _>>()?;
+        let founders = (0..count)
+            .map(|_| read_key(&mut r))
+            .collect::<Result<Vec<_>, _>>()?;
+        let signatures = (0..count)
+            .map(|_| r.array().copied())
+            .collect::<Result<_, _>>()?;
         r.end()?;
         if !founders.is_sorted_by(|a, b| a < b) {
             return Err(LayoutError.into());
         }
-        let genesis = Self { founding: Founding { rules, nonce, text, founders }, signatures };
+        let genesis = Self {
+            founding: Founding {
+                rules,
+                nonce,
+                text,
+                founders,
+            },
+            signatures,
+        };
         genesis.check(crypto)?;
         Ok(genesis)
     }
@@ -190,7 +228,9 @@ pub struct Certificate {
     signatures: Vec<(u16, [u8; 64])>,
 }
 
-serde_as_encoded!(Certificate, Self::to_bytes, |bytes: bytes::Bytes| Self::from_bytes(&bytes));
+serde_as_encoded!(Certificate, Self::to_bytes, |bytes: bytes::Bytes| {
+    Self::from_bytes(&bytes)
+});
 
 impl Certificate {
     /// Puts Commits together; nothing when they are not a quorum of the voters before.
@@ -201,19 +241,29 @@ impl Certificate {
         before: &LedgerState,
         commits: impl IntoIterator<Item = (&'a BotId, &'a [u8; 64])>,
     ) -> Option<Self> {
-        let turn = |key: &BotId| u16::try_from(before.voters().iter().position(|voter| voter == key)?).ok();
-        let commits = commits.into_iter().filter_map(|(key, signature)| Some((turn(key)?, *signature)));
+        let turn = |key: &BotId| {
+            u16::try_from(before.voters().iter().position(|voter| voter == key)?).ok()
+        };
+        let commits = commits
+            .into_iter()
+            .filter_map(|(key, signature)| Some((turn(key)?, *signature)));
         let mut signatures: Vec<(u16, [u8; 64])> = commits.collect();
         signatures.sort_unstable_by_key(|(turn, _)| *turn);
         signatures.dedup_by_key(|(turn, _)| *turn);
         let quorum = before.numbers().quorum as usize;
         signatures.truncate(quorum);
-        (signatures.len() == quorum).then_some(Self { header, view, signatures })
+        (signatures.len() == quorum).then_some(Self {
+            header,
+            view,
+            signatures,
+        })
     }
 
     /// Who signed it, by the state before.
     pub fn signers<'a>(&'a self, before: &'a LedgerState) -> impl Iterator<Item = &'a BotId> {
-        self.signatures.iter().filter_map(|(turn, _)| before.voters().get(usize::from(*turn)))
+        self.signatures
+            .iter()
+            .filter_map(|(turn, _)| before.voters().get(usize::from(*turn)))
     }
 
     /// The one encoding: header, view, and signatures with the turns of who made them.
@@ -221,10 +271,14 @@ impl Certificate {
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut out = self.header.to_bytes();
         out.extend(self.view.0.to_be_bytes());
-        put_list(&mut out, self.signatures.iter(), |out, (turn, signature)| {
-            out.extend(turn.to_be_bytes());
-            out.extend(signature);
-        });
+        put_list(
+            &mut out,
+            self.signatures.iter(),
+            |out, (turn, signature)| {
+                out.extend(turn.to_be_bytes());
+                out.extend(signature);
+            },
+        );
         out
     }
 
@@ -241,7 +295,15 @@ impl Certificate {
         let signatures = read_list(&mut r, |r| Ok((r.u16()?, *r.array()?)))?;
         r.end()?;
         let is_sorted = signatures.is_sorted_by(|(a, _), (b, _)| a < b);
-        if is_sorted { Ok(Self { header, view, signatures }) } else { Err(LayoutError) }
+        if is_sorted {
+            Ok(Self {
+                header,
+                view,
+                signatures,
+            })
+        } else {
+            Err(LayoutError)
+        }
     }
 }
 
@@ -258,13 +320,17 @@ pub enum ChainError {
         found: Height,
     },
     /// It follows another header.
-    #[error("the certificate follows another header of the same height: only one of them can be true")]
+    #[error(
+        "the certificate follows another header of the same height: only one of them can be true"
+    )]
     Previous,
     /// What it says to have changed cannot have been so.
     #[error("what the header changes does not fit the height before")]
     Changes,
     /// Not exactly a quorum of voters signed it.
-    #[error("a certificate has the signatures of a quorum of the voters before, no more and no fewer")]
+    #[error(
+        "a certificate has the signatures of a quorum of the voters before, no more and no fewer"
+    )]
     Quorum,
     /// A signature does not verify.
     #[error("the signature of {0} is wrong")]
@@ -276,11 +342,22 @@ impl LedgerState {
     ///
     /// # Errors
     /// [`ChainError`].
-    pub fn follow(&self, certificate: &Certificate, crypto: &dyn Crypto) -> Result<Self, ChainError> {
-        let Certificate { header, view, signatures } = certificate;
+    pub fn follow(
+        &self,
+        certificate: &Certificate,
+        crypto: &dyn Crypto,
+    ) -> Result<Self, ChainError> {
+        let Certificate {
+            header,
+            view,
+            signatures,
+        } = certificate;
         let expected = self.place().height.next();
         if header.height != expected {
-            return Err(ChainError::Height { expected, found: header.height });
+            return Err(ChainError::Height {
+                expected,
+                found: header.height,
+            });
         }
         if header.previous != self.place().header {
             return Err(ChainError::Previous);
@@ -290,7 +367,10 @@ impl LedgerState {
         if signatures.len() != quorum || certificate.signers(self).count() != quorum {
             return Err(ChainError::Quorum);
         }
-        let body = Body::Commit { view: *view, header: after.place().header };
+        let body = Body::Commit {
+            view: *view,
+            header: after.place().header,
+        };
         let is_wrong = |(key, (_, signature)): &(&BotId, &(u16, [u8; 64]))| {
             let signed = signed_by(self.community(), key, &self.place(), &body);
             !crypto.verify(key.as_bytes(), &signed, signature)

@@ -39,12 +39,18 @@ impl Promises {
     pub fn from_words<'a>(words: impl IntoIterator<Item = &'a Body>) -> Self {
         let mut promises = Self::default();
         let words: Vec<&Body> = words.into_iter().collect();
-        promises.view = words.iter().filter_map(|word| word.view()).max().unwrap_or_default();
+        promises.view = words
+            .iter()
+            .filter_map(|word| word.view())
+            .max()
+            .unwrap_or_default();
         for word in words {
             match word {
                 Body::PrePrepare { view, .. } => promises.offered |= *view == promises.view,
                 Body::Prepare { view, .. } => promises.prepared |= *view == promises.view,
-                Body::Commit { view, header } => promises.locked = promises.locked.max(Some((*view, *header))),
+                Body::Commit { view, header } => {
+                    promises.locked = promises.locked.max(Some((*view, *header)))
+                }
                 _ => {}
             }
         }
@@ -57,8 +63,16 @@ impl Promises {
         if view <= self.view {
             return None;
         }
-        *self = Self { view, offered: false, prepared: false, locked: self.locked };
-        Some(Body::ViewChange { view, locked: self.locked })
+        *self = Self {
+            view,
+            offered: false,
+            prepared: false,
+            locked: self.locked,
+        };
+        Some(Body::ViewChange {
+            view,
+            locked: self.locked,
+        })
     }
 
     /// Offers a header, and the listing that comes to it, in its turn; once.
@@ -68,7 +82,11 @@ impl Promises {
             return None;
         }
         self.offered = true;
-        Some(Body::PrePrepare { view: self.view, header, listing })
+        Some(Body::PrePrepare {
+            view: self.view,
+            header,
+            listing,
+        })
     }
 
     /// Agrees to an offer of the current view; once, and only to what the view leaves open.
@@ -78,7 +96,10 @@ impl Promises {
             return None;
         }
         self.prepared = true;
-        Some(Body::Prepare { view: self.view, header })
+        Some(Body::Prepare {
+            view: self.view,
+            header,
+        })
     }
 
     /// Commits to what a quorum prepared in the current view, and stays with it; once.
@@ -119,7 +140,11 @@ impl Open {
     /// View 0 leaves everything open.
     #[must_use]
     pub const fn first() -> Self {
-        Self { view: View(0), is_free: true, forced: Vec::new() }
+        Self {
+            view: View(0),
+            is_free: true,
+            forced: Vec::new(),
+        }
     }
 
     /// What the ViewChanges of a later view leave open, one of each voter and each lock proved; nothing before there is a quorum.
@@ -130,9 +155,15 @@ impl Open {
     pub fn after(view: View, locks: impl IntoIterator<Item = Lock>, quorum: u32) -> Option<Self> {
         let mut locks: Vec<Lock> = locks.into_iter().collect();
         locks.sort_unstable();
-        let latest = locks.get((quorum as usize).checked_sub(1)?..).filter(|latest| !latest.is_empty())?;
+        let latest = locks
+            .get((quorum as usize).checked_sub(1)?..)
+            .filter(|latest| !latest.is_empty())?;
         let forced = latest.iter().flatten().map(|(_, header)| *header).collect();
-        Some(Self { view, is_free: latest[0].is_none(), forced })
+        Some(Self {
+            view,
+            is_free: latest[0].is_none(),
+            forced,
+        })
     }
 
     /// Whether a header may be offered in a view.
@@ -165,21 +196,49 @@ impl Open {
 #[must_use]
 pub fn contradict(one: &Body, other: &Body) -> bool {
     let denies = |view_change: &Body, commit: &Body| match (view_change, commit) {
-        (Body::ViewChange { view, locked }, Body::Commit { view: committed, header }) => {
-            let names_it = locked.is_some_and(|lock| lock == (*committed, *header) || lock.0 > *committed);
+        (
+            Body::ViewChange { view, locked },
+            Body::Commit {
+                view: committed,
+                header,
+            },
+        ) => {
+            let names_it =
+                locked.is_some_and(|lock| lock == (*committed, *header) || lock.0 > *committed);
             committed < view && !names_it
         }
         _ => false,
     };
     match (one, other) {
-        (Body::PrePrepare { view, header, .. }, Body::PrePrepare { view: same, header: second, .. })
-        | (Body::Prepare { view, header }, Body::Prepare { view: same, header: second })
-        | (Body::Commit { view, header }, Body::Commit { view: same, header: second }) => {
-            view == same && header != second
-        }
-        (Body::ViewChange { view, locked }, Body::ViewChange { view: same, locked: second }) => {
-            view == same && locked != second
-        }
+        (
+            Body::PrePrepare { view, header, .. },
+            Body::PrePrepare {
+                view: same,
+                header: second,
+                ..
+            },
+        )
+        | (
+            Body::Prepare { view, header },
+            Body::Prepare {
+                view: same,
+                header: second,
+            },
+        )
+        | (
+            Body::Commit { view, header },
+            Body::Commit {
+                view: same,
+                header: second,
+            },
+        ) => view == same && header != second,
+        (
+            Body::ViewChange { view, locked },
+            Body::ViewChange {
+                view: same,
+                locked: second,
+            },
+        ) => view == same && locked != second,
         _ => denies(one, other) || denies(other, one),
     }
 }

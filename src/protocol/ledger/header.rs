@@ -62,23 +62,31 @@ impl Header {
     /// Its name in a community.
     #[must_use]
     pub fn id(&self, community: &CommunityId) -> HeaderId {
-        HeaderId(sha256(&[b"interbot header\0", community.as_bytes(), &self.to_bytes()]))
+        HeaderId(sha256(&[
+            b"interbot header\0",
+            community.as_bytes(),
+            &self.to_bytes(),
+        ]))
     }
 
     /// Whom it let in.
     pub fn admitted(&self) -> impl Iterator<Item = &BotId> {
-        self.decisions.iter().filter_map(|decision| match &decision.change {
-            Some(Change::Admitted(key)) => Some(key),
-            _ => None,
-        })
+        self.decisions
+            .iter()
+            .filter_map(|decision| match &decision.change {
+                Some(Change::Admitted(key)) => Some(key),
+                _ => None,
+            })
     }
 
     /// Whom it took out by a vote.
     pub fn removed(&self) -> impl Iterator<Item = &BotId> {
-        self.decisions.iter().filter_map(|decision| match &decision.change {
-            Some(Change::Removed(key)) => Some(key),
-            _ => None,
-        })
+        self.decisions
+            .iter()
+            .filter_map(|decision| match &decision.change {
+                Some(Change::Removed(key)) => Some(key),
+                _ => None,
+            })
     }
 
     /// The one encoding.
@@ -89,26 +97,37 @@ impl Header {
         out.extend(self.previous.0);
         out.extend(self.date.0.to_be_bytes());
         out.extend(self.contents.0);
-        put_list(&mut out, self.decisions.iter(), |out, Decision { question, author, change }| {
-            out.extend(question.0);
-            out.extend(author.as_bytes());
-            match change {
-                None => out.push(0),
-                Some(Change::Admitted(key)) => {
-                    out.push(1);
-                    out.extend(key.as_bytes());
+        put_list(
+            &mut out,
+            self.decisions.iter(),
+            |out,
+             Decision {
+                 question,
+                 author,
+                 change,
+             }| {
+                out.extend(question.0);
+                out.extend(author.as_bytes());
+                match change {
+                    None => out.push(0),
+                    Some(Change::Admitted(key)) => {
+                        out.push(1);
+                        out.extend(key.as_bytes());
+                    }
+                    Some(Change::Removed(key)) => {
+                        out.push(2);
+                        out.extend(key.as_bytes());
+                    }
+                    Some(Change::Amended(rules)) => {
+                        out.push(3);
+                        out.extend(rules.to_bytes());
+                    }
                 }
-                Some(Change::Removed(key)) => {
-                    out.push(2);
-                    out.extend(key.as_bytes());
-                }
-                Some(Change::Amended(rules)) => {
-                    out.push(3);
-                    out.extend(rules.to_bytes());
-                }
-            }
+            },
+        );
+        put_list(&mut out, self.silent.iter(), |out, key| {
+            out.extend(key.as_bytes())
         });
-        put_list(&mut out, self.silent.iter(), |out, key| out.extend(key.as_bytes()));
         put_list(&mut out, self.heres.iter(), |out, (key, nonce)| {
             out.extend(key.as_bytes());
             out.extend(nonce);
@@ -133,12 +152,21 @@ impl Header {
                     3 => Some(Change::Amended(Rules::from_bytes(r.bytes(Rules::LEN)?)?)),
                     _ => return Err(LayoutError),
                 };
-                Ok(Decision { question, author, change })
+                Ok(Decision {
+                    question,
+                    author,
+                    change,
+                })
             })?,
             silent: read_list(r, read_known_key)?,
             heres: read_list(r, |r| Ok((read_known_key(r)?, *r.array()?)))?,
         };
-        let is_sorted = header.silent.is_sorted_by(|a, b| a < b) && header.heres.is_sorted_by(|a, b| a.0 < b.0);
-        if is_sorted && before - r.rest().len() <= MAX_HEADER { Ok(header) } else { Err(LayoutError) }
+        let is_sorted =
+            header.silent.is_sorted_by(|a, b| a < b) && header.heres.is_sorted_by(|a, b| a.0 < b.0);
+        if is_sorted && before - r.rest().len() <= MAX_HEADER {
+            Ok(header)
+        } else {
+            Err(LayoutError)
+        }
     }
 }

@@ -46,7 +46,8 @@ impl Ledger {
     /// Says whether anything can be decided, by what this bot knows of each voter.
     #[must_use]
     pub fn health(&self, presence: impl Fn(&BotId) -> Presence) -> Health {
-        let (mut away, mut without_records, mut wrong_clocks) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut away, mut without_records, mut wrong_clocks) =
+            (Vec::new(), Vec::new(), Vec::new());
         for voter in self.state().voters() {
             match presence(voter) {
                 Presence::Away => away.push(*voter),
@@ -62,7 +63,13 @@ impl Ledger {
         }
         let numbers = self.state().numbers();
         let unable = u32::try_from(away.len() + without_records.len()).unwrap_or(u32::MAX);
-        Health { numbers, able: numbers.voters.saturating_sub(unable), away, without_records, wrong_clocks }
+        Health {
+            numbers,
+            able: numbers.voters.saturating_sub(unable),
+            away,
+            without_records,
+            wrong_clocks,
+        }
     }
 }
 
@@ -77,21 +84,37 @@ impl Health {
 impl fmt::Display for Health {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Numbers { voters, quorum, .. } = self.numbers;
-        write!(f, "{} of {voters} voters can decide, {quorum} are needed: ", self.able)?;
+        write!(
+            f,
+            "{} of {voters} voters can decide, {quorum} are needed: ",
+            self.able
+        )?;
         match self.able.checked_sub(quorum) {
             Some(0) => f.write_str("nobody more may be away")?,
             Some(spare) => write!(f, "{spare} more may be away")?,
             None => f.write_str("nothing is decided before more are back")?,
         }
         if !self.away.is_empty() {
-            write!(f, "; away: {}, ask their owners to start them", names(&self.away))?;
+            write!(
+                f,
+                "; away: {}, ask their owners to start them",
+                names(&self.away)
+            )?;
         }
         if !self.without_records.is_empty() {
-            write!(f, "; without their records, for a day or two: {}", names(&self.without_records))?;
+            write!(
+                f,
+                "; without their records, for a day or two: {}",
+                names(&self.without_records)
+            )?;
         }
         if !self.wrong_clocks.is_empty() {
             let keys: Vec<BotId> = self.wrong_clocks.iter().map(|(key, _)| *key).collect();
-            write!(f, "; clocks differ by more than ten minutes, set the wrong ones: this bot's and {}", names(&keys))?;
+            write!(
+                f,
+                "; clocks differ by more than ten minutes, set the wrong ones: this bot's and {}",
+                names(&keys)
+            )?;
         }
         Ok(())
     }
@@ -100,6 +123,15 @@ impl fmt::Display for Health {
 /// Bots as logs show them, with commas; of many the first eight.
 fn names(keys: &[BotId]) -> String {
     let more = keys.len().saturating_sub(8);
-    let last = if more > 0 { format!(" and {more} more") } else { String::new() };
-    keys.iter().take(8).map(BotId::short).collect::<Vec<_>>().join(", ") + &last
+    let last = if more > 0 {
+        format!(" and {more} more")
+    } else {
+        String::new()
+    };
+    keys.iter()
+        .take(8)
+        .map(BotId::short)
+        .collect::<Vec<_>>()
+        .join(", ")
+        + &last
 }

@@ -17,7 +17,10 @@ pub(super) fn put_place(out: &mut Vec<u8>, place: &Place) {
 }
 
 pub(super) fn read_place(r: &mut FixedReader<'_>) -> Result<Place, LayoutError> {
-    Ok(Place { height: Height(r.u64()?), header: HeaderId(*r.array()?) })
+    Ok(Place {
+        height: Height(r.u64()?),
+        header: HeaderId(*r.array()?),
+    })
 }
 
 pub(super) fn put_text(out: &mut Vec<u8>, text: &[u8]) {
@@ -33,7 +36,11 @@ pub(super) fn is_text(bytes: &[u8]) -> bool {
 pub(super) fn read_text(r: &mut FixedReader<'_>) -> Result<Bytes, LayoutError> {
     let len = usize::from(r.u16()?);
     let text = r.bytes(len)?;
-    if is_text(text) { Ok(Bytes::copy_from_slice(text)) } else { Err(LayoutError) }
+    if is_text(text) {
+        Ok(Bytes::copy_from_slice(text))
+    } else {
+        Err(LayoutError)
+    }
 }
 
 pub(super) fn read_key(r: &mut FixedReader<'_>) -> Result<BotId, LayoutError> {

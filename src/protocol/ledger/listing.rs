@@ -31,12 +31,19 @@ impl Listing {
     /// Its hash.
     #[must_use]
     pub fn id(&self, community: &CommunityId) -> ContentsId {
-        ContentsId(sha256(&[b"interbot sealed\0", community.as_bytes(), &self.to_bytes()]))
+        ContentsId(sha256(&[
+            b"interbot sealed\0",
+            community.as_bytes(),
+            &self.to_bytes(),
+        ]))
     }
 
     /// All that it names.
     pub fn names(&self) -> impl Iterator<Item = &StatementId> {
-        self.questions.iter().chain(&self.ballots).chain(&self.heres)
+        self.questions
+            .iter()
+            .chain(&self.ballots)
+            .chain(&self.heres)
     }
 
     /// Whether it names more than there can be: one of each kind by each.
@@ -65,11 +72,18 @@ impl Listing {
         let mut list = || read_list(&mut r, |r| Ok(StatementId(*r.array()?)));
         let (questions, ballots, heres) = (list()?, list()?, list()?);
         r.end()?;
-        let is_sorted = [&ballots, &heres].iter().all(|list| list.is_sorted_by(|a, b| a < b));
+        let is_sorted = [&ballots, &heres]
+            .iter()
+            .all(|list| list.is_sorted_by(|a, b| a < b));
         if !is_sorted || bytes.len() > MAX_LISTING {
             return Err(LayoutError);
         }
-        Ok(Self { date, questions, ballots: ballots.into_iter().collect(), heres: heres.into_iter().collect() })
+        Ok(Self {
+            date,
+            questions,
+            ballots: ballots.into_iter().collect(),
+            heres: heres.into_iter().collect(),
+        })
     }
 }
 

@@ -24,7 +24,9 @@ mod tests;
 mod vectors;
 
 pub use application::Application;
-pub use certificate::{Certificate, ChainError, Founding, Genesis, GenesisError, MAX_CERTIFICATE, MAX_FOUNDERS};
+pub use certificate::{
+    Certificate, ChainError, Founding, Genesis, GenesisError, MAX_CERTIFICATE, MAX_FOUNDERS,
+};
 pub use consensus::{Open, Promises, contradict, view_time_ms};
 pub use header::{Change, Decision, Header, MAX_HEADER};
 pub use health::{Health, Presence};
@@ -35,8 +37,8 @@ pub(crate) use machine::Assembly;
 #[cfg(test)]
 use machine::Weakness;
 pub use machine::{
-    Fork, Journal, Ledger, LedgerAction, LedgerEvent, LedgerMessage, MAX_FRAME, Question, Refusal, RestoreError, Whole,
-    WishError,
+    Fork, Journal, Ledger, LedgerAction, LedgerEvent, LedgerMessage, MAX_FRAME, Question, Refusal,
+    RestoreError, Whole, WishError,
 };
 pub use next::Tally;
 pub use proof::{Explanation, MAX_PROOF, Proof, ProofError};

@@ -38,7 +38,9 @@ impl LedgerState {
         let author = self.get(by).ok_or(Misfit::Author)?;
         let turned = match ask {
             Ask::Admit(application) if application.by != *by => return Err(Misfit::Sponsor),
-            Ask::Admit(application) if self.get(&application.key).is_some() => return Err(Misfit::Subject),
+            Ask::Admit(application) if self.get(&application.key).is_some() => {
+                return Err(Misfit::Subject);
+            }
             Ask::Admit(application) => self.turned(&application.key),
             Ask::Remove(key) if self.get(key).is_none() => return Err(Misfit::Subject),
             Ask::Remove(key) if self.voters() == [*key] => return Err(Misfit::LastVoter),
@@ -50,14 +52,21 @@ impl LedgerState {
             return Err(Misfit::Author);
         }
         let since = turned.max(author.turned).max(author.asked);
-        if height < since { Err(Misfit::Over) } else { Ok(()) }
+        if height < since {
+            Err(Misfit::Over)
+        } else {
+            Ok(())
+        }
     }
 
     /// Counts the answers to a question; in a removal the subject's is none.
     #[must_use]
     pub(crate) fn tally(question: &Statement, ballots: &SortedMap<BotId, &Ballot>) -> Tally {
         let mut tally = Tally::default();
-        for (_, ballot) in ballots.iter().filter(|(author, _)| !question.is_removal_of(author)) {
+        for (_, ballot) in ballots
+            .iter()
+            .filter(|(author, _)| !question.is_removal_of(author))
+        {
             match ballot.answer(&question.id()) {
                 Some(Vote::Yes) => tally.yes += 1,
                 Some(Vote::No) => tally.no += 1,
@@ -84,7 +93,11 @@ impl LedgerState {
             Ask::Remove(key) => Change::Removed(*key),
             Ask::Amend(rules) => Change::Amended(rules.clone()),
         });
-        Decision { question: question.id(), author: question.author(), change }
+        Decision {
+            question: question.id(),
+            author: question.author(),
+            change,
+        }
     }
 
     /// What the numbers are once something passed, and a newcomer has its vote.
@@ -112,8 +125,12 @@ impl LedgerState {
         statements: impl Fn(&StatementId) -> Option<&'a Statement>,
     ) -> Result<(Header, Self), (StatementId, Misfit)> {
         let find = |id: &StatementId| statements(id).ok_or((*id, Misfit::Missing));
-        let (ballots, heres) = (self.listed_ballots(listing, find)?, self.listed_heres(listing, find)?);
-        let (height, mut after, mut slow) = (self.place().height.next(), self.clone(), BTreeSet::new());
+        let (ballots, heres) = (
+            self.listed_ballots(listing, find)?,
+            self.listed_heres(listing, find)?,
+        );
+        let (height, mut after, mut slow) =
+            (self.place().height.next(), self.clone(), BTreeSet::new());
         let mut header = Header {
             height,
             previous: self.place().header,
@@ -131,19 +148,25 @@ impl LedgerState {
                 slow.insert(*id);
             }
             let decision = self.judge(question, &tally);
-            after.decide(height, &decision).ok_or((*id, Misfit::Subject))?;
+            after
+                .decide(height, &decision)
+                .ok_or((*id, Misfit::Subject))?;
             header.decisions.push(decision);
         }
         if !slow.is_empty() {
-            let names_one = |ballot: &&Ballot| ballot.answers.iter().any(|(id, _)| slow.contains(id));
+            let names_one =
+                |ballot: &&Ballot| ballot.answers.iter().any(|(id, _)| slow.contains(id));
             let is_there = |key: &BotId| ballots.get(key).is_some_and(names_one);
-            let (there, mut silent): (Vec<BotId>, Vec<BotId>) = after.voters().iter().partition(|key| is_there(key));
+            let (there, mut silent): (Vec<BotId>, Vec<BotId>) =
+                after.voters().iter().partition(|key| is_there(key));
             if there.len() >= self.rules().least as usize {
                 silent.sort_unstable();
                 header.silent = silent;
             }
         }
-        after.finish(self.rules().silence, &header).expect("the last voter stays, and all others are known");
+        after
+            .finish(self.rules().silence, &header)
+            .expect("the last voter stays, and all others are known");
         Ok((header, after))
     }
 
@@ -155,7 +178,10 @@ impl LedgerState {
         let mut ballots = SortedMap::new();
         for id in &listing.ballots {
             let statement = find(id)?;
-            let (author, ballot) = (statement.author(), statement.ballot().ok_or((*id, Misfit::Misplaced))?);
+            let (author, ballot) = (
+                statement.author(),
+                statement.ballot().ok_or((*id, Misfit::Misplaced))?,
+            );
             if !self.is_voter(&author) || statement.place().height < self.turned(&author) {
                 return Err((*id, Misfit::Author));
             }
@@ -174,7 +200,9 @@ impl LedgerState {
         let (mut heres, mut fresh) = (SortedMap::new(), 0);
         for id in &listing.heres {
             let statement = find(id)?;
-            let Body::Here(nonce) = statement.body() else { return Err((*id, Misfit::Misplaced)) };
+            let Body::Here(nonce) = statement.body() else {
+                return Err((*id, Misfit::Misplaced));
+            };
             let member = self.get(&statement.author()).ok_or((*id, Misfit::Author))?;
             if statement.place() != self.place() {
                 return Err((*id, Misfit::Over));
@@ -186,7 +214,9 @@ impl LedgerState {
         }
         // Two voters, of whom one is gone, could decide nothing any more.
         match listing.heres.first() {
-            Some(first) if fresh == 1 && self.voters().len() == 1 => Err((*first, Misfit::Misplaced)),
+            Some(first) if fresh == 1 && self.voters().len() == 1 => {
+                Err((*first, Misfit::Misplaced))
+            }
             _ => Ok(heres),
         }
     }
@@ -194,7 +224,11 @@ impl LedgerState {
     /// How many members may get their vote at once: so many as a quorum bears, if they vanish again.
     #[must_use]
     pub fn most_fresh(&self) -> usize {
-        if self.voters().len() == 1 { 2 } else { self.numbers().faults.max(1) as usize }
+        if self.voters().len() == 1 {
+            2
+        } else {
+            self.numbers().faults.max(1) as usize
+        }
     }
 }
 

@@ -66,7 +66,9 @@ pub enum ProofError {
     #[error("{0:?} does not count: {1}")]
     Misfit(StatementId, Misfit),
     /// By the rules something else came of it.
-    #[error("the rules do not lead from what was counted to this header: a quorum signed what is not true")]
+    #[error(
+        "the rules do not lead from what was counted to this header: a quorum signed what is not true"
+    )]
     Outcome,
     /// The height did not decide this question.
     #[error("{0:?} was not decided at this height")]
@@ -82,14 +84,26 @@ impl Proof {
         statements: impl Fn(&StatementId) -> Option<&'a Statement>,
     ) -> Option<Self> {
         let question = *listing.questions.first()?;
-        let held = listing.names().map(|id| Some((*id, statements(id)?.clone()))).collect::<Option<_>>()?;
-        Some(Self { community, question, certificate, listing, statements: held })
+        let held = listing
+            .names()
+            .map(|id| Some((*id, statements(id)?.clone())))
+            .collect::<Option<_>>()?;
+        Some(Self {
+            community,
+            question,
+            certificate,
+            listing,
+            statements: held,
+        })
     }
 
     /// The same proof, about another question that its height decided; nothing when it did not.
     #[must_use]
     pub fn about(self, question: StatementId) -> Option<Self> {
-        self.listing.questions.contains(&question).then_some(Self { question, ..self })
+        self.listing
+            .questions
+            .contains(&question)
+            .then_some(Self { question, ..self })
     }
 
     /// The height that decided it.
@@ -105,17 +119,26 @@ impl Proof {
     ///
     /// # Errors
     /// [`ProofError`] for the first thing that is wrong.
-    pub fn verify(&self, before: &LedgerState, crypto: &dyn Crypto) -> Result<Explanation, ProofError> {
+    pub fn verify(
+        &self,
+        before: &LedgerState,
+        crypto: &dyn Crypto,
+    ) -> Result<Explanation, ProofError> {
         if self.community != *before.community() {
             return Err(ProofError::LedgerState);
         }
         let after = before.follow(&self.certificate, crypto)?;
         let header = &self.certificate.header;
         let names: BTreeSet<&StatementId> = self.listing.names().collect();
-        if self.listing.id(&self.community) != header.contents || !names.into_iter().eq(self.statements.keys()) {
+        if self.listing.id(&self.community) != header.contents
+            || !names.into_iter().eq(self.statements.keys())
+        {
             return Err(ProofError::Contents);
         }
-        let forged = self.statements.values().find(|statement| !statement.is_genuine(&self.community, crypto));
+        let forged = self
+            .statements
+            .values()
+            .find(|statement| !statement.is_genuine(&self.community, crypto));
         if let Some(forged) = forged {
             return Err(ProofError::Forged(forged.id()));
         }
@@ -124,11 +147,26 @@ impl Proof {
         if made != *header {
             return Err(ProofError::Outcome);
         }
-        let at = self.listing.questions.iter().position(|id| *id == self.question);
+        let at = self
+            .listing
+            .questions
+            .iter()
+            .position(|id| *id == self.question);
         let decided = at.zip(self.statements.get(&self.question));
         let (at, question) = decided.ok_or(ProofError::NotDecided(self.question))?;
-        let Body::Question { ask: Some(ask), text, .. } = question.body() else { unreachable!("it was decided") };
-        let ballots = self.statements.values().filter_map(|it| Some((it.author(), it.ballot()?))).collect();
+        let Body::Question {
+            ask: Some(ask),
+            text,
+            ..
+        } = question.body()
+        else {
+            unreachable!("it was decided")
+        };
+        let ballots = self
+            .statements
+            .values()
+            .filter_map(|it| Some((it.author(), it.ballot()?)))
+            .collect();
         let tally = LedgerState::tally(question, &ballots);
         let vote = |key: &BotId| Some((*key, ballots.get(key)?.answer(&self.question)?));
         Ok(Explanation {
@@ -162,17 +200,26 @@ impl Proof {
         let mut certificates = certificates.into_iter();
         while state.place().height.next() < self.height() {
             let (height, reached) = (self.height(), state.place().height);
-            state = state.follow(certificates.next().ok_or(ProofError::History { height, reached })?, crypto)?;
+            state = state.follow(
+                certificates
+                    .next()
+                    .ok_or(ProofError::History { height, reached })?,
+                crypto,
+            )?;
             history.push(state.place().header);
         }
         let explanation = self.verify(&state, crypto)?;
         let is_elsewhere = |statement: &&Statement| {
             let place = statement.place();
-            let header = usize::try_from(place.height.0).ok().and_then(|height| history.get(height));
+            let header = usize::try_from(place.height.0)
+                .ok()
+                .and_then(|height| history.get(height));
             header != Some(&place.header)
         };
         let elsewhere = self.statements.values().find(is_elsewhere);
-        elsewhere.map_or(Ok(explanation), |statement| Err(ProofError::Elsewhere(statement.id())))
+        elsewhere.map_or(Ok(explanation), |statement| {
+            Err(ProofError::Elsewhere(statement.id()))
+        })
     }
 
     /// The one encoding: the community, the question, the certificate and the listing with their lengths, and the statements by name.
@@ -184,7 +231,11 @@ impl Proof {
             out.extend(part);
         }
         put_list(&mut out, self.statements.values(), |out, statement| {
-            out.extend(u16::try_from(statement.bytes().len()).unwrap_or(u16::MAX).to_be_bytes());
+            out.extend(
+                u16::try_from(statement.bytes().len())
+                    .unwrap_or(u16::MAX)
+                    .to_be_bytes(),
+            );
             out.extend(statement.bytes());
         });
         out
@@ -199,7 +250,10 @@ impl Proof {
             return Err(LayoutError);
         }
         let mut r = FixedReader::new(bytes);
-        let (community, question) = (CommunityId::from_bytes(*r.array()?), StatementId(*r.array()?));
+        let (community, question) = (
+            CommunityId::from_bytes(*r.array()?),
+            StatementId(*r.array()?),
+        );
         let length = r.u32()? as usize;
         let certificate = Certificate::from_bytes(r.bytes(length)?)?;
         let length = r.u32()? as usize;
@@ -208,13 +262,22 @@ impl Proof {
         for _ in 0..r.u32()? {
             let length = usize::from(r.u16()?);
             let statement = Statement::read(&community, bytes.slice_ref(r.bytes(length)?))?;
-            if statements.last_key_value().is_some_and(|(last, _)| *last >= statement.id()) {
+            if statements
+                .last_key_value()
+                .is_some_and(|(last, _)| *last >= statement.id())
+            {
                 return Err(LayoutError);
             }
             statements.insert(statement.id(), statement);
         }
         r.end()?;
-        Ok(Self { community, question, certificate, listing, statements })
+        Ok(Self {
+            community,
+            question,
+            certificate,
+            listing,
+            statements,
+        })
     }
 }
 
@@ -252,7 +315,11 @@ impl fmt::Display for Explanation {
         let is_leaving = matches!(self.ask, Ask::Remove(key) if key == self.decision.author);
         match (&self.decision.change, &self.ask) {
             (Some(Change::Removed(key)), _) if is_leaving => {
-                return write!(f, "{key} wanted to go, and is no member since height {}.", self.height.0);
+                return write!(
+                    f,
+                    "{key} wanted to go, and is no member since height {}.",
+                    self.height.0
+                );
             }
             (Some(Change::Admitted(key)), _) => write!(f, "{key} is a member")?,
             (Some(Change::Removed(key)), _) => write!(f, "{key} is no member any more")?,
@@ -261,7 +328,11 @@ impl fmt::Display for Explanation {
             (None, Ask::Remove(key)) => write!(f, "{key} stays a member")?,
             (None, Ask::Amend(_)) => f.write_str("the rules stay as they are")?,
         }
-        let since = if self.decision.change.is_some() { "since" } else { "by the vote at" };
+        let since = if self.decision.change.is_some() {
+            "since"
+        } else {
+            "by the vote at"
+        };
         write!(
             f,
             " {since} height {}: {yes} of {voters} voters said yes, {no} no, {abstain} neither. ",

@@ -88,11 +88,20 @@ impl Rules {
     /// Ready-made rules.
     #[must_use]
     pub const fn preset(preset: Preset) -> Self {
-        let village =
-            Self { vote_window_ms: 7 * 24 * 3600 * 1000, faults: Tolerance::Third, silence: Silence::Sleeps, least: 4 };
+        let village = Self {
+            vote_window_ms: 7 * 24 * 3600 * 1000,
+            faults: Tolerance::Third,
+            silence: Silence::Sleeps,
+            least: 4,
+        };
         match preset {
             Preset::Village => village,
-            Preset::Seed => Self { faults: Tolerance::Nobody, silence: Silence::Leaves, least: 1, ..village },
+            Preset::Seed => Self {
+                faults: Tolerance::Nobody,
+                silence: Silence::Leaves,
+                least: 1,
+                ..village
+            },
         }
     }
 
@@ -100,7 +109,11 @@ impl Rules {
     #[must_use]
     pub const fn with_vote_window(mut self, window: Duration) -> Self {
         let millis = window.as_millis();
-        self.vote_window_ms = if millis > u64::MAX as u128 { u64::MAX } else { millis as u64 };
+        self.vote_window_ms = if millis > u64::MAX as u128 {
+            u64::MAX
+        } else {
+            millis as u64
+        };
         self
     }
 
@@ -111,10 +124,18 @@ impl Rules {
     pub fn check(&self) -> Result<(), RulesError> {
         if !(1_000..=366 * 86_400_000).contains(&self.vote_window_ms) {
             let allowed = "1,000 to 31,622,400,000";
-            return Err(RulesError { name: "the vote window in ms", value: self.vote_window_ms, allowed });
+            return Err(RulesError {
+                name: "the vote window in ms",
+                value: self.vote_window_ms,
+                allowed,
+            });
         }
         if self.least == 0 {
-            return Err(RulesError { name: "the least number of voters", value: 0, allowed: "at least 1" });
+            return Err(RulesError {
+                name: "the least number of voters",
+                value: 0,
+                allowed: "at least 1",
+            });
         }
         Ok(())
     }
@@ -133,7 +154,11 @@ impl Rules {
             Tolerance::Third => voters.saturating_sub(1) / 3,
             Tolerance::Nobody => 0,
         };
-        Numbers { voters, faults, quorum: (voters + faults) / 2 + 1 }
+        Numbers {
+            voters,
+            faults,
+            quorum: (voters + faults) / 2 + 1,
+        }
     }
 
     /// The one encoding.
@@ -155,8 +180,16 @@ impl Rules {
         let mut r = FixedReader::new(bytes);
         let rules = Self {
             vote_window_ms: r.u64()?,
-            faults: if r.bool()? { Tolerance::Nobody } else { Tolerance::Third },
-            silence: if r.bool()? { Silence::Leaves } else { Silence::Sleeps },
+            faults: if r.bool()? {
+                Tolerance::Nobody
+            } else {
+                Tolerance::Third
+            },
+            silence: if r.bool()? {
+                Silence::Leaves
+            } else {
+                Silence::Sleeps
+            },
             least: r.u32()?,
         };
         r.end()?;
@@ -172,11 +205,27 @@ mod tests {
     fn quorums_are_those_of_the_table() {
         let table = |preset| {
             let rules = Rules::preset(preset);
-            [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 100].map(|n| (rules.numbers(n).faults, rules.numbers(n).quorum))
+            [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 100]
+                .map(|n| (rules.numbers(n).faults, rules.numbers(n).quorum))
         };
-        let village = [(0, 1), (0, 2), (0, 2), (1, 3), (1, 4), (1, 4), (2, 5), (2, 6), (2, 6), (3, 7), (33, 67)];
+        let village = [
+            (0, 1),
+            (0, 2),
+            (0, 2),
+            (1, 3),
+            (1, 4),
+            (1, 4),
+            (2, 5),
+            (2, 6),
+            (2, 6),
+            (3, 7),
+            (33, 67),
+        ];
         assert_eq!(table(Preset::Village), village);
-        assert_eq!(table(Preset::Seed).map(|(_, quorum)| quorum), [1, 2, 2, 3, 3, 4, 4, 5, 5, 6, 51]);
+        assert_eq!(
+            table(Preset::Seed).map(|(_, quorum)| quorum),
+            [1, 2, 2, 3, 3, 4, 4, 5, 5, 6, 51]
+        );
     }
 
     #[test]
@@ -198,11 +247,23 @@ mod tests {
     #[test]
     fn values_out_of_range_are_named() {
         let village = Rules::preset(Preset::Village);
-        let short = village.clone().with_vote_window(Duration::from_millis(999)).check().expect_err("too short");
+        let short = village
+            .clone()
+            .with_vote_window(Duration::from_millis(999))
+            .check()
+            .expect_err("too short");
         assert_eq!(
             alloc::string::ToString::to_string(&short),
             "the vote window in ms is 999, and must be 1,000 to 31,622,400,000"
         );
-        assert_eq!(Rules { least: 0, ..village }.check().map_err(|error| error.value), Err(0));
+        assert_eq!(
+            Rules {
+                least: 0,
+                ..village
+            }
+            .check()
+            .map_err(|error| error.value),
+            Err(0)
+        );
     }
 }

@@ -49,11 +49,22 @@ pub struct LedgerState {
 
 impl LedgerState {
     /// Height 0, whose header is the founding itself.
-    pub(super) fn founded(community: CommunityId, rules: Rules, founders: impl IntoIterator<Item = BotId>) -> Self {
-        let first = Known { standing: Standing::Voter, turned: Height(0), asked: Height(0) };
+    pub(super) fn founded(
+        community: CommunityId,
+        rules: Rules,
+        founders: impl IntoIterator<Item = BotId>,
+    ) -> Self {
+        let first = Known {
+            standing: Standing::Voter,
+            turned: Height(0),
+            asked: Height(0),
+        };
         let mut state = Self {
             community,
-            place: Place { height: Height(0), header: HeaderId(*community.as_bytes()) },
+            place: Place {
+                height: Height(0),
+                header: HeaderId(*community.as_bytes()),
+            },
             rules,
             amended: Height(0),
             keys: founders.into_iter().map(|key| (key, first)).collect(),
@@ -66,9 +77,18 @@ impl LedgerState {
     /// Nobody can choose the turns of a height: it and the keys are fixed before.
     fn draw_turns(&mut self) {
         let height = self.place.height.0.to_be_bytes();
-        let voters = self.keys.iter().filter(|(_, known)| known.standing == Standing::Voter);
-        let mut turns: Vec<([u8; 32], BotId)> =
-            voters.map(|(key, _)| (sha256(&[self.community.as_bytes(), &height, key.as_bytes()]), *key)).collect();
+        let voters = self
+            .keys
+            .iter()
+            .filter(|(_, known)| known.standing == Standing::Voter);
+        let mut turns: Vec<([u8; 32], BotId)> = voters
+            .map(|(key, _)| {
+                (
+                    sha256(&[self.community.as_bytes(), &height, key.as_bytes()]),
+                    *key,
+                )
+            })
+            .collect();
         turns.sort_unstable();
         self.turns = turns.into_iter().map(|(_, key)| key).collect();
     }
@@ -99,18 +119,23 @@ impl LedgerState {
     /// What follows from the rules for as many voters as there are.
     #[must_use]
     pub fn numbers(&self) -> Numbers {
-        self.rules.numbers(u32::try_from(self.turns.len()).unwrap_or(u32::MAX))
+        self.rules
+            .numbers(u32::try_from(self.turns.len()).unwrap_or(u32::MAX))
     }
 
     /// All members, by key.
     pub fn members(&self) -> impl Iterator<Item = (&BotId, &Known)> {
-        self.keys.iter().filter(|(_, known)| known.standing != Standing::Gone)
+        self.keys
+            .iter()
+            .filter(|(_, known)| known.standing != Standing::Gone)
     }
 
     /// A member.
     #[must_use]
     pub fn get(&self, key: &BotId) -> Option<&Known> {
-        self.keys.get(key).filter(|known| known.standing != Standing::Gone)
+        self.keys
+            .get(key)
+            .filter(|known| known.standing != Standing::Gone)
     }
 
     /// The height at which a key last came or went; 0 for one that was never a member.
@@ -122,7 +147,8 @@ impl LedgerState {
     /// Whether a key has a vote.
     #[must_use]
     pub fn is_voter(&self, key: &BotId) -> bool {
-        self.get(key).is_some_and(|known| known.standing == Standing::Voter)
+        self.get(key)
+            .is_some_and(|known| known.standing == Standing::Voter)
     }
 
     /// All voters, in the order in which they make offers.
@@ -134,7 +160,9 @@ impl LedgerState {
     /// Whose turn it is in a view.
     #[must_use]
     pub fn leader(&self, view: View) -> Option<BotId> {
-        let turn = usize::try_from(view.0).ok()?.checked_rem(self.turns.len())?;
+        let turn = usize::try_from(view.0)
+            .ok()?
+            .checked_rem(self.turns.len())?;
         self.turns.get(turn).copied()
     }
 
@@ -153,12 +181,21 @@ impl LedgerState {
         match &decision.change {
             None => {}
             Some(Change::Admitted(key)) => {
-                let new = Known { standing: Standing::New, turned: at, asked: at };
+                let new = Known {
+                    standing: Standing::New,
+                    turned: at,
+                    asked: at,
+                };
                 let before = self.keys.insert(*key, new);
-                before.is_none_or(|known| known.standing == Standing::Gone).then_some(())?;
+                before
+                    .is_none_or(|known| known.standing == Standing::Gone)
+                    .then_some(())?;
             }
             Some(Change::Removed(key)) => {
-                let known = self.keys.get_mut(key).filter(|known| known.standing != Standing::Gone)?;
+                let known = self
+                    .keys
+                    .get_mut(key)
+                    .filter(|known| known.standing != Standing::Gone)?;
                 (known.standing, known.turned) = (Standing::Gone, at);
                 self.turns.retain(|voter| voter != key);
             }
@@ -173,7 +210,10 @@ impl LedgerState {
     /// What silence, by the rules before, and presence do, behind all decisions.
     pub(super) fn finish(&mut self, silence: Silence, header: &Header) -> Option<()> {
         for key in &header.silent {
-            let known = self.keys.get_mut(key).filter(|known| known.standing == Standing::Voter)?;
+            let known = self
+                .keys
+                .get_mut(key)
+                .filter(|known| known.standing == Standing::Voter)?;
             match silence {
                 Silence::Leaves => (known.standing, known.turned) = (Standing::Gone, header.height),
                 Silence::Sleeps => known.standing = Standing::Asleep,
@@ -185,7 +225,10 @@ impl LedgerState {
                 known.standing = Standing::Voter;
             }
         }
-        self.place = Place { height: header.height, header: header.id(&self.community) };
+        self.place = Place {
+            height: header.height,
+            header: header.id(&self.community),
+        };
         self.draw_turns();
         (!self.turns.is_empty()).then_some(())
     }

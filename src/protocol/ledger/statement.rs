@@ -116,7 +116,9 @@ pub enum Vote {
 impl Vote {
     /// The answer with this number; by `as u8` it has it.
     pub(super) fn from_number(number: u8) -> Option<Self> {
-        [Self::No, Self::Yes, Self::Abstain].get(usize::from(number)).copied()
+        [Self::No, Self::Yes, Self::Abstain]
+            .get(usize::from(number))
+            .copied()
     }
 }
 
@@ -133,7 +135,10 @@ impl Ballot {
     /// The answer to a question.
     #[must_use]
     pub fn answer(&self, question: &StatementId) -> Option<Vote> {
-        let at = self.answers.binary_search_by(|(id, _)| id.cmp(question)).ok()?;
+        let at = self
+            .answers
+            .binary_search_by(|(id, _)| id.cmp(question))
+            .ok()?;
         Some(self.answers[at].1)
     }
 }
@@ -219,9 +224,9 @@ impl Body {
     #[must_use]
     pub const fn header(&self) -> Option<HeaderId> {
         match self {
-            Self::PrePrepare { header, .. } | Self::Prepare { header, .. } | Self::Commit { header, .. } => {
-                Some(*header)
-            }
+            Self::PrePrepare { header, .. }
+            | Self::Prepare { header, .. }
+            | Self::Commit { header, .. } => Some(*header),
             _ => None,
         }
     }
@@ -247,14 +252,22 @@ impl Body {
             }
             Self::Ballot(Ballot { number, answers }) => {
                 out.extend(number.to_be_bytes());
-                out.extend(u16::try_from(answers.len()).unwrap_or(u16::MAX).to_be_bytes());
+                out.extend(
+                    u16::try_from(answers.len())
+                        .unwrap_or(u16::MAX)
+                        .to_be_bytes(),
+                );
                 for (question, answer) in answers {
                     out.extend(question.0);
                     out.push(*answer as u8);
                 }
             }
             Self::Here(nonce) => out.extend(nonce),
-            Self::PrePrepare { view, header, listing } => {
+            Self::PrePrepare {
+                view,
+                header,
+                listing,
+            } => {
                 out.extend(view.0.to_be_bytes());
                 out.extend(header.0);
                 out.extend(listing.to_bytes());
@@ -277,13 +290,22 @@ impl Body {
     fn read(kind: u8, r: &mut FixedReader<'_>) -> Result<Self, LayoutError> {
         let promise = |r: &mut FixedReader<'_>| Ok((View(r.u32()?), HeaderId(*r.array()?)));
         Ok(match kind {
-            1 => Self::Question { number: r.u64()?, ask: Ask::read(r)?, text: read_text(r)? },
+            1 => Self::Question {
+                number: r.u64()?,
+                ask: Ask::read(r)?,
+                text: read_text(r)?,
+            },
             2 => {
                 let (number, count) = (r.u64()?, usize::from(r.u16()?));
                 let answer = |r: &mut FixedReader<'_>| {
-                    Ok((StatementId(*r.array()?), Vote::from_number(r.u8()?).ok_or(LayoutError)?))
+                    Ok((
+                        StatementId(*r.array()?),
+                        Vote::from_number(r.u8()?).ok_or(LayoutError)?,
+                    ))
                 };
-                let answers = (0..count.min(MAX_ANSWERS + 1)).map(|_| answer(r)).collect::<Result<Vec<_>, _>>()?;
+                let answers = (0..count.min(MAX_ANSWERS + 1))
+                    .map(|_| answer(r))
+                    .collect::<Result<Vec<_>, _>>()?;
                 if count > MAX_ANSWERS || !answers.is_sorted_by(|(a, _), (b, _)| a < b) {
                     return Err(LayoutError);
                 }
@@ -294,7 +316,11 @@ impl Body {
                 let (view, header) = promise(r)?;
                 let rest = r.rest().len();
                 match kind {
-                    4 => Self::PrePrepare { view, header, listing: Listing::from_bytes(r.bytes(rest)?)? },
+                    4 => Self::PrePrepare {
+                        view,
+                        header,
+                        listing: Listing::from_bytes(r.bytes(rest)?)?,
+                    },
                     5 => Self::Prepare { view, header },
                     _ => Self::Commit { view, header },
                 }
@@ -356,18 +382,31 @@ impl Statement {
         let body = Body::read(kind, &mut r)?;
         r.end()?;
         let id = StatementId(sha256(&[DOMAIN, community.as_bytes(), unsigned]));
-        Ok(Self { author, place, body, id, bytes })
+        Ok(Self {
+            author,
+            place,
+            body,
+            id,
+            bytes,
+        })
     }
 
     /// Whether its author signed it, for this community, and an applicant its application.
     #[must_use]
     pub fn is_genuine(&self, community: &CommunityId, crypto: &dyn Crypto) -> bool {
-        let Some((unsigned, signature)) = self.bytes.split_last_chunk::<SIGNATURE>() else { return false };
+        let Some((unsigned, signature)) = self.bytes.split_last_chunk::<SIGNATURE>() else {
+            return false;
+        };
         let applied = match self.ask() {
             Some(Ask::Admit(application)) => application.is_genuine(community, crypto),
             _ => true,
         };
-        applied && crypto.verify(self.author.as_bytes(), &signed(community, unsigned), signature)
+        applied
+            && crypto.verify(
+                self.author.as_bytes(),
+                &signed(community, unsigned),
+                signature,
+            )
     }
 
     /// Its name: the hash of what was signed.
@@ -403,7 +442,10 @@ impl Statement {
     /// The signature alone, for a certificate.
     #[must_use]
     pub fn signature(&self) -> [u8; 64] {
-        *self.bytes.last_chunk().expect("a statement ends with a signature")
+        *self
+            .bytes
+            .last_chunk()
+            .expect("a statement ends with a signature")
     }
 
     /// What it asks, if it does.
@@ -456,6 +498,11 @@ fn signed(community: &CommunityId, unsigned: &[u8]) -> Vec<u8> {
 }
 
 /// What an author signs, for a verifier that has the signature without the statement.
-pub(super) fn signed_by(community: &CommunityId, author: &BotId, place: &Place, body: &Body) -> Vec<u8> {
+pub(super) fn signed_by(
+    community: &CommunityId,
+    author: &BotId,
+    place: &Place,
+    body: &Body,
+) -> Vec<u8> {
     signed(community, &unsigned(author, place, body))
 }

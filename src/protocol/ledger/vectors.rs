@@ -53,7 +53,13 @@ fn words() -> Bytes {
 }
 
 fn application(community: &CommunityId, applicant: u8, by: u8) -> Application {
-    Application::new(community, key(applicant), key(by), words(), &*signer(applicant))
+    Application::new(
+        community,
+        key(applicant),
+        key(by),
+        words(),
+        &*signer(applicant),
+    )
 }
 
 // ---- a community that is led by hand ----
@@ -72,10 +78,21 @@ struct VoterTown {
 impl VoterTown {
     fn found(rules: Rules, founders: u8) -> Self {
         let text = Bytes::from_static(b"a village by the sea");
-        let founding = Founding { rules, nonce: [7; 16], text, founders: (1..=founders).map(key).collect() };
-        let signed: Vec<_> = (1..=founders).map(|number| (key(number), founding.sign(&*signer(number)))).collect();
+        let founding = Founding {
+            rules,
+            nonce: [7; 16],
+            text,
+            founders: (1..=founders).map(key).collect(),
+        };
+        let signed: Vec<_> = (1..=founders)
+            .map(|number| (key(number), founding.sign(&*signer(number))))
+            .collect();
         let genesis = Genesis::new(founding, &signed, &Pure).expect("all signed");
-        Self { states: vec![genesis.state()], genesis, certificates: Vec::new() }
+        Self {
+            states: vec![genesis.state()],
+            genesis,
+            certificates: Vec::new(),
+        }
     }
 
     fn state(&self) -> &LedgerState {
@@ -91,7 +108,14 @@ impl VoterTown {
     }
 
     fn say_at(&self, place: Place, author: u8, body: Body) -> Statement {
-        Statement::new(self.state().community(), key(author), place, body, &*signer(author)).expect("it fits")
+        Statement::new(
+            self.state().community(),
+            key(author),
+            place,
+            body,
+            &*signer(author),
+        )
+        .expect("it fits")
     }
 
     fn say(&self, author: u8, body: Body) -> Statement {
@@ -100,7 +124,10 @@ impl VoterTown {
 
     /// All voters commit to a header; the last in turn are late.
     fn certify(&self, header: Header, view: View) -> Certificate {
-        let commit = Body::Commit { view, header: header.id(self.state().community()) };
+        let commit = Body::Commit {
+            view,
+            header: header.id(self.state().community()),
+        };
         let commits: Vec<_> = (1..=25)
             .filter(|number| self.state().is_voter(&key(*number)))
             .map(|number| (key(number), self.say(number, commit.clone()).signature()))
@@ -113,14 +140,28 @@ impl VoterTown {
     fn close(&mut self, put: impl FnOnce(&mut Round)) {
         let view = View(self.certificates.len() as u32 * 2);
         let certificate = self.certify(self.round(put).next().expect("it counts").0, view);
-        self.states.push(self.state().follow(&certificate, &Pure).expect("a good one"));
+        self.states.push(
+            self.state()
+                .follow(&certificate, &Pure)
+                .expect("a good one"),
+        );
         self.certificates.push(certificate);
     }
 
     fn round(&self, put: impl FnOnce(&mut Round)) -> Round {
         let (questions, ballots, heres) = Default::default();
-        let listing = Listing { date: DATE, questions, ballots, heres };
-        let mut round = Round { town: self.clone(), held: SortedMap::new(), listing, answers: SortedMap::new() };
+        let listing = Listing {
+            date: DATE,
+            questions,
+            ballots,
+            heres,
+        };
+        let mut round = Round {
+            town: self.clone(),
+            held: SortedMap::new(),
+            listing,
+            answers: SortedMap::new(),
+        };
         put(&mut round);
         for (author, mut answers) in core::mem::take(&mut round.answers) {
             answers.sort_unstable();
@@ -152,7 +193,11 @@ impl Round {
     }
 
     fn ask_at(&mut self, height: usize, author: u8, ask: Ask) -> StatementId {
-        let body = Body::Question { number: 1, ask: Some(ask), text: Bytes::new() };
+        let body = Body::Question {
+            number: 1,
+            ask: Some(ask),
+            text: Bytes::new(),
+        };
         let id = self.say(self.place(height), author, body);
         self.listing.questions.push(id);
         id
@@ -186,7 +231,10 @@ impl Round {
                 b'a' => Vote::Abstain,
                 _ => continue,
             };
-            self.answers.entry(author).or_default().push((question, answer));
+            self.answers
+                .entry(author)
+                .or_default()
+                .push((question, answer));
         }
     }
 
@@ -202,25 +250,40 @@ impl Round {
 
     /// What is listed comes to this.
     fn next(&self) -> Result<(Header, LedgerState), (StatementId, Misfit)> {
-        self.town.state().next(&self.listing, |id| self.held.get(id))
+        self.town
+            .state()
+            .next(&self.listing, |id| self.held.get(id))
     }
 
     fn statements(&self) -> Vec<String> {
-        self.held.values().map(|statement| hex(statement.bytes())).collect()
+        self.held
+            .values()
+            .map(|statement| hex(statement.bytes()))
+            .collect()
     }
 }
 
 // ---- rules, numbers, foundings ----
 
 fn presets() -> [(&'static str, Rules); 2] {
-    [("village", Preset::Village), ("seed", Preset::Seed)].map(|(name, preset)| (name, Rules::preset(preset)))
+    [("village", Preset::Village), ("seed", Preset::Seed)]
+        .map(|(name, preset)| (name, Rules::preset(preset)))
 }
 
 fn rules() -> Vec<Value> {
-    let other = Rules { vote_window_ms: 1_000, least: u32::MAX, ..Rules::preset(Preset::Village) };
-    let all = presets().into_iter().chain([("a second, and nobody ever sleeps", other)]);
+    let other = Rules {
+        vote_window_ms: 1_000,
+        least: u32::MAX,
+        ..Rules::preset(Preset::Village)
+    };
+    let all = presets()
+        .into_iter()
+        .chain([("a second, and nobody ever sleeps", other)]);
     let encoded = all.map(|(name, rules)| {
-        assert_eq!((rules.check(), Rules::from_bytes(&rules.to_bytes())), (Ok(()), Ok(rules.clone())));
+        assert_eq!(
+            (rules.check(), Rules::from_bytes(&rules.to_bytes())),
+            (Ok(()), Ok(rules.clone()))
+        );
         json!({ "name": name, "bytes": hex(&rules.to_bytes()), "u": rules.unit_ms() })
     });
     encoded.collect()
@@ -234,7 +297,10 @@ fn refused_rules() -> Vec<Value> {
         ("faults 2", changed(&village, 8, 2)),
         ("silence 2", changed(&village, 9, 2)),
         ("W of 999 ms", with(&village, 0, &999_u64.to_be_bytes())),
-        ("W of 366 days and 1 ms", with(&village, 0, &31_622_400_001_u64.to_be_bytes())),
+        (
+            "W of 366 days and 1 ms",
+            with(&village, 0, &31_622_400_001_u64.to_be_bytes()),
+        ),
         ("least 0", with(&village, 10, &[0; 4])),
     ]
     .into_iter()
@@ -251,9 +317,16 @@ fn refused_rules() -> Vec<Value> {
 
 fn numbers() -> Vec<Value> {
     let cases = presets().into_iter().flat_map(|(name, rules)| {
-        (1..=12).chain([100, 1000]).map(move |n| (name, rules.numbers(n))).collect::<Vec<_>>()
+        (1..=12)
+            .chain([100, 1000])
+            .map(move |n| (name, rules.numbers(n)))
+            .collect::<Vec<_>>()
     });
-    cases.map(|(rules, it)| json!({ "rules": rules, "n": it.voters, "f": it.faults, "q": it.quorum })).collect()
+    cases
+        .map(
+            |(rules, it)| json!({ "rules": rules, "n": it.voters, "f": it.faults, "q": it.quorum }),
+        )
+        .collect()
 }
 
 fn geneses() -> Vec<Value> {
@@ -270,7 +343,9 @@ fn geneses() -> Vec<Value> {
 }
 
 fn refused_geneses() -> Vec<Value> {
-    let bytes = VoterTown::found(Rules::preset(Preset::Village), 4).genesis.to_bytes();
+    let bytes = VoterTown::found(Rules::preset(Preset::Village), 4)
+        .genesis
+        .to_bytes();
     // rules, nonce, length of the text, text
     let keys = 14 + 16 + 2 + 20;
     let body = &bytes[..keys + 1 + 4 * 32];
@@ -280,7 +355,11 @@ fn refused_geneses() -> Vec<Value> {
         let mut numbers = numbers.to_vec();
         numbers.sort_by_key(|number| key(*number));
         let sign = |number: &u8| signer(*number).sign(&[&b"interbot found 1"[..], &com].concat());
-        [founding, &numbers.iter().map(sign).collect::<Vec<_>>().concat()].concat()
+        [
+            founding,
+            &numbers.iter().map(sign).collect::<Vec<_>>().concat(),
+        ]
+        .concat()
     };
     assert_eq!(signed(body, &[1, 2, 3, 4]), bytes);
     let (first, second) = (&body[keys + 1..keys + 33], &body[keys + 33..keys + 65]);
@@ -292,16 +371,47 @@ fn refused_geneses() -> Vec<Value> {
         ("one byte short", shorter(&bytes)),
         ("trailing byte", longer(&bytes)),
         ("a signature is missing", bytes[..bytes.len() - 64].to_vec()),
-        ("a signature is another founder's", [&bytes[..bytes.len() - 64], &bytes[bytes.len() - 128..][..64]].concat()),
+        (
+            "a signature is another founder's",
+            [
+                &bytes[..bytes.len() - 64],
+                &bytes[bytes.len() - 128..][..64],
+            ]
+            .concat(),
+        ),
         ("another nonce than was signed", changed(&bytes, 20, 8)),
         ("no founder", [&body[..keys], &[0]].concat()),
-        ("101 founders", signed(&[&body[..keys], &[101], &many].concat(), &all)),
-        ("founders out of order", signed(&with(body, keys + 1, &[second, first].concat()), &[1, 2, 3, 4])),
-        ("a founder twice", signed(&with(body, keys + 33, first), &[1, 2, 3, 4])),
-        ("a founder's key of small order", signed(&with(body, keys + 1, &[0; 32]), &[1, 2, 3, 4])),
-        ("a founder's key of mixed order", signed(&[&body[..keys], &[1], &mixed_order()].concat(), &[1])),
-        ("rules out of range", signed(&with(body, 10, &[0; 4]), &[1, 2, 3, 4])),
-        ("text that is no UTF-8", signed(&changed(body, 40, 0xff), &[1, 2, 3, 4])),
+        (
+            "101 founders",
+            signed(&[&body[..keys], &[101], &many].concat(), &all),
+        ),
+        (
+            "founders out of order",
+            signed(
+                &with(body, keys + 1, &[second, first].concat()),
+                &[1, 2, 3, 4],
+            ),
+        ),
+        (
+            "a founder twice",
+            signed(&with(body, keys + 33, first), &[1, 2, 3, 4]),
+        ),
+        (
+            "a founder's key of small order",
+            signed(&with(body, keys + 1, &[0; 32]), &[1, 2, 3, 4]),
+        ),
+        (
+            "a founder's key of mixed order",
+            signed(&[&body[..keys], &[1], &mixed_order()].concat(), &[1]),
+        ),
+        (
+            "rules out of range",
+            signed(&with(body, 10, &[0; 4]), &[1, 2, 3, 4]),
+        ),
+        (
+            "text that is no UTF-8",
+            signed(&changed(body, 40, 0xff), &[1, 2, 3, 4]),
+        ),
     ]
     .into_iter()
     .map(|(name, bytes)| {

@@ -11,9 +11,12 @@ use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
 
 use super::code::{CloseReason, Code, Fault};
-use super::keys::{self, ApplicationKeys, Binding, HandshakeKeys, Prologue, client_signs, next_hash, server_signs};
+use super::keys::{
+    self, ApplicationKeys, Binding, HandshakeKeys, Prologue, client_signs, next_hash, server_signs,
+};
 use super::message::{
-    self, Facts, Head1, Head2, KeyProof, LinkKind, MAX_CREDENTIALS, TAG_LEN, VERSION, choose_suite, reverse,
+    self, Facts, Head1, Head2, KeyProof, LinkKind, MAX_CREDENTIALS, TAG_LEN, VERSION, choose_suite,
+    reverse,
 };
 use super::records::{Opener, Plaintext, Sealer};
 use crate::brief::brief_debug;
@@ -85,7 +88,11 @@ impl Setup {
         if facts.credentials.len() > MAX_CREDENTIALS {
             return Err(CredentialsTooLong(facts.credentials.len()));
         }
-        Ok(Self { facts_bytes: facts.encode(), facts, ..self.clone() })
+        Ok(Self {
+            facts_bytes: facts.encode(),
+            facts,
+            ..self.clone()
+        })
     }
 
     /// Makes the bot claim another id, and spoil its signatures, as a hostile peer would.
@@ -175,7 +182,10 @@ fn put_proof(
     out.put_slice(setup.id.as_bytes());
     out.put_slice(&setup.facts_bytes);
     out.put_slice(signature);
-    let tag = setup.crypto.aead(suite, key).seal(0, &header, &mut out[start..]);
+    let tag = setup
+        .crypto
+        .aead(suite, key)
+        .seal(0, &header, &mut out[start..]);
     out.put_slice(&tag);
 }
 
@@ -187,7 +197,11 @@ fn open_proof<'a>(
     header: &[u8; HEADER_LEN],
     sealed: &'a mut [u8],
 ) -> Result<(KeyProof, &'a [u8]), Fault> {
-    let text = setup.crypto.aead(suite, key).open(0, header, sealed).ok_or(Fault::BadBox)?;
+    let text = setup
+        .crypto
+        .aead(suite, key)
+        .open(0, header, sealed)
+        .ok_or(Fault::BadBox)?;
     let (proof, facts) = KeyProof::decode(text)?;
     if !may_be_key(&proof.id) {
         return Err(Fault::BadSignature);
@@ -227,14 +241,28 @@ impl WaitAccept {
         let mut challenge = [0; 32];
         random.fill(&mut challenge);
         let suites: Vec<u8> = setup.suites.iter().map(|s| s.to_wire()).collect();
-        let head1 = Head1 { versions: (VERSION, VERSION), kind, suites, e: ephemeral.public(), challenge };
+        let head1 = Head1 {
+            versions: (VERSION, VERSION),
+            kind,
+            suites,
+            e: ephemeral.public(),
+            challenge,
+        };
         let mut body1 = BytesMut::with_capacity(96);
         head1.encode(&mut body1);
         let tag = prologue.tag(&setup.tag_key, &body1);
         body1.put_slice(&tag);
         put_header(out, FrameKind::Connect, body1.len());
         out.put_slice(&body1);
-        Self { prologue, bound: *binding != Binding::None, kind, ephemeral, body1: body1.into(), peer, string }
+        Self {
+            prologue,
+            bound: *binding != Binding::None,
+            kind,
+            ephemeral,
+            body1: body1.into(),
+            peer,
+            string,
+        }
     }
 
     /// Takes CONNECT+ACK: everything is checked before a byte about this side is sent.
@@ -248,7 +276,9 @@ impl WaitAccept {
     ) -> Result<WaitOk, Fault> {
         let (head2, head2_bytes, sealed) = Head2::split(body)?;
         let suite = Suite::from_wire(head2.suite).filter(|suite| self.may_be_chosen(setup, *suite));
-        let (Some(suite), VERSION) = (suite, head2.version) else { return Err(Fault::BadOffer) };
+        let (Some(suite), VERSION) = (suite, head2.version) else {
+            return Err(Fault::BadOffer);
+        };
         let th2 = self.prologue.th2(&self.body1, &head2_bytes);
         let ee = self.ephemeral.agree(&head2.e).ok_or(Fault::LowOrder)?;
         let keys = HandshakeKeys::new(&th2, &ee, suite);
@@ -257,17 +287,34 @@ impl WaitAccept {
         if proof.id != *self.peer.as_bytes() {
             return Err(Fault::WrongPeer);
         }
-        if !setup.crypto.verify(&proof.id, &server_signs(&th2, &proof.id, facts_bytes), &proof.signature) {
+        if !setup.crypto.verify(
+            &proof.id,
+            &server_signs(&th2, &proof.id, facts_bytes),
+            &proof.signature,
+        ) {
             return Err(Fault::BadSignature);
         }
         let th3 = next_hash(&th2, &proof.id, facts_bytes, &proof.signature);
-        let signature = setup.signer.sign(&client_signs(&th3, setup.id.as_bytes(), &setup.facts_bytes));
+        let signature =
+            setup
+                .signer
+                .sign(&client_signs(&th3, setup.id.as_bytes(), &setup.facts_bytes));
         let th4 = next_hash(&th3, setup.id.as_bytes(), &setup.facts_bytes, &signature);
-        put_proof(setup, suite, &keys.client, (FrameKind::Ack, &[]), &signature, out);
+        put_proof(
+            setup,
+            suite,
+            &keys.client,
+            (FrameKind::Ack, &[]),
+            &signature,
+            out,
+        );
         let ApplicationKeys { client, server } = keys.application(setup.crypto.clone(), &th4);
         let mut sealer = Sealer::new(client, now);
         sealer.seal(now, out, Plaintext::Challenge(&self.string));
-        let records = Directions { sealer, opener: Opener::new(server) };
+        let records = Directions {
+            sealer,
+            opener: Opener::new(server),
+        };
         let authenticated = Authenticated {
             peer: self.peer,
             side: Side::Client,
@@ -277,7 +324,11 @@ impl WaitAccept {
             facts: proof.facts,
             transcript: th4,
         };
-        Ok(WaitOk { authenticated, records, string: self.string })
+        Ok(WaitOk {
+            authenticated,
+            records,
+            string: self.string,
+        })
     }
 
     /// AES can only have been chosen where this side put it first.
@@ -296,7 +347,12 @@ pub(super) struct WaitOk {
 impl WaitOk {
     /// Seals a first record of any content, as a hostile client would.
     #[cfg(test)]
-    pub(super) fn reseal_first(&mut self, now: Instant, out: &mut BytesMut, write: impl FnOnce(&mut BytesMut)) {
+    pub(super) fn reseal_first(
+        &mut self,
+        now: Instant,
+        out: &mut BytesMut,
+        write: impl FnOnce(&mut BytesMut),
+    ) {
         self.records.sealer.restart();
         self.records.sealer.seal_with(now, out, write);
     }
@@ -316,7 +372,10 @@ impl WaitOk {
                 }
                 Ok((self.authenticated, self.records))
             }
-            Plaintext::Ko(code, after) => Err(CloseReason::Peer { code, retry_after: super::retry_after(after) }),
+            Plaintext::Ko(code, after) => Err(CloseReason::Peer {
+                code,
+                retry_after: super::retry_after(after),
+            }),
             _ => Err(Fault::BadFrame.into()),
         }
     }
@@ -336,7 +395,11 @@ impl Hello {
     /// Takes CONNECT. Nothing dear is computed before the tag is known to be good, and nothing is answered if it is not.
     ///
     /// The inner result is the code to refuse a known community's bot with.
-    pub(super) fn read(setup: &Setup, binding: &Binding, body: &[u8]) -> Result<Result<Self, Code>, Fault> {
+    pub(super) fn read(
+        setup: &Setup,
+        binding: &Binding,
+        body: &[u8],
+    ) -> Result<Result<Self, Code>, Fault> {
         let (head1_bytes, tag) = body.split_last_chunk::<TAG_LEN>().ok_or(Fault::BadFrame)?;
         let head1 = Head1::decode(head1_bytes)?;
         let prologue = Prologue::new(binding, &setup.community);
@@ -359,18 +422,45 @@ impl Hello {
     }
 
     /// Sends CONNECT+ACK: one exchange and one signature.
-    pub(super) fn answer(self, setup: &Setup, random: &mut Random, out: &mut BytesMut) -> Result<WaitAck, Fault> {
+    pub(super) fn answer(
+        self,
+        setup: &Setup,
+        random: &mut Random,
+        out: &mut BytesMut,
+    ) -> Result<WaitAck, Fault> {
         let ephemeral = setup.crypto.ephemeral(random.secret());
         let mut challenge = [0; 32];
         random.fill(&mut challenge);
-        let head2 = Head2 { version: VERSION, suite: self.suite.to_wire(), e: ephemeral.public(), challenge }.encode();
+        let head2 = Head2 {
+            version: VERSION,
+            suite: self.suite.to_wire(),
+            e: ephemeral.public(),
+            challenge,
+        }
+        .encode();
         let th2 = self.prologue.th2(&self.body1, &head2);
         let ee = ephemeral.agree(&self.client_e).ok_or(Fault::LowOrder)?;
         let keys = HandshakeKeys::new(&th2, &ee, self.suite);
-        let signature = setup.signer.sign(&server_signs(&th2, setup.id.as_bytes(), &setup.facts_bytes));
+        let signature =
+            setup
+                .signer
+                .sign(&server_signs(&th2, setup.id.as_bytes(), &setup.facts_bytes));
         let th3 = next_hash(&th2, setup.id.as_bytes(), &setup.facts_bytes, &signature);
-        put_proof(setup, self.suite, &keys.server, (FrameKind::ConnectAck, &head2), &signature, out);
-        Ok(WaitAck { bound: self.bound, kind: self.kind, suite: self.suite, keys, th3 })
+        put_proof(
+            setup,
+            self.suite,
+            &keys.server,
+            (FrameKind::ConnectAck, &head2),
+            &signature,
+            out,
+        );
+        Ok(WaitAck {
+            bound: self.bound,
+            kind: self.kind,
+            suite: self.suite,
+            keys,
+            th3,
+        })
     }
 }
 
@@ -383,12 +473,15 @@ pub(super) fn clear_ko(code: Code, retry_after: u32, out: &mut BytesMut) {
 
 /// Reads a refusal in clear. Before keys exist only two codes make sense; any other is no KO.
 pub(super) fn read_clear_ko(body: &[u8]) -> Result<(Code, Duration), Fault> {
-    let &[code, ref after @ ..] = body else { return Err(Fault::BadFrame) };
+    let &[code, ref after @ ..] = body else {
+        return Err(Fault::BadFrame);
+    };
     let seconds = u32::from_be_bytes(after.try_into().map_err(|_| Fault::BadFrame)?);
     match Code::from_wire(code) {
-        code @ (Code::Full | Code::Version) => {
-            Ok((code, Duration::from_secs(u64::from(seconds)).min(super::MAX_CLEAR_RETRY_AFTER)))
-        }
+        code @ (Code::Full | Code::Version) => Ok((
+            code,
+            Duration::from_secs(u64::from(seconds)).min(super::MAX_CLEAR_RETRY_AFTER),
+        )),
         _ => Err(Fault::BadFrame),
     }
 }
@@ -412,7 +505,11 @@ impl WaitAck {
         body: &mut [u8],
     ) -> Result<WaitChallenge, Fault> {
         let (proof, facts_bytes) = open_proof(setup, self.suite, &self.keys.client, header, body)?;
-        if !setup.crypto.verify(&proof.id, &client_signs(&self.th3, &proof.id, facts_bytes), &proof.signature) {
+        if !setup.crypto.verify(
+            &proof.id,
+            &client_signs(&self.th3, &proof.id, facts_bytes),
+            &proof.signature,
+        ) {
             return Err(Fault::BadSignature);
         }
         let th4 = next_hash(&self.th3, &proof.id, facts_bytes, &proof.signature);
@@ -426,8 +523,14 @@ impl WaitAck {
             facts: proof.facts,
             transcript: th4,
         };
-        let records = Directions { sealer: Sealer::new(server, now), opener: Opener::new(client) };
-        Ok(WaitChallenge { authenticated, records })
+        let records = Directions {
+            sealer: Sealer::new(server, now),
+            opener: Opener::new(client),
+        };
+        Ok(WaitChallenge {
+            authenticated,
+            records,
+        })
     }
 }
 
@@ -439,14 +542,24 @@ pub(super) struct WaitChallenge {
 
 impl WaitChallenge {
     /// Takes the string; what is wrong with it in itself closes the link.
-    pub(super) fn challenge(mut self, header: &[u8; HEADER_LEN], body: &mut [u8]) -> Result<Proved, Fault> {
+    pub(super) fn challenge(
+        mut self,
+        header: &[u8; HEADER_LEN],
+        body: &mut [u8],
+    ) -> Result<Proved, Fault> {
         let text = self.records.opener.open(header, body)?;
-        let Plaintext::Challenge(string) = Plaintext::decode(text)? else { return Err(Fault::BadFrame) };
+        let Plaintext::Challenge(string) = Plaintext::decode(text)? else {
+            return Err(Fault::BadFrame);
+        };
         let reversed = reverse(string);
         if string == reversed {
             return Err(Fault::BadChallenge);
         }
-        Ok(Proved { authenticated: self.authenticated, records: self.records, reversed })
+        Ok(Proved {
+            authenticated: self.authenticated,
+            records: self.records,
+            reversed,
+        })
     }
 }
 
@@ -459,12 +572,16 @@ pub(super) struct Proved {
 
 impl Proved {
     pub(super) fn admit(mut self, now: Instant, out: &mut BytesMut) -> (Authenticated, Directions) {
-        self.records.sealer.seal(now, out, Plaintext::Ok(&self.reversed));
+        self.records
+            .sealer
+            .seal(now, out, Plaintext::Ok(&self.reversed));
         (self.authenticated, self.records)
     }
 
     pub(super) fn refuse(mut self, now: Instant, code: Code, retry_after: u32, out: &mut BytesMut) {
-        self.records.sealer.seal(now, out, Plaintext::Ko(code, retry_after));
+        self.records
+            .sealer
+            .seal(now, out, Plaintext::Ko(code, retry_after));
     }
 }
 

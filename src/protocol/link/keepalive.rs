@@ -39,8 +39,15 @@ impl Default for KeepaliveTimes {
 impl KeepaliveTimes {
     /// Times for a link with a mobile bot at one end: three times as long between questions.
     pub(super) fn mobile(self) -> Self {
-        let (idle, client_silence) = (self.idle.saturating_mul(3), self.client_silence.saturating_mul(3));
-        Self { idle, client_silence, ..self }
+        let (idle, client_silence) = (
+            self.idle.saturating_mul(3),
+            self.client_silence.saturating_mul(3),
+        );
+        Self {
+            idle,
+            client_silence,
+            ..self
+        }
     }
 }
 
@@ -80,7 +87,11 @@ pub(super) struct Keepalive {
 
 impl Keepalive {
     pub(super) fn new(times: KeepaliveTimes, side: Side, now: Instant) -> Self {
-        let quiet = if side == Side::Client { times.client_silence } else { times.idle };
+        let quiet = if side == Side::Client {
+            times.client_silence
+        } else {
+            times.idle
+        };
         Self {
             spans: Spans {
                 quiet: quiet.into(),
@@ -125,7 +136,11 @@ impl Keepalive {
     }
 
     pub(super) fn echo(&mut self, nonce: &[u8; 16]) -> Result<(), Fault> {
-        if pop_front(&mut self.open) == Some(*nonce) { Ok(()) } else { Err(Fault::BadEcho) }
+        if pop_front(&mut self.open) == Some(*nonce) {
+            Ok(())
+        } else {
+            Err(Fault::BadEcho)
+        }
     }
 
     pub(super) fn set_paused(&mut self, now: Instant, paused: bool) {
@@ -151,7 +166,9 @@ impl Keepalive {
 
     /// Acts on the time: whether to ask for a sign of life.
     pub(super) fn timeout(&mut self, now: Instant) -> Result<bool, Fault> {
-        let Some(due) = self.wake_at().filter(|due| *due <= now) else { return Ok(false) };
+        let Some(due) = self.wake_at().filter(|due| *due <= now) else {
+            return Ok(false);
+        };
         if self.paused {
             return Ok(true);
         }
@@ -171,7 +188,11 @@ impl Keepalive {
             (Side::Server, None) => Ok(true),
             (Side::Server, Some(_)) => {
                 self.misses += 1;
-                if self.misses >= self.spans.misses { Err(Fault::Silence) } else { Ok(true) }
+                if self.misses >= self.spans.misses {
+                    Err(Fault::Silence)
+                } else {
+                    Ok(true)
+                }
             }
         }
     }
@@ -197,23 +218,41 @@ mod tests {
         assert!(matches!(keepalive.timeout(late), Ok(false)));
         let again = late + Duration::from_secs(10);
         assert_eq!(keepalive.wake_at(), Some(again));
-        assert!(matches!(keepalive.timeout(again + Duration::from_secs(2)), Err(Fault::Silence)));
+        assert!(matches!(
+            keepalive.timeout(again + Duration::from_secs(2)),
+            Err(Fault::Silence)
+        ));
     }
 
     #[test]
     fn a_timer_that_fires_a_second_late_still_judges_and_a_later_one_does_not() {
         let client = || Keepalive::new(KeepaliveTimes::default(), Side::Client, Instant::ZERO);
-        assert!(matches!(client().timeout(Instant::from_millis(36_000)), Err(Fault::Silence)));
-        assert!(matches!(client().timeout(Instant::from_millis(36_001)), Ok(false)));
+        assert!(matches!(
+            client().timeout(Instant::from_millis(36_000)),
+            Err(Fault::Silence)
+        ));
+        assert!(matches!(
+            client().timeout(Instant::from_millis(36_001)),
+            Ok(false)
+        ));
     }
 
     #[test]
     fn only_the_end_of_a_pause_starts_the_waiting_anew() {
         let mut keepalive = Keepalive::new(KeepaliveTimes::default(), Side::Server, Instant::ZERO);
-        for (second, paused, wake_at) in [(5, false, 10), (6, true, 10), (7, true, 10), (8, false, 18), (9, false, 18)]
-        {
+        for (second, paused, wake_at) in [
+            (5, false, 10),
+            (6, true, 10),
+            (7, true, 10),
+            (8, false, 18),
+            (9, false, 18),
+        ] {
             keepalive.set_paused(Instant::from_millis(second * 1000), paused);
-            assert_eq!(keepalive.wake_at(), Some(Instant::from_millis(wake_at * 1000)), "second {second}");
+            assert_eq!(
+                keepalive.wake_at(),
+                Some(Instant::from_millis(wake_at * 1000)),
+                "second {second}"
+            );
         }
     }
 }

@@ -51,7 +51,11 @@ impl fmt::Debug for Binding {
 /// The key of CONNECT's tag.
 pub(super) fn tag_key(community: &CommunityId) -> Zeroizing<[u8; 32]> {
     let mut key = Zeroizing::new([0; 32]);
-    expand(&extract(b"interbot link 1 tag", community.as_bytes()), &[], &mut key[..]);
+    expand(
+        &extract(b"interbot link 1 tag", community.as_bytes()),
+        &[],
+        &mut key[..],
+    );
     key
 }
 
@@ -68,11 +72,15 @@ impl Prologue {
     }
 
     pub(super) fn tag(&self, tag_key: &[u8; 32], head1: &[u8]) -> [u8; TAG_LEN] {
-        let mut mac = <Hmac<Sha256> as KeyInit>::new_from_slice(tag_key).expect("HMAC takes a key of any length");
+        let mut mac = <Hmac<Sha256> as KeyInit>::new_from_slice(tag_key)
+            .expect("HMAC takes a key of any length");
         mac.update(&self.0);
         mac.update(&[1]);
         mac.update(head1);
-        *mac.finalize().into_bytes().first_chunk().expect("a hash is longer than a tag")
+        *mac.finalize()
+            .into_bytes()
+            .first_chunk()
+            .expect("a hash is longer than a tag")
     }
 
     /// th2, from CONNECT's whole body and CONNECT+ACK's head.
@@ -99,13 +107,19 @@ fn signed(label: &[u8; 23], hash: &[u8; 32]) -> [u8; 55] {
 }
 
 /// th3 from th2, th4 from th3: one more side's proof.
-pub(super) fn next_hash(before: &[u8; 32], id: &[u8; 32], facts: &[u8], signature: &[u8; 64]) -> [u8; 32] {
+pub(super) fn next_hash(
+    before: &[u8; 32],
+    id: &[u8; 32],
+    facts: &[u8],
+    signature: &[u8; 64],
+) -> [u8; 32] {
     sha256(&[before, id, facts, signature])
 }
 
 fn derive(prk: &Hkdf<Sha256>, label: &[u8], suite: Suite) -> Zeroizing<[u8; 32]> {
     let mut out = Zeroizing::new([0; 32]);
-    prk.expand_multi_info(&[label, &[0, VERSION, suite.to_wire()]], &mut out[..]).expect("32 bytes are one hash");
+    prk.expand_multi_info(&[label, &[0, VERSION, suite.to_wire()]], &mut out[..])
+        .expect("32 bytes are one hash");
     out
 }
 
@@ -120,16 +134,33 @@ pub(super) struct HandshakeKeys {
 impl HandshakeKeys {
     pub(super) fn new(th2: &[u8; 32], ee: &[u8; 32], suite: Suite) -> Self {
         let prk0 = Hkdf::<Sha256>::new(Some(th2), ee);
-        let (server, client) = (derive(&prk0, b"hs server", suite), derive(&prk0, b"hs client", suite));
-        Self { prk0, suite, server, client }
+        let (server, client) = (
+            derive(&prk0, b"hs server", suite),
+            derive(&prk0, b"hs client", suite),
+        );
+        Self {
+            prk0,
+            suite,
+            server,
+            client,
+        }
     }
 
     /// The keys of the open link; the handshake's are wiped.
     pub(super) fn application(self, crypto: Arc<dyn Crypto>, th4: &[u8; 32]) -> ApplicationKeys {
         let chain = derive(&self.prk0, b"chain", self.suite);
         let master = Hkdf::<Sha256>::new(Some(th4), &chain[..]);
-        let key = |label| RecordKey::new(crypto.clone(), self.suite, derive(&master, label, self.suite));
-        ApplicationKeys { client: key(b"app client"), server: key(b"app server") }
+        let key = |label| {
+            RecordKey::new(
+                crypto.clone(),
+                self.suite,
+                derive(&master, label, self.suite),
+            )
+        };
+        ApplicationKeys {
+            client: key(b"app client"),
+            server: key(b"app server"),
+        }
     }
 }
 
@@ -141,7 +172,11 @@ pub(super) struct ApplicationKeys {
 /// The next key of a direction.
 pub(super) fn ratchet(key: &[u8; 32], suite: Suite) -> Zeroizing<[u8; 32]> {
     let mut out = Zeroizing::new([0; 32]);
-    expand(key, &[b"rekey", &[0, VERSION, suite.to_wire()]], &mut out[..]);
+    expand(
+        key,
+        &[b"rekey", &[0, VERSION, suite.to_wire()]],
+        &mut out[..],
+    );
     out
 }
 
@@ -151,5 +186,9 @@ pub(crate) fn short_hash(key: &[u8; 32], text: &str) -> u64 {
     hash.update(key);
     hash.update(text.as_bytes());
     let digest: [u8; 32] = hash.finalize().into();
-    u64::from_be_bytes(*digest.first_chunk().expect("a hash is longer than eight bytes"))
+    u64::from_be_bytes(
+        *digest
+            .first_chunk()
+            .expect("a hash is longer than eight bytes"),
+    )
 }

@@ -101,19 +101,28 @@ impl Facts {
         out.put_u32(self.capabilities.0);
         out.put_u32(self.epoch_height);
         out.put_slice(&self.epoch_id);
-        out.put_u16(u16::try_from(self.credentials.len()).expect("credentials were checked against their limit"));
+        out.put_u16(
+            u16::try_from(self.credentials.len())
+                .expect("credentials were checked against their limit"),
+        );
         out.put_slice(&self.credentials);
         out
     }
 
     fn decode(r: &mut FixedReader<'_>) -> Result<Self, LayoutError> {
-        let (capabilities, epoch_height, epoch_id) = (Capabilities(r.u32()?), r.u32()?, *r.array()?);
+        let (capabilities, epoch_height, epoch_id) =
+            (Capabilities(r.u32()?), r.u32()?, *r.array()?);
         let len = usize::from(r.u16()?);
         if len > MAX_CREDENTIALS {
             return Err(LayoutError);
         }
         let credentials = Bytes::copy_from_slice(r.bytes(len)?);
-        Ok(Self { capabilities, epoch_height, epoch_id, credentials })
+        Ok(Self {
+            capabilities,
+            epoch_height,
+            epoch_id,
+            credentials,
+        })
     }
 }
 
@@ -140,14 +149,24 @@ impl Head1 {
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, Fault> {
         let parse = |mut r: FixedReader<'_>| {
             let versions = (r.u8()?, r.u8()?);
-            let kind = if r.bool()? { LinkKind::Applicant } else { LinkKind::Member };
+            let kind = if r.bool()? {
+                LinkKind::Applicant
+            } else {
+                LinkKind::Member
+            };
             let count = usize::from(r.u8()?);
             let suites = r.bytes(count)?.to_vec();
             let twice = (1..count).any(|at| suites[..at].contains(&suites[at]));
             if versions.0 > versions.1 || !(1..=4).contains(&count) || twice {
                 return Err(LayoutError);
             }
-            let head = Self { versions, kind, suites, e: *r.array()?, challenge: *r.array()? };
+            let head = Self {
+                versions,
+                kind,
+                suites,
+                e: *r.array()?,
+                challenge: *r.array()?,
+            };
             r.end().map(|()| head)
         };
         parse(FixedReader::new(bytes)).map_err(|LayoutError| Fault::BadFrame)
@@ -175,9 +194,16 @@ impl Head2 {
 
     /// Splits a body into the head and the box behind it.
     pub(super) fn split(body: &mut [u8]) -> Result<(Self, [u8; HEAD2_LEN], &mut [u8]), Fault> {
-        let (head, sealed) = body.split_first_chunk_mut::<HEAD2_LEN>().ok_or(Fault::BadFrame)?;
+        let (head, sealed) = body
+            .split_first_chunk_mut::<HEAD2_LEN>()
+            .ok_or(Fault::BadFrame)?;
         let parse = |mut r: FixedReader<'_>| {
-            Ok::<_, LayoutError>(Self { version: r.u8()?, suite: r.u8()?, e: *r.array()?, challenge: *r.array()? })
+            Ok::<_, LayoutError>(Self {
+                version: r.u8()?,
+                suite: r.u8()?,
+                e: *r.array()?,
+                challenge: *r.array()?,
+            })
         };
         let parsed = parse(FixedReader::new(head)).map_err(|LayoutError| Fault::BadFrame)?;
         Ok((parsed, *head, sealed))
@@ -202,7 +228,11 @@ impl KeyProof {
         let before = r.rest();
         let facts = Facts::decode(&mut r)?;
         let facts_bytes = &before[..before.len() - r.rest().len()];
-        let proof = Self { id, facts, signature: *r.array()? };
+        let proof = Self {
+            id,
+            facts,
+            signature: *r.array()?,
+        };
         r.end()?;
         Ok((proof, facts_bytes))
     }
@@ -229,9 +259,13 @@ mod tests {
 
     #[test]
     fn i23_strings_are_reversed_by_scalar_value() {
-        for (text, back) in
-            [("test123", "321tset"), ("ab", "ba"), ("été", "été"), ("e\u{301}te", "et\u{301}e"), ("", "")]
-        {
+        for (text, back) in [
+            ("test123", "321tset"),
+            ("ab", "ba"),
+            ("été", "été"),
+            ("e\u{301}te", "et\u{301}e"),
+            ("", ""),
+        ] {
             assert_eq!(reverse(text), back);
         }
     }
@@ -250,7 +284,10 @@ mod tests {
 
     #[test]
     fn capabilities_are_bits_and_those_without_a_name_are_kept() {
-        let (mobile, both) = (Capabilities::MOBILE, Capabilities::CLIENT_ONLY.with(Capabilities::MOBILE));
+        let (mobile, both) = (
+            Capabilities::MOBILE,
+            Capabilities::CLIENT_ONLY.with(Capabilities::MOBILE),
+        );
         assert_eq!((both.bits(), both.with(mobile)), (3, both));
         assert!(both.has(mobile) && both.has(both) && both.has(Capabilities::NONE));
         assert!(!mobile.has(both) && !mobile.has(Capabilities::CLIENT_ONLY));

@@ -61,7 +61,8 @@ use zeroize::Zeroizing;
 pub use code::{CloseReason, Code, Fault};
 pub use handshake::{Authenticated, CredentialsTooLong, Setup, Side};
 use handshake::{
-    Directions, Hello, Proved, WaitAccept, WaitAck, WaitChallenge, WaitOk, clear_ko, draw_string, read_clear_ko,
+    Directions, Hello, Proved, WaitAccept, WaitAck, WaitChallenge, WaitOk, clear_ko, draw_string,
+    read_clear_ko,
 };
 use keepalive::Keepalive;
 pub use keepalive::KeepaliveTimes;
@@ -173,7 +174,10 @@ impl Link {
     /// Starts the client's end on a stream that just opened; CONNECT is in the output.
     ///
     /// Nobody but `peer` may answer. `seed` is secret and used for one link only. `strings` remembers this bot's own challenge strings.
-    #[expect(clippy::too_many_arguments, reason = "each is a fact of its own, and there is one caller in a program")]
+    #[expect(
+        clippy::too_many_arguments,
+        reason = "each is a fact of its own, and there is one caller in a program"
+    )]
     #[must_use]
     pub fn dial(
         setup: Arc<Setup>,
@@ -192,14 +196,28 @@ impl Link {
                 break string;
             }
         };
-        let wait = WaitAccept::start(&link.setup, &binding, kind, peer, string, &mut link.rest.random, &mut link.out);
+        let wait = WaitAccept::start(
+            &link.setup,
+            &binding,
+            kind,
+            peer,
+            string,
+            &mut link.rest.random,
+            &mut link.out,
+        );
         link.state = State::WaitAccept(Box::new(wait));
         link
     }
 
     /// Starts the server's end on a stream that just opened.
     #[must_use]
-    pub fn accept(setup: Arc<Setup>, now: Instant, seed: [u8; 32], binding: Binding, times: Times) -> Self {
+    pub fn accept(
+        setup: Arc<Setup>,
+        now: Instant,
+        seed: [u8; 32],
+        binding: Binding,
+        times: Times,
+    ) -> Self {
         let mut link = Self::new(setup, now, seed, times);
         link.state = State::WaitConnect(binding);
         link
@@ -212,7 +230,13 @@ impl Link {
             out: BytesMut::new(),
             state: State::Closed,
             setup,
-            rest: Box::new(SeldomNeeded { times, opened_at: now, asked_at: now, round_trip: Duration::ZERO, random }),
+            rest: Box::new(SeldomNeeded {
+                times,
+                opened_at: now,
+                asked_at: now,
+                round_trip: Duration::ZERO,
+                random,
+            }),
         }
     }
 
@@ -239,10 +263,17 @@ impl Link {
                 _ => {}
             }
             let state = &self.state;
-            let frame = self.reader.next(input, |kind| state.limit(kind)).map_err(|_| Fault::BadFrame)?;
-            let Some(frame) = frame else { return Ok(LinkStep::NeedMore) };
+            let frame = self
+                .reader
+                .next(input, |kind| state.limit(kind))
+                .map_err(|_| Fault::BadFrame)?;
+            let Some(frame) = frame else {
+                return Ok(LinkStep::NeedMore);
+            };
             if let State::Open(open) = &mut self.state {
-                if let Some(message) = open.take_record(now, frame.header, frame.body, &mut self.out)? {
+                if let Some(message) =
+                    open.take_record(now, frame.header, frame.body, &mut self.out)?
+                {
                     return Ok(LinkStep::Message(message));
                 }
                 continue;
@@ -253,11 +284,20 @@ impl Link {
             match core::mem::replace(&mut self.state, State::Closed) {
                 State::WaitAccept(_) if frame.kind == FrameKind::ClearKo => {
                     let (code, after) = read_clear_ko(body)?;
-                    return Err(CloseReason::ClearKo { code, retry_after: after });
+                    return Err(CloseReason::ClearKo {
+                        code,
+                        retry_after: after,
+                    });
                 }
                 State::WaitAccept(wait) => {
                     self.rest.round_trip = now.since(self.rest.asked_at);
-                    self.state = State::WaitOk(Box::new(wait.accept(setup, now, &header, body, &mut self.out)?));
+                    self.state = State::WaitOk(Box::new(wait.accept(
+                        setup,
+                        now,
+                        &header,
+                        body,
+                        &mut self.out,
+                    )?));
                 }
                 State::WaitOk(wait) => {
                     let (authenticated, records) = wait.verdict(&header, body)?;
@@ -276,7 +316,8 @@ impl Link {
                 },
                 State::WaitAck(wait) => {
                     self.rest.round_trip = now.since(self.rest.asked_at);
-                    self.state = State::WaitChallenge(Box::new(wait.ack(setup, now, &header, body)?));
+                    self.state =
+                        State::WaitChallenge(Box::new(wait.ack(setup, now, &header, body)?));
                 }
                 State::WaitChallenge(wait) => {
                     self.state = State::Proved(Box::new(wait.challenge(&header, body)?));
@@ -328,7 +369,9 @@ impl Link {
     pub fn close(&mut self, now: Instant, code: Code, retry_after: Duration) {
         if let State::Open(open) = &mut self.state {
             let seconds = u32::try_from(retry_after.as_secs()).unwrap_or(u32::MAX);
-            open.records.sealer.seal(now, &mut self.out, Plaintext::Close(code, seconds));
+            open.records
+                .sealer
+                .seal(now, &mut self.out, Plaintext::Close(code, seconds));
         }
         self.state = State::Closed;
     }
@@ -338,7 +381,9 @@ impl Link {
     pub fn send(&mut self, now: Instant, message: &[u8]) -> bool {
         match &mut self.state {
             State::Open(open) if message.len() <= MAX_MESSAGE => {
-                open.records.sealer.seal_message(now, &mut self.out, message);
+                open.records
+                    .sealer
+                    .seal_message(now, &mut self.out, message);
                 open.keepalive.sent(now);
                 true
             }
@@ -351,7 +396,9 @@ impl Link {
     pub(crate) fn seal_raw(&mut self, now: Instant, plaintext: &[u8]) -> bool {
         match &mut self.state {
             State::Open(open) if (1..=MAX_PLAINTEXT).contains(&plaintext.len()) => {
-                open.records.sealer.seal_with(now, &mut self.out, |out| out.extend_from_slice(plaintext));
+                open.records
+                    .sealer
+                    .seal_with(now, &mut self.out, |out| out.extend_from_slice(plaintext));
                 true
             }
             _ => false,
@@ -477,11 +524,20 @@ impl Link {
     }
 
     fn open(&mut self, now: Instant, authenticated: Authenticated, records: Directions) {
-        let mobile =
-            [&authenticated.facts, self.setup.facts()].iter().any(|facts| facts.capabilities.has(Capabilities::MOBILE));
-        let times = if mobile { self.rest.times.keepalive.mobile() } else { self.rest.times.keepalive };
+        let mobile = [&authenticated.facts, self.setup.facts()]
+            .iter()
+            .any(|facts| facts.capabilities.has(Capabilities::MOBILE));
+        let times = if mobile {
+            self.rest.times.keepalive.mobile()
+        } else {
+            self.rest.times.keepalive
+        };
         let keepalive = Keepalive::new(times, authenticated.side, now);
-        self.state = State::Open(OpenState { authenticated: Box::new(authenticated), records, keepalive });
+        self.state = State::Open(OpenState {
+            authenticated: Box::new(authenticated),
+            records,
+            keepalive,
+        });
     }
 }
 
@@ -489,7 +545,9 @@ impl State {
     /// The longest body of this kind that may come now.
     fn limit(&self, kind: FrameKind) -> Option<usize> {
         let (expected, limit) = match self {
-            Self::WaitAccept(_) if kind == FrameKind::ClearKo => (FrameKind::ClearKo, kind.max_body()),
+            Self::WaitAccept(_) if kind == FrameKind::ClearKo => {
+                (FrameKind::ClearKo, kind.max_body())
+            }
             Self::WaitAccept(_) => (FrameKind::ConnectAck, kind.max_body()),
             Self::WaitConnect(_) => (FrameKind::Connect, kind.max_body()),
             Self::WaitAck(_) => (FrameKind::Ack, kind.max_body()),
@@ -528,9 +586,14 @@ impl OpenState {
             Plaintext::Echo(nonce) => self.keepalive.echo(nonce)?,
             Plaintext::Rekey => self.records.opener.ratchet(),
             Plaintext::Close(code, after) => {
-                return Err(CloseReason::Peer { code, retry_after: retry_after(after) });
+                return Err(CloseReason::Peer {
+                    code,
+                    retry_after: retry_after(after),
+                });
             }
-            Plaintext::Challenge(_) | Plaintext::Ok(_) | Plaintext::Ko(..) => return Err(Fault::BadFrame.into()),
+            Plaintext::Challenge(_) | Plaintext::Ok(_) | Plaintext::Ko(..) => {
+                return Err(Fault::BadFrame.into());
+            }
         }
         Ok(None)
     }
@@ -557,6 +620,9 @@ impl fmt::Debug for Link {
             State::Open(_) => "Open",
             State::Closed => "Closed",
         };
-        f.debug_struct("Link").field("state", &state).field("peer", &self.peer()).finish_non_exhaustive()
+        f.debug_struct("Link")
+            .field("state", &state)
+            .field("peer", &self.peer())
+            .finish_non_exhaustive()
     }
 }

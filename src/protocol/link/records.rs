@@ -38,7 +38,11 @@ struct Source {
 impl RecordKey {
     pub(super) fn new(crypto: Arc<dyn Crypto>, suite: Suite, key: Zeroizing<[u8; 32]>) -> Self {
         let aead = crypto.aead(suite, &key);
-        Self { aead, counter: 0, source: Box::new(Source { crypto, suite, key }) }
+        Self {
+            aead,
+            counter: 0,
+            source: Box::new(Source { crypto, suite, key }),
+        }
     }
 
     fn ratchet(&mut self) {
@@ -52,7 +56,10 @@ impl RecordKey {
 impl fmt::Debug for RecordKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let suite = self.source.suite;
-        f.debug_struct("RecordKey").field("suite", &suite).field("counter", &self.counter).finish_non_exhaustive()
+        f.debug_struct("RecordKey")
+            .field("suite", &suite)
+            .field("counter", &self.counter)
+            .finish_non_exhaustive()
     }
 }
 
@@ -69,7 +76,12 @@ impl Sealer {
     }
 
     /// Seals what the closure writes; the record is at the end of `out` when this returns.
-    pub(super) fn seal_with(&mut self, now: Instant, out: &mut BytesMut, write: impl FnOnce(&mut BytesMut)) {
+    pub(super) fn seal_with(
+        &mut self,
+        now: Instant,
+        out: &mut BytesMut,
+        write: impl FnOnce(&mut BytesMut),
+    ) {
         if self.key.counter + 1 >= RECORDS_PER_KEY || now.since(self.since) >= KEY_LIFETIME {
             self.seal_one(out, |out| Plaintext::Rekey.encode(out));
             self.key.ratchet();
@@ -100,7 +112,10 @@ impl Sealer {
         put_header(out, FrameKind::Record, 0);
         write(out);
         let len = out.len() - start - HEADER_LEN;
-        assert!((1..=MAX_PLAINTEXT).contains(&len), "a record is written within its limit");
+        assert!(
+            (1..=MAX_PLAINTEXT).contains(&len),
+            "a record is written within its limit"
+        );
         let length = u32::try_from(1 + len + TAG_LEN).expect("a limit fits 32 bits");
         let (header, text) = out[start..].split_at_mut(HEADER_LEN);
         header[..4].copy_from_slice(&length.to_be_bytes());
@@ -120,11 +135,19 @@ impl Opener {
     }
 
     /// Opens a record in place and returns its plaintext.
-    pub(super) fn open<'a>(&mut self, header: &[u8; HEADER_LEN], sealed: &'a mut [u8]) -> Result<&'a [u8], Fault> {
+    pub(super) fn open<'a>(
+        &mut self,
+        header: &[u8; HEADER_LEN],
+        sealed: &'a mut [u8],
+    ) -> Result<&'a [u8], Fault> {
         if self.0.counter >= RECORDS_PER_KEY {
             return Err(Fault::KeyOverused);
         }
-        let text = self.0.aead.open(self.0.counter, header, sealed).ok_or(Fault::BadBox)?;
+        let text = self
+            .0
+            .aead
+            .open(self.0.counter, header, sealed)
+            .ok_or(Fault::BadBox)?;
         self.0.counter += 1;
         Ok(text)
     }
@@ -184,7 +207,9 @@ impl<'a> Plaintext<'a> {
                 if body.is_empty() || body.len() > MAX_STRING {
                     return Err(Fault::BadChallenge);
                 }
-                return core::str::from_utf8(body).map(Self::Challenge).map_err(|_| Fault::BadChallenge);
+                return core::str::from_utf8(body)
+                    .map(Self::Challenge)
+                    .map_err(|_| Fault::BadChallenge);
             }
             inner::OK => (|| {
                 let len = usize::from(r.u16()?);
@@ -198,8 +223,12 @@ impl<'a> Plaintext<'a> {
                 padding(r, VERDICT_LEN - 5)?;
                 Ok(Self::Ko(code, after))
             })(),
-            inner::PING => r.array().and_then(|nonce| r.end().map(|()| Self::Ping(nonce))),
-            inner::ECHO => r.array().and_then(|nonce| r.end().map(|()| Self::Echo(nonce))),
+            inner::PING => r
+                .array()
+                .and_then(|nonce| r.end().map(|()| Self::Ping(nonce))),
+            inner::ECHO => r
+                .array()
+                .and_then(|nonce| r.end().map(|()| Self::Echo(nonce))),
             inner::REKEY => r.end().map(|()| Self::Rekey),
             inner::CLOSE => (|| {
                 let (code, after) = (Code::from_wire(r.u8()?), r.u32()?);
@@ -251,7 +280,11 @@ impl<'a> Plaintext<'a> {
 
 fn padding(r: FixedReader<'_>, len: usize) -> Result<(), LayoutError> {
     let rest = r.rest();
-    if rest.len() == len && rest.iter().all(|b| *b == 0) { Ok(()) } else { Err(LayoutError) }
+    if rest.len() == len && rest.iter().all(|b| *b == 0) {
+        Ok(())
+    } else {
+        Err(LayoutError)
+    }
 }
 
 #[cfg(test)]
@@ -268,7 +301,9 @@ mod tests {
 
     fn open(opener: &mut Opener, wire: &[u8]) -> Result<Vec<u8>, Fault> {
         let mut body = wire[HEADER_LEN..].to_vec();
-        opener.open(wire[..HEADER_LEN].try_into().expect("a header"), &mut body).map(<[u8]>::to_vec)
+        opener
+            .open(wire[..HEADER_LEN].try_into().expect("a header"), &mut body)
+            .map(<[u8]>::to_vec)
     }
 
     fn sealed(sealer: &mut Sealer, now: Instant) -> Vec<u8> {
@@ -297,13 +332,22 @@ mod tests {
         let (mut sealer, mut opener) = pair();
         sealer.key.counter = RECORDS_PER_KEY - 2;
         opener.0.counter = RECORDS_PER_KEY - 2;
-        assert_eq!(open(&mut opener, &sealed(&mut sealer, Instant::ZERO)), Ok(b"\x10hello".to_vec()));
+        assert_eq!(
+            open(&mut opener, &sealed(&mut sealer, Instant::ZERO)),
+            Ok(b"\x10hello".to_vec())
+        );
         let two = sealed(&mut sealer, Instant::ZERO);
         let rekey_len = HEADER_LEN + 1 + TAG_LEN;
-        assert_eq!(open(&mut opener, &two[..rekey_len]), Ok([inner::REKEY].to_vec()));
+        assert_eq!(
+            open(&mut opener, &two[..rekey_len]),
+            Ok([inner::REKEY].to_vec())
+        );
         assert_eq!(opener.0.counter, RECORDS_PER_KEY);
         opener.ratchet();
-        assert_eq!(open(&mut opener, &two[rekey_len..]), Ok(b"\x10hello".to_vec()));
+        assert_eq!(
+            open(&mut opener, &two[rekey_len..]),
+            Ok(b"\x10hello".to_vec())
+        );
         assert_eq!((sealer.key.counter, opener.0.counter), (1, 1));
     }
 
@@ -311,13 +355,19 @@ mod tests {
     fn a_record_beyond_the_last_of_a_key_is_refused() {
         let (mut sealer, mut opener) = pair();
         opener.0.counter = RECORDS_PER_KEY;
-        assert_eq!(open(&mut opener, &sealed(&mut sealer, Instant::ZERO)), Err(Fault::KeyOverused));
+        assert_eq!(
+            open(&mut opener, &sealed(&mut sealer, Instant::ZERO)),
+            Err(Fault::KeyOverused)
+        );
     }
 
     #[test]
     fn no_key_is_shown_by_debug() {
         let key = pair().1.0;
-        assert_eq!(alloc::format!("{key:?}"), "RecordKey { suite: Aes256Gcm, counter: 0, .. }");
+        assert_eq!(
+            alloc::format!("{key:?}"),
+            "RecordKey { suite: Aes256Gcm, counter: 0, .. }"
+        );
     }
 
     #[test]
@@ -325,7 +375,10 @@ mod tests {
         let (mut sealer, _) = pair();
         let plain = sealed(&mut sealer, Instant::ZERO).len();
         let hour = Instant::ZERO + KEY_LIFETIME;
-        assert_eq!(sealed(&mut sealer, hour).len(), plain + HEADER_LEN + 1 + TAG_LEN);
+        assert_eq!(
+            sealed(&mut sealer, hour).len(),
+            plain + HEADER_LEN + 1 + TAG_LEN
+        );
         assert_eq!(sealed(&mut sealer, hour).len(), plain);
     }
 

@@ -5,7 +5,9 @@ use alloc::vec::Vec;
 
 use serde_json::{Value, json};
 
-use super::keys::{HandshakeKeys, Prologue, client_signs, next_hash, ratchet, server_signs, tag_key};
+use super::keys::{
+    HandshakeKeys, Prologue, client_signs, next_hash, ratchet, server_signs, tag_key,
+};
 use super::message::{Head1, Head2, KeyProof, choose_suite, reverse};
 use super::records::{Opener, RecordKey, Sealer};
 use super::*;
@@ -17,15 +19,33 @@ use crate::wire::{CborError, CborReader, FrameError, HEADER_LEN, put_header};
 const T0: Instant = Instant::ZERO;
 
 fn plain_setup(seed: u8) -> Arc<Setup> {
-    let (identity, community) = (Identity::from_seed([seed; 32]), CommunityId::from_name("vectors"));
-    let setup = Setup::new(Arc::new(Pure), &identity, community, false, Facts::default());
+    let (identity, community) = (
+        Identity::from_seed([seed; 32]),
+        CommunityId::from_name("vectors"),
+    );
+    let setup = Setup::new(
+        Arc::new(Pure),
+        &identity,
+        community,
+        false,
+        Facts::default(),
+    );
     Arc::new(setup.expect("no credentials"))
 }
 
 fn plain_client() -> Link {
     let expect = plain_setup(2).id();
     let mut strings = Strings::default();
-    Link::dial(plain_setup(1), T0, [3; 32], Binding::None, LinkKind::Member, expect, &mut strings, Times::default())
+    Link::dial(
+        plain_setup(1),
+        T0,
+        [3; 32],
+        Binding::None,
+        LinkKind::Member,
+        expect,
+        &mut strings,
+        Times::default(),
+    )
 }
 
 fn frame(kind: FrameKind, body: &[u8]) -> Vec<u8> {
@@ -84,7 +104,10 @@ fn cases() -> Vec<HandshakeCase> {
             binding: bound,
             kind: LinkKind::Member,
             aes: [true, true],
-            facts: [facts(5, 7, 0x77, b"the client's path"), facts(0x8000_0002, 0x0102_0304, 0x78, &[0x5a; 1024])],
+            facts: [
+                facts(5, 7, 0x77, b"the client's path"),
+                facts(0x8000_0002, 0x0102_0304, 0x78, &[0x5a; 1024]),
+            ],
         },
         HandshakeCase {
             name: "ChaCha20-Poly1305 bound to TLS, an applicant with an invitation",
@@ -108,11 +131,24 @@ fn cases() -> Vec<HandshakeCase> {
 
 /// Runs one handshake through the real steps and writes down everything between them.
 fn handshake(at: u8, case: HandshakeCase) -> Value {
-    let HandshakeCase { name, community, binding, kind, aes, facts } = case;
+    let HandshakeCase {
+        name,
+        community,
+        binding,
+        kind,
+        aes,
+        facts,
+    } = case;
     let identities = [0x10 + at, 0x20 + at].map(|seed| Identity::from_seed([seed; 32]));
     let [client_setup, server_setup] = [0, 1].map(|side| {
-        Setup::new(Arc::new(Pure), &identities[side], community, aes[side], facts[side].clone())
-            .expect("short credentials")
+        Setup::new(
+            Arc::new(Pure),
+            &identities[side],
+            community,
+            aes[side],
+            facts[side].clone(),
+        )
+        .expect("short credentials")
     });
     let seeds = [[0x30 + at; 32], [0x40 + at; 32]];
     // What each side is going to draw: the string (client only), the ephemeral secret, the challenge.
@@ -126,7 +162,9 @@ fn handshake(at: u8, case: HandshakeCase) -> Value {
     });
     let [client_secret, server_secret] = secrets;
     let publics = secrets.map(|secret| Pure.ephemeral(Zeroizing::new(secret)).public());
-    let [id_c, id_s] = identities.each_ref().map(|identity| *identity.id().as_bytes());
+    let [id_c, id_s] = identities
+        .each_ref()
+        .map(|identity| *identity.id().as_bytes());
     let [facts_c, facts_s] = facts.each_ref().map(Facts::encode);
 
     // The real thing, at whole links; the server answers twice, so that there is an OK and a KO.
@@ -134,8 +172,18 @@ fn handshake(at: u8, case: HandshakeCase) -> Value {
     let expect = identities[1].id();
     let times = Times::default();
     let mut strings = Strings::default();
-    let mut client = Link::dial(client_setup.clone(), T0, seeds[0], binding, kind, expect, &mut strings, times);
-    let mut servers = [(); 2].map(|()| Link::accept(server_setup.clone(), T0, seeds[1], binding, times));
+    let mut client = Link::dial(
+        client_setup.clone(),
+        T0,
+        seeds[0],
+        binding,
+        kind,
+        expect,
+        &mut strings,
+        times,
+    );
+    let mut servers =
+        [(); 2].map(|()| Link::accept(server_setup.clone(), T0, seeds[1], binding, times));
     let connect = client.take_output();
     let answers = servers.each_mut().map(|server| {
         assert_eq!(server.step(T0, &mut &connect[..]), LinkStep::Hello);
@@ -163,7 +211,11 @@ fn handshake(at: u8, case: HandshakeCase) -> Value {
     let prologue = Prologue::new(&binding, &community);
     let mut t0 = Vec::from(b"interbot link 1\0");
     t0.push(u8::from(binding != Binding::None));
-    t0.extend(if let Binding::TlsExporter(bytes) = &binding { *bytes } else { [0; 32] });
+    t0.extend(if let Binding::TlsExporter(bytes) = &binding {
+        *bytes
+    } else {
+        [0; 32]
+    });
     t0.extend(community.as_bytes());
     let tag_key = tag_key(&community);
     let (_, body1) = split(&connect);
@@ -172,11 +224,21 @@ fn handshake(at: u8, case: HandshakeCase) -> Value {
     let (header2, mut body2) = split(connect_ack);
     let (_, head2, box2) = Head2::split(&mut body2).expect("a head");
     let th2 = prologue.th2(&body1, &head2);
-    let ee = Pure.ephemeral(Zeroizing::new(client_secret)).agree(&publics[1]).expect("a good key");
-    let same = Pure.ephemeral(Zeroizing::new(server_secret)).agree(&publics[0]).expect("a good key");
+    let ee = Pure
+        .ephemeral(Zeroizing::new(client_secret))
+        .agree(&publics[1])
+        .expect("a good key");
+    let same = Pure
+        .ephemeral(Zeroizing::new(server_secret))
+        .agree(&publics[0])
+        .expect("a good key");
     assert_eq!(ee, same);
     let keys = HandshakeKeys::new(&th2, &ee, suite);
-    let proof_s = Pure.aead(suite, &keys.server).open(0, &header2, box2).expect("box2 opens").to_vec();
+    let proof_s = Pure
+        .aead(suite, &keys.server)
+        .open(0, &header2, box2)
+        .expect("box2 opens")
+        .to_vec();
     let (proof, facts_bytes) = KeyProof::decode(&proof_s).expect("a good proof");
     assert_eq!((proof.id, facts_bytes), (id_s, &facts_s[..]));
     let sig_s = proof.signature;
@@ -184,7 +246,11 @@ fn handshake(at: u8, case: HandshakeCase) -> Value {
     assert!(Pure.verify(&id_s, &server_signs, &sig_s));
     let th3 = next_hash(&th2, &id_s, &facts_s, &sig_s);
     let (header3, mut body3) = split(ack);
-    let proof_c = Pure.aead(suite, &keys.client).open(0, &header3, &mut body3).expect("box3 opens").to_vec();
+    let proof_c = Pure
+        .aead(suite, &keys.client)
+        .open(0, &header3, &mut body3)
+        .expect("box3 opens")
+        .to_vec();
     let (proof, facts_bytes) = KeyProof::decode(&proof_c).expect("a good proof");
     assert_eq!((proof.id, facts_bytes), (id_c, &facts_c[..]));
     let sig_c = proof.signature;
@@ -196,7 +262,11 @@ fn handshake(at: u8, case: HandshakeCase) -> Value {
     // Keys that the code shows to nobody, derived again and proved by what they open.
     let labelled = |prk: &[u8; 32], label: &str| {
         let mut out = [0; 32];
-        expand(prk, &[label.as_bytes(), &[0, VERSION, suite.to_wire()]], &mut out);
+        expand(
+            prk,
+            &[label.as_bytes(), &[0, VERSION, suite.to_wire()]],
+            &mut out,
+        );
         out
     };
     let prk0 = extract(&th2, &ee[..]);
@@ -214,7 +284,10 @@ fn handshake(at: u8, case: HandshakeCase) -> Value {
         (k_app_s, &ko[..], records::inner::KO),
     ] {
         let (header, mut body) = split(record);
-        let text = Pure.aead(suite, &key).open(0, &header, &mut body).expect("the record opens");
+        let text = Pure
+            .aead(suite, &key)
+            .open(0, &header, &mut body)
+            .expect("the record opens");
         assert_eq!(text[0], first);
     }
 
@@ -273,7 +346,11 @@ fn handshake(at: u8, case: HandshakeCase) -> Value {
 
 #[test]
 fn handshakes_are_those_of_the_vectors() {
-    let cases: Vec<Value> = cases().into_iter().zip(0..).map(|(case, at)| handshake(at, case)).collect();
+    let cases: Vec<Value> = cases()
+        .into_iter()
+        .zip(0..)
+        .map(|(case, at)| handshake(at, case))
+        .collect();
     check("handshake.json", &json!({ "cases": cases }));
 }
 
@@ -283,7 +360,10 @@ fn run(suite: Suite) -> Value {
     let first_key = core::array::from_fn(|at| at as u8 ^ (suite.to_wire() << 6));
     let next_key = ratchet(&first_key, suite);
     let record_key = |key| RecordKey::new(Arc::new(Pure), suite, Zeroizing::new(key));
-    let (mut sealer, mut opener) = (Sealer::new(record_key(first_key), T0), Opener::new(record_key(first_key)));
+    let (mut sealer, mut opener) = (
+        Sealer::new(record_key(first_key), T0),
+        Opener::new(record_key(first_key)),
+    );
     let nonce = core::array::from_fn(|at| 0xf0 + at as u8);
     let hour = T0 + KEY_LIFETIME;
     let mut key = first_key;
@@ -294,18 +374,30 @@ fn run(suite: Suite) -> Value {
         ("MESSAGE of one byte", T0, Plaintext::Message(b"\x80")),
         ("PING", T0, Plaintext::Ping(&nonce)),
         ("ECHO", T0, Plaintext::Echo(&nonce)),
-        ("PING after an hour, so behind a REKEY", hour, Plaintext::Ping(&nonce)),
-        ("CLOSE, going away, retry after an hour", hour, Plaintext::Close(Code::GoingAway, 3600)),
+        (
+            "PING after an hour, so behind a REKEY",
+            hour,
+            Plaintext::Ping(&nonce),
+        ),
+        (
+            "CLOSE, going away, retry after an hour",
+            hour,
+            Plaintext::Close(Code::GoingAway, 3600),
+        ),
     ] {
         let mut wire = BytesMut::new();
         sealer.seal(now, &mut wire, inner);
         let mut rest = &wire[..];
         while !rest.is_empty() {
-            let len = 4 + usize::try_from(u32::from_be_bytes(*rest.first_chunk().expect("a header"))).expect("short");
+            let len =
+                4 + usize::try_from(u32::from_be_bytes(*rest.first_chunk().expect("a header")))
+                    .expect("short");
             let (one, after) = rest.split_at(len);
             rest = after;
             let (header, mut body) = split(one);
-            let text = opener.open(&header, &mut body).expect("the other end opens it");
+            let text = opener
+                .open(&header, &mut body)
+                .expect("the other end opens it");
             let parsed = Plaintext::decode(text).expect("a good record");
             let rekey = parsed == Plaintext::Rekey;
             assert!(rekey || parsed == inner);
@@ -346,7 +438,9 @@ fn server_on_first_record(plaintext: &[u8]) -> LinkStep {
     let three = client.take_output();
     let ack_len = three.len() - (HEADER_LEN + 1 + 32 + TAG_LEN);
     assert_eq!(server.step(T0, &mut &three[..ack_len]), LinkStep::NeedMore);
-    let State::WaitOk(wait) = &mut client.state else { panic!("{client:?}") };
+    let State::WaitOk(wait) = &mut client.state else {
+        panic!("{client:?}")
+    };
     let mut record = BytesMut::new();
     wait.reseal_first(T0, &mut record, |out| out.extend_from_slice(plaintext));
     server.step(T0, &mut &record[..])
@@ -370,7 +464,11 @@ fn i23_strings_are_those_of_the_vectors() {
         &longest,
     ] {
         let first = [&[records::inner::CHALLENGE], string.as_bytes()].concat();
-        assert_eq!(server_on_first_record(&first), LinkStep::Proved, "{string:?}");
+        assert_eq!(
+            server_on_first_record(&first),
+            LinkStep::Proved,
+            "{string:?}"
+        );
         reversed.push(json!({ "string": string, "reversed": reverse(string) }));
     }
     let mut refused = Vec::new();
@@ -391,10 +489,17 @@ fn i23_strings_are_those_of_the_vectors() {
         (&[b'a', 0xf4, 0x90, 0x80, 0x80], "not utf-8"),
     ] {
         let first = [&[records::inner::CHALLENGE], bytes].concat();
-        assert_eq!(server_on_first_record(&first), LinkStep::Closed(Fault::BadChallenge.into()), "{bytes:x?}");
+        assert_eq!(
+            server_on_first_record(&first),
+            LinkStep::Closed(Fault::BadChallenge.into()),
+            "{bytes:x?}"
+        );
         refused.push(json!({ "bytes": hex(bytes), "reason": reason }));
     }
-    check("strings.json", &json!({ "reversed": reversed, "refused": refused }));
+    check(
+        "strings.json",
+        &json!({ "reversed": reversed, "refused": refused }),
+    );
 }
 
 // ---- ids.json ----
@@ -411,7 +516,8 @@ fn word(error: IdError) -> &'static str {
 }
 
 fn text_of(prefix: &str, data: &[u8]) -> String {
-    bech32::encode::<bech32::Bech32m>(bech32::Hrp::parse(prefix).expect("a prefix"), data).expect("short")
+    bech32::encode::<bech32::Bech32m>(bech32::Hrp::parse(prefix).expect("a prefix"), data)
+        .expect("short")
 }
 
 /// Signatures at the edge of the strict rule. They were made by a program that could reach the scalars and the torsion
@@ -422,10 +528,18 @@ fn signatures() -> Vec<Value> {
     assert!(list.len() >= 17, "some signatures were lost");
     for one in list {
         let field = |name: &str| one[name].as_str().expect("a text");
-        let (key, message, signature) = (array(field("key")), unhex(field("message")), array(field("signature")));
+        let (key, message, signature) = (
+            array(field("key")),
+            unhex(field("message")),
+            array(field("signature")),
+        );
         // A key that came before is checked another way.
         for _ in 0..3 {
-            assert_eq!(Some(Pure.verify(&key, &message, &signature)), one["valid"].as_bool(), "{one}");
+            assert_eq!(
+                Some(Pure.verify(&key, &message, &signature)),
+                one["valid"].as_bool(),
+                "{one}"
+            );
         }
     }
     list.clone()
@@ -437,9 +551,15 @@ fn ids_texts_and_signatures_are_those_of_the_vectors() {
     let ids: Vec<Value> = [[0; 32], [1; 32], [2; 32], [0xff; 32], counting]
         .map(|seed| {
             let identity = Identity::from_seed(seed);
-            let (text, secret) = (identity.id().to_string(), identity.secret_text().to_string());
+            let (text, secret) = (
+                identity.id().to_string(),
+                identity.secret_text().to_string(),
+            );
             assert_eq!(text.parse(), Ok(identity.id()));
-            assert_eq!(Identity::from_secret_text(&secret).map(|again| again.id()), Ok(identity.id()));
+            assert_eq!(
+                Identity::from_secret_text(&secret).map(|again| again.id()),
+                Ok(identity.id())
+            );
             json!({
                 "seed": hex(&seed),
                 "id": hex(identity.id().as_bytes()),
@@ -453,11 +573,19 @@ fn ids_texts_and_signatures_are_those_of_the_vectors() {
 
     let id = Identity::from_seed([1; 32]).id();
     let good = id.to_string();
-    let bech32_of_old =
-        bech32::encode::<bech32::Bech32>(bech32::Hrp::parse("bot").expect("a prefix"), id.as_bytes()).expect("short");
+    let bech32_of_old = bech32::encode::<bech32::Bech32>(
+        bech32::Hrp::parse("bot").expect("a prefix"),
+        id.as_bytes(),
+    )
+    .expect("short");
     let mut capital = good.clone();
     capital.replace_range(0..1, "B");
-    let letter = good.char_indices().skip(4).find(|(_, c)| c.is_ascii_lowercase()).expect("a letter").0;
+    let letter = good
+        .char_indices()
+        .skip(4)
+        .find(|(_, c)| c.is_ascii_lowercase())
+        .expect("a letter")
+        .0;
     let mut mixed_case = good.clone();
     mixed_case.replace_range(letter..=letter, &good[letter..=letter].to_ascii_uppercase());
     let mut mistyped = good.clone();
@@ -543,7 +671,11 @@ fn padded_text(id: &[u8; 32]) -> String {
     let mut digits: Vec<bech32::Fe32> = id.iter().copied().bytes_to_fes().collect();
     let last = digits.pop().expect("52 digits").to_u8();
     digits.push(bech32::Fe32::try_from(last | 0x0f).expect("five bits"));
-    digits.into_iter().with_checksum::<bech32::Bech32m>(&hrp).chars().collect()
+    digits
+        .into_iter()
+        .with_checksum::<bech32::Bech32m>(&hrp)
+        .chars()
+        .collect()
 }
 
 // ---- refused.json ----
@@ -553,7 +685,9 @@ fn state_limit(state: &str, kind: FrameKind) -> Option<usize> {
         "WaitConnect" => kind == FrameKind::Connect,
         "WaitAccept" => matches!(kind, FrameKind::ConnectAck | FrameKind::ClearKo),
         "WaitAck" => kind == FrameKind::Ack,
-        "WaitOk" | "WaitChallenge" => return (kind == FrameKind::Record).then_some(MAX_FIRST_RECORD),
+        "WaitOk" | "WaitChallenge" => {
+            return (kind == FrameKind::Record).then_some(MAX_FIRST_RECORD);
+        }
         "Open" => kind == FrameKind::Record,
         other => panic!("{other}"),
     };
@@ -565,8 +699,14 @@ fn refused_frames() -> Vec<Value> {
     let mut out = Vec::new();
     let mut push = |name: &str, state: &str, bytes: Vec<u8>| {
         let mut reader = FrameReader::default();
-        let error = reader.next(&mut &bytes[..], |kind| state_limit(state, kind)).expect_err("refused");
-        assert_eq!(reader.held_bytes(), HEADER_LEN, "nothing beyond the header was taken");
+        let error = reader
+            .next(&mut &bytes[..], |kind| state_limit(state, kind))
+            .expect_err("refused");
+        assert_eq!(
+            reader.held_bytes(),
+            HEADER_LEN,
+            "nothing beyond the header was taken"
+        );
         let reason = match error {
             FrameError::Length { .. } => "length",
             FrameError::Kind(_) => "kind",
@@ -593,26 +733,47 @@ fn refused_frames() -> Vec<Value> {
         ("Open", &[0, 1, 2, 3, 4, 5, 15, 17, 255]),
     ] {
         for kind in kinds {
-            push(&alloc::format!("kind {kind}"), state, [header(2, *kind), [0].into()].concat());
+            push(
+                &alloc::format!("kind {kind}"),
+                state,
+                [header(2, *kind), [0].into()].concat(),
+            );
         }
     }
-    push("a good CONNECT's size in little-endian", "WaitConnect", [&87u32.to_le_bytes()[..], &[1]].concat());
+    push(
+        "a good CONNECT's size in little-endian",
+        "WaitConnect",
+        [&87u32.to_le_bytes()[..], &[1]].concat(),
+    );
     out
 }
 
 fn refused_heads() -> Vec<Value> {
     let head = |versions: (u8, u8), kind: u8, count: u8, suites: &[u8]| {
-        [&[versions.0, versions.1, kind, count], suites, &[3; 32], &[4; 32]].concat()
+        [
+            &[versions.0, versions.1, kind, count],
+            suites,
+            &[3; 32],
+            &[4; 32],
+        ]
+        .concat()
     };
     let good = head((1, 1), 0, 2, &[1, 2]);
-    for good in [good.clone(), head((0, 255), 1, 4, &[9, 8, 7, 2]), head((1, 1), 0, 1, &[2])] {
+    for good in [
+        good.clone(),
+        head((0, 255), 1, 4, &[9, 8, 7, 2]),
+        head((1, 1), 0, 1, &[2]),
+    ] {
         assert!(Head1::decode(&good).is_ok());
     }
     [
         ("empty", Vec::new()),
         ("one byte short", good[..good.len() - 1].to_vec()),
         ("trailing byte", [&good[..], &[0]].concat()),
-        ("lowest version above the highest", head((2, 1), 0, 2, &[1, 2])),
+        (
+            "lowest version above the highest",
+            head((2, 1), 0, 2, &[1, 2]),
+        ),
         ("kind 2", head((1, 1), 2, 2, &[1, 2])),
         ("kind 255", head((1, 1), 255, 2, &[1, 2])),
         ("no suite", head((1, 1), 0, 0, &[])),
@@ -634,8 +795,21 @@ fn offers() -> Vec<Value> {
     let (aes, chacha) = (Suite::Aes256Gcm, Suite::ChaCha20Poly1305);
     let mut out = Vec::new();
     for prefers in [aes, chacha] {
-        let ours = if prefers == aes { [aes, chacha] } else { [chacha, aes] };
-        for suites in [&[1u8, 2][..], &[2, 1], &[1], &[2], &[9, 1, 2], &[1, 9, 2], &[9, 1], &[9, 8]] {
+        let ours = if prefers == aes {
+            [aes, chacha]
+        } else {
+            [chacha, aes]
+        };
+        for suites in [
+            &[1u8, 2][..],
+            &[2, 1],
+            &[1],
+            &[2],
+            &[9, 1, 2],
+            &[1, 9, 2],
+            &[9, 1],
+            &[9, 8],
+        ] {
             let chosen = choose_suite(&ours, suites).map(Suite::to_wire);
             out.push(json!({
                 "name": alloc::format!("offered {suites:?} to a server that prefers {}", prefers.to_wire()),
@@ -650,7 +824,12 @@ fn offers() -> Vec<Value> {
 
 fn refused_proofs() -> Vec<Value> {
     let proof = |len: u16, credentials: usize, after: &[u8]| {
-        let facts = [&[0; 40][..], &len.to_be_bytes(), &alloc::vec![7; credentials]].concat();
+        let facts = [
+            &[0; 40][..],
+            &len.to_be_bytes(),
+            &alloc::vec![7; credentials],
+        ]
+        .concat();
         [&[1; 32][..], &facts, &[2; 64], after].concat()
     };
     for good in [proof(0, 0, b""), proof(1024, 1024, b"")] {
@@ -664,11 +843,18 @@ fn refused_proofs() -> Vec<Value> {
         ("credentials shorter than said", proof(4, 3, b"")),
         ("credentials longer than said", proof(2, 3, b"")),
         ("credentials of 1025 bytes", proof(1025, 1025, b"")),
-        ("credentials said to have 65535 bytes", proof(65_535, 0, b"")),
+        (
+            "credentials said to have 65535 bytes",
+            proof(65_535, 0, b""),
+        ),
     ]
     .into_iter()
     .map(|(name, bytes)| {
-        assert_eq!(KeyProof::decode(&bytes).map(|_| ()).err(), Some(Fault::BadFrame), "{name}");
+        assert_eq!(
+            KeyProof::decode(&bytes).map(|_| ()).err(),
+            Some(Fault::BadFrame),
+            "{name}"
+        );
         json!({ "name": name, "bytes": hex(&bytes), "reason": "bad frame" })
     })
     .collect()
@@ -696,15 +882,27 @@ fn refused_records() -> Vec<Value> {
         ("inner kind 17", sized(&[17], 9)),
         ("inner kind 255", [255].into()),
         ("CHALLENGE, empty", [1].into()),
-        ("CHALLENGE of 257 bytes", [&[1, b'b'][..], &[b'a'; 256]].concat()),
+        (
+            "CHALLENGE of 257 bytes",
+            [&[1, b'b'][..], &[b'a'; 256]].concat(),
+        ),
         ("CHALLENGE, not UTF-8", [1, 0xff].into()),
         ("OK without padding", [2, 0, 2, b'b', b'a'].into()),
         ("OK one byte short", sized(&[2, 0, 2, b'b', b'a'], 258)),
         ("OK one byte long", sized(&[2, 0, 2, b'b', b'a'], 260)),
-        ("OK, last byte of the padding not 0", dirty(&[2, 0, 2, b'b', b'a'])),
+        (
+            "OK, last byte of the padding not 0",
+            dirty(&[2, 0, 2, b'b', b'a']),
+        ),
         ("OK, first byte of the padding not 0", inside),
-        ("OK, string said to have 257 bytes", sized(&[2, 1, 1, b'b'], 259)),
-        ("OK, string said to have 65535 bytes", sized(&[2, 255, 255, b'b'], 259)),
+        (
+            "OK, string said to have 257 bytes",
+            sized(&[2, 1, 1, b'b'], 259),
+        ),
+        (
+            "OK, string said to have 65535 bytes",
+            sized(&[2, 255, 255, b'b'], 259),
+        ),
         ("OK, string not UTF-8", sized(&[2, 0, 2, 0xff, 0xfe], 259)),
         ("KO without padding", ko.into()),
         ("KO one byte short", sized(&ko, 258)),
@@ -742,7 +940,12 @@ fn refused_cbor() -> Vec<Value> {
         }
         r.end()
     };
-    for (expected, good) in [("uint", &[0x17][..]), ("uint", &[0x18, 24]), ("bytes", &[0x41, 1]), ("array", &[0x84])] {
+    for (expected, good) in [
+        ("uint", &[0x17][..]),
+        ("uint", &[0x18, 24]),
+        ("bytes", &[0x41, 1]),
+        ("array", &[0x84]),
+    ] {
         assert_eq!(read(expected, good), Ok(()));
     }
     [
@@ -751,7 +954,11 @@ fn refused_cbor() -> Vec<Value> {
         ("23 in two bytes", "uint", &[0x18, 23]),
         ("255 in three bytes", "uint", &[0x19, 0, 255]),
         ("65535 in five bytes", "uint", &[0x1a, 0, 0, 255, 255]),
-        ("4294967295 in nine bytes", "uint", &[0x1b, 0, 0, 0, 0, 255, 255, 255, 255]),
+        (
+            "4294967295 in nine bytes",
+            "uint",
+            &[0x1b, 0, 0, 0, 0, 255, 255, 255, 255],
+        ),
         ("reserved length 28", "uint", &[0x1c]),
         ("cut number", "uint", &[0x19, 1]),
         ("negative number", "uint", &[0x20]),
@@ -761,7 +968,11 @@ fn refused_cbor() -> Vec<Value> {
         ("length 1 in two bytes", "bytes", &[0x58, 1, 7]),
         ("indefinite length", "bytes", &[0x5f, 0x41, 7, 0xff]),
         ("cut string", "bytes", &[0x42, 7]),
-        ("length far beyond the end", "bytes", &[0x5b, 255, 255, 255, 255, 255, 255, 255, 255]),
+        (
+            "length far beyond the end",
+            "bytes",
+            &[0x5b, 255, 255, 255, 255, 255, 255, 255, 255],
+        ),
         ("text string", "bytes", &[0x61, 0x61]),
         ("trailing byte", "bytes", &[0x41, 7, 0]),
         ("4 items in two bytes", "array", &[0x98, 4]),
@@ -794,7 +1005,10 @@ fn refused_clear_kos() -> Vec<Value> {
         assert_eq!(read_clear_ko(body), Err(Fault::BadFrame), "{name}");
         let mut client = plain_client();
         let wire = frame(FrameKind::ClearKo, body);
-        assert_eq!(client.step(T0, &mut &wire[..]), LinkStep::Closed(Fault::BadFrame.into()));
+        assert_eq!(
+            client.step(T0, &mut &wire[..]),
+            LinkStep::Closed(Fault::BadFrame.into())
+        );
         json!({ "name": name, "bytes": hex(body), "reason": "bad frame" })
     })
     .collect()

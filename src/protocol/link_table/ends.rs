@@ -72,16 +72,33 @@ impl Links {
             return Err(DialError::TooMany(limits.dials));
         }
         // One that finds its neighbours itself may be dialling it already.
-        let is_with = |entry: &LinkEntry| entry.dialled == Some(peer) || entry.is_open() && entry.peer() == Some(peer);
+        let is_with = |entry: &LinkEntry| {
+            entry.dialled == Some(peer) || entry.is_open() && entry.peer() == Some(peer)
+        };
         let linked = self.iter().find(|(_, entry)| is_with(entry));
         let state = linked.map_or(DialState::Waiting(now), |(id, _)| DialState::Linked(id));
-        self.targets.insert(peer, LinkTarget { address, state, failures: 0 });
+        self.targets.insert(
+            peer,
+            LinkTarget {
+                address,
+                state,
+                failures: 0,
+            },
+        );
         Ok(())
     }
 
     /// Begins to dial a peer: the host opens the stream.
-    pub(crate) fn dial(&mut self, now: Instant, peer: BotId, limits: &Limits, random: &mut Random) -> LinkId {
-        let stage = Stage::Dialling { until: now + limits.dial };
+    pub(crate) fn dial(
+        &mut self,
+        now: Instant,
+        peer: BotId,
+        limits: &Limits,
+        random: &mut Random,
+    ) -> LinkId {
+        let stage = Stage::Dialling {
+            until: now + limits.dial,
+        };
         self.insert(LinkEntry::new(stage, Some(peer), limits, random, now))
     }
 
@@ -89,8 +106,13 @@ impl Links {
     /// retry.
     pub(crate) fn serve_target(&mut self, id: LinkId) {
         // An applicant's link serves no target, except at the applicant itself.
-        let entry = self.get(id).filter(|entry| entry.applicant.is_none() || entry.dialled.is_some());
-        if let Some(target) = entry.and_then(LinkEntry::peer).and_then(|peer| self.targets.get_mut(&peer)) {
+        let entry = self
+            .get(id)
+            .filter(|entry| entry.applicant.is_none() || entry.dialled.is_some());
+        if let Some(target) = entry
+            .and_then(LinkEntry::peer)
+            .and_then(|peer| self.targets.get_mut(&peer))
+        {
             target.state = DialState::Linked(id);
         }
     }
@@ -98,7 +120,9 @@ impl Links {
     /// The link that stands in a newcomer's way must show that it lives.
     pub(crate) fn probe_rival(&mut self, now: Instant, newcomer: LinkId) {
         let peer = self.get(newcomer).and_then(LinkEntry::peer);
-        let Some((old, _)) = peer.and_then(|peer| self.rival(newcomer, peer)) else { return };
+        let Some((old, _)) = peer.and_then(|peer| self.rival(newcomer, peer)) else {
+            return;
+        };
         if let Some(link) = self.touch(old).and_then(LinkEntry::link_mut) {
             link.probe(now);
         }
@@ -106,8 +130,12 @@ impl Links {
 
     /// Counts what came on the link of somebody who applies here, signs of life included; whether it is too much.
     pub(crate) fn is_too_much(&mut self, id: LinkId, bytes: usize) -> bool {
-        let Some(entry) = self.get_mut(id).filter(|entry| entry.dialled.is_none()) else { return false };
-        let Some(applicant) = &mut entry.applicant else { return false };
+        let Some(entry) = self.get_mut(id).filter(|entry| entry.dialled.is_none()) else {
+            return false;
+        };
+        let Some(applicant) = &mut entry.applicant else {
+            return false;
+        };
         applicant.taken = applicant.taken.saturating_add(bytes);
         applicant.taken > ApplicantLink::MAX_TAKEN
     }
@@ -116,7 +144,10 @@ impl Links {
     pub(crate) fn take_output(&mut self, id: LinkId) -> Option<Bytes> {
         let entry = self.get_mut(id)?;
         entry.flow.send_waits = false;
-        let bytes = entry.link_mut().map(Link::take_output).filter(|bytes| !bytes.is_empty())?;
+        let bytes = entry
+            .link_mut()
+            .map(Link::take_output)
+            .filter(|bytes| !bytes.is_empty())?;
         entry.flow.in_flight += bytes.len();
         self.sent_bytes += bytes.len() as u64;
         Some(bytes)
@@ -137,7 +168,9 @@ impl Links {
         if let Some(member) = entry.proved.filter(|_| is_forger) {
             self.penalties.catch(now, member);
         }
-        let Some(peer) = entry.peer() else { return Some((entry, false)) };
+        let Some(peer) = entry.peer() else {
+            return Some((entry, false));
+        };
         let rest = self.penalties.rest(now, &peer).unwrap_or_default();
         let retry = |target: &mut LinkTarget| {
             let is_its = matches!(target.state, DialState::Linked(link) if link == id);
@@ -151,7 +184,12 @@ impl Links {
         let is_retried = self.targets.get_mut(&peer).is_some_and(retry);
         let is_gone = matches!(
             reason,
-            CloseReason::Ended | CloseReason::Fault(Fault::Silence) | CloseReason::Peer { code: Code::GoingAway, .. }
+            CloseReason::Ended
+                | CloseReason::Fault(Fault::Silence)
+                | CloseReason::Peer {
+                    code: Code::GoingAway,
+                    ..
+                }
         );
         if is_gone && members.contains(&peer) {
             self.gone.insert(peer, now);

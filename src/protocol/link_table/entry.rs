@@ -14,7 +14,10 @@ use crate::link::{Link, Side};
 use crate::time::Instant;
 
 /// Where a link stands.
-#[expect(clippy::large_enum_variant, reason = "nearly all are live, and what a record needs is to lie together")]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "nearly all are live, and what a record needs is to lie together"
+)]
 pub(crate) enum Stage {
     /// The host opens the stream.
     Dialling { until: Instant },
@@ -62,13 +65,26 @@ impl ApplicantLink {
     /// At the member's end.
     pub(crate) fn taken(now: Instant) -> Box<Self> {
         let last = now + Self::LASTS;
-        Box::new(Self { taken: 0, given: 0, until: last, last })
+        Box::new(Self {
+            taken: 0,
+            given: 0,
+            until: last,
+            last,
+        })
     }
 
     /// At the applicant's end, where a handshake may take so long.
     pub(crate) fn dialled(now: Instant, handshake: Duration) -> Box<Self> {
-        let (until, last) = (now + Self::PATIENCE.max(handshake), now + Self::LASTS + Self::PATIENCE);
-        Box::new(Self { taken: 0, given: 0, until, last })
+        let (until, last) = (
+            now + Self::PATIENCE.max(handshake),
+            now + Self::LASTS + Self::PATIENCE,
+        );
+        Box::new(Self {
+            taken: 0,
+            given: 0,
+            until,
+            last,
+        })
     }
 
     /// The inviter said something.
@@ -135,12 +151,24 @@ impl LinkEntry {
     }
 
     pub(crate) fn side(&self) -> Side {
-        if self.dialled.is_some() { Side::Client } else { Side::Server }
+        if self.dialled.is_some() {
+            Side::Client
+        } else {
+            Side::Server
+        }
     }
 
     /// Sends a message now if the window allows, else queues it.
     pub(crate) fn enqueue(&mut self, now: Instant, bytes: Bytes, limits: &Limits) {
-        let Self { stage: Stage::Live(link), flow, applicant, .. } = self else { return };
+        let Self {
+            stage: Stage::Live(link),
+            flow,
+            applicant,
+            ..
+        } = self
+        else {
+            return;
+        };
         if link.is_open() {
             // What an applicant does not read is little, and its own affair.
             flow.enqueue(now, link, bytes, limits, applicant.is_none());
@@ -149,13 +177,18 @@ impl LinkEntry {
 
     /// Takes the host's word that bytes were written; whether messages waited for it.
     pub(crate) fn written(&mut self, now: Instant, bytes: usize, limits: &Limits) -> bool {
-        let link = if let Stage::Live(link) = &mut self.stage { Some(link) } else { None };
+        let link = if let Stage::Live(link) = &mut self.stage {
+            Some(link)
+        } else {
+            None
+        };
         self.flow.written(now, link, bytes, limits)
     }
 
     /// Whether more waits than a link may hold: messages, and answers to keepalives that the peer does not read.
     pub(crate) fn is_overfull(&self, limits: &Limits) -> bool {
-        let held = self.flow.queued_bytes + self.flow.in_flight + self.link().map_or(0, Link::output_len);
+        let held =
+            self.flow.queued_bytes + self.flow.in_flight + self.link().map_or(0, Link::output_len);
         held > limits.window_bytes.saturating_add(limits.queue_max_bytes)
     }
 
@@ -165,6 +198,14 @@ impl LinkEntry {
             Stage::Live(link) => link.wake_at(),
         };
         let applicant = self.applicant.as_ref().map(|applicant| applicant.until);
-        [stage, self.flow.wake_at(), self.over_budget_until, applicant].into_iter().flatten().min()
+        [
+            stage,
+            self.flow.wake_at(),
+            self.over_budget_until,
+            applicant,
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 }

@@ -51,7 +51,10 @@ impl Flow {
             queued_bytes: 0,
             queued_since: None,
             written: 0,
-            stall: limits.stall.saturating_add(Duration::from_nanos(random.below(more.max(1)))).into(),
+            stall: limits
+                .stall
+                .saturating_add(Duration::from_nanos(random.below(more.max(1))))
+                .into(),
             forgiven: false,
             congested: false,
             counts_congested: false,
@@ -64,7 +67,14 @@ impl Flow {
     }
 
     /// Sends a message now if the window allows, else queues it. Whether a long queue keeps others from being read is the caller's affair.
-    pub(crate) fn enqueue(&mut self, now: Instant, link: &mut Link, bytes: Bytes, limits: &Limits, congests: bool) {
+    pub(crate) fn enqueue(
+        &mut self,
+        now: Instant,
+        link: &mut Link,
+        bytes: Bytes,
+        limits: &Limits,
+        congests: bool,
+    ) {
         self.queued_bytes += bytes.len();
         self.queue.push_back(bytes);
         self.fill_window(now, link, limits);
@@ -76,7 +86,13 @@ impl Flow {
     }
 
     /// Takes the host's word that bytes were written; whether messages waited for it.
-    pub(crate) fn written(&mut self, now: Instant, link: Option<&mut Link>, bytes: usize, limits: &Limits) -> bool {
+    pub(crate) fn written(
+        &mut self,
+        now: Instant,
+        link: Option<&mut Link>,
+        bytes: usize,
+        limits: &Limits,
+    ) -> bool {
         self.in_flight = self.in_flight.saturating_sub(bytes);
         self.written = self.written.saturating_add(bytes);
         self.all_written += bytes as u64;
@@ -89,14 +105,19 @@ impl Flow {
 
     /// The next own post that is written by now, by its number.
     pub(crate) fn next_own_post(&mut self) -> Option<u64> {
-        let (number, _) = *self.own_posts.front().filter(|(_, end)| *end <= self.all_written)?;
+        let (number, _) = *self
+            .own_posts
+            .front()
+            .filter(|(_, end)| *end <= self.all_written)?;
         self.own_posts.pop_front();
         Some(number)
     }
 
     /// Whether the queue did not move for a whole span; one that moved gets another span.
     pub(crate) fn is_stalled(&mut self, now: Instant, limits: &Limits) -> bool {
-        let Some(since) = self.queued_since.filter(|since| now >= *since + self.stall) else { return false };
+        let Some(since) = self.queued_since.filter(|since| now >= *since + self.stall) else {
+            return false;
+        };
         let moved = core::mem::take(&mut self.written) >= limits.stall_bytes;
         // A timer that fires late says that this bot was away, nothing about the peer.
         let late = now > since + self.stall + Duration::from_secs(1);
@@ -119,7 +140,9 @@ impl Flow {
     /// Seals waiting messages while the window allows.
     fn fill_window(&mut self, now: Instant, link: &mut Link, limits: &Limits) {
         while self.in_flight + link.output_len() < limits.window_bytes {
-            let Some(message) = pop_front(&mut self.queue) else { break };
+            let Some(message) = pop_front(&mut self.queue) else {
+                break;
+            };
             self.queued_bytes -= message.len();
             let taken = link.send(now, &message);
             promised!(taken, "only messages that fit are queued, on open links");
@@ -127,8 +150,10 @@ impl Flow {
                 && post.id().origin == link.own()
             {
                 // It is written once all before it is, too.
-                self.own_posts
-                    .push_back((post.id().seq, self.all_written + (self.in_flight + link.output_len()) as u64));
+                self.own_posts.push_back((
+                    post.id().seq,
+                    self.all_written + (self.in_flight + link.output_len()) as u64,
+                ));
             }
         }
         self.congested &= self.queued_bytes >= limits.queue_low_bytes;

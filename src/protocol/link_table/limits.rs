@@ -79,7 +79,10 @@ impl Default for Limits {
             children: 32,
             applicants: 8,
             dials: 64,
-            handshakes: Rate { per_second: 200, burst: 400 },
+            handshakes: Rate {
+                per_second: 200,
+                burst: 400,
+            },
             times: Times::default(),
             dial: Duration::from_secs(30),
             retry_min: Duration::from_secs(1),
@@ -91,7 +94,10 @@ impl Default for Limits {
             queue_max_bytes: 1024 * 1024,
             stall: Duration::from_secs(10),
             stall_bytes: 16 * 1024,
-            posts: Rate { per_second: 5_000, burst: 10_000 },
+            posts: Rate {
+                per_second: 5_000,
+                burst: 10_000,
+            },
             author_posts: 10_000,
             unpersisted_posts: 1024,
             unpersisted_bytes: 256 * 1024,

@@ -126,7 +126,10 @@ impl Links {
 
     /// The links whose entries are like this, to be changed one by one.
     pub(crate) fn filter(&self, is: impl Fn(&LinkEntry) -> bool) -> Vec<LinkId> {
-        self.iter().filter(|(_, entry)| is(entry)).map(|(id, _)| id).collect()
+        self.iter()
+            .filter(|(_, entry)| is(entry))
+            .map(|(id, _)| id)
+            .collect()
     }
 
     pub(crate) fn ids(&self) -> impl Iterator<Item = LinkId> {
@@ -145,11 +148,20 @@ impl Links {
         let before = self.congested;
         for (_, entry) in &mut self.slots[touched.clone()] {
             let flow = &mut entry.flow;
-            self.congested = self.congested + usize::from(flow.congested) - usize::from(flow.counts_congested);
+            self.congested =
+                self.congested + usize::from(flow.congested) - usize::from(flow.counts_congested);
             flow.counts_congested = flow.congested;
         }
-        let is_same = core::mem::replace(&mut self.disk_is_behind, disk_is_behind) == disk_is_behind;
-        (if self.congested == before && is_same { touched } else { all }, self.congested)
+        let is_same =
+            core::mem::replace(&mut self.disk_is_behind, disk_is_behind) == disk_is_behind;
+        (
+            if self.congested == before && is_same {
+                touched
+            } else {
+                all
+            },
+            self.congested,
+        )
     }
 
     /// Brings the deadline of an entry that is settled up to date.
@@ -160,13 +172,20 @@ impl Links {
 
     /// The earliest deadline of all links and targets.
     pub(crate) fn wake_at(&self) -> Option<Instant> {
-        self.deadlines.earliest().into_iter().chain(self.targets.values().filter_map(LinkTarget::dial_at)).min()
+        self.deadlines
+            .earliest()
+            .into_iter()
+            .chain(self.targets.values().filter_map(LinkTarget::dial_at))
+            .min()
     }
 
     /// The peers that are to be dialled now.
     pub(crate) fn due_dials(&self, now: Instant) -> impl Iterator<Item = BotId> {
         let is_due = move |target: &LinkTarget| target.dial_at().is_some_and(|at| at <= now);
-        self.targets.iter().filter(move |(_, target)| is_due(target)).map(|(peer, _)| *peer)
+        self.targets
+            .iter()
+            .filter(move |(_, target)| is_due(target))
+            .map(|(peer, _)| *peer)
     }
 
     /// The links whose deadlines have come.
@@ -179,41 +198,63 @@ impl Links {
     }
 
     pub(crate) fn half_open(&self) -> usize {
-        self.slots.iter().filter(|(_, entry)| entry.is_half_open()).count()
+        self.slots
+            .iter()
+            .filter(|(_, entry)| entry.is_half_open())
+            .count()
     }
 
     /// Applicants that were answered and have proved nothing yet, the oldest first.
     pub(crate) fn applicants_knocking(&self) -> impl Iterator<Item = LinkId> {
         let knocks = |entry: &LinkEntry| entry.applicant.is_some() && entry.is_half_open();
-        self.iter().filter(move |(_, entry)| knocks(entry)).map(|(id, _)| id)
+        self.iter()
+            .filter(move |(_, entry)| knocks(entry))
+            .map(|(id, _)| id)
     }
 
     pub(crate) fn children(&self) -> usize {
-        let is_child = |entry: &LinkEntry| entry.dialled.is_none() && entry.applicant.is_none() && entry.is_open();
-        self.slots.iter().filter(|(_, entry)| is_child(entry)).count()
+        let is_child = |entry: &LinkEntry| {
+            entry.dialled.is_none() && entry.applicant.is_none() && entry.is_open()
+        };
+        self.slots
+            .iter()
+            .filter(|(_, entry)| is_child(entry))
+            .count()
     }
 
     /// The accepted stream that makes room for another: the oldest that has not sent its CONNECT, else the oldest that is no
     /// open link yet.
     pub(crate) fn oldest_half_open(&self) -> Option<LinkId> {
         let waits = |entry: &LinkEntry| entry.link().is_some_and(Link::waits_for_connect);
-        let first = |is: &dyn Fn(&LinkEntry) -> bool| self.iter().find(|(_, entry)| is(entry)).map(|(id, _)| id);
+        let first = |is: &dyn Fn(&LinkEntry) -> bool| {
+            self.iter().find(|(_, entry)| is(entry)).map(|(id, _)| id)
+        };
         first(&waits).or_else(|| first(&LinkEntry::is_half_open))
     }
 
     /// Another link with this peer whose stream is up: an accepted one that is open before one that this bot dialled.
     pub(crate) fn rival(&self, of: LinkId, peer: BotId) -> Option<(LinkId, Side)> {
         let is_rival = |entry: &LinkEntry| entry.applicant.is_none() && entry.peer() == Some(peer);
-        let others = || self.iter().filter(|(id, entry)| *id != of && is_rival(entry));
+        let others = || {
+            self.iter()
+                .filter(|(id, entry)| *id != of && is_rival(entry))
+        };
         let accepted = others().find(|(_, entry)| entry.dialled.is_none() && entry.is_open());
-        let dialled = || others().find(|(_, entry)| entry.dialled.is_some() && entry.link().is_some());
-        accepted.or_else(dialled).map(|(id, entry)| (id, entry.side()))
+        let dialled =
+            || others().find(|(_, entry)| entry.dialled.is_some() && entry.link().is_some());
+        accepted
+            .or_else(dialled)
+            .map(|(id, entry)| (id, entry.side()))
     }
 
     /// A dial to this peer whose stream is not up yet.
     pub(crate) fn dialling(&self, peer: BotId) -> Option<LinkId> {
-        let waits = |entry: &LinkEntry| entry.dialled == Some(peer) && matches!(entry.stage, Stage::Dialling { .. });
-        self.iter().find(|(_, entry)| waits(entry)).map(|(id, _)| id)
+        let waits = |entry: &LinkEntry| {
+            entry.dialled == Some(peer) && matches!(entry.stage, Stage::Dialling { .. })
+        };
+        self.iter()
+            .find(|(_, entry)| waits(entry))
+            .map(|(id, _)| id)
     }
 
     fn find(&self, id: LinkId) -> Option<usize> {

@@ -21,6 +21,9 @@ impl Penalties {
 
     /// For how long it still gets no link.
     pub(crate) fn rest(&self, now: Instant, peer: &BotId) -> Option<Duration> {
-        self.0.get(peer).map(|(_, until)| until.since(now)).filter(|rest| !rest.is_zero())
+        self.0
+            .get(peer)
+            .map(|(_, until)| until.since(now))
+            .filter(|rest| !rest.is_zero())
     }
 }

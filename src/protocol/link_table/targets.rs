@@ -47,7 +47,9 @@ impl LinkTarget {
         let wait = backoff::wait(limits.retry_min, limits.retry_max, self.failures, random);
         self.failures = self.failures.saturating_add(1);
         let asked = match reason {
-            CloseReason::Peer { retry_after, .. } | CloseReason::ClearKo { retry_after, .. } => *retry_after,
+            CloseReason::Peer { retry_after, .. } | CloseReason::ClearKo { retry_after, .. } => {
+                *retry_after
+            }
             _ => Duration::ZERO,
         };
         let at = now + wait.max(asked);

@@ -17,11 +17,20 @@ use crate::time::Instant;
 
 /// Most posts and bytes of one author that wait for an earlier one: as many as neighbours name when a link opens, and half of what
 /// they keep.
-const MAX_EARLY: Amount = Amount { posts: 512, bytes: 2 << 20 };
+const MAX_EARLY: Amount = Amount {
+    posts: 512,
+    bytes: 2 << 20,
+};
 /// The same of all authors.
-const MAX_ALL_EARLY: Amount = Amount { posts: 4_096, bytes: 8 << 20 };
+const MAX_ALL_EARLY: Amount = Amount {
+    posts: 4_096,
+    bytes: 8 << 20,
+};
 /// Most posts and bytes that wait for the disk; with more, links are not read.
-const MAX_READY: Amount = Amount { posts: 8_192, bytes: 4 << 20 };
+const MAX_READY: Amount = Amount {
+    posts: 8_192,
+    bytes: 4 << 20,
+};
 
 /// What this bot must remember of its own posts, so that it never signs two with one name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +47,10 @@ impl Counter {
     #[must_use]
     pub fn begin(last: Option<Self>, second: u64) -> Self {
         let (least, next) = last.map_or((0, 1), |last| (last.boot.saturating_add(1), last.next));
-        Self { boot: least.max(second), next }
+        Self {
+            boot: least.max(second),
+            next,
+        }
     }
 }
 
@@ -82,7 +94,15 @@ impl Feeds {
         let secret = sha256(&[b"interbot marks\0", identity.seed()]);
         let (words, _) = secret.as_chunks::<8>();
         let marks = marks.with_secret([words[0], words[1]].map(u64::from_le_bytes));
-        Self { own: identity.id(), community, crypto, signer, members, counter, inbox: Inbox::new(marks) }
+        Self {
+            own: identity.id(),
+            community,
+            crypto,
+            signer,
+            members,
+            counter,
+            inbox: Inbox::new(marks),
+        }
     }
 
     /// Takes posts of these authors from now on.
@@ -109,7 +129,11 @@ impl Feeds {
 
     /// Numbers and signs a post; it may leave once [`Feeds::counter`] is durable.
     pub fn publish(&mut self, body: &[u8]) -> Post {
-        let id = PostId { origin: self.own, boot: self.counter.boot, seq: self.counter.next };
+        let id = PostId {
+            origin: self.own,
+            boot: self.counter.boot,
+            seq: self.counter.next,
+        };
         self.counter.next += 1;
         Post::new(id, body, &self.community, &*self.signer)
     }
@@ -215,18 +239,27 @@ impl Inbox {
     }
 
     fn is_seen(&self, id: &PostId) -> bool {
-        id.seq == 0 || self.marks.get(&id.origin).is_some_and(|last| *id <= last) || self.early.contains_key(id)
+        id.seq == 0
+            || self.marks.get(&id.origin).is_some_and(|last| *id <= last)
+            || self.early.contains_key(id)
     }
 
     /// Takes a post that is [new](PostVerdict::New); it is handed over when its turn has come, and that is written down.
     pub fn take(&mut self, now: Instant, from: LinkId, post: Post) {
         let (id, author) = (post.id(), post.id().origin);
-        let arrived = Arrived { post, from, at: now };
+        let arrived = Arrived {
+            post,
+            from,
+            at: now,
+        };
         if !self.gaps.contains_key(&author) && self.is_next(&id) {
             return self.accept(arrived);
         }
         let is_late = self.of(&author).next_back().is_some_and(|last| id < *last);
-        let gap = self.gaps.entry(author).or_insert(AuthorGap { filled_at: now, held: Amount::default() });
+        let gap = self.gaps.entry(author).or_insert(AuthorGap {
+            filled_at: now,
+            held: Amount::default(),
+        });
         if is_late {
             gap.filled_at = now;
         }
@@ -240,14 +273,19 @@ impl Inbox {
     pub fn handle_tick(&mut self, now: Instant) {
         if self.wake_at().is_some_and(|at| at <= now) {
             let authors: Vec<BotId> = self.gaps.keys().copied().collect();
-            authors.into_iter().for_each(|author| self.release(now, author));
+            authors
+                .into_iter()
+                .for_each(|author| self.release(now, author));
         }
     }
 
     /// When to tell the time again.
     #[must_use]
     pub fn wake_at(&self) -> Option<Instant> {
-        self.gaps.iter().filter_map(|(author, gap)| self.due(self.of(author).next()?, gap)).min()
+        self.gaps
+            .iter()
+            .filter_map(|(author, gap)| self.due(self.of(author).next()?, gap))
+            .min()
     }
 
     /// What is to be written down next: the last post taken of each author of whom some wait. Nothing while a write is under way,
@@ -258,18 +296,27 @@ impl Inbox {
             return Vec::new();
         }
         self.covered = self.ready.len();
-        let authors: BTreeSet<BotId> = self.ready.iter().map(|arrived| arrived.post.id().origin).collect();
-        authors.iter().filter_map(|author| self.marks.get(author)).collect()
+        let authors: BTreeSet<BotId> = self
+            .ready
+            .iter()
+            .map(|arrived| arrived.post.id().origin)
+            .collect();
+        authors
+            .iter()
+            .filter_map(|author| self.marks.get(author))
+            .collect()
     }
 
     /// Tells that what [`Inbox::write`] gave last is durable: these are the application's now, and where each came from.
     #[must_use = "these posts come once"]
     pub fn written(&mut self) -> impl Iterator<Item = (Post, LinkId)> {
         let held = &mut self.held;
-        self.ready.drain(..mem::take(&mut self.covered)).map(|Arrived { post, from, .. }| {
-            held.remove(&post);
-            (post, from)
-        })
+        self.ready
+            .drain(..mem::take(&mut self.covered))
+            .map(|Arrived { post, from, .. }| {
+                held.remove(&post);
+                (post, from)
+            })
     }
 
     /// Whether so much waits for the disk that links are not to be read.
@@ -280,12 +327,20 @@ impl Inbox {
 
     /// An author that lost its records counts from 1 again.
     fn is_next(&self, id: &PostId) -> bool {
-        id.seq == 1 || self.marks.get(&id.origin).is_some_and(|last| id.seq == last.seq.saturating_add(1))
+        id.seq == 1
+            || self
+                .marks
+                .get(&id.origin)
+                .is_some_and(|last| id.seq == last.seq.saturating_add(1))
     }
 
     /// What waits of an author, in its order.
     fn of(&self, author: &BotId) -> impl DoubleEndedIterator<Item = &PostId> {
-        let end = |number| PostId { origin: *author, boot: number, seq: number };
+        let end = |number| PostId {
+            origin: *author,
+            boot: number,
+            seq: number,
+        };
         self.early.range(end(0)..=end(u64::MAX)).map(|(id, _)| id)
     }
 
@@ -302,10 +357,15 @@ impl Inbox {
                 return;
             };
             let is_full = gap.held.is_above(&MAX_EARLY) || self.all_early.is_above(&MAX_ALL_EARLY);
-            if !is_full && !self.is_next(&first) && self.due(&first, gap).is_some_and(|due| now < due) {
+            if !is_full
+                && !self.is_next(&first)
+                && self.due(&first, gap).is_some_and(|due| now < due)
+            {
                 return;
             }
-            let Some(arrived) = self.early.remove(&first) else { return };
+            let Some(arrived) = self.early.remove(&first) else {
+                return;
+            };
             self.all_early.remove(&arrived.post);
             if let Some(gap) = self.gaps.get_mut(&author) {
                 gap.held.remove(&arrived.post);
@@ -323,7 +383,12 @@ impl Inbox {
 
 impl fmt::Debug for Inbox {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} posts behind gaps, {} for the disk", self.early.len(), self.ready.len())
+        write!(
+            f,
+            "{} posts behind gaps, {} for the disk",
+            self.early.len(),
+            self.ready.len()
+        )
     }
 }
 
@@ -386,7 +451,13 @@ impl Marks {
         let product = u128::from(word(0)) * u128::from(word(1));
         let last = self.places.len().wrapping_sub(1);
         let mut place = (product as u64 ^ (product >> 64) as u64) as usize & last;
-        while self.places.get(place).copied().flatten().is_some_and(|last| last.origin != *id) {
+        while self
+            .places
+            .get(place)
+            .copied()
+            .flatten()
+            .is_some_and(|last| last.origin != *id)
+        {
             place = (place + 1) & last;
         }
         place

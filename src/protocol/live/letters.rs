@@ -13,7 +13,10 @@ use crate::time::Instant;
 use crate::window::SeenWindow;
 
 /// Letters to all of one author: each is a call, and everybody answers.
-const TO_ALL: Rate = Rate { per_second: 2, burst: 40 };
+const TO_ALL: Rate = Rate {
+    per_second: 2,
+    burst: 40,
+};
 /// Own letters that are known when they are said again: as many as calls that may wait.
 const SAID: usize = 256;
 
@@ -37,22 +40,46 @@ pub(super) struct Letters {
 }
 
 impl Letters {
-    pub(super) fn new(crypto: Arc<dyn Crypto>, identity: &Identity, community: CommunityId) -> Self {
+    pub(super) fn new(
+        crypto: Arc<dyn Crypto>,
+        identity: &Identity,
+        community: CommunityId,
+    ) -> Self {
         let signer = identity.signer(&*crypto);
         let (writers, said) = (SortedMap::new(), VecDeque::new());
-        Self { own: identity.id(), community, crypto, signer, written: 0, writers, said }
+        Self {
+            own: identity.id(),
+            community,
+            crypto,
+            signer,
+            written: 0,
+            writers,
+            said,
+        }
     }
 
     /// Signs a letter, and tells how often this bot said the same before.
-    pub(super) fn write(&mut self, (boot, seq): (u64, u32), to: Option<BotId>, body: &[u8]) -> (Letter, usize) {
+    pub(super) fn write(
+        &mut self,
+        (boot, seq): (u64, u32),
+        to: Option<BotId>,
+        body: &[u8],
+    ) -> (Letter, usize) {
         self.written = self.written.wrapping_add(1);
-        let stamp = Stamp { boot, seq, count: self.written };
+        let stamp = Stamp {
+            boot,
+            seq,
+            count: self.written,
+        };
         let letter = Letter::new(self.own, stamp, to, body, &self.community, &*self.signer);
         (letter, to.map_or(0, |to| self.times_said(&to, body)))
     }
 
     fn times_said(&mut self, to: &BotId, body: &[u8]) -> usize {
-        let hash = sha256(&[to.as_bytes(), body]).first_chunk().copied().unwrap_or_default();
+        let hash = sha256(&[to.as_bytes(), body])
+            .first_chunk()
+            .copied()
+            .unwrap_or_default();
         if let Some((_, times)) = self.said.iter_mut().find(|(said, _)| *said == hash) {
             *times += 1;
             return *times;
@@ -70,7 +97,8 @@ impl Letters {
     pub(super) fn is_known(&self, letter: &Letter) -> bool {
         let stamp = letter.stamp();
         let is_old = |writer: &LetterAuthor| {
-            stamp.boot < writer.boot || stamp.boot == writer.boot && writer.taken.is_seen(u64::from(stamp.count) + 1)
+            stamp.boot < writer.boot
+                || stamp.boot == writer.boot && writer.taken.is_seen(u64::from(stamp.count) + 1)
         };
         self.writers.get(&letter.from()).is_some_and(is_old)
     }
@@ -78,7 +106,11 @@ impl Letters {
     /// Notes a letter; whether its author may write so many to all.
     pub(super) fn note(&mut self, now: Instant, letter: &Letter) -> bool {
         let Stamp { boot, count, .. } = letter.stamp();
-        let new = || LetterAuthor { boot, taken: SeenWindow::default(), to_all: Budget::new(TO_ALL, now) };
+        let new = || LetterAuthor {
+            boot,
+            taken: SeenWindow::default(),
+            to_all: Budget::new(TO_ALL, now),
+        };
         let writer = self.writers.entry(letter.from()).or_insert_with(new);
         if boot > writer.boot {
             (writer.boot, writer.taken) = (boot, SeenWindow::default());

@@ -17,7 +17,12 @@ use crate::wire::{CborError, CborReader, CborWriter};
 /// Most bytes of a post's body: 63 KiB, so that a post with everything around it fits a record.
 pub const MAX_POST_BODY: usize = 63 * 1024;
 
-const POSTS: SignedKind = SignedKind { number: POST, domain: b"interbot post 1\0", head: 48, max_body: MAX_POST_BODY };
+const POSTS: SignedKind = SignedKind {
+    number: POST,
+    domain: b"interbot post 1\0",
+    head: 48,
+    max_body: MAX_POST_BODY,
+};
 
 /// A post's name, and its place in its author's order: by start, then by number.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -47,13 +52,21 @@ pub struct Post {
 }
 
 impl Post {
-    pub(super) fn new(id: PostId, body: &[u8], community: &CommunityId, signer: &dyn Signer) -> Self {
+    pub(super) fn new(
+        id: PostId,
+        body: &[u8],
+        community: &CommunityId,
+        signer: &dyn Signer,
+    ) -> Self {
         let mut bytes = Vec::with_capacity(POSTS.head + body.len());
         bytes.extend_from_slice(id.origin.as_bytes());
         bytes.extend_from_slice(&id.boot.to_be_bytes());
         bytes.extend_from_slice(&id.seq.to_be_bytes());
         bytes.extend_from_slice(body);
-        Self { id, signed: Signed::new(&POSTS, &bytes, community, signer) }
+        Self {
+            id,
+            signed: Signed::new(&POSTS, &bytes, community, signer),
+        }
     }
 
     /// Reads a message that is a post, in its one encoding, and shares its memory. The signature is checked later.
@@ -63,7 +76,11 @@ impl Post {
     pub fn decode(message: &Bytes) -> Result<Self, CborError> {
         let signed = Signed::decode(&POSTS, message)?;
         let number = |at| u64::from_be_bytes(signed.part(at));
-        let id = PostId { origin: signed.author(), boot: number(32), seq: number(40) };
+        let id = PostId {
+            origin: signed.author(),
+            boot: number(32),
+            seq: number(40),
+        };
         Ok(Self { id, signed })
     }
 
@@ -108,8 +125,12 @@ serde_as_encoded!(Post, Self::message, |bytes| Self::decode(&bytes));
 /// Most bytes of a letter's body: 17 KiB, a command's arguments and what stands around them.
 pub const MAX_LETTER: usize = 17 * 1024;
 
-const LETTERS: SignedKind =
-    SignedKind { number: LETTER, domain: b"interbot letter 1\0", head: 80, max_body: MAX_LETTER };
+const LETTERS: SignedKind = SignedKind {
+    number: LETTER,
+    domain: b"interbot letter 1\0",
+    head: 80,
+    max_body: MAX_LETTER,
+};
 
 /// When a letter was written, by its author's HEADs: old ones are known without a clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -157,13 +178,19 @@ impl Letter {
     #[must_use]
     pub fn stamp(&self) -> Stamp {
         let number = |at| u32::from_be_bytes(self.0.part(at));
-        Stamp { boot: u64::from_be_bytes(self.0.part(32)), seq: number(40), count: number(44) }
+        Stamp {
+            boot: u64::from_be_bytes(self.0.part(32)),
+            seq: number(40),
+            count: number(44),
+        }
     }
 
     /// Whom it is for; nothing for everybody.
     #[must_use]
     pub fn to(&self) -> Option<BotId> {
-        Some(self.0.part(48)).filter(|to| *to != [0; 32]).map(BotId::proved)
+        Some(self.0.part(48))
+            .filter(|to| *to != [0; 32])
+            .map(BotId::proved)
     }
 
     /// What it says.
@@ -229,8 +256,15 @@ impl Signed {
         let signature = signer.sign(&[kind.domain, community.as_bytes(), signed].concat());
         // The heads of the first items take some bytes less.
         let mut message = BytesMut::with_capacity(signed.len() + Self::END + 8);
-        CborWriter(&mut message).array(3).uint(kind.number).bytes(signed).bytes(&signature);
-        Self { start: message.len() - Self::END - signed.len(), message: message.freeze() }
+        CborWriter(&mut message)
+            .array(3)
+            .uint(kind.number)
+            .bytes(signed)
+            .bytes(&signature);
+        Self {
+            start: message.len() - Self::END - signed.len(),
+            message: message.freeze(),
+        }
     }
 
     /// Reads a message in its one encoding, and shares its memory.
@@ -245,7 +279,10 @@ impl Signed {
         if !(kind.head..=kind.head + kind.max_body).contains(&signed.len()) {
             return Err(CborError::Range);
         }
-        Ok(Self { start: message.len() - Self::END - signed.len(), message: message.clone() })
+        Ok(Self {
+            start: message.len() - Self::END - signed.len(),
+            message: message.clone(),
+        })
     }
 
     const fn message(&self) -> &Bytes {
@@ -253,7 +290,9 @@ impl Signed {
     }
 
     fn part<const N: usize>(&self, at: usize) -> [u8; N] {
-        *self.signed()[at..].first_chunk().expect("the length was checked on reading")
+        *self.signed()[at..]
+            .first_chunk()
+            .expect("the length was checked on reading")
     }
 
     fn author(&self) -> BotId {
@@ -261,11 +300,14 @@ impl Signed {
     }
 
     fn body(&self, kind: &SignedKind) -> Bytes {
-        self.message.slice(self.start + kind.head..self.message.len() - Self::END)
+        self.message
+            .slice(self.start + kind.head..self.message.len() - Self::END)
     }
 
     fn signature(&self) -> &[u8; 64] {
-        self.message.last_chunk().expect("each message ends with it")
+        self.message
+            .last_chunk()
+            .expect("each message ends with it")
     }
 
     fn name(&self) -> LiveName {
@@ -281,7 +323,11 @@ impl Signed {
         let parts = [kind.domain, community.as_bytes(), self.signed()];
         let (length, mut short) = (parts.iter().map(|part| part.len()).sum::<usize>(), [0; 512]);
         let Some(signed) = short.get_mut(..length) else {
-            return crypto.verify(self.author().as_bytes(), &self.signed_bytes(kind, community), self.signature());
+            return crypto.verify(
+                self.author().as_bytes(),
+                &self.signed_bytes(kind, community),
+                self.signature(),
+            );
         };
         let mut rest = &mut *signed;
         parts.iter().for_each(|part| rest.put_slice(part));

@@ -143,8 +143,15 @@ impl Live {
         boot: u64,
         author_posts: usize,
     ) -> Self {
-        Self::restore(Providers::new(crypto), identity, community, boot, author_posts, [])
-            .expect("without records none is damaged")
+        Self::restore(
+            Providers::new(crypto),
+            identity,
+            community,
+            boot,
+            author_posts,
+            [],
+        )
+        .expect("without records none is damaged")
     }
 
     /// Goes on from the records that the host stored, in any order; those with other keys are ignored. `boot` is when this bot started, by its HEADs; `author_posts` is what is taken of one author in ten seconds.
@@ -163,7 +170,14 @@ impl Live {
         let counter = Counter::begin(counter, boot);
         Ok(Self {
             own: identity.id(),
-            feeds: Feeds::new(crypto.links, identity, community, Arc::default(), counter, marks),
+            feeds: Feeds::new(
+                crypto.links,
+                identity,
+                community,
+                Arc::default(),
+                counter,
+                marks,
+            ),
             spread: Spread::default(),
             letters: Letters::new(crypto.rest, identity, community),
             authors: Authors::default(),
@@ -180,7 +194,13 @@ impl Live {
     // ---- what happened ----
 
     /// Tells that a link to a member is open, and how long its first answer took.
-    pub fn handle_link_up(&mut self, now: Instant, link: LinkId, peer: BotId, round_trip: Duration) {
+    pub fn handle_link_up(
+        &mut self,
+        now: Instant,
+        link: LinkId,
+        peer: BotId,
+        round_trip: Duration,
+    ) {
         self.spread.handle_link_up(now, link, round_trip);
         self.ways.insert(link, MemberLink { peer, given: 0 });
         if self.own_posts.next_late(now, 0).is_some() {
@@ -200,7 +220,8 @@ impl Live {
         match self.feeds.judge(&post) {
             // Only what was passed over is new though it came before.
             PostVerdict::New if self.stats.excess == 0 || !self.spread.is_recent(name) => {
-                if self.authors.count(now, post.id().origin, post.body().len()) > self.author_posts {
+                if self.authors.count(now, post.id().origin, post.body().len()) > self.author_posts
+                {
                     self.stats.excess += 1;
                     self.spread.ignore(now, name);
                 } else {
@@ -235,7 +256,13 @@ impl Live {
     ///
     /// # Errors
     /// [`Fault::BadSignature`]: close the link.
-    pub fn handle_letter(&mut self, now: Instant, link: LinkId, letter: &Letter, heads: &Heads) -> Result<(), Fault> {
+    pub fn handle_letter(
+        &mut self,
+        now: Instant,
+        link: LinkId,
+        letter: &Letter,
+        heads: &Heads,
+    ) -> Result<(), Fault> {
         let (from, to, name) = (letter.from(), letter.to(), letter.name());
         if from == self.own {
             if to.is_none() {
@@ -267,7 +294,10 @@ impl Live {
             return Ok(());
         }
         if to.is_none_or(|to| to == self.own) {
-            self.outbox.push_back(LiveAction::Letter { from, body: letter.body() });
+            self.outbox.push_back(LiveAction::Letter {
+                from,
+                body: letter.body(),
+            });
         }
         if to != Some(self.own) {
             self.carry(now, Some(link), letter, 0, heads);
@@ -348,7 +378,12 @@ impl Live {
     /// When to tell the time again.
     #[must_use]
     pub fn wake_at(&self) -> Option<Instant> {
-        self.feeds.inbox.wake_at().into_iter().chain(self.spread.wake_at()).min()
+        self.feeds
+            .inbox
+            .wake_at()
+            .into_iter()
+            .chain(self.spread.wake_at())
+            .min()
     }
 
     // ---- what the owner wants ----
@@ -368,7 +403,11 @@ impl Live {
     /// Sends the own posts of which neighbours have only heard the names: this bot will be gone when they ask.
     pub fn hand_over(&mut self) {
         if !self.ways.is_empty() {
-            let names: Vec<LiveName> = self.own_posts.unsent().map(|post| self.feeds.name_of_own(post)).collect();
+            let names: Vec<LiveName> = self
+                .own_posts
+                .unsent()
+                .map(|post| self.feeds.name_of_own(post))
+                .collect();
             self.spread.give(&names);
         }
     }
@@ -411,13 +450,17 @@ impl Live {
     /// this bot's: so it says half of what they take, and nothing is lost.
     #[must_use]
     pub fn silent_until(&self, now: Instant) -> Option<Instant> {
-        self.authors.full_until(now, &self.own, self.author_posts / 2)
+        self.authors
+            .full_until(now, &self.own, self.author_posts / 2)
     }
 
     /// Counters.
     #[must_use]
     pub const fn stats(&self) -> LiveStats {
-        LiveStats { missed: self.spread.missed(), ..self.stats }
+        LiveStats {
+            missed: self.spread.missed(),
+            ..self.stats
+        }
     }
 
     /// The posts.
@@ -431,35 +474,63 @@ impl Live {
     /// Spreads a live message that is new here.
     fn spread(&mut self, now: Instant, from: Option<LinkId>, name: LiveName, bytes: &Bytes) {
         self.spread.accept(now, from, name, bytes);
-        self.outbox.push_back(LiveAction::News { is_own: from.is_none() });
+        self.outbox.push_back(LiveAction::News {
+            is_own: from.is_none(),
+        });
     }
 
     fn persist(&mut self, (key, value): (Bytes, Bytes)) -> u64 {
         self.writes += 1;
-        self.outbox.push_back(LiveAction::Persist { write: self.writes, key, value });
+        self.outbox.push_back(LiveAction::Persist {
+            write: self.writes,
+            key,
+            value,
+        });
         self.writes
     }
 
     /// To all along the tree; to one the way that its HEAD came, and where none is known, along the tree too. What was said
     /// `times` before was perhaps kept back on that way, and takes another one besides.
-    fn carry(&mut self, now: Instant, from: Option<LinkId>, letter: &Letter, times: usize, heads: &Heads) {
+    fn carry(
+        &mut self,
+        now: Instant,
+        from: Option<LinkId>,
+        letter: &Letter,
+        times: usize,
+        heads: &Heads,
+    ) {
         let bytes = letter.message();
-        let Some(to) = letter.to() else { return self.spread(now, from, letter.name(), bytes) };
+        let Some(to) = letter.to() else {
+            return self.spread(now, from, letter.name(), bytes);
+        };
         let links = || self.ways.iter().filter(|(link, _)| Some(**link) != from);
-        let way_to = |peer: BotId| links().find(|(_, way)| way.peer == peer).map(|(link, _)| *link);
+        let way_to = |peer: BotId| {
+            links()
+                .find(|(_, way)| way.peer == peer)
+                .map(|(link, _)| *link)
+        };
         let direct = way_to(to);
         let via = heads.get(&to).and_then(|seen| seen.via);
         let mut chosen: Vec<LinkId> = match direct.or_else(|| way_to(via?)) {
             Some(link) => [link].into(),
-            None => links().map(|(link, _)| *link).filter(|link| self.spread.is_eager(*link)).collect(),
+            None => links()
+                .map(|(link, _)| *link)
+                .filter(|link| self.spread.is_eager(*link))
+                .collect(),
         };
         if times > 0 && direct.is_none() {
-            let others: Vec<LinkId> = self.ways.keys().filter(|link| !chosen.contains(link)).copied().collect();
+            let others: Vec<LinkId> = self
+                .ways
+                .keys()
+                .filter(|link| !chosen.contains(link))
+                .copied()
+                .collect();
             chosen.extend(others.get(times % others.len().max(1)));
         }
         for link in chosen {
             let bytes = bytes.clone();
-            self.outbox.push_back(LiveAction::Spread(SpreadAction::Pass { link, bytes }));
+            self.outbox
+                .push_back(LiveAction::Spread(SpreadAction::Pass { link, bytes }));
         }
     }
 }
@@ -478,7 +549,10 @@ impl Authors {
     /// Counts a post or a letter, and tells how much its author said with it.
     fn count(&mut self, now: Instant, author: BotId, bytes: usize) -> usize {
         if now >= self.until {
-            *self = Self { until: now + SPAN, said: SortedMap::new() };
+            *self = Self {
+                until: now + SPAN,
+                said: SortedMap::new(),
+            };
         }
         let said = self.said.entry(author).or_default();
         *said += 1 + bytes / 1024;
@@ -487,14 +561,17 @@ impl Authors {
 
     /// When an author who said so much may go on.
     fn full_until(&self, now: Instant, author: &BotId, at_most: usize) -> Option<Instant> {
-        let is_full = now < self.until && self.said.get(author).is_some_and(|said| *said >= at_most);
+        let is_full =
+            now < self.until && self.said.get(author).is_some_and(|said| *said >= at_most);
         is_full.then_some(self.until)
     }
 }
 
 /// Whether an author is a member and wrote this not long ago, going by its HEADs.
 fn is_timely(heads: &Heads, from: BotId, stamp: Stamp) -> bool {
-    let held = heads.get(&from).map_or_else(HeadVersion::default, |seen| seen.head.version());
+    let held = heads
+        .get(&from)
+        .map_or_else(HeadVersion::default, |seen| seen.head.version());
     let is_new = stamp.boot > held.boot;
     let is_recent = stamp.boot == held.boot && stamp.seq.saturating_add(BEHIND) >= held.seq;
     heads.members().binary_search(&from).is_ok() && (is_new || is_recent)
@@ -510,7 +587,9 @@ impl Machine for Live {
     }
 
     fn next_message(&mut self, now: Now, link: LinkId, out: &mut BytesMut) -> bool {
-        self.next_message(now.instant, link).inspect(|post| out.extend_from_slice(post.message())).is_some()
+        self.next_message(now.instant, link)
+            .inspect(|post| out.extend_from_slice(post.message()))
+            .is_some()
     }
 
     fn wake_at(&self, _: Now) -> Option<Instant> {

@@ -28,7 +28,9 @@ impl OwnPosts {
 
     /// The next post whose number is durable; it may leave.
     pub(super) fn next_durable(&mut self, now: Instant, durable: u64) -> Option<Post> {
-        self.unwritten.front().filter(|(write, _)| *write <= durable)?;
+        self.unwritten
+            .front()
+            .filter(|(write, _)| *write <= durable)?;
         let (_, post) = self.unwritten.pop_front()?;
         self.unwritten_bytes -= post.body().len();
         self.unsent_bytes += post.body().len();
@@ -51,7 +53,9 @@ impl OwnPosts {
     /// The first one behind this number that was published longer ago than names are told: nobody will ask for it.
     pub(super) fn next_late(&self, now: Instant, behind: u64) -> Option<&Post> {
         let rest = self.unsent.range(behind + 1..);
-        rest.map(|(_, (at, post))| (at, post)).find(|(at, _)| now.since(**at) >= SERVED).map(|(_, post)| post)
+        rest.map(|(_, (at, post))| (at, post))
+            .find(|(at, _)| now.since(**at) >= SERVED)
+            .map(|(_, post)| post)
     }
 
     /// How many wait for the disk, and their bytes.

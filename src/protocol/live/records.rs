@@ -19,13 +19,21 @@ pub(super) type StoredRecord = (Bytes, Bytes);
 
 pub(super) fn counter_record(own: &BotId, counter: Counter) -> StoredRecord {
     let body = [counter.boot.to_be_bytes(), counter.next.to_be_bytes()].concat();
-    (Bytes::from_static(COUNTER), record::close(own, COUNTER, &body))
+    (
+        Bytes::from_static(COUNTER),
+        record::close(own, COUNTER, &body),
+    )
 }
 
 pub(super) fn mark_record(own: &BotId, last: PostId) -> StoredRecord {
     let author = last.origin.as_bytes();
     let key = record::key(MARK, &author[..16]);
-    let body = [author, &last.boot.to_be_bytes()[..], &last.seq.to_be_bytes()].concat();
+    let body = [
+        author,
+        &last.boot.to_be_bytes()[..],
+        &last.seq.to_be_bytes(),
+    ]
+    .concat();
     let value = record::close(own, &key, &body);
     (key, value)
 }
@@ -61,14 +69,22 @@ fn read_counter(body: &[u8]) -> Result<Counter, LayoutError> {
     let (boot, next) = (r.u64()?, r.u64()?);
     r.end()?;
     // Neither can have been written: numbers start at 1, and no bot writes 2^63 posts.
-    if (1..1 << 63).contains(&next) { Ok(Counter { boot, next }) } else { Err(LayoutError) }
+    if (1..1 << 63).contains(&next) {
+        Ok(Counter { boot, next })
+    } else {
+        Err(LayoutError)
+    }
 }
 
 fn read_mark(body: &[u8]) -> Result<PostId, LayoutError> {
     let mut r = FixedReader::new(body);
     // This bot wrote it down of a member, and the record is whole: looking at the key again takes longer than all the rest.
     let origin = BotId::proved(*r.array()?);
-    let last = PostId { origin, boot: r.u64()?, seq: r.u64()? };
+    let last = PostId {
+        origin,
+        boot: r.u64()?,
+        seq: r.u64()?,
+    };
     r.end()?;
     Ok(last)
 }
@@ -86,9 +102,20 @@ mod tests {
     fn records_say_after_a_restart_what_they_said_before() {
         let [own, other] = ids();
         let counter = Counter { boot: 7, next: 9 };
-        let last = PostId { origin: other, boot: 3, seq: 70 };
-        let unknown = (Bytes::from_static(b"later/version"), Bytes::from_static(b"?"));
-        let records = [counter_record(&own, counter), unknown, mark_record(&own, last)];
+        let last = PostId {
+            origin: other,
+            boot: 3,
+            seq: 70,
+        };
+        let unknown = (
+            Bytes::from_static(b"later/version"),
+            Bytes::from_static(b"?"),
+        );
+        let records = [
+            counter_record(&own, counter),
+            unknown,
+            mark_record(&own, last),
+        ];
         let (kept, marks) = read(&own, records).expect("good records");
         assert_eq!((kept, marks.get(&other)), (Some(counter), Some(last)));
     }
@@ -96,7 +123,13 @@ mod tests {
     #[test]
     fn a_counter_that_no_bot_can_have_reached_is_refused() {
         let [own, _] = ids();
-        for (next, is_taken) in [(0, false), (1, true), ((1 << 63) - 1, true), (1 << 63, false), (u64::MAX, false)] {
+        for (next, is_taken) in [
+            (0, false),
+            (1, true),
+            ((1 << 63) - 1, true),
+            (1 << 63, false),
+            (u64::MAX, false),
+        ] {
             let record = counter_record(&own, Counter { boot: 7, next });
             assert_eq!(read(&own, [record]).is_ok(), is_taken, "{next}");
         }
@@ -108,11 +141,22 @@ mod tests {
         let (key, value) = counter_record(&own, Counter { boot: 7, next: 9 });
         for cut in 0..value.len() {
             let damaged = Err(("posts/counter".into(), Unreadable::Damaged));
-            assert_eq!(read(&own, [(key.clone(), value.slice(..cut))]), damaged, "cut {cut}");
+            assert_eq!(
+                read(&own, [(key.clone(), value.slice(..cut))]),
+                damaged,
+                "cut {cut}"
+            );
             let mut odd = value.to_vec();
             odd[cut] ^= 1;
-            assert_eq!(read(&own, [(key.clone(), odd.into())]), damaged, "byte {cut}");
+            assert_eq!(
+                read(&own, [(key.clone(), odd.into())]),
+                damaged,
+                "byte {cut}"
+            );
         }
-        assert_eq!(read(&other, [(key, value)]), Err(("posts/counter".into(), Unreadable::OtherBot(own))));
+        assert_eq!(
+            read(&other, [(key, value)]),
+            Err(("posts/counter".into(), Unreadable::OtherBot(own)))
+        );
     }
 }

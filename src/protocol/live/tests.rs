@@ -13,9 +13,19 @@ use crate::wire::CborError;
 fn feeds(seed: u8, members: &[u8]) -> Feeds {
     let identity = |seed| Identity::from_seed([seed; 32]);
     let members = Arc::new(members.iter().map(|seed| identity(*seed).id()).collect());
-    let counter = Counter { boot: u64::from(seed), next: 1 };
+    let counter = Counter {
+        boot: u64::from(seed),
+        next: 1,
+    };
     let community = CommunityId::from_name("test");
-    Feeds::new(Arc::new(Pure), &identity(seed), community, members, counter, Marks::default())
+    Feeds::new(
+        Arc::new(Pure),
+        &identity(seed),
+        community,
+        members,
+        counter,
+        Marks::default(),
+    )
 }
 
 /// What a feeds makes of a message's bytes.
@@ -48,7 +58,10 @@ fn posts(feeds: &mut Feeds, count: u8) -> Vec<Post> {
 /// Does what a machine asks for: the posts that it sends, and those that it shows.
 fn settle(live: &mut Live, now: Instant) -> [Vec<Bytes>; 2] {
     let (mut sent, mut shown) = (Vec::new(), Vec::new());
-    while let Some(action) = live.poll().or_else(|| live.write_marks().then(|| live.poll()).flatten()) {
+    while let Some(action) = live
+        .poll()
+        .or_else(|| live.write_marks().then(|| live.poll()).flatten())
+    {
         match action {
             LiveAction::Persist { write, .. } => live.persisted(now, write),
             LiveAction::Spread(SpreadAction::Pass { bytes, .. }) => sent.push(bytes),
@@ -64,26 +77,59 @@ fn a_post_goes_from_one_machine_to_another() {
     let identities = [1, 2].map(|seed| Identity::from_seed([seed; 32]));
     let members: Arc<BTreeSet<BotId>> = Arc::new(identities.iter().map(Identity::id).collect());
     let [mut ann, mut bob] = [0, 1].map(|own| {
-        let mut live = Live::new(Arc::new(Pure), &identities[own], CommunityId::from_name("test"), 1, 10_000);
+        let mut live = Live::new(
+            Arc::new(Pure),
+            &identities[own],
+            CommunityId::from_name("test"),
+            1,
+            10_000,
+        );
         live.set_members(members.clone());
-        live.handle_link_up(at(0), LinkId(1), identities[1 - own].id(), Duration::from_millis(10));
+        live.handle_link_up(
+            at(0),
+            LinkId(1),
+            identities[1 - own].id(),
+            Duration::from_millis(10),
+        );
         live
     });
     ann.publish(at(1), b"hello", 1);
     let [sent, _] = settle(&mut ann, at(1));
     assert_eq!(sent.len(), 1);
     for bytes in &sent {
-        assert_eq!(bob.handle_post(at(1), LinkId(1), Post::decode(bytes).expect("a post")), PostVerdict::New);
+        assert_eq!(
+            bob.handle_post(at(1), LinkId(1), Post::decode(bytes).expect("a post")),
+            PostVerdict::New
+        );
     }
-    assert_eq!(settle(&mut bob, at(1)), [Vec::new(), [Bytes::from("hello")].into()]);
+    assert_eq!(
+        settle(&mut bob, at(1)),
+        [Vec::new(), [Bytes::from("hello")].into()]
+    );
 }
 
 #[test]
 fn a_bot_that_leaves_gives_its_post_once_to_who_knows_only_the_name() {
     let [own, other] = [1, 2].map(|seed| Identity::from_seed([seed; 32]));
-    let (mut live, link) = (Live::new(Arc::new(Pure), &own, CommunityId::from_name("test"), 1, 10_000), LinkId(1));
+    let (mut live, link) = (
+        Live::new(
+            Arc::new(Pure),
+            &own,
+            CommunityId::from_name("test"),
+            1,
+            10_000,
+        ),
+        LinkId(1),
+    );
     live.handle_link_up(at(0), link, other.id(), Duration::from_millis(10));
-    live.handle_message(at(0), link, SpreadMessage::Prune { turn: Turn(1), twice: None });
+    live.handle_message(
+        at(0),
+        link,
+        SpreadMessage::Prune {
+            turn: Turn(1),
+            twice: None,
+        },
+    );
     live.publish(at(1), b"bye", 1);
     let passed = [(); 3].map(|()| {
         let [passed, _] = settle(&mut live, at(1));
@@ -99,7 +145,10 @@ fn i5_a_new_post_is_taken_once() {
     let post = ann.publish(b"hello");
     assert_eq!(Post::decode(post.message()), Ok(post.clone()));
     take(&mut bob, 0, &post);
-    assert_eq!([bob.judge(&post), ann.judge(&post)], [PostVerdict::Duplicate; 2]);
+    assert_eq!(
+        [bob.judge(&post), ann.judge(&post)],
+        [PostVerdict::Duplicate; 2]
+    );
 }
 
 #[test]
@@ -111,7 +160,11 @@ fn a_stranger_is_dropped_and_a_forgery_is_named() {
         let mut changed = good.to_vec();
         changed[byte] ^= 1;
         // All of it is signed or has one encoding.
-        assert_ne!(judged(&bob, &changed.into()), Ok(PostVerdict::New), "byte {byte}");
+        assert_ne!(
+            judged(&bob, &changed.into()),
+            Ok(PostVerdict::New),
+            "byte {byte}"
+        );
     }
 }
 
@@ -129,12 +182,19 @@ fn p6_what_fails_a_check_does_not_make_the_genuine_post_seen() {
 fn a_post_of_another_community_is_a_forgery() {
     let mut ann = feeds(1, &[1, 2]);
     ann.community = CommunityId::from_name("elsewhere");
-    assert_eq!(feeds(2, &[1, 2]).judge(&ann.publish(b"hello")), PostVerdict::Forged);
+    assert_eq!(
+        feeds(2, &[1, 2]).judge(&ann.publish(b"hello")),
+        PostVerdict::Forged
+    );
 }
 
 #[test]
 fn i5_a_cycle_of_three_terminates() {
-    let mut feeds = [feeds(1, &[1, 2, 3]), feeds(2, &[1, 2, 3]), feeds(3, &[1, 2, 3])];
+    let mut feeds = [
+        feeds(1, &[1, 2, 3]),
+        feeds(2, &[1, 2, 3]),
+        feeds(3, &[1, 2, 3]),
+    ];
     let post = feeds[0].publish(b"round");
     let (mut taken, mut sent) = ([1, 0, 0], 0);
     let mut travelling: Vec<_> = [1, 2].map(|to| (0, to)).into();
@@ -158,17 +218,34 @@ fn posts_wait_for_the_write_that_covers_them_and_many_need_one() {
     // While the disk works, the rest comes.
     posts[1..].iter().for_each(|post| take(&mut bob, 0, post));
     assert_eq!(bob.inbox.write(), []);
-    assert_eq!(bob.inbox.written().collect::<Vec<_>>(), [(posts[0].clone(), LinkId(7))]);
+    assert_eq!(
+        bob.inbox.written().collect::<Vec<_>>(),
+        [(posts[0].clone(), LinkId(7))]
+    );
     assert_eq!(bob.inbox.write(), [posts[99].id()]);
-    assert_eq!(bob.inbox.written().map(|(post, _)| post).collect::<Vec<_>>(), posts[1..]);
-    assert_eq!((bob.inbox.write(), bob.inbox.written().count()), (Vec::new(), 0));
+    assert_eq!(
+        bob.inbox
+            .written()
+            .map(|(post, _)| post)
+            .collect::<Vec<_>>(),
+        posts[1..]
+    );
+    assert_eq!(
+        (bob.inbox.write(), bob.inbox.written().count()),
+        (Vec::new(), 0)
+    );
 }
 
 #[test]
 fn a_post_waits_for_those_before_it_and_not_for_ever() {
     let (mut ann, mut bob) = (feeds(1, &[1, 2]), feeds(2, &[1, 2]));
     let posts = posts(&mut ann, 9);
-    let body = |numbers: &[u8]| numbers.iter().map(|n| Bytes::copy_from_slice(&[*n])).collect::<Vec<_>>();
+    let body = |numbers: &[u8]| {
+        numbers
+            .iter()
+            .map(|n| Bytes::copy_from_slice(&[*n]))
+            .collect::<Vec<_>>()
+    };
     for (second, post) in [(0, 0), (0, 5), (1, 3), (2, 2)] {
         take(&mut bob, second, &posts[post]);
         assert_eq!(bob.judge(&posts[post]), PostVerdict::Duplicate);
@@ -176,9 +253,15 @@ fn a_post_waits_for_those_before_it_and_not_for_ever() {
     assert_eq!(shown(&mut bob), body(&[1]));
     // As long as some still come, the others have time.
     bob.inbox.handle_tick(at(4));
-    assert_eq!((shown(&mut bob), bob.inbox.wake_at()), (body(&[]), Some(at(5))));
+    assert_eq!(
+        (shown(&mut bob), bob.inbox.wake_at()),
+        (body(&[]), Some(at(5)))
+    );
     take(&mut bob, 4, &posts[1]);
-    assert_eq!((shown(&mut bob), bob.inbox.wake_at()), (body(&[2, 3, 4]), Some(at(7))));
+    assert_eq!(
+        (shown(&mut bob), bob.inbox.wake_at()),
+        (body(&[2, 3, 4]), Some(at(7)))
+    );
     bob.inbox.handle_tick(at(7));
     assert_eq!((shown(&mut bob), bob.inbox.wake_at()), (body(&[6]), None));
     assert_eq!(bob.judge(&posts[4]), PostVerdict::Duplicate);
@@ -206,7 +289,10 @@ fn a_disk_that_is_far_behind_is_waited_for() {
         take(&mut bob, 0, &ann.publish(&[0; MAX_POST_BODY]));
         taken += 1;
     }
-    assert_eq!((taken, shown(&mut bob).len(), bob.inbox.is_full()), (66, 66, false));
+    assert_eq!(
+        (taken, shown(&mut bob).len(), bob.inbox.is_full()),
+        (66, 66, false)
+    );
 }
 
 #[test]
@@ -214,14 +300,20 @@ fn a_later_life_goes_on_counting_and_older_records_make_no_name_twice() {
     let counter = |boot, next| Counter { boot, next };
     assert_eq!(Counter::begin(None, 500), counter(500, 1));
     assert_eq!(Counter::begin(Some(counter(500, 8)), 600), counter(600, 8));
-    assert_eq!(Counter::begin(Some(counter(500, 8)), 400), counter(501, 8), "the clock went back");
+    assert_eq!(
+        Counter::begin(Some(counter(500, 8)), 400),
+        counter(501, 8),
+        "the clock went back"
+    );
     let (mut ann, mut bob) = (feeds(1, &[1, 2]), feeds(2, &[1, 2]));
     let old = posts(&mut ann, 5);
     old.iter().for_each(|post| take(&mut bob, 0, post));
     // A copy that knows of two, and then nothing at all: what comes now is new, and what came before is not.
     for (last, second) in [(Some(counter(1, 3)), 700), (None, 800)] {
         ann.counter = Counter::begin(last, second);
-        posts(&mut ann, 3).iter().for_each(|post| take(&mut bob, 0, post));
+        posts(&mut ann, 3)
+            .iter()
+            .for_each(|post| take(&mut bob, 0, post));
     }
     // They wait for the numbers between, which were never there.
     bob.inbox.handle_tick(at(3));
@@ -234,17 +326,32 @@ fn a_later_life_goes_on_counting_and_older_records_make_no_name_twice() {
 #[test]
 fn authors_who_want_the_same_place_are_told_apart() {
     // Nothing but the last byte differs in each half of them, and the place follows from the first sixteen.
-    let author = |n: u8| BotId::proved(core::array::from_fn(|at| if at == 31 { n } else { n / 100 }));
-    let id = |n, seq| PostId { origin: author(n), boot: 1, seq };
+    let author = |n: u8| {
+        BotId::proved(core::array::from_fn(
+            |at| if at == 31 { n } else { n / 100 },
+        ))
+    };
+    let id = |n, seq| PostId {
+        origin: author(n),
+        boot: 1,
+        seq,
+    };
     let mut marks = Marks::default();
     for n in 0..200 {
-        assert_eq!((marks.get(&author(n)), marks.take(id(n, 2))), (None, true), "author {n}");
+        assert_eq!(
+            (marks.get(&author(n)), marks.take(id(n, 2))),
+            (None, true),
+            "author {n}"
+        );
     }
     let keyed = marks.clone().with_secret([3, 4]);
     assert_eq!(keyed, marks);
     assert_eq!(marks.iter().collect::<Marks>(), marks);
     for n in 0..200 {
-        assert!(!marks.take(id(n, 1)) && keyed.get(&author(n)) == Some(id(n, 2)), "author {n}");
+        assert!(
+            !marks.take(id(n, 1)) && keyed.get(&author(n)) == Some(id(n, 2)),
+            "author {n}"
+        );
     }
     let authors: Vec<BotId> = keyed.iter().map(|last| last.origin).collect();
     assert!(authors.len() == 200 && authors.is_sorted());
@@ -281,12 +388,24 @@ fn the_longest_post_fits_a_record() {
 #[cfg(feature = "std")]
 fn post_vectors() -> serde_json::Value {
     use serde_json::json;
-    let hex = |bytes: &[u8]| bytes.iter().map(|b| alloc::format!("{b:02x}")).collect::<alloc::string::String>();
+    let hex = |bytes: &[u8]| {
+        bytes
+            .iter()
+            .map(|b| alloc::format!("{b:02x}"))
+            .collect::<alloc::string::String>()
+    };
     let community = CommunityId::from_name("test");
     let mut good = Vec::new();
-    for (name, body) in [("text", &b"hello"[..]), ("empty body", b""), ("a long one", &[0xff; 300])] {
+    for (name, body) in [
+        ("text", &b"hello"[..]),
+        ("empty body", b""),
+        ("a long one", &[0xff; 300]),
+    ] {
         let mut ann = feeds(1, &[1, 2]);
-        ann.counter = Counter { boot: 0x0102_0304_0506_0708, next: 300 };
+        ann.counter = Counter {
+            boot: 0x0102_0304_0506_0708,
+            next: 300,
+        };
         let post = ann.publish(body);
         let signed = post.signed_bytes(&community);
         good.push(json!({
@@ -305,7 +424,9 @@ fn post_vectors() -> serde_json::Value {
         edit("four items", "bad message", &|b| b[0] = 0x84),
         edit("a map", "bad message", &|b| b[0] = 0xa3),
         edit("unknown number", "bad message", &|b| b[1] = 3),
-        edit("a length in a longer form", "bad message", &|b| drop(b.splice(2..3, [0x59, 0]))),
+        edit("a length in a longer form", "bad message", &|b| {
+            drop(b.splice(2..3, [0x59, 0]))
+        }),
         edit("indefinite array", "bad message", &|b| {
             b[0] = 0x9f;
             b.push(0xff);
@@ -333,14 +454,21 @@ fn posts_match_their_vectors() {
         let text = alloc::format!("{}\n", serde_json::to_string_pretty(&made).expect("JSON"));
         std::fs::write(path, text).expect("the vectors can be written");
     }
-    let kept: serde_json::Value = serde_json::from_slice(&std::fs::read(path).expect("vectors")).expect("JSON");
+    let kept: serde_json::Value =
+        serde_json::from_slice(&std::fs::read(path).expect("vectors")).expect("JSON");
     assert_eq!(made, kept);
     let bytes = |value: &serde_json::Value| -> Bytes {
         let text = value.as_str().expect("hex");
-        (0..text.len() / 2).map(|at| u8::from_str_radix(&text[2 * at..2 * at + 2], 16).expect("hex")).collect()
+        (0..text.len() / 2)
+            .map(|at| u8::from_str_radix(&text[2 * at..2 * at + 2], 16).expect("hex"))
+            .collect()
     };
     for case in kept["posts"].as_array().expect("a list") {
-        assert_eq!(judged(&feeds(2, &[1, 2]), &bytes(&case["message"])), Ok(PostVerdict::New), "{case}");
+        assert_eq!(
+            judged(&feeds(2, &[1, 2]), &bytes(&case["message"])),
+            Ok(PostVerdict::New),
+            "{case}"
+        );
     }
     for case in kept["refused"].as_array().expect("a list") {
         let reason = match judged(&feeds(2, &[1, 2]), &bytes(&case["message"])) {

@@ -18,10 +18,20 @@ fn id(seed: u8) -> BotId {
 }
 
 fn letters() -> Vec<Value> {
-    let (community, signer) = (CommunityId::from_name("test"), Identity::from_seed([1; 32]).signer(&Pure));
-    let cases = [("to one", Some(id(2)), &b"hello"[..]), ("to all", None, b"")];
+    let (community, signer) = (
+        CommunityId::from_name("test"),
+        Identity::from_seed([1; 32]).signer(&Pure),
+    );
+    let cases = [
+        ("to one", Some(id(2)), &b"hello"[..]),
+        ("to all", None, b""),
+    ];
     let one = |(name, to, body): (&str, Option<BotId>, &[u8])| {
-        let stamp = Stamp { boot: 1_800_000_000, seq: 7, count: 3 };
+        let stamp = Stamp {
+            boot: 1_800_000_000,
+            seq: 7,
+            count: 3,
+        };
         let letter = Letter::new(id(1), stamp, to, body, &community, &*signer);
         let message = letter.message();
         assert_eq!(Letter::decode(message).as_ref(), Ok(&letter));
@@ -41,31 +51,96 @@ fn is_cbor(bytes: &[u8]) -> bool {
 }
 
 fn messages() -> Vec<Value> {
-    let names = |count: u8| (0..count).map(|first| LiveName::of(&[first; 64])).collect::<Vec<_>>();
+    let names = |count: u8| {
+        (0..count)
+            .map(|first| LiveName::of(&[first; 64]))
+            .collect::<Vec<_>>()
+    };
     let spread = [
-        ("GRAFT", SpreadMessage::Graft { turn: Turn(3), names: names(2) }),
-        ("GRAFT without names", SpreadMessage::Graft { turn: Turn(u32::MAX), names: Vec::new() }),
-        ("PRUNE", SpreadMessage::Prune { turn: Turn(0), twice: None }),
-        ("PRUNE with the message that came twice", SpreadMessage::Prune { turn: Turn(4), twice: Some(names(1)[0]) }),
-        ("TOLD of nothing", SpreadMessage::Told { names: SmallVec::new() }),
-        ("TOLD", SpreadMessage::Told { names: names(64).into() }),
+        (
+            "GRAFT",
+            SpreadMessage::Graft {
+                turn: Turn(3),
+                names: names(2),
+            },
+        ),
+        (
+            "GRAFT without names",
+            SpreadMessage::Graft {
+                turn: Turn(u32::MAX),
+                names: Vec::new(),
+            },
+        ),
+        (
+            "PRUNE",
+            SpreadMessage::Prune {
+                turn: Turn(0),
+                twice: None,
+            },
+        ),
+        (
+            "PRUNE with the message that came twice",
+            SpreadMessage::Prune {
+                turn: Turn(4),
+                twice: Some(names(1)[0]),
+            },
+        ),
+        (
+            "TOLD of nothing",
+            SpreadMessage::Told {
+                names: SmallVec::new(),
+            },
+        ),
+        (
+            "TOLD",
+            SpreadMessage::Told {
+                names: names(64).into(),
+            },
+        ),
     ];
-    let contact = |seed: u8, address: &str| Contact { id: id(seed), address: address.to_string(), free: seed };
+    let contact = |seed: u8, address: &str| Contact {
+        id: id(seed),
+        address: address.to_string(),
+        free: seed,
+    };
     let path = [1, 2].map(|seed| ShortId::from(&id(seed))).to_vec();
-    let (community, signer) = (CommunityId::from_name("test"), Identity::from_seed([1; 32]).signer(&Pure));
+    let (community, signer) = (
+        CommunityId::from_name("test"),
+        Identity::from_seed([1; 32]).signer(&Pure),
+    );
     let beat = Beat::new(id(1), 9).signed(&community, &*signer);
     assert!(beat.is_genuine(&community, &Pure));
     let neighbours = [
-        ("PLACE in a tree", NeighbourMessage::Place(Position { beat, path, free: 8 })),
+        (
+            "PLACE in a tree",
+            NeighbourMessage::Place(Position {
+                beat,
+                path,
+                free: 8,
+            }),
+        ),
         (
             "PLACE among equals",
-            NeighbourMessage::Place(Position { beat: Beat::new(id(1), 0), path: Vec::new(), free: 0 }),
+            NeighbourMessage::Place(Position {
+                beat: Beat::new(id(1), 0),
+                path: Vec::new(),
+                free: 0,
+            }),
         ),
-        ("ROLE: you are my parent", NeighbourMessage::Role(Role::Parent)),
-        ("ROLE: you are nothing to me", NeighbourMessage::Role(Role::Guest)),
+        (
+            "ROLE: you are my parent",
+            NeighbourMessage::Role(Role::Parent),
+        ),
+        (
+            "ROLE: you are nothing to me",
+            NeighbourMessage::Role(Role::Guest),
+        ),
         ("REFUSE", NeighbourMessage::Refuse),
         ("CONTACTS: none", NeighbourMessage::Contacts(Vec::new())),
-        ("CONTACTS", NeighbourMessage::Contacts([contact(1, "a.example:7"), contact(2, "[::1]:7")].into())),
+        (
+            "CONTACTS",
+            NeighbourMessage::Contacts([contact(1, "a.example:7"), contact(2, "[::1]:7")].into()),
+        ),
     ];
     let mut out = BytesMut::new();
     let mut all = Vec::new();
@@ -105,10 +180,18 @@ fn refused() -> Vec<Value> {
             w.bytes(&[0; 520]);
         }),
         ("PLACE at the end of 33 others", 6, 63, |w| {
-            w.bytes(&[1; 32]).uint(1).bytes(&[0; 64]).bytes(&[0; 264]).uint(0);
+            w.bytes(&[1; 32])
+                .uint(1)
+                .bytes(&[0; 64])
+                .bytes(&[0; 264])
+                .uint(0);
         }),
         ("PLACE with 256 free", 6, 63, |w| {
-            w.bytes(&[1; 32]).uint(1).bytes(&[0; 64]).bytes(&[]).uint(256);
+            w.bytes(&[1; 32])
+                .uint(1)
+                .bytes(&[0; 64])
+                .bytes(&[])
+                .uint(256);
         }),
         ("PLACE with beat 1 that nobody signed", 6, 63, |w| {
             w.bytes(&[1; 32]).uint(1).bytes(&[]).bytes(&[]).uint(0);
@@ -146,5 +229,8 @@ fn refused() -> Vec<Value> {
 
 #[test]
 fn vectors_of_the_network() {
-    check("network.json", &json!({ "letters": letters(), "messages": messages(), "refused": refused() }));
+    check(
+        "network.json",
+        &json!({ "letters": letters(), "messages": messages(), "refused": refused() }),
+    );
 }

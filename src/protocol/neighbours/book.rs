@@ -55,7 +55,11 @@ impl BookEntry {
     }
 
     fn contact(&self, members: &BTreeSet<BotId>) -> Option<Contact> {
-        Some(Contact { id: self.id.find(members)?, address: self.address.as_ref().into(), free: self.free })
+        Some(Contact {
+            id: self.id.find(members)?,
+            address: self.address.as_ref().into(),
+            free: self.free,
+        })
     }
 }
 
@@ -84,9 +88,15 @@ impl Book {
             self.entries.reserve_exact(1);
             self.entries.push(BookEntry::new(new));
         } else {
-            let silent = self.entries.iter().position(|entry| entry.failures >= SILENT && !entry.is_proved);
+            let silent = self
+                .entries
+                .iter()
+                .position(|entry| entry.failures >= SILENT && !entry.is_proved);
             let lot = usize::try_from(random.below(2 * MAX_ENTRIES as u64)).unwrap_or(MAX_ENTRIES);
-            let entry = self.entries.get_mut(silent.unwrap_or(lot)).filter(|entry| !entry.is_proved);
+            let entry = self
+                .entries
+                .get_mut(silent.unwrap_or(lot))
+                .filter(|entry| !entry.is_proved);
             let Some(entry) = entry else { return };
             *entry = BookEntry::new(new);
         }
@@ -94,7 +104,8 @@ impl Book {
     }
 
     pub(super) fn retain_members(&mut self, members: &BTreeSet<BotId>) {
-        self.entries.retain(|entry| entry.id.find(members).is_some());
+        self.entries
+            .retain(|entry| entry.id.find(members).is_some());
     }
 
     /// Whom to dial: the one that counts most, by lot among equals. Its next turn is after a wait.
@@ -106,8 +117,15 @@ impl Book {
         weigh: impl Fn(ShortId, bool, Instant) -> Option<W>,
     ) -> Option<Contact> {
         let due = self.entries.iter_mut().filter(|entry| entry.dial_at <= now);
-        let weighed =
-            due.filter_map(|entry| Some(((weigh(entry.id, entry.free > 0, entry.dial_at)?, random.u64()), entry)));
+        let weighed = due.filter_map(|entry| {
+            Some((
+                (
+                    weigh(entry.id, entry.free > 0, entry.dial_at)?,
+                    random.u64(),
+                ),
+                entry,
+            ))
+        });
         let (_, entry) = weighed.max_by(|(a, _), (b, _)| a.cmp(b))?;
         entry.dial_at = now + FIRST_WAIT;
         entry.contact(members)
@@ -115,7 +133,11 @@ impl Book {
 
     /// When somebody can be dialled who cannot be now.
     pub(super) fn next_at(&self, now: Instant) -> Option<Instant> {
-        self.entries.iter().map(|entry| entry.dial_at).filter(|at| *at > now).min()
+        self.entries
+            .iter()
+            .map(|entry| entry.dial_at)
+            .filter(|at| *at > now)
+            .min()
     }
 
     /// A member is linked; `is_reached` is whether this bot dialled it.
@@ -129,7 +151,8 @@ impl Book {
 
     pub(super) fn note_failure(&mut self, now: Instant, peer: &BotId, random: &mut Random) {
         if let Some(entry) = self.entry(peer) {
-            entry.dial_at = now + backoff::wait(FIRST_WAIT, LAST_WAIT, entry.failures.into(), random);
+            entry.dial_at =
+                now + backoff::wait(FIRST_WAIT, LAST_WAIT, entry.failures.into(), random);
             entry.failures = entry.failures.saturating_add(1);
             entry.is_proved &= entry.failures < GONE;
         }
@@ -149,23 +172,41 @@ impl Book {
     }
 
     /// Some for a newcomer, those with room first.
-    pub(super) fn some(&self, but: &BotId, members: &BTreeSet<BotId>, random: &mut Random) -> Vec<Contact> {
+    pub(super) fn some(
+        &self,
+        but: &BotId,
+        members: &BTreeSet<BotId>,
+        random: &mut Random,
+    ) -> Vec<Contact> {
         let but = ShortId::from(but);
-        let others = self.entries.iter().filter(|entry| entry.id != but && entry.failures == 0);
-        let mut all: Vec<(bool, u64, &BookEntry)> =
-            others.map(|entry| (entry.free == 0, random.u64(), entry)).collect();
+        let others = self
+            .entries
+            .iter()
+            .filter(|entry| entry.id != but && entry.failures == 0);
+        let mut all: Vec<(bool, u64, &BookEntry)> = others
+            .map(|entry| (entry.free == 0, random.u64(), entry))
+            .collect();
         all.sort_unstable_by_key(|(is_full, lot, _)| (*is_full, *lot));
-        all.into_iter().take(MAX_CONTACTS - 1).filter_map(|(_, _, entry)| entry.contact(members)).collect()
+        all.into_iter()
+            .take(MAX_CONTACTS - 1)
+            .filter_map(|(_, _, entry)| entry.contact(members))
+            .collect()
     }
 
     /// The record from which it is restored.
     pub(super) fn to_record(&self, own: &BotId, members: &BTreeSet<BotId>) -> Bytes {
-        let all: Vec<Contact> = self.entries.iter().filter_map(|entry| entry.contact(members)).collect();
+        let all: Vec<Contact> = self
+            .entries
+            .iter()
+            .filter_map(|entry| entry.contact(members))
+            .collect();
         let mut out = BytesMut::new();
         let mut w = CborWriter(&mut out);
         w.array(3 * all.len() as u64);
         for Contact { id, address, free } in &all {
-            w.bytes(id.as_bytes()).bytes(address.as_bytes()).uint((*free).into());
+            w.bytes(id.as_bytes())
+                .bytes(address.as_bytes())
+                .uint((*free).into());
         }
         record::close(own, KEY, &out)
     }
@@ -174,9 +215,16 @@ impl Book {
     pub(super) fn from_record(own: &BotId, value: &Bytes) -> Option<Self> {
         let body = record::open(own, KEY, value).ok()?;
         let mut r = CborReader::new(&body);
-        let items = usize::try_from(r.array().ok()?).ok().filter(|items| *items <= 3 * MAX_ENTRIES)?;
-        let entries: Option<_> = (0..items / 3).map(|_| contact(&mut r).ok().map(BookEntry::new)).collect();
-        Some(Self { entries: entries?, is_new: false })
+        let items = usize::try_from(r.array().ok()?)
+            .ok()
+            .filter(|items| *items <= 3 * MAX_ENTRIES)?;
+        let entries: Option<_> = (0..items / 3)
+            .map(|_| contact(&mut r).ok().map(BookEntry::new))
+            .collect();
+        Some(Self {
+            entries: entries?,
+            is_new: false,
+        })
     }
 
     #[cfg(test)]
@@ -187,7 +235,10 @@ impl Book {
     #[cfg(test)]
     pub(super) fn address(&self, id: &BotId) -> Option<alloc::string::String> {
         let id = ShortId::from(id);
-        self.entries.iter().find(|entry| entry.id == id).map(|entry| entry.address.as_ref().into())
+        self.entries
+            .iter()
+            .find(|entry| entry.id == id)
+            .map(|entry| entry.address.as_ref().into())
     }
 
     fn entry(&mut self, id: &BotId) -> Option<&mut BookEntry> {

@@ -37,7 +37,11 @@ impl ShortId {
     pub(super) fn find(self, members: &BTreeSet<BotId>) -> Option<BotId> {
         let mut first = [0; 32];
         first[..8].copy_from_slice(&self.0);
-        members.range(BotId::proved(first)..).next().copied().filter(|id| Self::from(id) == self)
+        members
+            .range(BotId::proved(first)..)
+            .next()
+            .copied()
+            .filter(|id| Self::from(id) == self)
     }
 }
 
@@ -80,19 +84,27 @@ impl Beat {
     /// A beat to be signed.
     #[must_use]
     pub const fn new(root: BotId, count: u32) -> Self {
-        Self { root, count, signature: [0; 64] }
+        Self {
+            root,
+            count,
+            signature: [0; 64],
+        }
     }
 
     /// The same with its signature, by the root's key.
     #[must_use]
     pub fn signed(self, community: &CommunityId, signer: &dyn Signer) -> Self {
-        Self { signature: signer.sign(&self.text(community)), ..self }
+        Self {
+            signature: signer.sign(&self.text(community)),
+            ..self
+        }
     }
 
     /// Whether it is its root's own.
     #[must_use]
     pub fn is_genuine(&self, community: &CommunityId, crypto: &dyn Crypto) -> bool {
-        self.count == 0 || crypto.verify(self.root.as_bytes(), &self.text(community), &self.signature)
+        self.count == 0
+            || crypto.verify(self.root.as_bytes(), &self.text(community), &self.signature)
     }
 
     fn text(&self, community: &CommunityId) -> Vec<u8> {
@@ -153,8 +165,16 @@ impl NeighbourMessage {
     pub fn decode(bytes: &[u8]) -> Result<Self, CborError> {
         let mut r = CborReader::new(bytes);
         let message = match (r.array()?, r.uint()?) {
-            (6, PLACE) => Self::Place(Position { beat: beat(&mut r)?, path: path(r.bytes()?)?, free: r.u8()? }),
-            (2, ROLE) => Self::Role(*Role::ALL.get(usize::from(r.u8()?)).ok_or(CborError::Range)?),
+            (6, PLACE) => Self::Place(Position {
+                beat: beat(&mut r)?,
+                path: path(r.bytes()?)?,
+                free: r.u8()?,
+            }),
+            (2, ROLE) => Self::Role(
+                *Role::ALL
+                    .get(usize::from(r.u8()?))
+                    .ok_or(CborError::Range)?,
+            ),
             (1, REFUSE) => Self::Refuse,
             (items, CONTACTS) if items % 3 == 1 && items <= 1 + 3 * MAX_CONTACTS as u64 => {
                 let contacts: Result<_, _> = (0..items / 3).map(|_| contact(&mut r)).collect();
@@ -170,10 +190,23 @@ impl NeighbourMessage {
     pub fn encode(&self, out: &mut BytesMut) {
         let mut w = CborWriter(out);
         match self {
-            Self::Place(Position { beat: Beat { root, count, signature }, path, free }) => {
+            Self::Place(Position {
+                beat:
+                    Beat {
+                        root,
+                        count,
+                        signature,
+                    },
+                path,
+                free,
+            }) => {
                 let path: Vec<u8> = path.iter().flat_map(|id| id.0).collect();
                 let signature: &[u8] = if *count == 0 { &[] } else { signature };
-                w.array(6).uint(PLACE).bytes(root.as_bytes()).uint((*count).into()).bytes(signature);
+                w.array(6)
+                    .uint(PLACE)
+                    .bytes(root.as_bytes())
+                    .uint((*count).into())
+                    .bytes(signature);
                 w.bytes(&path).uint((*free).into());
             }
             Self::Role(role) => {
@@ -185,7 +218,9 @@ impl NeighbourMessage {
             Self::Contacts(contacts) => {
                 w.array(1 + 3 * contacts.len() as u64).uint(CONTACTS);
                 for Contact { id, address, free } in contacts {
-                    w.bytes(id.as_bytes()).bytes(address.as_bytes()).uint((*free).into());
+                    w.bytes(id.as_bytes())
+                        .bytes(address.as_bytes())
+                        .uint((*free).into());
                 }
             }
         }
@@ -199,7 +234,11 @@ fn beat(r: &mut CborReader<'_>) -> Result<Beat, CborError> {
         (1.., signature) => signature.try_into().map_err(|_| CborError::Range)?,
         _ => return Err(CborError::Range),
     };
-    Ok(Beat { root, count: u32::try_from(count).map_err(|_| CborError::Range)?, signature })
+    Ok(Beat {
+        root,
+        count: u32::try_from(count).map_err(|_| CborError::Range)?,
+        signature,
+    })
 }
 
 fn path(bytes: &[u8]) -> Result<Vec<ShortId>, CborError> {
@@ -217,5 +256,9 @@ pub(super) fn contact(r: &mut CborReader<'_>) -> Result<Contact, CborError> {
     if address.is_empty() || address.len() > MAX_ADDRESS {
         return Err(CborError::Range);
     }
-    Ok(Contact { id, address: address.into(), free: r.u8()? })
+    Ok(Contact {
+        id,
+        address: address.into(),
+        free: r.u8()?,
+    })
 }

@@ -27,7 +27,9 @@ use bytes::Bytes;
 use beats::Beats;
 use book::Book;
 use health::NeighbourHealth;
-pub use message::{Beat, Contact, MAX_ADDRESS, MAX_CONTACTS, MAX_PATH, NeighbourMessage, Position, Role, ShortId};
+pub use message::{
+    Beat, Contact, MAX_ADDRESS, MAX_CONTACTS, MAX_PATH, NeighbourMessage, Position, Role, ShortId,
+};
 use partition::Partition;
 use search::Search;
 use silence::SilenceWatch;
@@ -47,7 +49,10 @@ use crate::time::{Instant, Now, UnixMillis};
 const FIRST_STORE: Duration = Duration::from_secs(5);
 const STORE: Duration = Duration::from_secs(600);
 /// How often a bot says where it is. A neighbour whose place changes all the time makes nobody talk who is further away.
-const TELL: Rate = Rate { per_second: 1, burst: 8 };
+const TELL: Rate = Rate {
+    per_second: 1,
+    burst: 8,
+};
 
 /// How members are linked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -187,7 +192,12 @@ impl Neighbours {
 
     /// The same, which signs its beats and checks those of others, as real ones do.
     #[must_use]
-    pub fn signing(mut self, identity: &Identity, community: CommunityId, crypto: Arc<dyn Crypto>) -> Self {
+    pub fn signing(
+        mut self,
+        identity: &Identity,
+        community: CommunityId,
+        crypto: Arc<dyn Crypto>,
+    ) -> Self {
         self.beats = Some(Beats::new(identity, community, crypto));
         self
     }
@@ -202,19 +212,28 @@ impl Neighbours {
     /// Tells people's time at the start: this bot's beats as a root begin with its minutes, and so above those of earlier lives,
     /// which others remember as silent.
     pub fn outdo_past(&mut self, wall: UnixMillis) {
-        self.partition.remember(u32::try_from(wall.0 / 60_000).unwrap_or_default());
+        self.partition
+            .remember(u32::try_from(wall.0 / 60_000).unwrap_or_default());
     }
 
     // ---- what happened ----
 
     /// Tells that a link to a member is open, whether this bot dialled, and whether the host wants it whatever happens.
-    pub fn handle_link_up(&mut self, now: Instant, link: LinkId, peer: BotId, is_own: bool, is_fixed: bool) {
+    pub fn handle_link_up(
+        &mut self,
+        now: Instant,
+        link: LinkId,
+        peer: BotId,
+        is_own: bool,
+        is_fixed: bool,
+    ) {
         self.tell_time(now);
         self.search.note_end(&peer);
         self.book.note_answer(&peer, is_own);
         if is_own {
             let has_question = self.silence.ask(self.now);
-            self.search.note_visit(self.now, has_question, &mut self.random);
+            self.search
+                .note_visit(self.now, has_question, &mut self.random);
         }
         self.ties.reserve_exact(1);
         self.ties.push(Tie {
@@ -243,24 +262,34 @@ impl Neighbours {
         self.live_at = Some(now);
         if !is_own {
             self.silence.end(now);
-            self.silence.due_at().into_iter().for_each(|at| self.health.hasten(at));
+            self.silence
+                .due_at()
+                .into_iter()
+                .for_each(|at| self.health.hasten(at));
         }
     }
 
     /// Tells whether live messages take their way over a link. As long as they do, it is not closed for want of room.
     pub fn note_eager(&mut self, link: LinkId, is_eager: bool) {
-        let Some(tie) = self.ties.iter_mut().find(|tie| tie.link == link) else { return };
+        let Some(tie) = self.ties.iter_mut().find(|tie| tie.link == link) else {
+            return;
+        };
         tie.is_eager = is_eager;
         if is_eager && tie.is_awaited && !tie.is_kept() {
             // What was asked for comes, and the visit is soon over.
-            self.outbox.push_back(NeighbourAction::SetEager { link, is_eager: false });
+            self.outbox.push_back(NeighbourAction::SetEager {
+                link,
+                is_eager: false,
+            });
         }
     }
 
     /// Tells that a link is closed.
     pub fn handle_link_down(&mut self, now: Instant, link: LinkId) {
         self.tell_time(now);
-        let Some(at) = self.ties.iter().position(|tie| tie.link == link) else { return };
+        let Some(at) = self.ties.iter().position(|tie| tie.link == link) else {
+            return;
+        };
         let tie = self.ties.remove(at);
         self.ties.shrink_to_fit();
         if tie.is_kept() {
@@ -282,13 +311,17 @@ impl Neighbours {
 
     /// Whether the beat in a peer's message, if there is one, is its root's. Look before handing it in.
     pub fn is_genuine(&mut self, message: &NeighbourMessage) -> bool {
-        self.beats.as_mut().is_none_or(|beats| beats.are_genuine(message))
+        self.beats
+            .as_mut()
+            .is_none_or(|beats| beats.are_genuine(message))
     }
 
     /// Takes a peer's message, which is [genuine](Self::is_genuine).
     pub fn handle_message(&mut self, now: Instant, link: LinkId, message: NeighbourMessage) {
         self.tell_time(now);
-        let Some(at) = self.ties.iter().position(|tie| tie.link == link) else { return };
+        let Some(at) = self.ties.iter().position(|tie| tie.link == link) else {
+            return;
+        };
         match message {
             NeighbourMessage::Place(place) => self.hear_place(at, place),
             NeighbourMessage::Role(role) => self.hear_role(at, role),
@@ -296,7 +329,9 @@ impl Neighbours {
             NeighbourMessage::Contacts(contacts) => {
                 self.ties[at].told = true;
                 let peer = self.ties[at].peer;
-                contacts.into_iter().for_each(|contact| self.note(contact, &peer));
+                contacts
+                    .into_iter()
+                    .for_each(|contact| self.note(contact, &peer));
             }
         }
         self.settle();
@@ -334,7 +369,9 @@ impl Neighbours {
     /// What to do next; nothing when all is done.
     pub fn poll(&mut self) -> Option<NeighbourAction> {
         let mut next = self.outbox.pop_front();
-        if let (Some(NeighbourAction::Send { message, .. }), Some(beats)) = (&mut next, &mut self.beats) {
+        if let (Some(NeighbourAction::Send { message, .. }), Some(beats)) =
+            (&mut next, &mut self.beats)
+        {
             beats.sign(&self.own, message);
         }
         if next.is_none() {
@@ -353,18 +390,29 @@ impl Neighbours {
     /// The parent, in hub mode; a bot without one is a root.
     #[must_use]
     pub fn parent(&self) -> Option<BotId> {
-        self.ties.iter().find(|tie| tie.role == Role::Parent).map(|tie| tie.peer)
+        self.ties
+            .iter()
+            .find(|tie| tie.role == Role::Parent)
+            .map(|tie| tie.peer)
     }
 
     /// All neighbours who are more than visitors.
     pub fn iter(&self) -> impl Iterator<Item = Neighbour> {
         let kept = self.ties.iter().filter(|tie| tie.is_kept());
-        kept.map(|Tie { link, peer, role, serves_as, .. }| Neighbour {
-            link: *link,
-            peer: *peer,
-            role: *role,
-            serves_as: *serves_as,
-        })
+        kept.map(
+            |Tie {
+                 link,
+                 peer,
+                 role,
+                 serves_as,
+                 ..
+             }| Neighbour {
+                link: *link,
+                peer: *peer,
+                role: *role,
+                serves_as: *serves_as,
+            },
+        )
     }
 
     /// Everybody who is linked with this bot, visitors too.
@@ -408,12 +456,16 @@ impl Neighbours {
         if self.book.is_new && self.now >= self.store_at {
             (self.book.is_new, self.store_at) = (false, self.now + STORE);
             let (key, value) = self.record();
-            self.outbox.push_back(NeighbourAction::Persist { key, value });
+            self.outbox
+                .push_back(NeighbourAction::Persist { key, value });
         }
     }
 
     fn record(&self) -> (Bytes, Bytes) {
-        (Bytes::from_static(book::KEY), self.book.to_record(&self.own, &self.members))
+        (
+            Bytes::from_static(book::KEY),
+            self.book.to_record(&self.own, &self.members),
+        )
     }
 
     /// Ends it: a record to be stored, where it learned something since the last one.
@@ -431,13 +483,22 @@ impl Neighbours {
     /// What a peer is told when its link opens: where this bot is, and to one who came by itself also others.
     fn contacts(&mut self, peer: &BotId, with_others: bool) -> Vec<Contact> {
         let (id, free) = (self.own, self.free());
-        let own = self.config.address.clone().map(|address| Contact { id, address, free });
-        let others = if with_others { self.book.some(peer, &self.members, &mut self.random) } else { Vec::new() };
+        let own = self
+            .config
+            .address
+            .clone()
+            .map(|address| Contact { id, address, free });
+        let others = if with_others {
+            self.book.some(peer, &self.members, &mut self.random)
+        } else {
+            Vec::new()
+        };
         own.into_iter().chain(others).collect()
     }
 
     fn send(&mut self, link: LinkId, message: NeighbourMessage) {
-        self.outbox.push_back(NeighbourAction::Send { link, message });
+        self.outbox
+            .push_back(NeighbourAction::Send { link, message });
     }
 
     fn tell_time(&mut self, now: Instant) {

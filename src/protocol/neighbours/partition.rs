@@ -27,7 +27,12 @@ pub(super) struct Partition {
 impl Partition {
     /// A partition of one.
     pub(super) const fn new(own: BotId, now: Instant) -> Self {
-        Self { beat: Beat::new(own, 0), heard_at: now, own_beat: 0, silent: SortedMap::new() }
+        Self {
+            beat: Beat::new(own, 0),
+            heard_at: now,
+            own_beat: 0,
+            silent: SortedMap::new(),
+        }
     }
 
     /// Whether a neighbour's partition is to be preferred: one with people to one without, else the one with the lower root.
@@ -37,7 +42,9 @@ impl Partition {
 
     /// Whether that root may still live.
     pub(super) fn is_live(&self, beat: &Beat) -> bool {
-        self.silent.get(&beat.root).is_none_or(|last| beat.count > *last)
+        self.silent
+            .get(&beat.root)
+            .is_none_or(|last| beat.count > *last)
     }
 
     /// Takes a root over, or its next beat.
@@ -72,6 +79,11 @@ impl Partition {
 
     /// When the root's next beat is due, here or from afar.
     pub(super) fn due_at(&self, own: &BotId) -> Instant {
-        self.heard_at + if self.beat.root == *own { PACE } else { SILENCE }
+        self.heard_at
+            + if self.beat.root == *own {
+                PACE
+            } else {
+                SILENCE
+            }
     }
 }

@@ -27,7 +27,10 @@ impl Neighbours {
         if place.beat.root == self.own {
             self.partition.remember(place.beat.count);
         }
-        let is_known = tie.place.as_ref().is_some_and(|known| known.leads_as(&place));
+        let is_known = tie
+            .place
+            .as_ref()
+            .is_some_and(|known| known.leads_as(&place));
         tie.place = Some(place);
         match self.config.topology {
             // Who is above is the same as before.
@@ -41,7 +44,13 @@ impl Neighbours {
     pub(super) fn hear_role(&mut self, at: usize, role: Role) {
         let is_refused = match role {
             Role::Guest => false,
-            Role::Spare => self.ties.iter().filter(|tie| tie.serves_as == Role::Spare).count() >= MAX_SPARES,
+            Role::Spare => {
+                self.ties
+                    .iter()
+                    .filter(|tie| tie.serves_as == Role::Spare)
+                    .count()
+                    >= MAX_SPARES
+            }
             Role::Near => !self.has_room(at),
             Role::Parent => self.is_above(at) || !self.has_room(at),
         };
@@ -53,7 +62,10 @@ impl Neighbours {
         self.ties[at].serves_as = role;
         if role == Role::Parent {
             // It may have been a spare.
-            self.outbox.push_back(NeighbourAction::SetEager { link, is_eager: true });
+            self.outbox.push_back(NeighbourAction::SetEager {
+                link,
+                is_eager: true,
+            });
         }
         if role == Role::Near || role == Role::Guest && self.ties[at].role == Role::Near {
             // Equals are the same to each other.
@@ -87,11 +99,22 @@ impl Neighbours {
             Topology::PeerToPeer => Vec::new(),
             Topology::Hub => {
                 let parent = self.ties.iter().find(|tie| tie.role == Role::Parent);
-                let above = parent.and_then(|parent| parent.place.as_ref()).map(|place| &place.path[..]);
-                above.unwrap_or_default().iter().copied().chain([ShortId::from(&self.own)]).collect()
+                let above = parent
+                    .and_then(|parent| parent.place.as_ref())
+                    .map(|place| &place.path[..]);
+                above
+                    .unwrap_or_default()
+                    .iter()
+                    .copied()
+                    .chain([ShortId::from(&self.own)])
+                    .collect()
             }
         };
-        Position { beat: self.partition.beat, path, free: self.free() }
+        Position {
+            beat: self.partition.beat,
+            path,
+            free: self.free(),
+        }
     }
 
     /// How many more neighbours or children this bot takes.
@@ -137,7 +160,10 @@ impl Neighbours {
         let link = tie.link;
         self.send(link, NeighbourMessage::Role(role));
         if role == Role::Spare {
-            self.outbox.push_back(NeighbourAction::SetEager { link, is_eager: false });
+            self.outbox.push_back(NeighbourAction::SetEager {
+                link,
+                is_eager: false,
+            });
         }
     }
 
@@ -157,7 +183,11 @@ impl Neighbours {
             let (tie, place) = (&self.ties[at], self.ties[at].place.as_ref()?);
             let Beat { root, count, .. } = place.beat;
             let is_good = !self.shunned.has(self.now, &tie.peer);
-            self.can_follow(at).then_some((is_good, tie.is_fixed, Reverse((count == 0, root, place.path.len()))))
+            self.can_follow(at).then_some((
+                is_good,
+                tie.is_fixed,
+                Reverse((count == 0, root, place.path.len())),
+            ))
         };
         let ranked = (0..self.ties.len()).filter_map(|at| Some((rank(at)?, at)));
         ranked.max().map(|(_, at)| at)
@@ -167,7 +197,8 @@ impl Neighbours {
     fn can_follow(&self, at: usize) -> bool {
         let tie = &self.ties[at];
         let is_below = tie.is_below(ShortId::from(&self.own));
-        let is_sound = |place: &Position| place.path.len() < MAX_PATH && self.partition.is_live(&place.beat);
+        let is_sound =
+            |place: &Position| place.path.len() < MAX_PATH && self.partition.is_live(&place.beat);
         tie.is_kept() && !is_below && tie.place.as_ref().is_some_and(is_sound)
     }
 
@@ -183,11 +214,16 @@ impl Neighbours {
         let tie = &self.ties[at];
         let Some(place) = &tie.place else { return };
         let (beat, free, is_live) = (place.beat, place.free, self.has_live_root(tie, place));
-        if tie.role == Role::Guest && tie.is_own && (is_foreign || tie.is_fixed || (free > 0 && self.lacks() > 0)) {
+        if tie.role == Role::Guest
+            && tie.is_own
+            && (is_foreign || tie.is_fixed || (free > 0 && self.lacks() > 0))
+        {
             self.take(at, Role::Near);
         }
-        let is_next = beat.root == self.partition.beat.root && beat.count > self.partition.beat.count;
-        let is_news = beat.root != self.own && is_live && (self.partition.is_before(&beat) || is_next);
+        let is_next =
+            beat.root == self.partition.beat.root && beat.count > self.partition.beat.count;
+        let is_news =
+            beat.root != self.own && is_live && (self.partition.is_before(&beat) || is_next);
         if is_news && self.ties[at].is_kept() {
             if is_next {
                 self.thin_out();
@@ -201,14 +237,27 @@ impl Neighbours {
     /// the parts together, and none over which live messages take their way, up to twice as many. Those it chose itself a bot keeps,
     /// as long as they are not too many, either.
     fn thin_out(&mut self) {
-        let is_quiet = self.live_at.is_none_or(|at| self.now > at + QUIET) || self.served() >= 2 * MOST;
+        let is_quiet =
+            self.live_at.is_none_or(|at| self.now > at + QUIET) || self.served() >= 2 * MOST;
         let near = || self.ties.iter().filter(|tie| tie.serves_as >= Role::Near);
-        let is_first = |tie: &Tie| near().filter(|other| other.is_own && other.since < tie.since).count() < LEAST;
-        let is_needed = |tie: &Tie| tie.is_fixed || tie.is_eager && !is_quiet || tie.is_own && is_first(tie);
+        let is_first = |tie: &Tie| {
+            near()
+                .filter(|other| other.is_own && other.since < tie.since)
+                .count()
+                < LEAST
+        };
+        let is_needed =
+            |tie: &Tie| tie.is_fixed || tie.is_eager && !is_quiet || tie.is_own && is_first(tie);
         let others = near().filter(|tie| !is_needed(tie));
-        if let Some(oldest) = others.min_by_key(|tie| tie.since).filter(|_| self.served() > MOST) {
+        if let Some(oldest) = others
+            .min_by_key(|tie| tie.since)
+            .filter(|_| self.served() > MOST)
+        {
             let link = oldest.link;
-            self.outbox.push_back(NeighbourAction::Close { link, why: Parting::Full });
+            self.outbox.push_back(NeighbourAction::Close {
+                link,
+                why: Parting::Full,
+            });
         }
     }
 
@@ -217,8 +266,13 @@ impl Neighbours {
         let own = ShortId::from(&self.own);
         let tie = &self.ties[at];
         let Some(place) = &tie.place else { return };
-        let (is_below, is_root) = (place.path.contains(&own), self.partition.beat.root == self.own);
-        let is_sound = !is_below && (1..MAX_PATH).contains(&place.path.len()) && self.has_live_root(tie, place);
+        let (is_below, is_root) = (
+            place.path.contains(&own),
+            self.partition.beat.root == self.own,
+        );
+        let is_sound = !is_below
+            && (1..MAX_PATH).contains(&place.path.len())
+            && self.has_live_root(tie, place);
         if tie.role == Role::Parent {
             if is_sound {
                 let beat = place.beat;
@@ -233,10 +287,15 @@ impl Neighbours {
         // Parts that meet are never full for each other.
         let has_room = place.free > 0 || tie.is_kept() || self.is_foreign(at);
         // Whoever kept something back is better than nobody.
-        let is_good = !tie.is_child() && (self.parent().is_none() || !self.shunned.has(self.now, &tie.peer));
+        let is_good =
+            !tie.is_child() && (self.parent().is_none() || !self.shunned.has(self.now, &tie.peer));
         if is_sound && has_room && is_good && self.partition.is_before(&place.beat) {
             self.take_parent(at);
-        } else if tie.role == Role::Guest && tie.is_own && (is_sound || is_below && is_root) && self.lacks() > 0 {
+        } else if tie.role == Role::Guest
+            && tie.is_own
+            && (is_sound || is_below && is_root)
+            && self.lacks() > 0
+        {
             self.take(at, Role::Spare);
         }
     }
@@ -252,7 +311,10 @@ impl Neighbours {
             self.partition.follow(self.now, beat);
         }
         self.send(link, NeighbourMessage::Role(Role::Parent));
-        self.outbox.push_back(NeighbourAction::SetEager { link, is_eager: true });
+        self.outbox.push_back(NeighbourAction::SetEager {
+            link,
+            is_eager: true,
+        });
         self.tell_place(Some(at));
     }
 
@@ -273,28 +335,45 @@ impl Neighbours {
             return false;
         }
         // Those who bring parts together, or change places within a tree, are not to fail for want of room.
-        let most = if tie.is_kept() || self.is_foreign(at) { 2 * self.most() } else { self.most() };
+        let most = if tie.is_kept() || self.is_foreign(at) {
+            2 * self.most()
+        } else {
+            self.most()
+        };
         if tie.is_fixed || self.served() < most {
             return true;
         }
         let weight = self.weight(tie);
-        let others = self.ties.iter().filter(|tie| tie.serves_as >= Role::Near && !tie.is_own && !tie.is_fixed);
+        let others = self
+            .ties
+            .iter()
+            .filter(|tie| tie.serves_as >= Role::Near && !tie.is_own && !tie.is_fixed);
         let least = others.min_by_key(|tie| (self.weight(tie), Reverse(tie.since)));
-        let Some(link) = least.filter(|least| self.weight(least) < weight).map(|least| least.link) else {
+        let Some(link) = least
+            .filter(|least| self.weight(least) < weight)
+            .map(|least| least.link)
+        else {
             return false;
         };
-        self.outbox.push_back(NeighbourAction::Close { link, why: Parting::Full });
+        self.outbox.push_back(NeighbourAction::Close {
+            link,
+            why: Parting::Full,
+        });
         true
     }
 
     /// How much a neighbour counts: WS2P's weights.
     fn weight(&self, tie: &Tie) -> u8 {
-        u8::from(self.members.contains(&tie.peer)) + 2 * u8::from(self.config.preferred.contains(&tie.peer))
+        u8::from(self.members.contains(&tie.peer))
+            + 2 * u8::from(self.config.preferred.contains(&tie.peer))
     }
 
     /// Whether a peer is in another part: one with another root, or where the root was not heard for more than a beat.
     fn is_foreign(&self, at: usize) -> bool {
-        let (Some(Position { beat, .. }), own) = (&self.ties[at].place, &self.partition.beat) else { return false };
+        let (Some(Position { beat, .. }), own) = (&self.ties[at].place, &self.partition.beat)
+        else {
+            return false;
+        };
         let is_late = beat.count.abs_diff(own.count) > 1;
         beat.count > 0 && own.count > 0 && (beat.root != own.root || is_late)
     }
@@ -309,7 +388,10 @@ impl Neighbours {
     }
 
     fn served(&self) -> usize {
-        self.ties.iter().filter(|tie| tie.serves_as >= Role::Near).count()
+        self.ties
+            .iter()
+            .filter(|tie| tie.serves_as >= Role::Near)
+            .count()
     }
 
     /// Tells all neighbours but the one it comes from; soon, if it was told too often.
@@ -323,7 +405,10 @@ impl Neighbours {
         for (at, tie) in self.ties.iter().enumerate() {
             if Some(at) != but && tie.is_kept() && tie.role != Role::Parent {
                 let message = NeighbourMessage::Place(place.clone());
-                self.outbox.push_back(NeighbourAction::Send { link: tie.link, message });
+                self.outbox.push_back(NeighbourAction::Send {
+                    link: tie.link,
+                    message,
+                });
             }
         }
     }

@@ -52,7 +52,14 @@ impl Search {
     pub(super) fn new(now: Instant, own: &BotId) -> Self {
         // Everybody begins with another one.
         let silent = usize::from(u16::from_be_bytes([own.as_bytes()[0], own.as_bytes()[1]]));
-        Self { dialling: Vec::new(), visit_at: now, pace: FIRST_VISIT, in_vain: 0, dials: 0, silent }
+        Self {
+            dialling: Vec::new(),
+            visit_at: now,
+            pace: FIRST_VISIT,
+            in_vain: 0,
+            dials: 0,
+            silent,
+        }
     }
 
     /// A dial came to its end, good or bad.
@@ -86,23 +93,36 @@ impl Search {
 impl Neighbours {
     /// How many neighbours are to be looked for.
     pub(super) fn lacks(&self) -> usize {
-        let own = |role: Role| self.ties.iter().filter(|tie| tie.is_own && tie.role == role).count();
+        let own = |role: Role| {
+            self.ties
+                .iter()
+                .filter(|tie| tie.is_own && tie.role == role)
+                .count()
+        };
         match self.config.topology {
             Topology::PeerToPeer => {
                 let all = self.ties.iter().filter(|tie| tie.is_kept()).count();
-                LEAST.saturating_sub(all).max(OWN_CHOICE.saturating_sub(own(Role::Near)))
+                LEAST
+                    .saturating_sub(all)
+                    .max(OWN_CHOICE.saturating_sub(own(Role::Near)))
             }
             Topology::Hub if self.ties.iter().any(|tie| tie.role == Role::Parent) => {
                 SPARES.saturating_sub(own(Role::Spare))
             }
             // A root has nobody above it; one with few children hangs on them.
-            Topology::Hub => SPARES.saturating_sub(self.ties.iter().filter(|tie| tie.is_kept()).count()),
+            Topology::Hub => {
+                SPARES.saturating_sub(self.ties.iter().filter(|tie| tie.is_kept()).count())
+            }
         }
     }
 
     /// For how many of them somebody is dialled, besides whoever is visited now and then.
     fn wanted(&self) -> usize {
-        if self.parent().is_some() && self.search.in_vain >= TRIES { 0 } else { self.lacks() }
+        if self.parent().is_some() && self.search.in_vain >= TRIES {
+            0
+        } else {
+            self.lacks()
+        }
     }
 
     /// Ends visits.
@@ -112,7 +132,11 @@ impl Neighbours {
             let is_late = now >= tie.since + STAY;
             if is_late && !tie.is_own && !tie.told && tie.place.is_none() {
                 // It knows nothing of all this, and wants live messages.
-                tie.serves_as = if self.config.topology == Topology::Hub { Role::Parent } else { Role::Near };
+                tie.serves_as = if self.config.topology == Topology::Hub {
+                    Role::Parent
+                } else {
+                    Role::Near
+                };
             } else if is_late || (tie.is_done() && !tie.is_parting && now >= tie.done_at()) {
                 if tie.is_own {
                     self.book.rest(now + REST, &tie.peer);
@@ -120,7 +144,10 @@ impl Neighbours {
                 }
                 // Once is enough: the router closes it.
                 (tie.since, tie.is_parting) = (now + DIAL, true);
-                self.outbox.push_back(NeighbourAction::Close { link: tie.link, why: Parting::Visit });
+                self.outbox.push_back(NeighbourAction::Close {
+                    link: tie.link,
+                    why: Parting::Visit,
+                });
             }
         }
     }
@@ -130,24 +157,44 @@ impl Neighbours {
         let now = self.now;
         self.search.dialling.retain(|(_, until)| now < *until);
         let is_visiting = now >= self.search.visit_at;
-        let visitors = self.ties.iter().filter(|tie| tie.is_own && !tie.is_kept() && !tie.is_done()).count();
+        let visitors = self
+            .ties
+            .iter()
+            .filter(|tie| tie.is_own && !tie.is_kept() && !tie.is_done())
+            .count();
         let wanted = self.wanted().min(AT_ONCE).max(usize::from(is_visiting));
         for _ in self.search.dialling.len() + visitors..wanted {
             let (ties, dialling) = (&self.ties, &self.search.dialling);
             let (own, config) = (&self.own, &self.config);
             let is_tree = config.topology == Topology::Hub;
-            let chosen = self.book.choose(now, &mut self.random, &self.members, |peer, has_room, last| {
-                let mut taken = ties.iter().map(|tie| &tie.peer).chain(dialling.iter().map(|(other, _)| other));
-                if taken.any(|other| ShortId::from(other) == peer) {
-                    return None;
-                }
-                if is_visiting {
-                    return Some((false, false, Reverse((last, [0; 32]))));
-                }
-                // Everybody can foresee whom a bot turns to, and nobody can choose it.
-                let lot = if is_tree { sha256(&[own.as_bytes(), &peer.0]) } else { [0; 32] };
-                Some((peer.find(&config.preferred).is_some(), has_room, Reverse((Instant::ZERO, lot))))
-            });
+            let chosen = self.book.choose(
+                now,
+                &mut self.random,
+                &self.members,
+                |peer, has_room, last| {
+                    let mut taken = ties
+                        .iter()
+                        .map(|tie| &tie.peer)
+                        .chain(dialling.iter().map(|(other, _)| other));
+                    if taken.any(|other| ShortId::from(other) == peer) {
+                        return None;
+                    }
+                    if is_visiting {
+                        return Some((false, false, Reverse((last, [0; 32]))));
+                    }
+                    // Everybody can foresee whom a bot turns to, and nobody can choose it.
+                    let lot = if is_tree {
+                        sha256(&[own.as_bytes(), &peer.0])
+                    } else {
+                        [0; 32]
+                    };
+                    Some((
+                        peer.find(&config.preferred).is_some(),
+                        has_room,
+                        Reverse((Instant::ZERO, lot)),
+                    ))
+                },
+            );
             let Some(contact) = chosen else {
                 if is_visiting {
                     // There is nobody whom it does not know well.
@@ -157,24 +204,40 @@ impl Neighbours {
                 break;
             };
             self.search.dialling.push((contact.id, now + DIAL));
-            self.outbox.push_back(NeighbourAction::Dial { peer: contact.id, address: contact.address });
+            self.outbox.push_back(NeighbourAction::Dial {
+                peer: contact.id,
+                address: contact.address,
+            });
             self.search.dials = self.search.dials.wrapping_add(1);
             if self.search.dials.is_multiple_of(DIALS_A_SILENT_ONE) {
                 self.search.silent = self.search.silent.wrapping_add(1);
-                self.outbox.push_back(NeighbourAction::DialSilent { turn: self.search.silent });
+                self.outbox.push_back(NeighbourAction::DialSilent {
+                    turn: self.search.silent,
+                });
             }
         }
     }
 
     /// When there is something to do without any input.
     pub(super) fn due_at(&self) -> Instant {
-        let end = |tie: &Tie| if tie.is_done() && !tie.is_parting { tie.done_at() } else { tie.since + STAY };
+        let end = |tie: &Tie| {
+            if tie.is_done() && !tie.is_parting {
+                tie.done_at()
+            } else {
+                tie.since + STAY
+            }
+        };
         let visits = self.ties.iter().filter(|tie| !tie.is_kept()).map(end);
         let dials = self.search.dialling.iter().map(|(_, until)| *until);
-        let retry = if self.wanted() > 0 { self.book.next_at(self.now) } else { None };
+        let retry = if self.wanted() > 0 {
+            self.book.next_at(self.now)
+        } else {
+            None
+        };
         let beat = self.partition.due_at(&self.own);
         // Whoever is about to visit somebody, or does, visits nobody else: nothing is due until that ends.
-        let is_out = !self.search.dialling.is_empty() || self.ties.iter().any(|tie| tie.is_own && !tie.is_kept());
+        let is_out = !self.search.dialling.is_empty()
+            || self.ties.iter().any(|tie| tie.is_own && !tie.is_kept());
         let next_visit = (!is_out).then_some(self.search.visit_at);
         visits
             .chain(dials)

@@ -36,7 +36,11 @@ impl SilenceWatch {
     /// Somebody else's live message came.
     pub(super) fn end(&mut self, now: Instant) {
         let gap = self.heard_at.map_or(LONG, |at| now.since(at).min(LONG));
-        self.gap = if self.heard_at.is_none() { gap } else { (self.gap * 7 + gap) / 8 };
+        self.gap = if self.heard_at.is_none() {
+            gap
+        } else {
+            (self.gap * 7 + gap) / 8
+        };
         self.heard_at = Some(now);
         (self.is_noticed, self.asks, self.agreed) = (false, 0, 0);
     }

@@ -62,7 +62,12 @@ impl Tie {
 
     /// When a visit at which this bot learned that is over.
     pub(super) fn done_at(&self) -> Instant {
-        self.since + if self.is_awaited { ANSWER } else { Duration::ZERO }
+        self.since
+            + if self.is_awaited {
+                ANSWER
+            } else {
+                Duration::ZERO
+            }
     }
 
     /// Whether the peer hangs on this bot.
@@ -72,6 +77,10 @@ impl Tie {
 
     /// Whether the way from the root to the peer leads through this bot.
     pub(super) fn is_below(&self, own: ShortId) -> bool {
-        self.is_child() || self.place.as_ref().is_some_and(|place| place.path.contains(&own))
+        self.is_child()
+            || self
+                .place
+                .as_ref()
+                .is_some_and(|place| place.path.contains(&own))
     }
 }

@@ -25,7 +25,9 @@ pub(super) struct Shunned(Vec<(ShortId, Instant)>);
 
 impl Shunned {
     pub(super) fn has(&self, now: Instant, peer: &BotId) -> bool {
-        self.0.iter().any(|(shunned, until)| now < *until && *shunned == ShortId::from(peer))
+        self.0
+            .iter()
+            .any(|(shunned, until)| now < *until && *shunned == ShortId::from(peer))
     }
 }
 
@@ -34,9 +36,17 @@ impl Neighbours {
     /// another, and the third time it is left. Not so a peer whose link the host wants.
     pub fn handle_unreliable(&mut self, now: Instant, link: LinkId, times: u8) {
         self.tell_time(now);
-        let Some(at) = self.ties.iter().position(|tie| tie.link == link && !tie.is_fixed) else { return };
+        let Some(at) = self
+            .ties
+            .iter()
+            .position(|tie| tie.link == link && !tie.is_fixed)
+        else {
+            return;
+        };
         let (peer, until) = (self.ties[at].peer, self.now + SHUNNED);
-        self.shunned.0.retain(|(shunned, _)| *shunned != ShortId::from(&peer));
+        self.shunned
+            .0
+            .retain(|(shunned, _)| *shunned != ShortId::from(&peer));
         if self.shunned.0.len() == MAX_SHUNNED {
             self.shunned.0.remove(0);
         }
@@ -51,7 +61,10 @@ impl Neighbours {
             return self.settle();
         }
         self.book.rest(until, &peer);
-        self.outbox.push_back(NeighbourAction::Close { link, why: Parting::Unreliable });
+        self.outbox.push_back(NeighbourAction::Close {
+            link,
+            why: Parting::Unreliable,
+        });
         if core::mem::take(&mut self.ties[at].role) == Role::Parent {
             self.replace_parent();
         }
@@ -64,7 +77,9 @@ impl Neighbours {
         self.tell_time(now);
         if !has_news {
             // Only those whom this bot chose to ask count, and each of them once.
-            let is_asked = |tie: &&mut Tie| tie.link == link && tie.is_own && !tie.is_kept() && !tie.has_agreed;
+            let is_asked = |tie: &&mut Tie| {
+                tie.link == link && tie.is_own && !tie.is_kept() && !tie.has_agreed
+            };
             if let Some(tie) = self.ties.iter_mut().find(is_asked) {
                 tie.has_agreed = true;
                 self.silence.agree(now);
@@ -72,14 +87,25 @@ impl Neighbours {
             return;
         }
         let has_neighbours = self.ties.iter().any(Tie::is_kept);
-        let awaited = self.ties.iter().filter(|tie| tie.is_awaited && !tie.is_kept()).count();
-        let Some(tie) = self.ties.iter_mut().find(|tie| tie.link == link && tie.is_own && !tie.is_kept()) else {
+        let awaited = self
+            .ties
+            .iter()
+            .filter(|tie| tie.is_awaited && !tie.is_kept())
+            .count();
+        let Some(tie) = self
+            .ties
+            .iter_mut()
+            .find(|tie| tie.link == link && tie.is_own && !tie.is_kept())
+        else {
             return;
         };
         if has_neighbours && awaited < AT_ONCE && !tie.is_awaited {
             tie.is_awaited = true;
             // It is soon over: live messages are not to take their way over it.
-            self.outbox.push_back(NeighbourAction::SetEager { link, is_eager: false });
+            self.outbox.push_back(NeighbourAction::SetEager {
+                link,
+                is_eager: false,
+            });
         }
     }
 
@@ -87,7 +113,13 @@ impl Neighbours {
     /// the peer becomes a neighbour, and this bot looks for more.
     pub fn handle_informed(&mut self, now: Instant, link: LinkId) {
         self.tell_time(now);
-        let Some(at) = self.ties.iter().position(|tie| tie.link == link && !tie.is_kept()) else { return };
+        let Some(at) = self
+            .ties
+            .iter()
+            .position(|tie| tie.link == link && !tie.is_kept())
+        else {
+            return;
+        };
         let (role, most) = match self.config.topology {
             Topology::PeerToPeer => (Role::Near, 2 * MOST),
             Topology::Hub => (Role::Spare, 2 * SPARES),
@@ -96,12 +128,20 @@ impl Neighbours {
         if others().count() >= most {
             // Whoever came by himself takes no place of those whom this bot chose: nobody can surround it.
             let can_go = |tie: &&Tie| !tie.is_fixed && (!tie.is_own || self.ties[at].is_own);
-            let Some(oldest) = others().filter(can_go).min_by_key(|tie| tie.since) else { return };
+            let Some(oldest) = others().filter(can_go).min_by_key(|tie| tie.since) else {
+                return;
+            };
             let link = oldest.link;
-            self.outbox.push_back(NeighbourAction::Close { link, why: Parting::Full });
+            self.outbox.push_back(NeighbourAction::Close {
+                link,
+                why: Parting::Full,
+            });
         }
         self.take(at, role);
-        self.outbox.push_back(NeighbourAction::SetEager { link, is_eager: true });
+        self.outbox.push_back(NeighbourAction::SetEager {
+            link,
+            is_eager: true,
+        });
         self.search.hurry(self.now);
         self.settle();
     }

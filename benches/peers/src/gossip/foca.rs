@@ -5,7 +5,8 @@ use std::num::NonZeroU32;
 
 use bytes::Bytes;
 use foca::{
-    AccumulatingRuntime, BroadcastHandler, Config, Foca, Identity, Invalidates, OwnedNotification, PostcardCodec, Timer,
+    AccumulatingRuntime, BroadcastHandler, Config, Foca, Identity, Invalidates, OwnedNotification,
+    PostcardCodec, Timer,
 };
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -31,7 +32,10 @@ impl Id {
     }
 
     fn place(&self) -> usize {
-        usize::try_from(u64::from_be_bytes(*self.key.first_chunk().expect("8 of 32"))).expect("a place")
+        usize::try_from(u64::from_be_bytes(
+            *self.key.first_chunk().expect("8 of 32"),
+        ))
+        .expect("a place")
     }
 }
 
@@ -39,7 +43,10 @@ impl Identity for Id {
     type Addr = [u8; 32];
 
     fn renew(&self) -> Option<Self> {
-        Some(Self { life: self.life + 1, ..*self })
+        Some(Self {
+            life: self.life + 1,
+            ..*self
+        })
     }
 
     fn addr(&self) -> [u8; 32] {
@@ -108,7 +115,11 @@ struct Net {
 
 pub(super) fn measure(latency: Latency, seed: u64) -> Judged {
     let count = NonZeroU32::new(NODES as u32).expect("some");
-    let config = if latency == Latency::Wan { Config::new_wan(count) } else { Config::new_lan(count) };
+    let config = if latency == Latency::Wan {
+        Config::new_wan(count)
+    } else {
+        Config::new_lan(count)
+    };
     let node = |at: usize| {
         let random = StdRng::seed_from_u64(seed * 1_000_003 + at as u64);
         Foca::with_custom_broadcast(Id::new(at), config.clone(), random, PostcardCodec, Silence)
@@ -126,7 +137,9 @@ pub(super) fn measure(latency: Latency, seed: u64) -> Judged {
     };
     for at in 1..NODES {
         let contact = Id::new(net.random.below(at));
-        net.act(at, |node, runtime| node.announce(contact, runtime).expect("it is sent"));
+        net.act(at, |node, runtime| {
+            node.announce(contact, runtime).expect("it is sent")
+        });
         net.run(20 * MS);
     }
     net.run(300 * SECOND);
@@ -148,8 +161,17 @@ pub(super) fn measure(latency: Latency, seed: u64) -> Judged {
     net.dead = 5;
     net.down.clear();
     net.run(300 * SECOND);
-    let mut noticed: Vec<f64> = net.down.iter().map(|at| (at - gone_at) as f64 / SECOND as f64).collect();
-    Judged { idle_bytes, lossy, paused, noticed_s: percentile(&mut noticed, 99) }
+    let mut noticed: Vec<f64> = net
+        .down
+        .iter()
+        .map(|at| (at - gone_at) as f64 / SECOND as f64)
+        .collect();
+    Judged {
+        idle_bytes,
+        lossy,
+        paused,
+        noticed_s: percentile(&mut noticed, 99),
+    }
 }
 
 impl Net {
@@ -164,7 +186,8 @@ impl Net {
             }
         }
         while let Some((after, timer)) = runtime.to_schedule() {
-            self.queue.after(after.as_micros() as u64, (at, Due::Timer(timer)));
+            self.queue
+                .after(after.as_micros() as u64, (at, Due::Timer(timer)));
         }
         while let Some(told) = runtime.to_notify() {
             match told {

@@ -39,8 +39,14 @@ impl Crypto for Counting {
 }
 
 enum Event {
-    Message { to: usize, id: LinkId, message: HeadMessage },
-    Wake { node: usize },
+    Message {
+        to: usize,
+        id: LinkId,
+        message: HeadMessage,
+    },
+    Wake {
+        node: usize,
+    },
 }
 
 /// What a HEAD costs each node, the digests' share included.
@@ -61,7 +67,10 @@ struct Net {
 }
 
 fn now(micros: u64) -> Now {
-    Now { instant: Instant::from_nanos(micros * 1_000), wall: UnixMillis(START + micros / 1_000) }
+    Now {
+        instant: Instant::from_nanos(micros * 1_000),
+        wall: UnixMillis(START + micros / 1_000),
+    }
 }
 
 impl Net {
@@ -81,12 +90,17 @@ impl Net {
                         }
                         let ends = self.links[usize::try_from(id.0).expect("a place")];
                         let to = if ends[0] == node { ends[1] } else { ends[0] };
-                        self.queue.after(Latency::Wan.between(node, to), Event::Message { to, id, message });
+                        self.queue.after(
+                            Latency::Wan.between(node, to),
+                            Event::Message { to, id, message },
+                        );
                     }
                 }
             }
         }
-        let Some(wake) = self.heads[node].wake_at() else { return };
+        let Some(wake) = self.heads[node].wake_at() else {
+            return;
+        };
         let wake = wake.as_nanos().div_ceil(1_000).max(at + 1);
         if self.wakes[node] <= at || wake < self.wakes[node] {
             self.wakes[node] = wake;
@@ -99,7 +113,9 @@ impl Net {
             let at = now(self.queue.now);
             match event {
                 Event::Message { to, id, message } => {
-                    self.heads[to].handle_message(at, id, message).expect("nobody lies here");
+                    self.heads[to]
+                        .handle_message(at, id, message)
+                        .expect("nobody lies here");
                     self.drain(to);
                 }
                 Event::Wake { node } if self.wakes[node] == self.queue.now => {
@@ -131,13 +147,27 @@ pub(super) fn measure() -> Cost {
     let node = |at: usize| {
         let mut seed = [1; 32];
         seed[..8].copy_from_slice(&at.to_be_bytes());
-        let mut heads = Heads::new(crypto.clone(), &Network::identity_of(at), community, seed, now(0), None);
+        let mut heads = Heads::new(
+            crypto.clone(),
+            &Network::identity_of(at),
+            community,
+            seed,
+            now(0),
+            None,
+        );
         heads.set_members(now(0), Epoch::default(), members.clone());
         heads
     };
     let heads = (0..NODES).map(node).collect();
     let (queue, wakes) = (Queue::new(), vec![0; NODES]);
-    let mut net = Net { heads, links: Vec::new(), queue, wakes, bytes: 0, copies: 0 };
+    let mut net = Net {
+        heads,
+        links: Vec::new(),
+        queue,
+        wakes,
+        bytes: 0,
+        copies: 0,
+    };
     for at in 0..NODES {
         net.drain(at);
         if at > 0 {
@@ -151,7 +181,12 @@ pub(super) fn measure() -> Cost {
     }
     // Those who started together speak together at first.
     net.run(700 * SECOND);
-    let spoken = |net: &Net| net.heads.iter().map(|heads| u64::from(heads.version().seq)).sum::<u64>();
+    let spoken = |net: &Net| {
+        net.heads
+            .iter()
+            .map(|heads| u64::from(heads.version().seq))
+            .sum::<u64>()
+    };
     let (before, checks) = (spoken(&net), crypto.0.load(Relaxed));
     (net.bytes, net.copies) = (0, 0);
     net.run(1_400 * SECOND);

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use iroh_gossip::proto::state::MessageKind;
-use iroh_gossip::proto::{Command, Config, Event, InEvent, Message, OutEvent, PeerData, Scope, State, Timer, TopicId};
+use iroh_gossip::proto::{
+    Command, Config, Event, InEvent, Message, OutEvent, PeerData, Scope, State, Timer, TopicId,
+};
 use n0_future::time::Instant;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -61,7 +63,11 @@ impl Net {
         let node = |at: usize| {
             let random = StdRng::seed_from_u64(seed * 1_000_003 + at as u64);
             let state = State::new(id(at), PeerData::new(Vec::new()), config.clone(), random);
-            Node { state, is_alive: true, neighbours: Vec::new() }
+            Node {
+                state,
+                is_alive: true,
+                neighbours: Vec::new(),
+            }
         };
         Self {
             nodes: (0..nodes).map(node).collect(),
@@ -86,21 +92,32 @@ impl Net {
             match action {
                 OutEvent::SendMessage(to, message) => self.send(at, place(&to), message),
                 OutEvent::ScheduleTimer(after, timer) => {
-                    self.queue.after(after.as_micros() as u64, (at, Due::Timer(timer)));
+                    self.queue
+                        .after(after.as_micros() as u64, (at, Due::Timer(timer)));
                 }
                 OutEvent::DisconnectPeer(peer) => {
                     let peer = place(&peer);
                     if self.links.remove(&(at.min(peer), at.max(peer))) {
-                        self.queue.after(self.latency.between(at, peer) + 1, (peer, Due::Lost(at)));
+                        self.queue
+                            .after(self.latency.between(at, peer) + 1, (peer, Due::Lost(at)));
                     }
                 }
                 OutEvent::EmitEvent(_, Event::Received(message)) => {
                     let number = u64::from_le_bytes(*message.content.first_chunk().expect("an id"));
-                    self.progress.deliver(self.queue.now, number, place(&message.delivered_from), at);
+                    self.progress.deliver(
+                        self.queue.now,
+                        number,
+                        place(&message.delivered_from),
+                        at,
+                    );
                 }
-                OutEvent::EmitEvent(_, Event::NeighborUp(peer)) => self.nodes[at].neighbours.push(place(&peer)),
+                OutEvent::EmitEvent(_, Event::NeighborUp(peer)) => {
+                    self.nodes[at].neighbours.push(place(&peer))
+                }
                 OutEvent::EmitEvent(_, Event::NeighborDown(peer)) => {
-                    self.nodes[at].neighbours.retain(|other| *other != place(&peer));
+                    self.nodes[at]
+                        .neighbours
+                        .retain(|other| *other != place(&peer));
                 }
                 OutEvent::PeerData(..) => {}
             }
@@ -109,13 +126,20 @@ impl Net {
 
     fn send(&mut self, from: usize, to: usize, message: Message<Id>) {
         let is_payload = matches!(message.kind(), MessageKind::Data);
-        *(if is_payload { &mut self.traffic.payloads } else { &mut self.traffic.controls }) += 1;
+        *(if is_payload {
+            &mut self.traffic.payloads
+        } else {
+            &mut self.traffic.controls
+        }) += 1;
         if self.counts_bytes {
             self.traffic.bytes += message.size().expect("it can be encoded") as u64;
         }
         if self.nodes[to].is_alive {
             self.links.insert((from.min(to), from.max(to)));
-            self.queue.after(self.latency.between(from, to), (to, Due::Message(from, message)));
+            self.queue.after(
+                self.latency.between(from, to),
+                (to, Due::Message(from, message)),
+            );
         } else {
             self.queue.after(NOTICED, (from, Due::Lost(to)));
         }
@@ -139,7 +163,11 @@ impl Overlay for Net {
     }
 
     fn join(&mut self, node: usize, contact: usize) {
-        let contacts = if node == contact { Vec::new() } else { vec![id(contact)] };
+        let contacts = if node == contact {
+            Vec::new()
+        } else {
+            vec![id(contact)]
+        };
         self.handle(node, InEvent::Command(self.topic, Command::Join(contacts)));
     }
 

@@ -6,8 +6,12 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use interbot::lab::ToyCrypto;
-use interbot::protocol::live::{Counter, Feeds, LiveName, Marks, Post, Spread, SpreadAction, SpreadMessage};
-use interbot::protocol::neighbours::{Contact, NeighbourAction, NeighbourMessage, Neighbours, Topology};
+use interbot::protocol::live::{
+    Counter, Feeds, LiveName, Marks, Post, Spread, SpreadAction, SpreadMessage,
+};
+use interbot::protocol::neighbours::{
+    Contact, NeighbourAction, NeighbourMessage, Neighbours, Topology,
+};
 use interbot::window::SeenWindow;
 use interbot::{BotId, CommunityId, Identity, Instant, LinkId, NeighbourConfig};
 
@@ -105,11 +109,24 @@ impl Net {
             draw[..8].copy_from_slice(&seed.to_be_bytes());
             draw[8..16].copy_from_slice(&(at as u64).to_be_bytes());
             let address = Some(at.to_string());
-            let config = NeighbourConfig { topology, address, children: 8, preferred: BTreeSet::new() };
+            let config = NeighbourConfig {
+                topology,
+                address,
+                children: 8,
+                preferred: BTreeSet::new(),
+            };
             let mut neighbours = Neighbours::new(ids[at], config, draw, Instant::ZERO);
             neighbours.set_members(Instant::ZERO, members.clone());
             let (spread, seen) = (Spread::default(), BTreeMap::new());
-            Node { spread, seen, spread_at: None, neighbours_at: None, is_alive: true, is_traitor: false, neighbours }
+            Node {
+                spread,
+                seen,
+                spread_at: None,
+                neighbours_at: None,
+                is_alive: true,
+                is_traitor: false,
+                neighbours,
+            }
         };
         Self {
             nodes: (0..nodes).map(node).collect(),
@@ -138,19 +155,30 @@ impl Net {
         let mut nodes: Vec<usize> = (0..self.nodes.len()).collect();
         self.random.shuffle(&mut nodes);
         let honest = nodes.split_off(nodes.len() * percent / 100);
-        nodes.iter().for_each(|node| self.nodes[*node].is_traitor = true);
+        nodes
+            .iter()
+            .for_each(|node| self.nodes[*node].is_traitor = true);
         honest
     }
 
     /// How often a member took another parent in this time.
     pub(super) fn moves(&mut self, trouble: Trouble, seconds: u64) -> usize {
         self.trouble = trouble;
-        let parents = |net: &Self| net.nodes.iter().map(|node| node.neighbours.parent()).collect::<Vec<_>>();
+        let parents = |net: &Self| {
+            net.nodes
+                .iter()
+                .map(|node| node.neighbours.parent())
+                .collect::<Vec<_>>()
+        };
         let mut moves = 0;
         for _ in 0..seconds {
             let before = parents(self);
             self.run(self.queue.now + SECOND);
-            moves += parents(self).iter().zip(&before).filter(|(now, before)| now != before).count();
+            moves += parents(self)
+                .iter()
+                .zip(&before)
+                .filter(|(now, before)| now != before)
+                .count();
         }
         self.trouble = Trouble::default();
         moves
@@ -159,7 +187,11 @@ impl Net {
     /// Which end of a link a node is, and the other one.
     fn ends(&self, id: u32, node: usize) -> (usize, usize) {
         let [a, b] = self.links[id as usize].ends;
-        if a as usize == node { (0, b as usize) } else { (1, a as usize) }
+        if a as usize == node {
+            (0, b as usize)
+        } else {
+            (1, a as usize)
+        }
     }
 
     fn handle(&mut self, Event { to, id, what }: Event) {
@@ -183,7 +215,8 @@ impl Net {
             // Something became due earlier.
             What::SpreadTick | What::NeighbourTick => {}
             What::Unreachable => {
-                node.neighbours.handle_dial_failed(now, self.ids[id as usize]);
+                node.neighbours
+                    .handle_dial_failed(now, self.ids[id as usize]);
                 self.drain_neighbours(at);
             }
             What::Opened => self.open(at, id as usize),
@@ -194,7 +227,8 @@ impl Net {
                 self.drain_spread(at);
             }
             What::Neighbour(message) => {
-                node.neighbours.handle_message(now, LinkId(id.into()), *message);
+                node.neighbours
+                    .handle_message(now, LinkId(id.into()), *message);
                 self.drain_neighbours(at);
             }
         }
@@ -209,7 +243,12 @@ impl Net {
         let post = Post::decode(bytes).expect("a post");
         let id = LinkId(id.into());
         let name = LiveName::of(post.signature());
-        if node.seen.entry(post.id().origin).or_default().take(post.id().seq) {
+        if node
+            .seen
+            .entry(post.id().origin)
+            .or_default()
+            .take(post.id().seq)
+        {
             let number = u64::from_be_bytes(*post.body().first_chunk().expect("a number"));
             if !node.is_traitor {
                 self.progress.deliver(self.queue.now, number, from, at);
@@ -224,23 +263,44 @@ impl Net {
     }
 
     fn is_linked(&self, a: usize, b: usize) -> bool {
-        self.nodes[a].neighbours.peers().any(|peer| peer == self.ids[b])
+        self.nodes[a]
+            .neighbours
+            .peers()
+            .any(|peer| peer == self.ids[b])
     }
 
     /// A dial came through: two bots keep one link.
     fn open(&mut self, dialler: usize, dialled: usize) {
-        if !self.nodes[dialled].is_alive || self.is_linked(dialler, dialled) || self.is_linked(dialled, dialler) {
+        if !self.nodes[dialled].is_alive
+            || self.is_linked(dialler, dialled)
+            || self.is_linked(dialled, dialler)
+        {
             let (to, id) = (dialler as u32, dialled as u32);
-            return self.queue.after(1, Event { to, id, what: What::Unreachable });
+            return self.queue.after(
+                1,
+                Event {
+                    to,
+                    id,
+                    what: What::Unreachable,
+                },
+            );
         }
         self.traffic.bytes += HANDSHAKE_BYTES;
         let id = LinkId(self.links.len() as u64);
-        self.links.push(Link { ends: [dialler as u32, dialled as u32], is_open: [true; 2] });
-        let (now, round_trip) = (instant(self.queue.now), 2 * self.latency.between(dialler, dialled));
+        self.links.push(Link {
+            ends: [dialler as u32, dialled as u32],
+            is_open: [true; 2],
+        });
+        let (now, round_trip) = (
+            instant(self.queue.now),
+            2 * self.latency.between(dialler, dialled),
+        );
         for (at, peer) in [(dialler, dialled), (dialled, dialler)] {
             let node = &mut self.nodes[at];
-            node.spread.handle_link_up(now, id, Duration::from_micros(round_trip));
-            node.neighbours.handle_link_up(now, id, self.ids[peer], at == dialler, false);
+            node.spread
+                .handle_link_up(now, id, Duration::from_micros(round_trip));
+            node.neighbours
+                .handle_link_up(now, id, self.ids[peer], at == dialler, false);
             self.drain_spread(at);
             self.drain_neighbours(at);
         }
@@ -270,7 +330,14 @@ impl Net {
             *last = at.max(*last);
             at = *last;
         }
-        self.queue.at(at, Event { to: to as u32, id, what });
+        self.queue.at(
+            at,
+            Event {
+                to: to as u32,
+                id,
+                what,
+            },
+        );
     }
 
     fn count(&mut self, encode: impl FnOnce(&mut BytesMut)) {
@@ -285,8 +352,11 @@ impl Net {
     fn drain_spread(&mut self, at: usize) {
         while let Some(action) = self.nodes[at].spread.poll() {
             match action {
-                SpreadAction::Pass { .. } | SpreadAction::Send { message: SpreadMessage::Told { .. }, .. }
-                    if self.nodes[at].is_traitor => {}
+                SpreadAction::Pass { .. }
+                | SpreadAction::Send {
+                    message: SpreadMessage::Told { .. },
+                    ..
+                } if self.nodes[at].is_traitor => {}
                 SpreadAction::Pass { link: id, bytes } => {
                     self.traffic.payloads += 1;
                     self.traffic.bytes += bytes.len() as u64;
@@ -301,14 +371,22 @@ impl Net {
                     self.drain_neighbours(at);
                 }
                 SpreadAction::Compared { link: id, has_news } => {
-                    self.nodes[at].neighbours.handle_compared(instant(self.queue.now), id, has_news);
+                    self.nodes[at].neighbours.handle_compared(
+                        instant(self.queue.now),
+                        id,
+                        has_news,
+                    );
                 }
                 SpreadAction::Informed { link: id } => {
-                    self.nodes[at].neighbours.handle_informed(instant(self.queue.now), id);
+                    self.nodes[at]
+                        .neighbours
+                        .handle_informed(instant(self.queue.now), id);
                     self.drain_neighbours(at);
                 }
                 SpreadAction::Unreliable { link: id, times } => {
-                    self.nodes[at].neighbours.handle_unreliable(instant(self.queue.now), id, times);
+                    self.nodes[at]
+                        .neighbours
+                        .handle_unreliable(instant(self.queue.now), id, times);
                     self.drain_neighbours(at);
                 }
             }
@@ -318,7 +396,14 @@ impl Net {
             let wake_at = wake_at.as_nanos().div_ceil(1_000).max(self.queue.now + 1);
             if node.spread_at.is_none_or(|tick_at| wake_at < tick_at) {
                 node.spread_at = Some(wake_at);
-                self.queue.at(wake_at, Event { to: at as u32, id: 0, what: What::SpreadTick });
+                self.queue.at(
+                    wake_at,
+                    Event {
+                        to: at as u32,
+                        id: 0,
+                        what: What::SpreadTick,
+                    },
+                );
             }
         }
     }
@@ -328,16 +413,32 @@ impl Net {
         if self.nodes[peer].is_alive {
             // Two round trips: the stream's, and the handshake's.
             let opened = 4 * self.latency.between(at, peer);
-            self.queue.after(opened, Event { to, id, what: What::Opened });
+            self.queue.after(
+                opened,
+                Event {
+                    to,
+                    id,
+                    what: What::Opened,
+                },
+            );
         } else {
-            self.queue.after(NOTICED, Event { to, id, what: What::Unreachable });
+            self.queue.after(
+                NOTICED,
+                Event {
+                    to,
+                    id,
+                    what: What::Unreachable,
+                },
+            );
         }
     }
 
     fn drain_neighbours(&mut self, at: usize) {
         while let Some(action) = self.nodes[at].neighbours.poll() {
             match action {
-                NeighbourAction::Dial { address, .. } => self.dial(at, address.parse().expect("a place")),
+                NeighbourAction::Dial { address, .. } => {
+                    self.dial(at, address.parse().expect("a place"))
+                }
                 NeighbourAction::DialSilent { turn } => {
                     // Everybody has everybody's card, and hears of whom it is connected with.
                     let peer = turn % self.nodes.len();
@@ -348,14 +449,23 @@ impl Net {
                 NeighbourAction::Close { link: id, .. } => {
                     self.send(at, id, What::Closed);
                     let id = u32::try_from(id.0).expect("few links");
-                    self.queue.after(0, Event { to: at as u32, id, what: What::Closed });
+                    self.queue.after(
+                        0,
+                        Event {
+                            to: at as u32,
+                            id,
+                            what: What::Closed,
+                        },
+                    );
                 }
                 NeighbourAction::Send { link: id, message } => {
                     self.count(|out| message.encode(out));
                     self.send(at, id, What::Neighbour(Box::new(message)));
                 }
                 NeighbourAction::SetEager { link: id, is_eager } => {
-                    self.nodes[at].spread.set_eager(instant(self.queue.now), id, is_eager);
+                    self.nodes[at]
+                        .spread
+                        .set_eager(instant(self.queue.now), id, is_eager);
                     self.drain_spread(at);
                 }
                 NeighbourAction::Persist { .. } => {}
@@ -366,10 +476,22 @@ impl Net {
 
     fn wake_neighbours(&mut self, at: usize) {
         let node = &mut self.nodes[at];
-        let wake_at = node.neighbours.wake_at().as_nanos().div_ceil(1_000).max(self.queue.now + 1);
+        let wake_at = node
+            .neighbours
+            .wake_at()
+            .as_nanos()
+            .div_ceil(1_000)
+            .max(self.queue.now + 1);
         if node.neighbours_at.is_none_or(|tick_at| wake_at < tick_at) {
             node.neighbours_at = Some(wake_at);
-            self.queue.at(wake_at, Event { to: at as u32, id: 0, what: What::NeighbourTick });
+            self.queue.at(
+                wake_at,
+                Event {
+                    to: at as u32,
+                    id: 0,
+                    what: What::NeighbourTick,
+                },
+            );
         }
     }
 }
@@ -391,8 +513,14 @@ impl Overlay for Net {
     }
 
     fn join(&mut self, node: usize, contact: usize) {
-        let contact = Contact { id: self.ids[contact], address: contact.to_string(), free: 1 };
-        self.nodes[node].neighbours.learn(instant(self.queue.now), contact);
+        let contact = Contact {
+            id: self.ids[contact],
+            address: contact.to_string(),
+            free: 1,
+        };
+        self.nodes[node]
+            .neighbours
+            .learn(instant(self.queue.now), contact);
         self.drain_neighbours(node);
     }
 
@@ -403,8 +531,15 @@ impl Overlay for Net {
         // Its posts are numbered by the scenario.
         let counter = Counter { boot: 1, next: id };
         let (community, marks) = (CommunityId::from_name("gossip"), Marks::default());
-        let post =
-            Feeds::new(Arc::new(ToyCrypto), &identity(from), community, Arc::default(), counter, marks).publish(&body);
+        let post = Feeds::new(
+            Arc::new(ToyCrypto),
+            &identity(from),
+            community,
+            Arc::default(),
+            counter,
+            marks,
+        )
+        .publish(&body);
         let (name, taken) = (LiveName::of(post.signature()), post.id());
         let node = &mut self.nodes[from];
         node.seen.entry(taken.origin).or_default().take(taken.seq);
@@ -433,7 +568,14 @@ impl Overlay for Net {
             if ends.contains(&(node as u32)) && *is_open == [true; 2] {
                 let id = u32::try_from(id).expect("few links");
                 let to = self.ends(id, node).1 as u32;
-                self.queue.after(NOTICED, Event { to, id, what: What::Closed });
+                self.queue.after(
+                    NOTICED,
+                    Event {
+                        to,
+                        id,
+                        what: What::Closed,
+                    },
+                );
             }
         }
     }
@@ -443,7 +585,11 @@ impl Overlay for Net {
     }
 
     fn keepalive_bytes(&self) -> u64 {
-        self.links.iter().filter(|link| link.is_open == [true; 2]).count() as u64 * KEEPALIVE_BYTES
+        self.links
+            .iter()
+            .filter(|link| link.is_open == [true; 2])
+            .count() as u64
+            * KEEPALIVE_BYTES
     }
 
     fn simulator_bytes(&self) -> usize {
@@ -452,7 +598,11 @@ impl Overlay for Net {
 
     fn neighbours(&self, node: usize) -> Vec<usize> {
         let all = self.nodes[node].neighbours.iter();
-        all.map(|neighbour| self.ends(u32::try_from(neighbour.link.0).expect("few links"), node).1).collect()
+        all.map(|neighbour| {
+            self.ends(u32::try_from(neighbour.link.0).expect("few links"), node)
+                .1
+        })
+        .collect()
     }
 
     fn forget_members(&mut self) {

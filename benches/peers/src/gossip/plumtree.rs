@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyparview::message::ProtocolMessage as ViewMessage;
-use hyparview::{Action as ViewAction, Event as ViewEvent, Node as View, NodeOptions as ViewOptions};
+use hyparview::{
+    Action as ViewAction, Event as ViewEvent, Node as View, NodeOptions as ViewOptions,
+};
 use plumtree::message::{Message, ProtocolMessage as TreeMessage};
 use plumtree::{Action as TreeAction, Node as Tree, NodeOptions as TreeOptions, System};
 use rand06::SeedableRng;
@@ -72,7 +74,10 @@ impl Net {
                 active_random_walk_len: 6,
                 passive_random_walk_len: 3,
             };
-            let tree = TreeOptions { ihave_timeout: Duration::from_millis(patience), optimization_threshold: 7 };
+            let tree = TreeOptions {
+                ihave_timeout: Duration::from_millis(patience),
+                optimization_threshold: 7,
+            };
             let random = SmallRng::seed_from_u64(seed * 1_000_003 + at as u64);
             Node {
                 view: View::with_options(at as u32, random, view),
@@ -92,21 +97,36 @@ impl Net {
             queue.at(60 * SECOND + jitter, (at, Due::Timer(Timer::Forget)));
         }
         let nodes: Vec<Node> = (0..nodes).map(node).collect();
-        Self { progress: Progress::new(nodes.len()), nodes, queue, latency, traffic: Traffic::default() }
+        Self {
+            progress: Progress::new(nodes.len()),
+            nodes,
+            queue,
+            latency,
+            traffic: Traffic::default(),
+        }
     }
 
     fn send(&mut self, from: usize, to: u32, due: Due) {
         let (bytes, is_payload) = match &due {
-            Due::View(ViewMessage::Shuffle(shuffle)) => (CONTROL_BYTES + 32 * shuffle.nodes.len() as u64, false),
-            Due::View(ViewMessage::ShuffleReply(reply)) => (CONTROL_BYTES + 32 * reply.nodes.len() as u64, false),
+            Due::View(ViewMessage::Shuffle(shuffle)) => {
+                (CONTROL_BYTES + 32 * shuffle.nodes.len() as u64, false)
+            }
+            Due::View(ViewMessage::ShuffleReply(reply)) => {
+                (CONTROL_BYTES + 32 * reply.nodes.len() as u64, false)
+            }
             Due::Tree(TreeMessage::Gossip(_)) => (CONTROL_BYTES + PAYLOAD_BYTES as u64, true),
             _ => (CONTROL_BYTES, false),
         };
         self.traffic.bytes += bytes;
-        *(if is_payload { &mut self.traffic.payloads } else { &mut self.traffic.controls }) += 1;
+        *(if is_payload {
+            &mut self.traffic.payloads
+        } else {
+            &mut self.traffic.controls
+        }) += 1;
         let place = to as usize;
         if self.nodes[place].is_alive {
-            self.queue.after(self.latency.between(from, place), (place, due));
+            self.queue
+                .after(self.latency.between(from, place), (place, due));
         } else {
             self.queue.after(NOTICED, (from, Due::Lost(to)));
         }
@@ -121,21 +141,33 @@ impl Net {
                 idle = false;
                 let tree = &mut self.nodes[at].tree;
                 match action {
-                    ViewAction::Send { destination, message } => self.send(at, destination, Due::View(message)),
-                    ViewAction::Notify { event: ViewEvent::NeighborUp { node } } => tree.handle_neighbor_up(&node),
-                    ViewAction::Notify { event: ViewEvent::NeighborDown { node } } => tree.handle_neighbor_down(&node),
+                    ViewAction::Send {
+                        destination,
+                        message,
+                    } => self.send(at, destination, Due::View(message)),
+                    ViewAction::Notify {
+                        event: ViewEvent::NeighborUp { node },
+                    } => tree.handle_neighbor_up(&node),
+                    ViewAction::Notify {
+                        event: ViewEvent::NeighborDown { node },
+                    } => tree.handle_neighbor_down(&node),
                     ViewAction::Disconnect { .. } => {}
                 }
             }
             let node = &mut self.nodes[at];
             if now > node.at {
-                node.tree.clock_mut().tick(Duration::from_micros(now - node.at));
+                node.tree
+                    .clock_mut()
+                    .tick(Duration::from_micros(now - node.at));
                 node.at = now;
             }
             while let Some(action) = self.nodes[at].tree.poll_action() {
                 idle = false;
                 match action {
-                    TreeAction::Send { destination, message } => self.send(at, destination, Due::Tree(message)),
+                    TreeAction::Send {
+                        destination,
+                        message,
+                    } => self.send(at, destination, Due::Tree(message)),
                     TreeAction::Deliver { message } => {
                         self.nodes[at].seen.push_back((now, message.id));
                         self.progress.deliver(now, message.id, from, at);
@@ -151,7 +183,8 @@ impl Net {
             let expiry = expiry.as_duration().as_micros() as u64 + 1;
             if expiry < node.armed || node.armed <= now {
                 node.armed = expiry;
-                self.queue.at(expiry.max(now + 1), (at, Due::Timer(Timer::Expiry)));
+                self.queue
+                    .at(expiry.max(now + 1), (at, Due::Timer(Timer::Expiry)));
             }
         }
     }
@@ -164,7 +197,8 @@ impl Net {
             Timer::Fill => node.view.fill_active_view(),
             Timer::Sync => node.view.sync_active_view(),
             Timer::Forget => {
-                while let Some((_, id)) = node.seen.pop_front_if(|(at, _)| *at + 30 * SECOND < now) {
+                while let Some((_, id)) = node.seen.pop_front_if(|(at, _)| *at + 30 * SECOND < now)
+                {
                     node.tree.forget_message(&id);
                 }
             }
@@ -221,7 +255,9 @@ impl Overlay for Net {
     fn broadcast(&mut self, from: usize, id: u64) {
         self.progress.start(self.queue.now, id, from);
         let payload: Arc<[u8]> = [0; PAYLOAD_BYTES].as_slice().into();
-        self.nodes[from].tree.broadcast_message(Message::new(id, payload));
+        self.nodes[from]
+            .tree
+            .broadcast_message(Message::new(id, payload));
         self.pump(from, from);
     }
 
@@ -252,6 +288,11 @@ impl Overlay for Net {
     }
 
     fn neighbours(&self, node: usize) -> Vec<usize> {
-        self.nodes[node].view.active_view().iter().map(|peer| *peer as usize).collect()
+        self.nodes[node]
+            .view
+            .active_view()
+            .iter()
+            .map(|peer| *peer as usize)
+            .collect()
     }
 }

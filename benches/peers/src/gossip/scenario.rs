@@ -31,7 +31,8 @@ pub(super) struct Series {
 impl Series {
     fn of(all: &[Broadcast]) -> Self {
         let mean = |of: fn(&Broadcast) -> f64| all.iter().map(of).sum::<f64>() / all.len() as f64;
-        let middle = |of: fn(&Broadcast) -> f64| median(&mut all.iter().map(of).collect::<Vec<_>>());
+        let middle =
+            |of: fn(&Broadcast) -> f64| median(&mut all.iter().map(of).collect::<Vec<_>>());
         Self {
             reached: all.iter().map(|one| one.reached).fold(1.0, f64::min),
             copies: mean(|one| one.copies),
@@ -98,7 +99,10 @@ impl Scenario {
         let mut random = self.form(&mut overlay);
         let per_node = |bytes: f64| bytes / self.nodes as f64;
         let heap = |overlay: &O| per_node(memory::held() - overlay.simulator_bytes() as f64);
-        let mut seen = Seen { joined_bytes: heap(&overlay), ..Seen::default() };
+        let mut seen = Seen {
+            joined_bytes: heap(&overlay),
+            ..Seen::default()
+        };
         (seen.islands, seen.degree) = islands(&overlay, self.nodes);
         let count = if self.nodes >= 10_000 { 40 } else { 100 };
         // The tree forms.
@@ -122,7 +126,12 @@ impl Scenario {
     }
 
     /// Many fall silent at once, while others go on speaking.
-    pub(super) fn crash<O: Overlay>(&self, overlay: &mut O, mut random: Random, percent: usize) -> Crash {
+    pub(super) fn crash<O: Overlay>(
+        &self,
+        overlay: &mut O,
+        mut random: Random,
+        percent: usize,
+    ) -> Crash {
         let mut nodes: Vec<usize> = (0..self.nodes).collect();
         random.shuffle(&mut nodes);
         let (dead, alive) = nodes.split_at(self.nodes * percent / 100);
@@ -148,12 +157,20 @@ impl Scenario {
             reached < alive.len() || last > sent + 30 * SECOND
         };
         let lost = ids.clone().filter(is_lost).count();
-        Crash { first_reached, lost, joined_s: joined_s.unwrap_or(f64::INFINITY) }
+        Crash {
+            first_reached,
+            lost,
+            joined_s: joined_s.unwrap_or(f64::INFINITY),
+        }
     }
 
     /// Between two messages.
     fn pause(&self) -> u64 {
-        if self.latency == Latency::Lan { SECOND } else { 4 * SECOND }
+        if self.latency == Latency::Lan {
+            SECOND
+        } else {
+            4 * SECOND
+        }
     }
 
     fn note_joined(&self, overlay: &impl Overlay, began: u64, joined_s: &mut Option<f64>) {
@@ -171,7 +188,11 @@ impl Scenario {
         count: u64,
         mut from: impl FnMut() -> usize,
     ) -> Series {
-        Series::of(&(id..id + count).map(|id| self.broadcast(overlay, from(), id)).collect::<Vec<_>>())
+        Series::of(
+            &(id..id + count)
+                .map(|id| self.broadcast(overlay, from(), id))
+                .collect::<Vec<_>>(),
+        )
     }
 
     fn broadcast(&self, overlay: &mut impl Overlay, from: usize, id: u64) -> Broadcast {
@@ -180,7 +201,9 @@ impl Scenario {
         overlay.broadcast(from, id);
         overlay.run(began + self.pause());
         let cpu = cpu_us() - cpu;
-        let alive = (0..self.nodes).filter(|node| overlay.is_alive(*node)).count() as f64;
+        let alive = (0..self.nodes)
+            .filter(|node| overlay.is_alive(*node))
+            .count() as f64;
         let payloads = overlay.traffic().payloads as f64;
         let progress = overlay.progress();
         Broadcast {
@@ -196,7 +219,12 @@ impl Scenario {
 /// In how many parts the living are, and how many neighbours each has.
 pub(super) fn islands(overlay: &impl Overlay, nodes: usize) -> (usize, f64) {
     let alive: Vec<usize> = (0..nodes).filter(|node| overlay.is_alive(*node)).collect();
-    let neighbours = |node: usize| overlay.neighbours(node).into_iter().filter(|node| overlay.is_alive(*node));
+    let neighbours = |node: usize| {
+        overlay
+            .neighbours(node)
+            .into_iter()
+            .filter(|node| overlay.is_alive(*node))
+    };
     let (mut met, mut count, mut links) = (vec![false; nodes], 0, 0);
     for &start in &alive {
         links += neighbours(start).count();

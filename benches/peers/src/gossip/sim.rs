@@ -88,12 +88,20 @@ pub(super) struct Queue<E> {
 
 impl<E> Queue<E> {
     pub(super) const fn new() -> Self {
-        Self { heap: BinaryHeap::new(), number: 0, now: 0 }
+        Self {
+            heap: BinaryHeap::new(),
+            number: 0,
+            now: 0,
+        }
     }
 
     pub(super) fn at(&mut self, at: u64, event: E) {
         self.number += 1;
-        self.heap.push(Due { at, number: self.number, event });
+        self.heap.push(Due {
+            at,
+            number: self.number,
+            event,
+        });
     }
 
     pub(super) fn after(&mut self, span: u64, event: E) {
@@ -107,7 +115,12 @@ impl<E> Queue<E> {
 
     /// The next event not later than `end`; without one it is `end` then.
     pub(super) fn pop(&mut self, end: u64) -> Option<E> {
-        let due = self.heap.peek().is_some_and(|due| due.at <= end).then(|| self.heap.pop()).flatten();
+        let due = self
+            .heap
+            .peek()
+            .is_some_and(|due| due.at <= end)
+            .then(|| self.heap.pop())
+            .flatten();
         self.now = due.as_ref().map_or(end, |due| due.at);
         due.map(|due| due.event)
     }
@@ -137,7 +150,10 @@ pub(super) struct Progress {
 
 impl Progress {
     pub(super) fn new(nodes: usize) -> Self {
-        Self { nodes: vec![(0, 0); nodes], ..Self::default() }
+        Self {
+            nodes: vec![(0, 0); nodes],
+            ..Self::default()
+        }
     }
 
     pub(super) fn start(&mut self, now: u64, id: u64, from: usize) {

@@ -24,7 +24,11 @@ pub(super) struct Betrayed {
 }
 
 pub(super) fn measure(scenario: Scenario, topology: Topology, percent: usize) -> Betrayed {
-    let Scenario { nodes, latency, seed } = scenario;
+    let Scenario {
+        nodes,
+        latency,
+        seed,
+    } = scenario;
     let mut net = Net::new(nodes, seed, latency, topology);
     let mut random = scenario.form(&mut net);
     scenario.speak(&mut net, 1, 100, || random.below(nodes));
@@ -36,14 +40,26 @@ pub(super) fn measure(scenario: Scenario, topology: Topology, percent: usize) ->
         net.run(sent(number + 1));
     }
     net.run(net.now() + 300 * SECOND);
-    let mut seen = Betrayed { missed: 0.0, slowest_s: 0.0, clean_s: 0.0 };
+    let mut seen = Betrayed {
+        missed: 0.0,
+        slowest_s: 0.0,
+        clean_s: 0.0,
+    };
     for number in 0..MESSAGES {
         let (reached, last) = net.progress().all[&(10_000 + number)];
         seen.missed += (honest.len() - reached) as f64 / (honest.len() as u64 * MESSAGES) as f64;
-        let took = if reached < honest.len() { f64::INFINITY } else { (last - sent(number)) as f64 / SECOND as f64 };
+        let took = if reached < honest.len() {
+            f64::INFINITY
+        } else {
+            (last - sent(number)) as f64 / SECOND as f64
+        };
         seen.slowest_s = seen.slowest_s.max(took);
         if took > LATE_S {
-            seen.clean_s = if number + 1 < MESSAGES { (number + 1) as f64 } else { f64::INFINITY };
+            seen.clean_s = if number + 1 < MESSAGES {
+                (number + 1) as f64
+            } else {
+                f64::INFINITY
+            };
         }
     }
     seen

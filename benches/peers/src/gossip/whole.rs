@@ -19,11 +19,15 @@ pub(super) fn measure(seed: u64) -> f64 {
     let start = cpu_us();
     for n in 0..BROADCASTS as u64 {
         let from = usize::try_from(splitmix(seed << 32 | n) % NODES as u64).expect("a place");
-        net.publish(BotRef::at(from), &[7; PAYLOAD_BYTES]).expect("nothing is busy");
+        net.publish(BotRef::at(from), &[7; PAYLOAD_BYTES])
+            .expect("nothing is busy");
         net.run_for(Duration::from_secs(4));
         delivered += NODES as u64 - 1;
         let reached: u64 = net.bots().map(|bot| net.node(bot).stats().live.posts).sum();
-        assert_eq!(reached, delivered, "every node is reached, or the times cannot be compared");
+        assert_eq!(
+            reached, delivered,
+            "every node is reached, or the times cannot be compared"
+        );
     }
     (cpu_us() - start) / (BROADCASTS * NODES) as f64
 }
@@ -43,7 +47,10 @@ pub(super) fn measure_silence(seed: u64) -> f64 {
     let noticed = |&(bot, peer, cut): &(BotRef, BotRef, Instant)| {
         let peer = net.id(peer);
         let is_it = |event: &Event| matches!(event, Event::Closed { peer: Some(closed), .. } if *closed == peer);
-        let closed = net.events(bot).iter().find(|(at, event)| *at >= cut && is_it(event));
+        let closed = net
+            .events(bot)
+            .iter()
+            .find(|(at, event)| *at >= cut && is_it(event));
         closed.map_or(f64::INFINITY, |(at, _)| at.since(cut).as_secs_f64())
     };
     percentile(&mut cuts.iter().map(noticed).collect::<Vec<_>>(), 99)
@@ -62,8 +69,12 @@ fn tree(seed: u64) -> Network {
     let config = Config::new(CommunityId::from_name("gossip"), ids, Network::DATE);
     for at in 0..NODES {
         net.add(config.clone());
-        let Some((bot, parent)) = link(at) else { continue };
-        let line = Line::fixed(Duration::from_micros(Latency::Wan.between(bot.place(), parent.place())));
+        let Some((bot, parent)) = link(at) else {
+            continue;
+        };
+        let line = Line::fixed(Duration::from_micros(
+            Latency::Wan.between(bot.place(), parent.place()),
+        ));
         net.set_line_between(bot, parent, line);
         net.set_line_between(parent, bot, line);
         net.dial(bot, parent);

@@ -81,7 +81,9 @@ fn micros(since: Instant) -> f64 {
 
 async fn hear(side: &mut impl Side, what: Heard, times: usize) {
     for _ in 0..times {
-        let heard = tokio::time::timeout(PATIENCE, side.heard().recv()).await.expect("nothing is lost");
+        let heard = tokio::time::timeout(PATIENCE, side.heard().recv())
+            .await
+            .expect("nothing is lost");
         assert_eq!(heard, Some(what), "one thing at a time is measured");
     }
 }
@@ -113,7 +115,11 @@ async fn measure(side: &mut impl Side, round: usize) -> Times {
 
     for put in 0..PUTS {
         let start = Instant::now();
-        side.put(&format!("key{}", put % 10), format!("{round} {put} {:BODY$}", "").into_bytes()).await;
+        side.put(
+            &format!("key{}", put % 10),
+            format!("{round} {put} {:BODY$}", "").into_bytes(),
+        )
+        .await;
         hear(side, Heard::Value, 1).await;
         times.puts.push(micros(start));
     }
@@ -143,7 +149,11 @@ impl Folder {
     /// In memory where the system has such a place: a disk's answer would hide all else.
     fn new(name: &str) -> Self {
         let memory = Path::new("/dev/shm");
-        let parent = if memory.is_dir() { memory.to_path_buf() } else { std::env::temp_dir() };
+        let parent = if memory.is_dir() {
+            memory.to_path_buf()
+        } else {
+            std::env::temp_dir()
+        };
         let folder = parent.join(format!("interbot-{name}-{}", std::process::id()));
         std::fs::create_dir_all(&folder).expect("a folder for records can be made");
         Self(folder)
@@ -161,7 +171,11 @@ impl Drop for Folder {
 }
 
 async fn take_turns() -> Vec<Round> {
-    let (mut village, mut nats, mut parts) = (Village::start().await, Nats::start().await, Parts::new().await);
+    let (mut village, mut nats, mut parts) = (
+        Village::start().await,
+        Nats::start().await,
+        Parts::new().await,
+    );
     let (mut rounds, mut pace) = (Vec::new(), tokio::time::interval(ROUND));
     for round in 0..=ROUNDS {
         pace.tick().await;
@@ -170,7 +184,11 @@ async fn take_turns() -> Vec<Round> {
             None => None,
         };
         let ours = measure(&mut village, round).await;
-        rounds.push(Round { ours, nats: theirs, parts: parts.measure().await });
+        rounds.push(Round {
+            ours,
+            nats: theirs,
+            parts: parts.measure().await,
+        });
     }
     village.stop().await;
     // The first one warms up.
@@ -179,14 +197,22 @@ async fn take_turns() -> Vec<Round> {
 
 /// Both hosts, and ours in parts.
 pub(crate) fn compare() -> Report {
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .enable_all()
+        .build();
     let runtime = runtime.expect("the system has threads");
     // In a task, as bots work: whoever is in `block_on` has a thread of its own, which the system would wake for each copy.
-    let rounds = runtime.block_on(runtime.spawn(take_turns())).expect("nothing is lost");
+    let rounds = runtime
+        .block_on(runtime.spawn(take_turns()))
+        .expect("nothing is lost");
     let mut report = Report::default();
     report_nats(&mut report, &rounds);
     report_parts(&mut report, &rounds);
-    report.figure("host_put_many_entries_per_second", runtime.block_on(ours::put_many()));
+    report.figure(
+        "host_put_many_entries_per_second",
+        runtime.block_on(ours::put_many()),
+    );
     report
 }
 
@@ -205,7 +231,11 @@ fn report_nats(report: &mut Report, rounds: &[Round]) {
         report.figure(name, usual(rounds, |round| value(&round.ours)));
         if has_nats {
             report.figure(format!("{name}_nats"), usual(rounds, theirs));
-            report.ratio(format!("{name}_vs_nats"), usual(rounds, |round| value(&round.ours) / theirs(round)), bar);
+            report.ratio(
+                format!("{name}_vs_nats"),
+                usual(rounds, |round| value(&round.ours) / theirs(round)),
+                bar,
+            );
         }
     };
     add("host_post_p50", Some(2.0), |times| median(&times.posts));
@@ -213,10 +243,20 @@ fn report_nats(report: &mut Report, rounds: &[Round]) {
     add("host_put_to_get", None, |times| median(&times.puts));
     add("host_call", None, |times| median(&times.calls));
     // One round has too few posts for it.
-    let p99 = |all: Vec<&Times>| percentile(&all.iter().flat_map(|it| it.posts.clone()).collect::<Vec<_>>(), 99);
+    let p99 = |all: Vec<&Times>| {
+        percentile(
+            &all.iter()
+                .flat_map(|it| it.posts.clone())
+                .collect::<Vec<_>>(),
+            99,
+        )
+    };
     let ours = p99(rounds.iter().map(|round| &round.ours).collect());
     report.figure("host_post_p99", ours);
-    report.figure("host_posts_per_second", usual(rounds, |round| 1e6 / round.ours.burst));
+    report.figure(
+        "host_posts_per_second",
+        usual(rounds, |round| 1e6 / round.ours.burst),
+    );
     if has_nats {
         let all: Vec<&Times> = rounds.iter().flat_map(|round| &round.nats).collect();
         let bursts: Vec<f64> = all.iter().map(|times| times.burst).collect();
@@ -229,15 +269,24 @@ fn report_nats(report: &mut Report, rounds: &[Round]) {
 
 fn report_parts(report: &mut Report, rounds: &[Round]) {
     let mut ratio = |name: &str, bar, value: fn(&Times, &Costs) -> f64| {
-        report.ratio(name, usual(rounds, |round| value(&round.ours, &round.parts)), bar);
+        report.ratio(
+            name,
+            usual(rounds, |round| value(&round.ours, &round.parts)),
+            bar,
+        );
     };
-    ratio("host_one_post_vs_parts", Some(1.2), |whole, it| whole.post_cpu / (it.node + it.tls + it.sockets));
+    ratio("host_one_post_vs_parts", Some(1.2), |whole, it| {
+        whole.post_cpu / (it.node + it.tls + it.sockets)
+    });
     ratio("host_one_post_vs_parts_and_records", None, |whole, it| {
         whole.post_cpu / (it.node + it.tls + it.sockets + it.records)
     });
     // Checks alone may take 0.7 of the time.
-    ratio("host_burst_post_vs_checks", Some(1.0 / 0.7), |whole, it| whole.burst_cpu / it.checks);
-    let mut figure = |name: &str, value: fn(&Round) -> f64| report.figure(name, usual(rounds, value));
+    ratio("host_burst_post_vs_checks", Some(1.0 / 0.7), |whole, it| {
+        whole.burst_cpu / it.checks
+    });
+    let mut figure =
+        |name: &str, value: fn(&Round) -> f64| report.figure(name, usual(rounds, value));
     figure("host_cpu_one_post", |round| round.ours.post_cpu);
     figure("host_cpu_burst_post", |round| round.ours.burst_cpu);
     figure("host_cpu_checks", |round| round.parts.checks);
@@ -245,6 +294,10 @@ fn report_parts(report: &mut Report, rounds: &[Round]) {
     figure("host_cpu_tls", |round| round.parts.tls);
     figure("host_cpu_sockets", |round| round.parts.sockets);
     figure("host_cpu_records", |round| round.parts.records);
-    figure("host_share_of_checks_one_post", |round| round.parts.checks / round.ours.post_cpu);
-    figure("host_share_of_checks_burst", |round| round.parts.checks / round.ours.burst_cpu);
+    figure("host_share_of_checks_one_post", |round| {
+        round.parts.checks / round.ours.post_cpu
+    });
+    figure("host_share_of_checks_burst", |round| {
+        round.parts.checks / round.ours.burst_cpu
+    });
 }

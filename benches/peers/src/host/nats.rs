@@ -38,10 +38,15 @@ impl Nats {
         let _ = rustls::crypto::ring::default_provider().install_default();
         let folder = Folder::new("nats");
         let file = |name: &str| folder.path().join(name);
-        let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a DNS name");
+        let made =
+            rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a DNS name");
         std::fs::write(file("cert.pem"), made.cert.pem()).expect("the folder can be written");
-        std::fs::write(file("key.pem"), made.signing_key.serialize_pem()).expect("the folder can be written");
-        let port = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a free port").port();
+        std::fs::write(file("key.pem"), made.signing_key.serialize_pem())
+            .expect("the folder can be written");
+        let port = TcpListener::bind("127.0.0.1:0")
+            .and_then(|free| free.local_addr())
+            .expect("a free port")
+            .port();
         let settings = format!(
             "listen: \"127.0.0.1:{port}\"\ntls {{ cert_file: {cert:?}, key_file: {key:?} }}\njetstream {{ store_dir: {store:?} }}\n",
             cert = file("cert.pem"),
@@ -50,7 +55,12 @@ impl Nats {
         );
         std::fs::write(file("nats.conf"), settings).expect("the folder can be written");
         let mut server = Command::new("nats-server");
-        let started = server.arg("-c").arg(file("nats.conf")).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
+        let started = server
+            .arg("-c")
+            .arg(file("nats.conf"))
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn();
         let server = match started {
             Ok(server) => Server(server),
             Err(error) if error.kind() == ErrorKind::NotFound => return None,
@@ -58,7 +68,9 @@ impl Nats {
         };
         let connect = async || {
             for _ in 0..100 {
-                let options = ConnectOptions::new().require_tls(true).add_root_certificates(file("cert.pem"));
+                let options = ConnectOptions::new()
+                    .require_tls(true)
+                    .add_root_certificates(file("cert.pem"));
                 match options.connect(format!("localhost:{port}")).await {
                     Ok(client) => return client,
                     Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
@@ -79,7 +91,10 @@ impl Nats {
             ..stream::Config::default()
         };
         let jetstream = jetstream::new(author.clone());
-        jetstream.create_stream(bucket).await.expect("the server keeps values");
+        jetstream
+            .create_stream(bucket)
+            .await
+            .expect("the server keeps values");
         let facts = jetstream.get_key_value("facts").await.expect("it is there");
         let (tell, heard) = mpsc::unbounded_channel();
         for at in 0..OTHERS {
@@ -91,15 +106,26 @@ impl Nats {
                 tokio::spawn(async move {
                     while let Some(call) = calls.next().await {
                         let back = call.reply.expect("a call has an address to answer to");
-                        answers.publish(back, call.payload).await.expect("the server runs");
+                        answers
+                            .publish(back, call.payload)
+                            .await
+                            .expect("the server runs");
                     }
                 });
-                let facts = jetstream::new(client.clone()).get_key_value("facts").await.expect("it is there");
+                let facts = jetstream::new(client.clone())
+                    .get_key_value("facts")
+                    .await
+                    .expect("it is there");
                 let mut changes = facts.watch_all().await.expect("it is there");
                 let tell = tell.clone();
                 tokio::spawn(async move {
                     while let Some(Ok(change)) = changes.next().await {
-                        assert!(facts.get(change.key).await.is_ok_and(|value| value.is_some()));
+                        assert!(
+                            facts
+                                .get(change.key)
+                                .await
+                                .is_ok_and(|value| value.is_some())
+                        );
                         let _ = tell.send(Heard::Value);
                     }
                 });
@@ -112,22 +138,38 @@ impl Nats {
                 }
             });
         }
-        Some(Self { author, facts, heard, _server: server, _folder: folder })
+        Some(Self {
+            author,
+            facts,
+            heard,
+            _server: server,
+            _folder: folder,
+        })
     }
 }
 
 impl Side for Nats {
     async fn post(&self, body: Vec<u8>) {
-        self.author.publish("posts", body.into()).await.expect("the server runs");
+        self.author
+            .publish("posts", body.into())
+            .await
+            .expect("the server runs");
     }
 
     async fn put(&self, key: &str, value: Vec<u8>) {
-        self.facts.put(key, value.into()).await.expect("there is room");
+        self.facts
+            .put(key, value.into())
+            .await
+            .expect("there is room");
     }
 
     async fn call(&self, number: u64) -> u64 {
         let body = number.to_be_bytes().to_vec();
-        let answer = self.author.request("echo", body.into()).await.expect("somebody answers");
+        let answer = self
+            .author
+            .request("echo", body.into())
+            .await
+            .expect("somebody answers");
         u64::from_be_bytes(answer.payload[..].try_into().expect("a number"))
     }
 

@@ -8,8 +8,8 @@ use interbot::crypto::{Crypto, Pure};
 use interbot::host::{RecordFile, RecordStore};
 use interbot::protocol::data::{Quota, Rule};
 use interbot::{
-    Action, Binding, Card, CommunityId, Config, Event, Identity, Instant, LinkId, Namespaces, Node, Output, Record,
-    UnixMillis,
+    Action, Binding, Card, CommunityId, Config, Event, Identity, Instant, LinkId, Namespaces, Node,
+    Output, Record, UnixMillis,
 };
 use rustls::crypto::ring;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -50,7 +50,13 @@ impl Parts {
         let mut star = Star::new();
         star.post();
         let (tls, sockets) = (tls(star.frame), Sockets::new(star.frame).await);
-        Self { checks: checks(), star, tls, sockets, records: records() }
+        Self {
+            checks: checks(),
+            star,
+            tls,
+            sockets,
+            records: records(),
+        }
     }
 
     pub(super) async fn measure(&mut self) -> Costs {
@@ -97,18 +103,36 @@ struct Star {
 
 impl Star {
     fn new() -> Self {
-        let identities: Vec<Identity> = (0..=OTHERS as u8).map(|at| Identity::from_seed([at + 1; 32])).collect();
-        let facts = Namespaces::default().declare("facts", Rule::Shared, Quota::default()).expect("a good name");
+        let identities: Vec<Identity> = (0..=OTHERS as u8)
+            .map(|at| Identity::from_seed([at + 1; 32]))
+            .collect();
+        let facts = Namespaces::default()
+            .declare("facts", Rule::Shared, Quota::default())
+            .expect("a good name");
         let ids = identities.iter().map(Identity::id);
-        let mut config = Config::new(CommunityId::from_name("star"), ids, UnixMillis(1_800_000_000_000)).sharing(facts);
+        let mut config = Config::new(
+            CommunityId::from_name("star"),
+            ids,
+            UnixMillis(1_800_000_000_000),
+        )
+        .sharing(facts);
         config.aes = true;
         let config = config.announcing(&Card::default()).expect("a short card");
         let now = Instant::from_millis(1);
-        let start = |(at, own): (usize, &Identity)| Node::new(config.clone(), own, [at as u8; 32], now);
+        let start =
+            |(at, own): (usize, &Identity)| Node::new(config.clone(), own, [at as u8; 32], now);
         let nodes = identities.iter().enumerate().map(start).collect();
-        let mut star = Self { nodes, ends: HashMap::new(), now, heard: 0, frame: 0 };
+        let mut star = Self {
+            nodes,
+            ends: HashMap::new(),
+            now,
+            heard: 0,
+            frame: 0,
+        };
         for other in 1..=OTHERS {
-            star.nodes[other].dial(now, identities[0].id(), "the author").expect("a member");
+            star.nodes[other]
+                .dial(now, identities[0].id(), "the author")
+                .expect("a member");
         }
         // HEADs are exchanged, and what else there is to say at first.
         for _ in 0..100 {
@@ -123,7 +147,9 @@ impl Star {
         // As fast as its budget allows for ever.
         self.now = self.now + Duration::from_millis(3);
         self.heard = 0;
-        self.nodes[0].publish(self.now, &[b'p'; BODY]).expect("it is within the budget");
+        self.nodes[0]
+            .publish(self.now, &[b'p'; BODY])
+            .expect("it is within the budget");
         self.settle();
         assert_eq!(self.heard, OTHERS);
     }
@@ -135,7 +161,9 @@ impl Star {
                 loop {
                     match self.nodes[me].poll() {
                         Output::Do(action) => self.carry_out(me, action),
-                        Output::Idle { wake_at: Some(at) } if at <= self.now => self.nodes[me].handle_timeout(self.now),
+                        Output::Idle { wake_at: Some(at) } if at <= self.now => {
+                            self.nodes[me].handle_timeout(self.now)
+                        }
                         Output::Idle { .. } => break,
                     }
                     is_busy = true;
@@ -148,13 +176,18 @@ impl Star {
         let now = self.now;
         match action {
             Action::Dial { link, .. } => {
-                let there = self.nodes[0].handle_accepted(now, Binding::None).expect("it takes links");
-                self.ends.extend([((me, link), (0, there)), ((0, there), (me, link))]);
+                let there = self.nodes[0]
+                    .handle_accepted(now, Binding::None)
+                    .expect("it takes links");
+                self.ends
+                    .extend([((me, link), (0, there)), ((0, there), (me, link))]);
                 self.nodes[me].handle_dialled(now, link, Binding::None);
             }
             Action::Send { link, bytes } => {
                 let (other, there) = self.ends[&(me, link)];
-                self.nodes[other].handle_bytes(now, there, &bytes).expect("it was drained");
+                self.nodes[other]
+                    .handle_bytes(now, there, &bytes)
+                    .expect("it was drained");
                 self.nodes[me].handle_written(now, link, bytes.len());
                 self.frame = bytes.len();
             }
@@ -173,9 +206,15 @@ fn tls(frame: usize) -> Work {
     let (text, mut wire, mut read) = (vec![7; frame], Vec::new(), vec![0; frame]);
     Box::new(move || {
         for _ in 0..OTHERS {
-            client.writer().write_all(&text).expect("memory takes all bytes");
+            client
+                .writer()
+                .write_all(&text)
+                .expect("memory takes all bytes");
             pass(&mut client, &mut server, &mut wire);
-            server.reader().read_exact(&mut read).expect("all of it came");
+            server
+                .reader()
+                .read_exact(&mut read)
+                .expect("all of it came");
         }
     })
 }
@@ -193,8 +232,13 @@ impl Sockets {
         let (tell, heard) = mpsc::unbounded_channel();
         let mut streams = Vec::new();
         for _ in 0..OTHERS {
-            let stream = TcpStream::connect(listener.local_addr().expect("it listens")).await.expect("it listens");
-            let (mut other, tell) = (listener.accept().await.expect("somebody came").0, tell.clone());
+            let stream = TcpStream::connect(listener.local_addr().expect("it listens"))
+                .await
+                .expect("it listens");
+            let (mut other, tell) = (
+                listener.accept().await.expect("somebody came").0,
+                tell.clone(),
+            );
             stream.set_nodelay(true).expect("a socket");
             streams.push(stream);
             tokio::spawn(async move {
@@ -204,7 +248,11 @@ impl Sockets {
                 }
             });
         }
-        Self { streams, heard, text: vec![7; frame] }
+        Self {
+            streams,
+            heard,
+            text: vec![7; frame],
+        }
     }
 
     async fn micros(&mut self) -> f64 {
@@ -236,7 +284,10 @@ fn records() -> Work {
         for _ in 0..=OTHERS {
             number += 1;
             let value = [&number.to_be_bytes()[..], &[7; 80]].concat();
-            let record = Record { key: b"posts/counter".to_vec().into(), value: value.into() };
+            let record = Record {
+                key: b"posts/counter".to_vec().into(),
+                value: value.into(),
+            };
             file.put(&[record]).expect("there is room");
         }
     })

@@ -43,7 +43,10 @@ pub(crate) fn compare(report: &mut Report) -> Attacks {
     let lowest: std::collections::HashSet<[u8; 32]> = mst::lowest(&mut usual).into_iter().collect();
     entries.retain(|entry| lowest.contains(&entry.key.0));
     let mut flooded = tree::build_theirs(&entries);
-    report.figure("mst_flood_longest_page_bytes", mst::widest_page(&mut flooded) as f64);
+    report.figure(
+        "mst_flood_longest_page_bytes",
+        mst::widest_page(&mut flooded) as f64,
+    );
     // Every sixteenth honest entry splits the page, so only the first ones meet it whole.
     let time = |tree: &mut mst::Tree| {
         let time = |entry| {
@@ -54,7 +57,10 @@ pub(crate) fn compare(report: &mut Report) -> Attacks {
         };
         median(honest[..9].iter().map(time).collect())
     };
-    report.figure("mst_flood_insert_slowdown", time(&mut flooded) / time(&mut usual));
+    report.figure(
+        "mst_flood_insert_slowdown",
+        time(&mut flooded) / time(&mut usual),
+    );
     attacks
 }
 
@@ -78,7 +84,11 @@ fn slowdown(data: &Data, honest: &[TreeEntry]) -> f64 {
 fn longest_answer(report: &mut Report, data: &Data) -> usize {
     let mut ours = Ours::new(data);
     let asker_lacks = (ENTRIES - HOSTILE..ENTRIES).collect();
-    let session = ours.reconcile_once(&Difference { asker_lacks, asker_older: vec![], holder_lacks: vec![] });
+    let session = ours.reconcile_once(&Difference {
+        asker_lacks,
+        asker_older: vec![],
+        holder_lacks: vec![],
+    });
     report.figure("flood_sync_bytes", session.bytes as f64);
     report.figure("flood_sync_trips", session.trips as f64);
     ours.longest
@@ -88,7 +98,10 @@ fn believed(report: &mut Report) -> usize {
     let data = Data::new(1000);
     let mut ours = Ours::new(&data);
     let found = How::ALL.map(|how| ours.forge(&data.draw(Kind::Both, 10, 0), how));
-    report.figure("sync_forged_bits", found.iter().map(|(forged, _)| *forged as f64).sum());
+    report.figure(
+        "sync_forged_bits",
+        found.iter().map(|(forged, _)| *forged as f64).sum(),
+    );
     let believed = found.iter().map(|(_, believed)| believed).sum();
     report.figure("sync_forged_bits_believed", believed as f64);
     believed

@@ -70,8 +70,14 @@ pub(crate) const DRAWS: usize = 5;
 impl Data {
     pub(crate) fn new(n: usize) -> Self {
         let step_millis = YEAR_MILLIS / n as u64;
-        let entries = (0..n).map(|place| entry_of(&header(step_millis, place, false))).collect();
-        Self { entries, step_millis, scattered: Random(n as u64).choose(n, n.min(CHOICE * MOST)) }
+        let entries = (0..n)
+            .map(|place| entry_of(&header(step_millis, place, false)))
+            .collect();
+        Self {
+            entries,
+            step_millis,
+            scattered: Random(n as u64).choose(n, n.min(CHOICE * MOST)),
+        }
     }
 
     /// Whether each entry is the same at both sides in every difference.
@@ -79,14 +85,18 @@ impl Data {
         let n = self.entries.len();
         let mut untouched = vec![true; n];
         untouched[n.saturating_sub(DRAWS * MOST)..].fill(false);
-        self.scattered.iter().for_each(|place| untouched[*place] = false);
+        self.scattered
+            .iter()
+            .for_each(|place| untouched[*place] = false);
         untouched
     }
 
     /// Data whose last `hostile` entries have keys that share their first 24 bits.
     pub(crate) fn flooded(n: usize, hostile: usize) -> Self {
         let mut data = Self::new(n);
-        data.entries[n - hostile..].iter_mut().for_each(|entry| entry.key.0[..3].fill(0xaa));
+        data.entries[n - hostile..]
+            .iter_mut()
+            .for_each(|entry| entry.key.0[..3].fill(0xaa));
         data
     }
 
@@ -97,20 +107,32 @@ impl Data {
 
     /// An entry that was written after all of them.
     pub(crate) fn later(&self, number: usize) -> TreeEntry {
-        entry_of(&header(self.step_millis, self.entries.len() + number, false))
+        entry_of(&header(
+            self.step_millis,
+            self.entries.len() + number,
+            false,
+        ))
     }
 
     /// What its author signed, and the signature.
     pub(crate) fn header(&self, version: EntryVersion) -> Bytes {
         let older = version.counter() == 1;
         let millis = version.time().0 - FIRST_MILLIS + if older { OLDER_MILLIS } else { 0 };
-        Bytes::copy_from_slice(&header(self.step_millis, (millis / self.step_millis) as usize, older))
+        Bytes::copy_from_slice(&header(
+            self.step_millis,
+            (millis / self.step_millis) as usize,
+            older,
+        ))
     }
 
     /// The difference number `draw` of its kind and size.
     pub(crate) fn draw(&self, kind: Kind, d: usize, draw: usize) -> Difference {
         let n = self.entries.len();
-        let mut difference = Difference { asker_lacks: vec![], asker_older: vec![], holder_lacks: vec![] };
+        let mut difference = Difference {
+            asker_lacks: vec![],
+            asker_older: vec![],
+            holder_lacks: vec![],
+        };
         if kind == Kind::Newest {
             // Each draw ends at another time: what was written after it, neither side has.
             let end = n - (draw * d.min(n / 200)).min(n - d);
@@ -119,8 +141,11 @@ impl Data {
             return difference;
         }
         let mut random = Random((draw as u64) << 32 | d as u64);
-        let mut places: Vec<usize> =
-            random.choose(self.scattered.len(), d).into_iter().map(|at| self.scattered[at]).collect();
+        let mut places: Vec<usize> = random
+            .choose(self.scattered.len(), d)
+            .into_iter()
+            .map(|at| self.scattered[at])
+            .collect();
         match kind {
             Kind::Upd => difference.asker_older = places,
             Kind::Both => {
@@ -137,15 +162,21 @@ impl Difference {
     /// What the asker holds, in the order of the data.
     pub(crate) fn asker(&self, data: &Data) -> Vec<TreeEntry> {
         let mut entries: Vec<Option<TreeEntry>> = data.entries.iter().copied().map(Some).collect();
-        self.asker_older.iter().for_each(|place| entries[*place] = Some(data.older(*place)));
-        self.asker_lacks.iter().for_each(|place| entries[*place] = None);
+        self.asker_older
+            .iter()
+            .for_each(|place| entries[*place] = Some(data.older(*place)));
+        self.asker_lacks
+            .iter()
+            .for_each(|place| entries[*place] = None);
         entries.into_iter().flatten().collect()
     }
 
     /// What the holder holds, in the order of the data.
     pub(crate) fn holder(&self, data: &Data) -> Vec<TreeEntry> {
         let mut entries: Vec<Option<TreeEntry>> = data.entries.iter().copied().map(Some).collect();
-        self.holder_lacks.iter().for_each(|place| entries[*place] = None);
+        self.holder_lacks
+            .iter()
+            .for_each(|place| entries[*place] = None);
         entries.into_iter().flatten().collect()
     }
 
@@ -164,7 +195,11 @@ impl Difference {
 
 fn without(places: &[usize], others: &[usize]) -> Vec<usize> {
     let others: HashSet<_> = others.iter().collect();
-    places.iter().copied().filter(|place| !others.contains(place)).collect()
+    places
+        .iter()
+        .copied()
+        .filter(|place| !others.contains(place))
+        .collect()
 }
 
 /// The tree's entry of a header.

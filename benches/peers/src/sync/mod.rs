@@ -51,13 +51,19 @@ pub(crate) fn compare(quick: bool) -> Report {
 /// The tree alone.
 pub(crate) fn compare_trees(quick: bool) -> Report {
     let mut report = Report::default();
-    let trees: Vec<_> = data(quick).map(|data| tree::compare(&mut report, &data, quick)).collect();
+    let trees: Vec<_> = data(quick)
+        .map(|data| tree::compare(&mut report, &data, quick))
+        .collect();
     goals::of_trees(&mut report, &trees);
     report
 }
 
 fn data(quick: bool) -> impl Iterator<Item = Data> {
-    let sizes = if quick { &[1_000, 100_000][..] } else { &[1_000, 100_000, 1_000_000] };
+    let sizes = if quick {
+        &[1_000, 100_000][..]
+    } else {
+        &[1_000, 100_000, 1_000_000]
+    };
     sizes.iter().map(|n| Data::new(*n))
 }
 

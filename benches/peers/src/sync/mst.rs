@@ -35,11 +35,25 @@ impl<'a> Mst<'a> {
     pub(crate) fn new(data: &'a Data) -> Self {
         let untouched = data.untouched();
         let mut common = Tree::default();
-        for (entry, _) in data.entries.iter().zip(&untouched).filter(|(_, untouched)| **untouched) {
+        for (entry, _) in data
+            .entries
+            .iter()
+            .zip(&untouched)
+            .filter(|(_, untouched)| **untouched)
+        {
             insert(&mut common, entry);
         }
-        let values = data.entries.iter().map(|entry| (entry.key.0, *entry)).collect();
-        Self { data, untouched, common, values }
+        let values = data
+            .entries
+            .iter()
+            .map(|entry| (entry.key.0, *entry))
+            .collect();
+        Self {
+            data,
+            untouched,
+            common,
+            values,
+        }
     }
 
     fn side(&self, entries: &[TreeEntry]) -> Vec<Exported> {
@@ -52,10 +66,18 @@ impl<'a> Mst<'a> {
 
     /// What a side has of the entries that differences touch.
     fn touched(&self, lacks: &[usize], older: &[usize]) -> Vec<TreeEntry> {
-        let (lacks, older): (HashSet<_>, HashSet<_>) = (lacks.iter().collect(), older.iter().collect());
-        let places = (0..self.untouched.len()).filter(|place| !self.untouched[*place] && !lacks.contains(place));
+        let (lacks, older): (HashSet<_>, HashSet<_>) =
+            (lacks.iter().collect(), older.iter().collect());
+        let places = (0..self.untouched.len())
+            .filter(|place| !self.untouched[*place] && !lacks.contains(place));
         places
-            .map(|place| if older.contains(&place) { self.data.older(place) } else { self.data.entries[place] })
+            .map(|place| {
+                if older.contains(&place) {
+                    self.data.older(place)
+                } else {
+                    self.data.entries[place]
+                }
+            })
             .collect()
     }
 }
@@ -64,10 +86,17 @@ impl Subject for Mst<'_> {
     fn reconcile(&mut self, difference: &Difference, repetitions: usize) -> Seen {
         let holder = self.side(&self.touched(&difference.holder_lacks, &[]));
         let asker = self.side(&self.touched(&difference.asker_lacks, &difference.asker_older));
-        let by_hash: HashMap<Hash, usize> = holder.iter().enumerate().map(|(at, page)| (page.hash, at)).collect();
+        let by_hash: HashMap<Hash, usize> = holder
+            .iter()
+            .enumerate()
+            .map(|(at, page)| (page.hash, at))
+            .collect();
         let known: HashSet<Hash> = asker.iter().map(|page| page.hash).collect();
-        let lacking: HashSet<Key> =
-            difference.to_fetch().into_iter().map(|place| self.data.entries[place].key.0).collect();
+        let lacking: HashSet<Key> = difference
+            .to_fetch()
+            .into_iter()
+            .map(|place| self.data.entries[place].key.0)
+            .collect();
         let (mut bytes, mut trips, mut found) = (0, 0, 0);
         let cpu = median_time(repetitions, || {
             (bytes, trips, found) = descend(&holder, &by_hash, &self.values, &known, &lacking);
@@ -122,7 +151,12 @@ fn link(answer: &mut Vec<u8>, page: Option<usize>, holder: &[Exported]) {
 }
 
 /// Takes the entries that the asker lacks, and returns the hashes of pages that it does not know.
-fn read(mut answer: &[u8], known: &HashSet<Hash>, lacking: &HashSet<Key>, found: &mut HashSet<Key>) -> Vec<Hash> {
+fn read(
+    mut answer: &[u8],
+    known: &HashSet<Hash>,
+    lacking: &HashSet<Key>,
+    found: &mut HashSet<Key>,
+) -> Vec<Hash> {
     let mut wanted = Vec::new();
     let mut take = |count: usize| {
         let (taken, rest) = answer.split_at(count.min(answer.len()));
@@ -160,12 +194,19 @@ struct Exported {
 /// The keys at the lowest level, where fifteen of sixteen are: alone they make a single page.
 pub(crate) fn lowest(tree: &mut Tree) -> Vec<Key> {
     let pages = export(tree).into_iter().filter(|page| page.level == 0);
-    pages.flat_map(|page| page.entries).map(|(key, _)| key).collect()
+    pages
+        .flat_map(|page| page.entries)
+        .map(|(key, _)| key)
+        .collect()
 }
 
 /// Bytes of the largest page when its entries travel in it.
 pub(crate) fn widest_page(tree: &mut Tree) -> usize {
-    export(tree).iter().map(|page| page.entries.len() * (TreeEntry::LEN + 1)).max().unwrap_or(0)
+    export(tree)
+        .iter()
+        .map(|page| page.entries.len() * (TreeEntry::LEN + 1))
+        .max()
+        .unwrap_or(0)
 }
 
 fn export(tree: &mut Tree) -> Vec<Exported> {
@@ -188,7 +229,12 @@ impl<'a> Visitor<'a, 16, Key> for Export {
     fn visit_page(&mut self, page: &'a Page<16, Key>, high: bool) -> bool {
         let at = self.pages.len();
         let hash = *page.hash().expect("the root was asked for").as_bytes();
-        self.pages.push(Exported { hash, level: page.level(), entries: Vec::new(), high: None });
+        self.pages.push(Exported {
+            hash,
+            level: page.level(),
+            entries: Vec::new(),
+            high: None,
+        });
         if high {
             let above = self.open.pop().expect("a high page hangs below another");
             self.pages[above].high = Some(at);

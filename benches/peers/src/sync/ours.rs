@@ -62,15 +62,26 @@ impl SyncSide for Store<'_> {
     }
 
     fn header(&self, entry: &TreeEntry) -> Option<Bytes> {
-        Some(if self.signed { self.data.header(entry.version) } else { Bytes::copy_from_slice(&entry.to_bytes()) })
+        Some(if self.signed {
+            self.data.header(entry.version)
+        } else {
+            Bytes::copy_from_slice(&entry.to_bytes())
+        })
     }
 
     fn read_first(&self, headers: &[u8]) -> Option<Found> {
-        let found = |entry, header: &[u8]| Found { entry, header: Bytes::copy_from_slice(header) };
+        let found = |entry, header: &[u8]| Found {
+            entry,
+            header: Bytes::copy_from_slice(header),
+        };
         if self.signed {
-            headers.first_chunk().map(|header| found(entry_of(header), header))
+            headers
+                .first_chunk()
+                .map(|header| found(entry_of(header), header))
         } else {
-            headers.first_chunk().map(|header| found(TreeEntry::from_bytes(header), header))
+            headers
+                .first_chunk()
+                .map(|header| found(TreeEntry::from_bytes(header), header))
         }
     }
 }
@@ -92,12 +103,25 @@ pub(crate) struct Ours<'a> {
 impl<'a> Ours<'a> {
     pub(crate) fn new(data: &'a Data) -> Self {
         let tree = Tree::build([5; 32], data.entries.clone());
-        let store = |tree| Store { data, tree, signed: false };
-        Self { asker: store(tree.clone()), holder: store(tree), longest: 0 }
+        let store = |tree| Store {
+            data,
+            tree,
+            signed: false,
+        };
+        Self {
+            asker: store(tree.clone()),
+            holder: store(tree),
+            longest: 0,
+        }
     }
 
     /// Makes both sides equal, again and again; fails unless they are in the end.
-    pub(crate) fn reconcile(&mut self, difference: &Difference, how: How, repetitions: usize) -> Seen {
+    pub(crate) fn reconcile(
+        &mut self,
+        difference: &Difference,
+        how: How,
+        repetitions: usize,
+    ) -> Seen {
         let mut seen = Seen::default();
         let differing = how.differing(difference);
         let times = (0..repetitions).map(|_| {
@@ -136,8 +160,15 @@ impl<'a> Ours<'a> {
         self.differ(difference);
         let honest = self.session(differing).answers;
         let taken = self.replay(difference, differing, &honest).len();
-        assert_eq!(taken, difference.to_fetch().len(), "the same answers give the same entries");
-        let bits = honest.iter().enumerate().flat_map(|(at, answer)| (0..8 * answer.len()).map(move |bit| (at, bit)));
+        assert_eq!(
+            taken,
+            difference.to_fetch().len(),
+            "the same answers give the same entries"
+        );
+        let bits = honest
+            .iter()
+            .enumerate()
+            .flat_map(|(at, answer)| (0..8 * answer.len()).map(move |bit| (at, bit)));
         let (mut forged, mut believed) = (0, 0);
         for (at, bit) in bits {
             let mut answers = honest.clone();
@@ -146,7 +177,11 @@ impl<'a> Ours<'a> {
             answers[at] = answer.into();
             let taken = self.replay(difference, differing, &answers);
             forged += 1;
-            believed += usize::from(taken.iter().any(|entry| self.holder.tree.get(&entry.key) != Some(*entry)));
+            believed += usize::from(
+                taken
+                    .iter()
+                    .any(|entry| self.holder.tree.get(&entry.key) != Some(*entry)),
+            );
         }
         self.differ(difference);
         self.heal(difference);
@@ -154,14 +189,21 @@ impl<'a> Ours<'a> {
     }
 
     /// What the asker takes when it gets these answers.
-    fn replay(&mut self, difference: &Difference, differing: u32, answers: &[Bytes]) -> Vec<TreeEntry> {
+    fn replay(
+        &mut self,
+        difference: &Difference,
+        differing: u32,
+        answers: &[Bytes],
+    ) -> Vec<TreeEntry> {
         self.differ(difference);
         let mut machine = Asker::default();
         let (mut questions, mut taken) = (Vec::new(), Vec::new());
         machine.start(&mut self.asker, differing, &mut questions);
         for answer in answers {
             // A refused answer is none: the asker goes on with the next.
-            let Ok(progress) = machine.handle(&mut self.asker, answer, &mut questions) else { continue };
+            let Ok(progress) = machine.handle(&mut self.asker, answer, &mut questions) else {
+                continue;
+            };
             self.asker.merge(&progress.found);
             taken.extend(progress.found.iter().map(|found| found.entry));
         }
@@ -185,7 +227,11 @@ impl<'a> Ours<'a> {
     fn session(&mut self, differing: u32) -> Session {
         let mut machine = Asker::default();
         let (mut questions, mut answers) = (Vec::new(), Vec::new());
-        let mut session = Session { bytes: 0, trips: 0, answers: Vec::new() };
+        let mut session = Session {
+            bytes: 0,
+            trips: 0,
+            answers: Vec::new(),
+        };
         let mut end = None;
         machine.start(&mut self.asker, differing, &mut questions);
         while !questions.is_empty() {
@@ -194,13 +240,16 @@ impl<'a> Ours<'a> {
             for question in questions.drain(..) {
                 session.bytes += question.len();
                 self.longest = self.longest.max(question.len());
-                let given = answer(&mut self.holder, &question, &mut answers).expect("an honest question");
+                let given =
+                    answer(&mut self.holder, &question, &mut answers).expect("an honest question");
                 self.holder.merge(&given);
             }
             for answer in answers.drain(..) {
                 session.bytes += answer.len();
                 self.longest = self.longest.max(answer.len());
-                let progress = machine.handle(&mut self.asker, &answer, &mut questions).expect("an honest answer");
+                let progress = machine
+                    .handle(&mut self.asker, &answer, &mut questions)
+                    .expect("an honest answer");
                 self.asker.merge(&progress.found);
                 end = end.or(progress.end);
                 session.answers.push(answer);
@@ -234,12 +283,20 @@ impl<'a> Ours<'a> {
             assert_eq!(sides, [Some(entry); 2], "each side has what the other had");
         }
         let (asker, holder) = (&mut self.asker.tree, &mut self.holder.tree);
-        assert_eq!((asker.len(), asker.root()), (holder.len(), holder.root()), "the sides are equal");
+        assert_eq!(
+            (asker.len(), asker.root()),
+            (holder.len(), holder.root()),
+            "the sides are equal"
+        );
     }
 
     /// Gives both sides all of the data.
     fn heal(&mut self, difference: &Difference) {
-        for place in difference.asker_lacks.iter().chain(&difference.holder_lacks) {
+        for place in difference
+            .asker_lacks
+            .iter()
+            .chain(&difference.holder_lacks)
+        {
             let entry = self.asker.data.entries[*place];
             self.asker.tree.insert(entry);
             self.holder.tree.insert(entry);

@@ -30,9 +30,13 @@ impl Subject for Ranges<'_> {
             let mut message = Some(asker.initiate().expect("a new session"));
             while let Some(question) = message {
                 trips += 1;
-                let answer = holder.reconcile(&question).expect("what the other has written");
+                let answer = holder
+                    .reconcile(&question)
+                    .expect("what the other has written");
                 bytes += question.len() + answer.len();
-                message = asker.reconcile_with_ids(&answer, &mut have, &mut need).expect("what the other has written");
+                message = asker
+                    .reconcile_with_ids(&answer, &mut have, &mut need)
+                    .expect("what the other has written");
             }
         });
         have.sort_unstable();
@@ -60,7 +64,9 @@ fn storage(entries: &[TreeEntry]) -> NegentropyStorageVector {
     for entry in entries {
         // Its times are seconds, and short on the wire because of that.
         let seconds = entry.version.time().0 / 1000;
-        storage.insert(seconds, Id::from_byte_array(entry.header.0)).expect("not sealed yet");
+        storage
+            .insert(seconds, Id::from_byte_array(entry.header.0))
+            .expect("not sealed yet");
     }
     storage.seal().expect("not sealed yet");
     storage

@@ -49,36 +49,68 @@ pub(crate) struct Rateless<'a, T: Item> {
 
 impl<'a, T: Item> Rateless<'a, T> {
     pub(crate) fn new(data: &'a Data) -> Self {
-        Self { data, all: sketch(data.entries.iter().map(T::of).collect()) }
+        Self {
+            data,
+            all: sketch(data.entries.iter().map(T::of).collect()),
+        }
     }
 
     fn side(&self, gone: &[T], there: &[T]) -> Vec<CodedSymbol<T>> {
         let (gone, there) = (sketch(gone.to_vec()), sketch(there.to_vec()));
         let changes = gone.iter().zip(&there);
-        self.all.iter().zip(changes).map(|(all, (gone, there))| all.collapse(gone).combine(there)).collect()
+        self.all
+            .iter()
+            .zip(changes)
+            .map(|(all, (gone, there))| all.collapse(gone).combine(there))
+            .collect()
     }
 }
 
 impl<T: Item> Subject for Rateless<'_, T> {
     fn reconcile(&mut self, difference: &Difference, repetitions: usize) -> Seen {
-        let newest =
-            |places: &[usize]| places.iter().map(|place| T::of(&self.data.entries[*place])).collect::<Vec<_>>();
-        let older: Vec<T> = difference.asker_older.iter().map(|place| T::of(&self.data.older(*place))).collect();
+        let newest = |places: &[usize]| {
+            places
+                .iter()
+                .map(|place| T::of(&self.data.entries[*place]))
+                .collect::<Vec<_>>()
+        };
+        let older: Vec<T> = difference
+            .asker_older
+            .iter()
+            .map(|place| T::of(&self.data.older(*place)))
+            .collect();
         let holder = self.side(&newest(&difference.holder_lacks), &[]);
-        let asker = self.side(&newest(&[&difference.asker_lacks[..], &difference.asker_older].concat()), &older);
-        let differing = [newest(&difference.to_fetch()), newest(&difference.to_push()), older].concat();
+        let asker = self.side(
+            &newest(&[&difference.asker_lacks[..], &difference.asker_older].concat()),
+            &older,
+        );
+        let differing = [
+            newest(&difference.to_fetch()),
+            newest(&difference.to_push()),
+            older,
+        ]
+        .concat();
         let symbols = needed(&differing);
         let cpu = median_time(repetitions, || {
             let mut left = UnmanagedRatelessIBLT::new();
-            left.coded_symbols =
-                asker.iter().zip(&holder).take(symbols).map(|(ours, theirs)| ours.collapse(theirs)).collect();
+            left.coded_symbols = asker
+                .iter()
+                .zip(&holder)
+                .take(symbols)
+                .map(|(ours, theirs)| ours.collapse(theirs))
+                .collect();
             let found = left.peel_all_symbols().len();
-            assert!(left.is_empty() && found == differing.len(), "the whole difference is found");
+            assert!(
+                left.is_empty() && found == differing.len(),
+                "the whole difference is found"
+            );
         });
 
         // A sum, its hash of 8 bytes, and a count as a variable-length number; before them the question, and a root's hash.
-        let sketch: usize =
-            holder[..symbols].iter().map(|symbol| T::BYTE_ARRAY_LENGTH + 8 + number_bytes(symbol.count)).sum();
+        let sketch: usize = holder[..symbols]
+            .iter()
+            .map(|symbol| T::BYTE_ARRAY_LENGTH + 8 + number_bytes(symbol.count))
+            .sum();
         let sketch = 4 + 32 + sketch;
         let (fetch, push) = (difference.to_fetch().len(), difference.to_push().len());
         if T::BYTE_ARRAY_LENGTH == TreeEntry::LEN {
@@ -108,12 +140,23 @@ fn sketch<T: Item>(items: Vec<T>) -> Vec<CodedSymbol<T>> {
 
 /// The fewest symbols that decode to these items: the crate's decoder is too slow to be asked for each length.
 fn needed<T: Item>(items: &[T]) -> usize {
-    let places: Vec<Vec<usize>> =
-        items.iter().map(|item| RandomMapping::new(item).take_while(|at| *at < SYMBOLS).collect()).collect();
+    let places: Vec<Vec<usize>> = items
+        .iter()
+        .map(|item| {
+            RandomMapping::new(item)
+                .take_while(|at| *at < SYMBOLS)
+                .collect()
+        })
+        .collect();
     let decodes = |symbols: usize| {
         // The number of items in each symbol, and the exclusive or of which they are.
         let mut cells = vec![(0_usize, 0_usize); symbols];
-        let within = |item: usize| places[item].iter().copied().take_while(move |at| *at < symbols);
+        let within = |item: usize| {
+            places[item]
+                .iter()
+                .copied()
+                .take_while(move |at| *at < symbols)
+        };
         for item in 0..items.len() {
             within(item).for_each(|at| cells[at] = (cells[at].0 + 1, cells[at].1 ^ item));
         }
@@ -135,7 +178,11 @@ fn needed<T: Item>(items: &[T]) -> usize {
     let (mut low, mut high) = (items.len().max(1), SYMBOLS);
     while low < high {
         let middle = usize::midpoint(low, high);
-        if decodes(middle) { high = middle } else { low = middle + 1 }
+        if decodes(middle) {
+            high = middle
+        } else {
+            low = middle + 1
+        }
     }
     low
 }

@@ -43,12 +43,26 @@ impl Row {
 
     /// The median over the draws of the quotient within each draw.
     pub(crate) fn ratio(&self, how: How, peer: &str, of: Quantity) -> f64 {
-        let (_, theirs) = self.peers.iter().find(|(name, _)| *name == peer).expect("the name of a peer");
-        median(self.ours(how).iter().zip(theirs).map(|(ours, theirs)| of(ours) / of(theirs)).collect())
+        let (_, theirs) = self
+            .peers
+            .iter()
+            .find(|(name, _)| *name == peer)
+            .expect("the name of a peer");
+        median(
+            self.ours(how)
+                .iter()
+                .zip(theirs)
+                .map(|(ours, theirs)| of(ours) / of(theirs))
+                .collect(),
+        )
     }
 
     fn ours(&self, how: How) -> &[Seen] {
-        let (_, seen) = self.ours.iter().find(|(other, _)| *other == how).expect("every way is measured");
+        let (_, seen) = self
+            .ours
+            .iter()
+            .find(|(other, _)| *other == how)
+            .expect("every way is measured");
         seen
     }
 
@@ -64,7 +78,10 @@ impl Row {
                 report.figure(format!("{name}_worst"), self.worst(how, of));
             }
             for (peer, theirs) in &self.peers {
-                report.figure(format!("{peer}_{what}_{case}"), median(theirs.iter().map(of).collect()));
+                report.figure(
+                    format!("{peer}_{what}_{case}"),
+                    median(theirs.iter().map(of).collect()),
+                );
             }
         }
     }
@@ -72,8 +89,12 @@ impl Row {
 
 type Quantity = fn(&Seen) -> f64;
 
-const QUANTITIES: [(&str, Quantity); 4] =
-    [("bytes", bytes), ("trips", trips), ("cpu", cpu), ("signed_bytes", signed_bytes)];
+const QUANTITIES: [(&str, Quantity); 4] = [
+    ("bytes", bytes),
+    ("trips", trips),
+    ("cpu", cpu),
+    ("signed_bytes", signed_bytes),
+];
 
 pub(crate) fn bytes(seen: &Seen) -> f64 {
     seen.bytes as f64
@@ -102,7 +123,10 @@ pub(crate) fn compare(report: &mut Report, data: &Data, quick: bool) -> Sessions
         ("riblt_ids", Box::new(Rateless::<Bytes<32>>::new(data))),
     ];
     let mut rows = Vec::new();
-    for (d, kind) in SIZES.into_iter().flat_map(|d| Kind::ALL.map(|kind| (d, kind))) {
+    for (d, kind) in SIZES
+        .into_iter()
+        .flat_map(|d| Kind::ALL.map(|kind| (d, kind)))
+    {
         if d == 0 && kind != Kind::Miss {
             continue;
         }
@@ -110,8 +134,15 @@ pub(crate) fn compare(report: &mut Report, data: &Data, quick: bool) -> Sessions
             true => (OUR_QUICK_DRAWS, 1, 1),
             false => (OUR_DRAWS, DRAWS, if d > 10 { 1 } else { 3 }),
         };
-        let mut row = Row { kind, n, d, ours: How::ALL.map(|how| (how, vec![])).into(), peers: vec![] };
-        row.peers.extend(peers.iter().map(|(name, _)| (*name, vec![])));
+        let mut row = Row {
+            kind,
+            n,
+            d,
+            ours: How::ALL.map(|how| (how, vec![])).into(),
+            peers: vec![],
+        };
+        row.peers
+            .extend(peers.iter().map(|(name, _)| (*name, vec![])));
         for draw in 0..our_draws {
             let difference = data.draw(kind, d, draw);
             let repetitions = if draw < draws { repetitions } else { 1 };
@@ -129,5 +160,9 @@ pub(crate) fn compare(report: &mut Report, data: &Data, quick: bool) -> Sessions
     }
     let equal_nanos = ours.equal_nanos();
     report.figure(format!("sync_equal_n{}_us", n.ilog10()), equal_nanos / 1e3);
-    Sessions { rows, longest_answer: ours.longest, equal_nanos }
+    Sessions {
+        rows,
+        longest_answer: ours.longest,
+        equal_nanos,
+    }
 }

@@ -58,14 +58,32 @@ pub(crate) fn compare(report: &mut Report, data: &Data, quick: bool) -> Trees {
     let of = format!("n{}", n.ilog10());
     report.ratio(format!("tree_build_{of}_vs_mst"), found.build, None);
     // Entries do not come in the order of their keys; whoever has them all can sort them first.
-    report.ratio(format!("tree_build_{of}_vs_mst_sorted"), quotient(&sorted_builds), None);
+    report.ratio(
+        format!("tree_build_{of}_vs_mst_sorted"),
+        quotient(&sorted_builds),
+        None,
+    );
     report.ratio(format!("tree_insert_{of}_vs_mst"), found.insert, None);
     report.ratio(format!("tree_memory_{of}_vs_mst"), found.memory, None);
-    let micros = |times: &[(f64, f64)], of: fn(&(f64, f64)) -> f64| median(times.iter().map(of).collect()) / 1e3;
-    report.figure(format!("tree_build_{of}_us"), micros(&builds, |(ours, _)| *ours));
-    report.figure(format!("mst_build_{of}_us"), micros(&builds, |(_, theirs)| *theirs));
-    report.figure(format!("tree_insert_{of}_us"), micros(&inserts, |(ours, _)| *ours));
-    report.figure(format!("mst_insert_{of}_us"), micros(&inserts, |(_, theirs)| *theirs));
+    let micros = |times: &[(f64, f64)], of: fn(&(f64, f64)) -> f64| {
+        median(times.iter().map(of).collect()) / 1e3
+    };
+    report.figure(
+        format!("tree_build_{of}_us"),
+        micros(&builds, |(ours, _)| *ours),
+    );
+    report.figure(
+        format!("mst_build_{of}_us"),
+        micros(&builds, |(_, theirs)| *theirs),
+    );
+    report.figure(
+        format!("tree_insert_{of}_us"),
+        micros(&inserts, |(ours, _)| *ours),
+    );
+    report.figure(
+        format!("mst_insert_{of}_us"),
+        micros(&inserts, |(_, theirs)| *theirs),
+    );
     report.figure(format!("tree_bytes_per_entry_{of}"), found.held);
     report.figure(format!("tree_peak_bytes_per_entry_{of}"), found.peak);
     report.figure(format!("mst_bytes_per_entry_{of}"), each(theirs.held));
@@ -81,7 +99,9 @@ pub(crate) fn build(entries: Vec<TreeEntry>) -> Tree {
 
 pub(crate) fn build_theirs(entries: &[TreeEntry]) -> mst::Tree {
     let mut tree = mst::Tree::default();
-    entries.iter().for_each(|entry| mst::insert(&mut tree, entry));
+    entries
+        .iter()
+        .for_each(|entry| mst::insert(&mut tree, entry));
     tree.root_hash();
     tree
 }
@@ -96,7 +116,9 @@ fn timed<T>(make: impl FnOnce() -> T) -> (T, f64) {
 fn insert(mut ours: Tree, mut theirs: mst::Tree, data: &Data, round: usize) -> Vec<(f64, f64)> {
     let batch = |batch| {
         let first = (round * BATCHES + batch) * BATCH;
-        let entries: Vec<TreeEntry> = (first..first + BATCH).map(|number| data.later(number)).collect();
+        let entries: Vec<TreeEntry> = (first..first + BATCH)
+            .map(|number| data.later(number))
+            .collect();
         let ((), our_time) = timed(|| {
             for entry in &entries {
                 ours.insert(*entry);
@@ -111,7 +133,9 @@ fn insert(mut ours: Tree, mut theirs: mst::Tree, data: &Data, round: usize) -> V
         });
         (our_time / BATCH as f64, their_time / BATCH as f64)
     };
-    (0..BATCHES.min(data.entries.len() / 10 / BATCH)).map(batch).collect()
+    (0..BATCHES.min(data.entries.len() / 10 / BATCH))
+        .map(batch)
+        .collect()
 }
 
 fn quotient(times: &[(f64, f64)]) -> f64 {

@@ -58,10 +58,13 @@ pub(crate) struct DemoArgs {
 /// Runs the whole story.
 pub(crate) fn run(args: &DemoArgs) -> Result<(), CliError> {
     let lines = read_feed(args).map_err(CliError::Input)?;
-    let runtime = tokio::runtime::Runtime::new().map_err(|error| CliError::System(error.to_string()))?;
+    let runtime =
+        tokio::runtime::Runtime::new().map_err(|error| CliError::System(error.to_string()))?;
     match runtime.block_on(community(args, lines)) {
         Ok(true) => Ok(()),
-        Ok(false) => Err(CliError::System("the posts did not arrive as they should: the table says where".to_string())),
+        Ok(false) => Err(CliError::System(
+            "the posts did not arrive as they should: the table says where".to_string(),
+        )),
         Err(error) => Err(CliError::System(error.to_string())),
     }
 }
@@ -75,15 +78,22 @@ fn read_feed(args: &DemoArgs) -> Result<Vec<Vec<u8>>, String> {
         }
         Some(path) => std::fs::read(path),
     };
-    let text = text.map_err(|error| format!("the feed cannot be read: {error}; name a text file"))?;
-    let mut lines: Vec<Vec<u8>> = text.split(|byte| *byte == b'\n').map(<[u8]>::to_vec).collect();
+    let text =
+        text.map_err(|error| format!("the feed cannot be read: {error}; name a text file"))?;
+    let mut lines: Vec<Vec<u8>> = text
+        .split(|byte| *byte == b'\n')
+        .map(<[u8]>::to_vec)
+        .collect();
     // What follows the last line break is no line.
     lines.pop_if(|last| last.is_empty());
     if lines.is_empty() {
         return Err("the feed has no lines: give a text with at least one".to_string());
     }
     if let Some(at) = lines.iter().position(|line| line.len() > MAX_POST_BODY) {
-        return Err(format!("line {} of the feed has more than {MAX_POST_BODY} bytes: split it", at + 1));
+        return Err(format!(
+            "line {} of the feed has more than {MAX_POST_BODY} bytes: split it",
+            at + 1
+        ));
     }
     Ok(lines)
 }
@@ -95,11 +105,16 @@ enum AuthorCommand {
     End,
 }
 
-async fn community(args: &DemoArgs, lines: Vec<Vec<u8>>) -> Result<bool, Box<dyn std::error::Error>> {
+async fn community(
+    args: &DemoArgs,
+    lines: Vec<Vec<u8>>,
+) -> Result<bool, Box<dyn std::error::Error>> {
     let posts = args.posts.unwrap_or(u32::try_from(lines.len())?);
     let count = usize::from(args.bots);
     let tree = TreeShape::new(count, args.seed);
-    let identities: Vec<Identity> = (0..count).map(|at| Identity::from_seed(tree.key(at))).collect();
+    let identities: Vec<Identity> = (0..count)
+        .map(|at| Identity::from_seed(tree.key(at)))
+        .collect();
     let ids: Vec<BotId> = identities.iter().map(Identity::id).collect();
     let author = ids[tree.author];
     let clock = HostClock::start();
@@ -116,12 +131,18 @@ async fn community(args: &DemoArgs, lines: Vec<Vec<u8>>) -> Result<bool, Box<dyn
             .map_err(|error| format!("cannot listen on loopback: {error}"))?;
         listeners.push(listener);
     }
-    let addresses: Vec<Option<SocketAddr>> =
-        listeners.iter().map(|l| l.as_ref().map(TcpListener::local_addr).transpose()).collect::<Result<_, _>>()?;
+    let addresses: Vec<Option<SocketAddr>> = listeners
+        .iter()
+        .map(|l| l.as_ref().map(TcpListener::local_addr).transpose())
+        .collect::<Result<_, _>>()?;
 
     let mut bots = Vec::new();
     for (at, (identity, listener)) in identities.iter().zip(listeners).enumerate() {
-        let mut config = Config::new(CommunityId::from_name("demo"), ids.clone(), host::wall_clock());
+        let mut config = Config::new(
+            CommunityId::from_name("demo"),
+            ids.clone(),
+            host::wall_clock(),
+        );
         config.aes = host::has_aes();
         if tree.is_client_only(at) {
             config.capabilities = Capabilities::CLIENT_ONLY;
@@ -133,7 +154,14 @@ async fn community(args: &DemoArgs, lines: Vec<Vec<u8>>) -> Result<bool, Box<dyn
         }
         let tls = if args.plain { None } else { Some(Tls::new()) };
         let (commands, receiver) = mpsc::channel(4);
-        let (board, feed) = (board.clone(), Mutex::new(Feed { lines: lines.clone(), next: 1, allowed: 0 }));
+        let (board, feed) = (
+            board.clone(),
+            Mutex::new(Feed {
+                lines: lines.clone(),
+                next: 1,
+                allowed: 0,
+            }),
+        );
         let task = tokio::spawn(async move {
             let mut host = Host::new(node, clock, tls, MemoryStore::default());
             let feed = &feed;
@@ -143,14 +171,21 @@ async fn community(args: &DemoArgs, lines: Vec<Vec<u8>>) -> Result<bool, Box<dyn
                     Event::Closed { peer, reason, .. } => {
                         board.links(at, node);
                         let expected = reason == CloseReason::Here(Code::GoingAway)
-                            || matches!(reason, CloseReason::Peer { code: Code::GoingAway, .. });
+                            || matches!(
+                                reason,
+                                CloseReason::Peer {
+                                    code: Code::GoingAway,
+                                    ..
+                                }
+                            );
                         if !expected {
                             eprintln!("#{at}: link with {peer:?} closed: {reason}");
                         }
                     }
                     Event::Post { post, .. } => {
                         let id = post.id();
-                        let genuine = id.origin == author && lock(feed).line(id.seq) == &post.body()[..];
+                        let genuine =
+                            id.origin == author && lock(feed).line(id.seq) == &post.body()[..];
                         board.delivered(at, id.seq, now, genuine);
                     }
                     Event::Ready => lock(feed).publish(node, now, &board),
@@ -166,22 +201,42 @@ async fn community(args: &DemoArgs, lines: Vec<Vec<u8>>) -> Result<bool, Box<dyn
                 }
                 AuthorCommand::End => Then::Stop,
             };
-            host.run(listener, receiver, on_event, on_command).await.expect("its records are in memory");
+            host.run(listener, receiver, on_event, on_command)
+                .await
+                .expect("its records are in memory");
             host.node.stats()
         });
         bots.push((commands, task));
     }
 
     let links = count as u64 - 1;
-    let is_linked = progress.until(LINK_UP, "links", links, || board.open_links() as u64).await;
+    let is_linked = progress
+        .until(LINK_UP, "links", links, || board.open_links() as u64)
+        .await;
     if !is_linked {
         // Each link is two sockets in this one process.
         let advice = "with many bots let the process have more of them: `ulimit -n`";
-        return Err(format!("only {} of {links} links opened in {LINK_UP:?}; {advice}", board.open_links()).into());
+        return Err(format!(
+            "only {} of {links} links opened in {LINK_UP:?}; {advice}",
+            board.open_links()
+        )
+        .into());
     }
-    progress.say(&format!("{links} links open after {:.0} ms", clock.now().as_nanos() as f64 / 1e6));
-    tokio::spawn(pace(bots[tree.author].0.clone(), board.clone(), tree.author, u64::from(posts)));
-    progress.until(QUIET, "posts that arrive", u64::from(posts) * links, || board.total()).await;
+    progress.say(&format!(
+        "{links} links open after {:.0} ms",
+        clock.now().as_nanos() as f64 / 1e6
+    ));
+    tokio::spawn(pace(
+        bots[tree.author].0.clone(),
+        board.clone(),
+        tree.author,
+        u64::from(posts),
+    ));
+    progress
+        .until(QUIET, "posts that arrive", u64::from(posts) * links, || {
+            board.total()
+        })
+        .await;
     tokio::time::sleep(AFTERMATH).await;
     let open_links = board.open_links();
     for (commands, _) in &bots {

@@ -49,12 +49,17 @@ impl Board {
     }
 
     fn bot(&self, at: usize) -> MutexGuard<'_, BotStats> {
-        self.bots[at].lock().expect("nothing panics while it counts")
+        self.bots[at]
+            .lock()
+            .expect("nothing panics while it counts")
     }
 
     /// Counts a bot's open links at the end that was dialled, so that each counts once.
     pub(crate) fn links(&self, at: usize, node: &Node) {
-        let now = node.links().filter(|link| link.side == Side::Server && link.open_since.is_some()).count();
+        let now = node
+            .links()
+            .filter(|link| link.side == Side::Server && link.open_since.is_some())
+            .count();
         let before = std::mem::replace(&mut self.bot(at).children, now);
         self.open_links.fetch_add(now.wrapping_sub(before), Relaxed);
     }
@@ -78,7 +83,8 @@ impl Board {
         bot.last = seq;
         if bot.posts.insert(seq) {
             let micros = now.as_nanos().saturating_sub(published) / 1000;
-            bot.latencies_us.push(u32::try_from(micros).unwrap_or(u32::MAX));
+            bot.latencies_us
+                .push(u32::try_from(micros).unwrap_or(u32::MAX));
             self.total.fetch_add(1, Relaxed);
         }
     }
@@ -95,7 +101,8 @@ impl Board {
     }
 
     fn slot(&self, seq: u64) -> Option<&AtomicU64> {
-        self.published.get(usize::try_from(seq.checked_sub(1)?).ok()?)
+        self.published
+            .get(usize::try_from(seq.checked_sub(1)?).ok()?)
     }
 
     pub(crate) fn report(&self, tree: &TreeShape, stats: &[Stats], open_links: usize) -> Report {
@@ -110,8 +117,16 @@ impl Board {
         for (at, stats) in stats.iter().enumerate() {
             let mut bot = self.bot(at);
             bot.latencies_us.sort_unstable();
-            let expected = if at == tree.author { 0 } else { u64::from(self.posts) };
-            let distinct = bot.posts.iter().filter(|seq| (1..=u64::from(self.posts)).contains(seq)).count() as u64;
+            let expected = if at == tree.author {
+                0
+            } else {
+                u64::from(self.posts)
+            };
+            let distinct = bot
+                .posts
+                .iter()
+                .filter(|seq| (1..=u64::from(self.posts)).contains(seq))
+                .count() as u64;
             report.rows.push(Row {
                 delivered: bot.delivered,
                 verified: bot.verified,
@@ -167,7 +182,9 @@ impl Report {
     pub(crate) fn is_complete(&self) -> bool {
         let wanted = u64::from(self.posts) * (self.bots as u64 - 1);
         let bad = self.sum(|row| row.duplicates + row.lost + row.out_of_order);
-        bad == 0 && self.sum(|row| row.verified) == wanted && self.sum(|row| row.delivered) == wanted
+        bad == 0
+            && self.sum(|row| row.verified) == wanted
+            && self.sum(|row| row.delivered) == wanted
     }
 
     fn bytes_per_post_per_bot(&self) -> f64 {
@@ -175,8 +192,11 @@ impl Report {
     }
 
     pub(crate) fn print(&self, tree: &TreeShape, ids: &[BotId], json: bool) -> std::io::Result<()> {
-        let mut out: Box<dyn Write> =
-            if json { Box::new(std::io::stderr().lock()) } else { Box::new(std::io::stdout().lock()) };
+        let mut out: Box<dyn Write> = if json {
+            Box::new(std::io::stderr().lock())
+        } else {
+            Box::new(std::io::stdout().lock())
+        };
         self.table(&mut out, tree, ids)?;
         drop(out);
         if json {
@@ -278,15 +298,28 @@ pub(crate) struct ProgressPrinter {
 
 impl ProgressPrinter {
     pub(crate) fn new(json: bool) -> Self {
-        Self { json, said: std::time::Instant::now() }
+        Self {
+            json,
+            said: std::time::Instant::now(),
+        }
     }
 
     pub(crate) fn say(&self, text: &str) {
-        if self.json { eprintln!("{text}") } else { println!("{text}") }
+        if self.json {
+            eprintln!("{text}")
+        } else {
+            println!("{text}")
+        }
     }
 
     /// Waits until all are there, or none has come for so long; whether all are.
-    pub(crate) async fn until(&mut self, most: Duration, what: &str, all: u64, count: impl Fn() -> u64) -> bool {
+    pub(crate) async fn until(
+        &mut self,
+        most: Duration,
+        what: &str,
+        all: u64,
+        count: impl Fn() -> u64,
+    ) -> bool {
         let (mut last, mut moved) = (0, std::time::Instant::now());
         loop {
             let now = count();

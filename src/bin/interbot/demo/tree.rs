@@ -19,10 +19,17 @@ pub(crate) struct TreeShape {
 
 impl TreeShape {
     pub(crate) fn new(count: usize, seed: u64) -> Self {
-        let mut tree = Self { seed, parents: vec![None], depths: vec![0], author: 0 };
+        let mut tree = Self {
+            seed,
+            parents: vec![None],
+            depths: vec![0],
+            author: 0,
+        };
         let mut children = vec![0; count];
         for at in 1..count {
-            let free: Vec<usize> = (0..at).filter(|parent| children[*parent] < CHILDREN).collect();
+            let free: Vec<usize> = (0..at)
+                .filter(|parent| children[*parent] < CHILDREN)
+                .collect();
             let parent = free[tree.draw("parent", at) % free.len()];
             children[parent] += 1;
             tree.parents.push(Some(parent));
@@ -67,7 +74,10 @@ impl TreeShape {
 
 impl fmt::Display for TreeShape {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (count, deepest) = (self.parents.len(), self.depths.iter().max().copied().unwrap_or_default());
+        let (count, deepest) = (
+            self.parents.len(),
+            self.depths.iter().max().copied().unwrap_or_default(),
+        );
         let last = count - 1;
         write!(
             f,

@@ -13,7 +13,8 @@ use std::time::Duration;
 
 use interbot::BotId;
 use interbot::host::{
-    ChatCommands, Community, CommunityBuilder, CommunityError, CommunityEvent, Relocation, StartError,
+    ChatCommands, Community, CommunityBuilder, CommunityError, CommunityEvent, Relocation,
+    StartError,
 };
 use interbot::protocol::ledger::Question;
 use serde_json::{Value, json};
@@ -51,10 +52,17 @@ enum Typed {
 ///
 /// One thread works off one request after the other, so that posts leave in the order in which they came.
 #[tokio::main(flavor = "current_thread")]
-pub(crate) async fn run(builder: impl Fn() -> CommunityBuilder, folder: &Path) -> Result<(), CliError> {
+pub(crate) async fn run(
+    builder: impl Fn() -> CommunityBuilder,
+    folder: &Path,
+) -> Result<(), CliError> {
     let (out, printed) = print_to(std::io::stdout());
     let (nobody, silence) = mpsc::channel(1);
-    let mut input = if has_input() { read_from(std::io::stdin()) } else { silence };
+    let mut input = if has_input() {
+        read_from(std::io::stdin())
+    } else {
+        silence
+    };
     let ended = async {
         let mut bot = builder();
         while let Some(relocation) = live(bot, folder, &out, &mut input).await? {
@@ -75,7 +83,11 @@ fn print_to(mut to: impl Write + Send + 'static) -> (Out, oneshot::Receiver<()>)
     // As long as somebody reads.
     std::thread::spawn(move || {
         while let Some(Some(line)) = lines.blocking_recv() {
-            if to.write_all(String::as_bytes(&line)).and_then(|()| to.flush()).is_err() {
+            if to
+                .write_all(String::as_bytes(&line))
+                .and_then(|()| to.flush())
+                .is_err()
+            {
                 break;
             }
         }
@@ -88,9 +100,12 @@ fn print_to(mut to: impl Write + Send + 'static) -> (Out, oneshot::Receiver<()>)
 async fn tell_end(out: &Out, printed: oneshot::Receiver<()>, ended: Option<&Result<(), CliError>>) {
     let said = async {
         if let Some(ended) = ended {
-            let error = |refusal: &CliError| ("error", Problem::from(refusal.to_string()).to_json());
-            let last: Fields =
-                [("event", json!("stopped"))].into_iter().chain(ended.as_ref().err().map(error)).collect();
+            let error =
+                |refusal: &CliError| ("error", Problem::from(refusal.to_string()).to_json());
+            let last: Fields = [("event", json!("stopped"))]
+                .into_iter()
+                .chain(ended.as_ref().err().map(error))
+                .collect();
             let _ = out.send(Some(line(&last))).await;
         }
         let _ = out.send(None).await;
@@ -111,7 +126,13 @@ fn read_from(input: impl Read + Send + 'static) -> mpsc::Receiver<Typed> {
 fn read(input: &mut impl BufRead, lines: &mpsc::Sender<Typed>) {
     loop {
         let mut line = Vec::new();
-        if input.by_ref().take(MAX_LINE).read_until(b'\n', &mut line).unwrap_or(0) == 0 {
+        if input
+            .by_ref()
+            .take(MAX_LINE)
+            .read_until(b'\n', &mut line)
+            .unwrap_or(0)
+            == 0
+        {
             return;
         }
         let typed = if line.len() as u64 == MAX_LINE && !line.ends_with(b"\n") {
@@ -135,11 +156,14 @@ async fn live(
 ) -> Result<Option<Relocation>, CliError> {
     let village = builder.start().await?;
     let card = network::card(village.address().map(str::to_string));
-    let shown = village.with(move |node, now| node.set_card(now, &card)).await;
+    let shown = village
+        .with(move |node, now| node.set_card(now, &card))
+        .await;
     shown.map_err(stopped)?.expect("a short card");
     // The bot's records are locked by now, so that the socket is this one's.
     #[cfg(unix)]
-    let clients = socket::listen(folder).map(|socket| tokio::spawn(socket::serve(socket, village.clone())));
+    let clients =
+        socket::listen(folder).map(|socket| tokio::spawn(socket::serve(socket, village.clone())));
     let session = JsonSession::new(village, out.clone());
     session.greet().await;
     #[cfg(unix)]
@@ -148,9 +172,14 @@ async fn live(
             "nobody else can speak with this bot: {} cannot be made: {error}; if its path is too long, start the bot beside its folder",
             folder.join(SOCKET).display()
         );
-        session.tell("warning", [("says", json!(says))].into()).await;
+        session
+            .tell("warning", [("says", json!(says))].into())
+            .await;
     }
-    let mut end = session.converse(input, true).await.expect("a parent's bot ends with it");
+    let mut end = session
+        .converse(input, true)
+        .await
+        .expect("a parent's bot ends with it");
     #[cfg(unix)]
     if let Ok(clients) = clients
         && let Ok(Ok(relocation)) = timeout(LAST_WORDS, clients).await
@@ -170,7 +199,10 @@ async fn live(
 fn has_input() -> bool {
     use std::os::{fd::AsFd, unix::fs::MetadataExt};
     let device = |file: std::fs::File| file.metadata().map(|facts| facts.rdev());
-    let input = std::io::stdin().as_fd().try_clone_to_owned().and_then(|input| device(input.into()));
+    let input = std::io::stdin()
+        .as_fd()
+        .try_clone_to_owned()
+        .and_then(|input| device(input.into()));
     let empty = std::fs::File::open("/dev/null").and_then(device);
     !matches!((input, empty), (Ok(input), Ok(empty)) if input == empty)
 }
@@ -188,9 +220,10 @@ impl From<StartError> for CliError {
     fn from(error: StartError) -> Self {
         let text = error.to_string();
         match error {
-            StartError::Folder(..) | StartError::Records(_) | StartError::Store(_) | StartError::Listen(..) => {
-                Self::System(text)
-            }
+            StartError::Folder(..)
+            | StartError::Records(_)
+            | StartError::Store(_)
+            | StartError::Listen(..) => Self::System(text),
             _ => Self::Input(text),
         }
     }
@@ -199,14 +232,24 @@ impl From<StartError> for CliError {
 /// Reads a request and its id, which is nothing where it cannot be read.
 fn understand(typed: Typed) -> (Value, Result<JsonRequest, Problem>) {
     let Typed::Line(line) = typed else {
-        let why = format!("the line has more than {MAX_LINE} bytes, and was passed over: cut the value into several");
+        let why = format!(
+            "the line has more than {MAX_LINE} bytes, and was passed over: cut the value into several"
+        );
         return (Value::Null, Err(Problem::bad_request(why)));
     };
     // Old programs write Latin-1.
-    let line = String::from_utf8(line).unwrap_or_else(|line| line.as_bytes().iter().copied().map(char::from).collect());
+    let line = String::from_utf8(line)
+        .unwrap_or_else(|line| line.as_bytes().iter().copied().map(char::from).collect());
     let mut object = match serde_json::from_str(line.trim()) {
         Ok(Value::Object(object)) => object,
-        Ok(_) => return (Value::Null, Err(Problem::bad_request("write one JSON object a line".to_string()))),
+        Ok(_) => {
+            return (
+                Value::Null,
+                Err(Problem::bad_request(
+                    "write one JSON object a line".to_string(),
+                )),
+            );
+        }
         Err(error) => {
             let why = format!("the line is no JSON: {error}; write one object a line");
             return (Value::Null, Err(Problem::bad_request(why)));
@@ -214,7 +257,10 @@ fn understand(typed: Typed) -> (Value, Result<JsonRequest, Problem>) {
     };
     let id = object.remove("id").unwrap_or_default();
     let request = serde_json::from_value(Value::Object(object));
-    (id, request.map_err(|error| Problem::bad_request(error.to_string())))
+    (
+        id,
+        request.map_err(|error| Problem::bad_request(error.to_string())),
+    )
 }
 
 /// Runs of commands that the program has to answer, by their number.
@@ -243,14 +289,22 @@ struct JsonSession {
 
 impl JsonSession {
     fn new(village: Community, out: Out) -> Self {
-        Self { chat: ChatCommands::new(village.clone()), village, out, calls: Arc::default() }
+        Self {
+            chat: ChatCommands::new(village.clone()),
+            village,
+            out,
+            calls: Arc::default(),
+        }
     }
 
     async fn greet(&self) {
         let village = &self.village;
         let ready: Fields = [
             ("format", json!(FORMAT)),
-            ("program", json!(concat!("interbot ", env!("CARGO_PKG_VERSION")))),
+            (
+                "program",
+                json!(concat!("interbot ", env!("CARGO_PKG_VERSION"))),
+            ),
             ("bot", name(village.id())),
             ("community", json!(words::community(&village.community()))),
             ("address", json!(village.address())),
@@ -324,7 +378,11 @@ impl JsonSession {
             let _ = events.await;
         };
         let _ = timeout(LAST_WORDS, told).await;
-        Some(BotEnd { ended, relocation, was_told })
+        Some(BotEnd {
+            ended,
+            relocation,
+            was_told,
+        })
     }
 
     async fn tell(&self, event: &str, mut fields: Fields) {
@@ -345,12 +403,24 @@ impl JsonSession {
         while let Some(event) = self.village.next().await {
             let lines = self.chat.tell(&event).await;
             let (event, mut fields): (_, Fields) = match event {
-                CommunityEvent::Post { from, body } => ("post", [("from", name(from)), bytes(&body)].into()),
+                CommunityEvent::Post { from, body } => {
+                    ("post", [("from", name(from)), bytes(&body)].into())
+                }
                 CommunityEvent::Asked(question) => ("question", self.about(&question).await),
                 CommunityEvent::Reminder(question) => ("reminder", self.about(&question).await),
-                CommunityEvent::Decided { question, has_passed } => {
+                CommunityEvent::Decided {
+                    question,
+                    has_passed,
+                } => {
                     let outcome = if has_passed { "passed" } else { "refused" };
-                    ("decided", [("question", json!(words::question(&question))), ("outcome", json!(outcome))].into())
+                    (
+                        "decided",
+                        [
+                            ("question", json!(words::question(&question))),
+                            ("outcome", json!(outcome)),
+                        ]
+                        .into(),
+                    )
                 }
                 CommunityEvent::Admitted(member) => ("admitted", events::who(&member)),
                 CommunityEvent::Removed { member, why } => {
@@ -358,31 +428,51 @@ impl JsonSession {
                     if let Some(why) = why {
                         fields.push(("asked_by", name(why.asked_by)));
                         fields.extend(why.words.map(|words| ("words", events::text(&words))));
-                        fields.extend(why.votes.map(|(votes, _)| ("votes", json!(events::tally(votes)))));
+                        fields.extend(
+                            why.votes
+                                .map(|(votes, _)| ("votes", json!(events::tally(votes)))),
+                        );
                     }
                     ("removed", fields)
                 }
-                CommunityEvent::Changed { namespace, key } => {
-                    ("changed", [("namespace", json!(namespace)), ("key", json!(key))].into())
-                }
+                CommunityEvent::Changed { namespace, key } => (
+                    "changed",
+                    [("namespace", json!(namespace)), ("key", json!(key))].into(),
+                ),
                 CommunityEvent::Banned { mask, .. } => match self.village.find_ban(&mask).await {
                     Ok(Some(ban)) => {
                         let until = json!(words::utc(ban.until));
                         let mask = ("mask", json!(mask.to_string()));
-                        ("ban", [mask, ("reason", events::text(ban.reason().as_bytes())), ("until", until)].into())
+                        (
+                            "ban",
+                            [
+                                mask,
+                                ("reason", events::text(ban.reason().as_bytes())),
+                                ("until", until),
+                            ]
+                            .into(),
+                        )
                     }
                     // It is over already.
                     _ => continue,
                 },
-                CommunityEvent::BanOver { mask, .. } => ("ban_over", [("mask", json!(mask.to_string()))].into()),
+                CommunityEvent::BanOver { mask, .. } => {
+                    ("ban_over", [("mask", json!(mask.to_string()))].into())
+                }
                 CommunityEvent::Merged(merge) => {
                     let from: Vec<BotId> = merge.from.into_iter().collect();
                     let counts = [("facts", json!(merge.facts)), ("bans", json!(merge.bans))];
-                    let fields = [("from", events::names(&from)), ("age_s", json!(merge.age.as_secs()))];
+                    let fields = [
+                        ("from", events::names(&from)),
+                        ("age_s", json!(merge.age.as_secs())),
+                    ];
                     ("merged", fields.into_iter().chain(counts).collect())
                 }
                 CommunityEvent::Joining(state) => {
-                    let fields = self.village.with(move |node, _| events::joining(node, &state)).await;
+                    let fields = self
+                        .village
+                        .with(move |node, _| events::joining(node, &state))
+                        .await;
                     ("joining", fields.unwrap_or_default())
                 }
                 CommunityEvent::Applied { applicant, words } => {
@@ -404,7 +494,10 @@ impl JsonSession {
 
     async fn about(&self, question: &Question) -> Fields {
         let question = question.clone();
-        self.village.with(move |node, _| request::about(node, &question)).await.unwrap_or_default()
+        self.village
+            .with(move |node, _| request::about(node, &question))
+            .await
+            .unwrap_or_default()
     }
 
     fn calls(&self) -> MutexGuard<'_, PendingCalls> {

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use interbot::host::{BAN_DAYS, ChatLine, CommunityError, HandlerError, HostMask, Relocation, SharedBan, wall_clock};
+use interbot::host::{
+    BAN_DAYS, ChatLine, CommunityError, HandlerError, HostMask, Relocation, SharedBan, wall_clock,
+};
 use interbot::protocol::data::{Rule, Value as Said};
 use interbot::protocol::ledger::{Ask, Question, Standing, Vote};
 use interbot::{BotId, Instant, Node};
@@ -155,7 +157,10 @@ pub(super) struct Problem {
 
 impl Problem {
     pub(super) const fn bad_request(message: String) -> Self {
-        Self { code: "bad_request", message }
+        Self {
+            code: "bad_request",
+            message,
+        }
     }
 
     pub(super) fn to_json(&self) -> Value {
@@ -165,21 +170,28 @@ impl Problem {
 
 impl From<String> for Problem {
     fn from(message: String) -> Self {
-        Self { code: "refused", message }
+        Self {
+            code: "refused",
+            message,
+        }
     }
 }
 
 impl From<CommunityError> for Problem {
     fn from(error: CommunityError) -> Self {
         let code = match error {
-            CommunityError::Stopped | CommunityError::Disk(_) | CommunityError::Unsent(_) | CommunityError::Unheard => {
-                "stopped"
-            }
+            CommunityError::Stopped
+            | CommunityError::Disk(_)
+            | CommunityError::Unsent(_)
+            | CommunityError::Unheard => "stopped",
             CommunityError::NoValue => "no_value",
             CommunityError::NoResult(_) => "no_result",
             _ => "refused",
         };
-        Self { code, message: error.to_string() }
+        Self {
+            code,
+            message: error.to_string(),
+        }
     }
 }
 
@@ -195,21 +207,31 @@ pub(super) fn bytes(value: &[u8]) -> (&'static str, Value) {
 fn value(text: Option<String>, base64: Option<String>) -> Result<Vec<u8>, Problem> {
     match (text, base64) {
         (Some(text), None) => Ok(text.into_bytes()),
-        (None, Some(base64)) => STANDARD
-            .decode(base64)
-            .map_err(|error| Problem::bad_request(format!("`base64`: {error}; write the alphabet of RFC 4648"))),
-        _ => Err(Problem::bad_request("write the value as `text`, or as `base64` when it is no UTF-8".to_string())),
+        (None, Some(base64)) => STANDARD.decode(base64).map_err(|error| {
+            Problem::bad_request(format!("`base64`: {error}; write the alphabet of RFC 4648"))
+        }),
+        _ => Err(Problem::bad_request(
+            "write the value as `text`, or as `base64` when it is no UTF-8".to_string(),
+        )),
     }
 }
 
 fn object(fields: Fields) -> Value {
-    fields.into_iter().map(|(name, value)| (name.to_string(), value)).collect()
+    fields
+        .into_iter()
+        .map(|(name, value)| (name.to_string(), value))
+        .collect()
 }
 
 /// A question as its owner answers it.
 pub(super) fn about(node: &Node, question: &Question) -> Fields {
-    let Ok(ledger) = owner::ledger(node) else { return Fields::new() };
-    let newest = ledger.questions().into_iter().find(|open| open.id == question.id);
+    let Ok(ledger) = owner::ledger(node) else {
+        return Fields::new();
+    };
+    let newest = ledger
+        .questions()
+        .into_iter()
+        .find(|open| open.id == question.id);
     let mut fields = events::about(node, ledger, newest.as_ref().unwrap_or(question));
     // This is how people type it.
     fields.retain(|(name, _)| *name != "answer_with");
@@ -240,7 +262,10 @@ impl JsonSession {
                         fields.push(("words", events::text(text)));
                         object(fields)
                     };
-                    Ok(node.applicants().map(|it| about(&it.key, &it.text)).collect())
+                    Ok(node
+                        .applicants()
+                        .map(|it| about(&it.key, &it.text))
+                        .collect())
                 };
                 self.ask(all).await?
             }
@@ -263,7 +288,10 @@ impl JsonSession {
             JsonRequest::Questions {} => {
                 let all = |node: &mut Node, _| {
                     let open = owner::ledger(node)?.questions();
-                    Ok(open.iter().map(|question| object(about(node, question))).collect())
+                    Ok(open
+                        .iter()
+                        .map(|question| object(about(node, question)))
+                        .collect())
                 };
                 self.ask(all).await?
             }
@@ -273,39 +301,69 @@ impl JsonSession {
                     OwnersVote::No => Vote::No,
                     OwnersVote::Abstain => Vote::Abstain,
                 };
-                let question = self.ask(move |node, _| owner::find_open(node, &question)).await?;
+                let question = self
+                    .ask(move |node, _| owner::find_open(node, &question))
+                    .await?;
                 village.vote(question, answer).await?;
                 done
             }
-            JsonRequest::Propose { remove, amend, words } => {
-                self.ask(|node, now| propose(node, now, remove, amend, words)).await?
+            JsonRequest::Propose {
+                remove,
+                amend,
+                words,
+            } => {
+                self.ask(|node, now| propose(node, now, remove, amend, words))
+                    .await?
             }
             JsonRequest::Withdraw {} => {
-                self.ask(|node, now| node.withdraw(now).map_err(owner::told)).await?;
+                self.ask(|node, now| node.withdraw(now).map_err(owner::told))
+                    .await?;
                 done
             }
             JsonRequest::Leave {} => {
-                let leave = |node: &mut Node, now| node.propose(now, Ask::Remove(node.id()), "").map_err(owner::told);
+                let leave = |node: &mut Node, now| {
+                    node.propose(now, Ask::Remove(node.id()), "")
+                        .map_err(owner::told)
+                };
                 self.ask(leave).await?;
                 done
             }
-            JsonRequest::Explain { question: Some(question) } => {
-                self.ask(move |node, _| owner::explain(owner::ledger(node)?, &question, None).map(object)).await?
+            JsonRequest::Explain {
+                question: Some(question),
+            } => {
+                self.ask(move |node, _| {
+                    owner::explain(owner::ledger(node)?, &question, None).map(object)
+                })
+                .await?
             }
             JsonRequest::Explain { question: None } => {
-                let last =
-                    |node: &mut Node, _| Ok(owner::decisions(owner::ledger(node)?).1.into_iter().map(object).collect());
+                let last = |node: &mut Node, _| {
+                    Ok(owner::decisions(owner::ledger(node)?)
+                        .1
+                        .into_iter()
+                        .map(object)
+                        .collect())
+                };
                 self.ask(last).await?
             }
             JsonRequest::Post { text, base64 } => {
                 let id = village.post(value(text, base64)?).await?;
                 object(post_name(&id).into())
             }
-            JsonRequest::Put { namespace, key, text, base64 } => {
+            JsonRequest::Put {
+                namespace,
+                key,
+                text,
+                base64,
+            } => {
                 village.put(&namespace, &key, value(text, base64)?).await?;
                 done
             }
-            JsonRequest::Get { namespace, key, bot } => {
+            JsonRequest::Get {
+                namespace,
+                key,
+                bot,
+            } => {
                 let is_own = data::rule(&namespace)? == Rule::Own;
                 let found = match bot {
                     Some(bot) => {
@@ -322,32 +380,62 @@ impl JsonSession {
                 done
             }
             JsonRequest::List { namespace, after } => {
-                self.ask(move |node, _| list(node, &namespace, after.as_deref())).await?
+                self.ask(move |node, _| list(node, &namespace, after.as_deref()))
+                    .await?
             }
             JsonRequest::Offer { command } => {
                 self.offer(command).await?;
                 done
             }
             JsonRequest::Unoffer { command } => {
-                village.with(move |node, now| node.withdraw_offer(now, &command)).await?;
+                village
+                    .with(move |node, now| node.withdraw_offer(now, &command))
+                    .await?;
                 done
             }
-            JsonRequest::Answer { call, result, error } => {
+            JsonRequest::Answer {
+                call,
+                result,
+                error,
+            } => {
                 let waiting = self.calls().waiting.remove(&call);
-                let is_heard = waiting.is_some_and(|waiting| waiting.send(error.map_or(Ok(result), Err)).is_ok());
+                let is_heard = waiting
+                    .is_some_and(|waiting| waiting.send(error.map_or(Ok(result), Err)).is_ok());
                 if !is_heard {
-                    return Err(format!("no call {call} waits for an answer: it has one, or its time is over").into());
+                    return Err(format!(
+                        "no call {call} waits for an answer: it has one, or its time is over"
+                    )
+                    .into());
                 }
                 done
             }
-            JsonRequest::Call { command, arguments, bot: None } => village.call(&command, &arguments).await?,
-            JsonRequest::Call { command, arguments, bot: Some(bot) } => {
+            JsonRequest::Call {
+                command,
+                arguments,
+                bot: None,
+            } => village.call(&command, &arguments).await?,
+            JsonRequest::Call {
+                command,
+                arguments,
+                bot: Some(bot),
+            } => {
                 let member = self.ask(move |node, _| owner::find_bot(node, &bot)).await?;
                 village.call_one(member, &command, &arguments).await?
             }
-            JsonRequest::Chat { line, from, owner, private, channel } => {
+            JsonRequest::Chat {
+                line,
+                from,
+                owner,
+                private,
+                channel,
+            } => {
                 let turn = channel.map(|channel| village.turn_to_answer(&channel, &from));
-                let typed = ChatLine { line: &line, from: &from, is_owner: owner, is_private: private };
+                let typed = ChatLine {
+                    line: &line,
+                    from: &from,
+                    is_owner: owner,
+                    is_private: private,
+                };
                 let reply = match turn {
                     Some(turn) => self.chat.answer_in_turn(&typed, &turn).await,
                     None => self.chat.answer(&typed).await,
@@ -355,11 +443,17 @@ impl JsonSession {
                 *relocation = reply.relocation;
                 json!({ "lines": reply.lines, "secret": reply.is_secret })
             }
-            JsonRequest::Overhear { channel, from, line } => {
+            JsonRequest::Overhear {
+                channel,
+                from,
+                line,
+            } => {
                 village.overhear(&channel, &from, &line);
                 done
             }
-            JsonRequest::Turn { channel, line } => json!(village.turn_to_tell(&channel, &line).comes().await),
+            JsonRequest::Turn { channel, line } => {
+                json!(village.turn_to_tell(&channel, &line).comes().await)
+            }
             JsonRequest::Ban { mask, reason, days } => {
                 village.ban(&read_mask(&mask)?, &reason, days).await?;
                 done
@@ -370,7 +464,8 @@ impl JsonSession {
             }
             JsonRequest::Bans {} => village.bans().await?.iter().map(ban).collect(),
             JsonRequest::Owners { masks } => {
-                let masks: Result<Vec<HostMask>, Problem> = masks.iter().map(|mask| read_mask(mask)).collect();
+                let masks: Result<Vec<HostMask>, Problem> =
+                    masks.iter().map(|mask| read_mask(mask)).collect();
                 village.set_owners(masks?).await?;
                 done
             }
@@ -408,7 +503,9 @@ impl JsonSession {
             async move {
                 let (reply, answer) = oneshot::channel();
                 let call = {
-                    let mut calls = calls.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+                    let mut calls = calls
+                        .lock()
+                        .unwrap_or_else(std::sync::PoisonError::into_inner);
                     // Nobody waits any more for those whose time is over.
                     calls.waiting.retain(|_, waiting| !waiting.is_closed());
                     calls.last += 1;
@@ -423,8 +520,12 @@ impl JsonSession {
                     ("from", name(caller)),
                     ("arguments", arguments),
                 ];
-                out.send(Some(crate::run::line(&fields))).await.map_err(|_| "the program there has stopped")?;
-                let answer = answer.await.unwrap_or_else(|_| Err("the program there has stopped".to_string()));
+                out.send(Some(crate::run::line(&fields)))
+                    .await
+                    .map_err(|_| "the program there has stopped")?;
+                let answer = answer
+                    .await
+                    .unwrap_or_else(|_| Err("the program there has stopped".to_string()));
                 answer.map_err(HandlerError::from)
             }
         };
@@ -456,12 +557,25 @@ fn status(node: &mut Node) -> Value {
     let own = node.id();
     let state = node.ledger().map(|ledger| ledger.state());
     let mut fields: Fields = [
-        ("member", json!(state.is_some_and(|state| state.get(&own).is_some()))),
-        ("votes", json!(state.is_some_and(|state| state.is_voter(&own)))),
+        (
+            "member",
+            json!(state.is_some_and(|state| state.get(&own).is_some())),
+        ),
+        (
+            "votes",
+            json!(state.is_some_and(|state| state.is_voter(&own))),
+        ),
         ("members", json!(state.map(|state| state.members().count()))),
         ("voters", json!(state.map(|state| state.voters().len()))),
         ("height", json!(state.map(|state| state.place().height.0))),
-        ("links", json!(node.links().filter(|link| link.open_since.is_some()).count())),
+        (
+            "links",
+            json!(
+                node.links()
+                    .filter(|link| link.open_since.is_some())
+                    .count()
+            ),
+        ),
     ]
     .into();
     fields.extend(joining.map(|joining| ("joining", object(joining))));
@@ -473,14 +587,21 @@ fn status(node: &mut Node) -> Value {
 fn members(node: &Node) -> Value {
     let state = node.ledger().map(|ledger| ledger.state());
     let about = |(member, mut fields): (BotId, Fields)| {
-        let standing = state.and_then(|state| state.get(&member)).map(|known| match known.standing {
-            Standing::New => "new",
-            Standing::Asleep => "asleep",
-            _ => "voter",
-        });
+        let standing =
+            state
+                .and_then(|state| state.get(&member))
+                .map(|known| match known.standing {
+                    Standing::New => "new",
+                    Standing::Asleep => "asleep",
+                    _ => "voter",
+                });
         fields.extend(standing.map(|standing| ("standing", json!(standing))));
         let card = node.heads().card(&member).unwrap_or_default();
-        let offers: Vec<&str> = card.offers.iter().map(|offer| offer.name.as_str()).collect();
+        let offers: Vec<&str> = card
+            .offers
+            .iter()
+            .map(|offer| offer.name.as_str())
+            .collect();
         fields.push(("offers", json!(offers)));
         object(fields)
     };
@@ -498,10 +619,17 @@ fn propose(
         (Some(bot), None) => Ask::Remove(owner::find_bot(node, &bot)?),
         (None, Some(changes)) => {
             let mut changed = owner::ledger(node)?.state().rules().clone();
-            changes.iter().try_for_each(|(rule, value)| rules::set(&mut changed, &format!("{rule}={value}")))?;
+            changes.iter().try_for_each(|(rule, value)| {
+                rules::set(&mut changed, &format!("{rule}={value}"))
+            })?;
             Ask::Amend(changed)
         }
-        _ => return Err("write whom to `remove`, or the rules to `amend`, such as {\"window\": \"3d\"}".to_string()),
+        _ => {
+            return Err(
+                "write whom to `remove`, or the rules to `amend`, such as {\"window\": \"3d\"}"
+                    .to_string(),
+            );
+        }
     };
     if ask == Ask::Remove(node.id()) {
         return Err("that is this bot: `leave` takes it out of the community".to_string());

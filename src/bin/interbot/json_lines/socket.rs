@@ -34,7 +34,8 @@ pub(super) fn listen(folder: &Path) -> Result<UnixListener> {
 /// Takes clients until the bot has stopped, and all were told so. One of them may have sent it into another community.
 pub(super) async fn serve(socket: UnixListener, village: Community) -> Option<Relocation> {
     let (mut clients, mut relocation) = (JoinSet::new(), None);
-    let found = |client: std::result::Result<Result<_>, _>| client.ok().and_then(Result::ok).flatten();
+    let found =
+        |client: std::result::Result<Result<_>, _>| client.ok().and_then(Result::ok).flatten();
     loop {
         tokio::select! {
             client = socket.accept(), if clients.len() < MAX_CLIENTS => match client {
@@ -65,9 +66,15 @@ async fn attend(stream: UnixStream, village: Community) -> Result<Option<Relocat
             session.greet().await;
             session.converse(&mut input, false).await
         }
-        Err(error) => Some(BotEnd { ended: Err(error), relocation: None, was_told: false }),
+        Err(error) => Some(BotEnd {
+            ended: Err(error),
+            relocation: None,
+            was_told: false,
+        }),
     };
-    let (ended, relocation) = end.map(|end| (end.ended.map_err(stopped), end.relocation)).unzip();
+    let (ended, relocation) = end
+        .map(|end| (end.ended.map_err(stopped), end.relocation))
+        .unzip();
     tell_end(&out, printed, ended.as_ref()).await;
     // So that nothing reads from it any more.
     let _ = stream.shutdown(Shutdown::Both);

@@ -34,8 +34,9 @@ fn follow(folder: &Path) -> Result<watch::Receiver<Snapshot>, CliError> {
         while !tell.is_closed() {
             sleep(PACE);
             if let Err(trouble) = refresh(&mut newest, &mut bot) {
-                newest.trouble =
-                    Some(format!("{trouble}; this is how things were. Once it runs again, it goes on here"));
+                newest.trouble = Some(format!(
+                    "{trouble}; this is how things were. Once it runs again, it goes on here"
+                ));
                 if let Ok(again) = Connection::open(&folder) {
                     bot = again;
                 }
@@ -52,13 +53,21 @@ fn refresh(newest: &mut Snapshot, bot: &mut Connection) -> Result<(), CliError> 
         Err(CliError::Input(_)) => Ok(Value::Null),
         answer => answer,
     };
-    let list = |answer: Value| if let Value::Array(all) = answer { all } else { Vec::new() };
+    let list = |answer: Value| {
+        if let Value::Array(all) = answer {
+            all
+        } else {
+            Vec::new()
+        }
+    };
     let status = ask(json!({ "method": "status" }))?;
     if newest.status["height"] != status["height"] {
         newest.decisions = list(ask(json!({ "method": "explain" }))?);
         newest.decisions.reverse();
         for decision in &mut newest.decisions {
-            decision["says"] = ask(json!({ "method": "explain", "question": decision["question"] }))?["says"].take();
+            decision["says"] =
+                ask(json!({ "method": "explain", "question": decision["question"] }))?["says"]
+                    .take();
         }
     }
     newest.status = status;
@@ -80,7 +89,9 @@ fn vote(folder: &Path, question: &Value, answer: &Value) -> Result<String, CliEr
     let request = json!({ "method": "vote", "question": question, "answer": answer });
     Connection::open(folder)?.ask(&request)?;
     let said = answer.as_str().unwrap_or_default();
-    Ok(format!("your answer is {said}; the last one before the decision counts"))
+    Ok(format!(
+        "your answer is {said}; the last one before the decision counts"
+    ))
 }
 
 /// What may happen in the terminal.
@@ -96,8 +107,11 @@ pub(crate) async fn watch(folder: PathBuf) -> Result<(), CliError> {
     let system = |error: std::io::Error| CliError::System(error.to_string());
     let mut snapshots = follow(&folder)?;
     let mut stops = signal(SignalKind::terminate()).map_err(system)?;
-    let mut terminal = ratatui::try_init()
-        .map_err(|error| CliError::Input(format!("`watch` takes a terminal: {error}; see `interbot ask`")))?;
+    let mut terminal = ratatui::try_init().map_err(|error| {
+        CliError::Input(format!(
+            "`watch` takes a terminal: {error}; see `interbot ask`"
+        ))
+    })?;
     let (typed, mut inputs) = mpsc::channel(16);
     let keys = typed.clone();
     spawn(move || {
@@ -125,7 +139,8 @@ pub(crate) async fn watch(folder: PathBuf) -> Result<(), CliError> {
         };
         let wish = match input {
             Some(TerminalInput::Key(key))
-                if key.modifiers.contains(KeyModifiers::CONTROL) && key.code == KeyCode::Char('c') =>
+                if key.modifiers.contains(KeyModifiers::CONTROL)
+                    && key.code == KeyCode::Char('c') =>
             {
                 break Ok(());
             }
@@ -142,8 +157,8 @@ pub(crate) async fn watch(folder: PathBuf) -> Result<(), CliError> {
             Some(ScreenCommand::Vote { question, answer }) => {
                 let (folder, typed) = (folder.clone(), typed.clone());
                 spawn(move || {
-                    let voted =
-                        vote(&folder, &json!(question), &json!(answer)).unwrap_or_else(|refusal| refusal.to_string());
+                    let voted = vote(&folder, &json!(question), &json!(answer))
+                        .unwrap_or_else(|refusal| refusal.to_string());
                     typed.blocking_send(TerminalInput::Voted(voted))
                 });
             }

@@ -9,7 +9,9 @@ use bytes::Bytes;
 use http_body_util::channel::Channel;
 use http_body_util::{BodyExt, Either, Full, Limited};
 use hyper::body::Incoming;
-use hyper::header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HOST, HeaderName, ORIGIN};
+use hyper::header::{
+    AUTHORIZATION, CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HOST, HeaderName, ORIGIN,
+};
 use hyper::http::uri::Authority;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -53,14 +55,22 @@ pub(crate) async fn page(args: PageArgs) -> Result<(), CliError> {
         return Err(CliError::Input(why.to_string()));
     }
     let snapshots = follow(&args.folder)?;
-    let cannot =
-        |error| CliError::System(format!("cannot listen at {}: {error}; name another with --listen", args.listen));
+    let cannot = |error| {
+        CliError::System(format!(
+            "cannot listen at {}: {error}; name another with --listen",
+            args.listen
+        ))
+    };
     let listener = listen(args.listen).map_err(cannot)?;
     let address = listener.local_addr().map_err(cannot)?;
     let token = words::hex(&random_seed()[..16]);
     println!("http://{address}/ shows the community to all who can reach it");
     println!("http://{address}/#{token} lets you vote there: keep it to yourself");
-    let site = Arc::new(Site { folder: args.folder, token, snapshots });
+    let site = Arc::new(Site {
+        folder: args.folder,
+        token,
+        snapshots,
+    });
     let mut browsers = JoinSet::new();
     loop {
         tokio::select! {
@@ -109,8 +119,13 @@ impl Site {
         snapshots.mark_changed();
         tokio::spawn(async move {
             while snapshots.changed().await.is_ok() {
-                let newest = serde_json::to_string(&*snapshots.borrow_and_update()).expect("it has texts for keys");
-                let sent = timeout(PATIENCE, out.send_data(format!("data: {newest}\n\n").into())).await;
+                let newest = serde_json::to_string(&*snapshots.borrow_and_update())
+                    .expect("it has texts for keys");
+                let sent = timeout(
+                    PATIENCE,
+                    out.send_data(format!("data: {newest}\n\n").into()),
+                )
+                .await;
                 if !matches!(sent, Ok(Ok(()))) {
                     return;
                 }
@@ -122,21 +137,30 @@ impl Site {
     /// Only whoever has the token votes, and no page but this one sends it.
     async fn vote(&self, request: Request<Incoming>) -> Result<String, (StatusCode, String)> {
         let refused = |why: &str| Err((StatusCode::FORBIDDEN, why.to_string()));
-        let is_ours = |origin| origin == format!("http://{}", header(&request, HOST).unwrap_or_default());
+        let is_ours =
+            |origin| origin == format!("http://{}", header(&request, HOST).unwrap_or_default());
         if !header(&request, ORIGIN).is_none_or(is_ours) {
             return refused("another site asked for this vote, so nothing was done");
         }
         let given = header(&request, AUTHORIZATION).and_then(|given| given.strip_prefix("Bearer "));
         if !given.is_some_and(|given| given.as_bytes().ct_eq(self.token.as_bytes()).into()) {
-            return refused("to vote, open the link with the token that `interbot page` printed last");
+            return refused(
+                "to vote, open the link with the token that `interbot page` printed last",
+            );
         }
         let wrong = |why: String| (StatusCode::BAD_REQUEST, why);
-        let body =
-            Limited::new(request.into_body(), MAX_VOTE).collect().await.map_err(|error| wrong(error.to_string()))?;
-        let ballot: Value = serde_json::from_slice(&body.to_bytes()).map_err(|error| wrong(error.to_string()))?;
+        let body = Limited::new(request.into_body(), MAX_VOTE)
+            .collect()
+            .await
+            .map_err(|error| wrong(error.to_string()))?;
+        let ballot: Value =
+            serde_json::from_slice(&body.to_bytes()).map_err(|error| wrong(error.to_string()))?;
         let folder = self.folder.clone();
-        let voted = spawn_blocking(move || vote(&folder, &ballot["question"], &ballot["answer"])).await;
-        voted.map_err(|error| wrong(error.to_string()))?.map_err(|refusal| wrong(refusal.to_string()))
+        let voted =
+            spawn_blocking(move || vote(&folder, &ballot["question"], &ballot["answer"])).await;
+        voted
+            .map_err(|error| wrong(error.to_string()))?
+            .map_err(|refusal| wrong(refusal.to_string()))
     }
 }
 
@@ -160,17 +184,37 @@ fn document() -> HttpResponse {
          form-action 'none'; frame-ancestors 'none'"
     );
     let body = DOCUMENT.replace("NONCE", &nonce);
-    let mut answer = answer(StatusCode::OK, "text/html; charset=utf-8", Either::Left(body.into()));
-    answer.headers_mut().insert(CONTENT_SECURITY_POLICY, rule.parse().expect("plain letters"));
+    let mut answer = answer(
+        StatusCode::OK,
+        "text/html; charset=utf-8",
+        Either::Left(body.into()),
+    );
+    answer.headers_mut().insert(
+        CONTENT_SECURITY_POLICY,
+        rule.parse().expect("plain letters"),
+    );
     answer
 }
 
 fn text(status: StatusCode, says: impl Into<Bytes>) -> HttpResponse {
-    answer(status, "text/plain; charset=utf-8", Either::Left(Full::new(says.into())))
+    answer(
+        status,
+        "text/plain; charset=utf-8",
+        Either::Left(Full::new(says.into())),
+    )
 }
 
-fn answer(status: StatusCode, kind: &'static str, body: Either<Full<Bytes>, Channel<Bytes>>) -> HttpResponse {
-    let answer = Response::builder().status(status).header(CONTENT_TYPE, kind).header(CACHE_CONTROL, "no-store");
-    let answer = answer.header("x-content-type-options", "nosniff").header("referrer-policy", "no-referrer");
+fn answer(
+    status: StatusCode,
+    kind: &'static str,
+    body: Either<Full<Bytes>, Channel<Bytes>>,
+) -> HttpResponse {
+    let answer = Response::builder()
+        .status(status)
+        .header(CONTENT_TYPE, kind)
+        .header(CACHE_CONTROL, "no-store");
+    let answer = answer
+        .header("x-content-type-options", "nosniff")
+        .header("referrer-policy", "no-referrer");
     answer.body(body).expect("these are good headers")
 }

@@ -46,7 +46,10 @@ const OF_MEMBER: [(&str, &str); 9] = [
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum ScreenCommand {
     Quit,
-    Vote { question: String, answer: &'static str },
+    Vote {
+        question: String,
+        answer: &'static str,
+    },
 }
 
 /// Text above the lists, and perhaps a vote that is to be confirmed.
@@ -86,7 +89,9 @@ impl Screen {
         match key {
             KeyCode::Char('q') | KeyCode::Esc => return Some(ScreenCommand::Quit),
             KeyCode::Tab | KeyCode::Right => self.focus = (self.focus + 1) % self.lists.len(),
-            KeyCode::BackTab | KeyCode::Left => self.focus = (self.focus + self.lists.len() - 1) % self.lists.len(),
+            KeyCode::BackTab | KeyCode::Left => {
+                self.focus = (self.focus + self.lists.len() - 1) % self.lists.len()
+            }
             KeyCode::Up | KeyCode::Char('k') => self.lists[self.focus].select_previous(),
             KeyCode::Down | KeyCode::Char('j') => self.lists[self.focus].select_next(),
             KeyCode::Enter => self.popup = self.details(now),
@@ -110,9 +115,21 @@ impl Screen {
             self.notice = "choose an open question first, with Tab and the arrows".to_string();
             return;
         };
-        let id = question["question"].as_str().unwrap_or_default().to_string();
-        let title = if answer == "abstain" { "Abstain?".to_string() } else { format!("Vote {answer}?") };
-        self.popup = Some(Popup { title, lines: lines(question, &OF_QUESTION), scroll: 0, vote: Some((id, answer)) });
+        let id = question["question"]
+            .as_str()
+            .unwrap_or_default()
+            .to_string();
+        let title = if answer == "abstain" {
+            "Abstain?".to_string()
+        } else {
+            format!("Vote {answer}?")
+        };
+        self.popup = Some(Popup {
+            title,
+            lines: lines(question, &OF_QUESTION),
+            scroll: 0,
+            vote: Some((id, answer)),
+        });
     }
 
     fn details(&self, now: &Snapshot) -> Option<Popup> {
@@ -125,7 +142,12 @@ impl Screen {
             }
             _ => ("Event", vec![now.events.get(at)?.says.clone()]),
         };
-        Some(Popup { title: title.to_string(), lines, scroll: 0, vote: None })
+        Some(Popup {
+            title: title.to_string(),
+            lines,
+            scroll: 0,
+            vote: None,
+        })
     }
 
     pub(crate) fn draw(&mut self, frame: &mut Frame, now: &Snapshot) {
@@ -133,25 +155,65 @@ impl Screen {
         let head = Self::head(now);
         let needed = rows(&head, area.width);
         let (members, questions) = (now.members.len(), now.questions.len() + now.decisions.len());
-        let share = |count: usize, of: u16| (u16::try_from(count).unwrap_or(u16::MAX).max(1)).saturating_add(1).min(of);
+        let share = |count: usize, of: u16| {
+            (u16::try_from(count).unwrap_or(u16::MAX).max(1))
+                .saturating_add(1)
+                .min(of)
+        };
         let room = area.height.saturating_sub(needed + 1);
         let members = share(members, room * 2 / 5);
         let questions = share(questions, (room - members) / 2);
-        let parts = [needed, members, questions].map(Constraint::Length).into_iter();
+        let parts = [needed, members, questions]
+            .map(Constraint::Length)
+            .into_iter();
         let [top, members, questions, events, help] =
             Layout::vertical(parts.chain([Constraint::Min(0), Constraint::Length(1)])).areas(area);
         frame.render_widget(Paragraph::new(head).wrap(Wrap { trim: true }), top);
         let width = usize::from(area.width);
-        let rows = now.members.iter().map(|member| member_row(now, member, width)).collect();
-        self.list(frame, members, MEMBERS, "Members", "nobody is heard yet", rows);
-        let open = now.questions.iter().map(|question| question_row(now, question, width));
-        let decided = now.decisions.iter().map(|decision| decision_row(now, decision, width));
-        self.list(frame, questions, QUESTIONS, "Questions", "nobody asks anything", open.chain(decided).collect());
+        let rows = now
+            .members
+            .iter()
+            .map(|member| member_row(now, member, width))
+            .collect();
+        self.list(
+            frame,
+            members,
+            MEMBERS,
+            "Members",
+            "nobody is heard yet",
+            rows,
+        );
+        let open = now
+            .questions
+            .iter()
+            .map(|question| question_row(now, question, width));
+        let decided = now
+            .decisions
+            .iter()
+            .map(|decision| decision_row(now, decision, width));
+        self.list(
+            frame,
+            questions,
+            QUESTIONS,
+            "Questions",
+            "nobody asks anything",
+            open.chain(decided).collect(),
+        );
         let rows = now.events.iter().map(|event| {
             let age = format!("{:>6}  ", brief(now.at.saturating_sub(event.at)));
-            Line::from(vec![age.dim(), fit(&event.says, width.saturating_sub(8)).into()])
+            Line::from(vec![
+                age.dim(),
+                fit(&event.says, width.saturating_sub(8)).into(),
+            ])
         });
-        self.list(frame, events, 2, "Events", "what happens from now on stands here", rows.collect());
+        self.list(
+            frame,
+            events,
+            2,
+            "Events",
+            "what happens from now on stands here",
+            rows.collect(),
+        );
         self.show_popup(frame, area);
         frame.render_widget(self.help(), help);
     }
@@ -163,45 +225,89 @@ impl Screen {
             Some(trouble) => Line::from(trouble.clone()).red().bold(),
             None => Line::from(health),
         };
-        vec![Line::from(format!("{own}: {people}")).bold(), health, Line::from(data)]
+        vec![
+            Line::from(format!("{own}: {people}")).bold(),
+            health,
+            Line::from(data),
+        ]
     }
 
     fn help(&self) -> Line<'static> {
         match &self.popup {
             _ if !self.notice.is_empty() => Line::from(self.notice.clone()).yellow(),
-            Some(Popup { vote: Some(_), .. }) => Line::from("Enter votes   Esc goes back").reversed(),
+            Some(Popup { vote: Some(_), .. }) => {
+                Line::from("Enter votes   Esc goes back").reversed()
+            }
             Some(_) => Line::from("Esc goes back   ↑↓ move the text").dim(),
-            None => Line::from("↑↓ choose   Tab next list   Enter more   y n a vote yes, no, abstain   q quit").dim(),
+            None => Line::from(
+                "↑↓ choose   Tab next list   Enter more   y n a vote yes, no, abstain   q quit",
+            )
+            .dim(),
         }
     }
 
-    fn list(&mut self, frame: &mut Frame, area: Rect, which: usize, title: &str, none: &str, rows: Vec<Line<'static>>) {
+    fn list(
+        &mut self,
+        frame: &mut Frame,
+        area: Rect,
+        which: usize,
+        title: &str,
+        none: &str,
+        rows: Vec<Line<'static>>,
+    ) {
         let is_focused = self.focus == which;
-        let title = if is_focused { format!("▸ {title} ").bold() } else { format!("  {title} ").into() };
-        let block = Block::new().borders(ratatui::widgets::Borders::TOP).border_style(Style::new().dim()).title(title);
+        let title = if is_focused {
+            format!("▸ {title} ").bold()
+        } else {
+            format!("  {title} ").into()
+        };
+        let block = Block::new()
+            .borders(ratatui::widgets::Borders::TOP)
+            .border_style(Style::new().dim())
+            .title(title);
         if rows.is_empty() {
-            return frame.render_widget(Paragraph::new(format!("  {none}").dim()).block(block), area);
+            return frame
+                .render_widget(Paragraph::new(format!("  {none}").dim()).block(block), area);
         }
         let state = &mut self.lists[which];
         // So that Enter and the arrows have something to begin with.
         state.select(Some(state.selected().unwrap_or(0).min(rows.len() - 1)));
-        let chosen = if is_focused { Style::new().reversed() } else { Style::new() };
-        frame.render_stateful_widget(List::new(rows).block(block).highlight_style(chosen), area, state);
+        let chosen = if is_focused {
+            Style::new().reversed()
+        } else {
+            Style::new()
+        };
+        frame.render_stateful_widget(
+            List::new(rows).block(block).highlight_style(chosen),
+            area,
+            state,
+        );
     }
 
     fn show_popup(&mut self, frame: &mut Frame, area: Rect) {
         let Some(popup) = &mut self.popup else { return };
         let width = area.width.min(100).saturating_sub(4);
-        let lines: Vec<Line> = popup.lines.iter().map(|line| Line::from(line.as_str())).collect();
+        let lines: Vec<Line> = popup
+            .lines
+            .iter()
+            .map(|line| Line::from(line.as_str()))
+            .collect();
         let needed = rows(&lines, width.saturating_sub(4)).saturating_add(2);
         let height = needed.min(area.height.saturating_sub(2));
         popup.scroll = popup.scroll.min(needed - height);
-        let place = Rect::new((area.width - width) / 2, (area.height - height) / 2, width, height);
+        let place = Rect::new(
+            (area.width - width) / 2,
+            (area.height - height) / 2,
+            width,
+            height,
+        );
         let block = Block::bordered()
             .title(format!(" {} ", popup.title).bold())
             .padding(ratatui::widgets::Padding::horizontal(1));
         frame.render_widget(Clear, place);
-        let text = Paragraph::new(lines).wrap(Wrap { trim: false }).scroll((popup.scroll, 0));
+        let text = Paragraph::new(lines)
+            .wrap(Wrap { trim: false })
+            .scroll((popup.scroll, 0));
         frame.render_widget(text.block(block), place);
     }
 }
@@ -222,8 +328,14 @@ fn member_row(now: &Snapshot, member: &Value, width: usize) -> Line<'static> {
         _ => (Color::Green, ""),
     };
     let depth = usize::try_from(member["depth"].as_u64().unwrap_or(0)).unwrap_or(0);
-    let branch = if depth == 0 { " ".to_string() } else { format!("{}└ ", "  ".repeat(depth)) };
-    let left = width.saturating_sub(branch.chars().count() + 2 + 18 + 11).min(64_usize.saturating_sub(2 * depth));
+    let branch = if depth == 0 {
+        " ".to_string()
+    } else {
+        format!("{}└ ", "  ".repeat(depth))
+    };
+    let left = width
+        .saturating_sub(branch.chars().count() + 2 + 18 + 11)
+        .min(64_usize.saturating_sub(2 * depth));
     Line::from(vec![
         branch.dim(),
         Span::styled("● ", color),
@@ -241,10 +353,18 @@ fn question_row(now: &Snapshot, question: &Value, width: usize) -> Line<'static>
         None => String::new(),
     };
     // Who abstained stands behind Enter.
-    let tally = text("votes").split(", ").take(2).collect::<Vec<_>>().join(", ");
+    let tally = text("votes")
+        .split(", ")
+        .take(2)
+        .collect::<Vec<_>>()
+        .join(", ");
     Line::from(vec![
         " ? ".yellow().bold(),
-        fit(&now.subject(question), width.saturating_sub(3 + 14 + 15 + 12)).bold(),
+        fit(
+            &now.subject(question),
+            width.saturating_sub(3 + 14 + 15 + 12),
+        )
+        .bold(),
         fit(&format!(" {tally}"), 14).into(),
         fit(text("deadline_is"), 15).into(),
         fit(&answer, 12).into(),
@@ -253,24 +373,40 @@ fn question_row(now: &Snapshot, question: &Value, width: usize) -> Line<'static>
 
 fn decision_row(now: &Snapshot, decision: &Value, width: usize) -> Line<'static> {
     let outcome = decision["outcome"].as_str().unwrap_or_default();
-    Line::from(vec!["   ".into(), fit(outcome, 8).into(), fit(&now.subject(decision), width.saturating_sub(11)).into()])
-        .dim()
+    Line::from(vec![
+        "   ".into(),
+        fit(outcome, 8).into(),
+        fit(&now.subject(decision), width.saturating_sub(11)).into(),
+    ])
+    .dim()
 }
 
 /// The fields of an answer, each in words on a line of its own.
 fn lines(of: &Value, fields: &[(&str, &str)]) -> Vec<String> {
-    let plain = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_string);
+    let plain = |value: &Value| {
+        value
+            .as_str()
+            .map_or_else(|| value.to_string(), str::to_string)
+    };
     let mut lines = Vec::new();
     for (field, called) in fields {
         let values: Vec<String> = match &of[field] {
-            Value::Null if *field == "your_answer" && of.get(field).is_some() => vec!["none yet".to_string()],
+            Value::Null if *field == "your_answer" && of.get(field).is_some() => {
+                vec!["none yet".to_string()]
+            }
             Value::Null => continue,
             Value::Array(all) if all.is_empty() => continue,
             Value::Array(all) if called.is_empty() => all.iter().map(plain).collect(),
             Value::Array(all) => vec![all.iter().map(plain).collect::<Vec<_>>().join(", ")],
             value => vec![plain(value)],
         };
-        let named = |value: String| if called.is_empty() { value } else { format!("{called}: {value}") };
+        let named = |value: String| {
+            if called.is_empty() {
+                value
+            } else {
+                format!("{called}: {value}")
+            }
+        };
         lines.extend(values.into_iter().map(named));
     }
     lines
@@ -279,7 +415,13 @@ fn lines(of: &Value, fields: &[(&str, &str)]) -> Vec<String> {
 /// How many rows a text takes, about: words that do not fit go to the next one, so the longer ones are not full.
 fn rows(lines: &[Line], width: u16) -> u16 {
     let width = usize::from(width).max(1);
-    let rows = |line: &Line| if line.width() <= width { 1 } else { 1 + line.width() / (width * 9 / 10).max(1) };
+    let rows = |line: &Line| {
+        if line.width() <= width {
+            1
+        } else {
+            1 + line.width() / (width * 9 / 10).max(1)
+        }
+    };
     u16::try_from(lines.iter().map(rows).sum::<usize>()).unwrap_or(u16::MAX)
 }
 

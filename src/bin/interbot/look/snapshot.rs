@@ -46,20 +46,35 @@ impl Snapshot {
     pub(crate) fn set_members(&mut self, members: &Value) {
         let mut all = members.as_array().cloned().unwrap_or_default();
         let is_linked = |member: &Value| member["linked"] == true;
-        let neighbours: Vec<Value> = all.iter().filter(|one| is_linked(one)).map(|one| one["member"].clone()).collect();
+        let neighbours: Vec<Value> = all
+            .iter()
+            .filter(|one| is_linked(one))
+            .map(|one| one["member"].clone())
+            .collect();
         for member in &mut all {
             member["depth"] = json!(match () {
                 () if member["member"] == self.ready["bot"] => 0,
                 () if !is_linked(member) && neighbours.contains(&member["via"]) => 2,
                 () => 1,
             });
-            let is_missed = self.health["away"].as_array().is_some_and(|away| away.contains(&member["member"]));
+            let is_missed = self.health["away"]
+                .as_array()
+                .is_some_and(|away| away.contains(&member["member"]));
             member["away"] = json!(is_missed || member["is"] != "there");
         }
         all.sort_by_cached_key(|member| {
             let depth = member["depth"].as_u64();
-            let branch = if depth == Some(2) { &member["via"] } else { &member["member"] };
-            (depth != Some(0), branch.to_string(), depth, member["hops"].as_u64())
+            let branch = if depth == Some(2) {
+                &member["via"]
+            } else {
+                &member["member"]
+            };
+            (
+                depth != Some(0),
+                branch.to_string(),
+                depth,
+                member["hops"].as_u64(),
+            )
         });
         self.members = all;
         self.summary = self.summarised();
@@ -69,14 +84,28 @@ impl Snapshot {
         let (status, data) = (&self.status, &self.status["data"]);
         let says = |answer: &Value| answer["says"].as_str().unwrap_or_default().to_string();
         let count = |field: &str| status[field].as_u64().unwrap_or(0);
-        let people = format!("{} members, {} vote, linked with {}", count("members"), count("voters"), count("links"));
+        let people = format!(
+            "{} members, {} vote, linked with {}",
+            count("members"),
+            count("voters"),
+            count("links")
+        );
         // On its way in, a bot does not know how the others are.
-        let health = if self.health.is_null() { says(&status["joining"]) } else { says(&self.health) };
+        let health = if self.health.is_null() {
+            says(&status["joining"])
+        } else {
+            says(&self.health)
+        };
         // People know names.
         let named = |word: &str| {
             let short = word.trim_end_matches([',', ';']);
-            let ids = self.members.iter().filter_map(|member| member["member"].as_str());
-            let id = ids.filter(|_| short.len() == SHORT).find(|id| id.starts_with(short));
+            let ids = self
+                .members
+                .iter()
+                .filter_map(|member| member["member"].as_str());
+            let id = ids
+                .filter(|_| short.len() == SHORT)
+                .find(|id| id.starts_with(short));
             id.map_or(word.to_string(), |id| self.name(id) + &word[short.len()..])
         };
         let health = health.split(' ').map(named).collect::<Vec<_>>().join(" ");
@@ -91,7 +120,11 @@ impl Snapshot {
                     self.members.len()
                 )
             }
-            Some(_) => format!("{} entries of data; this bot {}", data["entries"], says(data)),
+            Some(_) => format!(
+                "{} entries of data; this bot {}",
+                data["entries"],
+                says(data)
+            ),
         };
         [people, health, data]
     }
@@ -108,20 +141,33 @@ impl Snapshot {
 
     /// What a question or a decision is about.
     pub(crate) fn subject(&self, question: &Value) -> String {
-        let asks = question["asks"].as_str().unwrap_or("something that is not known any more");
+        let asks = question["asks"]
+            .as_str()
+            .unwrap_or("something that is not known any more");
         if let Some(who) = question["who"].as_str() {
             return format!("{asks}: {}", self.name(who));
         }
-        let changes: Vec<&str> =
-            question["changes"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
-        if changes.is_empty() { asks.to_string() } else { format!("{asks}: {}", changes.join(", ")) }
+        let changes: Vec<&str> = question["changes"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter_map(Value::as_str)
+            .collect();
+        if changes.is_empty() {
+            asks.to_string()
+        } else {
+            format!("{asks}: {}", changes.join(", "))
+        }
     }
 
     pub(crate) fn add_event(&mut self, at: u64, event: &Value) {
         if event["event"] == "ready" {
             self.ready = event.clone();
         } else if let Some(says) = self.told(event) {
-            self.events.push_front(EventLine { at, says: words::visible(&says) });
+            self.events.push_front(EventLine {
+                at,
+                says: words::visible(&says),
+            });
             self.events.truncate(MAX_EVENTS);
         }
     }
@@ -134,15 +180,27 @@ impl Snapshot {
             "post" => format!("{} posts something that is no text", who("from")),
             "question" => format!("{} asks all to {}", who("vouched_by"), self.subject(event)),
             "reminder" => format!("decided {}: {}", text("deadline_is"), self.subject(event)),
-            "decided" => format!("question {} is decided: {}", text("question"), text("outcome")),
+            "decided" => format!(
+                "question {} is decided: {}",
+                text("question"),
+                text("outcome")
+            ),
             "admitted" => format!("{} is a member now", who("who")),
             "removed" => format!("{} is no member any more", who("who")),
             "changed" => format!("{}/{} was written", text("namespace"), text("key")),
-            "applied" => format!("{} asks this bot to speak for it: {}", who("who"), text("words")),
+            "applied" => format!(
+                "{} asks this bot to speak for it: {}",
+                who("who"),
+                text("words")
+            ),
             "missed" => format!("{} events came too fast to be shown", event["events"]),
             // Those that come later say so themselves.
             _ => match event["lines"].as_array() {
-                Some(lines) => lines.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(" "),
+                Some(lines) => lines
+                    .iter()
+                    .filter_map(Value::as_str)
+                    .collect::<Vec<_>>()
+                    .join(" "),
                 None => event["says"].as_str()?.to_string(),
             },
         })

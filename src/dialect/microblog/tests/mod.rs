@@ -16,7 +16,10 @@ use crate::vectors::{array, committed, unhex};
 const WALL: u64 = 1_674_302_604_000;
 
 fn at(millis: u64) -> Now {
-    Now { instant: Instant::from_millis(millis), wall: UnixMillis(WALL + millis) }
+    Now {
+        instant: Instant::from_millis(millis),
+        wall: UnixMillis(WALL + millis),
+    }
 }
 
 fn name(name: &str) -> BlogName {
@@ -37,5 +40,11 @@ fn hash(value: &Value) -> BlogHash {
 
 /// Message `m1`, `m2` …, as in the vectors.
 fn numbered(number: u32) -> Bytes {
-    BlogPost { date: number, reply_to: None, text: alloc::format!("m{number}") }.encode().unwrap()
+    BlogPost {
+        date: number,
+        reply_to: None,
+        text: alloc::format!("m{number}"),
+    }
+    .encode()
+    .unwrap()
 }

@@ -10,7 +10,12 @@ use super::*;
 type Nodes = BTreeMap<BlogHash, Vec<u8>>;
 
 fn inner(nodes: &mut Nodes, children: &[BlogHash]) -> BlogHash {
-    put(nodes, [1].into_iter().chain(children.iter().flat_map(|hash| hash.0)).collect())
+    put(
+        nodes,
+        [1].into_iter()
+            .chain(children.iter().flat_map(|hash| hash.0))
+            .collect(),
+    )
 }
 
 fn put(nodes: &mut Nodes, value: Vec<u8>) -> BlogHash {
@@ -29,7 +34,13 @@ struct Walk {
 }
 
 /// Reads a tree with so many requests at once, answered in order or the other way round.
-fn read(reader: &mut TreeReader, root: BlogHash, nodes: &Nodes, window: usize, is_reversed: bool) -> Walk {
+fn read(
+    reader: &mut TreeReader,
+    root: BlogHash,
+    nodes: &Nodes,
+    window: usize,
+    is_reversed: bool,
+) -> Walk {
     let mut walk = Walk::default();
     reader.start(root);
     loop {
@@ -87,7 +98,12 @@ fn own(count: u32) -> (OwnTree, Nodes) {
     let mut open = vec![tree.root()];
     while let Some(hash) = open.pop() {
         if let Some(value) = tree.get(&hash) {
-            open.extend(children(value).into_iter().flatten().map(|child| BlogHash(*child)));
+            open.extend(
+                children(value)
+                    .into_iter()
+                    .flatten()
+                    .map(|child| BlogHash(*child)),
+            );
             nodes.insert(hash, value.to_vec());
         }
     }
@@ -106,7 +122,10 @@ fn messages_are_those_of_the_vectors() {
         };
         let node = post.encode().unwrap();
         assert_eq!(BlogHash::of(&node), hash(&vector["hash"]), "{vector}");
-        vector["node"].as_str().into_iter().for_each(|expected| assert_eq!(node, unhex(expected), "{vector}"));
+        vector["node"]
+            .as_str()
+            .into_iter()
+            .for_each(|expected| assert_eq!(node, unhex(expected), "{vector}"));
         assert_eq!(BlogPost::decode(&node), Some(post));
     }
     let date = |at: usize| BlogPost {
@@ -114,21 +133,34 @@ fn messages_are_those_of_the_vectors() {
         reply_to: None,
         text: String::new(),
     };
-    assert_eq!((date(1).unix_seconds(), date(2).unix_seconds()), (WALL / 1_000, WALL / 1_000), "either epoch");
+    assert_eq!(
+        (date(1).unix_seconds(), date(2).unix_seconds()),
+        (WALL / 1_000, WALL / 1_000),
+        "either epoch"
+    );
     let (posts, inner) = (&nodes["posts"], &nodes["inner"]);
     let node = unhex(inner["node"].as_str().unwrap());
     assert_eq!(BlogHash::of(&node), hash(&inner["hash"]));
-    assert_eq!(children(&node).unwrap(), [hash(&posts[1]["hash"]).0, hash(&posts[3]["hash"]).0]);
+    assert_eq!(
+        children(&node).unwrap(),
+        [hash(&posts[1]["hash"]).0, hash(&posts[3]["hash"]).0]
+    );
 }
 
 #[test]
 fn own_trees_have_the_roots_of_the_vectors() {
-    for vector in committed("microblog/nodes.json")["trees"].as_array().unwrap() {
+    for vector in committed("microblog/nodes.json")["trees"]
+        .as_array()
+        .unwrap()
+    {
         let number = |field: &str| vector[field].as_u64().unwrap() as usize;
         let (tree, nodes) = own(number("messages") as u32);
         assert_eq!(tree.root(), hash(&vector["root"]), "{vector}");
         assert_eq!(nodes.len(), number("nodes"), "{vector}");
-        let root = nodes.get(&tree.root()).and_then(|root| children(root)).map_or(0, <[_]>::len);
+        let root = nodes
+            .get(&tree.root())
+            .and_then(|root| children(root))
+            .map_or(0, <[_]>::len);
         assert_eq!(root, number("children"), "{vector}");
     }
 }
@@ -140,11 +172,23 @@ fn messages_with_wrong_lengths_are_none() {
         assert_eq!(BlogPost::decode(&good[..end]), None, "{end} bytes");
     }
     let padded = [&good[..], &[0; 900]].concat();
-    assert_eq!(BlogPost::decode(&padded).unwrap().text, "m7", "some programs pad");
+    assert_eq!(
+        BlogPost::decode(&padded).unwrap().text,
+        "m7",
+        "some programs pad"
+    );
     let odd = [&good[..good.len() - 1], &[0xff]].concat();
-    assert_eq!(BlogPost::decode(&odd).unwrap().text, "m\u{fffd}", "text that is no UTF-8 is shown as far as it can be");
+    assert_eq!(
+        BlogPost::decode(&odd).unwrap().text,
+        "m\u{fffd}",
+        "text that is no UTF-8 is shown as far as it can be"
+    );
     assert_eq!(BlogPost::decode(&[1; 65]), None);
-    let long = BlogPost { date: 0, reply_to: None, text: "x".repeat(986) };
+    let long = BlogPost {
+        date: 0,
+        reply_to: None,
+        text: "x".repeat(986),
+    };
     assert_eq!(long.encode(), Err(BlogTextTooLong(986)));
 }
 
@@ -160,11 +204,19 @@ fn inner_nodes_with_wrong_lengths_are_none() {
 
 /// Groups of 32 as long as there are full ones; whatever is left over goes up as it is.
 fn full_groups(nodes: &mut Nodes, count: u32) -> BlogHash {
-    let mut level: Vec<BlogHash> = (1..=count).map(|number| put(nodes, numbered(number).to_vec())).collect();
+    let mut level: Vec<BlogHash> = (1..=count)
+        .map(|number| put(nodes, numbered(number).to_vec()))
+        .collect();
     while level.len() > 32 {
         level = level
             .chunks(32)
-            .flat_map(|group| if group.len() == 32 { vec![inner(nodes, group)] } else { group.to_vec() })
+            .flat_map(|group| {
+                if group.len() == 32 {
+                    vec![inner(nodes, group)]
+                } else {
+                    group.to_vec()
+                }
+            })
             .collect();
     }
     inner(nodes, &level)
@@ -192,9 +244,17 @@ fn trees_of_every_shape_are_read_from_left_to_right() {
         for (window, is_reversed) in [(1, false), (32, false), (32, true)] {
             let mut reader = TreeReader::default();
             let walk = read(&mut reader, root, &nodes, window, is_reversed);
-            assert!(walk.texts == texts(1..=2_000), "{} messages", walk.texts.len());
+            assert!(
+                walk.texts == texts(1..=2_000),
+                "{} messages",
+                walk.texts.len()
+            );
             assert_eq!(walk.end, Some(Ok(())));
-            assert_eq!((walk.fetched, walk.records.len()), (nodes.len(), nodes.len()), "each node once");
+            assert_eq!(
+                (walk.fetched, walk.records.len()),
+                (nodes.len(), nodes.len()),
+                "each node once"
+            );
             assert!(reader.has_read(&root));
         }
     }
@@ -208,12 +268,19 @@ fn one_message_more_costs_the_nodes_above_it() {
     assert_eq!(first.fetched, nodes.len());
     // What was kept is as good as what was read.
     let mut restored = TreeReader::default();
-    first.records.iter().for_each(|record| restored.restore(record));
+    first
+        .records
+        .iter()
+        .for_each(|record| restored.restore(record));
     tree.push(numbered(10_001));
     let nodes: Nodes = own(10_001).1;
     for mut reader in [reader, restored] {
         let walk = read(&mut reader, tree.root(), &nodes, 32, false);
-        assert_eq!((walk.texts, walk.fetched), (texts(10_001..=10_001), 4), "three groups and the message");
+        assert_eq!(
+            (walk.texts, walk.fetched),
+            (texts(10_001..=10_001), 4),
+            "three groups and the message"
+        );
     }
 }
 
@@ -225,7 +292,11 @@ fn a_node_that_was_replaced_is_served_for_a_while() {
         tree.push(numbered(number));
         roots.push(tree.root());
     }
-    let served = roots.iter().rev().take_while(|root| tree.get(root).is_some()).count();
+    let served = roots
+        .iter()
+        .rev()
+        .take_while(|root| tree.get(root).is_some())
+        .count();
     assert!((40..100).contains(&served), "{served}");
     assert_eq!(tree.get(&BlogHash::EMPTY), None);
 }
@@ -260,15 +331,25 @@ fn a_message_that_stands_twice_is_told_where_it_stands_first() {
     let [a, b, c] = [1, 2, 3].map(|number| put(&mut nodes, numbered(number).to_vec()));
     let left = inner(&mut nodes, &[a, b]);
     let root = inner(&mut nodes, &[left, a, c, b]);
-    assert_eq!(read(&mut TreeReader::default(), root, &nodes, 32, true).texts, texts(1..=3));
+    assert_eq!(
+        read(&mut TreeReader::default(), root, &nodes, 32, true).texts,
+        texts(1..=3)
+    );
 }
 
 #[test]
 fn nodes_of_other_kinds_are_passed_by() {
     let mut nodes = Nodes::new();
     let message = put(&mut nodes, numbered(1).to_vec());
-    let odd =
-        [vec![], vec![7; 40], vec![0; 38], vec![1; 34], vec![1; 1 + 33 * 32], vec![1]].map(|it| put(&mut nodes, it));
+    let odd = [
+        vec![],
+        vec![7; 40],
+        vec![0; 38],
+        vec![1; 34],
+        vec![1; 1 + 33 * 32],
+        vec![1],
+    ]
+    .map(|it| put(&mut nodes, it));
     let root = inner(&mut nodes, &[&odd[..], &[message]].concat());
     let walk = read(&mut TreeReader::default(), root, &nodes, 32, false);
     assert_eq!((walk.texts, walk.end), (texts(1..=1), Some(Ok(()))));
@@ -336,7 +417,8 @@ fn nodes_that_come_early_are_held_up_to_a_bound() {
 
 #[test]
 fn a_tree_that_changes_while_it_is_read_is_begun_again_and_nothing_is_lost() {
-    let (mut count, mut reader, mut heard, mut fetched) = (1_000, TreeReader::default(), Vec::new(), 0);
+    let (mut count, mut reader, mut heard, mut fetched) =
+        (1_000, TreeReader::default(), Vec::new(), 0);
     loop {
         let (tree, mut nodes) = own(count);
         // Before the end of each round the publisher has another tree.
@@ -353,6 +435,10 @@ fn a_tree_that_changes_while_it_is_read_is_begun_again_and_nothing_is_lost() {
         }
         count += 40;
     }
-    assert!(heard == texts(1..=count), "{} messages of {count}", heard.len());
+    assert!(
+        heard == texts(1..=count),
+        "{} messages of {count}",
+        heard.len()
+    );
     assert!(fetched < 2_300, "{fetched}");
 }

@@ -21,12 +21,16 @@ fn scene() -> (ChatNet, [ChatNode; 3], String) {
         net.tell(who, |node, now| node.dial(now, address(0)));
     }
     for who in [0, 1] {
-        net.tell(who, |node, now| node.join(now, "tea", true)).unwrap();
+        net.tell(who, |node, now| node.join(now, "tea", true))
+            .unwrap();
     }
     net.run_and_admit(10_000);
     assert_eq!(net.members(0, "tea"), [0, 1]);
     net.heard[0].clear();
-    let (nodes, id) = ([0, 1, 2].map(|it| net.nodes[it].own().clone()), net.nodes[0].channels["tea"].id.to_string());
+    let (nodes, id) = (
+        [0, 1, 2].map(|it| net.nodes[it].own().clone()),
+        net.nodes[0].channels["tea"].id.to_string(),
+    );
     (net, nodes, id)
 }
 
@@ -42,16 +46,30 @@ fn a_forged_list_of_members_lets_nobody_in() {
     let list = json!({"channel": "tea", "channel_id": id, "closed": true, "members": members});
     let forged = PtpchatEvent::Refused(address(2), ChatRefusal::Forged);
     // In Bob's name, without a signature and with Mallory's.
-    let mut message = net.nodes[2].message("CHANNEL", Some(ann.clone()), 32, message::object(list.clone()));
+    let mut message = net.nodes[2].message(
+        "CHANNEL",
+        Some(ann.clone()),
+        32,
+        message::object(list.clone()),
+    );
     message.from = Some(bob.clone());
-    assert_eq!(refused(&mut net, &message.encode(ChatTransport::Udp)), std::slice::from_ref(&forged));
+    assert_eq!(
+        refused(&mut net, &message.encode(ChatTransport::Udp)),
+        std::slice::from_ref(&forged)
+    );
     net.nodes[2].keys.sign(&mut message);
-    assert_eq!(refused(&mut net, &message.encode(ChatTransport::Udp)), [forged]);
+    assert_eq!(
+        refused(&mut net, &message.encode(ChatTransport::Udp)),
+        [forged]
+    );
     // In her own name she only asks.
     let mut own = list;
     own["certificate"] = message::to_base64(&net.nodes[2].keys.certificate.bytes).into();
     let own = signed(&mut net.nodes[2], "CHANNEL", &ann, own);
-    assert_eq!(refused(&mut net, &own), [PtpchatEvent::Asks("tea".into(), mallory)]);
+    assert_eq!(
+        refused(&mut net, &own),
+        [PtpchatEvent::Asks("tea".into(), mallory)]
+    );
     net.run(5_000);
     assert_eq!(net.nodes[0].channels["tea"].others(&ann), [bob]);
 }
@@ -63,9 +81,16 @@ fn a_key_from_somebody_without_certificate_is_not_taken_nor_one_for_an_old_ciphe
     let bytes = signed(&mut net.nodes[2], "KEY", &ann, key("XCHACHA20-POLY1305"));
     net.sent.clear();
     assert_eq!(refused(&mut net, &bytes), []);
-    let verbs: Vec<Value> =
-        net.sent.iter().map(|(_, bytes)| serde_json::from_slice::<Value>(bytes).unwrap()["msg_type"].clone()).collect();
-    assert_eq!(verbs, ["GETCERTIFICATE"], "it is not acknowledged before its sender is known");
+    let verbs: Vec<Value> = net
+        .sent
+        .iter()
+        .map(|(_, bytes)| serde_json::from_slice::<Value>(bytes).unwrap()["msg_type"].clone())
+        .collect();
+    assert_eq!(
+        verbs,
+        ["GETCERTIFICATE"],
+        "it is not acknowledged before its sender is known"
+    );
     net.run(1_000);
     net.heard[0].clear();
     // Now that she is known she still is no member, so the message may come again and again.
@@ -73,14 +98,26 @@ fn a_key_from_somebody_without_certificate_is_not_taken_nor_one_for_an_old_ciphe
     assert!(!net.nodes[0].channels["tea"].others(&ann).contains(&mallory));
     // A member's key that is none.
     let bytes = signed(&mut net.nodes[1], "KEY", &ann, key("XCHACHA20-POLY1305"));
-    assert_eq!(refused(&mut net, &bytes), [PtpchatEvent::Refused(address(2), ChatRefusal::Forged)]);
+    assert_eq!(
+        refused(&mut net, &bytes),
+        [PtpchatEvent::Refused(address(2), ChatRefusal::Forged)]
+    );
     for cipher in ["DES-CBC", "NONE", "RSA", "aes"] {
         let bytes = signed(&mut net.nodes[1], "KEY", &ann, key(cipher));
         let events = refused(&mut net, &bytes);
-        assert_eq!(events, [PtpchatEvent::Refused(address(2), ChatRefusal::Cipher(cipher.into()))]);
+        assert_eq!(
+            events,
+            [PtpchatEvent::Refused(
+                address(2),
+                ChatRefusal::Cipher(cipher.into())
+            )]
+        );
     }
     let why = ChatRefusal::Cipher("DES-CBC".into()).to_string();
-    assert_eq!(why, "DES-CBC is refused: XCHACHA20-POLY1305 is the only cipher");
+    assert_eq!(
+        why,
+        "DES-CBC is refused: XCHACHA20-POLY1305 is the only cipher"
+    );
     assert_eq!(net.nodes[0].channels["tea"].others(&ann), [bob]);
 }
 
@@ -88,11 +125,19 @@ fn a_key_from_somebody_without_certificate_is_not_taken_nor_one_for_an_old_ciphe
 fn what_a_member_signed_for_another_or_before_is_not_taken_again() {
     let (mut net, ..) = scene();
     net.sent.clear();
-    net.tell(1, |node, now| node.say(now, "tea", "once")).unwrap();
+    net.tell(1, |node, now| node.say(now, "tea", "once"))
+        .unwrap();
     net.run(1_000);
     assert_eq!(net.said(0), ["node2: once"]);
-    let is_text = |bytes: &[u8]| serde_json::from_slice::<Value>(bytes).unwrap()["msg_type"] == "MESSAGE";
-    let text = net.sent.iter().find(|(_, bytes)| is_text(bytes)).unwrap().1.clone();
+    let is_text =
+        |bytes: &[u8]| serde_json::from_slice::<Value>(bytes).unwrap()["msg_type"] == "MESSAGE";
+    let text = net
+        .sent
+        .iter()
+        .find(|(_, bytes)| is_text(bytes))
+        .unwrap()
+        .1
+        .clone();
     net.heard[0].clear();
     assert_eq!(refused(&mut net, &text), [], "it is known by its id");
     // Long afterwards the id is forgotten.
@@ -106,7 +151,10 @@ fn what_a_member_signed_for_another_or_before_is_not_taken_again() {
     message.to = Some(net.nodes[0].own().clone());
     message.id = Some(Guid::from_random([7; 16]));
     let forged = PtpchatEvent::Refused(address(2), ChatRefusal::Forged);
-    assert_eq!(refused(&mut net, &message.encode(ChatTransport::Udp)), [forged]);
+    assert_eq!(
+        refused(&mut net, &message.encode(ChatTransport::Udp)),
+        [forged]
+    );
 }
 
 /// Somebody who follows the document of March 2016, and knows a node that is in an open channel.
@@ -116,14 +164,18 @@ fn open() -> (Ptpchat, impl Fn(&str, &str, u64, Value) -> Vec<u8>) {
     node.handle_datagram(
         at(0),
         address(1),
-        json!({"msg_type": "HELLO", "msg_data": {"node_id": PEER}}).to_string().as_bytes(),
+        json!({"msg_type": "HELLO", "msg_data": {"node_id": PEER}})
+            .to_string()
+            .as_bytes(),
     );
     events(&mut node);
     let write = |verb: &str, from: &str, id: u64, more: Value| {
         let id = format!("00000000-0000-4000-8000-{id:012}");
         let mut data = json!({"msg_id": id, "node_id": from, "channel": "tea", "channel_id": PEER});
         data.as_object_mut().unwrap().extend(message::object(more));
-        json!({"msg_type": verb, "msg_data": data}).to_string().into_bytes()
+        json!({"msg_type": verb, "msg_data": data})
+            .to_string()
+            .into_bytes()
     };
     (node, write)
 }
@@ -135,13 +187,20 @@ fn only_members_write_in_an_open_channel() {
     node.handle_datagram(at(0), address(1), &write("MESSAGE", PEER, 1, text.clone()));
     assert_eq!(events(&mut node), []);
     node.handle_datagram(at(0), address(1), &write("JOIN", PEER, 2, Value::Null));
-    assert!(matches!(&events(&mut node)[..], [PtpchatEvent::Channel(_, members)] if members.len() == 2));
+    assert!(
+        matches!(&events(&mut node)[..], [PtpchatEvent::Channel(_, members)] if members.len() == 2)
+    );
     for _ in 0..2 {
         node.handle_datagram(at(0), address(1), &write("MESSAGE", PEER, 1, text.clone()));
     }
-    assert!(matches!(&events(&mut node)[..], [PtpchatEvent::Said { text, .. }] if text == "hi"), "once");
+    assert!(
+        matches!(&events(&mut node)[..], [PtpchatEvent::Said { text, .. }] if text == "hi"),
+        "once"
+    );
     node.handle_datagram(at(0), address(1), &write("LEAVE", PEER, 3, Value::Null));
-    assert!(matches!(&events(&mut node)[..], [PtpchatEvent::Channel(_, members)] if members.len() == 1));
+    assert!(
+        matches!(&events(&mut node)[..], [PtpchatEvent::Channel(_, members)] if members.len() == 1)
+    );
 }
 
 #[test]
@@ -156,7 +215,11 @@ fn a_field_that_is_missing_or_of_another_type_is_named() {
         ("ROUTING", json!({}), "nodes"),
         ("ROUTING", json!({"nodes": {"node_id": PEER}}), "nodes"),
         ("CONNECT", json!({}), "src_node_id"),
-        ("CONNECT", json!({"src_node_id": PEER, "dst_node_id": true}), "dst_node_id"),
+        (
+            "CONNECT",
+            json!({"src_node_id": PEER, "dst_node_id": true}),
+            "dst_node_id",
+        ),
         ("CONNECT", ends, "src"),
         ("JOIN", json!({"msg_id": null}), "msg_id"),
         ("JOIN", json!({"node_id": null}), "node_id"),
@@ -175,7 +238,11 @@ fn a_field_that_is_missing_or_of_another_type_is_named() {
         ("CHANNEL", json!({"members": [], "left": 7}), "left"),
         ("MESSAGE", json!({}), "message"),
         ("MESSAGE", json!({"message": ["hi"]}), "message"),
-        ("MESSAGE", json!({"message": "hi", "timestamp": 7}), "timestamp"),
+        (
+            "MESSAGE",
+            json!({"message": "hi", "timestamp": 7}),
+            "timestamp",
+        ),
         ("KEY", json!({}), "key"),
         ("KEY", json!({"key": "not base64"}), "key"),
         ("KEY", json!({"cipher": 7}), "cipher"),
@@ -202,7 +269,11 @@ fn lists_of_strangers_fill_a_channel_and_no_more() {
     }
     let members: Vec<Value> = (0..=most).map(|_| json!(PEER)).collect();
     events(&mut node);
-    node.handle_datagram(at(10_000), address(1), &write("CHANNEL", PEER, 99_999, json!({"members": members})));
+    node.handle_datagram(
+        at(10_000),
+        address(1),
+        &write("CHANNEL", PEER, 99_999, json!({"members": members})),
+    );
     let refused = PtpchatEvent::Refused(address(1), ChatRefusal::Field("members"));
     assert!(events(&mut node).contains(&refused));
 }
@@ -214,7 +285,8 @@ fn the_longest_messages_fit_what_others_read() {
         node.join(at(0), &channel, true).unwrap();
         for n in 1..channels::MAX_MEMBERS {
             let stranger = format!("{}@00000000-0000-4000-8000-{n:012}", "x".repeat(32));
-            node.admit(at(0), &channel, &ChatNode::parse(&stranger).unwrap()).unwrap();
+            node.admit(at(0), &channel, &ChatNode::parse(&stranger).unwrap())
+                .unwrap();
         }
         node.say(at(0), &channel, &"x".repeat(MAX_TEXT)).unwrap();
         node.handle_tick(at(1_500));
@@ -222,13 +294,20 @@ fn the_longest_messages_fit_what_others_read() {
             let mut message = held.whole();
             if transport == ChatTransport::Udp {
                 // As within a RELAY.
-                message.data = message::object(json!({"message": message.write(transport), "delay": 32}));
+                message.data =
+                    message::object(json!({"message": message.write(transport), "delay": 32}));
             }
             (message.verb, message.encode(transport).len())
         });
         let lengths: SortedMap<&str, usize> = lengths.collect();
-        assert!(lengths["CHANNEL"] > 6_000 && lengths["MESSAGE"] > 6_000, "{lengths:?}");
-        assert!(lengths.values().all(|length| *length <= 8_192), "{lengths:?}");
+        assert!(
+            lengths["CHANNEL"] > 6_000 && lengths["MESSAGE"] > 6_000,
+            "{lengths:?}"
+        );
+        assert!(
+            lengths.values().all(|length| *length <= 8_192),
+            "{lengths:?}"
+        );
     }
 }
 
@@ -236,16 +315,23 @@ fn the_longest_messages_fit_what_others_read() {
 fn a_crowd_of_strangers_finds_64_places_and_who_was_dialled_another() {
     let mut node = node(1, ChatTransport::Udp, at(0));
     node.dial(at(0), address(200));
-    let hello =
-        |n: usize| json!({"msg_type": "HELLO", "msg_data": {"node_id": format!("00000000-0000-4000-8000-{n:012}")}});
+    let hello = |n: usize| json!({"msg_type": "HELLO", "msg_data": {"node_id": format!("00000000-0000-4000-8000-{n:012}")}});
     for n in 1..=10_000_u16 {
         let from = SocketAddr::from(([10, 1, 0, 1], n));
-        node.handle_datagram(at(u64::from(n) * 10), from, hello(n.into()).to_string().as_bytes());
+        node.handle_datagram(
+            at(u64::from(n) * 10),
+            from,
+            hello(n.into()).to_string().as_bytes(),
+        );
         assert!(node.neighbours.len() <= 64);
         actions(&mut node);
     }
     assert_eq!(node.neighbours.len(), 64);
-    node.handle_datagram(at(100_000), address(200), hello(10_001).to_string().as_bytes());
+    node.handle_datagram(
+        at(100_000),
+        address(200),
+        hello(10_001).to_string().as_bytes(),
+    );
     assert_eq!(node.neighbours.len(), 65);
 }
 
@@ -256,14 +342,30 @@ fn a_neighbour_has_only_so_many_messages_carried() {
         let text = json!({"target_id": "33333333-3333-4333-8333-333333333333", "message": "x".repeat(4_000)});
         node.handle_datagram(at(0), address(1), &write("MESSAGE", PEER, n + 1, text));
     }
-    assert_eq!(node.held.iter().filter(|held| held.due_at > at(0).instant).count(), 32);
-    let acks = actions(&mut node).into_iter().filter(|action| matches!(action, PtpchatAction::Send(..))).count();
+    assert_eq!(
+        node.held
+            .iter()
+            .filter(|held| held.due_at > at(0).instant)
+            .count(),
+        32
+    );
+    let acks = actions(&mut node)
+        .into_iter()
+        .filter(|action| matches!(action, PtpchatAction::Send(..)))
+        .count();
     assert_eq!(acks, 32, "what it holds is acknowledged, and nothing else");
     // Their time ends, and the sender is told so.
     let hello = json!({"msg_type": "HELLO", "msg_data": {"node_id": PEER}}).to_string();
-    (1..40).for_each(|second| node.handle_datagram(at(second * 1_000), address(1), hello.as_bytes()));
+    (1..40)
+        .for_each(|second| node.handle_datagram(at(second * 1_000), address(1), hello.as_bytes()));
     let is_nack = |action: &PtpchatAction| matches!(action, PtpchatAction::Send(_, bytes) if bytes.windows(6).any(|it| it == b"\"NACK\""));
-    assert!(actions(&mut node).iter().filter(|action| is_nack(action)).count() >= 32);
+    assert!(
+        actions(&mut node)
+            .iter()
+            .filter(|action| is_nack(action))
+            .count()
+            >= 32
+    );
 }
 
 #[test]
@@ -275,19 +377,30 @@ fn a_way_that_leads_in_a_circle_ends_and_the_sender_is_told() {
             net.tell(who, |node, now| node.dial(now, address(other)));
         }
         for who in [1, 3] {
-            net.tell(who, |node, now| node.join(now, "tea", false)).unwrap();
+            net.tell(who, |node, now| node.join(now, "tea", false))
+                .unwrap();
         }
         net.run(15_000);
         net.cut.extend([(0, 3), (3, 0)]);
-        let copies = net.tell(1, |node, now| node.say(now, "tea", "are you there?")).unwrap();
-        let [(to, id)] = &copies[..] else { panic!("{copies:?}") };
+        let copies = net
+            .tell(1, |node, now| node.say(now, "tea", "are you there?"))
+            .unwrap();
+        let [(to, id)] = &copies[..] else {
+            panic!("{copies:?}")
+        };
         net.sent.clear();
         net.run(70_000);
         let undelivered = PtpchatEvent::Undelivered(to.clone(), *id);
-        let told = net.heard[1].iter().filter(|event| **event == undelivered).count();
+        let told = net.heard[1]
+            .iter()
+            .filter(|event| **event == undelivered)
+            .count();
         assert_eq!(told, 1, "{transport:?} {:#?}", net.heard);
-        let count =
-            net.sent.iter().filter(|(_, bytes)| bytes.windows(36).any(|it| it == id.to_string().as_bytes())).count();
+        let count = net
+            .sent
+            .iter()
+            .filter(|(_, bytes)| bytes.windows(36).any(|it| it == id.to_string().as_bytes()))
+            .count();
         assert!(count < 400, "{count}");
     }
 }
@@ -295,20 +408,40 @@ fn a_way_that_leads_in_a_circle_ends_and_the_sender_is_told() {
 #[test]
 fn a_datagram_too_long_or_deep_is_refused_and_so_is_a_frame_with_its_stream() {
     let (mut node, write) = open();
-    for bad in [write("JOIN", PEER, 1, json!({"x": "x".repeat(8_192)})), b"[".repeat(60_000), vec![], vec![0xff; 9_101]]
-    {
+    for bad in [
+        write("JOIN", PEER, 1, json!({"x": "x".repeat(8_192)})),
+        b"[".repeat(60_000),
+        vec![],
+        vec![0xff; 9_101],
+    ] {
         node.handle_datagram(at(0), address(1), &bad);
-        assert_eq!(events(&mut node), [PtpchatEvent::Refused(address(1), ChatRefusal::Json)]);
+        assert_eq!(
+            events(&mut node),
+            [PtpchatEvent::Refused(address(1), ChatRefusal::Json)]
+        );
     }
     let mut node = super::net::node(1, ChatTransport::Tcp, at(0));
     node.handle_connected(at(0), address(1));
     actions(&mut node);
     // 99,999 bytes are read, and refused as JSON; one more is not waited for.
-    node.handle_bytes(at(0), address(1), &[&99_999_u32.to_be_bytes()[..], &[b' '; 99_999]].concat());
-    assert_eq!(actions(&mut node), [PtpchatAction::Notify(PtpchatEvent::Refused(address(1), ChatRefusal::Json))]);
+    node.handle_bytes(
+        at(0),
+        address(1),
+        &[&99_999_u32.to_be_bytes()[..], &[b' '; 99_999]].concat(),
+    );
+    assert_eq!(
+        actions(&mut node),
+        [PtpchatAction::Notify(PtpchatEvent::Refused(
+            address(1),
+            ChatRefusal::Json
+        ))]
+    );
     node.handle_bytes(at(0), address(1), &100_000_u32.to_be_bytes());
     let refused = PtpchatAction::Notify(PtpchatEvent::Refused(address(1), ChatRefusal::Json));
-    assert_eq!(actions(&mut node), [refused, PtpchatAction::Disconnect(address(1))]);
+    assert_eq!(
+        actions(&mut node),
+        [refused, PtpchatAction::Disconnect(address(1))]
+    );
     node.handle_bytes(at(0), address(1), &[0; 64]);
     assert_eq!(actions(&mut node), [], "nothing is read after the end");
 }
@@ -316,32 +449,54 @@ fn a_datagram_too_long_or_deep_is_refused_and_so_is_a_frame_with_its_stream() {
 #[test]
 fn nobody_is_sent_to_greet_the_whole_world() {
     let mut node = node(1, ChatTransport::Udp, at(0));
-    let hello = json!({"msg_type": "HELLO", "msg_data": {"node_id": PEER, "attributes": {"relay": "yes"}}});
+    let hello =
+        json!({"msg_type": "HELLO", "msg_data": {"node_id": PEER, "attributes": {"relay": "yes"}}});
     node.handle_datagram(at(0), address(1), hello.to_string().as_bytes());
     actions(&mut node);
     let own = node.own().id.to_string();
     for n in 0..100 {
-        let ip = ["0.0.0.0", "224.0.0.1", "255.255.255.255", "127.0.0.1", "[::1]", "10.9.9.9"][n % 6];
+        let ip = [
+            "0.0.0.0",
+            "224.0.0.1",
+            "255.255.255.255",
+            "127.0.0.1",
+            "[::1]",
+            "10.9.9.9",
+        ][n % 6];
         let src = format!("{ip}:{}", 1_000 + n);
         let data = json!({"src_node_id": PEER, "dst_node_id": own, "src": src, "dst": ""});
         node.handle_datagram(
             at(0),
             address(1),
-            json!({"msg_type": "CONNECT", "msg_data": data}).to_string().as_bytes(),
+            json!({"msg_type": "CONNECT", "msg_data": data})
+                .to_string()
+                .as_bytes(),
         );
     }
     let sent: Vec<SocketAddr> = actions(&mut node)
         .into_iter()
-        .filter_map(|action| if let PtpchatAction::Send(to, _) = action { Some(to) } else { None })
+        .filter_map(|action| {
+            if let PtpchatAction::Send(to, _) = action {
+                Some(to)
+            } else {
+                None
+            }
+        })
         .filter(|to| *to != address(1))
         .collect();
-    assert!(sent.len() == 8 && sent.iter().all(|to| to.ip().to_string() == "10.9.9.9"), "{sent:?}");
+    assert!(
+        sent.len() == 8 && sent.iter().all(|to| to.ip().to_string() == "10.9.9.9"),
+        "{sent:?}"
+    );
     let (mut total, mut ms) = (0, 0);
     while ms < 60_000 {
         ms += 500;
         node.handle_tick(at(ms));
         let is_far = |action: &PtpchatAction| matches!(action, PtpchatAction::Send(to, _) if *to != address(1));
-        total += actions(&mut node).iter().filter(|action| is_far(action)).count();
+        total += actions(&mut node)
+            .iter()
+            .filter(|action| is_far(action))
+            .count();
     }
     assert!((8..=64).contains(&total), "{total} HELLOs");
 }

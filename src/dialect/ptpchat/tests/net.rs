@@ -10,12 +10,25 @@ use crate::time::UnixMillis;
 pub(super) const WALL: u64 = 1_800_000_000_000;
 
 pub(super) fn at(ms: u64) -> Now {
-    Now { instant: Instant::from_millis(ms), wall: UnixMillis(WALL + ms) }
+    Now {
+        instant: Instant::from_millis(ms),
+        wall: UnixMillis(WALL + ms),
+    }
 }
 
 pub(super) fn node(seed: u8, transport: ChatTransport, now: Now) -> Ptpchat {
-    let config = PtpchatConfig { transport, name: format!("node{seed}"), neighbours: 0 };
-    Ptpchat::new(Arc::new(Pure), &Identity::from_seed([seed; 32]), config, [seed; 32], now)
+    let config = PtpchatConfig {
+        transport,
+        name: format!("node{seed}"),
+        neighbours: 0,
+    };
+    Ptpchat::new(
+        Arc::new(Pure),
+        &Identity::from_seed([seed; 32]),
+        config,
+        [seed; 32],
+        now,
+    )
 }
 
 /// All that a node wants done, and nothing after it.
@@ -24,7 +37,13 @@ pub(super) fn actions(node: &mut Ptpchat) -> Vec<PtpchatAction> {
 }
 
 pub(super) fn events(node: &mut Ptpchat) -> Vec<PtpchatEvent> {
-    let event = |action| if let PtpchatAction::Notify(event) = action { Some(event) } else { None };
+    let event = |action| {
+        if let PtpchatAction::Notify(event) = action {
+            Some(event)
+        } else {
+            None
+        }
+    };
     actions(node).into_iter().filter_map(event).collect()
 }
 
@@ -56,7 +75,9 @@ impl ChatNet {
     pub(super) fn new(count: usize, transport: ChatTransport, seed: u8, loss: u64) -> Self {
         Self {
             ms: 0,
-            nodes: (1..=count).map(|it| node(u8::try_from(it).expect("few nodes"), transport, at(0))).collect(),
+            nodes: (1..=count)
+                .map(|it| node(u8::try_from(it).expect("few nodes"), transport, at(0)))
+                .collect(),
             heard: vec![Vec::new(); count],
             transport,
             loss,
@@ -72,8 +93,10 @@ impl ChatNet {
     /// Each dials the one before it, and reaches nobody but its two neighbours.
     pub(super) fn line(count: usize, transport: ChatTransport, seed: u8, loss: u64) -> Self {
         let mut net = Self::new(count, transport, seed, loss);
-        net.cut =
-            (0..count).flat_map(|a| (0..count).map(move |b| (a, b))).filter(|(a, b)| a.abs_diff(*b) != 1).collect();
+        net.cut = (0..count)
+            .flat_map(|a| (0..count).map(move |b| (a, b)))
+            .filter(|(a, b)| a.abs_diff(*b) != 1)
+            .collect();
         (1..count).for_each(|it| net.tell(it, |node, now| node.dial(now, address(it - 1))));
         net
     }
@@ -87,7 +110,11 @@ impl ChatNet {
     }
 
     fn act(&mut self, who: usize, action: PtpchatAction) {
-        let place = |of| (0..self.nodes.len()).find(|it| address(*it) == of).expect("nobody sends to strangers");
+        let place = |of| {
+            (0..self.nodes.len())
+                .find(|it| address(*it) == of)
+                .expect("nobody sends to strangers")
+        };
         match action {
             PtpchatAction::Notify(event) => self.heard[who].push(event),
             PtpchatAction::Send(to, bytes) => {
@@ -97,15 +124,24 @@ impl ChatNet {
                 let copies = 1 + usize::from(is_udp && self.random.below(20) == 0);
                 for copy in 0..copies {
                     if !self.cut.contains(&(who, to)) && self.random.below(100) >= self.loss {
-                        let late = if is_udp { 10 + self.random.below(70) } else { 20 };
-                        self.wires.insert((self.ms + late, 2 * self.sent.len() + copy), (who, to, bytes.clone()));
+                        let late = if is_udp {
+                            10 + self.random.below(70)
+                        } else {
+                            20
+                        };
+                        self.wires.insert(
+                            (self.ms + late, 2 * self.sent.len() + copy),
+                            (who, to, bytes.clone()),
+                        );
                     }
                 }
             }
             PtpchatAction::Connect(to) => {
                 self.nats[who].iter_mut().for_each(|nat| nat.extend([to]));
                 let other = place(to);
-                let is_let_in = self.nats[other].as_ref().is_none_or(|nat| nat.contains(&address(who)));
+                let is_let_in = self.nats[other]
+                    .as_ref()
+                    .is_none_or(|nat| nat.contains(&address(who)));
                 if self.cut.contains(&(who, other)) || !is_let_in {
                     self.tell(who, |node, now| node.handle_disconnected(now, to));
                 } else if self.streams.insert((who, other)) {
@@ -118,7 +154,9 @@ impl ChatNet {
                 let other = place(to);
                 self.streams.remove(&(who, other));
                 if self.streams.remove(&(other, who)) {
-                    self.tell(other, |node, now| node.handle_disconnected(now, address(who)));
+                    self.tell(other, |node, now| {
+                        node.handle_disconnected(now, address(who))
+                    });
                 }
             }
         }
@@ -126,15 +164,31 @@ impl ChatNet {
 
     /// Starts a node again that was killed: it has its key, and nothing else.
     pub(super) fn restart(&mut self, who: usize) {
-        let peers: Vec<usize> = self.streams.iter().filter(|(from, _)| *from == who).map(|(_, to)| *to).collect();
+        let peers: Vec<usize> = self
+            .streams
+            .iter()
+            .filter(|(from, _)| *from == who)
+            .map(|(_, to)| *to)
+            .collect();
         for peer in peers {
             self.streams.remove(&(who, peer));
             self.streams.remove(&(peer, who));
-            self.tell(peer, |node, now| node.handle_disconnected(now, address(who)));
+            self.tell(peer, |node, now| {
+                node.handle_disconnected(now, address(who))
+            });
         }
         let seed = u8::try_from(who + 1).expect("few nodes");
-        let (config, identity) = (self.nodes[who].config.clone(), Identity::from_seed([seed; 32]));
-        self.nodes[who] = Ptpchat::new(Arc::new(Pure), &identity, config, [100 + seed; 32], at(self.ms));
+        let (config, identity) = (
+            self.nodes[who].config.clone(),
+            Identity::from_seed([seed; 32]),
+        );
+        self.nodes[who] = Ptpchat::new(
+            Arc::new(Pure),
+            &identity,
+            config,
+            [100 + seed; 32],
+            at(self.ms),
+        );
         self.heard[who].clear();
     }
 
@@ -142,13 +196,24 @@ impl ChatNet {
     pub(super) fn run(&mut self, ms: u64) {
         let end = self.ms + ms;
         loop {
-            let ticks = self.nodes.iter().map(|node| node.wake_at().as_nanos().div_ceil(1_000_000));
-            let next = ticks.chain(self.wires.keys().map(|(ms, _)| *ms)).min().expect("there are nodes").max(self.ms);
+            let ticks = self
+                .nodes
+                .iter()
+                .map(|node| node.wake_at().as_nanos().div_ceil(1_000_000));
+            let next = ticks
+                .chain(self.wires.keys().map(|(ms, _)| *ms))
+                .min()
+                .expect("there are nodes")
+                .max(self.ms);
             if next > end {
                 break;
             }
             self.ms = next;
-            while let Some(first) = self.wires.first_entry().filter(|first| first.key().0 <= next) {
+            while let Some(first) = self
+                .wires
+                .first_entry()
+                .filter(|first| first.key().0 <= next)
+            {
                 let (from, to, bytes) = first.remove();
                 let from = address(from);
                 if self.nats[to].as_ref().is_none_or(|nat| nat.contains(&from)) {
@@ -161,7 +226,10 @@ impl ChatNet {
             for who in 0..self.nodes.len() {
                 if self.nodes[who].wake_at() <= at(next).instant {
                     self.tell(who, Ptpchat::handle_tick);
-                    assert!(self.nodes[who].wake_at() > at(next).instant, "{who} makes its host spin");
+                    assert!(
+                        self.nodes[who].wake_at() > at(next).instant,
+                        "{who} makes its host spin"
+                    );
                 }
             }
         }
@@ -183,7 +251,9 @@ impl ChatNet {
             PtpchatEvent::Channel(channel, members) if channel == name => Some(members),
             _ => None,
         });
-        (0..self.nodes.len()).filter(|it| all.is_some_and(|all| all.contains(self.nodes[*it].own()))).collect()
+        (0..self.nodes.len())
+            .filter(|it| all.is_some_and(|all| all.contains(self.nodes[*it].own())))
+            .collect()
     }
 
     /// Lets everybody into closed channels who asks, as a host may.
@@ -198,7 +268,8 @@ impl ChatNet {
                 let all: Vec<_> = self.heard[who].iter().filter_map(asks).collect();
                 self.heard[who].retain(|event| asks(event).is_none());
                 for (channel, node) in all {
-                    self.tell(who, |it, now| it.admit(now, &channel, &node)).expect("it is in there");
+                    self.tell(who, |it, now| it.admit(now, &channel, &node))
+                        .expect("it is in there");
                 }
             }
         }

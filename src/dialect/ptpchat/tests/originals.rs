@@ -18,19 +18,24 @@ impl OriginalServer {
         assert!(bytes.len() <= 8_192 && bytes.is_ascii());
         let message: Value = serde_json::from_slice(bytes).unwrap();
         if message["msg_type"] == "HELLO" {
-            let id = message["msg_data"]["node_id"].as_str().expect("it reads no other HELLO");
+            let id = message["msg_data"]["node_id"]
+                .as_str()
+                .expect("it reads no other HELLO");
             // Another address does not replace the first.
             self.nodes.entry(id.into()).or_insert((from, ms)).1 = ms;
         }
     }
 
     fn speak(&mut self, ms: u64) -> Vec<(SocketAddr, Vec<u8>)> {
-        let entry =
-            |(id, (address, _)): (&String, &(SocketAddr, u64))| json!({"node_id": id, "address": address.to_string()});
+        let entry = |(id, (address, _)): (&String, &(SocketAddr, u64))| json!({"node_id": id, "address": address.to_string()});
         let nodes: Vec<Value> = self.nodes.iter().map(entry).collect();
         let hello = json!({"msg_type": "HELLO", "msg_data": {"node_id": SERVER, "version": "ptpchat-server; 0.0"}});
-        let routing = json!({"msg_type": "ROUTING", "msg_data": {"node_id": SERVER, "nodes": nodes}});
-        let all = self.nodes.values().flat_map(|(to, _)| [(*to, hello.to_string()), (*to, routing.to_string())]);
+        let routing =
+            json!({"msg_type": "ROUTING", "msg_data": {"node_id": SERVER, "nodes": nodes}});
+        let all = self
+            .nodes
+            .values()
+            .flat_map(|(to, _)| [(*to, hello.to_string()), (*to, routing.to_string())]);
         let all = all.map(|(to, text)| (to, text.into_bytes())).collect();
         self.nodes.retain(|_, (_, seen)| ms - *seen <= 15_000);
         all
@@ -40,7 +45,8 @@ impl OriginalServer {
 #[test]
 fn two_who_know_only_the_originals_server_meet_and_chat() {
     let mut nodes = [1, 2].map(|seed| node(seed, ChatTransport::Udp, at(0)));
-    let (mut server, mut heard, mut wires) = (OriginalServer::default(), [vec![], vec![]], VecDeque::new());
+    let (mut server, mut heard, mut wires) =
+        (OriginalServer::default(), [vec![], vec![]], VecDeque::new());
     for node in &mut nodes {
         node.config.neighbours = 4;
         node.dial(at(0), address(9));
@@ -48,8 +54,16 @@ fn two_who_know_only_the_originals_server_meet_and_chat() {
     }
     for ms in (0..120_000).step_by(50) {
         if ms % 2_000 == 0 && ms < 60_000 {
-            wires.extend(server.speak(ms).into_iter().map(|(to, bytes)| (address(9), to, bytes)));
-            assert!(ms < 2_000 || server.nodes.len() == 2, "it forgot somebody at {ms}");
+            wires.extend(
+                server
+                    .speak(ms)
+                    .into_iter()
+                    .map(|(to, bytes)| (address(9), to, bytes)),
+            );
+            assert!(
+                ms < 2_000 || server.nodes.len() == 2,
+                "it forgot somebody at {ms}"
+            );
         }
         if ms == 30_000 {
             nodes[0].say(at(ms), "tea", "hello").unwrap();
@@ -74,20 +88,39 @@ fn two_who_know_only_the_originals_server_meet_and_chat() {
     let server = ChatNode::parse(SERVER).unwrap();
     let [ann, bob] = nodes.each_ref().map(|node| node.own().clone());
     for (heard, other) in [(&heard[0], &bob), (&heard[1], &ann)] {
-        let find = |event: PtpchatEvent| heard.iter().find(|(_, it)| *it == event).map(|(ms, _)| *ms);
-        assert!(find(PtpchatEvent::Node(server.clone(), "ptpchat-server; 0.0".into())) < Some(5_000));
-        assert!(find(PtpchatEvent::Node(other.clone(), "interbot; 0.1.0".into())).is_some(), "{heard:#?}");
-        assert!(!heard.iter().any(|(_, event)| matches!(event, PtpchatEvent::Refused(..))), "{heard:#?}");
+        let find =
+            |event: PtpchatEvent| heard.iter().find(|(_, it)| *it == event).map(|(ms, _)| *ms);
+        assert!(
+            find(PtpchatEvent::Node(
+                server.clone(),
+                "ptpchat-server; 0.0".into()
+            )) < Some(5_000)
+        );
+        assert!(
+            find(PtpchatEvent::Node(other.clone(), "interbot; 0.1.0".into())).is_some(),
+            "{heard:#?}"
+        );
+        assert!(
+            !heard
+                .iter()
+                .any(|(_, event)| matches!(event, PtpchatEvent::Refused(..))),
+            "{heard:#?}"
+        );
         // Its last words are from 58 s.
         let gone = find(PtpchatEvent::Gone(server.clone())).unwrap();
         assert!((73_000..76_000).contains(&gone), "{gone}");
     }
-    let said = |event: &PtpchatEvent| matches!(event, PtpchatEvent::Said { text, .. } if text == "hello");
+    let said =
+        |event: &PtpchatEvent| matches!(event, PtpchatEvent::Said { text, .. } if text == "hello");
     assert!(heard[1].iter().any(|(_, event)| said(event)));
 }
 
 fn frame(json: &str) -> Vec<u8> {
-    [&u32::try_from(json.len()).unwrap().to_be_bytes()[..], json.as_bytes()].concat()
+    [
+        &u32::try_from(json.len()).unwrap().to_be_bytes()[..],
+        json.as_bytes(),
+    ]
+    .concat()
 }
 
 const HELLO: &str = r#"{"msg_type": "HELLO", "sender_id": "testing@5f715c17-4a41-482a-ab1f-45fa2cdd702b", "msg_id": "7900c3f3-5acc-4573-8eda-4b0cfa78131f", "target_id": null, "flood": false, "msg_data": {"attributes": {"node_type": "server"}, "version": "ptpchat-server; 0.2"}, "ttl": 1}"#;
@@ -100,9 +133,17 @@ fn on_tcp_the_originals_server_is_silent_for_hours_and_stays() {
     node.handle_connected(at(10), address(9));
     let hello = frame(HELLO);
     assert_eq!(hello[..4], [0, 0, 1, 8]);
-    hello.iter().for_each(|byte| node.handle_bytes(at(20), address(9), &[*byte]));
+    hello
+        .iter()
+        .for_each(|byte| node.handle_bytes(at(20), address(9), &[*byte]));
     let server = ChatNode::parse("testing@5f715c17-4a41-482a-ab1f-45fa2cdd702b").unwrap();
-    assert_eq!(events(&mut node), [PtpchatEvent::Node(server.clone(), "ptpchat-server; 0.2".into())]);
+    assert_eq!(
+        events(&mut node),
+        [PtpchatEvent::Node(
+            server.clone(),
+            "ptpchat-server; 0.2".into()
+        )]
+    );
     for minute in 1..240 {
         node.handle_tick(at(minute * 60_000));
     }

@@ -17,7 +17,14 @@ fn literals_of_the_sources_and_their_defects_are_read_as_committed() {
     let read = |case: &Value| {
         let text = case["json"].as_str().expect("a text");
         let read = match Message::decode(text.as_bytes(), &own) {
-            Ok(Message { verb, id, from, to, ttl, data }) => {
+            Ok(Message {
+                verb,
+                id,
+                from,
+                to,
+                ttl,
+                data,
+            }) => {
                 let id = id.map(|id| id.to_string());
                 json!({"verb": verb, "id": id, "from": node(from), "to": node(to), "ttl": ttl, "data": data})
             }
@@ -26,7 +33,10 @@ fn literals_of_the_sources_and_their_defects_are_read_as_committed() {
         json!({"what": case["what"], "json": text, "read": read})
     };
     let cases = committed("ptpchat/read.json");
-    check("ptpchat/read.json", &cases.as_array().expect("a list").iter().map(read).collect());
+    check(
+        "ptpchat/read.json",
+        &cases.as_array().expect("a list").iter().map(read).collect(),
+    );
 }
 
 #[test]
@@ -37,29 +47,62 @@ fn each_verb_is_written_as_committed() {
         net.nodes[0].config.neighbours = 2;
         net.run(2_000);
         for who in 0..3 {
-            net.tell(who, |node, now| node.join(now, "tea", true)).unwrap();
+            net.tell(who, |node, now| node.join(now, "tea", true))
+                .unwrap();
         }
         net.run_and_admit(10_000);
         // Who forgot its keys and certificates asks for them.
         net.nodes[0].certificates.clear();
-        net.nodes[0].channels.get_mut("tea").unwrap().members.values_mut().for_each(|member| member.keys.clear());
-        net.tell(1, |node, now| node.say(now, "tea", "hot, é and 🍵")).unwrap();
+        net.nodes[0]
+            .channels
+            .get_mut("tea")
+            .unwrap()
+            .members
+            .values_mut()
+            .for_each(|member| member.keys.clear());
+        net.tell(1, |node, now| node.say(now, "tea", "hot, é and 🍵"))
+            .unwrap();
         net.run(5_000);
         assert_eq!(net.said(0), ["node2: hot, é and 🍵"]);
         net.tell(1, |node, now| node.leave(now, "tea")).unwrap();
         net.run(1_000);
         net.cut.extend([(1, 2), (2, 1)]);
-        net.tell(0, |node, now| node.say(now, "tea", "are you there?")).unwrap();
+        net.tell(0, |node, now| node.say(now, "tea", "are you there?"))
+            .unwrap();
         net.run(40_000);
-        assert!(matches!(net.heard[0].last(), Some(PtpchatEvent::Undelivered(..))), "{:?}", net.heard[0]);
+        assert!(
+            matches!(net.heard[0].last(), Some(PtpchatEvent::Undelivered(..))),
+            "{:?}",
+            net.heard[0]
+        );
         let verb = |bytes: &[u8]| {
-            let json = bytes.iter().position(|byte| *byte == b'{').map(|at| &bytes[at..]);
+            let json = bytes
+                .iter()
+                .position(|byte| *byte == b'{')
+                .map(|at| &bytes[at..]);
             json.map(|json| serde_json::from_slice::<Value>(json).expect("JSON"))
         };
-        let messages: Vec<Value> = net.sent.iter().filter_map(|(_, bytes)| verb(bytes)).collect();
-        let first = |verb: &&str| Some(((*verb).into(), messages.iter().find(|it| it["msg_type"] == **verb)?.clone()));
+        let messages: Vec<Value> = net
+            .sent
+            .iter()
+            .filter_map(|(_, bytes)| verb(bytes))
+            .collect();
+        let first = |verb: &&str| {
+            Some((
+                (*verb).into(),
+                messages.iter().find(|it| it["msg_type"] == **verb)?.clone(),
+            ))
+        };
         let written: Map<String, Value> = VERBS.iter().filter_map(first).collect();
-        assert_eq!(written.len(), if transport == ChatTransport::Udp { 14 } else { 13 }, "only datagrams need RELAY");
+        assert_eq!(
+            written.len(),
+            if transport == ChatTransport::Udp {
+                14
+            } else {
+                13
+            },
+            "only datagrams need RELAY"
+        );
         all.insert(name.into(), Value::Object(written));
     }
     check("ptpchat/written.json", &all.into());

@@ -41,13 +41,17 @@ fn a_guid_has_five_spellings_and_no_other() {
 fn new_ids_are_of_version_4_as_the_originals_server_makes_them() {
     for bytes in [[0; 16], [0xff; 16]] {
         let id = Guid::from_random(bytes).to_string();
-        assert!(id[14..].starts_with('4') && "89ab".contains(&id[19..20]), "{id}");
+        assert!(
+            id[14..].starts_with('4') && "89ab".contains(&id[19..20]),
+            "{id}"
+        );
     }
 }
 
 #[test]
 fn an_address_may_be_partial() {
-    let read = |text: &str| socket(&json!(text)).map(|(ip, port)| (ip.map(|ip| ip.to_string()), port));
+    let read =
+        |text: &str| socket(&json!(text)).map(|(ip, port)| (ip.map(|ip| ip.to_string()), port));
     let ip = |ip: &str| Some(ip.to_string());
     for (text, whole) in [
         ("1234", (None, Some(1_234))),
@@ -62,7 +66,14 @@ fn an_address_may_be_partial() {
     ] {
         assert_eq!(read(text), Some(whole), "{text}");
     }
-    for none in ["127.0.0.11234", "70000", "99999", "0", "256.1.1.1", "a.example:80"] {
+    for none in [
+        "127.0.0.11234",
+        "70000",
+        "99999",
+        "0",
+        "256.1.1.1",
+        "a.example:80",
+    ] {
         assert_eq!(read(none), None, "{none}");
     }
     assert_eq!(socket(&json!(1_234)), None);
@@ -70,10 +81,18 @@ fn an_address_may_be_partial() {
 
 #[test]
 fn base64_needs_no_padding_and_times_match_the_calendar() {
-    for (text, bytes) in
-        [("", Some("")), ("Zm9vYg==", Some("foob")), ("Zm9vYg", Some("foob")), ("Zm 9", None), ("Z", None)]
-    {
-        assert_eq!(base64(&json!(text)), bytes.map(|bytes| bytes.as_bytes().to_vec()), "{text}");
+    for (text, bytes) in [
+        ("", Some("")),
+        ("Zm9vYg==", Some("foob")),
+        ("Zm9vYg", Some("foob")),
+        ("Zm 9", None),
+        ("Z", None),
+    ] {
+        assert_eq!(
+            base64(&json!(text)),
+            bytes.map(|bytes| bytes.as_bytes().to_vec()),
+            "{text}"
+        );
     }
     for (seconds, text) in [
         (0, "1970-01-01T00:00:00.007Z"),
@@ -91,7 +110,14 @@ fn base64_needs_no_padding_and_times_match_the_calendar() {
 fn messages_are_written_in_ascii_for_peers_that_read_nothing_else() {
     let data = message::object(json!({"channel": "Café 🍵 \"\\ \u{1}"}));
     let own = ChatNode::parse("ann@5f715c17-4a41-482a-ab1f-45fa2cdd702b").unwrap();
-    let message = Message { verb: "JOIN", id: Some(own.id), from: Some(own.clone()), to: None, ttl: 32, data };
+    let message = Message {
+        verb: "JOIN",
+        id: Some(own.id),
+        from: Some(own.clone()),
+        to: None,
+        ttl: 32,
+        data,
+    };
     for transport in [ChatTransport::Udp, ChatTransport::Tcp] {
         let bytes = message.encode(transport);
         assert!(bytes.is_ascii());

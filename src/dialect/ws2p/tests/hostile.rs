@@ -25,14 +25,38 @@ fn five_errors_cut_a_link_and_what_is_no_json_is_none() {
         }
         node.handle_text(secs(1), link, text);
         let all = actions(&mut node);
-        assert_eq!(all.is_empty(), all.first() != Some(&Ws2pAction::Close { link, is_abrupt: true }), "{all:?}");
+        assert_eq!(
+            all.is_empty(),
+            all.first()
+                != Some(&Ws2pAction::Close {
+                    link,
+                    is_abrupt: true
+                }),
+            "{all:?}"
+        );
         all.iter().find_map(|action| match action {
-            Ws2pAction::Notify(Ws2pEvent::Disconnected { why: LinkEnd::Errors(error), .. }) => Some(*error),
+            Ws2pAction::Notify(Ws2pEvent::Disconnected {
+                why: LinkEnd::Errors(error),
+                ..
+            }) => Some(*error),
             _ => None,
         })
     };
-    for text in ["", "hello", "{", r#"{"auth":"CONNECT""#, &"[".repeat(4_000), r#"{"a":1} {}"#, "{}", r#"{"body":7}"#] {
-        assert_eq!((error(text, false), error(text, true)), (None, None), "{text}");
+    for text in [
+        "",
+        "hello",
+        "{",
+        r#"{"auth":"CONNECT""#,
+        &"[".repeat(4_000),
+        r#"{"a":1} {}"#,
+        "{}",
+        r#"{"body":7}"#,
+    ] {
+        assert_eq!(
+            (error(text, false), error(text, true)),
+            (None, None),
+            "{text}"
+        );
     }
     use ProtocolError::*;
     for (text, expected) in [
@@ -42,19 +66,37 @@ fn five_errors_cut_a_link_and_what_is_no_json_is_none() {
         (r#"{"auth":"connect"}"#, UnknownAuth),
         (r#"{"auth":7}"#, UnknownAuth),
         (r#"{"auth":"CONNECT"}"#, ConnectFields),
-        (r#"{"auth":"SYNC","pub":"a","sig":"b","challenge":""}"#, ConnectFields),
-        (r#"{"auth":"CONNECT","pub":"a","sig":"b","challenge":7}"#, ConnectFields),
-        (r#"{"auth":"CONNECT","pub":"a","sig":"b","challenge":"c","currency":7}"#, ConnectFields),
+        (
+            r#"{"auth":"SYNC","pub":"a","sig":"b","challenge":""}"#,
+            ConnectFields,
+        ),
+        (
+            r#"{"auth":"CONNECT","pub":"a","sig":"b","challenge":7}"#,
+            ConnectFields,
+        ),
+        (
+            r#"{"auth":"CONNECT","pub":"a","sig":"b","challenge":"c","currency":7}"#,
+            ConnectFields,
+        ),
         (r#"{"auth":"ACK","pub":"a"}"#, AckFields),
         (r#"{"auth":"OK","sig":{}}"#, OkFields),
-        (r#"{"reqId":"a","body":{"name":"CURRENT","params":{}}}"#, NotAuthenticated),
+        (
+            r#"{"reqId":"a","body":{"name":"CURRENT","params":{}}}"#,
+            NotAuthenticated,
+        ),
         (r#"{"resId":"a","body":1}"#, NotAuthenticated),
         (r#"{"body":{"name":"HEAD","heads":[]}}"#, NotAuthenticated),
     ] {
         assert_eq!(error(text, false), Some(expected), "{text}");
     }
-    assert_eq!(error(r#"{"resId":"a","body":1}"#, true), Some(UnknownRequest));
-    let long = format!(r#"{{"auth":"CONNECT","pub":"a","sig":"b","challenge":"{}"}}"#, "c".repeat(257));
+    assert_eq!(
+        error(r#"{"resId":"a","body":1}"#, true),
+        Some(UnknownRequest)
+    );
+    let long = format!(
+        r#"{{"auth":"CONNECT","pub":"a","sig":"b","challenge":"{}"}}"#,
+        "c".repeat(257)
+    );
     assert_eq!(error(&long, false), Some(ConnectFields));
 }
 
@@ -85,19 +127,34 @@ fn a_challenge_of_a_megabyte_cuts_the_link_and_a_signature_in_hex_is_none() {
     let peer = Ws2pPuppet::new("3");
     let link = node.handle_accepted(secs(0)).unwrap();
     actions(&mut node);
-    node.handle_text(secs(1), link, &peer.connect("CONNECT", &"c".repeat(1 << 20)));
+    node.handle_text(
+        secs(1),
+        link,
+        &peer.connect("CONNECT", &"c".repeat(1 << 20)),
+    );
     assert_eq!(ended(&mut node), [LinkEnd::TooLong]);
     let link = node.handle_accepted(secs(2)).unwrap();
     actions(&mut node);
     let good = peer.connect("CONNECT", "mine");
     let signature = peer.sign(&format!("WS2P:CONNECT:g1:{}:mine", peer.key()));
-    let hex: String = read_signature(&signature).unwrap().iter().map(|byte| format!("{byte:02x}")).collect();
-    for other in [hex.as_str(), signature.trim_end_matches('='), &signature.replace('=', " ")] {
+    let hex: String = read_signature(&signature)
+        .unwrap()
+        .iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect();
+    for other in [
+        hex.as_str(),
+        signature.trim_end_matches('='),
+        &signature.replace('=', " "),
+    ] {
         node.handle_text(secs(2), link, &good.replace(&signature, other));
         assert_eq!(actions(&mut node), [], "{other}");
     }
     node.handle_tick(secs(17));
-    assert_eq!(ended(&mut node), [LinkEnd::Refused(Rejection::BadSignature)]);
+    assert_eq!(
+        ended(&mut node),
+        [LinkEnd::Refused(Rejection::BadSignature)]
+    );
 }
 
 #[test]
@@ -108,7 +165,9 @@ fn a_head_that_does_not_fit_the_usual_form_is_read_all_the_same() {
         let text = match change {
             "spaces" => text.replace(',', " , "),
             "escapes" => text.replace("WS2POCA", r"\u0057S2POCA").replace('/', r"\/"),
-            "more" => text.replace(r#"{"body":"#, r#"{"more":[1],"body":"#).replace(r#""step""#, r#""x":{},"step""#),
+            "more" => text
+                .replace(r#"{"body":"#, r#"{"more":[1],"body":"#)
+                .replace(r#""step""#, r#""x":{},"step""#),
             _ => text,
         };
         node.handle_text(secs(1), link, &text);
@@ -119,7 +178,9 @@ fn a_head_that_does_not_fit_the_usual_form_is_read_all_the_same() {
 #[test]
 fn strangers_that_only_open_sockets_are_few() {
     let (mut node, peer, _) = linked();
-    let accepted = (0..1_000).filter(|_| node.handle_accepted(secs(0)).is_some()).count();
+    let accepted = (0..1_000)
+        .filter(|_| node.handle_accepted(secs(0)).is_some())
+        .count();
     assert_eq!(accepted, MAX_STRANGERS);
     node.handle_tick(secs(15));
     actions(&mut node);
@@ -160,7 +221,10 @@ fn ten_thousand_heads_are_checked_up_to_a_budget_and_kept_up_to_a_number() {
     let heads: Vec<Value> = (0..10_000_u32)
         .map(|at| {
             let mut head = one.clone();
-            let line = one["messageV2"].as_str().unwrap().replace("0000abcd", &Ws2pId(at).to_string());
+            let line = one["messageV2"]
+                .as_str()
+                .unwrap()
+                .replace("0000abcd", &Ws2pId(at).to_string());
             head["messageV2"] = line.into();
             head
         })
@@ -186,33 +250,56 @@ fn heads_of_blocks_far_ahead_wait_in_bounded_number() {
     for name in 3..=250_u8 {
         for node_id in 0..2 {
             let peer = Ws2pPuppet::new(&name.to_string());
-            let line = format!("WS2P:HEAD:1:{}:{}:{node_id:08x}:duniter:1.8.7:1", peer.key(), stamp(u64::MAX / 2));
+            let line = format!(
+                "WS2P:HEAD:1:{}:{}:{node_id:08x}:duniter:1.8.7:1",
+                peer.key(),
+                stamp(u64::MAX / 2)
+            );
             let head = serde_json::json!({ "message": line, "sig": peer.sign(&line) });
             node.handle_text(secs(u64::from(name)), link, &bundle(&[head]));
         }
     }
     assert_eq!(node.heads().count(), 0);
-    assert_eq!((events(&mut node).len(), node.heads.waiting.len()), (1, 256));
+    assert_eq!(
+        (events(&mut node).len(), node.heads.waiting.len()),
+        (1, 256)
+    );
 }
 
 #[test]
 fn more_requests_than_a_budget_are_refused() {
     let (mut node, _, link) = linked();
     for at in 0..300 {
-        node.handle_text(secs(1), link, &format!(r#"{{"reqId":"{at}","body":{{"name":"CURRENT","params":{{}}}}}}"#));
+        node.handle_text(
+            secs(1),
+            link,
+            &format!(r#"{{"reqId":"{at}","body":{{"name":"CURRENT","params":{{}}}}}}"#),
+        );
     }
     let all = actions(&mut node);
-    let asked = all.iter().filter(|action| matches!(action, Ws2pAction::Answer { .. })).count();
+    let asked = all
+        .iter()
+        .filter(|action| matches!(action, Ws2pAction::Answer { .. }))
+        .count();
     assert_eq!((asked, all.len()), (200, 300));
-    let Some(Ws2pAction::Send { text, .. }) = all.last() else { panic!("the last one is refused") };
+    let Some(Ws2pAction::Send { text, .. }) = all.last() else {
+        panic!("the last one is refused")
+    };
     assert_eq!(&**text, r#"{"resId":"299","err":"Too many requests"}"#);
 }
 
 /// Whoever fetched the chain may come again, and not without end.
 #[test]
 fn links_for_fetching_the_chain_are_few() {
-    let mut node = machine("1", Ws2pConfig { closes_refused: true, ..config(1) });
-    let come = |node: &mut Ws2p, name: u8| Ws2pPuppet::new(&name.to_string()).come(node, secs(0), "SYNC");
+    let mut node = machine(
+        "1",
+        Ws2pConfig {
+            closes_refused: true,
+            ..config(1)
+        },
+    );
+    let come =
+        |node: &mut Ws2p, name: u8| Ws2pPuppet::new(&name.to_string()).come(node, secs(0), "SYNC");
     (0..6).for_each(|_| _ = come(&mut node, 2));
     assert_eq!(node.connected().count(), 4, "of one key");
     for name in 3..30 {
@@ -231,7 +318,16 @@ fn long_answers_count_as_many_requests() {
     let store = super::queries::Blocks(vec![" ".repeat(100_000); 100]);
     let mut bytes = 0;
     for _ in 0..200 {
-        node.answer(secs(1), link, "1", Query::Blocks { count: 5_000, from: 0 }, &store);
+        node.answer(
+            secs(1),
+            link,
+            "1",
+            Query::Blocks {
+                count: 5_000,
+                from: 0,
+            },
+            &store,
+        );
         while let Some(Ws2pAction::Send { text, .. }) = node.poll() {
             assert!(text.len() < MAX_ANSWER);
             bytes += text.len();

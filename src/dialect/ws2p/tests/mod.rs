@@ -24,7 +24,12 @@ use crate::vectors::{array, committed};
 /// Somebody with a key, by the name that Duniter's own tests give it, or by a number.
 pub(super) fn who(name: &str) -> Identity {
     let keys = committed("ws2p/signatures.json")["keys"].clone();
-    let known = keys.as_array().unwrap().iter().find(|key| key["name"] == name).cloned();
+    let known = keys
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|key| key["name"] == name)
+        .cloned();
     known.map_or_else(
         || Identity::from_seed([name.parse().unwrap(); 32]),
         |key| Identity::from_seed(array(key["seed"].as_str().unwrap())),
@@ -49,13 +54,29 @@ pub(super) fn actions(node: &mut Ws2p) -> Vec<Ws2pAction> {
 }
 
 pub(super) fn events(node: &mut Ws2p) -> Vec<Ws2pEvent> {
-    let only = |action| if let Ws2pAction::Notify(event) = action { Some(event) } else { None };
+    let only = |action| {
+        if let Ws2pAction::Notify(event) = action {
+            Some(event)
+        } else {
+            None
+        }
+    };
     actions(node).into_iter().filter_map(only).collect()
 }
 
 pub(super) fn sent(node: &mut Ws2p) -> Vec<Value> {
-    let only = |action| if let Ws2pAction::Send { text, .. } = action { Some(text) } else { None };
-    actions(node).into_iter().filter_map(only).map(|text| serde_json::from_str(&text).unwrap()).collect()
+    let only = |action| {
+        if let Ws2pAction::Send { text, .. } = action {
+            Some(text)
+        } else {
+            None
+        }
+    };
+    actions(node)
+        .into_iter()
+        .filter_map(only)
+        .map(|text| serde_json::from_str(&text).unwrap())
+        .collect()
 }
 
 /// A peer that says by hand what it says.
@@ -67,7 +88,10 @@ pub(super) struct Ws2pPuppet {
 impl Ws2pPuppet {
     pub(super) fn new(name: &str) -> Self {
         let identity = who(name);
-        Self { signer: identity.signer(&Pure), identity }
+        Self {
+            signer: identity.signer(&Pure),
+            identity,
+        }
     }
 
     pub(super) fn key(&self) -> PubKey {
@@ -79,13 +103,20 @@ impl Ws2pPuppet {
     }
 
     pub(super) fn me(&self) -> Signatory<'_> {
-        Signatory { currency: "g1", key: self.key(), signer: &*self.signer, crypto: &Pure }
+        Signatory {
+            currency: "g1",
+            key: self.key(),
+            signer: &*self.signer,
+            crypto: &Pure,
+        }
     }
 
     pub(super) fn connect(&self, word: &str, challenge: &str) -> String {
         let key = self.key();
         let signature = self.sign(&format!("WS2P:{word}:g1:{key}:{challenge}"));
-        format!(r#"{{"auth":"{word}","pub":"{key}","challenge":"{challenge}","sig":"{signature}"}}"#)
+        format!(
+            r#"{{"auth":"{word}","pub":"{key}","challenge":"{challenge}","sig":"{signature}"}}"#
+        )
     }
 
     /// Answers the node's CONNECT, and says OK.
@@ -96,7 +127,10 @@ impl Ws2pPuppet {
     }
 
     pub(super) fn ok(&self, challenge: &str) -> String {
-        format!(r#"{{"auth":"OK","sig":"{}"}}"#, self.sign(&format!("WS2P:OK:g1:{}:{challenge}", self.key())))
+        format!(
+            r#"{{"auth":"OK","sig":"{}"}}"#,
+            self.sign(&format!("WS2P:OK:g1:{}:{challenge}", self.key()))
+        )
     }
 
     /// Comes and shakes hands; the link is connected unless it is refused.
@@ -111,7 +145,10 @@ impl Ws2pPuppet {
 
     /// A HEAD in versions 1 and 2 as an element of a bundle.
     pub(super) fn head(&self, stamp: &str, step: u32) -> Value {
-        let line = format!("WS2POCA:HEAD:1:{}:{stamp}:0000abcd:duniter:1.8.7:1", self.key());
+        let line = format!(
+            "WS2POCA:HEAD:1:{}:{stamp}:0000abcd:duniter:1.8.7:1",
+            self.key()
+        );
         let newer = format!("{}:20:19", line.replace("HEAD:1", "HEAD:2"));
         serde_json::json!({
             "message": line, "sig": self.sign(&line), "messageV2": newer, "sigV2": self.sign(&newer), "step": step,
@@ -120,15 +157,27 @@ impl Ws2pPuppet {
 }
 
 pub(super) fn bundle(heads: &[Value]) -> String {
-    format!(r#"{{"body":{{"name":"HEAD","heads":{}}}}}"#, Value::from(heads))
+    format!(
+        r#"{{"body":{{"name":"HEAD","heads":{}}}}}"#,
+        Value::from(heads)
+    )
 }
 
 /// The stamp of a made-up block.
 pub(super) fn stamp(number: u64) -> Blockstamp {
-    Blockstamp { number, hash: crate::crypto::sha256(&[&number.to_be_bytes()]) }
+    Blockstamp {
+        number,
+        hash: crate::crypto::sha256(&[&number.to_be_bytes()]),
+    }
 }
 
 pub(super) fn ended(node: &mut Ws2p) -> Vec<LinkEnd> {
-    let only = |event| if let Ws2pEvent::Disconnected { why, .. } = event { Some(why) } else { None };
+    let only = |event| {
+        if let Ws2pEvent::Disconnected { why, .. } = event {
+            Some(why)
+        } else {
+            None
+        }
+    };
     events(node).into_iter().filter_map(only).collect()
 }

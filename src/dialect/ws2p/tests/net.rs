@@ -18,7 +18,13 @@ impl Ws2pNet {
     /// Node `n` listens at `ws://n.example:80`.
     pub(crate) fn new(nodes: Vec<Ws2p>) -> Self {
         let stores = nodes.iter().map(|_| Blocks(vec![])).collect();
-        Self { now: Instant::ZERO, nodes, ends: SortedMap::new(), events: Vec::new(), stores }
+        Self {
+            now: Instant::ZERO,
+            nodes,
+            ends: SortedMap::new(),
+            events: Vec::new(),
+            stores,
+        }
     }
 
     pub(crate) fn url(node: usize) -> String {
@@ -42,10 +48,17 @@ impl Ws2pNet {
     fn act(&mut self, at: usize, action: Ws2pAction) {
         match action {
             Ws2pAction::Dial { link, url } => {
-                let (host, is_v2) = url.strip_suffix("/v2").map_or((&*url, false), |host| (host, true));
+                let (host, is_v2) = url
+                    .strip_suffix("/v2")
+                    .map_or((&*url, false), |host| (host, true));
                 let other = (0..self.nodes.len()).find(|node| Self::url(*node) == host);
-                let accept = if is_v2 { Ws2p::handle_accepted_v2 } else { Ws2p::handle_accepted };
-                let accepted = other.and_then(|other| Some((other, accept(&mut self.nodes[other], self.now)?)));
+                let accept = if is_v2 {
+                    Ws2p::handle_accepted_v2
+                } else {
+                    Ws2p::handle_accepted
+                };
+                let accepted = other
+                    .and_then(|other| Some((other, accept(&mut self.nodes[other], self.now)?)));
                 if let Some(end) = accepted {
                     self.ends.insert((at, link), end);
                     self.ends.insert(end, (at, link));
@@ -70,7 +83,12 @@ impl Ws2pNet {
                     self.nodes[end.0].handle_closed(self.now, end.1);
                 }
             }
-            Ws2pAction::Answer { link, request, query, .. } => {
+            Ws2pAction::Answer {
+                link,
+                request,
+                query,
+                ..
+            } => {
                 self.nodes[at].answer(self.now, link, &request, query, &self.stores[at]);
             }
             Ws2pAction::Notify(event) => self.events.push((at, event)),
@@ -81,9 +99,18 @@ impl Ws2pNet {
     pub(crate) fn run_until(&mut self, end: Instant) {
         self.settle();
         let mut steps = 0;
-        while let Some(next) = self.nodes.iter().map(Ws2p::wake_at).min().filter(|next| *next <= end) {
+        while let Some(next) = self
+            .nodes
+            .iter()
+            .map(Ws2p::wake_at)
+            .min()
+            .filter(|next| *next <= end)
+        {
             steps += 1;
-            assert!(steps < 10_000, "somebody wants to be woken all the time, at {next:?}");
+            assert!(
+                steps < 10_000,
+                "somebody wants to be woken all the time, at {next:?}"
+            );
             self.now = self.now.max(next);
             let now = self.now;
             self.nodes.iter_mut().for_each(|node| node.handle_tick(now));

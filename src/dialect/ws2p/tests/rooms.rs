@@ -4,13 +4,19 @@ use super::net::Ws2pNet;
 use super::*;
 
 fn keys(names: core::ops::Range<u8>) -> BTreeSet<PubKey> {
-    names.map(|name| Ws2pPuppet::new(&name.to_string()).key()).collect()
+    names
+        .map(|name| Ws2pPuppet::new(&name.to_string()).key())
+        .collect()
 }
 
 /// A node that accepts three.
 fn small() -> Ws2p {
     let mut config = config(1);
-    config.accepted = Level { most: 3, preferred: keys(20..30), ..Level::default() };
+    config.accepted = Level {
+        most: 3,
+        preferred: keys(20..30),
+        ..Level::default()
+    };
     let mut node = machine("1", config);
     node.set_members(secs(0), keys(15..25));
     node
@@ -21,7 +27,11 @@ fn come(node: &mut Ws2p, name: u8) {
 }
 
 fn linked(node: &Ws2p) -> Vec<u8> {
-    let name = |key| (0..=255).find(|name| PubKey::of(&Identity::from_seed([*name; 32])) == key).unwrap();
+    let name = |key| {
+        (0..=255)
+            .find(|name| PubKey::of(&Identity::from_seed([*name; 32])) == key)
+            .unwrap()
+    };
     node.connected().map(|(_, key, _)| name(key)).collect()
 }
 
@@ -37,7 +47,11 @@ fn a_full_node_makes_room_for_who_counts_more() {
     come(&mut node, 21);
     assert_eq!(linked(&node), [15, 26, 21], "a preferred member");
     come(&mut node, 16);
-    assert_eq!(linked(&node), [15, 26, 21], "another member counts no more than the last");
+    assert_eq!(
+        linked(&node),
+        [15, 26, 21],
+        "another member counts no more than the last"
+    );
     // Nodes of the own key need no room, however many there are.
     come(&mut node, 1);
     come(&mut node, 1);
@@ -72,8 +86,13 @@ fn every_ten_minutes_a_full_node_lets_somebody_else_try() {
 /// Nodes that all listen, and dial two others each.
 fn town(count: usize) -> Ws2pNet {
     let node = |at: usize| {
-        let endpoint = format!("WS2P {:08x} n{at}.example 80", at + 1).parse().unwrap();
-        let mut config = Ws2pConfig { endpoints: vec![endpoint], ..config(at as u32 + 1) };
+        let endpoint = format!("WS2P {:08x} n{at}.example 80", at + 1)
+            .parse()
+            .unwrap();
+        let mut config = Ws2pConfig {
+            endpoints: vec![endpoint],
+            ..config(at as u32 + 1)
+        };
         config.dialled.most = 2;
         machine(&(at + 1).to_string(), config)
     };
@@ -105,8 +124,14 @@ fn a_newcomer_finds_the_others_by_their_peer_documents() {
     for node in 0..8 {
         let known: Vec<Value> = serde_json::from_str(&net.nodes[node].peers.to_json()).unwrap();
         assert_eq!(known.len(), 8, "node {node}");
-        let dialled = net.nodes[node].connected().filter(|(_, _, is_dialled)| *is_dialled).count();
-        assert!((1..=3).contains(&dialled) && net.links(node) >= 2, "node {node} dialled {dialled}");
+        let dialled = net.nodes[node]
+            .connected()
+            .filter(|(_, _, is_dialled)| *is_dialled)
+            .count();
+        assert!(
+            (1..=3).contains(&dialled) && net.links(node) >= 2,
+            "node {node} dialled {dialled}"
+        );
         let mut keys: Vec<PubKey> = net.nodes[node].connected().map(|(_, key, _)| key).collect();
         keys.sort_unstable();
         keys.dedup();
@@ -130,23 +155,41 @@ fn of_two_handshakes_of_one_key_at_once_one_ends() {
     let hellos = sent(&mut node);
     for (link, hello) in links.iter().zip(&hellos) {
         node.handle_text(secs(1), *link, &peer.connect("CONNECT", "mine"));
-        node.handle_text(secs(1), *link, &peer.ack(hello["challenge"].as_str().unwrap()));
+        node.handle_text(
+            secs(1),
+            *link,
+            &peer.ack(hello["challenge"].as_str().unwrap()),
+        );
     }
     actions(&mut node);
-    links.iter().for_each(|link| node.handle_text(secs(1), *link, &peer.ok("mine")));
+    links
+        .iter()
+        .for_each(|link| node.handle_text(secs(1), *link, &peer.ok("mine")));
     let events = events(&mut node);
     assert_eq!(
         events,
         [
-            Ws2pEvent::Connected { link: links[0], key: peer.key(), is_dialled: false },
-            Ws2pEvent::Disconnected { link: links[1], key: None, why: LinkEnd::Duplicate },
+            Ws2pEvent::Connected {
+                link: links[0],
+                key: peer.key(),
+                is_dialled: false
+            },
+            Ws2pEvent::Disconnected {
+                link: links[1],
+                key: None,
+                why: LinkEnd::Duplicate
+            },
         ]
     );
 }
 
 #[test]
 fn the_endpoint_to_dial_depends_on_what_can_be_reached() {
-    let lines = ["WS2P 00000001 a.example 1", "WS2P 2 00000001 b.example 2", "WS2PTOR 00000001 c.onion 3"];
+    let lines = [
+        "WS2P 00000001 a.example 1",
+        "WS2P 2 00000001 b.example 2",
+        "WS2PTOR 00000001 c.onion 3",
+    ];
     let all = lines.map(|line| line.parse().unwrap());
     let port = |reach: Reach, all: &[Endpoint]| reach.choose(all).map(|endpoint| endpoint.port);
     assert_eq!(port(Reach::Clear, &all), Some(2));

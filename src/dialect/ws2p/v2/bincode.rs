@@ -29,7 +29,9 @@ impl de::Error for BincodeError {
 
 pub(super) fn to_vec(value: &impl Serialize) -> Vec<u8> {
     let mut out = Vec::new();
-    value.serialize(BincodeWriter(&mut out)).expect("no message has what cannot be written");
+    value
+        .serialize(BincodeWriter(&mut out))
+        .expect("no message has what cannot be written");
     out
 }
 
@@ -104,7 +106,11 @@ impl<'a> ser::Serializer for BincodeWriter<'a> {
         self.serialize_u32(index)
     }
 
-    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &str, value: &T) -> Result<(), BincodeError> {
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(
+        self,
+        _: &str,
+        value: &T,
+    ) -> Result<(), BincodeError> {
         value.serialize(self)
     }
 
@@ -120,7 +126,8 @@ impl<'a> ser::Serializer for BincodeWriter<'a> {
     }
 
     fn serialize_seq(self, length: Option<usize>) -> Result<CompoundWriter<'a>, BincodeError> {
-        self.0.extend((length.ok_or(BincodeError)? as u64).to_le_bytes());
+        self.0
+            .extend((length.ok_or(BincodeError)? as u64).to_le_bytes());
         Ok(CompoundWriter(self.0, &[]))
     }
 
@@ -231,7 +238,11 @@ impl<'de> de::Deserializer<'de> for &mut BincodeReader<'de> {
         }
     }
 
-    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &str, visitor: V) -> Result<V::Value, BincodeError> {
+    fn deserialize_newtype_struct<V: Visitor<'de>>(
+        self,
+        _: &str,
+        visitor: V,
+    ) -> Result<V::Value, BincodeError> {
         visitor.visit_newtype_struct(self)
     }
 
@@ -240,7 +251,11 @@ impl<'de> de::Deserializer<'de> for &mut BincodeReader<'de> {
         visitor.visit_seq(Items { reader: self, left })
     }
 
-    fn deserialize_tuple<V: Visitor<'de>>(self, left: usize, visitor: V) -> Result<V::Value, BincodeError> {
+    fn deserialize_tuple<V: Visitor<'de>>(
+        self,
+        left: usize,
+        visitor: V,
+    ) -> Result<V::Value, BincodeError> {
         visitor.visit_seq(Items { reader: self, left })
     }
 
@@ -250,7 +265,10 @@ impl<'de> de::Deserializer<'de> for &mut BincodeReader<'de> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, BincodeError> {
-        let value = visitor.visit_seq(Items { reader: self, left: fields.len() })?;
+        let value = visitor.visit_seq(Items {
+            reader: self,
+            left: fields.len(),
+        })?;
         if name == KEY {
             self.array::<1>()?;
         }
@@ -283,8 +301,13 @@ struct Items<'a, 'de> {
 impl<'de> de::SeqAccess<'de> for Items<'_, 'de> {
     type Error = BincodeError;
 
-    fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, BincodeError> {
-        let Some(left) = self.left.checked_sub(1) else { return Ok(None) };
+    fn next_element_seed<T: DeserializeSeed<'de>>(
+        &mut self,
+        seed: T,
+    ) -> Result<Option<T::Value>, BincodeError> {
+        let Some(left) = self.left.checked_sub(1) else {
+            return Ok(None);
+        };
         self.left = left;
         seed.deserialize(&mut *self.reader).map(Some)
     }
@@ -294,7 +317,10 @@ impl<'de> de::EnumAccess<'de> for &mut BincodeReader<'de> {
     type Error = BincodeError;
     type Variant = Self;
 
-    fn variant_seed<V: DeserializeSeed<'de>>(self, seed: V) -> Result<(V::Value, Self), BincodeError> {
+    fn variant_seed<V: DeserializeSeed<'de>>(
+        self,
+        seed: V,
+    ) -> Result<(V::Value, Self), BincodeError> {
         let index = u32::from_le_bytes(self.array()?);
         Ok((seed.deserialize(index.into_deserializer())?, self))
     }
@@ -307,11 +333,18 @@ impl<'de> de::VariantAccess<'de> for &mut BincodeReader<'de> {
         Ok(())
     }
 
-    fn newtype_variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<T::Value, BincodeError> {
+    fn newtype_variant_seed<T: DeserializeSeed<'de>>(
+        self,
+        seed: T,
+    ) -> Result<T::Value, BincodeError> {
         seed.deserialize(self)
     }
 
-    fn tuple_variant<V: Visitor<'de>>(self, left: usize, visitor: V) -> Result<V::Value, BincodeError> {
+    fn tuple_variant<V: Visitor<'de>>(
+        self,
+        left: usize,
+        visitor: V,
+    ) -> Result<V::Value, BincodeError> {
         visitor.visit_seq(Items { reader: self, left })
     }
 
@@ -320,6 +353,9 @@ impl<'de> de::VariantAccess<'de> for &mut BincodeReader<'de> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, BincodeError> {
-        visitor.visit_seq(Items { reader: self, left: fields.len() })
+        visitor.visit_seq(Items {
+            reader: self,
+            left: fields.len(),
+        })
     }
 }

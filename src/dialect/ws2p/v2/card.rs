@@ -10,7 +10,9 @@ use serde::{Deserialize, Serialize};
 
 use super::super::endpoint::Reach;
 use super::super::peers::MAX_ENDPOINTS;
-use super::super::text::{Blockstamp, Malformed, PubKey, Ws2pId, is_one_line, read_signature, signature_text};
+use super::super::text::{
+    Blockstamp, Malformed, PubKey, Ws2pId, is_one_line, read_signature, signature_text,
+};
 use super::endpoint::EndpointV2;
 use super::message::{Sig, WireKey};
 use crate::crypto::{Crypto, Signer};
@@ -33,9 +35,21 @@ pub struct Certifier {
 impl Certifier {
     /// Vouches for a node by its key. `stamp` is the newest block of now, as a date.
     #[must_use]
-    pub fn sign(crypto: &dyn Crypto, identity: &Identity, currency: &str, node: PubKey, stamp: Blockstamp) -> Self {
-        let signature = identity.signer(crypto).sign(Self::text(currency, node, stamp).as_bytes());
-        Self { key: PubKey::of(identity), stamp, signature }
+    pub fn sign(
+        crypto: &dyn Crypto,
+        identity: &Identity,
+        currency: &str,
+        node: PubKey,
+        stamp: Blockstamp,
+    ) -> Self {
+        let signature = identity
+            .signer(crypto)
+            .sign(Self::text(currency, node, stamp).as_bytes());
+        Self {
+            key: PubKey::of(identity),
+            stamp,
+            signature,
+        }
     }
 
     /// Who vouches.
@@ -54,9 +68,17 @@ impl FromStr for Certifier {
 
     fn from_str(line: &str) -> Result<Self, Malformed> {
         let read = || {
-            let [key, stamp, signature]: [&str; 3] =
-                line.strip_prefix("CERTIFIER ")?.split(' ').collect::<Vec<_>>().try_into().ok()?;
-            Some(Self { key: key.parse().ok()?, stamp: stamp.parse().ok()?, signature: read_signature(signature)? })
+            let [key, stamp, signature]: [&str; 3] = line
+                .strip_prefix("CERTIFIER ")?
+                .split(' ')
+                .collect::<Vec<_>>()
+                .try_into()
+                .ok()?;
+            Some(Self {
+                key: key.parse().ok()?,
+                stamp: stamp.parse().ok()?,
+                signature: read_signature(signature)?,
+            })
         };
         read().ok_or(Malformed("a certifier"))
     }
@@ -64,7 +86,13 @@ impl FromStr for Certifier {
 
 impl fmt::Display for Certifier {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "CERTIFIER {} {} {}", self.key, self.stamp, signature_text(&self.signature))
+        write!(
+            f,
+            "CERTIFIER {} {} {}",
+            self.key,
+            self.stamp,
+            signature_text(&self.signature)
+        )
     }
 }
 
@@ -125,24 +153,41 @@ impl PeerCard {
 
     /// Who vouches for it.
     pub fn certifiers(&self) -> impl Iterator<Item = Certifier> {
-        self.endpoints_str.iter().filter_map(|line| line.parse().ok())
+        self.endpoints_str
+            .iter()
+            .filter_map(|line| line.parse().ok())
     }
 
     /// The signed text.
     #[must_use]
     pub fn text(&self) -> String {
-        let (Self { currency_name, created_on, .. }, (key, node)) = (self, self.node());
+        let (
+            Self {
+                currency_name,
+                created_on,
+                ..
+            },
+            (key, node),
+        ) = (self, self.node());
         let endpoints = self.endpoints.iter().map(ToString::to_string);
-        let lines =
-            endpoints.chain(self.endpoints_str.iter().cloned()).fold(String::new(), |all, line| all + &line + "\n");
-        format!("11:{currency_name}:{:x}:{key}:{created_on}\n{lines}", node.0)
+        let lines = endpoints
+            .chain(self.endpoints_str.iter().cloned())
+            .fold(String::new(), |all, line| all + &line + "\n");
+        format!(
+            "11:{currency_name}:{:x}:{key}:{created_on}\n{lines}",
+            node.0
+        )
     }
 
     /// The card as its signed text has it: whoever passes one on could put other fields behind the same text.
     pub(super) fn restored(mut self) -> Self {
         let text = self.text();
         let lines = text.lines().skip(1);
-        self.endpoints = lines.clone().map_while(|line| line.parse().ok()).take(MAX_ENDPOINTS).collect();
+        self.endpoints = lines
+            .clone()
+            .map_while(|line| line.parse().ok())
+            .take(MAX_ENDPOINTS)
+            .collect();
         self.endpoints_str = lines.skip(self.endpoints.len()).map(Into::into).collect();
         self
     }
@@ -150,7 +195,8 @@ impl PeerCard {
     /// Whether its node signed it, and everybody who is said to vouch for it does.
     pub(super) fn is_genuine(&self, currency: &str, crypto: &dyn Crypto) -> bool {
         let (text, (key, _)) = (self.text(), self.node());
-        let is_endpoint = |endpoint: &EndpointV2| endpoint.to_string().parse::<EndpointV2>().is_ok();
+        let is_endpoint =
+            |endpoint: &EndpointV2| endpoint.to_string().parse::<EndpointV2>().is_ok();
         let is_vouched = |line: &String| {
             let vouches = |it: Certifier| {
                 let text = Certifier::text(currency, key, it.stamp);
@@ -163,14 +209,20 @@ impl PeerCard {
             && self.endpoints.len() <= MAX_ENDPOINTS
             && self.endpoints.iter().all(is_endpoint)
             && self.endpoints_str.iter().all(|line| is_one_line(line))
-            && self.signature.is_some_and(|sig| crypto.verify(key.as_bytes(), text.as_bytes(), &sig.content))
+            && self
+                .signature
+                .is_some_and(|sig| crypto.verify(key.as_bytes(), text.as_bytes(), &sig.content))
             && self.endpoints_str.iter().all(is_vouched)
     }
 
     /// What to dial, and whether that is Tor's.
     pub(in crate::dialect::ws2p) fn address(&self, reach: Reach) -> Option<(String, bool)> {
         let is_tor = |endpoint: &EndpointV2| endpoint.network() & EndpointV2::TOR != 0;
-        let usable = |wanted| self.endpoints.iter().find(move |it| it.speaks_v2() && is_tor(it) == wanted);
+        let usable = |wanted| {
+            self.endpoints
+                .iter()
+                .find(move |it| it.speaks_v2() && is_tor(it) == wanted)
+        };
         let endpoint = reach.prefer(usable)?;
         Some((endpoint.url()?, is_tor(endpoint)))
     }

@@ -48,15 +48,37 @@ impl HeadV3 {
     }
 
     pub(super) fn line(&self) -> String {
-        let Self { currency_name, api_outgoing_conf: out, api_incoming_conf: inn, node_id, .. } = self;
-        let Self { free_member_rooms: members, free_mirror_rooms: others, software, soft_version, .. } = self;
-        let (key, stamp) = (PubKey::from(self.pubkey), super::super::Blockstamp::from(self.blockstamp));
-        format!("3:{currency_name}:{out}:{inn}:{members}:{others}:{node_id:x}:{key}:{stamp}:{software}:{soft_version}")
+        let Self {
+            currency_name,
+            api_outgoing_conf: out,
+            api_incoming_conf: inn,
+            node_id,
+            ..
+        } = self;
+        let Self {
+            free_member_rooms: members,
+            free_mirror_rooms: others,
+            software,
+            soft_version,
+            ..
+        } = self;
+        let (key, stamp) = (
+            PubKey::from(self.pubkey),
+            super::super::Blockstamp::from(self.blockstamp),
+        );
+        format!(
+            "3:{currency_name}:{out}:{inn}:{members}:{others}:{node_id:x}:{key}:{stamp}:{software}:{soft_version}"
+        )
     }
 
     pub(super) fn to_head(&self) -> Option<SignedHead> {
         let signature = signature_text(&self.signature?.content).into();
-        Some(SignedHead { line: self.line().into(), signature, newer: None, step: Some(self.step.into()) })
+        Some(SignedHead {
+            line: self.line().into(),
+            signature,
+            newer: None,
+            step: Some(self.step.into()),
+        })
     }
 }
 
@@ -91,7 +113,15 @@ impl HeadFields {
     /// Nothing when the text says what has no place here.
     fn new(text: &str) -> Option<Self> {
         let HeadLine {
-            api, version, pubkey, stamp, node, software: [software, soft_version], pow_prefix, free, ..
+            api,
+            version,
+            pubkey,
+            stamp,
+            node,
+            software: [software, soft_version],
+            pow_prefix,
+            free,
+            ..
         } = HeadLine::parse(text)?;
         let line = Self {
             kind: 0,
@@ -112,13 +142,26 @@ impl HeadFields {
 
 impl core::fmt::Display for HeadFields {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        let Self { api, version, software, soft_version, prefix, .. } = self;
-        let (key, stamp) = (PubKey::from(self.pubkey), super::super::Blockstamp::from(self.blockstamp));
+        let Self {
+            api,
+            version,
+            software,
+            soft_version,
+            prefix,
+            ..
+        } = self;
+        let (key, stamp) = (
+            PubKey::from(self.pubkey),
+            super::super::Blockstamp::from(self.blockstamp),
+        );
         if *version == 0 {
             return write!(f, "{api}:HEAD:{key}:{stamp}");
         }
         let node = Ws2pId(self.ws2p_id);
-        write!(f, "{api}:HEAD:{version}:{key}:{stamp}:{node}:{software}:{soft_version}:{prefix}")?;
+        write!(
+            f,
+            "{api}:HEAD:{version}:{key}:{stamp}:{node}:{software}:{soft_version}:{prefix}"
+        )?;
         let rooms = self.free_member_room.zip(self.free_mirror_room);
         rooms.map_or(Ok(()), |(members, others)| write!(f, ":{members}:{others}"))
     }
@@ -140,6 +183,11 @@ impl HeadV2 {
     pub(super) fn to_head(&self) -> SignedHead {
         let sig = |sig: &Sig| signature_text(&sig.content).into();
         let newer = Some([self.message_v2.to_string().into(), sig(&self.sig_v2)]);
-        SignedHead { line: self.message.to_string().into(), signature: sig(&self.sig), newer, step: Some(self.step) }
+        SignedHead {
+            line: self.message.to_string().into(),
+            signature: sig(&self.sig),
+            newer,
+            step: Some(self.step),
+        }
     }
 }

@@ -41,7 +41,10 @@ pub(super) struct WireKey {
 
 impl From<PubKey> for WireKey {
     fn from(key: PubKey) -> Self {
-        Self { algo: Algorithm::Ed25519, content: *key.as_bytes() }
+        Self {
+            algo: Algorithm::Ed25519,
+            content: *key.as_bytes(),
+        }
     }
 }
 
@@ -61,14 +64,19 @@ pub(super) struct Sig {
 
 impl From<[u8; 64]> for Sig {
     fn from(content: [u8; 64]) -> Self {
-        Self { algo: Algorithm::Ed25519, content }
+        Self {
+            algo: Algorithm::Ed25519,
+            content,
+        }
     }
 }
 
 /// serde knows arrays of up to 32 elements.
 fn write_64<S: Serializer>(bytes: &[u8; 64], serializer: S) -> Result<S::Ok, S::Error> {
     let mut tuple = serializer.serialize_tuple(bytes.len())?;
-    bytes.iter().try_for_each(|byte| tuple.serialize_element(byte))?;
+    bytes
+        .iter()
+        .try_for_each(|byte| tuple.serialize_element(byte))?;
     tuple.end()
 }
 
@@ -85,7 +93,9 @@ fn read_64<'de, D: Deserializer<'de>>(deserializer: D) -> Result<[u8; 64], D::Er
         fn visit_seq<A: SeqAccess<'de>>(self, mut all: A) -> Result<[u8; 64], A::Error> {
             let mut bytes = [0; 64];
             for (at, byte) in bytes.iter_mut().enumerate() {
-                *byte = all.next_element()?.ok_or_else(|| A::Error::invalid_length(at, &self))?;
+                *byte = all
+                    .next_element()?
+                    .ok_or_else(|| A::Error::invalid_length(at, &self))?;
             }
             Ok(bytes)
         }
@@ -104,13 +114,19 @@ pub(super) struct WireStamp {
 impl From<Blockstamp> for WireStamp {
     fn from(Blockstamp { number, hash }: Blockstamp) -> Self {
         // With a block in five minutes that is in 40,000 years.
-        Self { number: u32::try_from(number).unwrap_or(u32::MAX), hash }
+        Self {
+            number: u32::try_from(number).unwrap_or(u32::MAX),
+            hash,
+        }
     }
 }
 
 impl From<WireStamp> for Blockstamp {
     fn from(WireStamp { number, hash }: WireStamp) -> Self {
-        Self { number: number.into(), hash }
+        Self {
+            number: number.into(),
+            hash,
+        }
     }
 }
 
@@ -218,7 +234,9 @@ impl Envelope {
     pub(super) fn to_bytes(&self, encoding: Encoding) -> Vec<u8> {
         let mut bytes = Vec::new();
         match encoding {
-            Encoding::Cbor => ciborium::into_writer(self, &mut bytes).expect("memory takes everything"),
+            Encoding::Cbor => {
+                ciborium::into_writer(self, &mut bytes).expect("memory takes everything")
+            }
             Encoding::Bincode => bytes = bincode::to_vec(&(self, None::<Hash>, None::<Sig>)),
         }
         bytes
@@ -230,11 +248,19 @@ impl Envelope {
         if bytes.first() == Some(&VERSION.to_le_bytes()[0]) {
             let mut reader = BincodeReader(bytes);
             let (envelope, _, _) = reader.next::<(Self, Option<Hash>, Option<Sig>)>()?;
-            return if reader.0.is_empty() { Ok(envelope) } else { Err(Flaw::Unreadable) };
+            return if reader.0.is_empty() {
+                Ok(envelope)
+            } else {
+                Err(Flaw::Unreadable)
+            };
         }
         let mut rest = bytes;
         let envelope = ciborium::from_reader(&mut rest).map_err(|_| Flaw::Unreadable)?;
-        if rest.is_empty() { Ok(envelope) } else { Err(Flaw::Unreadable) }
+        if rest.is_empty() {
+            Ok(envelope)
+        } else {
+            Err(Flaw::Unreadable)
+        }
     }
 
     /// Writes and signs it as it travels in clear: always as bincode.
@@ -255,8 +281,14 @@ impl Envelope {
         if !reader.0.is_empty() {
             return Err(Flaw::Unreadable);
         }
-        let is_signed = |sig: Sig| crypto.verify(&envelope.issuer_pubkey.content, signed, &sig.content);
-        let is_good = hash.is_none_or(|hash| hash == sha256(&[hashed])) && signature.is_some_and(is_signed);
-        if is_good { Ok(envelope) } else { Err(Flaw::Forged) }
+        let is_signed =
+            |sig: Sig| crypto.verify(&envelope.issuer_pubkey.content, signed, &sig.content);
+        let is_good =
+            hash.is_none_or(|hash| hash == sha256(&[hashed])) && signature.is_some_and(is_signed);
+        if is_good {
+            Ok(envelope)
+        } else {
+            Err(Flaw::Forged)
+        }
     }
 }

@@ -64,7 +64,17 @@ impl Default for V2Config {
 impl V2Config {
     /// Which links it makes and accepts, for its HEADs: bits as in an endpoint. The drafts leave their meaning open.
     pub(super) fn conf(&self, dials: bool) -> [u8; 2] {
-        let accepts = self.endpoints.iter().fold(0, |all, endpoint| all | endpoint.network());
-        [if dials { EndpointV2::WEBSOCKET | EndpointV2::TLS } else { 0 }, accepts]
+        let accepts = self
+            .endpoints
+            .iter()
+            .fold(0, |all, endpoint| all | endpoint.network());
+        [
+            if dials {
+                EndpointV2::WEBSOCKET | EndpointV2::TLS
+            } else {
+                0
+            },
+            accepts,
+        ]
     }
 }

@@ -89,10 +89,15 @@ pub enum KoReason {
 
 impl From<u16> for KoReason {
     fn from(number: u16) -> Self {
-        [Self::Timeout, Self::Full, Self::LowPriority, Self::OtherBranch]
-            .get(usize::from(number))
-            .copied()
-            .unwrap_or(Self::Unknown(number))
+        [
+            Self::Timeout,
+            Self::Full,
+            Self::LowPriority,
+            Self::OtherBranch,
+        ]
+        .get(usize::from(number))
+        .copied()
+        .unwrap_or(Self::Unknown(number))
     }
 }
 
@@ -111,7 +116,11 @@ impl KoReason {
 
 /// The features that both sides have; nothing when the other one needs what this one lacks.
 pub(super) const fn merge(own: u8, other: u8) -> Option<u8> {
-    if other & !own & EndpointV2::SLOW_LINES != 0 { None } else { Some(own & other) }
+    if other & !own & EndpointV2::SLOW_LINES != 0 {
+        None
+    } else {
+        Some(own & other)
+    }
 }
 
 /// What follows from a message.
@@ -151,7 +160,11 @@ pub(super) struct Negotiation {
 impl Negotiation {
     pub(super) fn new(challenge: Hash, key: Option<PubKey>, kind: ConnectKind) -> Self {
         Self {
-            party: Party { key, is_sync: kind.is_sync(), ..Party::default() },
+            party: Party {
+                key,
+                is_sync: kind.is_sync(),
+                ..Party::default()
+            },
             kind,
             challenge,
             peer: None,
@@ -208,10 +221,17 @@ impl Negotiation {
             Payload::Ok(accepted) if self.peer.is_some() && !self.has_ok => {
                 (self.has_ok, self.party.is_confirmed) = (true, true);
                 let fetches = matches!(self.kind, ConnectKind::Sync(_));
-                Ok(if fetches { Next::Fetch(accepted.sync_target) } else { Next::Agreed })
+                Ok(if fetches {
+                    Next::Fetch(accepted.sync_target)
+                } else {
+                    Next::Agreed
+                })
             }
             Payload::SecretFlags(secret) if self.peer.is_some() && !self.party.is_confirmed => {
-                self.is_slow = secret.flags.first().is_some_and(|flags| flags & SecretFlags::LOW_FLOW_DEMAND != 0);
+                self.is_slow = secret
+                    .flags
+                    .first()
+                    .is_some_and(|flags| flags & SecretFlags::LOW_FLOW_DEMAND != 0);
                 self.party.is_confirmed = true;
                 Ok(Next::Agreed)
             }

@@ -70,12 +70,24 @@ pub(super) struct Pkstl {
 impl Pkstl {
     pub(super) fn new(crypto: &dyn Crypto, secret: Zeroizing<[u8; 32]>) -> Self {
         let public = crypto.ephemeral(secret.clone()).public();
-        Self { secret, public, has_greeted: false, peer: None, early: None, is_open: false, next: 0, awaited: 0 }
+        Self {
+            secret,
+            public,
+            has_greeted: false,
+            peer: None,
+            early: None,
+            is_open: false,
+            next: 0,
+            awaited: 0,
+        }
     }
 
     /// Who is there, as soon as messages can be sealed.
     pub(super) fn peer(&self) -> Option<PubKey> {
-        self.peer.as_ref().filter(|_| self.is_open).map(|(key, _)| *key)
+        self.peer
+            .as_ref()
+            .filter(|_| self.is_open)
+            .map(|(key, _)| *key)
     }
 
     /// What to say first.
@@ -84,7 +96,11 @@ impl Pkstl {
         signed(me, CONNECT, &[&self.public, &ED25519, me.key.as_bytes()])
     }
 
-    pub(super) fn handle(&mut self, me: &Signatory<'_>, frame: &[u8]) -> Result<PkstlOutput, Broken> {
+    pub(super) fn handle(
+        &mut self,
+        me: &Signatory<'_>,
+        frame: &[u8],
+    ) -> Result<PkstlOutput, Broken> {
         if !is_in_clear(frame) {
             return self.open(frame).map(PkstlOutput::Message).ok_or(Broken);
         }
@@ -93,13 +109,27 @@ impl Pkstl {
         let (first, rest) = content.split_first_chunk::<32>().ok_or(Broken)?;
         match (kind, &self.peer) {
             (CONNECT, None) => {
-                let key = rest.strip_prefix(&ED25519).and_then(<[u8]>::first_chunk).ok_or(Broken)?;
+                let key = rest
+                    .strip_prefix(&ED25519)
+                    .and_then(<[u8]>::first_chunk)
+                    .ok_or(Broken)?;
                 if !me.crypto.verify(key, message, signature) {
                     return Err(Broken);
                 }
-                let shared = me.crypto.ephemeral(self.secret.clone()).agree(first).ok_or(Broken)?;
-                self.peer = Some((PubKey::from_bytes(*key), derive(&shared, &self.public.max(*first))));
-                let mut replies = if self.has_greeted { Vec::new() } else { vec![self.hello(me)] };
+                let shared = me
+                    .crypto
+                    .ephemeral(self.secret.clone())
+                    .agree(first)
+                    .ok_or(Broken)?;
+                self.peer = Some((
+                    PubKey::from_bytes(*key),
+                    derive(&shared, &self.public.max(*first)),
+                ));
+                let mut replies = if self.has_greeted {
+                    Vec::new()
+                } else {
+                    vec![self.hello(me)]
+                };
                 replies.push(signed(me, ACK, &[&sha256(&[first])]));
                 if let Some(early) = self.early.take() {
                     self.handle(me, &early)?;
@@ -111,9 +141,14 @@ impl Pkstl {
                 Ok(PkstlOutput::Handshake(Vec::new()))
             }
             (ACK, Some((key, _))) if !self.is_open => {
-                let is_good = *first == sha256(&[&self.public]) && me.crypto.verify(key.as_bytes(), message, signature);
+                let is_good = *first == sha256(&[&self.public])
+                    && me.crypto.verify(key.as_bytes(), message, signature);
                 self.is_open = is_good;
-                if is_good { Ok(PkstlOutput::Handshake(Vec::new())) } else { Err(Broken) }
+                if is_good {
+                    Ok(PkstlOutput::Handshake(Vec::new()))
+                } else {
+                    Err(Broken)
+                }
             }
             _ => Err(Broken),
         }
@@ -132,13 +167,21 @@ impl Pkstl {
     fn open(&mut self, frame: &[u8]) -> Option<Vec<u8>> {
         let (_, keys) = self.peer.as_ref().filter(|_| self.is_open)?;
         let (key, nonce, associated) = split(keys);
-        let message =
-            ChaCha20Poly1305::new(key.into()).decrypt(nonce.into(), Payload { msg: frame, aad: associated }).ok()?;
+        let message = ChaCha20Poly1305::new(key.into())
+            .decrypt(
+                nonce.into(),
+                Payload {
+                    msg: frame,
+                    aad: associated,
+                },
+            )
+            .ok()?;
         let (message, hash) = message.split_last_chunk()?;
         let (kind, content) = parse(message).filter(|_| *hash == sha256(&[message]))?;
         let (number, text) = content.split_first_chunk()?;
         let number = u64::from_be_bytes(*number);
-        let is_good = kind == USER && (self.awaited..self.awaited.saturating_add(AHEAD)).contains(&number);
+        let is_good =
+            kind == USER && (self.awaited..self.awaited.saturating_add(AHEAD)).contains(&number);
         self.awaited = if is_good { number + 1 } else { self.awaited };
         is_good.then(|| text.into())
     }
@@ -166,7 +209,8 @@ fn signed(me: &Signatory<'_>, kind: u16, content: &[&[u8]]) -> Vec<u8> {
 /// PBKDF2 (RFC 8018) with HMAC-SHA-384 and three rounds: one block, which is 48 bytes.
 pub(super) fn derive(shared: &[u8; 32], salt: &[u8; 32]) -> Zeroizing<[u8; 48]> {
     let round = |input: &[&[u8]]| {
-        let mut mac = <Hmac<Sha384> as hmac::KeyInit>::new_from_slice(shared).expect("HMAC takes keys of any length");
+        let mut mac = <Hmac<Sha384> as hmac::KeyInit>::new_from_slice(shared)
+            .expect("HMAC takes keys of any length");
         input.iter().for_each(|part| mac.update(part));
         Zeroizing::new(<[u8; 48]>::from(mac.finalize().into_bytes()))
     };
@@ -174,7 +218,9 @@ pub(super) fn derive(shared: &[u8; 32], salt: &[u8; 32]) -> Zeroizing<[u8; 48]> 
     let mut all = last.clone();
     for _ in 1..3 {
         last = round(&[&last[..]]);
-        all.iter_mut().zip(last.iter()).for_each(|(all, byte)| *all ^= byte);
+        all.iter_mut()
+            .zip(last.iter())
+            .for_each(|(all, byte)| *all ^= byte);
     }
     all
 }
@@ -189,5 +235,13 @@ fn split(keys: &[u8; 48]) -> (&[u8; 32], &[u8; 12], &[u8]) {
 pub(super) fn seal(keys: &[u8; 48], text: &[u8]) -> Vec<u8> {
     let (key, nonce, associated) = split(keys);
     let cipher = ChaCha20Poly1305::new(key.into());
-    cipher.encrypt(nonce.into(), Payload { msg: text, aad: associated }).expect("no frame is that long")
+    cipher
+        .encrypt(
+            nonce.into(),
+            Payload {
+                msg: text,
+                aad: associated,
+            },
+        )
+        .expect("no frame is that long")
 }

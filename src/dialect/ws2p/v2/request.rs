@@ -104,30 +104,51 @@ impl SyncTarget {
     /// The last block of each chunk that there is, in their order: what to ask for with [`Query::Chunk`].
     pub fn chunks(&self) -> impl Iterator<Item = Blockstamp> {
         let last = self.last();
-        let ends = (1..).map(|chunk| chunk * MILESTONE - 1).zip(&self.chunks_hash);
-        let ends = ends.map(|(number, hash)| Blockstamp { number, hash: *hash });
+        let ends = (1..)
+            .map(|chunk| chunk * MILESTONE - 1)
+            .zip(&self.chunks_hash);
+        let ends = ends.map(|(number, hash)| Blockstamp {
+            number,
+            hash: *hash,
+        });
         let ends = ends.filter(move |end| end.hash != [0; 32] && end.number < last.number);
         ends.chain((last != Blockstamp::none()).then_some(last))
     }
 
     /// That of somebody without a chain.
     pub(super) fn none() -> Self {
-        Self { target_blockstamp: Blockstamp::none().into(), chunks_hash: Vec::new() }
+        Self {
+            target_blockstamp: Blockstamp::none().into(),
+            chunks_hash: Vec::new(),
+        }
     }
 
     /// What a store has for a peer; nothing if that names a block which is not in it.
     pub(super) fn of(store: &impl BlockSource, peer: ConnectKind) -> Option<Self> {
-        let newest = store.current().and_then(|number| store.stamp(number)).unwrap_or(Blockstamp::none());
+        let newest = store
+            .current()
+            .and_then(|number| store.stamp(number))
+            .unwrap_or(Blockstamp::none());
         let last = peer.last().unwrap_or(newest);
-        if peer.last().is_some_and(|last| store.stamp(last.number) != Some(last)) {
+        if peer
+            .last()
+            .is_some_and(|last| store.stamp(last.number) != Some(last))
+        {
             return None;
         }
-        let chunks = if let ConnectKind::Chunk(_) = peer { 0 } else { last.number.saturating_add(1) / MILESTONE };
+        let chunks = if let ConnectKind::Chunk(_) = peer {
+            0
+        } else {
+            last.number.saturating_add(1) / MILESTONE
+        };
         // Whoever forgets old blocks has the end of a chunk longer than its beginning.
         let end = |first| store.stamp(first).and(store.stamp(first + MILESTONE - 1));
         let hash = |first| end(first).map_or([0; 32], |stamp| stamp.hash);
         let chunks_hash = (0..chunks).map(|chunk| hash(chunk * MILESTONE)).collect();
-        Some(Self { target_blockstamp: last.into(), chunks_hash })
+        Some(Self {
+            target_blockstamp: last.into(),
+            chunks_hash,
+        })
     }
 }
 
@@ -135,30 +156,50 @@ impl ChainRequest {
     /// Nothing when it can be asked in version 1 alone.
     pub(in crate::dialect::ws2p) fn new(id: QueryId, query: Query) -> Option<Self> {
         let range = |from, count: u64| {
-            Some((u32::try_from(from).ok()?, u16::try_from(count.min(MAX_BLOCKS)).unwrap_or(u16::MAX)))
+            Some((
+                u32::try_from(from).ok()?,
+                u16::try_from(count.min(MAX_BLOCKS)).unwrap_or(u16::MAX),
+            ))
         };
         let body = match query {
             Query::Current => RequestBody::CurrentBlockstamp,
             Query::Hashes { count, from } => {
                 let (begin_block_id, blocks_count) = range(from, count)?;
-                RequestBody::BlocksHashs { begin_block_id, blocks_count }
+                RequestBody::BlocksHashs {
+                    begin_block_id,
+                    blocks_count,
+                }
             }
             Query::Blocks { count, from } => {
                 let (begin_block_id, blocks_count) = range(from, count)?;
-                RequestBody::Chunk { begin_block_id, blocks_count }
+                RequestBody::Chunk {
+                    begin_block_id,
+                    blocks_count,
+                }
             }
-            Query::Block { number } => {
-                RequestBody::Chunk { begin_block_id: u32::try_from(number).ok()?, blocks_count: 1 }
-            }
+            Query::Block { number } => RequestBody::Chunk {
+                begin_block_id: u32::try_from(number).ok()?,
+                blocks_count: 1,
+            },
             Query::Chunk { last } => RequestBody::ChunkByHash(last.into()),
             Query::PendingRequirements { min_cert } | Query::Folders { min_cert, .. } => {
-                let most = if let Query::Folders { most, .. } = query { most } else { u64::MAX };
+                let most = if let Query::Folders { most, .. } = query {
+                    most
+                } else {
+                    u64::MAX
+                };
                 let min_cert = u8::try_from(min_cert).unwrap_or(u8::MAX);
-                RequestBody::WotPool { folders_count: u16::try_from(most).unwrap_or(u16::MAX), min_cert }
+                RequestBody::WotPool {
+                    folders_count: u16::try_from(most).unwrap_or(u16::MAX),
+                    min_cert,
+                }
             }
             _ => return None,
         };
-        Some(Self { id: id.0 as u32, body })
+        Some(Self {
+            id: id.0 as u32,
+            body,
+        })
     }
 }
 
@@ -168,16 +209,28 @@ impl RequestBody {
         Some(match self {
             Self::EmptyRequest => return None,
             Self::CurrentBlockstamp => Query::Current,
-            Self::BlocksHashs { begin_block_id, blocks_count } => {
-                Query::Hashes { count: blocks_count.into(), from: begin_block_id.into() }
-            }
-            Self::Chunk { begin_block_id, blocks_count } => {
-                Query::Blocks { count: blocks_count.into(), from: begin_block_id.into() }
-            }
+            Self::BlocksHashs {
+                begin_block_id,
+                blocks_count,
+            } => Query::Hashes {
+                count: blocks_count.into(),
+                from: begin_block_id.into(),
+            },
+            Self::Chunk {
+                begin_block_id,
+                blocks_count,
+            } => Query::Blocks {
+                count: blocks_count.into(),
+                from: begin_block_id.into(),
+            },
             Self::ChunkByHash(last) => Query::Chunk { last: last.into() },
-            Self::WotPool { folders_count, min_cert } => {
-                Query::Folders { most: folders_count.into(), min_cert: min_cert.into() }
-            }
+            Self::WotPool {
+                folders_count,
+                min_cert,
+            } => Query::Folders {
+                most: folders_count.into(),
+                min_cert: min_cert.into(),
+            },
         })
     }
 }
@@ -190,23 +243,35 @@ impl ReqResBody {
             blocks => Self::Chunk(blocks.iter().copied().map(Into::into).collect()),
         };
         // Up to the first that is missing.
-        let stamps = |from: u64, count| (from..from.saturating_add(count)).map_while(|number| store.stamp(number));
+        let stamps = |from: u64, count| {
+            (from..from.saturating_add(count)).map_while(|number| store.stamp(number))
+        };
         match query {
             Query::Hashes { count, .. } | Query::Blocks { count, .. } if count > MAX_BLOCKS => {
                 Self::BadRequest("Count is too high".into())
             }
             Query::Current => {
                 let newest = store.current().and_then(|number| store.stamp(number));
-                newest.map_or(Self::EmptyResponse, |newest| Self::CurrentBlockstamp(newest.into()))
+                newest.map_or(Self::EmptyResponse, |newest| {
+                    Self::CurrentBlockstamp(newest.into())
+                })
             }
-            Query::Hashes { count, from } => Self::BlocksHashs(stamps(from, count).map(|stamp| stamp.hash).collect()),
-            Query::Blocks { count, from } => chunk(blocks_that_fit(store, from..from.saturating_add(count))),
+            Query::Hashes { count, from } => {
+                Self::BlocksHashs(stamps(from, count).map(|stamp| stamp.hash).collect())
+            }
+            Query::Blocks { count, from } => {
+                chunk(blocks_that_fit(store, from..from.saturating_add(count)))
+            }
             Query::Chunk { last } if store.stamp(last.number) == Some(last) => {
-                let blocks = blocks_that_fit(store, last.number / MILESTONE * MILESTONE..=last.number);
+                let blocks =
+                    blocks_that_fit(store, last.number / MILESTONE * MILESTONE..=last.number);
                 if blocks.len() as u64 == last.number % MILESTONE + 1 {
                     chunk(blocks)
                 } else {
-                    Self::BadRequest("The chunk is too long, or not whole here: ask for its blocks by number".into())
+                    Self::BadRequest(
+                        "The chunk is too long, or not whole here: ask for its blocks by number"
+                            .into(),
+                    )
                 }
             }
             Query::Folders { most, min_cert } => Self::pool(&store.pending(min_cert), most),
@@ -218,54 +283,92 @@ impl ReqResBody {
     pub(super) fn of(reply: &Reply) -> Self {
         match reply {
             Reply::Body(_) => Self::EmptyResponse,
-            Reply::Error(error) => Self::BadRequest(serde_json::from_str(error).unwrap_or_else(|_| error.clone())),
+            Reply::Error(error) => {
+                Self::BadRequest(serde_json::from_str(error).unwrap_or_else(|_| error.clone()))
+            }
         }
     }
 
     /// Identities as version 1 has them. Whoever did not ask to be a member is left out.
     fn pool(pending: &str, most: u64) -> Self {
         let pending: Value = serde_json::from_str(pending).unwrap_or_default();
-        let folders = pending["identities"].as_array().into_iter().flatten().filter_map(Folder::new);
-        let folders = folders.take(usize::try_from(most).unwrap_or(usize::MAX)).collect();
-        Self::WotPool { certifications: Vec::new(), folders }
+        let folders = pending["identities"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter_map(Folder::new);
+        let folders = folders
+            .take(usize::try_from(most).unwrap_or(usize::MAX))
+            .collect();
+        Self::WotPool {
+            certifications: Vec::new(),
+            folders,
+        }
     }
 
     /// What came of a request.
-    pub(super) fn response(self, query: Query, read: impl Fn(&str) -> Option<Document>) -> Response {
+    pub(super) fn response(
+        self,
+        query: Query,
+        read: impl Fn(&str) -> Option<Document>,
+    ) -> Response {
         // A block's number, and the hash of the one before, are signed only as part of its content.
         let follow = |blocks: &[Document]| {
             let follows = |two: &[Document]| {
                 let [one, next] = [two[0].stamp(), two[1].stamp()];
-                one.number.checked_add(1) == Some(next.number) && two[1].previous() == Some(one.hash)
+                one.number.checked_add(1) == Some(next.number)
+                    && two[1].previous() == Some(one.hash)
             };
             blocks.iter().all(Document::is_whole) && blocks.windows(2).all(follows)
         };
-        let documents = |texts: &[String]| texts.iter().map(|text| read(text)).collect::<Option<Vec<Document>>>();
+        let documents = |texts: &[String]| {
+            texts
+                .iter()
+                .map(|text| read(text))
+                .collect::<Option<Vec<Document>>>()
+        };
         match (query, self) {
             (_, Self::EmptyResponse) => Response::Nothing,
             (_, Self::BadRequest(reason)) => Response::Error(quoted(&reason)),
             (Query::Current, Self::CurrentBlockstamp(newest)) => Response::Newest(newest.into()),
-            (Query::Hashes { count, .. }, Self::BlocksHashs(hashes)) if hashes.len() as u64 <= count => {
+            (Query::Hashes { count, .. }, Self::BlocksHashs(hashes))
+                if hashes.len() as u64 <= count =>
+            {
                 Response::Hashes(hashes)
             }
-            (Query::Block { .. } | Query::Blocks { .. } | Query::Chunk { .. }, Self::Chunk(texts)) => {
-                let Some(blocks) = documents(&texts).filter(|blocks| follow(blocks)) else { return Response::Invalid };
-                let (Some(first), Some(last)) = (blocks.first(), blocks.last()) else { return Response::Nothing };
+            (
+                Query::Block { .. } | Query::Blocks { .. } | Query::Chunk { .. },
+                Self::Chunk(texts),
+            ) => {
+                let Some(blocks) = documents(&texts).filter(|blocks| follow(blocks)) else {
+                    return Response::Invalid;
+                };
+                let (Some(first), Some(last)) = (blocks.first(), blocks.last()) else {
+                    return Response::Nothing;
+                };
                 let first = first.stamp().number;
                 match query {
-                    Query::Block { number } if number == first => Response::Block(blocks.into_iter().next()),
-                    Query::Blocks { count, from } if from == first && blocks.len() as u64 <= count => {
+                    Query::Block { number } if number == first => {
+                        Response::Block(blocks.into_iter().next())
+                    }
+                    Query::Blocks { count, from }
+                        if from == first && blocks.len() as u64 <= count =>
+                    {
                         Response::Documents(blocks)
                     }
                     Query::Chunk { last: wanted }
-                        if last.stamp() == wanted && first == wanted.number / MILESTONE * MILESTONE =>
+                        if last.stamp() == wanted
+                            && first == wanted.number / MILESTONE * MILESTONE =>
                     {
                         Response::Documents(blocks)
                     }
                     _ => Response::Invalid,
                 }
             }
-            (Query::PendingRequirements { .. } | Query::Folders { .. }, Self::WotPool { folders, .. }) => {
+            (
+                Query::PendingRequirements { .. } | Query::Folders { .. },
+                Self::WotPool { folders, .. },
+            ) => {
                 let identities: Vec<Value> = folders.iter().map(Folder::to_json).collect();
                 Response::Json(json!({ "identities": identities }).to_string())
             }
@@ -283,15 +386,27 @@ impl Folder {
         let membership = identity["pendingMemberships"].get(0)?;
         let certification = |one: &Value| {
             let block_number = WireStamp::from(stamp(&one["blockstamp"])?).number;
-            Some(CompactCert { issuer: key(&one["from"])?, target: pubkey, block_number, signature: sig(&one["sig"])? })
+            Some(CompactCert {
+                issuer: key(&one["from"])?,
+                target: pubkey,
+                block_number,
+                signature: sig(&one["sig"])?,
+            })
         };
         Some(Self {
             username: identity["uid"].as_str()?.into(),
             blockstamp: stamp(&identity["meta"]["timestamp"])?.into(),
             pubkey,
             signature: sig(&identity["sig"])?,
-            membership: (stamp(&membership["blockstamp"])?.into(), sig(&membership["sig"])?),
-            certifications: identity["pendingCerts"].as_array()?.iter().filter_map(certification).collect(),
+            membership: (
+                stamp(&membership["blockstamp"])?.into(),
+                sig(&membership["sig"])?,
+            ),
+            certifications: identity["pendingCerts"]
+                .as_array()?
+                .iter()
+                .filter_map(certification)
+                .collect(),
         })
     }
 

@@ -39,7 +39,12 @@ impl SessionV2 {
         is_clear: Option<bool>,
         heard: Instant,
     ) -> Self {
-        Self { negotiation: Negotiation::new(challenge, key, kind), is_clear, pkstl: Pkstl::new(crypto, secret), heard }
+        Self {
+            negotiation: Negotiation::new(challenge, key, kind),
+            is_clear,
+            pkstl: Pkstl::new(crypto, secret),
+            heard,
+        }
     }
 
     pub(in crate::dialect::ws2p) const fn party(&self) -> &Party {
@@ -70,7 +75,11 @@ impl SessionV2 {
             return Some(message.to_signed(me.signer));
         }
         let has_bincode = self.negotiation.features & super::EndpointV2::BINCODE != 0;
-        let encoding = if has_bincode { Encoding::Bincode } else { Encoding::Cbor };
+        let encoding = if has_bincode {
+            Encoding::Bincode
+        } else {
+            Encoding::Cbor
+        };
         self.pkstl.seal(&message.to_bytes(encoding))
     }
 
@@ -87,8 +96,16 @@ impl SessionV2 {
             match self.pkstl.handle(me, frame) {
                 Ok(PkstlOutput::Handshake(replies)) => return Ok(Opened::Layer(replies)),
                 Ok(PkstlOutput::Message(message)) => {
-                    let is_own = |message: &Envelope| self.pkstl.peer() == Some(message.issuer_pubkey.into());
-                    Envelope::read(&message).and_then(|it| if is_own(&it) { Ok(it) } else { Err(Flaw::Forged) })
+                    let is_own = |message: &Envelope| {
+                        self.pkstl.peer() == Some(message.issuer_pubkey.into())
+                    };
+                    Envelope::read(&message).and_then(|it| {
+                        if is_own(&it) {
+                            Ok(it)
+                        } else {
+                            Err(Flaw::Forged)
+                        }
+                    })
                 }
                 Err(_) => return Err(LinkEnd::Forged),
             }

@@ -28,14 +28,31 @@ fn network(bots: usize, is_whole: bool) -> ClusterWorld {
         let cluster: Vec<usize> = (0..size).map(|_| world.add()).collect();
         let member = |at: &usize| {
             let address = SocketAddr::new(world.bots[*at].ip, 7700);
-            ClusterMember { key: world.id(*at), address, name: "bot".into() }
+            ClusterMember {
+                key: world.id(*at),
+                address,
+                name: "bot".into(),
+            }
         };
         let members: Vec<ClusterMember> = cluster.iter().map(member).collect();
         let (controller, backup) = (members[0].key, members.get(1).map(|member| member.key));
-        let (cluster_id, edition) = (ClusterId((number as u128).to_be_bytes()), Edition { term: Term(1), index: 1 });
-        let directory = Directory { cluster: cluster_id, edition, controller, backup, members };
-        let list = world
-            .with(cluster[0], |it, _| SignedDirectory::new(directory, Vec::new(), |bytes| it.sign("directory", bytes)));
+        let (cluster_id, edition) = (
+            ClusterId((number as u128).to_be_bytes()),
+            Edition {
+                term: Term(1),
+                index: 1,
+            },
+        );
+        let directory = Directory {
+            cluster: cluster_id,
+            edition,
+            controller,
+            backup,
+            members,
+        };
+        let list = world.with(cluster[0], |it, _| {
+            SignedDirectory::new(directory, Vec::new(), |bytes| it.sign("directory", bytes))
+        });
         for at in &cluster {
             let address = SocketAddr::new(world.bots[*at].ip, 7700);
             world.with(*at, |it, now| {
@@ -63,28 +80,43 @@ fn measure(bots: usize, is_whole: bool) -> (f64, f64) {
     let newcomer = world.add();
     world.join(newcomer);
     world.traffic.clear();
-    let took = world.until(SECOND, |world| world.directory(newcomer).is_some()).expect("there is room");
+    let took = world
+        .until(SECOND, |world| world.directory(newcomer).is_some())
+        .expect("there is room");
     // Two handshakes of two round trips are in it.
     let trips = took.as_secs_f64() / (2 * LATENCY).as_secs_f64() - 4.0;
-    println!("{bots} bots in {clusters} clusters. A newcomer is in after {trips:.1} round trips and two handshakes");
+    println!(
+        "{bots} bots in {clusters} clusters. A newcomer is in after {trips:.1} round trips and two handshakes"
+    );
     assert_eq!(count(&world, ROOM), clusters);
 
     let friend = world.id(bob);
     for (one, other) in [(ann, bob), (bob, ann)] {
         let friend = world.id(other);
-        world.with(one, |cluster, now| cluster.befriend(now, friend)).expect("there is room");
+        world
+            .with(one, |cluster, now| cluster.befriend(now, friend))
+            .expect("there is room");
     }
     let mut copies = 0.0;
     // The first ones make the tree.
     for round in 0..4 {
         world.traffic.clear();
-        world.with(ann, |cluster, now| cluster.call(now, friend)).expect("a friend");
-        let event = ClusterEvent::Reached { friend, is_direct: true };
-        let took = world.until(SECOND, |world| world.bots[ann].events.contains(&event)).expect("it comes");
+        world
+            .with(ann, |cluster, now| cluster.call(now, friend))
+            .expect("a friend");
+        let event = ClusterEvent::Reached {
+            friend,
+            is_direct: true,
+        };
+        let took = world
+            .until(SECOND, |world| world.bots[ann].events.contains(&event))
+            .expect("it comes");
         world.run(SECOND / 2);
         let names = count(&world, TOLD) as f64 / clusters as f64;
         copies = count(&world, PARCEL) as f64 / clusters as f64;
-        println!("  call {round}: {copies:.2} copies and {names:.2} lists of names for each controller, {took:?}");
+        println!(
+            "  call {round}: {copies:.2} copies and {names:.2} lists of names for each controller, {took:?}"
+        );
         world.with(ann, |cluster, _| cluster.lose_call(friend));
         world.bots[ann].events.clear();
         world.run(SECOND / 2);
@@ -95,7 +127,10 @@ fn measure(bots: usize, is_whole: bool) -> (f64, f64) {
 #[test]
 fn ten_thousand_bots_join_and_call_for_the_promised_price() {
     let (trips, copies) = measure(10_000, false);
-    assert!(trips <= 4.0 && copies <= 1.1, "{trips} round trips, {copies} copies");
+    assert!(
+        trips <= 4.0 && copies <= 1.1,
+        "{trips} round trips, {copies} copies"
+    );
 }
 
 #[test]
@@ -103,10 +138,17 @@ fn a_member_of_a_full_cluster_pays_for_the_lease_twelve_messages_a_minute() {
     let mut world = network(CLUSTER, true);
     world.traffic.clear();
     world.run(600 * SECOND);
-    let (count, bytes) = world.traffic.values().fold((0, 0), |all, one| (all.0 + one.0, all.1 + one.1));
+    let (count, bytes) = world
+        .traffic
+        .values()
+        .fold((0, 0), |all, one| (all.0 + one.0, all.1 + one.1));
     // A record takes 22 bytes more than its message.
     let each = |sum: usize| sum / 10 / (CLUSTER - 1);
-    println!("{} messages and {} bytes a minute for each member", each(count), each(bytes + 22 * count));
+    println!(
+        "{} messages and {} bytes a minute for each member",
+        each(count),
+        each(bytes + 22 * count)
+    );
     assert_eq!(each(count), 12);
     assert!(each(bytes + 22 * count) < 1_000);
 }
@@ -121,13 +163,18 @@ fn another_controller_leads_in_the_promised_time() {
             world.run(2 * lease + lease / 3 * moment / 100);
             let old = world.acting()[0];
             world.kill(old);
-            let took = world.until(2 * lease, |world| !world.acting().is_empty()).expect("somebody leads");
+            let took = world
+                .until(2 * lease, |world| !world.acting().is_empty())
+                .expect("somebody leads");
             world.start(old);
             took
         };
         let mut times: Vec<Duration> = (0..100).map(take_over).collect();
         times.sort();
-        println!("take-over with a lease of {lease:?}: median {:?}, 99 of 100 {:?}", times[49], times[98]);
+        println!(
+            "take-over with a lease of {lease:?}: median {:?}, 99 of 100 {:?}",
+            times[49], times[98]
+        );
         assert!(times[98] <= most);
     }
 }
@@ -135,5 +182,7 @@ fn another_controller_leads_in_the_promised_time() {
 #[test]
 #[ignore = "a quarter of a minute: it prints the manual's other figures"]
 fn figures_of_clusters() {
-    [100, 1_000, 10_000].into_iter().for_each(|bots| _ = measure(bots, true));
+    [100, 1_000, 10_000]
+        .into_iter()
+        .for_each(|bots| _ = measure(bots, true));
 }

@@ -33,7 +33,10 @@ fn two_clusters() -> (ClusterWorld, Vec<usize>) {
 }
 
 fn is_expected(world: &ClusterWorld, at: usize, newcomer: usize) -> bool {
-    let seat = world.bots[at].cluster.as_ref().and_then(|cluster| cluster.seat.as_ref());
+    let seat = world.bots[at]
+        .cluster
+        .as_ref()
+        .and_then(|cluster| cluster.seat.as_ref());
     seat.is_some_and(|seat| seat.expected.contains_key(&world.id(newcomer)))
 }
 
@@ -43,9 +46,14 @@ fn on_its_way(world: &mut ClusterWorld) -> (usize, usize) {
     world.join(newcomer);
     let dials = |world: &ClusterWorld| {
         let links = &world.bots[newcomer].cluster.as_ref()?.links;
-        links.values().find(|bond| bond.errand == LinkErrand::Entrance).map(|bond| bond.peer)
+        links
+            .values()
+            .find(|bond| bond.errand == LinkErrand::Entrance)
+            .map(|bond| bond.peer)
     };
-    world.until(5 * SECOND, |world| dials(world).is_some()).expect("somebody lets it in");
+    world
+        .until(5 * SECOND, |world| dials(world).is_some())
+        .expect("somebody lets it in");
     let entrance = dials(world).expect("it is dialled");
     (newcomer, world.who(&entrance))
 }
@@ -63,7 +71,10 @@ fn c1_a_newcomer_needs_to_know_the_relay_alone() {
     let newcomer = world.add();
     world.join(newcomer);
     world.run(2 * SECOND);
-    assert_eq!(world.directory(newcomer).expect("it is in").members.len(), 4);
+    assert_eq!(
+        world.directory(newcomer).expect("it is in").members.len(),
+        4
+    );
 }
 
 #[test]
@@ -82,7 +93,15 @@ fn c4_every_member_knows_all_members() {
     let all = world.village(8);
     let keys: BTreeSet<BotId> = all.iter().map(|bot| world.id(*bot)).collect();
     for bot in all {
-        assert_eq!(world.directory(bot).expect("a cluster").keys().into_iter().collect::<BTreeSet<_>>(), keys);
+        assert_eq!(
+            world
+                .directory(bot)
+                .expect("a cluster")
+                .keys()
+                .into_iter()
+                .collect::<BTreeSet<_>>(),
+            keys
+        );
     }
 }
 
@@ -91,7 +110,12 @@ fn c5_every_controller_is_linked_with_the_relay_and_nobody_else_is() {
     let (world, all) = two_clusters();
     let relay = world.bots[RELAY].cluster.as_ref().expect("it runs");
     let linked: BTreeSet<BotId> = relay.links.values().map(|bond| bond.peer).collect();
-    assert_eq!(linked, all.iter().map(|bot| world.directory(*bot).expect("a cluster").controller).collect());
+    assert_eq!(
+        linked,
+        all.iter()
+            .map(|bot| world.directory(*bot).expect("a cluster").controller)
+            .collect()
+    );
 }
 
 #[test]
@@ -103,7 +127,10 @@ fn c6_no_cluster_grows_beyond_its_limit_when_many_come_at_once() {
     crowd.iter().for_each(|bot| world.join(*bot));
     world.run(10 * SECOND);
     assert_eq!(world.directory(first).expect("a cluster").members.len(), 4);
-    let refused = crowd.iter().filter(|bot| world.bots[**bot].events.contains(&ClusterEvent::NoRoom)).count();
+    let refused = crowd
+        .iter()
+        .filter(|bot| world.bots[**bot].events.contains(&ClusterEvent::NoRoom))
+        .count();
     assert_eq!(refused, 9);
 }
 
@@ -113,7 +140,9 @@ fn c7_a_newcomer_proves_its_key_and_names_itself_and_its_port() {
     let first = world.settle();
     let newcomer = world.settle();
     let directory = world.directory(first).expect("a cluster");
-    let entry = directory.get(&world.id(newcomer)).expect("under the key that its links proved");
+    let entry = directory
+        .get(&world.id(newcomer))
+        .expect("under the key that its links proved");
     assert_eq!((entry.name.as_str(), entry.address.port()), ("bot2", 7700));
 }
 
@@ -135,12 +164,20 @@ fn c9_a_newcomer_is_let_in_by_others_than_the_controller_unless_that_is_alone() 
         let (newcomer, entrance) = on_its_way(&mut world);
         assert_ne!(entrance, founder);
         // It knows some more, for the case that this one is gone.
-        let PlaceSearch::Entering { entrances, .. } = &world.bots[newcomer].cluster.as_ref().expect("it runs").search
+        let PlaceSearch::Entering { entrances, .. } = &world.bots[newcomer]
+            .cluster
+            .as_ref()
+            .expect("it runs")
+            .search
         else {
             panic!("it is on its way")
         };
         assert_eq!(1 + entrances.len(), others.min(3));
-        assert!(entrances.iter().all(|it| it.key != world.id(founder) && it.key != world.id(entrance)));
+        assert!(
+            entrances
+                .iter()
+                .all(|it| it.key != world.id(founder) && it.key != world.id(entrance))
+        );
         world.run(SECOND);
         assert!(world.directory(newcomer).is_some());
     }
@@ -153,10 +190,16 @@ fn c10_members_expect_a_newcomer_from_its_address_only() {
     let (newcomer, _) = on_its_way(&mut world);
     world.run(SECOND / 20);
     assert!(all.iter().all(|bot| is_expected(&world, *bot, newcomer)));
-    assert_eq!(world.traffic[&EXPECT].0, 2, "each controller tells its other member");
+    assert_eq!(
+        world.traffic[&EXPECT].0, 2,
+        "each controller tells its other member"
+    );
     let (key, ip) = (world.id(newcomer), world.bots[newcomer].ip);
     let (elsewhere, arrival) = (world.bots[RELAY].ip, arrival(&mut world, newcomer, all[0]));
-    assert_eq!(world.knock_at(all[0], key, elsewhere, &arrival), Err(Code::UnknownMember));
+    assert_eq!(
+        world.knock_at(all[0], key, elsewhere, &arrival),
+        Err(Code::UnknownMember)
+    );
     assert!(world.knock_at(all[0], key, ip, &arrival).is_ok());
 }
 
@@ -167,21 +210,30 @@ fn c11_a_newcomer_goes_to_the_next_member_when_one_is_gone() {
     let (newcomer, entrance) = on_its_way(&mut world);
     world.kill(entrance);
     world.run(3 * SECOND);
-    assert_eq!(world.directory(newcomer).expect("it is in").members.len(), 6);
+    assert_eq!(
+        world.directory(newcomer).expect("it is in").members.len(),
+        6
+    );
 }
 
 #[test]
 fn c11_each_cluster_with_room_gets_some_of_the_newcomers() {
     let (mut world, all) = two_clusters();
     (0..8).for_each(|_| _ = world.settle());
-    assert!(all.iter().all(|bot| world.directory(*bot).expect("a cluster").members.len() > 2));
+    assert!(
+        all.iter()
+            .all(|bot| world.directory(*bot).expect("a cluster").members.len() > 2)
+    );
 }
 
 #[test]
 fn c12_whoever_comes_from_elsewhere_gets_in_nowhere_and_nobody_hears_of_it() {
     let (mut world, all) = two_clusters();
     let (newcomer, _) = on_its_way(&mut world);
-    let shown: Vec<_> = all.iter().map(|bot| arrival(&mut world, newcomer, *bot)).collect();
+    let shown: Vec<_> = all
+        .iter()
+        .map(|bot| arrival(&mut world, newcomer, *bot))
+        .collect();
     world.kill(newcomer);
     world.run(SECOND);
     world.traffic.clear();
@@ -190,10 +242,16 @@ fn c12_whoever_comes_from_elsewhere_gets_in_nowhere_and_nobody_hears_of_it() {
     let (other_key, other_ip) = (world.id(thief), world.bots[thief].ip);
     for (bot, arrival) in all.into_iter().zip(shown) {
         // The right key from the wrong place, the right place with the wrong key, and both without what the newcomer signed.
-        for (key, ip, shown) in
-            [(key, other_ip, &arrival[..]), (other_key, ip, &arrival), (key, ip, &[]), (key, ip, &[1; 64])]
-        {
-            assert_eq!(world.knock_at(bot, key, ip, shown), Err(Code::UnknownMember));
+        for (key, ip, shown) in [
+            (key, other_ip, &arrival[..]),
+            (other_key, ip, &arrival),
+            (key, ip, &[]),
+            (key, ip, &[1; 64]),
+        ] {
+            assert_eq!(
+                world.knock_at(bot, key, ip, shown),
+                Err(Code::UnknownMember)
+            );
         }
     }
     world.run(SECOND);
@@ -206,7 +264,10 @@ fn c13_the_directory_has_the_address_that_others_saw() {
     let all = world.village(4);
     for bot in &all {
         for other in &all {
-            let entry = world.directory(*bot).and_then(|it| it.get(&world.id(*other))).expect("a member");
+            let entry = world
+                .directory(*bot)
+                .and_then(|it| it.get(&world.id(*other)))
+                .expect("a member");
             assert_eq!(entry.address.ip(), world.bots[*other].ip);
         }
     }
@@ -222,7 +283,11 @@ fn c13_a_member_that_lies_adds_nobody() {
     // Neither whoever is expected and has signed nothing, nor a bot of its own that nobody expects.
     let signature = Some(arrival(&mut world, liar, liar));
     for key in [world.id(newcomer), world.id(RELAY)] {
-        let status = ClusterMessage::Status { newcomer: key, controller, signature };
+        let status = ClusterMessage::Status {
+            newcomer: key,
+            controller,
+            signature,
+        };
         world.with(liar, |cluster, _| cluster.tell_members(&status));
     }
     world.run(2 * SECOND);
@@ -234,9 +299,14 @@ fn c14_a_newcomer_gets_the_whole_directory_that_its_controller_signed() {
     let mut world = world();
     world.village(6);
     let (newcomer, entrance) = on_its_way(&mut world);
-    world.until(SECOND, |world| world.directory(newcomer).is_some()).expect("it is in");
+    world
+        .until(SECOND, |world| world.directory(newcomer).is_some())
+        .expect("it is in");
     assert_eq!(world.directory(newcomer), world.directory(entrance));
-    assert_eq!(world.directory(newcomer).expect("it is in").members.len(), 7);
+    assert_eq!(
+        world.directory(newcomer).expect("it is in").members.len(),
+        7
+    );
 }
 
 #[test]
@@ -255,7 +325,11 @@ fn c15_an_old_arrival_that_somebody_sends_again_keeps_no_newcomer_out() {
     let first = world.controller(newcomer);
     let (key, controller) = (world.id(newcomer), world.id(first));
     let signature = Some(arrival(&mut world, newcomer, first));
-    let old = ClusterMessage::Status { newcomer: key, controller, signature };
+    let old = ClusterMessage::Status {
+        newcomer: key,
+        controller,
+        signature,
+    };
     // It is put out, and comes again, to the other cluster.
     world.kill(newcomer);
     world.run(200 * SECOND);
@@ -264,9 +338,12 @@ fn c15_an_old_arrival_that_somebody_sends_again_keeps_no_newcomer_out() {
     world.with(first, |cluster, _| cluster.config.most_members = 1);
     world.join(newcomer);
     let is_awaited = |world: &ClusterWorld| {
-        all.iter().all(|bot| is_expected(world, *bot, newcomer) || world.controller(*bot) == first)
+        all.iter()
+            .all(|bot| is_expected(world, *bot, newcomer) || world.controller(*bot) == first)
     };
-    world.until(SECOND, is_awaited).expect("the other cluster has room");
+    world
+        .until(SECOND, is_awaited)
+        .expect("the other cluster has room");
     world.with(first, |cluster, now| {
         cluster.note(&old);
         cluster.handle_tick(now);
@@ -287,16 +364,25 @@ fn c16_and_c17_a_newcomer_that_does_not_come_is_forgotten_after_a_minute() {
     world.traffic.clear();
     world.run(3 * SECOND);
     assert!(all.iter().all(|bot| !is_expected(&world, *bot, newcomer)));
-    assert_eq!(world.traffic[&STATUS].0, 2, "each controller tells its other member");
+    assert_eq!(
+        world.traffic[&STATUS].0, 2,
+        "each controller tells its other member"
+    );
 }
 
 #[test]
 fn only_whoever_was_refused_founds_a_cluster() {
     let mut world = world();
     let newcomer = world.add();
-    assert_eq!(world.with(newcomer, |cluster, now| cluster.found(now)), Err(ClusterError::NotRefused));
+    assert_eq!(
+        world.with(newcomer, |cluster, now| cluster.found(now)),
+        Err(ClusterError::NotRefused)
+    );
     let founder = world.settle();
-    assert_eq!(world.with(founder, |cluster, now| cluster.found(now)), Err(ClusterError::NotRefused));
+    assert_eq!(
+        world.with(founder, |cluster, now| cluster.found(now)),
+        Err(ClusterError::NotRefused)
+    );
 }
 
 #[test]

@@ -69,16 +69,30 @@ enum LeaseStep {
 
 impl LeaseModel {
     fn new(promise: u64, distance: u64, end: u64, weakness: LeaseWeakness) -> Self {
-        let lease = Lease { lasts: Duration::from_nanos(LEASE), promise: Duration::from_nanos(promise) };
+        let lease = Lease {
+            lasts: Duration::from_nanos(LEASE),
+            promise: Duration::from_nanos(promise),
+        };
         let ids = [1, 2, 3].map(|seed| Identity::from_seed([seed; 32]).id());
         let crashes = u8::from(weakness == LeaseWeakness::ForgottenPromise);
-        Self { lease, distance, end, crashes, weakness, ids }
+        Self {
+            lease,
+            distance,
+            end,
+            crashes,
+            weakness,
+            ids,
+        }
     }
 
     /// Whom a bot takes for the cluster.
     fn electorate(&self, of: usize) -> &[BotId] {
         let is_alone = self.weakness == LeaseWeakness::NoMajority && of == BACKUP;
-        if is_alone { &self.ids[BACKUP..=BACKUP] } else { &self.ids }
+        if is_alone {
+            &self.ids[BACKUP..=BACKUP]
+        } else {
+            &self.ids
+        }
     }
 
     fn check(self) -> impl Checker<Self> {
@@ -92,7 +106,16 @@ impl Model for LeaseModel {
 
     fn init_states(&self) -> Vec<LeaseState> {
         let first = Some(self.ids[FIRST]);
-        let member = |at: usize| Succession::new(self.ids[at], self.lease, Instant::ZERO, Term(1), first, at == FIRST);
+        let member = |at: usize| {
+            Succession::new(
+                self.ids[at],
+                self.lease,
+                Instant::ZERO,
+                Term(1),
+                first,
+                at == FIRST,
+            )
+        };
         vec![LeaseState {
             clocks: [0; 3],
             members: [FIRST, BACKUP, WITNESS].map(member),
@@ -107,7 +130,10 @@ impl Model for LeaseModel {
         if state.members[BACKUP].has_lease(Instant::from_nanos(state.clocks[BACKUP])) {
             // Only a late answer can still give the first one a lease.
             return steps.extend(
-                [BACKUP, WITNESS].into_iter().filter(|at| state.answers[*at].is_some()).map(LeaseStep::Answer),
+                [BACKUP, WITNESS]
+                    .into_iter()
+                    .filter(|at| state.answers[*at].is_some())
+                    .map(LeaseStep::Answer),
             );
         }
         let last = state.clocks.iter().min().expect("three clocks") + self.distance;
@@ -147,7 +173,9 @@ impl Model for LeaseModel {
             }
             LeaseStep::Hear(at) => {
                 let round = next.questions[at].take()?;
-                next.answers[at] = next.members[at].keep_to(now(at), first, Term(1)).then_some(round);
+                next.answers[at] = next.members[at]
+                    .keep_to(now(at), first, Term(1))
+                    .then_some(round);
             }
             LeaseStep::Answer(at) => {
                 let round = next.answers[at].take()?;
@@ -159,7 +187,12 @@ impl Model for LeaseModel {
                 if at != BACKUP {
                     next.members[at].give_vote(now(at), backup, term).ok()?;
                 }
-                next.members[BACKUP].hear_vote(now(BACKUP), self.ids[at], term, self.electorate(BACKUP));
+                next.members[BACKUP].hear_vote(
+                    now(BACKUP),
+                    self.ids[at],
+                    term,
+                    self.electorate(BACKUP),
+                );
             }
             LeaseStep::Confirm(at) => {
                 let term = next.members[BACKUP].vote().0;
@@ -177,7 +210,14 @@ impl Model for LeaseModel {
                 if self.weakness == LeaseWeakness::ForgottenPromise {
                     lease.promise = Duration::ZERO;
                 }
-                next.members[at] = Succession::new(self.ids[at], lease, now(at), term, vote, member.is_controller());
+                next.members[at] = Succession::new(
+                    self.ids[at],
+                    lease,
+                    now(at),
+                    term,
+                    vote,
+                    member.is_controller(),
+                );
             }
         }
         (next != *state).then_some(next)
@@ -191,7 +231,9 @@ impl Model for LeaseModel {
             Property::always("one leads at a time", |_: &Self, state: &LeaseState| {
                 !(leads(state, FIRST) && leads(state, BACKUP))
             }),
-            Property::sometimes("the backup leads", |_: &Self, state: &LeaseState| leads(state, BACKUP)),
+            Property::sometimes("the backup leads", |_: &Self, state: &LeaseState| {
+                leads(state, BACKUP)
+            }),
         ]
     }
 }
@@ -199,15 +241,22 @@ impl Model for LeaseModel {
 #[test]
 fn no_schedule_lets_two_lead() {
     // A promise is the lease and twice the distance of the clocks.
-    LeaseModel::new(LEASE + 2, 1, 7, LeaseWeakness::None).check().assert_properties();
-    LeaseModel::new(LEASE + 4, 2, 9, LeaseWeakness::None).check().assert_properties();
+    LeaseModel::new(LEASE + 2, 1, 7, LeaseWeakness::None)
+        .check()
+        .assert_properties();
+    LeaseModel::new(LEASE + 4, 2, 9, LeaseWeakness::None)
+        .check()
+        .assert_properties();
 }
 
 #[test]
 fn a_promise_that_is_too_short_lets_two_lead() {
     for (promise, distance) in [(LEASE, 1), (LEASE + 1, 1), (LEASE + 2, 2), (LEASE + 3, 2)] {
         let checker = LeaseModel::new(promise, distance, 9, LeaseWeakness::None).check();
-        assert!(checker.discovery("one leads at a time").is_some(), "promise {promise}, distance {distance}");
+        assert!(
+            checker.discovery("one leads at a time").is_some(),
+            "promise {promise}, distance {distance}"
+        );
     }
 }
 
@@ -215,6 +264,9 @@ fn a_promise_that_is_too_short_lets_two_lead() {
 fn without_a_majority_or_with_a_promise_forgotten_two_lead() {
     for weakness in [LeaseWeakness::NoMajority, LeaseWeakness::ForgottenPromise] {
         let checker = LeaseModel::new(LEASE + 2, 1, 7, weakness).check();
-        assert!(checker.discovery("one leads at a time").is_some(), "{weakness:?}");
+        assert!(
+            checker.discovery("one leads at a time").is_some(),
+            "{weakness:?}"
+        );
     }
 }

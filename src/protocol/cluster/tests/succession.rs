@@ -19,7 +19,9 @@ fn c31_the_backup_takes_over_when_the_controller_is_silent() {
     let all = world.village(5);
     let (old, backup) = (world.controller(all[0]), world.backup(all[0]));
     world.kill(old);
-    let took = world.until(60 * SECOND, |world| !world.acting().is_empty()).expect("somebody leads");
+    let took = world
+        .until(60 * SECOND, |world| !world.acting().is_empty())
+        .expect("somebody leads");
     assert!(took > 15 * SECOND, "{took:?}");
     assert_eq!(world.acting(), [backup]);
 }
@@ -34,7 +36,14 @@ fn c32_whoever_was_not_elected_is_ignored() {
         // It says that it leads, with a vote of its own, and asks for votes.
         let key = world.id(usurper);
         let mut claim = before.clone().expect("a cluster");
-        (claim.controller, claim.backup, claim.edition) = (key, None, Edition { term: Term(9), index: 0 });
+        (claim.controller, claim.backup, claim.edition) = (
+            key,
+            None,
+            Edition {
+                term: Term(9),
+                index: 0,
+            },
+        );
         let signer = Pure.signer(world.bots[usurper].identity.seed());
         let network = world.bots[usurper].config.network;
         let vote = super::super::directory::vote_bytes(&claim.cluster, Term(9), &key);
@@ -44,7 +53,13 @@ fn c32_whoever_was_not_elected_is_ignored() {
         });
         for message in [
             ClusterMessage::Directory(claim.into()),
-            ClusterMessage::Stand { term: Term(9), edition: Edition { term: Term(9), index: 0 } },
+            ClusterMessage::Stand {
+                term: Term(9),
+                edition: Edition {
+                    term: Term(9),
+                    index: 0,
+                },
+            },
         ] {
             world.with(usurper, |cluster, _| cluster.tell_members(&message));
         }
@@ -61,14 +76,23 @@ fn c33_there_is_a_backup_again_at_once_and_the_old_controller_comes_back_as_a_me
     let all = world.village(5);
     let (first, second) = (world.controller(all[0]), world.backup(all[0]));
     world.kill(first);
-    world.until(5 * SECOND, |world| world.acting() == [second]).expect("the backup leads");
+    world
+        .until(5 * SECOND, |world| world.acting() == [second])
+        .expect("the backup leads");
     let third = world.backup(second);
     assert!(third != first && third != second);
     world.start(first);
     world.run(3 * SECOND);
     assert_eq!(world.directory(first), world.directory(second));
-    assert_eq!((world.acting(), world.controller(first)), ([second].into(), second));
-    assert!(world.bots[first].events.contains(&ClusterEvent::Controller(world.id(second))));
+    assert_eq!(
+        (world.acting(), world.controller(first)),
+        ([second].into(), second)
+    );
+    assert!(
+        world.bots[first]
+            .events
+            .contains(&ClusterEvent::Controller(world.id(second)))
+    );
 }
 
 #[test]
@@ -78,11 +102,19 @@ fn c33_when_both_are_gone_another_member_leads() {
     let gone = [world.controller(all[0]), world.backup(all[0])];
     gone.into_iter().for_each(|bot| world.kill(bot));
     let left: Vec<usize> = all.into_iter().filter(|bot| !gone.contains(bot)).collect();
-    world.until(20 * SECOND, |world| !world.acting().is_empty()).expect("somebody leads");
+    world
+        .until(20 * SECOND, |world| !world.acting().is_empty())
+        .expect("somebody leads");
     world.run(20 * SECOND);
     // Those who are silent are put out.
-    assert_eq!(world.directory(left[0]).expect("a cluster").members.len(), 5);
-    assert!(left.iter().all(|bot| world.directory(*bot) == world.directory(left[0])));
+    assert_eq!(
+        world.directory(left[0]).expect("a cluster").members.len(),
+        5
+    );
+    assert!(
+        left.iter()
+            .all(|bot| world.directory(*bot) == world.directory(left[0]))
+    );
 }
 
 #[test]
@@ -94,7 +126,11 @@ fn c34_the_relay_hears_from_the_new_controller_and_newcomers_find_it() {
     world.run(5 * SECOND);
     let new = world.acting()[0];
     let relay = world.bots[RELAY].cluster.as_ref().expect("it runs");
-    let linked: Vec<_> = relay.links_of(LinkErrand::Controller).into_iter().map(|(_, peer)| peer).collect();
+    let linked: Vec<_> = relay
+        .links_of(LinkErrand::Controller)
+        .into_iter()
+        .map(|(_, peer)| peer)
+        .collect();
     assert_eq!(linked, [world.id(new)]);
     let newcomer = world.settle();
     assert_eq!(world.controller(newcomer), new);
@@ -130,7 +166,12 @@ fn nobody_inside_notices_that_the_relay_is_gone() {
     world.kill(old);
     world.run(10 * SECOND);
     assert_eq!(world.acting().len(), 2);
-    assert!(all.iter().all(|bot| world.bots[*bot].events.iter().all(|event| *event != ClusterEvent::Outside)));
+    assert!(all.iter().all(|bot| {
+        world.bots[*bot]
+            .events
+            .iter()
+            .all(|event| *event != ClusterEvent::Outside)
+    }));
 }
 
 #[test]
@@ -151,7 +192,11 @@ fn a_member_that_nobody_leads_looks_for_another_cluster() {
     let all = world.village(2);
     world.kill(world.controller(all[0]));
     world.run(40 * SECOND);
-    let left = if world.bots[all[0]].cluster.is_some() { all[0] } else { all[1] };
+    let left = if world.bots[all[0]].cluster.is_some() {
+        all[0]
+    } else {
+        all[1]
+    };
     assert!(world.bots[left].events.contains(&ClusterEvent::Outside));
     assert!(world.bots[left].events.contains(&ClusterEvent::NoRoom));
 }
@@ -163,7 +208,10 @@ fn whoever_was_put_out_hears_of_it_once() {
     world.kill(RELAY);
     world.with(all[2], |cluster, _| cluster.leave());
     world.run(30 * SECOND);
-    let told = world.bots[all[2]].events.iter().filter(|event| **event == ClusterEvent::Outside);
+    let told = world.bots[all[2]]
+        .events
+        .iter()
+        .filter(|event| **event == ClusterEvent::Outside);
     assert_eq!(told.count(), 1);
 }
 
@@ -177,11 +225,17 @@ fn a_member_with_another_address_is_found_there() {
     world.start(moved);
     world.run(5 * SECOND);
     for bot in all {
-        let entry = world.directory(bot).and_then(|it| it.get(&world.id(moved))).expect("a member");
+        let entry = world
+            .directory(bot)
+            .and_then(|it| it.get(&world.id(moved)))
+            .expect("a member");
         assert_eq!(entry.address.ip(), world.bots[moved].ip);
     }
     let cluster = world.bots[moved].cluster.as_ref().expect("it runs");
-    assert_eq!(cluster.address.map(|it| it.ip()), Some(world.bots[moved].ip));
+    assert_eq!(
+        cluster.address.map(|it| it.ip()),
+        Some(world.bots[moved].ip)
+    );
 }
 
 #[test]
@@ -191,13 +245,22 @@ fn a_directory_is_shown_to_nobody_before_it_is_durable() {
     let (controller, peer) = (world.controller(all[0]), world.id(all[2]));
     let now = world.clock(controller);
     let cluster = world.bots[controller].cluster.as_mut().expect("it runs");
-    let link = cluster.link_with(&peer, LinkErrand::Member).expect("a link");
+    let link = cluster
+        .link_with(&peer, LinkErrand::Member)
+        .expect("a link");
     let mut next = cluster.directory().cloned().expect("a cluster");
     next.edition.index += 1;
     cluster.publish(next, Vec::new());
-    let held = ClusterMessage::Held { edition: Edition::default(), digest: [0; 8], round: 0 }.encode();
+    let held = ClusterMessage::Held {
+        edition: Edition::default(),
+        digest: [0; 8],
+        round: 0,
+    }
+    .encode();
     let shows = |cluster: &mut Cluster| {
-        cluster.handle_message(now, link, &held).expect("a good message");
+        cluster
+            .handle_message(now, link, &held)
+            .expect("a good message");
         let sent = core::iter::from_fn(|| cluster.poll());
         sent.filter(|action| matches!(action, ClusterAction::Send { bytes, .. } if number(bytes) == DIRECTORY)).count()
     };
@@ -223,12 +286,21 @@ fn a_controller_whose_machine_slept_does_not_act() {
 fn everybody_starts_again_after_a_power_cut() {
     let mut world = ClusterWorld::new(2 * SECOND);
     let all = world.village(5);
-    let before = (world.controller(all[0]), world.directory(all[0]).expect("a cluster").keys());
+    let before = (
+        world.controller(all[0]),
+        world.directory(all[0]).expect("a cluster").keys(),
+    );
     all.iter().for_each(|bot| world.kill(*bot));
     world.run(30 * SECOND);
     all.iter().for_each(|bot| world.start(*bot));
     world.run(5 * SECOND);
-    assert_eq!((world.controller(all[4]), world.directory(all[4]).expect("a cluster").keys()), before);
+    assert_eq!(
+        (
+            world.controller(all[4]),
+            world.directory(all[4]).expect("a cluster").keys()
+        ),
+        before
+    );
     assert_eq!(world.acting(), [before.0]);
 }
 
@@ -248,10 +320,16 @@ fn a_controller_with_old_records_learns_what_it_signed() {
     world.run(SECOND);
     world.join(newcomer);
     world.run(5 * SECOND);
-    assert_eq!(world.directory(newcomer).expect("it is in").members.len(), 7);
+    assert_eq!(
+        world.directory(newcomer).expect("it is in").members.len(),
+        7
+    );
     assert!(world.directory(controller).map(|list| list.edition) > newest.map(|list| list.edition));
     let liar = ClusterEvent::Liar(world.id(controller));
-    assert!(all.iter().all(|bot| !world.bots[*bot].events.contains(&liar)));
+    assert!(
+        all.iter()
+            .all(|bot| !world.bots[*bot].events.contains(&liar))
+    );
 }
 
 #[test]
@@ -265,8 +343,16 @@ fn a_controller_without_its_records_dissolves_nothing() {
     world.join(controller);
     world.run(30 * SECOND);
     for bot in all.into_iter().filter(|bot| *bot != controller) {
-        assert!(!world.bots[bot].events.contains(&ClusterEvent::Outside), "{bot}");
-        assert!(world.directory(bot).is_some_and(|list| list.members.len() >= 4), "{bot}");
+        assert!(
+            !world.bots[bot].events.contains(&ClusterEvent::Outside),
+            "{bot}"
+        );
+        assert!(
+            world
+                .directory(bot)
+                .is_some_and(|list| list.members.len() >= 4),
+            "{bot}"
+        );
     }
 }
 

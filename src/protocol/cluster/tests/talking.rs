@@ -32,18 +32,24 @@ fn world() -> (ClusterWorld, usize, usize) {
 
 fn befriend(world: &mut ClusterWorld, one: usize, other: usize) {
     for (bot, friend) in [(one, world.id(other)), (other, world.id(one))] {
-        world.with(bot, |cluster, now| cluster.befriend(now, friend)).expect("there is room");
+        world
+            .with(bot, |cluster, now| cluster.befriend(now, friend))
+            .expect("there is room");
     }
 }
 
 fn call(world: &mut ClusterWorld, from: usize, to: usize) {
     let friend = world.id(to);
-    world.with(from, |cluster, now| cluster.call(now, friend)).expect("a friend");
+    world
+        .with(from, |cluster, now| cluster.call(now, friend))
+        .expect("a friend");
 }
 
 fn say(world: &mut ClusterWorld, from: usize, to: usize, text: &[u8]) {
     let friend = world.id(to);
-    world.with(from, |cluster, now| cluster.say(now, &friend, text)).expect("it was reached");
+    world
+        .with(from, |cluster, now| cluster.say(now, &friend, text))
+        .expect("it was reached");
 }
 
 /// What a bot heard from its friends.
@@ -56,7 +62,10 @@ fn heard(world: &ClusterWorld, bot: usize) -> Vec<(BotId, Bytes)> {
 }
 
 fn has_reached(world: &ClusterWorld, bot: usize, friend: usize, is_direct: bool) -> bool {
-    world.bots[bot].events.contains(&ClusterEvent::Reached { friend: world.id(friend), is_direct })
+    world.bots[bot].events.contains(&ClusterEvent::Reached {
+        friend: world.id(friend),
+        is_direct,
+    })
 }
 
 /// The password that a friend has to show now.
@@ -65,8 +74,14 @@ fn password(world: &ClusterWorld, bot: usize, friend: usize) -> [u8; 16] {
 }
 
 fn ask(world: &mut ClusterWorld, asker: usize, of: usize) -> (Option<BotId>, (usize, usize)) {
-    let handle = world.directory(of).and_then(|it| it.get(&world.id(of))).expect("a member").handle();
-    world.with(asker, |cluster, now| cluster.ask_key(now, &handle)).expect("nothing else is asked");
+    let handle = world
+        .directory(of)
+        .and_then(|it| it.get(&world.id(of)))
+        .expect("a member")
+        .handle();
+    world
+        .with(asker, |cluster, now| cluster.ask_key(now, &handle))
+        .expect("nothing else is asked");
     world.run(11 * SECOND);
     match world.bots[asker].events.last() {
         Some(ClusterEvent::Key { key, votes, .. }) => (*key, *votes),
@@ -95,33 +110,54 @@ fn c18_and_c19_a_key_and_the_friends_last_over_restarts() {
     world.start(ann);
     world.run(5 * SECOND);
     let cluster = world.bots[ann].cluster.as_ref().expect("it runs");
-    assert_eq!(cluster.friends().copied().collect::<Vec<_>>(), [world.id(bob)]);
+    assert_eq!(
+        cluster.friends().copied().collect::<Vec<_>>(),
+        [world.id(bob)]
+    );
     world.traffic.clear();
     call(&mut world, ann, bob);
     world.run(SECOND);
     assert!(has_reached(&world, ann, bob, true) && !world.traffic.contains_key(&POLL));
     let other = world.id(ann);
     world.with(bob, |cluster, now| cluster.unfriend(now, &other));
-    assert_eq!(world.with(bob, |cluster, now| cluster.call(now, other)), Err(ClusterError::NoFriend));
+    assert_eq!(
+        world.with(bob, |cluster, now| cluster.call(now, other)),
+        Err(ClusterError::NoFriend)
+    );
 }
 
 #[test]
 fn c20_and_c21_a_call_is_read_by_a_friend_alone_and_a_strangers_is_told() {
     let (mut world, ann, bob) = world();
     let friend = world.id(bob);
-    world.with(ann, |cluster, now| cluster.befriend(now, friend)).expect("there is room");
+    world
+        .with(ann, |cluster, now| cluster.befriend(now, friend))
+        .expect("there is room");
     call(&mut world, ann, bob);
     world.run(61 * SECOND);
-    assert!(world.bots[bob].events.contains(&ClusterEvent::Stranger(world.id(ann))));
+    assert!(
+        world.bots[bob]
+            .events
+            .contains(&ClusterEvent::Stranger(world.id(ann)))
+    );
     assert!(world.bots[ann].events.contains(&ClusterEvent::Lost(friend)));
 }
 
 /// Gives a bot what another one sealed for it. Whether it did anything.
 fn does_something(world: &mut ClusterWorld, to: usize, text: &[u8]) -> bool {
-    let state =
-        |world: &ClusterWorld| (world.bots[to].events.len(), world.bots[to].cluster.as_ref().map(|it| it.last_link));
+    let state = |world: &ClusterWorld| {
+        (
+            world.bots[to].events.len(),
+            world.bots[to].cluster.as_ref().map(|it| it.last_link),
+        )
+    };
     let before = state(world);
-    let sealed = crypto::seal(&Pure, &mut Random::from_seed(&[1; 32]), world.id(to).as_bytes(), text);
+    let sealed = crypto::seal(
+        &Pure,
+        &mut Random::from_seed(&[1; 32]),
+        world.id(to).as_bytes(),
+        text,
+    );
     deliver(world, to, &sealed.expect("a key").into());
     state(world) != before
 }
@@ -133,7 +169,8 @@ fn c21_whoever_reads_a_call_cannot_pass_it_on_as_one_for_another() {
     befriend(&mut world, ann, bob);
     befriend(&mut world, ann, other);
     let sealed = caught_call(&mut world, ann, bob);
-    let text = crypto::open(&Pure, world.bots[bob].identity.seed(), &sealed).expect("it is for bob");
+    let text =
+        crypto::open(&Pure, world.bots[bob].identity.seed(), &sealed).expect("it is for bob");
     assert!(!does_something(&mut world, other, &text));
     assert!(does_something(&mut world, bob, &text));
 }
@@ -143,12 +180,22 @@ fn c3_a_controller_speaks_for_nobody_else() {
     let (mut world, ann, bob) = world();
     befriend(&mut world, ann, bob);
     let address = SocketAddr::new(world.bots[ann].ip, 7700);
-    let call = SealedNote::Call { address, password: [1; 16], number: u64::MAX, taken: 0, answers: None }.to_bytes();
+    let call = SealedNote::Call {
+        address,
+        password: [1; 16],
+        number: u64::MAX,
+        taken: 0,
+        answers: None,
+    }
+    .to_bytes();
     let text = [&world.id(ann).as_bytes()[..], &call].concat();
     let signed = [world.id(bob).as_bytes(), &text[..]].concat();
     for (signer, is_believed) in [(world.controller(bob), false), (ann, true)] {
         let signature = world.with(signer, |cluster, _| cluster.sign("letter", &signed));
-        assert_eq!(does_something(&mut world, bob, &[&text[..], &signature].concat()), is_believed);
+        assert_eq!(
+            does_something(&mut world, bob, &[&text[..], &signature].concat()),
+            is_believed
+        );
     }
 }
 
@@ -157,7 +204,9 @@ fn c22_c26_and_c27_the_friend_connects_and_what_they_say_crosses_no_network() {
     let (mut world, ann, bob) = world();
     befriend(&mut world, ann, bob);
     call(&mut world, ann, bob);
-    let took = world.until(SECOND, |world| has_reached(world, ann, bob, true)).expect("it comes");
+    let took = world
+        .until(SECOND, |world| has_reached(world, ann, bob, true))
+        .expect("it comes");
     assert!(took < SECOND / 2, "{took:?}");
     world.run(SECOND);
     assert!(has_reached(&world, bob, ann, true));
@@ -165,11 +214,16 @@ fn c22_c26_and_c27_the_friend_connects_and_what_they_say_crosses_no_network() {
     say(&mut world, ann, bob, b"hello");
     say(&mut world, bob, ann, b"hello yourself");
     world.run(SECOND);
-    assert_eq!(heard(&world, bob), [(world.id(ann), Bytes::from_static(b"hello"))]);
+    assert_eq!(
+        heard(&world, bob),
+        [(world.id(ann), Bytes::from_static(b"hello"))]
+    );
     assert_eq!(heard(&world, ann).len(), 1);
     assert!(world.traffic[&TEXT].0 == 2 && !world.traffic.contains_key(&PARCEL));
     let friend = world.id(bob);
-    let long = world.with(ann, |cluster, now| cluster.say(now, &friend, &[0; MAX_TEXT + 1]));
+    let long = world.with(ann, |cluster, now| {
+        cluster.say(now, &friend, &[0; MAX_TEXT + 1])
+    });
     assert_eq!(long, Err(ClusterError::TooLong));
 }
 
@@ -179,7 +233,10 @@ fn c23_nobody_connects_who_was_not_called() {
     befriend(&mut world, ann, bob);
     let (key, ip) = (world.id(bob), world.bots[bob].ip);
     for credentials in [&[][..], &[0; 16], &[0; 15], &[30, 20]] {
-        assert_eq!(world.knock_at(ann, key, ip, credentials), Err(Code::UnknownMember));
+        assert_eq!(
+            world.knock_at(ann, key, ip, credentials),
+            Err(Code::UnknownMember)
+        );
     }
 }
 
@@ -191,23 +248,36 @@ fn c24_and_c25_a_password_is_for_one_friend_and_one_call() {
     call(&mut world, ann, bob);
     let old = password(&world, ann, bob);
     // Somebody else has it.
-    assert_eq!(world.knock_at(ann, world.id(5), ip, &old), Err(Code::UnknownMember));
+    assert_eq!(
+        world.knock_at(ann, world.id(5), ip, &old),
+        Err(Code::UnknownMember)
+    );
     call(&mut world, ann, bob);
     let new = password(&world, ann, bob);
     assert_ne!(old, new);
     assert_eq!(world.knock_at(ann, key, ip, &old), Err(Code::UnknownMember));
     assert!(world.knock_at(ann, key, ip, &new).is_ok());
-    assert_eq!(world.knock_at(ann, key, ip, &new), Err(Code::UnknownMember), "it was used");
+    assert_eq!(
+        world.knock_at(ann, key, ip, &new),
+        Err(Code::UnknownMember),
+        "it was used"
+    );
     // After three wrong ones the right one is worth nothing.
     let (other, friend) = (world.id(ann), world.bots[ann].ip);
     world.kill(ann);
     world.run(SECOND);
     call(&mut world, bob, ann);
     for _ in 0..3 {
-        assert_eq!(world.knock_at(bob, other, friend, &[1; 16]), Err(Code::UnknownMember));
+        assert_eq!(
+            world.knock_at(bob, other, friend, &[1; 16]),
+            Err(Code::UnknownMember)
+        );
     }
     let right = password(&world, bob, ann);
-    assert_eq!(world.knock_at(bob, other, friend, &right), Err(Code::UnknownMember));
+    assert_eq!(
+        world.knock_at(bob, other, friend, &right),
+        Err(Code::UnknownMember)
+    );
 }
 
 #[test]
@@ -236,8 +306,17 @@ fn friends_who_cannot_reach_each_other_talk_through_the_controllers() {
     assert_eq!((heard(&world, ann).len(), heard(&world, bob).len()), (5, 5));
     // What is too much is not lost in silence.
     let friend = world.id(bob);
-    let said = (0..50).filter(|_| world.with(ann, |cluster, now| cluster.say(now, &friend, b"x")).is_ok()).count();
-    assert_eq!(world.with(ann, |cluster, now| cluster.say(now, &friend, b"x")), Err(ClusterError::TooFast));
+    let said = (0..50)
+        .filter(|_| {
+            world
+                .with(ann, |cluster, now| cluster.say(now, &friend, b"x"))
+                .is_ok()
+        })
+        .count();
+    assert_eq!(
+        world.with(ann, |cluster, now| cluster.say(now, &friend, b"x")),
+        Err(ClusterError::TooFast)
+    );
     world.run(SECOND);
     assert_eq!(heard(&world, bob).len(), 5 + said);
     say(&mut world, ann, bob, b"x");
@@ -252,7 +331,9 @@ fn caught_call(world: &mut ClusterWorld, from: usize, to: usize) -> Bytes {
         ClusterAction::Send { bytes, .. } => ClusterMessage::decode(&bytes).ok(),
         _ => None,
     });
-    let Some(ClusterMessage::Parcel { sealed, .. }) = caught else { panic!("{caught:?}") };
+    let Some(ClusterMessage::Parcel { sealed, .. }) = caught else {
+        panic!("{caught:?}")
+    };
     sealed
 }
 
@@ -293,8 +374,15 @@ fn c24_a_call_that_comes_again_does_nothing() {
                 say(&mut world, bob, ann, b"2");
             }
             world.run(70 * SECOND);
-            assert_eq!(world.bots[bob].cluster.as_ref().expect("it runs").last_link, links, "nobody is dialled");
-            assert_eq!((world.bots[bob].events.len(), heard(&world, ann).len()), (usize::from(round == 0), 1));
+            assert_eq!(
+                world.bots[bob].cluster.as_ref().expect("it runs").last_link,
+                links,
+                "nobody is dialled"
+            );
+            assert_eq!(
+                (world.bots[bob].events.len(), heard(&world, ann).len()),
+                (usize::from(round == 0), 1)
+            );
         }
     }
 }
@@ -324,7 +412,10 @@ fn c24_a_call_that_was_kept_back_reaches_nobody_and_ends_no_talk() {
             world.run(SECOND);
         }
         assert_eq!((heard(&world, ann).len(), heard(&world, bob).len()), (2, 2));
-        assert_eq!(world.bots[bob].events.iter().filter(reached).count(), 1 + usize::from(is_carried));
+        assert_eq!(
+            world.bots[bob].events.iter().filter(reached).count(),
+            1 + usize::from(is_carried)
+        );
     }
 }
 
@@ -339,7 +430,9 @@ fn c24_friends_with_wrong_clocks_reach_each_other() {
         world.run(5 * SECOND);
         assert_eq!(has_reached(world, from, to, true), is_reached);
         for bot in [ann, bob] {
-            friends.iter().for_each(|friend| world.with(bot, |cluster, _| cluster.lose_call(*friend)));
+            friends
+                .iter()
+                .for_each(|friend| world.with(bot, |cluster, _| cluster.lose_call(*friend)));
             world.run(SECOND);
             world.bots[bot].events.clear();
         }
@@ -359,7 +452,9 @@ fn c24_friends_with_wrong_clocks_reach_each_other() {
     let forget = |world: &mut ClusterWorld, one: usize, other: usize| {
         let friend = world.id(other);
         world.with(one, |cluster, now| cluster.unfriend(now, &friend));
-        world.with(one, |cluster, now| cluster.befriend(now, friend)).expect("there is room");
+        world
+            .with(one, |cluster, now| cluster.befriend(now, friend))
+            .expect("there is room");
     };
     // Whoever forgot whom it called is heard; but if its clock was ahead, only once the friend called.
     forget(&mut world, bob, ann);
@@ -374,9 +469,12 @@ fn c24_friends_with_wrong_clocks_reach_each_other() {
 
 #[test]
 fn c24_a_call_that_was_kept_back_does_not_spoil_the_next_one() {
-    for (is_cut, is_off, is_swapped) in
-        [(false, false, false), (false, false, true), (true, false, false), (false, true, false)]
-    {
+    for (is_cut, is_off, is_swapped) in [
+        (false, false, false),
+        (false, false, true),
+        (true, false, false),
+        (false, true, false),
+    ] {
         let (mut world, mut ann, mut bob) = world();
         if is_swapped {
             (ann, bob) = (bob, ann);
@@ -398,7 +496,11 @@ fn c24_a_call_that_was_kept_back_does_not_spoil_the_next_one() {
         say(&mut world, bob, ann, b"1");
         say(&mut world, ann, bob, b"2");
         world.run(SECOND);
-        assert_eq!((heard(&world, ann).len(), heard(&world, bob).len()), (1, 1), "{is_cut} {is_swapped}");
+        assert_eq!(
+            (heard(&world, ann).len(), heard(&world, bob).len()),
+            (1, 1),
+            "{is_cut} {is_swapped}"
+        );
     }
 }
 
@@ -419,7 +521,8 @@ fn c24_whoever_crashed_after_a_call_is_heard_when_it_calls_again() {
     world.run(5 * SECOND);
     let second = caught_call(&mut world, ann, bob);
     for call in [first, second] {
-        let links = |world: &ClusterWorld| world.bots[bob].cluster.as_ref().expect("it runs").last_link;
+        let links =
+            |world: &ClusterWorld| world.bots[bob].cluster.as_ref().expect("it runs").last_link;
         let before = links(&world);
         deliver(&mut world, bob, &call);
         assert!(links(&world) > before, "the friend is dialled");
@@ -430,7 +533,9 @@ fn c24_whoever_crashed_after_a_call_is_heard_when_it_calls_again() {
 fn a_call_writes_down_no_other_friend() {
     let (mut world, ann, bob) = world();
     befriend(&mut world, ann, bob);
-    (1..12).filter(|other| *other != bob).for_each(|other| befriend(&mut world, other, bob));
+    (1..12)
+        .filter(|other| *other != bob)
+        .for_each(|other| befriend(&mut world, other, bob));
     world.run(SECOND);
     let (call, now) = (caught_call(&mut world, ann, bob), world.clock(bob));
     let cluster = world.bots[bob].cluster.as_mut().expect("it runs");
@@ -458,16 +563,29 @@ fn a_friend_that_lost_its_link_calls_again_and_has_one_link() {
     say(&mut world, ann, bob, b"2");
     world.run(SECOND);
     assert_eq!((heard(&world, ann).len(), heard(&world, bob).len()), (1, 1));
-    let links = world.bots[bob].cluster.as_ref().expect("it runs").links_of(LinkErrand::Friend);
+    let links = world.bots[bob]
+        .cluster
+        .as_ref()
+        .expect("it runs")
+        .links_of(LinkErrand::Friend);
     assert_eq!(links.len(), 1);
 }
 
 #[test]
 fn whoever_knows_the_password_of_a_question_keeps_no_voter_out() {
     let (mut world, ann, bob) = world();
-    let handle = world.directory(bob).and_then(|it| it.get(&world.id(bob))).expect("a member").handle();
-    world.with(ann, |cluster, now| cluster.ask_key(now, &handle)).expect("nothing else is asked");
-    let question = world.bots[ann].cluster.as_ref().and_then(|cluster| cluster.question.as_ref());
+    let handle = world
+        .directory(bob)
+        .and_then(|it| it.get(&world.id(bob)))
+        .expect("a member")
+        .handle();
+    world
+        .with(ann, |cluster, now| cluster.ask_key(now, &handle))
+        .expect("nothing else is asked");
+    let question = world.bots[ann]
+        .cluster
+        .as_ref()
+        .and_then(|cluster| cluster.question.as_ref());
     let (password, ip) = (question.expect("it is open").password, world.bots[RELAY].ip);
     for number in 0..300_u16 {
         let mut seed = [9; 32];
@@ -476,10 +594,18 @@ fn whoever_knows_the_password_of_a_question_keeps_no_voter_out() {
         // Each comes twice.
         (0..2).for_each(|_| _ = world.knock_at(ann, key, ip, &password));
     }
-    let links = world.bots[ann].cluster.as_ref().expect("it runs").links_of(LinkErrand::Voter);
+    let links = world.bots[ann]
+        .cluster
+        .as_ref()
+        .expect("it runs")
+        .links_of(LinkErrand::Voter);
     assert_eq!(links.len(), 4);
     world.run(11 * SECOND);
-    let key = ClusterEvent::Key { handle, key: Some(world.id(bob)), votes: (4, 4) };
+    let key = ClusterEvent::Key {
+        handle,
+        key: Some(world.id(bob)),
+        votes: (4, 4),
+    };
     assert_eq!(world.bots[ann].events.last(), Some(&key));
 }
 
@@ -494,7 +620,11 @@ fn two_friends_who_call_each_other_at_once_have_one_link() {
     say(&mut world, bob, ann, b"2");
     world.run(SECOND);
     assert_eq!((heard(&world, ann).len(), heard(&world, bob).len()), (1, 1));
-    let links = world.bots[ann].cluster.as_ref().expect("it runs").links_of(LinkErrand::Friend);
+    let links = world.bots[ann]
+        .cluster
+        .as_ref()
+        .expect("it runs")
+        .links_of(LinkErrand::Friend);
     assert_eq!(links.len(), 1);
 }
 
@@ -506,7 +636,9 @@ fn c28_a_strangers_key_is_what_most_of_its_cluster_say() {
     assert_eq!((world.traffic[&POLL].0, world.traffic[&BALLOT].0), (3, 4));
     // Half of them is no majority.
     let controller = world.controller(bob);
-    let voters: Vec<usize> = (1..13).filter(|at| world.controller(*at) == controller && *at != bob).collect();
+    let voters: Vec<usize> = (1..13)
+        .filter(|at| world.controller(*at) == controller && *at != bob)
+        .collect();
     world.cut(&voters[..2], &[ann], true);
     assert_eq!(ask(&mut world, ann, bob), (None, (2, 4)));
 }
@@ -514,12 +646,25 @@ fn c28_a_strangers_key_is_what_most_of_its_cluster_say() {
 #[test]
 fn c28_a_member_whose_key_nobody_sees_gets_no_votes() {
     let (mut world, ann, bob) = world();
-    let handle = world.directory(bob).and_then(|it| it.get(&world.id(bob))).expect("a member").handle();
+    let handle = world
+        .directory(bob)
+        .and_then(|it| it.get(&world.id(bob)))
+        .expect("a member")
+        .handle();
     world.kill(bob);
-    world.with(ann, |cluster, now| cluster.ask_key(now, &handle)).expect("nothing else is asked");
-    assert_eq!(world.with(ann, |cluster, now| cluster.ask_key(now, &handle)), Err(ClusterError::Busy));
+    world
+        .with(ann, |cluster, now| cluster.ask_key(now, &handle))
+        .expect("nothing else is asked");
+    assert_eq!(
+        world.with(ann, |cluster, now| cluster.ask_key(now, &handle)),
+        Err(ClusterError::Busy)
+    );
     world.run(11 * SECOND);
-    let key = ClusterEvent::Key { handle, key: None, votes: (0, 0) };
+    let key = ClusterEvent::Key {
+        handle,
+        key: None,
+        votes: (0, 0),
+    };
     assert_eq!(world.bots[ann].events.last(), Some(&key));
 }
 
@@ -527,10 +672,14 @@ fn c28_a_member_whose_key_nobody_sees_gets_no_votes() {
 fn c29_members_behind_one_address_have_one_vote() {
     let (mut world, ann, bob) = world();
     let controller = world.controller(bob);
-    let voters: Vec<usize> = (1..13).filter(|at| world.controller(*at) == controller && *at != bob).collect();
+    let voters: Vec<usize> = (1..13)
+        .filter(|at| world.controller(*at) == controller && *at != bob)
+        .collect();
     // They are dialled elsewhere, but come from here.
     let ip = world.bots[voters[0]].ip;
-    voters.iter().for_each(|voter| world.bots[*voter].seen_from = Some(ip));
+    voters
+        .iter()
+        .for_each(|voter| world.bots[*voter].seen_from = Some(ip));
     assert_eq!(ask(&mut world, ann, bob), (None, (2, 4)));
 }
 
@@ -539,10 +688,24 @@ fn c30_a_key_that_was_found_is_kept_and_not_asked_for_again() {
     let (mut world, ann, bob) = world();
     for (one, other) in [(ann, bob), (bob, ann)] {
         let (key, _) = ask(&mut world, one, other);
-        world.with(one, |cluster, now| cluster.befriend(now, key.expect("a majority"))).expect("there is room");
+        world
+            .with(one, |cluster, now| {
+                cluster.befriend(now, key.expect("a majority"))
+            })
+            .expect("there is room");
     }
-    let code = |bot: usize, friend| world.bots[bot].cluster.as_ref().expect("it runs").code_with(&world.id(friend));
-    assert!(code(ann, bob) == code(bob, ann) && code(ann, bob) != code(ann, 1) && code(ann, bob).len() == 24);
+    let code = |bot: usize, friend| {
+        world.bots[bot]
+            .cluster
+            .as_ref()
+            .expect("it runs")
+            .code_with(&world.id(friend))
+    };
+    assert!(
+        code(ann, bob) == code(bob, ann)
+            && code(ann, bob) != code(ann, 1)
+            && code(ann, bob).len() == 24
+    );
     world.traffic.clear();
     call(&mut world, ann, bob);
     world.run(SECOND);
@@ -552,8 +715,19 @@ fn c30_a_key_that_was_found_is_kept_and_not_asked_for_again() {
 #[test]
 fn a_handle_that_is_none_is_refused() {
     let (mut world, ann, _) = world();
-    for handle in ["", "ann", "ann#", "ann#70tm60g", "ann#70tm60gcc", "an n#70tm60gc", "ann#70tm#0gc"] {
-        assert_eq!(world.with(ann, |cluster, now| cluster.ask_key(now, handle)), Err(ClusterError::BadHandle));
+    for handle in [
+        "",
+        "ann",
+        "ann#",
+        "ann#70tm60g",
+        "ann#70tm60gcc",
+        "an n#70tm60gc",
+        "ann#70tm#0gc",
+    ] {
+        assert_eq!(
+            world.with(ann, |cluster, now| cluster.ask_key(now, handle)),
+            Err(ClusterError::BadHandle)
+        );
     }
 }
 
@@ -568,10 +742,14 @@ fn a_contact_request_goes_once_to_each_controller() {
     for _ in 0..3 {
         // The first ones make the tree.
         let friend = world.id(bob);
-        world.with(ann, |cluster, now| cluster.call(now, friend)).expect("a friend");
+        world
+            .with(ann, |cluster, now| cluster.call(now, friend))
+            .expect("a friend");
         world.run(5 * SECOND);
         world.with(ann, |cluster, now| cluster.unfriend(now, &friend));
-        world.with(ann, |cluster, now| cluster.befriend(now, friend)).expect("there is room");
+        world
+            .with(ann, |cluster, now| cluster.befriend(now, friend))
+            .expect("there is room");
         world.run(Duration::from_secs(1));
     }
     world.traffic.clear();

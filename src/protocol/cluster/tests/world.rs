@@ -14,7 +14,9 @@ use crate::crypto::Pure;
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::ids::LinkId;
 use crate::link::{Code, Fault};
-use crate::protocol::cluster::{Cluster, ClusterAction, ClusterConfig, ClusterEvent, Directory, Knock};
+use crate::protocol::cluster::{
+    Cluster, ClusterAction, ClusterConfig, ClusterEvent, Directory, Knock,
+};
 use crate::time::{Instant, Now, UnixMillis};
 
 pub(super) const RELAY: usize = 0;
@@ -25,7 +27,12 @@ pub(super) const LATENCY: Duration = Duration::from_millis(40);
 const DISK: Duration = Duration::from_millis(5);
 
 enum WorldStep {
-    Knock { from: usize, link: LinkId, peer: BotId, credentials: Bytes },
+    Knock {
+        from: usize,
+        link: LinkId,
+        peer: BotId,
+        credentials: Bytes,
+    },
     Open(LinkId),
     Refused(LinkId, Option<Code>),
     Message(LinkId, Bytes),
@@ -103,7 +110,10 @@ impl ClusterWorld {
         seed[..8].copy_from_slice(&(at as u64).to_be_bytes());
         let identity = Identity::from_seed(seed);
         let ip = IpAddr::V4(Ipv4Addr::from(FIRST_IP + at as u32));
-        let relay = self.bots.first().map(|relay| (relay.identity.id(), SocketAddr::new(relay.ip, PORT)));
+        let relay = self
+            .bots
+            .first()
+            .map(|relay| (relay.identity.id(), SocketAddr::new(relay.ip, PORT)));
         let name = ["bot", &at.to_string()].concat();
         let mut config = ClusterConfig::new(CommunityId::from_name("world"), relay, &name, PORT);
         (config.lease, config.most_members) = (self.lease, self.most_members);
@@ -135,7 +145,10 @@ impl ClusterWorld {
 
     /// The bot with this key.
     pub(super) fn who(&self, key: &BotId) -> usize {
-        self.bots.iter().position(|bot| bot.identity.id() == *key).expect("one of these")
+        self.bots
+            .iter()
+            .position(|bot| bot.identity.id() == *key)
+            .expect("one of these")
     }
 
     pub(super) fn clock(&self, bot: usize) -> Now {
@@ -154,7 +167,14 @@ impl ClusterWorld {
         let mut seed = [it.life as u8; 32];
         seed[1..9].copy_from_slice(&(bot as u64).to_be_bytes());
         let records = it.records.clone();
-        it.cluster = Some(Cluster::new(it.config.clone(), Arc::new(Pure), &it.identity, seed, now, records));
+        it.cluster = Some(Cluster::new(
+            it.config.clone(),
+            Arc::new(Pure),
+            &it.identity,
+            seed,
+            now,
+            records,
+        ));
         self.drain(bot);
     }
 
@@ -181,7 +201,9 @@ impl ClusterWorld {
                     let (ended, kept) = links.into_iter().partition(|(_, (other, _))| *other == b);
                     self.bots[a].links = kept;
                     let ended: BTreeMap<LinkId, (usize, LinkId)> = ended;
-                    ended.into_keys().for_each(|link| self.push(Duration::ZERO, a, WorldStep::End(link)));
+                    ended
+                        .into_keys()
+                        .for_each(|link| self.push(Duration::ZERO, a, WorldStep::End(link)));
                 }
             }
         }
@@ -196,8 +218,12 @@ impl ClusterWorld {
     /// Whether a bot has a lease now, or would have one if it looked at its clock.
     fn has_lease(&self, at: usize) -> bool {
         let bot = &self.bots[at];
-        let seat = bot.cluster.as_ref().and_then(|cluster| cluster.seat.as_ref());
-        bot.wakes_at <= self.now && seat.is_some_and(|seat| seat.succession.has_lease(self.clock(at).instant))
+        let seat = bot
+            .cluster
+            .as_ref()
+            .and_then(|cluster| cluster.seat.as_ref());
+        bot.wakes_at <= self.now
+            && seat.is_some_and(|seat| seat.succession.has_lease(self.clock(at).instant))
     }
 
     /// Two never lead one cluster at a time.
@@ -216,7 +242,8 @@ impl ClusterWorld {
     fn push(&mut self, after: Duration, bot: usize, step: WorldStep) {
         self.steps += 1;
         let life = self.bots[bot].life;
-        self.queue.insert((self.now + after, self.steps), (bot, life, step));
+        self.queue
+            .insert((self.now + after, self.steps), (bot, life, step));
     }
 
     /// Runs for so long.
@@ -227,10 +254,17 @@ impl ClusterWorld {
     }
 
     /// Runs until something is so; after this time at the latest. How long it took.
-    pub(super) fn until(&mut self, most: Duration, is_done: impl Fn(&Self) -> bool) -> Option<Duration> {
+    pub(super) fn until(
+        &mut self,
+        most: Duration,
+        is_done: impl Fn(&Self) -> bool,
+    ) -> Option<Duration> {
         let start = self.now;
         while !is_done(self) {
-            let entry = self.queue.first_entry().filter(|entry| entry.key().0 <= start + most)?;
+            let entry = self
+                .queue
+                .first_entry()
+                .filter(|entry| entry.key().0 <= start + most)?;
             let ((at, _), (bot, life, step)) = entry.remove_entry();
             self.now = at;
             if at < self.bots[bot].wakes_at {
@@ -259,16 +293,27 @@ impl ClusterWorld {
             return;
         }
         match step {
-            WorldStep::Knock { from, link, peer, credentials } => self.knock(bot, from, link, peer, credentials),
+            WorldStep::Knock {
+                from,
+                link,
+                peer,
+                credentials,
+            } => self.knock(bot, from, link, peer, credentials),
             WorldStep::Open(link) => {
                 if self.bots[bot].links.contains_key(&link) {
-                    self.with(bot, |cluster, now| cluster.handle_link_up(now, link, 2 * LATENCY));
+                    self.with(bot, |cluster, now| {
+                        cluster.handle_link_up(now, link, 2 * LATENCY)
+                    });
                 }
             }
-            WorldStep::Refused(link, code) => self.with(bot, |cluster, now| cluster.handle_link_down(now, link, code)),
+            WorldStep::Refused(link, code) => self.with(bot, |cluster, now| {
+                cluster.handle_link_down(now, link, code)
+            }),
             WorldStep::End(link) => {
                 self.bots[bot].links.remove(&link);
-                self.with(bot, |cluster, now| cluster.handle_link_down(now, link, None));
+                self.with(bot, |cluster, now| {
+                    cluster.handle_link_down(now, link, None)
+                });
             }
             WorldStep::Message(link, bytes) => {
                 if !self.bots[bot].links.contains_key(&link) {
@@ -276,15 +321,23 @@ impl ClusterWorld {
                 }
                 let count = self.traffic.entry(number(&bytes)).or_default();
                 *count = (count.0 + 1, count.1 + bytes.len());
-                if let Err(fault) = self.with(bot, |cluster, now| cluster.handle_message(now, link, &bytes)) {
+                if let Err(fault) = self.with(bot, |cluster, now| {
+                    cluster.handle_message(now, link, &bytes)
+                }) {
                     self.bots[bot].faults.push(fault);
                     self.hang_up(bot, link);
-                    self.with(bot, |cluster, now| cluster.handle_link_down(now, link, None));
+                    self.with(bot, |cluster, now| {
+                        cluster.handle_link_down(now, link, None)
+                    });
                 }
             }
             WorldStep::Persisted(write) => {
                 let it = &mut self.bots[bot];
-                while let Some(entry) = it.written.first_entry().filter(|entry| *entry.key() <= write) {
+                while let Some(entry) = it
+                    .written
+                    .first_entry()
+                    .filter(|entry| *entry.key() <= write)
+                {
                     let (key, value) = entry.remove();
                     it.records.insert(key, value);
                 }
@@ -303,9 +356,19 @@ impl ClusterWorld {
             return self.push(LATENCY, from, WorldStep::Refused(link, None));
         }
         let ip = self.bots[from].seen_from.unwrap_or(self.bots[from].ip);
-        let caller = Knock { key: self.id(from), ip, credentials, round_trip: 2 * LATENCY };
+        let caller = Knock {
+            key: self.id(from),
+            ip,
+            credentials,
+            round_trip: 2 * LATENCY,
+        };
         let now = self.clock(bot);
-        match self.bots[bot].cluster.as_mut().expect("it runs").handle_knock(now, &caller) {
+        match self.bots[bot]
+            .cluster
+            .as_mut()
+            .expect("it runs")
+            .handle_knock(now, &caller)
+        {
             Ok(own) => {
                 self.bots[bot].links.insert(own, (from, link));
                 self.bots[from].links.insert(link, (bot, own));
@@ -330,18 +393,38 @@ impl ClusterWorld {
                         self.push(LATENCY, other, WorldStep::Message(theirs, bytes));
                     }
                 }
-                ClusterAction::Dial { link, peer, address, credentials } => {
+                ClusterAction::Dial {
+                    link,
+                    peer,
+                    address,
+                    credentials,
+                } => {
                     let is_there = |other: &ClusterBot| {
-                        other.ip == address.ip() && !other.is_hidden && other.config.port == address.port()
+                        other.ip == address.ip()
+                            && !other.is_hidden
+                            && other.config.port == address.port()
                     };
                     // Most have the address with which they began.
-                    let IpAddr::V4(ip) = address.ip() else { unreachable!("there is no other") };
+                    let IpAddr::V4(ip) = address.ip() else {
+                        unreachable!("there is no other")
+                    };
                     let usual = u32::from(ip).wrapping_sub(FIRST_IP) as usize;
                     let usual = Some(usual).filter(|at| self.bots.get(*at).is_some_and(is_there));
                     let to = usual.or_else(|| self.bots.iter().position(is_there));
                     match to.filter(|to| !self.cut.contains(&(bot, *to))) {
-                        Some(to) => self.push(3 * LATENCY, to, WorldStep::Knock { from: bot, link, peer, credentials }),
-                        None => self.push(Duration::from_secs(1), bot, WorldStep::Refused(link, None)),
+                        Some(to) => self.push(
+                            3 * LATENCY,
+                            to,
+                            WorldStep::Knock {
+                                from: bot,
+                                link,
+                                peer,
+                                credentials,
+                            },
+                        ),
+                        None => {
+                            self.push(Duration::from_secs(1), bot, WorldStep::Refused(link, None))
+                        }
                     }
                 }
                 ClusterAction::Close { link, .. } => self.hang_up(bot, link),
@@ -353,8 +436,11 @@ impl ClusterWorld {
             }
         }
         let wake_at = self.bots[bot].cluster.as_ref().and_then(Cluster::wake_at);
-        let wake_at = wake_at.map(|at| (at + self.bots[bot].slept).max(self.now + Duration::from_nanos(1)));
-        if let Some(at) = wake_at.filter(|at| self.bots[bot].tick_at.is_none_or(|tick_at| *at < tick_at)) {
+        let wake_at =
+            wake_at.map(|at| (at + self.bots[bot].slept).max(self.now + Duration::from_nanos(1)));
+        if let Some(at) =
+            wake_at.filter(|at| self.bots[bot].tick_at.is_none_or(|tick_at| *at < tick_at))
+        {
             self.bots[bot].tick_at = Some(at);
             self.push(at.since(self.now), bot, WorldStep::Tick);
         }
@@ -372,10 +458,13 @@ impl ClusterWorld {
         let bot = self.add();
         self.join(bot);
         let is_refused = |world: &Self| world.bots[bot].events.contains(&ClusterEvent::NoRoom);
-        self.until(Duration::from_secs(60), |world| world.directory(bot).is_some() || is_refused(world))
-            .expect("an answer");
+        self.until(Duration::from_secs(60), |world| {
+            world.directory(bot).is_some() || is_refused(world)
+        })
+        .expect("an answer");
         if is_refused(self) {
-            self.with(bot, |cluster, now| cluster.found(now)).expect("it was refused");
+            self.with(bot, |cluster, now| cluster.found(now))
+                .expect("it was refused");
         }
         self.run(Duration::from_secs(1));
         bot
@@ -394,7 +483,9 @@ impl ClusterWorld {
 
     /// Bots that lead their clusters now.
     pub(super) fn acting(&self) -> Vec<usize> {
-        (1..self.bots.len()).filter(|at| self.has_lease(*at)).collect()
+        (1..self.bots.len())
+            .filter(|at| self.has_lease(*at))
+            .collect()
     }
 
     pub(super) fn controller(&self, of: usize) -> usize {
@@ -402,13 +493,29 @@ impl ClusterWorld {
     }
 
     pub(super) fn backup(&self, of: usize) -> usize {
-        self.who(&self.directory(of).and_then(|it| it.backup).expect("a backup"))
+        self.who(
+            &self
+                .directory(of)
+                .and_then(|it| it.backup)
+                .expect("a backup"),
+        )
     }
 
     /// Another handshake than a bot of this world makes; what the other end says.
-    pub(super) fn knock_at(&mut self, bot: usize, key: BotId, ip: IpAddr, credentials: &[u8]) -> Result<LinkId, Code> {
+    pub(super) fn knock_at(
+        &mut self,
+        bot: usize,
+        key: BotId,
+        ip: IpAddr,
+        credentials: &[u8],
+    ) -> Result<LinkId, Code> {
         let credentials = Bytes::copy_from_slice(credentials);
-        let caller = Knock { key, ip, credentials, round_trip: LATENCY };
+        let caller = Knock {
+            key,
+            ip,
+            credentials,
+            round_trip: LATENCY,
+        };
         self.with(bot, |cluster, now| cluster.handle_knock(now, &caller))
     }
 }

@@ -19,7 +19,10 @@ fn id(seed: u8) -> BotId {
 }
 
 fn now(ms: u64, off_ms: i64) -> Now {
-    Now { instant: Instant::from_millis(ms), wall: UnixMillis((WALL + ms).saturating_add_signed(off_ms)) }
+    Now {
+        instant: Instant::from_millis(ms),
+        wall: UnixMillis((WALL + ms).saturating_add_signed(off_ms)),
+    }
 }
 
 fn name(name: &str) -> CommandName {
@@ -30,7 +33,9 @@ fn name(name: &str) -> CommandName {
 fn bot(seed: u8) -> Commands {
     let mut bot = Commands::new(id(seed), [seed; 32], now(0, 0));
     bot.set_members(now(0, 0), (0..4).map(id));
-    (0..4).filter(|other| *other != seed).for_each(|other| bot.set_offers_of(id(other), [name("say")]));
+    (0..4)
+        .filter(|other| *other != seed)
+        .for_each(|other| bot.set_offers_of(id(other), [name("say")]));
     bot
 }
 
@@ -59,7 +64,10 @@ fn work(bot: &mut Commands, now: Now) -> Vec<CommandAction> {
 }
 
 fn to(who: u8, message: CommandMessage) -> CommandAction {
-    CommandAction::Send { to: Some(id(who)), message }
+    CommandAction::Send {
+        to: Some(id(who)),
+        message,
+    }
 }
 
 fn answer(call: CallId, answer: Answer) -> CommandMessage {

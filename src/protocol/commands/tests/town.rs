@@ -53,7 +53,9 @@ fn name_of(name: u8) -> CommandName {
 }
 
 fn place(of: BotId) -> usize {
-    (0..BOTS).find(|bot| id(*bot as u8) == of).expect("one of the town")
+    (0..BOTS)
+        .find(|bot| id(*bot as u8) == of)
+        .expect("one of the town")
 }
 
 impl CommandTown {
@@ -87,7 +89,8 @@ impl CommandTown {
         self.starts = self.starts.wrapping_add(1);
         let now = self.now(who);
         let host = &mut self.hosts[who];
-        let (mut commands, damaged) = Commands::restore(id(who as u8), [self.starts; 32], now, host.disk.clone());
+        let (mut commands, damaged) =
+            Commands::restore(id(who as u8), [self.starts; 32], now, host.disk.clone());
         assert!(damaged.is_empty(), "{damaged:?}");
         // A small memory forgets early: one run at a time for each caller, and two for all.
         (commands.memory.most_of_one, commands.memory.most_of_all) = (18_000, 35_000);
@@ -106,7 +109,12 @@ impl CommandTown {
 
     fn step(&mut self, step: &CommandStep) {
         match *step {
-            CommandStep::Call { who, target, name, span_ms } => self.call(who, target, name, span_ms),
+            CommandStep::Call {
+                who,
+                target,
+                name,
+                span_ms,
+            } => self.call(who, target, name, span_ms),
             CommandStep::Work { who, most } => {
                 (0..most).all(|_| self.work(who));
             }
@@ -118,7 +126,10 @@ impl CommandTown {
                 self.wire.remove(index.index(self.wire.len()));
             }
             CommandStep::Replay(index, to) if !self.sent.is_empty() => {
-                self.hand_in(SentMessage { to, ..self.sent[index.index(self.sent.len())] });
+                self.hand_in(SentMessage {
+                    to,
+                    ..self.sent[index.index(self.sent.len())]
+                });
             }
             CommandStep::Deliver(_) | CommandStep::Lose(_) | CommandStep::Replay(..) => {}
             CommandStep::Sync(who) => self.sync(who),
@@ -134,7 +145,11 @@ impl CommandTown {
                 }
                 self.start(who);
             }
-            CommandStep::Allow { who, name, is_allowed } => {
+            CommandStep::Allow {
+                who,
+                name,
+                is_allowed,
+            } => {
                 let (commands, which) = (&mut self.hosts[who].commands, Which::One(name_of(name)));
                 if is_allowed {
                     commands.allow(Who::Everybody, which);
@@ -142,9 +157,17 @@ impl CommandTown {
                     commands.forbid(Who::Everybody, which);
                 }
             }
-            CommandStep::Offer { who, name, is_offered } => {
+            CommandStep::Offer {
+                who,
+                name,
+                is_offered,
+            } => {
                 let commands = &mut self.hosts[who].commands;
-                if is_offered { commands.offer(name_of(name), "") } else { commands.withdraw(name_of(name).as_str()) }
+                if is_offered {
+                    commands.offer(name_of(name), "")
+                } else {
+                    commands.withdraw(name_of(name).as_str())
+                }
             }
             CommandStep::Round => {
                 self.round();
@@ -159,43 +182,77 @@ impl CommandTown {
             _ => Target::Any,
         };
         let within = Duration::from_millis(span_ms);
-        let request = Request { within, ..Request::new(target, name_of(name), NULL) };
+        let request = Request {
+            within,
+            ..Request::new(target, name_of(name), NULL)
+        };
         let now = self.now(who);
         let host = &mut self.hosts[who];
         if let Ok(call) = host.commands.call(now, request) {
             host.waits.push(call);
-            self.truth.calls.insert(RunId { caller: id(who as u8), call }, target);
+            self.truth.calls.insert(
+                RunId {
+                    caller: id(who as u8),
+                    call,
+                },
+                target,
+            );
         }
     }
 
     /// Does one action of a bot.
     fn work(&mut self, who: usize) -> bool {
-        let Some(action) = self.hosts[who].commands.poll() else { return false };
+        let Some(action) = self.hosts[who].commands.poll() else {
+            return false;
+        };
         match action {
             CommandAction::Send { to, message } => {
                 let to = match to {
                     Some(to) => [place(to)].into(),
                     None => (0..BOTS).filter(|to| *to != who).collect::<Vec<_>>(),
                 };
-                let letters = to.iter().map(|to| SentMessage { from: who, to: *to, which: self.letters.len() });
+                let letters = to.iter().map(|to| SentMessage {
+                    from: who,
+                    to: *to,
+                    which: self.letters.len(),
+                });
                 let letters: Vec<SentMessage> = letters.collect();
                 self.wire.extend(&letters);
                 self.sent.extend(&letters);
                 self.letters.push(message);
             }
-            CommandAction::Persist { write, key, value } => self.hosts[who].cache.push((write, key, value)),
+            CommandAction::Persist { write, key, value } => {
+                self.hosts[who].cache.push((write, key, value))
+            }
             CommandAction::Notify(CommandEvent::Run(run)) => {
-                assert_eq!(self.truth.begun.insert((who, run.id), None), None, "it began a second time");
+                assert_eq!(
+                    self.truth.begun.insert((who, run.id), None),
+                    None,
+                    "it began a second time"
+                );
                 let target = self.truth.calls[&run.id];
-                assert!(!matches!(target, Target::One(one) if one != id(who as u8)), "another one was called");
+                assert!(
+                    !matches!(target, Target::One(one) if one != id(who as u8)),
+                    "another one was called"
+                );
                 self.hosts[who].running.push(run);
             }
             CommandAction::Notify(CommandEvent::Answer { call, from, answer }) => {
-                self.truth.heard.push((place(from), RunId { caller: id(who as u8), call }, answer));
+                self.truth.heard.push((
+                    place(from),
+                    RunId {
+                        caller: id(who as u8),
+                        call,
+                    },
+                    answer,
+                ));
             }
             CommandAction::Notify(CommandEvent::Ended { call, .. }) => {
                 let waits = &mut self.hosts[who].waits;
-                let at = waits.iter().position(|wait| *wait == call).expect("each call ends once");
+                let at = waits
+                    .iter()
+                    .position(|wait| *wait == call)
+                    .expect("each call ends once");
                 waits.remove(at);
             }
         }
@@ -206,15 +263,21 @@ impl CommandTown {
         let (now, message) = (self.now(letter.to), self.letters[letter.which].clone());
         let mut bytes = bytes::BytesMut::new();
         message.encode(&mut bytes);
-        assert_eq!(CommandMessage::decode(&bytes.freeze()).as_ref(), Ok(&message));
-        self.hosts[letter.to].commands.handle_message(now, id(letter.from as u8), message);
+        assert_eq!(
+            CommandMessage::decode(&bytes.freeze()).as_ref(),
+            Ok(&message)
+        );
+        self.hosts[letter.to]
+            .commands
+            .handle_message(now, id(letter.from as u8), message);
     }
 
     fn sync(&mut self, who: usize) {
         let now = self.now(who);
         let host = &mut self.hosts[who];
         let last = host.cache.last().map(|(write, ..)| *write);
-        host.disk.extend(host.cache.drain(..).map(|(_, key, value)| (key, value)));
+        host.disk
+            .extend(host.cache.drain(..).map(|(_, key, value)| (key, value)));
         if let Some(write) = last {
             host.commands.persisted(now, write);
         }
@@ -228,9 +291,15 @@ impl CommandTown {
             let outcome = match how {
                 0 => Outcome::Failed(words),
                 1 => Outcome::Refused(words),
-                _ => Outcome::Done([&[0x1b][..], &self.truth.results.to_be_bytes()].concat().into()),
+                _ => Outcome::Done(
+                    [&[0x1b][..], &self.truth.results.to_be_bytes()]
+                        .concat()
+                        .into(),
+                ),
             };
-            let done = self.hosts[who].commands.finish(now, &run.id, outcome.clone());
+            let done = self.hosts[who]
+                .commands
+                .finish(now, &run.id, outcome.clone());
             if done.is_ok() {
                 self.truth.begun.insert((who, run.id), Some(outcome));
             } else {
@@ -244,7 +313,10 @@ impl CommandTown {
         for who in 0..BOTS {
             let now = self.now(who);
             self.hosts[who].commands.handle_tick(now);
-            assert!(self.hosts[who].commands.wake_at() > now.instant, "the host would spin");
+            assert!(
+                self.hosts[who].commands.wake_at() > now.instant,
+                "the host would spin"
+            );
         }
     }
 
@@ -276,8 +348,18 @@ impl CommandTown {
     }
 
     fn check(&self) {
-        for (run, _) in self.truth.calls.iter().filter(|(_, target)| **target == Target::Any) {
-            let begun = self.truth.begun.keys().filter(|(_, begun)| begun == run).count();
+        for (run, _) in self
+            .truth
+            .calls
+            .iter()
+            .filter(|(_, target)| **target == Target::Any)
+        {
+            let begun = self
+                .truth
+                .begun
+                .keys()
+                .filter(|(_, begun)| begun == run)
+                .count();
             assert!(begun <= 1, "{begun} of several ran it");
         }
         for (who, run, answer) in &self.truth.heard {

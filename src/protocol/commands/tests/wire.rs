@@ -26,7 +26,13 @@ fn examples() -> Vec<(&'static str, CommandMessage)> {
     let mut all = [
         ("call to all", CommandMessage::Call(one.clone())),
         ("call with a pass", CommandMessage::Call(to_one)),
-        ("ready", CommandMessage::Ready { call: one.id, pass: Pass([7; 24]) }),
+        (
+            "ready",
+            CommandMessage::Ready {
+                call: one.id,
+                pass: Pass([7; 24]),
+            },
+        ),
         ("ask", CommandMessage::Ask(one.id)),
     ]
     .to_vec();
@@ -52,11 +58,31 @@ fn examples() -> Vec<(&'static str, CommandMessage)> {
 fn refused() -> Vec<(&'static str, Bytes)> {
     let (good, id) = (call(1), call(1).id);
     let changed = [
-        ("CALL without time", Call { span_ms: 0, ..good.clone() }),
-        ("CALL of more than a day", Call { span_ms: MAX_SPAN_MS + 1, ..good.clone() }),
-        ("CALL with too long arguments", Call { arguments: [0; MAX_VALUE + 1][..].into(), ..good.clone() }),
+        (
+            "CALL without time",
+            Call {
+                span_ms: 0,
+                ..good.clone()
+            },
+        ),
+        (
+            "CALL of more than a day",
+            Call {
+                span_ms: MAX_SPAN_MS + 1,
+                ..good.clone()
+            },
+        ),
+        (
+            "CALL with too long arguments",
+            Call {
+                arguments: [0; MAX_VALUE + 1][..].into(),
+                ..good.clone()
+            },
+        ),
     ];
-    let mut all: Vec<_> = changed.map(|(name, call)| (name, encode(&CommandMessage::Call(call)))).into();
+    let mut all: Vec<_> = changed
+        .map(|(name, call)| (name, encode(&CommandMessage::Call(call))))
+        .into();
     let mut named = encode(&CommandMessage::Call(good)).to_vec();
     let at = named.windows(3).position(|bytes| bytes == b"say").unwrap();
     named[at] = b'S';
@@ -92,12 +118,18 @@ fn refused() -> Vec<(&'static str, Bytes)> {
 #[test]
 fn command_messages_have_the_bytes_of_the_vectors() {
     let listed = |(name, message): (&str, Bytes)| json!({"name": name, "message": hex(&message)});
-    let messages: Vec<_> = examples().iter().map(|(name, message)| listed((name, encode(message)))).collect();
+    let messages: Vec<_> = examples()
+        .iter()
+        .map(|(name, message)| listed((name, encode(message))))
+        .collect();
     for (name, bytes) in refused() {
         assert!(CommandMessage::decode(&bytes).is_err(), "{name}");
     }
     let refused: Vec<_> = refused().into_iter().map(listed).collect();
-    check("command-messages.json", &json!({"messages": messages, "refused": refused}));
+    check(
+        "command-messages.json",
+        &json!({"messages": messages, "refused": refused}),
+    );
 }
 
 #[test]
@@ -120,7 +152,17 @@ fn names_are_short_words_and_words_are_one_line() {
     for good in ["a", "say", "mod.kick-all2", &"a".repeat(32)] {
         assert!(CommandName::new(good).is_ok(), "{good}");
     }
-    for bad in ["", "Say", "1st", ".x", "-x", "a b", "é", "a_b", &"a".repeat(33)] {
+    for bad in [
+        "",
+        "Say",
+        "1st",
+        ".x",
+        "-x",
+        "a b",
+        "é",
+        "a_b",
+        &"a".repeat(33),
+    ] {
         assert_eq!(CommandName::new(bad), Err(NameError), "{bad}");
     }
     assert_eq!(Words::new("a\r\nQUIT\u{85}").as_str(), "a  QUIT ");
@@ -132,7 +174,10 @@ fn every_message_is_one_value_to_another_library() {
     for (name, message) in examples() {
         let bytes = encode(&message);
         let mut rest = &bytes[..];
-        assert!(ciborium::from_reader::<ciborium::Value, _>(&mut rest).is_ok() && rest.is_empty(), "{name}");
+        assert!(
+            ciborium::from_reader::<ciborium::Value, _>(&mut rest).is_ok() && rest.is_empty(),
+            "{name}"
+        );
     }
 }
 

@@ -53,7 +53,11 @@ impl Session {
 
     pub(super) fn wake_at(&self, now: Instant) -> Instant {
         let slow_at = self.slow_at(GRACE);
-        if slow_at > now { slow_at.min(self.ends_at()) } else { self.ends_at() }
+        if slow_at > now {
+            slow_at.min(self.ends_at())
+        } else {
+            self.ends_at()
+        }
     }
 }
 
@@ -70,49 +74,80 @@ struct Taken {
 impl Replica {
     /// Compares with the best neighbour that was not asked in this round; false when there is none.
     pub(super) fn compare_with_neighbour(&mut self) -> bool {
-        let open =
-            self.peers.iter().filter(|(_, peer)| peer.head.is_some() && !self.round.compared.contains_key(&peer.key));
+        let open = self.peers.iter().filter(|(_, peer)| {
+            peer.head.is_some() && !self.round.compared.contains_key(&peer.key)
+        });
         let best = open.min_by_key(|(_, peer)| {
             let claim = self.round.claim(&peer.key).or(peer.head.as_ref());
             // What most have is most likely true; a claim to have the newest costs nothing.
-            let rank = claim.map(|head| (self.round.support(head), head.is_synchronised, head.newest));
+            let rank =
+                claim.map(|head| (self.round.support(head), head.is_synchronised, head.newest));
             (peer.failures, core::cmp::Reverse(rank), peer.key)
         });
-        let Some(link) = best.map(|(link, _)| *link) else { return false };
+        let Some(link) = best.map(|(link, _)| *link) else {
+            return false;
+        };
         self.compare(link);
         true
     }
 
     /// Begins a comparison with a neighbour.
     pub(super) fn compare(&mut self, link: LinkId) {
-        let Some(peer) = self.peers.get_mut(&link) else { return };
+        let Some(peer) = self.peers.get_mut(&link) else {
+            return;
+        };
         let (with, now) = (peer.key, self.now.instant);
         (peer.compare_at, peer.compared_at, peer.refused) = (None, Some(now), None);
         peer.forget_own_questions();
-        let differing = peer.head.map_or(0, |head| head.entries.abs_diff(self.store.len() as u64));
+        let differing = peer
+            .head
+            .map_or(0, |head| head.entries.abs_diff(self.store.len() as u64));
         let (mut asker, mut out) = (Asker::default(), Vec::new());
-        asker.start(&mut self.store, u32::try_from(differing).unwrap_or(u32::MAX), &mut out);
-        self.session =
-            Some(Session { with, link, asker, began: now, heard: now, taken: 0, has_refused: false, told: 0 });
+        asker.start(
+            &mut self.store,
+            u32::try_from(differing).unwrap_or(u32::MAX),
+            &mut out,
+        );
+        self.session = Some(Session {
+            with,
+            link,
+            asker,
+            began: now,
+            heard: now,
+            taken: 0,
+            has_refused: false,
+            told: 0,
+        });
         self.ask(link, out);
     }
 
     /// A holder is not silent while questions for it are still on their way out: a question leaves now, or something that is ahead of one.
     pub(super) fn note_sent(&mut self, now: Instant, link: LinkId, message: &DataMessage) {
-        let Some(session) = self.session.as_mut().filter(|session| session.link == link) else { return };
-        if matches!(message, DataMessage::Ask(_)) || self.peers.get(&link).is_some_and(DataPeer::has_own_questions) {
+        let Some(session) = self.session.as_mut().filter(|session| session.link == link) else {
+            return;
+        };
+        if matches!(message, DataMessage::Ask(_))
+            || self
+                .peers
+                .get(&link)
+                .is_some_and(DataPeer::has_own_questions)
+        {
             session.heard = session.heard.max(now);
         }
     }
 
     fn ask(&mut self, link: LinkId, questions: Vec<Bytes>) {
-        questions.into_iter().for_each(|question| self.say(link, DataMessage::Ask(question)));
+        questions
+            .into_iter()
+            .for_each(|question| self.say(link, DataMessage::Ask(question)));
     }
 
     /// A neighbour answers.
     pub(super) fn take_answer(&mut self, link: LinkId, answer: &[u8]) -> Result<(), DataRefusal> {
         // Others come too late.
-        let Some(session) = self.session.as_mut().filter(|session| session.link == link) else { return Ok(()) };
+        let Some(session) = self.session.as_mut().filter(|session| session.link == link) else {
+            return Ok(());
+        };
         session.heard = self.now.instant;
         let mut out = Vec::new();
         let Ok(progress) = session.asker.handle(&mut self.store, answer, &mut out) else {
@@ -125,7 +160,9 @@ impl Replica {
 
     fn take_progress(&mut self, link: LinkId, progress: Progress) -> Result<(), DataRefusal> {
         let found = self.take_found(link, &progress.found);
-        let Some(session) = &mut self.session else { return Ok(()) };
+        let Some(session) = &mut self.session else {
+            return Ok(());
+        };
         let Ok(taken) = found else {
             self.finish(End::GaveUp);
             return Err(DataRefusal::Forged);
@@ -137,7 +174,10 @@ impl Replica {
         let is_news = progress.end.is_none() && progress.done >= session.told + PROGRESS;
         if is_news {
             session.told = progress.done;
-            self.notify(DataEvent::Progress { done: progress.done, expected: progress.expected });
+            self.notify(DataEvent::Progress {
+                done: progress.done,
+                expected: progress.expected,
+            });
         }
         if taken.is_gap {
             self.doubt();
@@ -181,7 +221,12 @@ impl Replica {
     }
 
     fn finish(&mut self, end: End) {
-        let Some(Session { with, link, taken, .. }) = self.session.take() else { return };
+        let Some(Session {
+            with, link, taken, ..
+        }) = self.session.take()
+        else {
+            return;
+        };
         self.round.compared.insert(with, end);
         if taken > 0 {
             // What came this way is old.
@@ -189,8 +234,16 @@ impl Replica {
         }
         if let Some(peer) = self.peers.get_mut(&link) {
             let is_in_vain = taken == 0 && end != End::Equal;
-            peer.in_vain = if is_in_vain { peer.in_vain.saturating_add(1) } else { 0 };
-            peer.failures = if end == End::GaveUp { peer.failures.saturating_add(1) } else { 0 };
+            peer.in_vain = if is_in_vain {
+                peer.in_vain.saturating_add(1)
+            } else {
+                0
+            };
+            peer.failures = if end == End::GaveUp {
+                peer.failures.saturating_add(1)
+            } else {
+                0
+            };
         }
         // Who has the same was told so by its own answer, and another word about it would be compared again.
         if taken > 0 || end != End::Equal {
@@ -205,12 +258,24 @@ impl Replica {
     /// Leaves a silent holder, and a slow one: soon, when there is another neighbour.
     pub(super) fn tick_session(&mut self) {
         let now = self.now.instant;
-        if self.session.as_ref().is_some_and(|session| session.ends_at() <= now) {
+        if self
+            .session
+            .as_ref()
+            .is_some_and(|session| session.ends_at() <= now)
+        {
             return self.finish(End::GaveUp);
         }
-        let Some(session) = self.session.as_ref().filter(|session| session.slow_at(GRACE) <= now) else { return };
+        let Some(session) = self
+            .session
+            .as_ref()
+            .filter(|session| session.slow_at(GRACE) <= now)
+        else {
+            return;
+        };
         let is_next = |peer: &DataPeer| {
-            peer.key != session.with && peer.head.is_some() && !self.round.compared.contains_key(&peer.key)
+            peer.key != session.with
+                && peer.head.is_some()
+                && !self.round.compared.contains_key(&peer.key)
         };
         if self.peers.values().any(is_next) {
             self.finish(End::GaveUp);
@@ -221,12 +286,19 @@ impl Replica {
 
     /// A neighbour compares its data with this bot's. Its questions are answered when its link has room.
     pub(super) fn take_ask(&mut self, link: LinkId, question: Bytes) -> Result<(), DataRefusal> {
-        let Some(peer) = self.peers.get_mut(&link) else { return Ok(()) };
+        let Some(peer) = self.peers.get_mut(&link) else {
+            return Ok(());
+        };
         if sync::has_answer(&question).map_err(|_| DataRefusal::Layout)? {
             peer.asked_at = Some(self.now.instant);
-            return if peer.ask(question) { Ok(()) } else { Err(DataRefusal::Unwanted) };
+            return if peer.ask(question) {
+                Ok(())
+            } else {
+                Err(DataRefusal::Unwanted)
+            };
         }
-        let found = sync::answer(&mut self.store, &question, &mut Vec::new()).map_err(|_| DataRefusal::Layout)?;
+        let found = sync::answer(&mut self.store, &question, &mut Vec::new())
+            .map_err(|_| DataRefusal::Layout)?;
         if !peer.may_give(self.now.instant, found.len()) {
             return Err(DataRefusal::Unwanted);
         }
@@ -235,11 +307,16 @@ impl Replica {
 
     /// Answers a neighbour's next question, unless answers are waiting.
     pub(super) fn answer_next(&mut self, now: Instant, link: LinkId) {
-        let Some(peer) = self.peers.get_mut(&link) else { return };
-        let Some(question) = peer.next_question(now) else { return };
+        let Some(peer) = self.peers.get_mut(&link) else {
+            return;
+        };
+        let Some(question) = peer.next_question(now) else {
+            return;
+        };
         let mut out = Vec::new();
         if sync::answer(&mut self.store, &question, &mut out).is_ok() {
-            out.into_iter().for_each(|answer| peer.answer(answer, self.own_write));
+            out.into_iter()
+                .for_each(|answer| peer.answer(answer, self.own_write));
         }
     }
 }

@@ -19,7 +19,10 @@ use crate::time::UnixMillis;
 
 /// Entries that came by a comparison and go on live: what a bot wrote while it was away. For more the neighbours compare too,
 /// which costs less when they have most of it.
-pub(super) const LATE: Rate = Rate { per_second: 8, burst: 64 };
+pub(super) const LATE: Rate = Rate {
+    per_second: 8,
+    burst: 64,
+};
 /// How often neighbours are told, if anything changed.
 const TELL: Duration = Duration::from_secs(60);
 /// How long entries of a comparison are gathered before the neighbours that lack them are told.
@@ -74,7 +77,9 @@ impl Replica {
 
     /// What everybody has who has everything, however late it looked, and whatever its clock says.
     pub(super) fn settled(&self) -> EntryVersion {
-        self.watermark.settled().min(EntryVersion::at(self.now.wall))
+        self.watermark
+            .settled()
+            .min(EntryVersion::at(self.now.wall))
     }
 
     /// Whether there is a neighbour that shares data: each says at once where its own stand.
@@ -88,7 +93,11 @@ impl Replica {
     }
 
     pub(super) fn root_at(&mut self, cut: EntryVersion) -> Option<Root> {
-        if cut >= self.store.newest() { Some(self.store.root()) } else { self.store.root_at(cut) }
+        if cut >= self.store.newest() {
+            Some(self.store.root())
+        } else {
+            self.store.root_at(cut)
+        }
     }
 
     /// Tells a neighbour where the data stand at this moment, as nothing is on its way to it.
@@ -118,14 +127,24 @@ impl Replica {
         let agrees = self.agrees(&head);
         let is_behind = head.cut < self.settled() || !head.is_synchronised;
         let now = self.now.instant;
-        let is_first = self.peers.get(&link).is_some_and(|peer| peer.head.is_none());
+        let is_first = self
+            .peers
+            .get(&link)
+            .is_some_and(|peer| peer.head.is_none());
         if is_first {
             self.look_for_company();
         }
-        let Some(peer) = self.peers.get_mut(&link) else { return };
+        let Some(peer) = self.peers.get_mut(&link) else {
+            return;
+        };
         peer.head = Some(head);
         if agrees {
-            (peer.compare_at, peer.differs_since, peer.is_reported, peer.in_vain) = (None, None, false, 0);
+            (
+                peer.compare_at,
+                peer.differs_since,
+                peer.is_reported,
+                peer.in_vain,
+            ) = (None, None, false, 0);
             let key = peer.key;
             if !self.is_resting() {
                 self.round.compared.insert(key, End::Equal);
@@ -141,7 +160,10 @@ impl Replica {
             times => PAUSE.saturating_mul(1 << times.min(10)).min(MAX_PAUSE),
         };
         // Whoever says something else all the time does not keep this bot busy.
-        let at = peer.compared_at.map_or(now, |last| last + APART).max(now + pause);
+        let at = peer
+            .compared_at
+            .map_or(now, |last| last + APART)
+            .max(now + pause);
         peer.compare_at = Some(peer.compare_at.map_or(at, |before| before.min(at)));
         if pause == TURN && !is_first {
             // It may not know that this bot has something else; when a link opens both say so.
@@ -155,8 +177,14 @@ impl Replica {
         if !self.is_resting() || self.session.is_some() {
             return;
         }
-        let due = self.peers.iter().filter(|(_, peer)| peer.compare_at.is_some_and(|at| at <= now));
-        if let Some(link) = due.min_by_key(|(_, peer)| peer.compare_at).map(|(link, _)| *link) {
+        let due = self
+            .peers
+            .iter()
+            .filter(|(_, peer)| peer.compare_at.is_some_and(|at| at <= now));
+        if let Some(link) = due
+            .min_by_key(|(_, peer)| peer.compare_at)
+            .map(|(link, _)| *link)
+        {
             self.compare(link);
         }
     }
@@ -164,7 +192,8 @@ impl Replica {
     /// An entry came by a comparison: the other neighbours may lack it too.
     pub(super) fn pass_on_late(&mut self, header: EntryHeader, from: LinkId) {
         if self.late.try_take(self.now.instant) {
-            self.live.push(header, &Bytes::new(), Some(from), self.own_write);
+            self.live
+                .push(header, &Bytes::new(), Some(from), self.own_write);
         } else {
             // Entries of any age: what had settled before says nothing.
             self.watermark.jump(self.store.newest());
@@ -180,12 +209,25 @@ impl Replica {
             self.tell_at = now + TELL;
             self.say_here_to_all();
         }
-        for peer in self.peers.values_mut().filter(|peer| !peer.is_reported && peer.in_vain > 1) {
+        for peer in self
+            .peers
+            .values_mut()
+            .filter(|peer| !peer.is_reported && peer.in_vain > 1)
+        {
             let theirs = peer.head.and_then(|head| head.root);
-            if let Some(theirs) = theirs.filter(|_| peer.differs_since.is_some_and(|since| now.since(since) >= ALARM)) {
+            if let Some(theirs) = theirs.filter(|_| {
+                peer.differs_since
+                    .is_some_and(|since| now.since(since) >= ALARM)
+            }) {
                 peer.is_reported = true;
-                let found = Disagreement { peer: peer.key, ours: self.store.root(), theirs, entry: peer.refused };
-                self.outbox.push_back(DataAction::Notify(DataEvent::Diverged(Box::new(found))));
+                let found = Disagreement {
+                    peer: peer.key,
+                    ours: self.store.root(),
+                    theirs,
+                    entry: peer.refused,
+                };
+                self.outbox
+                    .push_back(DataAction::Notify(DataEvent::Diverged(Box::new(found))));
             }
         }
     }

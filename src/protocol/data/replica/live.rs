@@ -49,9 +49,20 @@ pub(super) enum Outgoing {
 
 impl Updates {
     /// Adds an entry for everybody but the neighbour that it came from. A value that is too long for one message is asked for.
-    pub(super) fn push(&mut self, header: EntryHeader, value: &Bytes, from: Option<LinkId>, needs: u64) {
+    pub(super) fn push(
+        &mut self,
+        header: EntryHeader,
+        value: &Bytes,
+        from: Option<LinkId>,
+        needs: u64,
+    ) {
         let fits = header.bytes().len() + value.len() <= PAYLOAD;
-        let item = NewEntry { header, value: if fits { value.clone() } else { Bytes::new() }, from, needs };
+        let item = NewEntry {
+            header,
+            value: if fits { value.clone() } else { Bytes::new() },
+            from,
+            needs,
+        };
         self.bytes += item.weight();
         self.items.push_back(item);
         while self.items.len() > MAX_WAITING || self.bytes > MAX_BYTES {
@@ -94,7 +105,8 @@ impl Updates {
     }
 
     fn at(&self, place: u64) -> Option<&NewEntry> {
-        self.items.get(usize::try_from(place.checked_sub(self.first)?).ok()?)
+        self.items
+            .get(usize::try_from(place.checked_sub(self.first)?).ok()?)
     }
 
     fn drop_first(&mut self) {

@@ -65,16 +65,26 @@ impl DataMessage {
         let (items, kind) = (r.array()?, r.uint()?);
         let message = match (kind, items) {
             (HERE, 2) => Self::Here(fixed(r.bytes()?, DataHead::read)?),
-            (ENTRY, 3) => Self::Entry { header: bytes.slice_ref(r.bytes()?), value: bytes.slice_ref(r.bytes()?) },
+            (ENTRY, 3) => Self::Entry {
+                header: bytes.slice_ref(r.bytes()?),
+                value: bytes.slice_ref(r.bytes()?),
+            },
             (POLL, 2) => Self::Poll(fixed(r.bytes()?, Poll::read)?),
             (CLAIM, 2) => Self::Claim(fixed(r.bytes()?, Claim::read)?),
             (ASK, 2) => Self::Ask(bytes.slice_ref(compared(&mut r)?)),
             (ANSWER, 2) => Self::Answer(bytes.slice_ref(compared(&mut r)?)),
-            (WANT, 3) => Self::Want { entry: KeyId(*r.byte_array()?), value: ValueHash(*r.byte_array()?) },
+            (WANT, 3) => Self::Want {
+                entry: KeyId(*r.byte_array()?),
+                value: ValueHash(*r.byte_array()?),
+            },
             (VALUE, 4) => {
                 let value = ValueHash(*r.byte_array()?);
                 let at = u32::try_from(r.uint()?).map_err(|_| CborError::Range)?;
-                Self::Value { value, at, bytes: bytes.slice_ref(r.bytes()?) }
+                Self::Value {
+                    value,
+                    at,
+                    bytes: bytes.slice_ref(r.bytes()?),
+                }
             }
             _ => return Err(CborError::Range),
         };
@@ -93,13 +103,21 @@ impl DataMessage {
             Self::Ask(question) => w.array(2).uint(ASK).bytes(question),
             Self::Answer(answer) => w.array(2).uint(ANSWER).bytes(answer),
             Self::Want { entry, value } => w.array(3).uint(WANT).bytes(&entry.0).bytes(&value.0),
-            Self::Value { value, at, bytes } => w.array(4).uint(VALUE).bytes(&value.0).uint((*at).into()).bytes(bytes),
+            Self::Value { value, at, bytes } => w
+                .array(4)
+                .uint(VALUE)
+                .bytes(&value.0)
+                .uint((*at).into())
+                .bytes(bytes),
         };
     }
 }
 
 /// What stands in a fixed layout of its own.
-fn fixed<T>(bytes: &[u8], read: impl FnOnce(&mut FixedReader<'_>) -> Result<T, LayoutError>) -> Result<T, CborError> {
+fn fixed<T>(
+    bytes: &[u8],
+    read: impl FnOnce(&mut FixedReader<'_>) -> Result<T, LayoutError>,
+) -> Result<T, CborError> {
     let mut r = FixedReader::new(bytes);
     let read = read(&mut r).map_err(|_| CborError::Range)?;
     r.end().map_or(Err(CborError::Range), |()| Ok(read))
@@ -107,5 +125,11 @@ fn fixed<T>(bytes: &[u8], read: impl FnOnce(&mut FixedReader<'_>) -> Result<T, L
 
 /// A question or an answer of a comparison.
 fn compared<'a>(r: &mut CborReader<'a>) -> Result<&'a [u8], CborError> {
-    r.bytes().and_then(|bytes| if (1..=MAX_SYNC).contains(&bytes.len()) { Ok(bytes) } else { Err(CborError::Range) })
+    r.bytes().and_then(|bytes| {
+        if (1..=MAX_SYNC).contains(&bytes.len()) {
+            Ok(bytes)
+        } else {
+            Err(CborError::Range)
+        }
+    })
 }

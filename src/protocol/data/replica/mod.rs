@@ -123,8 +123,11 @@ impl Replica {
         let live_rate = live_rate(&namespaces);
         let mut values = ValueStock::default();
         // Values stay with the host: only their names are noted, one after the other.
-        let others = records.into_iter().filter(|(key, value)| !values.restore(key, value));
-        let (store, damaged) = Store::restore(crypto.clone(), identity, community, namespaces, others);
+        let others = records
+            .into_iter()
+            .filter(|(key, value)| !values.restore(key, value));
+        let (store, damaged) =
+            Store::restore(crypto.clone(), identity, community, namespaces, others);
         let mut replica = Self {
             own: identity.id(),
             community,
@@ -163,7 +166,8 @@ impl Replica {
     /// Tells that a link to a member is open.
     pub fn handle_link_up(&mut self, now: Now, link: LinkId, peer: BotId) {
         self.tell_time(now);
-        self.peers.insert(link, DataPeer::new(peer, self.live.end(), now.instant));
+        self.peers
+            .insert(link, DataPeer::new(peer, self.live.end(), now.instant));
         self.say_here(link);
         self.ask_newcomer(link);
         self.ask_for_values_again();
@@ -184,7 +188,12 @@ impl Replica {
     ///
     /// # Errors
     /// [`DataRefusal`] says whether the peer is to blame.
-    pub fn handle_message(&mut self, now: Now, link: LinkId, message: DataMessage) -> Result<(), DataRefusal> {
+    pub fn handle_message(
+        &mut self,
+        now: Now,
+        link: LinkId,
+        message: DataMessage,
+    ) -> Result<(), DataRefusal> {
         self.tell_time(now);
         let result = self.take_message(link, message);
         self.settle();
@@ -234,7 +243,11 @@ impl Replica {
     pub fn next_message(&mut self, now: Instant, link: LinkId) -> Option<DataMessage> {
         loop {
             self.answer_next(now, link);
-            match self.peers.get_mut(&link)?.next(link, &self.live, self.durable) {
+            match self
+                .peers
+                .get_mut(&link)?
+                .next(link, &self.live, self.durable)
+            {
                 Outgoing::Message(message) => {
                     self.note_sent(now, link, &message);
                     self.note_given(&message);
@@ -249,17 +262,31 @@ impl Replica {
     /// When to tell the time again.
     #[must_use]
     pub fn wake_at(&self) -> Instant {
-        let tell_at = if self.session.is_none() { Some(self.tell_at) } else { None };
+        let tell_at = if self.session.is_none() {
+            Some(self.tell_at)
+        } else {
+            None
+        };
         let may_repair = self.session.is_none() && self.is_resting();
-        let compare_at = self.peers.values().filter_map(|peer| peer.compare_at).filter(|_| may_repair);
-        let parcels = self.peers.values().filter_map(|peer| peer.parcels.wake_at());
+        let compare_at = self
+            .peers
+            .values()
+            .filter_map(|peer| peer.compare_at)
+            .filter(|_| may_repair);
+        let parcels = self
+            .peers
+            .values()
+            .filter_map(|peer| peer.parcels.wake_at());
         let questions = self.peers.values().filter_map(DataPeer::answers_at);
-        let store = self
-            .store
-            .wake_at()
-            .map(|wall| self.now.instant + Duration::from_millis(wall.0.saturating_sub(self.now.wall.0)));
+        let store = self.store.wake_at().map(|wall| {
+            self.now.instant + Duration::from_millis(wall.0.saturating_sub(self.now.wall.0))
+        });
         let next = (self.round.wake_at().into_iter())
-            .chain(self.session.as_ref().map(|session| session.wake_at(self.now.instant)))
+            .chain(
+                self.session
+                    .as_ref()
+                    .map(|session| session.wake_at(self.now.instant)),
+            )
             .chain(tell_at)
             .chain(compare_at)
             .chain(parcels)
@@ -337,7 +364,10 @@ impl Replica {
         value: Option<Bytes>,
     ) -> Result<(), WriteError> {
         self.tell_time(now);
-        let said = value.as_ref().map(|value| Value::of(value).ok_or(WriteError::Value)).transpose()?;
+        let said = value
+            .as_ref()
+            .map(|value| Value::of(value).ok_or(WriteError::Value))
+            .transpose()?;
         let outside = said.as_ref().and_then(values::outside_of);
         self.store.set_override(namespace, owner, key, said)?;
         if let (Some((hash, _)), Some(value)) = (outside, value) {
@@ -381,7 +411,11 @@ impl Replica {
     /// How many long values this bot put just now and no neighbour has fetched yet, as long as there is one who might.
     #[must_use]
     pub fn ungiven_values(&self) -> usize {
-        if self.has_neighbour() { self.values.ungiven(self.now.instant) } else { 0 }
+        if self.has_neighbour() {
+            self.values.ungiven(self.now.instant)
+        } else {
+            0
+        }
     }
 
     /// How things stand.
@@ -399,12 +433,17 @@ impl Replica {
 
     fn tell_time(&mut self, now: Now) {
         let instant = now.instant.max(self.now.instant);
-        self.now = Now { instant, wall: now.wall };
+        self.now = Now {
+            instant,
+            wall: now.wall,
+        };
         self.watermark.follow(instant, self.store.newest());
     }
 
     fn take_message(&mut self, link: LinkId, message: DataMessage) -> Result<(), DataRefusal> {
-        let Some(peer) = self.peers.get_mut(&link) else { return Ok(()) };
+        let Some(peer) = self.peers.get_mut(&link) else {
+            return Ok(());
+        };
         let cost = match &message {
             // It was asked for, waits for its turn, or is paid by the entry.
             DataMessage::Answer(_) | DataMessage::Value { .. } | DataMessage::Ask(_) => 0,
@@ -424,13 +463,20 @@ impl Replica {
             DataMessage::Ask(question) => return self.take_ask(link, question),
             DataMessage::Answer(answer) => return self.take_answer(link, &answer),
             DataMessage::Want { entry, value } => self.take_want(link, entry, value),
-            DataMessage::Value { value, at, bytes } => return self.take_part(link, value, at, &bytes),
+            DataMessage::Value { value, at, bytes } => {
+                return self.take_part(link, value, at, &bytes);
+            }
         }
         Ok(())
     }
 
     /// A new entry, live.
-    fn take_entry(&mut self, link: LinkId, header: Bytes, value: &Bytes) -> Result<(), DataRefusal> {
+    fn take_entry(
+        &mut self,
+        link: LinkId,
+        header: Bytes,
+        value: &Bytes,
+    ) -> Result<(), DataRefusal> {
         let header = EntryHeader::read(header).map_err(|_| DataRefusal::Layout)?;
         if !value.is_empty() {
             let is_its_value = values::outside(&header).is_some_and(|(hash, length)| {
@@ -469,7 +515,9 @@ impl Replica {
 
     fn author(&mut self, author: BotId) -> &mut Budget {
         let (rate, now) = (self.live_rate, self.now.instant);
-        self.authors.entry(author).or_insert_with(|| Budget::new(rate, now))
+        self.authors
+            .entry(author)
+            .or_insert_with(|| Budget::new(rate, now))
     }
 
     fn is_member(&self, who: &BotId) -> bool {
@@ -484,7 +532,11 @@ impl Replica {
     }
 
     fn say_to_all(&mut self, message: &DataMessage, but: Option<LinkId>) {
-        for (_, peer) in self.peers.iter_mut().filter(|(link, _)| Some(**link) != but) {
+        for (_, peer) in self
+            .peers
+            .iter_mut()
+            .filter(|(link, _)| Some(**link) != but)
+        {
             peer.say(message.clone(), self.live.end(), self.own_write);
         }
     }
@@ -495,7 +547,11 @@ impl Replica {
 
     fn persist(&mut self, key: Bytes, value: Bytes) {
         self.writes += 1;
-        self.outbox.push_back(DataAction::Persist { write: self.writes, key, value });
+        self.outbox.push_back(DataAction::Persist {
+            write: self.writes,
+            key,
+            value,
+        });
     }
 
     /// Does what is due, and tells the host.
@@ -516,7 +572,8 @@ impl Replica {
             self.notify(DataEvent::State(state));
         }
         let slowest = self.peers.values().map(|peer| peer.place).min();
-        self.live.forget_before(slowest.unwrap_or_else(|| self.live.end()));
+        self.live
+            .forget_before(slowest.unwrap_or_else(|| self.live.end()));
         for (link, peer) in &mut self.peers {
             if peer.is_to_be_called(*link, &self.live, self.durable, self.now.instant) {
                 self.outbox.push_back(DataAction::HasMessages(*link));
@@ -532,9 +589,13 @@ impl Replica {
                 StoreAction::Announce(header) => {
                     self.own_write = self.writes;
                     let value = values::outside(&header).and_then(|(hash, _)| {
-                        self.fresh.as_ref().filter(|(fresh, _)| *fresh == hash).map(|(_, value)| value.clone())
+                        self.fresh
+                            .as_ref()
+                            .filter(|(fresh, _)| *fresh == hash)
+                            .map(|(_, value)| value.clone())
                     });
-                    self.live.push(header, &value.unwrap_or_default(), None, self.own_write);
+                    self.live
+                        .push(header, &value.unwrap_or_default(), None, self.own_write);
                 }
                 StoreAction::Notify(event) => {
                     if let StoreEvent::Released(header) = &event {
@@ -550,9 +611,14 @@ impl Replica {
 
 /// Twice what an author may write, as its own bot counts a little differently.
 fn live_rate(namespaces: &Namespaces) -> Rate {
-    let writes = namespaces.iter().map(|(_, _, budget)| budget.writes_per_hour);
+    let writes = namespaces
+        .iter()
+        .map(|(_, _, budget)| budget.writes_per_hour);
     let burst = writes.fold(0, u32::saturating_add).saturating_mul(2);
-    Rate { per_second: burst / 3_600 + 1, burst }
+    Rate {
+        per_second: burst / 3_600 + 1,
+        burst,
+    }
 }
 
 impl Machine for Replica {
@@ -565,7 +631,9 @@ impl Machine for Replica {
     }
 
     fn next_message(&mut self, now: Now, link: LinkId, out: &mut BytesMut) -> bool {
-        self.next_message(now.instant, link).inspect(|message| message.encode(out)).is_some()
+        self.next_message(now.instant, link)
+            .inspect(|message| message.encode(out))
+            .is_some()
     }
 
     fn wake_at(&self, _: Now) -> Option<Instant> {

@@ -15,7 +15,10 @@ use crate::ids::LinkId;
 use crate::time::Instant;
 
 /// Work that a neighbour may cause: 2,000 entries a second, a tenth of a core for their signatures; a burst of ten seconds.
-const WORK: Rate = Rate { per_second: 2_000, burst: 20_000 };
+const WORK: Rate = Rate {
+    per_second: 2_000,
+    burst: 20_000,
+};
 /// What answering a question costs of it.
 const ANSWER: u32 = 4;
 /// Entries that a neighbour may give beyond that: those on their way when its questions begin to wait.
@@ -106,21 +109,29 @@ impl DataPeer {
     /// Queues a message behind all entries that are there now.
     pub(super) fn say(&mut self, message: DataMessage, behind: u64, needs: u64) {
         if matches!(message, DataMessage::Here(_)) {
-            self.said.retain(|said| !matches!(said.message, DataMessage::Here(_)));
+            self.said
+                .retain(|said| !matches!(said.message, DataMessage::Here(_)));
         }
         if self.said.len() < MAX_SAID {
-            self.said.push_back(Queued { behind, needs, message });
+            self.said.push_back(Queued {
+                behind,
+                needs,
+                message,
+            });
         }
     }
 
     /// Whether questions of this bot wait to be sent.
     pub(super) fn has_own_questions(&self) -> bool {
-        self.said.iter().any(|said| matches!(said.message, DataMessage::Ask(_)))
+        self.said
+            .iter()
+            .any(|said| matches!(said.message, DataMessage::Ask(_)))
     }
 
     /// Drops them, so that those of one comparison after the other do not pile up.
     pub(super) fn forget_own_questions(&mut self) {
-        self.said.retain(|said| !matches!(said.message, DataMessage::Ask(_)));
+        self.said
+            .retain(|said| !matches!(said.message, DataMessage::Ask(_)));
     }
 
     /// Queues a question of the neighbour, unless there are too many.
@@ -145,12 +156,14 @@ impl DataPeer {
 
     /// When a question can be answered that waits now. Where the link is full, room for it is waited for instead.
     pub(super) fn answers_at(&self) -> Option<Instant> {
-        self.rests_until.filter(|_| !self.questions.is_empty() && !self.is_called)
+        self.rests_until
+            .filter(|_| !self.questions.is_empty() && !self.is_called)
     }
 
     /// Whether it may give so many entries.
     pub(super) fn may_give(&mut self, now: Instant, entries: usize) -> bool {
-        self.budget.spend(now, u32::try_from(entries).unwrap_or(u32::MAX));
+        self.budget
+            .spend(now, u32::try_from(entries).unwrap_or(u32::MAX));
         self.budget.debt() <= MAX_DEBT
     }
 
@@ -160,14 +173,26 @@ impl DataPeer {
     }
 
     /// Whether the host is to be told that there is something.
-    pub(super) fn is_to_be_called(&mut self, link: LinkId, live: &Updates, durable: u64, now: Instant) -> bool {
+    pub(super) fn is_to_be_called(
+        &mut self,
+        link: LinkId,
+        live: &Updates,
+        durable: u64,
+        now: Instant,
+    ) -> bool {
         if self.is_called {
             return false;
         }
         let mut place = self.place;
         self.is_called = live.next(&mut place, link, durable) != Outgoing::Nothing
-            || self.said.front().is_some_and(|said| said.behind <= place && said.needs <= durable)
-            || self.answers.front().is_some_and(|(needs, _)| *needs <= durable)
+            || self
+                .said
+                .front()
+                .is_some_and(|said| said.behind <= place && said.needs <= durable)
+            || self
+                .answers
+                .front()
+                .is_some_and(|(needs, _)| *needs <= durable)
             || !self.questions.is_empty() && self.rests_until.is_none_or(|until| until <= now)
             || self.parcels.has_next();
         self.is_called
@@ -179,8 +204,13 @@ impl DataPeer {
             self.turn = (self.turn + 1) % 3;
             let next = match self.turn {
                 0 => self.next_in_order(link, live, durable),
-                1 => self.next_answer(durable).map_or(Outgoing::Nothing, Outgoing::Message),
-                _ => self.parcels.next().map_or(Outgoing::Nothing, Outgoing::Message),
+                1 => self
+                    .next_answer(durable)
+                    .map_or(Outgoing::Nothing, Outgoing::Message),
+                _ => self
+                    .parcels
+                    .next()
+                    .map_or(Outgoing::Nothing, Outgoing::Message),
             };
             if next != Outgoing::Nothing {
                 return next;
@@ -191,21 +221,34 @@ impl DataPeer {
     }
 
     fn next_answer(&mut self, durable: u64) -> Option<DataMessage> {
-        self.answers.front().filter(|(needs, _)| *needs <= durable)?;
+        self.answers
+            .front()
+            .filter(|(needs, _)| *needs <= durable)?;
         let (_, answer) = self.answers.pop_front()?;
         self.answer_bytes -= answer.len();
         Some(DataMessage::Answer(answer))
     }
 
     fn next_in_order(&mut self, link: LinkId, live: &Updates, durable: u64) -> Outgoing {
-        if self.said.front().is_none_or(|said| said.behind > self.place) {
+        if self
+            .said
+            .front()
+            .is_none_or(|said| said.behind > self.place)
+        {
             let next = live.next(&mut self.place, link, durable);
             if next != Outgoing::Nothing {
                 return next;
             }
         }
-        let may_leave = self.said.front().is_some_and(|said| said.behind <= self.place && said.needs <= durable);
-        let said = if may_leave { self.said.pop_front() } else { None };
+        let may_leave = self
+            .said
+            .front()
+            .is_some_and(|said| said.behind <= self.place && said.needs <= durable);
+        let said = if may_leave {
+            self.said.pop_front()
+        } else {
+            None
+        };
         said.map_or(Outgoing::Nothing, |said| Outgoing::Message(said.message))
     }
 }

@@ -35,12 +35,23 @@ pub struct DataHead {
 
 impl DataHead {
     pub(super) fn to_bytes(self) -> Vec<u8> {
-        let flags =
-            [(self.is_synchronised, IS_SYNCHRONISED), (self.root.is_some(), HAS_ROOT), (self.is_further, IS_FURTHER)];
-        let flags: u8 = flags.iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| flag).sum();
+        let flags = [
+            (self.is_synchronised, IS_SYNCHRONISED),
+            (self.root.is_some(), HAS_ROOT),
+            (self.is_further, IS_FURTHER),
+        ];
+        let flags: u8 = flags
+            .iter()
+            .filter(|(is_set, _)| *is_set)
+            .map(|(_, flag)| flag)
+            .sum();
         let mut out = alloc::vec![flags];
         out.extend(self.root.map_or([0; 32], |root| root.0));
-        out.extend([self.cut.0, self.entries, self.newest.0].map(u64::to_be_bytes).as_flattened());
+        out.extend(
+            [self.cut.0, self.entries, self.newest.0]
+                .map(u64::to_be_bytes)
+                .as_flattened(),
+        );
         out
     }
 
@@ -55,7 +66,8 @@ impl DataHead {
             is_synchronised: flags & IS_SYNCHRONISED != 0,
             is_further: flags & IS_FURTHER != 0,
         };
-        let is_plain = flags <= IS_SYNCHRONISED | HAS_ROOT | IS_FURTHER && (head.root.is_some() || root == [0; 32]);
+        let is_plain = flags <= IS_SYNCHRONISED | HAS_ROOT | IS_FURTHER
+            && (head.root.is_some() || root == [0; 32]);
         if is_plain { Ok(head) } else { Err(LayoutError) }
     }
 }
@@ -88,7 +100,13 @@ impl Poll {
         cut: EntryVersion,
         nonce: [u8; 8],
     ) -> Self {
-        let mut poll = Self { asker, at, cut, nonce, signature: [0; 64] };
+        let mut poll = Self {
+            asker,
+            at,
+            cut,
+            nonce,
+            signature: [0; 64],
+        };
         poll.signature = signer.sign(&poll.signed(community));
         poll
     }
@@ -99,7 +117,11 @@ impl Poll {
     }
 
     pub(super) fn is_genuine(&self, community: &CommunityId, crypto: &dyn Crypto) -> bool {
-        crypto.verify(self.asker.as_bytes(), &self.signed(community), &self.signature)
+        crypto.verify(
+            self.asker.as_bytes(),
+            &self.signed(community),
+            &self.signature,
+        )
     }
 
     fn question(&self) -> Vec<u8> {
@@ -146,17 +168,31 @@ impl Claim {
         member: BotId,
         head: DataHead,
     ) -> Self {
-        let mut claim = Self { poll, member, head, signature: [0; 64] };
+        let mut claim = Self {
+            poll,
+            member,
+            head,
+            signature: [0; 64],
+        };
         claim.signature = signer.sign(&claim.signed(community));
         claim
     }
 
     pub(super) fn is_genuine(&self, community: &CommunityId, crypto: &dyn Crypto) -> bool {
-        crypto.verify(self.member.as_bytes(), &self.signed(community), &self.signature)
+        crypto.verify(
+            self.member.as_bytes(),
+            &self.signed(community),
+            &self.signature,
+        )
     }
 
     fn answer(&self) -> Vec<u8> {
-        [&self.poll.0[..], self.member.as_bytes(), &self.head.to_bytes()].concat()
+        [
+            &self.poll.0[..],
+            self.member.as_bytes(),
+            &self.head.to_bytes(),
+        ]
+        .concat()
     }
 
     pub(super) fn to_bytes(self) -> Vec<u8> {

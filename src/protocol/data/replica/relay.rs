@@ -71,14 +71,22 @@ fn is_fresh(now: Now, poll: &Poll) -> bool {
 impl Relay {
     pub(super) fn look(&self, now: Now, poll: &Poll) -> Admission {
         let asker = self.askers.get(&poll.asker);
-        if self.polls.contains_key(&poll.id()) || asker.is_some_and(|asker| asker.newest.at == poll.at) {
+        if self.polls.contains_key(&poll.id())
+            || asker.is_some_and(|asker| asker.newest.at == poll.at)
+        {
             return Admission::Known;
         }
-        let Some(asker) = asker else { return Admission::New };
+        let Some(asker) = asker else {
+            return Admission::New;
+        };
         if poll.at <= asker.newest.at {
             return Admission::Old(asker.newest);
         }
-        let times = if is_fresh(now, poll) { &asker.fresh } else { &asker.stale };
+        let times = if is_fresh(now, poll) {
+            &asker.fresh
+        } else {
+            &asker.stale
+        };
         match times[0] {
             Some(before) if now.instant.since(before) < PAUSE => Admission::Often,
             _ => Admission::New,
@@ -88,13 +96,27 @@ impl Relay {
     /// Remembers a poll that is genuine, and from where it came.
     pub(super) fn take(&mut self, now: Now, poll: &Poll, back: Option<LinkId>) {
         self.forget_old(now.instant);
-        let asker =
-            self.askers.entry(poll.asker).or_insert(Requester { newest: *poll, fresh: [None; 2], stale: [None; 2] });
+        let asker = self.askers.entry(poll.asker).or_insert(Requester {
+            newest: *poll,
+            fresh: [None; 2],
+            stale: [None; 2],
+        });
         asker.newest = *poll;
-        let times = if is_fresh(now, poll) { &mut asker.fresh } else { &mut asker.stale };
+        let times = if is_fresh(now, poll) {
+            &mut asker.fresh
+        } else {
+            &mut asker.stale
+        };
         *times = [times[1], Some(now.instant)];
         let id = poll.id();
-        self.polls.insert(id, Passed { asker: poll.asker, back, claims: BTreeSet::new() });
+        self.polls.insert(
+            id,
+            Passed {
+                asker: poll.asker,
+                back,
+                claims: BTreeSet::new(),
+            },
+        );
         self.order.push_back((now.instant, id));
     }
 
@@ -105,8 +127,10 @@ impl Relay {
 
     /// Where a member's answer to a poll goes from here; nothing when the poll is not known or was answered by it.
     pub(super) fn way_of_claim(&self, poll: &PollId, member: &BotId) -> Option<NextHop> {
-        let passed =
-            self.polls.get(poll).filter(|passed| !passed.claims.contains(member) && *member != passed.asker)?;
+        let passed = self
+            .polls
+            .get(poll)
+            .filter(|passed| !passed.claims.contains(member) && *member != passed.asker)?;
         Some(passed.back.map_or(NextHop::Here, NextHop::Link))
     }
 
@@ -125,7 +149,9 @@ impl Relay {
     fn forget_old(&mut self, now: Instant) {
         let is_old = |(at, _): &(Instant, PollId)| now.since(*at) >= REMEMBERED;
         while self.order.front().is_some_and(is_old) || self.order.len() >= MAX_POLLS {
-            let Some((_, id)) = self.order.pop_front() else { break };
+            let Some((_, id)) = self.order.pop_front() else {
+                break;
+            };
             self.polls.remove(&id);
         }
     }
@@ -144,7 +170,9 @@ pub(super) fn is_drawn(poll: &PollId, member: &BotId, members: usize) -> bool {
         return true;
     }
     let hash = sha256(&[b"interbot lot 1\0", &poll.0, member.as_bytes()]);
-    let lot = hash.first_chunk().map_or(0, |first| u64::from_be_bytes(*first));
+    let lot = hash
+        .first_chunk()
+        .map_or(0, |first| u64::from_be_bytes(*first));
     // The upper half of the product is the lot, stretched to 0 … members − 1.
     let place = (u128::from(lot) * members as u128) >> 64;
     place < u128::from(DRAWN)

@@ -115,7 +115,9 @@ impl SyncRound {
 
     pub(super) fn wake_at(&self) -> Option<Instant> {
         match self.phase {
-            Phase::Resting { until } | Phase::Pausing { until } | Phase::Asking { until } => Some(until),
+            Phase::Resting { until } | Phase::Pausing { until } | Phase::Asking { until } => {
+                Some(until)
+            }
             // The comparisons have their own deadlines.
             Phase::Comparing => None,
         }
@@ -128,7 +130,10 @@ impl SyncRound {
 
     /// How many said that they have the same as this head.
     pub(super) fn support(&self, head: &DataHead) -> usize {
-        self.claims.values().filter(|other| other.root.is_some() && other.root == head.root).count()
+        self.claims
+            .values()
+            .filter(|other| other.root.is_some() && other.root == head.root)
+            .count()
     }
 }
 
@@ -161,7 +166,9 @@ impl Replica {
     /// Goes as far as it can go now.
     pub(super) fn go_on(&mut self) {
         if !self.has_neighbour() {
-            self.round.phase = Phase::Resting { until: self.now.instant + LOOK };
+            self.round.phase = Phase::Resting {
+                until: self.now.instant + LOOK,
+            };
             self.round.witnesses = if self.has_company() { None } else { Some(0) };
             if self.round.witnesses.is_some() {
                 self.store.tidy(self.now.wall);
@@ -185,7 +192,10 @@ impl Replica {
             Phase::Comparing => self.compare_next(),
             // What a neighbour has need not wait for what others say.
             Phase::Asking { .. } if self.session.is_none() => {
-                if let Some(link) = self.disagreeing_neighbour().filter(|link| !self.is_its_turn(*link)) {
+                if let Some(link) = self
+                    .disagreeing_neighbour()
+                    .filter(|link| !self.is_its_turn(*link))
+                {
                     self.compare(link);
                 }
             }
@@ -203,7 +213,9 @@ impl Replica {
         }
         match &self.session {
             Some(session) => SyncState::Fetching { from: session.with },
-            None if !self.round.compared.is_empty() || self.round.doubts > 0 => SyncState::Confirming,
+            None if !self.round.compared.is_empty() || self.round.doubts > 0 => {
+                SyncState::Confirming
+            }
             None => SyncState::Polling,
         }
     }
@@ -215,7 +227,8 @@ impl Replica {
 
     /// Whether it lacks something, as far as it knows, and is about to ask for it.
     pub(super) fn is_asking(&self) -> bool {
-        let is_due = !matches!(self.round.phase, Phase::Resting { until } if until > self.now.instant);
+        let is_due =
+            !matches!(self.round.phase, Phase::Resting { until } if until > self.now.instant);
         self.round.witnesses.is_none() && is_due
     }
 
@@ -232,12 +245,16 @@ impl Replica {
         if let Some(before) = self.round.sent[0]
             && now.since(before) < TWO_POLLS
         {
-            self.round.phase = Phase::Pausing { until: before + TWO_POLLS };
+            self.round.phase = Phase::Pausing {
+                until: before + TWO_POLLS,
+            };
             return;
         }
         // At first this bot may know of nothing new: then its clock tells of when it asks.
         let cut = match self.round.polls {
-            0 => self.cut().max(EntryVersion::at(UnixMillis(self.now.wall.0.saturating_sub(3_000)))),
+            0 => self.cut().max(EntryVersion::at(UnixMillis(
+                self.now.wall.0.saturating_sub(3_000),
+            ))),
             _ => self.cut(),
         };
         let last = self.relay.newest(&self.own).map_or(0, |poll| poll.at.0);
@@ -251,7 +268,9 @@ impl Replica {
         self.round.polls += 1;
         self.round.is_changed = false;
         self.round.claims.clear();
-        self.round.phase = Phase::Asking { until: now + WINDOW };
+        self.round.phase = Phase::Asking {
+            until: now + WINDOW,
+        };
         self.say_to_all(&DataMessage::Poll(poll), None);
     }
 
@@ -288,7 +307,10 @@ impl Replica {
         }
         self.say_to_all(&DataMessage::Poll(*poll), Some(link));
         let id = poll.id();
-        let is_neighbour = self.peers.get(&link).is_some_and(|peer| peer.key == poll.asker);
+        let is_neighbour = self
+            .peers
+            .get(&link)
+            .is_some_and(|peer| peer.key == poll.asker);
         if is_neighbour || is_drawn(&id, &self.own, self.members.current().count()) {
             let head = self.head(poll.cut);
             let claim = Claim::new(&self.community, &*self.signer, id, self.own, head);
@@ -299,9 +321,15 @@ impl Replica {
 
     /// Somebody answers a poll, maybe this bot's.
     pub(super) fn take_claim(&mut self, link: LinkId, claim: &Claim) -> Result<(), DataRefusal> {
-        let Some(way) = self.relay.way_of_claim(&claim.poll, &claim.member) else { return Ok(()) };
+        let Some(way) = self.relay.way_of_claim(&claim.poll, &claim.member) else {
+            return Ok(());
+        };
         // Only neighbours of the asker answer without being drawn: liars do not outvote the others by all speaking up.
-        let is_neighbour = way == NextHop::Here && self.peers.get(&link).is_some_and(|peer| peer.key == claim.member);
+        let is_neighbour = way == NextHop::Here
+            && self
+                .peers
+                .get(&link)
+                .is_some_and(|peer| peer.key == claim.member);
         let is_drawn = is_drawn(&claim.poll, &claim.member, self.members.current().count());
         if !self.is_member(&claim.member) || !(is_neighbour || is_drawn) {
             return Err(DataRefusal::Unwanted);
@@ -318,13 +346,20 @@ impl Replica {
     }
 
     fn hear(&mut self, claim: &Claim) {
-        if self.round.poll.is_none_or(|(id, cut)| id != claim.poll || cut != claim.head.cut) {
+        if self
+            .round
+            .poll
+            .is_none_or(|(id, cut)| id != claim.poll || cut != claim.head.cut)
+        {
             return;
         }
         self.round.claims.insert(claim.member, claim.head);
         self.round.is_news = true;
         if let Phase::Asking { until } = &mut self.round.phase
-            && self.peers.values().all(|peer| peer.head.is_none() || self.round.claims.contains_key(&peer.key))
+            && self
+                .peers
+                .values()
+                .all(|peer| peer.head.is_none() || self.round.claims.contains_key(&peer.key))
         {
             *until = (*until).min(self.now.instant + LAST_CALL);
         }
@@ -334,7 +369,9 @@ impl Replica {
 
     fn tally(&mut self) -> RoundTally {
         let mut tally = RoundTally::default();
-        let Some((_, cut)) = self.round.poll else { return tally };
+        let Some((_, cut)) = self.round.poll else {
+            return tally;
+        };
         let ours = self.root_at(cut);
         for (member, head) in &self.round.claims {
             let is_same = !head.is_further && ours.is_some() && head.root == ours;
@@ -346,7 +383,11 @@ impl Replica {
                 None => tally.different += 1,
             }
         }
-        let silent = self.round.compared.iter().filter(|(member, _)| !self.round.claims.contains_key(*member));
+        let silent = self
+            .round
+            .compared
+            .iter()
+            .filter(|(member, _)| !self.round.claims.contains_key(*member));
         for (_, compared) in silent {
             match compared {
                 End::Equal => tally.same += 1,
@@ -359,17 +400,25 @@ impl Replica {
     /// Whether a neighbour that has less than this bot looks for more itself: both at once would do everything twice.
     fn is_its_turn(&self, link: LinkId) -> bool {
         let ours = (self.store.len() as u64, self.own);
-        let asking =
-            self.peers.get(&link).and_then(|peer| Some((peer.head.filter(|head| !head.is_synchronised)?, peer.key)));
+        let asking = self
+            .peers
+            .get(&link)
+            .and_then(|peer| Some((peer.head.filter(|head| !head.is_synchronised)?, peer.key)));
         asking.is_some_and(|(head, key)| (head.entries, key) < ours)
     }
 
     /// Whether a neighbour takes from this bot now, and the question was asked not long ago.
     fn is_giving(&self) -> bool {
         let now = self.now.instant;
-        let is_fetching = |peer: &DataPeer| peer.asked_at.is_some_and(|asked| now.since(asked) < LAST_CALL);
+        let is_fetching = |peer: &DataPeer| {
+            peer.asked_at
+                .is_some_and(|asked| now.since(asked) < LAST_CALL)
+        };
         self.round.sent[0].is_some_and(|sent| now.since(sent) < MAX_GIVING)
-            && self.peers.iter().any(|(link, peer)| is_fetching(peer) && self.is_its_turn(*link))
+            && self
+                .peers
+                .iter()
+                .any(|(link, peer)| is_fetching(peer) && self.is_its_turn(*link))
     }
 
     /// Whether no further answer could change anything.
@@ -398,7 +447,9 @@ impl Replica {
             return;
         }
         if self.is_giving() {
-            self.round.phase = Phase::Asking { until: self.now.instant + LAST_CALL };
+            self.round.phase = Phase::Asking {
+                until: self.now.instant + LAST_CALL,
+            };
             return;
         }
         let has_changed = self.round.is_changed && self.round.polls < 2;
@@ -406,7 +457,9 @@ impl Replica {
             return;
         }
         if self.round.polls < 2 {
-            self.round.phase = Phase::Pausing { until: self.now.instant + SETTLE };
+            self.round.phase = Phase::Pausing {
+                until: self.now.instant + SETTLE,
+            };
             return;
         }
         // Who shares other namespaces, or is among liars, has something else for good.
@@ -415,16 +468,28 @@ impl Replica {
         }
         self.round.witnesses = None;
         self.round.dissent = tally.others + tally.different;
-        let pause = AGAIN.saturating_mul(1 << self.round.doubts.min(8)).min(LOOK);
+        let pause = AGAIN
+            .saturating_mul(1 << self.round.doubts.min(8))
+            .min(LOOK);
         self.round.doubts += 1;
-        self.round.phase = Phase::Resting { until: self.now.instant + pause };
+        self.round.phase = Phase::Resting {
+            until: self.now.instant + pause,
+        };
     }
 
     /// A neighbour that has something else and was not compared with: what was written before a link opened does not come live.
     fn disagreeing_neighbour(&mut self) -> Option<LinkId> {
-        let open = self.peers.iter().filter(|(_, peer)| !self.round.compared.contains_key(&peer.key));
-        let heads: Vec<(LinkId, DataHead)> = open.filter_map(|(link, peer)| Some((*link, peer.head?))).collect();
-        heads.into_iter().find(|(_, head)| !self.agrees(head)).map(|(link, _)| link)
+        let open = self
+            .peers
+            .iter()
+            .filter(|(_, peer)| !self.round.compared.contains_key(&peer.key));
+        let heads: Vec<(LinkId, DataHead)> = open
+            .filter_map(|(link, peer)| Some((*link, peer.head?)))
+            .collect();
+        heads
+            .into_iter()
+            .find(|(_, head)| !self.agrees(head))
+            .map(|(link, _)| link)
     }
 
     fn become_synchronised(&mut self, tally: RoundTally) {
@@ -434,7 +499,9 @@ impl Replica {
             self.round.doubts = 0;
         }
         let more = Duration::from_millis(self.random.below(900_000));
-        self.round.phase = Phase::Resting { until: self.now.instant + LOOK + more };
+        self.round.phase = Phase::Resting {
+            until: self.now.instant + LOOK + more,
+        };
         let others = self.members.current().count().saturating_sub(1);
         // More than half of those that were asked have the same, and who is silent may not.
         if 2 * tally.same as usize > others.min(ALL_ANSWER) || others == 0 {

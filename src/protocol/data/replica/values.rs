@@ -132,14 +132,21 @@ impl ValueStock {
     }
 
     /// What is missing under one hash.
-    fn missing_of(&mut self, hash: &ValueHash) -> impl Iterator<Item = (&Named, &mut MissingValue)> {
+    fn missing_of(
+        &mut self,
+        hash: &ValueHash,
+    ) -> impl Iterator<Item = (&Named, &mut MissingValue)> {
         self.missing.range_mut((*hash, 0)..=(*hash, u32::MAX))
     }
 
     /// Forgets that a value is missing; gives the entries that wanted it.
     fn found(&mut self, hash: &ValueHash) -> Vec<KeyId> {
         let named: Vec<Named> = self.missing_of(hash).map(|(named, _)| *named).collect();
-        named.iter().filter_map(|named| self.missing.remove(named)).map(|missing| missing.entry).collect()
+        named
+            .iter()
+            .filter_map(|named| self.missing.remove(named))
+            .map(|missing| missing.entry)
+            .collect()
     }
 
     /// Notes a long value that only this bot has.
@@ -152,12 +159,18 @@ impl ValueStock {
     }
 
     pub(super) fn ungiven(&self, now: Instant) -> usize {
-        self.to_give.values().filter(|at| now.since(**at) < GIVING).count()
+        self.to_give
+            .values()
+            .filter(|at| now.since(**at) < GIVING)
+            .count()
     }
 
     /// When a value may be asked for again.
     pub(super) fn wake_at(&self) -> Option<Instant> {
-        self.missing.values().filter_map(|missing| missing.after).min()
+        self.missing
+            .values()
+            .filter_map(|missing| missing.after)
+            .min()
     }
 }
 
@@ -199,11 +212,18 @@ impl Parcels {
             self.leaving.pop_front();
             self.sent = 0;
         }
-        Some(DataMessage::Value { value, at: u32::try_from(at).unwrap_or(u32::MAX), bytes: bytes.slice(at..end) })
+        Some(DataMessage::Value {
+            value,
+            at: u32::try_from(at).unwrap_or(u32::MAX),
+            bytes: bytes.slice(at..end),
+        })
     }
 
     pub(super) fn wake_at(&self) -> Option<Instant> {
-        self.until.into_iter().chain(self.wanted.iter().map(|wanted| wanted.until)).min()
+        self.until
+            .into_iter()
+            .chain(self.wanted.iter().map(|wanted| wanted.until))
+            .min()
     }
 
     /// A question has its answer; the next one is waited for.
@@ -230,7 +250,8 @@ impl Parcels {
     /// Whether a value of this length may be asked for now.
     fn has_room(&self, length: u32) -> bool {
         let bytes: usize = self.asked.iter().map(|(_, length)| *length as usize).sum();
-        self.asked.is_empty() || (self.asked.len() < MAX_ASKED && bytes + length as usize <= MAX_ASKED_BYTES)
+        self.asked.is_empty()
+            || (self.asked.len() < MAX_ASKED && bytes + length as usize <= MAX_ASKED_BYTES)
     }
 }
 
@@ -238,8 +259,15 @@ impl Replica {
     // ---- what this bot lacks ----
 
     /// A header is here: its value came with it, or is to be fetched.
-    pub(super) fn take_value_of(&mut self, header: &EntryHeader, value: &Bytes, from: Option<LinkId>) {
-        let Some((hash, length)) = outside(header) else { return };
+    pub(super) fn take_value_of(
+        &mut self,
+        header: &EntryHeader,
+        value: &Bytes,
+        from: Option<LinkId>,
+    ) {
+        let Some((hash, length)) = outside(header) else {
+            return;
+        };
         if !self.store.wants_value(header) || self.values.has(&hash) {
             return;
         }
@@ -265,7 +293,13 @@ impl Replica {
             }
             self.values.is_more = true;
         } else if let Entry::Vacant(place) = self.values.missing.entry(value) {
-            place.insert(MissingValue { entry, source, tries: 0, pauses: 0, after: None });
+            place.insert(MissingValue {
+                entry,
+                source,
+                tries: 0,
+                pauses: 0,
+                after: None,
+            });
             self.values.ready.push_back(value);
         }
     }
@@ -291,8 +325,13 @@ impl Replica {
         let first = places.partition_point(|place| Some(*place) < self.values.search_from);
         places.rotate_left(first);
         for place in places {
-            let Some(header) = self.store.header(&place) else { continue };
-            let Some((hash, length)) = outside(&header).filter(|_| self.store.wants_value(&header)) else { continue };
+            let Some(header) = self.store.header(&place) else {
+                continue;
+            };
+            let Some((hash, length)) = outside(&header).filter(|_| self.store.wants_value(&header))
+            else {
+                continue;
+            };
             useless.remove(&name(&hash));
             if !self.values.has(&hash) {
                 self.miss(place, (hash, length), None);
@@ -306,36 +345,50 @@ impl Replica {
 
     /// Asks neighbours for what is missing, as far as they have room.
     pub(super) fn ask_for_values(&mut self) {
-        let is_in_vain = |missing: &MissingValue| missing.after.is_some() && missing.pauses >= IN_VAIN;
+        let is_in_vain =
+            |missing: &MissingValue| missing.after.is_some() && missing.pauses >= IN_VAIN;
         if self.values.is_more && self.values.missing.values().all(is_in_vain) {
             // Others get their turn: whoever names values that nobody has keeps nobody from those that are there.
             self.values.missing.clear();
             self.sweep();
         }
         for _ in 0..self.values.ready.len() {
-            let Some(value) = self.values.ready.pop_front() else { break };
+            let Some(value) = self.values.ready.pop_front() else {
+                break;
+            };
             let (hash, length) = value;
-            let Some(missing) = self.values.missing.get_mut(&value) else { continue };
+            let Some(missing) = self.values.missing.get_mut(&value) else {
+                continue;
+            };
             // Who wants it does not have it.
-            let others = self.peers.iter().filter(|(_, peer)| peer.head.is_some() && !peer.parcels.wants(&hash));
+            let others = self
+                .peers
+                .iter()
+                .filter(|(_, peer)| peer.head.is_some() && !peer.parcels.wants(&hash));
             let mut others: Vec<LinkId> = others.map(|(link, _)| *link).collect();
             others.sort_by_key(|link| Some(*link) != missing.source);
             let Some(link) = others.get(missing.tries).copied() else {
                 // Everybody was asked.
-                let pause = PAUSE.saturating_mul(1 << missing.pauses.min(10)).min(MAX_PAUSE);
+                let pause = PAUSE
+                    .saturating_mul(1 << missing.pauses.min(10))
+                    .min(MAX_PAUSE);
                 missing.after = Some(self.now.instant + pause);
                 (missing.tries, missing.pauses) = (0, missing.pauses + 1);
                 self.give_up(value);
                 continue;
             };
             let entry = missing.entry;
-            let Some(peer) = self.peers.get_mut(&link) else { continue };
+            let Some(peer) = self.peers.get_mut(&link) else {
+                continue;
+            };
             if !peer.parcels.has_room(length) || peer.parcels.is_asked(&hash) {
                 self.values.ready.push_back(value);
                 continue;
             }
             peer.parcels.asked.push_back(value);
-            peer.parcels.until.get_or_insert(self.now.instant + PATIENCE);
+            peer.parcels
+                .until
+                .get_or_insert(self.now.instant + PATIENCE);
             self.say(link, DataMessage::Want { entry, value: hash });
         }
     }
@@ -343,8 +396,14 @@ impl Replica {
     /// Nobody who is linked has it now.
     fn give_up(&mut self, value: Named) {
         let hash = value.0;
-        let kept = self.values.missing.get(&value).and_then(|missing| self.store.header(&missing.entry));
-        let is_kept = kept.is_some_and(|header| outside(&header) == Some(value) && self.store.wants_value(&header));
+        let kept = self
+            .values
+            .missing
+            .get(&value)
+            .and_then(|missing| self.store.header(&missing.entry));
+        let is_kept = kept.is_some_and(|header| {
+            outside(&header) == Some(value) && self.store.wants_value(&header)
+        });
         if !is_kept {
             self.values.missing.remove(&value);
         }
@@ -356,11 +415,21 @@ impl Replica {
             peer.parcels.wanted.retain(|wanted| wanted.hash != hash);
             (peer.parcels.wanted.len() < before).then_some(*link)
         });
-        wanting.collect::<Vec<_>>().into_iter().for_each(|link| self.say_absent(link, hash));
+        wanting
+            .collect::<Vec<_>>()
+            .into_iter()
+            .for_each(|link| self.say_absent(link, hash));
     }
 
     fn say_absent(&mut self, link: LinkId, hash: ValueHash) {
-        self.say(link, DataMessage::Value { value: hash, at: 0, bytes: Bytes::new() });
+        self.say(
+            link,
+            DataMessage::Value {
+                value: hash,
+                at: 0,
+                bytes: Bytes::new(),
+            },
+        );
     }
 
     /// A part of a value that was asked for.
@@ -371,8 +440,12 @@ impl Replica {
         at: u32,
         part: &Bytes,
     ) -> Result<(), DataRefusal> {
-        let Some(parcels) = self.peers.get_mut(&link).map(|peer| &mut peer.parcels) else { return Ok(()) };
-        let Some(place) = parcels.asked.iter().position(|(asked, _)| *asked == hash) else { return Ok(()) };
+        let Some(parcels) = self.peers.get_mut(&link).map(|peer| &mut peer.parcels) else {
+            return Ok(());
+        };
+        let Some(place) = parcels.asked.iter().position(|(asked, _)| *asked == hash) else {
+            return Ok(());
+        };
         let asked = parcels.asked[place];
         let length = asked.1 as usize;
         if part.is_empty() {
@@ -387,9 +460,14 @@ impl Replica {
             }
             parcels.arriving = Some((hash, BytesMut::new()));
         }
-        let begun = parcels.arriving.as_mut().filter(|(other, bytes)| *other == hash && bytes.len() == at as usize);
+        let begun = parcels
+            .arriving
+            .as_mut()
+            .filter(|(other, bytes)| *other == hash && bytes.len() == at as usize);
         // The rest of one that was given up.
-        let Some((_, bytes)) = begun else { return Ok(()) };
+        let Some((_, bytes)) = begun else {
+            return Ok(());
+        };
         // Parts are as long as they can be: nobody is kept waiting byte by byte.
         if part.len() != PAYLOAD.min(length - bytes.len()) {
             return Err(DataRefusal::Layout);
@@ -411,8 +489,12 @@ impl Replica {
 
     /// A value is here: for the disk, for the owner, for neighbours.
     fn arrive(&mut self, hash: ValueHash, value: &Bytes) {
-        let headers: Vec<EntryHeader> =
-            self.values.found(&hash).iter().filter_map(|entry| self.store.header(entry)).collect();
+        let headers: Vec<EntryHeader> = self
+            .values
+            .found(&hash)
+            .iter()
+            .filter_map(|entry| self.store.header(entry))
+            .collect();
         if headers.iter().any(|header| self.store.wants_value(header)) {
             self.keep_value(hash, value);
         }
@@ -421,12 +503,17 @@ impl Replica {
 
     fn deliver(&mut self, hash: ValueHash, value: &Bytes) {
         if self.values.awaited.remove(&hash) {
-            self.notify(DataEvent::Value { hash, value: Some(value.clone()) });
+            self.notify(DataEvent::Value {
+                hash,
+                value: Some(value.clone()),
+            });
         }
         let mut misled = Vec::new();
         for (link, peer) in &mut self.peers {
             let parcels = &mut peer.parcels;
-            let Some(wanted) = parcels.wanted.iter().find(|wanted| wanted.hash == hash) else { continue };
+            let Some(wanted) = parcels.wanted.iter().find(|wanted| wanted.hash == hash) else {
+                continue;
+            };
             if wanted.length as usize != value.len() {
                 // The entry that it asks for lies about the length: there is no such value.
                 misled.push(*link);
@@ -437,7 +524,9 @@ impl Replica {
             }
             parcels.wanted.retain(|wanted| wanted.hash != hash);
         }
-        misled.into_iter().for_each(|link| self.say_absent(link, hash));
+        misled
+            .into_iter()
+            .for_each(|link| self.say_absent(link, hash));
     }
 
     /// This neighbour did not bring it.
@@ -472,7 +561,9 @@ impl Replica {
             });
         }
         late.into_iter().for_each(|value| self.ask_another(value));
-        absent.into_iter().for_each(|(link, hash)| self.say_absent(link, hash));
+        absent
+            .into_iter()
+            .for_each(|(link, hash)| self.say_absent(link, hash));
         for (value, missing) in &mut self.values.missing {
             if missing.after.is_some_and(|after| after <= now) {
                 missing.after = None;
@@ -493,7 +584,10 @@ impl Replica {
 
     /// What a neighbour was asked for is asked of another one.
     pub(super) fn lose_parcels(&mut self, parcels: Parcels) {
-        parcels.asked.into_iter().for_each(|value| self.ask_another(value));
+        parcels
+            .asked
+            .into_iter()
+            .for_each(|value| self.ask_another(value));
     }
 
     /// Something leaves for a neighbour: perhaps the end of a value that only this bot had.
@@ -502,11 +596,15 @@ impl Replica {
             return;
         }
         let given = match message {
-            DataMessage::Value { value, at, bytes } if !bytes.is_empty() => {
-                Some((*value, at.saturating_add(u32::try_from(bytes.len()).unwrap_or(u32::MAX))))
-            }
+            DataMessage::Value { value, at, bytes } if !bytes.is_empty() => Some((
+                *value,
+                at.saturating_add(u32::try_from(bytes.len()).unwrap_or(u32::MAX)),
+            )),
             DataMessage::Entry { header, value } if !value.is_empty() => {
-                EntryHeader::read(header.clone()).ok().as_ref().and_then(outside)
+                EntryHeader::read(header.clone())
+                    .ok()
+                    .as_ref()
+                    .and_then(outside)
             }
             _ => None,
         };
@@ -517,13 +615,23 @@ impl Replica {
 
     /// A neighbour asks for a value.
     pub(super) fn take_want(&mut self, link: LinkId, entry: KeyId, hash: ValueHash) {
-        let found = self.store.header(&entry).and_then(|header| outside(&header)).filter(|(found, _)| *found == hash);
-        let Some(peer) = self.peers.get_mut(&link) else { return };
+        let found = self
+            .store
+            .header(&entry)
+            .and_then(|header| outside(&header))
+            .filter(|(found, _)| *found == hash);
+        let Some(peer) = self.peers.get_mut(&link) else {
+            return;
+        };
         let Some((_, length)) = found.filter(|_| peer.parcels.wanted.len() < MAX_WANTED) else {
             return self.say_absent(link, hash);
         };
         if !peer.parcels.wants(&hash) {
-            peer.parcels.wanted.push(WantedValue { hash, length, until: self.now.instant + PATIENCE });
+            peer.parcels.wanted.push(WantedValue {
+                hash,
+                length,
+                until: self.now.instant + PATIENCE,
+            });
         }
         if !self.values.has(&hash) {
             self.miss(entry, (hash, length), None);
@@ -535,10 +643,14 @@ impl Replica {
         let wanted = self.peers.values().flat_map(|peer| {
             let mut length = 0;
             let is_here = |wanted: &&WantedValue| self.values.has(&wanted.hash);
-            peer.parcels.wanted.iter().filter(is_here).take_while(move |wanted| {
-                length += wanted.length as usize;
-                peer.parcels.may_leave(length)
-            })
+            peer.parcels
+                .wanted
+                .iter()
+                .filter(is_here)
+                .take_while(move |wanted| {
+                    length += wanted.length as usize;
+                    peer.parcels.may_leave(length)
+                })
         });
         let wanted: Vec<ValueHash> = wanted.map(|wanted| wanted.hash).collect();
         wanted.iter().for_each(|hash| self.load_record(hash));
@@ -556,7 +668,8 @@ impl Replica {
             return;
         }
         let Some(name) = name_of(key) else { return };
-        let value = value.filter(|value| blake3::hash(value).as_bytes().first_chunk() == Some(&name));
+        let value =
+            value.filter(|value| blake3::hash(value).as_bytes().first_chunk() == Some(&name));
         if let Some(value) = value {
             self.deliver(ValueHash(*blake3::hash(&value).as_bytes()), &value);
         } else {
@@ -577,7 +690,10 @@ impl Replica {
         }
         self.values.awaited.insert(hash);
         // The owner does not wait for the next try.
-        let waits = self.values.missing_of(&hash).filter_map(|(value, missing)| missing.after.take().map(|_| *value));
+        let waits = self
+            .values
+            .missing_of(&hash)
+            .filter_map(|(value, missing)| missing.after.take().map(|_| *value));
         let waits: Vec<Named> = waits.collect();
         self.values.ready.extend(waits);
     }

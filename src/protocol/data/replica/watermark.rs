@@ -18,7 +18,10 @@ pub(super) struct Watermark {
 
 impl Watermark {
     pub(super) fn new(newest: EntryVersion, now: Instant) -> Self {
-        Self { marks: [newest; 4], at: now }
+        Self {
+            marks: [newest; 4],
+            at: now,
+        }
     }
 
     /// Follows the time; `newest` is what was there until now.

@@ -30,25 +30,41 @@ pub(super) fn floor(header: &EntryHeader) -> Option<EntryVersion> {
 }
 
 fn read(value: Option<Value>) -> Option<EntryVersion> {
-    let Some(Value::Inside(bytes)) = value else { return None };
+    let Some(Value::Inside(bytes)) = value else {
+        return None;
+    };
     Some(EntryVersion(u64::from_be_bytes(bytes[..].try_into().ok()?)))
 }
 
 impl Store {
     /// Up to which version its author has ended everything.
     fn floor_of(&self, space: Space, author: &BotId) -> Option<EntryVersion> {
-        let place = self.index.places.key_id(FLOOR, author, self.index.namespaces.name(space));
+        let place = self
+            .index
+            .places
+            .key_id(FLOOR, author, self.index.namespaces.name(space));
         read(self.index.find(&place)?.value())
     }
 
     pub(super) fn is_below(&self, space: Space, author: &BotId, version: EntryVersion) -> bool {
-        self.floor_of(space, author).is_some_and(|floor| version <= floor)
+        self.floor_of(space, author)
+            .is_some_and(|floor| version <= floor)
     }
 
     /// Drops what lies below an author's floor.
-    pub(super) fn clear_below(&mut self, space: Space, author: &BotId, cause: Option<EntryVersion>) {
-        let Some(floor) = self.floor_of(space, author) else { return };
-        let below = self.index.of(space, author).take_while(|kept| kept.version() <= floor);
+    pub(super) fn clear_below(
+        &mut self,
+        space: Space,
+        author: &BotId,
+        cause: Option<EntryVersion>,
+    ) {
+        let Some(floor) = self.floor_of(space, author) else {
+            return;
+        };
+        let below = self
+            .index
+            .of(space, author)
+            .take_while(|kept| kept.version() <= floor);
         let below: Vec<KeyId> = below.map(|header| self.index.places.of(header)).collect();
         below.iter().for_each(|place| self.remove(place, cause));
     }
@@ -56,12 +72,16 @@ impl Store {
     /// Forgets, once a day, what this bot wrote and is over. Call it while more than half of the members have the same as this bot: what
     /// they lack may have been lost here, and would end with the rest.
     pub fn tidy(&mut self, now: UnixMillis) {
-        if self.tidied.0.abs_diff(now.0) < DAY_MS || self.members.standing(&self.own) != MemberStanding::Member {
+        if self.tidied.0.abs_diff(now.0) < DAY_MS
+            || self.members.standing(&self.own) != MemberStanding::Member
+        {
             return;
         }
         self.tidied = now;
         let spaces: Vec<Space> = self.index.namespaces.spaces().collect();
-        spaces.into_iter().for_each(|space| self.tidy_space(now, space));
+        spaces
+            .into_iter()
+            .for_each(|space| self.tidy_space(now, space));
     }
 
     fn tidy_space(&mut self, now: UnixMillis, space: Space) {
@@ -69,8 +89,15 @@ impl Store {
         let (needed, over): (Vec<&EntryHeader>, Vec<&EntryHeader>) =
             own.partition(|kept| self.is_needed(now, space, kept));
         let until = EntryVersion::at(UnixMillis(now.0.saturating_sub(BEHIND_MS)));
-        let until = needed.first().map_or(until, |first| first.version().min(until));
-        if let Some(floor) = over.iter().map(|kept| kept.version()).take_while(|version| *version < until).last() {
+        let until = needed
+            .first()
+            .map_or(until, |first| first.version().min(until));
+        if let Some(floor) = over
+            .iter()
+            .map(|kept| kept.version())
+            .take_while(|version| *version < until)
+            .last()
+        {
             let key = String::from(self.index.namespaces.name(space));
             let value = Value::Inside(Bytes::copy_from_slice(&floor.0.to_be_bytes()));
             if let Some(floors) = self.index.namespaces.find(FLOOR) {
@@ -80,7 +107,14 @@ impl Store {
             let most = self.index.namespaces.declared(space).budget.writes_per_hour as usize;
             let oldest = needed.iter().take((needed.len() / 4 + 1).min(most));
             for old in oldest.map(|kept| kept.copied()).collect::<Vec<_>>() {
-                self.say(now, space, old.key(), old.value().as_ref(), old.expiry(), Some(old.since()));
+                self.say(
+                    now,
+                    space,
+                    old.key(),
+                    old.value().as_ref(),
+                    old.expiry(),
+                    Some(old.since()),
+                );
             }
         }
     }

@@ -61,7 +61,9 @@ impl EntryIndex {
     }
 
     fn at(&self, slot: HeaderSlot) -> &EntryHeader {
-        self.slots[slot.0 as usize].as_ref().expect("a slot is named as long as it is in use")
+        self.slots[slot.0 as usize]
+            .as_ref()
+            .expect("a slot is named as long as it is in use")
     }
 
     pub(super) fn find(&self, place: &KeyId) -> Option<&EntryHeader> {
@@ -78,7 +80,9 @@ impl EntryIndex {
         self.take(place);
         let slot = self.free.pop().unwrap_or_else(|| {
             self.slots.push(None);
-            HeaderSlot(u32::try_from(self.slots.len() - 1).expect("memory ends before the numbers do"))
+            HeaderSlot(
+                u32::try_from(self.slots.len() - 1).expect("memory ends before the numbers do"),
+            )
         });
         self.slots[slot.0 as usize] = Some(header.copied());
         let author = header.author();
@@ -132,14 +136,20 @@ impl EntryIndex {
     /// What is in a namespace, by key and author.
     pub(super) fn in_space(&self, space: Space) -> impl Iterator<Item = &EntryHeader> {
         let name = self.namespaces.name(space);
-        let headers = self.by_name.behind(self.name_gap(space, "", None)).map(|slot| self.at(slot));
+        let headers = self
+            .by_name
+            .behind(self.name_gap(space, "", None))
+            .map(|slot| self.at(slot));
         headers.take_while(move |header| header.namespace() == name)
     }
 
     /// What all authors say about a key.
     pub(super) fn about(&self, space: Space, key: &str) -> impl Iterator<Item = &EntryHeader> {
         let name = self.namespaces.name(space);
-        let headers = self.by_name.behind(self.name_gap(space, key, None)).map(|slot| self.at(slot));
+        let headers = self
+            .by_name
+            .behind(self.name_gap(space, key, None))
+            .map(|slot| self.at(slot));
         headers.take_while(move |header| header.namespace() == name && header.key() == key)
     }
 
@@ -153,10 +163,15 @@ impl EntryIndex {
 
     /// The newest version of what an author says in a namespace.
     pub(super) fn newest_of(&self, space: Space, author: &BotId) -> EntryVersion {
-        let end = self.age_gap(space, author, (EntryVersion(u64::MAX), HeaderSlot(u32::MAX)));
+        let end = self.age_gap(
+            space,
+            author,
+            (EntryVersion(u64::MAX), HeaderSlot(u32::MAX)),
+        );
         let last = self.by_age.before(end).map(|slot| self.at(slot)).next();
         let is_its = |header: &&EntryHeader| self.is_of(header, space, author);
-        last.filter(is_its).map_or(EntryVersion(0), EntryHeader::version)
+        last.filter(is_its)
+            .map_or(EntryVersion(0), EntryHeader::version)
     }
 
     fn is_of(&self, header: &EntryHeader, space: Space, author: &BotId) -> bool {
@@ -164,19 +179,31 @@ impl EntryIndex {
     }
 
     /// What ended behind one time and up to another, and when the next one does.
-    pub(super) fn ended_between(&self, after: UnixMillis, until: UnixMillis) -> impl Iterator<Item = &EntryHeader> {
-        let times =
-            (Bound::Excluded((after, HeaderSlot(u32::MAX))), Bound::Included((until.max(after), HeaderSlot(u32::MAX))));
+    pub(super) fn ended_between(
+        &self,
+        after: UnixMillis,
+        until: UnixMillis,
+    ) -> impl Iterator<Item = &EntryHeader> {
+        let times = (
+            Bound::Excluded((after, HeaderSlot(u32::MAX))),
+            Bound::Included((until.max(after), HeaderSlot(u32::MAX))),
+        );
         self.by_end.range(times).map(|(_, slot)| self.at(*slot))
     }
 
     pub(super) fn next_end(&self, after: UnixMillis) -> Option<UnixMillis> {
-        let later = (Bound::Excluded((after, HeaderSlot(u32::MAX))), Bound::Unbounded);
+        let later = (
+            Bound::Excluded((after, HeaderSlot(u32::MAX))),
+            Bound::Unbounded,
+        );
         self.by_end.range(later).next().map(|(end, _)| *end)
     }
 
     pub(super) fn share(&self, space: Space, author: &BotId) -> Share {
-        self.shares.get(&(space, *author)).copied().unwrap_or_default()
+        self.shares
+            .get(&(space, *author))
+            .copied()
+            .unwrap_or_default()
     }
 
     /// Who has something in which namespace.
@@ -191,7 +218,10 @@ impl EntryIndex {
         let is_its = |header: &&EntryHeader| self.is_of(header, space, author);
         let on_bound = self.find(&bound).filter(is_its).map(|_| bound);
         let last = on_bound.or_else(|| {
-            let mut before = self.by_place.before(self.place_gap(&bound)).map(|(_, slot)| self.at(slot));
+            let mut before = self
+                .by_place
+                .before(self.place_gap(&bound))
+                .map(|(_, slot)| self.at(slot));
             before.find(is_its).map(|header| self.places.of(header))
         })?;
         if let Some(share) = self.shares.get_mut(&(space, *author)) {
@@ -212,7 +242,8 @@ impl EntryIndex {
         let name = self.namespaces.name(space);
         self.by_age.gap(|slot| {
             let header = self.at(slot);
-            (header.names().0, header.author(), (header.version(), slot)) < (name.as_bytes(), *author, age)
+            (header.names().0, header.author(), (header.version(), slot))
+                < (name.as_bytes(), *author, age)
         })
     }
 

@@ -34,8 +34,16 @@ impl ChangeLog {
         if cut < self.forgotten_to {
             return None;
         }
-        let newer = self.past.range((EntryVersion(cut.0.checked_add(1)?), KeyId([0; 32]))..).rev();
-        let then: BTreeMap<KeyId, Option<TreeEntry>> = newer.map(|((_, key), before)| (*key, *before)).collect();
-        Some(then.into_iter().map(|(key, before)| before.map_or(TreeChange::Drop(key), TreeChange::Put)).collect())
+        let newer = self
+            .past
+            .range((EntryVersion(cut.0.checked_add(1)?), KeyId([0; 32]))..)
+            .rev();
+        let then: BTreeMap<KeyId, Option<TreeEntry>> =
+            newer.map(|((_, key), before)| (*key, *before)).collect();
+        Some(
+            then.into_iter()
+                .map(|(key, before)| before.map_or(TreeChange::Drop(key), TreeChange::Put))
+                .collect(),
+        )
     }
 }

@@ -73,7 +73,12 @@ pub struct Store {
 impl Store {
     /// An empty store.
     #[must_use]
-    pub fn new(crypto: Arc<dyn Crypto>, identity: &Identity, community: CommunityId, namespaces: Namespaces) -> Self {
+    pub fn new(
+        crypto: Arc<dyn Crypto>,
+        identity: &Identity,
+        community: CommunityId,
+        namespaces: Namespaces,
+    ) -> Self {
         Self {
             own: identity.id(),
             community,
@@ -123,13 +128,16 @@ impl Store {
 
     /// Takes an entry that somebody sent.
     pub fn merge(&mut self, now: UnixMillis, header: &EntryHeader) -> Verdict {
-        let Some(space) = self.judge(header) else { return Verdict::Refused };
+        let Some(space) = self.judge(header) else {
+            return Verdict::Refused;
+        };
         let entry = self.entry_of(header);
         let old = self.tree.get(&entry.key);
         if old == Some(entry) {
             return Verdict::Known;
         }
-        let is_older = old.is_some_and(|old| (old.version, old.header) > (entry.version, entry.header));
+        let is_older =
+            old.is_some_and(|old| (old.version, old.header) > (entry.version, entry.header));
         if is_older || self.is_below(space, &header.author(), entry.version) {
             return Verdict::Older;
         }
@@ -153,13 +161,19 @@ impl Store {
         if self.index.namespaces.declared(space).mode != Mode::Ignore {
             self.notify(StoreEvent::Changed(header.clone()));
         }
-        if old.is_some() { Verdict::Replaced } else { Verdict::New }
+        if old.is_some() {
+            Verdict::Replaced
+        } else {
+            Verdict::New
+        }
     }
 
     /// Does what is due: entries that waited for their time are taken, others expire.
     pub fn handle_tick(&mut self, now: UnixMillis) {
         self.follow_clock(now);
-        let due: Vec<_> = (self.parked.iter()).filter(|((_, version, _), _)| !is_ahead(now, *version)).collect();
+        let due: Vec<_> = (self.parked.iter())
+            .filter(|((_, version, _), _)| !is_ahead(now, *version))
+            .collect();
         let mut due: Vec<_> = due.into_iter().map(|(ticket, _)| *ticket).collect();
         due.sort_unstable_by_key(|(_, version, hash)| (*version, *hash));
         for ticket in due {
@@ -173,8 +187,10 @@ impl Store {
     /// When [`Store::handle_tick`] has something to do next.
     #[must_use]
     pub fn wake_at(&self) -> Option<UnixMillis> {
-        let due =
-            self.parked.iter().map(|((_, version, _), _)| UnixMillis(version.time().0 - super::clock::MAX_AHEAD_MS));
+        let due = self
+            .parked
+            .iter()
+            .map(|((_, version, _), _)| UnixMillis(version.time().0 - super::clock::MAX_AHEAD_MS));
         due.chain(self.index.next_end(self.expired_to)).min()
     }
 
@@ -203,7 +219,11 @@ impl Store {
     /// What the root was with nothing newer than `cut`; nothing when that is too many changes ago.
     pub fn root_at(&mut self, cut: EntryVersion) -> Option<Root> {
         let undo = self.log.undo(cut)?;
-        Some(if undo.is_empty() { self.tree.root() } else { self.tree.root_if(&undo) })
+        Some(if undo.is_empty() {
+            self.tree.root()
+        } else {
+            self.tree.root_if(&undo)
+        })
     }
 
     /// The newest version that was taken.
@@ -215,7 +235,11 @@ impl Store {
     /// What the tree has for a header.
     #[must_use]
     pub fn entry_of(&self, header: &EntryHeader) -> TreeEntry {
-        TreeEntry { key: self.index.places.of(header), version: header.version(), header: header.hash(&self.community) }
+        TreeEntry {
+            key: self.index.places.of(header),
+            version: header.version(),
+            header: header.hash(&self.community),
+        }
     }
 
     /// The header that lies on a place.
@@ -229,7 +253,8 @@ impl Store {
     /// The cheapest tests, which need nothing but the header and who is a member.
     fn judge(&self, header: &EntryHeader) -> Option<Space> {
         let space = self.index.namespaces.find(header.namespace())?;
-        let is_known = || self.index.namespaces.find(header.key()).is_some() && header.key() != FLOOR;
+        let is_known =
+            || self.index.namespaces.find(header.key()).is_some() && header.key() != FLOOR;
         let is_floor = || floor::floor(header).is_some() && is_known();
         let may_be = header.version() < NEVER
             && self.counts(&header.author(), header.version())
@@ -240,7 +265,9 @@ impl Store {
     fn counts(&self, author: &BotId, version: EntryVersion) -> bool {
         match self.members.standing(author) {
             MemberStanding::Member => true,
-            MemberStanding::Former { until } => version.time().0 <= until.0.saturating_add(MAX_LEAVING_MS),
+            MemberStanding::Former { until } => {
+                version.time().0 <= until.0.saturating_add(MAX_LEAVING_MS)
+            }
             MemberStanding::Unknown => false,
         }
     }
@@ -252,7 +279,10 @@ impl Store {
     /// Whether a new place of this author may be taken: the smallest ones may, so that all bots agree.
     fn has_room(&mut self, space: Space, place: &KeyId, author: &BotId) -> bool {
         self.index.share(space, author).entries < self.index.namespaces.most(space)
-            || self.index.last_place(space, author).is_some_and(|last| *place < last)
+            || self
+                .index
+                .last_place(space, author)
+                .is_some_and(|last| *place < last)
     }
 
     // ---- changes ----
@@ -319,7 +349,13 @@ impl Store {
         if !self.is_genuine(header) {
             return Verdict::Forged;
         }
-        self.park(ticket, Parked { header: header.clone(), is_void: false });
+        self.park(
+            ticket,
+            Parked {
+                header: header.clone(),
+                is_void: false,
+            },
+        );
         self.notify(StoreEvent::Parked(header.clone()));
         Verdict::Parked
     }
@@ -329,17 +365,30 @@ impl Store {
         if parked.is_void {
             return self.say_again(now, &parked.header);
         }
-        if matches!(self.merge(now, &parked.header), Verdict::New | Verdict::Replaced) {
+        if matches!(
+            self.merge(now, &parked.header),
+            Verdict::New | Verdict::Replaced
+        ) {
             self.notify(StoreEvent::Released(parked.header.clone()));
         }
     }
 
     fn expire(&mut self, now: UnixMillis) {
         // What ended before the start was never in effect in this run.
-        let since = if self.expired_to == UnixMillis(0) { now } else { self.expired_to };
-        let expired: Vec<EntryHeader> = self.index.ended_between(since, now).map(EntryHeader::copied).collect();
+        let since = if self.expired_to == UnixMillis(0) {
+            now
+        } else {
+            self.expired_to
+        };
+        let expired: Vec<EntryHeader> = self
+            .index
+            .ended_between(since, now)
+            .map(EntryHeader::copied)
+            .collect();
         self.expired_to = now.max(since);
-        expired.into_iter().for_each(|header| self.notify(StoreEvent::Expired(header)));
+        expired
+            .into_iter()
+            .for_each(|header| self.notify(StoreEvent::Expired(header)));
     }
 }
 

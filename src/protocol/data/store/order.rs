@@ -27,22 +27,42 @@ pub(super) struct Gap {
 impl<T: Copy> Sorted<T> {
     /// The gap in front of the first item for which `is_before` is false; it is true for all items before that one.
     pub(super) fn gap(&self, is_before: impl Fn(T) -> bool) -> Gap {
-        let piece = self.0.partition_point(|piece| piece.last().is_some_and(|item| is_before(*item)));
-        let at = self.0.get(piece).map_or(0, |piece| piece.partition_point(|item| is_before(*item)));
+        let piece = self
+            .0
+            .partition_point(|piece| piece.last().is_some_and(|item| is_before(*item)));
+        let at = self
+            .0
+            .get(piece)
+            .map_or(0, |piece| piece.partition_point(|item| is_before(*item)));
         Gap { piece, at }
     }
 
     /// The items behind a gap, in order.
     pub(super) fn behind(&self, gap: Gap) -> impl Iterator<Item = T> {
-        let first = self.0.get(gap.piece).map_or(&[][..], |piece| &piece[gap.at..]);
+        let first = self
+            .0
+            .get(gap.piece)
+            .map_or(&[][..], |piece| &piece[gap.at..]);
         let others = self.0.get(gap.piece + 1..).unwrap_or_default();
         first.iter().chain(others.iter().flatten()).copied()
     }
 
     /// The items in front of a gap, the nearest first.
     pub(super) fn before(&self, gap: Gap) -> impl Iterator<Item = T> {
-        let first = self.0.get(gap.piece).map_or(&[][..], |piece| &piece[..gap.at]);
-        first.iter().rev().chain(self.0[..gap.piece].iter().rev().flat_map(|piece| piece.iter().rev())).copied()
+        let first = self
+            .0
+            .get(gap.piece)
+            .map_or(&[][..], |piece| &piece[..gap.at]);
+        first
+            .iter()
+            .rev()
+            .chain(
+                self.0[..gap.piece]
+                    .iter()
+                    .rev()
+                    .flat_map(|piece| piece.iter().rev()),
+            )
+            .copied()
     }
 
     /// Puts an item into a gap.
@@ -57,7 +77,11 @@ impl<T: Copy> Sorted<T> {
         }
         if self.0[piece].len() == PIECE {
             // In order of arrival nothing comes between: full pieces stay full.
-            let half = if piece + 1 == self.0.len() && at == PIECE { PIECE } else { PIECE / 2 };
+            let half = if piece + 1 == self.0.len() && at == PIECE {
+                PIECE
+            } else {
+                PIECE / 2
+            };
             let mut upper = Vec::with_capacity(PIECE - half + STEP);
             upper.extend_from_slice(&self.0[piece][half..]);
             self.0[piece].truncate(half);

@@ -14,16 +14,30 @@ impl Store {
     /// What is in effect under a key. Where each member has keys of its own, `owner` says whose; elsewhere it asks what this member
     /// says, which alone has no effect.
     #[must_use]
-    pub fn get(&self, now: UnixMillis, namespace: &str, owner: Option<&BotId>, key: &str) -> Option<Reading> {
+    pub fn get(
+        &self,
+        now: UnixMillis,
+        namespace: &str,
+        owner: Option<&BotId>,
+        key: &str,
+    ) -> Option<Reading> {
         self.in_effect(now, self.index.namespaces.find(namespace)?, owner, key)
     }
 
     /// Everything that is in effect in a namespace, by key: the owner where each member has keys of its own, the key, and what is
     /// there. What only this bot's owner has set comes last.
-    pub fn list(&self, now: UnixMillis, namespace: &str) -> impl Iterator<Item = (Option<BotId>, &str, Reading)> {
+    pub fn list(
+        &self,
+        now: UnixMillis,
+        namespace: &str,
+    ) -> impl Iterator<Item = (Option<BotId>, &str, Reading)> {
         let space = self.index.namespaces.find(namespace);
-        let mut all = space.into_iter().flat_map(|space| self.index.in_space(space)).peekable();
-        let is_own = space.is_some_and(|space| self.index.namespaces.declared(space).rule == Rule::Own);
+        let mut all = space
+            .into_iter()
+            .flat_map(|space| self.index.in_space(space))
+            .peekable();
+        let is_own =
+            space.is_some_and(|space| self.index.namespaces.declared(space).rule == Rule::Own);
         let by_key = core::iter::from_fn(move || {
             let first = all.next()?;
             let mut said = Vec::from([first]);
@@ -40,24 +54,37 @@ impl Store {
             };
             Some((owner, first.key(), reading?))
         });
-        let set = space.into_iter().flat_map(|space| self.overrides.range((space, String::new(), None)..));
+        let set = space
+            .into_iter()
+            .flat_map(|space| self.overrides.range((space, String::new(), None)..));
         let set = set.take_while(move |((other, ..), _)| Some(*other) == space);
-        let alone = set.filter(|((space, key, owner), _)| self.said(*space, owner.as_ref(), key).is_empty());
-        by_key
-            .chain(alone.filter_map(|((_, key, owner), value)| Some((*owner, key.as_str(), by_owner(value.as_ref())?))))
+        let alone = set
+            .filter(|((space, key, owner), _)| self.said(*space, owner.as_ref(), key).is_empty());
+        by_key.chain(alone.filter_map(|((_, key, owner), value)| {
+            Some((*owner, key.as_str(), by_owner(value.as_ref())?))
+        }))
     }
 
     /// Every key of a namespace about which somebody has said something, whether or not it has an effect.
     pub fn keys(&self, namespace: &str) -> impl Iterator<Item = &str> {
         let space = self.index.namespaces.find(namespace);
         let mut last = None;
-        let keys = space.into_iter().flat_map(|space| self.index.in_space(space)).map(EntryHeader::key);
+        let keys = space
+            .into_iter()
+            .flat_map(|space| self.index.in_space(space))
+            .map(EntryHeader::key);
         keys.filter(move |key| last.replace(*key) != Some(*key))
     }
 
     /// Who said what about a key, and what came of it; nothing when nobody said anything.
     #[must_use]
-    pub fn why(&self, now: UnixMillis, namespace: &str, owner: Option<&BotId>, key: &str) -> Option<Why> {
+    pub fn why(
+        &self,
+        now: UnixMillis,
+        namespace: &str,
+        owner: Option<&BotId>,
+        key: &str,
+    ) -> Option<Why> {
         let space = self.index.namespaces.find(namespace)?;
         let mut said = self.said(space, owner, key);
         said.sort_unstable_by_key(|kept| core::cmp::Reverse(kept.rank()));
@@ -74,7 +101,9 @@ impl Store {
             said: said.iter().map(|kept| kept.copied()).collect(),
             waiting: waiting.filter(|header| is_here(header)).cloned().collect(),
         };
-        let is_set = self.overrides.contains_key(&(space, key.into(), owner.copied()));
+        let is_set = self
+            .overrides
+            .contains_key(&(space, key.into(), owner.copied()));
         (is_set || !why.said.is_empty() || !why.waiting.is_empty()).then_some(why)
     }
 
@@ -89,7 +118,11 @@ impl Store {
         key: &str,
         value: Option<Value>,
     ) -> Result<(), WriteError> {
-        let space = self.index.namespaces.find(namespace).ok_or(WriteError::Namespace)?;
+        let space = self
+            .index
+            .namespaces
+            .find(namespace)
+            .ok_or(WriteError::Namespace)?;
         if !is_key(key) {
             return Err(WriteError::Key);
         }
@@ -102,7 +135,9 @@ impl Store {
 
     /// Takes the owner's value away again.
     pub fn clear_override(&mut self, namespace: &str, owner: Option<&BotId>, key: &str) {
-        let Some(space) = self.index.namespaces.find(namespace) else { return };
+        let Some(space) = self.index.namespaces.find(namespace) else {
+            return;
+        };
         let place = (space, key.into(), owner.copied());
         if self.overrides.remove(&place).is_some() {
             self.write_override(&place, None);
@@ -113,10 +148,15 @@ impl Store {
     /// declares more than twice the bytes that it may.
     #[must_use]
     pub fn wants_value(&self, header: &EntryHeader) -> bool {
-        let Some(space) = self.index.namespaces.find(header.namespace()) else { return false };
+        let Some(space) = self.index.namespaces.find(header.namespace()) else {
+            return false;
+        };
         let declared = self.index.namespaces.declared(space);
-        let is_within = self.index.share(space, &header.author()).bytes <= declared.budget.bytes.saturating_mul(2);
-        matches!(header.value(), Some(Value::Outside { .. })) && declared.mode != Mode::Ignore && is_within
+        let is_within = self.index.share(space, &header.author()).bytes
+            <= declared.budget.bytes.saturating_mul(2);
+        matches!(header.value(), Some(Value::Outside { .. }))
+            && declared.mode != Mode::Ignore
+            && is_within
     }
 
     /// Entries of a time that has not come.
@@ -124,7 +164,13 @@ impl Store {
         self.parked.iter().map(|(_, parked)| &parked.header)
     }
 
-    pub(super) fn in_effect(&self, now: UnixMillis, space: Space, owner: Option<&BotId>, key: &str) -> Option<Reading> {
+    pub(super) fn in_effect(
+        &self,
+        now: UnixMillis,
+        space: Space,
+        owner: Option<&BotId>,
+        key: &str,
+    ) -> Option<Reading> {
         if let Some(value) = self.overrides.get(&(space, key.into(), owner.copied())) {
             return by_owner(value.as_ref());
         }
@@ -133,8 +179,13 @@ impl Store {
 
     /// What one member says about a key, or all of them.
     fn said(&self, space: Space, owner: Option<&BotId>, key: &str) -> Vec<&EntryHeader> {
-        let Some(owner) = owner else { return self.index.about(space, key).collect() };
-        let place = self.index.places.key_id(self.index.namespaces.name(space), owner, key);
+        let Some(owner) = owner else {
+            return self.index.about(space, key).collect();
+        };
+        let place = self
+            .index
+            .places
+            .key_id(self.index.namespaces.name(space), owner, key);
         self.index.find(&place).into_iter().collect()
     }
 
@@ -153,11 +204,19 @@ impl Store {
             (Rule::Shared, None) => (said.iter().max_by_key(|kept| kept.rank()), applies),
             (Rule::Threshold(least), None) => {
                 let (value, members) = self.tally(now, said)?;
-                return (members >= least).then_some(Reading { value, by: By::Members(members), applies });
+                return (members >= least).then_some(Reading {
+                    value,
+                    by: By::Members(members),
+                    applies,
+                });
             }
         };
         let one = one.filter(|kept| !kept.is_over(now))?;
-        Some(Reading { value: one.value()?, by: By::Member(one.author(), one.since()), applies })
+        Some(Reading {
+            value: one.value()?,
+            by: By::Member(one.author(), one.since()),
+            applies,
+        })
     }
 
     /// What most members of now say, and how many; of several the value with the smallest hash.
@@ -165,15 +224,24 @@ impl Store {
         let is_counted = |kept: &&&EntryHeader| {
             self.members.standing(&kept.author()) == MemberStanding::Member && !kept.is_over(now)
         };
-        let mut values: Vec<Value> = said.iter().filter(is_counted).filter_map(|kept| kept.value()).collect();
+        let mut values: Vec<Value> = said
+            .iter()
+            .filter(is_counted)
+            .filter_map(|kept| kept.value())
+            .collect();
         values.sort_unstable();
         let groups = values.chunk_by(|a, b| a == b);
-        let groups = groups.map(|group| (group.len(), core::cmp::Reverse(group[0].hash()), &group[0]));
+        let groups =
+            groups.map(|group| (group.len(), core::cmp::Reverse(group[0].hash()), &group[0]));
         let (members, _, value) = groups.max_by_key(|(members, hash, _)| (*members, *hash))?;
         Some((value.clone(), u32::try_from(members).unwrap_or(u32::MAX)))
     }
 }
 
 fn by_owner(value: Option<&Value>) -> Option<Reading> {
-    Some(Reading { value: value?.clone(), by: By::Owner, applies: true })
+    Some(Reading {
+        value: value?.clone(),
+        by: By::Owner,
+        applies: true,
+    })
 }

@@ -43,8 +43,12 @@ impl Store {
         let mut store = Self::new(crypto, identity, community, namespaces);
         let (mut entries, mut damaged) = (Vec::new(), Vec::new());
         for (key, value) in records {
-            let kind = [ENTRY, PARKED, OVERRIDE].into_iter().find(|kind| key.starts_with(kind.as_bytes()));
-            let Some(kind) = kind.filter(|_| !value.is_empty()) else { continue };
+            let kind = [ENTRY, PARKED, OVERRIDE]
+                .into_iter()
+                .find(|kind| key.starts_with(kind.as_bytes()));
+            let Some(kind) = kind.filter(|_| !value.is_empty()) else {
+                continue;
+            };
             let body = record::open(&store.own, &key, &value).map_err(|_| LayoutError);
             let read = body.and_then(|body| match kind {
                 ENTRY => store.restore_entry(FixedReader::new(&body), &mut entries),
@@ -65,10 +69,16 @@ impl Store {
         (store, damaged)
     }
 
-    fn restore_entry(&mut self, r: FixedReader<'_>, entries: &mut Vec<TreeEntry>) -> Result<(), LayoutError> {
+    fn restore_entry(
+        &mut self,
+        r: FixedReader<'_>,
+        entries: &mut Vec<TreeEntry>,
+    ) -> Result<(), LayoutError> {
         let header = EntryHeader::read(Bytes::copy_from_slice(r.rest()))?;
         // Its namespace may be declared again one day.
-        let Some(space) = self.index.namespaces.find(header.namespace()) else { return Ok(()) };
+        let Some(space) = self.index.namespaces.find(header.namespace()) else {
+            return Ok(());
+        };
         let entry = self.entry_of(&header);
         let newest = &mut self.newest[usize::from(header.author() != self.own)];
         *newest = (*newest).max(entry.version);
@@ -81,16 +91,24 @@ impl Store {
         let is_void = r.bool()?;
         let header = EntryHeader::read(Bytes::copy_from_slice(r.rest()))?;
         let hash = header.hash(&self.community);
-        self.parked.put(ticket(&header, hash), Parked { header, is_void });
+        self.parked
+            .put(ticket(&header, hash), Parked { header, is_void });
         Ok(())
     }
 
     /// Of an entry whose time has come the crash left both records.
     fn settle_parked(&mut self) {
-        let tickets: Vec<(Ticket, KeyId)> =
-            self.parked.iter().map(|(ticket, parked)| (*ticket, self.index.places.of(&parked.header))).collect();
+        let tickets: Vec<(Ticket, KeyId)> = self
+            .parked
+            .iter()
+            .map(|(ticket, parked)| (*ticket, self.index.places.of(&parked.header)))
+            .collect();
         for (ticket, place) in tickets {
-            if self.tree.get(&place).is_some_and(|entry| entry.header == ticket.2) {
+            if self
+                .tree
+                .get(&place)
+                .is_some_and(|entry| entry.header == ticket.2)
+            {
                 self.unpark(&ticket);
             }
         }
@@ -99,14 +117,23 @@ impl Store {
     fn restore_override(&mut self, mut r: FixedReader<'_>) -> Result<(), LayoutError> {
         let text = |r: &mut FixedReader<'_>| {
             let length = r.u8()?.into();
-            core::str::from_utf8(r.bytes(length)?).map(String::from).map_err(|_| LayoutError)
+            core::str::from_utf8(r.bytes(length)?)
+                .map(String::from)
+                .map_err(|_| LayoutError)
         };
         let (namespace, key) = (text(&mut r)?, text(&mut r)?);
-        let owner = if r.bool()? { Some(BotId::proved(*r.array()?)) } else { None };
+        let owner = if r.bool()? {
+            Some(BotId::proved(*r.array()?))
+        } else {
+            None
+        };
         let value = match r.u8()? {
             0 => None,
             1 => Some(Value::Inside(Bytes::copy_from_slice(r.rest()))),
-            _ => Some(Value::Outside { length: r.u32()?, hash: ValueHash(*r.array()?) }),
+            _ => Some(Value::Outside {
+                length: r.u32()?,
+                hash: ValueHash(*r.array()?),
+            }),
         };
         if let Some(space) = self.index.namespaces.find(&namespace) {
             self.overrides.insert((space, key, owner), value);
@@ -120,7 +147,10 @@ impl Store {
     }
 
     fn forget(&mut self, key: Bytes) {
-        self.outbox.push_back(StoreAction::Persist { key, value: Bytes::new() });
+        self.outbox.push_back(StoreAction::Persist {
+            key,
+            value: Bytes::new(),
+        });
     }
 
     pub(super) fn write_entry(&mut self, place: &KeyId, header: &EntryHeader) {
@@ -141,7 +171,11 @@ impl Store {
     }
 
     /// Keeps what the owner put over a key, or forgets it.
-    pub(super) fn write_override(&mut self, (space, key, owner): &OverrideName, value: Option<&Option<Value>>) {
+    pub(super) fn write_override(
+        &mut self,
+        (space, key, owner): &OverrideName,
+        value: Option<&Option<Value>>,
+    ) {
         let mut body = Vec::new();
         for text in [self.index.namespaces.name(*space), key] {
             body.push(u8::try_from(text.len()).expect("names are short"));

@@ -18,6 +18,9 @@ impl SyncSide for Store {
 
     fn read_first(&self, headers: &[u8]) -> Option<Found> {
         let header = EntryHeader::read_first(headers).ok()?;
-        Some(Found { entry: self.entry_of(&header), header: header.bytes().clone() })
+        Some(Found {
+            entry: self.entry_of(&header),
+            header: header.bytes().clone(),
+        })
     }
 }

@@ -33,7 +33,9 @@ impl ParkedEntries {
 
     /// Whether there is room for one of this version: the author's oldest stay.
     pub(super) fn has_room(&self, (author, version, _): &Ticket) -> bool {
-        self.to_take(author).nth(MAX_WAITING - 1).is_none_or(|(_, last, _)| version < last)
+        self.to_take(author)
+            .nth(MAX_WAITING - 1)
+            .is_none_or(|(_, last, _)| version < last)
     }
 
     /// Lets one wait, in a copy of its own; the author's newest goes when there are too many, and is returned.
@@ -47,8 +49,12 @@ impl ParkedEntries {
     /// Those of one author that are to be taken, and not only to be written over: of these there is one for each own key at most.
     fn to_take(&self, author: &BotId) -> impl Iterator<Item = &Ticket> {
         let author = *author;
-        let all = self.0.range((author, EntryVersion(0), HeaderHash([0; 32]))..);
-        all.take_while(move |((other, ..), _)| *other == author).filter(|(_, parked)| !parked.is_void).map(|(at, _)| at)
+        let all = self
+            .0
+            .range((author, EntryVersion(0), HeaderHash([0; 32]))..);
+        all.take_while(move |((other, ..), _)| *other == author)
+            .filter(|(_, parked)| !parked.is_void)
+            .map(|(at, _)| at)
     }
 
     pub(super) fn take(&mut self, ticket: &Ticket) -> Option<Parked> {
@@ -60,9 +66,14 @@ impl ParkedEntries {
     }
 
     /// Those of one author.
-    pub(super) fn of_mut(&mut self, author: &BotId) -> impl Iterator<Item = (&Ticket, &mut Parked)> {
+    pub(super) fn of_mut(
+        &mut self,
+        author: &BotId,
+    ) -> impl Iterator<Item = (&Ticket, &mut Parked)> {
         let author = *author;
-        let all = self.0.range_mut((author, EntryVersion(0), HeaderHash([0; 32]))..);
+        let all = self
+            .0
+            .range_mut((author, EntryVersion(0), HeaderHash([0; 32]))..);
         all.take_while(move |((other, ..), _)| *other == author)
     }
 }

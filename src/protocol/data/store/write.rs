@@ -36,8 +36,12 @@ impl Store {
         let old = self.own_header(space, key);
         let is_there = old.as_ref().is_some_and(|old| old.value().is_some());
         let live = share.entries - share.deleted + u32::from(!is_there);
-        let bytes = share.bytes - old.as_ref().map_or(0, EntryHeader::value_length) + value.length() as u64;
-        let (all, most) = (share.entries + u32::from(old.is_none()), self.index.namespaces.most(space));
+        let bytes =
+            share.bytes - old.as_ref().map_or(0, EntryHeader::value_length) + value.length() as u64;
+        let (all, most) = (
+            share.entries + u32::from(old.is_none()),
+            self.index.namespaces.most(space),
+        );
         if live > budget.entries {
             return Err(WriteError::Entries(budget.entries));
         }
@@ -55,7 +59,12 @@ impl Store {
     ///
     /// # Errors
     /// [`WriteError`]; nothing is changed.
-    pub fn delete(&mut self, now: UnixMillis, namespace: &str, key: &str) -> Result<EntryHeader, WriteError> {
+    pub fn delete(
+        &mut self,
+        now: UnixMillis,
+        namespace: &str,
+        key: &str,
+    ) -> Result<EntryHeader, WriteError> {
         let space = self.may_write(now, namespace, key)?;
         let old = self.own_header(space, key);
         let is_there = match &old {
@@ -95,7 +104,15 @@ impl Store {
         self.issued = version;
         let namespace = self.index.namespaces.name(space);
         let since = since.unwrap_or(version).min(version);
-        let draft = Draft { author: self.own, version, since, expiry, namespace, key, value };
+        let draft = Draft {
+            author: self.own,
+            version,
+            since,
+            expiry,
+            namespace,
+            key,
+            value,
+        };
         let header = draft.sign(&self.community, &*self.signer);
         let entry = self.entry_of(&header);
         self.put(space, &header, entry);
@@ -106,15 +123,18 @@ impl Store {
     /// The time of an entry has come that this bot has written over since: the others take it now, so this bot says again what
     /// holds.
     pub(super) fn say_again(&mut self, now: UnixMillis, late: &EntryHeader) {
-        let Some(space) = self.index.namespaces.find(late.namespace()) else { return };
+        let Some(space) = self.index.namespaces.find(late.namespace()) else {
+            return;
+        };
         if self.members.standing(&self.own) != MemberStanding::Member {
             return;
         }
         self.newest[0] = self.newest[0].max(late.version());
         let current = self.own_header(space, late.key());
         // What is deleted now hides the late one, and nobody else's.
-        let (value, expiry, since) =
-            current.map_or((None, None, EntryVersion(0)), |header| (header.value(), header.expiry(), header.since()));
+        let (value, expiry, since) = current.map_or((None, None, EntryVersion(0)), |header| {
+            (header.value(), header.expiry(), header.since())
+        });
         self.say(now, space, late.key(), value.as_ref(), expiry, Some(since));
     }
 
@@ -126,14 +146,26 @@ impl Store {
         let own = self.index.iter().filter(|kept| kept.author() == self.own);
         let (ahead, right): (Vec<&EntryHeader>, Vec<&EntryHeader>) = own.partition(|header| {
             let space = self.index.namespaces.find(header.namespace());
-            is_ahead(now, header.version()) && space.is_none_or(|space| !self.is_mute(now, space, header.key()))
+            is_ahead(now, header.version())
+                && space.is_none_or(|space| !self.is_mute(now, space, header.key()))
         });
-        self.newest[0] = right.iter().map(|kept| kept.version()).max().unwrap_or_default();
+        self.newest[0] = right
+            .iter()
+            .map(|kept| kept.version())
+            .max()
+            .unwrap_or_default();
         let ahead: Vec<EntryHeader> = ahead.into_iter().map(EntryHeader::copied).collect();
         for header in ahead {
             match self.index.namespaces.find(header.namespace()) {
                 Some(space) if header.namespace() != FLOOR => {
-                    self.say(now, space, header.key(), header.value().as_ref(), header.expiry(), Some(header.since()));
+                    self.say(
+                        now,
+                        space,
+                        header.key(),
+                        header.value().as_ref(),
+                        header.expiry(),
+                        Some(header.since()),
+                    );
                 }
                 // Nobody else has taken it.
                 _ => self.remove(&self.index.places.of(&header), None),
@@ -147,15 +179,24 @@ impl Store {
             return false;
         }
         let mut others: SortedMap<BotId, bool> = SortedMap::new();
-        for (space, author) in self.index.sharers().into_iter().filter(|(_, author)| *author != self.own) {
-            *others.entry(author).or_default() |= is_ahead(now, self.index.newest_of(space, &author));
+        for (space, author) in self
+            .index
+            .sharers()
+            .into_iter()
+            .filter(|(_, author)| *author != self.own)
+        {
+            *others.entry(author).or_default() |=
+                is_ahead(now, self.index.newest_of(space, &author));
         }
         2 * others.values().filter(|is_ahead| **is_ahead).count() > others.len()
     }
 
     /// What others have received from a clock that was ahead waits there, and must not come back.
     fn park_own(&mut self, header: &EntryHeader) {
-        let parked = Parked { header: header.clone(), is_void: true };
+        let parked = Parked {
+            header: header.clone(),
+            is_void: true,
+        };
         self.park(ticket(header, header.hash(&self.community)), parked);
     }
 
@@ -177,31 +218,45 @@ impl Store {
     fn void(&mut self, space: Space, key: &str) {
         let namespace = self.index.namespaces.name(space);
         let of_key = self.parked.of_mut(&self.own);
-        let of_key = of_key.filter(|(_, parked)| parked.header.key() == key && parked.header.namespace() == namespace);
+        let of_key = of_key.filter(|(_, parked)| {
+            parked.header.key() == key && parked.header.namespace() == namespace
+        });
         let mut changed = Vec::new();
         for (ticket, parked) in of_key.filter(|(_, parked)| !parked.is_void) {
             parked.is_void = true;
             changed.push((*ticket, parked.clone()));
         }
-        changed.iter().for_each(|(ticket, parked)| self.write_parked(ticket, parked));
+        changed
+            .iter()
+            .for_each(|(ticket, parked)| self.write_parked(ticket, parked));
     }
 
     /// Whether this bot said this with a clock that was wrong then or is wrong now, and has written over it since: what waits to be
     /// said again under the same key is newer.
     pub(super) fn is_void(&self, header: &EntryHeader) -> bool {
         self.parked.iter().any(|((author, version, _), parked)| {
-            let is_same = parked.header.key() == header.key() && parked.header.namespace() == header.namespace();
+            let is_same = parked.header.key() == header.key()
+                && parked.header.namespace() == header.namespace();
             parked.is_void && *author == header.author() && *version >= header.version() && is_same
         })
     }
 
     fn own_header(&self, space: Space, key: &str) -> Option<EntryHeader> {
-        self.header(&self.index.places.key_id(self.index.namespaces.name(space), &self.own, key))
+        self.header(
+            &self
+                .index
+                .places
+                .key_id(self.index.namespaces.name(space), &self.own, key),
+        )
     }
 
     fn may_write(&self, now: UnixMillis, namespace: &str, key: &str) -> Result<Space, WriteError> {
-        let space =
-            self.index.namespaces.find(namespace).filter(|_| namespace != FLOOR).ok_or(WriteError::Namespace)?;
+        let space = self
+            .index
+            .namespaces
+            .find(namespace)
+            .filter(|_| namespace != FLOOR)
+            .ok_or(WriteError::Namespace)?;
         if !is_key(key) {
             return Err(WriteError::Key);
         }
@@ -217,7 +272,8 @@ impl Store {
     /// Of a shared key the newest word holds: over one that is ahead of this clock nothing could be said.
     fn is_mute(&self, now: UnixMillis, space: Space, key: &str) -> bool {
         let is_over = |kept: &EntryHeader| kept.author() != self.own && is_ahead(now, kept.since());
-        self.index.namespaces.declared(space).rule == Rule::Shared && self.index.about(space, key).any(is_over)
+        self.index.namespaces.declared(space).rule == Rule::Shared
+            && self.index.about(space, key).any(is_over)
     }
 
     fn count_write(&mut self, now: UnixMillis, space: Space, most: u32) -> Result<(), WriteError> {
@@ -238,5 +294,9 @@ pub(super) fn check_value(value: &Value) -> Result<(), WriteError> {
         Value::Inside(bytes) => bytes.len() <= MAX_INSIDE,
         Value::Outside { length, .. } => (MAX_INSIDE + 1..=MAX_VALUE).contains(&(*length as usize)),
     };
-    if is_good { Ok(()) } else { Err(WriteError::Value) }
+    if is_good {
+        Ok(())
+    } else {
+        Err(WriteError::Value)
+    }
 }

@@ -98,7 +98,12 @@ pub(super) struct Todo {
 
 impl Todo {
     pub(super) const fn new(part: Prefix, theirs: u32, differing: u32) -> Self {
-        Self { part, theirs, differing, is_doubted: false }
+        Self {
+            part,
+            theirs,
+            differing,
+            is_doubted: false,
+        }
     }
 
     /// Entries that the holder will probably tell.
@@ -113,7 +118,8 @@ impl Asker {
         self.ask_whole(side, differing, out);
         if SketchShape::telling(differing).is_none() {
             let ours = side.tree().len() as u32;
-            self.todo.push(Todo::new(Prefix::ALL, ours.max(differing), differing));
+            self.todo
+                .push(Todo::new(Prefix::ALL, ours.max(differing), differing));
             self.ask_parts(side, out);
         }
     }
@@ -148,7 +154,12 @@ impl Asker {
 
     fn progress(&mut self, found: Vec<Found>) -> Progress {
         let expected = self.asked + self.todo.iter().map(Todo::expected).sum::<u64>();
-        Progress { found, done: self.done, expected: self.done + expected, end: self.end.take() }
+        Progress {
+            found,
+            done: self.done,
+            expected: self.done + expected,
+            end: self.end.take(),
+        }
     }
 
     fn close(&mut self, question: &Tag) {
@@ -192,12 +203,18 @@ impl Asker {
 
     /// What is handed out is in the tree soon; what is staged, perhaps.
     fn changes(&self, part: &Prefix) -> Vec<TreeChange> {
-        let staged = self.staged.range(*part.first()..).take_while(|(key, _)| part.contains(key));
+        let staged = self
+            .staged
+            .range(*part.first()..)
+            .take_while(|(key, _)| part.contains(key));
         self.handed(part).chain(staged.map(change)).collect()
     }
 
     pub(super) fn handed(&self, part: &Prefix) -> impl Iterator<Item = TreeChange> {
-        self.handed.iter().filter(|entry| part.contains(&entry.key)).map(|entry| TreeChange::Put(*entry))
+        self.handed
+            .iter()
+            .filter(|entry| part.contains(&entry.key))
+            .map(|entry| TreeChange::Put(*entry))
     }
 
     pub(super) fn label(&self, side: &mut impl SyncSide, part: &Prefix) -> Label {
@@ -209,7 +226,8 @@ impl Asker {
         let mut cells = tree.cells(part, shape);
         for change in self.changes(part) {
             let (key, new) = key_and_entry(&change);
-            tree.symbols(part).change(&mut cells, shape, tree.get(&key).as_ref(), new);
+            tree.symbols(part)
+                .change(&mut cells, shape, tree.get(&key).as_ref(), new);
         }
         cells
     }
@@ -219,7 +237,8 @@ impl Asker {
         let mut marks = *tree.marks();
         for change in self.changes(&Prefix::ALL) {
             let (key, new) = key_and_entry(&change);
-            tree.symbols(&Prefix::ALL).mark(&mut marks, tree.get(&key).as_ref(), new);
+            tree.symbols(&Prefix::ALL)
+                .mark(&mut marks, tree.get(&key).as_ref(), new);
         }
         overview(&marks)
     }
@@ -244,7 +263,11 @@ impl Asker {
         let ours = self.label(side, &todo.part).count();
         let most = todo.theirs.max(ours);
         if todo.is_doubted {
-            return if most > MAX_LISTED { self.split(&todo, 5, 1) } else { self.ask(side, todo, None, out) };
+            return if most > MAX_LISTED {
+                self.split(&todo, 5, 1)
+            } else {
+                self.ask(side, todo, None, out)
+            };
         }
         // All of a smaller part is one spot.
         let shape = SketchShape::telling(todo.differing).filter(|_| todo.part.bits() < 32);
@@ -253,7 +276,10 @@ impl Asker {
         let theirs_only = if self.whole.is_some() {
             todo.differing
         } else {
-            todo.differing.saturating_add(todo.theirs).saturating_sub(ours) / 2
+            todo.differing
+                .saturating_add(todo.theirs)
+                .saturating_sub(ours)
+                / 2
         };
         // A list tells what both have, too.
         let is_short = || {
@@ -266,7 +292,11 @@ impl Asker {
             self.ask(side, todo, shape, out);
         } else {
             // By chance one half has more.
-            self.split(&todo, 1, todo.differing / 2 + todo.differing.isqrt() / 2 + 1);
+            self.split(
+                &todo,
+                1,
+                todo.differing / 2 + todo.differing.isqrt() / 2 + 1,
+            );
         }
     }
 
@@ -281,18 +311,31 @@ impl Asker {
             // Nobody has so many entries with one beginning.
             return self.finish(End::GaveUp);
         }
-        let parts = below(&todo.part, bits).map(|part| Todo::new(part, (todo.theirs >> bits) + 1, differing));
-        self.todo.extend(parts.collect::<Vec<_>>().into_iter().rev());
+        let parts = below(&todo.part, bits)
+            .map(|part| Todo::new(part, (todo.theirs >> bits) + 1, differing));
+        self.todo
+            .extend(parts.collect::<Vec<_>>().into_iter().rev());
     }
 
-    fn ask(&mut self, side: &mut impl SyncSide, todo: Todo, shape: Option<SketchShape>, out: &mut Vec<Bytes>) {
+    fn ask(
+        &mut self,
+        side: &mut impl SyncSide,
+        todo: Todo,
+        shape: Option<SketchShape>,
+        out: &mut Vec<Bytes>,
+    ) {
         if self.questions == MAX_QUESTIONS {
             return self.finish(End::GaveUp);
         }
         self.questions += 1;
         let (part, ours) = (todo.part, self.label(side, &todo.part));
         let cells = shape.map_or_else(Vec::new, |shape| self.cells(side, &part, shape));
-        let question = SyncQuestion::Compare { part, count: ours.count(), cells }.encode();
+        let question = SyncQuestion::Compare {
+            part,
+            count: ours.count(),
+            cells,
+        }
+        .encode();
         let tag = Tag::of(&question);
         self.close(&tag);
         self.open.insert(tag, AskedAbout { todo, shape, ours });
@@ -311,5 +354,7 @@ fn key_and_entry(change: &TreeChange) -> (KeyId, Option<&TreeEntry>) {
 
 /// What makes this side's tree into what the holder says of a key.
 pub(super) fn change((key, theirs): (&KeyId, &Option<Found>)) -> TreeChange {
-    theirs.as_ref().map_or(TreeChange::Drop(*key), |found| TreeChange::Put(found.entry))
+    theirs
+        .as_ref()
+        .map_or(TreeChange::Drop(*key), |found| TreeChange::Put(found.entry))
 }

@@ -24,7 +24,11 @@ impl Tag {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum SyncQuestion {
     /// This is a sketch of a part with so many entries: what differs? Without cells: what is in it?
-    Compare { part: Prefix, count: u32, cells: Vec<u64> },
+    Compare {
+        part: Prefix,
+        count: u32,
+        cells: Vec<u64>,
+    },
     /// Not a question: entries for the holder, as [`pack`] writes them.
     Give(Bytes),
 }
@@ -74,7 +78,11 @@ pub(super) enum SyncAnswer {
     /// The same about everything, with what tells how much differs.
     Overview { label: Label, overview: Overview },
     /// What makes the asker's part into one with this label: without the first, with the others, as [`pack`] writes them.
-    Difference { label: Label, lacking: Vec<Spot>, entries: Bytes },
+    Difference {
+        label: Label,
+        lacking: Vec<Spot>,
+        entries: Bytes,
+    },
 }
 
 const MANY: u8 = 1;
@@ -95,7 +103,11 @@ impl SyncAnswer {
                 out.extend(label.0);
                 out.extend(overview);
             }
-            Self::Difference { label, lacking, entries } => {
+            Self::Difference {
+                label,
+                lacking,
+                entries,
+            } => {
                 out.push(DIFFERENCE);
                 out.extend(label.0);
                 out.push(lacking.len() as u8);
@@ -111,15 +123,27 @@ impl SyncAnswer {
         let question = Tag(*r.array()?);
         let answer = match r.u8()? {
             MANY => Self::Many { count: r.u32()? },
-            OVERVIEW => Self::Overview { label: Label(*r.array()?), overview: *r.array()? },
+            OVERVIEW => Self::Overview {
+                label: Label(*r.array()?),
+                overview: *r.array()?,
+            },
             DIFFERENCE => {
                 let (label, count) = (Label(*r.array()?), r.u8()?);
-                let lacking = (0..count).map(|_| r.u32().map(Spot)).collect::<Result<Vec<_>, _>>()?;
+                let lacking = (0..count)
+                    .map(|_| r.u32().map(Spot))
+                    .collect::<Result<Vec<_>, _>>()?;
                 if !lacking.is_sorted_by(|a, b| a < b) {
                     return Err(LayoutError);
                 }
                 let entries = Bytes::copy_from_slice(r.rest());
-                return Ok((question, Self::Difference { label, lacking, entries }));
+                return Ok((
+                    question,
+                    Self::Difference {
+                        label,
+                        lacking,
+                        entries,
+                    },
+                ));
             }
             _ => return Err(LayoutError),
         };
@@ -171,7 +195,11 @@ fn part(r: &mut FixedReader<'_>) -> Result<Prefix, LayoutError> {
     let length = usize::from(bits.div_ceil(8));
     first.0[..length].copy_from_slice(r.bytes(length)?);
     let part = Prefix::new(&first, bits);
-    if *part.first() == first { Ok(part) } else { Err(LayoutError) }
+    if *part.first() == first {
+        Ok(part)
+    } else {
+        Err(LayoutError)
+    }
 }
 
 fn cells(r: FixedReader<'_>) -> Result<Vec<u64>, LayoutError> {

@@ -19,7 +19,11 @@ const FEW: core::ops::RangeInclusive<u32> = 1..=16;
 ///
 /// # Errors
 /// [`LayoutError`] for what no honest asker sends; there is no answer to it.
-pub fn answer(side: &mut impl SyncSide, question: &[u8], out: &mut Vec<Bytes>) -> Result<Vec<Found>, LayoutError> {
+pub fn answer(
+    side: &mut impl SyncSide,
+    question: &[u8],
+    out: &mut Vec<Bytes>,
+) -> Result<Vec<Found>, LayoutError> {
     let (part, theirs, cells) = match SyncQuestion::decode(question)? {
         SyncQuestion::Give(entries) => return unpack(side, &entries),
         SyncQuestion::Compare { part, count, cells } => (part, count, cells),
@@ -32,14 +36,22 @@ pub fn answer(side: &mut impl SyncSide, question: &[u8], out: &mut Vec<Bytes>) -
     } else if part != Prefix::ALL || is_told(cells.len()) {
         SyncAnswer::Many { count }
     } else {
-        SyncAnswer::Overview { label, overview: overview(side.tree().marks()) }
+        SyncAnswer::Overview {
+            label,
+            overview: overview(side.tree().marks()),
+        }
     };
     out.push(answer.encode(Tag::of(question)));
     Ok(Vec::new())
 }
 
 /// All that differs in a part, if the cells are enough to tell; without any, all that is in it.
-fn difference(side: &mut impl SyncSide, part: &Prefix, label: Label, cells: &[u64]) -> Option<SyncAnswer> {
+fn difference(
+    side: &mut impl SyncSide,
+    part: &Prefix,
+    label: Label,
+    cells: &[u64],
+) -> Option<SyncAnswer> {
     let (mut lacking, mut entries) = (Vec::new(), Vec::new());
     let tree = side.tree();
     if cells.is_empty() {
@@ -53,7 +65,11 @@ fn difference(side: &mut impl SyncSide, part: &Prefix, label: Label, cells: &[u6
         }
         let (symbols, shape) = (tree.symbols(part), SketchShape::with(cells.len())?);
         let ours = tree.cells(part, shape);
-        let difference = ours.iter().zip(cells).map(|(ours, theirs)| ours.wrapping_sub(*theirs)).collect();
+        let difference = ours
+            .iter()
+            .zip(cells)
+            .map(|(ours, theirs)| ours.wrapping_sub(*theirs))
+            .collect();
         for spot in symbols.decode(part, shape, difference)? {
             let before = entries.len();
             entries.extend(tree.iter_under(&spot.prefix()));
@@ -63,5 +79,9 @@ fn difference(side: &mut impl SyncSide, part: &Prefix, label: Label, cells: &[u6
         }
     }
     let most = MAX_SYNC - 64 - lacking.len() * 4;
-    Some(SyncAnswer::Difference { label, lacking, entries: pack(side, &entries, most)? })
+    Some(SyncAnswer::Difference {
+        label,
+        lacking,
+        entries: pack(side, &entries, most)?,
+    })
 }

@@ -48,14 +48,20 @@ pub struct Found {
 /// # Errors
 /// [`LayoutError`] for what no honest asker sends.
 pub(super) fn has_answer(question: &[u8]) -> Result<bool, LayoutError> {
-    Ok(matches!(SyncQuestion::decode(question)?, SyncQuestion::Compare { .. }))
+    Ok(matches!(
+        SyncQuestion::decode(question)?,
+        SyncQuestion::Compare { .. }
+    ))
 }
 
 /// The parts so many bits below a part, in the order of keys.
 fn below(part: &Prefix, bits: u32) -> impl Iterator<Item = Prefix> + use<> {
     let part = *part;
     (0..1_u32 << bits).map(move |at| {
-        (0..bits).rev().fold(part, |part, bit| part.halves().map_or(part, |halves| halves[(at >> bit & 1) as usize]))
+        (0..bits).rev().fold(part, |part, bit| {
+            part.halves()
+                .map_or(part, |halves| halves[(at >> bit & 1) as usize])
+        })
     })
 }
 

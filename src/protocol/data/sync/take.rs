@@ -39,12 +39,26 @@ impl Asker {
             SyncAnswer::Overview { label, overview } if is_whole => {
                 self.whole = Some(label);
                 let differing = differing(&self.overview(side), &overview);
-                self.ask_for_more(Todo { differing, ..todo }, shape, [label.count(), ours.count()]);
+                self.ask_for_more(
+                    Todo { differing, ..todo },
+                    shape,
+                    [label.count(), ours.count()],
+                );
             }
             SyncAnswer::Overview { .. } => return Err(LayoutError),
-            SyncAnswer::Difference { label, lacking, entries } => {
+            SyncAnswer::Difference {
+                label,
+                lacking,
+                entries,
+            } => {
                 let entries = encoding::unpack(side, &entries)?;
-                let said = SaidPart { part: todo.part, label, is_list: shape.is_none(), lacking, entries };
+                let said = SaidPart {
+                    part: todo.part,
+                    label,
+                    is_list: shape.is_none(),
+                    lacking,
+                    entries,
+                };
                 said.check()?;
                 if is_whole {
                     self.whole = Some(label);
@@ -71,34 +85,75 @@ impl Asker {
             return;
         }
         // A list that was too long is no better a second time.
-        let (told, more) = (shape.unwrap_or(SketchShape::LONGEST).differences(), theirs.abs_diff(ours));
+        let (told, more) = (
+            shape.unwrap_or(SketchShape::LONGEST).differences(),
+            theirs.abs_diff(ours),
+        );
         // When one side has nearly so many more, it is these.
         let is_more = todo.differing - todo.differing / 5 <= more;
-        let likely = if is_more { more } else { todo.differing + todo.differing / 16 };
+        let likely = if is_more {
+            more
+        } else {
+            todo.differing + todo.differing / 16
+        };
         let differing = likely.max(told + told / 2 + 1);
         // Somebody chose keys that begin alike: labels lead there. An overview tells no more than some thousand.
-        let is_doubted = todo.is_doubted || shape.is_some() && (1..=more.min(1_024) / 4).contains(&todo.differing);
-        let theirs = if shape.is_none() { theirs.max(MAX_LISTED + 1) } else { theirs };
-        self.todo.push(Todo { theirs, differing, is_doubted, ..todo });
+        let is_doubted = todo.is_doubted
+            || shape.is_some() && (1..=more.min(1_024) / 4).contains(&todo.differing);
+        let theirs = if shape.is_none() {
+            theirs.max(MAX_LISTED + 1)
+        } else {
+            theirs
+        };
+        self.todo.push(Todo {
+            theirs,
+            differing,
+            is_doubted,
+            ..todo
+        });
     }
 
     /// Takes what is staged when the label of everything confirms it.
-    pub(super) fn settle_staged(&mut self, side: &mut impl SyncSide, out: &mut Vec<Bytes>) -> Vec<Found> {
-        let Some(label) = self.whole.filter(|_| !self.staged.is_empty()) else { return Vec::new() };
+    pub(super) fn settle_staged(
+        &mut self,
+        side: &mut impl SyncSide,
+        out: &mut Vec<Bytes>,
+    ) -> Vec<Found> {
+        let Some(label) = self.whole.filter(|_| !self.staged.is_empty()) else {
+            return Vec::new();
+        };
         let (lacking, entries) = (Vec::new(), Vec::new());
-        let nothing = SaidPart { part: Prefix::ALL, label, is_list: false, lacking, entries };
+        let nothing = SaidPart {
+            part: Prefix::ALL,
+            label,
+            is_list: false,
+            lacking,
+            entries,
+        };
         self.settle(side, &nothing, out).unwrap_or_default()
     }
 
     /// Takes what the holder says when its label confirms it: returns what this side lacks, and gives what the holder lacks.
     /// Otherwise it is kept until another answer makes it fit.
-    fn settle(&mut self, side: &mut impl SyncSide, said: &SaidPart, out: &mut Vec<Bytes>) -> Option<Vec<Found>> {
+    fn settle(
+        &mut self,
+        side: &mut impl SyncSide,
+        said: &SaidPart,
+        out: &mut Vec<Bytes>,
+    ) -> Option<Vec<Found>> {
         let part = said.part;
         let tree = side.tree();
-        let staged = self.staged.range(*part.first()..).take_while(|(key, _)| part.contains(key));
-        let mut theirs: BTreeMap<KeyId, Option<Found>> = staged.map(|(key, found)| (*key, found.clone())).collect();
+        let staged = self
+            .staged
+            .range(*part.first()..)
+            .take_while(|(key, _)| part.contains(key));
+        let mut theirs: BTreeMap<KeyId, Option<Found>> =
+            staged.map(|(key, found)| (*key, found.clone())).collect();
         if said.is_list {
-            theirs = tree.iter_under(&part).map(|entry| (entry.key, None)).collect();
+            theirs = tree
+                .iter_under(&part)
+                .map(|entry| (entry.key, None))
+                .collect();
         }
         for spot in &said.lacking {
             let here = spot.prefix();
@@ -108,12 +163,19 @@ impl Asker {
                 .for_each(|(_, found)| *found = None);
             theirs.extend(tree.iter_under(&here).map(|entry| (entry.key, None)));
         }
-        theirs.extend(said.entries.iter().map(|found| (found.entry.key, Some(found.clone()))));
+        theirs.extend(
+            said.entries
+                .iter()
+                .map(|found| (found.entry.key, Some(found.clone()))),
+        );
         let label = if said.is_list {
             let entries: Vec<TreeEntry> = said.entries.iter().map(|found| found.entry).collect();
             Label::of(&entries, &part)
         } else {
-            let changes: Vec<TreeChange> = self.handed(&part).chain(theirs.iter().map(change)).collect();
+            let changes: Vec<TreeChange> = self
+                .handed(&part)
+                .chain(theirs.iter().map(change))
+                .collect();
             Some(side.tree().label_if(&part, &changes))
         };
         self.staged.retain(|key, _| !part.contains(key));
@@ -129,7 +191,9 @@ impl Asker {
         for (key, theirs) in theirs {
             match (tree.get(&key), theirs) {
                 (Some(ours), Some(theirs)) if order(&ours) == order(&theirs.entry) => {}
-                (Some(ours), Some(theirs)) if order(&ours) < order(&theirs.entry) => found.push(theirs),
+                (Some(ours), Some(theirs)) if order(&ours) < order(&theirs.entry) => {
+                    found.push(theirs)
+                }
                 (Some(ours), _) => lacking.push(ours),
                 (None, theirs) => found.extend(theirs),
             }
@@ -150,10 +214,14 @@ impl Asker {
             self.finish(End::GaveUp);
         } else if has_changed {
             // Everything is compared again in any case.
-            self.todo.extend(Some(todo).filter(|todo| todo.part != Prefix::ALL));
+            self.todo
+                .extend(Some(todo).filter(|todo| todo.part != Prefix::ALL));
         } else {
             // Two entries are in the same cells, or one has the same weight in both versions: labels lead there.
-            self.todo.push(Todo { is_doubted: true, ..todo });
+            self.todo.push(Todo {
+                is_doubted: true,
+                ..todo
+            });
         }
     }
 }
@@ -161,7 +229,9 @@ impl Asker {
 /// About how many entries differ, as two overviews tell: as many as it takes to meet so many parts by chance.
 fn differing(ours: &Overview, theirs: &Overview) -> u32 {
     let differ = ours.iter().zip(theirs).map(|(ours, theirs)| ours ^ theirs);
-    let seen = differ.map(|bits| u32::from(bits & 0xf0 > 0) + u32::from(bits & 0x0f > 0)).sum::<u32>();
+    let seen = differ
+        .map(|bits| u32::from(bits & 0xf0 > 0) + u32::from(bits & 0x0f > 0))
+        .sum::<u32>();
     // One in sixteen looks the same.
     let parts = (seen * 16 / 15).min(511);
     (0..parts).map(|met| (512 << 8) / (512 - met)).sum::<u32>() >> 8
@@ -170,8 +240,18 @@ fn differing(ours: &Overview, theirs: &Overview) -> u32 {
 impl SaidPart {
     fn check(&self) -> Result<(), LayoutError> {
         let is_sorted = self.entries.is_sorted_by(|a, b| a.entry.key < b.entry.key);
-        let is_inside = self.entries.iter().all(|found| self.part.contains(&found.entry.key))
-            && self.lacking.iter().all(|spot| self.part.contains(spot.prefix().first()));
-        if is_sorted && is_inside && (!self.is_list || self.lacking.is_empty()) { Ok(()) } else { Err(LayoutError) }
+        let is_inside = self
+            .entries
+            .iter()
+            .all(|found| self.part.contains(&found.entry.key))
+            && self
+                .lacking
+                .iter()
+                .all(|spot| self.part.contains(spot.prefix().first()));
+        if is_sorted && is_inside && (!self.is_list || self.lacking.is_empty()) {
+            Ok(())
+        } else {
+            Err(LayoutError)
+        }
     }
 }

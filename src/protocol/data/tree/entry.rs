@@ -90,7 +90,10 @@ pub struct Prefix {
 
 impl Prefix {
     /// That of all keys.
-    pub const ALL: Self = Self { first: KeyId([0; 32]), bits: 0 };
+    pub const ALL: Self = Self {
+        first: KeyId([0; 32]),
+        bits: 0,
+    };
 
     /// The first `bits` of a key, at most 256.
     #[must_use]
@@ -98,7 +101,9 @@ impl Prefix {
         let bits = bits.min(256);
         let mut first = *key;
         for (at, byte) in (0..).step_by(8).zip(&mut first.0) {
-            *byte &= !0xff_u8.checked_shr(u32::from(bits.saturating_sub(at))).unwrap_or(0);
+            *byte &= !0xff_u8
+                .checked_shr(u32::from(bits.saturating_sub(at)))
+                .unwrap_or(0);
         }
         Self { first, bits }
     }
@@ -130,7 +135,13 @@ impl Prefix {
         let bits = self.bits + 1;
         let mut right = self.first;
         right.0[usize::from(self.bits / 8)] |= 0x80 >> (self.bits % 8);
-        Some([Self { first: self.first, bits }, Self { first: right, bits }])
+        Some([
+            Self {
+                first: self.first,
+                bits,
+            },
+            Self { first: right, bits },
+        ])
     }
 }
 

@@ -38,7 +38,10 @@ impl Label {
     #[must_use]
     pub fn of(entries: &[TreeEntry], part: &Prefix) -> Option<Self> {
         let sorted = entries.is_sorted_by(|a, b| a.key < b.key);
-        let inside = [entries.first(), entries.last()].into_iter().flatten().all(|entry| part.contains(&entry.key));
+        let inside = [entries.first(), entries.last()]
+            .into_iter()
+            .flatten()
+            .all(|entry| part.contains(&entry.key));
         (sorted && inside).then(|| Self::of_sorted(entries, part.bits()))
     }
 
@@ -47,8 +50,12 @@ impl Label {
         if entries.len() <= BUCKET {
             return Self::of_bucket(entries);
         }
-        let (left, right) = entries.split_at(entries.partition_point(|entry| !side(&entry.key, depth)));
-        Self::join(&Self::of_sorted(left, depth + 1), &Self::of_sorted(right, depth + 1))
+        let (left, right) =
+            entries.split_at(entries.partition_point(|entry| !side(&entry.key, depth)));
+        Self::join(
+            &Self::of_sorted(left, depth + 1),
+            &Self::of_sorted(right, depth + 1),
+        )
     }
 
     /// The label of a part from those of its halves, which together have more than [`BUCKET`] entries.
@@ -110,7 +117,14 @@ impl Halves {
     #[inline]
     pub(super) fn count(&self) -> u32 {
         let bytes = self.0.as_flattened();
-        let count = |end: usize| u32::from_be_bytes([bytes[end - 4], bytes[end - 3], bytes[end - 2], bytes[end - 1]]);
+        let count = |end: usize| {
+            u32::from_be_bytes([
+                bytes[end - 4],
+                bytes[end - 3],
+                bytes[end - 2],
+                bytes[end - 1],
+            ])
+        };
         count(48).saturating_add(count(80))
     }
 
@@ -155,8 +169,16 @@ const fn pad(blocks: &mut [u8], length: usize) {
 /// Labels are hashed by the million, and the general hasher takes up to half as long again: it copies what it is given, and
 /// wipes itself.
 fn sha256(blocks: &[[u8; 64]]) -> [u32; 8] {
-    let mut state =
-        [0x6a09_e667, 0xbb67_ae85, 0x3c6e_f372, 0xa54f_f53a, 0x510e_527f, 0x9b05_688c, 0x1f83_d9ab, 0x5be0_cd19];
+    let mut state = [
+        0x6a09_e667,
+        0xbb67_ae85,
+        0x3c6e_f372,
+        0xa54f_f53a,
+        0x510e_527f,
+        0x9b05_688c,
+        0x1f83_d9ab,
+        0x5be0_cd19,
+    ];
     compress256(&mut state, blocks);
     state
 }

@@ -71,7 +71,10 @@ impl Tree {
         keep_last(&mut entries, |entry| entry.key);
         let mut sketch = Sketch::new(&seed);
         sketch.rebuild(entries.iter(), entries.len());
-        Self { trie: Trie::build(entries), sketch }
+        Self {
+            trie: Trie::build(entries),
+            sketch,
+        }
     }
 
     /// Puts an entry in, unless its key has an equal or newer one.
@@ -152,7 +155,9 @@ impl Tree {
 
     /// A part's sketch.
     pub(crate) fn cells(&self, part: &Prefix, shape: SketchShape) -> Vec<u64> {
-        self.sketch.kept(part, shape).unwrap_or_else(|| self.symbols(part).sketch(self.iter_under(part), shape))
+        self.sketch
+            .kept(part, shape)
+            .unwrap_or_else(|| self.symbols(part).sketch(self.iter_under(part), shape))
     }
 
     /// Whether a part's sketch is kept; otherwise it takes a look at each of its entries.
@@ -172,7 +177,8 @@ impl Tree {
 
     fn sketched(&mut self, old: Option<&TreeEntry>, new: Option<&TreeEntry>) {
         if self.sketch.change(old, new, self.trie.len()) {
-            self.sketch.rebuild(self.trie.under(&Prefix::ALL), self.trie.len());
+            self.sketch
+                .rebuild(self.trie.under(&Prefix::ALL), self.trie.len());
         }
     }
 }

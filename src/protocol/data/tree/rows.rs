@@ -20,7 +20,8 @@ impl<T> Rows<T> {
 
     /// Adds a thing and returns its number.
     pub(super) fn push(&mut self, thing: T) -> u32 {
-        let number = u32::try_from(self.len()).expect("memory ends before four thousand million entries");
+        let number =
+            u32::try_from(self.len()).expect("memory ends before four thousand million entries");
         if self.len() == self.0.capacity() {
             self.0.reserve_exact(self.more());
         }

@@ -54,7 +54,10 @@ impl SketchShape {
     pub(crate) const LONGEST: Self = Self::new(ROW, ROW, 92);
 
     const fn new(first: usize, second: usize, differences: u32) -> Self {
-        Self { rows: [first, second], differences }
+        Self {
+            rows: [first, second],
+            differences,
+        }
     }
 
     /// The one with so many cells.
@@ -64,7 +67,9 @@ impl SketchShape {
 
     /// The shortest that tells so many differences, if one does.
     pub(crate) fn telling(differences: u32) -> Option<Self> {
-        Self::ALL.into_iter().find(|shape| shape.differences >= differences)
+        Self::ALL
+            .into_iter()
+            .find(|shape| shape.differences >= differences)
     }
 
     /// How many cells it has.
@@ -82,7 +87,9 @@ impl SketchShape {
         let [[a, b], [c, d]] = symbols.places(spot);
         let [first, second] = self.rows.map(|row| row.max(1));
         let places = [a % first, b % first, first + c % second, first + d % second];
-        places.into_iter().take(if self == Self::SHORTEST { 1 } else { 4 })
+        places
+            .into_iter()
+            .take(if self == Self::SHORTEST { 1 } else { 4 })
     }
 
     /// Adds the longest sketch of some entries to one of this shape.
@@ -128,7 +135,10 @@ pub(crate) struct Symbols {
 impl Symbols {
     /// Those of a part. Where both versions of an entry weigh the same, a sketch of a smaller part tells them apart.
     pub(crate) fn under(self, part: &Prefix) -> Self {
-        Self { word: usize::from(part.bits() / 8) % 4, ..self }
+        Self {
+            word: usize::from(part.bits() / 8) % 4,
+            ..self
+        }
     }
 
     /// 15 bits that depend on an entry's version and header, never 0.
@@ -138,7 +148,11 @@ impl Symbols {
     }
 
     /// The sketch of these entries.
-    pub(crate) fn sketch(self, entries: impl Iterator<Item = TreeEntry>, shape: SketchShape) -> Vec<u64> {
+    pub(crate) fn sketch(
+        self,
+        entries: impl Iterator<Item = TreeEntry>,
+        shape: SketchShape,
+    ) -> Vec<u64> {
         let mut cells = alloc::vec![0; shape.cells()];
         for entry in entries {
             self.change(&mut cells, shape, None, Some(&entry));
@@ -162,21 +176,40 @@ impl Symbols {
     }
 
     /// Changes the marks in the same way.
-    pub(crate) fn mark(self, marks: &mut SketchMarks, old: Option<&TreeEntry>, new: Option<&TreeEntry>) {
+    pub(crate) fn mark(
+        self,
+        marks: &mut SketchMarks,
+        old: Option<&TreeEntry>,
+        new: Option<&TreeEntry>,
+    ) {
         if let Some(entry) = old.or(new) {
             let at = Spot::of(entry).0 >> (u32::BITS - MARK_BITS);
-            self.change(&mut marks[at as usize..][..1], SketchShape::SHORTEST, old, new);
+            self.change(
+                &mut marks[at as usize..][..1],
+                SketchShape::SHORTEST,
+                old,
+                new,
+            );
         }
     }
 
     /// Where a difference of two sketches says that the sets differ, in order; nothing when there are too few cells to tell, or when
     /// they were made up. A few keys that share their cells may be left out. The work is bounded by the number of cells.
-    pub(crate) fn decode(self, part: &Prefix, shape: SketchShape, mut cells: Vec<u64>) -> Option<Vec<Spot>> {
+    pub(crate) fn decode(
+        self,
+        part: &Prefix,
+        shape: SketchShape,
+        mut cells: Vec<u64>,
+    ) -> Option<Vec<Spot>> {
         let mut found = Vec::new();
         let mut todo: Vec<usize> = (0..cells.len()).collect();
         while let Some(at) = todo.pop() {
-            let Some((spot, weight)) = divide(cells[at]) else { continue };
-            if !part.contains(spot.prefix().first()) || !shape.places(self, spot).any(|place| place == at) {
+            let Some((spot, weight)) = divide(cells[at]) else {
+                continue;
+            };
+            if !part.contains(spot.prefix().first())
+                || !shape.places(self, spot).any(|place| place == at)
+            {
                 continue;
             }
             // A sum of several keys can look like another one. Its other cells put that back at once, and then it would come again.
@@ -194,7 +227,11 @@ impl Symbols {
         found.sort_unstable();
         found.dedup();
         let left = cells.iter().filter(|cell| **cell != 0).count();
-        let few = if shape == SketchShape::SHORTEST { 0 } else { 4.max(cells.len() / 8) };
+        let few = if shape == SketchShape::SHORTEST {
+            0
+        } else {
+            4.max(cells.len() / 8)
+        };
         (left <= few).then_some(found)
     }
 
@@ -249,21 +286,41 @@ impl Sketch {
     pub(crate) fn new(seed: &[u8; 32]) -> Self {
         let [a, b, c, d, e, f, g, h, ..] = *seed;
         let key = u64::from_be_bytes([a, b, c, d, e, f, g, h]);
-        Self { symbols: Symbols { key, word: 0 }, cells: alloc::vec![0; CELLS], marks: Box::new([0; _]) }
+        Self {
+            symbols: Symbols { key, word: 0 },
+            cells: alloc::vec![0; CELLS],
+            marks: Box::new([0; _]),
+        }
     }
 
     /// Takes up that a key's entry is another one now, and then says whether the sketch has the wrong size for a tree of `len`
     /// entries: [`rebuild`](Self::rebuild) it.
     #[must_use]
-    pub(crate) fn change(&mut self, old: Option<&TreeEntry>, new: Option<&TreeEntry>, len: usize) -> bool {
+    pub(crate) fn change(
+        &mut self,
+        old: Option<&TreeEntry>,
+        new: Option<&TreeEntry>,
+        len: usize,
+    ) -> bool {
         self.add(old, new);
-        if self.is_large() { len < LARGE / 2 } else { len >= LARGE }
+        if self.is_large() {
+            len < LARGE / 2
+        } else {
+            len >= LARGE
+        }
     }
 
     /// Makes the sketch anew, of all of a tree's entries.
     pub(crate) fn rebuild<'a>(&mut self, entries: impl Iterator<Item = &'a TreeEntry>, len: usize) {
         self.cells.clear();
-        self.cells.resize(if len >= LARGE { CELLS << KEPT_BITS } else { CELLS }, 0);
+        self.cells.resize(
+            if len >= LARGE {
+                CELLS << KEPT_BITS
+            } else {
+                CELLS
+            },
+            0,
+        );
         self.marks.fill(0);
         for entry in entries {
             self.add(None, Some(entry));
@@ -281,11 +338,22 @@ impl Sketch {
         let below = bits.checked_sub(part.bits())?;
         let first = usize::from(part.first().0[0]) >> (8 - bits);
         if shape == SketchShape::SHORTEST {
-            let marks = self.marks.chunks_exact(self.marks.len() >> bits).skip(first).take(1 << below).flatten();
-            return Some(alloc::vec![marks.fold(0, |sum, mark| sum.wrapping_add(*mark))]);
+            let marks = self
+                .marks
+                .chunks_exact(self.marks.len() >> bits)
+                .skip(first)
+                .take(1 << below)
+                .flatten();
+            return Some(alloc::vec![
+                marks.fold(0, |sum, mark| sum.wrapping_add(*mark))
+            ]);
         }
         let mut sum = alloc::vec![0; shape.cells()];
-        self.cells.chunks_exact(CELLS).skip(first).take(1 << below).for_each(|cells| shape.fold(cells, &mut sum));
+        self.cells
+            .chunks_exact(CELLS)
+            .skip(first)
+            .take(1 << below)
+            .for_each(|cells| shape.fold(cells, &mut sum));
         Some(sum)
     }
 
@@ -300,8 +368,17 @@ impl Sketch {
 
     fn add(&mut self, old: Option<&TreeEntry>, new: Option<&TreeEntry>) {
         let first = old.or(new).map_or(0, |entry| usize::from(entry.key.0[0]));
-        let part = if self.is_large() { first >> (8 - KEPT_BITS) } else { 0 };
-        self.symbols.change(&mut self.cells[part * CELLS..][..CELLS], SketchShape::LONGEST, old, new);
+        let part = if self.is_large() {
+            first >> (8 - KEPT_BITS)
+        } else {
+            0
+        };
+        self.symbols.change(
+            &mut self.cells[part * CELLS..][..CELLS],
+            SketchShape::LONGEST,
+            old,
+            new,
+        );
         self.symbols.mark(&mut self.marks, old, new);
     }
 }
@@ -330,12 +407,16 @@ mod tests {
                 for seed in 0..u64::from(shape.differences) {
                     let (old, new) = (entry(run << 8 | seed, 5), entry(run << 8 | seed, 6));
                     // One only there, one only here, one newer here.
-                    let (old, new) =
-                        [(None, Some(&new)), (Some(&old), None), (Some(&old), Some(&new))][seed as usize % 3];
+                    let (old, new) = [
+                        (None, Some(&new)),
+                        (Some(&old), None),
+                        (Some(&old), Some(&new)),
+                    ][seed as usize % 3];
                     symbols.change(&mut sum, shape, old, new);
                 }
                 let found = symbols.decode(&Prefix::ALL, shape, sum);
-                decoded += u32::from(found.is_some_and(|found| found.len() == shape.differences as usize));
+                decoded +=
+                    u32::from(found.is_some_and(|found| found.len() == shape.differences as usize));
             }
             assert!(decoded >= 196, "{shape:?}: {decoded} of 200");
         }
@@ -346,7 +427,10 @@ mod tests {
         let symbols = Sketch::new(&[7; 32]).symbols;
         let old = entry(1, 1);
         let twin = |new: &TreeEntry| symbols.weight(new) == symbols.weight(&old);
-        let new = (2..1 << 20).map(|version| entry(1, version)).find(twin).expect("one in 32,768");
+        let new = (2..1 << 20)
+            .map(|version| entry(1, version))
+            .find(twin)
+            .expect("one in 32,768");
         let below = symbols.under(&Prefix::new(&old.key, 9));
         assert_ne!(below.weight(&new), below.weight(&old));
     }
@@ -359,7 +443,10 @@ mod tests {
         for shape in &SketchShape::ALL[1..] {
             let mut folded = alloc::vec![0; shape.cells()];
             shape.fold(&longest, &mut folded);
-            assert_eq!((SketchShape::with(shape.cells()), folded), (Some(*shape), symbols.sketch(entries(), *shape)));
+            assert_eq!(
+                (SketchShape::with(shape.cells()), folded),
+                (Some(*shape), symbols.sketch(entries(), *shape))
+            );
         }
     }
 }

@@ -16,7 +16,14 @@ struct Part {
 impl Part {
     fn new(entries: Vec<TreeEntry>, depth: u16) -> Self {
         let label = Label::of_sorted(&entries, depth);
-        Self { label, bucket: if entries.len() > BUCKET { Vec::new() } else { entries } }
+        Self {
+            label,
+            bucket: if entries.len() > BUCKET {
+                Vec::new()
+            } else {
+                entries
+            },
+        }
     }
 }
 
@@ -34,9 +41,11 @@ impl Trie {
             return Part::new(merge(self.entries(place), changes), depth);
         };
         let mut labels = self.labels_of(halves);
-        let (left, right) = changes.split_at(changes.partition_point(|change| !side(change.key(), depth)));
-        let changed =
-            |half, changes: &[TreeChange]| (!changes.is_empty()).then(|| self.part_if(half, depth + 1, changes));
+        let (left, right) =
+            changes.split_at(changes.partition_point(|change| !side(change.key(), depth)));
+        let changed = |half, changes: &[TreeChange]| {
+            (!changes.is_empty()).then(|| self.part_if(half, depth + 1, changes))
+        };
         let parts = [changed(halves[0], left), changed(halves[1], right)];
         for (side, part) in parts.iter().enumerate() {
             if let Some(part) = part {
@@ -44,18 +53,27 @@ impl Trie {
             }
         }
         if labels.count() as usize > BUCKET {
-            return Part { label: labels.label(), bucket: Vec::new() };
+            return Part {
+                label: labels.label(),
+                bucket: Vec::new(),
+            };
         }
-        let entries = halves.into_iter().zip(parts).flat_map(|(half, part)| match part {
-            Some(part) => part.bucket,
-            None => self.entries(half).copied().collect(),
-        });
+        let entries = halves
+            .into_iter()
+            .zip(parts)
+            .flat_map(|(half, part)| match part {
+                Some(part) => part.bucket,
+                None => self.entries(half).copied().collect(),
+            });
         Part::new(entries.collect(), depth)
     }
 }
 
 /// A bucket's entries after some changes, both in the order of keys.
-fn merge<'a>(entries: impl Iterator<Item = &'a TreeEntry>, changes: &[TreeChange]) -> Vec<TreeEntry> {
+fn merge<'a>(
+    entries: impl Iterator<Item = &'a TreeEntry>,
+    changes: &[TreeChange],
+) -> Vec<TreeEntry> {
     let mut entries = entries.copied().peekable();
     let mut merged = Vec::with_capacity(BUCKET + changes.len());
     for change in changes {

@@ -56,7 +56,11 @@ impl Half {
     }
 
     const fn branch(self) -> Option<u32> {
-        if self.link & BRANCH == 0 { None } else { Some(self.link & !(STALE | BRANCH)) }
+        if self.link & BRANCH == 0 {
+            None
+        } else {
+            Some(self.link & !(STALE | BRANCH))
+        }
     }
 
     const fn bucket(self) -> u32 {
@@ -97,7 +101,8 @@ pub(super) struct Trie {
 impl Trie {
     /// Of entries in the order of keys, each key once.
     pub(super) fn build(entries: Vec<TreeEntry>) -> Self {
-        let count = u32::try_from(entries.len()).expect("memory ends before four thousand million entries");
+        let count =
+            u32::try_from(entries.len()).expect("memory ends before four thousand million entries");
         let mut trie = Self {
             branches: Rows::from(vec![[Half::EMPTY; 2]]),
             labels: Rows::from(vec![Labels([Label::EMPTY; 2])]),
@@ -125,7 +130,12 @@ impl Trie {
     }
 
     pub(super) fn insert(&mut self, entry: TreeEntry) -> Insertion {
-        let TrieSpot { place, depth, before, slot } = self.find(&entry.key);
+        let TrieSpot {
+            place,
+            depth,
+            before,
+            slot,
+        } = self.find(&entry.key);
         if let Some(slot) = slot {
             let old = self.entries[slot];
             if !entry.is_newer(&old) {
@@ -157,7 +167,11 @@ impl Trie {
         let slot = self.find(key).slot?;
         // The highest part that has few enough without it becomes a bucket.
         let (mut place, mut depth) = (TriePlace::TOP, 0);
-        while let Some(branch) = self.half(place).branch().filter(|_| self.half(place).count as usize > BUCKET + 1) {
+        while let Some(branch) = self
+            .half(place)
+            .branch()
+            .filter(|_| self.half(place).count as usize > BUCKET + 1)
+        {
             place = TriePlace::new(branch, side(key, depth));
             depth += 1;
         }
@@ -240,7 +254,9 @@ impl Trie {
     pub(super) fn cover(&self, part: &Prefix) -> (TriePlace, Prefix) {
         let mut place = TriePlace::TOP;
         for depth in 0..part.bits() {
-            let Some(branch) = self.half(place).branch() else { return (place, Prefix::new(part.first(), depth)) };
+            let Some(branch) = self.half(place).branch() else {
+                return (place, Prefix::new(part.first(), depth));
+            };
             place = TriePlace::new(branch, side(part.first(), depth));
         }
         (place, *part)
@@ -249,7 +265,8 @@ impl Trie {
     /// All entries whose keys begin so, in the order of keys.
     pub(super) fn under(&self, part: &Prefix) -> impl Iterator<Item = &TreeEntry> + use<'_> {
         let part = *part;
-        self.entries(self.cover(&part).0).filter(move |entry| part.contains(&entry.key))
+        self.entries(self.cover(&part).0)
+            .filter(move |entry| part.contains(&entry.key))
     }
 
     fn walk(&self, place: TriePlace) -> impl Iterator<Item = u32> + use<'_> {
@@ -272,9 +289,20 @@ impl Trie {
             depth += 1;
         }
         let slots = self.slots(self.half(place));
-        let before = slots.iter().filter(|slot| self.entries[**slot].key < *key).count();
-        let slot = slots.get(before).copied().filter(|slot| self.entries[*slot].key == *key);
-        TrieSpot { place, depth, before, slot }
+        let before = slots
+            .iter()
+            .filter(|slot| self.entries[**slot].key < *key)
+            .count();
+        let slot = slots
+            .get(before)
+            .copied()
+            .filter(|slot| self.entries[*slot].key == *key);
+        TrieSpot {
+            place,
+            depth,
+            before,
+            slot,
+        }
     }
 
     fn slots(&self, half: Half) -> &[u32] {
@@ -320,7 +348,10 @@ impl Trie {
             } else if slots.len() <= BUCKET {
                 let mut bucket = [0; BUCKET];
                 bucket[..slots.len()].copy_from_slice(slots);
-                let number = self.free_buckets.pop().unwrap_or_else(|| self.buckets.push(bucket));
+                let number = self
+                    .free_buckets
+                    .pop()
+                    .unwrap_or_else(|| self.buckets.push(bucket));
                 self.buckets[number] = bucket;
                 STALE | number
             } else {
@@ -328,13 +359,16 @@ impl Trie {
                     self.labels.push(Labels([Label::EMPTY; 2]));
                     self.branches.push([Half::EMPTY; 2])
                 });
-                let (left, right) =
-                    slots.split_at(slots.partition_point(|slot| !side(&self.entries[*slot].key, depth)));
+                let (left, right) = slots
+                    .split_at(slots.partition_point(|slot| !side(&self.entries[*slot].key, depth)));
                 todo.push((TriePlace::new(branch, true), depth + 1, right));
                 todo.push((TriePlace::new(branch, false), depth + 1, left));
                 STALE | BRANCH | branch
             };
-            *self.half_mut(place) = Half { link, count: slots.len() as u32 };
+            *self.half_mut(place) = Half {
+                link,
+                count: slots.len() as u32,
+            };
         }
     }
 

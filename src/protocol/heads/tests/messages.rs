@@ -11,32 +11,51 @@ fn cut() -> impl Strategy<Value = Cut> {
 }
 
 fn raw() -> impl Strategy<Value = RawHead> {
-    prop::collection::vec(any::<u8>(), HEAD_LEN).prop_map(|bytes| RawHead(bytes.try_into().expect("as long")))
+    prop::collection::vec(any::<u8>(), HEAD_LEN)
+        .prop_map(|bytes| RawHead(bytes.try_into().expect("as long")))
 }
 
 fn have() -> impl Strategy<Value = HeadMessage> {
     let held = (any::<[u8; 12]>(), any::<u64>(), any::<u32>(), any::<u32>());
-    let held = held.prop_map(|(name, boot, seq, tag)| HeldHead { name, version: HeadVersion { boot, seq }, tag });
-    (0_u8..=10, prop::collection::btree_set(any::<u16>(), 1..40), prop::collection::vec(held, 0..40)).prop_map(
-        |(bits, parts, held)| {
-            let parts: BTreeSet<u16> = parts.into_iter().map(|part| part % (1 << bits)).collect();
-            HeadMessage::Have { bits, parts: parts.into_iter().collect(), held }
-        },
+    let held = held.prop_map(|(name, boot, seq, tag)| HeldHead {
+        name,
+        version: HeadVersion { boot, seq },
+        tag,
+    });
+    (
+        0_u8..=10,
+        prop::collection::btree_set(any::<u16>(), 1..40),
+        prop::collection::vec(held, 0..40),
     )
+        .prop_map(|(bits, parts, held)| {
+            let parts: BTreeSet<u16> = parts.into_iter().map(|part| part % (1 << bits)).collect();
+            HeadMessage::Have {
+                bits,
+                parts: parts.into_iter().collect(),
+                held,
+            }
+        })
 }
 
 pub(super) fn any_message() -> impl Strategy<Value = HeadMessage> {
-    let told = (any::<u8>(), any::<u32>(), raw()).prop_map(|(step, age, head)| Told { step, age, head });
+    let told =
+        (any::<u8>(), any::<u32>(), raw()).prop_map(|(step, age, head)| Told { step, age, head });
     prop_oneof![
         prop::collection::vec(told, 1..5).prop_map(HeadMessage::Heads),
         (cut(), any::<u64>()).prop_map(|(cut, sum)| HeadMessage::Compare { cut, sum }),
         (cut(), 0_u32..=10, any::<u32>()).prop_map(|(cut, bits, sum)| {
-            HeadMessage::Parts { cut, sums: (0..1 << bits).map(|part: u32| part.wrapping_mul(sum)).collect() }
+            HeadMessage::Parts {
+                cut,
+                sums: (0..1 << bits)
+                    .map(|part: u32| part.wrapping_mul(sum))
+                    .collect(),
+            }
         }),
         have(),
         prop::collection::vec(any::<[u8; 12]>(), 1..=MAX_ASKED).prop_map(HeadMessage::Ask),
         (raw(), raw()).prop_map(|(one, other)| HeadMessage::Proof([one, other].into())),
-        prop::collection::vec(any::<[u8; 16]>().prop_map(CardHash), 1..=MAX_ASKED).prop_map(HeadMessage::AskCards),
+        prop::collection::vec(any::<[u8; 16]>().prop_map(CardHash), 1..=MAX_ASKED)
+            .prop_map(HeadMessage::AskCards),
         prop::collection::vec(any::<u8>(), 1..300).prop_map(|card| HeadMessage::Card(card.into())),
     ]
 }
@@ -80,8 +99,18 @@ proptest! {
 
 #[test]
 fn a_card_that_others_would_not_read_is_refused_with_advice() {
-    let long = |texts: usize| Card { endpoints: (0..texts).map(|_| "x".repeat(200)).collect(), ..Card::default() };
-    assert_eq!(Card { software: "x".repeat(256), ..Card::default() }.to_bytes(), Err(CardError::LongText(256)));
+    let long = |texts: usize| Card {
+        endpoints: (0..texts).map(|_| "x".repeat(200)).collect(),
+        ..Card::default()
+    };
+    assert_eq!(
+        Card {
+            software: "x".repeat(256),
+            ..Card::default()
+        }
+        .to_bytes(),
+        Err(CardError::LongText(256))
+    );
     assert_eq!(long(33).to_bytes(), Err(CardError::LongList(33)));
     assert_eq!(long(11).to_bytes(), Err(CardError::Long(2_215)));
     assert!(long(10).to_bytes().is_ok());

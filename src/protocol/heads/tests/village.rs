@@ -33,17 +33,35 @@ pub(super) fn community() -> CommunityId {
 
 /// A HEAD of a member that has no machine.
 pub(super) fn head(bot: usize, version: (u64, u32), state: &HeadState, time: u64) -> Head {
-    let version = HeadVersion { boot: version.0, seq: version.1 };
-    Head::sign(id(bot), version, state, UnixMillis(time), &community(), &ToySigner(*id(bot).as_bytes()))
+    let version = HeadVersion {
+        boot: version.0,
+        seq: version.1,
+    };
+    Head::sign(
+        id(bot),
+        version,
+        state,
+        UnixMillis(time),
+        &community(),
+        &ToySigner(*id(bot).as_bytes()),
+    )
 }
 
 pub(super) fn told(head: &Head) -> Told {
-    Told { step: 0, age: 0, head: RawHead(*head.as_bytes()) }
+    Told {
+        step: 0,
+        age: 0,
+        head: RawHead(*head.as_bytes()),
+    }
 }
 
 /// The HEADs in a message.
 fn said(message: &HeadMessage) -> impl Iterator<Item = [u8; HEAD_LEN]> {
-    let heads = if let HeadMessage::Heads(heads) = message { &heads[..] } else { &[] };
+    let heads = if let HeadMessage::Heads(heads) = message {
+        &heads[..]
+    } else {
+        &[]
+    };
     heads.iter().map(|told| told.head.0)
 }
 
@@ -118,7 +136,10 @@ impl Village {
 
     pub(super) fn clock(&self, bot: usize) -> Now {
         let wall = START + self.now.as_nanos() / 1_000_000;
-        Now { instant: self.now, wall: UnixMillis(wall.saturating_add_signed(self.bots[bot].skew)) }
+        Now {
+            instant: self.now,
+            wall: UnixMillis(wall.saturating_add_signed(self.bots[bot].skew)),
+        }
     }
 
     pub(super) fn start(&mut self, bot: usize, members: Arc<[BotId]>) {
@@ -127,15 +148,26 @@ impl Village {
         one.starts += 1;
         let mut seed = [one.starts; 32];
         seed[..8].copy_from_slice(&bot.to_be_bytes());
-        let mut heads = Heads::new(one.crypto.clone(), &identity(bot), community(), seed, now, one.record.as_ref());
+        let mut heads = Heads::new(
+            one.crypto.clone(),
+            &identity(bot),
+            community(),
+            seed,
+            now,
+            one.record.as_ref(),
+        );
         heads.set_members(now, Epoch::of_list(members.iter()), members);
         one.heads = Some(heads);
         self.serve(bot);
     }
 
     pub(super) fn stop(&mut self, bot: usize) {
-        let lines: Vec<u64> =
-            self.lines.iter().filter(|(_, ends)| ends.contains(&bot)).map(|(line, _)| *line).collect();
+        let lines: Vec<u64> = self
+            .lines
+            .iter()
+            .filter(|(_, ends)| ends.contains(&bot))
+            .map(|(line, _)| *line)
+            .collect();
         lines.into_iter().for_each(|line| self.cut(line));
         self.bots[bot].heads = None;
     }
@@ -156,13 +188,19 @@ impl Village {
         self.count += 1;
         let line = self.count;
         self.lines.insert(line, [from, to]);
-        self.with(from, |heads, now| heads.handle_link_up(now, LinkId(line), id(to), true));
-        self.with(to, |heads, now| heads.handle_link_up(now, LinkId(line), id(from), false));
+        self.with(from, |heads, now| {
+            heads.handle_link_up(now, LinkId(line), id(to), true)
+        });
+        self.with(to, |heads, now| {
+            heads.handle_link_up(now, LinkId(line), id(from), false)
+        });
         line
     }
 
     pub(super) fn cut(&mut self, line: u64) {
-        let Some(ends) = self.lines.remove(&line) else { return };
+        let Some(ends) = self.lines.remove(&line) else {
+            return;
+        };
         self.under_way.retain(|_, (on, ..)| *on != line);
         for end in ends {
             if self.bots[end].heads.is_some() {
@@ -198,14 +236,20 @@ impl Village {
         let mut bytes = BytesMut::new();
         message.encode(&mut bytes);
         assert!(MessageKind::of(&bytes) == Some(MessageKind::Head));
-        assert!(bytes.len() <= 16 * 1024, "{} bytes: {message:?}", bytes.len());
+        assert!(
+            bytes.len() <= 16 * 1024,
+            "{} bytes: {message:?}",
+            bytes.len()
+        );
         self.carried += bytes.len();
         self.messages += 1;
         for told in said(message) {
             let is_back = self.came.contains(&(line, from, told));
             self.needless += usize::from(!self.told.insert((line, from, told)) || is_back);
         }
-        let Some(ends) = self.lines.get(&line) else { return };
+        let Some(ends) = self.lines.get(&line) else {
+            return;
+        };
         let to = if ends[0] == from { ends[1] } else { ends[0] };
         if self.random.below(100) < self.loss {
             return;
@@ -213,25 +257,34 @@ impl Village {
         self.count += 1;
         // Each line has a delay of its own, so that it keeps its messages in order.
         let arrives = self.now + Duration::from_millis(10 + line * 7 % 40);
-        self.under_way.insert((arrives, self.count), (line, to, bytes.freeze()));
+        self.under_way
+            .insert((arrives, self.count), (line, to, bytes.freeze()));
     }
 
     /// Runs for a while.
     pub(super) fn run(&mut self, span: Duration) {
         let end = self.now + span;
         loop {
-            let wakes =
-                self.bots.iter().enumerate().filter_map(|(bot, one)| Some((one.heads.as_ref()?.wake_at()?, bot)));
+            let wakes = self
+                .bots
+                .iter()
+                .enumerate()
+                .filter_map(|(bot, one)| Some((one.heads.as_ref()?.wake_at()?, bot)));
             let wake = wakes.min();
             let arrival = self.under_way.first_key_value().map(|((at, _), _)| *at);
             let next = wake.map(|(at, _)| at).into_iter().chain(arrival).min();
-            let Some(next) = next.filter(|next| *next <= end) else { break };
+            let Some(next) = next.filter(|next| *next <= end) else {
+                break;
+            };
             self.now = self.now.max(next);
             if arrival == Some(next) {
                 let (_, (line, to, bytes)) = self.under_way.pop_first().expect("it was there");
                 let message = HeadMessage::decode(&bytes).expect("one encoding");
-                self.came.extend(said(&message).map(|told| (line, to, told)));
-                let heard = self.with(to, |heads, now| heads.handle_message(now, LinkId(line), message));
+                self.came
+                    .extend(said(&message).map(|told| (line, to, told)));
+                let heard = self.with(to, |heads, now| {
+                    heads.handle_message(now, LinkId(line), message)
+                });
                 let heard = heard.expect("nobody lies here");
                 self.bots[to].heard.new += heard.new;
                 self.bots[to].heard.duplicates += heard.duplicates;
@@ -244,7 +297,12 @@ impl Village {
 
     /// What a bot has, in the one order.
     pub(super) fn table(&self, bot: usize) -> Vec<[u8; HEAD_LEN]> {
-        self.bots[bot].heads.iter().flat_map(Heads::iter).map(|seen| *seen.head.as_bytes()).collect()
+        self.bots[bot]
+            .heads
+            .iter()
+            .flat_map(Heads::iter)
+            .map(|seen| *seen.head.as_bytes())
+            .collect()
     }
 
     /// Whether all that run have the same, of this many members.

@@ -21,8 +21,14 @@ fn every_bot_knows_the_newest_state_of_every_other_within_a_second() {
     let mut village = tree(31, 1);
     village.run(SECOND * 10);
     assert!(village.agree_on(31));
-    let card = Card { software: "gull 1.2".into(), endpoints: ["gull.example:7".into()].into(), ..Card::default() };
-    village.with(30, |heads, now| heads.set_card(now, &card)).expect("a short card");
+    let card = Card {
+        software: "gull 1.2".into(),
+        endpoints: ["gull.example:7".into()].into(),
+        ..Card::default()
+    };
+    village
+        .with(30, |heads, now| heads.set_card(now, &card))
+        .expect("a short card");
     village.run(SECOND);
     for bot in 0..31 {
         let heads = village.heads(bot);
@@ -32,7 +38,10 @@ fn every_bot_knows_the_newest_state_of_every_other_within_a_second() {
         assert!(seen.age <= SECOND && seen.freshness() == Freshness::Fresh);
     }
     assert_eq!(village.heads(0).get(&id(30)).map(|seen| seen.hops), Some(3));
-    assert_eq!(village.heads(14).get(&id(30)).map(|seen| seen.hops), Some(0));
+    assert_eq!(
+        village.heads(14).get(&id(30)).map(|seen| seen.hops),
+        Some(0)
+    );
 }
 
 #[test]
@@ -40,15 +49,29 @@ fn inv15_in_a_tree_each_head_comes_once_and_is_checked_once() {
     let mut village = tree(63, 2);
     village.run(SECOND * 20);
     let (before, messages, carried) = (village.checks(), village.messages, village.carried);
-    village.bots.iter_mut().for_each(|bot| bot.heard = Heard::default());
+    village
+        .bots
+        .iter_mut()
+        .for_each(|bot| bot.heard = Heard::default());
     village.run(SECOND * 3_000);
     // Each speaks every 270 to 330 s.
     let new: usize = village.bots.iter().map(|bot| bot.heard.new).sum();
     assert!((9 * 63 * 62..=12 * 63 * 62).contains(&new), "{new}");
-    assert_eq!(village.bots.iter().map(|bot| bot.heard.duplicates).sum::<usize>(), 0);
+    assert_eq!(
+        village
+            .bots
+            .iter()
+            .map(|bot| bot.heard.duplicates)
+            .sum::<usize>(),
+        0
+    );
     assert_eq!(village.checks() - before, new as u64);
     let bytes = (village.carried - carried) / new;
-    assert!(bytes < 200, "{bytes} bytes for each, in {} messages", village.messages - messages);
+    assert!(
+        bytes < 200,
+        "{bytes} bytes for each, in {} messages",
+        village.messages - messages
+    );
 }
 
 #[test]
@@ -93,7 +116,10 @@ fn inv9_what_is_lost_on_the_way_arrives_within_three_comparisons() {
             village.run(SECOND);
             waited += 1;
         }
-        assert!(waited <= if goes_on { 180 } else { 30 }, "seed {seed}: {waited} s");
+        assert!(
+            waited <= if goes_on { 180 } else { 30 },
+            "seed {seed}: {waited} s"
+        );
     }
 }
 
@@ -107,15 +133,24 @@ fn a_newcomer_has_everything_at_once_and_two_partitions_merge() {
         village.link(bot, 300 + (bot - 301) / 3);
     }
     village.run(SECOND * 30);
-    assert_eq!([0, 299, 300, 599].map(|bot| village.table(bot).len()), [300; 4]);
+    assert_eq!(
+        [0, 299, 300, 599].map(|bot| village.table(bot).len()),
+        [300; 4]
+    );
     village.link(300, 0);
     village.run(SECOND * 15);
-    let known: Vec<usize> = [0, 299, 300, 599].map(|bot| village.table(bot).len()).into();
+    let known: Vec<usize> = [0, 299, 300, 599]
+        .map(|bot| village.table(bot).len())
+        .into();
     assert_eq!(known, [600; 4]);
 }
 
 fn appeared(event: &HeadEvent) -> Option<BotId> {
-    if let HeadEvent::Appeared { member, .. } = event { Some(*member) } else { None }
+    if let HeadEvent::Appeared { member, .. } = event {
+        Some(*member)
+    } else {
+        None
+    }
 }
 
 #[test]
@@ -138,7 +173,10 @@ fn a_member_that_is_gone_grows_old_and_is_told_so_to_those_who_come_later() {
     let mut alive: Vec<BotId> = (0..5).map(id).collect();
     alive.sort_unstable();
     assert_eq!(there, alive, "nobody says that the sixth is there");
-    assert_eq!(village.heads(5).get(&id(0)).map(|seen| seen.freshness()), Some(Freshness::Fresh));
+    assert_eq!(
+        village.heads(5).get(&id(0)).map(|seen| seen.freshness()),
+        Some(Freshness::Fresh)
+    );
 }
 
 #[test]
@@ -146,8 +184,19 @@ fn a_bot_that_starts_again_is_newer_than_its_past_whatever_its_clock_says() {
     let mut village = tree(7, 5);
     village.run(SECOND * 700);
     let day = 24 * 3_600 * 1000;
-    for (skew, keeps_record) in [(-day / 2, true), (-day / 2, false), (day / 2, false), (-day, true), (-day, false)] {
-        let before = village.heads(0).get(&id(6)).expect("it is known").head.version();
+    for (skew, keeps_record) in [
+        (-day / 2, true),
+        (-day / 2, false),
+        (day / 2, false),
+        (-day, true),
+        (-day, false),
+    ] {
+        let before = village
+            .heads(0)
+            .get(&id(6))
+            .expect("it is known")
+            .head
+            .version();
         village.stop(6);
         village.bots[6].skew = skew;
         if !keeps_record {
@@ -156,10 +205,21 @@ fn a_bot_that_starts_again_is_newer_than_its_past_whatever_its_clock_says() {
         village.start(6, members(0..7));
         village.link(6, 2);
         village.run(SECOND * 10);
-        let after = village.heads(0).get(&id(6)).expect("it is known").head.version();
-        assert!(after > before, "{skew} {keeps_record}: {before:?} {after:?}");
-        let told: Vec<_> =
-            village.bots[6].events.iter().filter(|it| matches!(it, HeadEvent::SecondLife { .. })).collect();
+        let after = village
+            .heads(0)
+            .get(&id(6))
+            .expect("it is known")
+            .head
+            .version();
+        assert!(
+            after > before,
+            "{skew} {keeps_record}: {before:?} {after:?}"
+        );
+        let told: Vec<_> = village.bots[6]
+            .events
+            .iter()
+            .filter(|it| matches!(it, HeadEvent::SecondLife { .. }))
+            .collect();
         assert_eq!(told, Vec::<&HeadEvent>::new());
     }
 }
@@ -181,18 +241,39 @@ fn two_lives_of_one_key_are_told_to_the_one_that_nobody_hears() {
     other.set_members(now, Epoch::of_list(members(0..7).iter()), members(0..7));
     other.persisted(now, 1);
     other.handle_link_up(now, LinkId(9_999), id(0), false);
-    let Some(HeadMessage::Heads(told)) = other.next_message(LinkId(9_999)) else { panic!("it speaks") };
-    let line = *village.lines.iter().find(|(_, ends)| **ends == [1, 0]).expect("they are linked").0;
-    let heard = village.with(0, |heads, now| heads.handle_message(now, LinkId(line), HeadMessage::Heads(told)));
-    assert_eq!(heard, Ok(Heard { new: 1, duplicates: 0 }));
+    let Some(HeadMessage::Heads(told)) = other.next_message(LinkId(9_999)) else {
+        panic!("it speaks")
+    };
+    let line = *village
+        .lines
+        .iter()
+        .find(|(_, ends)| **ends == [1, 0])
+        .expect("they are linked")
+        .0;
+    let heard = village.with(0, |heads, now| {
+        heads.handle_message(now, LinkId(line), HeadMessage::Heads(told))
+    });
+    assert_eq!(
+        heard,
+        Ok(Heard {
+            new: 1,
+            duplicates: 0
+        })
+    );
     village.run(SECOND * 700);
-    let lives: Vec<_> = village.bots[6].events.iter().filter(|it| matches!(it, HeadEvent::SecondLife { .. })).collect();
+    let lives: Vec<_> = village.bots[6]
+        .events
+        .iter()
+        .filter(|it| matches!(it, HeadEvent::SecondLife { .. }))
+        .collect();
     assert_eq!(lives.len(), 1, "once for each life: {lives:?}");
     assert!(village.agree_on(7));
     // The other one is silent: the first is heard again.
     village.run(SECOND * 300);
     let heard = village.heads(0).get(&id(6)).expect("it is known");
-    assert!(heard.head.version().boot > other.version().boot && heard.freshness() == Freshness::Fresh);
+    assert!(
+        heard.head.version().boot > other.version().boot && heard.freshness() == Freshness::Fresh
+    );
     assert!(village.agree_on(7));
 }
 
@@ -203,10 +284,13 @@ fn another_list_of_members_is_told() {
     village.link(1, 0);
     village.link(2, 0);
     village.run(SECOND * 5);
-    let others = village.bots[1].events.iter().filter_map(|event| match event {
-        HeadEvent::OtherMembers { member, .. } => Some(*member),
-        _ => None,
-    });
+    let others = village.bots[1]
+        .events
+        .iter()
+        .filter_map(|event| match event {
+            HeadEvent::OtherMembers { member, .. } => Some(*member),
+            _ => None,
+        });
     assert_eq!(others.collect::<Vec<_>>(), [id(2)]);
 }
 
@@ -281,13 +365,18 @@ fn a_bot_with_a_wrong_clock_is_heard_then_and_after_it_is_set_and_its_owner_is_t
         let told = |village: &Village, bot: usize| -> Vec<i64> {
             let events = village.bots[bot].events.iter();
             let ahead = events.filter_map(|event| match event {
-                HeadEvent::ClockDiffers { member, ahead_secs } if *member == id(bot) => Some(*ahead_secs),
+                HeadEvent::ClockDiffers { member, ahead_secs } if *member == id(bot) => {
+                    Some(*ahead_secs)
+                }
                 _ => None,
             });
             ahead.collect()
         };
         let ahead = told(&village, 3);
-        assert!(matches!(ahead[..], [ahead] if ahead.abs_diff(skew / 1000) <= 3), "{ahead:?}");
+        assert!(
+            matches!(ahead[..], [ahead] if ahead.abs_diff(skew / 1000) <= 3),
+            "{ahead:?}"
+        );
         assert!((0..3).all(|bot| told(&village, bot).is_empty()));
         village.bots[3].skew = 0;
         village.with(3, |heads, now| heads.set_capabilities(now, 2));

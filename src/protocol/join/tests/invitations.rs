@@ -16,7 +16,10 @@ use crate::wire::LayoutError;
 
 const NAME: &str = "bots.some-where.example.org:7700";
 const END: UnixMillis = UnixMillis(29_000_000 * 60_000);
-const NEWEST: Place = Place { height: Height(52), header: HeaderId([9; 32]) };
+const NEWEST: Place = Place {
+    height: Height(52),
+    header: HeaderId([9; 32]),
+};
 
 fn key(seed: u8) -> BotId {
     Identity::numbered(seed).id()
@@ -27,7 +30,14 @@ fn token(n: u8) -> Token {
 }
 
 fn to(addresses: &[&str]) -> Result<Invitation, InviteError> {
-    Invitation::new(CommunityId::from_name("invitations"), key(1), addresses, token(7), END, NEWEST)
+    Invitation::new(
+        CommunityId::from_name("invitations"),
+        key(1),
+        addresses,
+        token(7),
+        END,
+        NEWEST,
+    )
 }
 
 fn full() -> Invitation {
@@ -41,37 +51,65 @@ fn read(text: &str) -> Result<Invitation, InvitationError> {
 #[test]
 fn lines_fit_into_one_of_irc() {
     let long = "a".repeat(80);
-    for (addresses, len) in [(&["192.0.2.7:7700"][..], 239), (&[NAME, "198.51.100.200:65535"], 301), (&[&long], 344)] {
+    for (addresses, len) in [
+        (&["192.0.2.7:7700"][..], 239),
+        (&[NAME, "198.51.100.200:65535"], 301),
+        (&[&long], 344),
+    ] {
         let line = to(addresses).unwrap().to_string();
         assert_eq!(line.len(), len, "{addresses:?} {line}");
         assert!(line.bytes().all(|byte| byte.is_ascii_alphanumeric()));
-        assert_eq!(read(&line), to(addresses).map_err(|_| InvitationError::Foreign));
+        assert_eq!(
+            read(&line),
+            to(addresses).map_err(|_| InvitationError::Foreign)
+        );
     }
 }
 
 #[test]
 fn the_layout_is_the_manuals() {
     let bytes = full().to_bytes();
-    assert_eq!(bytes[..32], CommunityId::from_name("invitations").as_bytes()[..]);
+    assert_eq!(
+        bytes[..32],
+        CommunityId::from_name("invitations").as_bytes()[..]
+    );
     assert_eq!(bytes[32..64], key(1).as_bytes()[..]);
     assert_eq!(bytes[64..80], [7; 16]);
     assert_eq!(bytes[80..88], END.0.to_be_bytes());
     assert_eq!(bytes[88..96], 52_u64.to_be_bytes());
     assert_eq!(bytes[96..128], [9; 32]);
-    assert_eq!(bytes[128..], *b"bots.some-where.example.org:7700 192.0.2.7:65535");
+    assert_eq!(
+        bytes[128..],
+        *b"bots.some-where.example.org:7700 192.0.2.7:65535"
+    );
 }
 
 #[test]
 fn every_address_comes_back_as_it_was() {
-    for address in ["a", "Bot.Example.org:07700", "[fe80::1%3]:80", "unix:/run/bot", "wss://x.example/y?z#%41", "~!@$%"]
-    {
+    for address in [
+        "a",
+        "Bot.Example.org:07700",
+        "[fe80::1%3]:80",
+        "unix:/run/bot",
+        "wss://x.example/y?z#%41",
+        "~!@$%",
+    ] {
         let made = to(&[address; 3]).unwrap();
         let again = read(&made.to_string()).unwrap();
         assert_eq!(again, made);
         assert_eq!(again.addresses().collect::<Vec<_>>(), [address; 3]);
     }
     let long = "a".repeat(81);
-    for bad in ["", " ", "a b", "bücher.example:80", "a\u{3}:1", "a\n", "\u{7f}", &long] {
+    for bad in [
+        "",
+        " ",
+        "a b",
+        "bücher.example:80",
+        "a\u{3}:1",
+        "a\n",
+        "\u{7f}",
+        &long,
+    ] {
         assert_eq!(to(&[bad]), Err(InviteError), "{bad:?}");
         assert_eq!(to(&["a:1", bad]), Err(InviteError), "{bad:?}");
     }
@@ -88,7 +126,11 @@ fn every_single_mistyped_character_is_found() {
             if typed.eq_ignore_ascii_case(&line) {
                 continue;
             }
-            let expected = if at < 5 { InvitationError::Foreign } else { InvitationError::Checksum };
+            let expected = if at < 5 {
+                InvitationError::Foreign
+            } else {
+                InvitationError::Checksum
+            };
             assert_eq!(read(&typed), Err(expected), "{typed}");
         }
     }
@@ -109,10 +151,15 @@ fn a_cut_line_and_one_with_more_behind_it_are_refused() {
 
 #[test]
 fn something_else_is_called_something_else() {
-    for foreign in ["", " ", "<>", "hello", "bot1qqqq", "ibota", "ibot0", "interbot", "1", "é"] {
+    for foreign in [
+        "", " ", "<>", "hello", "bot1qqqq", "ibota", "ibot0", "interbot", "1", "é",
+    ] {
         assert_eq!(read(foreign), Err(InvitationError::Foreign), "{foreign}");
     }
-    assert_eq!(read(&full().to_string().replacen('1', "2", 1)), Err(InvitationError::Foreign));
+    assert_eq!(
+        read(&full().to_string().replacen('1', "2", 1)),
+        Err(InvitationError::Foreign)
+    );
 }
 
 #[test]
@@ -148,7 +195,10 @@ fn what_chats_do_to_a_line_is_forgiven() {
     let (start, end) = line.split_at(digit);
     assert_eq!(read(&format!("{start}\u{3}12{end}")), Ok(made.clone()));
     assert_eq!(read(&format!("{start}\u{3}12,07{end}")), Ok(made));
-    assert_eq!(read(&format!("{start}\u{3}{end}")), Err(InvitationError::Checksum));
+    assert_eq!(
+        read(&format!("{start}\u{3}{end}")),
+        Err(InvitationError::Checksum)
+    );
 }
 
 #[test]
@@ -160,14 +210,24 @@ fn only_the_one_encoding_of_good_contents_is_read() {
         assert!(read(&line_of(&good[..len])).is_err(), "{len} bytes");
     }
     for addresses in [&b""[..], b" ", b"a ", b" a", b"a  b", b"\xff", b"a\n"] {
-        assert_eq!(read(&line_of(&[&good[..128], addresses].concat())), malformed, "{addresses:x?}");
+        assert_eq!(
+            read(&line_of(&[&good[..128], addresses].concat())),
+            malformed,
+            "{addresses:x?}"
+        );
     }
     // A key of small order, one that is no key.
     let with_key = |key: [u8; 32]| read(&line_of(&[&good[..32], &key, &good[64..]].concat()));
-    assert_eq!(with_key([0; 32]), Err(InvitationError::Inviter(IdError::Weak)));
+    assert_eq!(
+        with_key([0; 32]),
+        Err(InvitationError::Inviter(IdError::Weak))
+    );
     let mut off_curve = [0; 32];
     off_curve[0] = 2;
-    assert_eq!(with_key(off_curve), Err(InvitationError::Inviter(IdError::NotAKey)));
+    assert_eq!(
+        with_key(off_curve),
+        Err(InvitationError::Inviter(IdError::NotAKey))
+    );
     assert_eq!(
         with_key(crate::crypto::tests::mixed_order(key(1).as_bytes())),
         Err(InvitationError::Inviter(IdError::Weak))
@@ -180,29 +240,56 @@ fn an_invitation_says_when_it_expired() {
     assert_eq!(made.check_expiry(UnixMillis(END.0 - 1)), Ok(()));
     assert_eq!(made.check_expiry(END), Err(InvitationExpired { ago_ms: 0 }));
     assert_eq!(
-        made.check_expiry(UnixMillis(END.0 + 180_500)).unwrap_err().to_string(),
+        made.check_expiry(UnixMillis(END.0 + 180_500))
+            .unwrap_err()
+            .to_string(),
         "the invitation expired 3 minutes ago: ask for a new one, or set this machine's clock"
     );
 }
 
 #[test]
 fn debug_hides_the_token() {
-    let made = Invitation::new(CommunityId::from_name("x"), key(1), &["a:1"], token(0xab), END, NEWEST).unwrap();
+    let made = Invitation::new(
+        CommunityId::from_name("x"),
+        key(1),
+        &["a:1"],
+        token(0xab),
+        END,
+        NEWEST,
+    )
+    .unwrap();
     let mut issued = Invitations::default();
     issue(&mut issued, UnixMillis(0), &made).unwrap();
     let shown = format!("{made:?} {issued:?}");
-    assert!(shown.contains("Token(…)") && shown.contains("1 invitations"), "{shown}");
-    assert!(!shown.contains("171") && !shown.contains("ab, ab") && !shown.contains("abab"), "{shown}");
+    assert!(
+        shown.contains("Token(…)") && shown.contains("1 invitations"),
+        "{shown}"
+    );
+    assert!(
+        !shown.contains("171") && !shown.contains("ab, ab") && !shown.contains("abab"),
+        "{shown}"
+    );
 }
 
 fn numbered(n: u16, expires_at: UnixMillis) -> Invitation {
     let mut bytes = [0; 16];
     bytes[..2].copy_from_slice(&n.to_be_bytes());
-    Invitation::new(CommunityId::from_name("x"), key(1), &["a:1"], Token::from_bytes(bytes), expires_at, NEWEST)
-        .unwrap()
+    Invitation::new(
+        CommunityId::from_name("x"),
+        key(1),
+        &["a:1"],
+        Token::from_bytes(bytes),
+        expires_at,
+        NEWEST,
+    )
+    .unwrap()
 }
 
-fn issue(issued: &mut Invitations, now: UnixMillis, invitation: &Invitation) -> Result<(), InviteWishError> {
+fn issue(
+    issued: &mut Invitations,
+    now: UnixMillis,
+    invitation: &Invitation,
+) -> Result<(), InviteWishError> {
     issued.issue(now, invitation.token().name(), invitation.expires_at())
 }
 
@@ -218,7 +305,10 @@ fn a_token_is_good_once_and_in_time() {
     let (made, other) = (full(), numbered(1, END));
     let mut issued = Invitations::default();
     assert!(!redeem(&mut issued, now, &made), "nobody issued it");
-    assert_eq!(issue(&mut issued, END, &made), Err(InviteWishError::Expired));
+    assert_eq!(
+        issue(&mut issued, END, &made),
+        Err(InviteWishError::Expired)
+    );
     assert_eq!(issue(&mut issued, now, &made), Ok(()));
     assert!(!redeem(&mut issued, now, &other), "nobody issued it");
     assert!(!redeem(&mut issued, END, &made), "it is over");
@@ -230,10 +320,16 @@ fn a_token_is_good_once_and_in_time() {
     // Whoever came with it keeps it, also after its end, and nobody else has it any more.
     assert_eq!(issue(&mut again, now, &other), Ok(()));
     again.keep_for(other.token().name(), &key(2));
-    assert_eq!(Invitations::from_bytes(&again.to_bytes()), Ok(again.clone()));
+    assert_eq!(
+        Invitations::from_bytes(&again.to_bytes()),
+        Ok(again.clone())
+    );
     assert!(!redeem(&mut again, now, &other) && again.lets_in(END, other.token().name(), &key(2)));
     // What expired is forgotten, and refused still.
-    assert_eq!(issue(&mut again, END, &numbered(2, UnixMillis(END.0 + 60_000))), Ok(()));
+    assert_eq!(
+        issue(&mut again, END, &numbered(2, UnixMillis(END.0 + 60_000))),
+        Ok(())
+    );
     assert_eq!(again.to_bytes().len(), 41);
     assert!(!again.lets_in(now, other.token().name(), &key(2)));
 }
@@ -243,18 +339,37 @@ fn a_flood_of_invitations_is_refused_until_one_was_used_or_expires() {
     let now = UnixMillis(60_000);
     let mut issued = Invitations::default();
     for n in 0..256 {
-        assert_eq!(issue(&mut issued, now, &numbered(n, UnixMillis(600_000 + 60_000 * u64::from(n)))), Ok(()));
+        assert_eq!(
+            issue(
+                &mut issued,
+                now,
+                &numbered(n, UnixMillis(600_000 + 60_000 * u64::from(n)))
+            ),
+            Ok(())
+        );
     }
     let late = numbered(999, END);
     assert_eq!(issue(&mut issued, now, &late), Err(InviteWishError::Full));
-    assert_eq!(InviteWishError::Full.to_string(), "256 invitations are open: wait until one is used or expires");
-    assert_eq!(Invitations::from_bytes(&issued.to_bytes()), Ok(issued.clone()));
+    assert_eq!(
+        InviteWishError::Full.to_string(),
+        "256 invitations are open: wait until one is used or expires"
+    );
+    assert_eq!(
+        Invitations::from_bytes(&issued.to_bytes()),
+        Ok(issued.clone())
+    );
     // A used one makes room.
     assert!(redeem(&mut issued, now, &numbered(5, END)));
     assert_eq!(issue(&mut issued, now, &late), Ok(()));
-    assert_eq!(issue(&mut issued, now, &numbered(1000, END)), Err(InviteWishError::Full));
+    assert_eq!(
+        issue(&mut issued, now, &numbered(1000, END)),
+        Err(InviteWishError::Full)
+    );
     // The first ten minutes are over.
-    assert_eq!(issue(&mut issued, UnixMillis(600_000), &numbered(1000, END)), Ok(()));
+    assert_eq!(
+        issue(&mut issued, UnixMillis(600_000), &numbered(1000, END)),
+        Ok(())
+    );
 }
 
 #[test]

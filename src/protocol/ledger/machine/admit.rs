@@ -32,7 +32,8 @@ impl Ledger {
         let (kind, id) = (statement.body().kind(), statement.id());
         if self.pool.get(&id).is_none() {
             let last = self.promises.view().0.saturating_add(VIEWS_AHEAD);
-            if !self.counts(&statement) || statement.body().view().is_some_and(|view| view.0 > last) {
+            if !self.counts(&statement) || statement.body().view().is_some_and(|view| view.0 > last)
+            {
                 return Err(Refusal::Unwanted);
             }
             if !statement.is_genuine(self.state.community(), &*self.crypto) {
@@ -51,7 +52,10 @@ impl Ledger {
     fn recognise(&mut self, statement: &Statement) {
         let is_own_promise = statement.author() == self.own && statement.body().view().is_some();
         if is_own_promise && self.lost.is_none() {
-            self.lost = Some(Lost { at: self.clock.elapsed, ..Lost::default() });
+            self.lost = Some(Lost {
+                at: self.clock.elapsed,
+                ..Lost::default()
+            });
             self.write_self();
         }
     }
@@ -67,7 +71,9 @@ impl Ledger {
             self.forget_record(&gone);
             self.forget_offer(&gone);
         }
-        let Some(held) = self.pool.get(&id) else { return };
+        let Some(held) = self.pool.get(&id) else {
+            return;
+        };
         let is_replaced = held.is_replaced;
         self.write_since(records::statement_key(&id), since, statement.bytes());
         if is_replaced {
@@ -85,14 +91,18 @@ impl Ledger {
     /// Whether a statement counts here and now; signatures are not looked at.
     pub(super) fn counts(&self, statement: &Statement) -> bool {
         let (author, place) = (statement.author(), statement.place());
-        let Some(known) = self.state.get(&author) else { return false };
+        let Some(known) = self.state.get(&author) else {
+            return false;
+        };
         let is_of_now = place == self.state.place();
         let may_say_it = match statement.body() {
             Body::Question { ask, .. } => ask.is_none() || self.state.allows(statement).is_ok(),
             Body::Ballot(_) => true,
             Body::Here(_) => is_of_now,
             Body::PrePrepare { view, listing, .. } => {
-                is_of_now && self.state.leader(*view) == Some(author) && !listing.is_too_long(&self.state)
+                is_of_now
+                    && self.state.leader(*view) == Some(author)
+                    && !listing.is_too_long(&self.state)
             }
             Body::Prepare { .. } | Body::Commit { .. } | Body::ViewChange { .. } => {
                 is_of_now && known.standing == Standing::Voter
@@ -103,9 +113,13 @@ impl Ledger {
 
     /// All open questions, with their names and ages, the oldest first.
     pub(super) fn open(&self) -> Vec<(&Statement, u64)> {
-        let questions =
-            self.pool.of(StatementKind::Question).map(|held| (&*held.statement, self.clock.age(held.since)));
-        let mut open: Vec<_> = questions.filter(|(it, _)| self.state.allows(it).is_ok()).collect();
+        let questions = self
+            .pool
+            .of(StatementKind::Question)
+            .map(|held| (&*held.statement, self.clock.age(held.since)));
+        let mut open: Vec<_> = questions
+            .filter(|(it, _)| self.state.allows(it).is_ok())
+            .collect();
         open.sort_by_key(|(question, age)| (core::cmp::Reverse(*age), question.author()));
         open
     }

@@ -83,17 +83,29 @@ impl LedgerMessage {
         let mut r = CborReader::new(bytes);
         let (items, kind) = (r.array()?, r.uint()?);
         let message = match (kind, items) {
-            (HERE, 4) => Self::Here { place: place(&mut r)?, whole: *r.byte_array()? },
+            (HERE, 4) => Self::Here {
+                place: place(&mut r)?,
+                whole: *r.byte_array()?,
+            },
             // 0 asks for the genesis too.
-            (ASK, 2) => Self::AskCertificates { after: r.uint()?.checked_sub(1).map(Height) },
-            (HAVE, 3) => Self::Have { above: StatementId(*r.byte_array()?), names: names(r.bytes()?)? },
-            (WANT, 2) => Self::Want { names: names(r.bytes()?)? },
+            (ASK, 2) => Self::AskCertificates {
+                after: r.uint()?.checked_sub(1).map(Height),
+            },
+            (HAVE, 3) => Self::Have {
+                above: StatementId(*r.byte_array()?),
+                names: names(r.bytes()?)?,
+            },
+            (WANT, 2) => Self::Want {
+                names: names(r.bytes()?)?,
+            },
             (STATEMENTS, 2..) => {
                 let statements = (1..items).map(|_| Ok(bytes.slice_ref(r.bytes()?)));
                 Self::Statements(statements.collect::<Result<_, CborError>>()?)
             }
             (PART, 5) => {
-                let whole = [Whole::Genesis, Whole::Certificate, Whole::Statement].get(usize::from(r.u8()?)).copied();
+                let whole = [Whole::Genesis, Whole::Certificate, Whole::Statement]
+                    .get(usize::from(r.u8()?))
+                    .copied();
                 let whole = whole.ok_or(CborError::Range)?;
                 let mut short = || u16::try_from(r.uint()?).map_err(|_| CborError::Range);
                 let (at, of) = (short()?, short()?);
@@ -101,7 +113,12 @@ impl LedgerMessage {
                 if at >= of || part.is_empty() {
                     return Err(CborError::Range);
                 }
-                Self::Part { whole, at, of, bytes: part }
+                Self::Part {
+                    whole,
+                    at,
+                    of,
+                    bytes: part,
+                }
             }
             _ => return Err(CborError::Range),
         };
@@ -114,10 +131,16 @@ impl LedgerMessage {
         let mut w = CborWriter(out);
         match self {
             Self::Here { place, whole } => {
-                w.array(4).uint(HERE).uint(place.height.0).bytes(&place.header.0).bytes(whole);
+                w.array(4)
+                    .uint(HERE)
+                    .uint(place.height.0)
+                    .bytes(&place.header.0)
+                    .bytes(whole);
             }
             Self::AskCertificates { after } => {
-                w.array(2).uint(ASK).uint(after.map_or(0, |height| height.0.saturating_add(1)));
+                w.array(2)
+                    .uint(ASK)
+                    .uint(after.map_or(0, |height| height.0.saturating_add(1)));
             }
             Self::Have { above, names } => {
                 w.array(3).uint(HAVE).bytes(&above.0).bytes(&join(names));
@@ -131,21 +154,38 @@ impl LedgerMessage {
                     w.bytes(statement);
                 }
             }
-            Self::Part { whole, at, of, bytes } => {
-                w.array(5).uint(PART).uint(*whole as u64).uint((*at).into()).uint((*of).into()).bytes(bytes);
+            Self::Part {
+                whole,
+                at,
+                of,
+                bytes,
+            } => {
+                w.array(5)
+                    .uint(PART)
+                    .uint(*whole as u64)
+                    .uint((*at).into())
+                    .uint((*of).into())
+                    .bytes(bytes);
             }
         }
     }
 }
 
 fn place(r: &mut CborReader<'_>) -> Result<Place, CborError> {
-    Ok(Place { height: Height(r.uint()?), header: HeaderId(*r.byte_array()?) })
+    Ok(Place {
+        height: Height(r.uint()?),
+        header: HeaderId(*r.byte_array()?),
+    })
 }
 
 fn names(bytes: &[u8]) -> Result<Vec<StatementId>, CborError> {
     let (names, rest) = bytes.as_chunks();
     let is_good = rest.is_empty() && names.len() <= MAX_NAMES && names.is_sorted_by(|a, b| a < b);
-    if is_good { Ok(names.iter().copied().map(StatementId).collect()) } else { Err(CborError::Range) }
+    if is_good {
+        Ok(names.iter().copied().map(StatementId).collect())
+    } else {
+        Err(CborError::Range)
+    }
 }
 
 fn join(names: &[StatementId]) -> Vec<u8> {
@@ -160,16 +200,40 @@ mod tests {
     #[test]
     fn messages_have_one_encoding() {
         let name = |n: u8| StatementId([n; 32]);
-        let place = Place { height: Height(300), header: HeaderId([7; 32]) };
+        let place = Place {
+            height: Height(300),
+            header: HeaderId([7; 32]),
+        };
         let messages = [
-            LedgerMessage::Here { place, whole: [4; 16] },
+            LedgerMessage::Here {
+                place,
+                whole: [4; 16],
+            },
             LedgerMessage::AskCertificates { after: None },
-            LedgerMessage::AskCertificates { after: Some(Height(0)) },
-            LedgerMessage::Have { above: name(0), names: alloc::vec![name(1), name(2)] },
-            LedgerMessage::Have { above: name(9), names: Vec::new() },
-            LedgerMessage::Want { names: alloc::vec![name(1), name(9)] },
-            LedgerMessage::Statements(alloc::vec![Bytes::from_static(b"one"), Bytes::from_static(b"two")]),
-            LedgerMessage::Part { whole: Whole::Certificate, at: 2, of: 3, bytes: Bytes::from_static(b"part") },
+            LedgerMessage::AskCertificates {
+                after: Some(Height(0)),
+            },
+            LedgerMessage::Have {
+                above: name(0),
+                names: alloc::vec![name(1), name(2)],
+            },
+            LedgerMessage::Have {
+                above: name(9),
+                names: Vec::new(),
+            },
+            LedgerMessage::Want {
+                names: alloc::vec![name(1), name(9)],
+            },
+            LedgerMessage::Statements(alloc::vec![
+                Bytes::from_static(b"one"),
+                Bytes::from_static(b"two")
+            ]),
+            LedgerMessage::Part {
+                whole: Whole::Certificate,
+                at: 2,
+                of: 3,
+                bytes: Bytes::from_static(b"part"),
+            },
         ];
         for message in messages {
             let mut out = BytesMut::new();
@@ -178,7 +242,10 @@ mod tests {
             assert!(MessageKind::of(&bytes) == Some(MessageKind::Ledger));
             assert_eq!(LedgerMessage::decode(&bytes), Ok(message.clone()));
             for cut in 0..bytes.len() {
-                assert!(LedgerMessage::decode(&bytes.slice(..cut)).is_err(), "{message:?} cut at {cut}");
+                assert!(
+                    LedgerMessage::decode(&bytes.slice(..cut)).is_err(),
+                    "{message:?} cut at {cut}"
+                );
             }
             let longer = [&bytes[..], &[0]].concat().into();
             assert!(LedgerMessage::decode(&longer).is_err());
@@ -190,11 +257,19 @@ mod tests {
         let refused = |message: LedgerMessage| {
             let mut out = BytesMut::new();
             message.encode(&mut out);
-            assert_eq!(LedgerMessage::decode(&out.freeze()), Err(CborError::Range), "{message:?}");
+            assert_eq!(
+                LedgerMessage::decode(&out.freeze()),
+                Err(CborError::Range),
+                "{message:?}"
+            );
         };
         let name = |n: u8| StatementId([n; 32]);
-        refused(LedgerMessage::Want { names: alloc::vec![name(2), name(1)] });
-        refused(LedgerMessage::Want { names: alloc::vec![name(2), name(2)] });
+        refused(LedgerMessage::Want {
+            names: alloc::vec![name(2), name(1)],
+        });
+        refused(LedgerMessage::Want {
+            names: alloc::vec![name(2), name(2)],
+        });
         refused(LedgerMessage::Want {
             names: (0..=MAX_NAMES)
                 .map(|n| {
@@ -205,7 +280,17 @@ mod tests {
                 .collect(),
         });
         refused(LedgerMessage::Statements(Vec::new()));
-        refused(LedgerMessage::Part { whole: Whole::Statement, at: 3, of: 3, bytes: Bytes::from_static(b"part") });
-        refused(LedgerMessage::Part { whole: Whole::Statement, at: 0, of: 3, bytes: Bytes::new() });
+        refused(LedgerMessage::Part {
+            whole: Whole::Statement,
+            at: 3,
+            of: 3,
+            bytes: Bytes::from_static(b"part"),
+        });
+        refused(LedgerMessage::Part {
+            whole: Whole::Statement,
+            at: 0,
+            of: 3,
+            bytes: Bytes::new(),
+        });
     }
 }

@@ -165,7 +165,13 @@ impl Ledger {
         ledger
     }
 
-    fn start(crypto: Arc<dyn Crypto>, identity: &Identity, genesis: &Genesis, seed: [u8; 32], now: UnixMillis) -> Self {
+    fn start(
+        crypto: Arc<dyn Crypto>,
+        identity: &Identity,
+        genesis: &Genesis,
+        seed: [u8; 32],
+        now: UnixMillis,
+    ) -> Self {
         let state = genesis.state();
         Self {
             own: identity.id(),
@@ -178,7 +184,10 @@ impl Ledger {
             past: VecDeque::new(),
             certificates: Vec::new(),
             former: decisions::FormerMembers::default(),
-            clock: Clock { wall: now, ..Clock::default() },
+            clock: Clock {
+                wall: now,
+                ..Clock::default()
+            },
             pool: Pool::default(),
             writes: 0,
             said: 0,
@@ -230,7 +239,12 @@ impl Ledger {
     ///
     /// # Errors
     /// [`Refusal`]; everything else in the message was taken.
-    pub fn handle_message(&mut self, now: UnixMillis, link: LinkId, message: LedgerMessage) -> Result<(), Refusal> {
+    pub fn handle_message(
+        &mut self,
+        now: UnixMillis,
+        link: LinkId,
+        message: LedgerMessage,
+    ) -> Result<(), Refusal> {
         self.tell_time(now);
         let before = (self.pool.changes(), self.state.place());
         let result = self.take_message(link, message);
@@ -255,7 +269,9 @@ impl Ledger {
             self.compared_at = self.clock.elapsed;
             self.peers.values_mut().for_each(|peer| {
                 peer.comparisons = COMPARISONS;
-                peer.in_vain = peer.in_vain.saturating_add(u32::from(peer.asked.take().is_some()));
+                peer.in_vain = peer
+                    .in_vain
+                    .saturating_add(u32::from(peer.asked.take().is_some()));
             });
             self.say_here_to_all();
             self.ask_certificates(None);
@@ -282,12 +298,17 @@ impl Ledger {
         /// No clock ticks faster.
         const LEAST: u64 = 5;
         let unit = self.unit();
-        let view_ends = self
-            .view_since
-            .map(|since| view_time_ms(&self.state, self.promises.view()).saturating_sub(self.clock.age(since)));
+        let view_ends = self.view_since.map(|since| {
+            view_time_ms(&self.state, self.promises.view()).saturating_sub(self.clock.age(since))
+        });
         let span = if self.is_busy { unit / 4 } else { unit };
         let rest = span.saturating_sub(self.clock.age(self.ticked_at));
-        UnixMillis(self.clock.wall.0.saturating_add(view_ends.map_or(rest, |ends| ends.min(rest)).max(LEAST)))
+        UnixMillis(
+            self.clock
+                .wall
+                .0
+                .saturating_add(view_ends.map_or(rest, |ends| ends.min(rest)).max(LEAST)),
+        )
     }
 
     /// What to do next; nothing when all is done.
@@ -302,7 +323,9 @@ impl Ledger {
         }
         let (own, pool) = (self.state.place(), &self.pool);
         let bytes = |id: &StatementId| Some(pool.get(id)?.statement.bytes().clone());
-        self.peers.get_mut(&link)?.next(own, bytes, &self.certificates)
+        self.peers
+            .get_mut(&link)?
+            .next(own, bytes, &self.certificates)
     }
 
     // ---- what it knows ----
@@ -320,7 +343,10 @@ impl Ledger {
     /// The community at this height, if it is one of the last eight.
     #[must_use]
     pub fn state_at(&self, height: Height) -> Option<&LedgerState> {
-        self.past.iter().chain([&self.state]).find(|state| state.place().height == height)
+        self.past
+            .iter()
+            .chain([&self.state])
+            .find(|state| state.place().height == height)
     }
 
     /// Whether a voter says that it lost its records.
@@ -350,7 +376,8 @@ impl Ledger {
     /// A certificate, by its height from 1.
     #[must_use]
     pub fn certificate(&self, height: Height) -> Option<&Bytes> {
-        self.certificates.get(usize::try_from(height.0).ok()?.checked_sub(1)?)
+        self.certificates
+            .get(usize::try_from(height.0).ok()?.checked_sub(1)?)
     }
 
     /// The view in which this bot is, and whether there is something to agree on.
@@ -407,7 +434,10 @@ impl Ledger {
                 break;
             }
         }
-        self.is_busy = self.pool.of(StatementKind::Question).any(|question| question.statement.ask().is_some())
+        self.is_busy = self
+            .pool
+            .of(StatementKind::Question)
+            .any(|question| question.statement.ask().is_some())
             || self.pool.of(StatementKind::Here).next().is_some()
             || self.is_unsure
             || !self.held_back.is_empty();
@@ -425,7 +455,10 @@ impl Ledger {
         }
         let own = self.state.place();
         for (link, peer) in &self.peers {
-            let already = self.outbox.iter().any(|action| *action == LedgerAction::HasMessages(*link));
+            let already = self
+                .outbox
+                .iter()
+                .any(|action| *action == LedgerAction::HasMessages(*link));
             if peer.has_something(own) && !already {
                 self.outbox.push_back(LedgerAction::HasMessages(*link));
             }
@@ -440,7 +473,14 @@ impl Ledger {
     }
 
     fn sign(&self, body: Body) -> Option<Statement> {
-        Statement::new(self.state.community(), self.own, self.state.place(), body, &*self.signer).ok()
+        Statement::new(
+            self.state.community(),
+            self.own,
+            self.state.place(),
+            body,
+            &*self.signer,
+        )
+        .ok()
     }
 
     fn publish(&mut self, statement: Statement) {
@@ -451,12 +491,18 @@ impl Ledger {
     /// Whether this bot and a peer are both members: all others hear heights and nothing else.
     fn is_among_members(&self, link: LinkId) -> bool {
         let is_member = |key: &BotId| self.state.get(key).is_some();
-        is_member(&self.own) && self.peers.get(&link).is_some_and(|peer| is_member(&peer.key))
+        is_member(&self.own)
+            && self
+                .peers
+                .get(&link)
+                .is_some_and(|peer| is_member(&peer.key))
     }
 
     /// Whoever has no vote, or lost its records, says at each height that it is here.
     fn say_that_it_is_here(&mut self) {
-        let Some(known) = self.state.get(&self.own) else { return };
+        let Some(known) = self.state.get(&self.own) else {
+            return;
+        };
         let is_voter = known.standing == Standing::Voter;
         let has_said = self.pool.by(StatementKind::Here, &self.own).is_some();
         if is_voter && self.lost.is_none() || has_said || self.is_behind() {
@@ -477,13 +523,17 @@ impl Ledger {
 
     /// Whether some member is further, and has not failed yet to show it.
     fn is_behind(&self) -> bool {
-        self.peers.values().any(|peer| self.state.get(&peer.key).is_some() && self.is_further(&peer.key))
+        self.peers
+            .values()
+            .any(|peer| self.state.get(&peer.key).is_some() && self.is_further(&peer.key))
     }
 
     /// Whether a peer says that it is further, and has not failed yet to show it. If it is no member here, it may be one there.
     pub(crate) fn is_further(&self, key: &BotId) -> bool {
         let height = self.state.place().height;
-        self.peers.values().any(|peer| peer.key == *key && peer.in_vain == 0 && peer.is_further(height))
+        self.peers
+            .values()
+            .any(|peer| peer.key == *key && peer.in_vain == 0 && peer.is_further(height))
     }
 
     /// Goes one height on.
@@ -494,16 +544,26 @@ impl Ledger {
         let after = self.state.follow(certificate, &*self.crypto)?;
         let before = core::mem::replace(&mut self.state, after);
         let header = &certificate.header;
-        self.headers.push((self.state.place().header, self.clock.elapsed));
+        self.headers
+            .push((self.state.place().header, self.clock.elapsed));
         let bytes = Bytes::from(certificate.to_bytes());
-        self.write_since(records::height_key(records::CERTIFICATE, header.height), self.clock.elapsed, &bytes);
+        self.write_since(
+            records::height_key(records::CERTIFICATE, header.height),
+            self.clock.elapsed,
+            &bytes,
+        );
         self.certificates.push(bytes);
         self.keep_proof(certificate);
         (self.promises, self.view_since) = (Promises::default(), None);
         self.judged.clear();
         self.level.clear();
         // It was certified after this bot said that it is here: so it never stood there before.
-        let is_ours = |lost: &Lost| header.heres.iter().any(|(key, it)| *key == self.own && lost.heres.contains(it));
+        let is_ours = |lost: &Lost| {
+            header
+                .heres
+                .iter()
+                .any(|(key, it)| *key == self.own && lost.heres.contains(it))
+        };
         if self.lost.as_ref().is_some_and(is_ours) {
             self.find_itself();
         }
@@ -513,13 +573,18 @@ impl Ledger {
         // Whoever is out loses its links and can ask nobody: it is told without being asked. One that is out itself tells all: they
         // may have heard of the others' Commits through it alone.
         let tells_all = goes(&self.own);
-        let gone: BTreeSet<BotId> =
-            self.peers.values().map(|peer| peer.key).filter(|key| tells_all || goes(key)).collect();
+        let gone: BTreeSet<BotId> = self
+            .peers
+            .values()
+            .map(|peer| peer.key)
+            .filter(|key| tells_all || goes(key))
+            .collect();
         let height = header.height;
         for peer in self.peers.values_mut() {
             // What it was asked for is here already.
             let place = peer.place();
-            peer.asked.take_if(|_| place.is_none_or(|place| place.height <= height));
+            peer.asked
+                .take_if(|_| place.is_none_or(|place| place.height <= height));
             peer.queue.retain(|(_, id)| self.pool.get(id).is_some());
             peer.comparisons = COMPARISONS;
             if gone.contains(&peer.key) {
@@ -539,11 +604,15 @@ impl Ledger {
 
     /// Forgets what does not count at the new height.
     fn sweep(&mut self) {
-        let (mut pool, settled) = (core::mem::take(&mut self.pool), self.clock.elapsed.saturating_sub(self.unit()));
+        let (mut pool, settled) = (
+            core::mem::take(&mut self.pool),
+            self.clock.elapsed.saturating_sub(self.unit()),
+        );
         let gone = pool.sweep(settled, |statement| self.counts(statement));
         self.pool = pool;
         gone.iter().for_each(|id| self.forget_record(id));
-        self.will.retain(|question, _| self.pool.get(question).is_some());
+        self.will
+            .retain(|question, _| self.pool.get(question).is_some());
         // A quorum made this height, so none of it was a flood.
         self.hands.clear();
     }
@@ -551,11 +620,15 @@ impl Ledger {
     /// Since when a member is in, by this bot's own count.
     fn member_since(&self, key: &BotId) -> u64 {
         let height = usize::try_from(self.state.turned(key).0).unwrap_or(usize::MAX);
-        self.headers.get(height).map_or(u64::MAX, |(_, since)| *since)
+        self.headers
+            .get(height)
+            .map_or(u64::MAX, |(_, since)| *since)
     }
 
     fn is_on_the_chain(&self, place: Place) -> bool {
-        let at = usize::try_from(place.height.0).ok().and_then(|height| self.headers.get(height));
+        let at = usize::try_from(place.height.0)
+            .ok()
+            .and_then(|height| self.headers.get(height));
         at.is_some_and(|(header, _)| *header == place.header)
     }
 }
@@ -570,7 +643,9 @@ impl Machine for Ledger {
     }
 
     fn next_message(&mut self, _: Now, link: LinkId, out: &mut BytesMut) -> bool {
-        self.next_message(link).inspect(|message| message.encode(out)).is_some()
+        self.next_message(link)
+            .inspect(|message| message.encode(out))
+            .is_some()
     }
 
     fn wake_at(&self, now: Now) -> Option<Instant> {

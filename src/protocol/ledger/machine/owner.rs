@@ -22,10 +22,14 @@ use crate::sorted::SortedMap;
 use crate::time::{Instant, UnixMillis};
 
 /// Ballots, or questions, of an author that are passed on at once at each height, and then in each span.
-const IN_HAND: Rate = Rate { per_second: 1, burst: 8 };
+const IN_HAND: Rate = Rate {
+    per_second: 1,
+    burst: 8,
+};
 
 /// What members' owners read of a question that no owner asked.
-const SLEEPS: &[u8] = b"Asked by no owner: it has been away for four weeks. Voting no lets it sleep on.";
+const SLEEPS: &[u8] =
+    b"Asked by no owner: it has been away for four weeks. Voting no lets it sleep on.";
 const CONTRADICTED: &[u8] =
     b"Asked by no owner: it promised two things that cannot both be honest. It lies, or its key is on two machines.";
 
@@ -34,7 +38,9 @@ const CONTRADICTED: &[u8] =
 #[non_exhaustive]
 pub enum WishError {
     /// There is no ledger.
-    #[error("this bot has no ledger: it was started with a list of members, or waits for its inviter's first answer")]
+    #[error(
+        "this bot has no ledger: it was started with a list of members, or waits for its inviter's first answer"
+    )]
     NoLedger,
     /// Only members ask and answer.
     #[error("this bot is no member of the community: a member's invitation brings it in")]
@@ -65,14 +71,23 @@ impl Ledger {
     ///
     /// # Errors
     /// [`WishError`].
-    pub fn propose(&mut self, now: UnixMillis, ask: Ask, text: Bytes) -> Result<StatementId, WishError> {
+    pub fn propose(
+        &mut self,
+        now: UnixMillis,
+        ask: Ask,
+        text: Bytes,
+    ) -> Result<StatementId, WishError> {
         self.handle_tick(now);
         self.check_member()?;
         if !is_text(&text) {
             return Err(WishError::Text(text.len()));
         }
         self.state.what_if(self.own, &ask)?;
-        let question = Body::Question { number: self.next_number(StatementKind::Question), ask: Some(ask), text };
+        let question = Body::Question {
+            number: self.next_number(StatementKind::Question),
+            ask: Some(ask),
+            text,
+        };
         let question = self.sign(question).ok_or(WishError::NotAMember)?;
         let id = question.id();
         self.will.insert(id, Vote::Yes);
@@ -93,7 +108,11 @@ impl Ledger {
             return Err(WishError::NothingAsked);
         }
         let number = self.next_number(StatementKind::Question);
-        self.say(Body::Question { number, ask: None, text: Bytes::new() });
+        self.say(Body::Question {
+            number,
+            ask: None,
+            text: Bytes::new(),
+        });
         self.settle();
         Ok(())
     }
@@ -102,7 +121,12 @@ impl Ledger {
     ///
     /// # Errors
     /// [`WishError`].
-    pub fn vote(&mut self, now: UnixMillis, question: &StatementId, answer: Vote) -> Result<(), WishError> {
+    pub fn vote(
+        &mut self,
+        now: UnixMillis,
+        question: &StatementId,
+        answer: Vote,
+    ) -> Result<(), WishError> {
         self.handle_tick(now);
         self.check_member()?;
         if !self.open().iter().any(|(open, _)| open.id() == *question) {
@@ -117,7 +141,10 @@ impl Ledger {
     /// Questions that are not decided yet, the oldest first.
     #[must_use]
     pub fn questions(&self) -> Vec<Question> {
-        self.open().into_iter().map(|(question, age)| self.show(question, age)).collect()
+        self.open()
+            .into_iter()
+            .map(|(question, age)| self.show(question, age))
+            .collect()
     }
 
     /// What voters answered to a question so far, as far as this bot knows; each may change its answer until it is decided.
@@ -130,9 +157,14 @@ impl Ledger {
 
     /// The newest ballots of all voters.
     pub(super) fn ballots(&self) -> SortedMap<BotId, &Ballot> {
-        let all = self.pool.of(StatementKind::Ballot).map(|held| &held.statement);
+        let all = self
+            .pool
+            .of(StatementKind::Ballot)
+            .map(|held| &held.statement);
         let voters = all.filter(|ballot| self.state.is_voter(&ballot.author()));
-        voters.filter_map(|ballot| Some((ballot.author(), ballot.ballot()?))).collect()
+        voters
+            .filter_map(|ballot| Some((ballot.author(), ballot.ballot()?)))
+            .collect()
     }
 
     /// Whether this bot has a question open.
@@ -143,20 +175,44 @@ impl Ledger {
     }
 
     pub(super) fn show(&self, question: &Statement, age: u64) -> Question {
-        let Body::Question { ask: Some(ask), text, .. } = question.body() else { unreachable!("it asks") };
+        let Body::Question {
+            ask: Some(ask),
+            text,
+            ..
+        } = question.body()
+        else {
+            unreachable!("it asks")
+        };
         let id = question.id();
         let tally = LedgerState::tally(question, &self.ballots());
         // In the past when it waits for voters.
-        let ends_at = UnixMillis(self.clock.wall.0.saturating_add(self.window()).saturating_sub(age));
+        let ends_at = UnixMillis(
+            self.clock
+                .wall
+                .0
+                .saturating_add(self.window())
+                .saturating_sub(age),
+        );
         let (answer, text) = (self.will.get(&id).copied(), text.clone());
-        Question { id, author: question.author(), ask: ask.clone(), text, ends_at, tally, answer }
+        Question {
+            id,
+            author: question.author(),
+            ask: ask.clone(),
+            text,
+            ends_at,
+            tally,
+            answer,
+        }
     }
 
     fn check_member(&self) -> Result<(), WishError> {
         if self.forked.is_some() {
             return Err(WishError::Forked);
         }
-        self.state.get(&self.own).map(drop).ok_or(WishError::NotAMember)
+        self.state
+            .get(&self.own)
+            .map(drop)
+            .ok_or(WishError::NotAMember)
     }
 
     /// Reminds an owner who has not answered, a day before a question ends.
@@ -168,10 +224,17 @@ impl Ledger {
         }
         let due = self.window() - 24 * self.unit();
         let is_due = |age: u64| age >= due && self.clock.elapsed - age + due > before;
-        let questions = self.open().into_iter().filter(|(question, _)| !self.will.contains_key(&question.id()));
-        let ending: Vec<Question> =
-            questions.filter(|(_, age)| is_due(*age)).map(|(question, age)| self.show(question, age)).collect();
-        ending.into_iter().for_each(|question| self.notify(LedgerEvent::Reminder(Box::new(question))));
+        let questions = self
+            .open()
+            .into_iter()
+            .filter(|(question, _)| !self.will.contains_key(&question.id()));
+        let ending: Vec<Question> = questions
+            .filter(|(_, age)| is_due(*age))
+            .map(|(question, age)| self.show(question, age))
+            .collect();
+        ending
+            .into_iter()
+            .for_each(|question| self.notify(LedgerEvent::Reminder(Box::new(question))));
     }
 
     // ---- what no owner asks ----
@@ -179,9 +242,12 @@ impl Ledger {
     /// Notes who fell asleep, or is there again.
     pub(super) fn note_suspects(&mut self, header: &Header) {
         let now = self.clock.elapsed;
-        self.suspects.extend(header.silent.iter().map(|key| (*key, now)));
+        self.suspects
+            .extend(header.silent.iter().map(|key| (*key, now)));
         let (state, accused) = (&self.state, self.accused.len());
-        let is_over = |key: &BotId| state.get(key).is_none() || header.heres.iter().any(|(here, _)| here == key);
+        let is_over = |key: &BotId| {
+            state.get(key).is_none() || header.heres.iter().any(|(here, _)| here == key)
+        };
         self.suspects.retain(|key, _| !is_over(key));
         self.accused.retain(|key| !is_over(key));
         if self.accused.len() != accused {
@@ -194,30 +260,63 @@ impl Ledger {
     pub(super) fn accuse(&mut self) {
         let (day, window) = (24 * self.unit(), self.window());
         // Whoever asked may have known the reason before this bot did.
-        let removal =
-            |question: &Statement| if let Ask::Remove(subject) = question.ask()? { Some(*subject) } else { None };
-        let asked_about: Vec<BotId> = self.open().iter().filter_map(|(question, _)| removal(question)).collect();
-        asked_about.into_iter().for_each(|subject| self.note_accused(subject));
-        if self.suspects.is_empty() || !self.is_sure() || self.forked.is_some() || self.has_asked() {
+        let removal = |question: &Statement| {
+            if let Ask::Remove(subject) = question.ask()? {
+                Some(*subject)
+            } else {
+                None
+            }
+        };
+        let asked_about: Vec<BotId> = self
+            .open()
+            .iter()
+            .filter_map(|(question, _)| removal(question))
+            .collect();
+        asked_about
+            .into_iter()
+            .for_each(|subject| self.note_accused(subject));
+        if self.suspects.is_empty() || !self.is_sure() || self.forked.is_some() || self.has_asked()
+        {
             return;
         }
         let place = |subject: &BotId| {
             let rank = |key: &BotId| sha256(&[subject.as_bytes(), key.as_bytes()]);
             let own = rank(&self.own);
-            self.state.voters().iter().filter(|key| *key != subject && rank(key) < own).count() as u64
+            self.state
+                .voters()
+                .iter()
+                .filter(|key| *key != subject && rank(key) < own)
+                .count() as u64
         };
         let is_due = |subject: &BotId, since: u64| {
-            let patience = if self.state.is_voter(subject) { 0 } else { 4 * window };
+            let patience = if self.state.is_voter(subject) {
+                0
+            } else {
+                4 * window
+            };
             self.clock.age(since) >= patience + day.saturating_mul(place(subject))
         };
         let is_known = |subject: &BotId| self.accused.contains(subject) || *subject == self.own;
-        let mut due = self.suspects.iter().filter(|(key, since)| !is_known(key) && is_due(key, **since));
-        let Some(subject) = due.next().map(|(key, _)| *key) else { return };
-        let why = if self.state.is_voter(&subject) { CONTRADICTED } else { SLEEPS };
+        let mut due = self
+            .suspects
+            .iter()
+            .filter(|(key, since)| !is_known(key) && is_due(key, **since));
+        let Some(subject) = due.next().map(|(key, _)| *key) else {
+            return;
+        };
+        let why = if self.state.is_voter(&subject) {
+            CONTRADICTED
+        } else {
+            SLEEPS
+        };
         let ask = Ask::Remove(subject);
         if self.state.what_if(self.own, &ask).is_ok() {
             let number = self.next_number(StatementKind::Question);
-            self.say(Body::Question { number, ask: Some(ask), text: Bytes::from_static(why) });
+            self.say(Body::Question {
+                number,
+                ask: Some(ask),
+                text: Bytes::from_static(why),
+            });
         }
         self.note_accused(subject);
     }
@@ -231,7 +330,10 @@ impl Ledger {
 
     /// Greater than all before, whatever the records say.
     fn next_number(&self, kind: StatementKind) -> u64 {
-        let last = self.pool.by(kind, &self.own).map_or(0, |held| number(&held.statement));
+        let last = self
+            .pool
+            .by(kind, &self.own)
+            .map_or(0, |held| number(&held.statement));
         last.saturating_add(1).max(self.clock.wall.0)
     }
 
@@ -254,10 +356,23 @@ impl Ledger {
         let is_due = |id: &StatementId, age: u64| {
             self.will.contains_key(id) || last.contains_key(id) || self.has_slept || age >= day
         };
-        let due = open.into_iter().filter(|(question, age)| is_due(&question.id(), *age));
-        let answer = |id: StatementId| (id, *self.will.get(&id).or(last.get(&id)).unwrap_or(&Vote::Abstain));
-        let answers: SortedMap<StatementId, Vote> =
-            due.map(|(question, _)| answer(question.id())).take(MAX_ANSWERS).collect();
+        let due = open
+            .into_iter()
+            .filter(|(question, age)| is_due(&question.id(), *age));
+        let answer = |id: StatementId| {
+            (
+                id,
+                *self
+                    .will
+                    .get(&id)
+                    .or(last.get(&id))
+                    .unwrap_or(&Vote::Abstain),
+            )
+        };
+        let answers: SortedMap<StatementId, Vote> = due
+            .map(|(question, _)| answer(question.id()))
+            .take(MAX_ANSWERS)
+            .collect();
         self.has_slept &= !self.is_sure();
         if answers == last || answers.is_empty() {
             return;
@@ -266,15 +381,26 @@ impl Ledger {
             return;
         }
         let number = self.next_number(StatementKind::Ballot);
-        self.say(Body::Ballot(Ballot { number, answers: answers.into_iter().collect() }));
+        self.say(Body::Ballot(Ballot {
+            number,
+            answers: answers.into_iter().collect(),
+        }));
     }
 
     /// Whether one more of a slot may leave now: after the first ones a question a day, and anything else each quarter of a unit.
     fn may_spread(&mut self, slot: Slot) -> bool {
-        let span = if slot.0 == StatementKind::Question { 24 * self.unit() } else { self.unit() / 4 };
+        let span = if slot.0 == StatementKind::Question {
+            24 * self.unit()
+        } else {
+            self.unit() / 4
+        };
         // A second of the budget is such a span.
         let now = Instant::from_millis(self.clock.elapsed.saturating_mul(1_000) / span.max(1));
-        let may = self.hands.entry(slot).or_insert_with(|| Budget::new(IN_HAND, now)).try_take(now);
+        let may = self
+            .hands
+            .entry(slot)
+            .or_insert_with(|| Budget::new(IN_HAND, now))
+            .try_take(now);
         if may {
             self.held_back.remove(&slot)
         } else {
@@ -294,10 +420,17 @@ impl Ledger {
         if statement.ask().is_some() {
             self.notify(LedgerEvent::Proposed(Box::new(self.show(statement, 0))));
         }
-        let others: Vec<LinkId> =
-            self.peers.keys().filter(|to| Some(**to) != from && self.is_among_members(**to)).copied().collect();
+        let others: Vec<LinkId> = self
+            .peers
+            .keys()
+            .filter(|to| Some(**to) != from && self.is_among_members(**to))
+            .copied()
+            .collect();
         for to in others {
-            self.peers.get_mut(&to).into_iter().for_each(|peer| peer.queue.extend([(slot.0, statement.id())]));
+            self.peers
+                .get_mut(&to)
+                .into_iter()
+                .for_each(|peer| peer.queue.extend([(slot.0, statement.id())]));
         }
     }
 

@@ -68,8 +68,12 @@ impl Peer {
     /// Queues a message; a newer one takes an older one's place.
     pub(super) fn say(&mut self, message: LedgerMessage) {
         let kind = core::mem::discriminant(&message);
-        if !matches!(message, LedgerMessage::Have { .. } | LedgerMessage::Want { .. }) {
-            self.control.retain(|other| core::mem::discriminant(other) != kind);
+        if !matches!(
+            message,
+            LedgerMessage::Have { .. } | LedgerMessage::Want { .. }
+        ) {
+            self.control
+                .retain(|other| core::mem::discriminant(other) != kind);
         } else if self.control.len() >= MAX_WAITING {
             return;
         }
@@ -77,7 +81,15 @@ impl Peer {
     }
 
     pub(super) fn send_certificates(&mut self, after: Option<Height>, genesis: &Bytes) {
-        let is_under_way = |part: &LedgerMessage| matches!(part, LedgerMessage::Part { whole: Whole::Genesis, .. });
+        let is_under_way = |part: &LedgerMessage| {
+            matches!(
+                part,
+                LedgerMessage::Part {
+                    whole: Whole::Genesis,
+                    ..
+                }
+            )
+        };
         if after.is_none() && !self.parts.iter().any(is_under_way) {
             self.parts.extend(parts(Whole::Genesis, genesis));
         }
@@ -128,7 +140,9 @@ impl Peer {
         }
         let (mut batch, mut room) = (Vec::new(), PAYLOAD);
         while let Some(next) = self.queue.pop_first() {
-            let Some(bytes) = statement(&next.1) else { continue };
+            let Some(bytes) = statement(&next.1) else {
+                continue;
+            };
             if bytes.len() + 3 <= room {
                 room -= bytes.len() + 3;
                 batch.push(bytes);
@@ -148,7 +162,10 @@ impl Assembly {
     /// Takes a part; the whole when it was the last one. Parts that do not follow each other are dropped.
     pub(crate) fn take(&mut self, whole: Whole, at: u16, of: u16, part: &[u8]) -> Option<Bytes> {
         if at == 0 {
-            *self = Self { next: Some((whole, 0, of)), bytes: BytesMut::new() };
+            *self = Self {
+                next: Some((whole, 0, of)),
+                bytes: BytesMut::new(),
+            };
         }
         if self.next != Some((whole, at, of)) || self.bytes.len() + part.len() > MAX_CERTIFICATE {
             *self = Self::default();
@@ -169,7 +186,12 @@ fn parts(whole: Whole, bytes: &Bytes) -> impl Iterator<Item = LedgerMessage> {
     (0..of).map(move |at| {
         let start = usize::from(at) * PAYLOAD;
         let end = bytes.len().min(start + PAYLOAD);
-        LedgerMessage::Part { whole, at, of, bytes: bytes.slice(start..end) }
+        LedgerMessage::Part {
+            whole,
+            at,
+            of,
+            bytes: bytes.slice(start..end),
+        }
     })
 }
 

@@ -27,12 +27,20 @@ const FIRST: BotId = BotId::proved([0; 32]);
 pub(super) type Slot = (StatementKind, View, BotId);
 
 pub(super) fn slot(statement: &Statement) -> Slot {
-    (statement.body().kind(), statement.body().view().unwrap_or_default(), statement.author())
+    (
+        statement.body().kind(),
+        statement.body().view().unwrap_or_default(),
+        statement.author(),
+    )
 }
 
 /// How many count in a slot: two promises that contradict each other both do, so that everybody sees them.
 fn room((kind, ..): &Slot) -> usize {
-    if *kind < StatementKind::PrePrepare { 1 } else { 2 }
+    if *kind < StatementKind::PrePrepare {
+        1
+    } else {
+        2
+    }
 }
 
 /// What decides between statements of one slot, before their names do.
@@ -71,24 +79,34 @@ impl Pool {
     pub(super) fn put(&mut self, statement: Arc<Statement>, since: u64) -> Option<StatementId> {
         let (id, at) = (statement.id(), slot(&statement));
         let rank = |it: &Statement| (Reverse(number(it)), it.id());
-        let place = self
-            .slots
-            .get(&at)
-            .map_or(0, |said| said.partition_point(|other| rank(&other.statement) < rank(&statement)));
+        let place = self.slots.get(&at).map_or(0, |said| {
+            said.partition_point(|other| rank(&other.statement) < rank(&statement))
+        });
         let room = room(&at);
         if place >= room && !self.is_listed(&id) {
             return None;
         }
         let said = self.slots.entry(at).or_default();
-        said.insert(place, Pooled { statement, since, is_replaced: false });
-        said.iter_mut().skip(room).for_each(|other| other.is_replaced = true);
+        said.insert(
+            place,
+            Pooled {
+                statement,
+                since,
+                is_replaced: false,
+            },
+        );
+        said.iter_mut()
+            .skip(room)
+            .for_each(|other| other.is_replaced = true);
         self.places.insert(id, at);
         self.change();
         let said = &self.slots[&at];
         if said.len() <= if room == 1 { 1 + KEPT_OF_ONE } else { room } {
             return None;
         }
-        let gone = (room..said.len()).rev().find(|last| !self.is_listed(&said[*last].statement.id()))?;
+        let gone = (room..said.len())
+            .rev()
+            .find(|last| !self.is_listed(&said[*last].statement.id()))?;
         let gone = self.slots.get_mut(&at)?.remove(gone).statement.id();
         self.places.remove(&gone);
         Some(gone)
@@ -106,15 +124,23 @@ impl Pool {
 
     /// Whether an offer lists it: then it is not forgotten.
     fn is_listed(&self, id: &StatementId) -> bool {
-        let mut listings = self.of(StatementKind::PrePrepare).filter_map(|offer| offer.statement.listing());
+        let mut listings = self
+            .of(StatementKind::PrePrepare)
+            .filter_map(|offer| offer.statement.listing());
         listings.any(|listing| listing.names().any(|listed| listed == id))
     }
 
     /// At a new height: forgets what does not count any more, and of what was replaced all but the last ballots up to one that is `settled`.
     /// Returns the names.
-    pub(super) fn sweep(&mut self, settled: u64, counts: impl Fn(&Statement) -> bool) -> Vec<StatementId> {
+    pub(super) fn sweep(
+        &mut self,
+        settled: u64,
+        counts: impl Fn(&Statement) -> bool,
+    ) -> Vec<StatementId> {
         // Whoever lacks what a good offer lists asks for it as long as the offer counts.
-        let offers = self.of(StatementKind::PrePrepare).filter(|offer| counts(&offer.statement));
+        let offers = self
+            .of(StatementKind::PrePrepare)
+            .filter(|offer| counts(&offer.statement));
         let listings = offers.filter_map(|offer| offer.statement.listing());
         let listed: BTreeSet<StatementId> = listings.flat_map(Listing::names).copied().collect();
         let mut gone = Vec::new();
@@ -140,24 +166,41 @@ impl Pool {
 
     /// A statement, also one that was replaced.
     pub(super) fn get(&self, id: &StatementId) -> Option<&Pooled> {
-        self.slots.get(self.places.get(id)?)?.iter().find(|held| held.statement.id() == *id)
+        self.slots
+            .get(self.places.get(id)?)?
+            .iter()
+            .find(|held| held.statement.id() == *id)
     }
 
     /// What counts.
     pub(super) fn iter(&self) -> impl Iterator<Item = &Pooled> {
-        self.slots.values().flatten().filter(|held| !held.is_replaced)
+        self.slots
+            .values()
+            .flatten()
+            .filter(|held| !held.is_replaced)
     }
 
     /// What counts of one kind, by view and author.
     pub(super) fn of(&self, kind: StatementKind) -> impl Iterator<Item = &Pooled> {
-        let slots = self.slots.range((kind, View(0), FIRST)..).take_while(move |((other, ..), _)| *other == kind);
-        slots.flat_map(|(_, said)| said).filter(|held| !held.is_replaced)
+        let slots = self
+            .slots
+            .range((kind, View(0), FIRST)..)
+            .take_while(move |((other, ..), _)| *other == kind);
+        slots
+            .flat_map(|(_, said)| said)
+            .filter(|held| !held.is_replaced)
     }
 
     /// What each author promised in a view.
-    pub(super) fn in_view(&self, kind: StatementKind, view: View) -> impl Iterator<Item = &[Pooled]> {
+    pub(super) fn in_view(
+        &self,
+        kind: StatementKind,
+        view: View,
+    ) -> impl Iterator<Item = &[Pooled]> {
         let slots = self.slots.range((kind, view, FIRST)..);
-        slots.take_while(move |((other, of, _), _)| (*other, *of) == (kind, view)).map(|(_, said)| &said[..])
+        slots
+            .take_while(move |((other, of, _), _)| (*other, *of) == (kind, view))
+            .map(|(_, said)| &said[..])
     }
 
     /// What counts of a kind that has no views, by one author.
@@ -166,19 +209,27 @@ impl Pool {
     }
 
     pub(super) fn first(&self, slot: &Slot) -> Option<&Pooled> {
-        self.slots.get(slot)?.first().filter(|held| !held.is_replaced)
+        self.slots
+            .get(slot)?
+            .first()
+            .filter(|held| !held.is_replaced)
     }
 
     /// The greatest number of an author's that was held before a moment.
     pub(super) fn settled(&self, kind: StatementKind, author: &BotId, before: u64) -> Option<u64> {
         let mut said = self.slots.get(&(kind, View(0), *author))?.iter();
-        said.find(|held| held.since <= before).map(|held| number(&held.statement))
+        said.find(|held| held.since <= before)
+            .map(|held| number(&held.statement))
     }
 
     /// Whether a promise contradicts another one of its author.
     pub(super) fn contradicts(&self, promise: &Statement) -> bool {
-        let promises = self.slots.range((StatementKind::PrePrepare, View(0), FIRST)..);
-        let mut own = promises.filter(|((.., author), _)| *author == promise.author()).flat_map(|(_, said)| said);
+        let promises = self
+            .slots
+            .range((StatementKind::PrePrepare, View(0), FIRST)..);
+        let mut own = promises
+            .filter(|((.., author), _)| *author == promise.author())
+            .flat_map(|(_, said)| said);
         own.any(|other| contradict(other.statement.body(), promise.body()))
     }
 
@@ -195,9 +246,12 @@ impl Pool {
             return views.clone();
         }
         // Those of later views come later.
-        let of_view_changes =
-            |((kind, view, author), _): (&Slot, _)| (*kind == StatementKind::ViewChange).then_some((*author, *view));
-        let slots = self.slots.range((StatementKind::ViewChange, View(0), FIRST)..);
+        let of_view_changes = |((kind, view, author), _): (&Slot, _)| {
+            (*kind == StatementKind::ViewChange).then_some((*author, *view))
+        };
+        let slots = self
+            .slots
+            .range((StatementKind::ViewChange, View(0), FIRST)..);
         let newest: SortedMap<BotId, View> = slots.map_while(of_view_changes).collect();
         let mut newest: Vec<(BotId, View)> = newest.into_iter().collect();
         newest.sort_unstable_by_key(|(_, view)| Reverse(*view));

@@ -87,34 +87,55 @@ impl Ledger {
         let mut ours: SortedMap<Bytes, Bytes> = SortedMap::new();
         for (key, value) in records {
             if key.starts_with(b"ledger/") && !value.is_empty() {
-                let body = record::open(&identity.id(), &key, &value).map_err(|why| RestoreError::of(&key, why))?;
+                let body = record::open(&identity.id(), &key, &value)
+                    .map_err(|why| RestoreError::of(&key, why))?;
                 ours.insert(key, body);
             }
         }
-        let find = |key: &[u8]| ours.get(key).ok_or_else(|| RestoreError::Missing(name(key)));
+        let find = |key: &[u8]| {
+            ours.get(key)
+                .ok_or_else(|| RestoreError::Missing(name(key)))
+        };
         let damaged = |key: &[u8]| RestoreError::Damaged(name(key));
-        let genesis = Genesis::from_bytes(find(Self::GENESIS)?, &*crypto).map_err(|_| damaged(Self::GENESIS))?;
+        let genesis = Genesis::from_bytes(find(Self::GENESIS)?, &*crypto)
+            .map_err(|_| damaged(Self::GENESIS))?;
         let mut ledger = Self::start(crypto, identity, &genesis, seed, now);
-        let certificates = ours.keys().filter(|key| key.starts_with(CERTIFICATE.as_bytes())).count();
+        let certificates = ours
+            .keys()
+            .filter(|key| key.starts_with(CERTIFICATE.as_bytes()))
+            .count();
         let newest = u64::try_from(certificates).unwrap_or(u64::MAX);
         for key in (1..=newest).map(|height| height_key(CERTIFICATE, Height(height))) {
-            let (since, bytes) = find(&key)?.split_first_chunk().ok_or_else(|| damaged(&key))?;
+            let (since, bytes) = find(&key)?
+                .split_first_chunk()
+                .ok_or_else(|| damaged(&key))?;
             ledger.clock.elapsed = u64::from_be_bytes(*since);
             let certificate = Certificate::from_bytes(bytes).map_err(|_| damaged(&key))?;
             ledger.follow(&certificate).map_err(|_| damaged(&key))?;
         }
-        for (key, body) in ours.iter().filter(|(key, _)| key.starts_with(PROOF.as_bytes())) {
-            let height = core::str::from_utf8(&key[PROOF.len()..]).ok().and_then(|it| u64::from_str_radix(it, 16).ok());
-            ledger.proofs.push_back((Height(height.ok_or_else(|| damaged(key))?), body.clone()));
+        for (key, body) in ours
+            .iter()
+            .filter(|(key, _)| key.starts_with(PROOF.as_bytes()))
+        {
+            let height = core::str::from_utf8(&key[PROOF.len()..])
+                .ok()
+                .and_then(|it| u64::from_str_radix(it, 16).ok());
+            ledger
+                .proofs
+                .push_back((Height(height.ok_or_else(|| damaged(key))?), body.clone()));
         }
         let mut clock = FixedReader::new(find(CLOCK)?);
         let mut read = || clock.u64().map_err(|_| damaged(CLOCK));
         let (wall, elapsed) = (UnixMillis(read()?), read()?);
         (ledger.clock.wall, ledger.clock.elapsed) = (wall, elapsed.max(ledger.clock.elapsed));
         let mut said = Vec::new();
-        for (key, body) in ours.iter().filter(|(key, _)| key.starts_with(STATEMENT.as_bytes())) {
+        for (key, body) in ours
+            .iter()
+            .filter(|(key, _)| key.starts_with(STATEMENT.as_bytes()))
+        {
             let since = FixedReader::new(body).u64().map_err(|_| damaged(key))?;
-            let statement = Statement::read(ledger.state.community(), body.slice(8..)).map_err(|_| damaged(key))?;
+            let statement = Statement::read(ledger.state.community(), body.slice(8..))
+                .map_err(|_| damaged(key))?;
             said.push((since, statement));
         }
         // In the order in which they came, but offers first: what they list is kept.
@@ -131,7 +152,9 @@ impl Ledger {
             }
         }
         // Behind all that it speaks about.
-        ledger.restore_self(find(SELF)?).map_err(|_| damaged(SELF))?;
+        ledger
+            .restore_self(find(SELF)?)
+            .map_err(|_| damaged(SELF))?;
         ledger.sweep();
         ledger.recall_promises();
         if let Some(bytes) = ours.get(FORK) {
@@ -151,14 +174,24 @@ impl Ledger {
     }
 
     pub(super) fn persist(&mut self, key: Bytes, body: Bytes) {
-        let value = if body.is_empty() { body } else { record::close(&self.own, &key, &body) };
+        let value = if body.is_empty() {
+            body
+        } else {
+            record::close(&self.own, &key, &body)
+        };
         self.writes += 1;
-        self.outbox.push_back(LedgerAction::Persist { write: self.writes, key, value });
+        self.outbox.push_back(LedgerAction::Persist {
+            write: self.writes,
+            key,
+            value,
+        });
     }
 
     pub(super) fn write_clock(&mut self) {
         self.clock.saved = self.clock.elapsed;
-        let body = [self.clock.wall.0, self.clock.elapsed].map(u64::to_be_bytes).concat();
+        let body = [self.clock.wall.0, self.clock.elapsed]
+            .map(u64::to_be_bytes)
+            .concat();
         self.persist(CLOCK.into(), body.into());
     }
 
@@ -182,7 +215,9 @@ impl Ledger {
             body.extend(at.to_be_bytes());
             put_list(&mut body, heres.iter(), |body, nonce| body.extend(nonce));
         }
-        put_list(&mut body, self.accused.iter(), |body, key| body.extend(key.as_bytes()));
+        put_list(&mut body, self.accused.iter(), |body, key| {
+            body.extend(key.as_bytes())
+        });
         for (question, answer) in &self.will {
             body.extend(question.0);
             body.push(*answer as u8);
@@ -194,11 +229,17 @@ impl Ledger {
         let mut r = FixedReader::new(body);
         if r.bool()? {
             let (at, heres) = (r.u64()?, read_list(&mut r, |r| r.array().copied())?);
-            self.lost = Some(Lost { at, heres: heres.into_iter().collect() });
+            self.lost = Some(Lost {
+                at,
+                heres: heres.into_iter().collect(),
+            });
         }
         self.accused = read_list(&mut r, read_known_key)?.into_iter().collect();
         while !r.rest().is_empty() {
-            let (question, answer) = (StatementId(*r.array()?), Vote::from_number(r.u8()?).ok_or(LayoutError)?);
+            let (question, answer) = (
+                StatementId(*r.array()?),
+                Vote::from_number(r.u8()?).ok_or(LayoutError)?,
+            );
             self.will.insert(question, answer);
         }
         Ok(())

@@ -47,7 +47,8 @@ impl RoundModel {
 
     /// Whether a quorum prepared a header, the liars among it.
     fn is_prepared(&self, at: &RoundState, view: u32, header: usize) -> bool {
-        at.offered[view as usize] >> header & 1 == 1 && self.is_quorum(at.prepares[view as usize][header])
+        at.offered[view as usize] >> header & 1 == 1
+            && self.is_quorum(at.prepares[view as usize][header])
     }
 
     /// What the ViewChanges leave open for this header, with any lie among them.
@@ -62,16 +63,20 @@ impl RoundModel {
         let told = || at.view_changes[view as usize - 1].iter().flatten().copied();
         let provable = (0..view).flat_map(|view| [(view, 0), (view, 1)]);
         let provable = provable.filter(|(view, header)| self.is_prepared(at, *view, *header));
-        let lies = provable.map(|(view, header)| Some((View(view), HEADERS[header]))).chain([None]);
+        let lies = provable
+            .map(|(view, header)| Some((View(view), HEADERS[header])))
+            .chain([None]);
         let all_say = |lie| core::iter::repeat_n(lie, self.traitors);
-        let mut open = lies.filter_map(|lie| Open::after(View(view), told().chain(all_say(lie)), quorum));
+        let mut open =
+            lies.filter_map(|lie| Open::after(View(view), told().chain(all_say(lie)), quorum));
         open.find(|open| open.allows(View(view), &HEADERS[header]))
     }
 
     fn is_certified(&self, at: &RoundState, header: usize) -> bool {
         (0..self.views).any(|view| {
             self.is_prepared(at, view, header)
-                && (self.is_quorum(at.commits[view as usize][header]) || self.weakness == Weakness::OneSignature)
+                && (self.is_quorum(at.commits[view as usize][header])
+                    || self.weakness == Weakness::OneSignature)
         })
     }
 }
@@ -82,7 +87,10 @@ impl Model for RoundModel {
 
     fn init_states(&self) -> Vec<RoundState> {
         let views = self.views as usize;
-        let (voters, view_changes) = (vec![Promises::default(); self.honest], vec![vec![None; self.honest]; views - 1]);
+        let (voters, view_changes) = (
+            vec![Promises::default(); self.honest],
+            vec![vec![None; self.honest]; views - 1],
+        );
         vec![RoundState {
             voters,
             view_changes,
@@ -95,13 +103,17 @@ impl Model for RoundModel {
     fn actions(&self, _: &RoundState, actions: &mut Vec<RoundStep>) {
         for header in 0..2 {
             actions.extend((0..self.views).map(|view| RoundStep::Offer(view, header)));
-            actions.extend(
-                (0..self.honest)
-                    .flat_map(|voter| [RoundStep::Prepare(voter, header), RoundStep::Commit(voter, header)]),
-            );
+            actions.extend((0..self.honest).flat_map(|voter| {
+                [
+                    RoundStep::Prepare(voter, header),
+                    RoundStep::Commit(voter, header),
+                ]
+            }));
         }
-        actions
-            .extend((0..self.honest).flat_map(|voter| (1..self.views).map(move |view| RoundStep::Enter(voter, view))));
+        actions.extend(
+            (0..self.honest)
+                .flat_map(|voter| (1..self.views).map(move |view| RoundStep::Enter(voter, view))),
+        );
     }
 
     fn next_state(&self, before: &RoundState, act: RoundStep) -> Option<RoundState> {
@@ -112,13 +124,17 @@ impl Model for RoundModel {
                 if at.offered[view as usize] >> header & 1 == 1 {
                     return None;
                 }
-                if let Some(honest) = (view as usize % (self.honest + self.traitors)).checked_sub(self.traitors) {
+                if let Some(honest) =
+                    (view as usize % (self.honest + self.traitors)).checked_sub(self.traitors)
+                {
                     at.voters[honest].pre_prepare(HEADERS[header], Listing::default(), &open)?;
                 }
                 at.offered[view as usize] |= 1 << header;
             }
             RoundStep::Enter(voter, view) => {
-                let Body::ViewChange { locked, .. } = at.voters[voter].enter(View(view))? else { return None };
+                let Body::ViewChange { locked, .. } = at.voters[voter].enter(View(view))? else {
+                    return None;
+                };
                 at.view_changes[view as usize - 1][voter] = Some(locked);
             }
             RoundStep::Prepare(voter, header) => {
@@ -142,12 +158,17 @@ impl Model for RoundModel {
             Property::always("one certificate", |round: &Self, at: &RoundState| {
                 !(round.is_certified(at, 0) && round.is_certified(at, 1))
             }),
-            Property::sometimes("a certificate in view 0", |round: &Self, at: &RoundState| {
-                round.is_quorum(at.commits[0][0])
-            }),
-            Property::sometimes("one in the last view, forced by a lock", |round: &Self, at: &RoundState| {
-                round.is_quorum(at.commits[round.views as usize - 1][1]) && at.commits[0][1] != 0
-            }),
+            Property::sometimes(
+                "a certificate in view 0",
+                |round: &Self, at: &RoundState| round.is_quorum(at.commits[0][0]),
+            ),
+            Property::sometimes(
+                "one in the last view, forced by a lock",
+                |round: &Self, at: &RoundState| {
+                    round.is_quorum(at.commits[round.views as usize - 1][1])
+                        && at.commits[0][1] != 0
+                },
+            ),
         ]
     }
 }
@@ -155,10 +176,18 @@ impl Model for RoundModel {
 /// Checks every schedule of so many voters, of whom some lie; whether there can be two certificates.
 fn is_broken([voters, traitors, views]: [usize; 3], weakness: Weakness) -> bool {
     let state = found(rules(Preset::Village), voters).state();
-    let round = RoundModel { honest: voters - traitors, traitors, views: views as u32, weakness, state };
+    let round = RoundModel {
+        honest: voters - traitors,
+        traitors,
+        views: views as u32,
+        weakness,
+        state,
+    };
     let found = round.checker().threads(2).spawn_bfs().join();
     let states = found.unique_state_count();
-    std::println!("height, {voters} voters, {traitors} traitors, {views} views, {weakness:?}: {states} states");
+    std::println!(
+        "height, {voters} voters, {traitors} traitors, {views} views, {weakness:?}: {states} states"
+    );
     let is_broken = found.discovery("one certificate").is_some();
     if !is_broken {
         found.assert_properties();
@@ -173,7 +202,11 @@ fn inv19_four_voters_with_a_traitor_make_one_certificate() {
 
 #[test]
 fn inv19_weakened_heights_are_found_out() {
-    assert!([Weakness::OneSignature, Weakness::NoLocks].into_iter().all(|weakness| is_broken([4, 1, 2], weakness)));
+    assert!(
+        [Weakness::OneSignature, Weakness::NoLocks]
+            .into_iter()
+            .all(|weakness| is_broken([4, 1, 2], weakness))
+    );
 }
 
 #[test]

@@ -38,13 +38,29 @@ fn rules(preset: Preset) -> Rules {
 
 fn found(rules: Rules, founders: usize) -> Genesis {
     let text = Bytes::from_static(b"a village");
-    let founding = Founding { rules, nonce: [7; 16], text, founders: (0..founders).map(id).collect() };
-    let sign = |bot| (id(bot), founding.sign(&*ToyCrypto.signer(identity(bot).seed())));
+    let founding = Founding {
+        rules,
+        nonce: [7; 16],
+        text,
+        founders: (0..founders).map(id).collect(),
+    };
+    let sign = |bot| {
+        (
+            id(bot),
+            founding.sign(&*ToyCrypto.signer(identity(bot).seed())),
+        )
+    };
     let signatures: Vec<_> = (0..founders).map(sign).collect();
     Genesis::new(founding, &signatures, &ToyCrypto).expect("all founders signed")
 }
 
 fn application(state: &LedgerState, key: usize, by: usize) -> Application {
     let signer = ToyCrypto.signer(identity(key).seed());
-    Application::new(state.community(), id(key), id(by), Bytes::from_static(b"let me in"), &*signer)
+    Application::new(
+        state.community(),
+        id(key),
+        id(by),
+        Bytes::from_static(b"let me in"),
+        &*signer,
+    )
 }

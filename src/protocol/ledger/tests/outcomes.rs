@@ -17,12 +17,19 @@ struct HeightByHand {
 impl HeightByHand {
     fn new(state: &LedgerState) -> Self {
         let (statements, questions, heres, votes) = Default::default();
-        Self { state: state.clone(), statements, questions, heres, votes }
+        Self {
+            state: state.clone(),
+            statements,
+            questions,
+            heres,
+            votes,
+        }
     }
 
     fn say(&mut self, author: usize, place: Place, body: Body) -> StatementId {
         let signer = ToyCrypto.signer(identity(author).seed());
-        let said = Statement::new(self.state.community(), id(author), place, body, &*signer).expect("in order");
+        let said = Statement::new(self.state.community(), id(author), place, body, &*signer)
+            .expect("in order");
         let name = said.id();
         self.statements.insert(name, said);
         name
@@ -30,18 +37,36 @@ impl HeightByHand {
 
     fn ask(&mut self, author: usize, ask: Ask) -> StatementId {
         let place = self.state.place();
-        let asked = self.say(author, place, Body::Question { number: 1, ask: Some(ask), text: Bytes::new() });
+        let asked = self.say(
+            author,
+            place,
+            Body::Question {
+                number: 1,
+                ask: Some(ask),
+                text: Bytes::new(),
+            },
+        );
         self.questions.push(asked);
         asked
     }
 
-    fn answer(&mut self, question: StatementId, answer: Vote, bots: impl IntoIterator<Item = usize>) {
-        bots.into_iter().for_each(|bot| self.votes.entry(bot).or_default().push((question, answer)));
+    fn answer(
+        &mut self,
+        question: StatementId,
+        answer: Vote,
+        bots: impl IntoIterator<Item = usize>,
+    ) {
+        bots.into_iter()
+            .for_each(|bot| self.votes.entry(bot).or_default().push((question, answer)));
     }
 
     fn here(&mut self, bot: usize) {
         let place = self.state.place();
-        let here = self.say(bot, place, Body::Here([u8::try_from(bot).expect("a few"); 16]));
+        let here = self.say(
+            bot,
+            place,
+            Body::Here([u8::try_from(bot).expect("a few"); 16]),
+        );
         self.heres.insert(here);
     }
 
@@ -53,11 +78,23 @@ impl HeightByHand {
             ballots.insert(self.say(bot, place, Body::Ballot(Ballot { number: 1, answers })));
         }
         let (questions, heres) = (self.questions.clone(), self.heres.clone());
-        let listing = Listing { date: UnixMillis(0), questions, ballots, heres };
-        assert_eq!(Listing::from_bytes(&listing.to_bytes()).as_ref(), Ok(&listing));
+        let listing = Listing {
+            date: UnixMillis(0),
+            questions,
+            ballots,
+            heres,
+        };
+        assert_eq!(
+            Listing::from_bytes(&listing.to_bytes()).as_ref(),
+            Ok(&listing)
+        );
         let next = self.state.next(&listing, |name| self.statements.get(name));
         let (header, after) = next.map_err(|(_, why)| why)?;
-        assert_eq!(self.state.after(&header).as_ref(), Some(&after), "who has the header alone comes to the same");
+        assert_eq!(
+            self.state.after(&header).as_ref(),
+            Some(&after),
+            "who has the header alone comes to the same"
+        );
         Ok((header, after))
     }
 }
@@ -67,7 +104,11 @@ fn village(founders: usize) -> LedgerState {
 }
 
 /// A question of bot 0, and so many yes, no and abstentions, by the others in turn and bot 0 first.
-fn decided(state: &LedgerState, ask: Ask, [yes, no, abstain]: [usize; 3]) -> (Decision, LedgerState) {
+fn decided(
+    state: &LedgerState,
+    ask: Ask,
+    [yes, no, abstain]: [usize; 3],
+) -> (Decision, LedgerState) {
     let mut round = HeightByHand::new(state);
     let question = round.ask(0, ask);
     round.answer(question, Vote::Yes, 0..yes);
@@ -89,7 +130,11 @@ fn i13_more_than_half_of_those_who_answered_let_somebody_in() {
         ([7, 3, 0], true),
     ] {
         let (decision, after) = decided(&state, Ask::Admit(application(&state, 20, 0)), votes);
-        assert_eq!((decision.change.is_some(), after.get(&id(20)).is_some()), (passes, passes), "{votes:?}");
+        assert_eq!(
+            (decision.change.is_some(), after.get(&id(20)).is_some()),
+            (passes, passes),
+            "{votes:?}"
+        );
         assert!(!after.is_voter(&id(20)), "it votes later");
     }
 }
@@ -97,23 +142,39 @@ fn i13_more_than_half_of_those_who_answered_let_somebody_in() {
 #[test]
 fn a_removal_takes_two_and_the_subjects_word_counts_on_neither_side() {
     let state = village(4);
-    for (votes, passes) in
-        [([1, 0, 0], false), ([2, 0, 0], true), ([2, 1, 1], true), ([2, 2, 0], true), ([1, 2, 1], false)]
-    {
+    for (votes, passes) in [
+        ([1, 0, 0], false),
+        ([2, 0, 0], true),
+        ([2, 1, 1], true),
+        ([2, 2, 0], true),
+        ([1, 2, 1], false),
+    ] {
         // Bot 3 is the last to answer, so its no, or abstention, is none.
         let (decision, _) = decided(&state, Ask::Remove(id(3)), votes);
         assert_eq!(decision.change.is_some(), passes, "{votes:?}");
     }
-    assert!(decided(&village(2), Ask::Remove(id(1)), [1, 1, 0]).0.change.is_none(), "of two nobody removes the other");
+    assert!(
+        decided(&village(2), Ask::Remove(id(1)), [1, 1, 0])
+            .0
+            .change
+            .is_none(),
+        "of two nobody removes the other"
+    );
 }
 
 #[test]
 fn rules_take_as_many_as_it_takes_to_sign() {
     let state = village(7);
-    let rules = Rules { least: 5, ..state.rules().clone() };
+    let rules = Rules {
+        least: 5,
+        ..state.rules().clone()
+    };
     for (votes, passes) in [([4, 0, 0], false), ([5, 2, 0], true)] {
         let (decision, after) = decided(&state, Ask::Amend(rules.clone()), votes);
-        assert_eq!((decision.change.is_some(), *after.rules() == rules), (passes, passes));
+        assert_eq!(
+            (decision.change.is_some(), *after.rules() == rules),
+            (passes, passes)
+        );
     }
 }
 
@@ -121,15 +182,31 @@ fn rules_take_as_many_as_it_takes_to_sign() {
 fn who_is_away_for_a_whole_question_sleeps_and_nobody_goes_without_a_vote() {
     let state = village(7);
     let (_, after) = decided(&state, Ask::Remove(id(6)), [1, 2, 1]);
-    let asleep = |state: &LedgerState| (0..7).filter(|bot| !state.is_voter(&id(*bot))).collect::<Vec<_>>();
-    assert_eq!((asleep(&after), after.members().count()), (vec![4, 5, 6], 7));
+    let asleep = |state: &LedgerState| {
+        (0..7)
+            .filter(|bot| !state.is_voter(&id(*bot)))
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(
+        (asleep(&after), after.members().count()),
+        (vec![4, 5, 6], 7)
+    );
     // Four have to be left, and what is decided at once asks nobody to be there.
-    assert_eq!(asleep(&decided(&state, Ask::Remove(id(6)), [1, 1, 1]).1), [0; 0]);
-    assert_eq!(asleep(&decided(&state, Ask::Admit(application(&state, 20, 0)), [5, 0, 0]).1), [0; 0]);
+    assert_eq!(
+        asleep(&decided(&state, Ask::Remove(id(6)), [1, 1, 1]).1),
+        [0; 0]
+    );
+    assert_eq!(
+        asleep(&decided(&state, Ask::Admit(application(&state, 20, 0)), [5, 0, 0]).1),
+        [0; 0]
+    );
     // They wake as many at a time as a quorum bears.
     let mut round = HeightByHand::new(&after);
     (4..6).for_each(|bot| round.here(bot));
-    assert_eq!(round.close().expect_err("of four one is borne"), Misfit::Misplaced);
+    assert_eq!(
+        round.close().expect_err("of four one is borne"),
+        Misfit::Misplaced
+    );
     let mut round = HeightByHand::new(&after);
     round.here(5);
     assert_eq!(asleep(&round.close().expect("one at a time").1), [4, 6]);
@@ -139,21 +216,36 @@ fn who_is_away_for_a_whole_question_sleeps_and_nobody_goes_without_a_vote() {
 fn i14_in_a_seed_who_does_not_answer_once_is_out() {
     let state = found(rules(Preset::Seed), 5).state();
     let (_, after) = decided(&state, Ask::Admit(application(&state, 20, 0)), [1, 1, 0]);
-    assert_eq!(after.members().map(|(key, _)| *key).collect::<BTreeSet<_>>(), [0, 1].map(id).into());
+    assert_eq!(
+        after
+            .members()
+            .map(|(key, _)| *key)
+            .collect::<BTreeSet<_>>(),
+        [0, 1].map(id).into()
+    );
 }
 
 #[test]
 fn one_alone_is_joined_by_two_or_none() {
     let mut state = village(1);
     for newcomer in [1, 2, 3] {
-        state = decided(&state, Ask::Admit(application(&state, newcomer, 0)), [1, 0, 0]).1;
+        state = decided(
+            &state,
+            Ask::Admit(application(&state, newcomer, 0)),
+            [1, 0, 0],
+        )
+        .1;
     }
     for (heres, is_taken) in [(1, false), (2, true), (3, false)] {
         let mut round = HeightByHand::new(&state);
         (1..=heres).for_each(|bot| round.here(bot));
         assert_eq!(
             round.close().map(|(_, after)| after.voters().len()),
-            if is_taken { Ok(3) } else { Err(Misfit::Misplaced) }
+            if is_taken {
+                Ok(3)
+            } else {
+                Err(Misfit::Misplaced)
+            }
         );
     }
 }
@@ -162,7 +254,10 @@ fn one_alone_is_joined_by_two_or_none() {
 fn what_was_asked_before_something_turned_is_over() {
     let state = village(4);
     let mut first = HeightByHand::new(&state);
-    let (out, again) = (first.ask(0, Ask::Remove(id(3))), first.ask(1, Ask::Remove(id(3))));
+    let (out, again) = (
+        first.ask(0, Ask::Remove(id(3))),
+        first.ask(1, Ask::Remove(id(3))),
+    );
     first.answer(out, Vote::Yes, 0..3);
     assert_eq!(first.close().expect_err("it is gone"), Misfit::Subject);
     first.questions.pop();
@@ -182,16 +277,25 @@ fn what_was_asked_before_something_turned_is_over() {
 #[test]
 fn who_wants_to_go_goes_but_for_the_last_voter() {
     let (decision, after) = decided(&village(3), Ask::Remove(id(0)), [0, 0, 0]);
-    assert_eq!((decision.change, after.voters().len()), (Some(Change::Removed(id(0))), 2));
+    assert_eq!(
+        (decision.change, after.voters().len()),
+        (Some(Change::Removed(id(0))), 2)
+    );
     let mut round = HeightByHand::new(&village(1));
     round.ask(0, Ask::Remove(id(0)));
-    assert_eq!(round.close().expect_err("nobody would be left"), Misfit::LastVoter);
+    assert_eq!(
+        round.close().expect_err("nobody would be left"),
+        Misfit::LastVoter
+    );
 }
 
 #[test]
 fn what_does_not_count_spoils_the_listing() {
     let state = village(4);
-    let strict = Rules { vote_window_ms: 0, ..state.rules().clone() };
+    let strict = Rules {
+        vote_window_ms: 0,
+        ..state.rules().clone()
+    };
     for (author, ask, why) in [
         (9, Ask::Remove(id(1)), Misfit::Author),
         (0, Ask::Remove(id(9)), Misfit::Subject),
@@ -201,12 +305,19 @@ fn what_does_not_count_spoils_the_listing() {
     ] {
         let mut round = HeightByHand::new(&state);
         round.ask(author, ask.clone());
-        assert_eq!(round.close().expect_err("it does not count"), why, "{ask:?}");
+        assert_eq!(
+            round.close().expect_err("it does not count"),
+            why,
+            "{ask:?}"
+        );
     }
     let mut round = HeightByHand::new(&state);
     let question = round.ask(0, Ask::Remove(id(1)));
     round.answer(question, Vote::Yes, [9]);
-    assert_eq!(round.close().expect_err("a stranger's ballot"), Misfit::Author);
+    assert_eq!(
+        round.close().expect_err("a stranger's ballot"),
+        Misfit::Author
+    );
     round.questions.push(StatementId([1; 32]));
     assert_eq!(round.close().expect_err("not here"), Misfit::Missing);
 }

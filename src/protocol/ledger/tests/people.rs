@@ -20,14 +20,22 @@ fn live(founders: usize, weeks: u64, seed: u64) -> (u64, usize) {
         let is_up = world.bots[bot].ledger.is_some();
         match world.random.below(12) {
             0 => {
-                let sides: Vec<u8> = (0..bots).map(|_| u8::from(world.random.below(3) == 0)).collect();
-                sides.into_iter().enumerate().for_each(|(bot, side)| world.bots[bot].group = side);
+                let sides: Vec<u8> = (0..bots)
+                    .map(|_| u8::from(world.random.below(3) == 0))
+                    .collect();
+                sides
+                    .into_iter()
+                    .enumerate()
+                    .for_each(|(bot, side)| world.bots[bot].group = side);
             }
             1 | 2 => world.bots.iter_mut().for_each(|bot| bot.group = 0),
             3 if is_up => world.stop(bot),
             4 if is_up => world.back_up(bot),
             // One at a time: more are more than f.
-            5 if is_up && world.liars.is_empty() && honest.iter().all(|bot| is_well(&mut world, *bot)) => {
+            5 if is_up
+                && world.liars.is_empty()
+                && honest.iter().all(|bot| is_well(&mut world, *bot)) =>
+            {
                 if world.random.below(2) == 0 {
                     world.bring_back(bot);
                 } else {
@@ -46,9 +54,18 @@ fn live(founders: usize, weeks: u64, seed: u64) -> (u64, usize) {
                 world.attend(bot);
             }
             7..=9 if is_up => {
-                let open: Vec<StatementId> = world.ledger(bot).questions().iter().map(|question| question.id).collect();
+                let open: Vec<StatementId> = world
+                    .ledger(bot)
+                    .questions()
+                    .iter()
+                    .map(|question| question.id)
+                    .collect();
                 for question in open {
-                    let answer = if world.random.below(5) < 3 { Vote::Yes } else { Vote::No };
+                    let answer = if world.random.below(5) < 3 {
+                        Vote::Yes
+                    } else {
+                        Vote::No
+                    };
                     let _ = world.vote(bot, &question, answer);
                 }
                 world.attend(bot);
@@ -57,7 +74,11 @@ fn live(founders: usize, weeks: u64, seed: u64) -> (u64, usize) {
             _ => {}
         }
         world.relink();
-        let liars = world.liars.iter().filter(|liar| world.newest.is_voter(&id(**liar))).count();
+        let liars = world
+            .liars
+            .iter()
+            .filter(|liar| world.newest.is_voter(&id(**liar)))
+            .count();
         if liars > world.newest.numbers().faults as usize {
             // More than the community bears: nothing is promised.
             return (0, world.chain.len());
@@ -73,23 +94,35 @@ fn live(founders: usize, weeks: u64, seed: u64) -> (u64, usize) {
     let start = world.now;
     let is_calm = |world: &mut LedgerWorld| {
         let liars = world.liars.len();
-        let is_known = |state: &LedgerState, bot: usize| state.get(&id(bot)).is_none() || state.is_voter(&id(bot));
-        let all_vote = world.all(|state| state.voters().len() == 1 || (liars..bots).all(|bot| is_known(state, bot)));
+        let is_known = |state: &LedgerState, bot: usize| {
+            state.get(&id(bot)).is_none() || state.is_voter(&id(bot))
+        };
+        let all_vote = world.all(|state| {
+            state.voters().len() == 1 || (liars..bots).all(|bot| is_known(state, bot))
+        });
         all_vote
             && (liars..bots).all(|bot| {
                 let ledger = world.ledger(bot);
                 let is_in = ledger.state().get(&id(bot)).is_some();
-                let is_open =
-                    ledger.questions().iter().any(|question| (liars..bots).any(|bot| question.author == id(bot)));
+                let is_open = ledger
+                    .questions()
+                    .iter()
+                    .any(|question| (liars..bots).any(|bot| question.author == id(bot)));
                 !is_in || !is_open && (ledger.is_sure() || ledger.state().voters().len() == 1)
             })
     };
-    assert!(world.until(8 * WEEK, is_calm), "{founders} founders, seed {seed}: {}", world.describe());
+    assert!(
+        world.until(8 * WEEK, is_calm),
+        "{founders} founders, seed {seed}: {}",
+        world.describe()
+    );
     (world.now - start, world.chain.len())
 }
 
 fn is_well(world: &mut LedgerWorld, bot: usize) -> bool {
-    let Some(ledger) = &world.bots[bot].ledger else { return true };
+    let Some(ledger) = &world.bots[bot].ledger else {
+        return true;
+    };
     ledger.is_sure() || !ledger.state().is_voter(&id(bot))
 }
 
@@ -111,7 +144,10 @@ impl LedgerWorld {
 
 fn live_often(founders: usize, seeds: core::ops::Range<u64>) {
     let lives: Vec<(u64, usize)> = seeds.map(|seed| live(founders, 8, seed)).collect();
-    let (longest, heights) = (lives.iter().map(|life| life.0).max(), lives.iter().map(|life| life.1).sum::<usize>());
+    let (longest, heights) = (
+        lives.iter().map(|life| life.0).max(),
+        lives.iter().map(|life| life.1).sum::<usize>(),
+    );
     std::println!(
         "people, {founders} founders, {} lives, {heights} heights: calm after {:.1} weeks at most",
         lives.len(),

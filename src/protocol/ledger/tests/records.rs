@@ -33,10 +33,16 @@ fn lives_on(dies: usize, after: u64) -> bool {
             break;
         }
     }
-    assert!(world.all(|state| state.is_voter(&id(4))), "bot {dies} died after {after} writes");
+    assert!(
+        world.all(|state| state.is_voter(&id(4))),
+        "bot {dies} died after {after} writes"
+    );
     let told = world.bots.iter().flat_map(|bot| &bot.events);
     let is_caught = |event: &LedgerEvent| matches!(event, LedgerEvent::Contradicted(_));
-    assert!(!told.into_iter().any(is_caught), "bot {dies} died after {after} writes");
+    assert!(
+        !told.into_iter().any(is_caught),
+        "bot {dies} died after {after} writes"
+    );
     died
 }
 
@@ -44,7 +50,10 @@ fn lives_on(dies: usize, after: u64) -> bool {
 fn inv30_a_bot_that_dies_at_any_write_never_contradicts_itself() {
     for dies in [0, 2] {
         // All that it writes until the newcomer is in, and some of what follows.
-        let deaths = (0..40).chain((40..).step_by(7)).take_while(|after| lives_on(dies, *after)).count();
+        let deaths = (0..40)
+            .chain((40..).step_by(7))
+            .take_while(|after| lives_on(dies, *after))
+            .count();
         assert!(deaths > 20, "{deaths}");
     }
 }
@@ -55,16 +64,26 @@ fn whoever_is_behind_asks_the_next_one_at_once_when_the_link_goes_on_which_it_ha
     let (now, header) = (world.clock(0), HeaderId([7; 32]));
     let ledger = world.ledger(0);
     while ledger.poll().is_some() {}
-    let here = LedgerMessage::Here { place: Place { height: Height(3), header }, whole: [0; 16] };
+    let here = LedgerMessage::Here {
+        place: Place {
+            height: Height(3),
+            header,
+        },
+        whole: [0; 16],
+    };
     for peer in 1..3 {
         ledger.handle_link_up(now, LinkId(peer), id(peer as usize));
-        ledger.handle_message(now, LinkId(peer), here.clone()).expect("it may be there");
+        ledger
+            .handle_message(now, LinkId(peer), here.clone())
+            .expect("it may be there");
     }
     let mut said_on = |link| {
-        let is_told =
-            core::iter::from_fn(|| ledger.poll()).any(|action| action == LedgerAction::HasMessages(LinkId(link)));
+        let is_told = core::iter::from_fn(|| ledger.poll())
+            .any(|action| action == LedgerAction::HasMessages(LinkId(link)));
         let said: Vec<_> = core::iter::from_fn(|| ledger.next_message(LinkId(link))).collect();
-        let asks = said.iter().any(|message| matches!(message, LedgerMessage::AskCertificates { .. }));
+        let asks = said
+            .iter()
+            .any(|message| matches!(message, LedgerMessage::AskCertificates { .. }));
         if link == 1 {
             ledger.handle_link_down(LinkId(1));
         }
@@ -89,7 +108,13 @@ fn busy_disk() -> SortedMap<Bytes, Bytes> {
 }
 
 fn restore(bot: usize, disk: &SortedMap<Bytes, Bytes>) -> Result<Ledger, RestoreError> {
-    Ledger::restore(Arc::new(ToyCrypto), identity(bot), [1; 32], UnixMillis(1_700_000_000_000), disk.clone())
+    Ledger::restore(
+        Arc::new(ToyCrypto),
+        identity(bot),
+        [1; 32],
+        UnixMillis(1_700_000_000_000),
+        disk.clone(),
+    )
 }
 
 #[test]
@@ -100,16 +125,26 @@ fn a_missing_record_is_named_or_does_no_harm_and_an_altered_one_is_named() {
         let name = String::from_utf8(key.to_vec()).expect("plain text");
         let mut missing = disk.clone();
         missing.remove(key);
-        let is_needed = ["genesis", "self", "clock"].iter().any(|end| name.ends_with(end));
+        let is_needed = ["genesis", "self", "clock"]
+            .iter()
+            .any(|end| name.ends_with(end));
         let error = restore(2, &missing).err();
-        assert_eq!(error, is_needed.then(|| RestoreError::Missing(name.clone())), "{name}");
+        assert_eq!(
+            error,
+            is_needed.then(|| RestoreError::Missing(name.clone())),
+            "{name}"
+        );
         for at in (0..value.len()).step_by(1 + value.len() / 20) {
             let mut altered = value.to_vec();
             altered[at] ^= 1 << (at % 8);
             for odd in [altered, value[..at.max(1)].to_vec()] {
                 let mut disk = disk.clone();
                 disk.insert(key.clone(), odd.into());
-                assert_eq!(restore(2, &disk).err(), Some(RestoreError::Damaged(name.clone())), "byte {at}");
+                assert_eq!(
+                    restore(2, &disk).err(),
+                    Some(RestoreError::Damaged(name.clone())),
+                    "byte {at}"
+                );
             }
         }
     }
@@ -133,7 +168,11 @@ fn records_do_not_pile_up() {
     }
     assert_eq!(world.chain.len(), 30);
     let others = |disk: &SortedMap<Bytes, Bytes>| {
-        disk.keys().filter(|key| !key.starts_with(b"ledger/certificate/") && !key.starts_with(b"ledger/proof/")).count()
+        disk.keys()
+            .filter(|key| {
+                !key.starts_with(b"ledger/certificate/") && !key.starts_with(b"ledger/proof/")
+            })
+            .count()
     };
     assert!((0..4).all(|bot| others(&world.bots[bot].disk) < 40));
 }

@@ -63,14 +63,21 @@ fn every_decision_is_explained_and_proved_to_anybody() {
         let bytes = Bytes::from(proof.to_bytes());
         assert_eq!(Proof::from_bytes(&bytes).as_ref(), Ok(&proof));
         let genesis = found(rules(Preset::Village), 4);
-        assert_eq!(proof.verify_from_genesis(&genesis, [], &ToyCrypto), Ok(explanation));
+        assert_eq!(
+            proof.verify_from_genesis(&genesis, [], &ToyCrypto),
+            Ok(explanation)
+        );
         let other = found(rules(Preset::Seed), 4);
-        assert_eq!(proof.verify_from_genesis(&other, [], &ToyCrypto), Err(ProofError::LedgerState));
+        assert_eq!(
+            proof.verify_from_genesis(&other, [], &ToyCrypto),
+            Err(ProofError::LedgerState)
+        );
         for at in (0..bytes.len()).step_by(7) {
             let mut altered = bytes.to_vec();
             altered[at] ^= 1 << (at % 8);
             let read = Proof::from_bytes(&altered.into());
-            let is_taken = read.is_ok_and(|proof| proof.verify_from_genesis(&genesis, [], &ToyCrypto).is_ok());
+            let is_taken =
+                read.is_ok_and(|proof| proof.verify_from_genesis(&genesis, [], &ToyCrypto).is_ok());
             assert!(!is_taken, "byte {at} of {}", bytes.len());
         }
     }
@@ -138,10 +145,18 @@ fn an_older_copy_of_the_records_expels_nobody() {
     let asked = world.propose(2, Ask::Remove(id(4)));
     world.attend(2);
     world.run(U);
-    assert!(asked.is_err() || world.until(2 * DAY, |world| world.all(|state| state.get(&id(4)).is_none())));
+    assert!(
+        asked.is_err()
+            || world.until(2 * DAY, |world| world
+                .all(|state| state.get(&id(4)).is_none()))
+    );
     assert!(world.until(3 * DAY, |world| world.ledger(2).is_sure()));
     let told = world.bots.iter().flat_map(|bot| &bot.events);
-    assert!(!told.into_iter().any(|event| matches!(event, LedgerEvent::Contradicted(_))));
+    assert!(
+        !told
+            .into_iter()
+            .any(|event| matches!(event, LedgerEvent::Contradicted(_)))
+    );
     assert!(world.all(|state| state.voters().len() == 4));
 }
 
@@ -159,8 +174,17 @@ fn what_is_asked_right_after_an_older_copy_came_back_is_heard() {
         let asked = world.ask(2, Ask::Remove(id(1)));
         world.run(U);
         for bot in 0..4 {
-            let open: Vec<StatementId> = world.ledger(bot).questions().iter().map(|question| question.id).collect();
-            assert_eq!(open, [asked], "{before:?} is over at bot {bot}, {after} ms later");
+            let open: Vec<StatementId> = world
+                .ledger(bot)
+                .questions()
+                .iter()
+                .map(|question| question.id)
+                .collect();
+            assert_eq!(
+                open,
+                [asked],
+                "{before:?} is over at bot {bot}, {after} ms later"
+            );
         }
     }
 }
@@ -173,7 +197,10 @@ fn who_was_removed_while_off_may_come_again() {
     world.ask(0, Ask::Remove(id(4)));
     assert!(world.until(U, |world| world.all(|state| state.get(&id(4)).is_none())));
     world.start(4);
-    assert!(world.until(U, |world| world.ledger(4).state().get(&id(4)).is_none()), "it learns it");
+    assert!(
+        world.until(U, |world| world.ledger(4).state().get(&id(4)).is_none()),
+        "it learns it"
+    );
     world.admit(1, 4);
     assert!(world.until(U, is_in(4)) && world.until(2 * WEEK, votes(4)));
 }
@@ -207,7 +234,10 @@ fn goes_on_without_two(weakness: Weakness) -> bool {
 #[test]
 fn one_of_four_is_gone_and_another_one_lost_its_records() {
     assert!(goes_on_without_two(Weakness::Nothing));
-    assert!(!goes_on_without_two(Weakness::NoTwoDays), "without the two days they wait for ever");
+    assert!(
+        !goes_on_without_two(Weakness::NoTwoDays),
+        "without the two days they wait for ever"
+    );
 }
 
 /// Two and two of four are apart for five weeks; how long they take to decide once they are together.
@@ -247,7 +277,8 @@ fn clocks_that_stand_still_delay_and_do_not_stop() {
     for _ in 0..8 * 24 {
         world.run(U);
         for bot in [2, 3] {
-            world.bots[bot].skew = stopped.0 as i64 - (world.clock(bot).0 as i64 - world.bots[bot].skew);
+            world.bots[bot].skew =
+                stopped.0 as i64 - (world.clock(bot).0 as i64 - world.bots[bot].skew);
         }
     }
     assert!(world.chain.is_empty(), "for two of them no week has passed");

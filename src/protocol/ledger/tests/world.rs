@@ -80,7 +80,14 @@ impl LedgerWorld {
                 habit: None,
                 writes_left: None,
             });
-            world.begin(bot, if bot < founders { Journal::New } else { Journal::Lost });
+            world.begin(
+                bot,
+                if bot < founders {
+                    Journal::New
+                } else {
+                    Journal::Lost
+                },
+            );
         }
         world
     }
@@ -97,7 +104,14 @@ impl LedgerWorld {
     /// Starts a bot without records.
     pub(super) fn begin(&mut self, bot: usize, journal: Journal) {
         let (seed, now) = (self.seed(), self.clock(bot));
-        let ledger = Ledger::new(Arc::new(ToyCrypto), identity(bot), &self.genesis, journal, seed, now);
+        let ledger = Ledger::new(
+            Arc::new(ToyCrypto),
+            identity(bot),
+            &self.genesis,
+            journal,
+            seed,
+            now,
+        );
         self.bots[bot].disk.clear();
         self.bots[bot].ledger = Some(ledger);
         self.ledger(bot).weakness = self.weakness;
@@ -111,7 +125,8 @@ impl LedgerWorld {
 
     pub(super) fn start(&mut self, bot: usize) {
         let (seed, now, disk) = (self.seed(), self.clock(bot), self.bots[bot].disk.clone());
-        let ledger = Ledger::restore(Arc::new(ToyCrypto), identity(bot), seed, now, disk).expect("good records");
+        let ledger = Ledger::restore(Arc::new(ToyCrypto), identity(bot), seed, now, disk)
+            .expect("good records");
         self.bots[bot].ledger = Some(ledger);
         self.ledger(bot).weakness = self.weakness;
         self.attend(bot);
@@ -136,9 +151,14 @@ impl LedgerWorld {
 
     fn can_link(&self, one: usize, other: usize) -> bool {
         let group = self.bots[one].group;
-        let is_up = |bot: &usize| self.bots[*bot].ledger.is_some() && self.bots[*bot].group == group;
+        let is_up =
+            |bot: &usize| self.bots[*bot].ledger.is_some() && self.bots[*bot].group == group;
         let is_member = |bot: &usize| is_up(bot) && self.newest.get(&id(*bot)).is_some();
-        let is_first = || (0..self.bots.len()).find(is_member).is_some_and(|first| first == one || first == other);
+        let is_first = || {
+            (0..self.bots.len())
+                .find(is_member)
+                .is_some_and(|first| first == one || first == other)
+        };
         // Everybody visits everybody else for an hour a day.
         let is_visiting = || (one + other) as u64 % 24 == self.now / U % 24;
         is_up(&one) && is_up(&other) && (!self.is_star || is_first() || is_visiting())
@@ -146,7 +166,9 @@ impl LedgerWorld {
 
     /// Links whoever can be linked, and nobody else.
     pub(super) fn relink(&mut self) {
-        for (one, other) in (0..self.bots.len()).flat_map(|one| (0..one).map(move |other| (one, other))) {
+        for (one, other) in
+            (0..self.bots.len()).flat_map(|one| (0..one).map(move |other| (one, other)))
+        {
             let can = self.can_link(one, other);
             if !can && self.links.remove(&(one, other)) {
                 for (from, to) in [(one, other), (other, one)] {
@@ -157,7 +179,9 @@ impl LedgerWorld {
                 }
             }
         }
-        for (one, other) in (0..self.bots.len()).flat_map(|one| (0..one).map(move |other| (one, other))) {
+        for (one, other) in
+            (0..self.bots.len()).flat_map(|one| (0..one).map(move |other| (one, other)))
+        {
             let can = self.can_link(one, other);
             if can && self.links.insert((one, other)) {
                 for (from, to) in [(one, other), (other, one)] {
@@ -236,12 +260,16 @@ impl LedgerWorld {
     fn deliver(&mut self) {
         // What goes round and round would never end.
         for _ in 0..100_000 {
-            let Some((from, to, message)) = self.mail.pop_front() else { return };
+            let Some((from, to, message)) = self.mail.pop_front() else {
+                return;
+            };
             let now = self.clock(to);
             if self.liars.contains(&to) {
                 self.lie(to, &message);
             }
-            let Some(ledger) = &mut self.bots[to].ledger else { continue };
+            let Some(ledger) = &mut self.bots[to].ledger else {
+                continue;
+            };
             let result = ledger.handle_message(now, LinkId(from as u64), message);
             let is_fault = matches!(result, Err(Refusal::Forged | Refusal::Layout));
             assert!(!is_fault, "{to} of {from}: {result:?}");
@@ -252,25 +280,48 @@ impl LedgerWorld {
 
     /// Whatever is offered it agrees to, and commits to it; to some it says so and to others not.
     fn lie(&mut self, liar: usize, message: &LedgerMessage) {
-        let LedgerMessage::Statements(statements) = message else { return };
-        let Some(ledger) = &self.bots[liar].ledger else { return };
-        let (state, signer) = (ledger.state().clone(), ToyCrypto.signer(identity(liar).seed()));
-        for offer in statements.iter().filter_map(|bytes| Statement::read(state.community(), bytes.clone()).ok()) {
-            let Body::PrePrepare { view, header, .. } = *offer.body() else { continue };
+        let LedgerMessage::Statements(statements) = message else {
+            return;
+        };
+        let Some(ledger) = &self.bots[liar].ledger else {
+            return;
+        };
+        let (state, signer) = (
+            ledger.state().clone(),
+            ToyCrypto.signer(identity(liar).seed()),
+        );
+        for offer in statements
+            .iter()
+            .filter_map(|bytes| Statement::read(state.community(), bytes.clone()).ok())
+        {
+            let Body::PrePrepare { view, header, .. } = *offer.body() else {
+                continue;
+            };
             let later = View(view.0 + 1);
             let said = [
                 Body::Prepare { view, header },
                 Body::Commit { view, header },
-                Body::ViewChange { view: later, locked: None },
-                Body::ViewChange { view: later, locked: Some((view, header)) },
+                Body::ViewChange {
+                    view: later,
+                    locked: None,
+                },
+                Body::ViewChange {
+                    view: later,
+                    locked: Some((view, header)),
+                },
             ];
             for body in said {
-                let said = Statement::new(state.community(), id(liar), offer.place(), body, &*signer);
+                let said =
+                    Statement::new(state.community(), id(liar), offer.place(), body, &*signer);
                 let bytes = said.expect("in order").bytes().clone();
                 for to in 0..self.bots.len() {
                     let is_linked = self.links.contains(&(liar.max(to), liar.min(to)));
                     if is_linked && self.random.below(3) > 0 {
-                        self.mail.push_back((liar, to, LedgerMessage::Statements([bytes.clone()].into())));
+                        self.mail.push_back((
+                            liar,
+                            to,
+                            LedgerMessage::Statements([bytes.clone()].into()),
+                        ));
                     }
                 }
             }
@@ -285,7 +336,9 @@ impl LedgerWorld {
             self.now += STEP;
             for bot in 0..self.bots.len() {
                 let now = self.clock(bot);
-                let Some(ledger) = &mut self.bots[bot].ledger else { continue };
+                let Some(ledger) = &mut self.bots[bot].ledger else {
+                    continue;
+                };
                 if ledger.wake_at() <= now {
                     ledger.handle_tick(now);
                     self.attend(bot);
@@ -314,9 +367,12 @@ impl LedgerWorld {
     /// All honest bots are at one height, where this holds for its state.
     pub(super) fn all(&mut self, holds: impl Fn(&LedgerState) -> bool) -> bool {
         let honest = (0..self.bots.len()).filter(|bot| !self.liars.contains(bot));
-        let states: Vec<&LedgerState> =
-            honest.filter_map(|bot| Some(self.bots[bot].ledger.as_ref()?.state())).collect();
-        states.iter().all(|state| *state == states[0] && holds(state))
+        let states: Vec<&LedgerState> = honest
+            .filter_map(|bot| Some(self.bots[bot].ledger.as_ref()?.state()))
+            .collect();
+        states
+            .iter()
+            .all(|state| *state == states[0] && holds(state))
     }
 
     pub(super) fn propose(&mut self, bot: usize, ask: Ask) -> Result<StatementId, WishError> {
@@ -324,7 +380,12 @@ impl LedgerWorld {
         self.ledger(bot).propose(now, ask, Bytes::new())
     }
 
-    pub(super) fn vote(&mut self, bot: usize, question: &StatementId, answer: Vote) -> Result<(), WishError> {
+    pub(super) fn vote(
+        &mut self,
+        bot: usize,
+        question: &StatementId,
+        answer: Vote,
+    ) -> Result<(), WishError> {
         let now = self.clock(bot);
         self.ledger(bot).vote(now, question, answer)
     }
@@ -341,6 +402,8 @@ impl LedgerWorld {
     }
 
     pub(super) fn everybody_says(&mut self, answer: Vote) {
-        self.bots.iter_mut().for_each(|bot| bot.habit = Some(answer));
+        self.bots
+            .iter_mut()
+            .for_each(|bot| bot.habit = Some(answer));
     }
 }

@@ -16,8 +16,14 @@ const T0: Instant = Instant::ZERO;
 fn setup_in(seed: u8, community: &str, aes: bool) -> Arc<Setup> {
     let community = CommunityId::from_name(community);
     Arc::new(
-        Setup::new(Arc::new(Pure), &Identity::from_seed([seed; 32]), community, aes, Facts::default())
-            .expect("no credentials"),
+        Setup::new(
+            Arc::new(Pure),
+            &Identity::from_seed([seed; 32]),
+            community,
+            aes,
+            Facts::default(),
+        )
+        .expect("no credentials"),
     )
 }
 
@@ -26,7 +32,16 @@ fn setup(seed: u8) -> Arc<Setup> {
 }
 
 fn client_of(setup: Arc<Setup>, peer: BotId) -> Link {
-    Link::dial(setup, T0, [3; 32], Binding::None, LinkKind::Member, peer, &mut Strings::default(), Times::default())
+    Link::dial(
+        setup,
+        T0,
+        [3; 32],
+        Binding::None,
+        LinkKind::Member,
+        peer,
+        &mut Strings::default(),
+        Times::default(),
+    )
 }
 
 fn server_of(setup: Arc<Setup>) -> Link {
@@ -74,7 +89,10 @@ fn open_pair() -> (Link, Link) {
         let bytes = server.take_output();
         feed(&mut client, T0, &bytes);
     }
-    assert!(client.is_open() && server.is_open(), "{client:?} {server:?}");
+    assert!(
+        client.is_open() && server.is_open(),
+        "{client:?} {server:?}"
+    );
     (client, server)
 }
 
@@ -95,7 +113,11 @@ fn before_flight(which: usize) -> (Link, Link, Bytes) {
     let (mut client, mut server) = ends();
     let mut flight = client.take_output();
     for number in 0..which {
-        let (to, from) = if number % 2 == 0 { (&mut server, &mut client) } else { (&mut client, &mut server) };
+        let (to, from) = if number % 2 == 0 {
+            (&mut server, &mut client)
+        } else {
+            (&mut client, &mut server)
+        };
         feed(to, T0, &flight);
         if number == 3 {
             assert!(from.is_open() && to.is_open() && to.send(T0, b"a message"));

@@ -27,15 +27,21 @@ enum LinkActor {
     MalloryAnswers,
 }
 
-const ALL: [LinkActor; 5] =
-    [LinkActor::Ann, LinkActor::Bob, LinkActor::BobToo, LinkActor::MalloryDials, LinkActor::MalloryAnswers];
+const ALL: [LinkActor; 5] = [
+    LinkActor::Ann,
+    LinkActor::Bob,
+    LinkActor::BobToo,
+    LinkActor::MalloryDials,
+    LinkActor::MalloryAnswers,
+];
 
 fn identity(name: u8) -> Identity {
     Identity::from_seed([name; 32])
 }
 
 /// Every state asks for them, and each costs a multiplication on the curve.
-static IDS: LazyLock<[BotId; 3]> = LazyLock::new(|| [ANN, BOB, MALLORY].map(|name| identity(name).id()));
+static IDS: LazyLock<[BotId; 3]> =
+    LazyLock::new(|| [ANN, BOB, MALLORY].map(|name| identity(name).id()));
 
 fn id(name: u8) -> BotId {
     IDS[usize::from(name) - 1]
@@ -123,7 +129,10 @@ impl LinkModel {
             known: Default::default(),
         };
         // An older session between the two, recorded by whoever is on the path.
-        let (mut ann, mut bob) = (model.start(LinkActor::Ann, 90), model.start(LinkActor::Bob, 91));
+        let (mut ann, mut bob) = (
+            model.start(LinkActor::Ann, 90),
+            model.start(LinkActor::Bob, 91),
+        );
         let mut old = vec![b"\0\0\0\x05\x10junk".to_vec()];
         for _ in 0..2 {
             let bytes = ann.take_output();
@@ -152,17 +161,37 @@ impl LinkModel {
             LinkActor::Bob | LinkActor::BobToo => BOB,
             LinkActor::MalloryDials | LinkActor::MalloryAnswers => MALLORY,
         };
-        let crypto: Arc<dyn crate::crypto::Crypto> =
-            if self.real_crypto { Arc::new(Pure) } else { Arc::new(ToyCrypto) };
+        let crypto: Arc<dyn crate::crypto::Crypto> = if self.real_crypto {
+            Arc::new(Pure)
+        } else {
+            Arc::new(ToyCrypto)
+        };
         let community = CommunityId::from_name("model");
-        let setup = Setup::new(crypto, &identity(name), community, true, Facts::default()).expect("no credentials");
+        let setup = Setup::new(crypto, &identity(name), community, true, Facts::default())
+            .expect("no credentials");
         let (setup, binding, times) = (Arc::new(setup), Binding::None, Times::default());
         let seed = [seed; 32];
-        if matches!(who, LinkActor::Bob | LinkActor::BobToo | LinkActor::MalloryAnswers) {
+        if matches!(
+            who,
+            LinkActor::Bob | LinkActor::BobToo | LinkActor::MalloryAnswers
+        ) {
             return Link::accept(setup, T0, seed, binding, times);
         }
-        let peer = if (who, self.weakness) == (LinkActor::Ann, LinkWeakness::WrongKey) { id(MALLORY) } else { id(BOB) };
-        Link::dial(setup, T0, seed, binding, LinkKind::Member, peer, &mut Strings::default(), times)
+        let peer = if (who, self.weakness) == (LinkActor::Ann, LinkWeakness::WrongKey) {
+            id(MALLORY)
+        } else {
+            id(BOB)
+        };
+        Link::dial(
+            setup,
+            T0,
+            seed,
+            binding,
+            LinkKind::Member,
+            peer,
+            &mut Strings::default(),
+            times,
+        )
     }
 
     /// What a link is after these frames, from the real machine; the same frames always make the same link.
@@ -181,7 +210,9 @@ impl LinkModel {
         sent.extend(split(&link.take_output()));
         // Mallory is a member for nobody but himself, unless Bob is too kind.
         let admits = |peer: BotId| {
-            self.weakness == LinkWeakness::AnybodyIsAdmitted || who == LinkActor::MalloryAnswers || peer == id(ANN)
+            self.weakness == LinkWeakness::AnybodyIsAdmitted
+                || who == LinkActor::MalloryAnswers
+                || peer == id(ANN)
         };
         for frame in taken {
             let bytes = self.frames.lock().expect("one at a time").bytes[*frame].clone();
@@ -195,7 +226,9 @@ impl LinkModel {
                             break;
                         }
                     }
-                    LinkStep::Proved if link.peer().is_some_and(|peer| admits(peer.peer)) => link.admit(T0),
+                    LinkStep::Proved if link.peer().is_some_and(|peer| admits(peer.peer)) => {
+                        link.admit(T0)
+                    }
                     LinkStep::Proved => {
                         link.refuse(T0, Code::UnknownMember, Duration::ZERO);
                         closed = Some(CloseReason::Here(Code::UnknownMember));
@@ -213,12 +246,23 @@ impl LinkModel {
             }
             sent.extend(split(&link.take_output()));
         }
-        let open = link.peer().filter(|_| link.is_open()).map(|peer| (peer.peer, peer.transcript));
+        let open = link
+            .peer()
+            .filter(|_| link.is_open())
+            .map(|peer| (peer.peer, peer.transcript));
         let mut frames = self.frames.lock().expect("one at a time");
         let sent = sent.iter().map(|frame| frames.number(frame)).collect();
         drop(frames);
-        let became = Arc::new(Became { open, closed, sent, heard });
-        known.lock().expect("one at a time").insert(taken.to_vec(), became.clone());
+        let became = Arc::new(Became {
+            open,
+            closed,
+            sent,
+            heard,
+        });
+        known
+            .lock()
+            .expect("one at a time")
+            .insert(taken.to_vec(), became.clone());
         became
     }
 
@@ -229,7 +273,8 @@ impl LinkModel {
     /// All frames that somebody sent by now.
     fn on_the_wire(&self, world: &LinkWorld) -> Vec<usize> {
         let mut frames = self.old.clone();
-        ALL.iter().for_each(|who| frames.extend(&self.link(world, *who).sent));
+        ALL.iter()
+            .for_each(|who| frames.extend(&self.link(world, *who).sent));
         frames.sort_unstable();
         frames.dedup();
         frames
@@ -273,7 +318,10 @@ impl Model for LinkModel {
 
     fn actions(&self, world: &LinkWorld, actions: &mut Vec<Deliver>) {
         let frames = self.on_the_wire(world);
-        for to in ALL.into_iter().filter(|to| world.0[*to as usize].closed.is_none()) {
+        for to in ALL
+            .into_iter()
+            .filter(|to| world.0[*to as usize].closed.is_none())
+        {
             actions.extend(frames.iter().map(|frame| Deliver { frame: *frame, to }));
         }
     }
@@ -298,26 +346,44 @@ impl Model for LinkModel {
             [LinkActor::Bob, LinkActor::BobToo].map(|who| model.link(world, who))
         }
         vec![
-            Property::always("Ann is open with Bob and nobody else", |model: &LinkModel, world| {
-                model.link(world, LinkActor::Ann).open.is_none_or(|(peer, _)| peer == id(BOB))
-            }),
+            Property::always(
+                "Ann is open with Bob and nobody else",
+                |model: &LinkModel, world| {
+                    model
+                        .link(world, LinkActor::Ann)
+                        .open
+                        .is_none_or(|(peer, _)| peer == id(BOB))
+                },
+            ),
             Property::always(
                 "Ann is open only with a Bob who has the same keys",
                 |model: &LinkModel, world: &LinkWorld| {
-                    let Some((_, keys)) = model.link(world, LinkActor::Ann).open else { return true };
+                    let Some((_, keys)) = model.link(world, LinkActor::Ann).open else {
+                        return true;
+                    };
                     model.weakness == LinkWeakness::WrongKey
-                        || bobs(model, world).iter().any(|bob| bob.open == Some((id(ANN), keys)))
+                        || bobs(model, world)
+                            .iter()
+                            .any(|bob| bob.open == Some((id(ANN), keys)))
                 },
             ),
-            Property::always("Bob is open with members only", |model: &LinkModel, world: &LinkWorld| {
-                bobs(model, world).iter().all(|bob| bob.open.is_none_or(|(peer, _)| peer == id(ANN)))
-            }),
+            Property::always(
+                "Bob is open with members only",
+                |model: &LinkModel, world: &LinkWorld| {
+                    bobs(model, world)
+                        .iter()
+                        .all(|bob| bob.open.is_none_or(|(peer, _)| peer == id(ANN)))
+                },
+            ),
             Property::always(
                 "Bob is open with Ann only if she sent what he took",
                 |model: &LinkModel, world: &LinkWorld| {
                     let ann = model.link(world, LinkActor::Ann);
                     [LinkActor::Bob, LinkActor::BobToo].into_iter().all(|who| {
-                        let is_with_ann = model.link(world, who).open.is_some_and(|(peer, _)| peer == id(ANN));
+                        let is_with_ann = model
+                            .link(world, who)
+                            .open
+                            .is_some_and(|(peer, _)| peer == id(ANN));
                         let first = &world.0[who as usize].frames;
                         !is_with_ann || first.iter().take(3).all(|frame| ann.sent.contains(frame))
                     })
@@ -336,9 +402,15 @@ impl Model for LinkModel {
                 "what Ann hears is what Bob said, in order and once",
                 |model: &LinkModel, world: &LinkWorld| {
                     let ann = model.link(world, LinkActor::Ann);
-                    let says =
-                        |who: &str| [format!("{who} says one").into_bytes(), format!("{who} says two").into_bytes()];
-                    [says("Bob"), says("BobToo")].iter().any(|said| said.starts_with(&ann.heard))
+                    let says = |who: &str| {
+                        [
+                            format!("{who} says one").into_bytes(),
+                            format!("{who} says two").into_bytes(),
+                        ]
+                    };
+                    [says("Bob"), says("BobToo")]
+                        .iter()
+                        .any(|said| said.starts_with(&ann.heard))
                         || model.weakness == LinkWeakness::WrongKey
                 },
             ),
@@ -346,33 +418,55 @@ impl Model for LinkModel {
                 "what Bob hears is what Ann said, in order and once",
                 |model: &LinkModel, world: &LinkWorld| {
                     let said = [b"Ann says one".to_vec(), b"Ann says two".to_vec()];
-                    let from_ann = |bob: &Arc<Became>| bob.open.is_some_and(|(peer, _)| peer == id(ANN));
-                    bobs(model, world).iter().filter(|bob| from_ann(bob)).all(|bob| said.starts_with(&bob.heard))
+                    let from_ann =
+                        |bob: &Arc<Became>| bob.open.is_some_and(|(peer, _)| peer == id(ANN));
+                    bobs(model, world)
+                        .iter()
+                        .filter(|bob| from_ann(bob))
+                        .all(|bob| said.starts_with(&bob.heard))
                 },
             ),
             Property::sometimes(
                 "Ann and Bob are linked and have heard everything",
                 |model: &LinkModel, world: &LinkWorld| {
                     let heard = |link: &Became| link.heard.len() == 2;
-                    heard(&model.link(world, LinkActor::Ann)) && bobs(model, world).iter().any(|bob| heard(bob))
+                    heard(&model.link(world, LinkActor::Ann))
+                        && bobs(model, world).iter().any(|bob| heard(bob))
                 },
             ),
-            Property::sometimes("an impostor is found out", |_: &LinkModel, world: &LinkWorld| {
-                world.0[LinkActor::Ann as usize].closed == Some(Fault::WrongPeer.into())
-            }),
-            Property::sometimes("a stranger is refused", |_: &LinkModel, world: &LinkWorld| {
-                world.0[LinkActor::Bob as usize].closed == Some(CloseReason::Here(Code::UnknownMember))
-            }),
-            Property::sometimes("an old box does not open", |_: &LinkModel, world: &LinkWorld| {
-                world.0[LinkActor::Bob as usize].closed == Some(Fault::BadBox.into())
-            }),
-            Property::sometimes("an altered CONNECT is met with silence", |_: &LinkModel, world: &LinkWorld| {
-                world.0[LinkActor::Bob as usize].closed == Some(Fault::BadTag.into())
-            }),
-            Property::sometimes("a replayed record closes an open link", |model: &LinkModel, world: &LinkWorld| {
-                let bob = &world.0[LinkActor::Bob as usize];
-                bob.closed == Some(Fault::BadBox.into()) && !model.link(world, LinkActor::Bob).heard.is_empty()
-            }),
+            Property::sometimes(
+                "an impostor is found out",
+                |_: &LinkModel, world: &LinkWorld| {
+                    world.0[LinkActor::Ann as usize].closed == Some(Fault::WrongPeer.into())
+                },
+            ),
+            Property::sometimes(
+                "a stranger is refused",
+                |_: &LinkModel, world: &LinkWorld| {
+                    world.0[LinkActor::Bob as usize].closed
+                        == Some(CloseReason::Here(Code::UnknownMember))
+                },
+            ),
+            Property::sometimes(
+                "an old box does not open",
+                |_: &LinkModel, world: &LinkWorld| {
+                    world.0[LinkActor::Bob as usize].closed == Some(Fault::BadBox.into())
+                },
+            ),
+            Property::sometimes(
+                "an altered CONNECT is met with silence",
+                |_: &LinkModel, world: &LinkWorld| {
+                    world.0[LinkActor::Bob as usize].closed == Some(Fault::BadTag.into())
+                },
+            ),
+            Property::sometimes(
+                "a replayed record closes an open link",
+                |model: &LinkModel, world: &LinkWorld| {
+                    let bob = &world.0[LinkActor::Bob as usize];
+                    bob.closed == Some(Fault::BadBox.into())
+                        && !model.link(world, LinkActor::Bob).heard.is_empty()
+                },
+            ),
         ]
     }
 
@@ -391,17 +485,31 @@ fn no_schedule_opens_a_link_with_somebody_else_or_with_two_keys() {
 
 #[test]
 fn the_real_ciphers_and_signatures_hold_as_well() {
-    LinkModel::new(LinkWeakness::None, true, 1).check().assert_properties();
+    LinkModel::new(LinkWeakness::None, true, 1)
+        .check()
+        .assert_properties();
 }
 
 #[test]
 fn weakened_links_are_found_out() {
     for (weakness, falls) in [
-        (LinkWeakness::WrongKey, "Ann is open with Bob and nobody else"),
-        (LinkWeakness::AnybodyIsAdmitted, "Bob is open with members only"),
-        (LinkWeakness::NoFreshness, "Bob is open with Ann only if she sent what he took"),
+        (
+            LinkWeakness::WrongKey,
+            "Ann is open with Bob and nobody else",
+        ),
+        (
+            LinkWeakness::AnybodyIsAdmitted,
+            "Bob is open with members only",
+        ),
+        (
+            LinkWeakness::NoFreshness,
+            "Bob is open with Ann only if she sent what he took",
+        ),
     ] {
         let checker = LinkModel::new(weakness, false, 1).check();
-        assert!(checker.discovery(falls).is_some(), "{weakness:?} must be found");
+        assert!(
+            checker.discovery(falls).is_some(),
+            "{weakness:?} must be found"
+        );
     }
 }

@@ -57,7 +57,14 @@ impl Branch {
     pub(super) fn new(id: LinkId, opened_at: Instant, round_trip: Duration) -> Self {
         let mut peer = Box::<Conduct>::default();
         peer.round_trip.learn(round_trip);
-        Self { id, opened_at, spent: Spent::default(), eager: (Turn::default(), true), is_versed: false, peer }
+        Self {
+            id,
+            opened_at,
+            spent: Spent::default(),
+            eager: (Turn::default(), true),
+            is_versed: false,
+            peer,
+        }
     }
 
     /// It is sent a message that had to be asked for elsewhere.
@@ -79,7 +86,9 @@ impl Branch {
 
     /// It says that it had sent a message; how often it showed then that it keeps some back, if it does.
     pub(super) fn is_caught(&mut self, name: LiveName) -> Option<u8> {
-        self.peer.suspected.take_if(|suspected| *suspected == name)?;
+        self.peer
+            .suspected
+            .take_if(|suspected| *suspected == name)?;
         self.peer.caught = self.peer.caught.saturating_add(1);
         Some(self.peer.caught)
     }
@@ -100,7 +109,9 @@ impl Branch {
     /// Whether the peer may tell so many more names.
     pub(super) fn may_tell(&mut self, now: Instant, names: usize) -> bool {
         let spent = self.spent(now);
-        spent.names = spent.names.saturating_add(u16::try_from(names).unwrap_or(u16::MAX));
+        spent.names = spent
+            .names
+            .saturating_add(u16::try_from(names).unwrap_or(u16::MAX));
         spent.names <= NAMES
     }
 
@@ -115,7 +126,10 @@ impl Branch {
         // Any second that is not this one will do.
         let second = (now.as_nanos() / 1_000_000_000) as u32;
         if self.spent.second != second {
-            self.spent = Spent { second, ..Spent::default() };
+            self.spent = Spent {
+                second,
+                ..Spent::default()
+            };
         }
         &mut self.spent
     }
@@ -151,7 +165,11 @@ pub(super) struct Branches(Vec<Option<Branch>>);
 impl Branches {
     /// Gives a link the first free place.
     pub(super) fn insert(&mut self, link: Branch) -> usize {
-        let free = self.0.iter().position(Option::is_none).unwrap_or(self.0.len());
+        let free = self
+            .0
+            .iter()
+            .position(Option::is_none)
+            .unwrap_or(self.0.len());
         if free == self.0.len() {
             self.0.push(None);
         }
@@ -168,7 +186,9 @@ impl Branches {
     }
 
     pub(super) fn place(&self, id: LinkId) -> Option<usize> {
-        self.iter().find(|(_, link)| link.id == id).map(|(place, _)| place)
+        self.iter()
+            .find(|(_, link)| link.id == id)
+            .map(|(place, _)| place)
     }
 
     pub(super) fn at(&mut self, place: usize) -> Option<&mut Branch> {
@@ -176,11 +196,17 @@ impl Branches {
     }
 
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (usize, &mut Branch)> {
-        self.0.iter_mut().enumerate().filter_map(|(place, link)| Some((place, link.as_mut()?)))
+        self.0
+            .iter_mut()
+            .enumerate()
+            .filter_map(|(place, link)| Some((place, link.as_mut()?)))
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (usize, &Branch)> {
-        self.0.iter().enumerate().filter_map(|(place, link)| Some((place, link.as_ref()?)))
+        self.0
+            .iter()
+            .enumerate()
+            .filter_map(|(place, link)| Some((place, link.as_ref()?)))
     }
 }
 
@@ -193,11 +219,14 @@ pub(super) struct RoundTrip {
 
 impl RoundTrip {
     pub(super) fn learn(&mut self, sample: Duration) {
-        let sample = u32::try_from(sample.as_micros()).unwrap_or(u32::MAX).clamp(1, 60_000_000);
+        let sample = u32::try_from(sample.as_micros())
+            .unwrap_or(u32::MAX)
+            .clamp(1, 60_000_000);
         if self.smoothed == 0 {
             (self.smoothed, self.deviation) = (sample, sample / 2);
         } else {
-            self.deviation = self.deviation - self.deviation / 4 + sample.abs_diff(self.smoothed) / 4;
+            self.deviation =
+                self.deviation - self.deviation / 4 + sample.abs_diff(self.smoothed) / 4;
             self.smoothed = self.smoothed - self.smoothed / 8 + sample / 8;
         }
     }

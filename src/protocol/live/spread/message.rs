@@ -25,7 +25,9 @@ impl LiveName {
     /// The name of the message with this signature.
     #[must_use]
     pub fn of(signature: &[u8; 64]) -> Self {
-        signature.first_chunk().map_or(Self(0), |first| Self(u64::from_be_bytes(*first)))
+        signature
+            .first_chunk()
+            .map_or(Self(0), |first| Self(u64::from_be_bytes(*first)))
     }
 }
 
@@ -73,9 +75,17 @@ impl SpreadMessage {
     pub fn decode(bytes: &[u8]) -> Result<Self, CborError> {
         let mut r = CborReader::new(bytes);
         let message = match (r.array()?, r.uint()?) {
-            (3, GRAFT) => Self::Graft { turn: turn(&mut r)?, names: names(&mut r)? },
-            (3, PRUNE) => Self::Prune { turn: turn(&mut r)?, twice: one_name(&mut r)? },
-            (2, TOLD) => Self::Told { names: names(&mut r)? },
+            (3, GRAFT) => Self::Graft {
+                turn: turn(&mut r)?,
+                names: names(&mut r)?,
+            },
+            (3, PRUNE) => Self::Prune {
+                turn: turn(&mut r)?,
+                twice: one_name(&mut r)?,
+            },
+            (2, TOLD) => Self::Told {
+                names: names(&mut r)?,
+            },
             _ => return Err(CborError::Range),
         };
         r.end()?;
@@ -86,15 +96,25 @@ impl SpreadMessage {
     pub fn encode(&self, out: &mut BytesMut) {
         let mut w = CborWriter(out);
         match self {
-            Self::Graft { turn, names } => w.array(3).uint(GRAFT).uint(turn.0.into()).bytes(&joined(names)),
-            Self::Prune { turn, twice } => w.array(3).uint(PRUNE).uint(turn.0.into()).bytes(&joined(twice.as_slice())),
+            Self::Graft { turn, names } => w
+                .array(3)
+                .uint(GRAFT)
+                .uint(turn.0.into())
+                .bytes(&joined(names)),
+            Self::Prune { turn, twice } => w
+                .array(3)
+                .uint(PRUNE)
+                .uint(turn.0.into())
+                .bytes(&joined(twice.as_slice())),
             Self::Told { names } => w.array(2).uint(TOLD).bytes(&joined(names)),
         };
     }
 }
 
 fn turn(r: &mut CborReader<'_>) -> Result<Turn, CborError> {
-    u32::try_from(r.uint()?).map(Turn).map_err(|_| CborError::Range)
+    u32::try_from(r.uint()?)
+        .map(Turn)
+        .map_err(|_| CborError::Range)
 }
 
 fn one_name(r: &mut CborReader<'_>) -> Result<Option<LiveName>, CborError> {
@@ -108,7 +128,10 @@ fn one_name(r: &mut CborReader<'_>) -> Result<Option<LiveName>, CborError> {
 fn names<Names: FromIterator<LiveName>>(r: &mut CborReader<'_>) -> Result<Names, CborError> {
     let (names, rest) = r.bytes()?.as_chunks();
     if rest.is_empty() && names.len() <= MAX_NAMES {
-        Ok(names.iter().map(|name| LiveName(u64::from_be_bytes(*name))).collect())
+        Ok(names
+            .iter()
+            .map(|name| LiveName(u64::from_be_bytes(*name)))
+            .collect())
     } else {
         Err(CborError::Range)
     }

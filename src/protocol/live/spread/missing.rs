@@ -41,16 +41,31 @@ pub(super) struct Wanted {
 
 impl Wanted {
     /// Notes that a neighbour has a message that did not come yet.
-    pub(super) fn hear(&mut self, now: Instant, name: LiveName, place: usize, links: &mut Branches) {
+    pub(super) fn hear(
+        &mut self,
+        now: Instant,
+        name: LiveName,
+        place: usize,
+        links: &mut Branches,
+    ) {
         let held = LinkSet::one(place);
         let at = match self.place(name) {
             Ok(at) => return self.all[at].1.held.add(held),
             Err(at) => at,
         };
-        let Some(link) = links.at(place).filter(|link| link.peer.owed < MAX_OWED) else { return };
+        let Some(link) = links.at(place).filter(|link| link.peer.owed < MAX_OWED) else {
+            return;
+        };
         link.peer.owed += 1;
         let ask_at = now + link.patience();
-        let missing = Missing { since: now, first: place, held, asked: LinkSet::default(), asked_at: None, ask_at };
+        let missing = Missing {
+            since: now,
+            first: place,
+            held,
+            asked: LinkSet::default(),
+            asked_at: None,
+            ask_at,
+        };
         self.all.insert(at, (name, missing));
         self.ask_at = Some(self.ask_at.map_or(ask_at, |at| at.min(ask_at)));
     }
@@ -79,7 +94,11 @@ impl Wanted {
     }
 
     /// Whom to ask for what by now. What nobody has who was not asked is given up.
-    pub(super) fn ask(&mut self, now: Instant, links: &mut Branches) -> BTreeMap<usize, Vec<LiveName>> {
+    pub(super) fn ask(
+        &mut self,
+        now: Instant,
+        links: &mut Branches,
+    ) -> BTreeMap<usize, Vec<LiveName>> {
         let mut questions = BTreeMap::new();
         if self.ask_at.is_none_or(|at| now < at) {
             return questions;
@@ -105,7 +124,12 @@ impl Wanted {
             }
             true
         });
-        self.ask_at = self.all.iter().map(|(_, missing)| missing.ask_at).min().map(|at| at.max(now + PAUSE));
+        self.ask_at = self
+            .all
+            .iter()
+            .map(|(_, missing)| missing.ask_at)
+            .min()
+            .map(|at| at.max(now + PAUSE));
         questions
     }
 
@@ -115,7 +139,9 @@ impl Wanted {
             missing.held.remove(LinkSet::one(place));
             missing.asked.remove(LinkSet::one(place));
             if missing.first == place {
-                let Some(next) = missing.held.first() else { return false };
+                let Some(next) = missing.held.first() else {
+                    return false;
+                };
                 missing.first = next;
                 if let Some(link) = links.at(next) {
                     link.peer.owed += 1;
@@ -143,8 +169,11 @@ impl Missing {
     /// The link that alone told of it, if it is new and others are not: all neighbours lack the message, or keep it back.
     pub(super) fn informant(&self, now: Instant, links: &Branches) -> Option<LinkId> {
         let has_old = links.iter().any(|(_, link)| !link.is_new(now));
-        let told = links.iter().find(|(place, link)| *place == self.first && link.is_new(now));
-        told.filter(|_| has_old && self.held == LinkSet::one(self.first)).map(|(_, link)| link.id)
+        let told = links
+            .iter()
+            .find(|(place, link)| *place == self.first && link.is_new(now));
+        told.filter(|_| has_old && self.held == LinkSet::one(self.first))
+            .map(|(_, link)| link.id)
     }
 
     /// The first one who told of it, then the nearest.
@@ -152,7 +181,13 @@ impl Missing {
         if self.asked_at.is_none() {
             return Some(self.first);
         }
-        let can = |place: usize| self.held.has(LinkSet::one(place)) && !self.asked.has(LinkSet::one(place));
-        links.iter().filter(|(place, _)| can(*place)).min_by_key(|(_, link)| link.patience()).map(|(place, _)| place)
+        let can = |place: usize| {
+            self.held.has(LinkSet::one(place)) && !self.asked.has(LinkSet::one(place))
+        };
+        links
+            .iter()
+            .filter(|(place, _)| can(*place))
+            .min_by_key(|(_, link)| link.patience())
+            .map(|(place, _)| place)
     }
 }

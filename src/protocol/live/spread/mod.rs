@@ -108,11 +108,19 @@ impl Spread {
         let place = self.links.insert(Branch::new(id, self.now, round_trip));
         self.recent.forget(self.now);
         self.recent.clear(LinkSet::one(place));
-        let names: Vec<LiveName> = self.recent.newest(MAX_NEWEST, |live| live.is_served(self.now)).collect();
+        let names: Vec<LiveName> = self
+            .recent
+            .newest(MAX_NEWEST, |live| live.is_served(self.now))
+            .collect();
         // The first message shows that this bot knows more than live messages, and may be empty.
         let (first, rest) = names.split_at(names.len().min(MAX_NAMES));
         for names in core::iter::once(first).chain(rest.chunks(MAX_NAMES)) {
-            self.send(id, SpreadMessage::Told { names: names.into() });
+            self.send(
+                id,
+                SpreadMessage::Told {
+                    names: names.into(),
+                },
+            );
         }
     }
 
@@ -127,13 +135,20 @@ impl Spread {
     /// Takes a peer's message.
     pub fn handle_message(&mut self, now: Instant, id: LinkId, message: SpreadMessage) {
         self.tell_time(now);
-        let Some(place) = self.links.place(id) else { return };
-        let Some(link) = self.links.at(place) else { return };
+        let Some(place) = self.links.place(id) else {
+            return;
+        };
+        let Some(link) = self.links.at(place) else {
+            return;
+        };
         link.is_versed = true;
         match message {
             SpreadMessage::Graft { turn, names } => {
                 if link.hear(turn, true) {
-                    self.outbox.push_back(SpreadAction::Eager { link: id, is_eager: true });
+                    self.outbox.push_back(SpreadAction::Eager {
+                        link: id,
+                        is_eager: true,
+                    });
                 }
                 if !names.is_empty() && link.may_ask(self.now) {
                     self.answer(place, id, &names);
@@ -141,10 +156,14 @@ impl Spread {
             }
             SpreadMessage::Prune { turn, twice } => {
                 if link.hear(turn, false) {
-                    self.outbox.push_back(SpreadAction::Eager { link: id, is_eager: false });
+                    self.outbox.push_back(SpreadAction::Eager {
+                        link: id,
+                        is_eager: false,
+                    });
                 }
                 if let Some(times) = twice.and_then(|name| link.is_caught(name)) {
-                    self.outbox.push_back(SpreadAction::Unreliable { link: id, times });
+                    self.outbox
+                        .push_back(SpreadAction::Unreliable { link: id, times });
                 }
             }
             SpreadMessage::Told { names } => {
@@ -160,8 +179,14 @@ impl Spread {
                         self.wanted.hear(self.now, name, place, &mut self.links);
                     }
                 }
-                if is_word && self.links.at(place).is_some_and(|link| link.is_new(self.now)) {
-                    self.outbox.push_back(SpreadAction::Compared { link: id, has_news });
+                if is_word
+                    && self
+                        .links
+                        .at(place)
+                        .is_some_and(|link| link.is_new(self.now))
+                {
+                    self.outbox
+                        .push_back(SpreadAction::Compared { link: id, has_news });
                 }
             }
         }
@@ -170,12 +195,16 @@ impl Spread {
     /// Tells that a live message came that was there before: the link is not the usual way of what is live.
     pub fn note_duplicate(&mut self, now: Instant, id: LinkId, name: LiveName) {
         self.tell_time(now);
-        let Some(place) = self.links.place(id) else { return };
+        let Some(place) = self.links.place(id) else {
+            return;
+        };
         if let Some(link) = self.links.at(place) {
             link.clear(name);
         }
         // An author who signed two messages as one gave each half of the community another: that shows nothing about this link.
-        let Some(live) = self.recent.get(name) else { return };
+        let Some(live) = self.recent.get(name) else {
+            return;
+        };
         // What was ignored went nowhere.
         let was_sent = !live.bytes.is_empty() && live.held.has(LinkSet::one(place));
         self.prune(place, was_sent.then_some(name));
@@ -201,7 +230,9 @@ impl Spread {
     /// Makes a link eager or lazy, for reasons of the host's own.
     pub fn set_eager(&mut self, now: Instant, id: LinkId, is_eager: bool) {
         self.tell_time(now);
-        let Some(place) = self.links.place(id) else { return };
+        let Some(place) = self.links.place(id) else {
+            return;
+        };
         if is_eager {
             self.graft(place, Vec::new());
         } else {
@@ -227,13 +258,19 @@ impl Spread {
         let from = from.and_then(|id| self.links.place(id));
         let missing = self.wanted.take(name, &mut self.links);
         let mut held = missing.map(|missing| missing.held).unwrap_or_default();
-        from.into_iter().for_each(|from| held.add(LinkSet::one(from)));
+        from.into_iter()
+            .for_each(|from| held.add(LinkSet::one(from)));
         let was_asked = missing.is_some_and(|missing| missing.asked_at.is_some());
         let told = missing.filter(|missing| was_asked && from == Some(missing.first));
         let informant = told.and_then(|missing| missing.informant(self.now, &self.links));
-        self.outbox.extend(informant.map(|id| SpreadAction::Informed { link: id }));
+        self.outbox
+            .extend(informant.map(|id| SpreadAction::Informed { link: id }));
         let mut is_all = true;
-        for (place, link) in self.links.iter_mut().filter(|(place, _)| Some(*place) != from) {
+        for (place, link) in self
+            .links
+            .iter_mut()
+            .filter(|(place, _)| Some(*place) != from)
+        {
             let place = LinkSet::one(place);
             if held.has(place) {
                 continue;
@@ -243,7 +280,10 @@ impl Spread {
                 if was_asked {
                     link.suspect(self.now, name);
                 }
-                self.outbox.push_back(SpreadAction::Pass { link: link.id, bytes: bytes.clone() });
+                self.outbox.push_back(SpreadAction::Pass {
+                    link: link.id,
+                    bytes: bytes.clone(),
+                });
             } else {
                 is_all = false;
             }
@@ -260,8 +300,14 @@ impl Spread {
 
     /// Gives these live messages to all who do not have them, as if they had asked: 64 KiB to each, and names for the rest.
     pub fn give(&mut self, names: &[LiveName]) {
-        let links: Vec<(usize, LinkId)> = self.links.iter().map(|(place, link)| (place, link.id)).collect();
-        links.into_iter().for_each(|(place, id)| self.answer(place, id, names));
+        let links: Vec<(usize, LinkId)> = self
+            .links
+            .iter()
+            .map(|(place, link)| (place, link.id))
+            .collect();
+        links
+            .into_iter()
+            .for_each(|(place, id)| self.answer(place, id, names));
     }
 
     /// Takes note of a live message that is not to spread: nobody is asked for it again, and nobody gets it from here.
@@ -297,36 +343,58 @@ impl Spread {
     /// When to tell the time again.
     #[must_use]
     pub fn wake_at(&self) -> Option<Instant> {
-        let tell_at = self.told_at.filter(|_| self.recent.untold > 0).map(|at| at + BATCH);
-        [tell_at, self.wanted.ask_at(), self.recent.forget_at()].into_iter().flatten().min()
+        let tell_at = self
+            .told_at
+            .filter(|_| self.recent.untold > 0)
+            .map(|at| at + BATCH);
+        [tell_at, self.wanted.ask_at(), self.recent.forget_at()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Whether live messages themselves go over this link.
     #[must_use]
     pub fn is_eager(&self, id: LinkId) -> bool {
-        self.links.iter().any(|(_, link)| link.id == id && link.is_eager())
+        self.links
+            .iter()
+            .any(|(_, link)| link.id == id && link.is_eager())
     }
 
     // ---- eager and lazy ----
 
     fn graft(&mut self, place: usize, names: Vec<LiveName>) {
-        let Some(link) = self.links.at(place) else { return };
+        let Some(link) = self.links.at(place) else {
+            return;
+        };
         if link.is_versed && !(link.is_eager() && names.is_empty()) {
             let (is_eager, id) = (link.is_eager(), link.id);
-            let turn = if is_eager { link.turn() } else { link.set(true) };
+            let turn = if is_eager {
+                link.turn()
+            } else {
+                link.set(true)
+            };
             self.send(id, SpreadMessage::Graft { turn, names });
             if !is_eager {
-                self.outbox.push_back(SpreadAction::Eager { link: id, is_eager: true });
+                self.outbox.push_back(SpreadAction::Eager {
+                    link: id,
+                    is_eager: true,
+                });
             }
         }
     }
 
     fn prune(&mut self, place: usize, twice: Option<LiveName>) {
-        let Some(link) = self.links.at(place) else { return };
+        let Some(link) = self.links.at(place) else {
+            return;
+        };
         if link.is_versed && link.is_eager() {
             let (turn, id) = (link.set(false), link.id);
             self.send(id, SpreadMessage::Prune { turn, twice });
-            self.outbox.push_back(SpreadAction::Eager { link: id, is_eager: false });
+            self.outbox.push_back(SpreadAction::Eager {
+                link: id,
+                is_eager: false,
+            });
         }
     }
 
@@ -337,7 +405,10 @@ impl Spread {
                 link.peer.round_trip.learn(self.now.since(asked_at));
             }
         } else if self.now.since(missing.since) > BETTER
-            && self.links.at(missing.first).is_some_and(|link| link.is_reliable() && !link.is_new(self.now))
+            && self
+                .links
+                .at(missing.first)
+                .is_some_and(|link| link.is_reliable() && !link.is_new(self.now))
         {
             self.graft(missing.first, Vec::new());
             self.prune(from, None);
@@ -350,7 +421,9 @@ impl Spread {
         let mut budget = MAX_ANSWER;
         let mut rest = Vec::new();
         for name in names {
-            let Some(live) = self.recent.get(*name).filter(|live| !live.bytes.is_empty()) else { continue };
+            let Some(live) = self.recent.get(*name).filter(|live| !live.bytes.is_empty()) else {
+                continue;
+            };
             if live.held.has(LinkSet::one(place)) {
                 // It is on its way already.
                 continue;
@@ -362,7 +435,8 @@ impl Spread {
             budget = budget.saturating_sub(live.bytes.len());
             live.held.add(LinkSet::one(place));
             let bytes = live.bytes.clone();
-            self.outbox.push_back(SpreadAction::Pass { link: id, bytes });
+            self.outbox
+                .push_back(SpreadAction::Pass { link: id, bytes });
         }
         if !rest.is_empty() {
             self.send(id, SpreadMessage::Told { names: rest.into() });
@@ -376,21 +450,27 @@ impl Spread {
         self.told_at = Some(self.now);
         for (place, link) in self.links.iter().filter(|(_, link)| link.is_versed) {
             let place = LinkSet::one(place);
-            let mut untold = self.recent.newest(self.recent.untold, |live| !live.held.has(place));
+            let mut untold = self
+                .recent
+                .newest(self.recent.untold, |live| !live.held.has(place));
             loop {
                 let names: SmallVec<_> = untold.by_ref().take(MAX_NAMES).collect();
                 if names.is_empty() {
                     break;
                 }
                 let message = SpreadMessage::Told { names };
-                self.outbox.push_back(SpreadAction::Send { link: link.id, message });
+                self.outbox.push_back(SpreadAction::Send {
+                    link: link.id,
+                    message,
+                });
             }
         }
         self.recent.untold = 0;
     }
 
     fn send(&mut self, id: LinkId, message: SpreadMessage) {
-        self.outbox.push_back(SpreadAction::Send { link: id, message });
+        self.outbox
+            .push_back(SpreadAction::Send { link: id, message });
     }
 
     fn tell_time(&mut self, now: Instant) {

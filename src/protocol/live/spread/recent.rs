@@ -26,11 +26,18 @@ pub(super) struct LinkSet(u128);
 impl LinkSet {
     /// One place. Those beyond the 128th are in no set: what is remembered of other links to save bytes is not of them.
     pub(super) fn one(place: usize) -> Self {
-        Self(u32::try_from(place).ok().and_then(|place| 1_u128.checked_shl(place)).unwrap_or(0))
+        Self(
+            u32::try_from(place)
+                .ok()
+                .and_then(|place| 1_u128.checked_shl(place))
+                .unwrap_or(0),
+        )
     }
 
     pub(super) fn first(self) -> Option<usize> {
-        usize::try_from(self.0.trailing_zeros()).ok().filter(|_| self.0 != 0)
+        usize::try_from(self.0.trailing_zeros())
+            .ok()
+            .filter(|_| self.0 != 0)
     }
 
     pub(super) const fn has(self, other: Self) -> bool {
@@ -85,7 +92,11 @@ impl Recent {
         self.untold += usize::from(self.untold > 0);
         self.bytes += bytes.len();
         self.names.push_back(name);
-        self.all.push_back(Recalled { since: now, held, bytes });
+        self.all.push_back(Recalled {
+            since: now,
+            held,
+            bytes,
+        });
         self.forget_at.get_or_insert(now + KNOWN);
     }
 
@@ -100,17 +111,26 @@ impl Recent {
     /// Notes that a link's other end has a message, if that is known. Once all were told of it, nothing depends on that.
     pub(super) fn note_told(&mut self, name: LiveName, place: LinkSet) -> bool {
         let at = self.place(name);
-        if let Some(live) = at.filter(|at| at + self.untold >= self.all.len()).and_then(|at| self.all.get_mut(at)) {
+        if let Some(live) = at
+            .filter(|at| at + self.untold >= self.all.len())
+            .and_then(|at| self.all.get_mut(at))
+        {
             live.held.add(place);
         }
         at.is_some()
     }
 
     /// Those of the newest so many that are meant, the oldest first, but for those that go nowhere.
-    pub(super) fn newest(&self, count: usize, is_meant: impl Fn(&Recalled) -> bool) -> impl Iterator<Item = LiveName> {
+    pub(super) fn newest(
+        &self,
+        count: usize,
+        is_meant: impl Fn(&Recalled) -> bool,
+    ) -> impl Iterator<Item = LiveName> {
         let first = self.all.len().saturating_sub(count);
         let newest = self.names.range(first..).zip(self.all.range(first..));
-        newest.filter(move |(_, live)| !live.bytes.is_empty() && is_meant(live)).map(|(name, _)| *name)
+        newest
+            .filter(move |(_, live)| !live.bytes.is_empty() && is_meant(live))
+            .map(|(name, _)| *name)
     }
 
     /// A link's place is free for another one.
@@ -139,7 +159,11 @@ impl Recent {
         if !is_due && self.all.len() < MAX_KNOWN && self.bytes <= MAX_BYTES {
             return;
         }
-        while self.all.front().is_some_and(|live| now.since(live.since) >= KNOWN || self.all.len() >= MAX_KNOWN) {
+        while self
+            .all
+            .front()
+            .is_some_and(|live| now.since(live.since) >= KNOWN || self.all.len() >= MAX_KNOWN)
+        {
             self.names.pop_front();
             self.bytes -= self.all.pop_front().map_or(0, |live| live.bytes.len());
             self.bare = self.bare.saturating_sub(1);
@@ -156,7 +180,10 @@ impl Recent {
             self.names.shrink_to(self.all.len() * 2);
         }
         if is_due {
-            self.forget_at = self.all.front().map(|oldest| (oldest.since + KNOWN).max(now + PAUSE));
+            self.forget_at = self
+                .all
+                .front()
+                .map(|oldest| (oldest.since + KNOWN).max(now + PAUSE));
         }
     }
 

@@ -31,10 +31,21 @@ fn a_reader_that_crashes_shows_each_post_once_and_in_order() {
         fn shown(&self, steps: &State) -> Vec<u64> {
             let start = |marks: Marks| {
                 let (members, counter) = (self.members.clone(), Counter::begin(None, 1));
-                Feeds::new(Arc::new(ToyCrypto), &self.identity, self.community, members, counter, marks)
+                Feeds::new(
+                    Arc::new(ToyCrypto),
+                    &self.identity,
+                    self.community,
+                    members,
+                    counter,
+                    marks,
+                )
             };
-            let (mut disk, mut feeds, mut now, mut shown) =
-                (Marks::default(), start(Marks::default()), Instant::ZERO, Vec::new());
+            let (mut disk, mut feeds, mut now, mut shown) = (
+                Marks::default(),
+                start(Marks::default()),
+                Instant::ZERO,
+                Vec::new(),
+            );
             let mut under_way = Vec::new();
             for step in steps {
                 match step {
@@ -53,7 +64,9 @@ fn a_reader_that_crashes_shows_each_post_once_and_in_order() {
                         feeds.inbox.handle_tick(now);
                     }
                     FeedStep::CrashBeforeWrite | FeedStep::CrashAfterWrite => {
-                        let writes = under_way.drain(..).filter(|_| *step == FeedStep::CrashAfterWrite);
+                        let writes = under_way
+                            .drain(..)
+                            .filter(|_| *step == FeedStep::CrashAfterWrite);
                         disk = disk.iter().chain(writes).collect();
                         feeds = start(disk.clone());
                     }
@@ -89,12 +102,17 @@ fn a_reader_that_crashes_shows_each_post_once_and_in_order() {
 
         fn properties(&self) -> Vec<Property<Self>> {
             vec![
-                Property::always("each is shown once, and after those before it", |reader: &Self, state: &State| {
-                    reader.shown(state).is_sorted_by(|one, next| one < next)
-                }),
+                Property::always(
+                    "each is shown once, and after those before it",
+                    |reader: &Self, state: &State| {
+                        reader.shown(state).is_sorted_by(|one, next| one < next)
+                    },
+                ),
                 Property::sometimes(
                     "all are shown, though they came in another order",
-                    |reader: &Self, state: &State| reader.shown(state).len() == 3 && state[0] == FeedStep::Post(1),
+                    |reader: &Self, state: &State| {
+                        reader.shown(state).len() == 3 && state[0] == FeedStep::Post(1)
+                    },
                 ),
             ]
         }
@@ -103,9 +121,18 @@ fn a_reader_that_crashes_shows_each_post_once_and_in_order() {
     let community = CommunityId::from_name("model");
     let mut posts = Vec::new();
     for (life, count) in [(1, 2), (2, 1)] {
-        let counter = Counter { boot: life, next: posts.len() as u64 + 1 };
-        let mut ann =
-            Feeds::new(Arc::new(ToyCrypto), &identity(1), community, Arc::default(), counter, Marks::default());
+        let counter = Counter {
+            boot: life,
+            next: posts.len() as u64 + 1,
+        };
+        let mut ann = Feeds::new(
+            Arc::new(ToyCrypto),
+            &identity(1),
+            community,
+            Arc::default(),
+            counter,
+            Marks::default(),
+        );
         posts.extend((0..count).map(|_| ann.publish(b"hello")));
     }
     let checker = Reader {

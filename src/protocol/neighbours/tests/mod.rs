@@ -15,7 +15,11 @@ fn id(at: usize) -> BotId {
 }
 
 fn contact(at: usize, free: u8) -> Contact {
-    Contact { id: id(at), address: at.to_string(), free }
+    Contact {
+        id: id(at),
+        address: at.to_string(),
+        free,
+    }
 }
 
 const fn secs(secs: u64) -> Instant {
@@ -25,7 +29,12 @@ const fn secs(secs: u64) -> Instant {
 fn machine(at: usize, topology: Topology, members: &Arc<BTreeSet<BotId>>, seed: u64) -> Neighbours {
     let mut draw = [0; 32];
     draw[..8].copy_from_slice(&(seed << 16 | at as u64).to_be_bytes());
-    let config = NeighbourConfig { topology, address: Some(at.to_string()), children: 8, preferred: BTreeSet::new() };
+    let config = NeighbourConfig {
+        topology,
+        address: Some(at.to_string()),
+        children: 8,
+        preferred: BTreeSet::new(),
+    };
     let mut neighbours = Neighbours::new(id(at), config, draw, Instant::ZERO);
     neighbours.set_members(Instant::ZERO, members.clone());
     neighbours

@@ -43,10 +43,20 @@ impl NeighbourNet {
     /// Everybody knows one who came before, but the first `partitions` know nobody.
     fn new(topology: Topology, count: usize, partitions: usize, seed: u64) -> Self {
         let all = members(count);
-        let nodes = (0..count).map(|at| Some(machine(at, topology, &all, seed))).collect();
+        let nodes = (0..count)
+            .map(|at| Some(machine(at, topology, &all, seed)))
+            .collect();
         let lives = (0..count).map(|_| LiveNode::default()).collect();
         let (links, under_way) = (SortedMap::new(), BTreeMap::new());
-        let mut net = Self { now: secs(1), nodes, lives, accused: BTreeSet::new(), links, under_way, events: 0 };
+        let mut net = Self {
+            now: secs(1),
+            nodes,
+            lives,
+            accused: BTreeSet::new(),
+            links,
+            under_way,
+            events: 0,
+        };
         for at in partitions..count {
             let known = at % partitions + partitions * (seed as usize % (at / partitions));
             net.node(at, |node, now| node.learn(now, contact(known, 1)));
@@ -77,14 +87,20 @@ impl NeighbourNet {
                     self.later(at, 0, NetEvent::Closed(id));
                     (self.peer(id, at), NetEvent::Closed(id))
                 }
-                NeighbourAction::Send { link: id, message } => (self.peer(id, at), NetEvent::Heard(id, message)),
+                NeighbourAction::Send { link: id, message } => {
+                    (self.peer(id, at), NetEvent::Heard(id, message))
+                }
                 NeighbourAction::SetEager { link: id, is_eager } => {
                     self.spread(at, |spread, now| spread.set_eager(now, id, is_eager));
                     continue;
                 }
                 NeighbourAction::Persist { .. } | NeighbourAction::DialSilent { .. } => continue,
             };
-            let takes = if let NetEvent::Failed(_) = what { 2_000 } else { distance(at, to) };
+            let takes = if let NetEvent::Failed(_) = what {
+                2_000
+            } else {
+                distance(at, to)
+            };
             self.later(to, takes, what);
         }
     }
@@ -99,13 +115,19 @@ impl NeighbourNet {
             let (id, what) = match action {
                 SpreadAction::Pass { link: id, bytes } => {
                     let number = u64::from_be_bytes(bytes[..].try_into().unwrap());
-                    if self.lives[at].drops.is_some_and(|drops| number % drops == 0) {
+                    if self.lives[at]
+                        .drops
+                        .is_some_and(|drops| number % drops == 0)
+                    {
                         continue;
                     }
                     (id, NetEvent::Post(id, number))
                 }
                 // Whoever keeps everything back does not name it, either.
-                SpreadAction::Send { message: SpreadMessage::Told { .. }, .. } if self.lives[at].drops == Some(1) => {
+                SpreadAction::Send {
+                    message: SpreadMessage::Told { .. },
+                    ..
+                } if self.lives[at].drops == Some(1) => {
                     continue;
                 }
                 SpreadAction::Send { link: id, message } => (id, NetEvent::Told(id, message)),
@@ -149,7 +171,10 @@ impl NeighbourNet {
 
     fn later(&mut self, to: usize, millis: u64, what: NetEvent) {
         self.events += 1;
-        self.under_way.insert((self.now + Duration::from_millis(millis), self.events), (to, what));
+        self.under_way.insert(
+            (self.now + Duration::from_millis(millis), self.events),
+            (to, what),
+        );
     }
 
     fn peer(&self, id: LinkId, at: usize) -> usize {
@@ -160,8 +185,14 @@ impl NeighbourNet {
     fn run(&mut self, until: Instant) {
         loop {
             let wake_at = |at: usize| Some(self.nodes[at].as_ref()?.wake_at());
-            let wake_at =
-                |at: usize| wake_at(at).map(|node| self.lives[at].spread.wake_at().map_or(node, |it| it.min(node)));
+            let wake_at = |at: usize| {
+                wake_at(at).map(|node| {
+                    self.lives[at]
+                        .spread
+                        .wake_at()
+                        .map_or(node, |it| it.min(node))
+                })
+            };
             let ticks = (0..self.nodes.len()).filter_map(|at| Some((wake_at(at)?, at)));
             let tick = ticks.min().expect("somebody lives");
             let next = self.under_way.keys().next().map_or(until, |(at, _)| *at);
@@ -174,11 +205,15 @@ impl NeighbourNet {
                 self.spread(tick.1, Spread::handle_tick);
                 continue;
             }
-            let Some(((at, _), (to, what))) = self.under_way.pop_first() else { break };
+            let Some(((at, _), (to, what))) = self.under_way.pop_first() else {
+                break;
+            };
             self.now = self.now.max(at);
             match what {
                 NetEvent::Dialled(peer) => self.open(to, peer),
-                NetEvent::Failed(peer) => self.node(to, |node, now| node.handle_dial_failed(now, id(peer))),
+                NetEvent::Failed(peer) => {
+                    self.node(to, |node, now| node.handle_dial_failed(now, id(peer)))
+                }
                 NetEvent::Closed(id) => {
                     self.node(to, |node, now| node.handle_link_down(now, id));
                     self.spread(to, |spread, now| spread.handle_link_down(now, id));
@@ -196,23 +231,36 @@ impl NeighbourNet {
     }
 
     fn open(&mut self, dialler: usize, dialled: usize) {
-        let is_linked =
-            |a: usize, b: usize| self.nodes[a].as_ref().is_none_or(|node| node.peers().any(|peer| peer == id(b)));
+        let is_linked = |a: usize, b: usize| {
+            self.nodes[a]
+                .as_ref()
+                .is_none_or(|node| node.peers().any(|peer| peer == id(b)))
+        };
         if is_linked(dialled, dialler) || is_linked(dialler, dialled) {
-            return self.node(dialler, |node, now| node.handle_dial_failed(now, id(dialled)));
+            return self.node(dialler, |node, now| {
+                node.handle_dial_failed(now, id(dialled))
+            });
         }
         let link = LinkId(self.links.len() as u64);
         self.links.insert(link, [dialler, dialled]);
         let round_trip = Duration::from_millis(2 * distance(dialler, dialled));
         for at in [dialler, dialled] {
-            self.spread(at, |spread, now| spread.handle_link_up(now, link, round_trip));
+            self.spread(at, |spread, now| {
+                spread.handle_link_up(now, link, round_trip)
+            });
         }
-        self.node(dialler, |node, now| node.handle_link_up(now, link, id(dialled), true, false));
-        self.node(dialled, |node, now| node.handle_link_up(now, link, id(dialler), false, false));
+        self.node(dialler, |node, now| {
+            node.handle_link_up(now, link, id(dialled), true, false)
+        });
+        self.node(dialled, |node, now| {
+            node.handle_link_up(now, link, id(dialler), false, false)
+        });
     }
 
     fn crash(&mut self, at: usize) {
-        let Some(node) = self.nodes[at].take() else { return };
+        let Some(node) = self.nodes[at].take() else {
+            return;
+        };
         for (id, ..) in node.ties.iter().map(|tie| (tie.link, ())) {
             let peer = self.peer(id, at);
             self.later(peer, 2_000, NetEvent::Closed(id));
@@ -220,7 +268,10 @@ impl NeighbourNet {
     }
 
     fn alive(&self) -> impl Iterator<Item = (usize, &Neighbours)> {
-        self.nodes.iter().enumerate().filter_map(|(at, node)| Some((at, node.as_ref()?)))
+        self.nodes
+            .iter()
+            .enumerate()
+            .filter_map(|(at, node)| Some((at, node.as_ref()?)))
     }
 
     /// The first of each part.
@@ -233,7 +284,9 @@ impl NeighbourNet {
                 while let Some(at) = open.pop() {
                     let ties = self.nodes[at].iter().flat_map(Neighbours::iter);
                     let peers = ties.map(|tie| self.peer(tie.link, at));
-                    open.extend(peers.filter(|peer| self.nodes[*peer].is_some() && met.insert(*peer)));
+                    open.extend(
+                        peers.filter(|peer| self.nodes[*peer].is_some() && met.insert(*peer)),
+                    );
                 }
             }
         }
@@ -243,9 +296,18 @@ impl NeighbourNet {
     /// The members without a parent, or nothing if there is a circle.
     fn roots(&self) -> Option<usize> {
         let ids: SortedMap<BotId, usize> = self.alive().map(|(at, _)| (id(at), at)).collect();
-        let parent =
-            |at: usize| self.nodes[at].as_ref().and_then(Neighbours::parent).and_then(|id| ids.get(&id).copied());
-        let leads_up = |at| core::iter::successors(Some(at), |at| parent(*at)).take(100).count() < 100;
+        let parent = |at: usize| {
+            self.nodes[at]
+                .as_ref()
+                .and_then(Neighbours::parent)
+                .and_then(|id| ids.get(&id).copied())
+        };
+        let leads_up = |at| {
+            core::iter::successors(Some(at), |at| parent(*at))
+                .take(100)
+                .count()
+                < 100
+        };
         let is_tree = self.alive().all(|(at, _)| leads_up(at));
         is_tree.then(|| self.alive().filter(|(at, _)| parent(*at).is_none()).count())
     }
@@ -342,18 +404,29 @@ fn a_parent_that_keeps_back_what_it_likes_is_left_and_nothing_is_lost() {
     for seed in 0..10 {
         let mut net = NeighbourNet::new(Topology::Hub, 30, 1, seed);
         net.run(secs(120));
-        let children =
-            |net: &NeighbourNet, of: usize| net.alive().filter(|(_, node)| node.parent() == Some(id(of))).count();
-        let inner = net.alive().filter(|(_, node)| node.parent().is_some()).map(|(at, _)| at);
+        let children = |net: &NeighbourNet, of: usize| {
+            net.alive()
+                .filter(|(_, node)| node.parent() == Some(id(of)))
+                .count()
+        };
+        let inner = net
+            .alive()
+            .filter(|(_, node)| node.parent().is_some())
+            .map(|(at, _)| at);
         let traitor = inner.max_by_key(|at| children(&net, *at)).unwrap();
         had += children(&net, traitor);
         net.lives[traitor].drops = Some(3);
         let accused = post_around(&mut net, 1..=240);
-        assert!(accused.iter().all(|at| *at == traitor), "{accused:?} are left for what {traitor} does");
+        assert!(
+            accused.iter().all(|at| *at == traitor),
+            "{accused:?} are left for what {traitor} does"
+        );
         kept += children(&net, traitor);
         for (at, live) in net.lives.iter().enumerate() {
             let is_sent = |number: &u64| !number.is_multiple_of(3) || author(*number) != traitor;
-            let lost: Vec<u64> = (1..=240).filter(|number| is_sent(number) && !live.seen.contains(number)).collect();
+            let lost: Vec<u64> = (1..=240)
+                .filter(|number| is_sent(number) && !live.seen.contains(number))
+                .collect();
             assert!(lost.is_empty(), "{at} lacks {lost:?} with seed {seed}");
         }
     }
@@ -363,11 +436,19 @@ fn a_parent_that_keeps_back_what_it_likes_is_left_and_nothing_is_lost() {
 #[test]
 fn nobody_is_left_for_the_faults_of_a_network() {
     for seed in 0..10 {
-        let topology = if seed % 2 == 0 { Topology::Hub } else { Topology::PeerToPeer };
+        let topology = if seed % 2 == 0 {
+            Topology::Hub
+        } else {
+            Topology::PeerToPeer
+        };
         let mut net = NeighbourNet::new(topology, 30, 1, seed);
         net.run(secs(120));
         for lost in [5, 12, 19] {
-            assert_eq!(post_around(&mut net, lost * 100..=lost * 100 + 40), BTreeSet::new(), "seed {seed}");
+            assert_eq!(
+                post_around(&mut net, lost * 100..=lost * 100 + 40),
+                BTreeSet::new(),
+                "seed {seed}"
+            );
             net.crash(lost as usize);
         }
     }
@@ -376,23 +457,37 @@ fn nobody_is_left_for_the_faults_of_a_network() {
 #[test]
 fn a_bot_whose_neighbours_all_keep_messages_back_finds_others() {
     for seed in 0..10 {
-        let topology = if seed % 2 == 0 { Topology::Hub } else { Topology::PeerToPeer };
+        let topology = if seed % 2 == 0 {
+            Topology::Hub
+        } else {
+            Topology::PeerToPeer
+        };
         let mut net = NeighbourNet::new(topology, 30, 1, seed);
         net.run(secs(600));
         let surrounded = author(seed);
-        let ties: Vec<LinkId> = net.nodes[surrounded].iter().flat_map(|node| &node.ties).map(|tie| tie.link).collect();
+        let ties: Vec<LinkId> = net.nodes[surrounded]
+            .iter()
+            .flat_map(|node| &node.ties)
+            .map(|tie| tie.link)
+            .collect();
         ties.iter().for_each(|id| {
             let traitor = net.peer(*id, surrounded);
             net.lives[traitor].drops = Some(1);
         });
-        let honest: Vec<usize> = (0..30).filter(|at| net.lives[*at].drops.is_none()).collect();
+        let honest: Vec<usize> = (0..30)
+            .filter(|at| net.lives[*at].drops.is_none())
+            .collect();
         let mut hears = |numbers: core::ops::Range<u64>| {
-            let posts = numbers.clone().map(|number| (number, honest[number as usize % honest.len()]));
+            let posts = numbers
+                .clone()
+                .map(|number| (number, honest[number as usize % honest.len()]));
             for (number, author) in posts.filter(|(_, author)| *author != surrounded) {
                 net.post(author, None, number);
                 net.run(net.now + Duration::from_secs(10));
             }
-            numbers.filter(|number| net.lives[surrounded].seen.contains(number)).count()
+            numbers
+                .filter(|number| net.lives[surrounded].seen.contains(number))
+                .count()
         };
         hears(1..90);
         let heard = hears(90..120);

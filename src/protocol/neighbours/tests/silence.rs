@@ -25,7 +25,9 @@ fn visits(has_news: Option<bool>) -> Vec<u64> {
                         visits.push(now.since(secs(100)).as_secs());
                         // What neighbours say, who may keep things back, does not count.
                         (0..9).for_each(|_| ann.handle_compared(now, LinkId(1), false));
-                        has_news.into_iter().for_each(|has| ann.handle_compared(now, LinkId(link), has));
+                        has_news
+                            .into_iter()
+                            .for_each(|has| ann.handle_compared(now, LinkId(link), has));
                     }
                     ann.handle_message(now, LinkId(link), NeighbourMessage::Contacts(Vec::new()));
                 }
@@ -41,7 +43,8 @@ fn visits(has_news: Option<bool>) -> Vec<u64> {
 fn when_live_messages_stay_away_others_are_asked_until_five_have_nothing_new() {
     let all = visits(Some(false));
     assert!(
-        all[..5].iter().all(|at| (10..30).contains(at)) && all.iter().filter(|at| **at < 120).count() < 10,
+        all[..5].iter().all(|at| (10..30).contains(at))
+            && all.iter().filter(|at| **at < 120).count() < 10,
         "{all:?}"
     );
 }

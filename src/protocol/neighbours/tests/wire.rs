@@ -16,30 +16,51 @@ fn encoded(message: &NeighbourMessage) -> Vec<u8> {
 
 #[test]
 fn messages_have_these_bytes() {
-    let place = Position { beat: Beat::new(id(0), 3), path: vec![ShortId([7; 8])], free: 24 };
+    let place = Position {
+        beat: Beat::new(id(0), 3),
+        path: vec![ShortId([7; 8])],
+        free: 24,
+    };
     let mut bytes = vec![0x86, 0x18, 63, 0x58, 32];
     bytes.extend_from_slice(id(0).as_bytes());
     bytes.extend_from_slice(&[3, 0x58, 64]);
     bytes.extend_from_slice(&[0; 64]);
     bytes.extend_from_slice(&[0x48, 7, 7, 7, 7, 7, 7, 7, 7, 0x18, 24]);
     assert_eq!(encoded(&NeighbourMessage::Place(place)), bytes);
-    assert_eq!(encoded(&NeighbourMessage::Role(Role::Parent)), [0x82, 0x18, 64, 3]);
+    assert_eq!(
+        encoded(&NeighbourMessage::Role(Role::Parent)),
+        [0x82, 0x18, 64, 3]
+    );
     assert_eq!(encoded(&NeighbourMessage::Refuse), [0x81, 0x18, 65]);
     let mut bytes = vec![0x84, 0x18, 66, 0x58, 32];
     bytes.extend_from_slice(id(5).as_bytes());
     bytes.extend_from_slice(&[0x41, b'5', 2]);
-    assert_eq!(encoded(&NeighbourMessage::Contacts(vec![contact(5, 2)])), bytes);
+    assert_eq!(
+        encoded(&NeighbourMessage::Contacts(vec![contact(5, 2)])),
+        bytes
+    );
 }
 
 #[test]
 fn what_is_too_long_is_refused() {
     let path = vec![ShortId([0; 8]); MAX_PATH + 1];
-    let place = NeighbourMessage::Place(Position { beat: Beat::new(id(0), 0), path, free: 0 });
+    let place = NeighbourMessage::Place(Position {
+        beat: Beat::new(id(0), 0),
+        path,
+        free: 0,
+    });
     let address = "a".repeat(MAX_ADDRESS + 1);
-    let far = NeighbourMessage::Contacts(vec![Contact { id: id(0), address, free: 0 }]);
+    let far = NeighbourMessage::Contacts(vec![Contact {
+        id: id(0),
+        address,
+        free: 0,
+    }]);
     let many = NeighbourMessage::Contacts(vec![contact(0, 0); MAX_CONTACTS + 1]);
     for message in [place, far, many] {
-        assert_eq!(NeighbourMessage::decode(&encoded(&message)), Err(CborError::Range));
+        assert_eq!(
+            NeighbourMessage::decode(&encoded(&message)),
+            Err(CborError::Range)
+        );
     }
 }
 

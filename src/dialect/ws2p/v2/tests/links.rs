@@ -10,7 +10,15 @@ fn responses(net: &Ws2pNet, node: usize) -> Vec<Response> {
 
 fn heads(net: &Ws2pNet, node: usize) -> Vec<(PubKey, u8, u64)> {
     let lines = net.nodes[node].heads().map(SignedHead::line);
-    lines.map(|line| (line.pubkey.parse().unwrap(), line.version, line.stamp.number)).collect()
+    lines
+        .map(|line| {
+            (
+                line.pubkey.parse().unwrap(),
+                line.version,
+                line.stamp.number,
+            )
+        })
+        .collect()
 }
 
 #[test]
@@ -25,7 +33,11 @@ fn two_nodes_connect_with_and_without_the_secure_layer() {
         net.settle();
         for node in 0..2 {
             let key = net.nodes[1 - node].key();
-            let connected = Ws2pEvent::Connected { link: LinkId(0), key, is_dialled: node == 0 };
+            let connected = Ws2pEvent::Connected {
+                link: LinkId(0),
+                key,
+                is_dialled: node == 0,
+            };
             assert!(net.events.contains(&(node, connected)), "{:?}", net.events);
         }
         // They hear each other once a minute, and stay.
@@ -39,7 +51,10 @@ fn who_cannot_speak_version_2_neither_dials_nor_accepts_it() {
     let mut node = machine("1", config(1));
     node.dial_v2(secs(0), &url(1));
     assert_eq!(node.dial_v2_for_sync(secs(0), &url(1), None), None);
-    assert_eq!((node.handle_accepted_v2(secs(0)), actions(&mut node)), (None, vec![]));
+    assert_eq!(
+        (node.handle_accepted_v2(secs(0)), actions(&mut node)),
+        (None, vec![])
+    );
 }
 
 /// 0 speaks both versions, 1 and 3 the old one, 2 the new one alone.
@@ -61,8 +76,18 @@ fn peers_of_both_versions_hear_each_other_through_one_node() {
     heard.iter_mut().for_each(|heads| heads.sort_unstable());
     let mut expected = [
         // What is said in version 3 alone is not understood there: node 2 says both.
-        vec![(keys[0], 2, 7), (keys[1], 2, 7), (keys[2], 2, 7), (keys[3], 2, 7)],
-        vec![(keys[0], 3, 7), (keys[1], 2, 7), (keys[2], 3, 7), (keys[3], 2, 7)],
+        vec![
+            (keys[0], 2, 7),
+            (keys[1], 2, 7),
+            (keys[2], 2, 7),
+            (keys[3], 2, 7),
+        ],
+        vec![
+            (keys[0], 3, 7),
+            (keys[1], 2, 7),
+            (keys[2], 3, 7),
+            (keys[3], 2, 7),
+        ],
     ];
     expected.iter_mut().for_each(|heads| heads.sort_unstable());
     assert_eq!(heard, expected);
@@ -83,7 +108,11 @@ fn peers_of_both_versions_hear_each_other_through_one_node() {
 fn a_chain_comes_in_chunks_from_two_peers() {
     let mut net = net(vec![newer(0), newer(1), newer(2)]);
     (net.stores[1], net.stores[2]) = (chain(600, "a"), chain(500, "a"));
-    let links = [1, 2].map(|peer| net.nodes[0].dial_v2_for_sync(Instant::ZERO, &url(peer), None).unwrap());
+    let links = [1, 2].map(|peer| {
+        net.nodes[0]
+            .dial_v2_for_sync(Instant::ZERO, &url(peer), None)
+            .unwrap()
+    });
     net.settle();
     let targets = net.events.iter().filter_map(|(_, event)| match event {
         Ws2pEvent::SyncTarget { target, .. } => Some(target.clone()),
@@ -91,20 +120,35 @@ fn a_chain_comes_in_chunks_from_two_peers() {
     });
     let targets: Vec<SyncTarget> = targets.collect();
     let ends = |target: &SyncTarget| target.chunks().map(|end| end.number).collect::<Vec<_>>();
-    assert_eq!([ends(&targets[0]), ends(&targets[1])], [vec![249, 499, 599], vec![249, 499]]);
+    assert_eq!(
+        [ends(&targets[0]), ends(&targets[1])],
+        [vec![249, 499, 599], vec![249, 499]]
+    );
     // What both have may come from either.
-    for (link, last) in [links[1], links[0], links[0]].into_iter().zip(targets[0].chunks()) {
-        net.nodes[0].ask(net.now, link, Query::Chunk { last }).unwrap();
+    for (link, last) in [links[1], links[0], links[0]]
+        .into_iter()
+        .zip(targets[0].chunks())
+    {
+        net.nodes[0]
+            .ask(net.now, link, Query::Chunk { last })
+            .unwrap();
     }
     net.settle();
-    let blocks = responses(&net, 0).into_iter().map(|response| match response {
-        Response::Documents(blocks) => blocks,
-        other => panic!("{other:?}"),
-    });
+    let blocks = responses(&net, 0)
+        .into_iter()
+        .map(|response| match response {
+            Response::Documents(blocks) => blocks,
+            other => panic!("{other:?}"),
+        });
     let mut blocks: Vec<String> = blocks.flatten().map(|block| block.json().into()).collect();
-    blocks.sort_by_key(|block| serde_json::from_str::<serde_json::Value>(block).unwrap()["number"].as_u64());
-    let genuine =
-        net.stores[1].0.iter().map(|text| serde_json::from_str::<serde_json::Value>(text).unwrap().to_string());
+    blocks.sort_by_key(|block| {
+        serde_json::from_str::<serde_json::Value>(block).unwrap()["number"].as_u64()
+    });
+    let genuine = net.stores[1].0.iter().map(|text| {
+        serde_json::from_str::<serde_json::Value>(text)
+            .unwrap()
+            .to_string()
+    });
     assert_eq!(blocks, genuine.collect::<Vec<_>>());
 }
 
@@ -114,16 +158,29 @@ fn a_single_chunk_is_asked_for_by_its_last_block_and_another_branch_says_so() {
     (net.stores[1], net.stores[2]) = (chain(300, "a"), chain(300, "b"));
     let last = net.stores[1].stamp(249);
     for peer in [1, 2] {
-        net.nodes[0].dial_v2_for_sync(Instant::ZERO, &url(peer), last).unwrap();
+        net.nodes[0]
+            .dial_v2_for_sync(Instant::ZERO, &url(peer), last)
+            .unwrap();
         net.settle();
     }
-    let [Response::Documents(blocks)] = &responses(&net, 0)[..] else { panic!("one has it") };
-    assert_eq!((blocks.len(), blocks.last().map(Document::stamp)), (250, last));
+    let [Response::Documents(blocks)] = &responses(&net, 0)[..] else {
+        panic!("one has it")
+    };
+    assert_eq!(
+        (blocks.len(), blocks.last().map(Document::stamp)),
+        (250, last)
+    );
     let ends = net.events.iter().filter_map(|(at, event)| match event {
         Ws2pEvent::Disconnected { why, .. } => Some((*at, *why)),
         _ => None,
     });
-    assert_eq!(ends.collect::<Vec<_>>(), [(2, LinkEnd::OtherBranch), (0, LinkEnd::Told(KoReason::OtherBranch))]);
+    assert_eq!(
+        ends.collect::<Vec<_>>(),
+        [
+            (2, LinkEnd::OtherBranch),
+            (0, LinkEnd::Told(KoReason::OtherBranch))
+        ]
+    );
 }
 
 #[test]
@@ -132,23 +189,44 @@ fn requests_are_answered_or_given_up_after_fifteen_seconds() {
     net.stores[1] = chain(4, "a");
     net.nodes[0].dial_v2(Instant::ZERO, &url(1));
     net.settle();
-    let stamps: Vec<Blockstamp> = (0..4).map(|number| net.stores[1].stamp(number).unwrap()).collect();
+    let stamps: Vec<Blockstamp> = (0..4)
+        .map(|number| net.stores[1].stamp(number).unwrap())
+        .collect();
     let mut ask = |query| {
         net.nodes[0].ask(secs(0), LinkId(0), query)?;
         net.settle();
         responses(&net, 0).pop()
     };
     assert_eq!(ask(Query::Current), Some(Response::Newest(stamps[3])));
-    assert_eq!(ask(Query::Hashes { count: 2, from: 3 }), Some(Response::Hashes(vec![stamps[3].hash])));
-    assert_eq!(ask(Query::Blocks { count: 2, from: 9 }), Some(Response::Nothing));
-    let Some(Response::Block(Some(block))) = ask(Query::Block { number: 2 }) else { panic!("there is one") };
+    assert_eq!(
+        ask(Query::Hashes { count: 2, from: 3 }),
+        Some(Response::Hashes(vec![stamps[3].hash]))
+    );
+    assert_eq!(
+        ask(Query::Blocks { count: 2, from: 9 }),
+        Some(Response::Nothing)
+    );
+    let Some(Response::Block(Some(block))) = ask(Query::Block { number: 2 }) else {
+        panic!("there is one")
+    };
     assert_eq!(block.stamp(), stamps[2]);
-    assert_eq!((ask(Query::KnownPeers), ask(Query::MilestonesPage)), (None, None), "only version 1 can say that");
+    assert_eq!(
+        (ask(Query::KnownPeers), ask(Query::MilestonesPage)),
+        (None, None),
+        "only version 1 can say that"
+    );
     let (mut node, _, link) = linked();
     let query = node.ask(secs(1), link, Query::Current).unwrap();
     actions(&mut node);
     node.handle_tick(secs(16));
-    assert_eq!(events(&mut node), [Ws2pEvent::Response { link, query, response: Response::Missing }]);
+    assert_eq!(
+        events(&mut node),
+        [Ws2pEvent::Response {
+            link,
+            query,
+            response: Response::Missing
+        }]
+    );
 }
 
 #[test]
@@ -169,18 +247,29 @@ fn who_waits_to_be_a_member_is_told_as_in_version_1() {
         }
     }
 
-    let (key, sig) = (Ws2pPuppet::new("3").key().to_string(), Ws2pPuppet::new("3").sign("anything"));
+    let (key, sig) = (
+        Ws2pPuppet::new("3").key().to_string(),
+        Ws2pPuppet::new("3").sign("anything"),
+    );
     let date = stamp(5).to_string();
     let membership = serde_json::json!({ "type": "IN", "blockstamp": date, "sig": sig });
     let mut identity = serde_json::json!({
         "pubkey": key, "uid": "toc", "sig": sig, "meta": { "timestamp": date }, "pendingMemberships": [membership],
         "pendingCerts": [{ "from": key, "to": key, "blockstamp": date, "sig": sig }],
     });
-    let pool = PendingPool(serde_json::json!({ "identities": [identity, { "uid": "nobody" }, identity] }).to_string());
-    let query = Query::Folders { most: 1, min_cert: 0 };
+    let pool = PendingPool(
+        serde_json::json!({ "identities": [identity, { "uid": "nobody" }, identity] }).to_string(),
+    );
+    let query = Query::Folders {
+        most: 1,
+        min_cert: 0,
+    };
     let answer = super::super::request::ReqResBody::new(query, &pool);
-    let Response::Json(told) = answer.response(query, |_| None) else { panic!("it is JSON") };
-    identity["pendingCerts"][0] = serde_json::json!({ "from": key, "to": key, "block_number": 5, "sig": sig });
+    let Response::Json(told) = answer.response(query, |_| None) else {
+        panic!("it is JSON")
+    };
+    identity["pendingCerts"][0] =
+        serde_json::json!({ "from": key, "to": key, "block_number": 5, "sig": sig });
     assert_eq!(
         serde_json::from_str::<serde_json::Value>(&told).unwrap(),
         serde_json::json!({ "identities": [identity] })
@@ -191,8 +280,16 @@ fn who_waits_to_be_a_member_is_told_as_in_version_1() {
 fn a_silent_peer_is_given_up_after_two_minutes() {
     let (mut node, peer, link) = linked();
     node.handle_tick(secs(60));
-    let [Payload::Request(request)] = &said(&mut node)[..] else { panic!("it asks whether anybody is there") };
-    assert_eq!(request, &ChainRequest { id: 0, body: super::super::request::RequestBody::EmptyRequest });
+    let [Payload::Request(request)] = &said(&mut node)[..] else {
+        panic!("it asks whether anybody is there")
+    };
+    assert_eq!(
+        request,
+        &ChainRequest {
+            id: 0,
+            body: super::super::request::RequestBody::EmptyRequest
+        }
+    );
     peer.say(&mut node, 100, link, Payload::Request(request.clone()));
     assert!(matches!(&said(&mut node)[..], [Payload::ReqRes(_)]));
     for at in [120, 180] {
@@ -207,7 +304,9 @@ fn a_silent_peer_is_given_up_after_two_minutes() {
 #[test]
 fn peer_cards_reach_everybody_and_are_dialled() {
     let mut configs: Vec<Ws2pConfig> = (0..4).map(newer).collect();
-    configs.iter_mut().for_each(|config| config.dialled.most = 1);
+    configs
+        .iter_mut()
+        .for_each(|config| config.dialled.most = 1);
     let mut net = net(configs);
     for node in 1..4 {
         net.nodes[node].dial_v2(Instant::ZERO, &url(node - 1));
@@ -217,11 +316,20 @@ fn peer_cards_reach_everybody_and_are_dialled() {
     for node in &net.nodes {
         assert_eq!(node.peers.newer.len(), 3, "everybody else");
     }
-    assert_eq!(net.links(0), 2, "it was dialled, and dials somebody of whom it heard");
+    assert_eq!(
+        net.links(0),
+        2,
+        "it was dialled, and dials somebody of whom it heard"
+    );
     // A node that moved says so with the next block that others take for a date.
     net.nodes[0].set_current(secs(1_300), stamp(500));
     net.settle();
-    let moved = net.nodes[3].peers.newer.iter().find(|((key, _), _)| *key == net.nodes[0].key()).unwrap();
+    let moved = net.nodes[3]
+        .peers
+        .newer
+        .iter()
+        .find(|((key, _), _)| *key == net.nodes[0].key())
+        .unwrap();
     assert_eq!(moved.1.card.created_on(), 500);
 }
 
@@ -237,7 +345,8 @@ fn a_slow_line_is_spared() {
     net.nodes[0].publish(secs(1), &block);
     net.nodes[0].set_current(secs(1), stamp(1));
     net.settle();
-    let told = |event: fn(&Ws2pEvent) -> bool| net.events.iter().any(|(at, it)| *at == 1 && event(it));
+    let told =
+        |event: fn(&Ws2pEvent) -> bool| net.events.iter().any(|(at, it)| *at == 1 && event(it));
     assert!(!told(|event| matches!(event, Ws2pEvent::Document { .. })));
     assert!(told(|event| matches!(event, Ws2pEvent::Head { .. })));
 }
@@ -252,7 +361,10 @@ fn who_is_refused_or_has_to_go_is_told_why() {
     assert_eq!(said(&mut node), [Payload::Ko(1)], "full");
     node.set_members(secs(1), [other.0.key()].into());
     other.come(&mut node, 1, connect(0));
-    assert!(said(&mut node).contains(&Payload::Ko(2)), "somebody who counts more came");
+    assert!(
+        said(&mut node).contains(&Payload::Ko(2)),
+        "somebody who counts more came"
+    );
     let link = node.handle_accepted_v2(secs(2)).unwrap();
     Speaker::new("4").say(&mut node, 2, link, Payload::Connect(connect(1)));
     said(&mut node);

@@ -13,7 +13,9 @@ use super::*;
 use crate::crypto::{Pure, sha256};
 use crate::dialect::ws2p::tests::net::Ws2pNet;
 use crate::dialect::ws2p::tests::queries::Blocks;
-use crate::dialect::ws2p::tests::{Ws2pPuppet, actions, config, ended, events, machine, secs, stamp};
+use crate::dialect::ws2p::tests::{
+    Ws2pPuppet, actions, config, ended, events, machine, secs, stamp,
+};
 use crate::dialect::ws2p::*;
 use crate::ids::LinkId;
 use crate::time::Instant;
@@ -26,15 +28,27 @@ fn url(node: usize) -> String {
 
 /// A node that speaks version 2, as number `n` of a [`Ws2pNet`].
 fn newer(node: usize) -> Ws2pConfig {
-    let endpoint = format!("WS2P V2 WS 0x6 n{node}.example 80 v2").parse().unwrap();
+    let endpoint = format!("WS2P V2 WS 0x6 n{node}.example 80 v2")
+        .parse()
+        .unwrap();
     Ws2pConfig {
-        v2: Some(V2Config { endpoints: vec![endpoint], takes_clear: true, ..V2Config::default() }),
+        v2: Some(V2Config {
+            endpoints: vec![endpoint],
+            takes_clear: true,
+            ..V2Config::default()
+        }),
         ..config(node as u32)
     }
 }
 
 fn net(configs: Vec<Ws2pConfig>) -> Ws2pNet {
-    Ws2pNet::new(configs.into_iter().enumerate().map(|(at, config)| machine(&(at + 1).to_string(), config)).collect())
+    Ws2pNet::new(
+        configs
+            .into_iter()
+            .enumerate()
+            .map(|(at, config)| machine(&(at + 1).to_string(), config))
+            .collect(),
+    )
 }
 
 /// Genuine blocks that follow from one another. Branches differ from their first block on.
@@ -42,7 +56,10 @@ fn chain(count: u64, branch: &str) -> Blocks {
     let mut previous = [0; 32];
     let blocks = (0..count).map(|number| {
         let block = block(number, branch, previous);
-        previous = Document::from_json(DocumentKind::Block, &block, "g1", &Pure).unwrap().stamp().hash;
+        previous = Document::from_json(DocumentKind::Block, &block, "g1", &Pure)
+            .unwrap()
+            .stamp()
+            .hash;
         block
     });
     Blocks(blocks.collect())
@@ -50,7 +67,9 @@ fn chain(count: u64, branch: &str) -> Blocks {
 
 /// A block with its content, which has a parameter for its branch.
 fn block(number: u64, branch: &str, previous: [u8; 32]) -> String {
-    let (issuer, word) = (Ws2pPuppet::new("9"), |hash| Blockstamp { number: 0, hash }.to_string().split_off(2));
+    let (issuer, word) = (Ws2pPuppet::new("9"), |hash| {
+        Blockstamp { number: 0, hash }.to_string().split_off(2)
+    });
     let key = issuer.key().to_string();
     let mut block = serde_json::json!({
         "version": 10, "currency": "g1", "number": number, "powMin": 1, "time": 1, "medianTime": 1, "dividend": null,
@@ -59,7 +78,8 @@ fn block(number: u64, branch: &str, previous: [u8; 32]) -> String {
         "joiners": [], "actives": [], "leavers": [], "revoked": [], "excluded": [], "certifications": [],
         "transactions": [], "nonce": 1,
     });
-    let inner = word(crate::dialect::ws2p::block::content_hash(block.as_object().unwrap()).unwrap());
+    let inner =
+        word(crate::dialect::ws2p::block::content_hash(block.as_object().unwrap()).unwrap());
     let text = format!("InnerHash: {inner}\nNonce: 1\n");
     let signature = issuer.sign(&text);
     block["hash"] = word(sha256(&[text.as_bytes(), signature.as_bytes(), b"\n"])).into();
@@ -77,7 +97,13 @@ impl Speaker {
 
     fn envelope(&self, payload: Payload) -> Envelope {
         let (currency_name, issuer_pubkey) = ("g1".into(), self.0.key().into());
-        Envelope { version: VERSION, currency_name, issuer_node_id: 7, issuer_pubkey, payload }
+        Envelope {
+            version: VERSION,
+            currency_name,
+            issuer_node_id: 7,
+            issuer_pubkey,
+            payload,
+        }
     }
 
     fn say(&self, node: &mut Ws2p, at: u64, link: LinkId, payload: Payload) {
@@ -102,14 +128,27 @@ impl Speaker {
 
 fn connect(flags: u8) -> Connect {
     let flags_queries = if flags == 0 { vec![] } else { vec![flags] };
-    Connect { challenge: [5; 32], api_features: [7, 0, 0, 0], flags_queries, peer_card: None, chunkstamp: None }
+    Connect {
+        challenge: [5; 32],
+        api_features: [7, 0, 0, 0],
+        flags_queries,
+        peer_card: None,
+        chunkstamp: None,
+    }
 }
 
 /// What a node says in clear; nothing else may be left.
 fn said(node: &mut Ws2p) -> Vec<Payload> {
-    let only = |action| if let Ws2pAction::SendBinary { bytes, .. } = action { Some(bytes) } else { None };
+    let only = |action| {
+        if let Ws2pAction::SendBinary { bytes, .. } = action {
+            Some(bytes)
+        } else {
+            None
+        }
+    };
     let all = actions(node).into_iter().filter_map(only);
-    all.map(|bytes| Envelope::read_signed(&bytes, &Pure).unwrap().payload).collect()
+    all.map(|bytes| Envelope::read_signed(&bytes, &Pure).unwrap().payload)
+        .collect()
 }
 
 /// A node, and a peer that is connected in clear.

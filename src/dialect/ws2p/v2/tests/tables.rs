@@ -13,8 +13,14 @@ fn index(value: &impl serde::Serialize) -> u32 {
 
 #[test]
 fn table_of_payload_types() {
-    let request = ChainRequest { id: 1, body: RequestBody::EmptyRequest };
-    let response = super::super::request::ReqRes { id: 1, body: ReqResBody::EmptyResponse };
+    let request = ChainRequest {
+        id: 1,
+        body: RequestBody::EmptyRequest,
+    };
+    let response = super::super::request::ReqRes {
+        id: 1,
+        body: ReqResBody::EmptyResponse,
+    };
     let all = [
         (Payload::Connect(connect(0)), "CONNECT"),
         (Payload::Ack([0; 32]), "ACK"),
@@ -34,7 +40,13 @@ fn table_of_payload_types() {
         (Payload::PendingTxs(vec![]), "PENDING_TXS"),
     ];
     for (number, (payload, name)) in (0..).zip(&all) {
-        assert_eq!((index(payload), &serde_json::to_value(payload).unwrap()["type"]), (number, &(*name).into()));
+        assert_eq!(
+            (
+                index(payload),
+                &serde_json::to_value(payload).unwrap()["type"]
+            ),
+            (number, &(*name).into())
+        );
     }
 }
 
@@ -49,9 +61,15 @@ fn table_of_connect_kinds() {
         (ConnectKind::Chunk(last), 3, Some(last)),
         (ConnectKind::SendChunks, 5, None),
     ] {
-        let Payload::Connect(said) = Negotiation::new([0; 32], None, kind).connect(7, None) else { panic!("{kind:?}") };
+        let Payload::Connect(said) = Negotiation::new([0; 32], None, kind).connect(7, None) else {
+            panic!("{kind:?}")
+        };
         let expected = if flags == 0 { vec![] } else { vec![flags] };
-        assert_eq!((&said.flags_queries, said.chunkstamp), (&expected, chunkstamp.map(Into::into)), "{kind:?}");
+        assert_eq!(
+            (&said.flags_queries, said.chunkstamp),
+            (&expected, chunkstamp.map(Into::into)),
+            "{kind:?}"
+        );
         assert_eq!(ConnectKind::read(&said), kind);
     }
     // Who is called comes for nothing, which reads as who comes to stay.
@@ -60,8 +78,21 @@ fn table_of_connect_kinds() {
 
 #[test]
 fn table_of_api_features() {
-    assert_eq!([EndpointV2::DEFLATE, EndpointV2::SLOW_LINES, EndpointV2::BINCODE], [1, 2, 4]);
-    for (own, other, both) in [(7, 5, Some(5)), (5, 7, None), (6, 6, Some(6)), (2, 0, Some(0)), (6, 0xff, Some(6))] {
+    assert_eq!(
+        [
+            EndpointV2::DEFLATE,
+            EndpointV2::SLOW_LINES,
+            EndpointV2::BINCODE
+        ],
+        [1, 2, 4]
+    );
+    for (own, other, both) in [
+        (7, 5, Some(5)),
+        (5, 7, None),
+        (6, 6, Some(6)),
+        (2, 0, Some(0)),
+        (6, 0xff, Some(6)),
+    ] {
         assert_eq!(merge(own, other), both, "{own} {other}");
     }
 }
@@ -76,14 +107,27 @@ fn table_of_network_features() {
         (12, "S TOR"),
     ] {
         let endpoint: EndpointV2 = format!("WS2P V2 {word} host 80").parse().unwrap();
-        assert_eq!((endpoint.network_features, endpoint.version), (vec![bit], 2));
+        assert_eq!(
+            (endpoint.network_features, endpoint.version),
+            (vec![bit], 2)
+        );
     }
-    assert_eq!([EndpointV2::HTTP, EndpointV2::WEBSOCKET, EndpointV2::TLS, EndpointV2::TOR], [1, 2, 4, 8]);
+    assert_eq!(
+        [
+            EndpointV2::HTTP,
+            EndpointV2::WEBSOCKET,
+            EndpointV2::TLS,
+            EndpointV2::TOR
+        ],
+        [1, 2, 4, 8]
+    );
 }
 
 #[test]
 fn table_of_endpoint_fields() {
-    let endpoint: EndpointV2 = "WS2P V2 WS S 0x0102 1.2.3.4 [::1] a.example 20900 ws2p".parse().unwrap();
+    let endpoint: EndpointV2 = "WS2P V2 WS S 0x0102 1.2.3.4 [::1] a.example 20900 ws2p"
+        .parse()
+        .unwrap();
     let expected = EndpointV2 {
         api: "WS2P".into(),
         version: 2,
@@ -97,8 +141,14 @@ fn table_of_endpoint_fields() {
     };
     assert_eq!(endpoint, expected);
     let url = |line: &str| line.parse::<EndpointV2>().unwrap().url();
-    assert_eq!(url("WS2P V2 WS 1.2.3.4 [::1] 80").as_deref(), Some("ws://1.2.3.4:80"));
-    assert_eq!(url("WS2P V2 [::1] 443 ws2p").as_deref(), Some("wss://[::1]:443/ws2p"));
+    assert_eq!(
+        url("WS2P V2 WS 1.2.3.4 [::1] 80").as_deref(),
+        Some("ws://1.2.3.4:80")
+    );
+    assert_eq!(
+        url("WS2P V2 [::1] 443 ws2p").as_deref(),
+        Some("wss://[::1]:443/ws2p")
+    );
     assert_eq!(url("WS2P V2 80"), None);
     for bad in [
         "",
@@ -121,14 +171,24 @@ fn table_of_endpoint_fields() {
         "WS2P host 1.2.3.4 80",
         "WS2P a\nb 80",
     ] {
-        assert_eq!(bad.parse::<EndpointV2>(), Err(Malformed("an endpoint of version 2")), "{bad}");
+        assert_eq!(
+            bad.parse::<EndpointV2>(),
+            Err(Malformed("an endpoint of version 2")),
+            "{bad}"
+        );
     }
 }
 
 #[test]
 fn table_of_ko_reasons() {
     use KoReason::*;
-    for (number, reason) in [(0, Timeout), (1, Full), (2, LowPriority), (3, OtherBranch), (4, Unknown(4))] {
+    for (number, reason) in [
+        (0, Timeout),
+        (1, Full),
+        (2, LowPriority),
+        (3, OtherBranch),
+        (4, Unknown(4)),
+    ] {
         assert_eq!(KoReason::from(number), reason);
     }
     let number = |why| KoReason::of(why);
@@ -145,14 +205,45 @@ fn table_of_requests() {
     for (number, ask, query) in [
         (0, RequestBody::EmptyRequest, None),
         (1, RequestBody::CurrentBlockstamp, Some(Query::Current)),
-        (2, RequestBody::BlocksHashs { begin_block_id: 5, blocks_count: 6 }, Some(Query::Hashes { count: 6, from: 5 })),
-        (3, RequestBody::Chunk { begin_block_id: 5, blocks_count: 6 }, Some(Query::Blocks { count: 6, from: 5 })),
-        (4, RequestBody::ChunkByHash(last.into()), Some(Query::Chunk { last })),
-        (5, RequestBody::WotPool { folders_count: 10, min_cert: 3 }, Some(Query::Folders { most: 10, min_cert: 3 })),
+        (
+            2,
+            RequestBody::BlocksHashs {
+                begin_block_id: 5,
+                blocks_count: 6,
+            },
+            Some(Query::Hashes { count: 6, from: 5 }),
+        ),
+        (
+            3,
+            RequestBody::Chunk {
+                begin_block_id: 5,
+                blocks_count: 6,
+            },
+            Some(Query::Blocks { count: 6, from: 5 }),
+        ),
+        (
+            4,
+            RequestBody::ChunkByHash(last.into()),
+            Some(Query::Chunk { last }),
+        ),
+        (
+            5,
+            RequestBody::WotPool {
+                folders_count: 10,
+                min_cert: 3,
+            },
+            Some(Query::Folders {
+                most: 10,
+                min_cert: 3,
+            }),
+        ),
     ] {
         assert_eq!((index(&ask), ask.to_query()), (number, query));
         if let Some(query) = query {
-            assert_eq!(ChainRequest::new(QueryId(9), query), Some(ChainRequest { id: 9, body: ask }));
+            assert_eq!(
+                ChainRequest::new(QueryId(9), query),
+                Some(ChainRequest { id: 9, body: ask })
+            );
         }
     }
     // What version 1 alone can ask has no number here.
@@ -161,17 +252,41 @@ fn table_of_requests() {
 
 #[test]
 fn table_of_responses_and_their_status_codes() {
-    let (store, read) = (chain(3, "a"), |text: &str| Document::from_json(DocumentKind::Block, text, "g1", &Pure).ok());
+    let (store, read) = (chain(3, "a"), |text: &str| {
+        Document::from_json(DocumentKind::Block, text, "g1", &Pure).ok()
+    });
     let last = store.stamp(2).unwrap();
     let hashes = [0, 1, 2].map(|number| store.stamp(number).unwrap().hash);
     let all = || Query::Blocks { count: 9, from: 0 };
     for (code, query, response) in [
         (0, Query::Chunk { last: stamp(2) }, Response::Nothing),
-        (1, Query::Blocks { count: 5_001, from: 0 }, Response::Error("\"Count is too high\"".into())),
+        (
+            1,
+            Query::Blocks {
+                count: 5_001,
+                from: 0,
+            },
+            Response::Error("\"Count is too high\"".into()),
+        ),
         (2, Query::Current, Response::Newest(last)),
-        (3, Query::Hashes { count: 9, from: 1 }, Response::Hashes(hashes[1..].into())),
-        (4, all(), Response::Documents(store.0.iter().map(|block| read(block).unwrap()).collect())),
-        (5, Query::Folders { most: 9, min_cert: 0 }, Response::Json(r#"{"identities":[]}"#.into())),
+        (
+            3,
+            Query::Hashes { count: 9, from: 1 },
+            Response::Hashes(hashes[1..].into()),
+        ),
+        (
+            4,
+            all(),
+            Response::Documents(store.0.iter().map(|block| read(block).unwrap()).collect()),
+        ),
+        (
+            5,
+            Query::Folders {
+                most: 9,
+                min_cert: 0,
+            },
+            Response::Json(r#"{"identities":[]}"#.into()),
+        ),
     ] {
         let answer = ReqResBody::new(query, &store);
         assert_eq!(index(&answer), code, "{query:?}");
@@ -184,10 +299,22 @@ fn table_of_head_v3_fields() {
     let key = Ws2pPuppet::new("1").key();
     let line = format!("3:g1:1:2:3:4:5f:{key}:{}:dunitrust:0.3.0", stamp(50));
     let head = HeadLine::parse(&line).unwrap();
-    assert_eq!((head.version, head.api, head.conf, head.free), (3, "g1", Some([1, 2]), Some([3, 4])));
-    assert_eq!((head.node, head.pubkey, head.stamp), (Ws2pId(0x5f), key.to_string().as_str(), stamp(50)));
+    assert_eq!(
+        (head.version, head.api, head.conf, head.free),
+        (3, "g1", Some([1, 2]), Some([3, 4]))
+    );
+    assert_eq!(
+        (head.node, head.pubkey, head.stamp),
+        (Ws2pId(0x5f), key.to_string().as_str(), stamp(50))
+    );
     assert_eq!(head.software, ["dunitrust", "0.3.0"]);
-    for (part, other) in [(":1:2:", ":1:256:"), (":5f:", ":05f:"), (":5f:", ":+5f:"), (":g1:", "::"), (":0.3.0", "")] {
+    for (part, other) in [
+        (":1:2:", ":1:256:"),
+        (":5f:", ":05f:"),
+        (":5f:", ":+5f:"),
+        (":g1:", "::"),
+        (":0.3.0", ""),
+    ] {
         assert_eq!(HeadLine::parse(&line.replace(part, other)), None, "{other}");
     }
 }
@@ -208,13 +335,22 @@ fn table_of_the_handshakes_states() {
     let after = |words: &str, last: char| {
         let mut negotiation = Negotiation::new([1; 32], None, ConnectKind::Server);
         let mut hear = |word| negotiation.handle((key, 7), say(word), |_| Ok(()));
-        words.chars().for_each(|word| assert!(hear(word).is_ok(), "{words}"));
+        words
+            .chars()
+            .for_each(|word| assert!(hear(word).is_ok(), "{words}"));
         hear(last)
     };
     let out_of_turn = Err(LinkEnd::Errors(ProtocolError::OutOfTurn));
-    for (heard, good) in
-        [("", "C"), ("C", "ASO"), ("CA", "SO"), ("CS", "AO"), ("CO", "A"), ("CAS", "O"), ("CAO", ""), ("CSO", "A")]
-    {
+    for (heard, good) in [
+        ("", "C"),
+        ("C", "ASO"),
+        ("CA", "SO"),
+        ("CS", "AO"),
+        ("CO", "A"),
+        ("CAS", "O"),
+        ("CAO", ""),
+        ("CSO", "A"),
+    ] {
         for word in ['C', 'A', 'S', 'O'] {
             let next = match word {
                 _ if !good.contains(word) => out_of_turn.clone(),
@@ -232,9 +368,20 @@ fn table_of_the_handshakes_states() {
     let target = SyncTarget::of(&chain(3, "a"), ConnectKind::Sync(None)).unwrap();
     let mut fetches = Negotiation::new([1; 32], None, ConnectKind::Sync(None));
     fetches.handle((key, 7), say('C'), |_| Ok(())).unwrap();
-    let accepted = Payload::Ok(Accepted { prefix: None, sync_target: Some(target.clone()) });
-    assert_eq!(fetches.handle((key, 7), accepted, |_| Ok(())), Ok(Next::Fetch(Some(target))));
+    let accepted = Payload::Ok(Accepted {
+        prefix: None,
+        sync_target: Some(target.clone()),
+    });
+    assert_eq!(
+        fetches.handle((key, 7), accepted, |_| Ok(())),
+        Ok(Next::Fetch(Some(target)))
+    );
     let mut serves = Negotiation::new([1; 32], None, ConnectKind::Incoming);
-    serves.handle((key, 7), Payload::Connect(connect(1)), |_| Ok(())).unwrap();
-    assert_eq!(serves.handle((key, 7), say('A'), |_| Ok(())), Ok(Next::Serve(None)));
+    serves
+        .handle((key, 7), Payload::Connect(connect(1)), |_| Ok(()))
+        .unwrap();
+    assert_eq!(
+        serves.handle((key, 7), say('A'), |_| Ok(())),
+        Ok(Next::Serve(None))
+    );
 }

@@ -24,10 +24,17 @@ fn every_published_message_is_read_and_written_to_the_byte() {
         let bytes = unhex(text(&vector["bincode"]));
         let message = Envelope::read_signed(&bytes, &Pure).unwrap();
         assert_eq!(PubKey::from(message.issuer_pubkey), PubKey::of(&identity));
-        assert_eq!(hex(&message.to_signed(&*signer)), hex(&bytes), "{message:?}");
+        assert_eq!(
+            hex(&message.to_signed(&*signer)),
+            hex(&bytes),
+            "{message:?}"
+        );
         let cbor = message.to_bytes(Encoding::Cbor);
         assert_eq!(Envelope::read(&cbor).as_ref(), Ok(&message));
-        assert_eq!(Envelope::read(&message.to_bytes(Encoding::Bincode)).as_ref(), Ok(&message));
+        assert_eq!(
+            Envelope::read(&message.to_bytes(Encoding::Bincode)).as_ref(),
+            Ok(&message)
+        );
         vector["message"] = serde_json::to_value(&message).unwrap();
         vector["cbor"] = hex(&cbor).into();
     }
@@ -35,7 +42,11 @@ fn every_published_message_is_read_and_written_to_the_byte() {
         let bytes = unhex(text(&vector["bincode"]));
         let mut reader = BincodeReader(&bytes);
         let payload = Payload::deserialize(&mut reader).unwrap();
-        assert_eq!((reader.0.len(), bincode::to_vec(&payload)), (0, bytes), "{payload:?}");
+        assert_eq!(
+            (reader.0.len(), bincode::to_vec(&payload)),
+            (0, bytes),
+            "{payload:?}"
+        );
         vector["message"] = serde_json::to_value(&payload).unwrap();
     }
     check("ws2p/v2.json", &vectors);
@@ -45,32 +56,59 @@ fn every_published_message_is_read_and_written_to_the_byte() {
 fn endpoints_cards_and_heads_are_written_as_dunitrust_does() {
     let vectors = committed("ws2p/v2.json");
     for line in vectors["endpoints"].as_array().unwrap() {
-        assert_eq!(text(line).parse::<EndpointV2>().unwrap().to_string(), text(line));
+        assert_eq!(
+            text(line).parse::<EndpointV2>().unwrap().to_string(),
+            text(line)
+        );
     }
     let head = &vectors["head"];
-    let key: PubKey = HeadLine::parse(text(&head["line"])).unwrap().pubkey.parse().unwrap();
+    let key: PubKey = HeadLine::parse(text(&head["line"]))
+        .unwrap()
+        .pubkey
+        .parse()
+        .unwrap();
     let signature = crate::dialect::ws2p::text::read_signature(text(&head["signature"])).unwrap();
-    let [line, end] = [text(&head["line"]), &(String::from(text(&head["line"])) + "\n")];
+    let [line, end] = [
+        text(&head["line"]),
+        &(String::from(text(&head["line"])) + "\n"),
+    ];
     assert!(Pure.verify(key.as_bytes(), end.as_bytes(), &signature));
-    assert!(!Pure.verify(key.as_bytes(), line.as_bytes(), &signature), "the end of the line is signed, too");
+    assert!(
+        !Pure.verify(key.as_bytes(), line.as_bytes(), &signature),
+        "the end of the line is signed, too"
+    );
     let card = &vectors["card"];
-    let endpoints: Vec<EndpointV2> =
-        card["endpoints"].as_array().unwrap().iter().map(|line| text(line).parse().unwrap()).collect();
+    let endpoints: Vec<EndpointV2> = card["endpoints"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|line| text(line).parse().unwrap())
+        .collect();
     let signer = Ws2pPuppet::new("dunitrust");
     let me = (signer.key(), Ws2pId(0));
     let made = card::PeerCard::sign(signer.me().signer, "g1", me, 50, &endpoints, &[]);
-    assert_eq!((made.text().as_str(), signer.key().to_string().as_str()), (text(&card["text"]), text(&card["issuer"])));
-    assert_eq!(serde_json::to_value(&made).unwrap()["signature"]["content"], {
-        let signature = crate::dialect::ws2p::text::read_signature(text(&card["signature"])).unwrap();
-        json!(signature.to_vec())
-    });
+    assert_eq!(
+        (made.text().as_str(), signer.key().to_string().as_str()),
+        (text(&card["text"]), text(&card["issuer"]))
+    );
+    assert_eq!(
+        serde_json::to_value(&made).unwrap()["signature"]["content"],
+        {
+            let signature =
+                crate::dialect::ws2p::text::read_signature(text(&card["signature"])).unwrap();
+            json!(signature.to_vec())
+        }
+    );
     assert!(made.is_genuine("g1", &Pure) && !made.is_genuine("g1-test", &Pure));
     // A HEAD goes through its binary form and is the same.
     let signed = serde_json::json!({ "message": line, "sig": head["signature"], "step": 1 });
     let raw = crate::dialect::ws2p::head::RawWs2pHead::deserialize(&signed).unwrap();
     let wire = head::HeadV3::new(&raw.to_head()).unwrap();
     assert_eq!((wire.line().as_str(), wire.step), (line, 2));
-    assert_eq!(wire.to_head().unwrap().line(), HeadLine::parse(line).unwrap());
+    assert_eq!(
+        wire.to_head().unwrap().line(),
+        HeadLine::parse(line).unwrap()
+    );
 }
 
 #[test]
@@ -81,9 +119,15 @@ fn the_secure_layer_writes_derives_and_seals_as_pkstl_does() {
     let connect = pkstl::message(1, &[&[0; 32], &[0; 4], &key, &data]);
     let ack = pkstl::message(2, &[&sha256(&[&[0; 32]]), &data]);
     let user = pkstl::message(0, &[&123_456_u64.to_be_bytes(), &data]);
-    assert_eq!([hex(&connect), hex(&ack), hex(&user)], ["connect", "ack", "user"].map(|name| text(&vectors[name])));
+    assert_eq!(
+        [hex(&connect), hex(&ack), hex(&user)],
+        ["connect", "ack", "user"].map(|name| text(&vectors[name]))
+    );
     let keys = array(text(&vectors["keys"]));
-    assert_eq!(hex(&pkstl::seal(&keys, text(&vectors["text"]).as_bytes())), text(&vectors["sealed"]));
+    assert_eq!(
+        hex(&pkstl::seal(&keys, text(&vectors["text"]).as_bytes())),
+        text(&vectors["sealed"])
+    );
     // The two keys of RFC 7748, section 6.1, and what Python makes of them.
     let exchange = &vectors["exchange"];
     let [one, other] = [0, 1].map(|at| array::<32>(text(&exchange["public"][at])));

@@ -20,7 +20,13 @@ fn claims(bot: usize, change: impl Fn(&mut Random, &mut DataHead) + 'static) -> 
             DataMessage::Claim(claim) if claim.member == identity(bot).id() => {
                 let mut head = claim.head;
                 change(random, &mut head);
-                DataMessage::Claim(Claim::new(&community(), &*signer, claim.poll, claim.member, head))
+                DataMessage::Claim(Claim::new(
+                    &community(),
+                    &*signer,
+                    claim.poll,
+                    claim.member,
+                    head,
+                ))
             }
             DataMessage::Here(mut head) => {
                 change(random, &mut head);
@@ -128,7 +134,11 @@ fn i8_no_liar_keeps_the_others_from_being_synchronised() {
                 // Back by the liar and by an honest one.
                 town.link(liar, last);
                 town.link(others[0], last);
-                assert!(is_agreed(&mut town), "{context}, later: {}", town.describe());
+                assert!(
+                    is_agreed(&mut town),
+                    "{context}, later: {}",
+                    town.describe()
+                );
             }
         }
     }
@@ -143,29 +153,65 @@ fn nobody_asks_in_anothers_name_and_a_poll_is_passed_on_once() {
     town.run(Duration::from_secs(20));
     let ann = identity(0);
     let signer = ToyCrypto.signer(ann.seed());
-    let poll = |at, nonce| Poll::new(&community(), &*signer, ann.id(), UnixMillis(at), EntryVersion(1), [nonce; 8]);
+    let poll = |at, nonce| {
+        Poll::new(
+            &community(),
+            &*signer,
+            ann.id(),
+            UnixMillis(at),
+            EntryVersion(1),
+            [nonce; 8],
+        )
+    };
     let wall = town.clock(1).wall.0;
     let now = town.clock(1);
-    let link = *town.replica(1).peers.iter().find(|(_, peer)| peer.key == ann.id()).unwrap().0;
+    let link = *town
+        .replica(1)
+        .peers
+        .iter()
+        .find(|(_, peer)| peer.key == ann.id())
+        .unwrap()
+        .0;
     let hear = |town: &mut ReplicaTown, poll: Poll| {
-        let result = town.replica(1).handle_message(now, link, DataMessage::Poll(poll));
-        let other = *town.replica(1).peers.keys().find(|other| **other != link).unwrap();
+        let result = town
+            .replica(1)
+            .handle_message(now, link, DataMessage::Poll(poll));
+        let other = *town
+            .replica(1)
+            .peers
+            .keys()
+            .find(|other| **other != link)
+            .unwrap();
         let passed = core::iter::from_fn(|| town.replica(1).next_message(now.instant, other));
-        (result, passed.filter(|message| matches!(message, DataMessage::Poll(_))).count())
+        (
+            result,
+            passed
+                .filter(|message| matches!(message, DataMessage::Poll(_)))
+                .count(),
+        )
     };
     let read = |poll: &[u8]| Poll::read(&mut FixedReader::new(poll)).unwrap();
     let mut forged = poll(wall, 1).to_bytes();
     forged[50] ^= 1;
-    assert_eq!(hear(&mut town, read(&forged)), (Err(DataRefusal::Forged), 0));
+    assert_eq!(
+        hear(&mut town, read(&forged)),
+        (Err(DataRefusal::Forged), 0)
+    );
     assert_eq!(hear(&mut town, poll(wall, 1)), (Ok(()), 1));
     assert_eq!(hear(&mut town, poll(wall, 1)), (Ok(()), 0));
     // An older one is no question any more.
     assert_eq!(hear(&mut town, poll(wall - 1, 2)), (Ok(()), 0));
     assert_eq!(hear(&mut town, poll(wall + 1, 3)), (Ok(()), 1));
-    assert_eq!(hear(&mut town, poll(wall + 2, 4)), (Err(DataRefusal::Unwanted), 0));
+    assert_eq!(
+        hear(&mut town, poll(wall + 2, 4)),
+        (Err(DataRefusal::Unwanted), 0)
+    );
     let mut stranger = poll(wall + 3, 5).to_bytes();
     stranger[..32].copy_from_slice(identity(99).id().as_bytes());
-    assert_eq!(hear(&mut town, read(&stranger)), (Err(DataRefusal::Unwanted), 0));
+    assert_eq!(
+        hear(&mut town, read(&stranger)),
+        (Err(DataRefusal::Unwanted), 0)
+    );
 }
 
 /// Two bots that both have one's newest poll, and told each other so, would never stop.
@@ -178,14 +224,24 @@ fn the_newest_poll_of_a_bot_is_known_however_old_it_is() {
     let (now, asker) = (town.clock(1), identity(0).id());
     let poll = *town.replica(1).relay.newest(&asker).expect("it asked");
     let back = link(&mut town, 1, 0);
-    assert_eq!(town.replica(1).handle_message(now, back, DataMessage::Poll(poll)), Ok(()));
+    assert_eq!(
+        town.replica(1)
+            .handle_message(now, back, DataMessage::Poll(poll)),
+        Ok(())
+    );
     assert_eq!(town.replica(1).next_message(now.instant, back), None);
 }
 
 /// The other end of a bot's link to a peer.
 fn link(town: &mut ReplicaTown, bot: usize, peer: usize) -> LinkId {
     let key = identity(peer).id();
-    *town.replica(bot).peers.iter().find(|(_, peer)| peer.key == key).expect("they are linked").0
+    *town
+        .replica(bot)
+        .peers
+        .iter()
+        .find(|(_, peer)| peer.key == key)
+        .expect("they are linked")
+        .0
 }
 
 #[test]
@@ -196,15 +252,26 @@ fn a_value_that_is_not_its_hash_comes_from_another() {
         DataMessage::Value { value, at, bytes } if at > 0 => {
             let mut bytes = bytes.to_vec();
             bytes[9] ^= 1;
-            [DataMessage::Value { value, at, bytes: bytes.into() }].into()
+            [DataMessage::Value {
+                value,
+                at,
+                bytes: bytes.into(),
+            }]
+            .into()
         }
         other => [other].into(),
     });
     // Its first part again and again: it is never late, and never done.
     let begun: Twist = Box::new(|_, message| match message {
-        DataMessage::Value { value, at, bytes } if at == 0 => {
-            [DataMessage::Value { value, at, bytes: bytes.clone() }, DataMessage::Value { value, at, bytes }].into()
-        }
+        DataMessage::Value { value, at, bytes } if at == 0 => [
+            DataMessage::Value {
+                value,
+                at,
+                bytes: bytes.clone(),
+            },
+            DataMessage::Value { value, at, bytes },
+        ]
+        .into(),
         other => [other].into(),
     });
     for (twist, refusal) in [(changed, DataRefusal::Forged), (begun, DataRefusal::Layout)] {
@@ -223,7 +290,10 @@ fn a_value_that_is_not_its_hash_comes_from_another() {
         town.replica(2).load(now, hash);
         town.attend(2);
         town.run(Duration::from_secs(1));
-        let brought = DataEvent::Value { hash, value: Some(value.clone()) };
+        let brought = DataEvent::Value {
+            hash,
+            value: Some(value.clone()),
+        };
         assert!(town.bots[2].events.contains(&brought), "{refusal:?}");
     }
 }
@@ -254,37 +324,73 @@ fn a_holder_that_answers_drop_by_drop_is_left_after_ten_minutes() {
     let mut town = ReplicaTown::new(2, 1);
     town.put(1, "tea", "hot");
     town.bots[1].twist = Some(Box::new(|_, message| {
-        if matches!(message, DataMessage::Here(_) | DataMessage::Claim(_)) { [message].into() } else { Vec::new() }
+        if matches!(message, DataMessage::Here(_) | DataMessage::Claim(_)) {
+            [message].into()
+        } else {
+            Vec::new()
+        }
     }));
     town.link(0, 1);
     while town.replica(0).session.is_none() {
         town.run(Duration::from_millis(100));
     }
     let (began, liar) = (town.now, link(&mut town, 0, 1));
-    let failures = |town: &mut ReplicaTown| town.replica(0).peers.get(&liar).expect("it is linked").failures;
+    let failures = |town: &mut ReplicaTown| {
+        town.replica(0)
+            .peers
+            .get(&liar)
+            .expect("it is linked")
+            .failures
+    };
     while failures(&mut town) == 0 && town.now.since(began) < Duration::from_secs(3_600) {
-        let (now, to_no_question) = (town.clock(0), DataMessage::Answer([0, 0, 0, 0, 1, 0, 0, 0, 0].to_vec().into()));
-        assert_eq!(town.replica(0).handle_message(now, liar, to_no_question), Ok(()));
+        let (now, to_no_question) = (
+            town.clock(0),
+            DataMessage::Answer([0, 0, 0, 0, 1, 0, 0, 0, 0].to_vec().into()),
+        );
+        assert_eq!(
+            town.replica(0).handle_message(now, liar, to_no_question),
+            Ok(())
+        );
         town.attend(0);
         town.run(Duration::from_secs(20));
     }
-    assert!((600..=620).contains(&town.now.since(began).as_secs()), "{:?}", town.now.since(began));
+    assert!(
+        (600..=620).contains(&town.now.since(began).as_secs()),
+        "{:?}",
+        town.now.since(began)
+    );
 }
 
 /// Keys of one member that a bot can read.
 fn count(town: &mut ReplicaTown, bot: usize, author: usize) -> usize {
     let (now, author) = (town.clock(bot), identity(author).id());
-    town.replica(bot).store().list(now.wall, "notes").filter(|(owner, ..)| *owner == Some(author)).count()
+    town.replica(bot)
+        .store()
+        .list(now.wall, "notes")
+        .filter(|(owner, ..)| *owner == Some(author))
+        .count()
 }
 
 /// It says that it has everything, and has nothing of others; and it passes no question on.
 fn let_lie(town: &mut ReplicaTown, liar: usize) {
     town.crash(liar, 0);
     let (now, members) = (town.clock(liar), town.all());
-    let nothing = crate::data::Quota { entries: 0, ..Default::default() };
-    let spaces = Namespaces::default().declare("notes", crate::data::Rule::Own, nothing).expect("a good name");
-    let (mut replica, _) =
-        Replica::restore(Arc::new(ToyCrypto), &identity(liar), community(), spaces, [9; 32], now, []);
+    let nothing = crate::data::Quota {
+        entries: 0,
+        ..Default::default()
+    };
+    let spaces = Namespaces::default()
+        .declare("notes", crate::data::Rule::Own, nothing)
+        .expect("a good name");
+    let (mut replica, _) = Replica::restore(
+        Arc::new(ToyCrypto),
+        &identity(liar),
+        community(),
+        spaces,
+        [9; 32],
+        now,
+        [],
+    );
     replica.set_members(now, members);
     town.bots[liar].replica = Some(replica);
     let mut boast = claims(liar, |_, head| head.is_synchronised = true);
@@ -308,13 +414,19 @@ fn no_member_takes_away_what_others_wrote_or_brings_back_what_they_deleted() {
     }
     town.agree(&[0, 1, 2, 3, 4], SOON);
     let now = town.clock(0);
-    town.replica(0).delete(now, "notes", "3").expect("it is there");
+    town.replica(0)
+        .delete(now, "notes", "3")
+        .expect("it is there");
     town.attend(0);
     town.run(Duration::from_secs(60));
     town.crash(away, 0);
     let has_all = |town: &mut ReplicaTown, bots: &[usize]| {
         for bot in bots {
-            assert_eq!([0, 1, 2, 3].map(|author| count(town, *bot, author)), [9, 10, 10, 10], "{bot}");
+            assert_eq!(
+                [0, 1, 2, 3].map(|author| count(town, *bot, author)),
+                [9, 10, 10, 10],
+                "{bot}"
+            );
         }
     };
     let_lie(&mut town, liar);
@@ -343,19 +455,33 @@ fn what_was_deleted_long_ago_is_brought_back_by_nobody() {
     town.grow_tree(0..4, 1);
     town.put(0, "key", "old");
     town.agree(&[0, 1, 2, 3], SOON);
-    let (now, place) =
-        (town.clock(0), crate::data::Places::new(&community()).key_id("notes", &identity(0).id(), "key"));
-    let header = town.replica(0).store.header(&place).expect("it was written");
-    town.replica(0).delete(now, "notes", "key").expect("it is there");
+    let (now, place) = (
+        town.clock(0),
+        crate::data::Places::new(&community()).key_id("notes", &identity(0).id(), "key"),
+    );
+    let header = town
+        .replica(0)
+        .store
+        .header(&place)
+        .expect("it was written");
+    town.replica(0)
+        .delete(now, "notes", "key")
+        .expect("it is there");
     town.attend(0);
     for _ in 0..5 {
         town.run(Duration::from_secs(24 * 3_600));
     }
     let (now, liar) = (town.clock(1), link(&mut town, 1, 0));
     let root = town.replica(1).store.root();
-    let entry = DataMessage::Entry { header: header.bytes().clone(), value: Bytes::new() };
+    let entry = DataMessage::Entry {
+        header: header.bytes().clone(),
+        value: Bytes::new(),
+    };
     let _ = town.replica(1).handle_message(now, liar, entry);
-    assert_eq!((town.replica(1).store.root(), count(&mut town, 1, 0)), (root, 0));
+    assert_eq!(
+        (town.replica(1).store.root(), count(&mut town, 1, 0)),
+        (root, 0)
+    );
 }
 
 /// An entry may name somebody else's value with a length that it does not have: nobody but its author is to blame.
@@ -367,7 +493,10 @@ fn a_wrong_length_keeps_nobody_from_a_value_and_closes_no_link() {
     town.link(0, 1);
     town.run(Duration::from_secs(5));
     // Bot 3 lies: it is never linked, and what it signs is brought by bot 0.
-    let wrong = Value::Outside { length: 4_000, hash };
+    let wrong = Value::Outside {
+        length: 4_000,
+        hash,
+    };
     for key in 0..8 {
         let name = alloc::format!("{key}");
         let version = EntryVersion::at(town.clock(3).wall);
@@ -382,9 +511,14 @@ fn a_wrong_length_keeps_nobody_from_a_value_and_closes_no_link() {
         };
         let header = draft.sign(&community(), &*ToyCrypto.signer(identity(3).seed()));
         let now = town.clock(0);
-        let entry = DataMessage::Entry { header: header.bytes().clone(), value: Bytes::new() };
+        let entry = DataMessage::Entry {
+            header: header.bytes().clone(),
+            value: Bytes::new(),
+        };
         let link = *town.replica(0).peers.keys().next().expect("it is linked");
-        town.replica(0).handle_message(now, link, entry).expect("a good entry");
+        town.replica(0)
+            .handle_message(now, link, entry)
+            .expect("a good entry");
         town.attend(0);
     }
     town.put(0, "long", value);
@@ -393,7 +527,11 @@ fn a_wrong_length_keeps_nobody_from_a_value_and_closes_no_link() {
     town.link(1, 2);
     town.run(Duration::from_secs(60));
     for bot in 0..3 {
-        assert!(town.replica(bot).values.has(&hash), "{bot}: {}", town.describe());
+        assert!(
+            town.replica(bot).values.has(&hash),
+            "{bot}: {}",
+            town.describe()
+        );
         assert_eq!(town.bots[bot].refusals, [], "{bot}");
     }
 }

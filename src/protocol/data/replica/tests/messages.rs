@@ -14,7 +14,10 @@ use crate::wire::FixedReader;
 const WALL: u64 = 1_760_000_000_000;
 
 fn now() -> Now {
-    Now { instant: Instant::from_millis(1), wall: UnixMillis(WALL) }
+    Now {
+        instant: Instant::from_millis(1),
+        wall: UnixMillis(WALL),
+    }
 }
 
 fn community() -> CommunityId {
@@ -30,9 +33,23 @@ fn id(seed: u8) -> BotId {
 }
 
 fn bot(seed: u8) -> Replica {
-    let share = Share { entries: 4, bytes: 1 << 20, writes_per_hour: 1_000 };
-    let namespaces = Namespaces::default().declare("notes", Rule::Own, share).expect("a good name");
-    let (mut bot, _) = Replica::restore(Arc::new(Pure), identity(seed), community(), namespaces, [seed; 32], now(), []);
+    let share = Share {
+        entries: 4,
+        bytes: 1 << 20,
+        writes_per_hour: 1_000,
+    };
+    let namespaces = Namespaces::default()
+        .declare("notes", Rule::Own, share)
+        .expect("a good name");
+    let (mut bot, _) = Replica::restore(
+        Arc::new(Pure),
+        identity(seed),
+        community(),
+        namespaces,
+        [seed; 32],
+        now(),
+        [],
+    );
     bot.set_members(now(), Members::new([1, 2, 3].map(id)));
     bot
 }
@@ -40,8 +57,15 @@ fn bot(seed: u8) -> Replica {
 fn header(seed: u8, version: u64, key: &str, value: &[u8]) -> EntryHeader {
     let value = Value::of(value).expect("short");
     let version = EntryVersion(version);
-    let draft =
-        Draft { author: id(seed), version, since: version, expiry: None, namespace: "notes", key, value: Some(&value) };
+    let draft = Draft {
+        author: id(seed),
+        version,
+        since: version,
+        expiry: None,
+        namespace: "notes",
+        key,
+        value: Some(&value),
+    };
     draft.sign(&community(), &*Pure.signer(&[seed; 32]))
 }
 
@@ -59,7 +83,14 @@ fn outside() -> EntryHeader {
 
 fn poll(seed: u8, at: u64, nonce: u8) -> Poll {
     let signer = Pure.signer(&[seed; 32]);
-    Poll::new(&community(), &*signer, id(seed), UnixMillis(at), EntryVersion(VERSION), [nonce; 8])
+    Poll::new(
+        &community(),
+        &*signer,
+        id(seed),
+        UnixMillis(at),
+        EntryVersion(VERSION),
+        [nonce; 8],
+    )
 }
 
 fn heads() -> [(&'static str, DataHead); 3] {
@@ -71,7 +102,11 @@ fn heads() -> [(&'static str, DataHead); 3] {
         is_synchronised: true,
         is_further: false,
     };
-    let lost = DataHead { root: None, is_further: true, ..head };
+    let lost = DataHead {
+        root: None,
+        is_further: true,
+        ..head
+    };
     let empty = DataHead {
         cut: EntryVersion(u64::MAX),
         root: Some(bot(1).store.root()),
@@ -80,11 +115,21 @@ fn heads() -> [(&'static str, DataHead); 3] {
         is_synchronised: false,
         is_further: false,
     };
-    [("who has everything", head), ("who is further, and cannot tell any more what it had", lost), ("empty", empty)]
+    [
+        ("who has everything", head),
+        ("who is further, and cannot tell any more what it had", lost),
+        ("empty", empty),
+    ]
 }
 
 fn claim(seed: u8, poll: PollId, head: DataHead) -> Claim {
-    Claim::new(&community(), &*Pure.signer(&[seed; 32]), poll, id(seed), head)
+    Claim::new(
+        &community(),
+        &*Pure.signer(&[seed; 32]),
+        poll,
+        id(seed),
+        head,
+    )
 }
 
 /// What gives an entry in a comparison.
@@ -95,12 +140,17 @@ fn gift(header: &EntryHeader) -> Bytes {
 /// What is left of what a bot heard from member 1: its data, what it wants of its host, and what it tells member 2 of others.
 fn left(bot: &mut Replica) -> (Root, Vec<DataAction>, Vec<DataMessage>) {
     let actions = core::iter::from_fn(|| bot.poll());
-    let actions =
-        actions.filter(|action| !matches!(action, DataAction::HasMessages(_) | DataAction::Notify(_))).collect();
+    let actions = actions
+        .filter(|action| !matches!(action, DataAction::HasMessages(_) | DataAction::Notify(_)))
+        .collect();
     bot.persisted(now(), u64::MAX);
     let said = core::iter::from_fn(|| bot.next_message(now().instant, LinkId(2)));
-    let is_anothers =
-        |said: &DataMessage| matches!(said, DataMessage::Entry { .. } | DataMessage::Poll(_) | DataMessage::Claim(_));
+    let is_anothers = |said: &DataMessage| {
+        matches!(
+            said,
+            DataMessage::Entry { .. } | DataMessage::Poll(_) | DataMessage::Claim(_)
+        )
+    };
     let said = said.filter(is_anothers).collect();
     (bot.store.root(), actions, said)
 }
@@ -117,14 +167,21 @@ fn listener() -> Replica {
 }
 
 fn hear(bot: &mut Replica, peer: u8, message: DataMessage) {
-    bot.handle_message(now(), LinkId(peer.into()), message).expect("a good message");
+    bot.handle_message(now(), LinkId(peer.into()), message)
+        .expect("a good message");
     left(bot);
 }
 
 /// The question of a comparison that a bot has just begun with member 1.
 fn question(bot: &mut Replica) -> Bytes {
     let said = core::iter::from_fn(|| bot.next_message(now().instant, LinkId(1)));
-    let questions = said.filter_map(|said| if let DataMessage::Ask(question) = said { Some(question) } else { None });
+    let questions = said.filter_map(|said| {
+        if let DataMessage::Ask(question) = said {
+            Some(question)
+        } else {
+            None
+        }
+    });
     questions.last().expect("it asks")
 }
 
@@ -147,24 +204,64 @@ fn all() -> Vec<Example> {
     let answer = answer(&question(&mut asker));
     let (hash, length) = crate::data::replica::values::outside(&outside()).expect("it is long");
     assert_eq!(length as usize, LONG.len());
-    let entry = |header: &EntryHeader, value| DataMessage::Entry { header: header.bytes().clone(), value };
+    let entry = |header: &EntryHeader, value| DataMessage::Entry {
+        header: header.bytes().clone(),
+        value,
+    };
     let long = Bytes::from_static(LONG);
     vec![
         ("here", DataMessage::Here(heads()[0].1), NOTHING),
         ("entry", entry(&inside(), Bytes::new()), NOTHING),
-        ("entry with its value", entry(&outside(), long.clone()), NOTHING),
+        (
+            "entry with its value",
+            entry(&outside(), long.clone()),
+            NOTHING,
+        ),
         ("poll", DataMessage::Poll(poll(1, WALL, 1)), NOTHING),
-        ("claim", DataMessage::Claim(claim(1, poll(2, WALL, 2).id(), heads()[0].1)), |bot| {
-            hear(bot, 2, DataMessage::Poll(poll(2, WALL, 2)));
-        }),
+        (
+            "claim",
+            DataMessage::Claim(claim(1, poll(2, WALL, 2).id(), heads()[0].1)),
+            |bot| {
+                hear(bot, 2, DataMessage::Poll(poll(2, WALL, 2)));
+            },
+        ),
         ("ask", DataMessage::Ask(gift(&inside())), NOTHING),
         ("answer", DataMessage::Answer(answer), compares),
-        ("want", DataMessage::Want { entry: Places::new(&community()).of(&outside()), value: hash }, |bot| {
-            hear(bot, 1, DataMessage::Entry { header: outside().bytes().clone(), value: Bytes::from_static(LONG) });
-        }),
-        ("value", DataMessage::Value { value: hash, at: 0, bytes: long }, |bot| {
-            hear(bot, 1, DataMessage::Entry { header: outside().bytes().clone(), value: Bytes::new() });
-        }),
+        (
+            "want",
+            DataMessage::Want {
+                entry: Places::new(&community()).of(&outside()),
+                value: hash,
+            },
+            |bot| {
+                hear(
+                    bot,
+                    1,
+                    DataMessage::Entry {
+                        header: outside().bytes().clone(),
+                        value: Bytes::from_static(LONG),
+                    },
+                );
+            },
+        ),
+        (
+            "value",
+            DataMessage::Value {
+                value: hash,
+                at: 0,
+                bytes: long,
+            },
+            |bot| {
+                hear(
+                    bot,
+                    1,
+                    DataMessage::Entry {
+                        header: outside().bytes().clone(),
+                        value: Bytes::new(),
+                    },
+                );
+            },
+        ),
     ]
 }
 
@@ -195,7 +292,11 @@ fn no_message_with_a_bit_changed_leaves_anything_behind() {
             }
         }
         let mut bot = ready();
-        assert_eq!(bot.handle_message(now(), LinkId(1), message), Ok(()), "{name}");
+        assert_eq!(
+            bot.handle_message(now(), LinkId(1), message),
+            Ok(()),
+            "{name}"
+        );
         // A head is only a hint.
         assert_eq!(left(&mut bot) == nothing, name == "here", "{name}");
     }
@@ -214,7 +315,11 @@ fn told(head: &DataHead) -> Json {
 
 fn written_heads() -> Vec<Json> {
     let heads = heads().map(|(name, head)| {
-        assert_eq!(DataHead::read(&mut FixedReader::new(&head.to_bytes())), Ok(head), "{name}");
+        assert_eq!(
+            DataHead::read(&mut FixedReader::new(&head.to_bytes())),
+            Ok(head),
+            "{name}"
+        );
         json!({ "name": name, "head": hex(&head.to_bytes()), "says": told(&head) })
     });
     heads.into()
@@ -224,7 +329,9 @@ fn polls() -> Vec<Json> {
     let polls = [1, 2].map(|seed| {
         let poll = poll(seed, WALL, seed);
         let drawn = |members: u8| -> Vec<u8> {
-            (1..=members).filter(|seed| is_drawn(&poll.id(), &id(*seed), members.into())).collect()
+            (1..=members)
+                .filter(|seed| is_drawn(&poll.id(), &id(*seed), members.into()))
+                .collect()
         };
         assert_eq!(drawn(32).len(), 32);
         let drawn = [33, 100].map(|members| json!({ "members": members, "seeds": drawn(members) }));
@@ -244,7 +351,15 @@ fn polls() -> Vec<Json> {
 /// Messages that member 3 does not take from member 1, having heard member 2's poll.
 fn refused() -> Vec<Json> {
     let all = all();
-    let of = |name: &str| encoded(&all.iter().find(|(other, ..)| *other == name).expect("one of them").1).to_vec();
+    let of = |name: &str| {
+        encoded(
+            &all.iter()
+                .find(|(other, ..)| *other == name)
+                .expect("one of them")
+                .1,
+        )
+        .to_vec()
+    };
     let with = |name: &str, at: usize, part: &[u8]| {
         let whole = of(name);
         [&whole[..at], part, &whole[at + part.len()..]].concat()
@@ -267,7 +382,12 @@ fn refused() -> Vec<Json> {
     let (hash, _) = crate::data::replica::values::outside(&outside()).expect("it is long");
     let value = |at: u64, bytes: &[u8]| {
         let mut out = BytesMut::new();
-        crate::wire::CborWriter(&mut out).array(4).uint(48).bytes(&hash.0).uint(at).bytes(bytes);
+        crate::wire::CborWriter(&mut out)
+            .array(4)
+            .uint(48)
+            .bytes(&hash.0)
+            .uint(at)
+            .bytes(bytes);
         out.to_vec()
     };
     let unknown = claim(1, PollId([9; 16]), heads()[0].1);
@@ -281,14 +401,26 @@ fn refused() -> Vec<Json> {
     rootless[0] = 1;
     let odd = [
         ("an item too few", raw(47, &[&[1; 32]])),
-        ("an item too many", raw(41, &[&heads()[0].1.to_bytes(), &[]])),
+        (
+            "an item too many",
+            raw(41, &[&heads()[0].1.to_bytes(), &[]]),
+        ),
         ("a byte behind it", [of("poll"), vec![0]].concat()),
-        ("a number in more bytes than it needs", [&[0x82, 0x19, 0, 41][..], &of("here")[3..]].concat()),
-        ("an array without a length", [&[0x9f][..], &of("here")[1..], &[0xff]].concat()),
+        (
+            "a number in more bytes than it needs",
+            [&[0x82, 0x19, 0, 41][..], &of("here")[3..]].concat(),
+        ),
+        (
+            "an array without a length",
+            [&[0x9f][..], &of("here")[1..], &[0xff]].concat(),
+        ),
         ("text in place of bytes", with("ask", 3, &[0x78])),
         ("a head of 56 bytes", raw(41, &[&[0; 56]])),
         ("a head with a flag that there is not", raw(41, &[&ahead])),
-        ("a root where the flags say that there is none", raw(41, &[&rootless])),
+        (
+            "a root where the flags say that there is none",
+            raw(41, &[&rootless]),
+        ),
         ("a poll of 121 bytes", raw(43, &[&[0; 121]])),
         ("a question without bytes", raw(45, &[&[]])),
         ("a question of 16,129 bytes", raw(45, &[&[2; 16_129]])),
@@ -296,7 +428,10 @@ fn refused() -> Vec<Json> {
         ("16,385 bytes", value(0, &[7; 16_385 - 41])),
         ("an entry that is none", raw(42, &[&[0; 120], &[]])),
         ("an entry with another value", last("entry with its value")),
-        ("an entry with a value that is inside", raw(42, &[inside().bytes(), b"text"])),
+        (
+            "an entry with a value that is inside",
+            raw(42, &[inside().bytes(), b"text"]),
+        ),
         ("a gift that was changed", raw(45, &[&wrong_gift])),
         ("a forged entry", {
             let mut header = inside().bytes().to_vec();
@@ -305,10 +440,19 @@ fn refused() -> Vec<Json> {
         }),
         ("a forged poll", last("poll")),
         ("a forged claim", last("claim")),
-        ("a stranger's entry", entry(&header(9, VERSION, "key", b"text"))),
-        ("an entry of version 2^63", entry(&header(1, 1 << 63, "key", b"text"))),
+        (
+            "a stranger's entry",
+            entry(&header(9, VERSION, "key", b"text")),
+        ),
+        (
+            "an entry of version 2^63",
+            entry(&header(1, 1 << 63, "key", b"text")),
+        ),
         ("a stranger's poll", raw(43, &[&stranger_asks.to_bytes()])),
-        ("a poll that is older than the last", raw(43, &[&poll(2, WALL - 1, 3).to_bytes()])),
+        (
+            "a poll that is older than the last",
+            raw(43, &[&poll(2, WALL - 1, 3).to_bytes()]),
+        ),
         ("a stranger's claim", raw(44, &[&strangers.to_bytes()])),
         ("a claim about no poll", raw(44, &[&unknown.to_bytes()])),
         ("a value that was not asked for", of("value")),

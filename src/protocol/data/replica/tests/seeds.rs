@@ -10,8 +10,13 @@ const SOON: Duration = Duration::from_secs(300);
 fn read(town: &mut ReplicaTown, bot: usize, owner: Option<usize>, key: &str) -> Option<Bytes> {
     let (now, owner) = (town.clock(bot), owner.map(|owner| identity(owner).id()));
     let namespace = if owner.is_some() { "notes" } else { "topics" };
-    let reading = town.replica(bot).store().get(now.wall, namespace, owner.as_ref(), key)?;
-    let Value::Inside(bytes) = reading.value else { panic!("a short value") };
+    let reading = town
+        .replica(bot)
+        .store()
+        .get(now.wall, namespace, owner.as_ref(), key)?;
+    let Value::Inside(bytes) = reading.value else {
+        panic!("a short value")
+    };
     Some(bytes)
 }
 
@@ -33,11 +38,16 @@ fn part_and_meet(seed: u64) {
         let cut = lines.swap_remove(town.random.below(lines.len() as u64) as usize);
         town.cut(cut.0);
         for write in 0..town.random.below(60) {
-            let (bot, key) = (town.random.below(bots as u64) as usize, format!("{}", town.random.below(9)));
+            let (bot, key) = (
+                town.random.below(bots as u64) as usize,
+                format!("{}", town.random.below(9)),
+            );
             let value = Bytes::from(format!("{round} {write} of {bot}"));
             if town.random.below(3) == 0 {
                 let now = town.clock(bot);
-                town.replica(bot).put(now, "topics", &key, value, None).expect("a good entry");
+                town.replica(bot)
+                    .put(now, "topics", &key, value, None)
+                    .expect("a good entry");
                 town.attend(bot);
             } else {
                 town.put(bot, &key, value.clone());
@@ -68,8 +78,14 @@ fn part_and_meet(seed: u64) {
         }
     }
     for key in 0..9 {
-        let all = everybody.iter().map(|bot| read(&mut town, *bot, None, &format!("{key}"))).collect::<Vec<_>>();
-        assert!(all.iter().all(|one| *one == all[0]), "{seed}: {key} is {all:?}");
+        let all = everybody
+            .iter()
+            .map(|bot| read(&mut town, *bot, None, &format!("{key}")))
+            .collect::<Vec<_>>();
+        assert!(
+            all.iter().all(|one| *one == all[0]),
+            "{seed}: {key} is {all:?}"
+        );
     }
 }
 
@@ -85,10 +101,15 @@ fn stop_anywhere(seed: u64) {
     // Under each key what may be there: the last that was durable, and all that came later.
     let mut said: SortedMap<(usize, String), Vec<Option<Bytes>>> = SortedMap::new();
     for write in 0..60 {
-        let (bot, key) = (town.random.below(4) as usize, format!("{}", town.random.below(5)));
+        let (bot, key) = (
+            town.random.below(4) as usize,
+            format!("{}", town.random.below(5)),
+        );
         let value = Bytes::from(format!("{write}"));
         town.put(bot, &key, value.clone());
-        said.entry((bot, key)).or_insert_with(|| vec![None]).push(Some(value));
+        said.entry((bot, key))
+            .or_insert_with(|| vec![None])
+            .push(Some(value));
         let pause = town.random.below(60);
         town.run(Duration::from_millis(pause));
         for ((bot, _), values) in &mut said {
@@ -108,10 +129,16 @@ fn stop_anywhere(seed: u64) {
         town.start(bot);
         for ((_, key), values) in said.iter_mut().filter(|((owner, _), _)| *owner == bot) {
             let there = read(&mut town, bot, Some(bot), key);
-            assert!(values.contains(&there), "{seed}: {there:?} is under {key} of {bot}, and not one of {values:?}");
+            assert!(
+                values.contains(&there),
+                "{seed}: {there:?} is under {key} of {bot}, and not one of {values:?}"
+            );
             *values = vec![there];
         }
-        for (one, other) in neighbours.iter().filter(|(one, other)| *one == bot || *other == bot) {
+        for (one, other) in neighbours
+            .iter()
+            .filter(|(one, other)| *one == bot || *other == bot)
+        {
             town.link(*one, *other);
         }
     }
@@ -119,7 +146,11 @@ fn stop_anywhere(seed: u64) {
     for ((owner, key), values) in said {
         for bot in 0..4 {
             let there = read(&mut town, bot, Some(owner), &key);
-            assert_eq!(Some(&there), values.last(), "{seed}: {key} of {owner} at {bot}");
+            assert_eq!(
+                Some(&there),
+                values.last(),
+                "{seed}: {key} of {owner} at {bot}"
+            );
         }
     }
 }

@@ -25,10 +25,16 @@ pub(super) fn community() -> CommunityId {
 }
 
 pub(super) fn namespaces() -> Namespaces {
-    let budget = Share { entries: 200_000, bytes: 1 << 30, writes_per_hour: 1_000_000 };
+    let budget = Share {
+        entries: 200_000,
+        bytes: 1 << 30,
+        writes_per_hour: 1_000_000,
+    };
     let declared = Namespaces::default().declare("notes", Rule::Own, budget);
     let declared = declared.and_then(|declared| declared.declare("topics", Rule::Shared, budget));
-    declared.and_then(|declared| declared.declare("bans", Rule::Threshold(2), budget)).expect("good names")
+    declared
+        .and_then(|declared| declared.declare("bans", Rule::Threshold(2), budget))
+        .expect("good names")
 }
 
 /// What a liar sends in place of a message.
@@ -126,7 +132,10 @@ impl ReplicaTown {
 
     pub(super) fn clock(&self, bot: usize) -> Now {
         let wall = START + self.now.as_nanos() / 1_000_000;
-        Now { instant: self.now, wall: UnixMillis(wall.saturating_add_signed(self.bots[bot].skew)) }
+        Now {
+            instant: self.now,
+            wall: UnixMillis(wall.saturating_add_signed(self.bots[bot].skew)),
+        }
     }
 
     /// Starts a bot from its disk.
@@ -136,10 +145,19 @@ impl ReplicaTown {
         let records = self.bots[bot].disk.clone();
         let mut shared = namespaces();
         if self.with_extras.contains(&bot) {
-            shared = shared.declare("extras", Rule::Own, Share::default()).expect("a good name");
+            shared = shared
+                .declare("extras", Rule::Own, Share::default())
+                .expect("a good name");
         }
-        let (mut replica, damaged) =
-            Replica::restore(Arc::new(ToyCrypto), &identity(bot), community(), shared, seed, now, records);
+        let (mut replica, damaged) = Replica::restore(
+            Arc::new(ToyCrypto),
+            &identity(bot),
+            community(),
+            shared,
+            seed,
+            now,
+            records,
+        );
         assert_eq!(damaged, Vec::<String>::new());
         replica.set_members(now, self.all());
         self.bots[bot].replica = Some(replica);
@@ -153,10 +171,20 @@ impl ReplicaTown {
 
     /// Stops a bot at once; of its writes that were not confirmed the first `kept` are on the disk.
     pub(super) fn crash(&mut self, bot: usize, kept: usize) {
-        let lines = self.lines.iter().filter(|(_, line)| line.ends.iter().any(|end| end.0 == bot));
-        lines.map(|(id, _)| *id).collect::<Vec<_>>().into_iter().for_each(|line| self.cut(line));
+        let lines = self
+            .lines
+            .iter()
+            .filter(|(_, line)| line.ends.iter().any(|end| end.0 == bot));
+        lines
+            .map(|(id, _)| *id)
+            .collect::<Vec<_>>()
+            .into_iter()
+            .for_each(|line| self.cut(line));
         let writing = core::mem::take(&mut self.bots[bot].writing);
-        writing.into_iter().take(kept).for_each(|(_, key, value)| self.store(bot, key, value));
+        writing
+            .into_iter()
+            .take(kept)
+            .for_each(|(_, key, value)| self.store(bot, key, value));
         self.bots[bot].replica = None;
     }
 
@@ -165,7 +193,12 @@ impl ReplicaTown {
         let id = self.count;
         let ends = [(one, LinkId(2 * id)), (other, LinkId(2 * id + 1))];
         let delay = Duration::from_millis(10 + self.random.below(40));
-        let line = TownLine { ends, delay, under_way: [0; 2], busy_until: [self.now; 2] };
+        let line = TownLine {
+            ends,
+            delay,
+            under_way: [0; 2],
+            busy_until: [self.now; 2],
+        };
         self.lines.insert(id, line);
         for (me, them) in [(0, 1), (1, 0)] {
             let ((bot, link), peer) = (ends[me], identity(ends[them].0).id());
@@ -177,7 +210,9 @@ impl ReplicaTown {
     }
 
     pub(super) fn cut(&mut self, line: u64) {
-        let Some(line) = self.lines.remove(&line) else { return };
+        let Some(line) = self.lines.remove(&line) else {
+            return;
+        };
         for (bot, link) in line.ends {
             let now = self.clock(bot);
             if let Some(replica) = &mut self.bots[bot].replica {
@@ -200,7 +235,9 @@ impl ReplicaTown {
 
     pub(super) fn put(&mut self, bot: usize, key: &str, value: impl Into<Bytes>) {
         let now = self.clock(bot);
-        self.replica(bot).put(now, "notes", key, value.into(), None).expect("a good entry");
+        self.replica(bot)
+            .put(now, "notes", key, value.into(), None)
+            .expect("a good entry");
         self.attend(bot);
     }
 
@@ -222,17 +259,33 @@ impl ReplicaTown {
                     self.plan(at, Happens::Written { bot, start, write });
                 }
                 DataAction::LoadValue { key } => {
-                    let pending = self.bots[bot].writing.iter().rev().find(|(_, other, _)| *other == key);
-                    let value = pending.map(|(_, _, value)| value).or_else(|| self.bots[bot].disk.get(&key)).cloned();
+                    let pending = self.bots[bot]
+                        .writing
+                        .iter()
+                        .rev()
+                        .find(|(_, other, _)| *other == key);
+                    let value = pending
+                        .map(|(_, _, value)| value)
+                        .or_else(|| self.bots[bot].disk.get(&key))
+                        .cloned();
                     let now = self.clock(bot);
-                    self.replica(bot).handle_value(now, &key, value.filter(|value| !value.is_empty()));
+                    self.replica(bot).handle_value(
+                        now,
+                        &key,
+                        value.filter(|value| !value.is_empty()),
+                    );
                 }
                 DataAction::Notify(event) => self.bots[bot].events.push(event),
             }
         }
-        let Some(replica) = &self.bots[bot].replica else { return };
+        let Some(replica) = &self.bots[bot].replica else {
+            return;
+        };
         let wake_at = replica.wake_at();
-        assert!(wake_at > self.now, "bot {bot} wants to be woken in the past");
+        assert!(
+            wake_at > self.now,
+            "bot {bot} wants to be woken in the past"
+        );
         if let Some(old) = self.wakes.remove(&bot) {
             self.agenda.remove(&old);
         }
@@ -249,9 +302,16 @@ impl ReplicaTown {
     /// Hands a bot's messages to a line as long as it has room.
     fn pump(&mut self, bot: usize, link: LinkId) {
         let (id, side) = (link.0 / 2, (link.0 % 2) as usize);
-        while self.lines.get(&id).is_some_and(|line| line.under_way[side] < 32 * 1024) {
+        while self
+            .lines
+            .get(&id)
+            .is_some_and(|line| line.under_way[side] < 32 * 1024)
+        {
             let replica = self.bots[bot].replica.as_mut();
-            let Some(message) = replica.and_then(|replica| replica.next_message(self.now, link)) else { return };
+            let Some(message) = replica.and_then(|replica| replica.next_message(self.now, link))
+            else {
+                return;
+            };
             let messages = match &mut self.bots[bot].twist {
                 Some(twist) => twist(&mut self.random, message),
                 None => [message].into(),
@@ -261,12 +321,21 @@ impl ReplicaTown {
                 message.encode(&mut out);
                 assert!(out.len() <= MAX_DATA_MESSAGE);
                 self.carried += out.len();
-                let Some(line) = self.lines.get_mut(&id) else { return };
+                let Some(line) = self.lines.get_mut(&id) else {
+                    return;
+                };
                 line.under_way[side] += out.len();
                 let takes = Duration::from_nanos(out.len() as u64 * 1_000_000_000 / self.speed);
                 line.busy_until[side] = line.busy_until[side].max(self.now) + takes;
                 let at = line.busy_until[side] + line.delay;
-                self.plan(at, Happens::Arrives { line: id, to: 1 - side, bytes: out.freeze() });
+                self.plan(
+                    at,
+                    Happens::Arrives {
+                        line: id,
+                        to: 1 - side,
+                        bytes: out.freeze(),
+                    },
+                );
             }
         }
     }
@@ -283,8 +352,14 @@ impl ReplicaTown {
 
     fn happen(&mut self, what: Happens) {
         match what {
-            Happens::Arrives { line: id, to, bytes } => {
-                let Some(line) = self.lines.get_mut(&id) else { return };
+            Happens::Arrives {
+                line: id,
+                to,
+                bytes,
+            } => {
+                let Some(line) = self.lines.get_mut(&id) else {
+                    return;
+                };
                 line.under_way[1 - to] -= bytes.len();
                 let ((from, back), (bot, link)) = (line.ends[1 - to], line.ends[to]);
                 assert!(MessageKind::of(&bytes) == Some(MessageKind::Data));
@@ -293,7 +368,10 @@ impl ReplicaTown {
                 if let Err(refusal) = self.replica(bot).handle_message(now, link, message.clone()) {
                     self.bots[bot].refusals.push(refusal);
                     if refusal != DataRefusal::Unwanted {
-                        assert!(self.bots[from].twist.is_some(), "{bot} blames {from} for {refusal:?}: {message:?}");
+                        assert!(
+                            self.bots[from].twist.is_some(),
+                            "{bot} blames {from} for {refusal:?}: {message:?}"
+                        );
                         self.cut(id);
                     }
                 }
@@ -304,8 +382,14 @@ impl ReplicaTown {
                 if self.bots[bot].starts != start || self.bots[bot].replica.is_none() {
                     return;
                 }
-                while self.bots[bot].writing.front().is_some_and(|(first, ..)| *first <= write) {
-                    let Some((_, key, value)) = self.bots[bot].writing.pop_front() else { break };
+                while self.bots[bot]
+                    .writing
+                    .front()
+                    .is_some_and(|(first, ..)| *first <= write)
+                {
+                    let Some((_, key, value)) = self.bots[bot].writing.pop_front() else {
+                        break;
+                    };
                     self.store(bot, key, value);
                 }
                 let now = self.clock(bot);
@@ -316,7 +400,11 @@ impl ReplicaTown {
                 self.wakes.remove(&bot);
                 self.bots[bot].wakes += 1;
                 let most = 100 + self.now.as_nanos() / 100_000_000;
-                assert!(self.bots[bot].wakes < most, "bot {bot} is woken without end: {}", self.describe());
+                assert!(
+                    self.bots[bot].wakes < most,
+                    "bot {bot} is woken without end: {}",
+                    self.describe()
+                );
                 let now = self.clock(bot);
                 if let Some(replica) = &mut self.bots[bot].replica {
                     replica.handle_tick(now);
@@ -352,8 +440,10 @@ impl ReplicaTown {
 
     pub(super) fn is_agreed(&mut self, bots: &[usize]) -> bool {
         let all: Vec<DataStatus> = bots.iter().map(|bot| self.replica(*bot).status()).collect();
-        let is_synchronised = |status: &DataStatus| matches!(status.state, SyncState::Synchronised { .. });
-        all.iter().all(|status| status.root == all[0].root && is_synchronised(status))
+        let is_synchronised =
+            |status: &DataStatus| matches!(status.state, SyncState::Synchronised { .. });
+        all.iter()
+            .all(|status| status.root == all[0].root && is_synchronised(status))
     }
 
     pub(super) fn describe(&mut self) -> String {

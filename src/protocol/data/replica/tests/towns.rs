@@ -27,16 +27,35 @@ fn a_holder_is_not_blamed_for_a_slow_line_to_it() {
     town.speed = 5_000;
     (0..2_000).for_each(|key| town.put(0, &format!("{key}"), "value"));
     // The other one never asks, so all has to be given.
-    town.bots[1].twist =
-        Some(Box::new(|_, message| if matches!(message, DataMessage::Ask(_)) { Vec::new() } else { [message].into() }));
+    town.bots[1].twist = Some(Box::new(|_, message| {
+        if matches!(message, DataMessage::Ask(_)) {
+            Vec::new()
+        } else {
+            [message].into()
+        }
+    }));
     town.link(0, 1);
     let began = town.now;
     while town.replica(1).status().entries < 2_000 {
         town.run(Duration::from_secs(1));
-        assert!(town.replica(0).peers.values().all(|peer| peer.failures == 0), "{:?}", town.now.since(began));
-        assert!(town.now.since(began) < Duration::from_secs(300), "{}", town.describe());
+        assert!(
+            town.replica(0)
+                .peers
+                .values()
+                .all(|peer| peer.failures == 0),
+            "{:?}",
+            town.now.since(began)
+        );
+        assert!(
+            town.now.since(began) < Duration::from_secs(300),
+            "{}",
+            town.describe()
+        );
     }
-    assert!(town.now.since(began) > Duration::from_secs(60), "the line is slow enough to show it");
+    assert!(
+        town.now.since(began) > Duration::from_secs(60),
+        "the line is slow enough to show it"
+    );
 }
 
 #[test]
@@ -61,7 +80,10 @@ fn a_tree_agrees_and_lives_from_live_entries() {
 fn a_bot_without_company_is_synchronised_and_one_without_links_is_not() {
     let mut town = ReplicaTown::new(1, 1);
     town.run(Duration::from_secs(1));
-    assert_eq!(town.replica(0).status().state, SyncState::Synchronised { witnesses: 0 });
+    assert_eq!(
+        town.replica(0).status().state,
+        SyncState::Synchronised { witnesses: 0 }
+    );
     town.members.push(1);
     let (now, members) = (town.clock(0), town.all());
     town.replica(0).set_members(now, members);
@@ -76,12 +98,18 @@ fn who_was_the_only_member_asks_as_soon_as_there_is_another() {
     town.replica(0).set_members(now, alone);
     town.link(0, 1);
     town.run(Duration::from_secs(5));
-    assert_eq!(town.replica(0).status().state, SyncState::Synchronised { witnesses: 0 });
+    assert_eq!(
+        town.replica(0).status().state,
+        SyncState::Synchronised { witnesses: 0 }
+    );
     let (now, members) = (town.clock(0), town.all());
     town.replica(0).set_members(now, members);
     town.attend(0);
     town.run(Duration::from_secs(15));
-    assert_eq!(town.replica(0).status().state, SyncState::Synchronised { witnesses: 1 });
+    assert_eq!(
+        town.replica(0).status().state,
+        SyncState::Synchronised { witnesses: 1 }
+    );
 }
 
 #[test]
@@ -104,9 +132,21 @@ fn i6_a_newcomer_behind_one_parent_has_everything_soon() {
         })
         .collect();
     let from = identity(4).id();
-    let [first @ .., SyncState::Synchronised { witnesses: 3..=5 }] = &states[..] else { panic!("{states:?}") };
-    assert_eq!(first, [&SyncState::Polling, &SyncState::Fetching { from }, &SyncState::Confirming]);
-    let merged = MergeReport { taken: 500, ..MergeReport::default() };
+    let [first @ .., SyncState::Synchronised { witnesses: 3..=5 }] = &states[..] else {
+        panic!("{states:?}")
+    };
+    assert_eq!(
+        first,
+        [
+            &SyncState::Polling,
+            &SyncState::Fetching { from },
+            &SyncState::Confirming
+        ]
+    );
+    let merged = MergeReport {
+        taken: 500,
+        ..MergeReport::default()
+    };
     assert!(events.contains(&DataEvent::Merged(merged)), "{events:?}");
 }
 
@@ -120,10 +160,17 @@ fn a_ring_passes_each_entry_on_once() {
     let before = town.carried;
     town.put(3, "key", "value");
     town.run(Duration::from_secs(2));
-    let length = town.replica(3).store().get(UnixMillis(START), "notes", Some(&identity(3).id()), "key");
+    let length =
+        town.replica(3)
+            .store()
+            .get(UnixMillis(START), "notes", Some(&identity(3).id()), "key");
     assert!(length.is_some() && town.is_agreed(&all(&town)));
     // Seven bots get it, and two that meet tell it each other.
-    assert!((8 * 150..9 * 250).contains(&(town.carried - before)), "{}", town.carried - before);
+    assert!(
+        (8 * 150..9 * 250).contains(&(town.carried - before)),
+        "{}",
+        town.carried - before
+    );
 }
 
 #[test]
@@ -138,14 +185,20 @@ fn after_a_partition_both_sides_have_what_both_wrote_and_are_told() {
         town.cut(line);
         let many = [3, 40, 400][seed as usize % 3];
         for bot in 0..12 {
-            (0..many).for_each(|key| town.put(bot, &format!("{key}"), format!("{seed} {key} of {bot}")));
+            (0..many)
+                .for_each(|key| town.put(bot, &format!("{key}"), format!("{seed} {key} of {bot}")));
         }
         town.run(Duration::from_secs(300));
         // Elsewhere than before.
         town.link(3, 9);
         let took = town.agree(&everybody, Duration::from_secs(120));
         assert_eq!(town.replica(0).status().entries, 12 * many, "{took:?}");
-        let is_told = |bot: usize| town.bots[bot].events.iter().any(|event| matches!(event, DataEvent::Merged(_)));
+        let is_told = |bot: usize| {
+            town.bots[bot]
+                .events
+                .iter()
+                .any(|event| matches!(event, DataEvent::Merged(_)))
+        };
         assert!(is_told(3) || is_told(9));
     }
 }
@@ -169,8 +222,14 @@ fn newcomers_are_synchronised_while_everybody_writes() {
             }
             town.run(Duration::from_millis(100));
         }
-        let late: Vec<SyncState> = (10..14).map(|bot| town.replica(bot).status().state).collect();
-        assert!(late.iter().all(|state| matches!(state, SyncState::Synchronised { .. })), "{seed}: {late:?}");
+        let late: Vec<SyncState> = (10..14)
+            .map(|bot| town.replica(bot).status().state)
+            .collect();
+        assert!(
+            late.iter()
+                .all(|state| matches!(state, SyncState::Synchronised { .. })),
+            "{seed}: {late:?}"
+        );
         town.run(Duration::from_secs(2));
         assert!(town.is_agreed(&all(&town)), "{seed} {}", town.describe());
     }
@@ -188,7 +247,11 @@ fn a_neighbour_that_shares_no_data_is_none_that_differs() {
     town.put(0, "key", "value");
     let took = town.agree(&[0, 1, 2], Duration::from_secs(10));
     let status = town.replica(0).status();
-    assert_eq!((status.state, status.dissent), (SyncState::Synchronised { witnesses: 2 }, 0), "{took:?}");
+    assert_eq!(
+        (status.state, status.dissent),
+        (SyncState::Synchronised { witnesses: 2 }, 0),
+        "{took:?}"
+    );
 }
 
 /// One clock is ten minutes ahead of the first, and half a minute more of the others: they take its entries some seconds later.
@@ -206,10 +269,16 @@ fn a_clock_at_the_edge_keeps_nobody_from_agreeing() {
         town.put(3, &format!("{}", round % 50), format!("{round}"));
         town.run(Duration::from_secs(4));
         for (bot, count) in agreed.iter_mut().enumerate() {
-            *count += u32::from(matches!(town.replica(bot).status().state, SyncState::Synchronised { .. }));
+            *count += u32::from(matches!(
+                town.replica(bot).status().state,
+                SyncState::Synchronised { .. }
+            ));
         }
     }
-    assert!(agreed.iter().all(|count| *count >= 280), "in step at so many of 300 looks: {agreed:?}");
+    assert!(
+        agreed.iter().all(|count| *count >= 280),
+        "in step at so many of 300 looks: {agreed:?}"
+    );
 }
 
 /// What is dated some minutes ahead is in both trees; but one of the two has just begun, and does not know what it had before that.
@@ -260,14 +329,21 @@ fn a_bot_whose_clock_is_wrong_does_not_claim_to_have_what_others_have() {
         assert!(town.is_agreed(&[0, 1, 2]), "{}", town.describe());
         let (ours, theirs) = (town.replica(0).status(), town.replica(3).status());
         assert_ne!(ours.root, theirs.root);
-        assert!(!matches!(theirs.state, SyncState::Synchronised { .. }), "{theirs:?}");
+        assert!(
+            !matches!(theirs.state, SyncState::Synchronised { .. }),
+            "{theirs:?}"
+        );
         // The owner of the slow one sees what waits, that of the fast one that others do not agree.
         let is_told = |event: &DataEvent| match event {
             DataEvent::Store(StoreEvent::Parked(_)) => skew < 0,
             DataEvent::Diverged(_) => skew > 0,
             _ => false,
         };
-        assert!(town.bots[3].events.iter().any(is_told), "{skew} {:?}", town.bots[3].events);
+        assert!(
+            town.bots[3].events.iter().any(is_told),
+            "{skew} {:?}",
+            town.bots[3].events
+        );
         // Nobody goes on comparing for nothing.
         assert!(town.carried < 150_000, "{} bytes", town.carried);
     }
@@ -287,7 +363,9 @@ fn the_few_who_share_more_than_the_others_are_synchronised_as_well() {
     }
     for bot in [8, 9] {
         let now = town.clock(bot);
-        town.replica(bot).put(now, "extras", "name", "text".into(), None).expect("there is room");
+        town.replica(bot)
+            .put(now, "extras", "name", "text".into(), None)
+            .expect("there is room");
         town.attend(bot);
     }
     town.run(Duration::from_secs(300));

@@ -8,7 +8,9 @@ use crate::data::sync::SyncSide;
 const LONG: usize = crate::data::MAX_VALUE;
 
 fn value(seed: u8, length: usize) -> Bytes {
-    (0..length).map(|at| (at as u8).wrapping_mul(seed).wrapping_add((at / 256) as u8)).collect()
+    (0..length)
+        .map(|at| (at as u8).wrapping_mul(seed).wrapping_add((at / 256) as u8))
+        .collect()
 }
 
 /// Whether a bot has a value on its disk.
@@ -31,8 +33,15 @@ fn values_of_every_length_reach_everybody_live_and_later() {
     town.link(4, 5);
     town.run(Duration::from_secs(30));
     for bot in 0..6 {
-        let is_there = (1..).zip(lengths).skip(1).map(|(seed, length)| has(&town, bot, &value(seed, length)));
-        assert!(is_there.into_iter().all(|is_there| is_there), "{bot}: {}", town.describe());
+        let is_there = (1..)
+            .zip(lengths)
+            .skip(1)
+            .map(|(seed, length)| has(&town, bot, &value(seed, length)));
+        assert!(
+            is_there.into_iter().all(|is_there| is_there),
+            "{bot}: {}",
+            town.describe()
+        );
         assert_eq!(town.replica(bot).status().missing_values, 0);
     }
     assert_eq!(town.replica(5).store.tree().len(), 8);
@@ -68,8 +77,16 @@ fn who_ignores_a_namespace_brings_its_values_to_others_and_keeps_none() {
     town.put(0, "short", value(1, 5_000));
     town.put(0, "long", value(2, 50_000));
     town.run(Duration::from_secs(20));
-    let kept = |bot| [has(&town, bot, &value(1, 5_000)), has(&town, bot, &value(2, 50_000))];
-    assert_eq!([0, 1, 2, 3].map(kept), [[true; 2], [false; 2], [false; 2], [true; 2]]);
+    let kept = |bot| {
+        [
+            has(&town, bot, &value(1, 5_000)),
+            has(&town, bot, &value(2, 50_000)),
+        ]
+    };
+    assert_eq!(
+        [0, 1, 2, 3].map(kept),
+        [[true; 2], [false; 2], [false; 2], [true; 2]]
+    );
 }
 
 #[test]
@@ -85,7 +102,10 @@ fn records_of_values_go_with_the_last_entry_that_names_them() {
     town.crash(0, 0);
     town.start(0);
     town.run(Duration::from_secs(1));
-    let of_values = town.bots[0].disk.keys().filter(|key| key.starts_with(b"data/value/"));
+    let of_values = town.bots[0]
+        .disk
+        .keys()
+        .filter(|key| key.starts_with(b"data/value/"));
     assert_eq!(of_values.count(), 2);
 }
 
@@ -106,13 +126,22 @@ fn the_owner_reads_a_value_and_a_damaged_one_comes_back() {
         town.replica(1).load(now, hash);
         town.attend(1);
         town.run(Duration::from_secs(5));
-        assert_eq!(town.bots[1].events, [DataEvent::Value { hash, value: Some(text.clone()) }]);
+        assert_eq!(
+            town.bots[1].events,
+            [DataEvent::Value {
+                hash,
+                value: Some(text.clone())
+            }]
+        );
         assert!(has(&town, 1, &text));
     }
     let now = town.clock(1);
     town.replica(1).load(now, ValueHash([1; 32]));
     town.attend(1);
-    let nothing = DataEvent::Value { hash: ValueHash([1; 32]), value: None };
+    let nothing = DataEvent::Value {
+        hash: ValueHash([1; 32]),
+        value: None,
+    };
     assert_eq!(town.bots[1].events.last(), Some(&nothing));
 }
 
@@ -135,5 +164,10 @@ fn a_value_whose_author_was_away_reaches_everybody_once_one_has_it() {
     town.link(0, 1);
     // Who is not its neighbour asks again within two minutes, and is answered within ten seconds.
     town.run(Duration::from_secs(130));
-    assert_eq!([1, 2, 3].map(|bot| has(&town, bot, &value(1, LONG))), [true, false, true], "{}", town.describe());
+    assert_eq!(
+        [1, 2, 3].map(|bot| has(&town, bot, &value(1, LONG))),
+        [true, false, true],
+        "{}",
+        town.describe()
+    );
 }

@@ -36,22 +36,42 @@ fn no_bit_of_a_header_can_be_changed() {
     let value = is("value");
     let (author, version) = (id(1), EntryVersion::at(T0));
     let (since, expiry) = (EntryVersion::at(UnixMillis(0)), Some(after(1)));
-    let draft = Draft { author, version, since, expiry, namespace: "notes", key: "key", value: value.as_ref() };
+    let draft = Draft {
+        author,
+        version,
+        since,
+        expiry,
+        namespace: "notes",
+        key: "key",
+        value: value.as_ref(),
+    };
     let good = draft.sign(&community(), &*signer);
-    assert!(good.is_genuine(&community(), &Pure) && !good.is_genuine(&CommunityId::from_name("other"), &Pure));
+    assert!(
+        good.is_genuine(&community(), &Pure)
+            && !good.is_genuine(&CommunityId::from_name("other"), &Pure)
+    );
     for bit in 0..good.bytes().len() * 8 {
         let mut bytes = good.bytes().to_vec();
         bytes[bit / 8] ^= 1 << (bit % 8);
         let header = EntryHeader::read(bytes.into());
-        assert!(header.is_err() || header.is_ok_and(|header| !header.is_genuine(&community(), &Pure)), "bit {bit}");
+        assert!(
+            header.is_err() || header.is_ok_and(|header| !header.is_genuine(&community(), &Pure)),
+            "bit {bit}"
+        );
     }
 }
 
 #[test]
 fn a_value_is_inside_or_outside_by_its_length() {
-    assert_eq!(Value::of(&[7; 32]), Some(Value::Inside(Bytes::from_static(&[7; 32]))));
+    assert_eq!(
+        Value::of(&[7; 32]),
+        Some(Value::Inside(Bytes::from_static(&[7; 32])))
+    );
     let long = Value::of(&[7; 33]).expect("within the limit");
     assert!(matches!(long, Value::Outside { length: 33, .. }));
     assert_eq!(long.hash().0, *blake3::hash(&[7; 33]).as_bytes());
-    assert!(Value::of(&[7; crate::data::MAX_VALUE]).is_some() && Value::of(&[7; crate::data::MAX_VALUE + 1]).is_none());
+    assert!(
+        Value::of(&[7; crate::data::MAX_VALUE]).is_some()
+            && Value::of(&[7; crate::data::MAX_VALUE + 1]).is_none()
+    );
 }

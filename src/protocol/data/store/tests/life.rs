@@ -36,9 +36,12 @@ fn deed() -> impl Strategy<Value = Deed> {
 fn days(most: usize) -> impl Strategy<Value = Vec<Day>> {
     let spell = (1..most, 0..16_u8, vec(vec(deed(), 0..3), most));
     vec(spell, 1..6).prop_map(|spells| {
-        let spells = spells
-            .into_iter()
-            .flat_map(|(days, there, deeds)| deeds.into_iter().take(days).map(move |deeds| (there, deeds)));
+        let spells = spells.into_iter().flat_map(|(days, there, deeds)| {
+            deeds
+                .into_iter()
+                .take(days)
+                .map(move |deeds| (there, deeds))
+        });
         spells.collect()
     })
 }
@@ -59,8 +62,15 @@ struct StoreTown {
 impl StoreTown {
     fn new() -> Self {
         let crypto = Arc::new(ToyCrypto);
-        let stores = (1..=4).map(|seed| store_with(seed, crypto.clone(), &[1, 2, 3, 4])).collect();
-        Self { stores, now: T0, members: Members::new([1, 2, 3, 4].map(id)), said: Vec::new() }
+        let stores = (1..=4)
+            .map(|seed| store_with(seed, crypto.clone(), &[1, 2, 3, 4]))
+            .collect();
+        Self {
+            stores,
+            now: T0,
+            members: Members::new([1, 2, 3, 4].map(id)),
+            said: Vec::new(),
+        }
     }
 
     fn act(&mut self, deed: &Deed) {
@@ -69,14 +79,23 @@ impl StoreTown {
         let who = usize::from(*who);
         let (now, store) = (clock(self.now, who), &mut self.stores[who]);
         let result = match deed {
-            Deed::Write(_, namespace, key, what) => {
-                store.write(now, namespace, &alloc::format!("key {key}"), inside(&alloc::format!("{what}")), None)
+            Deed::Write(_, namespace, key, what) => store.write(
+                now,
+                namespace,
+                &alloc::format!("key {key}"),
+                inside(&alloc::format!("{what}")),
+                None,
+            ),
+            Deed::Delete(_, namespace, key) => {
+                store.delete(now, namespace, &alloc::format!("key {key}"))
             }
-            Deed::Delete(_, namespace, key) => store.delete(now, namespace, &alloc::format!("key {key}")),
             Deed::Leave(_) => return self.leave(who),
         };
         if let Err(error) = result {
-            assert!(matches!(error, WriteError::Nothing | WriteError::NotAMember), "{error:?}");
+            assert!(
+                matches!(error, WriteError::Nothing | WriteError::NotAMember),
+                "{error:?}"
+            );
         }
         self.said.extend(announced(store));
     }
@@ -93,16 +112,25 @@ impl StoreTown {
     /// Everybody who is there gives the others all that it has.
     fn meet(&mut self, there: u8) {
         let there: Vec<usize> = (0..4).filter(|who| there & 1 << who != 0).collect();
-        there.iter().for_each(|who| self.stores[*who].set_members(self.members.clone()));
+        there
+            .iter()
+            .for_each(|who| self.stores[*who].set_members(self.members.clone()));
         for _ in 0..2 {
-            for (from, to) in there.iter().flat_map(|from| there.iter().map(|to| (*from, *to))) {
+            for (from, to) in there
+                .iter()
+                .flat_map(|from| there.iter().map(|to| (*from, *to)))
+            {
                 let now = clock(self.now, to);
                 for header in headers(&self.stores[from]) {
                     let _ = self.stores[to].merge(now, &header);
                 }
             }
         }
-        assert!(there.windows(2).all(|two| headers(&self.stores[two[0]]) == headers(&self.stores[two[1]])));
+        assert!(
+            there
+                .windows(2)
+                .all(|two| headers(&self.stores[two[0]]) == headers(&self.stores[two[1]]))
+        );
     }
 
     fn live(&mut self, days: &[Day]) {
@@ -113,16 +141,22 @@ impl StoreTown {
             let is_there = |who: &u8| there & 1 << who != 0;
             let are_most = there.count_ones() > 2;
             let deeds = deeds.iter().filter(|deed| match deed {
-                Deed::Write(who, "topics", ..) | Deed::Delete(who, "topics", _) => are_most && is_there(who),
+                Deed::Write(who, "topics", ..) | Deed::Delete(who, "topics", _) => {
+                    are_most && is_there(who)
+                }
                 _ => true,
             });
             deeds.for_each(|deed| self.act(deed));
             self.now.0 += DAY / 2;
             self.meet(*there);
-            let is_member = |who: &usize| self.members.standing(&id(*who as u8 + 1)) == MemberStanding::Member;
-            let who: Vec<usize> = (0..4).filter(|who| is_there(&(*who as u8)) && is_member(who)).collect();
+            let is_member =
+                |who: &usize| self.members.standing(&id(*who as u8 + 1)) == MemberStanding::Member;
+            let who: Vec<usize> = (0..4)
+                .filter(|who| is_there(&(*who as u8)) && is_member(who))
+                .collect();
             if 2 * who.len() > self.members.current().count() {
-                who.iter().for_each(|who| self.stores[*who].tidy(clock(self.now, *who)));
+                who.iter()
+                    .for_each(|who| self.stores[*who].tidy(clock(self.now, *who)));
             }
         }
     }
@@ -130,7 +164,11 @@ impl StoreTown {
     /// What everybody ought to read: of each key the newest word.
     fn truth(&self) -> SortedMap<(Option<BotId>, String), String> {
         let mut newest: SortedMap<(Option<BotId>, String), &EntryHeader> = SortedMap::new();
-        for header in self.said.iter().filter(|header| header.namespace() != "floor") {
+        for header in self
+            .said
+            .iter()
+            .filter(|header| header.namespace() != "floor")
+        {
             let owner = (header.namespace() == "notes").then(|| header.author());
             let place = newest.entry((owner, header.key().into())).or_insert(header);
             if (place.since(), place.author()) < (header.since(), header.author()) {
@@ -141,14 +179,19 @@ impl StoreTown {
             Value::Inside(bytes) => Some(String::from_utf8(bytes.to_vec()).expect("text")),
             Value::Outside { .. } => None,
         };
-        newest.into_iter().filter_map(|(place, header)| Some((place, read(header)?))).collect()
+        newest
+            .into_iter()
+            .filter_map(|(place, header)| Some((place, read(header)?)))
+            .collect()
     }
 
     fn read(&self, who: usize) -> SortedMap<(Option<BotId>, String), String> {
         let of = |namespace| {
             self.stores[who]
                 .list(clock(self.now, who), namespace)
-                .map(|(owner, key, reading)| ((owner, key.into()), text(Some(reading)).expect("a value")))
+                .map(|(owner, key, reading)| {
+                    ((owner, key.into()), text(Some(reading)).expect("a value"))
+                })
         };
         of("notes").chain(of("topics")).collect()
     }

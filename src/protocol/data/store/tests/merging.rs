@@ -40,8 +40,14 @@ fn take(store: &mut Store, headers: &[EntryHeader], order: &[usize]) {
 
 /// Gives everything that one has to the other.
 fn give(from: &Store, to: &mut Store) -> usize {
-    let taken = headers(from).iter().map(|header| to.merge(T0, header)).collect::<Vec<_>>();
-    taken.iter().filter(|verdict| matches!(verdict, Verdict::New | Verdict::Replaced)).count()
+    let taken = headers(from)
+        .iter()
+        .map(|header| to.merge(T0, header))
+        .collect::<Vec<_>>();
+    taken
+        .iter()
+        .filter(|verdict| matches!(verdict, Verdict::New | Verdict::Replaced))
+        .count()
 }
 
 proptest! {

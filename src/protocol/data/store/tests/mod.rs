@@ -44,13 +44,18 @@ pub(super) fn id(seed: u8) -> BotId {
 }
 
 /// Four keys each, so that limits are near.
-pub(super) const SMALL: Quota = Quota { entries: 4, bytes: 400, writes_per_hour: 1_000 };
+pub(super) const SMALL: Quota = Quota {
+    entries: 4,
+    bytes: 400,
+    writes_per_hour: 1_000,
+};
 
 pub(super) fn namespaces() -> Namespaces {
     let all = Namespaces::default().declare("notes", Rule::Own, SMALL);
     let all = all.and_then(|all| all.declare("topics", Rule::Shared, SMALL));
     let all = all.and_then(|all| all.declare("marks", Rule::Threshold(1), SMALL));
-    all.and_then(|all| all.declare("bans", Rule::Threshold(2), SMALL)).expect("good names")
+    all.and_then(|all| all.declare("bans", Rule::Threshold(2), SMALL))
+        .expect("good names")
 }
 
 pub(super) fn store_with(seed: u8, crypto: Arc<dyn Crypto>, members: &[u8]) -> Store {
@@ -68,7 +73,13 @@ pub(super) fn inside(text: &str) -> Value {
 }
 
 /// An entry as its author would sign it at this time, whatever its store thinks.
-pub(super) fn said(seed: u8, at: UnixMillis, namespace: &str, key: &str, value: &Option<Value>) -> EntryHeader {
+pub(super) fn said(
+    seed: u8,
+    at: UnixMillis,
+    namespace: &str,
+    key: &str,
+    value: &Option<Value>,
+) -> EntryHeader {
     said_until(seed, EntryVersion::at(at), None, namespace, key, value)
 }
 
@@ -92,7 +103,15 @@ pub(super) fn renewed(
     value: &Option<Value>,
 ) -> EntryHeader {
     let signer = ToySigner(*id(seed).as_bytes());
-    let draft = Draft { author: id(seed), version, since, expiry, namespace, key, value: value.as_ref() };
+    let draft = Draft {
+        author: id(seed),
+        version,
+        since,
+        expiry,
+        namespace,
+        key,
+        value: value.as_ref(),
+    };
     draft.sign(&community(), &signer)
 }
 
@@ -104,7 +123,12 @@ pub(super) fn forged(header: &EntryHeader) -> EntryHeader {
 }
 
 /// What an author says to have ended in a namespace.
-pub(super) fn floor_at(seed: u8, at: UnixMillis, namespace: &str, floor: EntryVersion) -> EntryHeader {
+pub(super) fn floor_at(
+    seed: u8,
+    at: UnixMillis,
+    namespace: &str,
+    floor: EntryVersion,
+) -> EntryHeader {
     said(seed, at, "floor", namespace, &Some(number(floor.0)))
 }
 
@@ -138,11 +162,23 @@ fn what_others_write_is_told_unless_it_is_ignored() {
         assert_eq!(store.merge(T0, header), super::Verdict::New);
         drain(store).contains(&StoreAction::Notify(StoreEvent::Changed(header.clone())))
     };
-    assert!(told(&mut store, &said(2, T0, "topics", "motd", &is("hello"))));
+    assert!(told(
+        &mut store,
+        &said(2, T0, "topics", "motd", &is("hello"))
+    ));
     store.set_mode("notes", Mode::Ignore);
-    assert!(!told(&mut store, &said(2, T0, "notes", "mood", &is("good"))));
-    store.write(T0, "topics", "mine", inside("text"), None).expect("a good wish");
-    assert!(!drain(&mut store).iter().any(|action| matches!(action, StoreAction::Notify(_))));
+    assert!(!told(
+        &mut store,
+        &said(2, T0, "notes", "mood", &is("good"))
+    ));
+    store
+        .write(T0, "topics", "mine", inside("text"), None)
+        .expect("a good wish");
+    assert!(
+        !drain(&mut store)
+            .iter()
+            .any(|action| matches!(action, StoreAction::Notify(_)))
+    );
 }
 
 /// What a store has to give to the others.
@@ -160,11 +196,19 @@ pub(super) fn headers(store: &Store) -> Vec<EntryHeader> {
 
 /// The tree and what lies beside it tell the same.
 pub(super) fn check(store: &Store) {
-    let beside: Vec<TreeEntry> = headers(store).iter().map(|header| store.entry_of(header)).collect();
-    assert!(store.tree.iter().eq(beside), "the tree has what is in the index");
+    let beside: Vec<TreeEntry> = headers(store)
+        .iter()
+        .map(|header| store.entry_of(header))
+        .collect();
+    assert!(
+        store.tree.iter().eq(beside),
+        "the tree has what is in the index"
+    );
 }
 
 pub(super) fn text(reading: Option<Reading>) -> Option<String> {
-    let Value::Inside(bytes) = reading?.value else { panic!("a short value") };
+    let Value::Inside(bytes) = reading?.value else {
+        panic!("a short value")
+    };
     Some(String::from_utf8(bytes.to_vec()).expect("text"))
 }

@@ -11,21 +11,29 @@ pub(super) fn tree(seen: &[EntryHeader], members: &Members) -> Vec<TreeEntry> {
     let mut newest: SortedMap<KeyId, &EntryHeader> = SortedMap::new();
     for header in seen.iter().filter(|header| counts(header, members)) {
         let place = newest.entry(places.of(header)).or_insert(header);
-        if (place.version(), place.hash(&community())) < (header.version(), header.hash(&community())) {
+        if (place.version(), place.hash(&community()))
+            < (header.version(), header.hash(&community()))
+        {
             *place = header;
         }
     }
     let of_floor = |header: &&&EntryHeader| header.namespace() == "floor";
-    let floors = newest
-        .values()
-        .filter(of_floor)
-        .filter_map(|header| Some(((header.author(), String::from(header.key())), floor::floor(header)?)));
+    let floors = newest.values().filter(of_floor).filter_map(|header| {
+        Some((
+            (header.author(), String::from(header.key())),
+            floor::floor(header)?,
+        ))
+    });
     let floors: SortedMap<(BotId, String), EntryVersion> = floors.collect();
-    newest.retain(|_, header| floors.get(&(header.author(), header.namespace().into())) < Some(&header.version()));
+    newest.retain(|_, header| {
+        floors.get(&(header.author(), header.namespace().into())) < Some(&header.version())
+    });
     let mut shares: SortedMap<(BotId, &str), u32> = SortedMap::new();
     // In the order of places: the first ones stay.
     newest.retain(|_, header| {
-        let share = shares.entry((header.author(), header.namespace())).or_default();
+        let share = shares
+            .entry((header.author(), header.namespace()))
+            .or_default();
         *share += 1;
         *share <= 2 * SMALL.entries
     });
@@ -50,7 +58,12 @@ pub(super) fn ended() -> impl Strategy<Value = EntryHeader> {
     let namespace = prop_oneof![Just("notes"), Just("topics"), Just("bans")];
     (1..=4_u8, 0..12_u64, 8..24_u64, namespace).prop_map(|(author, quarters, more, namespace)| {
         let at = |quarters: u64| UnixMillis(T0.0 - quarters * DAY / 4);
-        floor_at(author, at(quarters), namespace, EntryVersion::at(at(quarters + more)))
+        floor_at(
+            author,
+            at(quarters),
+            namespace,
+            EntryVersion::at(at(quarters + more)),
+        )
     })
 }
 
@@ -61,15 +74,31 @@ pub(super) fn header() -> impl Strategy<Value = EntryHeader> {
         4 => (0..3_u8).prop_map(|n| is(&alloc::format!("{n}"))),
         2 => Just(None),
     ];
-    let version = (0..7 * 4_u64, 0..2_u64)
-        .prop_map(|(quarter, count)| EntryVersion(EntryVersion::at(T0).0 + count).0 - ((quarter * DAY / 4) << 16));
-    let ends =
-        prop_oneof![4 => Just(None), 1 => (0..14_u64).prop_map(|days| Some(UnixMillis(T0.0 + days * DAY - 7 * DAY)))];
-    (1..=5_u8, version, 0..2_u64, ends, namespace, 0..12_u8, value).prop_map(
-        |(author, version, age, end, namespace, key, value)| {
-            let end = end.filter(|_| value.is_some());
-            let times = [EntryVersion(version), EntryVersion(version - ((age * DAY) << 16))];
-            renewed(author, times, end, [namespace, &alloc::format!("key {key}")], &value)
-        },
+    let version = (0..7 * 4_u64, 0..2_u64).prop_map(|(quarter, count)| {
+        EntryVersion(EntryVersion::at(T0).0 + count).0 - ((quarter * DAY / 4) << 16)
+    });
+    let ends = prop_oneof![4 => Just(None), 1 => (0..14_u64).prop_map(|days| Some(UnixMillis(T0.0 + days * DAY - 7 * DAY)))];
+    (
+        1..=5_u8,
+        version,
+        0..2_u64,
+        ends,
+        namespace,
+        0..12_u8,
+        value,
     )
+        .prop_map(|(author, version, age, end, namespace, key, value)| {
+            let end = end.filter(|_| value.is_some());
+            let times = [
+                EntryVersion(version),
+                EntryVersion(version - ((age * DAY) << 16)),
+            ];
+            renewed(
+                author,
+                times,
+                end,
+                [namespace, &alloc::format!("key {key}")],
+                &value,
+            )
+        })
 }

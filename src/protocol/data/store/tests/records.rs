@@ -16,9 +16,16 @@ fn keep(disk: &mut StoreDisk, actions: impl IntoIterator<Item = StoreAction>) ->
         match action {
             StoreAction::Persist { key, value } => {
                 assert!(
-                    key.len() <= 64 && key.iter().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || *c == b'/')
+                    key.len() <= 64
+                        && key
+                            .iter()
+                            .all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || *c == b'/')
                 );
-                if value.is_empty() { drop(disk.remove(&key)) } else { drop(disk.insert(key, value)) }
+                if value.is_empty() {
+                    drop(disk.remove(&key))
+                } else {
+                    drop(disk.insert(key, value))
+                }
             }
             StoreAction::Announce(header) => left.push(header),
             StoreAction::Notify(_) => {}
@@ -29,8 +36,13 @@ fn keep(disk: &mut StoreDisk, actions: impl IntoIterator<Item = StoreAction>) ->
 
 fn restored(seed: u8, records: impl IntoIterator<Item = (Bytes, Bytes)>) -> (Store, Vec<String>) {
     let crypto = Arc::new(ToyCrypto);
-    let (mut store, damaged) = Store::restore(crypto, identity(seed), community(), namespaces(), records);
-    assert_eq!(drain(&mut store), [], "a restart writes nothing when nothing was cut off");
+    let (mut store, damaged) =
+        Store::restore(crypto, identity(seed), community(), namespaces(), records);
+    assert_eq!(
+        drain(&mut store),
+        [],
+        "a restart writes nothing when nothing was cut off"
+    );
     store.set_members(Members::new([1, 2, 3, 4].map(id)));
     (store, damaged)
 }
@@ -38,26 +50,67 @@ fn restored(seed: u8, records: impl IntoIterator<Item = (Bytes, Bytes)>) -> (Sto
 /// A store with something of everything, and its disk.
 fn full() -> (Store, StoreDisk) {
     let (mut store, mut disk) = (store(1), StoreDisk::new());
-    for (seed, at, namespace) in [(2, 0, "notes"), (3, 5, "topics"), (2, DAY, "notes"), (4, 7, "bans")] {
+    for (seed, at, namespace) in [
+        (2, 0, "notes"),
+        (3, 5, "topics"),
+        (2, DAY, "notes"),
+        (4, 7, "bans"),
+    ] {
         let _ = store.merge(T0, &said(seed, after(at), namespace, "key", &is("x")));
     }
-    store.write(T0, "notes", "mine", inside("x"), None).expect("within its budget");
-    store.write(after(DAY), "notes", "early", inside("x"), Some(after(9 * DAY))).expect("within its budget");
-    store.write(T0, "notes", "early", inside("now"), None).expect("within its budget");
-    store.set_override("notes", Some(&id(2)), "key", Some(Value::of(&[7; 40]).expect("short"))).expect("a good name");
-    store.set_override("topics", None, "key", None).expect("a good name");
-    store.set_override("topics", None, "own", Some(inside("x"))).expect("a good name");
+    store
+        .write(T0, "notes", "mine", inside("x"), None)
+        .expect("within its budget");
+    store
+        .write(
+            after(DAY),
+            "notes",
+            "early",
+            inside("x"),
+            Some(after(9 * DAY)),
+        )
+        .expect("within its budget");
+    store
+        .write(T0, "notes", "early", inside("now"), None)
+        .expect("within its budget");
+    store
+        .set_override(
+            "notes",
+            Some(&id(2)),
+            "key",
+            Some(Value::of(&[7; 40]).expect("short")),
+        )
+        .expect("a good name");
+    store
+        .set_override("topics", None, "key", None)
+        .expect("a good name");
+    store
+        .set_override("topics", None, "own", Some(inside("x")))
+        .expect("a good name");
     store.handle_tick(T0);
     keep(&mut disk, drain(&mut store));
     (store, disk)
 }
 
 fn everything(store: &mut Store) -> impl PartialEq + core::fmt::Debug + use<> {
-    let parked: Vec<_> =
-        store.parked.iter().map(|(ticket, parked)| (*ticket, parked.header.clone(), parked.is_void)).collect();
-    let why = ["notes", "topics", "bans"]
-        .map(|name| (store.why(T0, name, None, "key"), store.why(T0, name, Some(&id(2)), "key")));
-    (store.root(), parked, store.overrides.clone(), store.newest, why)
+    let parked: Vec<_> = store
+        .parked
+        .iter()
+        .map(|(ticket, parked)| (*ticket, parked.header.clone(), parked.is_void))
+        .collect();
+    let why = ["notes", "topics", "bans"].map(|name| {
+        (
+            store.why(T0, name, None, "key"),
+            store.why(T0, name, Some(&id(2)), "key"),
+        )
+    });
+    (
+        store.root(),
+        parked,
+        store.overrides.clone(),
+        store.newest,
+        why,
+    )
 }
 
 #[test]
@@ -80,7 +133,11 @@ fn damaged_records_are_named_and_the_others_are_kept() {
             bytes[at] ^= 0x40;
             disk.insert(key.clone(), bytes.into());
             let (again, damaged) = restored(1, disk);
-            assert_eq!(damaged, [String::from_utf8(key.to_vec()).expect("text")], "byte {at}");
+            assert_eq!(
+                damaged,
+                [String::from_utf8(key.to_vec()).expect("text")],
+                "byte {at}"
+            );
             assert!(again.len() + 1 >= store.len());
         }
     }
@@ -97,21 +154,40 @@ fn another_bots_records_are_not_taken() {
 fn a_smaller_budget_holds_from_the_next_start_on() {
     let (mut store, mut disk) = (store(1), StoreDisk::new());
     for key in ["a", "b", "c", "d", "e"] {
-        assert_eq!(store.merge(T0, &said(2, T0, "notes", key, &is("x"))), Verdict::New);
+        assert_eq!(
+            store.merge(T0, &said(2, T0, "notes", key, &is("x"))),
+            Verdict::New
+        );
     }
     keep(&mut disk, drain(&mut store));
-    let smaller =
-        Namespaces::default().declare("notes", Rule::Own, Quota { entries: 1, ..SMALL }).expect("a good name");
+    let smaller = Namespaces::default()
+        .declare(
+            "notes",
+            Rule::Own,
+            Quota {
+                entries: 1,
+                ..SMALL
+            },
+        )
+        .expect("a good name");
     let (crypto, me) = (Arc::new(ToyCrypto), identity(1));
     let (mut again, _) = Store::restore(crypto, me, community(), smaller, disk.clone());
-    assert_eq!((again.len(), headers(&again)), (2, headers(&store)[..2].to_vec()));
+    assert_eq!(
+        (again.len(), headers(&again)),
+        (2, headers(&store)[..2].to_vec())
+    );
     keep(&mut disk, drain(&mut again));
     assert_eq!(disk.len(), 2);
 }
 
 #[test]
 fn records_of_other_machines_are_left_alone() {
-    let records = [("ledger/genesis", "x"), ("data/value/00", "x"), ("data", "x"), ("data/entry/00", "")];
+    let records = [
+        ("ledger/genesis", "x"),
+        ("data/value/00", "x"),
+        ("data", "x"),
+        ("data/entry/00", ""),
+    ];
     let records = records.map(|(key, value)| (Bytes::from(key), Bytes::from(value)));
     assert_eq!(restored(1, records).1, [""; 0]);
 }

@@ -26,7 +26,15 @@ pub(super) fn sign_again(
     [namespace, key]: [&str; 2],
     value: &Option<Value>,
 ) -> EntryHeader {
-    let draft = Draft { author: id(seed), version, since, expiry, namespace, key, value: value.as_ref() };
+    let draft = Draft {
+        author: id(seed),
+        version,
+        since,
+        expiry,
+        namespace,
+        key,
+        value: value.as_ref(),
+    };
     draft.sign(&community(), &*Pure.signer(&[seed; 32]))
 }
 
@@ -39,18 +47,48 @@ fn entries() -> Vec<(&'static str, EntryHeader)> {
     [
         ("empty value", sign(1, version, None, names, &value(0))),
         ("value with an end", sign(1, version, end, names, &value(5))),
-        ("longest value inside", sign(2, EntryVersion(0), None, ["a", "b"], &value(32))),
-        ("shortest value outside", sign(2, version, end, names, &value(33))),
-        ("longest of all", sign(3, EntryVersion((1 << 63) - 1), Some(UnixMillis(u64::MAX)), long, &value(65_024))),
+        (
+            "longest value inside",
+            sign(2, EntryVersion(0), None, ["a", "b"], &value(32)),
+        ),
+        (
+            "shortest value outside",
+            sign(2, version, end, names, &value(33)),
+        ),
+        (
+            "longest of all",
+            sign(
+                3,
+                EntryVersion((1 << 63) - 1),
+                Some(UnixMillis(u64::MAX)),
+                long,
+                &value(65_024),
+            ),
+        ),
         ("deleted", sign(1, version, None, names, &None)),
-        ("renewed", sign_again(1, [version, EntryVersion(COUNT << 16)], end, names, &value(5))),
+        (
+            "renewed",
+            sign_again(
+                1,
+                [version, EntryVersion(COUNT << 16)],
+                end,
+                names,
+                &value(5),
+            ),
+        ),
     ]
     .into()
 }
 
 fn told((name, header): &(&str, EntryHeader)) -> Json {
-    let value = header.value().map(|value| json!({ "length": value.length(), "hash": hex(&value.hash().0) }));
-    assert_eq!(EntryHeader::read(header.bytes().clone()).as_ref(), Ok(header), "{name}");
+    let value = header
+        .value()
+        .map(|value| json!({ "length": value.length(), "hash": hex(&value.hash().0) }));
+    assert_eq!(
+        EntryHeader::read(header.bytes().clone()).as_ref(),
+        Ok(header),
+        "{name}"
+    );
     assert!(header.is_genuine(&community(), &Pure), "{name}");
     json!({
         "name": name,
@@ -71,8 +109,19 @@ fn told((name, header): &(&str, EntryHeader)) -> Json {
 /// One header after another with something wrong; where it matters they are signed as they stand.
 fn refused() -> Vec<Json> {
     let all = entries();
-    let of = |name: &str| all.iter().find(|(other, _)| *other == name).expect("one of them").1.bytes().to_vec();
-    let (short, outside, deleted) = (of("value with an end"), of("shortest value outside"), of("deleted"));
+    let of = |name: &str| {
+        all.iter()
+            .find(|(other, _)| *other == name)
+            .expect("one of them")
+            .1
+            .bytes()
+            .to_vec()
+    };
+    let (short, outside, deleted) = (
+        of("value with an end"),
+        of("shortest value outside"),
+        of("deleted"),
+    );
     // namespace at 58 … 63, key at 64 … 67, value from 67 on
     let signed = |body: &[u8]| {
         let message = [b"interbot entry 1\0", &community().as_bytes()[..], body].concat();
@@ -92,9 +141,17 @@ fn refused() -> Vec<Json> {
     let mut last = short.clone();
     *last.last_mut().expect("a signature") ^= 1;
     let elsewhere = {
-        let message =
-            [b"interbot entry 1\0", &CommunityId::from_name("elsewhere").as_bytes()[..], &unsigned(&short)].concat();
-        [unsigned(&short), Pure.signer(&[1; 32]).sign(&message).to_vec()].concat()
+        let message = [
+            b"interbot entry 1\0",
+            &CommunityId::from_name("elsewhere").as_bytes()[..],
+            &unsigned(&short),
+        ]
+        .concat();
+        [
+            unsigned(&short),
+            Pure.signer(&[1; 32]).sign(&message).to_vec(),
+        ]
+        .concat()
     };
     let mut anothers = short.clone();
     anothers[1..33].copy_from_slice(id(2).as_bytes());
@@ -105,12 +162,30 @@ fn refused() -> Vec<Json> {
         ("flags 3", with(&short, 0, &[3])),
         ("flags 4", with(&deleted, 0, &[4])),
         ("flags 5", with(&deleted, 0, &[5])),
-        ("first said after its version", with(&short, 41, &((COUNT << 16) + 4).to_be_bytes())),
-        ("deleted with an end", with(&deleted, 49, &1_u64.to_be_bytes())),
-        ("deleted with a value", signed(&[unsigned(&deleted), [0].into()].concat())),
-        ("a short value outside", with(&outside, 67, &32_u32.to_be_bytes())),
-        ("a value of 65,025 bytes", with(&outside, 67, &65_025_u32.to_be_bytes())),
-        ("33 bytes inside", signed(&[&unsigned(&short)[..67], &[33], &[7; 33][..]].concat())),
+        (
+            "first said after its version",
+            with(&short, 41, &((COUNT << 16) + 4).to_be_bytes()),
+        ),
+        (
+            "deleted with an end",
+            with(&deleted, 49, &1_u64.to_be_bytes()),
+        ),
+        (
+            "deleted with a value",
+            signed(&[unsigned(&deleted), [0].into()].concat()),
+        ),
+        (
+            "a short value outside",
+            with(&outside, 67, &32_u32.to_be_bytes()),
+        ),
+        (
+            "a value of 65,025 bytes",
+            with(&outside, 67, &65_025_u32.to_be_bytes()),
+        ),
+        (
+            "33 bytes inside",
+            signed(&[&unsigned(&short)[..67], &[33], &[7; 33][..]].concat()),
+        ),
         ("no namespace", named(b"", b"key")),
         ("a namespace of 33 bytes", named(&[b'a'; 33], b"key")),
         ("a namespace in upper case", named(b"Notes", b"key")),
@@ -145,17 +220,56 @@ fn unions() -> Vec<Json> {
         say(3, 3, ["topics", "a"], "three"),
         sign(2, at(4), None, ["notes", "b"], &None),
     ];
-    let ties = [say(1, 5, ["notes", "tie"], "one"), say(1, 5, ["notes", "tie"], "other")];
+    let ties = [
+        say(1, 5, ["notes", "tie"], "one"),
+        say(1, 5, ["notes", "tie"], "other"),
+    ];
     let keys: Vec<String> = (0..10).map(|n| alloc::format!("{n}")).collect();
-    let flood: Vec<EntryHeader> = keys.iter().map(|key| say(1, 6, ["notes", key], "x")).collect();
-    let renewed = sign_again(4, [at(3 * DAY), at(0)], None, ["notes", "c"], &is("renewed too late"));
-    let left = [say(4, 0, ["notes", "a"], "in time"), say(4, 3 * DAY, ["notes", "b"], "too late"), renewed];
-    let last = [say(4, 2 * DAY, ["notes", "a"], "a day"), say(4, 2 * DAY + 1, ["notes", "b"], "and a millisecond")];
-    let counted = sign(4, EntryVersion(at(2 * DAY).0 + 5), None, ["notes", "a"], &is("a day and a counter"));
-    let floor = sign(1, at(2 * DAY + 6), None, ["floor", "notes"], &Some(number(at(6).0)));
+    let flood: Vec<EntryHeader> = keys
+        .iter()
+        .map(|key| say(1, 6, ["notes", key], "x"))
+        .collect();
+    let renewed = sign_again(
+        4,
+        [at(3 * DAY), at(0)],
+        None,
+        ["notes", "c"],
+        &is("renewed too late"),
+    );
+    let left = [
+        say(4, 0, ["notes", "a"], "in time"),
+        say(4, 3 * DAY, ["notes", "b"], "too late"),
+        renewed,
+    ];
+    let last = [
+        say(4, 2 * DAY, ["notes", "a"], "a day"),
+        say(4, 2 * DAY + 1, ["notes", "b"], "and a millisecond"),
+    ];
+    let counted = sign(
+        4,
+        EntryVersion(at(2 * DAY).0 + 5),
+        None,
+        ["notes", "a"],
+        &is("a day and a counter"),
+    );
+    let floor = sign(
+        1,
+        at(2 * DAY + 6),
+        None,
+        ["floor", "notes"],
+        &Some(number(at(6).0)),
+    );
     // Three of ten are deleted, and each author and namespace has room of its own.
-    let gone = keys.iter().take(3).map(|key| sign(1, at(7), None, ["notes", key], &None));
-    let others = keys.iter().flat_map(|key| [say(1, 6, ["topics", key], "x"), say(2, 6, ["notes", key], "x")]);
+    let gone = keys
+        .iter()
+        .take(3)
+        .map(|key| sign(1, at(7), None, ["notes", key], &None));
+    let others = keys.iter().flat_map(|key| {
+        [
+            say(1, 6, ["topics", key], "x"),
+            say(2, 6, ["notes", key], "x"),
+        ]
+    });
     let many: Vec<EntryHeader> = flood.iter().cloned().chain(gone).chain(others).collect();
     let former = UnixMillis(COUNT + DAY);
     let members = Members::new([1, 2, 3].map(id)).with_former(id(4), former);
@@ -164,12 +278,19 @@ fn unions() -> Vec<Json> {
         ("some", some.to_vec()),
         ("one version twice", ties.to_vec()),
         ("ten keys", flood),
-        ("ten keys of two authors in two namespaces, three deleted", many),
+        (
+            "ten keys of two authors in two namespaces, three deleted",
+            many,
+        ),
         (
             "a floor",
             some.iter()
                 .cloned()
-                .chain([say(1, 6, ["notes", "x"], "below"), say(1, 7, ["notes", "y"], "above"), floor])
+                .chain([
+                    say(1, 6, ["notes", "x"], "below"),
+                    say(1, 7, ["notes", "y"], "above"),
+                    floor,
+                ])
                 .collect(),
         ),
         ("a former member", left.to_vec()),

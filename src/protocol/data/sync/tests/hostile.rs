@@ -10,7 +10,8 @@ use crate::data::tree::{Label, SketchShape, Spot};
 /// took, and the asker.
 fn against(mut lie: impl FnMut(&SyncQuestion, SyncAnswer) -> SyncAnswer) -> (End, usize, SyncBot) {
     let mut asker = SyncBot::new((0..3_000).map(|number| entry(number, 1)));
-    let mut holder = SyncBot::new((300..3_300).map(|number| entry(number, 1 + u64::from(number % 10 == 0))));
+    let mut holder =
+        SyncBot::new((300..3_300).map(|number| entry(number, 1 + u64::from(number % 10 == 0))));
     let (mut session, mut up, mut questions) = (Asker::default(), Vec::new(), 0);
     session.start(&mut asker, 0, &mut up);
     loop {
@@ -48,12 +49,20 @@ fn an_answer_that_does_not_fit_its_label_is_not_taken_and_labels_find_the_truth(
     // Every sketch is answered with something wrong; lists are honest.
     let mut lies = 0;
     let (end, questions, asker) = against(|question, mut answer| {
-        if let (SyncQuestion::Compare { cells, .. }, SyncAnswer::Difference { lacking, entries, .. }) =
-            (question, &mut answer)
+        if let (
+            SyncQuestion::Compare { cells, .. },
+            SyncAnswer::Difference {
+                lacking, entries, ..
+            },
+        ) = (question, &mut answer)
             && !cells.is_empty()
         {
             lies += 1;
-            if lies % 2 == 0 { lacking.clear() } else { entries.clear() }
+            if lies % 2 == 0 {
+                lacking.clear()
+            } else {
+                entries.clear()
+            }
         }
         answer
     });
@@ -68,7 +77,12 @@ fn liars_come_to_an_end() {
     let many = |count| move |_: &SyncQuestion, _| SyncAnswer::Many { count };
     let overview = |byte| {
         move |question: &SyncQuestion, answer| match question {
-            SyncQuestion::Compare { part: Prefix::ALL, .. } => SyncAnswer::Overview { label, overview: [byte; 256] },
+            SyncQuestion::Compare {
+                part: Prefix::ALL, ..
+            } => SyncAnswer::Overview {
+                label,
+                overview: [byte; 256],
+            },
             _ => answer,
         }
     };
@@ -80,7 +94,11 @@ fn liars_come_to_an_end() {
     };
     let hidden = |question: &SyncQuestion, answer| match question {
         SyncQuestion::Compare { part, cells, .. } if !cells.is_empty() && *part != Prefix::ALL => {
-            SyncAnswer::Difference { label: Label([3; 32]), lacking: vec![], entries: Bytes::new() }
+            SyncAnswer::Difference {
+                label: Label([3; 32]),
+                lacking: vec![],
+                entries: Bytes::new(),
+            }
         }
         _ => answer,
     };
@@ -104,7 +122,11 @@ fn entries_made_to_hide_from_sketches_are_found() {
     let twin = |last: u8| {
         let mut key = hash(b"twin", 0);
         key[31] = last;
-        TreeEntry { key: KeyId(key), version: EntryVersion(1), header: HeaderHash([5; 32]) }
+        TreeEntry {
+            key: KeyId(key),
+            version: EntryVersion(1),
+            header: HeaderHash([5; 32]),
+        }
     };
     let common = || (0..5_000).map(|number| entry(number, 1));
     let mut asker = SyncBot::new(common().chain([twin(1)]));
@@ -120,7 +142,11 @@ fn entries_made_to_hide_from_sketches_are_found() {
             // More bits than anybody can choose.
             let mut key = hash(b"crowd", number.into());
             key[..8].fill(7);
-            TreeEntry { key: KeyId(key), version: EntryVersion(1), header: HeaderHash(hash(b"crowd", number.into())) }
+            TreeEntry {
+                key: KeyId(key),
+                version: EntryVersion(1),
+                header: HeaderHash(hash(b"crowd", number.into())),
+            }
         })
     };
     let mut asker = SyncBot::new(common().chain(crowd(0)));
@@ -136,10 +162,16 @@ fn part() -> impl Strategy<Value = Prefix> {
 fn question() -> impl Strategy<Value = SyncQuestion> {
     let cells = prop::sample::select(&[0, 1, 12, 36, 144][..])
         .prop_flat_map(|count| prop::collection::vec(any::<u64>(), count));
-    (prop_oneof![part(), Just(Prefix::ALL)], any::<u32>(), cells).prop_map(|(part, count, cells)| {
-        let part = if cells.is_empty() { part } else { Prefix::new(part.first(), part.bits().min(31)) };
-        SyncQuestion::Compare { part, count, cells }
-    })
+    (prop_oneof![part(), Just(Prefix::ALL)], any::<u32>(), cells).prop_map(
+        |(part, count, cells)| {
+            let part = if cells.is_empty() {
+                part
+            } else {
+                Prefix::new(part.first(), part.bits().min(31))
+            };
+            SyncQuestion::Compare { part, count, cells }
+        },
+    )
 }
 
 fn answers() -> impl Strategy<Value = SyncAnswer> {
@@ -162,7 +194,11 @@ fn answers() -> impl Strategy<Value = SyncAnswer> {
             overview: bytes.concat().try_into().expect("256"),
         }),
         (label, spots, entries()).prop_map(|(label, lacking, entries)| {
-            SyncAnswer::Difference { label, lacking: lacking.into_iter().map(Spot).collect(), entries }
+            SyncAnswer::Difference {
+                label,
+                lacking: lacking.into_iter().map(Spot).collect(),
+                entries,
+            }
         }),
     ]
 }

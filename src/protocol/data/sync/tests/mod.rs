@@ -25,7 +25,11 @@ fn hash(what: &[u8], number: u64) -> [u8; 32] {
 /// The entry numbered `number`, in one of its versions.
 fn entry(number: u64, version: u64) -> TreeEntry {
     let header = HeaderHash(hash(b"header", number << 8 | version));
-    TreeEntry { key: KeyId(hash(b"key", number)), version: EntryVersion(version), header }
+    TreeEntry {
+        key: KeyId(hash(b"key", number)),
+        version: EntryVersion(version),
+        header,
+    }
 }
 
 /// A store of tree entries alone, whose bytes are their headers.
@@ -37,7 +41,10 @@ struct SyncBot {
 
 impl SyncBot {
     fn new(entries: impl IntoIterator<Item = TreeEntry>) -> Self {
-        Self { tree: Tree::build(SEED, entries.into_iter().collect()), refused: BTreeSet::new() }
+        Self {
+            tree: Tree::build(SEED, entries.into_iter().collect()),
+            refused: BTreeSet::new(),
+        }
     }
 
     fn merge(&mut self, found: Vec<Found>) {
@@ -65,7 +72,10 @@ impl SyncSide for SyncBot {
 
     fn read_first(&self, headers: &[u8]) -> Option<Found> {
         let header = headers.first_chunk()?;
-        Some(Found { entry: TreeEntry::from_bytes(header), header: Bytes::copy_from_slice(header) })
+        Some(Found {
+            entry: TreeEntry::from_bytes(header),
+            header: Bytes::copy_from_slice(header),
+        })
     }
 }
 
@@ -87,13 +97,25 @@ fn compare(asker: &mut SyncBot, holder: &mut SyncBot, differing: u32) -> (End, C
 }
 
 /// The rest of a comparison, from these questions on.
-fn finish(session: &mut Asker, asker: &mut SyncBot, holder: &mut SyncBot, mut up: Vec<Bytes>) -> (End, Cost) {
+fn finish(
+    session: &mut Asker,
+    asker: &mut SyncBot,
+    holder: &mut SyncBot,
+    mut up: Vec<Bytes>,
+) -> (End, Cost) {
     let mut cost = Cost::default();
     for _ in 0..1_000 {
         cost.trips += 1;
         let mut down = Vec::new();
         for question in up.drain(..) {
-            assert!(question.len() <= if has_answer(&question) == Ok(true) { 1_200 } else { MAX_SYNC });
+            assert!(
+                question.len()
+                    <= if has_answer(&question) == Ok(true) {
+                        1_200
+                    } else {
+                        MAX_SYNC
+                    }
+            );
             cost.up += question.len();
             let given = answer(holder, &question, &mut down).expect("an honest asker");
             holder.merge(given);
@@ -101,7 +123,9 @@ fn finish(session: &mut Asker, asker: &mut SyncBot, holder: &mut SyncBot, mut up
         for answer in down {
             assert!(answer.len() <= MAX_SYNC);
             cost.down += answer.len();
-            let progress = session.handle(asker, &answer, &mut up).expect("an honest holder");
+            let progress = session
+                .handle(asker, &answer, &mut up)
+                .expect("an honest holder");
             cost.found += progress.found.len();
             asker.merge(progress.found);
             if let Some(end) = progress.end {

@@ -14,7 +14,15 @@ fn equal(asker: &mut SyncBot, holder: &mut SyncBot, differing: u32) -> Cost {
 fn equal_sides_need_one_short_question() {
     let mut bot = SyncBot::new((0..5_000).map(|number| entry(number, 1)));
     let cost = equal(&mut bot.clone(), &mut bot, 0);
-    assert_eq!(cost, Cost { up: 14, down: 38, trips: 1, found: 0 });
+    assert_eq!(
+        cost,
+        Cost {
+            up: 14,
+            down: 38,
+            trips: 1,
+            found: 0
+        }
+    );
     let empty = SyncBot::new([]);
     assert_eq!(equal(&mut empty.clone(), &mut empty.clone(), 0).trips, 1);
 }
@@ -26,8 +34,24 @@ fn one_missing_or_older_entry_comes_with_the_first_answer() {
     lacks.tree.remove(&entry(77, 2).key);
     let mut older = lacks.clone();
     older.tree.insert(entry(77, 1));
-    assert_eq!(equal(&mut lacks, &mut holder.clone(), 0), Cost { up: 14, down: 110, trips: 1, found: 1 });
-    assert_eq!(equal(&mut older, &mut holder.clone(), 0), Cost { up: 14, down: 110, trips: 1, found: 1 });
+    assert_eq!(
+        equal(&mut lacks, &mut holder.clone(), 0),
+        Cost {
+            up: 14,
+            down: 110,
+            trips: 1,
+            found: 1
+        }
+    );
+    assert_eq!(
+        equal(&mut older, &mut holder.clone(), 0),
+        Cost {
+            up: 14,
+            down: 110,
+            trips: 1,
+            found: 1
+        }
+    );
 }
 
 #[test]
@@ -43,8 +67,10 @@ fn an_empty_side_gets_everything_for_little_more_than_its_bytes() {
 
 #[test]
 fn what_one_store_refuses_does_not_keep_the_comparison_going() {
-    let (mut asker, mut holder) =
-        (SyncBot::new((0..100).map(|n| entry(n, 1))), SyncBot::new((10..120).map(|n| entry(n, 1))));
+    let (mut asker, mut holder) = (
+        SyncBot::new((0..100).map(|n| entry(n, 1))),
+        SyncBot::new((10..120).map(|n| entry(n, 1))),
+    );
     asker.refused.insert(entry(110, 1));
     assert_eq!(compare(&mut asker, &mut holder, 0).0, End::Equal);
     assert_eq!(asker.entries().len(), 119);
@@ -57,7 +83,8 @@ fn what_one_store_refuses_does_not_keep_the_comparison_going() {
 #[test]
 fn a_comparison_broken_off_anywhere_loses_nothing_and_the_next_one_goes_on() {
     let asker = SyncBot::new((0..2_000).map(|number| entry(number, 1)));
-    let holder = SyncBot::new((150..2_600).map(|number| entry(number, 1 + u64::from(number % 9 == 0))));
+    let holder =
+        SyncBot::new((150..2_600).map(|number| entry(number, 1 + u64::from(number % 9 == 0))));
     let mut union = asker.clone();
     for entry in holder.tree.iter() {
         union.tree.insert(entry);
@@ -65,7 +92,8 @@ fn a_comparison_broken_off_anywhere_loses_nothing_and_the_next_one_goes_on() {
     let mut messages = 0;
     loop {
         let (mut asker, mut holder) = (asker.clone(), holder.clone());
-        let (mut session, mut up, mut left, mut is_over) = (Asker::default(), Vec::new(), messages, false);
+        let (mut session, mut up, mut left, mut is_over) =
+            (Asker::default(), Vec::new(), messages, false);
         session.start(&mut asker, 0, &mut up);
         'cut: while !up.is_empty() {
             let mut down = Vec::new();
@@ -82,13 +110,19 @@ fn a_comparison_broken_off_anywhere_loses_nothing_and_the_next_one_goes_on() {
                     break 'cut;
                 }
                 left -= 1;
-                let progress = session.handle(&mut asker, &answer, &mut up).expect("honest");
+                let progress = session
+                    .handle(&mut asker, &answer, &mut up)
+                    .expect("honest");
                 asker.merge(progress.found);
                 is_over |= progress.end.is_some();
             }
         }
         equal(&mut asker, &mut holder, 0);
-        assert_eq!(asker.entries(), union.entries(), "cut after {messages} messages");
+        assert_eq!(
+            asker.entries(),
+            union.entries(),
+            "cut after {messages} messages"
+        );
         if is_over {
             break;
         }
@@ -123,7 +157,9 @@ fn a_holder_that_changes_all_the_time_is_caught_up_with() {
             asker.tree.insert(entry(next % 3_000, next));
         }
         for answer in down {
-            let progress = session.handle(&mut asker, &answer, &mut up).expect("honest");
+            let progress = session
+                .handle(&mut asker, &answer, &mut up)
+                .expect("honest");
             asker.merge(progress.found);
             if let Some(end) = progress.end {
                 break 'end end;
@@ -140,12 +176,17 @@ fn a_holder_that_changes_all_the_time_is_caught_up_with() {
 
 /// An entry whose key and weight are of few kinds, so that sketches and labels meet all that can be forged.
 fn odd_entry() -> impl Strategy<Value = TreeEntry> {
-    let spot = prop_oneof![3 => any::<u32>(), 2 => 0..4_u32, 1 => (0..4_u32).prop_map(|top| top << 30)];
+    let spot =
+        prop_oneof![3 => any::<u32>(), 2 => 0..4_u32, 1 => (0..4_u32).prop_map(|top| top << 30)];
     (spot, 0..6_u8, 0..3_u64, 0..3_u8).prop_map(|(spot, last, version, header)| {
         let mut key = [0; 32];
         key[..4].copy_from_slice(&spot.to_be_bytes());
         key[31] = last;
-        TreeEntry { key: KeyId(key), version: EntryVersion(version << 60), header: HeaderHash([header; 32]) }
+        TreeEntry {
+            key: KeyId(key),
+            version: EntryVersion(version << 60),
+            header: HeaderHash([header; 32]),
+        }
     })
 }
 

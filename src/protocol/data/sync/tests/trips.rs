@@ -91,7 +91,10 @@ fn comparisons_take_few_trips_and_little_more_than_their_bytes() {
         let found = [cost.trips[middle], cost.trips[last]];
         let share = cost.bytes[middle] * 100 / (differing as usize * TreeEntry::LEN);
         std::println!("{how:?} {kind:?} {differing}: trips {found:?}, {share} %");
-        assert!(found[0] <= trips[0] && found[1] <= trips[1] && share <= percent, "more than {trips:?}, {percent} %");
+        assert!(
+            found[0] <= trips[0] && found[1] <= trips[1] && share <= percent,
+            "more than {trips:?}, {percent} %"
+        );
     }
 }
 

@@ -9,12 +9,23 @@ use crate::vectors::{check, hex};
 
 /// The entry with this number in the vectors of the tree.
 fn numbered(number: u64) -> TreeEntry {
-    let (key, header) = (KeyId(hash(b"key", number)), HeaderHash(hash(b"header", number)));
-    TreeEntry { key, version: EntryVersion(number), header }
+    let (key, header) = (
+        KeyId(hash(b"key", number)),
+        HeaderHash(hash(b"header", number)),
+    );
+    TreeEntry {
+        key,
+        version: EntryVersion(number),
+        header,
+    }
 }
 
 fn older(number: u64) -> TreeEntry {
-    TreeEntry { version: EntryVersion(0), header: HeaderHash(hash(b"older", number)), ..numbered(number) }
+    TreeEntry {
+        version: EntryVersion(0),
+        header: HeaderHash(hash(b"older", number)),
+        ..numbered(number)
+    }
 }
 
 /// Holds the entries 0 … 299.
@@ -45,7 +56,15 @@ fn exchanges() -> Vec<Value> {
     for number in [3, 4, 5] {
         asker.tree.remove(&numbered(number).key);
     }
-    for entry in [older(5), TreeEntry { version: EntryVersion(7), ..numbered(6) }, numbered(300), numbered(301)] {
+    for entry in [
+        older(5),
+        TreeEntry {
+            version: EntryVersion(7),
+            ..numbered(6)
+        },
+        numbered(300),
+        numbered(301),
+    ] {
         asker.tree.insert(entry);
     }
     let mut lacks_one = holder();
@@ -53,17 +72,57 @@ fn exchanges() -> Vec<Value> {
     let mut first = SyncBot::new((0..290).map(numbered));
     let holder = &mut holder();
     vec![
-        exchange("all the same", holder, &compare(&mut holder.clone(), part(0), 1)),
-        exchange("one entry is missing", holder, &compare(&mut lacks_one, part(0), 1)),
-        exchange("too few cells, and the numbers say why", holder, &compare(&mut first, part(0), 1)),
-        exchange("too few cells, and the numbers do not say why", holder, &compare(&mut asker, part(0), 1)),
-        exchange("too few cells a second time", holder, &compare(&mut first, part(0), 12)),
-        exchange("all kinds of differences", holder, &compare(&mut asker, part(0), 24)),
-        exchange("a part in which nothing differs", holder, &compare(&mut asker, part(2), 12)),
-        exchange("a part in which something differs", holder, &compare(&mut asker, part(1), 18)),
-        exchange("a part with too few cells", holder, &compare(&mut SyncBot::new([]), part(2), 12)),
+        exchange(
+            "all the same",
+            holder,
+            &compare(&mut holder.clone(), part(0), 1),
+        ),
+        exchange(
+            "one entry is missing",
+            holder,
+            &compare(&mut lacks_one, part(0), 1),
+        ),
+        exchange(
+            "too few cells, and the numbers say why",
+            holder,
+            &compare(&mut first, part(0), 1),
+        ),
+        exchange(
+            "too few cells, and the numbers do not say why",
+            holder,
+            &compare(&mut asker, part(0), 1),
+        ),
+        exchange(
+            "too few cells a second time",
+            holder,
+            &compare(&mut first, part(0), 12),
+        ),
+        exchange(
+            "all kinds of differences",
+            holder,
+            &compare(&mut asker, part(0), 24),
+        ),
+        exchange(
+            "a part in which nothing differs",
+            holder,
+            &compare(&mut asker, part(2), 12),
+        ),
+        exchange(
+            "a part in which something differs",
+            holder,
+            &compare(&mut asker, part(1), 18),
+        ),
+        exchange(
+            "a part with too few cells",
+            holder,
+            &compare(&mut SyncBot::new([]), part(2), 12),
+        ),
         exchange("all of a part", holder, &compare(&mut first, part(2), 0)),
-        exchange("too much for a list", &mut SyncBot::new((0..1_000).map(numbered)), &compare(&mut asker, part(0), 0)),
+        exchange(
+            "too much for a list",
+            &mut SyncBot::new((0..1_000).map(numbered)),
+            &compare(&mut asker, part(0), 0),
+        ),
     ]
 }
 
@@ -71,7 +130,10 @@ fn gift() -> Value {
     let (entries, mut gifts) = ([numbered(8), numbered(7)], Vec::new());
     super::super::encoding::give(&holder(), &entries, &mut gifts);
     let given = answer(&mut holder(), &gifts[0], &mut Vec::new()).expect("good");
-    assert_eq!((given.len(), given[0].entry, given[1].entry), (2, entries[0], entries[1]));
+    assert_eq!(
+        (given.len(), given[0].entry, given[1].entry),
+        (2, entries[0], entries[1])
+    );
     json!(hex(&gifts[0]))
 }
 
@@ -85,13 +147,19 @@ fn refused_questions() -> Vec<Value> {
         ("a short number", question(&[&[1, 0], &count[1..]])),
         ("half a cell", question(&[&[1, 0], &count, &[1; 12]])),
         ("two cells", question(&[&[1, 0], &count, &[1; 8 * 2]])),
-        ("a prefix with a bit too many", question(&[&[1, 3, 0b1011_0000], &count])),
+        (
+            "a prefix with a bit too many",
+            question(&[&[1, 3, 0b1011_0000], &count]),
+        ),
         ("a prefix that is too short", question(&[&[1, 9, 0xff]])),
         ("a gift of half an entry", vec![2; 37]),
     ]
     .map(|(name, bytes)| {
         let mut out = Vec::new();
-        assert!(answer(&mut holder(), &bytes, &mut out).is_err() && out.is_empty(), "{name}");
+        assert!(
+            answer(&mut holder(), &bytes, &mut out).is_err() && out.is_empty(),
+            "{name}"
+        );
         json!({ "name": name, "question": hex(&bytes) })
     })
     .into()
@@ -102,7 +170,13 @@ fn refused_answers() -> Vec<Value> {
     let label = Label([7; 32]);
     let difference = |lacking, entries: &[TreeEntry]| {
         let entries = pack(&holder(), entries, 1_000).expect("few");
-        SyncAnswer::Difference { label, lacking, entries }.encode(Tag([0; 4]))[4..].to_vec()
+        SyncAnswer::Difference {
+            label,
+            lacking,
+            entries,
+        }
+        .encode(Tag([0; 4]))[4..]
+            .to_vec()
     };
     let mut two = [numbered(1), numbered(2)];
     two.sort_by(|a, b| b.cmp(a));
@@ -114,15 +188,28 @@ fn refused_answers() -> Vec<Value> {
         ("kind 4", vec![4]),
         ("too much, with a byte behind it", vec![1, 0, 0, 0, 9, 0]),
         ("half an overview", vec![2; 100]),
-        ("lacking spots out of order", difference(vec![Spot(2), Spot(1)], &[])),
-        ("a lacking spot twice", difference(vec![Spot(1), Spot(1)], &[])),
+        (
+            "lacking spots out of order",
+            difference(vec![Spot(2), Spot(1)], &[]),
+        ),
+        (
+            "a lacking spot twice",
+            difference(vec![Spot(1), Spot(1)], &[]),
+        ),
         ("entries out of order", difference(vec![], &two)),
         ("an entry twice", difference(vec![], &[two[0], two[0]])),
-        ("half an entry", [&difference(vec![], &[])[..], &[1; 36]].concat()),
+        (
+            "half an entry",
+            [&difference(vec![], &[])[..], &[1; 36]].concat(),
+        ),
     ];
     let refused = refused.map(|(name, body)| {
         let (answer, before) = ([&Tag::of(&up[0]).0[..], &body].concat(), up.clone());
-        assert_eq!(session.handle(&mut asker, &answer, &mut up), Err(LayoutError), "{name}");
+        assert_eq!(
+            session.handle(&mut asker, &answer, &mut up),
+            Err(LayoutError),
+            "{name}"
+        );
         assert_eq!(up, before);
         json!({ "name": name, "answer": hex(&answer) })
     });

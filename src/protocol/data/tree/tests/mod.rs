@@ -15,7 +15,11 @@ const SEED: [u8; 32] = [7; 32];
 /// The entry numbered `number` of a set that everybody can make.
 fn entry(number: u64) -> TreeEntry {
     let hash = |what: &[u8]| sha256(&[what, &number.to_be_bytes()]);
-    TreeEntry { key: KeyId(hash(b"key")), version: EntryVersion(number), header: HeaderHash(hash(b"header")) }
+    TreeEntry {
+        key: KeyId(hash(b"key")),
+        version: EntryVersion(number),
+        header: HeaderHash(hash(b"header")),
+    }
 }
 
 fn entries(numbers: Range<u64>) -> Vec<TreeEntry> {

@@ -17,8 +17,11 @@ fn label(entries: &[TreeEntry], depth: usize) -> [u8; 32] {
         }
         _ => {
             let is_left = |entry: &&TreeEntry| entry.key.0[depth / 8] >> (7 - depth % 8) & 1 == 0;
-            let (left, right): (Vec<&TreeEntry>, Vec<&TreeEntry>) = entries.iter().partition(is_left);
-            let half = |half: Vec<&TreeEntry>| label(&half.into_iter().copied().collect::<Vec<_>>(), depth + 1);
+            let (left, right): (Vec<&TreeEntry>, Vec<&TreeEntry>) =
+                entries.iter().partition(is_left);
+            let half = |half: Vec<&TreeEntry>| {
+                label(&half.into_iter().copied().collect::<Vec<_>>(), depth + 1)
+            };
             sha256(&[b"interbot branch\0", &half(left), &half(right)])
         }
     };
@@ -56,7 +59,11 @@ impl Model {
     }
 
     fn under(&self, part: &Prefix) -> Vec<TreeEntry> {
-        self.0.values().copied().filter(|entry| part.contains(&entry.key)).collect()
+        self.0
+            .values()
+            .copied()
+            .filter(|entry| part.contains(&entry.key))
+            .collect()
     }
 
     fn root(&self) -> Root {
@@ -66,15 +73,19 @@ impl Model {
 
 /// Keys of which many begin with the same bits, so that small sets have deep and lopsided trees.
 fn keys() -> impl Strategy<Value = KeyId> {
-    (prop_oneof![Just(0_u16), Just(3), Just(9), Just(60), Just(250)], any::<u8>()).prop_map(|(shared, own)| {
-        let mut key = KeyId([0xa5; 32]);
-        for bit in 0..6 {
-            let at = usize::from(shared + bit);
-            let mask = 0x80 >> (at % 8);
-            key.0[at / 8] = key.0[at / 8] & !mask | if own >> bit & 1 == 1 { mask } else { 0 };
-        }
-        key
-    })
+    (
+        prop_oneof![Just(0_u16), Just(3), Just(9), Just(60), Just(250)],
+        any::<u8>(),
+    )
+        .prop_map(|(shared, own)| {
+            let mut key = KeyId([0xa5; 32]);
+            for bit in 0..6 {
+                let at = usize::from(shared + bit);
+                let mask = 0x80 >> (at % 8);
+                key.0[at / 8] = key.0[at / 8] & !mask | if own >> bit & 1 == 1 { mask } else { 0 };
+            }
+            key
+        })
 }
 
 fn any_entry() -> impl Strategy<Value = TreeEntry> {
@@ -86,7 +97,10 @@ fn any_entry() -> impl Strategy<Value = TreeEntry> {
 }
 
 fn changes() -> impl Strategy<Value = TreeChange> {
-    prop_oneof![any_entry().prop_map(TreeChange::Put), keys().prop_map(TreeChange::Drop)]
+    prop_oneof![
+        any_entry().prop_map(TreeChange::Put),
+        keys().prop_map(TreeChange::Drop)
+    ]
 }
 
 #[derive(Clone, Debug)]
@@ -122,7 +136,10 @@ fn check(tree: &mut Tree, model: &Model) {
         let inside = model.under(&part);
         assert_eq!(tree.iter_under(&part).collect::<Vec<_>>(), inside);
         let expected = Label(label(&inside, part.bits().into()));
-        assert_eq!((tree.label(&part), Label::of(&inside, &part)), (expected, Some(expected)));
+        assert_eq!(
+            (tree.label(&part), Label::of(&inside, &part)),
+            (expected, Some(expected))
+        );
         let (place, cover) = tree.trie.cover(&part);
         if cover == part {
             // A part is a branch exactly when it has more than a bucket. One level below the buckets is looked at as well.

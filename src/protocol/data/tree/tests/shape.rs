@@ -42,7 +42,10 @@ fn entries_that_are_alike_for_long_stand_deep() {
 #[test]
 fn every_level_can_branch_and_the_last_bit_ends_it() {
     let base = KeyId([0xff; 32]);
-    let comb: Vec<TreeEntry> = (0..256).map(|shared| with_key(beside(&base, shared))).chain([with_key(base)]).collect();
+    let comb: Vec<TreeEntry> = (0..256)
+        .map(|shared| with_key(beside(&base, shared)))
+        .chain([with_key(base)])
+        .collect();
     let mut tree = Tree::build(SEED, comb.clone());
     let mut grown = Tree::new(SEED);
     for entry in &comb {
@@ -75,7 +78,11 @@ fn a_flood_of_chosen_keys_takes_bounded_room() {
         for entry in &flood {
             tree.insert(*entry);
         }
-        assert!((most * 9 / 10..=most).contains(&(tree.trie.branches() - before)), "{}", tree.trie.branches());
+        assert!(
+            (most * 9 / 10..=most).contains(&(tree.trie.branches() - before)),
+            "{}",
+            tree.trie.branches()
+        );
         // What went makes room for what comes.
         for entry in &flood {
             tree.remove(&entry.key);
@@ -97,12 +104,22 @@ fn the_deepest_tree_needs_a_small_stack() {
         let mut tree = Tree::build(SEED, comb.chain(deep).collect());
         let root = tree.root();
         let all: Vec<TreeEntry> = tree.iter().collect();
-        assert_eq!((Label::of(&all, &Prefix::ALL), depth(&tree, &base)), (Some(tree.label(&Prefix::ALL)), 252));
-        assert_eq!(tree.root_if(&[TreeChange::Drop(base), TreeChange::Put(with_key(base))]), root);
-        all.iter().for_each(|entry| assert_eq!(tree.remove(&entry.key), Some(*entry)));
+        assert_eq!(
+            (Label::of(&all, &Prefix::ALL), depth(&tree, &base)),
+            (Some(tree.label(&Prefix::ALL)), 252)
+        );
+        assert_eq!(
+            tree.root_if(&[TreeChange::Drop(base), TreeChange::Put(with_key(base))]),
+            root
+        );
+        all.iter()
+            .for_each(|entry| assert_eq!(tree.remove(&entry.key), Some(*entry)));
         assert!(tree.is_empty());
     };
-    let thread = std::thread::Builder::new().stack_size(512 * 1024).spawn(work).expect("a thread");
+    let thread = std::thread::Builder::new()
+        .stack_size(512 * 1024)
+        .spawn(work)
+        .expect("a thread");
     thread.join().expect("it ends well");
 }
 
@@ -112,7 +129,9 @@ fn a_deep_path_moves_nothing_beside_it() {
     let base = entry(7).key;
     let first = Prefix::new(&base, 4);
     let before: Vec<Label> = others(&first).map(|part| tree.label(&part)).collect();
-    let depths: Vec<u16> = (0..2_000).map(|number| depth(&tree, &entry(number).key)).collect();
+    let depths: Vec<u16> = (0..2_000)
+        .map(|number| depth(&tree, &entry(number).key))
+        .collect();
     for shared in 200..256 {
         tree.insert(with_key(beside(&base, shared)));
     }
@@ -125,7 +144,11 @@ fn a_deep_path_moves_nothing_beside_it() {
     });
     // Only who was in one bucket with the path may stand elsewhere.
     let bucket = Prefix::new(&base, depths[7]);
-    assert!(moved.into_iter().all(|number| bucket.contains(&entry(number).key)));
+    assert!(
+        moved
+            .into_iter()
+            .all(|number| bucket.contains(&entry(number).key))
+    );
 }
 
 /// The other parts of the same size.
@@ -148,7 +171,11 @@ fn parts_that_have_few_entries_left_are_buckets_again() {
             let mut fresh = Tree::build(SEED, entries(0..number));
             assert_eq!(tree.root(), fresh.root());
         }
-        assert_eq!(is_bucket(&tree, &Prefix::ALL), number <= 16, "{number} entries");
+        assert_eq!(
+            is_bucket(&tree, &Prefix::ALL),
+            number <= 16,
+            "{number} entries"
+        );
     }
     assert_eq!(tree.iter().collect::<Vec<_>>(), sorted(entries(0..16)));
 }
@@ -156,15 +183,35 @@ fn parts_that_have_few_entries_left_are_buckets_again() {
 #[test]
 fn the_newest_of_a_key_stays_whatever_the_order() {
     let old = entry(1);
-    let newer = TreeEntry { version: EntryVersion(2), header: HeaderHash([0; 32]), ..old };
-    let larger = TreeEntry { header: HeaderHash([1; 32]), ..newer };
+    let newer = TreeEntry {
+        version: EntryVersion(2),
+        header: HeaderHash([0; 32]),
+        ..old
+    };
+    let larger = TreeEntry {
+        header: HeaderHash([1; 32]),
+        ..newer
+    };
     let mut tree = Tree::new(SEED);
     assert_eq!(
         [newer, old, newer, larger, newer].map(|entry| tree.insert(entry)),
-        [Insertion::New, Insertion::Kept, Insertion::Kept, Insertion::Replaced(newer), Insertion::Kept],
+        [
+            Insertion::New,
+            Insertion::Kept,
+            Insertion::Kept,
+            Insertion::Replaced(newer),
+            Insertion::Kept
+        ],
     );
-    for order in [[old, newer, larger], [larger, newer, old], [newer, larger, old]] {
-        assert_eq!(Tree::build(SEED, order.to_vec()).iter().collect::<Vec<_>>(), [larger]);
+    for order in [
+        [old, newer, larger],
+        [larger, newer, old],
+        [newer, larger, old],
+    ] {
+        assert_eq!(
+            Tree::build(SEED, order.to_vec()).iter().collect::<Vec<_>>(),
+            [larger]
+        );
     }
 }
 
@@ -172,7 +219,10 @@ fn the_newest_of_a_key_stays_whatever_the_order() {
 fn a_trial_puts_older_entries_too_and_leaves_the_tree_alone() {
     let mut tree = Tree::build(SEED, entries(0..100));
     let (root, cells) = (tree.root(), tree.cells(&Prefix::ALL, SketchShape::LONGEST));
-    let older = TreeEntry { version: EntryVersion(0), ..entry(50) };
+    let older = TreeEntry {
+        version: EntryVersion(0),
+        ..entry(50)
+    };
     let changes = [
         TreeChange::Drop(entry(1).key),
         TreeChange::Put(entry(1)),
@@ -182,10 +232,15 @@ fn a_trial_puts_older_entries_too_and_leaves_the_tree_alone() {
         TreeChange::Drop(entry(100).key),
         TreeChange::Drop(entry(101).key),
     ];
-    let expected =
-        entries(0..100).into_iter().map(|entry| if entry.key == older.key { older } else { entry }).collect();
+    let expected = entries(0..100)
+        .into_iter()
+        .map(|entry| if entry.key == older.key { older } else { entry })
+        .collect();
     assert_eq!(tree.root_if(&changes), Tree::build(SEED, expected).root());
-    assert_eq!((tree.root(), tree.cells(&Prefix::ALL, SketchShape::LONGEST)), (root, cells));
+    assert_eq!(
+        (tree.root(), tree.cells(&Prefix::ALL, SketchShape::LONGEST)),
+        (root, cells)
+    );
     assert_eq!(tree.root_if(&[]), root);
 }
 
@@ -194,10 +249,26 @@ fn a_part_says_what_is_in_it() {
     let key = KeyId([0b1010_1010; 32]);
     let part = Prefix::new(&key, 3);
     assert_eq!(alloc::format!("{part:?}"), "Prefix(101)");
-    assert_eq!((part.bits(), part.first().0[0], part.first().0[1]), (3, 0b1010_0000, 0));
-    assert!(part.contains(&key) && part.contains(part.first()) && !part.contains(&KeyId([0b1000_1010; 32])));
-    assert_eq!(part.halves(), Some([Prefix::new(&key, 4), Prefix::new(&KeyId([0b1011_0000; 32]), 4)]));
-    assert_eq!((Prefix::new(&key, 256).halves(), Prefix::new(&key, 300)), (None, Prefix::new(&key, 256)));
+    assert_eq!(
+        (part.bits(), part.first().0[0], part.first().0[1]),
+        (3, 0b1010_0000, 0)
+    );
+    assert!(
+        part.contains(&key)
+            && part.contains(part.first())
+            && !part.contains(&KeyId([0b1000_1010; 32]))
+    );
+    assert_eq!(
+        part.halves(),
+        Some([
+            Prefix::new(&key, 4),
+            Prefix::new(&KeyId([0b1011_0000; 32]), 4)
+        ])
+    );
+    assert_eq!(
+        (Prefix::new(&key, 256).halves(), Prefix::new(&key, 300)),
+        (None, Prefix::new(&key, 256))
+    );
 }
 
 #[test]
@@ -208,7 +279,11 @@ fn a_label_is_made_only_of_entries_that_can_stand_so() {
     let swapped = [&all[1..2], &all[..1], &all[2..]].concat();
     let outside = Prefix::new(&all[0].key, 1);
     assert_eq!(
-        [Label::of(&twice, &Prefix::ALL), Label::of(&swapped, &Prefix::ALL), Label::of(&all, &outside)],
+        [
+            Label::of(&twice, &Prefix::ALL),
+            Label::of(&swapped, &Prefix::ALL),
+            Label::of(&all, &outside)
+        ],
         [None; 3]
     );
 }
@@ -231,13 +306,24 @@ fn what_goes_gives_its_memory_back() {
 fn a_branch_is_no_bucket_and_no_count_can_be_changed() {
     let all = sorted(entries(0..17));
     let mut tree = Tree::build(SEED, all.clone());
-    let [left, right] = Prefix::ALL.halves().expect("it has some").map(|half| tree.label(&half));
+    let [left, right] = Prefix::ALL
+        .halves()
+        .expect("it has some")
+        .map(|half| tree.label(&half));
     let whole = tree.label(&Prefix::ALL);
     let hashed = |kind: &[u8], body: &[u8]| {
         let hash = crate::crypto::sha256(&[kind, &[0], body]);
-        Label([&hash[..28], &17_u32.to_be_bytes()].concat().try_into().expect("28 and 4"))
+        Label(
+            [&hash[..28], &17_u32.to_be_bytes()]
+                .concat()
+                .try_into()
+                .expect("28 and 4"),
+        )
     };
-    let (labels, entries) = ([left.0, right.0].concat(), all.iter().flat_map(TreeEntry::to_bytes).collect::<Vec<_>>());
+    let (labels, entries) = (
+        [left.0, right.0].concat(),
+        all.iter().flat_map(TreeEntry::to_bytes).collect::<Vec<_>>(),
+    );
     assert_eq!(whole, hashed(b"interbot branch", &labels));
     assert_ne!(whole, hashed(b"interbot bucket", &labels));
     assert_ne!(whole, hashed(b"interbot bucket", &entries));

@@ -23,14 +23,21 @@ fn symbol(number: u64) -> Value {
 fn sketch((count, bits): (u64, u16)) -> Value {
     let part = Prefix::new(&KeyId([0xa5; 32]), bits);
     let cells = Tree::build(SEED, entries(0..count)).cells(&part, SketchShape::LONGEST);
-    let cells: Vec<_> = cells.into_iter().map(|cell| hex(&cell.to_be_bytes())).collect();
+    let cells: Vec<_> = cells
+        .into_iter()
+        .map(|cell| hex(&cell.to_be_bytes()))
+        .collect();
     json!({ "entries": count, "bits": bits, "cells": cells })
 }
 
 #[test]
 fn vectors_of_the_tree() {
     let trees = [0, 1, 16, 17, 1_000, 100_000].map(tree);
-    let (symbols, sketches) = ([0, 1, 2, 99_999].map(symbol), [(1_000, 0), (100_000, 3), (100_000, 11)].map(sketch));
-    let value = json!({ "seed": hex(&SEED), "symbols": symbols, "trees": trees, "sketches": sketches });
+    let (symbols, sketches) = (
+        [0, 1, 2, 99_999].map(symbol),
+        [(1_000, 0), (100_000, 3), (100_000, 11)].map(sketch),
+    );
+    let value =
+        json!({ "seed": hex(&SEED), "symbols": symbols, "trees": trees, "sketches": sketches });
     check("data-tree.json", &value);
 }

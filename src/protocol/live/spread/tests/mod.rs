@@ -10,7 +10,10 @@ use super::*;
 fn live(number: u64) -> (LiveName, Bytes) {
     let mut signature = [0; 64];
     signature[..8].copy_from_slice(&number.to_be_bytes());
-    (LiveName::of(&signature), Bytes::copy_from_slice(&number.to_be_bytes()))
+    (
+        LiveName::of(&signature),
+        Bytes::copy_from_slice(&number.to_be_bytes()),
+    )
 }
 
 fn name(number: u64) -> LiveName {

@@ -29,7 +29,9 @@ impl SpreadNet {
     fn new(nodes: usize, seed: u64) -> Self {
         let mut net = Self {
             now: Instant::ZERO,
-            nodes: (0..nodes).map(|_| (Spread::default(), BTreeSet::new())).collect(),
+            nodes: (0..nodes)
+                .map(|_| (Spread::default(), BTreeSet::new()))
+                .collect(),
             links: SortedMap::new(),
             under_way: BTreeMap::new(),
             sent: 0,
@@ -37,7 +39,9 @@ impl SpreadNet {
         };
         let mut draw = seed;
         let mut below = |n: usize| {
-            draw = draw.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            draw = draw
+                .wrapping_mul(6_364_136_223_846_793_005)
+                .wrapping_add(1_442_695_040_888_963_407);
             usize::try_from(draw >> 33).unwrap() % n
         };
         for node in 1..nodes {
@@ -61,7 +65,8 @@ impl SpreadNet {
     fn cut(&mut self, id: LinkId) {
         let (ends, _) = self.links[&id];
         self.under_way.retain(|_, (_, other, _)| *other != id);
-        ends.into_iter().for_each(|end| self.nodes[end].0.handle_link_down(self.now, id));
+        ends.into_iter()
+            .for_each(|end| self.nodes[end].0.handle_link_down(self.now, id));
     }
 
     fn publish(&mut self, node: usize, number: u64) {
@@ -75,22 +80,33 @@ impl SpreadNet {
         while let Some(action) = self.nodes[node].0.poll() {
             let (id, what) = match action {
                 SpreadAction::Unreliable { .. } => panic!("nobody keeps anything back"),
-                SpreadAction::Eager { .. } | SpreadAction::Compared { .. } | SpreadAction::Informed { .. } => continue,
+                SpreadAction::Eager { .. }
+                | SpreadAction::Compared { .. }
+                | SpreadAction::Informed { .. } => continue,
                 SpreadAction::Pass { link: id, bytes } => (id, SpreadCargo::Live(bytes)),
                 SpreadAction::Send { link: id, message } => (id, SpreadCargo::Own(message)),
             };
             let (ends, takes) = self.links[&id];
             let to = ends[usize::from(ends[0] == node)];
             self.sent += 1;
-            self.under_way.insert((self.now + takes, self.sent), (to, id, what));
+            self.under_way
+                .insert((self.now + takes, self.sent), (to, id, what));
         }
     }
 
     fn run(&mut self, until: Instant) {
         loop {
-            let next = self.under_way.keys().next().map_or(until, |(at, _)| *at).min(until);
+            let next = self
+                .under_way
+                .keys()
+                .next()
+                .map_or(until, |(at, _)| *at)
+                .min(until);
             let ticks = self.nodes.iter().map(|node| node.0.wake_at()).enumerate();
-            let tick = ticks.filter_map(|(node, at)| Some((at?, node))).min().filter(|(at, _)| *at < next);
+            let tick = ticks
+                .filter_map(|(node, at)| Some((at?, node)))
+                .min()
+                .filter(|(at, _)| *at < next);
             let node = if let Some((at, node)) = tick {
                 self.now = self.now.max(at);
                 self.nodes[node].0.handle_tick(self.now);
@@ -128,12 +144,17 @@ impl SpreadNet {
     }
 
     fn reached(&self, number: u64) -> usize {
-        self.nodes.iter().filter(|(_, seen)| seen.contains(&name(number))).count()
+        self.nodes
+            .iter()
+            .filter(|(_, seen)| seen.contains(&name(number)))
+            .count()
     }
 
     fn ends_agree(&self) -> bool {
         let is_eager = |node: usize, id| self.nodes[node].0.is_eager(id);
-        self.links.iter().all(|(id, ([a, b], _))| is_eager(*a, *id) == is_eager(*b, *id))
+        self.links
+            .iter()
+            .all(|(id, ([a, b], _))| is_eager(*a, *id) == is_eager(*b, *id))
     }
 }
 
