@@ -203,9 +203,7 @@ pub mod lab;
 pub mod manual;
 pub mod node;
 pub mod protocol;
-mod queue;
 mod record;
-mod sorted;
 #[cfg(feature = "trace")]
 #[cfg_attr(docsrs, doc(cfg(feature = "trace")))]
 pub mod tape;

@@ -1,6 +1,6 @@
 //! Invariants that every run must keep.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -14,7 +14,6 @@ use super::puppet::Lie;
 use crate::identity::BotId;
 use crate::live::{Post, PostId};
 use crate::node::Event;
-use crate::sorted::SortedMap;
 use crate::time::Instant;
 
 /// Something that must hold of every honest bot.
@@ -90,11 +89,11 @@ pub struct Failure {
 #[derive(Debug, Default)]
 pub(super) struct Published {
     /// Every post that was accepted for publishing, by name.
-    pub(super) posts: SortedMap<PostId, Vec<Bytes>>,
+    pub(super) posts: BTreeMap<PostId, Vec<Bytes>>,
     /// When each body was published, by the number of posts before it.
-    pub(super) order: SortedMap<Bytes, usize>,
+    pub(super) order: BTreeMap<Bytes, usize>,
     /// The last posts of all, which show whether the network healed.
-    pub(super) probes: SortedMap<usize, PostId>,
+    pub(super) probes: BTreeMap<usize, PostId>,
     /// Posts that honest bots, up and not paused, did not take: when, whose, and why.
     pub(super) refused: Vec<(Instant, usize, String)>,
     /// Honest bots whose last post was not taken.
@@ -175,7 +174,7 @@ fn once(net: &Network, bot: BotRef) -> Finding {
 
 fn in_order(net: &Network, bot: BotRef, published: &Published) -> Finding {
     net.memories(bot).find_map(|memory| {
-        let mut last = SortedMap::new();
+        let mut last = BTreeMap::new();
         memory.iter().find_map(|(at, event)| {
             let Event::Post { post, .. } = event else {
                 return None;
@@ -227,7 +226,7 @@ fn authentic(net: &Network, bot: BotRef, published: &Published) -> Finding {
 
 fn one_link(net: &Network, bot: BotRef) -> Finding {
     net.lives(bot).find_map(|life| {
-        let (mut open, mut closed) = (SortedMap::new(), BTreeSet::new());
+        let (mut open, mut closed) = (BTreeMap::new(), BTreeSet::new());
         life.iter().find_map(|(at, event)| {
             let text = match event {
                 Event::LinkUp { link, .. } if closed.contains(link) => {
@@ -332,8 +331,8 @@ fn is_over(net: &Network, there: usize, id: PostId, by: Instant) -> bool {
 }
 
 /// Peers with which a link is open at the end, and since when.
-fn open_since(net: &Network, bot: BotRef) -> SortedMap<BotId, Instant> {
-    let mut open: SortedMap<BotId, Instant> = SortedMap::new();
+fn open_since(net: &Network, bot: BotRef) -> BTreeMap<BotId, Instant> {
+    let mut open: BTreeMap<BotId, Instant> = BTreeMap::new();
     for (at, event) in net.lives(bot).last().unwrap_or(&[]) {
         match event {
             Event::LinkUp { peer, .. } => {
@@ -354,7 +353,7 @@ fn open_since(net: &Network, bot: BotRef) -> SortedMap<BotId, Instant> {
 fn paced(net: &Network, bot: BotRef) -> Finding {
     let budget = net.hosts[bot.0].rest.config.limits.posts;
     net.lives(bot).find_map(|life| {
-        let mut links = SortedMap::new();
+        let mut links = BTreeMap::new();
         life.iter().find_map(|(at, event)| match event {
             Event::LinkUp { link, .. } => {
                 links.insert(*link, (*at, 0_u64));

@@ -1,6 +1,6 @@
 //! What hostile members do with HEADs, live messages and neighbours.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -16,7 +16,6 @@ use crate::ids::LinkId;
 use crate::live::{LiveName, Post, Spread, SpreadAction, SpreadMessage};
 use crate::neighbours::{Beat, Contact, NeighbourMessage, Position, Role, ShortId};
 use crate::node::Config;
-use crate::sorted::SortedMap;
 use crate::time::{Instant, Now, UnixMillis};
 use crate::wire::MessageKind;
 
@@ -43,7 +42,7 @@ pub(super) struct Gossip {
     /// The latest beat of the root that it says it is next to, and when it came.
     beat: Option<(Beat, Instant)>,
     /// Its links, and whether it dialled.
-    links: SortedMap<LinkId, bool>,
+    links: BTreeMap<LinkId, bool>,
     /// Live messages as an honest bot passes them on, but for those that it keeps back.
     spread: Option<Spread>,
 }
@@ -90,7 +89,7 @@ impl Gossip {
             random: Random::child(&seed, "forger"),
             address,
             beat: None,
-            links: SortedMap::new(),
+            links: BTreeMap::new(),
             spread: lures.then(Spread::default),
         }
     }

@@ -1,4 +1,5 @@
 //! What hostile members do with shared data.
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
@@ -11,7 +12,6 @@ use crate::data::{DataAction, DataMessage, EntryHeader, Members, Replica};
 use crate::identity::{BotId, Identity};
 use crate::ids::LinkId;
 use crate::node::Config;
-use crate::sorted::SortedMap;
 use crate::time::{Instant, Now, UnixMillis};
 use crate::wire::MessageKind;
 
@@ -25,11 +25,11 @@ pub(super) struct Hoard {
     replica: Replica,
     wall: UnixMillis,
     started: Instant,
-    disk: SortedMap<Bytes, Bytes>,
+    disk: BTreeMap<Bytes, Bytes>,
     /// Entries that it heard, old ones too.
     heard: Vec<Bytes>,
     /// Where its neighbours say that their data stand.
-    heads: SortedMap<LinkId, DataHead>,
+    heads: BTreeMap<LinkId, DataHead>,
     random: Random,
 }
 
@@ -69,9 +69,9 @@ impl Hoard {
             replica,
             wall: config.wall,
             started: now,
-            disk: SortedMap::new(),
+            disk: BTreeMap::new(),
             heard: Vec::new(),
-            heads: SortedMap::new(),
+            heads: BTreeMap::new(),
             random: Random::child(&seed, "hoarder"),
         })
     }

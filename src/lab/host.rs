@@ -1,7 +1,7 @@
 //! One bot's simulated computer: its disk, its clock, its crashes.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
@@ -11,7 +11,6 @@ use super::clock::SimClock;
 use super::puppet::{Actor, Lie};
 use crate::identity::Identity;
 use crate::node::{Config, Event, LinkId, PersistId, Record};
-use crate::sorted::SortedMap;
 use crate::time::{Instant, UnixMillis};
 
 /// Where a crash strikes.
@@ -63,8 +62,8 @@ pub(super) struct Rest {
     pub(super) config: Config,
     pub(super) lie: Option<Lie>,
     /// Durable records, by key, and as they were when they were copied last.
-    pub(super) disk: SortedMap<Vec<u8>, Record>,
-    pub(super) copy: SortedMap<Vec<u8>, Record>,
+    pub(super) disk: BTreeMap<Vec<u8>, Record>,
+    pub(super) copy: BTreeMap<Vec<u8>, Record>,
     /// Until when nothing fits on it.
     pub(super) full_until: Instant,
     /// Whether a write broke off, and took with it what was there before.
@@ -104,8 +103,8 @@ impl SimHost {
             seed,
             config,
             lie,
-            disk: SortedMap::new(),
-            copy: SortedMap::new(),
+            disk: BTreeMap::new(),
+            copy: BTreeMap::new(),
             full_until: Instant::ZERO,
             is_torn: false,
             moves: 0,

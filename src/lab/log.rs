@@ -1,11 +1,11 @@
 //! The log of a run, from which pictures are drawn.
+use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::draw::Fate;
 use crate::node::LinkId;
-use crate::sorted::SortedMap;
 use crate::time::Instant;
 use crate::wire::FrameKind;
 
@@ -41,7 +41,7 @@ pub(super) struct LinkLife {
 pub(super) struct Log {
     pub(super) entries: Vec<(Instant, Logged)>,
     pub(super) spans: Vec<LinkLife>,
-    open: SortedMap<(usize, LinkId), usize>,
+    open: BTreeMap<(usize, LinkId), usize>,
 }
 
 impl Log {

@@ -1,7 +1,7 @@
 //! The network: bots, streams, a clock, and what goes wrong.
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeSet, BinaryHeap};
+use alloc::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
@@ -21,7 +21,6 @@ use crate::crypto::{Crypto, Random, ToyCrypto};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::live::{Post, PostId};
 use crate::node::{Config, Event, LinkId, Node, PublishError, Record};
-use crate::sorted::SortedMap;
 use crate::time::{Instant, UnixMillis};
 
 /// A bot of a [`Network`], by its place.
@@ -90,13 +89,13 @@ pub struct Network {
     /// What runs beside honest bots that are added.
     pub(super) app: Option<StartApp>,
     pub(super) hosts: Vec<SimHost>,
-    pub(super) places: SortedMap<BotId, usize>,
+    pub(super) places: BTreeMap<BotId, usize>,
     /// Places of streams that ended are used again.
     pub(super) streams: Vec<Option<Stream>>,
     pub(super) free: Vec<usize>,
     pub(super) queue: BinaryHeap<Reverse<(Instant, Due)>>,
     line: Line,
-    lines: SortedMap<(usize, usize), Line>,
+    lines: BTreeMap<(usize, usize), Line>,
     disk: Latency,
     /// Which partition each bot is in; only bots of one partition reach each other.
     partitions: Vec<usize>,
@@ -126,12 +125,12 @@ impl Network {
             crypto: Arc::new(ToyCrypto),
             app: None,
             hosts: Vec::new(),
-            places: SortedMap::new(),
+            places: BTreeMap::new(),
             streams: Vec::new(),
             free: Vec::new(),
             queue: BinaryHeap::new(),
             line: Line::default(),
-            lines: SortedMap::new(),
+            lines: BTreeMap::new(),
             disk: Latency::Fixed { ms: 1 },
             partitions: Vec::new(),
             blocked: BTreeSet::new(),
@@ -568,7 +567,7 @@ impl Network {
         self.power_off(bot.0);
         let host = &mut self.hosts[bot.0];
         host.rest.disk = if is_empty {
-            SortedMap::new()
+            BTreeMap::new()
         } else {
             host.rest.copy.clone()
         };

@@ -1,7 +1,7 @@
 //! Hostile members: a real key, and what no honest node would say.
 
 use alloc::boxed::Box;
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -17,7 +17,6 @@ use crate::identity::{BotId, Identity};
 use crate::link::{Binding, CloseReason, Code, Facts, Link, LinkKind, LinkStep, Setup, Strings};
 use crate::live::{Counter, Feeds, Marks, Post};
 use crate::node::{Action, Config, Event, LinkId, Output};
-use crate::sorted::SortedMap;
 use crate::time::Instant;
 
 /// What a hostile member does. Unless said otherwise it links up, answers keepalives and passes posts on like an honest one.
@@ -127,7 +126,7 @@ pub struct Puppet {
     heard: VecDeque<Post>,
     random: Random,
     strings: Strings,
-    links: SortedMap<LinkId, Option<HeldBack>>,
+    links: BTreeMap<LinkId, Option<HeldBack>>,
     gossip: Gossip,
     hoard: Option<Hoard>,
     wishes: Vec<PuppetDial>,
@@ -179,7 +178,7 @@ impl Puppet {
             heard: VecDeque::new(),
             random: Random::child(seed, "puppet"),
             strings: Strings::default(),
-            links: SortedMap::new(),
+            links: BTreeMap::new(),
             gossip: Gossip::begin(lie, &config, identity, seed, now),
             hoard: Hoard::begin(lie, &config, identity, seed, now),
             wishes: Vec::new(),

@@ -1,4 +1,5 @@
 //! Draws the log of a run as pictures.
+use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -8,7 +9,6 @@ use super::log::{self, Logged};
 use super::network::Network;
 use crate::live::PostId;
 use crate::node::Event;
-use crate::sorted::SortedMap;
 use crate::time::Instant;
 
 impl Network {
@@ -35,7 +35,7 @@ impl Network {
             return draw::link_map(title, &self.lanes(), &[], &[], self.now);
         };
         // Both ends tell of a link: one story is enough, that of the end which saw it longer.
-        let mut spans: SortedMap<(usize, usize, u64), LinkSpan> = SortedMap::new();
+        let mut spans: BTreeMap<(usize, usize, u64), LinkSpan> = BTreeMap::new();
         for span in &log.spans {
             let (a, b) = (span.bot.min(span.peer), span.bot.max(span.peer));
             let second = span.from.as_nanos() / 1_000_000_000;
@@ -67,7 +67,7 @@ impl Network {
     /// posts had been handed over.
     #[must_use]
     pub fn convergence(&self, title: &str) -> String {
-        let mut published: SortedMap<PostId, Instant> = SortedMap::new();
+        let mut published: BTreeMap<PostId, Instant> = BTreeMap::new();
         let mut copies: Vec<(PostId, Instant)> = Vec::new();
         for bot in self.bots() {
             for (at, event) in self.events(bot) {

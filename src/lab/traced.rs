@@ -1,4 +1,5 @@
 //! The trace of one bot as a story: what came in and went out, whoever was at the other end.
+use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -6,7 +7,6 @@ use alloc::vec::Vec;
 use serde_json::Value;
 
 use super::draw::{Fate, Happening, Mood, Story, What};
-use crate::sorted::SortedMap;
 use crate::trace::{TraceEvent, TraceKind};
 
 impl Story {
@@ -22,7 +22,7 @@ impl Story {
             return story;
         };
         story.lanes.push(format!("{:?}", first.node));
-        let mut lanes: SortedMap<u64, usize> = SortedMap::new();
+        let mut lanes: BTreeMap<u64, usize> = BTreeMap::new();
         for event in events {
             let Some(span) = event.span.map(|span| span.0) else {
                 continue;

@@ -1,6 +1,6 @@
 //! A reference model of shared data: it knows which values must be there in the end.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -13,7 +13,6 @@ use super::network::{BotRef, Network};
 use crate::data::store::WriteError;
 use crate::data::{DataEvent, EntryVersion, Namespaces, Quota, Rule, Value, ValueHash};
 use crate::node::Event;
-use crate::sorted::SortedMap;
 use crate::time::UnixMillis;
 
 /// For the disk, and a neighbour.
@@ -71,16 +70,16 @@ struct Written {
 struct Disk {
     held: BTreeSet<Word>,
     /// Its own last word under each key.
-    last: SortedMap<Key, Word>,
+    last: BTreeMap<Key, Word>,
 }
 
 /// Everything that was said, and where it is.
 #[derive(Default)]
 pub(super) struct Values {
     said: Vec<Written>,
-    by_place: SortedMap<ValuePlace, Vec<Word>>,
-    disks: SortedMap<usize, Disk>,
-    copies: SortedMap<usize, Disk>,
+    by_place: BTreeMap<ValuePlace, Vec<Word>>,
+    disks: BTreeMap<usize, Disk>,
+    copies: BTreeMap<usize, Disk>,
     pub(super) failures: Vec<Failure>,
 }
 

@@ -1,7 +1,7 @@
 //! Simulated owners in communities that vote: what they want, and what must come of it.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -20,7 +20,6 @@ use crate::ledger::{
     StatementId, Vote,
 };
 use crate::node::{Event, Node};
-use crate::sorted::SortedMap;
 use crate::time::Instant;
 
 /// How long an owner waits for a bot that is to come in, before somebody invites it anew.
@@ -71,7 +70,7 @@ pub(super) struct Owners {
     /// The same, at any time.
     ever_unwanted: BTreeSet<usize>,
     /// Bots on their way in, and when each was invited last.
-    coming: SortedMap<usize, Option<Instant>>,
+    coming: BTreeMap<usize, Option<Instant>>,
     /// The newest height that was looked at.
     seen: u64,
     /// Who went, by which question, and nobody has proved yet that it was voted.

@@ -96,7 +96,7 @@ impl Outbox {
     }
 
     fn pop(&mut self) -> Option<Item> {
-        crate::queue::pop_front(&mut self.items)
+        self.items.pop_front()
     }
 
     pub(super) fn len(&self) -> usize {

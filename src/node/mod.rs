@@ -39,7 +39,7 @@ mod start;
 mod tests;
 mod upkeep;
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -64,7 +64,6 @@ use crate::heads::Card;
 use crate::identity::BotId;
 use crate::link::{Code, Setup, Strings};
 use crate::link_table::Links;
-use crate::sorted::SortedMap;
 use crate::time::{Instant, UnixMillis, Wall};
 
 /// One bot of a community.
@@ -78,7 +77,7 @@ pub struct Node {
     links: Links,
     handshakes: Budget,
     own_strings: Strings,
-    peer_strings: SortedMap<BotId, Strings>,
+    peer_strings: BTreeMap<BotId, Strings>,
     strings_key: Zeroizing<[u8; 32]>,
     machines: Machines,
     work: Work,

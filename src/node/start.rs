@@ -1,6 +1,6 @@
 //! Starts a node from its configuration and its stored records.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -20,7 +20,6 @@ use crate::ledger::RestoreError;
 use crate::link::{Facts, Setup, Strings};
 use crate::link_table::Links;
 use crate::record::{Record, Records};
-use crate::sorted::SortedMap;
 use crate::time::{Instant, Now, Wall};
 
 /// What machines begin with.
@@ -128,7 +127,7 @@ impl Node {
             random: start.random("node"),
             links: Links::default(),
             own_strings: Strings::default(),
-            peer_strings: SortedMap::new(),
+            peer_strings: BTreeMap::new(),
             strings_key: start.random("strings").secret(),
             outbox: Outbox::default(),
             last_persist: 0,

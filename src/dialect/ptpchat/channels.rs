@@ -2,7 +2,7 @@
 //!
 //! Who is in an open channel is hearsay, as in the original. Into a closed one each node is let by a member, and texts are sealed.
 
-use alloc::collections::{BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -16,7 +16,6 @@ use super::message::{
     MAX_TTL, MAX_WORDS, Message, Object, base64, guid, node, object, to_base64, utc, words,
 };
 use super::{ChatError, ChatRefusal, MAX_TEXT, Ptpchat, PtpchatEvent};
-use crate::sorted::SortedMap;
 use crate::time::{Instant, Now, UnixMillis};
 
 /// Nodes that are or were in one channel: their list fits the 8,192 bytes that the original's server reads.
@@ -41,7 +40,7 @@ const MAX_AHEAD: u64 = 24 * 3_600_000;
 pub(super) struct Channel {
     pub(super) id: Guid,
     is_closed: bool,
-    pub(super) members: SortedMap<ChatNode, Member>,
+    pub(super) members: BTreeMap<ChatNode, Member>,
     /// With what this node seals its texts.
     pub(super) key: ChannelKey,
     pub(super) announce_at: Instant,
@@ -142,7 +141,7 @@ impl Ptpchat {
         }
         let (id, at) = (self.new_id(), self.now.instant);
         let (members, key) = (
-            SortedMap::new(),
+            BTreeMap::new(),
             ChannelKey::new(self.random.secret(), self.now.wall),
         );
         let mut channel = Channel {

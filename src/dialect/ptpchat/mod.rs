@@ -13,7 +13,7 @@ mod neighbours;
 #[cfg(test)]
 mod tests;
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -31,7 +31,6 @@ use neighbours::ChatNeighbour;
 use crate::budget::{Budget, Rate};
 use crate::crypto::{Crypto, Random};
 use crate::identity::Identity;
-use crate::sorted::SortedMap;
 use crate::time::{Instant, Now};
 
 /// Longest text of a message: sealed and in JSON it fits the 8,192 bytes that the original's server reads of a datagram.
@@ -160,9 +159,9 @@ pub struct Ptpchat {
     random: Random,
     now: Now,
     strangers: Budget,
-    neighbours: SortedMap<SocketAddr, ChatNeighbour>,
+    neighbours: BTreeMap<SocketAddr, ChatNeighbour>,
     /// Where nodes are greeted: those the host named for ever, others for some seconds.
-    dials: SortedMap<SocketAddr, Option<Instant>>,
+    dials: BTreeMap<SocketAddr, Option<Instant>>,
     hello_at: Instant,
     routing_at: Instant,
     /// When this node last said whom it can reach.
@@ -170,8 +169,8 @@ pub struct Ptpchat {
     held: Vec<Held>,
     seen: VecDeque<SeenMessage>,
     /// Others' certificates, or when each was asked for.
-    certificates: SortedMap<Guid, Result<ChatCertificate, Instant>>,
-    channels: SortedMap<String, Channel>,
+    certificates: BTreeMap<Guid, Result<ChatCertificate, Instant>>,
+    channels: BTreeMap<String, Channel>,
     outbox: VecDeque<PtpchatAction>,
 }
 
@@ -193,15 +192,15 @@ impl Ptpchat {
             random: Random::child(&seed, "ptpchat"),
             now,
             strangers: Budget::new(STRANGERS, now.instant),
-            neighbours: SortedMap::new(),
-            dials: SortedMap::new(),
+            neighbours: BTreeMap::new(),
+            dials: BTreeMap::new(),
             hello_at: now.instant,
             routing_at: now.instant,
             routed_at: now.instant,
             held: Vec::new(),
             seen: VecDeque::new(),
-            certificates: SortedMap::new(),
-            channels: SortedMap::new(),
+            certificates: BTreeMap::new(),
+            channels: BTreeMap::new(),
             outbox: VecDeque::new(),
         }
     }
@@ -221,7 +220,7 @@ impl Ptpchat {
 
     /// What to do next; nothing when all is done.
     pub fn poll(&mut self) -> Option<PtpchatAction> {
-        crate::queue::pop_front(&mut self.outbox)
+        self.outbox.pop_front()
     }
 
     /// When to tell the time again.

@@ -1,4 +1,5 @@
 //! Who is there: HELLO, streams, and whom others can reach.
+use alloc::collections::BTreeMap;
 use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
@@ -10,7 +11,6 @@ use super::ids::{ChatNode, Guid};
 use super::message::{MAX_FRAME, MAX_TTL, Message, node, words};
 use super::{ChatRefusal, ChatTransport, Ptpchat, PtpchatAction, PtpchatEvent};
 use crate::budget::{Budget, Rate};
-use crate::sorted::SortedMap;
 use crate::time::{Instant, Now};
 
 /// Most neighbours; who was dialled has a place all the same.
@@ -46,7 +46,7 @@ pub(super) struct ChatNeighbour {
     pub(super) relays: bool,
     pub(super) budget: Budget,
     pub(super) help: Budget,
-    pub(super) routes: SortedMap<Guid, Route>,
+    pub(super) routes: BTreeMap<Guid, Route>,
     since: Instant,
     /// When it counts as lost. On TCP the original's server says nothing for hours.
     lost_at: Option<Instant>,
@@ -123,7 +123,7 @@ impl Ptpchat {
             relays: false,
             budget: Budget::new(MESSAGES, since),
             help: Budget::new(HELP, since),
-            routes: SortedMap::new(),
+            routes: BTreeMap::new(),
             since,
             lost_at: Some(since + SILENCE),
             rest: Vec::new(),
@@ -299,7 +299,7 @@ impl Ptpchat {
 
     /// Whom this node can reach, the nearest first. A neighbour hears nothing of ways that lead over itself, but where it is seen.
     fn reach(&self, asker: SocketAddr) -> Vec<Route> {
-        let mut best = SortedMap::<&ChatNode, (u8, Option<SocketAddr>)>::new();
+        let mut best = BTreeMap::<&ChatNode, (u8, Option<SocketAddr>)>::new();
         for (at, it) in &self.neighbours {
             let direct = it.node.iter().map(|node| (node, (1, Some(*at))));
             let further = it

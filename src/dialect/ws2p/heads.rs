@@ -1,6 +1,6 @@
 //! The newest HEAD of every node, and how they are passed on.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -12,7 +12,6 @@ use super::text::{Blockstamp, PubKey, Ws2pId};
 use super::{Ws2p, Ws2pAction, Ws2pEvent, Ws2pTimer, frame};
 use crate::head_order::{Newness, newness};
 use crate::ids::LinkId;
-use crate::sorted::SortedMap;
 
 /// How long a HEAD waits for others to travel with, by the reference. There each that comes begins the wait anew; here none does, so
 /// that a steady stream holds nothing up.
@@ -55,9 +54,9 @@ pub(super) struct Kept {
 pub(super) struct HeadTable {
     pub(super) current: Option<Blockstamp>,
     blocks: BTreeSet<Blockstamp>,
-    pub(super) kept: SortedMap<Author, Kept>,
+    pub(super) kept: BTreeMap<Author, Kept>,
     /// Good ones whose block is not known yet, and who told them.
-    pub(super) waiting: SortedMap<Author, (LinkId, Kept)>,
+    pub(super) waiting: BTreeMap<Author, (LinkId, Kept)>,
     /// What is to be passed on.
     fresh: BTreeSet<Author>,
 }

@@ -1,6 +1,7 @@
 //! Links: their handshakes, errors, requests, and what comes over them.
 
 use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -26,7 +27,6 @@ use super::{Ws2p, Ws2pAction, Ws2pConfig, Ws2pEvent};
 use crate::budget::{Budget, Rate};
 use crate::crypto::sha256;
 use crate::ids::LinkId;
-use crate::sorted::SortedMap;
 use crate::time::Instant;
 
 /// Time to open a link, for its handshake, and for an answer, by the reference; through Tor it is longer.
@@ -157,7 +157,7 @@ impl Ws2pLink {
 /// Whether a key may have a link beside all others.
 pub(super) fn admit(
     (access, config): (&mut Access, &Ws2pConfig),
-    ties: &SortedMap<LinkId, Ws2pLink>,
+    ties: &BTreeMap<LinkId, Ws2pLink>,
     now: Instant,
     wanted: Holder,
     is_sync: bool,

@@ -26,7 +26,7 @@ mod text;
 mod v2;
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -52,7 +52,6 @@ pub use v2::{Certifier, EndpointV2, KoReason, PeerCard, SyncTarget, V2Config};
 use crate::crypto::{Crypto, Random, Signer};
 use crate::identity::Identity;
 use crate::ids::LinkId;
-use crate::sorted::SortedMap;
 use crate::time::Instant;
 use crate::timers::Deadlines;
 
@@ -314,7 +313,7 @@ pub struct Ws2p {
     random: Random,
     now: Instant,
     access: Access,
-    ties: SortedMap<LinkId, Ws2pLink>,
+    ties: BTreeMap<LinkId, Ws2pLink>,
     next_link: u64,
     heads: HeadTable,
     peers: KnownPeers,
@@ -347,7 +346,7 @@ impl Ws2p {
             crypto,
             random: Random::child(&seed, "ws2p"),
             now,
-            ties: SortedMap::new(),
+            ties: BTreeMap::new(),
             next_link: 0,
             heads: HeadTable::default(),
             peers: KnownPeers::default(),
@@ -555,7 +554,7 @@ impl Ws2p {
 
     /// What to do next; nothing when all is done.
     pub fn poll(&mut self) -> Option<Ws2pAction> {
-        crate::queue::pop_front(&mut self.outbox)
+        self.outbox.pop_front()
     }
 
     /// When to tell the time again.

@@ -1,4 +1,5 @@
 //! The nodes that are known, and whom to dial: every ten minutes, and whenever a new one is heard of.
+use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -12,7 +13,6 @@ use super::v2::PeerCard;
 use super::{LinkEnd, Ws2p, Ws2pTimer};
 use crate::backoff;
 use crate::ids::LinkId;
-use crate::sorted::SortedMap;
 
 /// How often this node looks for others, how many it dials at once, and how long they have to connect; by the reference.
 pub(super) const ROUND: Duration = Duration::from_secs(600);
@@ -67,9 +67,9 @@ struct Fixed {
 
 #[derive(Debug, Default)]
 pub(super) struct KnownPeers {
-    cards: SortedMap<PubKey, OlderCard>,
+    cards: BTreeMap<PubKey, OlderCard>,
     /// Nodes that speak version 2.
-    pub(super) newer: SortedMap<(PubKey, Ws2pId), NewerCard>,
+    pub(super) newer: BTreeMap<(PubKey, Ws2pId), NewerCard>,
     fixed: Vec<Fixed>,
     round: u64,
     own: Option<Document>,

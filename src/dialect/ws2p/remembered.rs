@@ -1,9 +1,8 @@
 //! What happened lately, by name: forgotten after a while, and never more than a number of them.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
 use core::time::Duration;
 
-use crate::sorted::SortedMap;
 use crate::time::Instant;
 
 /// Names of the last while, each with when it came first and something noted about it.
@@ -11,7 +10,7 @@ use crate::time::Instant;
 pub(crate) struct Remembered<K, V> {
     span: Duration,
     most: usize,
-    by_name: SortedMap<K, (Instant, V)>,
+    by_name: BTreeMap<K, (Instant, V)>,
     /// In the order in which they came.
     order: VecDeque<K>,
 }
@@ -22,7 +21,7 @@ impl<K: Copy + Ord, V: Default> Remembered<K, V> {
         Self {
             span,
             most,
-            by_name: SortedMap::new(),
+            by_name: BTreeMap::new(),
             order: VecDeque::new(),
         }
     }

@@ -1,4 +1,5 @@
 //! Who was linked with whom, when.
+use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -10,7 +11,6 @@ use super::style::{Colour, SHARED};
 use super::text::{
     Anchor, Point, Px, Rect, count, exact, one_line, shorten, span, title, width, xml,
 };
-use crate::sorted::SortedMap;
 use crate::time::Instant;
 
 /// A link's life.
@@ -243,13 +243,13 @@ pub fn link_map(
     out + "</svg>\n"
 }
 
-fn rows(lanes: usize, spans: &[LinkSpan]) -> SortedMap<(usize, usize), LinkRow<'_>> {
+fn rows(lanes: usize, spans: &[LinkSpan]) -> BTreeMap<(usize, usize), LinkRow<'_>> {
     let mut sorted: Vec<&LinkSpan> = spans
         .iter()
         .filter(|link| link.a < lanes && link.b < lanes)
         .collect();
     sorted.sort_by_key(|link| (link.from, link.to.is_none(), link.to));
-    let mut rows: SortedMap<(usize, usize), LinkRow<'_>> = SortedMap::new();
+    let mut rows: BTreeMap<(usize, usize), LinkRow<'_>> = BTreeMap::new();
     for link in sorted.into_iter().take(MOST_BARS) {
         let key = (link.a.min(link.b), link.a.max(link.b));
         if rows.len() == MOST_ROWS && !rows.contains_key(&key) {

@@ -1,10 +1,10 @@
 //! Prepares a story for drawing: sorted, checked, with equal events merged, and no longer than people can read.
+use alloc::collections::BTreeMap;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::{Fate, Happening, Mood, Story, What};
-use crate::sorted::SortedMap;
 use crate::time::Instant;
 
 /// Chosen because a page of so many arrows still opens at once and is already dozens of screens long.
@@ -275,7 +275,7 @@ fn sort<'a>(event: &&'a Happening) -> Option<Sort<'a>> {
 
 fn repeated<'a>(events: &[&'a Happening]) -> Vec<Repeated<'a>> {
     let mut all: Vec<Repeated<'a>> = Vec::new();
-    let mut places: SortedMap<Sort<'_>, usize> = SortedMap::new();
+    let mut places: BTreeMap<Sort<'_>, usize> = BTreeMap::new();
     for (lane, to, label, bytes) in events.iter().filter_map(sort) {
         let place = *places.entry((lane, to, label, bytes)).or_insert(all.len());
         match all.get_mut(place) {
@@ -300,7 +300,7 @@ fn runs(events: &[&Happening], quiet: Duration) -> Vec<(usize, usize)> {
     let mut open = vec![(0, events.len())];
     while let Some((from, to)) = open.pop() {
         let piece = &events[from..to];
-        let mut seen: SortedMap<Sort<'_>, (usize, Instant, Instant)> = SortedMap::new();
+        let mut seen: BTreeMap<Sort<'_>, (usize, Instant, Instant)> = BTreeMap::new();
         for event in piece {
             if let Some(sort) = sort(event) {
                 let (count, _, last) = seen.entry(sort).or_insert((0, event.at, event.at));

@@ -24,7 +24,7 @@ mod tests;
 mod vectors;
 
 use alloc::boxed::Box;
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -46,7 +46,6 @@ use crate::ids::LinkId;
 use crate::link::Fault;
 use crate::live::Spread;
 use crate::record;
-use crate::sorted::SortedMap;
 use crate::time::{Instant, Now};
 use crate::timers::Deadlines;
 use crate::wire::MessageKind;
@@ -101,10 +100,10 @@ pub struct Cluster {
     random: Random,
     now: Now,
     timers: Deadlines<Timer>,
-    links: SortedMap<LinkId, Bond>,
+    links: BTreeMap<LinkId, Bond>,
     last_link: u64,
     /// How often somebody could not be dialled.
-    retries: SortedMap<BotId, u32>,
+    retries: BTreeMap<BotId, u32>,
     /// Where others see this bot.
     address: Option<SocketAddr>,
     search: joining::PlaceSearch,
@@ -114,17 +113,17 @@ pub struct Cluster {
     /// When newcomers came to a relay lately, and from where.
     visits: Vec<(Instant, IpAddr)>,
     /// A relay's newcomers.
-    cases: SortedMap<BotId, relay::JoinCase>,
+    cases: BTreeMap<BotId, relay::JoinCase>,
     /// Other clusters' controllers.
-    controllers: SortedMap<BotId, ClusterMember>,
+    controllers: BTreeMap<BotId, ClusterMember>,
     spread: Spread,
-    friends: SortedMap<BotId, calls::LastCalls>,
-    calls: SortedMap<BotId, calls::Talk>,
+    friends: BTreeMap<BotId, calls::LastCalls>,
+    calls: BTreeMap<BotId, calls::Talk>,
     strangers: Budget,
     /// What this bot may send into the network: its controller drops what is more.
     notes: Budget,
     question: Option<polls::KeySearch>,
-    polls: SortedMap<BotId, polls::OpenPoll>,
+    polls: BTreeMap<BotId, polls::OpenPoll>,
     writes: u64,
     waiting: VecDeque<(u64, SeatWrite)>,
     outbox: VecDeque<ClusterAction>,
@@ -154,23 +153,23 @@ impl Cluster {
             random: Random::child(&seed, "cluster"),
             now,
             timers: Deadlines::default(),
-            links: SortedMap::new(),
+            links: BTreeMap::new(),
             last_link: 0,
-            retries: SortedMap::new(),
+            retries: BTreeMap::new(),
             address: None,
             search: joining::PlaceSearch::Idle,
             nonce: [0; 16],
             seat: None,
             visits: Vec::new(),
-            cases: SortedMap::new(),
-            controllers: SortedMap::new(),
+            cases: BTreeMap::new(),
+            controllers: BTreeMap::new(),
             spread: Spread::default(),
-            friends: SortedMap::new(),
-            calls: SortedMap::new(),
+            friends: BTreeMap::new(),
+            calls: BTreeMap::new(),
             strangers: Budget::new(STRANGERS, now.instant),
             notes: Budget::new(network::NOTES, now.instant),
             question: None,
-            polls: SortedMap::new(),
+            polls: BTreeMap::new(),
             writes: 0,
             waiting: VecDeque::new(),
             outbox: VecDeque::new(),

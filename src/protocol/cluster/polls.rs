@@ -1,4 +1,5 @@
 //! Somebody's key by the word of a majority: who knows a bot only by what people call it asks its cluster, and each member looks for itself.
+use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::net::{IpAddr, SocketAddr};
@@ -13,7 +14,6 @@ use crate::address::owner;
 use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::link::Code;
-use crate::sorted::SortedMap;
 use crate::time::Now;
 
 /// How long ballots are taken. All that time: who decides as soon as there seems to be a majority believes the first liar who says how
@@ -36,7 +36,7 @@ pub(super) struct KeySearch {
     pub(super) password: [u8; 16],
     handle: String,
     /// One for each address: whoever has many keys has one vote, and so have honest members behind one NAT.
-    words: SortedMap<IpAddr, KeyVote>,
+    words: BTreeMap<IpAddr, KeyVote>,
 }
 
 /// What another bot asked, until it is answered.
@@ -50,7 +50,7 @@ pub(super) struct OpenPoll {
 impl KeySearch {
     /// The key that more than half of a cluster gives. Of each cluster counts the size that most of its voters say.
     fn count(&self) -> (Option<BotId>, (usize, usize)) {
-        let mut clusters: SortedMap<ClusterId, Vec<&KeyVote>> = SortedMap::new();
+        let mut clusters: BTreeMap<ClusterId, Vec<&KeyVote>> = BTreeMap::new();
         self.words
             .values()
             .for_each(|word| clusters.entry(word.cluster).or_default().push(word));
@@ -106,7 +106,7 @@ impl Cluster {
         self.question = Some(KeySearch {
             password,
             handle: handle.into(),
-            words: SortedMap::new(),
+            words: BTreeMap::new(),
         });
         self.timers
             .set(Timer::Question, Some(self.now.instant + POLL));

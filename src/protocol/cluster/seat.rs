@@ -1,6 +1,7 @@
 //! A member's seat: the directory that it has, and how the controller makes the next one.
 
 use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
@@ -20,7 +21,6 @@ use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::link::Fault;
 use crate::record;
-use crate::sorted::SortedMap;
 use crate::time::Instant;
 
 /// After so many leases without a word a member is put out.
@@ -38,13 +38,13 @@ pub(super) struct Seat {
     /// The controller's last round, until it is answered.
     pub(super) round: Option<u32>,
     /// Who may come, by the controller's word.
-    pub(super) expected: SortedMap<BotId, Newcomer>,
+    pub(super) expected: BTreeMap<BotId, Newcomer>,
     /// Who came and has no place yet, with its signature.
-    pub(super) arrivals: SortedMap<BotId, [u8; 64]>,
+    pub(super) arrivals: BTreeMap<BotId, [u8; 64]>,
     /// When each member was heard last, and which directory it has stored.
-    pub(super) heard: SortedMap<BotId, (Instant, Edition)>,
+    pub(super) heard: BTreeMap<BotId, (Instant, Edition)>,
     /// Votes for this bot, since when it stands, and when it asked last.
-    pub(super) votes: SortedMap<BotId, [u8; 64]>,
+    pub(super) votes: BTreeMap<BotId, [u8; 64]>,
     pub(super) stood_at: Instant,
     pub(super) asked_at: Instant,
     /// A controller that was proved to lie.
@@ -64,10 +64,10 @@ impl Seat {
             succession,
             stored: Stored::default(),
             round: None,
-            expected: SortedMap::new(),
-            arrivals: SortedMap::new(),
+            expected: BTreeMap::new(),
+            arrivals: BTreeMap::new(),
             heard,
-            votes: SortedMap::new(),
+            votes: BTreeMap::new(),
             stood_at: now,
             asked_at: now,
             liar: None,

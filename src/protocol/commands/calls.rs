@@ -1,4 +1,5 @@
 //! This bot's own calls: whom it asks, how often, and with what result.
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -6,7 +7,6 @@ use super::Commands;
 use super::events::{CallError, CommandEvent, Request, Target};
 use super::message::{Answer, Call, CallId, CommandMessage, MAX_SPAN_MS, MAX_VALUE, Pass};
 use crate::identity::BotId;
-use crate::sorted::SortedMap;
 use crate::time::Instant;
 
 /// Most calls that are waited for at a time.
@@ -41,7 +41,7 @@ pub(super) struct OpenCall {
     target: Target,
     /// Of those who could, the one that was told to run it. No other ever is.
     chosen: Option<BotId>,
-    asked: SortedMap<BotId, Callee>,
+    asked: BTreeMap<BotId, Callee>,
     deadline: Instant,
     /// Whether all are still to be told.
     is_untold: bool,
@@ -138,7 +138,7 @@ impl Commands {
     }
 
     /// Who is to answer, and when each is written to.
-    fn whom_to_ask(&mut self, request: &Request) -> SortedMap<BotId, Callee> {
+    fn whom_to_ask(&mut self, request: &Request) -> BTreeMap<BotId, Callee> {
         let others = self.members.iter().copied().filter(|who| *who != self.own);
         let mut whom: Vec<BotId> = match request.target {
             Target::One(who) => others.filter(|other| *other == who).collect(),
@@ -159,7 +159,7 @@ impl Commands {
             }
         };
         let mut at = self.now.instant + first;
-        let mut asked = SortedMap::new();
+        let mut asked = BTreeMap::new();
         for who in whom {
             asked.insert(
                 who,

@@ -3,11 +3,11 @@
 //! A call that begins is in the memory, and only calls whose time is over leave it. With them the caller's *horizon* rises to
 //! the latest end of those that left, and what ends at the horizon or before it never begins. Both are compared as the caller
 //! signed them, so no clock has to be right. Clocks decide only when to forget: a wrong one refuses calls, and repeats none.
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::message::{Answer, Call, CallId, MAX_VALUE};
 use crate::identity::BotId;
-use crate::sorted::SortedMap;
 use crate::time::UnixMillis;
 
 /// What one caller's calls may take: 2,000 without a result, or 30 with the longest.
@@ -51,7 +51,7 @@ impl HeardCall {
 #[derive(Clone, Debug, Default)]
 struct Caller {
     horizon: UnixMillis,
-    calls: SortedMap<CallId, HeardCall>,
+    calls: BTreeMap<CallId, HeardCall>,
     weight: usize,
 }
 
@@ -68,7 +68,7 @@ pub(super) struct Memory {
     pub(super) most_of_one: usize,
     pub(super) most_of_all: usize,
     /// All that ever called: there are no more than were ever members.
-    callers: SortedMap<BotId, Caller>,
+    callers: BTreeMap<BotId, Caller>,
 }
 
 impl Default for Memory {
@@ -76,7 +76,7 @@ impl Default for Memory {
         Self {
             most_of_one: MOST_OF_ONE,
             most_of_all: MOST_OF_ALL,
-            callers: SortedMap::new(),
+            callers: BTreeMap::new(),
         }
     }
 }

@@ -14,7 +14,7 @@ mod runs;
 mod tests;
 mod text;
 
-use alloc::collections::{BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -39,7 +39,6 @@ use crate::brief::brief_debug;
 use crate::crypto::Random;
 use crate::identity::BotId;
 use crate::protocol::Machine;
-use crate::sorted::SortedMap;
 use crate::time::{Instant, Now};
 
 /// Most commands that are known of another member.
@@ -95,18 +94,18 @@ pub struct Commands {
     now: Now,
     members: BTreeSet<BotId>,
     /// What others offer.
-    offered: SortedMap<BotId, BTreeSet<CommandName>>,
+    offered: BTreeMap<BotId, BTreeSet<CommandName>>,
     /// What this bot offers, with a line of help each.
-    offers: SortedMap<CommandName, Words>,
+    offers: BTreeMap<CommandName, Words>,
     /// Who may run what here.
     rights: BTreeSet<(Who, Which)>,
     memory: Memory,
-    callers: SortedMap<BotId, Allowance>,
-    calls: SortedMap<CallId, OpenCall>,
+    callers: BTreeMap<BotId, Allowance>,
+    calls: BTreeMap<CallId, OpenCall>,
     /// What is done once that write is durable, and all before it.
     held: VecDeque<(u64, CommandAction)>,
     /// What the host runs, and until when.
-    running: SortedMap<RunId, Instant>,
+    running: BTreeMap<RunId, Instant>,
     sweep_at: Instant,
     writes: u64,
     durable: u64,
@@ -124,14 +123,14 @@ impl Commands {
             random,
             now,
             members: BTreeSet::new(),
-            offered: SortedMap::new(),
-            offers: SortedMap::new(),
+            offered: BTreeMap::new(),
+            offers: BTreeMap::new(),
             rights: BTreeSet::new(),
             memory: Memory::default(),
-            callers: SortedMap::new(),
-            calls: SortedMap::new(),
+            callers: BTreeMap::new(),
+            calls: BTreeMap::new(),
             held: VecDeque::new(),
-            running: SortedMap::new(),
+            running: BTreeMap::new(),
             sweep_at: now.instant + SWEEP,
             writes: 0,
             durable: 0,

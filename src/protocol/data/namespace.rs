@@ -1,10 +1,10 @@
 //! What a community shares, and who may write it.
+use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::header::is_namespace;
 use crate::identity::BotId;
-use crate::sorted::SortedMap;
 use crate::time::UnixMillis;
 
 /// Whose word holds in a namespace.
@@ -236,7 +236,7 @@ pub enum MemberStanding {
 
 /// Who may write, and who could.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Members(SortedMap<BotId, MemberStanding>);
+pub struct Members(BTreeMap<BotId, MemberStanding>);
 
 impl Members {
     /// The members of now.

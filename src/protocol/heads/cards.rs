@@ -1,4 +1,5 @@
 //! Keeps the members' cards, and asks for those that are missing.
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -7,7 +8,6 @@ use bytes::Bytes;
 use super::card::CardHash;
 use crate::identity::BotId;
 use crate::ids::LinkId;
-use crate::sorted::SortedMap;
 use crate::time::Instant;
 
 /// How long a link has to bring a card before another is asked; doubles with each attempt.
@@ -30,8 +30,8 @@ struct Want {
 /// The cards of all members, and those that are still to come.
 #[derive(Default)]
 pub(super) struct Cards {
-    known: SortedMap<CardHash, Bytes>,
-    wants: SortedMap<CardHash, Want>,
+    known: BTreeMap<CardHash, Bytes>,
+    wants: BTreeMap<CardHash, Want>,
 }
 
 impl Cards {
@@ -105,8 +105,8 @@ impl Cards {
         &mut self,
         now: Instant,
         links: &[LinkId],
-    ) -> SortedMap<LinkId, Vec<CardHash>> {
-        let mut questions: SortedMap<LinkId, Vec<CardHash>> = SortedMap::new();
+    ) -> BTreeMap<LinkId, Vec<CardHash>> {
+        let mut questions: BTreeMap<LinkId, Vec<CardHash>> = BTreeMap::new();
         if links.is_empty() {
             return questions;
         }

@@ -2,6 +2,7 @@
 //!
 //! Both sum what was signed up to some seconds ago, when it has reached everybody: two bots that miss nothing have equal sums,
 //! though new HEADs are always on their way.
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -9,7 +10,6 @@ use super::Heads;
 use super::message::{Cut, HeadMessage, HeldHead, MAX_ASKED, MAX_HELD};
 use super::table::{self, MemberIndex};
 use crate::ids::LinkId;
-use crate::sorted::SortedMap;
 
 /// Seconds after which a HEAD has reached everybody whom it reaches live.
 const SETTLED: u64 = 5;
@@ -93,7 +93,7 @@ impl Heads {
             .iter()
             .zip(theirs)
             .map(|(ours, theirs)| *ours as u32 != *theirs);
-        let mut held: SortedMap<u16, Vec<HeldHead>> = (0..)
+        let mut held: BTreeMap<u16, Vec<HeldHead>> = (0..)
             .zip(differs)
             .filter(|(_, differs)| *differs)
             .map(|(part, _)| (part, Vec::new()))
@@ -134,7 +134,7 @@ impl Heads {
 
     /// Gives what is newer here, and asks for what is newer there.
     pub(super) fn even_out(&mut self, from: LinkId, bits: u8, parts: &[u16], held: &[HeldHead]) {
-        let mut theirs: SortedMap<MemberIndex, &HeldHead> = SortedMap::new();
+        let mut theirs: BTreeMap<MemberIndex, &HeldHead> = BTreeMap::new();
         theirs.extend(
             held.iter()
                 .filter_map(|held| Some((self.table.find(&held.name)?, held))),

@@ -22,7 +22,7 @@ mod tests;
 mod vectors;
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -44,7 +44,6 @@ use crate::crypto::{Crypto, Random, Signer};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::ids::LinkId;
 use crate::protocol::{Machine, OpenLink};
-use crate::sorted::SortedMap;
 use crate::time::{Instant, Now};
 
 /// One bot's part in the HEADs of its community.
@@ -60,8 +59,8 @@ pub struct Heads {
     clock: ClockCheck,
     cards: Cards,
     /// Proofs against authors and when they came: at most one of each, and [`take::MAX_PROOFS`].
-    proofs: SortedMap<BotId, ([Head; 2], Instant)>,
-    peers: SortedMap<LinkId, HeadPeer>,
+    proofs: BTreeMap<BotId, ([Head; 2], Instant)>,
+    peers: BTreeMap<LinkId, HeadPeer>,
     /// How long new HEADs wait for others to travel with.
     window: Duration,
     /// When those that wait are passed on.
@@ -100,8 +99,8 @@ impl Heads {
             own: Own::new(&id, now, record),
             clock: ClockCheck::default(),
             cards: Cards::default(),
-            proofs: SortedMap::new(),
-            peers: SortedMap::new(),
+            proofs: BTreeMap::new(),
+            peers: BTreeMap::new(),
             window: Self::HUB_WINDOW,
             relay_at: None,
             speaking: BTreeSet::new(),

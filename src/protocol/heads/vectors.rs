@@ -1,12 +1,13 @@
 //! The committed vectors of HEADs; what stands in them is said in the manual's page on the network.
 
+use alloc::collections::BTreeMap;
+
 use bytes::BytesMut;
 use serde_json::{Value, json};
 
 use super::table::{HeardHead, Table, part};
 use super::*;
 use crate::crypto::Pure;
-use crate::sorted::SortedMap;
 use crate::time::UnixMillis;
 use crate::vectors::{array, check, committed, hex, unhex};
 
@@ -329,7 +330,7 @@ fn comparison() -> Value {
     ids.sort_unstable();
     let mut table = Table::default();
     let _ = table.set_members(ids.iter().map(|(id, _)| *id).collect());
-    let mut said = SortedMap::new();
+    let mut said = BTreeMap::new();
     for round in 0..2_u64 {
         for (place, (_, seed)) in (0..)
             .zip(&ids)

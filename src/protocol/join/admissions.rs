@@ -1,6 +1,6 @@
 //! The inviter's side of joining: invitations, applicants, and what they are told.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -18,7 +18,6 @@ use crate::ledger::{Application, Ask, Header, Ledger, Misfit, StatementId, WishE
 use crate::link::{Code, Fault};
 use crate::protocol::Machine;
 use crate::record::{self, Unreadable};
-use crate::sorted::SortedMap;
 use crate::time::{Instant, Now, UnixMillis};
 use crate::wire::LayoutError;
 
@@ -131,10 +130,10 @@ pub struct Admissions {
     own: BotId,
     crypto: Arc<dyn Crypto>,
     invitations: Invitations,
-    cases: SortedMap<BotId, Case>,
+    cases: BTreeMap<BotId, Case>,
     /// Whom the owner does not speak for, the newest last.
     declined: VecDeque<BotId>,
-    linked: SortedMap<LinkId, ApplicantPeer>,
+    linked: BTreeMap<LinkId, ApplicantPeer>,
     /// Whether the ledger is to be asked, and was not yet.
     is_asking: bool,
     outbox: VecDeque<AdmissionAction>,
@@ -148,9 +147,9 @@ impl Admissions {
             own,
             crypto,
             invitations: Invitations::default(),
-            cases: SortedMap::new(),
+            cases: BTreeMap::new(),
             declined: VecDeque::new(),
-            linked: SortedMap::new(),
+            linked: BTreeMap::new(),
             is_asking: false,
             outbox: VecDeque::new(),
         }

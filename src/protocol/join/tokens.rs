@@ -1,4 +1,5 @@
 //! The inviter's side of invitations: which are open, so that each is used once.
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::fmt;
 
@@ -8,7 +9,6 @@ use zeroize::Zeroizing;
 use super::admissions::InviteWishError;
 use crate::crypto::sha256;
 use crate::identity::BotId;
-use crate::sorted::SortedMap;
 use crate::time::UnixMillis;
 use crate::wire::{FixedReader, LayoutError};
 
@@ -67,7 +67,7 @@ struct Issued {
 ///
 /// Tokens are remembered by their hash.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub(super) struct Invitations(SortedMap<TokenName, Issued>);
+pub(super) struct Invitations(BTreeMap<TokenName, Issued>);
 
 impl Invitations {
     /// Most invitations remembered; chosen because people write them by hand, and so that the record stays below 19 kB.
@@ -75,7 +75,7 @@ impl Invitations {
 
     /// Reads what this bot wrote.
     pub(super) fn from_bytes(bytes: &[u8]) -> Result<Self, LayoutError> {
-        let (mut r, mut all) = (FixedReader::new(bytes), SortedMap::new());
+        let (mut r, mut all) = (FixedReader::new(bytes), BTreeMap::new());
         while !r.rest().is_empty() {
             let (name, expires_at) = (TokenName(*r.array()?), UnixMillis(r.u64()?));
             let holder = if r.bool()? {

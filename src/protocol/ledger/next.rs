@@ -1,6 +1,6 @@
 //! Counts the votes and decides every question: a pure function of the ballots that a height lists.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use super::header::{Change, Decision, Header};
@@ -10,7 +10,6 @@ use super::rules::Numbers;
 use super::state::{LedgerState, Standing};
 use super::statement::{Ask, Ballot, Body, Statement, Vote};
 use crate::identity::BotId;
-use crate::sorted::SortedMap;
 
 /// The answers to a question.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -61,7 +60,7 @@ impl LedgerState {
 
     /// Counts the answers to a question; in a removal the subject's is none.
     #[must_use]
-    pub(crate) fn tally(question: &Statement, ballots: &SortedMap<BotId, &Ballot>) -> Tally {
+    pub(crate) fn tally(question: &Statement, ballots: &BTreeMap<BotId, &Ballot>) -> Tally {
         let mut tally = Tally::default();
         for (_, ballot) in ballots
             .iter()
@@ -174,8 +173,8 @@ impl LedgerState {
         &self,
         listing: &Listing,
         find: impl Fn(&StatementId) -> Result<&'a Statement, (StatementId, Misfit)>,
-    ) -> Result<SortedMap<BotId, &'a Ballot>, (StatementId, Misfit)> {
-        let mut ballots = SortedMap::new();
+    ) -> Result<BTreeMap<BotId, &'a Ballot>, (StatementId, Misfit)> {
+        let mut ballots = BTreeMap::new();
         for id in &listing.ballots {
             let statement = find(id)?;
             let (author, ballot) = (
@@ -196,8 +195,8 @@ impl LedgerState {
         &self,
         listing: &Listing,
         find: impl Fn(&StatementId) -> Result<&'a Statement, (StatementId, Misfit)>,
-    ) -> Result<SortedMap<BotId, [u8; 16]>, (StatementId, Misfit)> {
-        let (mut heres, mut fresh) = (SortedMap::new(), 0);
+    ) -> Result<BTreeMap<BotId, [u8; 16]>, (StatementId, Misfit)> {
+        let (mut heres, mut fresh) = (BTreeMap::new(), 0);
         for id in &listing.heres {
             let statement = find(id)?;
             let Body::Here(nonce) = statement.body() else {

@@ -1,6 +1,6 @@
 //! The proof of a decision, for anybody to check without network and clock, and what it says.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::fmt;
 
@@ -17,7 +17,6 @@ use super::state::LedgerState;
 use super::statement::{Ask, Body, Statement, Vote};
 use crate::crypto::Crypto;
 use crate::identity::{BotId, CommunityId};
-use crate::sorted::SortedMap;
 use crate::time::UnixMillis;
 use crate::wire::{FixedReader, LayoutError};
 
@@ -32,7 +31,7 @@ pub struct Proof {
     certificate: Certificate,
     listing: Listing,
     /// Exactly those that are listed.
-    statements: SortedMap<StatementId, Statement>,
+    statements: BTreeMap<StatementId, Statement>,
 }
 
 /// Why a proof proves nothing.
@@ -258,7 +257,7 @@ impl Proof {
         let certificate = Certificate::from_bytes(r.bytes(length)?)?;
         let length = r.u32()? as usize;
         let listing = Listing::from_bytes(r.bytes(length)?)?;
-        let mut statements: SortedMap<StatementId, Statement> = SortedMap::new();
+        let mut statements: BTreeMap<StatementId, Statement> = BTreeMap::new();
         for _ in 0..r.u32()? {
             let length = usize::from(r.u16()?);
             let statement = Statement::read(&community, bytes.slice_ref(r.bytes(length)?))?;

@@ -1,4 +1,5 @@
 //! The ledger's state at a height: the rules, and the standing of each key.
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::header::{Change, Decision, Header};
@@ -6,7 +7,6 @@ use super::ids::{HeaderId, Height, Place, View};
 use super::rules::{Numbers, Rules, Silence};
 use crate::crypto::sha256;
 use crate::identity::{BotId, CommunityId};
-use crate::sorted::SortedMap;
 
 /// What a key is to a community.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -42,7 +42,7 @@ pub struct LedgerState {
     /// The height that last changed the rules.
     amended: Height,
     /// All keys that were ever members.
-    keys: SortedMap<BotId, Known>,
+    keys: BTreeMap<BotId, Known>,
     /// The voters, in the order in which they make offers.
     turns: Vec<BotId>,
 }

@@ -4,6 +4,7 @@ mod certificates;
 mod heights;
 mod messages;
 mod statements;
+use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -14,7 +15,6 @@ use serde_json::{Value, json};
 use super::*;
 use crate::crypto::{Crypto, Pure, Signer, sha256};
 use crate::identity::{BotId, CommunityId, Identity};
-use crate::sorted::SortedMap;
 use crate::time::UnixMillis;
 use crate::vectors::{changed, check, hex, with};
 
@@ -158,9 +158,9 @@ impl VoterTown {
         };
         let mut round = Round {
             town: self.clone(),
-            held: SortedMap::new(),
+            held: BTreeMap::new(),
             listing,
-            answers: SortedMap::new(),
+            answers: BTreeMap::new(),
         };
         put(&mut round);
         for (author, mut answers) in core::mem::take(&mut round.answers) {
@@ -175,9 +175,9 @@ impl VoterTown {
 /// What is listed for the next height.
 struct Round {
     town: VoterTown,
-    held: SortedMap<StatementId, Statement>,
+    held: BTreeMap<StatementId, Statement>,
     listing: Listing,
-    answers: SortedMap<u8, Vec<(StatementId, Vote)>>,
+    answers: BTreeMap<u8, Vec<(StatementId, Vote)>>,
 }
 
 impl Round {

@@ -5,7 +5,6 @@ use core::time::Duration;
 
 use super::code::Fault;
 use super::handshake::Side;
-use crate::queue::pop_front;
 use crate::time::{Instant, Span};
 
 /// When a quiet link is asked for a sign of life, and when it is given up.
@@ -136,7 +135,7 @@ impl Keepalive {
     }
 
     pub(super) fn echo(&mut self, nonce: &[u8; 16]) -> Result<(), Fault> {
-        if pop_front(&mut self.open) == Some(*nonce) {
+        if self.open.pop_front() == Some(*nonce) {
             Ok(())
         } else {
             Err(Fault::BadEcho)

@@ -9,7 +9,6 @@ use super::limits::Limits;
 use crate::crypto::Random;
 use crate::link::Link;
 use crate::live::Post;
-use crate::queue::pop_front;
 use crate::time::{Instant, Span};
 
 /// How a link's output leaves, and what waits for it.
@@ -140,7 +139,7 @@ impl Flow {
     /// Seals waiting messages while the window allows.
     fn fill_window(&mut self, now: Instant, link: &mut Link, limits: &Limits) {
         while self.in_flight + link.output_len() < limits.window_bytes {
-            let Some(message) = pop_front(&mut self.queue) else {
+            let Some(message) = self.queue.pop_front() else {
                 break;
             };
             self.queued_bytes -= message.len();

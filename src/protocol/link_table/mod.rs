@@ -10,6 +10,7 @@ mod targets;
 mod tests;
 
 use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::Range;
 
@@ -22,7 +23,6 @@ pub(crate) use targets::{DialState, LinkTarget};
 use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::link::{Link, Side};
-use crate::sorted::SortedMap;
 use crate::time::Instant;
 use crate::timers::Deadlines;
 
@@ -65,9 +65,9 @@ pub(crate) struct Links {
     congested: usize,
     disk_is_behind: bool,
     /// Whom this bot wants to be linked to.
-    pub(crate) targets: SortedMap<BotId, LinkTarget>,
+    pub(crate) targets: BTreeMap<BotId, LinkTarget>,
     /// Members whose links broke, or that said good-bye, and when.
-    pub(crate) gone: SortedMap<BotId, Instant>,
+    pub(crate) gone: BTreeMap<BotId, Instant>,
     pub(crate) penalties: Penalties,
     /// Sealed bytes that were taken to be sent.
     pub(crate) sent_bytes: u64,

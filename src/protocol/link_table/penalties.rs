@@ -1,8 +1,8 @@
 //! Members that passed on a forgery. No honest one does, so they get no link for a while, longer each time.
+use alloc::collections::BTreeMap;
 use core::time::Duration;
 
 use crate::identity::BotId;
-use crate::sorted::SortedMap;
 use crate::time::Instant;
 
 const FIRST: Duration = Duration::from_secs(600);
@@ -10,7 +10,7 @@ const LAST: Duration = Duration::from_secs(24 * 3600);
 
 /// How often each of them was caught, and until when it gets no link.
 #[derive(Debug, Default)]
-pub(crate) struct Penalties(SortedMap<BotId, (u32, Instant)>);
+pub(crate) struct Penalties(BTreeMap<BotId, (u32, Instant)>);
 
 impl Penalties {
     pub(crate) fn catch(&mut self, now: Instant, peer: BotId) {

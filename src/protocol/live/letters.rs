@@ -1,14 +1,13 @@
 //! Writes this bot's letters, and remembers those that it has seen.
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
 
 use super::message::{Letter, Stamp};
 use crate::budget::{Budget, Rate};
 use crate::crypto::{Crypto, Signer, sha256};
 use crate::identity::{BotId, CommunityId, Identity};
-use crate::sorted::SortedMap;
 use crate::time::Instant;
 use crate::window::SeenWindow;
 
@@ -34,7 +33,7 @@ pub(super) struct Letters {
     signer: Box<dyn Signer>,
     /// How many this bot wrote.
     written: u32,
-    writers: SortedMap<BotId, LetterAuthor>,
+    writers: BTreeMap<BotId, LetterAuthor>,
     /// To whom this bot wrote what, the first bytes of a hash, and how often.
     said: VecDeque<([u8; 8], usize)>,
 }
@@ -46,7 +45,7 @@ impl Letters {
         community: CommunityId,
     ) -> Self {
         let signer = identity.signer(&*crypto);
-        let (writers, said) = (SortedMap::new(), VecDeque::new());
+        let (writers, said) = (BTreeMap::new(), VecDeque::new());
         Self {
             own: identity.id(),
             community,

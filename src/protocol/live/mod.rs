@@ -15,7 +15,7 @@ mod tests;
 #[cfg(test)]
 mod vectors;
 
-use alloc::collections::{BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -36,8 +36,6 @@ use crate::identity::{BotId, CommunityId, Identity};
 use crate::ids::LinkId;
 use crate::link::Fault;
 use crate::protocol::{Machine, OpenLink};
-use crate::queue::pop_front;
-use crate::sorted::SortedMap;
 use crate::time::{Instant, Now};
 
 /// By how many HEADs of its author a letter may be behind: half an hour, or some seconds of one whose state changes all the time.
@@ -123,7 +121,7 @@ pub struct Live {
     authors: Authors,
     /// What is taken of one author in ten seconds.
     author_posts: usize,
-    ways: SortedMap<LinkId, MemberLink>,
+    ways: BTreeMap<LinkId, MemberLink>,
     own_posts: OwnPosts,
     /// The write that posts of others wait for.
     marks_write: Option<u64>,
@@ -182,7 +180,7 @@ impl Live {
             letters: Letters::new(crypto.rest, identity, community),
             authors: Authors::default(),
             author_posts,
-            ways: SortedMap::new(),
+            ways: BTreeMap::new(),
             own_posts: OwnPosts::default(),
             marks_write: None,
             writes: 0,
@@ -354,7 +352,9 @@ impl Live {
 
     /// What to do next; nothing when all is done.
     pub fn poll(&mut self) -> Option<LiveAction> {
-        pop_front(&mut self.outbox).or_else(|| self.spread.poll().map(LiveAction::Spread))
+        self.outbox
+            .pop_front()
+            .or_else(|| self.spread.poll().map(LiveAction::Spread))
     }
 
     /// The next message for a peer whose link has room: an own post from the time when nobody was there, which nobody will ask for.
@@ -542,7 +542,7 @@ const SPAN: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 struct Authors {
     until: Instant,
-    said: SortedMap<BotId, usize>,
+    said: BTreeMap<BotId, usize>,
 }
 
 impl Authors {
@@ -551,7 +551,7 @@ impl Authors {
         if now >= self.until {
             *self = Self {
                 until: now + SPAN,
-                said: SortedMap::new(),
+                said: BTreeMap::new(),
             };
         }
         let said = self.said.entry(author).or_default();

@@ -1,11 +1,10 @@
 //! Which part of the community a bot is in: every part is named after one member, its root, who shows that it lives.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use core::time::Duration;
 
 use super::message::Beat;
 use crate::identity::BotId;
-use crate::sorted::SortedMap;
 use crate::time::Instant;
 
 /// How often a root shows that it lives.
@@ -21,7 +20,7 @@ pub(super) struct Partition {
     /// The last beat of this bot's own.
     own_beat: u32,
     /// The members that were roots and fell silent, and how far they came: nobody can revive them but they themselves.
-    silent: SortedMap<BotId, u32>,
+    silent: BTreeMap<BotId, u32>,
 }
 
 impl Partition {
@@ -31,7 +30,7 @@ impl Partition {
             beat: Beat::new(own, 0),
             heard_at: now,
             own_beat: 0,
-            silent: SortedMap::new(),
+            silent: BTreeMap::new(),
         }
     }
 

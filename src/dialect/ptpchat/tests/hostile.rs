@@ -299,7 +299,7 @@ fn the_longest_messages_fit_what_others_read() {
             }
             (message.verb, message.encode(transport).len())
         });
-        let lengths: SortedMap<&str, usize> = lengths.collect();
+        let lengths: BTreeMap<&str, usize> = lengths.collect();
         assert!(
             lengths["CHANNEL"] > 6_000 && lengths["MESSAGE"] > 6_000,
             "{lengths:?}"

@@ -10,7 +10,7 @@ const SERVER: &str = "5f715c17-4a41-482a-ab1f-45fa2cdd702b";
 /// The server of March 2016: each 2 s it greets all whom it knows, and tells them of each other.
 #[derive(Default)]
 struct OriginalServer {
-    nodes: SortedMap<String, (SocketAddr, u64)>,
+    nodes: BTreeMap<String, (SocketAddr, u64)>,
 }
 
 impl OriginalServer {

@@ -1,14 +1,15 @@
 //! Some nodes in virtual time, with sockets that lose nothing.
 
+use alloc::collections::BTreeMap;
+
 use super::queries::Blocks;
 use super::*;
-use crate::sorted::SortedMap;
 
 pub(crate) struct Ws2pNet {
     pub(crate) now: Instant,
     pub(crate) nodes: Vec<Ws2p>,
     /// The other end of each link.
-    ends: SortedMap<(usize, LinkId), (usize, LinkId)>,
+    ends: BTreeMap<(usize, LinkId), (usize, LinkId)>,
     pub(crate) events: Vec<(usize, Ws2pEvent)>,
     /// What each node has of the chain.
     pub(crate) stores: Vec<Blocks>,
@@ -21,7 +22,7 @@ impl Ws2pNet {
         Self {
             now: Instant::ZERO,
             nodes,
-            ends: SortedMap::new(),
+            ends: BTreeMap::new(),
             events: Vec::new(),
             stores,
         }

@@ -10,7 +10,7 @@ pub(super) const BOTS: usize = 4;
 
 struct CommandHost {
     commands: Commands,
-    disk: SortedMap<Bytes, Bytes>,
+    disk: BTreeMap<Bytes, Bytes>,
     /// Writes that are not confirmed.
     cache: Vec<(u64, Bytes, Bytes)>,
     running: Vec<Run>,
@@ -31,8 +31,8 @@ struct SentMessage {
 #[derive(Default)]
 struct Truth {
     /// Who is to run each call.
-    calls: SortedMap<RunId, Target>,
-    begun: SortedMap<(usize, RunId), Option<Outcome>>,
+    calls: BTreeMap<RunId, Target>,
+    begun: BTreeMap<(usize, RunId), Option<Outcome>>,
     heard: Vec<(usize, RunId, Answer)>,
     results: u64,
 }
@@ -62,7 +62,7 @@ impl CommandTown {
     fn new() -> Self {
         let hosts = (0..BOTS).map(|_| CommandHost {
             commands: bot(0),
-            disk: SortedMap::new(),
+            disk: BTreeMap::new(),
             cache: Vec::new(),
             running: Vec::new(),
             off_ms: 0,

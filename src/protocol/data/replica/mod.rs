@@ -19,7 +19,7 @@ mod values;
 mod watermark;
 
 use alloc::boxed::Box;
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -46,7 +46,6 @@ use crate::crypto::{Crypto, Random, Signer};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::ids::LinkId;
 use crate::protocol::{Machine, OpenLink};
-use crate::sorted::SortedMap;
 use crate::time::{Instant, Now, UnixMillis};
 
 /// The host is not woken more often.
@@ -79,12 +78,12 @@ pub struct Replica {
     now: Now,
     store: Store,
     members: Members,
-    peers: SortedMap<LinkId, DataPeer>,
+    peers: BTreeMap<LinkId, DataPeer>,
     /// New entries on their way.
     live: Updates,
     /// How much an author may change live, and how much of it is left to each.
     live_rate: Rate,
-    authors: SortedMap<BotId, Budget>,
+    authors: BTreeMap<BotId, Budget>,
     relay: Relay,
     round: SyncRound,
     session: Option<Session>,
@@ -138,10 +137,10 @@ impl Replica {
             watermark: Watermark::new(store.newest(), now.instant),
             store,
             members: Members::default(),
-            peers: SortedMap::new(),
+            peers: BTreeMap::new(),
             live: Updates::default(),
             live_rate,
-            authors: SortedMap::new(),
+            authors: BTreeMap::new(),
             relay: Relay::default(),
             round: SyncRound::new(now.instant),
             session: None,

@@ -1,13 +1,12 @@
 //! Passes on polls, each once, and returns the answers the way that the poll came.
 
-use alloc::collections::{BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use core::time::Duration;
 
 use super::poll::{Poll, PollId};
 use crate::crypto::sha256;
 use crate::identity::BotId;
 use crate::ids::LinkId;
-use crate::sorted::SortedMap;
 use crate::time::Instant;
 use crate::time::Now;
 
@@ -46,9 +45,9 @@ struct Requester {
 /// What was asked lately, by whom, and from where.
 #[derive(Debug, Default)]
 pub(super) struct Relay {
-    polls: SortedMap<PollId, Passed>,
+    polls: BTreeMap<PollId, Passed>,
     order: VecDeque<(Instant, PollId)>,
-    askers: SortedMap<BotId, Requester>,
+    askers: BTreeMap<BotId, Requester>,
 }
 
 /// What is to be done with a poll.

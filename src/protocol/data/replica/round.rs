@@ -2,6 +2,7 @@
 //! right.
 //!
 //! A neighbour that says that it has something else, and has nothing to show when the two compare, does not count.
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -14,7 +15,6 @@ use crate::data::EntryVersion;
 use crate::data::sync::End;
 use crate::identity::BotId;
 use crate::ids::LinkId;
-use crate::sorted::SortedMap;
 use crate::time::{Instant, UnixMillis};
 
 /// How long answers are waited for.
@@ -81,11 +81,11 @@ pub(super) struct SyncRound {
     sent: [Option<Instant>; 2],
     /// The newest one, and the moment that it asks about.
     poll: Option<(PollId, EntryVersion)>,
-    claims: SortedMap<BotId, DataHead>,
+    claims: BTreeMap<BotId, DataHead>,
     /// Whether there are answers that were not looked at.
     is_news: bool,
     /// What direct comparisons came to.
-    pub(super) compared: SortedMap<BotId, End>,
+    pub(super) compared: BTreeMap<BotId, End>,
     /// Whether a comparison changed something since the last poll.
     pub(super) is_changed: bool,
     /// How often in a row nobody confirmed.
@@ -103,9 +103,9 @@ impl SyncRound {
             polls: 0,
             sent: [None; 2],
             poll: None,
-            claims: SortedMap::new(),
+            claims: BTreeMap::new(),
             is_news: false,
-            compared: SortedMap::new(),
+            compared: BTreeMap::new(),
             is_changed: false,
             doubts: 0,
             witnesses: None,

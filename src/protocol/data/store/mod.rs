@@ -18,7 +18,7 @@ mod waiting;
 mod write;
 
 use alloc::boxed::Box;
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -36,7 +36,6 @@ use super::tree::{Insertion, Root, Tree, TreeEntry};
 use crate::brief::brief_debug;
 use crate::crypto::{Crypto, Signer};
 use crate::identity::{BotId, CommunityId, Identity};
-use crate::sorted::SortedMap;
 use crate::time::UnixMillis;
 
 /// How long after its time a former member's entries count: as long as it takes until everybody knows that it left. It could give
@@ -60,9 +59,9 @@ pub struct Store {
     /// The last version that this bot gave: the newest may be one of a clock that was wrong.
     issued: EntryVersion,
     parked: ParkedEntries,
-    overrides: SortedMap<records::OverrideName, Option<Value>>,
+    overrides: BTreeMap<records::OverrideName, Option<Value>>,
     /// Own writes: since when they are counted, and how many.
-    writes: SortedMap<Space, (UnixMillis, u32)>,
+    writes: BTreeMap<Space, (UnixMillis, u32)>,
     /// When this bot last forgot what is over.
     tidied: UnixMillis,
     /// What ended up to this time was told.
@@ -91,8 +90,8 @@ impl Store {
             newest: [EntryVersion::default(); 2],
             issued: EntryVersion::default(),
             parked: ParkedEntries::default(),
-            overrides: SortedMap::new(),
-            writes: SortedMap::new(),
+            overrides: BTreeMap::new(),
+            writes: BTreeMap::new(),
             tidied: UnixMillis(0),
             expired_to: UnixMillis(0),
             outbox: VecDeque::new(),
@@ -102,7 +101,7 @@ impl Store {
     /// Says who may write from now on. What no longer counts leaves the store.
     pub fn set_members(&mut self, members: Members) {
         self.members = members;
-        let mut lapsed: SortedMap<BotId, u32> = SortedMap::new();
+        let mut lapsed: BTreeMap<BotId, u32> = BTreeMap::new();
         let places: Vec<KeyId> = (self.index.iter())
             .filter(|kept| !self.counts(&kept.author(), kept.version()))
             .map(|kept| {

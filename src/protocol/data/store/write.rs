@@ -1,4 +1,5 @@
 //! Writes this bot's own entries to the store.
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::waiting::{Parked, Ticket, ticket};
@@ -8,7 +9,6 @@ use crate::data::header::{Draft, EntryHeader, MAX_INSIDE, MAX_VALUE, Value, is_k
 use crate::data::ids::EntryVersion;
 use crate::data::namespace::{FLOOR, MemberStanding, Rule, Space};
 use crate::identity::BotId;
-use crate::sorted::SortedMap;
 use crate::time::UnixMillis;
 
 const HOUR_MS: u64 = 60 * 60 * 1000;
@@ -178,7 +178,7 @@ impl Store {
         if !is_ahead(now, self.newest[1]) {
             return false;
         }
-        let mut others: SortedMap<BotId, bool> = SortedMap::new();
+        let mut others: BTreeMap<BotId, bool> = BTreeMap::new();
         for (space, author) in self
             .index
             .sharers()

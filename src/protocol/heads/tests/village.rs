@@ -6,7 +6,6 @@ use bytes::BytesMut;
 
 use super::*;
 use crate::crypto::{Counting, ToySigner, sha256};
-use crate::sorted::SortedMap;
 use crate::time::UnixMillis;
 use crate::wire::MessageKind;
 
@@ -82,7 +81,7 @@ pub(super) struct Villager {
 pub(super) struct Village {
     pub(super) bots: Vec<Villager>,
     /// The two ends of each line: the first dialled.
-    pub(super) lines: SortedMap<u64, [usize; 2]>,
+    pub(super) lines: BTreeMap<u64, [usize; 2]>,
     under_way: BTreeMap<(Instant, u64), (u64, usize, Bytes)>,
     pub(super) now: Instant,
     count: u64,
@@ -104,7 +103,7 @@ impl Village {
     pub(super) fn new(bots: usize, seed: u64) -> Self {
         let mut village = Self {
             bots: Vec::new(),
-            lines: SortedMap::new(),
+            lines: BTreeMap::new(),
             under_way: BTreeMap::new(),
             now: Instant::from_millis(1),
             count: 0,

@@ -301,7 +301,7 @@ proptest! {
     fn whatever_breaks_all_agree_in_the_end(seed: u64, steps in prop::collection::vec((0_u8..6, 0_usize..12, 0_usize..12), 0..60)) {
         let run = || {
             let mut village = Village::new(12, seed);
-            let mut newest: Vec<SortedMap<BotId, HeadVersion>> = (0..12).map(|_| SortedMap::new()).collect();
+            let mut newest: Vec<BTreeMap<BotId, HeadVersion>> = (0..12).map(|_| BTreeMap::new()).collect();
             village.loss = 20;
             for (act, one, other) in &steps {
                 match act {

@@ -1,6 +1,6 @@
 //! Past decisions with everything that was counted, kept to explain them.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
 use bytes::Bytes;
@@ -10,7 +10,6 @@ use super::super::ids::{Height, StatementId};
 use super::super::proof::{Explanation, Proof};
 use super::{Ledger, records};
 use crate::identity::BotId;
-use crate::sorted::SortedMap;
 use crate::time::UnixMillis;
 
 /// Most bytes of proofs that are kept: some twenty heights of a hundred members, or one of a thousand with long words.
@@ -22,7 +21,7 @@ pub(super) type Proofs = VecDeque<(Height, Bytes)>;
 /// Who left, as far as the heights were looked through.
 #[derive(Default)]
 pub(super) struct FormerMembers {
-    left: SortedMap<BotId, UnixMillis>,
+    left: BTreeMap<BotId, UnixMillis>,
     heights: usize,
 }
 

@@ -16,7 +16,7 @@ mod records;
 mod rounds;
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -46,7 +46,6 @@ use crate::crypto::{Crypto, Random, Signer};
 use crate::identity::{BotId, Identity};
 use crate::ids::LinkId;
 use crate::protocol::{Machine, OpenLink};
-use crate::sorted::SortedMap;
 use crate::time::{Instant, Now, UnixMillis};
 
 /// Heights whose states are kept: peers may stand there.
@@ -119,22 +118,22 @@ pub struct Ledger {
     promises: Promises,
     /// Since when there is something to agree on in this view, and a quorum in it.
     view_since: Option<u64>,
-    judged: SortedMap<StatementId, Judged>,
+    judged: BTreeMap<StatementId, Judged>,
     /// Whether the records may be older than what this bot said last.
     is_unsure: bool,
     started_at: u64,
     lost: Option<Lost>,
     /// The owner's answers.
-    will: SortedMap<StatementId, Vote>,
+    will: BTreeMap<StatementId, Vote>,
     /// Whether this bot has just started, and answers all that it missed.
     has_slept: bool,
     /// How much of each author may still be passed on at this height, and what waits for that.
-    hands: SortedMap<Slot, Budget>,
+    hands: BTreeMap<Slot, Budget>,
     held_back: BTreeSet<Slot>,
     forked: Option<Box<Fork>>,
     proofs: decisions::Proofs,
     /// Members that sleep, or were caught contradicting themselves, and since when.
-    suspects: SortedMap<BotId, u64>,
+    suspects: BTreeMap<BotId, u64>,
     /// Those of whom the members were asked already.
     accused: BTreeSet<BotId>,
     /// Up to when the owner was reminded of what ends soon.
@@ -200,17 +199,17 @@ impl Ledger {
             is_busy: false,
             promises: Promises::default(),
             view_since: None,
-            judged: SortedMap::new(),
+            judged: BTreeMap::new(),
             is_unsure: false,
             started_at: 0,
             lost: None,
-            will: SortedMap::new(),
+            will: BTreeMap::new(),
             has_slept: true,
-            hands: SortedMap::new(),
+            hands: BTreeMap::new(),
             held_back: BTreeSet::new(),
             forked: None,
             proofs: VecDeque::new(),
-            suspects: SortedMap::new(),
+            suspects: BTreeMap::new(),
             accused: BTreeSet::new(),
             reminded_at: 0,
             #[cfg(test)]

@@ -1,6 +1,7 @@
 //! The owner's questions and votes, and those that a bot signs by itself.
 
 use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -18,7 +19,6 @@ use crate::budget::{Budget, Rate};
 use crate::crypto::sha256;
 use crate::identity::BotId;
 use crate::ids::LinkId;
-use crate::sorted::SortedMap;
 use crate::time::{Instant, UnixMillis};
 
 /// Ballots, or questions, of an author that are passed on at once at each height, and then in each span.
@@ -156,7 +156,7 @@ impl Ledger {
     }
 
     /// The newest ballots of all voters.
-    pub(super) fn ballots(&self) -> SortedMap<BotId, &Ballot> {
+    pub(super) fn ballots(&self) -> BTreeMap<BotId, &Ballot> {
         let all = self
             .pool
             .of(StatementKind::Ballot)
@@ -347,7 +347,7 @@ impl Ledger {
             self.has_slept &= !self.is_sure();
             return;
         }
-        let last: SortedMap<StatementId, Vote> = self
+        let last: BTreeMap<StatementId, Vote> = self
             .pool
             .by(StatementKind::Ballot, &self.own)
             .and_then(|held| held.statement.ballot())
@@ -369,7 +369,7 @@ impl Ledger {
                     .unwrap_or(&Vote::Abstain),
             )
         };
-        let answers: SortedMap<StatementId, Vote> = due
+        let answers: BTreeMap<StatementId, Vote> = due
             .map(|(question, _)| answer(question.id()))
             .take(MAX_ANSWERS)
             .collect();

@@ -1,6 +1,6 @@
 //! The state of each peer: what waits for it, and what it is known to have.
 
-use alloc::collections::{BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
@@ -12,7 +12,6 @@ use super::message::{LedgerMessage, PAYLOAD, Whole};
 use super::pool::Digest;
 use crate::identity::BotId;
 use crate::ids::LinkId;
-use crate::sorted::SortedMap;
 
 /// Most messages that wait for a peer that does not take them; what it asks beyond that it asks again.
 const MAX_WAITING: usize = 128;
@@ -195,4 +194,4 @@ fn parts(whole: Whole, bytes: &Bytes) -> impl Iterator<Item = LedgerMessage> {
     })
 }
 
-pub(super) type Peers = SortedMap<LinkId, Peer>;
+pub(super) type Peers = BTreeMap<LinkId, Peer>;

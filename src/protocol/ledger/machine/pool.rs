@@ -1,7 +1,7 @@
 //! The pool: what members said since the last certificate. Its size is bounded, and what counts of it does not depend on the order of
 //! arrival.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
@@ -12,7 +12,6 @@ use super::super::listing::Listing;
 use super::super::statement::{Body, Statement, StatementKind};
 use crate::crypto::sha256;
 use crate::identity::BotId;
-use crate::sorted::SortedMap;
 
 /// The first 16 bytes of a hash of names.
 pub(super) type Digest = [u8; 16];
@@ -65,8 +64,8 @@ pub(super) struct Pooled {
 #[derive(Debug, Default)]
 pub(super) struct Pool {
     /// In each slot that with the greatest number first.
-    slots: SortedMap<Slot, Vec<Pooled>>,
-    places: SortedMap<StatementId, Slot>,
+    slots: BTreeMap<Slot, Vec<Pooled>>,
+    places: BTreeMap<StatementId, Slot>,
     /// Nothing when anything came or went since.
     whole: Option<Digest>,
     views: Option<Arc<[(BotId, View)]>>,
@@ -252,7 +251,7 @@ impl Pool {
         let slots = self
             .slots
             .range((StatementKind::ViewChange, View(0), FIRST)..);
-        let newest: SortedMap<BotId, View> = slots.map_while(of_view_changes).collect();
+        let newest: BTreeMap<BotId, View> = slots.map_while(of_view_changes).collect();
         let mut newest: Vec<(BotId, View)> = newest.into_iter().collect();
         newest.sort_unstable_by_key(|(_, view)| Reverse(*view));
         self.views.insert(newest.into()).clone()

@@ -1,4 +1,5 @@
 //! What a ledger keeps across restarts.
+use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -14,7 +15,6 @@ use super::{Ledger, LedgerAction, Lost};
 use crate::crypto::Crypto;
 use crate::identity::{BotId, Identity};
 use crate::record::{self, Unreadable};
-use crate::sorted::SortedMap;
 use crate::time::UnixMillis;
 use crate::wire::{FixedReader, LayoutError};
 
@@ -84,7 +84,7 @@ impl Ledger {
         now: UnixMillis,
         records: impl IntoIterator<Item = (Bytes, Bytes)>,
     ) -> Result<Self, RestoreError> {
-        let mut ours: SortedMap<Bytes, Bytes> = SortedMap::new();
+        let mut ours: BTreeMap<Bytes, Bytes> = BTreeMap::new();
         for (key, value) in records {
             if key.starts_with(b"ledger/") && !value.is_empty() {
                 let body = record::open(&identity.id(), &key, &value)

@@ -1,6 +1,6 @@
 //! How the machine takes part in agreeing on a height: whether there is work, what is offered, what is agreed to.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -16,7 +16,6 @@ use super::pool::{Pooled, number};
 use super::{Ledger, LedgerEvent};
 use crate::identity::BotId;
 use crate::ids::LinkId;
-use crate::sorted::SortedMap;
 use crate::time::UnixMillis;
 
 /// Units in a day.
@@ -261,7 +260,7 @@ impl Ledger {
                     made.clone(),
                     view,
                     &self.state,
-                    &signed.collect::<SortedMap<_, _>>(),
+                    &signed.collect::<BTreeMap<_, _>>(),
                 )
             })
         });
@@ -483,13 +482,13 @@ impl Ledger {
             return false;
         }
         let find = |id: &StatementId| self.pool.get(id);
-        let listed: SortedMap<BotId, &Statement> = listing
+        let listed: BTreeMap<BotId, &Statement> = listing
             .ballots
             .iter()
             .filter_map(find)
             .map(|it| (it.statement.author(), &*it.statement))
             .collect();
-        let said: SortedMap<BotId, &Ballot> = listed
+        let said: BTreeMap<BotId, &Ballot> = listed
             .iter()
             .filter_map(|(author, it)| Some((*author, it.ballot()?)))
             .collect();

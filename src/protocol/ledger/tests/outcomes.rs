@@ -1,17 +1,16 @@
 //! What a listing comes to, rule by rule.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 
 use super::*;
-use crate::sorted::SortedMap;
 
 /// A height that is put together by hand.
 struct HeightByHand {
     state: LedgerState,
-    statements: SortedMap<StatementId, Statement>,
+    statements: BTreeMap<StatementId, Statement>,
     questions: Vec<StatementId>,
     heres: BTreeSet<StatementId>,
-    votes: SortedMap<usize, Vec<(StatementId, Vote)>>,
+    votes: BTreeMap<usize, Vec<(StatementId, Vote)>>,
 }
 
 impl HeightByHand {

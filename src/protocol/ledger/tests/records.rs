@@ -1,9 +1,10 @@
 //! Disks that lose power at any write, and records that are lost, altered or another bot's.
 
+use alloc::collections::BTreeMap;
+
 use super::world::{LedgerWorld, STEP};
 use super::*;
 use crate::ids::LinkId;
-use crate::sorted::SortedMap;
 
 /// A newcomer comes in and votes, while one member loses its power at one of its writes; whether it did.
 fn lives_on(dies: usize, after: u64) -> bool {
@@ -93,7 +94,7 @@ fn whoever_is_behind_asks_the_next_one_at_once_when_the_link_goes_on_which_it_ha
 }
 
 /// The disk of a member in the middle of a vote, with a height behind it.
-fn busy_disk() -> SortedMap<Bytes, Bytes> {
+fn busy_disk() -> BTreeMap<Bytes, Bytes> {
     let mut world = LedgerWorld::new(rules(Preset::Village), 4, 5, 1);
     world.relink();
     world.run(U);
@@ -107,7 +108,7 @@ fn busy_disk() -> SortedMap<Bytes, Bytes> {
     world.bots[2].disk.clone()
 }
 
-fn restore(bot: usize, disk: &SortedMap<Bytes, Bytes>) -> Result<Ledger, RestoreError> {
+fn restore(bot: usize, disk: &BTreeMap<Bytes, Bytes>) -> Result<Ledger, RestoreError> {
     Ledger::restore(
         Arc::new(ToyCrypto),
         identity(bot),
@@ -167,7 +168,7 @@ fn records_do_not_pile_up() {
         world.run(U);
     }
     assert_eq!(world.chain.len(), 30);
-    let others = |disk: &SortedMap<Bytes, Bytes>| {
+    let others = |disk: &BTreeMap<Bytes, Bytes>| {
         disk.keys()
             .filter(|key| {
                 !key.starts_with(b"ledger/certificate/") && !key.starts_with(b"ledger/proof/")

@@ -1,20 +1,19 @@
 //! Ledgers of one community in virtual time: links that come and go, disks, clocks, and members that lie.
 
-use alloc::collections::{BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::BytesMut;
 
 use super::*;
 use crate::crypto::Random;
 use crate::ids::LinkId;
-use crate::sorted::SortedMap;
 
 /// When every world begins.
 const DAWN: u64 = 1_700_000_000_000;
 /// How often a world moves: half of the shortest view.
 pub(super) const STEP: u64 = U / 16;
 
-type BotDisk = SortedMap<Bytes, Bytes>;
+type BotDisk = BTreeMap<Bytes, Bytes>;
 
 pub(super) struct LedgerBot {
     pub(super) ledger: Option<Ledger>,

@@ -26,7 +26,6 @@ pub(crate) use recent::SERVED;
 use recent::{LinkSet, Recent};
 
 use crate::ids::LinkId;
-use crate::queue::pop_front;
 use crate::time::Instant;
 
 /// Names are told at once, and then no sooner than after this: what comes in between goes in one message.
@@ -337,7 +336,7 @@ impl Spread {
 
     /// What to do next; nothing when all is done.
     pub fn poll(&mut self) -> Option<SpreadAction> {
-        pop_front(&mut self.outbox)
+        self.outbox.pop_front()
     }
 
     /// When to tell the time again.

@@ -1,12 +1,10 @@
 //! Many machines that find each other.
 
-use alloc::collections::BTreeMap;
-
 use proptest::prelude::*;
 
 use super::*;
 use crate::live::{LiveName, Spread, SpreadAction, SpreadMessage};
-use crate::sorted::SortedMap;
+use alloc::collections::BTreeMap;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum NetEvent {
@@ -34,7 +32,7 @@ struct NeighbourNet {
     lives: Vec<LiveNode>,
     /// Who was left for keeping posts back.
     accused: BTreeSet<usize>,
-    links: SortedMap<LinkId, [usize; 2]>,
+    links: BTreeMap<LinkId, [usize; 2]>,
     under_way: BTreeMap<(Instant, u64), (usize, NetEvent)>,
     events: u64,
 }
@@ -47,7 +45,7 @@ impl NeighbourNet {
             .map(|at| Some(machine(at, topology, &all, seed)))
             .collect();
         let lives = (0..count).map(|_| LiveNode::default()).collect();
-        let (links, under_way) = (SortedMap::new(), BTreeMap::new());
+        let (links, under_way) = (BTreeMap::new(), BTreeMap::new());
         let mut net = Self {
             now: secs(1),
             nodes,
@@ -295,7 +293,7 @@ impl NeighbourNet {
 
     /// The members without a parent, or nothing if there is a circle.
     fn roots(&self) -> Option<usize> {
-        let ids: SortedMap<BotId, usize> = self.alive().map(|(at, _)| (id(at), at)).collect();
+        let ids: BTreeMap<BotId, usize> = self.alive().map(|(at, _)| (id(at), at)).collect();
         let parent = |at: usize| {
             self.nodes[at]
                 .as_ref()

@@ -1,8 +1,9 @@
 //! Many towns, each with its own seed: partitions with writes on both sides, and bots that stop at any moment.
 
+use alloc::collections::BTreeMap;
+
 use super::town::*;
 use super::*;
-use crate::sorted::SortedMap;
 
 const SOON: Duration = Duration::from_secs(300);
 
@@ -33,7 +34,7 @@ fn part_and_meet(seed: u64) {
     }
     let everybody: Vec<usize> = (0..bots).collect();
     town.agree(&everybody, SOON);
-    let mut own = SortedMap::new();
+    let mut own = BTreeMap::new();
     for round in 0..1 + town.random.below(2) {
         let cut = lines.swap_remove(town.random.below(lines.len() as u64) as usize);
         town.cut(cut.0);
@@ -99,7 +100,7 @@ fn stop_anywhere(seed: u64) {
         town.link(one, other);
     }
     // Under each key what may be there: the last that was durable, and all that came later.
-    let mut said: SortedMap<(usize, String), Vec<Option<Bytes>>> = SortedMap::new();
+    let mut said: BTreeMap<(usize, String), Vec<Option<Bytes>>> = BTreeMap::new();
     for write in 0..60 {
         let (bot, key) = (
             town.random.below(4) as usize,

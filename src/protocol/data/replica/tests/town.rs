@@ -9,7 +9,6 @@ use bytes::BytesMut;
 use super::*;
 use crate::crypto::{ToyCrypto, sha256};
 use crate::data::{Quota as Share, Rule};
-use crate::sorted::SortedMap;
 use crate::wire::MessageKind;
 
 pub(super) const START: u64 = 20_000 * 24 * 3_600 * 1000;
@@ -43,7 +42,7 @@ pub(super) type Twist = Box<dyn FnMut(&mut Random, DataMessage) -> Vec<DataMessa
 pub(super) struct ReplicaBot {
     pub(super) replica: Option<Replica>,
     /// What is on its disk.
-    pub(super) disk: SortedMap<Bytes, Bytes>,
+    pub(super) disk: BTreeMap<Bytes, Bytes>,
     writing: VecDeque<(u64, Bytes, Bytes)>,
     /// Records that were written since the beginning.
     pub(super) written: u64,
@@ -76,9 +75,9 @@ enum Happens {
 
 pub(super) struct ReplicaTown {
     pub(super) bots: Vec<ReplicaBot>,
-    lines: SortedMap<u64, TownLine>,
+    lines: BTreeMap<u64, TownLine>,
     agenda: BTreeMap<(Instant, u64), Happens>,
-    wakes: SortedMap<usize, (Instant, u64)>,
+    wakes: BTreeMap<usize, (Instant, u64)>,
     pub(super) now: Instant,
     count: u64,
     pub(super) random: Random,
@@ -97,9 +96,9 @@ impl ReplicaTown {
     pub(super) fn new(bots: usize, seed: u64) -> Self {
         let mut town = Self {
             bots: Vec::new(),
-            lines: SortedMap::new(),
+            lines: BTreeMap::new(),
             agenda: BTreeMap::new(),
-            wakes: SortedMap::new(),
+            wakes: BTreeMap::new(),
             now: Instant::from_millis(1),
             count: 0,
             random: Random::child(&sha256(&[&seed.to_be_bytes()]), "town"),
@@ -117,7 +116,7 @@ impl ReplicaTown {
     pub(super) fn add(&mut self) {
         self.bots.push(ReplicaBot {
             replica: None,
-            disk: SortedMap::new(),
+            disk: BTreeMap::new(),
             writing: VecDeque::new(),
             written: 0,
             skew: 0,

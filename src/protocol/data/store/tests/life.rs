@@ -1,10 +1,11 @@
 //! Months in a community whose members come and go: what was written last is there for everybody, and what was deleted stays deleted.
 
+use alloc::collections::BTreeMap;
+
 use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::*;
-use crate::sorted::SortedMap;
 
 /// What a member does in a day.
 #[derive(Clone, Debug)]
@@ -162,8 +163,8 @@ impl StoreTown {
     }
 
     /// What everybody ought to read: of each key the newest word.
-    fn truth(&self) -> SortedMap<(Option<BotId>, String), String> {
-        let mut newest: SortedMap<(Option<BotId>, String), &EntryHeader> = SortedMap::new();
+    fn truth(&self) -> BTreeMap<(Option<BotId>, String), String> {
+        let mut newest: BTreeMap<(Option<BotId>, String), &EntryHeader> = BTreeMap::new();
         for header in self
             .said
             .iter()
@@ -185,7 +186,7 @@ impl StoreTown {
             .collect()
     }
 
-    fn read(&self, who: usize) -> SortedMap<(Option<BotId>, String), String> {
+    fn read(&self, who: usize) -> BTreeMap<(Option<BotId>, String), String> {
         let of = |namespace| {
             self.stores[who]
                 .list(clock(self.now, who), namespace)

@@ -1,14 +1,15 @@
 //! What a store comes to, told as simply as it can be: all entries that were ever seen, and what counts of them.
 
+use alloc::collections::BTreeMap;
+
 use proptest::prelude::*;
 
 use super::*;
-use crate::sorted::SortedMap;
 
 /// The entries of a tree, from everything that was seen, the members and nothing else.
 pub(super) fn tree(seen: &[EntryHeader], members: &Members) -> Vec<TreeEntry> {
     let places = Places::new(&community());
-    let mut newest: SortedMap<KeyId, &EntryHeader> = SortedMap::new();
+    let mut newest: BTreeMap<KeyId, &EntryHeader> = BTreeMap::new();
     for header in seen.iter().filter(|header| counts(header, members)) {
         let place = newest.entry(places.of(header)).or_insert(header);
         if (place.version(), place.hash(&community()))
@@ -24,11 +25,11 @@ pub(super) fn tree(seen: &[EntryHeader], members: &Members) -> Vec<TreeEntry> {
             floor::floor(header)?,
         ))
     });
-    let floors: SortedMap<(BotId, String), EntryVersion> = floors.collect();
+    let floors: BTreeMap<(BotId, String), EntryVersion> = floors.collect();
     newest.retain(|_, header| {
         floors.get(&(header.author(), header.namespace().into())) < Some(&header.version())
     });
-    let mut shares: SortedMap<(BotId, &str), u32> = SortedMap::new();
+    let mut shares: BTreeMap<(BotId, &str), u32> = BTreeMap::new();
     // In the order of places: the first ones stay.
     newest.retain(|_, header| {
         let share = shares

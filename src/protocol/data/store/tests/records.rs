@@ -1,13 +1,14 @@
 //! What is left after a crash.
 
+use alloc::collections::BTreeMap;
+
 use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::model::header;
 use super::*;
-use crate::sorted::SortedMap;
 
-type StoreDisk = SortedMap<Bytes, Bytes>;
+type StoreDisk = BTreeMap<Bytes, Bytes>;
 
 /// Does what a store asks; returns the own entries that may leave now.
 fn keep(disk: &mut StoreDisk, actions: impl IntoIterator<Item = StoreAction>) -> Vec<EntryHeader> {

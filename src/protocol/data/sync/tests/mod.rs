@@ -5,7 +5,7 @@ mod sessions;
 mod trips;
 mod vectors;
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec;
 use alloc::vec::Vec;
 
@@ -14,7 +14,6 @@ use bytes::Bytes;
 use super::*;
 use crate::crypto::sha256;
 use crate::data::{EntryVersion, HeaderHash, Insertion, KeyId};
-use crate::sorted::SortedMap;
 
 const SEED: [u8; 32] = [7; 32];
 

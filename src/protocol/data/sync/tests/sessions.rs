@@ -211,7 +211,7 @@ proptest! {
         differing in 0..200_u32,
         events in prop::collection::vec((0..8_u8, odd_entry()), 0..40),
     ) {
-        let mut union = SortedMap::new();
+        let mut union = BTreeMap::new();
         let mut written: Vec<TreeEntry> = asker.entries().into_iter().chain(holder.entries()).collect();
         let (mut session, mut up, mut events) = (Asker::default(), Vec::new(), events.into_iter());
         session.start(&mut asker, differing, &mut up);

@@ -1,11 +1,11 @@
 //! The tree next to a plain map and the definition of the labels.
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::*;
-use crate::sorted::SortedMap;
 
 /// The label as the manual says it, from scratch.
 fn label(entries: &[TreeEntry], depth: usize) -> [u8; 32] {
@@ -30,7 +30,7 @@ fn label(entries: &[TreeEntry], depth: usize) -> [u8; 32] {
 }
 
 #[derive(Clone, Debug, Default)]
-struct Model(SortedMap<KeyId, TreeEntry>);
+struct Model(BTreeMap<KeyId, TreeEntry>);
 
 impl Model {
     fn insert(&mut self, entry: TreeEntry) -> Insertion {

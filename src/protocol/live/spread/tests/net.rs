@@ -6,7 +6,6 @@ use alloc::vec;
 use proptest::prelude::*;
 
 use super::*;
-use crate::sorted::SortedMap;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum SpreadCargo {
@@ -18,7 +17,7 @@ struct SpreadNet {
     now: Instant,
     nodes: Vec<(Spread, BTreeSet<LiveName>)>,
     /// Both ends, and how long a message takes.
-    links: SortedMap<LinkId, ([usize; 2], Duration)>,
+    links: BTreeMap<LinkId, ([usize; 2], Duration)>,
     under_way: BTreeMap<(Instant, u64), (usize, LinkId, SpreadCargo)>,
     sent: u64,
     copies: u64,
@@ -32,7 +31,7 @@ impl SpreadNet {
             nodes: (0..nodes)
                 .map(|_| (Spread::default(), BTreeSet::new()))
                 .collect(),
-            links: SortedMap::new(),
+            links: BTreeMap::new(),
             under_way: BTreeMap::new(),
             sent: 0,
             copies: 0,
