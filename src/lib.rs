@@ -180,10 +180,6 @@ macro_rules! promised {
     };
 }
 
-mod address;
-mod backoff;
-mod brief;
-pub mod budget;
 pub mod crypto;
 #[cfg(any(feature = "microblog", feature = "ptpchat", feature = "ws2p"))]
 #[cfg_attr(
@@ -191,7 +187,6 @@ pub mod crypto;
     doc(cfg(any(feature = "microblog", feature = "ptpchat", feature = "ws2p")))
 )]
 pub mod dialect;
-mod head_order;
 #[cfg(feature = "tokio")]
 #[cfg_attr(docsrs, doc(cfg(feature = "tokio")))]
 pub mod host;
@@ -200,40 +195,39 @@ mod ids;
 #[cfg(feature = "sim")]
 #[cfg_attr(docsrs, doc(cfg(feature = "sim")))]
 pub mod lab;
+mod macros;
 pub mod manual;
 pub mod node;
 pub mod protocol;
-mod record;
+mod storage;
 #[cfg(feature = "trace")]
 #[cfg_attr(docsrs, doc(cfg(feature = "trace")))]
 pub mod tape;
 mod time;
-mod timers;
 #[cfg(feature = "trace")]
 #[cfg_attr(docsrs, doc(cfg(feature = "trace")))]
 pub mod trace;
+pub mod util;
 #[cfg(test)]
 mod vectors;
-pub mod window;
 pub mod wire;
 
-// Inside, each machine goes by its own name.
-use protocol::{commands, data, heads, join, ledger, link, link_table, live, neighbours};
-
 // What a host needs, by topic: who is who and when; the node; links and posts; what members say, share and vote on.
-pub use commands::{Answer, CommandEvent, CommandName, Outcome, Request, Target, Which, Who};
-pub use data::replica::SyncState;
-pub use data::store::StoreEvent;
-pub use data::{DataEvent, Namespaces, Quota, Rule};
-pub use heads::{Card, HeadEvent};
 pub use identity::{BotId, CommunityId, IdError, Identity};
 pub use ids::LinkId;
-pub use join::Invitation;
-pub use ledger::{Ask, Genesis, LedgerEvent, Vote};
-pub use link::{Binding, CloseReason, Code};
-pub use live::{Post, PostId};
-pub use neighbours::NeighbourConfig;
 pub use node::{Action, Config, Event, Input, JoinState, Limits, Node, Output, PersistId, Record};
+pub use protocol::commands::{
+    Answer, CommandEvent, CommandName, Outcome, Request, Target, Which, Who,
+};
+pub use protocol::data::replica::SyncState;
+pub use protocol::data::store::StoreEvent;
+pub use protocol::data::{DataEvent, Namespaces, Quota, Rule};
+pub use protocol::heads::{Card, HeadEvent};
+pub use protocol::join::Invitation;
+pub use protocol::ledger::{Ask, Genesis, LedgerEvent, Vote};
+pub use protocol::link::{Binding, CloseReason, Code};
+pub use protocol::live::{Post, PostId};
+pub use protocol::neighbours::NeighbourConfig;
 pub use time::{Instant, Now, UnixMillis};
 
 // Its program needs the ready host.

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock, Mutex};
 
 use bytes::Bytes;
-use interbot::budget::Rate;
 use interbot::protocol::commands::{Outcome, Target, Which, Who};
 use interbot::protocol::data::{Quota, Rule};
 use interbot::protocol::ledger::{Ask, Rules, Vote};
 use interbot::trace::{self, TraceEvent, TraceKind, Tracer, UnixMillis};
+use interbot::util::token_bucket::Rate;
 use interbot::{
     Action, Binding, CommandEvent, CommandName, CommunityId, Config, Event, Identity, Instant,
     LinkId, Namespaces, Node, Output, Record, Request,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use arbitrary::Arbitrary;
 use bytes::{Bytes, BytesMut};
-use interbot::budget::Rate;
+use interbot::util::token_bucket::Rate;
 use interbot::crypto::Crypto;
 use interbot::node::{AcceptError, DialError, Limits, PersistId, PublishError};
 use interbot::protocol::link::{Link, LinkKind, Side, Strings, Times};

@@ -65,7 +65,7 @@ pub(super) fn is_believed(address: IpAddr, is_local: bool) -> bool {
     }
 }
 
-/// Which of these connections makes room for another: the oldest of the [owner](crate::address::owner) who has most. They are in the order in which they
+/// Which of these connections makes room for another: the oldest of the [owner](crate::util::address::owner) who has most. They are in the order in which they
 /// came.
 pub(super) fn who_yields(owners: &[IpAddr]) -> Option<usize> {
     let mut counts = HashMap::<IpAddr, usize>::new();
@@ -80,7 +80,7 @@ pub(super) fn who_yields(owners: &[IpAddr]) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::address::owner;
+    use crate::util::address::owner;
 
     #[test]
     fn others_dial_one_machine_at_one_port() {

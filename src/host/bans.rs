@@ -1,7 +1,7 @@
 //! Bans that members share.
 //!
 //! In the namespace [`BANS`] the key is the mask, and all who want the ban say the same value: so it holds once as many members say it as the
-//! namespace's [`Rule`](crate::data::Rule) asks for, whatever their reasons. Each member's reason stands beside it, under a key of its own.
+//! namespace's [`Rule`](crate::protocol::data::Rule) asks for, whatever their reasons. Each member's reason stands beside it, under a key of its own.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -13,9 +13,9 @@ use super::clock::wall_clock;
 use super::community::{Community, CommunityError};
 use super::events::CommunityEvent;
 use super::requests::OpenRequests;
-use crate::data::Rule;
 use crate::identity::BotId;
 use crate::node::Node;
+use crate::protocol::data::Rule;
 use crate::time::UnixMillis;
 
 /// The namespace with the bans of a community.

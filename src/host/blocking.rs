@@ -45,10 +45,10 @@ use super::{
     HandlerError, HostMask, PendingQuestion, RecordStore, Relocation, SharedBan, StartError,
 };
 use crate::identity::{BotId, CommunityId, Identity};
-use crate::join::Invitation;
-use crate::ledger::{Ask, Explanation, StatementId, Vote};
-use crate::live::PostId;
 use crate::node::Node;
+use crate::protocol::join::Invitation;
+use crate::protocol::ledger::{Ask, Explanation, StatementId, Vote};
+use crate::protocol::live::PostId;
 use crate::time::Instant;
 
 /// Calls of one command that run at once, each in a thread. More are refused: a handler that hangs cannot be stopped.

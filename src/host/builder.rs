@@ -26,15 +26,15 @@ use super::task::{spawn_run, stop_on_signals};
 use super::tls::Tls;
 use super::{blocking, has_aes, random_seed};
 use crate::crypto::Pure;
-use crate::data::{NamespaceError, Namespaces, Quota, Rule};
-use crate::heads::{Card, CardError};
 use crate::identity::{BotId, CommunityId, IdError, Identity};
-use crate::join::{Invitation, InvitationError, InvitationExpired};
-use crate::ledger::{Founding, Genesis, Journal, Preset, Rules, RulesError};
-use crate::link::Capabilities;
-use crate::neighbours::NeighbourConfig;
 use crate::node::{Config, Node, Record, RestoreError};
-use crate::record;
+use crate::protocol::data::{NamespaceError, Namespaces, Quota, Rule};
+use crate::protocol::heads::{Card, CardError};
+use crate::protocol::join::{Invitation, InvitationError, InvitationExpired};
+use crate::protocol::ledger::{Founding, Genesis, Journal, Preset, Rules, RulesError};
+use crate::protocol::link::Capabilities;
+use crate::protocol::neighbours::NeighbourConfig;
+use crate::storage;
 
 /// Children of a bot in the tree of its community.
 const CHILDREN: u8 = 8;
@@ -441,7 +441,7 @@ impl CommunityBuilder {
             key: key.to_vec().into(),
             value: value.to_vec().into(),
         };
-        let mut new = vec![note(EDITION, &[record::FORMAT])];
+        let mut new = vec![note(EDITION, &[storage::FORMAT])];
         if !matches!(self.beginning, FirstRun::List(..)) {
             new.push(note(COMMUNITY, community.as_bytes()));
         }

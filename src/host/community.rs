@@ -23,18 +23,18 @@ use super::relocation::{RelocationError, TakenValue};
 use super::requests::{Handler, WaitingPost, is_alone};
 use super::store::RecordStore;
 use super::writer::ValueWriter;
-use crate::commands::{
+use crate::identity::{BotId, CommunityId, Identity};
+use crate::node::{Node, PublishError};
+use crate::protocol::commands::{
     Answer, CallError, CommandName, NameError, Outcome, Request, Target, Which, Who, Words,
 };
-use crate::data::Value;
-use crate::data::replica::SyncState;
-use crate::data::store::WriteError;
-use crate::heads::CardError;
-use crate::identity::{BotId, CommunityId, Identity};
-use crate::join::{Invitation, InviteWishError, JoinState};
-use crate::ledger::{Ask, Explanation, Ledger, StatementId, Vote, WishError};
-use crate::live::PostId;
-use crate::node::{Node, PublishError};
+use crate::protocol::data::Value;
+use crate::protocol::data::replica::SyncState;
+use crate::protocol::data::store::WriteError;
+use crate::protocol::heads::CardError;
+use crate::protocol::join::{Invitation, InviteWishError, JoinState};
+use crate::protocol::ledger::{Ask, Explanation, Ledger, StatementId, Vote, WishError};
+use crate::protocol::live::PostId;
 use crate::time::Instant;
 
 /// How long an invitation lasts.

@@ -22,8 +22,8 @@ use super::store::{RecordStore, StoreError};
 use super::tls::{ByteStream, Tls, wrap};
 use super::wires::{LINGER, WireSet};
 use crate::ids::LinkId;
-use crate::link::Binding;
 use crate::node::{Action, Event, Node, Output, PersistId, Record};
+use crate::protocol::link::Binding;
 use crate::time::Instant;
 
 /// How long a TCP connection with its TLS handshake may take.

@@ -8,10 +8,10 @@ use tokio::time::{Instant, timeout};
 
 use super::chat::name;
 use super::community::{Community, CommunityError};
-use crate::commands::{CommandName, NameError};
-use crate::heads::Freshness;
 use crate::identity::BotId;
 use crate::node::Node;
+use crate::protocol::commands::{CommandName, NameError};
+use crate::protocol::heads::Freshness;
 
 /// How long each bot has that comes before this one. Somebody waits for an answer; news have time, also in a queue for a slow server.
 const ANSWER: Duration = Duration::from_secs(3);

@@ -10,8 +10,8 @@ use super::bans::HostMask;
 use super::merge::Merge;
 use super::question::PendingQuestion;
 use crate::identity::BotId;
-use crate::join::JoinState;
-use crate::ledger::{StatementId, Tally};
+use crate::protocol::join::JoinState;
+use crate::protocol::ledger::{StatementId, Tally};
 
 /// Events that wait for the program: 4,096. Some [make room](Waiting::make_room), and it is told how many.
 const MAX_WAITING: usize = 4_096;

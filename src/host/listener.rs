@@ -16,8 +16,8 @@ use super::address::who_yields;
 use super::driver::{Happened, OPEN_TIMEOUT};
 use super::sockets::CalmStream;
 use super::tls::{ByteStream, Tls, export};
-use crate::address::owner;
-use crate::link::Binding;
+use crate::protocol::link::Binding;
+use crate::util::address::owner;
 
 /// One handshake of TLS begins in this time, so 100 a second, some percent of one core. The others wait.
 const TURN: Duration = Duration::from_millis(10);

@@ -8,10 +8,10 @@ use tokio::time::Instant;
 use super::bans::BANS;
 use super::chat::FACTS;
 use super::clock::wall_clock;
-use crate::data::EntryHeader;
 use crate::identity::BotId;
-use crate::ledger::Presence;
 use crate::node::Node;
+use crate::protocol::data::EntryHeader;
+use crate::protocol::ledger::Presence;
 use crate::time::UnixMillis;
 
 /// Between bots that reach each other nothing takes as long, also on slow machines.

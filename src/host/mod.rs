@@ -76,8 +76,8 @@ pub use tls::{ByteStream, Tls};
 pub use writer::ValueWriter;
 
 // What a program says to its community, and shares.
-pub use crate::data::{Mode, Quota, Rule};
-pub use crate::ledger::{Ask, Preset, Vote};
+pub use crate::protocol::data::{Mode, Quota, Rule};
+pub use crate::protocol::ledger::{Ask, Preset, Vote};
 
 /// Has the node tell `tracing` all that it does, if anybody has subscribed by now. A [`Community`] does so by itself.
 #[cfg(feature = "tracing")]

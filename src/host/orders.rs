@@ -8,8 +8,8 @@ use tokio::time::sleep;
 
 use super::community::CommunityError;
 use super::requests::OpenRequests;
-use crate::commands::{Outcome, RunId};
 use crate::node::Node;
+use crate::protocol::commands::{Outcome, RunId};
 use crate::time::Instant;
 
 /// There may be as many as there are tasks, each of which waits for its answer. If some had to wait for room, others could overtake them.

@@ -7,7 +7,7 @@ use super::clock::wall_clock;
 use super::community::CommunityError;
 use super::orders::WeakOrders;
 use crate::identity::BotId;
-use crate::ledger::{
+use crate::protocol::ledger::{
     Ask, Ledger, Numbers, Question, Rules, Silence, StatementId, Tally, Tolerance, Vote,
 };
 
@@ -265,7 +265,7 @@ mod tests {
     use super::super::orders::Orders;
     use super::*;
     use crate::identity::Identity;
-    use crate::ledger::{Application, Preset};
+    use crate::protocol::ledger::{Application, Preset};
     use crate::time::UnixMillis;
 
     fn id(seed: u8) -> BotId {

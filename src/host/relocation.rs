@@ -10,11 +10,11 @@ use tokio::time::sleep;
 use super::clock::wall_clock;
 use super::community::{Community, CommunityError};
 use super::driver::Happened;
-use crate::data::replica::SyncState;
-use crate::data::store::By;
 use crate::identity::{BotId, CommunityId};
-use crate::join::{Invitation, InvitationExpired};
 use crate::node::{Node, Record};
+use crate::protocol::data::replica::SyncState;
+use crate::protocol::data::store::By;
+use crate::protocol::join::{Invitation, InvitationExpired};
 
 /// The host notes what a newcomer has taken along: behind this stand whether each member has its own, the namespace, a zero, and the key.
 const LUGGAGE: &[u8] = b"host/luggage/";

@@ -17,19 +17,19 @@ use super::events::{CommunityEvent, Removal, Subscribers};
 use super::merge::LateNews;
 use super::orders::{Order, WeakOrders};
 use super::question::PendingQuestion;
-use crate::commands::{
+use crate::identity::BotId;
+use crate::node::{Event, Node, PersistId, PublishError};
+use crate::protocol::commands::{
     Answer, CallError, CallId, CommandEvent, CommandName, MAX_CALLS, MAX_VALUE, Outcome, Request,
     Run, RunId, Target, Words,
 };
-use crate::data::store::StoreEvent;
-use crate::data::{DataEvent, ValueHash};
-use crate::heads::HeadEvent;
-use crate::identity::BotId;
-use crate::join::JoinState;
-use crate::ledger::{Ask, Change, Decision, Header, LedgerEvent, Question, StatementId};
-use crate::link::LinkKind;
-use crate::live::PostId;
-use crate::node::{Event, Node, PersistId, PublishError};
+use crate::protocol::data::store::StoreEvent;
+use crate::protocol::data::{DataEvent, ValueHash};
+use crate::protocol::heads::HeadEvent;
+use crate::protocol::join::JoinState;
+use crate::protocol::ledger::{Ask, Change, Decision, Header, LedgerEvent, Question, StatementId};
+use crate::protocol::link::LinkKind;
+use crate::protocol::live::PostId;
 use crate::time::{Instant, UnixMillis};
 
 /// After so long a link whose other end is gone is closed.

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use super::address;
 use super::tls::{ByteStream, Tls, wrap};
-use crate::link::Binding;
+use crate::protocol::link::Binding;
 
 /// The kernel's buffer for what is sent: small, so that backpressure is felt soon. What is received keeps the system's own
 /// sizes: a small buffer there is filled by the overhead of many short segments, and the kernel then throws some away.

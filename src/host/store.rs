@@ -15,7 +15,7 @@ pub(super) const EDITION: &[u8] = b"host/edition";
 
 /// Whether a newer version of this program wrote that note.
 pub(super) fn is_newer(edition: &[u8]) -> bool {
-    edition > &[crate::record::FORMAT][..]
+    edition > &[crate::storage::FORMAT][..]
 }
 
 /// Why records cannot be kept: the store's own words.

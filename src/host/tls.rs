@@ -8,7 +8,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::rustls;
 
 use super::sockets::CalmStream;
-use crate::link::Binding;
+use crate::protocol::link::Binding;
 
 /// Any stream that a link runs over.
 pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}

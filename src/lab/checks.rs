@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use super::network::{BotRef, Network};
 use super::puppet::Lie;
 use crate::identity::BotId;
-use crate::live::{Post, PostId};
 use crate::node::Event;
+use crate::protocol::live::{Post, PostId};
 use crate::time::Instant;
 
 /// Something that must hold of every honest bot.
@@ -112,7 +112,12 @@ pub(super) fn examine(
     let partitions = partitions(net, &honest);
     let here: Vec<BTreeSet<PostId>> = net
         .bots()
-        .map(|bot| net.posts(bot).iter().map(crate::live::Post::id).collect())
+        .map(|bot| {
+            net.posts(bot)
+                .iter()
+                .map(crate::protocol::live::Post::id)
+                .collect()
+        })
         .collect();
     for bot in &honest {
         for check in checks {
@@ -403,7 +408,11 @@ fn probes_arrived(
             "it did not take its last post for publishing".into(),
         ));
     }
-    let here: BTreeSet<PostId> = net.posts(bot).iter().map(crate::live::Post::id).collect();
+    let here: BTreeSet<PostId> = net
+        .posts(bot)
+        .iter()
+        .map(crate::protocol::live::Post::id)
+        .collect();
     let missing = published.probes.iter().find(|(origin, id)| {
         **origin != bot.0 && partitions[**origin] == partitions[bot.0] && !here.contains(*id)
     });
@@ -423,7 +432,11 @@ fn complete(net: &Network, bot: BotRef, published: &Published) -> Finding {
     if !was_up(bot) {
         return None;
     }
-    let here: BTreeSet<PostId> = net.posts(bot).iter().map(crate::live::Post::id).collect();
+    let here: BTreeSet<PostId> = net
+        .posts(bot)
+        .iter()
+        .map(crate::protocol::live::Post::id)
+        .collect();
     let missing: Vec<_> = published
         .posts
         .keys()

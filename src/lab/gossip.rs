@@ -10,12 +10,12 @@ use bytes::{Bytes, BytesMut};
 
 use super::puppet::Lie;
 use crate::crypto::Random;
-use crate::heads::{Epoch, HeadAction, HeadMessage, Heads, RawHead, Told};
 use crate::identity::{BotId, Identity};
 use crate::ids::LinkId;
-use crate::live::{LiveName, Post, Spread, SpreadAction, SpreadMessage};
-use crate::neighbours::{Beat, Contact, NeighbourMessage, Position, Role, ShortId};
 use crate::node::Config;
+use crate::protocol::heads::{Epoch, HeadAction, HeadMessage, Heads, RawHead, Told};
+use crate::protocol::live::{LiveName, Post, Spread, SpreadAction, SpreadMessage};
+use crate::protocol::neighbours::{Beat, Contact, NeighbourMessage, Position, Role, ShortId};
 use crate::time::{Instant, Now, UnixMillis};
 use crate::wire::MessageKind;
 

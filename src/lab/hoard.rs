@@ -7,11 +7,11 @@ use bytes::{Bytes, BytesMut};
 use super::gossip::Sends;
 use super::puppet::Lie;
 use crate::crypto::Random;
-use crate::data::replica::DataHead;
-use crate::data::{DataAction, DataMessage, EntryHeader, Members, Replica};
 use crate::identity::{BotId, Identity};
 use crate::ids::LinkId;
 use crate::node::Config;
+use crate::protocol::data::replica::DataHead;
+use crate::protocol::data::{DataAction, DataMessage, EntryHeader, Members, Replica};
 use crate::time::{Instant, Now, UnixMillis};
 use crate::wire::MessageKind;
 

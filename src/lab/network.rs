@@ -19,8 +19,8 @@ use super::puppet::{Actor, Lie, Puppet};
 use super::stream::Stream;
 use crate::crypto::{Crypto, Random, ToyCrypto};
 use crate::identity::{BotId, CommunityId, Identity};
-use crate::live::{Post, PostId};
 use crate::node::{Config, Event, LinkId, Node, PublishError, Record};
+use crate::protocol::live::{Post, PostId};
 use crate::time::{Instant, UnixMillis};
 
 /// A bot of a [`Network`], by its place.

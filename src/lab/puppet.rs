@@ -14,9 +14,11 @@ use super::gossip::{Gossip, Sends};
 use super::hoard::Hoard;
 use crate::crypto::Random;
 use crate::identity::{BotId, Identity};
-use crate::link::{Binding, CloseReason, Code, Facts, Link, LinkKind, LinkStep, Setup, Strings};
-use crate::live::{Counter, Feeds, Marks, Post};
 use crate::node::{Action, Config, Event, LinkId, Output};
+use crate::protocol::link::{
+    Binding, CloseReason, Code, Facts, Link, LinkKind, LinkStep, Setup, Strings,
+};
+use crate::protocol::live::{Counter, Feeds, Marks, Post};
 use crate::time::Instant;
 
 /// What a hostile member does. Unless said otherwise it links up, answers keepalives and passes posts on like an honest one.

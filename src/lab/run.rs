@@ -13,8 +13,8 @@ use super::log::{Logged, label};
 use super::network::{Due, Network, closed_text};
 use super::puppet::Actor;
 use super::stream::{Pipe, Stream, StreamEnd};
-use crate::link::Binding;
 use crate::node::{Action, Event, LinkId, Output};
+use crate::protocol::link::Binding;
 use crate::time::Instant;
 
 /// Events at one instant, above which some machine makes its host spin.

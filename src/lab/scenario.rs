@@ -13,8 +13,8 @@ use super::schedule::{Act, ActTimes, Faults, Schedule, Sittings};
 use super::values::Key;
 use super::votes::Votes;
 use crate::crypto::Random;
-use crate::data::Namespaces;
-use crate::neighbours::Topology;
+use crate::protocol::data::Namespaces;
+use crate::protocol::neighbours::Topology;
 
 /// Who dials whom.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -344,7 +344,7 @@ impl Scenario {
                 "posts.bytes",
                 posts.bytes as u64,
                 0,
-                crate::live::MAX_POST_BODY as u64,
+                crate::protocol::live::MAX_POST_BODY as u64,
             )?;
         }
         if let Some(writes) = self.writes {
@@ -354,7 +354,7 @@ impl Scenario {
                 "writes.bytes",
                 writes.bytes as u64,
                 0,
-                crate::data::MAX_VALUE as u64,
+                crate::protocol::data::MAX_VALUE as u64,
             )?;
             if self.data.is_some() {
                 return Err(wrong(
@@ -553,7 +553,7 @@ impl Scenario {
                 Act::Put { bytes, .. } => within(
                     "do.put.bytes",
                     span(*bytes as u64),
-                    crate::data::MAX_VALUE as i64,
+                    crate::protocol::data::MAX_VALUE as i64,
                 )?,
                 Act::Disk { ms } => within("do.disk.ms", span(*ms), 60_000)?,
                 Act::Block { from, to } if from == to => {
@@ -575,8 +575,9 @@ impl Scenario {
                     }
                 }
                 Act::Latency { line } => check_latency(&key("do.latency.line"), *line)?,
-                Act::Publish { bytes, .. } if *bytes > crate::live::MAX_POST_BODY => {
-                    let allowed = format!("allowed is 0 to {}", crate::live::MAX_POST_BODY);
+                Act::Publish { bytes, .. } if *bytes > crate::protocol::live::MAX_POST_BODY => {
+                    let allowed =
+                        format!("allowed is 0 to {}", crate::protocol::live::MAX_POST_BODY);
                     return Err(wrong(&key("do.publish.bytes"), bytes, allowed));
                 }
                 _ => {}

@@ -7,8 +7,8 @@ use alloc::vec::Vec;
 use super::draw::{self, Happening, LinkSpan, Mood, Outage, Series, Story, What};
 use super::log::{self, Logged};
 use super::network::Network;
-use crate::live::PostId;
 use crate::node::Event;
+use crate::protocol::live::PostId;
 use crate::time::Instant;
 
 impl Network {

@@ -128,9 +128,9 @@ mod tests {
     use alloc::vec::Vec;
 
     use super::*;
-    use crate::data::{Namespaces, Quota, Rule};
     use crate::lab::{Chat, Faults};
     use crate::node::Node;
+    use crate::protocol::data::{Namespaces, Quota, Rule};
     use crate::time::{Instant, UnixMillis};
 
     /// Says that it learned something before that is durable.

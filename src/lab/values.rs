@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 
 use super::checks::{Check, Failure};
 use super::network::{BotRef, Network};
-use crate::data::store::WriteError;
-use crate::data::{DataEvent, EntryVersion, Namespaces, Quota, Rule, Value, ValueHash};
 use crate::node::Event;
+use crate::protocol::data::store::WriteError;
+use crate::protocol::data::{DataEvent, EntryVersion, Namespaces, Quota, Rule, Value, ValueHash};
 use crate::time::UnixMillis;
 
 /// For the disk, and a neighbour.

@@ -14,12 +14,12 @@ use super::checks::{Check, Failure};
 use super::network::{BotRef, Network};
 use crate::crypto::Crypto;
 use crate::identity::{BotId, Identity};
-use crate::join::Invitation;
-use crate::ledger::{
+use crate::node::{Event, Node};
+use crate::protocol::join::Invitation;
+use crate::protocol::ledger::{
     Ask, Certificate, Change, Founding, Genesis, Height, Ledger, LedgerEvent, Preset, Rules,
     StatementId, Vote,
 };
-use crate::node::{Event, Node};
 use crate::time::Instant;
 
 /// How long an owner waits for a bot that is to come in, before somebody invites it anew.

@@ -18,15 +18,15 @@ use super::scenario::{Planted, Scenario, ScenarioError};
 use super::schedule::{Act, Schedule};
 use super::values::{Key, Values, namespaces};
 use super::votes::{Owners, is_counted, is_member};
-use crate::budget::Rate;
 use crate::crypto::{Crypto, Pure, ToyCrypto};
-use crate::heads::Card;
 use crate::identity::{CommunityId, Identity};
-use crate::ledger::Journal;
-use crate::link::Capabilities;
-use crate::neighbours::{NeighbourConfig, Topology};
 use crate::node::{Config, Event, Origin};
+use crate::protocol::heads::Card;
+use crate::protocol::ledger::Journal;
+use crate::protocol::link::Capabilities;
+use crate::protocol::neighbours::{NeighbourConfig, Topology};
 use crate::time::Instant;
+use crate::util::token_bucket::Rate;
 
 /// How long before the next thing happens the first machines wake up.
 const WAKING: Duration = Duration::from_secs(120);
@@ -397,7 +397,7 @@ impl<'a> World<'a> {
             Act::Publish { bot, bytes } => {
                 let mut body = format!("{number}:").into_bytes();
                 body.resize((*bytes).max(body.len()), b'.');
-                body.truncate(crate::live::MAX_POST_BODY);
+                body.truncate(crate::protocol::live::MAX_POST_BODY);
                 self.publish(*bot, body);
             }
             Act::Crash { bot, point } => {
@@ -517,7 +517,7 @@ impl<'a> World<'a> {
         }
     }
 
-    fn publish(&mut self, bot: usize, body: Vec<u8>) -> Option<crate::live::PostId> {
+    fn publish(&mut self, bot: usize, body: Vec<u8>) -> Option<crate::protocol::live::PostId> {
         let host = &self.net.hosts[bot];
         if host.actor.is_none() || host.paused {
             return None;

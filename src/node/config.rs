@@ -9,14 +9,14 @@ use bytes::Bytes;
 
 use super::monitor::Monitor;
 use crate::crypto::{Crypto, Pure};
-use crate::data::Namespaces;
-use crate::heads::{Card, CardError};
 use crate::identity::{BotId, CommunityId};
-use crate::join::{Invitation, Origin};
-use crate::ledger::{Genesis, Journal};
-use crate::link::Capabilities;
-use crate::link_table::Limits;
-use crate::neighbours::NeighbourConfig;
+use crate::protocol::data::Namespaces;
+use crate::protocol::heads::{Card, CardError};
+use crate::protocol::join::{Invitation, Origin};
+use crate::protocol::ledger::{Genesis, Journal};
+use crate::protocol::link::Capabilities;
+use crate::protocol::link_table::Limits;
+use crate::protocol::neighbours::NeighbourConfig;
 use crate::time::UnixMillis;
 
 /// What a node is made from. With `serde` its provider, its monitors and the token of an invitation are left out.
@@ -98,7 +98,7 @@ impl Config {
     }
 
     /// An applicant: begins with an invitation, and asks the inviter to speak for it with these words, in UTF-8, of which
-    /// the others read the first [`MAX_TEXT`](crate::ledger::MAX_TEXT) bytes.
+    /// the others read the first [`MAX_TEXT`](crate::protocol::ledger::MAX_TEXT) bytes.
     ///
     /// A new invitation is followed whatever the records say, as the members may have removed this bot while it was off; the one that it
     /// came in with is nothing new.

@@ -12,9 +12,9 @@ use super::interface::{Action, Event, Input, Output, PersistId};
 use super::machines::MachineId;
 use super::{MessageWay, Node};
 use crate::ids::LinkId;
-use crate::link::Code;
-use crate::link_table::ApplicantLink;
-use crate::record::Record;
+use crate::protocol::link::Code;
+use crate::protocol::link_table::ApplicantLink;
+use crate::storage::Record;
 use crate::time::{Instant, Now};
 
 /// Steps of the loop for one input or message: a million, far more than any makes. Machines that keep each other busy end there, and go on

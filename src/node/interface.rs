@@ -11,17 +11,17 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use super::Node;
-use crate::commands::{CommandEvent, CommandName, Outcome, Request, RunId, Which, Who};
 use crate::crypto::Suite;
-use crate::data::{DataEvent, Mode, ValueHash};
-use crate::heads::{Card, HeadEvent};
 use crate::identity::BotId;
 use crate::ids::LinkId;
-use crate::join::JoinState;
-use crate::ledger::{Ask, LedgerEvent, StatementId, Vote};
-use crate::link::{Binding, CloseReason, Code, Facts, LinkKind, Side};
-use crate::live::{LiveStats, Post, PostId};
-use crate::record::Record;
+use crate::protocol::commands::{CommandEvent, CommandName, Outcome, Request, RunId, Which, Who};
+use crate::protocol::data::{DataEvent, Mode, ValueHash};
+use crate::protocol::heads::{Card, HeadEvent};
+use crate::protocol::join::JoinState;
+use crate::protocol::ledger::{Ask, LedgerEvent, StatementId, Vote};
+use crate::protocol::link::{Binding, CloseReason, Code, Facts, LinkKind, Side};
+use crate::protocol::live::{LiveStats, Post, PostId};
+use crate::storage::Record;
 use crate::time::{Instant, UnixMillis};
 
 /// One call of a [`Node`]'s method, which has the same name, or begins with `handle_`, with its arguments in their order, but for the time.

@@ -9,13 +9,13 @@ use super::interface::{Event, Input};
 use super::{MessageWay, Node};
 use crate::identity::BotId;
 use crate::ids::LinkId;
-use crate::link::{
+use crate::protocol::OpenLink;
+use crate::protocol::link::{
     Authenticated, Binding, Capabilities, CloseReason, Code, Fault, Link, LinkKind, LinkStep, Side,
 };
-use crate::link_table::{
+use crate::protocol::link_table::{
     AcceptError, ApplicantLink, DialError, LinkEntry, LinkInfo, Stage, Undrained,
 };
-use crate::protocol::OpenLink;
 use crate::time::Instant;
 use crate::wire::MessageKind;
 

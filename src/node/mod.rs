@@ -46,25 +46,25 @@ use alloc::vec::Vec;
 use zeroize::Zeroizing;
 
 pub use crate::ids::LinkId;
-pub use crate::join::{InviteWishError, JoinState, Origin};
-pub use crate::ledger::RestoreError;
-pub use crate::link_table::{AcceptError, DialError, Limits, LinkInfo, Undrained};
-pub use crate::live::PublishError;
-pub use crate::record::Record;
+pub use crate::protocol::join::{InviteWishError, JoinState, Origin};
+pub use crate::protocol::ledger::RestoreError;
+pub use crate::protocol::link_table::{AcceptError, DialError, Limits, LinkInfo, Undrained};
+pub use crate::protocol::live::PublishError;
+pub use crate::storage::Record;
 pub use config::Config;
 use drain::{Outbox, Work};
 pub use interface::*;
 use machines::{MachineId, Machines};
 pub use monitor::{MessageWay, Monitor};
 
-use crate::brief::brief_debug;
-use crate::budget::Budget;
 use crate::crypto::Random;
-use crate::heads::Card;
 use crate::identity::BotId;
-use crate::link::{Code, Setup, Strings};
-use crate::link_table::Links;
+use crate::macros::brief_debug;
+use crate::protocol::heads::Card;
+use crate::protocol::link::{Code, Setup, Strings};
+use crate::protocol::link_table::Links;
 use crate::time::{Instant, UnixMillis, Wall};
+use crate::util::token_bucket::Budget;
 
 /// One bot of a community.
 pub struct Node {

@@ -10,7 +10,7 @@ use super::interface::{Input, Output};
 use crate::crypto::Providers;
 use crate::identity::BotId;
 use crate::ids::LinkId;
-use crate::record::Record;
+use crate::storage::Record;
 use crate::time::Instant;
 
 /// Hears all that a node is told and answers, in order, and may stand between it and its crypto. A recorder and a tracer are such.

@@ -12,15 +12,15 @@ use super::config::Config;
 use super::drain::{Outbox, Work};
 use super::interface::Event;
 use super::machines::Machines;
-use crate::budget::Budget;
 use crate::crypto::{Providers, Random};
 use crate::identity::Identity;
-use crate::join::Origin;
-use crate::ledger::RestoreError;
-use crate::link::{Facts, Setup, Strings};
-use crate::link_table::Links;
-use crate::record::{Record, Records};
+use crate::protocol::join::Origin;
+use crate::protocol::ledger::RestoreError;
+use crate::protocol::link::{Facts, Setup, Strings};
+use crate::protocol::link_table::Links;
+use crate::storage::{Record, Records};
 use crate::time::{Instant, Now, Wall};
+use crate::util::token_bucket::Budget;
 
 /// What machines begin with.
 pub(super) struct Start<'a> {

@@ -5,8 +5,8 @@ use curve25519_dalek::constants::{ED25519_BASEPOINT_POINT, EIGHT_TORSION};
 use super::*;
 use crate::crypto::Pure;
 use crate::identity::{CommunityId, Identity};
-use crate::join::saved::Trusting;
-use crate::link::{Binding, Facts, Link, LinkKind, LinkStep, Times};
+use crate::protocol::join::saved::Trusting;
+use crate::protocol::link::{Binding, Facts, Link, LinkKind, LinkStep, Times};
 
 /// Whom a node names when it refuses a stranger whose signature holds.
 fn refused(stranger: BotId) -> Option<BotId> {
@@ -51,7 +51,10 @@ fn refused(stranger: BotId) -> Option<BotId> {
                     assert!(!matches!(link.step(now, &mut &bytes[..]), LinkStep::Open))
                 }
                 Action::Notify(Event::Closed { peer, reason, .. }) => {
-                    assert_eq!(reason, crate::link::CloseReason::Here(Code::UnknownMember));
+                    assert_eq!(
+                        reason,
+                        crate::protocol::link::CloseReason::Here(Code::UnknownMember)
+                    );
                     return peer;
                 }
                 _ => {}

@@ -7,8 +7,8 @@ use super::Node;
 use super::interface::{Action, Event};
 use crate::identity::BotId;
 use crate::ids::LinkId;
-use crate::link::{CloseReason, Code, Fault};
-use crate::link_table::{DialState, LinkEntry, Stage};
+use crate::protocol::link::{CloseReason, Code, Fault};
+use crate::protocol::link_table::{DialState, LinkEntry, Stage};
 use crate::time::Instant;
 
 impl Node {

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::identity::{BotId, CommunityId};
-use crate::join::Applicant;
 use crate::node::{Config, Input, Record};
+use crate::protocol::join::Applicant;
 use crate::time::Instant;
 
 /// Something that happened, in order.

@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 
-use crate::join::{JoinMessage, Token};
-use crate::link::Binding;
-use crate::live::{LiveName, Post};
 use crate::node::Input;
+use crate::protocol::join::{JoinMessage, Token};
+use crate::protocol::link::Binding;
+use crate::protocol::live::{LiveName, Post};
 use crate::wire::{FrameKind, MessageKind};
 
 /// The first byte of a record that holds a message.

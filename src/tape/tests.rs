@@ -4,8 +4,8 @@ use alloc::vec::Vec;
 
 use super::*;
 use crate::identity::{CommunityId, Identity};
-use crate::link::Binding;
 use crate::node::Node;
+use crate::protocol::link::Binding;
 use crate::time::UnixMillis;
 
 #[test]

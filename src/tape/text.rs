@@ -4,8 +4,8 @@ use alloc::format;
 use alloc::string::String;
 
 use crate::crypto::sha256;
-use crate::join::Applicant;
 use crate::node::{Action, Input, Output};
+use crate::protocol::join::Applicant;
 
 /// Most letters of an input's line.
 const MAX_LINE: usize = 120;

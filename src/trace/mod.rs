@@ -51,10 +51,10 @@
 //! | `pause`, `resume` | the host is asked to stop, to go on reading a link | |
 //! | `ready` | publishing was refused and is possible again | |
 //! | `shut_down` | the host asked for it | |
-//! | `ledger` | something happened in the ledger, or on the way into it | `what` ([the event's name](crate::ledger::LedgerEvent::name); `applied`, when somebody asks this bot's owner to speak for it, who is the `peer`; `joining`), `height` (of `height`), `state` (of `joining`: [the state's name](crate::node::JoinState::name)) |
-//! | `data` | something happened to the shared data | `what` ([the event's name](crate::data::DataEvent::name); `damaged`, when records cannot be read), `state` (of `state`: [the state's name](crate::data::replica::SyncState::name)) |
-//! | `head` | something was heard of a member, who is the `peer` | `what` ([the event's name](crate::heads::HeadEvent::name)) |
-//! | `command` | somebody calls a command of this bot, or answers a call of its own, who is the `peer` | `what` ([the event's name](crate::commands::CommandEvent::name)) |
+//! | `ledger` | something happened in the ledger, or on the way into it | `what` ([the event's name](crate::protocol::ledger::LedgerEvent::name); `applied`, when somebody asks this bot's owner to speak for it, who is the `peer`; `joining`), `height` (of `height`), `state` (of `joining`: [the state's name](crate::node::JoinState::name)) |
+//! | `data` | something happened to the shared data | `what` ([the event's name](crate::protocol::data::DataEvent::name); `damaged`, when records cannot be read), `state` (of `state`: [the state's name](crate::protocol::data::replica::SyncState::name)) |
+//! | `head` | something was heard of a member, who is the `peer` | `what` ([the event's name](crate::protocol::heads::HeadEvent::name)) |
+//! | `command` | somebody calls a command of this bot, or answers a call of its own, who is the `peer` | `what` ([the event's name](crate::protocol::commands::CommandEvent::name)) |
 
 mod tracer;
 

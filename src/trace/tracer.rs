@@ -11,14 +11,14 @@ use serde_json::{Value, json};
 
 use super::{TraceEvent, TraceKind};
 use crate::crypto::Providers;
-use crate::data::DataEvent;
 use crate::identity::BotId;
 use crate::ids::LinkId;
-use crate::link::Binding;
-use crate::live::{Post, PostId};
 use crate::node::{Action, Event, Input, Output};
 use crate::node::{Config, MessageWay, Monitor};
-use crate::record::Record;
+use crate::protocol::data::DataEvent;
+use crate::protocol::link::Binding;
+use crate::protocol::live::{Post, PostId};
+use crate::storage::Record;
 use crate::time::{Instant, Wall};
 use crate::wire::MessageKind;
 

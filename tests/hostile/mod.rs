@@ -9,13 +9,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use interbot::budget::Rate;
 use interbot::crypto::Pure;
 use interbot::node::{AcceptError, DialError, PublishError, RestoreError, Undrained};
 use interbot::protocol::link::{
     Capabilities, Facts, Fault, Link, LinkKind, LinkStep, Setup, Strings, Times,
 };
 use interbot::protocol::live::{Counter, Feeds, MAX_POST_BODY, Marks};
+use interbot::util::token_bucket::Rate;
 use interbot::{
     Action, Binding, BotId, CloseReason, Code, CommunityId, Config, Event, Identity, Instant,
     LinkId, Node, Output, Post, Record,

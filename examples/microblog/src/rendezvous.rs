@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use interbot::Instant;
-use interbot::budget::{Budget, Rate};
 use interbot::dialect::microblog::{
     BlogDatagram, BlogHash, BlogKey, BlogMessage, BlogName, BlogPublicKey,
 };
+use interbot::util::token_bucket::{Budget, Rate};
 use serde_json::{Value, json};
 
 /// How long an address is listed after the last `Hello` from it: as long as a session.

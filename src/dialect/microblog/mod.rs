@@ -50,10 +50,10 @@ use server::Server;
 use tree::OwnTree;
 pub use tree::{BlogHash, BlogPost, BlogTextTooLong};
 
-use crate::backoff;
-use crate::budget::{Budget, Rate};
 use crate::crypto::Random;
 use crate::time::{Instant, Now};
+use crate::util::backoff;
+use crate::util::token_bucket::{Budget, Rate};
 
 /// What strangers may have signed: a twentieth of a core. Whoever gets no answer asks again.
 const SIGNATURES: Rate = Rate {

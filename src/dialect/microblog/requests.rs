@@ -11,7 +11,7 @@ use super::names::BlogName;
 use super::tree::BlogHash;
 use crate::crypto::Random;
 use crate::time::Instant;
-use crate::timers::Deadlines;
+use crate::util::timers::Deadlines;
 
 /// How long the first answer may take; each later one has twice the time.
 const FIRST_WAIT: Duration = Duration::from_secs(2);

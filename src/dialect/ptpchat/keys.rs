@@ -16,7 +16,7 @@ use super::message::{Message, base64, to_base64};
 use crate::crypto::{Crypto, Random, Signer, expand, extract};
 use crate::identity::Identity;
 use crate::time::UnixMillis;
-use crate::window::SeenWindow;
+use crate::util::replay_window::SeenWindow;
 
 /// The cipher of closed channels, as KEY names it.
 pub(super) const CIPHER: &str = "XCHACHA20-POLY1305";

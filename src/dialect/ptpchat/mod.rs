@@ -28,10 +28,10 @@ use keys::{ChatCertificate, Keys};
 use message::{Message, Object};
 use neighbours::ChatNeighbour;
 
-use crate::budget::{Budget, Rate};
 use crate::crypto::{Crypto, Random};
 use crate::identity::Identity;
 use crate::time::{Instant, Now};
+use crate::util::token_bucket::{Budget, Rate};
 
 /// Longest text of a message: sealed and in JSON it fits the 8,192 bytes that the original's server reads of a datagram.
 pub const MAX_TEXT: usize = 4_096;

@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 use super::ids::{ChatNode, Guid};
 use super::message::{MAX_FRAME, MAX_TTL, Message, node, words};
 use super::{ChatRefusal, ChatTransport, Ptpchat, PtpchatAction, PtpchatEvent};
-use crate::budget::{Budget, Rate};
 use crate::time::{Instant, Now};
+use crate::util::token_bucket::{Budget, Rate};
 
 /// Most neighbours; who was dialled has a place all the same.
 const MAX_NEIGHBOURS: usize = 64;

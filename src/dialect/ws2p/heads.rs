@@ -10,8 +10,8 @@ use super::head::{HeadLine, HeadRules, RawWs2pHead, SignedHead};
 use super::links::Ws2pLink;
 use super::text::{Blockstamp, PubKey, Ws2pId};
 use super::{Ws2p, Ws2pAction, Ws2pEvent, Ws2pTimer, frame};
-use crate::head_order::{Newness, newness};
 use crate::ids::LinkId;
+use crate::util::head_order::{Newness, newness};
 
 /// How long a HEAD waits for others to travel with, by the reference. There each that comes begins the wait anew; here none does, so
 /// that a steady stream holds nothing up.

@@ -24,10 +24,10 @@ use super::{
     Ws2pTimer,
 };
 use super::{Ws2p, Ws2pAction, Ws2pConfig, Ws2pEvent};
-use crate::budget::{Budget, Rate};
 use crate::crypto::sha256;
 use crate::ids::LinkId;
 use crate::time::Instant;
+use crate::util::token_bucket::{Budget, Rate};
 
 /// Time to open a link, for its handshake, and for an answer, by the reference; through Tor it is longer.
 const HANDSHAKE: [Duration; 2] = [Duration::from_secs(15), Duration::from_secs(30)];

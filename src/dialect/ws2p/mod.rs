@@ -53,7 +53,7 @@ use crate::crypto::{Crypto, Random, Signer};
 use crate::identity::Identity;
 use crate::ids::LinkId;
 use crate::time::Instant;
-use crate::timers::Deadlines;
+use crate::util::timers::Deadlines;
 
 /// Errors of a peer after which its link is cut.
 pub const MAX_ERRORS: u8 = 5;

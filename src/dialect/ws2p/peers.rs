@@ -11,8 +11,8 @@ use super::links::{Speech, Ws2pLink};
 use super::text::{Blockstamp, PubKey, Ws2pId};
 use super::v2::PeerCard;
 use super::{LinkEnd, Ws2p, Ws2pTimer};
-use crate::backoff;
 use crate::ids::LinkId;
+use crate::util::backoff;
 
 /// How often this node looks for others, how many it dials at once, and how long they have to connect; by the reference.
 pub(super) const ROUND: Duration = Duration::from_secs(600);

@@ -12,11 +12,11 @@ use super::events::{CommunityEvent, Removal};
 use super::merge::Merge;
 use super::question::{PendingQuestion, name_of, quoted, span};
 use super::relocation::Relocation;
-use crate::data::Value;
 use crate::identity::BotId;
-use crate::join::{Invitation, JoinState, unformatted};
-use crate::ledger::{Ask, Certificate, Height, Presence, StatementId, Tally, Vote};
 use crate::node::Node;
+use crate::protocol::data::Value;
+use crate::protocol::join::{Invitation, JoinState, unformatted};
+use crate::protocol::ledger::{Ask, Certificate, Height, Presence, StatementId, Tally, Vote};
 
 /// Where facts are, and what a bot says of itself: a bot's name is under the key `name`.
 pub(super) const FACTS: &str = "all";

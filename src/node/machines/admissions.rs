@@ -6,11 +6,11 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use crate::identity::BotId;
-use crate::join::{Admissions, Invitation, InviteWishError, Token};
-use crate::ledger::{Application, StatementId, WishError};
-use crate::link::Capabilities;
 use crate::node::start::Start;
 use crate::node::{Input, Node, RestoreError};
+use crate::protocol::join::{Admissions, Invitation, InviteWishError, Token};
+use crate::protocol::ledger::{Application, StatementId, WishError};
+use crate::protocol::link::Capabilities;
 use crate::time::Instant;
 
 pub(super) fn begin(start: &mut Start<'_>) -> Result<Box<Admissions>, RestoreError> {

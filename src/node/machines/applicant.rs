@@ -5,10 +5,10 @@ use alloc::vec::Vec;
 
 use crate::identity::BotId;
 use crate::ids::LinkId;
-use crate::join::{Applicant, JoinState};
-use crate::link::{Code, Facts, LinkKind, Setup};
-use crate::link_table::{DialState, LinkEntry, LinkTarget};
 use crate::node::Node;
+use crate::protocol::join::{Applicant, JoinState};
+use crate::protocol::link::{Code, Facts, LinkKind, Setup};
+use crate::protocol::link_table::{DialState, LinkEntry, LinkTarget};
 use crate::time::Instant;
 
 impl Node {

@@ -7,17 +7,17 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::Machines;
-use crate::commands::CommandName;
-use crate::data::Members;
-use crate::data::replica::SyncState;
-use crate::heads::{Card, Epoch, Freshness, Offer, Seen};
 use crate::identity::BotId;
-use crate::ledger::{Application, Ask, Place, Presence, StatementId, WishError};
-use crate::link::{Capabilities, Code, Facts};
-use crate::link_table::LinkEntry;
-use crate::neighbours::{Contact, MAX_ADDRESS};
 use crate::node::Node;
 use crate::protocol::OpenLink;
+use crate::protocol::commands::CommandName;
+use crate::protocol::data::Members;
+use crate::protocol::data::replica::SyncState;
+use crate::protocol::heads::{Card, Epoch, Freshness, Offer, Seen};
+use crate::protocol::ledger::{Application, Ask, Place, Presence, StatementId, WishError};
+use crate::protocol::link::{Capabilities, Code, Facts};
+use crate::protocol::link_table::LinkEntry;
+use crate::protocol::neighbours::{Contact, MAX_ADDRESS};
 use crate::time::{Instant, Now};
 
 impl Node {

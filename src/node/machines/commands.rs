@@ -2,13 +2,13 @@
 
 use alloc::boxed::Box;
 
-use crate::commands::{
+use crate::node::start::Start;
+use crate::node::{Input, Node};
+use crate::protocol::commands::{
     CallError, CallId, CommandName, Commands, FinishError, Outcome, Request, RunId, Which, Who,
     Words,
 };
-use crate::heads::{CardError, Offer};
-use crate::node::start::Start;
-use crate::node::{Input, Node};
+use crate::protocol::heads::{CardError, Offer};
 use crate::time::Instant;
 
 pub(super) fn begin(start: &mut Start<'_>) -> Box<Commands> {
@@ -62,7 +62,7 @@ impl Node {
         self.machines.commands.forbid(who, which);
     }
 
-    /// Has others run a command; the answers come as [`CommandEvent`](crate::commands::CommandEvent)s.
+    /// Has others run a command; the answers come as [`CommandEvent`](crate::protocol::commands::CommandEvent)s.
     ///
     /// # Errors
     /// [`CallError`]; nothing is changed.
@@ -73,7 +73,7 @@ impl Node {
         self.end(now, done)
     }
 
-    /// Ends a run that [`CommandEvent::Run`](crate::commands::CommandEvent::Run) began; the caller hears of it once it is durable.
+    /// Ends a run that [`CommandEvent::Run`](crate::protocol::commands::CommandEvent::Run) began; the caller hears of it once it is durable.
     ///
     /// # Errors
     /// [`FinishError`]; nothing is changed.

@@ -4,12 +4,12 @@ use alloc::boxed::Box;
 
 use bytes::Bytes;
 
-use crate::data::replica::DataStatus;
-use crate::data::store::WriteError;
-use crate::data::{Mode, Replica, Store, ValueHash};
 use crate::identity::BotId;
 use crate::node::start::Start;
 use crate::node::{Config, Input, Node};
+use crate::protocol::data::replica::DataStatus;
+use crate::protocol::data::store::WriteError;
+use crate::protocol::data::{Mode, Replica, Store, ValueHash};
 use crate::time::{Instant, Now, UnixMillis};
 
 pub(super) fn begin(config: &mut Config, start: &mut Start<'_>) -> Option<Box<Replica>> {
@@ -30,7 +30,7 @@ pub(super) fn begin(config: &mut Config, start: &mut Start<'_>) -> Option<Box<Re
 }
 
 impl Node {
-    /// Puts a value of at most [`MAX_VALUE`](crate::data::MAX_VALUE) bytes under one of this bot's keys, or of everybody's where the
+    /// Puts a value of at most [`MAX_VALUE`](crate::protocol::data::MAX_VALUE) bytes under one of this bot's keys, or of everybody's where the
     /// namespace says so. It leaves once it is durable, and every other bot has it a moment later.
     ///
     /// # Errors

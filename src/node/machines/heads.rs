@@ -2,9 +2,9 @@
 
 use alloc::boxed::Box;
 
-use crate::heads::{Card, CardError, Heads};
 use crate::node::start::Start;
 use crate::node::{Config, Input, Node};
+use crate::protocol::heads::{Card, CardError, Heads};
 use crate::time::Instant;
 
 pub(super) fn begin(config: &Config, start: &mut Start<'_>) -> Box<Heads> {

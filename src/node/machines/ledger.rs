@@ -6,8 +6,8 @@ use alloc::sync::Arc;
 use bytes::Bytes;
 
 use crate::identity::BotId;
-use crate::ledger::{Ask, Health, Ledger, StatementId, Vote, WishError};
 use crate::node::{Input, Node};
+use crate::protocol::ledger::{Ask, Health, Ledger, StatementId, Vote, WishError};
 use crate::time::{Instant, UnixMillis};
 
 impl Node {

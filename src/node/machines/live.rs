@@ -4,9 +4,9 @@ use alloc::boxed::Box;
 
 use bytes::Bytes;
 
-use crate::live::{Live, MAX_POST_BODY, PostId, PublishError};
 use crate::node::start::Start;
 use crate::node::{Config, Event, Input, Node, RestoreError};
+use crate::protocol::live::{Live, MAX_POST_BODY, PostId, PublishError};
 use crate::time::Instant;
 
 pub(super) fn begin(

@@ -16,17 +16,21 @@ use bytes::{Bytes, BytesMut};
 
 use super::start::Start;
 use super::{Action, Config, Event, Node};
-use crate::commands::{CommandAction, CommandMessage, Commands};
-use crate::data::replica::DataRefusal;
-use crate::data::{DataAction, DataEvent, DataMessage, Replica};
-use crate::heads::{HeadAction, HeadEvent, HeadMessage, Heads};
 use crate::ids::LinkId;
-use crate::join::{AdmissionAction, Admissions, Applicant, ApplicantAction, JoinMessage};
-use crate::ledger::{Ledger, LedgerAction, LedgerEvent, LedgerMessage, Refusal, RestoreError};
-use crate::link::{Code, Fault};
-use crate::live::{Letter, Live, LiveAction, Post, PostVerdict, SpreadAction, SpreadMessage};
-use crate::neighbours::{NeighbourAction, NeighbourMessage, Neighbours, Parting};
 use crate::protocol::Machine;
+use crate::protocol::commands::{CommandAction, CommandMessage, Commands};
+use crate::protocol::data::replica::DataRefusal;
+use crate::protocol::data::{DataAction, DataEvent, DataMessage, Replica};
+use crate::protocol::heads::{HeadAction, HeadEvent, HeadMessage, Heads};
+use crate::protocol::join::{AdmissionAction, Admissions, Applicant, ApplicantAction, JoinMessage};
+use crate::protocol::ledger::{
+    Ledger, LedgerAction, LedgerEvent, LedgerMessage, Refusal, RestoreError,
+};
+use crate::protocol::link::{Code, Fault};
+use crate::protocol::live::{
+    Letter, Live, LiveAction, Post, PostVerdict, SpreadAction, SpreadMessage,
+};
+use crate::protocol::neighbours::{NeighbourAction, NeighbourMessage, Neighbours, Parting};
 use crate::time::Now;
 use crate::wire::MessageKind;
 

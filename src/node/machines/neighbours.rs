@@ -4,9 +4,9 @@ use alloc::boxed::Box;
 use alloc::string::String;
 
 use crate::identity::BotId;
-use crate::neighbours::{Contact, MAX_ADDRESS, Neighbours};
 use crate::node::start::Start;
 use crate::node::{Action, Config, Input, Node};
+use crate::protocol::neighbours::{Contact, MAX_ADDRESS, Neighbours};
 use crate::time::Instant;
 
 pub(super) fn begin(config: &mut Config, start: &mut Start<'_>) -> Option<Box<Neighbours>> {

@@ -15,10 +15,10 @@ use super::{Cluster, FRIEND, Timer};
 use crate::crypto;
 use crate::identity::BotId;
 use crate::ids::LinkId;
-use crate::link::Code;
-use crate::record;
+use crate::protocol::link::Code;
+use crate::storage;
 use crate::time::Now;
-use crate::window::SeenWindow;
+use crate::util::replay_window::SeenWindow;
 use crate::wire::{FixedReader, LayoutError};
 
 /// How long a call waits for its answer.
@@ -246,7 +246,7 @@ impl Cluster {
 
     /// Writes a friend down, or that it is none any more.
     fn store_friend(&mut self, friend: &BotId) {
-        let key = record::key(FRIEND, friend.as_bytes());
+        let key = storage::key(FRIEND, friend.as_bytes());
         let value = self.friends.get(friend).map(|LastCalls { sent, taken }| {
             let body = [
                 &friend.as_bytes()[..],
@@ -254,7 +254,7 @@ impl Cluster {
                 &taken.to_be_bytes(),
             ]
             .concat();
-            record::close(&self.own, &key, &body)
+            storage::close(&self.own, &key, &body)
         });
         self.persist(key, value.unwrap_or_default());
     }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use crate::identity::{BotId, CommunityId};
 use crate::ids::LinkId;
-use crate::link::Code;
+use crate::protocol::link::Code;
 
 /// What a bot brings into a network of clusters.
 #[derive(Clone, Debug)]
@@ -61,7 +61,7 @@ pub struct Knock {
     pub key: BotId,
     /// From where it came.
     pub ip: IpAddr,
-    /// The credentials in its [`Facts`](crate::link::Facts).
+    /// The credentials in its [`Facts`](crate::protocol::link::Facts).
     pub credentials: Bytes,
     /// How long it took to answer.
     pub round_trip: Duration,

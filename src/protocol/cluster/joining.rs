@@ -14,7 +14,7 @@ use super::succession::Term;
 use super::{Cluster, Timer};
 use crate::identity::BotId;
 use crate::ids::LinkId;
-use crate::link::Code;
+use crate::protocol::link::Code;
 use crate::time::Now;
 
 /// How long a newcomer is expected.

@@ -12,13 +12,13 @@ use super::joining::PlaceSearch;
 use super::message::ClusterMessage;
 use super::polls::MAX_BALLOTS;
 use super::{Cluster, Timer};
-use crate::address::are_near;
-use crate::backoff;
-use crate::budget::{Budget, Rate};
 use crate::identity::BotId;
 use crate::ids::LinkId;
-use crate::link::Code;
+use crate::protocol::link::Code;
 use crate::time::Now;
+use crate::util::address::are_near;
+use crate::util::backoff;
+use crate::util::token_bucket::{Budget, Rate};
 
 /// How long a link lasts that is made for one thing, and how long a dial may take.
 const VISIT: Duration = Duration::from_secs(15);

@@ -38,16 +38,16 @@ pub use events::{ClusterAction, ClusterConfig, ClusterError, ClusterEvent, Knock
 pub use message::MAX_TEXT;
 pub use succession::{Lease, NoVote, Succession, Term};
 
-use crate::brief::brief_debug;
-use crate::budget::{Budget, Rate};
 use crate::crypto::{Crypto, Random, Signer, sha256};
 use crate::identity::{BotId, Identity};
 use crate::ids::LinkId;
-use crate::link::Fault;
-use crate::live::Spread;
-use crate::record;
+use crate::macros::brief_debug;
+use crate::protocol::link::Fault;
+use crate::protocol::live::Spread;
+use crate::storage;
 use crate::time::{Instant, Now};
-use crate::timers::Deadlines;
+use crate::util::timers::Deadlines;
+use crate::util::token_bucket::{Budget, Rate};
 use crate::wire::MessageKind;
 use links::{Bond, LinkErrand};
 use message::ClusterMessage;
@@ -175,7 +175,7 @@ impl Cluster {
             outbox: VecDeque::new(),
         };
         for (key, value) in records {
-            let Ok(body) = record::open(&cluster.own, &key, &value) else {
+            let Ok(body) = storage::open(&cluster.own, &key, &value) else {
                 continue;
             };
             if key == SEAT {

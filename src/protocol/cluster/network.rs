@@ -10,12 +10,12 @@ use super::directory::ClusterMember;
 use super::events::{ClusterAction, ClusterError};
 use super::links::LinkErrand;
 use super::message::ClusterMessage;
-use crate::budget::Rate;
 use crate::crypto::sha256;
 use crate::identity::BotId;
 use crate::ids::LinkId;
-use crate::link::{Code, Fault};
-use crate::live::{LiveName, SpreadAction, SpreadMessage};
+use crate::protocol::link::{Code, Fault};
+use crate::protocol::live::{LiveName, SpreadAction, SpreadMessage};
+use crate::util::token_bucket::Rate;
 
 /// Controllers that are remembered, to be dialled when others are gone.
 const MAX_KNOWN: usize = 64;

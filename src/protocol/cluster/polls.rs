@@ -10,11 +10,11 @@ use super::events::{ClusterError, ClusterEvent};
 use super::links::LinkErrand;
 use super::message::{ClusterMessage, Inquiry};
 use super::{Cluster, Timer};
-use crate::address::owner;
 use crate::identity::BotId;
 use crate::ids::LinkId;
-use crate::link::Code;
+use crate::protocol::link::Code;
 use crate::time::Now;
+use crate::util::address::owner;
 
 /// How long ballots are taken. All that time: who decides as soon as there seems to be a majority believes the first liar who says how
 /// small the cluster is.

@@ -12,7 +12,7 @@ use super::message::{ClusterMessage, MAX_NAMED, Newcomer};
 use super::{Cluster, Timer};
 use crate::identity::BotId;
 use crate::ids::LinkId;
-use crate::link::Code;
+use crate::protocol::link::Code;
 
 /// How long a relay waits for clusters that do not answer.
 const PATIENCE: Duration = Duration::from_secs(2);

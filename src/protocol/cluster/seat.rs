@@ -16,12 +16,12 @@ use super::links::{Bond, LinkErrand};
 use super::message::{ClusterMessage, Newcomer};
 use super::succession::{Lease, Succession, Term, is_majority};
 use super::{Cluster, SEAT, SeatWrite, Timer};
-use crate::address::is_public;
 use crate::identity::BotId;
 use crate::ids::LinkId;
-use crate::link::Fault;
-use crate::record;
+use crate::protocol::link::Fault;
+use crate::storage;
 use crate::time::Instant;
+use crate::util::address::is_public;
 
 /// After so many leases without a word a member is put out.
 const PATIENCE: u32 = 5;
@@ -191,7 +191,7 @@ impl Cluster {
         let vote = vote.as_ref().map_or(&[0; 32], BotId::as_bytes);
         let list = ClusterMessage::Directory(seat.list.clone().into()).encode();
         let body = [&term.0.to_be_bytes()[..], vote, &list].concat();
-        let write = self.persist(SEAT, record::close(&self.own, SEAT, &body));
+        let write = self.persist(SEAT, storage::close(&self.own, SEAT, &body));
         self.waiting.push_back((write, then));
     }
 

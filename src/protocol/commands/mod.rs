@@ -35,9 +35,9 @@ pub use message::{
 use runs::Allowance;
 pub use text::{CommandName, MAX_NAME, MAX_WORDS, NameError, Words};
 
-use crate::brief::brief_debug;
 use crate::crypto::Random;
 use crate::identity::BotId;
+use crate::macros::brief_debug;
 use crate::protocol::Machine;
 use crate::time::{Instant, Now};
 

@@ -9,7 +9,7 @@ use super::message::{Answer, CallId};
 use super::{CommandAction, Commands};
 use crate::crypto::sha256;
 use crate::identity::BotId;
-use crate::record;
+use crate::storage;
 use crate::time::UnixMillis;
 use crate::wire::{FixedReader, LayoutError};
 
@@ -20,7 +20,7 @@ const HORIZON: &str = "command/horizon/";
 
 /// A key of at most 64 characters.
 fn named(kind: &str, parts: &[&[u8]]) -> Bytes {
-    record::key(kind, &sha256(parts)[..20])
+    storage::key(kind, &sha256(parts)[..20])
 }
 
 fn run_key(caller: &BotId, call: &CallId) -> Bytes {
@@ -34,7 +34,7 @@ fn horizon_key(caller: &BotId) -> Bytes {
 impl Commands {
     /// Takes a record, or says that it is damaged.
     pub(super) fn restore_record(&mut self, key: &Bytes, value: &Bytes) -> Result<(), LayoutError> {
-        let body = record::open(&self.own, key, value).map_err(|_| LayoutError)?;
+        let body = storage::open(&self.own, key, value).map_err(|_| LayoutError)?;
         let mut r = FixedReader::new(&body);
         if key.starts_with(RUN.as_bytes()) {
             let (caller, call) = (BotId::proved(*r.array()?), CallId(*r.array()?));
@@ -98,7 +98,7 @@ impl Commands {
     }
 
     fn write(&mut self, key: Bytes, body: &[u8]) {
-        let value = record::close(&self.own, &key, body);
+        let value = storage::close(&self.own, &key, body);
         self.persist(key, value);
     }
 }

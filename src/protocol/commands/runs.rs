@@ -8,10 +8,10 @@ use super::events::{CommandEvent, FinishError, Outcome, Run, RunId, Which, Who};
 use super::memory::HeardCall;
 use super::message::{Answer, Call, CallId, CommandMessage, MAX_VALUE, Pass};
 use super::{CommandName, Commands};
-use crate::budget::{Budget, Rate};
 use crate::crypto::sha256;
 use crate::identity::BotId;
 use crate::time::{Instant, Now};
+use crate::util::token_bucket::{Budget, Rate};
 
 /// New calls of one caller: more than people type, and each costs the disk two writes.
 const CALLS: Rate = Rate {

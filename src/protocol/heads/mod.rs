@@ -39,10 +39,10 @@ use peers::HeadPeer;
 pub use state::{Epoch, HEAD_LEN, Head, HeadState, HeadVersion, RawHead};
 use table::{HeardHead, Table};
 
-use crate::brief::brief_debug;
 use crate::crypto::{Crypto, Random, Signer};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::ids::LinkId;
+use crate::macros::brief_debug;
 use crate::protocol::{Machine, OpenLink};
 use crate::time::{Instant, Now};
 

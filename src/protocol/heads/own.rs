@@ -11,7 +11,7 @@ use super::state::{Head, HeadState, HeadVersion, RawHead};
 use super::table::HeardHead;
 use super::{Freshness, HeadEvent, Heads};
 use crate::identity::BotId;
-use crate::record;
+use crate::storage;
 use crate::time::{Instant, Now};
 
 /// How often a bot speaks though nothing changed, ± 10 %.
@@ -53,7 +53,7 @@ pub(super) struct Own {
 impl Own {
     pub(super) fn new(id: &BotId, now: Now, record: Option<&Bytes>) -> Self {
         let clock = now.wall.0 / 1000;
-        let before = record.and_then(|value| record::open(id, Heads::RECORD, value).ok());
+        let before = record.and_then(|value| storage::open(id, Heads::RECORD, value).ok());
         let is_told_old = before
             .as_ref()
             .is_some_and(|body| body.len() % VERSION == 1);
@@ -138,7 +138,7 @@ impl Heads {
         if self.own.is_told_old {
             body.push(1);
         }
-        let value = record::close(&self.id, Self::RECORD, &body);
+        let value = storage::close(&self.id, Self::RECORD, &body);
         self.outbox.push_back(HeadAction::Persist {
             write: self.writes,
             key: Bytes::from_static(Self::RECORD),

@@ -10,8 +10,8 @@ use super::events::{ForgedHead, Freshness, HeadAction, HeadEvent, Heard, Seen};
 use super::message::{HeadMessage, Told};
 use super::state::{Head, HeadVersion, RawHead};
 use super::table::{HeardHead, MemberIndex};
-use crate::head_order::{Newness, newness};
 use crate::ids::LinkId;
+use crate::util::head_order::{Newness, newness};
 
 /// Most proofs kept; there is at most one of each author.
 const MAX_PROOFS: usize = 64;

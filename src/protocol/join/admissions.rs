@@ -10,14 +10,14 @@ use bytes::Bytes;
 use super::invitation::{Invitation, InviteError};
 use super::message::{JoinMessage, Receipt};
 use super::tokens::{Invitations, Token, TokenName};
-use crate::brief::brief_debug;
 use crate::crypto::Crypto;
 use crate::identity::BotId;
 use crate::ids::LinkId;
-use crate::ledger::{Application, Ask, Header, Ledger, Misfit, StatementId, WishError};
-use crate::link::{Code, Fault};
+use crate::macros::brief_debug;
 use crate::protocol::Machine;
-use crate::record::{self, Unreadable};
+use crate::protocol::ledger::{Application, Ask, Header, Ledger, Misfit, StatementId, WishError};
+use crate::protocol::link::{Code, Fault};
+use crate::storage::{self, Unreadable};
 use crate::time::{Instant, Now, UnixMillis};
 use crate::wire::LayoutError;
 
@@ -161,7 +161,7 @@ impl Admissions {
     /// The record is damaged, or another bot's.
     pub(crate) fn restore(&mut self, key: &[u8], value: &Bytes) -> Result<(), Unreadable> {
         if key == INVITATIONS {
-            let body = record::open(&self.own, key, value)?;
+            let body = storage::open(&self.own, key, value)?;
             self.invitations =
                 Invitations::from_bytes(&body).map_err(|LayoutError| Unreadable::Damaged)?;
         }
@@ -427,7 +427,7 @@ impl Admissions {
     }
 
     fn write(&mut self) {
-        let value = record::close(&self.own, INVITATIONS, &self.invitations.to_bytes());
+        let value = storage::close(&self.own, INVITATIONS, &self.invitations.to_bytes());
         self.outbox.push_back(AdmissionAction::Persist {
             key: Bytes::from_static(INVITATIONS),
             value,

@@ -11,16 +11,16 @@ use bytes::{Bytes, BytesMut};
 
 use super::invitation::Invitation;
 use super::message::{JoinMessage, Receipt};
-use crate::brief::brief_debug;
 use crate::crypto::Crypto;
 use crate::identity::{BotId, Identity};
 use crate::ids::LinkId;
-use crate::ledger::{
+use crate::macros::brief_debug;
+use crate::protocol::Machine;
+use crate::protocol::ledger::{
     Application, Assembly, Genesis, Header, Journal, Ledger, LedgerMessage, MAX_TEXT, StatementId,
     Whole,
 };
-use crate::protocol::Machine;
-use crate::record::{self, Unreadable};
+use crate::storage::{self, Unreadable};
 use crate::time::UnixMillis;
 use crate::wire::{FixedReader, LayoutError};
 
@@ -470,7 +470,7 @@ impl Applicant {
 
     fn write(&mut self) {
         let body = put(self.fate, &self.invitation, &self.words);
-        let value = record::close(&self.identity.id(), JOINING, &body);
+        let value = storage::close(&self.identity.id(), JOINING, &body);
         self.outbox.push_back(ApplicantAction::Persist {
             key: Bytes::from_static(JOINING),
             value,
@@ -490,7 +490,7 @@ impl Applicant {
         if key != JOINING {
             return Ok(None);
         }
-        let body = record::open(&identity.id(), key, value)?;
+        let body = storage::open(&identity.id(), key, value)?;
         let (fate, invitation, words) = read(&body).map_err(|LayoutError| Unreadable::Damaged)?;
         Ok(Some(Self {
             fate,
@@ -504,10 +504,10 @@ impl Applicant {
         if key != JOINING {
             return value.clone();
         }
-        let hidden = record::owner(value).and_then(|owner| {
+        let hidden = storage::owner(value).and_then(|owner| {
             let (fate, invitation, words) =
-                read(&record::open(&owner, JOINING, value).ok()?).ok()?;
-            Some(record::close(
+                read(&storage::open(&owner, JOINING, value).ok()?).ok()?;
+            Some(storage::close(
                 &owner,
                 JOINING,
                 &put(fate, &invitation.without_token(), &words),

@@ -13,7 +13,7 @@ use bech32::{Bech32m, Hrp};
 
 use super::tokens::Token;
 use crate::identity::{BotId, CommunityId, IdError};
-use crate::ledger::{HeaderId, Height, Place};
+use crate::protocol::ledger::{HeaderId, Height, Place};
 use crate::time::UnixMillis;
 use crate::wire::{FixedReader, LayoutError};
 

@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 
 use super::tokens::Token;
-use crate::ledger::{Application, StatementId};
+use crate::protocol::ledger::{Application, StatementId};
 use crate::wire::number::{apply::APPLY, receipt::RECEIPT};
 use crate::wire::{CborError, CborReader, CborWriter};
 

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use super::{Applicant, Invitation};
 use crate::crypto::Providers;
 use crate::identity::{CommunityId, Identity};
-use crate::ledger::{Genesis, Journal, Ledger, RestoreError};
-use crate::record::Records;
+use crate::protocol::ledger::{Genesis, Journal, Ledger, RestoreError};
+use crate::storage::Records;
 use crate::time::UnixMillis;
 
 /// What a bot knows of its community before it has records. Records of the same community that it is started with go before it.

@@ -10,7 +10,7 @@ use zeroize::Zeroizing;
 use super::Origin;
 use crate::crypto::{Aead, Crypto, Ephemeral, Pure, Signer, Suite};
 use crate::identity::CommunityId;
-use crate::ledger::{Genesis, Journal};
+use crate::protocol::ledger::{Genesis, Journal};
 
 /// From what a ledger was started.
 #[derive(Serialize, Deserialize)]

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::invitation::line_of;
 use super::*;
 use crate::identity::{BotId, CommunityId, Identity};
-use crate::ledger::{HeaderId, Height, Place};
+use crate::protocol::ledger::{HeaderId, Height, Place};
 use crate::time::UnixMillis;
 use crate::vectors::{check, hex, with};
 

@@ -5,9 +5,9 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::layout::{put_text, read_key, read_known_key, read_text};
-use crate::brief::brief_debug;
 use crate::crypto::{Crypto, Signer};
 use crate::identity::{BotId, CommunityId};
+use crate::macros::brief_debug;
 use crate::wire::{FixedReader, LayoutError};
 
 /// An applicant's own words under its key: proof that it holds the key, and wants this member to ask for it.

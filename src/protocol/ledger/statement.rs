@@ -9,9 +9,9 @@ use super::ids::{HeaderId, Place, StatementId, View};
 use super::layout::{put_place, put_text, read_known_key, read_place, read_text};
 use super::listing::Listing;
 use super::rules::Rules;
-use crate::brief::brief_debug;
 use crate::crypto::{Crypto, Signer, sha256};
 use crate::identity::{BotId, CommunityId};
+use crate::macros::brief_debug;
 use crate::wire::{FixedReader, LayoutError};
 
 /// Most bytes of a statement with its signature; in a PrePrepare there is a listing besides.

@@ -19,9 +19,9 @@ use super::message::{
     reverse,
 };
 use super::records::{Opener, Plaintext, Sealer};
-use crate::brief::brief_debug;
 use crate::crypto::{Crypto, Ephemeral, Random, Signer, Suite, may_be_key};
 use crate::identity::{BotId, CommunityId, Identity};
+use crate::macros::brief_debug;
 use crate::time::Instant;
 use crate::wire::{FrameKind, HEADER_LEN, put_header};
 

@@ -5,8 +5,8 @@ use alloc::vec::Vec;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::code::Fault;
-use crate::brief::brief_debug;
 use crate::crypto::Suite;
+use crate::macros::brief_debug;
 use crate::wire::{FixedReader, LayoutError};
 
 /// The protocol's version; it appears in offers and in every key.

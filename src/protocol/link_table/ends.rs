@@ -9,7 +9,7 @@ use super::{ApplicantLink, DialState, Limits, LinkEntry, LinkTarget, Links, Stag
 use crate::crypto::Random;
 use crate::identity::BotId;
 use crate::ids::LinkId;
-use crate::link::{CloseReason, Code, Fault, Link};
+use crate::protocol::link::{CloseReason, Code, Fault, Link};
 use crate::time::Instant;
 
 /// The outbox is full: poll until idle, then try again; nothing changed.

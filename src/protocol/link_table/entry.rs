@@ -7,11 +7,11 @@ use bytes::Bytes;
 
 use super::flow::Flow;
 use super::limits::Limits;
-use crate::budget::Budget;
 use crate::crypto::Random;
 use crate::identity::BotId;
-use crate::link::{Link, Side};
+use crate::protocol::link::{Link, Side};
 use crate::time::Instant;
+use crate::util::token_bucket::Budget;
 
 /// Where a link stands.
 #[expect(

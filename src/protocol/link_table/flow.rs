@@ -7,8 +7,8 @@ use bytes::Bytes;
 
 use super::limits::Limits;
 use crate::crypto::Random;
-use crate::link::Link;
-use crate::live::Post;
+use crate::protocol::link::Link;
+use crate::protocol::live::Post;
 use crate::time::{Instant, Span};
 
 /// How a link's output leaves, and what waits for it.

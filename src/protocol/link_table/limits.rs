@@ -13,8 +13,8 @@
 
 use core::time::Duration;
 
-use crate::budget::Rate;
-use crate::link::Times;
+use crate::protocol::link::Times;
+use crate::util::token_bucket::Rate;
 
 /// Everything that a stranger or a peer could make grow, and how far.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -22,9 +22,9 @@ pub(crate) use targets::{DialState, LinkTarget};
 
 use crate::identity::BotId;
 use crate::ids::LinkId;
-use crate::link::{Link, Side};
+use crate::protocol::link::{Link, Side};
 use crate::time::Instant;
-use crate::timers::Deadlines;
+use crate::util::timers::Deadlines;
 
 /// What a link is right now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

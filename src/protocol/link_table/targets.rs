@@ -4,11 +4,11 @@ use alloc::string::String;
 use core::time::Duration;
 
 use super::limits::Limits;
-use crate::backoff;
 use crate::crypto::Random;
 use crate::ids::LinkId;
-use crate::link::CloseReason;
+use crate::protocol::link::CloseReason;
 use crate::time::Instant;
+use crate::util::backoff;
 
 /// A peer that this bot wants to be linked to.
 pub(crate) struct LinkTarget {

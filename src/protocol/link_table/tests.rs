@@ -10,7 +10,9 @@ use super::flow::Flow;
 use super::*;
 use crate::crypto::{Pure, Random};
 use crate::identity::{CommunityId, Identity};
-use crate::link::{Binding, CloseReason, Code, LinkKind, LinkStep, Setup, Strings, Times};
+use crate::protocol::link::{
+    Binding, CloseReason, Code, LinkKind, LinkStep, Setup, Strings, Times,
+};
 
 fn at(seconds: u64) -> Instant {
     Instant::from_millis(1_000 * seconds)

@@ -9,10 +9,10 @@ use core::{fmt, mem};
 
 use super::message::{Post, PostId};
 use super::spread::LiveName;
-use crate::brief::brief_debug;
 use crate::crypto::{Crypto, Signer, sha256};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::ids::LinkId;
+use crate::macros::brief_debug;
 use crate::time::Instant;
 
 /// Most posts and bytes of one author that wait for an earlier one: as many as neighbours name when a link opens, and half of what

@@ -5,11 +5,11 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
 
 use super::message::{Letter, Stamp};
-use crate::budget::{Budget, Rate};
 use crate::crypto::{Crypto, Signer, sha256};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::time::Instant;
-use crate::window::SeenWindow;
+use crate::util::replay_window::SeenWindow;
+use crate::util::token_bucket::{Budget, Rate};
 
 /// Letters to all of one author: each is a call, and everybody answers.
 const TO_ALL: Rate = Rate {

@@ -6,10 +6,10 @@ use core::fmt;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::spread::LiveName;
-use crate::brief::brief_debug;
 use crate::crypto::{Crypto, Signer};
 use crate::identity::{BotId, CommunityId};
 use crate::ids::serde_as_encoded;
+use crate::macros::brief_debug;
 use crate::wire::number::letter::LETTER;
 use crate::wire::number::post::POST;
 use crate::wire::{CborError, CborReader, CborWriter};

@@ -29,12 +29,12 @@ use own::OwnPosts;
 pub(crate) use records::BadRecord;
 pub use spread::{LiveName, MAX_NAMES, Spread, SpreadAction, SpreadMessage, Turn};
 
-use crate::brief::brief_debug;
 use crate::crypto::{Crypto, Providers};
-use crate::heads::{HeadVersion, Heads};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::ids::LinkId;
-use crate::link::Fault;
+use crate::macros::brief_debug;
+use crate::protocol::heads::{HeadVersion, Heads};
+use crate::protocol::link::Fault;
 use crate::protocol::{Machine, OpenLink};
 use crate::time::{Instant, Now};
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::feeds::{Counter, Marks};
 use super::message::PostId;
 use crate::identity::BotId;
-use crate::record::{self, Unreadable};
+use crate::storage::{self, Unreadable};
 use crate::wire::{FixedReader, LayoutError};
 
 const COUNTER: &[u8] = b"posts/counter";
@@ -21,20 +21,20 @@ pub(super) fn counter_record(own: &BotId, counter: Counter) -> StoredRecord {
     let body = [counter.boot.to_be_bytes(), counter.next.to_be_bytes()].concat();
     (
         Bytes::from_static(COUNTER),
-        record::close(own, COUNTER, &body),
+        storage::close(own, COUNTER, &body),
     )
 }
 
 pub(super) fn mark_record(own: &BotId, last: PostId) -> StoredRecord {
     let author = last.origin.as_bytes();
-    let key = record::key(MARK, &author[..16]);
+    let key = storage::key(MARK, &author[..16]);
     let body = [
         author,
         &last.boot.to_be_bytes()[..],
         &last.seq.to_be_bytes(),
     ]
     .concat();
-    let value = record::close(own, &key, &body);
+    let value = storage::close(own, &key, &body);
     (key, value)
 }
 
@@ -54,7 +54,7 @@ pub(super) fn read(
         if !is_counter && !key.starts_with(MARK.as_bytes()) {
             continue;
         }
-        let body = record::open(own, &key, &value).map_err(bad)?;
+        let body = storage::open(own, &key, &value).map_err(bad)?;
         if is_counter {
             counter = Some(read_counter(&body).map_err(damaged)?);
         } else {

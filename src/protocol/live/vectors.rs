@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 
 use super::*;
 use crate::crypto::Pure;
-use crate::neighbours::{Beat, Contact, NeighbourMessage, Position, Role, ShortId};
+use crate::protocol::neighbours::{Beat, Contact, NeighbourMessage, Position, Role, ShortId};
 use crate::vectors::{check, hex};
 use crate::wire::CborWriter;
 

@@ -8,11 +8,11 @@ use core::time::Duration;
 use bytes::{Bytes, BytesMut};
 
 use super::message::{Contact, MAX_CONTACTS, ShortId, contact};
-use crate::backoff;
 use crate::crypto::Random;
 use crate::identity::BotId;
-use crate::record;
+use crate::storage;
 use crate::time::Instant;
+use crate::util::backoff;
 use crate::wire::{CborReader, CborWriter};
 
 /// Entries kept: when nine in ten members are gone, six of them are still there, and nobody is forgotten by all others.
@@ -208,12 +208,12 @@ impl Book {
                 .bytes(address.as_bytes())
                 .uint((*free).into());
         }
-        record::close(own, KEY, &out)
+        storage::close(own, KEY, &out)
     }
 
     /// Reads a record; whatever is damaged is as good as none.
     pub(super) fn from_record(own: &BotId, value: &Bytes) -> Option<Self> {
-        let body = record::open(own, KEY, value).ok()?;
+        let body = storage::open(own, KEY, value).ok()?;
         let mut r = CborReader::new(&body);
         let items = usize::try_from(r.array().ok()?)
             .ok()

@@ -7,9 +7,9 @@ use core::fmt;
 
 use bytes::BytesMut;
 
-use crate::brief::brief_debug;
 use crate::crypto::{Crypto, Signer};
 use crate::identity::{BotId, CommunityId};
+use crate::macros::brief_debug;
 use crate::wire::number::neighbour::{CONTACTS, PLACE, REFUSE, ROLE};
 use crate::wire::{CborError, CborReader, CborWriter};
 

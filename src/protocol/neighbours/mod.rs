@@ -37,13 +37,13 @@ pub use tie::Neighbour;
 use tie::Tie;
 use trust::Shunned;
 
-use crate::brief::brief_debug;
-use crate::budget::{Budget, Rate};
 use crate::crypto::{Crypto, Random};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::ids::LinkId;
+use crate::macros::brief_debug;
 use crate::protocol::{Machine, OpenLink};
 use crate::time::{Instant, Now, UnixMillis};
+use crate::util::token_bucket::{Budget, Rate};
 
 /// The address book is stored when a bot has been about for some seconds, then at most every ten minutes.
 const FIRST_STORE: Duration = Duration::from_secs(5);

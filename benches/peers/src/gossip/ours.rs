@@ -12,7 +12,7 @@ use interbot::protocol::live::{
 use interbot::protocol::neighbours::{
     Contact, NeighbourAction, NeighbourMessage, Neighbours, Topology,
 };
-use interbot::window::SeenWindow;
+use interbot::util::replay_window::SeenWindow;
 use interbot::{BotId, CommunityId, Identity, Instant, LinkId, NeighbourConfig};
 
 use super::PAYLOAD_BYTES;

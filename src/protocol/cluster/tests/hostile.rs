@@ -9,11 +9,11 @@ use super::SECOND;
 use super::world::{ClusterWorld, RELAY};
 use crate::crypto::{Crypto, Pure};
 use crate::identity::{BotId, Identity};
-use crate::link::{Code, Fault};
 use crate::protocol::cluster::directory::{ClusterMember, Edition, SignedDirectory, signed};
 use crate::protocol::cluster::links::LinkErrand;
 use crate::protocol::cluster::message::{ClusterMessage, Inquiry, Newcomer};
 use crate::protocol::cluster::{ClusterEvent, Term};
+use crate::protocol::link::{Code, Fault};
 
 const ROOM: u8 = 81;
 const EXPECT: u8 = 83;

@@ -6,11 +6,11 @@ use alloc::vec::Vec;
 use super::SECOND;
 use super::world::{ClusterWorld, RELAY};
 use crate::identity::BotId;
-use crate::link::Code;
 use crate::protocol::cluster::joining::PlaceSearch;
 use crate::protocol::cluster::links::LinkErrand;
 use crate::protocol::cluster::message::ClusterMessage;
 use crate::protocol::cluster::{ClusterError, ClusterEvent, MAX_CLUSTER};
+use crate::protocol::link::Code;
 
 const ROOM: u8 = 81;
 const EXPECT: u8 = 83;

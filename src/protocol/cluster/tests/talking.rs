@@ -10,11 +10,11 @@ use super::SECOND;
 use super::world::{ClusterWorld, RELAY};
 use crate::crypto::{self, Pure, Random};
 use crate::identity::{BotId, Identity};
-use crate::link::Code;
 use crate::protocol::cluster::calls::SealedNote;
 use crate::protocol::cluster::links::LinkErrand;
 use crate::protocol::cluster::message::ClusterMessage;
 use crate::protocol::cluster::{ClusterAction, ClusterError, ClusterEvent, MAX_TEXT};
+use crate::protocol::link::Code;
 
 const PARCEL: u8 = 92;
 const POLL: u8 = 94;

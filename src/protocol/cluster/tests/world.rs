@@ -13,10 +13,10 @@ use bytes::Bytes;
 use crate::crypto::Pure;
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::ids::LinkId;
-use crate::link::{Code, Fault};
 use crate::protocol::cluster::{
     Cluster, ClusterAction, ClusterConfig, ClusterEvent, Directory, Knock,
 };
+use crate::protocol::link::{Code, Fault};
 use crate::time::{Instant, Now, UnixMillis};
 
 pub(super) const RELAY: usize = 0;

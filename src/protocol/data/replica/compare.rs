@@ -9,11 +9,11 @@ use super::events::DataEvent;
 use super::message::DataMessage;
 use super::peers::DataPeer;
 use super::{DataRefusal, Replica};
-use crate::data::EntryHeader;
-use crate::data::store::Verdict;
-use crate::data::sync::{self, Asker, End, Found, Progress};
 use crate::identity::BotId;
 use crate::ids::LinkId;
+use crate::protocol::data::EntryHeader;
+use crate::protocol::data::store::Verdict;
+use crate::protocol::data::sync::{self, Asker, End, Found, Progress};
 use crate::time::Instant;
 
 /// How long a holder may say nothing.

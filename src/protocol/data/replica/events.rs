@@ -4,10 +4,10 @@ use alloc::boxed::Box;
 
 use bytes::Bytes;
 
-use crate::data::store::StoreEvent;
-use crate::data::{KeyId, Root, ValueHash};
 use crate::identity::BotId;
 use crate::ids::LinkId;
+use crate::protocol::data::store::StoreEvent;
+use crate::protocol::data::{KeyId, Root, ValueHash};
 
 /// What to do. Exhaustive on purpose: each is an obligation.
 #[derive(Clone, Debug, PartialEq, Eq)]

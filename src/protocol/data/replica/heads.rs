@@ -10,12 +10,12 @@ use super::Replica;
 use super::events::{DataAction, DataEvent, Disagreement, MergeReport};
 use super::message::DataMessage;
 use super::poll::DataHead;
-use crate::budget::Rate;
-use crate::data::store::Verdict;
-use crate::data::sync::End;
-use crate::data::{EntryHeader, EntryVersion, Root};
 use crate::ids::LinkId;
+use crate::protocol::data::store::Verdict;
+use crate::protocol::data::sync::End;
+use crate::protocol::data::{EntryHeader, EntryVersion, Root};
 use crate::time::UnixMillis;
+use crate::util::token_bucket::Rate;
 
 /// Entries that came by a comparison and go on live: what a bot wrote while it was away. For more the neighbours compare too,
 /// which costs less when they have most of it.
@@ -38,7 +38,7 @@ const MAX_PAUSE: Duration = Duration::from_secs(3_600);
 const ALARM: Duration = Duration::from_secs(300);
 
 /// How far ahead of a bot's clock entries are compared: what is further ahead is taken by some already, and by others soon.
-const AHEAD_MS: u64 = crate::data::MAX_AHEAD_MS / 2;
+const AHEAD_MS: u64 = crate::protocol::data::MAX_AHEAD_MS / 2;
 
 impl MergeReport {
     pub(super) fn count(&mut self, verdict: &Verdict) {

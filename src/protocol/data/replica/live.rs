@@ -5,8 +5,8 @@ use alloc::collections::VecDeque;
 use bytes::Bytes;
 
 use super::message::{DataMessage, PAYLOAD};
-use crate::data::EntryHeader;
 use crate::ids::LinkId;
+use crate::protocol::data::EntryHeader;
 
 /// Entries that wait for the slowest neighbour: 4,096, some seconds of a busy community. Who falls behind that compares.
 const MAX_WAITING: usize = 4_096;

@@ -3,8 +3,8 @@
 use bytes::{Bytes, BytesMut};
 
 use super::poll::{Claim, DataHead, Poll};
-use crate::data::sync::MAX_SYNC;
-use crate::data::{KeyId, ValueHash};
+use crate::protocol::data::sync::MAX_SYNC;
+use crate::protocol::data::{KeyId, ValueHash};
 use crate::wire::number::data::{ANSWER, ASK, CLAIM, ENTRY, HERE, POLL, VALUE, WANT};
 use crate::wire::{CborError, CborReader, CborWriter, FixedReader, LayoutError};
 

@@ -40,13 +40,13 @@ use watermark::Watermark;
 
 use super::store::{Store, StoreAction, StoreEvent, Verdict, WriteError};
 use super::{EntryHeader, MemberStanding, Members, Mode, Namespaces, Value, ValueHash};
-use crate::brief::brief_debug;
-use crate::budget::{Budget, Rate};
 use crate::crypto::{Crypto, Random, Signer};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::ids::LinkId;
+use crate::macros::brief_debug;
 use crate::protocol::{Machine, OpenLink};
 use crate::time::{Instant, Now, UnixMillis};
+use crate::util::token_bucket::{Budget, Rate};
 
 /// The host is not woken more often.
 const MIN_SLEEP: Duration = Duration::from_millis(5);

@@ -8,11 +8,11 @@ use super::live::{Outgoing, Updates};
 use super::message::DataMessage;
 use super::poll::DataHead;
 use super::values::Parcels;
-use crate::budget::{Budget, Rate};
-use crate::data::{KeyId, Root};
 use crate::identity::BotId;
 use crate::ids::LinkId;
+use crate::protocol::data::{KeyId, Root};
 use crate::time::Instant;
+use crate::util::token_bucket::{Budget, Rate};
 
 /// Work that a neighbour may cause: 2,000 entries a second, a tenth of a core for their signatures; a burst of ten seconds.
 const WORK: Rate = Rate {

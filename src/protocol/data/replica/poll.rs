@@ -3,9 +3,9 @@
 use alloc::vec::Vec;
 
 use crate::crypto::{Crypto, Signer, sha256};
-use crate::data::{EntryVersion, Root};
 use crate::identity::{BotId, CommunityId};
 use crate::ids::hash_name;
+use crate::protocol::data::{EntryVersion, Root};
 use crate::time::UnixMillis;
 use crate::wire::{FixedReader, LayoutError};
 

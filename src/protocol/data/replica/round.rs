@@ -11,10 +11,10 @@ use super::peers::DataPeer;
 use super::poll::{Claim, DataHead, Poll, PollId};
 use super::relay::{ALL_ANSWER, Admission, NextHop, is_drawn};
 use super::{DataRefusal, Replica, SyncState};
-use crate::data::EntryVersion;
-use crate::data::sync::End;
 use crate::identity::BotId;
 use crate::ids::LinkId;
+use crate::protocol::data::EntryVersion;
+use crate::protocol::data::sync::End;
 use crate::time::{Instant, UnixMillis};
 
 /// How long answers are waited for.

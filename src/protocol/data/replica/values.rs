@@ -12,10 +12,10 @@ use bytes::{Bytes, BytesMut};
 
 use super::message::{DataMessage, PAYLOAD};
 use super::{DataAction, DataEvent, DataRefusal, Replica};
-use crate::data::sync::SyncSide;
-use crate::data::{EntryHeader, KeyId, Value, ValueHash};
 use crate::ids::LinkId;
-use crate::record;
+use crate::protocol::data::sync::SyncSide;
+use crate::protocol::data::{EntryHeader, KeyId, Value, ValueHash};
+use crate::storage;
 use crate::time::Instant;
 
 /// How the names of the records of values begin.
@@ -50,7 +50,7 @@ fn name(hash: &ValueHash) -> Name {
 }
 
 pub(super) fn record_key(hash: &ValueHash) -> Bytes {
-    record::key(RECORD, &name(hash))
+    storage::key(RECORD, &name(hash))
 }
 
 fn name_of(key: &[u8]) -> Option<Name> {
@@ -339,7 +339,7 @@ impl Replica {
         }
         for name in useless {
             self.values.held.remove(&name);
-            self.persist(record::key(RECORD, &name), Bytes::new());
+            self.persist(storage::key(RECORD, &name), Bytes::new());
         }
     }
 

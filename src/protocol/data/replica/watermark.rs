@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 
-use crate::data::EntryVersion;
+use crate::protocol::data::EntryVersion;
 use crate::time::Instant;
 
 /// Half of the time that an entry gets to reach everybody: a tree of a thousand bots has ten hops of a tenth of a second.

@@ -4,8 +4,8 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use crate::data::{EntryHeader, EntryVersion, Rule, Value};
 use crate::identity::BotId;
+use crate::protocol::data::{EntryHeader, EntryVersion, Rule, Value};
 
 /// What became of an entry that came from somebody else. Exhaustive on purpose: each is to be acted on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,12 +53,12 @@ pub enum WriteError {
     /// There is nothing under the key.
     #[error("there is nothing to delete")]
     Nothing,
-    /// It has so many keys in this namespace, as many as its [`Quota`](crate::data::Quota) has entries.
+    /// It has so many keys in this namespace, as many as its [`Quota`](crate::protocol::data::Quota) has entries.
     #[error(
         "this bot has {0} keys here, as many as it may: delete some, or declare a quota with more `entries` in every bot"
     )]
     Entries(u32),
-    /// The values of its keys in this namespace would have more than so many bytes, which its [`Quota`](crate::data::Quota) allows.
+    /// The values of its keys in this namespace would have more than so many bytes, which its [`Quota`](crate::protocol::data::Quota) allows.
     #[error(
         "this bot's values here may have {0} bytes together: delete some, or declare a quota with more `bytes` in every bot"
     )]
@@ -70,7 +70,7 @@ pub enum WriteError {
          declare a quota with more `entries` in every bot"
     )]
     Deleted(u32),
-    /// It has written so often within an hour, as its [`Quota`](crate::data::Quota) allows; deleting goes on for a while.
+    /// It has written so often within an hour, as its [`Quota`](crate::protocol::data::Quota) allows; deleting goes on for a while.
     #[error(
         "this bot has written here {0} times within an hour, as often as it may: wait, or declare a quota with more `writes_per_hour` in \
          every bot"

@@ -9,10 +9,10 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::Store;
-use crate::data::header::{EntryHeader, Value};
-use crate::data::ids::{EntryVersion, KeyId};
-use crate::data::namespace::{FLOOR, MemberStanding, Rule, Space};
 use crate::identity::BotId;
+use crate::protocol::data::header::{EntryHeader, Value};
+use crate::protocol::data::ids::{EntryVersion, KeyId};
+use crate::protocol::data::namespace::{FLOOR, MemberStanding, Rule, Space};
 use crate::time::UnixMillis;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;

@@ -6,10 +6,10 @@ use core::cmp::Ordering;
 use core::ops::Bound;
 
 use super::order::{Gap, Sorted};
-use crate::data::header::{EntryHeader, Places};
-use crate::data::ids::{EntryVersion, KeyId};
-use crate::data::namespace::{Namespaces, Space};
 use crate::identity::BotId;
+use crate::protocol::data::header::{EntryHeader, Places};
+use crate::protocol::data::ids::{EntryVersion, KeyId};
+use crate::protocol::data::namespace::{Namespaces, Space};
 use crate::time::UnixMillis;
 
 /// Where a header lies, as long as it lies there.

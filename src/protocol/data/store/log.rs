@@ -3,8 +3,8 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use crate::data::tree::{TreeChange, TreeEntry};
-use crate::data::{EntryVersion, KeyId};
+use crate::protocol::data::tree::{TreeChange, TreeEntry};
+use crate::protocol::data::{EntryVersion, KeyId};
 
 /// Changes that are remembered: half a minute of a community that writes 100 entries in a second, less than a MiB.
 pub(super) const KEPT_CHANGES: usize = 4096;

@@ -33,9 +33,9 @@ use super::header::{EntryHeader, Places, Value};
 use super::ids::{EntryVersion, KeyId};
 use super::namespace::{FLOOR, MemberStanding, Members, Mode, Namespaces, Space};
 use super::tree::{Insertion, Root, Tree, TreeEntry};
-use crate::brief::brief_debug;
 use crate::crypto::{Crypto, Signer};
 use crate::identity::{BotId, CommunityId, Identity};
+use crate::macros::brief_debug;
 use crate::time::UnixMillis;
 
 /// How long after its time a former member's entries count: as long as it takes until everybody knows that it left. It could give

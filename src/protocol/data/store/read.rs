@@ -5,9 +5,9 @@ use alloc::vec::Vec;
 
 use super::write::check_value;
 use super::{By, Reading, Store, Why, WriteError};
-use crate::data::header::{EntryHeader, Value, is_key};
-use crate::data::namespace::{MemberStanding, Mode, Rule, Space};
 use crate::identity::BotId;
+use crate::protocol::data::header::{EntryHeader, Value, is_key};
+use crate::protocol::data::namespace::{MemberStanding, Mode, Rule, Space};
 use crate::time::UnixMillis;
 
 impl Store {

@@ -8,12 +8,12 @@ use bytes::Bytes;
 use super::waiting::{Parked, Ticket, ticket};
 use super::{Store, StoreAction};
 use crate::crypto::{Crypto, sha256};
-use crate::data::header::{EntryHeader, Value};
-use crate::data::ids::{KeyId, ValueHash};
-use crate::data::namespace::{Namespaces, Space};
-use crate::data::tree::{Tree, TreeEntry};
 use crate::identity::{BotId, CommunityId, Identity};
-use crate::record;
+use crate::protocol::data::header::{EntryHeader, Value};
+use crate::protocol::data::ids::{KeyId, ValueHash};
+use crate::protocol::data::namespace::{Namespaces, Space};
+use crate::protocol::data::tree::{Tree, TreeEntry};
+use crate::storage;
 use crate::wire::{FixedReader, LayoutError};
 
 const ENTRY: &str = "data/entry/";
@@ -25,7 +25,7 @@ pub(super) type OverrideName = (Space, String, Option<BotId>);
 
 /// 24 bytes of a hash in a record's key: short enough for every host, and no two are ever alike.
 fn named(kind: &str, hash: &[u8; 32]) -> Bytes {
-    record::key(kind, &hash[..24])
+    storage::key(kind, &hash[..24])
 }
 
 impl Store {
@@ -49,7 +49,7 @@ impl Store {
             let Some(kind) = kind.filter(|_| !value.is_empty()) else {
                 continue;
             };
-            let body = record::open(&store.own, &key, &value).map_err(|_| LayoutError);
+            let body = storage::open(&store.own, &key, &value).map_err(|_| LayoutError);
             let read = body.and_then(|body| match kind {
                 ENTRY => store.restore_entry(FixedReader::new(&body), &mut entries),
                 PARKED => store.restore_parked(FixedReader::new(&body)),
@@ -142,7 +142,7 @@ impl Store {
     }
 
     fn persist(&mut self, key: Bytes, body: &[u8]) {
-        let value = record::close(&self.own, &key, body);
+        let value = storage::close(&self.own, &key, body);
         self.outbox.push_back(StoreAction::Persist { key, value });
     }
 

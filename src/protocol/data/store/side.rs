@@ -3,9 +3,9 @@
 use bytes::Bytes;
 
 use super::Store;
-use crate::data::EntryHeader;
-use crate::data::sync::{Found, SyncSide};
-use crate::data::tree::{Tree, TreeEntry};
+use crate::protocol::data::EntryHeader;
+use crate::protocol::data::sync::{Found, SyncSide};
+use crate::protocol::data::tree::{Tree, TreeEntry};
 
 impl SyncSide for Store {
     fn tree(&mut self) -> &mut Tree {

@@ -2,8 +2,8 @@
 
 use alloc::collections::BTreeMap;
 
-use crate::data::{EntryHeader, EntryVersion, HeaderHash};
 use crate::identity::BotId;
+use crate::protocol::data::{EntryHeader, EntryVersion, HeaderHash};
 
 /// Most entries of one author that wait to be taken: whose clock is right has none, and what finds no room comes again with the next
 /// synchronisation.

@@ -4,11 +4,11 @@ use alloc::vec::Vec;
 
 use super::waiting::{Parked, Ticket, ticket};
 use super::{Store, StoreAction, WriteError};
-use crate::data::clock::{is_ahead, next_version};
-use crate::data::header::{Draft, EntryHeader, MAX_INSIDE, MAX_VALUE, Value, is_key};
-use crate::data::ids::EntryVersion;
-use crate::data::namespace::{FLOOR, MemberStanding, Rule, Space};
 use crate::identity::BotId;
+use crate::protocol::data::clock::{is_ahead, next_version};
+use crate::protocol::data::header::{Draft, EntryHeader, MAX_INSIDE, MAX_VALUE, Value, is_key};
+use crate::protocol::data::ids::EntryVersion;
+use crate::protocol::data::namespace::{FLOOR, MemberStanding, Rule, Space};
 use crate::time::UnixMillis;
 
 const HOUR_MS: u64 = 60 * 60 * 1000;

@@ -7,8 +7,8 @@ use bytes::Bytes;
 
 use super::encoding::{SyncAnswer, SyncQuestion, Tag};
 use super::{Found, Overview, SyncSide, below, overview};
-use crate::data::KeyId;
-use crate::data::tree::{CELLS, Label, Prefix, SketchShape, TreeChange, TreeEntry};
+use crate::protocol::data::KeyId;
+use crate::protocol::data::tree::{CELLS, Label, Prefix, SketchShape, TreeChange, TreeEntry};
 use crate::wire::LayoutError;
 
 /// How far a comparison is.

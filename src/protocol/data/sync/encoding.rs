@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use super::{Found, MAX_SYNC, Overview, SyncSide};
 use crate::crypto::sha256;
-use crate::data::KeyId;
-use crate::data::tree::{Label, Prefix, SketchShape, Spot, TreeEntry};
+use crate::protocol::data::KeyId;
+use crate::protocol::data::tree::{Label, Prefix, SketchShape, Spot, TreeEntry};
 use crate::wire::{FixedReader, LayoutError};
 
 /// What an answer names its question by.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::encoding::{SyncAnswer, SyncQuestion, Tag, pack, unpack};
 use super::{Found, MAX_SYNC, SyncSide, overview};
-use crate::data::tree::{Label, Prefix, SketchShape, TreeEntry};
+use crate::protocol::data::tree::{Label, Prefix, SketchShape, TreeEntry};
 use crate::wire::LayoutError;
 
 /// Most entries whose sketch is computed for one question, a fraction of a millisecond's work.

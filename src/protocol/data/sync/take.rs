@@ -8,8 +8,8 @@ use bytes::Bytes;
 use super::asker::{AskedAbout, Asker, End, MAX_LISTED, Todo, change};
 use super::encoding::{self, SyncAnswer};
 use super::{Found, Overview, SyncSide};
-use crate::data::KeyId;
-use crate::data::tree::{Label, Prefix, SketchShape, Spot, TreeChange, TreeEntry};
+use crate::protocol::data::KeyId;
+use crate::protocol::data::tree::{Label, Prefix, SketchShape, Spot, TreeChange, TreeEntry};
 use crate::wire::LayoutError;
 
 /// Most entries that wait for a label.

@@ -17,7 +17,7 @@ pub use label::{BUCKET, Label, Root};
 pub(crate) use sketch::{CELLS, Sketch, SketchMarks, SketchShape, Spot, Symbols};
 
 use super::KeyId;
-use crate::brief::brief_debug;
+use crate::macros::brief_debug;
 use trie::Trie;
 
 /// A set of entries, one for each key, whose [`Root`] depends on nothing but the entries: not on their order, and not on what

@@ -386,7 +386,7 @@ impl Sketch {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::data::{EntryVersion, HeaderHash, KeyId};
+    use crate::protocol::data::{EntryVersion, HeaderHash, KeyId};
 
     fn entry(seed: u64, version: u64) -> TreeEntry {
         let hash = |n: u64| crate::crypto::sha256(&[&n.to_be_bytes()]);

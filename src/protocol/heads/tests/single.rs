@@ -332,7 +332,7 @@ fn nothing_is_said_before_the_start_is_written_down() {
 #[test]
 fn h13_a_bot_with_an_older_copy_of_its_records_is_told_so_by_its_neighbours() {
     let record = |boot: u64, seq: u32| {
-        crate::record::close(
+        crate::storage::close(
             &id(0),
             Heads::RECORD,
             &[&boot.to_be_bytes()[..], &seq.to_be_bytes()].concat(),

@@ -10,7 +10,7 @@ use super::super::invitation::line_of;
 use super::super::tokens::Invitations;
 use super::super::*;
 use crate::identity::{BotId, CommunityId, IdError, Identity};
-use crate::ledger::{HeaderId, Height, Place};
+use crate::protocol::ledger::{HeaderId, Height, Place};
 use crate::time::UnixMillis;
 use crate::wire::LayoutError;
 

@@ -10,7 +10,7 @@ use super::super::*;
 use crate::crypto::{Crypto, ToyCrypto};
 use crate::identity::{BotId, Identity};
 use crate::ids::LinkId;
-use crate::ledger::{
+use crate::protocol::ledger::{
     Ask, Founding, Genesis, Journal, Ledger, LedgerAction, LedgerEvent, LedgerMessage, Preset,
     Rules,
 };
@@ -300,9 +300,9 @@ fn an_invited_newcomer_reads_the_story_applies_and_is_a_member() {
     assert!(told.contains(&refusal), "{told:?}");
 }
 
-fn application_of(seed: u8, invitation: &Invitation) -> crate::ledger::Application {
+fn application_of(seed: u8, invitation: &Invitation) -> crate::protocol::ledger::Application {
     let signer = ToyCrypto.signer(identity(seed).seed());
-    crate::ledger::Application::new(
+    crate::protocol::ledger::Application::new(
         &invitation.community(),
         id(seed),
         invitation.inviter(),

@@ -40,13 +40,13 @@ use super::consensus::{Promises, view_time_ms};
 use super::ids::{HeaderId, Height, Place, StatementId, View};
 use super::state::{LedgerState, Standing};
 use super::statement::{Body, Statement, StatementKind, Vote};
-use crate::brief::brief_debug;
-use crate::budget::Budget;
 use crate::crypto::{Crypto, Random, Signer};
 use crate::identity::{BotId, Identity};
 use crate::ids::LinkId;
+use crate::macros::brief_debug;
 use crate::protocol::{Machine, OpenLink};
 use crate::time::{Instant, Now, UnixMillis};
+use crate::util::token_bucket::Budget;
 
 /// Heights whose states are kept: peers may stand there.
 const KEPT_STATES: usize = 8;

@@ -15,11 +15,11 @@ use super::super::state::LedgerState;
 use super::super::statement::{Ask, Ballot, Body, MAX_ANSWERS, Statement, StatementKind, Vote};
 use super::pool::{Slot, number, slot};
 use super::{Ledger, LedgerEvent, Question};
-use crate::budget::{Budget, Rate};
 use crate::crypto::sha256;
 use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::time::{Instant, UnixMillis};
+use crate::util::token_bucket::{Budget, Rate};
 
 /// Ballots, or questions, of an author that are passed on at once at each height, and then in each span.
 const IN_HAND: Rate = Rate {

@@ -14,7 +14,7 @@ use super::pool::number;
 use super::{Ledger, LedgerAction, Lost};
 use crate::crypto::Crypto;
 use crate::identity::{BotId, Identity};
-use crate::record::{self, Unreadable};
+use crate::storage::{self, Unreadable};
 use crate::time::UnixMillis;
 use crate::wire::{FixedReader, LayoutError};
 
@@ -68,7 +68,7 @@ pub(super) fn height_key(kind: &str, height: Height) -> Bytes {
 }
 
 pub(super) fn statement_key(id: &StatementId) -> Bytes {
-    record::key(STATEMENT, &id.0[..20])
+    storage::key(STATEMENT, &id.0[..20])
 }
 
 impl Ledger {
@@ -87,7 +87,7 @@ impl Ledger {
         let mut ours: BTreeMap<Bytes, Bytes> = BTreeMap::new();
         for (key, value) in records {
             if key.starts_with(b"ledger/") && !value.is_empty() {
-                let body = record::open(&identity.id(), &key, &value)
+                let body = storage::open(&identity.id(), &key, &value)
                     .map_err(|why| RestoreError::of(&key, why))?;
                 ours.insert(key, body);
             }
@@ -177,7 +177,7 @@ impl Ledger {
         let value = if body.is_empty() {
             body
         } else {
-            record::close(&self.own, &key, &body)
+            storage::close(&self.own, &key, &body)
         };
         self.writes += 1;
         self.outbox.push_back(LedgerAction::Persist {

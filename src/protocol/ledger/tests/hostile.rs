@@ -180,7 +180,7 @@ fn i16_a_leader_that_hurries_or_hides_votes_finds_nobody_to_sign() {
         .iter()
         .filter(|(key, _)| key.starts_with(b"ledger/statement/"));
     let bodies =
-        records.filter_map(|(key, value)| crate::record::open(&id(asker), key, value).ok());
+        records.filter_map(|(key, value)| crate::storage::open(&id(asker), key, value).ok());
     let mut held: Vec<Statement> = bodies
         .filter_map(|body| Statement::read(state.community(), body.slice(8..)).ok())
         .collect();

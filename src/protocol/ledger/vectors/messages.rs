@@ -4,7 +4,7 @@ use bytes::BytesMut;
 
 use super::*;
 use crate::ids::LinkId;
-use crate::join::{JoinMessage, Receipt, Token};
+use crate::protocol::join::{JoinMessage, Receipt, Token};
 
 fn name(n: u8) -> StatementId {
     StatementId([n; 32])

@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::live::{LiveName, Spread, SpreadAction, SpreadMessage};
+use crate::protocol::live::{LiveName, Spread, SpreadAction, SpreadMessage};
 use alloc::collections::BTreeMap;
 
 #[derive(Clone, Debug, PartialEq, Eq)]

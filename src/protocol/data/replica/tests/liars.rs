@@ -6,8 +6,8 @@ use core::cell::RefCell;
 use super::town::*;
 use super::*;
 use crate::crypto::ToyCrypto;
-use crate::data::header::Draft;
-use crate::data::{EntryVersion, Root, Value};
+use crate::protocol::data::header::Draft;
+use crate::protocol::data::{EntryVersion, Root, Value};
 use crate::wire::FixedReader;
 
 const SOON: Duration = Duration::from_secs(90);
@@ -375,12 +375,12 @@ fn count(town: &mut ReplicaTown, bot: usize, author: usize) -> usize {
 fn let_lie(town: &mut ReplicaTown, liar: usize) {
     town.crash(liar, 0);
     let (now, members) = (town.clock(liar), town.all());
-    let nothing = crate::data::Quota {
+    let nothing = crate::protocol::data::Quota {
         entries: 0,
         ..Default::default()
     };
     let spaces = Namespaces::default()
-        .declare("notes", crate::data::Rule::Own, nothing)
+        .declare("notes", crate::protocol::data::Rule::Own, nothing)
         .expect("a good name");
     let (mut replica, _) = Replica::restore(
         Arc::new(ToyCrypto),
@@ -457,7 +457,7 @@ fn what_was_deleted_long_ago_is_brought_back_by_nobody() {
     town.agree(&[0, 1, 2, 3], SOON);
     let (now, place) = (
         town.clock(0),
-        crate::data::Places::new(&community()).key_id("notes", &identity(0).id(), "key"),
+        crate::protocol::data::Places::new(&community()).key_id("notes", &identity(0).id(), "key"),
     );
     let header = town
         .replica(0)

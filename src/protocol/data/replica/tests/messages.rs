@@ -5,9 +5,9 @@ use serde_json::{Value as Json, json};
 
 use super::*;
 use crate::crypto::{Pure, sha256};
-use crate::data::header::Draft;
-use crate::data::replica::relay::is_drawn;
-use crate::data::{EntryVersion, Places, Quota as Share, Root, Rule};
+use crate::protocol::data::header::Draft;
+use crate::protocol::data::replica::relay::is_drawn;
+use crate::protocol::data::{EntryVersion, Places, Quota as Share, Root, Rule};
 use crate::vectors::{check, hex};
 use crate::wire::FixedReader;
 
@@ -189,7 +189,8 @@ fn question(bot: &mut Replica) -> Bytes {
 fn answer(question: &Bytes) -> Bytes {
     let (mut holder, mut out) = (bot(1), Vec::new());
     assert_eq!(holder.store.merge(now().wall, &inside()), Verdict::New);
-    crate::data::sync::answer(&mut holder.store, question, &mut out).expect("an honest question");
+    crate::protocol::data::sync::answer(&mut holder.store, question, &mut out)
+        .expect("an honest question");
     out.remove(0)
 }
 
@@ -202,7 +203,8 @@ fn all() -> Vec<Example> {
     let mut asker = listener();
     compares(&mut asker);
     let answer = answer(&question(&mut asker));
-    let (hash, length) = crate::data::replica::values::outside(&outside()).expect("it is long");
+    let (hash, length) =
+        crate::protocol::data::replica::values::outside(&outside()).expect("it is long");
     assert_eq!(length as usize, LONG.len());
     let entry = |header: &EntryHeader, value| DataMessage::Entry {
         header: header.bytes().clone(),
@@ -379,7 +381,8 @@ fn refused() -> Vec<Json> {
         bytes
     };
     let entry = |header: &EntryHeader| raw(42, &[header.bytes(), &[]]);
-    let (hash, _) = crate::data::replica::values::outside(&outside()).expect("it is long");
+    let (hash, _) =
+        crate::protocol::data::replica::values::outside(&outside()).expect("it is long");
     let value = |at: u64, bytes: &[u8]| {
         let mut out = BytesMut::new();
         crate::wire::CborWriter(&mut out)

@@ -8,7 +8,7 @@ use bytes::BytesMut;
 
 use super::*;
 use crate::crypto::{ToyCrypto, sha256};
-use crate::data::{Quota as Share, Rule};
+use crate::protocol::data::{Quota as Share, Rule};
 use crate::wire::MessageKind;
 
 pub(super) const START: u64 = 20_000 * 24 * 3_600 * 1000;

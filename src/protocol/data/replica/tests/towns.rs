@@ -2,7 +2,7 @@
 
 use super::town::*;
 use super::*;
-use crate::data::store::StoreEvent;
+use crate::protocol::data::store::StoreEvent;
 
 fn all(town: &ReplicaTown) -> Vec<usize> {
     (0..town.bots.len()).collect()

@@ -2,10 +2,10 @@
 
 use super::town::*;
 use super::*;
-use crate::data::replica::values::record_key;
-use crate::data::sync::SyncSide;
+use crate::protocol::data::replica::values::record_key;
+use crate::protocol::data::sync::SyncSide;
 
-const LONG: usize = crate::data::MAX_VALUE;
+const LONG: usize = crate::protocol::data::MAX_VALUE;
 
 fn value(seed: u8, length: usize) -> Bytes {
     (0..length)

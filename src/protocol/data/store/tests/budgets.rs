@@ -101,7 +101,7 @@ fn what_cannot_be_written_changes_nothing() {
     let now = T0;
     let long = Value::Outside {
         length: 65_025,
-        hash: crate::data::ValueHash([0; 32]),
+        hash: crate::protocol::data::ValueHash([0; 32]),
     };
     for (namespace, key, value, end, error) in [
         ("nowhere", "key", inside("x"), None, WriteError::Namespace),

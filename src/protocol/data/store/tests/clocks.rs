@@ -38,7 +38,7 @@ fn an_entry_of_tomorrow_waits_for_its_time() {
         "once"
     );
     assert!(store.is_empty() && store.parked().eq([&header]));
-    let due = UnixMillis(tomorrow.0 - crate::data::MAX_AHEAD_MS);
+    let due = UnixMillis(tomorrow.0 - crate::protocol::data::MAX_AHEAD_MS);
     assert_eq!(store.wake_at(), Some(due));
     store.handle_tick(UnixMillis(due.0 - 1));
     assert_eq!(drain(&mut store), []);
@@ -54,7 +54,7 @@ fn an_entry_of_tomorrow_waits_for_its_time() {
 #[test]
 fn an_entry_within_ten_minutes_is_taken_at_once() {
     let mut store = store(1);
-    let last = after(crate::data::MAX_AHEAD_MS);
+    let last = after(crate::protocol::data::MAX_AHEAD_MS);
     assert_eq!(
         store.merge(T0, &said(2, last, "notes", "a", &is("x"))),
         Verdict::New

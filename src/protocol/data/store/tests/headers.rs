@@ -71,7 +71,7 @@ fn a_value_is_inside_or_outside_by_its_length() {
     assert!(matches!(long, Value::Outside { length: 33, .. }));
     assert_eq!(long.hash().0, *blake3::hash(&[7; 33]).as_bytes());
     assert!(
-        Value::of(&[7; crate::data::MAX_VALUE]).is_some()
-            && Value::of(&[7; crate::data::MAX_VALUE + 1]).is_none()
+        Value::of(&[7; crate::protocol::data::MAX_VALUE]).is_some()
+            && Value::of(&[7; crate::protocol::data::MAX_VALUE + 1]).is_none()
     );
 }

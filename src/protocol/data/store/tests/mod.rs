@@ -19,8 +19,8 @@ use bytes::Bytes;
 
 use super::*;
 use crate::crypto::{Counting, Pure, ToyCrypto, ToySigner};
-use crate::data::header::Draft;
-use crate::data::namespace::{Quota, Rule};
+use crate::protocol::data::header::Draft;
+use crate::protocol::data::namespace::{Quota, Rule};
 
 pub(super) const DAY: u64 = 24 * 60 * 60 * 1000;
 pub(super) const MINUTE: u64 = 60 * 1000;

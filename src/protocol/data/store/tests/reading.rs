@@ -1,7 +1,7 @@
 //! What holds under a key, whose word it is, and why.
 
 use super::*;
-use crate::data::sync::{Found, SyncSide};
+use crate::protocol::data::sync::{Found, SyncSide};
 
 fn merge(store: &mut Store, headers: &[EntryHeader]) {
     for header in headers {

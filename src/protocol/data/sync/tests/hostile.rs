@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use super::super::encoding::{SyncAnswer, SyncQuestion, Tag, pack};
 use super::*;
-use crate::data::tree::{Label, SketchShape, Spot};
+use crate::protocol::data::tree::{Label, SketchShape, Spot};
 
 /// A comparison with somebody who says what it likes, from the question and from an honest answer: the end, the questions that it
 /// took, and the asker.

@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 use super::*;
 use crate::crypto::sha256;
-use crate::data::{EntryVersion, HeaderHash, Insertion, KeyId};
+use crate::protocol::data::{EntryVersion, HeaderHash, Insertion, KeyId};
 
 const SEED: [u8; 32] = [7; 32];
 

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::super::encoding::{SyncAnswer, SyncQuestion, Tag, pack};
 use super::*;
-use crate::data::tree::{Label, SketchShape, Spot};
+use crate::protocol::data::tree::{Label, SketchShape, Spot};
 use crate::vectors::{check, hex};
 
 /// The entry with this number in the vectors of the tree.

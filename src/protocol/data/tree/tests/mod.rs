@@ -8,7 +8,7 @@ use core::ops::Range;
 
 use super::*;
 use crate::crypto::sha256;
-use crate::data::{EntryVersion, HeaderHash};
+use crate::protocol::data::{EntryVersion, HeaderHash};
 
 const SEED: [u8; 32] = [7; 32];
 

@@ -4,7 +4,7 @@ use core::cmp::Ordering;
 
 /// What a HEAD is beside the one that is held of its author.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Newness {
+pub enum Newness {
     /// It is newer, or the first.
     New,
     /// It is the same, and came a shorter way.
@@ -16,10 +16,7 @@ pub(crate) enum Newness {
 }
 
 /// Compares a HEAD's version and step with those of the one that is held. A way of unknown length is shorter than none.
-pub(crate) fn newness<V: Ord, S: Ord>(
-    held: Option<(V, Option<S>)>,
-    told: (V, Option<S>),
-) -> Newness {
+pub fn newness<V: Ord, S: Ord>(held: Option<(V, Option<S>)>, told: (V, Option<S>)) -> Newness {
     let Some((version, step)) = held else {
         return Newness::New;
     };

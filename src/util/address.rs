@@ -3,7 +3,7 @@
 use core::net::{IpAddr, Ipv6Addr};
 
 /// For whom an address stands: whoever has one of IPv6 has all that begin with the same 64 bits.
-pub(crate) fn owner(address: IpAddr) -> IpAddr {
+pub fn owner(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64).into(),
         ip => ip,
@@ -11,12 +11,12 @@ pub(crate) fn owner(address: IpAddr) -> IpAddr {
 }
 
 /// Whether two addresses may be one owner's. On one machine all are, and that is where people try things out.
-pub(crate) fn are_near(one: IpAddr, other: IpAddr) -> bool {
+pub fn are_near(one: IpAddr, other: IpAddr) -> bool {
     !one.to_canonical().is_loopback() && owner(one) == owner(other)
 }
 
 /// Whether bots elsewhere may be able to dial it.
-pub(crate) fn is_public(address: IpAddr) -> bool {
+pub fn is_public(address: IpAddr) -> bool {
     match address.to_canonical() {
         IpAddr::V4(ip) => {
             // Carriers give those to many customers behind one public address (RFC 6598).

@@ -7,7 +7,7 @@ use crate::time::Instant;
 /// When each of several things is due. Asking for the earliest costs nothing; a change of another one than the earliest, next
 /// to nothing.
 #[derive(Clone, Debug)]
-pub(crate) struct Deadlines<K> {
+pub struct Deadlines<K> {
     /// By key; 16 bytes each where the key is a number, so that many lie in one cache line.
     all: Vec<(K, Instant)>,
     earliest: Option<Instant>,
@@ -24,7 +24,7 @@ impl<K> Default for Deadlines<K> {
 
 impl<K: Copy + Ord> Deadlines<K> {
     /// Sets, moves or (with `None`) removes the deadline of a key.
-    pub(crate) fn set(&mut self, key: K, at: Option<Instant>) {
+    pub fn set(&mut self, key: K, at: Option<Instant>) {
         let place = self.all.binary_search_by(|(other, _)| other.cmp(&key));
         let old = place.ok().map(|place| self.all[place].1);
         match (place, at) {
@@ -43,7 +43,7 @@ impl<K: Copy + Ord> Deadlines<K> {
     }
 
     /// The deadline of a key.
-    pub(crate) fn get(&self, key: K) -> Option<Instant> {
+    pub fn get(&self, key: K) -> Option<Instant> {
         self.all
             .binary_search_by(|(other, _)| other.cmp(&key))
             .ok()
@@ -52,12 +52,12 @@ impl<K: Copy + Ord> Deadlines<K> {
 
     /// The earliest of all.
     #[must_use]
-    pub(crate) const fn earliest(&self) -> Option<Instant> {
+    pub const fn earliest(&self) -> Option<Instant> {
         self.earliest
     }
 
     /// What is due now, in the order of the keys.
-    pub(crate) fn due(&self, now: Instant) -> impl Iterator<Item = K> {
+    pub fn due(&self, now: Instant) -> impl Iterator<Item = K> {
         let any = self.earliest.is_some_and(|at| at <= now);
         let all = if any { &self.all[..] } else { &[] };
         all.iter()

@@ -6,12 +6,7 @@ use crate::crypto::Random;
 
 /// The wait after `failures` earlier ones: it doubles from `first` to at most `last`, give or take a half, so that those who lost
 /// the same peer do not all come back at once.
-pub(crate) fn wait(
-    first: Duration,
-    last: Duration,
-    failures: u32,
-    random: &mut Random,
-) -> Duration {
+pub fn wait(first: Duration, last: Duration, failures: u32, random: &mut Random) -> Duration {
     let wait = first.saturating_mul(1 << failures.min(16)).min(last);
     let nanos = u64::try_from(wait.as_nanos()).unwrap_or(u64::MAX).max(1);
     Duration::from_nanos((nanos / 2).saturating_add(random.below(nanos)))
