@@ -6,8 +6,7 @@
 mod pair;
 #[path = "support/public_key.rs"]
 mod public_key;
-#[path = "support/timing.rs"]
-mod timing;
+use interbot_testkit::timing;
 
 use interbot::crypto::Pure;
 use std::sync::Arc;

@@ -6,8 +6,7 @@
 #[cfg(feature = "sim")]
 #[path = "support/decision.rs"]
 mod decision;
-#[path = "support/timing.rs"]
-mod timing;
+use interbot_testkit::timing;
 
 use bytes::Bytes;
 use interbot::crypto::{Crypto, Pure, Signer};

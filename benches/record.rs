@@ -6,8 +6,7 @@
 mod pair;
 #[path = "support/record.rs"]
 mod record;
-#[path = "support/timing.rs"]
-mod timing;
+use interbot_testkit::timing;
 
 use aes_gcm::Aes256Gcm;
 use chacha20poly1305::ChaCha20Poly1305;

@@ -98,6 +98,7 @@ impl BotId {
     /// An id that a strict signature check just proved to be a canonical key of no small order, or that this bot wrote down.
     ///
     /// The test for mixed order is left to the list of members that the id is looked up in.
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) const fn proved(bytes: [u8; 32]) -> Self {
         Self(bytes)
     }
@@ -223,6 +224,7 @@ impl Identity {
     }
 
     /// The same once more, for a machine that is made later.
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn again(&self) -> Self {
         Self {
             seed: self.seed.clone(),
@@ -261,6 +263,8 @@ impl Identity {
         crypto.signer(&self.seed)
     }
 
+    /// Returns the secret Ed25519 seed.
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn seed(&self) -> &[u8; 32] {
         &self.seed
     }

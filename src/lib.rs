@@ -181,25 +181,17 @@ macro_rules! promised {
 }
 
 pub mod crypto;
-#[cfg(any(feature = "microblog", feature = "ptpchat", feature = "ws2p"))]
-#[cfg_attr(
-    docsrs,
-    doc(cfg(any(feature = "microblog", feature = "ptpchat", feature = "ws2p")))
-)]
-pub mod dialect;
-#[cfg(feature = "tokio")]
-#[cfg_attr(docsrs, doc(cfg(feature = "tokio")))]
-pub mod host;
 mod identity;
 mod ids;
 #[cfg(feature = "sim")]
 #[cfg_attr(docsrs, doc(cfg(feature = "sim")))]
 pub mod lab;
-mod macros;
+#[doc(hidden)]
+pub mod macros;
 pub mod manual;
 pub mod node;
 pub mod protocol;
-mod storage;
+pub mod storage;
 #[cfg(feature = "trace")]
 #[cfg_attr(docsrs, doc(cfg(feature = "trace")))]
 pub mod tape;
@@ -208,8 +200,6 @@ mod time;
 #[cfg_attr(docsrs, doc(cfg(feature = "trace")))]
 pub mod trace;
 pub mod util;
-#[cfg(test)]
-mod vectors;
 pub mod wire;
 
 // What a host needs, by topic: who is who and when; the node; links and posts; what members say, share and vote on.
@@ -229,8 +219,3 @@ pub use protocol::link::{Binding, CloseReason, Code};
 pub use protocol::live::{Post, PostId};
 pub use protocol::neighbours::NeighbourConfig;
 pub use time::{Instant, Now, UnixMillis};
-
-// Its program needs the ready host.
-#[cfg(all(doctest, feature = "tokio"))]
-#[doc = include_str!("../README.md")]
-struct Readme;

@@ -1,7 +1,9 @@
-//! Short `Debug` output for state machines, without keys.
+//! Macros that the packages of this workspace share. They are not part of the public API.
 
 /// Shows a type by some of its fields, or by what methods of it say.
-macro_rules! brief_debug {
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __brief_debug {
     ($name:ident: $($shown:ident $(($($none:tt)*))?),+) => {
         impl core::fmt::Debug for $name {
             fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
@@ -13,4 +15,30 @@ macro_rules! brief_debug {
     };
 }
 
-pub(crate) use brief_debug;
+pub use __brief_debug as brief_debug;
+
+#[cfg(feature = "tracing")]
+pub use tracing::{debug, trace, warn};
+#[cfg(not(feature = "tracing"))]
+pub use {crate::__no_log as debug, crate::__no_log as trace, crate::__no_log as warn};
+
+/// Stands in for the `tracing` macros if that feature is off.
+///
+/// Accepts fields followed by a literal message. The fields count as used but are not evaluated.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __no_log {
+    ($message:literal $(,)?) => {{}};
+    ($name:ident = ?$value:expr, $($rest:tt)*) => { $crate::__no_log!(@field $value, $($rest)*) };
+    ($name:ident = %$value:expr, $($rest:tt)*) => { $crate::__no_log!(@field $value, $($rest)*) };
+    ($name:ident = $value:expr, $($rest:tt)*) => { $crate::__no_log!(@field $value, $($rest)*) };
+    (?$value:expr, $($rest:tt)*) => { $crate::__no_log!(@field $value, $($rest)*) };
+    (%$value:expr, $($rest:tt)*) => { $crate::__no_log!(@field $value, $($rest)*) };
+    (@field $value:expr, $($rest:tt)*) => {{
+        if false {
+            let _ = &$value;
+        }
+        $crate::__no_log!($($rest)*)
+    }};
+    ($value:expr, $($rest:tt)*) => { $crate::__no_log!(@field $value, $($rest)*) };
+}

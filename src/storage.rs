@@ -11,6 +11,7 @@ use crate::crypto::sha256;
 use crate::identity::BotId;
 
 /// A host that finds a greater one leaves the records alone.
+#[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) const FORMAT: u8 = 1;
 /// The format and the owner.
 const HEAD: usize = 33;
@@ -19,6 +20,7 @@ const HASH: usize = 8;
 
 /// Why a record's value says nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) enum Unreadable {
     /// It was cut off, altered, or written under another key.
     Damaged,
@@ -31,6 +33,7 @@ fn hash(key: &[u8], before: &[u8]) -> [u8; 32] {
 }
 
 /// The key of a record that some bytes of a hash name.
+#[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) fn key(kind: &str, name: &[u8]) -> Bytes {
     let digit = |value: u8| b"0123456789abcdef"[usize::from(value)];
     kind.bytes()
@@ -42,6 +45,7 @@ pub(crate) fn key(kind: &str, name: &[u8]) -> Bytes {
 }
 
 /// Makes the value to be stored under a key.
+#[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) fn close(own: &BotId, key: &[u8], body: &[u8]) -> Bytes {
     let mut value = Vec::with_capacity(HEAD + body.len() + HASH);
     value.push(FORMAT);
@@ -53,11 +57,13 @@ pub(crate) fn close(own: &BotId, key: &[u8], body: &[u8]) -> Bytes {
 }
 
 /// Whose record this is, by its own word.
+#[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) fn owner(value: &[u8]) -> Option<BotId> {
     BotId::from_bytes(*value.get(1..)?.first_chunk()?).ok()
 }
 
 /// Finds what was closed in under this key, and by this bot.
+#[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) fn open(own: &BotId, key: &[u8], value: &Bytes) -> Result<Bytes, Unreadable> {
     let (before, found) = value
         .split_last_chunk::<HASH>()

@@ -5,9 +5,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use interbot::host::{self, Host, HostClock, MemoryStore, RecordStore, Then, Tls};
 use interbot::protocol::ledger::Ledger;
 use interbot::{BotId, Config, Event, Identity, Instant, Node};
+use interbot_host::{self as host, Host, HostClock, MemoryStore, RecordStore, Then, Tls};
 use sha2::{Digest, Sha256};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::JoinHandle;

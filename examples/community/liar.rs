@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use interbot::host::{self, HostClock, Tls};
 use interbot::protocol::link::{Link, LinkKind, LinkStep, Setup, Strings, Times};
 use interbot::{Binding, BotId, CloseReason};
+use interbot_host::{self as host, HostClock, Tls};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// What a liar needs to speak to one member.

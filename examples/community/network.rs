@@ -6,12 +6,12 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use interbot::host::{self, Host, HostClock, MemoryStore, Then, Tls, wall_clock};
 use interbot::protocol::neighbours::Role;
 use interbot::{
     Answer, BotId, Card, CommandEvent, CommandName, CommunityId, Config, Event, Identity, Instant,
     NeighbourConfig, Node, Outcome, PostId, Request, Target, Which, Who,
 };
+use interbot_host::{self as host, Host, HostClock, MemoryStore, Then, Tls, wall_clock};
 use sha2::{Digest, Sha256};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
@@ -178,7 +178,7 @@ fn start(seed: u64, is_plain: bool, bots: usize, clock: HostClock) -> Done<Vec<B
         )
         .announcing(&card)?
         .finding_neighbours(wanted);
-        config.aes = interbot::host::has_aes();
+        config.aes = interbot_host::has_aes();
         let mut node = Node::new(config, identity, host::random_seed(), clock.now());
         let uptime = CommandName::new("uptime")?;
         node.offer(clock.now(), uptime.clone(), "for how long the bot has run")?;

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use interbot::crypto::Pure;
-use interbot::host::{self, Tls};
 use interbot::protocol::ledger::{
     Body, Certificate, Change, Founding, HeaderId, Height, Journal, LedgerMessage, LedgerState,
     Preset, Proof, Rules, Statement, StatementId, View,
@@ -17,6 +16,7 @@ use interbot::{
     Ask, BotId, CloseReason, Code, CommunityId, Config, Event, Genesis, Instant, Invitation,
     JoinState, LedgerEvent, Node, Vote,
 };
+use interbot_host::{self as host, Tls};
 use tokio::task::JoinHandle;
 
 use crate::cast::{Cast, Done, Who};
@@ -304,7 +304,7 @@ impl Story {
             Arc::new(Pure),
             identity,
             self.community(),
-            interbot::host::has_aes(),
+            interbot_host::has_aes(),
             facts,
         )?);
         let signer = identity.signer(&Pure);

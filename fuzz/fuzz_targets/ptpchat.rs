@@ -10,10 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use interbot::crypto::Pure;
-use interbot::dialect::ptpchat::{
+use interbot::{Identity, Instant, Now, UnixMillis};
+use interbot_ptpchat::{
     ChatNode, ChatTransport, Ptpchat, PtpchatAction, PtpchatConfig, PtpchatEvent,
 };
-use interbot::{Identity, Instant, Now, UnixMillis};
 use libfuzzer_sys::fuzz_target;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 

@@ -4,8 +4,8 @@
 //! An input is the number of a kind, and the JSON object.
 #![no_main]
 
-use interbot::dialect::ws2p::{Document, DocumentKind};
 use interbot_fuzz::crypto::Believing;
+use interbot_ws2p::{Document, DocumentKind};
 use libfuzzer_sys::fuzz_target;
 
 const KINDS: [DocumentKind; 6] = [

@@ -1,7 +1,7 @@
 //! Endpoints of Duniter's nodes: what is read is written so that it is read alike, and gives an address of one line.
 #![no_main]
 
-use interbot::dialect::ws2p::Endpoint;
+use interbot_ws2p::Endpoint;
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|line: &str| {

@@ -7,8 +7,8 @@
 use std::alloc::System;
 use std::time::Duration;
 
-use interbot::dialect::ws2p::{Ws2pConfig, Ws2pId};
 use interbot_fuzz::ws2p::Scene;
+use interbot_ws2p::{Ws2pConfig, Ws2pId};
 use libfuzzer_sys::fuzz_target;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 

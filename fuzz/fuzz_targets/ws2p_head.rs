@@ -1,7 +1,7 @@
 //! HEADs of Duniter's nodes: a line has one meaning, and what was read of it gives the same line again.
 #![no_main]
 
-use interbot::dialect::ws2p::HeadLine;
+use interbot_ws2p::HeadLine;
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|line: &str| {

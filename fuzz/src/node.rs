@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use arbitrary::Arbitrary;
 use bytes::{Bytes, BytesMut};
-use interbot::util::token_bucket::Rate;
 use interbot::crypto::Crypto;
 use interbot::node::{AcceptError, DialError, Limits, PersistId, PublishError};
 use interbot::protocol::link::{Link, LinkKind, Side, Strings, Times};
 use interbot::protocol::live::{Counter, Feeds, MAX_POST_BODY, Marks, PostId};
+use interbot::util::token_bucket::Rate;
 use interbot::wire::MessageKind;
 use interbot::{
     Action, Binding, BotId, CloseReason, Code, Config, Event, Instant, LinkId, Node, Output, Post,

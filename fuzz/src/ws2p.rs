@@ -2,10 +2,8 @@
 
 use std::sync::Arc;
 
-use interbot::dialect::ws2p::{
-    BlockSource, Blockstamp, Query, Ws2p, Ws2pAction, Ws2pConfig, Ws2pEvent,
-};
 use interbot::{Identity, Instant, LinkId};
+use interbot_ws2p::{BlockSource, Blockstamp, Query, Ws2p, Ws2pAction, Ws2pConfig, Ws2pEvent};
 
 use crate::crypto::Believing;
 

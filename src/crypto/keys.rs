@@ -25,12 +25,14 @@ const SMALL_ORDER: [[u8; 32]; 5] = [
 ];
 
 /// Whether y < 2^255 − 19; with it, only the keys of small order have a second encoding, and those are refused as weak.
+#[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) fn is_canonical(bytes: &[u8; 32]) -> bool {
     let top = bytes[31] & 0x7f;
     !(top == 0x7f && bytes[1..31].iter().all(|b| *b == 0xff) && bytes[0] >= 0xed)
 }
 
 /// Whether canonical bytes encode a point of small order.
+#[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) fn is_small_order(bytes: &[u8; 32]) -> bool {
     let mut y = *bytes;
     y[31] &= 0x7f;
@@ -38,6 +40,7 @@ pub(crate) fn is_small_order(bytes: &[u8; 32]) -> bool {
 }
 
 /// Whether a key read off the wire is canonical and not of small order.
+#[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) fn may_be_key(bytes: &[u8; 32]) -> bool {
     is_canonical(bytes) && !is_small_order(bytes)
 }

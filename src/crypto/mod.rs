@@ -24,8 +24,10 @@ use sha2::{Digest, Sha256};
 use zeroize::Zeroizing;
 
 pub use keys::are_sound;
+#[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) use keys::{is_canonical, is_small_order, may_be_key};
 pub use pure::Pure;
+#[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) use sealed::{SEAL_LEN, open, seal};
 #[cfg(any(test, feature = "sim"))]
 pub use toy::ToyCrypto;
@@ -151,6 +153,7 @@ fn nonce(counter: u64) -> [u8; 12] {
 }
 
 /// SHA-256 over the parts, one after the other.
+#[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) fn sha256(parts: &[&[u8]]) -> [u8; 32] {
     let mut hash = Sha256::new();
     for part in parts {
@@ -160,11 +163,13 @@ pub(crate) fn sha256(parts: &[&[u8]]) -> [u8; 32] {
 }
 
 /// HKDF-SHA-256, extract.
+#[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) fn extract(salt: &[u8], ikm: &[u8]) -> Zeroizing<[u8; 32]> {
     Zeroizing::new(Hkdf::<Sha256>::extract(Some(salt), ikm).0.into())
 }
 
 /// HKDF-SHA-256, expand to at most 8,160 bytes.
+#[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) fn expand(prk: &[u8; 32], info: &[&[u8]], out: &mut [u8]) {
     Hkdf::<Sha256>::from_prk(prk)
         .expect("a PRK of 32 bytes is long enough for SHA-256")
@@ -174,6 +179,7 @@ pub(crate) fn expand(prk: &[u8; 32], info: &[&[u8]], out: &mut [u8]) {
 
 /// A generator with a purpose: each machine draws from a child stream of the host's seed, so that one machine's draws never
 /// shift another's.
+#[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) struct Random {
     stream: ChaCha20Rng,
     /// Is shown what is no secret.
@@ -181,6 +187,8 @@ pub(crate) struct Random {
 }
 
 impl Random {
+    /// Derives an independent generator for `purpose` from `seed`.
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn child(seed: &[u8; 32], purpose: &str) -> Self {
         let mut key = Zeroizing::new([0; 32]);
         expand(
@@ -191,6 +199,8 @@ impl Random {
         Self::from_seed(&key)
     }
 
+    /// Creates a generator that is keyed directly with `seed`.
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn from_seed(seed: &[u8; 32]) -> Self {
         Self {
             stream: ChaCha20Rng::from_seed(*seed),
@@ -207,6 +217,7 @@ impl Random {
     }
 
     /// Bytes that may be seen: whoever draws a secret says so.
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn fill(&mut self, out: &mut [u8]) {
         self.stream.fill_bytes(out);
         if let Some(crypto) = &self.crypto {
@@ -214,12 +225,16 @@ impl Random {
         }
     }
 
+    /// Returns 32 random bytes that are zeroed on drop.
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn secret(&mut self) -> Zeroizing<[u8; 32]> {
         let mut secret = Zeroizing::new([0; 32]);
         self.stream.fill_bytes(&mut secret[..]);
         secret
     }
 
+    /// Returns a uniformly distributed `u64`.
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn u64(&mut self) -> u64 {
         let mut bytes = self.stream.next_u64().to_be_bytes();
         if let Some(crypto) = &self.crypto {
@@ -229,6 +244,7 @@ impl Random {
     }
 
     /// Uniform below `bound`; 0 when the bound is 0.
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
         // Widening multiplication; its bias of bound / 2^64 is far below anything a host could see.
         u64::try_from((u128::from(self.u64()) * u128::from(bound)) >> 64)
@@ -236,6 +252,7 @@ impl Random {
     }
 
     /// Leaves so many of them, each as likely as the others.
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn thin<T>(&mut self, all: &mut Vec<T>, most: usize) {
         while all.len() > most {
             let one = self.below(all.len() as u64);

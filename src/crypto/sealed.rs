@@ -12,9 +12,11 @@ use zeroize::Zeroizing;
 use super::{Aead, Crypto, Random, Suite, TAG_LEN, expand, extract};
 
 /// What a box takes besides its text: the key of this one box, and a tag.
+#[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) const SEAL_LEN: usize = 32 + TAG_LEN;
 
 /// Seals a text to this key; nothing when it is no key.
+#[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) fn seal(
     crypto: &dyn Crypto,
     random: &mut Random,
@@ -35,6 +37,7 @@ pub(crate) fn seal(
 }
 
 /// Opens a box with the seed of the key that it was sealed to.
+#[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) fn open(
     crypto: &dyn Crypto,
     seed: &[u8; 32],

@@ -30,10 +30,6 @@ pub mod data {}
 pub mod network {}
 
 #[doc = include_str!("links.txt")]
-#[doc = include_str!("cluster.md")]
-pub mod cluster {}
-
-#[doc = include_str!("links.txt")]
 #[doc = include_str!("owners.md")]
 pub mod owners {}
 
@@ -44,33 +40,3 @@ pub mod threats {}
 #[doc = include_str!("links.txt")]
 #[doc = include_str!("host.md")]
 pub mod host {}
-
-#[doc = include_str!("links.txt")]
-#[doc = include_str!("json.md")]
-///
-/// ## A conversation
-///
-/// With a bot that has just founded a community; what differs each time is cut short. A test holds it.
-///
-#[doc = "```json"]
-#[doc = include_str!("../../tests/golden/json_lines.jsonl")]
-#[doc = "```"]
-pub mod json {}
-
-#[cfg(feature = "microblog")]
-#[cfg_attr(docsrs, doc(cfg(feature = "microblog")))]
-#[doc = include_str!("links.txt")]
-#[doc = include_str!("microblog.md")]
-pub mod microblog {}
-
-#[cfg(feature = "ptpchat")]
-#[cfg_attr(docsrs, doc(cfg(feature = "ptpchat")))]
-#[doc = include_str!("links.txt")]
-#[doc = include_str!("ptpchat.md")]
-pub mod ptpchat {}
-
-#[cfg(feature = "ws2p")]
-#[cfg_attr(docsrs, doc(cfg(feature = "ws2p")))]
-#[doc = include_str!("links.txt")]
-#[doc = include_str!("ws2p.md")]
-pub mod ws2p {}

@@ -11,7 +11,6 @@
 //! A machine's `message.rs` has its messages and their `decode`. The router in `node/machines/mod.rs` calls it, and carries out what the
 //! machines ask for; `README.md` there says how to add one.
 
-pub mod cluster;
 pub mod commands;
 pub mod data;
 pub mod heads;

@@ -25,8 +25,10 @@ macro_rules! table {
         }
 
         /// The numbers themselves.
-        pub(crate) mod number {
-            $(pub(crate) mod $numbers { $(pub(crate) const $name: u64 = $number;)* })*
+        #[cfg_attr(not(feature = "internals"), allow(dead_code))]
+        #[allow(missing_docs, reason = "the manual defines each message")]
+        pub mod number {
+            $(pub mod $numbers { $(pub const $name: u64 = $number;)* })*
         }
     };
 }

@@ -12,4 +12,4 @@ pub use cbor::{CborError, CborReader, CborWriter};
 pub use fixed::{FixedReader, LayoutError};
 pub use frame::{Frame, FrameError, FrameKind, FrameReader, HEADER_LEN, MAX_PLAINTEXT, put_header};
 pub use kind::MessageKind;
-pub(crate) use kind::number;
+pub use kind::number;

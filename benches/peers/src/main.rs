@@ -14,8 +14,7 @@ mod public_key;
 mod record;
 mod report;
 mod sync;
-#[path = "../../support/timing.rs"]
-mod timing;
+use interbot_testkit::timing;
 mod tls;
 
 use std::process::ExitCode;

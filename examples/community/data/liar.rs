@@ -1,9 +1,9 @@
 //! What a member says that lies about data.
 
 use bytes::Bytes;
-use interbot::host;
 use interbot::protocol::data::replica::DataHead;
 use interbot::protocol::data::{DataMessage, EntryVersion, Root};
+use interbot_host as host;
 
 /// What it says.
 pub(super) enum Lie {

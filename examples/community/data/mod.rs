@@ -11,7 +11,6 @@ use std::time::Duration;
 use bytes::BytesMut;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use interbot::crypto::Pure;
-use interbot::host::{self, Tls};
 use interbot::protocol::data::replica::DataStatus;
 use interbot::protocol::data::{DataMessage, Root, Value};
 use interbot::protocol::link::{Facts, Setup};
@@ -19,6 +18,7 @@ use interbot::{
     BotId, CloseReason, CommunityId, Config, DataEvent, Event, Instant, Namespaces, Node, Quota,
     Rule, StoreEvent, SyncState,
 };
+use interbot_host::{self as host, Tls};
 use liar::Lie;
 
 use crate::cast::{Cast, Done, Who};
@@ -343,7 +343,7 @@ impl Story {
             Arc::new(Pure),
             self.cast.identity(Eve),
             community,
-            interbot::host::has_aes(),
+            interbot_host::has_aes(),
             Facts::default(),
         )?;
         let call = Call {

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use futures_util::StreamExt;
-use interbot::host::{Community, CommunityEvent, Vote};
+use interbot_host::{Community, CommunityEvent, Vote};
 use irc::client::prelude::*;
 
 type Outcome<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;

@@ -5,7 +5,7 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
-use interbot::host::{
+use interbot_host::{
     BANS, ChatCommands, ChatLine, Community, CommunityBuilder, CommunityError, CommunityEvent,
     HostMask, Mode, Relocation, SpeakingTurn,
 };

@@ -8,7 +8,7 @@ use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
 
-use interbot::host::create_private;
+use interbot_host::create_private;
 use settings::{Settings, TEMPLATE};
 
 const FILE: &str = "irc_bot.toml";

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use interbot::host::HostMask;
+use interbot_host::HostMask;
 use irc::client::prelude::{Config, Message, Prefix};
 use serde::Deserialize;
 

@@ -300,6 +300,7 @@ impl Node {
     }
 
     /// How a member does: by its link, or by its last HEAD, unless that is older than the end of its link.
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn presence(&self, member: &BotId) -> Presence {
         let seen = self.machines.heads.get(member);
         let is_linked = self

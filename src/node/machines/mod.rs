@@ -382,7 +382,7 @@ impl Node {
             }
             AdmissionAction::Persist { key, value } => drop(self.persist(key, value)),
             AdmissionAction::Ask { application, words } => {
-                drop(self.ask_to_admit(now, application, words))
+                let _ = self.ask_to_admit(now, application, words);
             }
             AdmissionAction::Applied { applicant, words } => {
                 self.outbox.notify(Event::Applied { applicant, words })

@@ -9,7 +9,7 @@ use super::table::{HeardHead, Table, part};
 use super::*;
 use crate::crypto::Pure;
 use crate::time::UnixMillis;
-use crate::vectors::{array, check, committed, hex, unhex};
+use interbot_testkit::vectors::{array, check, committed, hex, unhex};
 
 const TIME: u64 = 1_800_000_000;
 

@@ -259,7 +259,7 @@ impl FromStr for Invitation {
 }
 
 /// The text without the formatting codes of IRC.
-pub(crate) fn unformatted(text: &str) -> String {
+pub fn unformatted(text: &str) -> String {
     let mut coloured = text.split('\x03');
     let mut line = String::from(coloured.next().unwrap_or_default());
     line.extend(coloured.map(behind_colours));

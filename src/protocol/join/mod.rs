@@ -19,8 +19,7 @@ mod vectors;
 
 pub use admissions::{AdmissionAction, Admissions, InviteWishError};
 pub use applicant::{Applicant, ApplicantAction, JoinState};
-#[cfg(feature = "tokio")]
-pub(crate) use invitation::unformatted;
+pub use invitation::unformatted;
 pub use invitation::{Invitation, InvitationError, InvitationExpired, InviteError};
 pub use message::{JoinMessage, Receipt};
 pub use origin::Origin;

@@ -11,7 +11,7 @@ use super::*;
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::protocol::ledger::{HeaderId, Height, Place};
 use crate::time::UnixMillis;
-use crate::vectors::{check, hex, with};
+use interbot_testkit::vectors::{check, hex, with};
 
 const END: UnixMillis = UnixMillis(29_000_000 * 60_000);
 const NEWEST: Place = Place {

@@ -16,7 +16,7 @@ use super::*;
 use crate::crypto::{Crypto, Pure, Signer, sha256};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::time::UnixMillis;
-use crate::vectors::{changed, check, hex, with};
+use interbot_testkit::vectors::{changed, check, hex, with};
 
 /// The key with this number has the seed of 32 such bytes.
 fn key(number: u8) -> BotId {

@@ -13,8 +13,8 @@ use super::records::{Opener, RecordKey, Sealer};
 use super::*;
 use crate::crypto::{Crypto, Pure, Suite, TAG_LEN, expand, extract, may_be_key};
 use crate::identity::{BotId, CommunityId, IdError, Identity};
-use crate::vectors::{array, check, committed, hex, unhex};
 use crate::wire::{CborError, CborReader, FrameError, HEADER_LEN, put_header};
+use interbot_testkit::vectors::{array, check, committed, hex, unhex};
 
 const T0: Instant = Instant::ZERO;
 

@@ -10,8 +10,8 @@ use smallvec::SmallVec;
 use super::*;
 use crate::crypto::Pure;
 use crate::protocol::neighbours::{Beat, Contact, NeighbourMessage, Position, Role, ShortId};
-use crate::vectors::{check, hex};
 use crate::wire::CborWriter;
+use interbot_testkit::vectors::{check, hex};
 
 fn id(seed: u8) -> BotId {
     Identity::from_seed([seed; 32]).id()

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use interbot::host::{Community, CommunityEvent, Quota, Rule};
+use interbot_host::{Community, CommunityEvent, Quota, Rule};
 use tokio::sync::mpsc;
 
 use super::{BODY, Folder, Heard, OTHERS, PATIENCE, Side};

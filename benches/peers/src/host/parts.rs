@@ -5,12 +5,12 @@ use std::io::{Read, Write};
 use std::time::Duration;
 
 use interbot::crypto::{Crypto, Pure};
-use interbot::host::{RecordFile, RecordStore};
 use interbot::protocol::data::{Quota, Rule};
 use interbot::{
     Action, Binding, Card, CommunityId, Config, Event, Identity, Instant, LinkId, Namespaces, Node,
     Output, Record, UnixMillis,
 };
+use interbot_host::{RecordFile, RecordStore};
 use rustls::crypto::ring;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};

@@ -5,8 +5,8 @@ use proptest::prelude::*;
 use serde_json::json;
 
 use super::*;
-use crate::vectors::{check, hex};
 use crate::wire::{CborWriter, MessageKind};
+use interbot_testkit::vectors::{check, hex};
 
 fn encode(message: &CommandMessage) -> Bytes {
     let mut out = BytesMut::new();

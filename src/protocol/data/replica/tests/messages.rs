@@ -8,8 +8,8 @@ use crate::crypto::{Pure, sha256};
 use crate::protocol::data::header::Draft;
 use crate::protocol::data::replica::relay::is_drawn;
 use crate::protocol::data::{EntryVersion, Places, Quota as Share, Root, Rule};
-use crate::vectors::{check, hex};
 use crate::wire::FixedReader;
+use interbot_testkit::vectors::{check, hex};
 
 const WALL: u64 = 1_760_000_000_000;
 

@@ -4,7 +4,7 @@ use serde_json::{Value as Json, json};
 
 use super::vectors::{COUNT, sign, sign_again};
 use super::*;
-use crate::vectors::hex;
+use interbot_testkit::vectors::hex;
 
 /// Bot 1, with the members 1, 2, 3 and the former member 4.
 struct StoreStory {

@@ -3,7 +3,7 @@
 use serde_json::{Value as Json, json};
 
 use super::*;
-use crate::vectors::{check, hex};
+use interbot_testkit::vectors::{check, hex};
 
 /// A morning.
 pub(super) const COUNT: u64 = 1_760_000_000_000;

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::super::encoding::{SyncAnswer, SyncQuestion, Tag, pack};
 use super::*;
 use crate::protocol::data::tree::{Label, SketchShape, Spot};
-use crate::vectors::{check, hex};
+use interbot_testkit::vectors::{check, hex};
 
 /// The entry with this number in the vectors of the tree.
 fn numbered(number: u64) -> TreeEntry {

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::vectors::{check, hex};
+use interbot_testkit::vectors::{check, hex};
 
 fn tree(count: u64) -> Value {
     let mut tree = Tree::build(SEED, entries(0..count));

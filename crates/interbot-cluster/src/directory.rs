@@ -1,0 +1,311 @@
+//! The list of a cluster's members, which its controller signs and every member has whole.
+
+use alloc::collections::BTreeSet;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::net::{IpAddr, Ipv6Addr, SocketAddr};
+
+use bytes::Bytes;
+
+use super::succession::Term;
+use interbot::crypto::{may_be_key, sha256};
+use interbot::wire::{FixedReader, LayoutError};
+use interbot::{BotId, CommunityId};
+
+/// Most members of a cluster: a controller is linked with each of them.
+pub const MAX_CLUSTER: usize = 64;
+/// Most letters and digits of a bot's name.
+pub const MAX_NICKNAME: usize = 32;
+
+/// Identifies a cluster: 16 random bytes that its founder chose.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ClusterId(pub [u8; 16]);
+
+impl core::fmt::Debug for ClusterId {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        let [a, b, c, d, ..] = self.0;
+        write!(f, "ClusterId({:08x}…)", u32::from_be_bytes([a, b, c, d]))
+    }
+}
+
+/// How new a directory is: the term of the controller that signed it, and its number in that term.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Edition {
+    /// The term.
+    pub term: Term,
+    /// From 0.
+    pub index: u32,
+}
+
+impl Edition {
+    pub(super) const LEN: usize = 12;
+
+    pub(super) fn to_bytes(self) -> [u8; Self::LEN] {
+        let mut bytes = [0; Self::LEN];
+        bytes[..8].copy_from_slice(&self.term.0.to_be_bytes());
+        bytes[8..].copy_from_slice(&self.index.to_be_bytes());
+        bytes
+    }
+
+    pub(super) fn read(r: &mut FixedReader<'_>) -> Result<Self, LayoutError> {
+        Ok(Self {
+            term: Term(r.u64()?),
+            index: r.u32()?,
+        })
+    }
+}
+
+/// A bot as the others of its cluster know it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClusterMember {
+    /// Its key.
+    pub key: BotId,
+    /// Where it takes links: the address that others saw, and the port that it named.
+    pub address: SocketAddr,
+    /// At most [`MAX_NICKNAME`] letters and digits, which mean nothing to the protocol.
+    pub name: String,
+}
+
+impl ClusterMember {
+    /// How people call it: `ann#70tm60gc`, its name and the first eight characters of its id.
+    #[must_use]
+    pub fn handle(&self) -> String {
+        format!(
+            "{}#{}",
+            self.name,
+            self.key.short().trim_start_matches("bot1")
+        )
+    }
+
+    pub(super) fn to_bytes(&self) -> Vec<u8> {
+        let length = u8::try_from(self.name.len()).unwrap_or(0);
+        [
+            self.key.as_bytes(),
+            &address_bytes(&self.address)[..],
+            &[length],
+            self.name.as_bytes(),
+        ]
+        .concat()
+    }
+
+    pub(super) fn read(r: &mut FixedReader<'_>) -> Result<Self, LayoutError> {
+        let key = *r.array()?;
+        let (address, length) = (read_address(r)?, usize::from(r.u8()?));
+        let name = core::str::from_utf8(r.bytes(length)?).map_err(|_| LayoutError)?;
+        if may_be_key(&key) && nickname(name) == name {
+            Ok(Self {
+                key: BotId::proved(key),
+                address,
+                name: name.into(),
+            })
+        } else {
+            Err(LayoutError)
+        }
+    }
+
+    /// Reads members that stand one behind the other.
+    pub(super) fn read_all(bytes: &[u8], most: usize) -> Result<Vec<Self>, LayoutError> {
+        let (mut r, mut members) = (FixedReader::new(bytes), Vec::new());
+        while !r.rest().is_empty() {
+            members.push(Self::read(&mut r)?);
+        }
+        if members.len() <= most {
+            Ok(members)
+        } else {
+            Err(LayoutError)
+        }
+    }
+}
+
+/// What may stand in a name.
+pub(super) fn nickname(text: &str) -> String {
+    text.chars()
+        .filter(char::is_ascii_alphanumeric)
+        .take(MAX_NICKNAME)
+        .collect()
+}
+
+pub(super) fn address_bytes(address: &SocketAddr) -> Vec<u8> {
+    let ip = match address.ip() {
+        IpAddr::V4(ip) => ip.to_ipv6_mapped(),
+        IpAddr::V6(ip) => ip,
+    };
+    [&ip.octets()[..], &address.port().to_be_bytes()].concat()
+}
+
+pub(super) fn read_address(r: &mut FixedReader<'_>) -> Result<SocketAddr, LayoutError> {
+    let ip = IpAddr::V6(Ipv6Addr::from(*r.array::<16>()?)).to_canonical();
+    Ok(SocketAddr::new(ip, r.u16()?))
+}
+
+/// Who is in a cluster, and who leads it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Directory {
+    /// The cluster.
+    pub cluster: ClusterId,
+    /// How new this list is.
+    pub edition: Edition,
+    /// Who leads, and signs this.
+    pub controller: BotId,
+    /// Who takes its place; nothing as long as nobody else is there.
+    pub backup: Option<BotId>,
+    /// Everybody, the longest-standing first; at most [`MAX_CLUSTER`].
+    pub members: Vec<ClusterMember>,
+}
+
+impl Directory {
+    /// A member's entry.
+    #[must_use]
+    pub fn get(&self, key: &BotId) -> Option<&ClusterMember> {
+        self.members.iter().find(|member| member.key == *key)
+    }
+
+    /// The members' keys.
+    #[must_use]
+    pub fn keys(&self) -> Vec<BotId> {
+        self.members.iter().map(|member| member.key).collect()
+    }
+
+    /// Whether it is the controller or the backup, with whom all are linked.
+    pub(super) fn is_head(&self, key: &BotId) -> bool {
+        self.controller == *key || self.backup == Some(*key)
+    }
+
+    /// After how many others a member stands when the controller is silent: the backup first, then by id.
+    pub(super) fn rank(&self, key: &BotId) -> u32 {
+        if self.backup == Some(*key) {
+            return 0;
+        }
+        let before = self
+            .members
+            .iter()
+            .filter(|member| member.key < *key && member.key != self.controller);
+        1 + u32::try_from(before.count()).unwrap_or(u32::MAX)
+    }
+
+    fn to_bytes(&self) -> Vec<u8> {
+        let backup = self.backup.as_ref().map_or(&[0; 32], BotId::as_bytes);
+        let mut out = [
+            &self.cluster.0[..],
+            &self.edition.to_bytes(),
+            self.controller.as_bytes(),
+            backup,
+        ]
+        .concat();
+        out.extend(self.members.iter().flat_map(ClusterMember::to_bytes));
+        out
+    }
+
+    fn read(bytes: &[u8]) -> Result<Self, LayoutError> {
+        let mut r = FixedReader::new(bytes);
+        let (cluster, edition) = (ClusterId(*r.array()?), Edition::read(&mut r)?);
+        let (controller, backup) = (BotId::proved(*r.array()?), Some(*r.array()?));
+        let backup = backup
+            .filter(|backup| *backup != [0; 32])
+            .map(BotId::proved);
+        let members = ClusterMember::read_all(r.rest(), MAX_CLUSTER)?;
+        let directory = Self {
+            cluster,
+            edition,
+            controller,
+            backup,
+            members,
+        };
+        let keys: BTreeSet<BotId> = directory.keys().into_iter().collect();
+        let is_sound = keys.len() == directory.members.len()
+            && keys.contains(&controller)
+            && backup.is_none_or(|backup| backup != controller && keys.contains(&backup));
+        if is_sound {
+            Ok(directory)
+        } else {
+            Err(LayoutError)
+        }
+    }
+}
+
+/// Somebody's vote for a controller, which anybody can check.
+pub(super) type SignedVote = (BotId, [u8; 64]);
+
+/// A directory as it travels and is stored.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct SignedDirectory {
+    pub(super) directory: Directory,
+    pub(super) bytes: Bytes,
+    /// The controller's.
+    pub(super) signature: [u8; 64],
+    /// The votes by which it was elected; none in a founder's term.
+    pub(super) votes: Vec<SignedVote>,
+}
+
+/// What stands under the signatures of clusters: what it is, the network, and the bytes themselves.
+pub(super) fn signed(what: &str, network: &CommunityId, bytes: &[u8]) -> Vec<u8> {
+    [
+        b"interbot cluster ",
+        what.as_bytes(),
+        b" 1\0",
+        network.as_bytes(),
+        bytes,
+    ]
+    .concat()
+}
+
+/// What a member signs that gives its vote.
+pub(super) fn vote_bytes(cluster: &ClusterId, term: Term, candidate: &BotId) -> Vec<u8> {
+    [&cluster.0[..], &term.0.to_be_bytes(), candidate.as_bytes()].concat()
+}
+
+impl SignedDirectory {
+    pub(super) fn new(
+        directory: Directory,
+        votes: Vec<SignedVote>,
+        sign: impl FnOnce(&[u8]) -> [u8; 64],
+    ) -> Self {
+        let bytes = directory.to_bytes();
+        Self {
+            signature: sign(&bytes),
+            directory,
+            bytes: bytes.into(),
+            votes,
+        }
+    }
+
+    /// Reads one; nothing is proved yet.
+    pub(super) fn read(
+        bytes: &[u8],
+        signature: [u8; 64],
+        votes: &[u8],
+    ) -> Result<Self, LayoutError> {
+        let (votes, rest) = votes.as_chunks::<96>();
+        if !rest.is_empty() || votes.len() > MAX_CLUSTER {
+            return Err(LayoutError);
+        }
+        let vote = |vote: &[u8; 96]| {
+            let mut r = FixedReader::new(vote);
+            Ok((BotId::proved(*r.array()?), *r.array()?))
+        };
+        let votes = votes.iter().map(vote).collect::<Result<_, _>>()?;
+        Ok(Self {
+            directory: Directory::read(bytes)?,
+            bytes: Bytes::copy_from_slice(bytes),
+            signature,
+            votes,
+        })
+    }
+
+    pub(super) fn votes_bytes(&self) -> Vec<u8> {
+        self.votes
+            .iter()
+            .flat_map(|(key, signature)| key.as_bytes().iter().chain(signature))
+            .copied()
+            .collect()
+    }
+
+    /// The first bytes of its hash: by them two members find that they were told different things.
+    pub(super) fn digest(&self) -> [u8; 8] {
+        sha256(&[&self.bytes])
+            .first_chunk()
+            .copied()
+            .unwrap_or_default()
+    }
+}

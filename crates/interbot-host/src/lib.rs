@@ -1,0 +1,121 @@
+//! A ready host on tokio: sockets, TLS 1.3, clocks and a disk around one [`Node`](interbot::Node).
+//!
+//! [`Community`] is a whole bot in a dozen lines: its key, its records and its links are in here.
+//!
+//! ```no_run
+//! use interbot_host::{Community, CommunityEvent};
+//!
+//! # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! let started = std::time::Instant::now();
+//! // A member's line, if there is one. Without it the first start founds a community, and later ones go on.
+//! let invitation = std::env::args().nth(1);
+//! let village = Community::open("state").listen("0.0.0.0:7700").share_usual().found_or_join(invitation).start().await?;
+//!
+//! println!("{}", village.invite().await?); // lets one more bot in
+//! village.put("all", "tea", "hot").await?;
+//! let tea = village.text("all", "tea").await?;
+//! village.offer("uptime", move |_caller, ()| async move { Ok(started.elapsed().as_secs()) }).await?;
+//! let seconds: u64 = village.call("uptime", &()).await?;
+//! while let Some(event) = village.next().await {
+//!     if let CommunityEvent::Post { from, body } = event {
+//!         println!("{from}: {}", String::from_utf8_lossy(&body));
+//!     }
+//! }
+//! village.stop().await?;
+//! # Ok(()) }
+//! ```
+//!
+//! [`blocking`] is the same for plain threads. [`Host`] is what both run on, for programs that want the node itself: it gives them the node with
+//! every event and command.
+//!
+//! With the feature `tracing`, whoever subscribed to that crate's events before the bot starts gets all that it does.
+
+mod address;
+mod bans;
+pub mod blocking;
+mod builder;
+mod chat;
+mod clock;
+mod community;
+mod disk;
+mod driver;
+mod duty;
+mod events;
+mod listener;
+mod merge;
+mod orders;
+mod question;
+mod record_file;
+mod relocation;
+mod requests;
+mod signals;
+mod sockets;
+mod store;
+mod task;
+mod tls;
+mod wires;
+mod writer;
+
+pub use address::{AddressError, check_address};
+pub use bans::{BAN_DAYS, BANS, BanError, BanVoice, HostMask, SharedBan};
+pub use builder::{CommunityBuilder, StartError, USUAL_QUOTA, usual_namespaces};
+pub use chat::{ChatCommands, ChatLine, ChatReply, question_number};
+pub use clock::{HostClock, wall_clock};
+pub use community::{Community, CommunityError, HandlerError};
+pub use driver::{Durability, Host, Then};
+pub use duty::{DutyPlace, SpeakingTurn};
+pub use events::{CommunityEvent, Removal};
+pub use merge::Merge;
+pub use question::PendingQuestion;
+pub use record_file::{RecordFile, RecordFileError, create_private};
+pub use relocation::{Relocation, RelocationError};
+pub use signals::termination;
+pub use sockets::{dial, listen, own_address};
+pub use store::{MemoryStore, RecordStore, StoreError};
+pub use tls::{ByteStream, Tls};
+pub use writer::ValueWriter;
+
+// What a program says to its community, and shares.
+pub use interbot::protocol::data::{Mode, Quota, Rule};
+pub use interbot::protocol::ledger::{Ask, Preset, Vote};
+
+/// Has the node tell `tracing` all that it does, if anybody has subscribed by now. A [`Community`] does so by itself.
+#[cfg(feature = "tracing")]
+#[cfg_attr(docsrs, doc(cfg(feature = "tracing")))]
+pub fn log_to_tracing(config: &mut interbot::node::Config) {
+    use tracing::level_filters::LevelFilter;
+    if LevelFilter::current() != LevelFilter::OFF {
+        config
+            .monitors
+            .push(std::sync::Arc::new(interbot::trace::Tracer::new(|event| {
+                interbot::trace::emit(&event)
+            })));
+    }
+}
+
+/// 32 bytes from the system's generator.
+///
+/// # Panics
+/// The system has none.
+#[must_use]
+pub fn random_seed() -> [u8; 32] {
+    let mut seed = [0; 32];
+    getrandom::fill(&mut seed).expect("the system has a random generator");
+    seed
+}
+
+/// Whether this machine has AES instructions, for [`Config::aes`](interbot::Config::aes).
+#[must_use]
+pub fn has_aes() -> bool {
+    #[cfg(target_arch = "x86_64")]
+    return std::arch::is_x86_feature_detected!("aes");
+    #[cfg(target_arch = "aarch64")]
+    return std::arch::is_aarch64_feature_detected!("aes");
+    #[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
+    false
+}
+
+/// Compiles the examples in the README.
+#[cfg(doctest)]
+#[doc = include_str!("../../../README.md")]
+struct Readme;

@@ -1,0 +1,98 @@
+//! What comes late, because its author or this bot could not be reached. It is told in short, once all is there.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::bans::BANS;
+use super::chat::FACTS;
+use super::clock::wall_clock;
+use interbot::BotId;
+use interbot::UnixMillis;
+use interbot::node::Node;
+use interbot::protocol::data::EntryHeader;
+use interbot::protocol::ledger::Presence;
+
+/// Between bots that reach each other nothing takes as long, also on slow machines.
+const LATE: Duration = Duration::from_secs(30);
+/// Once nothing more came for so long, all is there.
+const QUIET: Duration = Duration::from_secs(5);
+
+/// What was written while others, or this bot, could not be reached, and has come together now.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Merge {
+    /// Who wrote it; nobody where this bot has just been started, or let in.
+    pub from: BTreeSet<BotId>,
+    /// How old the oldest of it is: for about as long they were apart.
+    pub age: Duration,
+    /// Facts, as [`ChatCommands`](super::ChatCommands) has them.
+    pub facts: usize,
+    /// Bans that hold here since.
+    pub bans: usize,
+}
+
+/// Gathers what comes late.
+pub(super) struct LateNews {
+    /// Since when this bot runs and is a member. What is older it could not hear.
+    since: UnixMillis,
+    merge: Merge,
+    last: Option<Instant>,
+}
+
+impl LateNews {
+    pub(super) fn new() -> Self {
+        Self {
+            since: wall_clock(),
+            merge: Merge::default(),
+            last: None,
+        }
+    }
+
+    /// This bot is a member from now on.
+    pub(super) fn begin(&mut self) {
+        self.since = wall_clock();
+    }
+
+    /// Looks at what another member wrote, and says whether it comes late.
+    pub(super) fn look(&mut self, node: &Node, header: &EntryHeader) -> bool {
+        let author = header.author();
+        let ahead = if let Presence::There { ahead_secs } = node.presence(&author) {
+            ahead_secs
+        } else {
+            0
+        };
+        let written = header
+            .version()
+            .time()
+            .0
+            .saturating_add_signed(ahead.saturating_mul(-1_000));
+        let (age, is_old) = (
+            Duration::from_millis(wall_clock().0.saturating_sub(written)),
+            written < self.since.0,
+        );
+        if !is_old
+            && age >= LATE
+            && header.value().is_some()
+            && [FACTS, BANS].contains(&header.namespace())
+        {
+            self.merge.from.insert(author);
+            self.merge.age = self.merge.age.max(age);
+            self.merge.facts += usize::from(header.namespace() == FACTS);
+            self.last = Some(Instant::now());
+        }
+        is_old || age >= LATE
+    }
+
+    pub(super) fn add_ban(&mut self) {
+        self.merge.bans += 1;
+        self.last = Some(Instant::now());
+    }
+
+    /// What came together, once it is all there.
+    pub(super) fn take(&mut self) -> Option<Merge> {
+        self.last.take_if(|last| last.elapsed() >= QUIET)?;
+        Some(std::mem::take(&mut self.merge)).filter(|merge| merge.facts + merge.bans > 0)
+    }
+}

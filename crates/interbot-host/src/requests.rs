@@ -1,0 +1,569 @@
+//! The program's open requests: who waits for what, and which commands run here.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::oneshot;
+
+use super::bans::{BANS, BanWatch};
+use super::clock::wall_clock;
+use super::community::CommunityError;
+use super::driver::{Durability, Then};
+use super::events::{CommunityEvent, Removal, Subscribers};
+use super::merge::LateNews;
+use super::orders::{Order, WeakOrders};
+use super::question::PendingQuestion;
+use interbot::BotId;
+use interbot::node::{Event, Node, PersistId, PublishError};
+use interbot::protocol::commands::{
+    Answer, CallError, CallId, CommandEvent, CommandName, MAX_CALLS, MAX_VALUE, Outcome, Request,
+    Run, RunId, Target, Words,
+};
+use interbot::protocol::data::store::StoreEvent;
+use interbot::protocol::data::{DataEvent, ValueHash};
+use interbot::protocol::heads::HeadEvent;
+use interbot::protocol::join::JoinState;
+use interbot::protocol::ledger::{
+    Ask, Change, Decision, Header, LedgerEvent, Question, StatementId,
+};
+use interbot::protocol::link::LinkKind;
+use interbot::protocol::live::PostId;
+use interbot::{Instant, UnixMillis};
+
+/// After so long a link whose other end is gone is closed.
+const DEAD_LINK: Duration = Duration::from_secs(45);
+
+/// Runs a command for somebody, with its arguments.
+pub(super) type Handler =
+    Arc<dyn Fn(BotId, Bytes) -> Pin<Box<dyn Future<Output = Outcome> + Send>> + Send + Sync>;
+
+/// Why a call brought no result.
+pub(super) type CallResult = Result<Bytes, Option<Answer>>;
+
+/// A post that somebody waits to be taken.
+pub(super) struct WaitingPost {
+    pub(super) body: Bytes,
+    pub(super) reply: oneshot::Sender<Result<PostId, PublishError>>,
+}
+
+/// What waits here belongs to somebody who waits for it, and ends by itself: calls and values within their time, writes with the next
+/// batch, posts when links and the disk have room.
+pub(super) struct OpenRequests {
+    pub(super) events: Subscribers,
+    /// To come back with what a command brought; it does not keep the bot running.
+    orders: WeakOrders,
+    handlers: BTreeMap<String, Handler>,
+    pub(super) bans: BanWatch,
+    late: LateNews,
+    /// Each member's last question whether somebody is to go, with its words: a bot that others outrun hears of the outcome alone.
+    charges: BTreeMap<BotId, (StatementId, Bytes)>,
+    calls: BTreeMap<CallId, oneshot::Sender<CallResult>>,
+    values: Vec<(ValueHash, oneshot::Sender<Option<Bytes>>)>,
+    /// Posts that wait until links and the disk have room.
+    posts: VecDeque<WaitingPost>,
+    /// The bot has just started, and has no link yet: its posts wait for one, as its program may end with them.
+    is_linking: bool,
+    posted_at: Option<std::time::Instant>,
+    /// Commands that run here.
+    running: usize,
+    /// Why the inviter was not reached, as long as this bot is still dialling it.
+    pub(super) unreached: Option<String>,
+    /// Who waits until all is durable that was written by then; nothing for what was not asked of the disk yet.
+    written: Vec<(Option<PersistId>, oneshot::Sender<()>)>,
+    is_stopping: bool,
+}
+
+impl OpenRequests {
+    /// Bans that hold already are no news.
+    pub(super) fn new(node: &Node, orders: WeakOrders) -> Self {
+        let mut bans = BanWatch::default();
+        bans.look_at_all(node);
+        Self {
+            events: Subscribers::default(),
+            orders,
+            handlers: BTreeMap::new(),
+            bans,
+            late: LateNews::new(),
+            charges: BTreeMap::new(),
+            calls: BTreeMap::new(),
+            values: Vec::new(),
+            posts: VecDeque::new(),
+            is_linking: !is_alone(node),
+            posted_at: None,
+            running: 0,
+            unreached: None,
+            written: Vec::new(),
+            is_stopping: false,
+        }
+    }
+
+    pub(super) fn publish(&mut self, node: &mut Node, now: Instant, post: WaitingPost) {
+        if self.is_linking || !self.posts.is_empty() {
+            return self.keep(post);
+        }
+        match node.publish(now, &post.body) {
+            Err(PublishError::Busy) => self.keep(post),
+            done => drop(post.reply.send(done)),
+        }
+    }
+
+    /// Tries those that wait, which wait for no link any more.
+    pub(super) fn publish_waiting(&mut self, node: &mut Node, now: Instant) {
+        self.is_linking = false;
+        for post in core::mem::take(&mut self.posts) {
+            self.publish(node, now, post);
+        }
+    }
+
+    /// Whoever waits for no answer any more may go on and on: its posts go before more room is taken.
+    fn keep(&mut self, post: WaitingPost) {
+        if self.posts.len() == self.posts.capacity() {
+            self.posts.retain(|post| !post.reply.is_closed());
+        }
+        self.posts.push_back(post);
+    }
+
+    pub(super) fn wait_for_value(
+        &mut self,
+        hash: ValueHash,
+        reply: oneshot::Sender<Option<Bytes>>,
+    ) {
+        self.values.push((hash, reply));
+    }
+
+    /// Calls another member; this bot's own handler where there is nobody else to call.
+    pub(super) fn call(
+        &mut self,
+        node: &mut Node,
+        now: Instant,
+        request: Request,
+        reply: oneshot::Sender<CallResult>,
+    ) -> Result<(), CallError> {
+        let (
+            own,
+            Request {
+                target,
+                name,
+                arguments,
+                within,
+                ..
+            },
+        ) = (node.id(), request.clone());
+        match node.call(now, request) {
+            Ok(call) => drop(self.calls.insert(call, reply)),
+            Err(CallError::Nobody) if [Target::Any, Target::One(own)].contains(&target) => {
+                let handler = self.handler(node, &name).ok_or(CallError::Nobody)?;
+                if self.running >= MAX_CALLS {
+                    return Err(CallError::TooMany);
+                }
+                self.running += 1;
+                let orders = self.orders.clone();
+                tokio::spawn(async move {
+                    let _ = reply.send(match run_apart(handler, own, arguments, within).await {
+                        Some(Outcome::Done(result)) => Ok(result),
+                        Some(Outcome::Failed(words)) => Err(Some(Answer::Failed(words))),
+                        Some(Outcome::Refused(words)) => Err(Some(Answer::Refused(words))),
+                        _ => Err(None),
+                    });
+                    orders.finish(None);
+                });
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    pub(super) fn wait_for_disk(&mut self, reply: oneshot::Sender<()>) {
+        self.written.push((None, reply));
+    }
+
+    pub(super) fn set_handler(&mut self, name: &str, handler: Handler) {
+        self.handlers.insert(name.into(), handler);
+    }
+
+    /// What runs a command that this bot offers.
+    fn handler(&self, node: &Node, name: &CommandName) -> Option<Handler> {
+        let is_offered = node.commands().offers().any(|(offered, _)| offered == name);
+        self.handlers
+            .get(name.as_str())
+            .filter(|_| is_offered)
+            .cloned()
+    }
+
+    /// Whether a post may have gone into links that were dead already.
+    pub(super) fn has_just_posted(&self) -> bool {
+        self.posted_at.is_some_and(|at| at.elapsed() < DEAD_LINK)
+    }
+
+    pub(super) fn on_order(&mut self, node: &mut Node, now: Instant, order: Order) -> Then {
+        match order {
+            // Whoever is late hears how it ended. Commands that still run may need the bot.
+            Order::Do(_) if self.is_stopping && self.running == 0 => {}
+            Order::Do(job) => job(node, now, self),
+            Order::Finish(answer) => {
+                self.running -= 1;
+                answer
+                    .into_iter()
+                    .for_each(|(run, outcome)| finish(node, now, &run, outcome));
+            }
+            Order::Stop => {
+                self.is_stopping = true;
+                self.publish_waiting(node, now);
+            }
+            Order::Quit => return Then::Stop,
+        }
+        Then::GoOn
+    }
+
+    /// After all that was to be done: what is durable may be shown, and who is told to stop does so once nothing waits.
+    pub(super) fn on_idle(&mut self, node: &Node, writes: Durability) -> Then {
+        self.late
+            .take()
+            .into_iter()
+            .for_each(|merge| self.events.push(CommunityEvent::Merged(merge)));
+        for (write, _) in &mut self.written {
+            *write = write.or(writes.asked);
+        }
+        for (_, reply) in self
+            .written
+            .extract_if(.., |(write, _)| *write <= writes.durable)
+        {
+            let _ = reply.send(());
+        }
+        let waits = || node.unsent() + node.unsent_values() + self.running + self.posts.len();
+        if self.is_stopping && waits() == 0 && writes.is_whole() {
+            Then::Stop
+        } else {
+            Then::GoOn
+        }
+    }
+
+    pub(super) fn on_event(
+        &mut self,
+        node: &mut Node,
+        now: Instant,
+        event: Event,
+        cause: Option<std::io::Error>,
+    ) {
+        match event {
+            Event::Post { post, .. } => {
+                self.events.push(CommunityEvent::Post {
+                    from: post.id().origin,
+                    body: post.body(),
+                });
+            }
+            Event::Published { .. } => self.posted_at = Some(std::time::Instant::now()),
+            Event::Closed {
+                peer: Some(_),
+                reason,
+                ..
+            } if is_dialling(node) && !self.is_stopping => {
+                let why = cause.map_or(reason.to_string(), |cause| cause.to_string());
+                if self.unreached.replace(why.clone()).is_none() {
+                    self.warn(CommunityError::Unreached(why).to_string());
+                }
+            }
+            Event::Ready => self.publish_waiting(node, now),
+            Event::LinkUp {
+                kind: LinkKind::Member,
+                ..
+            } if self.is_linking => self.publish_waiting(node, now),
+            Event::Ledger(event) => self.on_ledger(node, *event),
+            Event::Data(event) => self.on_data(node, *event),
+            Event::Command(event) => self.on_command(node, now, *event),
+            Event::Head(event) => self.on_head(node, &event),
+            Event::Joining(state) => {
+                self.unreached.take_if(|_| state != JoinState::Dialling);
+                if state == JoinState::Member {
+                    self.late.begin();
+                }
+                self.events.push(CommunityEvent::Joining(state));
+            }
+            Event::Applied { applicant, words } => {
+                let words = String::from_utf8_lossy(&words).into_owned();
+                self.events
+                    .push(CommunityEvent::Applied { applicant, words });
+            }
+            Event::DamagedData { records } => {
+                let damaged = records.len();
+                self.warn(format!(
+                    "{damaged} records cannot be read; what was in them comes back from the others"
+                ));
+            }
+            _ => {}
+        }
+    }
+
+    fn warn(&self, words: String) {
+        self.events.push(CommunityEvent::Warning(words));
+    }
+
+    fn on_ledger(&mut self, node: &Node, event: LedgerEvent) {
+        let open = |question: Box<Question>| {
+            let ledger = node.ledger()?;
+            // Some may have answered since.
+            let newest = ledger
+                .questions()
+                .into_iter()
+                .find(|open| open.id == question.id);
+            let question = newest.unwrap_or(*question);
+            Some(Box::new(PendingQuestion::new(
+                ledger,
+                node.id(),
+                question,
+                self.orders.clone(),
+            )))
+        };
+        match event {
+            LedgerEvent::Proposed(question) => {
+                if matches!(question.ask, Ask::Remove(_)) {
+                    self.charges.insert(question.author, (question.id, question.text.clone()));
+                }
+                if question.author != node.id() {
+                    open(question).into_iter().for_each(|question| self.events.push(CommunityEvent::Asked(question)));
+                }
+            }
+            LedgerEvent::Reminder(question) => {
+                open(question).into_iter().for_each(|question| self.events.push(CommunityEvent::Reminder(question)));
+            }
+            // What was before this bot's time is history, which it reads without a word.
+            LedgerEvent::Height(_) if matches!(node.join_state(), Some(JoinState::Reading { .. })) => {}
+            LedgerEvent::Height(header) => {
+                for decision in &header.decisions {
+                    let (question, has_passed) = (decision.question, decision.change.is_some());
+                    self.events.push(CommunityEvent::Decided { question, has_passed });
+                }
+                header.admitted().for_each(|key| self.events.push(CommunityEvent::Admitted(*key)));
+                for member in header.removed() {
+                    let why = self.why_removed(node, &header, member).map(Box::new);
+                    self.events.push(CommunityEvent::Removed { member: *member, why });
+                }
+                header.removed().for_each(|member| drop(self.charges.remove(member)));
+                // Other members, other majorities.
+                self.look_at_bans(node);
+            }
+            LedgerEvent::Contradicted(member) => {
+                self.warn(format!("{member} signed two things that cannot both be honest: ask its owner"));
+            }
+            LedgerEvent::Forked(_) => {
+                self.warn("two histories are signed, and nothing is decided any more: found a new community".into());
+            }
+            LedgerEvent::Lost => self.warn(
+                "this bot's records were lost, or are an older copy: it signs decisions again in a day or two".into(),
+            ),
+            _ => {}
+        }
+    }
+
+    fn why_removed(&self, node: &Node, header: &Header, member: &BotId) -> Option<Removal> {
+        let is_it = |decision: &&Decision| decision.change == Some(Change::Removed(*member));
+        let decision = header
+            .decisions
+            .iter()
+            .find(is_it)
+            .filter(|decision| decision.author != *member)?;
+        let why = node
+            .ledger()
+            .and_then(|ledger| ledger.explain(&decision.question))
+            .map(|(_, why)| why);
+        let charge = self
+            .charges
+            .get(&decision.author)
+            .filter(|(question, _)| *question == decision.question);
+        Some(Removal {
+            asked_by: decision.author,
+            words: why
+                .as_ref()
+                .map(|why| &why.words)
+                .or(charge.map(|(_, words)| words))
+                .cloned(),
+            votes: why.map(|why| (why.tally, why.before.voters)),
+        })
+    }
+
+    /// Tells which bans began and ended.
+    pub(super) fn look_at_bans(&mut self, node: &Node) {
+        self.bans
+            .look_at_all(node)
+            .into_iter()
+            .for_each(|event| self.tell_ban(event));
+    }
+
+    pub(super) fn look_at_ban(&mut self, node: &Node, at: UnixMillis, key: &str, is_news: bool) {
+        self.bans
+            .look(node, at, key, is_news)
+            .into_iter()
+            .for_each(|event| self.tell_ban(event));
+    }
+
+    fn tell_ban(&mut self, event: CommunityEvent) {
+        if matches!(event, CommunityEvent::Banned { is_news: false, .. }) {
+            self.late.add_ban();
+        }
+        self.events.push(event);
+    }
+
+    fn on_data(&mut self, node: &Node, event: DataEvent) {
+        match event {
+            DataEvent::Store(event) => {
+                let is_late =
+                    matches!(&event, StoreEvent::Changed(header) if self.late.look(node, header));
+                match &event {
+                    StoreEvent::Changed(header)
+                    | StoreEvent::Released(header)
+                    | StoreEvent::Expired(header)
+                        if header.namespace() == BANS =>
+                    {
+                        // The node's clock may be a little ahead.
+                        let at = header
+                            .expiry()
+                            .filter(|_| matches!(event, StoreEvent::Expired(_)));
+                        self.look_at_ban(
+                            node,
+                            at.unwrap_or_default().max(wall_clock()),
+                            header.key(),
+                            !is_late,
+                        );
+                    }
+                    StoreEvent::Lapsed { .. } => self.look_at_bans(node),
+                    _ => {}
+                }
+                if let StoreEvent::Changed(header) = event {
+                    let (namespace, key) =
+                        (header.namespace().to_string(), header.key().to_string());
+                    self.events.push(CommunityEvent::Changed { namespace, key });
+                }
+            }
+            DataEvent::Value { hash, value } => {
+                for (_, reply) in self.values.extract_if(.., |(wanted, _)| *wanted == hash) {
+                    let _ = reply.send(value.clone());
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn on_head(&self, node: &Node, event: &HeadEvent) {
+        match event {
+            HeadEvent::SecondLife { .. } => {
+                self.warn(
+                    "another bot was started with this bot's key: stop one of the two".into(),
+                );
+            }
+            HeadEvent::Equivocation { .. } if event.member() == node.id() => {
+                self.warn("another bot runs with this bot's key: stop one of the two".into());
+            }
+            HeadEvent::ClockDiffers { ahead_secs, .. } => {
+                let side = if *ahead_secs > 0 {
+                    "ahead of"
+                } else {
+                    "behind"
+                };
+                let minutes = ahead_secs.unsigned_abs() / 60;
+                self.warn(format!(
+                    "this machine's clock is {minutes} minutes {side} most others': set it"
+                ));
+            }
+            _ => {}
+        }
+    }
+
+    fn on_command(&mut self, node: &mut Node, now: Instant, event: CommandEvent) {
+        match event {
+            CommandEvent::Run(run) if self.is_stopping => {
+                finish(
+                    node,
+                    now,
+                    &run.id,
+                    Outcome::Refused(Words::new("the bot there is stopping")),
+                );
+            }
+            CommandEvent::Run(run) => self.run(now, run),
+            CommandEvent::Answer { call, answer, .. } if answer.is_last() => {
+                if let Some(reply) = self.calls.remove(&call) {
+                    let _ = reply.send(if let Answer::Done(result) = answer {
+                        Ok(result)
+                    } else {
+                        Err(Some(answer))
+                    });
+                }
+            }
+            CommandEvent::Ended { call, missing } => {
+                let last = missing.into_iter().find_map(|(_, answer)| answer);
+                self.calls
+                    .remove(&call)
+                    .into_iter()
+                    .for_each(|reply| drop(reply.send(Err(last.clone()))));
+            }
+            _ => {}
+        }
+    }
+
+    fn run(&mut self, now: Instant, run: Run) {
+        let (orders, handler) = (
+            self.orders.clone(),
+            self.handlers.get(run.name.as_str()).cloned(),
+        );
+        let time = run.until.since(now).max(Duration::from_millis(1));
+        self.running += 1;
+        tokio::spawn(async move {
+            let outcome = match handler {
+                None => Some(Outcome::Refused(Words::new(
+                    "the program here does not run it",
+                ))),
+                Some(handler) => run_apart(handler, run.id.caller, run.arguments, time).await,
+            };
+            orders.finish(outcome.map(|outcome| (run.id, outcome)));
+        });
+    }
+}
+
+/// Runs a command in a task of its own: one that panics or never ends harms nobody else. Nothing when its time is over.
+async fn run_apart(
+    handler: Handler,
+    caller: BotId,
+    arguments: Bytes,
+    time: Duration,
+) -> Option<Outcome> {
+    let mut task = tokio::spawn(handler(caller, arguments));
+    let ended = tokio::time::timeout(time, &mut task).await;
+    task.abort();
+    let failed = |why| Outcome::Failed(Words::new(why));
+    Some(match ended.ok()? {
+        Ok(Outcome::Done(result)) if result.len() > MAX_VALUE => {
+            failed("its result is too long: it has at most 16 KiB")
+        }
+        Ok(outcome) => outcome,
+        Err(_) => failed("the program panicked"),
+    })
+}
+
+fn finish(node: &mut Node, now: Instant, run: &RunId, outcome: Outcome) {
+    // Nothing is running any more if its time is over.
+    let _ = node.finish(now, run, outcome);
+}
+
+/// Whether there is nobody else, and this bot is on its way to nobody.
+pub(super) fn is_alone(node: &Node) -> bool {
+    let is_joining = node
+        .join_state()
+        .is_some_and(|state| state != JoinState::Member);
+    !is_joining
+        && node
+            .heads()
+            .members()
+            .iter()
+            .all(|member| *member == node.id())
+}
+
+/// Whether this bot is no member, and has not reached its inviter.
+fn is_dialling(node: &Node) -> bool {
+    let is_member = node
+        .ledger()
+        .is_some_and(|ledger| ledger.state().get(&node.id()).is_some());
+    !is_member && matches!(node.join_state(), Some(JoinState::Dialling))
+}

@@ -1,0 +1,196 @@
+//! Reads a tree of 10,000 messages from another peer over loopback, against the bare work: the same datagrams, 32 under way at a time, and
+//! the hash of each node.
+//!
+//! Prints `ratio NAME VALUE` and `figure NAME VALUE` from interleaved rounds. The clock is the CPU time of both ends, which a busy machine
+//! disturbs little.
+
+use std::hint::black_box;
+use std::net::{SocketAddr, UdpSocket};
+use std::time::{Duration, Instant as Clock};
+
+use interbot::{Instant, Now, UnixMillis};
+use interbot_microblog::{
+    BlogAction, BlogConfig, BlogDatagram, BlogEvent, BlogHash, BlogKey, BlogMessage, BlogName,
+    BlogRequest, Microblog,
+};
+use rustix::time::{ClockId, clock_gettime};
+
+const MESSAGES: usize = 10_000;
+/// Odd, so that the median is one of them.
+const ROUNDS: usize = 21;
+const UNDER_WAY: usize = 32;
+
+fn now(start: Clock) -> Now {
+    Now {
+        instant: Instant::from_nanos(start.elapsed().as_nanos() as u64),
+        wall: UnixMillis(1_674_302_604_000),
+    }
+}
+
+fn peer(name: &str) -> Microblog {
+    let key = BlogKey::from_bytes(&[7; 32]).expect("a key");
+    Microblog::new(
+        BlogConfig::new(BlogName::new(name).expect("a name")),
+        key,
+        [8; 32],
+        now(Clock::now()),
+    )
+}
+
+fn socket() -> UdpSocket {
+    let socket = UdpSocket::bind("127.0.0.1:0").expect("a free port");
+    socket
+        .set_read_timeout(Some(Duration::from_millis(100)))
+        .expect("a socket");
+    socket
+}
+
+/// Starts a peer with all the messages in a thread of its own.
+fn publish() -> SocketAddr {
+    let (socket, start) = (socket(), Clock::now());
+    let at = socket.local_addr().expect("it is bound");
+    let mut blog = peer("author");
+    for number in 0..MESSAGES {
+        blog.publish(now(start), &format!("message {number}"), None)
+            .expect("it is short");
+    }
+    std::thread::spawn(move || {
+        let mut buffer = [0; 2_048];
+        loop {
+            while let Some(action) = blog.poll() {
+                if let BlogAction::Send { to, bytes } = action {
+                    socket.send_to(&bytes, to).expect("loopback");
+                }
+            }
+            if let Ok((length, from)) = socket.recv_from(&mut buffer) {
+                blog.handle_datagram(now(start), from, &buffer[..length]);
+            }
+        }
+    });
+    at
+}
+
+/// Follows the author to the end, and returns what was asked for.
+fn follow(author: SocketAddr) -> Vec<BlogHash> {
+    let (socket, start, mut buffer) = (socket(), Clock::now(), [0; 2_048]);
+    let mut blog = peer("reader");
+    blog.follow(now(start), BlogName::new("author").expect("a name"), []);
+    let (mut asked, mut told) = (Vec::new(), 0);
+    while told < MESSAGES {
+        while let Some(action) = blog.poll() {
+            match action {
+                BlogAction::Send { to, bytes } => {
+                    socket.send_to(&bytes, to).expect("loopback");
+                    if let Ok(BlogDatagram {
+                        message: BlogMessage::GetDatum(hash),
+                        ..
+                    }) = BlogDatagram::decode(&bytes)
+                    {
+                        asked.push(hash);
+                    }
+                }
+                BlogAction::Request(request) => {
+                    let listed = format!(
+                        r#"{{"addresses":[{{"ip":"{}","port":{}}}]}}"#,
+                        author.ip(),
+                        author.port()
+                    );
+                    let is_author = matches!(request, BlogRequest::Peer(_));
+                    blog.handle_response(
+                        now(start),
+                        &request,
+                        is_author.then_some((200, listed.as_bytes())),
+                    );
+                }
+                BlogAction::Notify(BlogEvent::Post { post, .. }) => {
+                    black_box(post);
+                    told += 1;
+                }
+                BlogAction::Keep { .. } | BlogAction::Notify(_) => {}
+            }
+        }
+        match socket.recv_from(&mut buffer) {
+            Ok((length, from)) => blog.handle_datagram(now(start), from, &buffer[..length]),
+            Err(_) => blog.handle_tick(now(start)),
+        }
+    }
+    asked
+}
+
+/// Fetches the same nodes, checks their hashes, and does nothing else.
+fn fetch(author: SocketAddr, hashes: &[BlogHash]) {
+    let (socket, mut buffer) = (socket(), [0; 2_048]);
+    let hello = BlogMessage::Hello {
+        flags: 0,
+        name: b"bare",
+    }
+    .encode(1, None);
+    socket.send_to(&hello, author).expect("loopback");
+    socket.recv_from(&mut buffer).expect("a HelloReply");
+    let mut request = [0, 0, 0, 1, 2, 0, 32].to_vec();
+    request.resize(39, 0);
+    let mut ask = |hash: &BlogHash| {
+        request[7..].copy_from_slice(&hash.0);
+        socket.send_to(&request, author).expect("loopback");
+    };
+    hashes.iter().take(UNDER_WAY).for_each(&mut ask);
+    for at in 0..hashes.len() {
+        let (length, _) = socket
+            .recv_from(&mut buffer)
+            .expect("loopback loses nothing");
+        assert_eq!(
+            BlogHash::of(&buffer[39..length]).0,
+            buffer[7..39],
+            "a node has its hash"
+        );
+        hashes.get(at + UNDER_WAY).into_iter().for_each(&mut ask);
+    }
+}
+
+/// CPU time of both ends and time on the wall, in milliseconds.
+fn time(run: impl FnOnce()) -> (f64, f64) {
+    let cpu = || {
+        let now = clock_gettime(ClockId::ProcessCPUTime);
+        now.tv_sec as f64 * 1e3 + now.tv_nsec as f64 / 1e6
+    };
+    let (start, wall) = (cpu(), Clock::now());
+    run();
+    (cpu() - start, wall.elapsed().as_secs_f64() * 1e3)
+}
+
+fn median(values: impl Iterator<Item = f64>) -> f64 {
+    let mut values: Vec<f64> = values.collect();
+    values.sort_by(f64::total_cmp);
+    values[values.len() / 2]
+}
+
+fn main() {
+    let author = publish();
+    let hashes = follow(author);
+    // `cargo test --benches` only asks whether it runs.
+    let rounds = if std::env::args().any(|argument| argument == "--test") {
+        1
+    } else {
+        ROUNDS
+    };
+    let round = |_| {
+        (
+            time(|| drop(follow(author))),
+            time(|| fetch(author, &hashes)),
+        )
+    };
+    let rounds: Vec<_> = (0..rounds).map(round).collect();
+    println!(
+        "ratio microblog_fetch_vs_bare {:.3}",
+        median(rounds.iter().map(|(ours, bare)| ours.0 / bare.0))
+    );
+    println!(
+        "figure microblog_fetch_vs_bare_wall {:.3}",
+        median(rounds.iter().map(|(ours, bare)| ours.1 / bare.1))
+    );
+    println!(
+        "figure microblog_fetch_ms {:.1}",
+        median(rounds.iter().map(|(ours, _)| ours.1))
+    );
+    println!("figure microblog_fetch_nodes {}", hashes.len());
+}

@@ -1,0 +1,315 @@
+//! A peer on its socket, with its disk and whoever sits before it.
+
+use std::collections::BTreeSet;
+use std::io::{BufRead, Write};
+use std::sync::Arc;
+use std::time::Duration;
+
+use interbot_microblog::{
+    BlogAction, BlogConfig, BlogEvent, BlogHash, BlogName, BlogPeerState, BlogPost, BlogRequest,
+    Microblog,
+};
+use serde_json::json;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+
+use crate::https::Https;
+use crate::net::{Clock, Socket};
+use crate::records::Records;
+use crate::timeline::{Timeline, clean};
+use crate::{Failure, Options, random, read_key};
+
+const HELP: &str = "\
+Each line that you type is a message. These are commands:
+  /peers              who can be followed
+  /follow NAME        show what somebody writes, from the beginning
+  /unfollow NAME      leave somebody alone
+  /reply NUMBER TEXT  answer a message
+  /read               all messages, thread by thread
+  /quit               good bye";
+
+struct Host {
+    name: BlogName,
+    clock: Clock,
+    socket: Socket,
+    server: Arc<Https>,
+    /// Requests to the server that are under way.
+    requests: JoinSet<(BlogRequest, Option<(u16, Vec<u8>)>)>,
+    records: Records,
+    blog: Microblog,
+    /// Who was read to the end, and was not lost since.
+    read: BTreeSet<BlogName>,
+    /// Nothing when a program reads what this one writes.
+    timeline: Option<Timeline>,
+}
+
+pub(crate) async fn run(options: Options) -> Result<(), Failure> {
+    let (Some(name), Some(server)) = (options.name, options.server) else {
+        return Err("no name or no server".into());
+    };
+    let key = read_key(&options.key)?;
+    let mut records = options.key.into_os_string();
+    records.push(".records");
+    let mut config = BlogConfig::new(name.clone());
+    config.every = Duration::from_secs(options.every);
+    config.has_unix_dates = options.unix_dates;
+    config.accepts_unsigned = options.unsigned;
+    let clock = Clock::start();
+    let mut host = Host {
+        name: name.clone(),
+        clock,
+        socket: Socket::bind(options.udp)
+            .await
+            .map_err(|error| format!("{}: {error}", options.udp))?,
+        server: Arc::new(Https::new(&server, &options.ca)?),
+        requests: JoinSet::new(),
+        records: Records::open(records.as_ref())?,
+        blog: Microblog::new(config, key, random()?, clock.now()),
+        read: BTreeSet::new(),
+        timeline: (!options.json).then(Timeline::default),
+    };
+    let own = host.recall(&name)?;
+    host.blog.restore(own);
+    options
+        .follow
+        .into_iter()
+        .try_for_each(|peer| host.follow(peer))?;
+    for text in &options.post {
+        host.blog.publish(clock.now(), text, None)?;
+    }
+    host.live(&mut read_lines()).await
+}
+
+/// The lines of standard input. A thread of its own, since it cannot be told to stop.
+fn read_lines() -> mpsc::Receiver<String> {
+    let (lines, typed) = mpsc::channel(64);
+    std::thread::spawn(move || {
+        for line in std::io::stdin().lock().split(b'\n').map_while(Result::ok) {
+            if lines
+                .blocking_send(String::from_utf8_lossy(&line).trim_end().into())
+                .is_err()
+            {
+                break;
+            }
+        }
+    });
+    typed
+}
+
+impl Host {
+    async fn live(&mut self, typed: &mut mpsc::Receiver<String>) -> Result<(), Failure> {
+        let mut buffer = vec![0; 65_536];
+        // One for the whole loop: a new one each time would miss what is pressed in between.
+        let mut interrupt = std::pin::pin!(tokio::signal::ctrl_c());
+        loop {
+            self.settle().await?;
+            let wake_at = self.blog.wake_at();
+            tokio::select! {
+                received = self.socket.receive(&mut buffer) => {
+                    let (mut next, mut left) = (Some(received?), 64);
+                    // What came meanwhile is worked off with it, but not for ever.
+                    while let Some((length, from)) = next {
+                        self.blog.handle_datagram(self.clock.now(), from, &buffer[..length]);
+                        left -= 1;
+                        next = if left > 0 { self.socket.try_receive(&mut buffer) } else { None };
+                    }
+                }
+                Some(Ok((request, response))) = self.requests.join_next() => {
+                    let response = response.as_ref().map(|(status, body)| (*status, &body[..]));
+                    self.blog.handle_response(self.clock.now(), &request, response);
+                }
+                Some(line) = typed.recv() => {
+                    if line == "/quit" && self.timeline.is_some() {
+                        return Ok(());
+                    }
+                    self.take_line(&line)?;
+                }
+                () = self.clock.sleep_until(Some(wake_at)) => self.blog.handle_tick(self.clock.now()),
+                interrupted = &mut interrupt => return Ok(interrupted?),
+            }
+        }
+    }
+
+    /// Does what the machine asks for.
+    async fn settle(&mut self) -> Result<(), Failure> {
+        loop {
+            let mut events = Vec::new();
+            while let Some(action) = self.blog.poll() {
+                match action {
+                    BlogAction::Send { to, bytes } => self.socket.send(to, &bytes).await,
+                    BlogAction::Request(request) => {
+                        let server = self.server.clone();
+                        self.requests.spawn(async move {
+                            let response = server.ask(&request).await.ok();
+                            (request, response)
+                        });
+                    }
+                    BlogAction::Keep { peer, record } => self.records.add(&peer, &record),
+                    BlogAction::Notify(event) => events.push(event),
+                }
+            }
+            self.records.flush()?;
+            if events.is_empty() {
+                return Ok(());
+            }
+            events.into_iter().try_for_each(|event| self.show(event))?;
+        }
+    }
+
+    /// What is kept of a peer, and for people, its messages on their timeline.
+    fn recall(&mut self, peer: &BlogName) -> Result<Vec<bytes::Bytes>, Failure> {
+        let records = self.records.of(peer)?;
+        if let Some(timeline) = &mut self.timeline {
+            for record in &records {
+                if let Some(post) = BlogPost::decode(record) {
+                    timeline.add(peer.clone(), BlogHash::of(record), post);
+                }
+            }
+        }
+        Ok(records)
+    }
+
+    fn follow(&mut self, peer: BlogName) -> Result<(), Failure> {
+        let records = self.recall(&peer)?;
+        self.blog.follow(self.clock.now(), peer, records);
+        Ok(())
+    }
+
+    fn take_line(&mut self, line: &str) -> Result<(), Failure> {
+        let command = line.strip_prefix('/').filter(|_| self.timeline.is_some());
+        let (command, rest) = match command {
+            Some(command) => command.split_once(' ').unwrap_or((command, "")),
+            None if line.is_empty() => return Ok(()),
+            None => ("say", line),
+        };
+        let answer = match (command, BlogName::new(rest.trim())) {
+            ("say", _) => self.publish(rest, None),
+            ("follow", Ok(peer)) => {
+                self.follow(peer)?;
+                None
+            }
+            ("unfollow", Ok(peer)) => {
+                self.blog.unfollow(self.clock.now(), &peer);
+                None
+            }
+            ("peers", _) => {
+                self.blog.list_peers();
+                None
+            }
+            ("read", _) => self
+                .timeline
+                .as_ref()
+                .map(|timeline| timeline.threads().join("\n")),
+            ("reply", _) => {
+                let (number, text) = rest.split_once(' ').unwrap_or_default();
+                match number
+                    .parse()
+                    .ok()
+                    .and_then(|number| self.timeline.as_ref()?.hash(number))
+                {
+                    Some(hash) => self.publish(text, Some(hash)),
+                    None => Some("Answers go like this: /reply 7 That is true.".into()),
+                }
+            }
+            _ => Some(HELP.into()),
+        };
+        answer.map_or(Ok(()), |answer| self.say(&answer))
+    }
+
+    /// Publishes a message, or returns why not.
+    fn publish(&mut self, text: &str, reply_to: Option<BlogHash>) -> Option<String> {
+        self.blog
+            .publish(self.clock.now(), text, reply_to)
+            .err()
+            .map(|error| error.to_string())
+    }
+
+    fn show(&mut self, event: BlogEvent) -> Result<(), Failure> {
+        if let BlogEvent::Peer { peer, state } = &event {
+            let is_worth_a_line = match state {
+                BlogPeerState::Reading => false,
+                BlogPeerState::Read => self.read.insert(peer.clone()),
+                _ => {
+                    self.read.remove(peer);
+                    true
+                }
+            };
+            if !is_worth_a_line {
+                return Ok(());
+            }
+        }
+        let line = match (event, &mut self.timeline) {
+            (BlogEvent::Refused { reason }, _) => {
+                let name = &self.name;
+                let advice = "Take another name, or the key file with which it was registered.";
+                return Err(format!(
+                    "the server does not register {name}: {}\n{advice}",
+                    clean(&reason)
+                )
+                .into());
+            }
+            (BlogEvent::Post { peer, hash, post }, Some(timeline)) => {
+                let number = timeline.add(peer, hash, post);
+                timeline.line(number)
+            }
+            (BlogEvent::Post { peer, hash, post }, None) => {
+                let (hash, reply_to) =
+                    (hash.to_string(), post.reply_to.map(|hash| hash.to_string()));
+                let peer = peer.as_str();
+                json!({ "event": "post", "peer": peer, "hash": hash, "reply_to": reply_to, "text": post.text })
+                    .to_string()
+            }
+            (BlogEvent::Registered, None) => {
+                json!({ "event": "registered", "name": self.name.as_str() }).to_string()
+            }
+            (BlogEvent::Registered, Some(_)) => {
+                self.blog.list_peers();
+                format!(
+                    "You are registered as {}. /help shows what you can do.",
+                    self.name
+                )
+            }
+            (event, timeline) => {
+                let words = in_words(&event);
+                if timeline.is_none() {
+                    // Standard output is for what programs wait for.
+                    return Ok(writeln!(std::io::stderr(), "{words}")?);
+                }
+                words
+            }
+        };
+        self.say(&line)
+    }
+
+    fn say(&self, line: &str) -> Result<(), Failure> {
+        Ok(writeln!(std::io::stdout(), "{line}")?)
+    }
+}
+
+/// What is going on.
+fn in_words(event: &BlogEvent) -> String {
+    match event {
+        BlogEvent::ServerLost => "The server does not answer; it is asked again.".into(),
+        BlogEvent::Peers(names) => {
+            let names: Vec<String> = names.iter().map(|name| clean(name.as_str())).collect();
+            format!("On the server are: {}", names.join(", "))
+        }
+        BlogEvent::Peer { peer, state } => {
+            let state = match state {
+                BlogPeerState::Unlisted => "is not on the server; it is looked for again",
+                BlogPeerState::Silent => {
+                    "does not answer; it is asked again. If it is switched on, your routers let nothing through: \
+                     one of you needs --udp with a port that the router forwards"
+                }
+                BlogPeerState::Unsigned => {
+                    "does not sign its answers; --unsigned takes them all the same"
+                }
+                BlogPeerState::Read => "is read to the end, and asked for news",
+                BlogPeerState::TooLarge => "has written more than this program takes of one peer",
+                _ => "is followed",
+            };
+            format!("{} {state}.", clean(peer.as_str()))
+        }
+        other => format!("{other:?}"),
+    }
+}

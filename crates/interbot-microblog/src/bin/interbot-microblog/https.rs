@@ -1,0 +1,100 @@
+//! Asks the server over HTTPS.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::Uri;
+use interbot_microblog::BlogRequest;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::pki_types::pem::PemObject;
+use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
+use tokio_rustls::rustls::{ClientConfig, RootCertStore};
+
+use crate::Failure;
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// Most bytes of an answer: a list of 4,000 peers with the longest names.
+const MAX_ANSWER: u64 = 1 << 20;
+
+pub(crate) struct Https {
+    uri: Uri,
+    host: String,
+    tls: TlsConnector,
+}
+
+impl Https {
+    /// A server at `uri` that shows one of the certificates in `ca`, or one that they vouch for.
+    pub(crate) fn new(uri: &str, ca: &Path) -> Result<Self, Failure> {
+        let wrong = || format!("{uri} is no address like https://blog.example.org:8443");
+        let uri: Uri = uri.parse().map_err(|_| wrong())?;
+        let host = uri
+            .host()
+            .filter(|_| uri.scheme_str() == Some("https"))
+            .ok_or_else(wrong)?;
+        let host = host.trim_matches(['[', ']']).to_string();
+        let named = |error: &dyn std::fmt::Display| {
+            format!("the certificates in {}: {error}", ca.display())
+        };
+        let certificates =
+            CertificateDer::pem_file_iter(ca).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+        let mut roots = RootCertStore::empty();
+        if roots
+            .add_parsable_certificates(certificates.map_err(|error| named(&error))?)
+            .0
+            == 0
+        {
+            return Err(named(&"there is none").into());
+        }
+        let config = ClientConfig::builder()
+            .with_root_certificates(roots)
+            .with_no_client_auth();
+        Ok(Self {
+            uri,
+            host,
+            tls: Arc::new(config).into(),
+        })
+    }
+
+    /// The status and body of the answer.
+    pub(crate) async fn ask(&self, request: &BlogRequest) -> Result<(u16, Vec<u8>), Failure> {
+        tokio::time::timeout(TIMEOUT, self.exchange(request)).await?
+    }
+
+    async fn exchange(&self, request: &BlogRequest) -> Result<(u16, Vec<u8>), Failure> {
+        let stream =
+            TcpStream::connect((self.host.as_str(), self.uri.port_u16().unwrap_or(443))).await?;
+        let mut stream = self
+            .tls
+            .connect(ServerName::try_from(self.host.clone())?, stream)
+            .await?;
+        let (method, path, body) = (
+            request.method(),
+            request.path(),
+            request.body().unwrap_or_default(),
+        );
+        let (base, length) = (self.uri.path().trim_end_matches('/'), body.len());
+        let host = self
+            .uri
+            .authority()
+            .map_or("", |authority| authority.as_str());
+        // In version 1.0 the answer ends with the connection, and comes in one piece.
+        let head = format!("{method} {base}{path} HTTP/1.0\r\nHost: {host}\r\n");
+        let rest =
+            format!("Content-Type: application/json\r\nContent-Length: {length}\r\n\r\n{body}");
+        stream.write_all((head + &rest).as_bytes()).await?;
+        stream.flush().await?;
+        let mut answer = Vec::new();
+        // Many servers end without the goodbye of TLS. An answer that was cut makes no sense to the machine, which asks again.
+        let _ = stream.take(MAX_ANSWER).read_to_end(&mut answer).await;
+        let mut headers = [httparse::EMPTY_HEADER; 64];
+        let mut response = httparse::Response::new(&mut headers);
+        let status = response.parse(&answer)?;
+        let (httparse::Status::Complete(body), Some(code)) = (status, response.code) else {
+            return Err("the answer is cut off".into());
+        };
+        Ok((code, answer.split_off(body)))
+    }
+}

@@ -1,0 +1,186 @@
+//! The rendezvous server on its sockets.
+
+use std::io::Write;
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use serde_json::json;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Semaphore;
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::rustls::ServerConfig;
+use tokio_rustls::rustls::pki_types::pem::PemObject;
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+
+use crate::net::{Clock, Socket};
+use crate::rendezvous::Rendezvous;
+use crate::{Failure, Options, random, read_key};
+
+/// Connections at a time; more of them wait.
+const MAX_CONNECTIONS: usize = 256;
+/// How long one may take from its first byte to its last.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// Most bytes of a request: a name and a key take some 500.
+const MAX_REQUEST: usize = 8 * 1024;
+
+type Shared = Arc<Mutex<Rendezvous>>;
+
+pub(crate) async fn run(options: &Options, address: &str) -> Result<(), Failure> {
+    let named = |error: std::io::Error| format!("{address}: {error}");
+    let listener = TcpListener::bind(address).await.map_err(named)?;
+    let socket = Socket::bind(options.udp)
+        .await
+        .map_err(|error| format!("{}: {error}", options.udp))?;
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    let tls = read_certificate(&options.ca, host.trim_matches(['[', ']']))?;
+    let (clock, udp) = (Clock::start(), socket.address()?);
+    let server = Rendezvous::new(read_key(&options.key)?, random()?, udp, clock.now().instant);
+    let server = Arc::new(Mutex::new(server));
+    let (url, ca) = (
+        format!("https://{host}:{}", listener.local_addr()?.port()),
+        options.ca.display(),
+    );
+    let line = if options.json {
+        json!({ "event": "serving", "url": url, "udp": udp.to_string() }).to_string()
+    } else {
+        format!(
+            "Peers find each other here with --server {url} --ca {ca}\nTheir datagrams go to {udp}."
+        )
+    };
+    writeln!(std::io::stdout(), "{line}")?;
+    tokio::select! {
+        ended = take_datagrams(&socket, &server, clock) => ended,
+        ended = take_connections(&listener, &server, &tls, clock) => ended,
+        interrupted = tokio::signal::ctrl_c() => Ok(interrupted?),
+    }
+}
+
+async fn take_datagrams(socket: &Socket, server: &Shared, clock: Clock) -> Result<(), Failure> {
+    let mut buffer = vec![0; 65_536];
+    loop {
+        let wake_at = lock(server).wake_at();
+        let answers = tokio::select! {
+            received = socket.receive(&mut buffer) => {
+                let (length, from) = received?;
+                lock(server).handle_datagram(clock.now().instant, from, &buffer[..length])
+            }
+            () = clock.sleep_until(wake_at) => lock(server).handle_tick(clock.now().instant),
+        };
+        for (to, bytes) in answers {
+            socket.send(to, &bytes).await;
+        }
+    }
+}
+
+async fn take_connections(
+    listener: &TcpListener,
+    server: &Shared,
+    tls: &TlsAcceptor,
+    clock: Clock,
+) -> Result<(), Failure> {
+    let places = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+    loop {
+        let place = places.clone().acquire_owned().await?;
+        let Ok((stream, _)) = listener.accept().await else {
+            // Mostly too many open files: some will be closed.
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            continue;
+        };
+        let (server, tls) = (server.clone(), tls.clone());
+        tokio::spawn(async move {
+            // A client that leaves or sends nonsense concerns nobody else.
+            let _ = tokio::time::timeout(TIMEOUT, answer(stream, &server, &tls, clock)).await;
+            drop(place);
+        });
+    }
+}
+
+async fn answer(
+    stream: TcpStream,
+    server: &Shared,
+    tls: &TlsAcceptor,
+    clock: Clock,
+) -> Result<(), Failure> {
+    let reached = stream.local_addr()?.ip().to_canonical();
+    let mut stream = tls.accept(stream).await?;
+    let mut request = Vec::new();
+    let (status, body) = loop {
+        if stream.read_buf(&mut request).await? == 0 || request.len() > MAX_REQUEST {
+            return Ok(());
+        }
+        if let Some((method, path, body)) = read_request(&request)? {
+            break lock(server).handle_request(clock.now().instant, reached, method, path, body);
+        }
+    };
+    let reason = http::StatusCode::from_u16(status)?;
+    let mut head = format!("HTTP/1.1 {reason}\r\nConnection: close\r\n");
+    // 204 has neither.
+    if status != 204 {
+        let kind = if body.starts_with(b"{") || body.starts_with(b"[") {
+            "application/json"
+        } else {
+            "text/plain"
+        };
+        head += &format!("Content-Type: {kind}\r\nContent-Length: {}\r\n", body.len());
+    }
+    stream
+        .write_all(&[head.as_bytes(), b"\r\n", &body].concat())
+        .await?;
+    Ok(stream.shutdown().await?)
+}
+
+/// Method, path and body, once all of it is there.
+fn read_request(request: &[u8]) -> Result<Option<(&str, &str, &[u8])>, httparse::Error> {
+    let mut headers = [httparse::EMPTY_HEADER; 64];
+    let mut head = httparse::Request::new(&mut headers);
+    let httparse::Status::Complete(end) = head.parse(request)? else {
+        return Ok(None);
+    };
+    let length = head
+        .headers
+        .iter()
+        .find(|header| header.name.eq_ignore_ascii_case("content-length"));
+    let length = length
+        .and_then(|header| std::str::from_utf8(header.value).ok()?.trim().parse().ok())
+        .unwrap_or(0);
+    let body = request[end..].get(..length);
+    Ok(body.map(|body| {
+        (
+            head.method.unwrap_or_default(),
+            head.path.unwrap_or_default(),
+            body,
+        )
+    }))
+}
+
+/// Reads the server's certificate and its key, or makes both for this host.
+fn read_certificate(path: &Path, host: &str) -> Result<TlsAcceptor, Failure> {
+    let key_path = format!("{}.key", path.display());
+    if !path.exists() {
+        let made =
+            rcgen::generate_simple_self_signed(vec![host.to_string(), "localhost".to_string()])?;
+        crate::write_secret(
+            Path::new(&key_path),
+            made.signing_key.serialize_pem().as_bytes(),
+        )?;
+        std::fs::write(path, made.cert.pem())
+            .map_err(|error| format!("{}: {error}", path.display()))?;
+    }
+    let named =
+        |error: &dyn std::fmt::Display| format!("{} with {key_path}: {error}", path.display());
+    let chain: Result<Vec<_>, _> = CertificateDer::pem_file_iter(path)
+        .map_err(|error| named(&error))?
+        .collect();
+    let key = PrivateKeyDer::from_pem_file(&key_path).map_err(|error| named(&error))?;
+    let config = ServerConfig::builder().with_no_client_auth();
+    let config = config
+        .with_single_cert(chain.map_err(|error| named(&error))?, key)
+        .map_err(|error| named(&error))?;
+    Ok(Arc::new(config).into())
+}
+
+fn lock(server: &Shared) -> std::sync::MutexGuard<'_, Rendezvous> {
+    server.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,119 @@
+//! Messages as people read them: numbered, dated, and answers indented below what they answer.
+
+use std::collections::{BTreeMap, HashMap};
+use std::time::{Duration, UNIX_EPOCH};
+
+use interbot_microblog::{BlogHash, BlogName, BlogPost};
+
+/// Answers to answers are indented up to here.
+const MAX_DEPTH: usize = 8;
+
+#[derive(Default)]
+pub(crate) struct Timeline {
+    posts: Vec<(BlogName, BlogHash, BlogPost)>,
+    numbers: HashMap<BlogHash, usize>,
+}
+
+impl Timeline {
+    /// Adds a message unless it is there, and returns its number.
+    pub(crate) fn add(&mut self, peer: BlogName, hash: BlogHash, post: BlogPost) -> usize {
+        if let Some(number) = self.numbers.get(&hash) {
+            return *number;
+        }
+        self.posts.push((peer, hash, post));
+        self.numbers.insert(hash, self.posts.len());
+        self.posts.len()
+    }
+
+    /// What a number stands for.
+    pub(crate) fn hash(&self, number: usize) -> Option<BlogHash> {
+        Some(self.posts.get(number.checked_sub(1)?)?.1)
+    }
+
+    /// One message in one line.
+    pub(crate) fn line(&self, number: usize) -> String {
+        let (peer, _, post) = &self.posts[number - 1];
+        let date = humantime::format_rfc3339_seconds(
+            UNIX_EPOCH + Duration::from_secs(post.unix_seconds()),
+        )
+        .to_string();
+        let depth = std::iter::successors(self.parent(number), |number| self.parent(*number))
+            .take(MAX_DEPTH)
+            .count();
+        let answered = match (post.reply_to, self.parent(number)) {
+            (Some(_), Some(parent)) => format!("  (answers {parent})"),
+            (Some(_), None) => "  (answers somebody you do not follow)".into(),
+            (None, _) => String::new(),
+        };
+        let (date, indent, text) = (
+            date[..16].replace('T', " "),
+            "  ".repeat(depth),
+            clean(&post.text),
+        );
+        format!(
+            "{number:>5}  {date}  {indent}{}: {text}{answered}",
+            clean(peer.as_str())
+        )
+    }
+
+    /// All messages, thread by thread.
+    pub(crate) fn threads(&self) -> Vec<String> {
+        let mut answers = BTreeMap::<Option<usize>, Vec<usize>>::new();
+        (1..=self.posts.len())
+            .rev()
+            .for_each(|number| answers.entry(self.parent(number)).or_default().push(number));
+        let mut open = answers.remove(&None).unwrap_or_default();
+        let next = std::iter::from_fn(move || {
+            let number = open.pop()?;
+            open.extend(answers.remove(&Some(number)).into_iter().flatten());
+            Some(number)
+        });
+        next.map(|number| self.line(number)).collect()
+    }
+
+    fn parent(&self, number: usize) -> Option<usize> {
+        self.numbers
+            .get(&self.posts[number - 1].2.reply_to?)
+            .copied()
+    }
+}
+
+/// A stranger's text without what would move the cursor or change colours.
+pub(crate) fn clean(text: &str) -> String {
+    text.chars()
+        .map(|letter| if letter.is_control() { ' ' } else { letter })
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn answers_stand_below_what_they_answer() {
+        let mut timeline = Timeline::default();
+        let mut add = |name: &str, text: &str, reply_to| {
+            let hash = BlogHash::of(text.as_bytes());
+            let post = BlogPost {
+                date: 33_307_404,
+                reply_to,
+                text: text.into(),
+            };
+            timeline.add(BlogName::new(name).expect("a name"), hash, post);
+            Some(hash)
+        };
+        let first = add("ann", "one", None);
+        add("ann", "two\u{1b}[2J", None);
+        let third = add("bob", "three", first);
+        add("ann", "four", third);
+        add("bob", "five", Some(BlogHash::EMPTY));
+        let expected = [
+            "    1  2023-01-21 12:03  ann: one",
+            "    3  2023-01-21 12:03    bob: three  (answers 1)",
+            "    4  2023-01-21 12:03      ann: four  (answers 3)",
+            "    2  2023-01-21 12:03  ann: two [2J",
+            "    5  2023-01-21 12:03  bob: five  (answers somebody you do not follow)",
+        ];
+        assert_eq!(timeline.threads(), expected);
+    }
+}

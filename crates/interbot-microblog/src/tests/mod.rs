@@ -1,0 +1,50 @@
+//! What the machine says and does, against the datagrams of a real network where there are some.
+
+mod steps;
+mod trees;
+mod wire;
+
+use alloc::vec;
+
+use serde_json::Value;
+
+use super::*;
+use interbot::UnixMillis;
+use interbot_testkit::vectors::{array, committed, unhex};
+
+/// 2023-01-21T12:03:24Z, the date of the vectors.
+const WALL: u64 = 1_674_302_604_000;
+
+fn at(millis: u64) -> Now {
+    Now {
+        instant: Instant::from_millis(millis),
+        wall: UnixMillis(WALL + millis),
+    }
+}
+
+fn name(name: &str) -> BlogName {
+    BlogName::new(name).unwrap()
+}
+
+fn key(seed: u8) -> BlogKey {
+    BlogKey::from_bytes(&[seed; 32]).unwrap()
+}
+
+fn address(text: &str) -> SocketAddr {
+    text.parse().unwrap()
+}
+
+fn hash(value: &Value) -> BlogHash {
+    BlogHash::from_hex(value.as_str().unwrap()).unwrap()
+}
+
+/// Message `m1`, `m2` …, as in the vectors.
+fn numbered(number: u32) -> Bytes {
+    BlogPost {
+        date: number,
+        reply_to: None,
+        text: alloc::format!("m{number}"),
+    }
+    .encode()
+    .unwrap()
+}

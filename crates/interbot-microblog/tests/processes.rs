@@ -1,0 +1,249 @@
+//! A server and its peers as real processes, on real sockets.
+
+use std::io::{BufRead, BufReader, Write};
+use std::path::{Path, PathBuf};
+use std::process::{Child, ChildStdin, Command, Stdio};
+use std::sync::mpsc::{Receiver, channel};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+const PROGRAM: &str = env!("CARGO_BIN_EXE_interbot-microblog");
+/// Enough for a busy machine.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// A process, ended with the test.
+struct Program {
+    child: Child,
+    input: ChildStdin,
+    lines: Receiver<Value>,
+}
+
+impl Program {
+    fn start(folder: &Path, arguments: &[&str]) -> Self {
+        Self::start_by(Command::new(PROGRAM), folder, arguments)
+    }
+
+    fn start_by(mut command: Command, folder: &Path, arguments: &[&str]) -> Self {
+        command
+            .current_dir(folder)
+            .args(arguments)
+            .args(["--json", "--ca", "server.pem"]);
+        let mut child = command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .expect("it starts");
+        let (input, output) = (
+            child.stdin.take().expect("a pipe"),
+            child.stdout.take().expect("a pipe"),
+        );
+        let (to, lines) = channel();
+        std::thread::spawn(move || {
+            for line in BufReader::new(output).lines().map_while(Result::ok) {
+                let _ = to.send(serde_json::from_str(&line).expect("each line is JSON"));
+            }
+        });
+        Self {
+            child,
+            input,
+            lines,
+        }
+    }
+
+    fn next(&self) -> Value {
+        self.lines.recv_timeout(PATIENCE).expect("one more line")
+    }
+
+    /// Peer and text of the next messages.
+    fn posts(&self, count: usize) -> Vec<(String, String)> {
+        let text = |value: &Value| value.as_str().expect("a text").to_string();
+        let posts = std::iter::repeat_with(|| self.next()).filter(|line| line["event"] == "post");
+        posts
+            .take(count)
+            .map(|line| (text(&line["peer"]), text(&line["text"])))
+            .collect()
+    }
+
+    fn type_line(&mut self, line: &str) {
+        writeln!(self.input, "{line}").expect("it reads");
+    }
+}
+
+impl Drop for Program {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+fn folder(test: &str) -> PathBuf {
+    let folder = std::env::temp_dir().join(format!("microblog-{test}-{}", std::process::id()));
+    let _ = std::fs::remove_dir_all(&folder);
+    std::fs::create_dir_all(&folder).expect("a folder");
+    folder
+}
+
+fn post(peer: &str, text: &str) -> (String, String) {
+    (peer.into(), text.into())
+}
+
+#[test]
+fn two_people_follow_each_other_through_the_server() {
+    let folder = folder("two");
+    let server = Program::start(
+        &folder,
+        &[
+            "--serve",
+            "127.0.0.1:0",
+            "--udp",
+            "127.0.0.1:0",
+            "--key",
+            "server.key",
+        ],
+    );
+    let url = server.next()["url"]
+        .as_str()
+        .expect("an address")
+        .to_string();
+    let peer = |name: &str, more: &[&str]| {
+        let key = format!("{name}.key");
+        let own = [
+            "--name",
+            name,
+            "--key",
+            &key,
+            "--server",
+            &url,
+            "--udp",
+            "127.0.0.1:0",
+            "--every",
+            "1",
+        ];
+        Program::start(&folder, &[&own[..], more].concat())
+    };
+
+    let mut ann = peer(
+        "ann",
+        &["--follow", "bob", "--post", "one", "--post", "two"],
+    );
+    assert_eq!(ann.posts(2), [post("ann", "one"), post("ann", "two")]);
+    assert_eq!(ann.next(), json!({ "event": "registered", "name": "ann" }));
+    let mut bob = peer("bob", &["--follow", "ann"]);
+    assert_eq!(bob.posts(2), [post("ann", "one"), post("ann", "two")]);
+    ann.type_line("/three");
+    bob.type_line("hello, ann");
+    for peer in [&ann, &bob] {
+        let mut heard = peer.posts(2);
+        heard.sort();
+        assert_eq!(heard, [post("ann", "/three"), post("bob", "hello, ann")]);
+    }
+
+    // What was told once is not told again.
+    drop(bob);
+    ann.type_line("four");
+    assert_eq!(ann.posts(1), [post("ann", "four")]);
+    let bob = peer("bob", &["--follow", "ann"]);
+    assert_eq!(bob.posts(1), [post("ann", "four")]);
+
+    // The name is taken.
+    std::fs::remove_file(folder.join("ann.key")).expect("it was made");
+    drop(ann);
+    let mut thief = peer("ann", &[]);
+    assert_eq!(thief.child.wait().expect("it ends").code(), Some(1));
+    drop((server, bob, thief));
+    std::fs::remove_dir_all(&folder).expect("it is there");
+}
+
+/// The networks of `networks.sh`.
+struct Networks(Child);
+
+impl Networks {
+    /// Nothing where they cannot be made.
+    fn make() -> Option<Self> {
+        let mut command = Command::new("unshare");
+        command.args([
+            "--user",
+            "--map-root-user",
+            "--mount",
+            "--net",
+            "sh",
+            "-c",
+            include_str!("networks.sh"),
+        ]);
+        let mut child = command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .ok()?;
+        let mut line = String::new();
+        let _ = BufReader::new(child.stdout.take()?).read_line(&mut line);
+        let networks = Self(child);
+        (line == "ready\n").then_some(networks)
+    }
+
+    /// Begins a command on one of their hosts.
+    fn on(&self, host: &str) -> Command {
+        let (pid, mut command) = (self.0.id().to_string(), Command::new("nsenter"));
+        command.args([
+            "--target",
+            &pid,
+            "--user",
+            "--preserve-credentials",
+            "--mount",
+            "--net",
+            "--wd=.",
+        ]);
+        command.args(["ip", "netns", "exec", host, PROGRAM]);
+        command
+    }
+}
+
+impl Drop for Networks {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+#[test]
+fn people_behind_routers_follow_each_other() {
+    let Some(networks) = Networks::make() else {
+        return println!(
+            "SKIP: no networks can be made here; that takes Linux, iproute2, nftables and user namespaces"
+        );
+    };
+    let folder = folder("routers");
+    let at = "198.51.100.1:0";
+    let server = ["--serve", at, "--udp", at, "--key", "server.key"];
+    let server = Program::start_by(networks.on("internet"), &folder, &server);
+    let url = server.next()["url"]
+        .as_str()
+        .expect("an address")
+        .to_string();
+    let peer = |host: &str, name: &str, follows: &str| {
+        let key = format!("{name}.key");
+        let own = [
+            "--name", name, "--key", &key, "--server", &url, "--every", "1", "--post", name,
+            "--follow", follows,
+        ];
+        Program::start_by(networks.on(host), &folder, &own)
+    };
+    // The router of the last one lets her be found by those alone who have none.
+    let all = [
+        ("ann", "ann", "bob"),
+        ("bob", "bob", "ann"),
+        ("cleo", "cleo", "ann"),
+        ("internet", "dan", "cleo"),
+    ];
+    let peers = all.map(|(host, name, follows)| peer(host, name, follows));
+    for (peer, (_, name, follows)) in peers
+        .iter()
+        .zip(all)
+        .filter(|(_, (_, name, _))| *name != "cleo")
+    {
+        assert_eq!(peer.posts(2), [post(name, name), post(follows, follows)]);
+    }
+    drop((peers, server));
+    std::fs::remove_dir_all(&folder).expect("it is there");
+}

@@ -1,0 +1,376 @@
+//! A chat in one of ptpchat's channels: each line on standard input is a message. Standard output is for people, or with `--json`
+//! for programs: one object a line.
+
+mod net;
+
+use std::collections::VecDeque;
+use std::fs::{self, File};
+use std::io::{self, BufRead, Write};
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
+
+use clap::{Parser, ValueEnum};
+use interbot::crypto::Pure;
+use interbot::{Identity, Now};
+use interbot_ptpchat::{
+    ChatNode, ChatTransport, Ptpchat, PtpchatAction as Action, PtpchatConfig, PtpchatEvent as Event,
+};
+use net::{Input, Net};
+use serde_json::{Value, json};
+
+/// Lines that wait for somebody to read them.
+const MAX_WAITING: usize = 100;
+/// With fewer neighbours others are looked for.
+const NEIGHBOURS: usize = 8;
+/// How long the last messages may take.
+const FAREWELL: Duration = Duration::from_secs(1);
+
+/// Chats in a channel of ptpchat's: each line on standard input is a message. Ctrl-C leaves.
+#[derive(Parser)]
+struct Args {
+    /// What carries the messages; all nodes have the same.
+    #[arg(long, value_enum, default_value = "udp")]
+    transport: Transport,
+    /// The address where others reach this node.
+    #[arg(long, value_name = "IP:PORT")]
+    listen: SocketAddr,
+    /// Another node; one is enough to find all.
+    #[arg(long, value_name = "IP:PORT")]
+    dial: Vec<SocketAddr>,
+    /// What others see: letters and digits.
+    #[arg(long)]
+    name: String,
+    /// The file with this node's secret key, which is made if there is none: so others know it again. Without it each start is a new node.
+    #[arg(long, value_name = "FILE")]
+    key: Option<PathBuf>,
+    /// The channel.
+    #[arg(long, value_name = "CHANNEL")]
+    join: String,
+    /// Nobody but its members can read the channel.
+    #[arg(long)]
+    closed: bool,
+    /// Whoever wants to be in the closed channel waits for a line `/admit NODE`. Without this all are let in, and seen.
+    #[arg(long, requires = "closed")]
+    ask: bool,
+    /// Write one JSON object a line.
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum Transport {
+    Udp,
+    Tcp,
+}
+
+struct Chat {
+    args: Args,
+    node: Ptpchat,
+    net: Net,
+    start: Instant,
+    /// What was typed while nobody else was there.
+    waiting: VecDeque<String>,
+    /// Who asked to be let in.
+    asking: Vec<ChatNode>,
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> ExitCode {
+    match run(Args::parse()).await {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("error: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// Draws a key, or reads the one that was drawn for this file.
+fn identity(file: Option<&Path>) -> Result<Identity, Box<dyn std::error::Error>> {
+    let mut key = [0; 32];
+    getrandom::fill(&mut key)?;
+    let new = Identity::from_seed(key);
+    let Some(file) = file else { return Ok(new) };
+    let mut options = File::options();
+    options.write(true).create_new(true);
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    let identity = match options.open(file) {
+        Ok(mut out) => {
+            let written = out
+                .write_all(new.secret_text().as_bytes())
+                .and_then(|()| out.sync_all());
+            // Half a key would be in the way of every later start.
+            written
+                .inspect_err(|_| drop(fs::remove_file(file)))
+                .map(|()| new)
+        }
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => fs::read_to_string(file)
+            .and_then(|text| Identity::from_secret_text(text.trim()).map_err(io::Error::other)),
+        Err(error) => Err(error),
+    };
+    Ok(identity.map_err(|error| format!("the key in {}: {error}", file.display()))?)
+}
+
+async fn run(args: Args) -> Result<(), Box<dyn std::error::Error>> {
+    let (identity, mut seed, start) = (identity(args.key.as_deref())?, [0; 32], Instant::now());
+    getrandom::fill(&mut seed)?;
+    let transport = match args.transport {
+        Transport::Udp => ChatTransport::Udp,
+        Transport::Tcp => ChatTransport::Tcp,
+    };
+    let net = match args.transport {
+        Transport::Udp => Net::udp(args.listen).await,
+        Transport::Tcp => Net::tcp(args.listen).await,
+    };
+    let net = net.map_err(|error| format!("{} is not free: {error}", args.listen))?;
+    let config = PtpchatConfig {
+        transport,
+        name: args.name.clone(),
+        neighbours: NEIGHBOURS,
+    };
+    let node = Ptpchat::new(Arc::new(Pure), &identity, config, seed, now(start));
+    let mut chat = Chat {
+        args,
+        node,
+        net,
+        start,
+        waiting: VecDeque::new(),
+        asking: Vec::new(),
+    };
+    chat.begin()?;
+
+    let (typed, mut lines) = tokio::sync::mpsc::channel(1);
+    std::thread::spawn(move || {
+        io::stdin()
+            .lock()
+            .lines()
+            .map_while(Result::ok)
+            .try_for_each(|line| typed.blocking_send(line))
+    });
+    // One for the whole loop: a new one each time would miss what is pressed in between.
+    let mut interrupt = std::pin::pin!(tokio::signal::ctrl_c());
+    loop {
+        chat.act().await?;
+        let wake_at = chat.start + Duration::from_nanos(chat.node.wake_at().as_nanos());
+        tokio::select! {
+            input = chat.net.next() => chat.take(input),
+            Some(line) = lines.recv() => chat.read(line)?,
+            () = tokio::time::sleep_until(wake_at.into()) => chat.node.handle_tick(now(start)),
+            _ = &mut interrupt => break,
+        }
+    }
+    chat.node.leave(now(start), &chat.args.join)?;
+    let end = tokio::time::Instant::now() + FAREWELL;
+    loop {
+        chat.act().await?;
+        let wake_at = chat.start + Duration::from_nanos(chat.node.wake_at().as_nanos());
+        tokio::select! {
+            input = chat.net.next() => chat.take(input),
+            () = tokio::time::sleep_until(wake_at.into()) => chat.node.handle_tick(now(start)),
+            () = tokio::time::sleep_until(end) => return Ok(()),
+        }
+    }
+}
+
+/// Both clocks.
+fn now(start: Instant) -> Now {
+    let nanos = u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX);
+    Now {
+        instant: interbot::Instant::from_nanos(nanos),
+        wall: SystemTime::now().into(),
+    }
+}
+
+impl Chat {
+    fn begin(&mut self) -> Result<(), Box<dyn std::error::Error>> {
+        let (own, address) = (self.node.own().clone(), self.net.own()?);
+        let says = format!("you are {} ({}), at {address}", own.name, own.id);
+        self.say(
+            "listening",
+            json!({"node_id": own.id.to_string(), "address": address.to_string()}),
+            &says,
+        )?;
+        for address in self.args.dial.clone() {
+            self.node.dial(now(self.start), address);
+        }
+        Ok(self
+            .node
+            .join(now(self.start), &self.args.join, self.args.closed)?)
+    }
+
+    fn take(&mut self, input: Input) {
+        let now = now(self.start);
+        match input {
+            Input::Datagram(from, bytes) => self.node.handle_datagram(now, from, &bytes),
+            Input::Connected(peer) => self.node.handle_connected(now, peer),
+            Input::Bytes(peer, bytes) => self.node.handle_bytes(now, peer, &bytes),
+            Input::Disconnected(peer) => self.node.handle_disconnected(now, peer),
+        }
+    }
+
+    /// Does what the node wants done.
+    async fn act(&mut self) -> io::Result<()> {
+        while let Some(action) = self.node.poll() {
+            match action {
+                Action::Send(to, bytes) => {
+                    if !self.net.send(to, bytes).await {
+                        self.node.handle_disconnected(now(self.start), to);
+                    }
+                }
+                Action::Connect(to) => self.net.connect(to),
+                Action::Disconnect(peer) => self.net.disconnect(peer),
+                Action::Notify(event) => self.tell(event)?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes a line that was typed.
+    fn read(&mut self, line: String) -> io::Result<()> {
+        if let Some(who) = line.strip_prefix("/admit ").filter(|_| self.args.ask) {
+            let is_meant =
+                |node: &ChatNode| node.id.to_string() == who.trim() || *node.name == *who.trim();
+            let Some(at) = self.asking.iter().position(is_meant) else {
+                let why = "nobody of that name asked";
+                return self.say("refused", json!({"why": why}), why);
+            };
+            let node = self.asking.remove(at);
+            self.admit(node);
+        } else if !line.trim().is_empty() {
+            match self.node.say(now(self.start), &self.args.join, &line) {
+                Ok(copies) if copies.is_empty() && self.waiting.len() < MAX_WAITING => {
+                    self.waiting.push_back(line)
+                }
+                Ok(_) => {}
+                Err(error) => {
+                    return self.say(
+                        "refused",
+                        json!({"why": error.to_string()}),
+                        &error.to_string(),
+                    );
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The node is in the channel from the beginning to the end, so this cannot fail.
+    fn admit(&mut self, node: ChatNode) {
+        let _ = self.node.admit(now(self.start), &self.args.join, &node);
+    }
+
+    fn tell(&mut self, event: Event) -> io::Result<()> {
+        match event {
+            Event::Node(node, version) => {
+                let says = format!("{} is near ({version})", name(&node));
+                self.say(
+                    "node",
+                    json!({"node_id": node.id.to_string(), "version": version}),
+                    &says,
+                )
+            }
+            Event::Gone(node) => self.say(
+                "gone",
+                json!({"node_id": node.id.to_string()}),
+                &format!("{} is gone", name(&node)),
+            ),
+            Event::Channel(channel, members) => {
+                let ids: Vec<String> = members.iter().map(|node| node.id.to_string()).collect();
+                let says = format!(
+                    "in {channel}: {}",
+                    members.iter().map(name).collect::<Vec<_>>().join(", ")
+                );
+                self.say(
+                    "channel",
+                    json!({"channel": channel, "members": ids}),
+                    &says,
+                )?;
+                let lines = if members.len() > 1 {
+                    std::mem::take(&mut self.waiting)
+                } else {
+                    VecDeque::new()
+                };
+                lines.into_iter().try_for_each(|line| self.read(line))
+            }
+            Event::Asks(channel, node) if self.args.ask => {
+                if self.asking.contains(&node) {
+                    return Ok(());
+                }
+                self.asking.push(node.clone());
+                if self.asking.len() > MAX_WAITING {
+                    self.asking.remove(0);
+                }
+                let says = format!(
+                    "{} wants to be in {channel}: type /admit {}",
+                    name(&node),
+                    node.id
+                );
+                self.say(
+                    "asks",
+                    json!({"channel": channel, "node_id": node.id.to_string(), "name": &*node.name}),
+                    &says,
+                )
+            }
+            Event::Asks(_, node) => {
+                self.admit(node);
+                Ok(())
+            }
+            Event::Said {
+                channel,
+                from,
+                text,
+                time,
+            } => {
+                let says = format!("<{}> {text}", name(&from));
+                let (id, name) = (from.id.to_string(), &*from.name);
+                self.say(
+                    "message",
+                    json!({"channel": channel, "from": id, "name": name, "text": text, "time": time}),
+                    &says,
+                )
+            }
+            Event::Acked(to, id) if self.args.json => self.say(
+                "acked",
+                json!({"node_id": to.id.to_string(), "msg_id": id.to_string()}),
+                "",
+            ),
+            Event::Undelivered(to, id) => {
+                let says = format!("{} did not get a message", name(&to));
+                self.say(
+                    "undelivered",
+                    json!({"node_id": to.id.to_string(), "msg_id": id.to_string()}),
+                    &says,
+                )
+            }
+            Event::Refused(from, why) if self.args.json => self.say(
+                "refused",
+                json!({"address": from.to_string(), "why": why.to_string()}),
+                "",
+            ),
+            _ => Ok(()),
+        }
+    }
+
+    /// Writes what happened, for programs or for people. What others wrote cannot move the cursor.
+    fn say(&self, event: &str, mut fields: Value, says: &str) -> io::Result<()> {
+        let mut out = io::stdout().lock();
+        if self.args.json {
+            fields["event"] = event.into();
+            return writeln!(out, "{fields}");
+        }
+        writeln!(out, "{}", says.replace(char::is_control, "\u{fffd}"))
+    }
+}
+
+/// How people call a node. Names are not unique, and in datagrams not known at once.
+fn name(node: &ChatNode) -> String {
+    if node.name.is_empty() {
+        node.id.to_string()[..8].into()
+    } else {
+        node.name.to_string()
+    }
+}

@@ -1,0 +1,147 @@
+//! Who is who: GUIDs in every spelling that the original's libraries read, and on TCP a name before them.
+
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::sync::Arc;
+use core::cmp::Ordering;
+use core::fmt;
+
+use interbot::crypto::sha256;
+
+/// Longest name of a node. The original has no limit; this is what a line of chat has room for.
+pub(super) const MAX_NAME: usize = 32;
+
+/// What names a node, a channel or a message. Never zero, which the original writes for an id that is not set.
+///
+/// GUIDs have the order of their texts, so that all choose the same one of two channels.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Guid(u128);
+
+impl Guid {
+    /// Makes a version 4 GUID. The original's server writes version and variant into every id that it reads, so it would tell
+    /// others of a node with another GUID under a name that is not its own.
+    #[must_use]
+    pub const fn from_random(bytes: [u8; 16]) -> Self {
+        let random = u128::from_be_bytes(bytes);
+        Self(random & !(0xf << 76 | 0x3 << 62) | 0x4 << 76 | 0x2 << 62)
+    }
+
+    /// The id of whoever has this Ed25519 key: a hash, so that nobody has a key that fits another's id.
+    pub(super) fn of_key(key: &[u8; 32]) -> Self {
+        let hash = sha256(&[b"interbot ptpchat node\0", key]);
+        Self::from_random(*hash.first_chunk().expect("a hash has 32 bytes"))
+    }
+
+    /// Reads the five spellings of .NET: 32 digits, the same with hyphens, these in braces or parentheses, and hexadecimal numbers.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        let text = text.trim();
+        let within = |open, close| text.strip_prefix(open)?.strip_suffix(close);
+        let mut digits = String::new();
+        if let Some(numbers) = within("{0x", "}}") {
+            for (at, number) in numbers.splitn(12, ',').enumerate() {
+                let width = [8, 4, 4].get(at).copied().unwrap_or(2);
+                let number = number
+                    .trim()
+                    .trim_start_matches('{')
+                    .trim_start_matches("0x");
+                digits += &format!("{number:0>width$}");
+            }
+        } else {
+            let bare = within("{", "}")
+                .or_else(|| within("(", ")"))
+                .unwrap_or(text);
+            let has_hyphens = bare.split('-').map(str::len).eq([8, 4, 4, 4, 12]);
+            digits = if has_hyphens {
+                bare.replace('-', "")
+            } else {
+                bare.to_string()
+            };
+        }
+        let is_whole = digits.len() == 32 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
+        u128::from_str_radix(&digits, 16)
+            .ok()
+            .filter(|number| is_whole && *number != 0)
+            .map(Self)
+    }
+}
+
+impl fmt::Display for Guid {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let part = |from: u32, digits: u32| {
+            self.0 >> (128 - 4 * (from + digits)) & ((1 << (4 * digits)) - 1)
+        };
+        write!(
+            f,
+            "{:08x}-{:04x}-{:04x}-{:04x}-{:012x}",
+            part(0, 8),
+            part(8, 4),
+            part(12, 4),
+            part(16, 4),
+            part(20, 12)
+        )
+    }
+}
+
+impl fmt::Debug for Guid {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+/// A node: its id, and its name where that is known. Two are the same when their ids are.
+#[derive(Clone, Debug)]
+pub struct ChatNode {
+    /// Its id.
+    pub id: Guid,
+    /// Letters and digits, or nothing: names do not travel in datagrams, but for those in certificates.
+    pub name: Arc<str>,
+}
+
+impl ChatNode {
+    pub(super) fn new(id: Guid, name: &str) -> Option<Self> {
+        let is_name =
+            name.len() <= MAX_NAME && name.bytes().all(|letter| letter.is_ascii_alphanumeric());
+        is_name.then(|| Self {
+            id,
+            name: name.into(),
+        })
+    }
+
+    /// Reads `name@guid`, or a GUID alone.
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        match text.trim().split_once('@') {
+            Some(("", _)) => None,
+            Some((name, id)) => Self::new(Guid::parse(id)?, name),
+            None => Self::new(Guid::parse(text)?, ""),
+        }
+    }
+}
+
+/// As it is written on TCP.
+impl fmt::Display for ChatNode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let at = if self.name.is_empty() { "" } else { "@" };
+        write!(f, "{}{at}{}", self.name, self.id)
+    }
+}
+
+impl PartialEq for ChatNode {
+    fn eq(&self, other: &Self) -> bool {
+        self.id == other.id
+    }
+}
+
+impl Eq for ChatNode {}
+
+impl PartialOrd for ChatNode {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for ChatNode {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.id.cmp(&other.id)
+    }
+}

@@ -1,0 +1,221 @@
+//! Certificates, signatures, and the keys of closed channels. What the sources name (RSA of 1,024 bits, MD5, DES) protects nobody
+//! any more.
+
+use alloc::boxed::Box;
+use alloc::string::{String, ToString};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use chacha20poly1305::aead::{Aead, KeyInit, Payload};
+use chacha20poly1305::{XChaCha20Poly1305, XNonce};
+use serde_json::{Value, json};
+use zeroize::Zeroizing;
+
+use super::ids::{ChatNode, Guid, MAX_NAME};
+use super::message::{Message, base64, to_base64};
+use interbot::Identity;
+use interbot::UnixMillis;
+use interbot::crypto::{Crypto, Random, Signer, expand, extract};
+use interbot::util::replay_window::SeenWindow;
+
+/// The cipher of closed channels, as KEY names it.
+pub(super) const CIPHER: &str = "XCHACHA20-POLY1305";
+
+/// What a node says of itself: signature ‖ Ed25519 key ‖ X25519 key ‖ name.
+#[derive(Clone)]
+pub(super) struct ChatCertificate {
+    pub(super) node: ChatNode,
+    sign_key: [u8; 32],
+    seal_key: [u8; 32],
+    pub(super) bytes: Vec<u8>,
+}
+
+fn certified(contents: &[u8]) -> Vec<u8> {
+    [b"interbot ptpchat certificate\0", contents].concat()
+}
+
+/// All of a message that hops do not change, in the one order of its fields that is signed.
+fn signed(message: &Message) -> Vec<u8> {
+    let mut data = message.data.clone();
+    data.remove("signature");
+    let id = |node: &Option<ChatNode>| node.as_ref().map(|node| node.id.to_string());
+    let mut all = json!([
+        message.verb,
+        message.id.map(|id| id.to_string()),
+        id(&message.from),
+        id(&message.to),
+        data
+    ]);
+    all.sort_all_objects();
+    [b"interbot ptpchat message\0", all.to_string().as_bytes()].concat()
+}
+
+impl ChatCertificate {
+    /// Reads a certificate. The node's id is a hash of its key, so that nobody has another certificate for it.
+    pub(super) fn open(bytes: Vec<u8>, crypto: &dyn Crypto) -> Option<Self> {
+        let (signature, contents) = bytes.split_first_chunk()?;
+        let (sign_key, rest) = contents.split_first_chunk()?;
+        let (seal_key, name) = rest.split_first_chunk()?;
+        let node = ChatNode::new(Guid::of_key(sign_key), core::str::from_utf8(name).ok()?)?;
+        let is_genuine = crypto.verify(sign_key, &certified(contents), signature);
+        let (sign_key, seal_key) = (*sign_key, *seal_key);
+        is_genuine.then_some(Self {
+            node,
+            sign_key,
+            seal_key,
+            bytes,
+        })
+    }
+
+    /// Whether its owner signed a message.
+    pub(super) fn proves(&self, message: &Message, crypto: &dyn Crypto) -> bool {
+        let signature = message
+            .data
+            .get("signature")
+            .and_then(base64)
+            .and_then(|it| it.try_into().ok());
+        signature
+            .is_some_and(|signature| crypto.verify(&self.sign_key, &signed(message), &signature))
+    }
+}
+
+/// This node's own keys.
+pub(super) struct Keys {
+    signer: Box<dyn Signer>,
+    secret: Zeroizing<[u8; 32]>,
+    pub(super) crypto: Arc<dyn Crypto>,
+    pub(super) certificate: ChatCertificate,
+}
+
+impl Keys {
+    pub(super) fn new(crypto: Arc<dyn Crypto>, identity: &Identity, name: &str) -> Self {
+        let mut secret = Zeroizing::new([0; 32]);
+        expand(
+            &extract(b"interbot ptpchat", identity.seed()),
+            &[b"exchange"],
+            &mut secret[..],
+        );
+        let (signer, sign_key) = (identity.signer(&*crypto), *identity.id().as_bytes());
+        let seal_key = crypto.ephemeral(secret.clone()).public();
+        let name: String = name
+            .chars()
+            .filter(char::is_ascii_alphanumeric)
+            .take(MAX_NAME)
+            .collect();
+        let contents = [&sign_key, &seal_key, name.as_bytes()].concat();
+        let bytes = [&signer.sign(&certified(&contents))[..], &contents].concat();
+        let node = ChatNode {
+            id: Guid::of_key(&sign_key),
+            name: name.into(),
+        };
+        Self {
+            signer,
+            secret,
+            crypto,
+            certificate: ChatCertificate {
+                node,
+                sign_key,
+                seal_key,
+                bytes,
+            },
+        }
+    }
+
+    pub(super) fn sign(&self, message: &mut Message) {
+        let signature = to_base64(&self.signer.sign(&signed(message)));
+        message
+            .data
+            .insert("signature".into(), Value::String(signature));
+    }
+
+    /// Seals a channel's key to a node: X25519 key of this one letter ‖ sealed key.
+    pub(super) fn seal(
+        &self,
+        key: &ChannelKey,
+        to: &ChatCertificate,
+        random: &mut Random,
+    ) -> Option<Vec<u8>> {
+        let ephemeral = self.crypto.ephemeral(random.secret());
+        let public = ephemeral.public();
+        let cipher = wrapping(&*ephemeral.agree(&to.seal_key)?, &public, &to.seal_key);
+        let contents = Zeroizing::new([&key.created.0.to_be_bytes()[..], &key.secret[..]].concat());
+        Some(
+            [
+                &public[..],
+                &cipher.encrypt(&XNonce::default(), &contents[..]).ok()?,
+            ]
+            .concat(),
+        )
+    }
+
+    pub(super) fn open(&self, sealed: &[u8]) -> Option<ChannelKey> {
+        let (public, sealed) = sealed.split_first_chunk()?;
+        let shared = self.crypto.ephemeral(self.secret.clone()).agree(public)?;
+        let cipher = wrapping(&shared, public, &self.certificate.seal_key);
+        let contents = Zeroizing::new(cipher.decrypt(&XNonce::default(), sealed).ok()?);
+        let (created, secret) = contents.split_first_chunk()?;
+        Some(ChannelKey::new(
+            Zeroizing::new(secret.try_into().ok()?),
+            UnixMillis(u64::from_be_bytes(*created)),
+        ))
+    }
+}
+
+/// A cipher that seals one key only, and so needs no nonce.
+fn wrapping(shared: &[u8; 32], public: &[u8; 32], to: &[u8; 32]) -> XChaCha20Poly1305 {
+    let mut key = Zeroizing::new([0; 32]);
+    expand(
+        &extract(b"interbot ptpchat key", shared),
+        &[public, to],
+        &mut key[..],
+    );
+    XChaCha20Poly1305::new((&*key).into())
+}
+
+/// With what one member seals its texts in a closed channel. Each member has a key of its own, so that nobody has to agree on a new
+/// one when somebody leaves.
+pub(super) struct ChannelKey {
+    secret: Zeroizing<[u8; 32]>,
+    /// So that an old key that comes again is known as old.
+    pub(super) created: UnixMillis,
+    sealed: u64,
+    opened: SeenWindow,
+}
+
+impl ChannelKey {
+    pub(super) fn new(secret: Zeroizing<[u8; 32]>, created: UnixMillis) -> Self {
+        Self {
+            secret,
+            created,
+            sealed: 0,
+            opened: SeenWindow::default(),
+        }
+    }
+
+    /// Seals a text: nonce ‖ sealed number and text.
+    pub(super) fn seal(&mut self, text: &str, aad: &[u8], random: &mut Random) -> Vec<u8> {
+        let mut nonce = XNonce::default();
+        random.fill(&mut nonce);
+        self.sealed += 1;
+        let msg = &[&self.sealed.to_be_bytes()[..], text.as_bytes()].concat();
+        let sealed =
+            XChaCha20Poly1305::new((&*self.secret).into()).encrypt(&nonce, Payload { msg, aad });
+        [
+            &nonce,
+            &sealed.expect("a text is far shorter than the cipher's limit")[..],
+        ]
+        .concat()
+    }
+
+    /// Opens a text that was sealed with this key, once.
+    pub(super) fn open(&mut self, sealed: &[u8], aad: &[u8]) -> Option<Vec<u8>> {
+        let (nonce, msg) = sealed.split_first_chunk::<24>()?;
+        let text = XChaCha20Poly1305::new((&*self.secret).into())
+            .decrypt(&(*nonce).into(), Payload { msg, aad })
+            .ok()?;
+        let (number, text) = text.split_first_chunk()?;
+        self.opened
+            .take(u64::from_be_bytes(*number))
+            .then(|| text.to_vec())
+    }
+}

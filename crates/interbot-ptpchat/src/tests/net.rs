@@ -1,0 +1,277 @@
+//! Nodes in virtual time, over datagrams that get lost and streams that do not, some behind NATs.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::super::*;
+use interbot::UnixMillis;
+use interbot::crypto::Pure;
+
+pub(super) const WALL: u64 = 1_800_000_000_000;
+
+pub(super) fn at(ms: u64) -> Now {
+    Now {
+        instant: Instant::from_millis(ms),
+        wall: UnixMillis(WALL + ms),
+    }
+}
+
+pub(super) fn node(seed: u8, transport: ChatTransport, now: Now) -> Ptpchat {
+    let config = PtpchatConfig {
+        transport,
+        name: format!("node{seed}"),
+        neighbours: 0,
+    };
+    Ptpchat::new(
+        Arc::new(Pure),
+        &Identity::from_seed([seed; 32]),
+        config,
+        [seed; 32],
+        now,
+    )
+}
+
+/// All that a node wants done, and nothing after it.
+pub(super) fn actions(node: &mut Ptpchat) -> Vec<PtpchatAction> {
+    core::iter::from_fn(|| node.poll()).collect()
+}
+
+pub(super) fn events(node: &mut Ptpchat) -> Vec<PtpchatEvent> {
+    let event = |action| {
+        if let PtpchatAction::Notify(event) = action {
+            Some(event)
+        } else {
+            None
+        }
+    };
+    actions(node).into_iter().filter_map(event).collect()
+}
+
+/// Where others see a node.
+pub(super) fn address(of: usize) -> SocketAddr {
+    SocketAddr::from(([10, 0, 0, u8::try_from(of).expect("few nodes") + 1], 9_001))
+}
+
+pub(super) struct ChatNet {
+    pub(super) ms: u64,
+    pub(super) nodes: Vec<Ptpchat>,
+    pub(super) heard: Vec<Vec<PtpchatEvent>>,
+    transport: ChatTransport,
+    /// How many of a hundred datagrams get lost; one in twenty comes twice.
+    loss: u64,
+    random: Random,
+    /// What is under way, by when it arrives: from whom, to whom.
+    wires: BTreeMap<(u64, usize), (usize, usize, Vec<u8>)>,
+    /// Who cannot send to whom.
+    pub(super) cut: BTreeSet<(usize, usize)>,
+    /// To whom those sent who are behind a NAT: only these get in.
+    pub(super) nats: Vec<Option<BTreeSet<SocketAddr>>>,
+    /// All messages so far, and who sent them.
+    pub(super) sent: Vec<(usize, Vec<u8>)>,
+    streams: BTreeSet<(usize, usize)>,
+}
+
+impl ChatNet {
+    pub(super) fn new(count: usize, transport: ChatTransport, seed: u8, loss: u64) -> Self {
+        Self {
+            ms: 0,
+            nodes: (1..=count)
+                .map(|it| node(u8::try_from(it).expect("few nodes"), transport, at(0)))
+                .collect(),
+            heard: vec![Vec::new(); count],
+            transport,
+            loss,
+            random: Random::from_seed(&[seed; 32]),
+            wires: BTreeMap::new(),
+            cut: BTreeSet::new(),
+            nats: vec![None; count],
+            sent: Vec::new(),
+            streams: BTreeSet::new(),
+        }
+    }
+
+    /// Each dials the one before it, and reaches nobody but its two neighbours.
+    pub(super) fn line(count: usize, transport: ChatTransport, seed: u8, loss: u64) -> Self {
+        let mut net = Self::new(count, transport, seed, loss);
+        net.cut = (0..count)
+            .flat_map(|a| (0..count).map(move |b| (a, b)))
+            .filter(|(a, b)| a.abs_diff(*b) != 1)
+            .collect();
+        (1..count).for_each(|it| net.tell(it, |node, now| node.dial(now, address(it - 1))));
+        net
+    }
+
+    pub(super) fn tell<T>(&mut self, who: usize, wish: impl FnOnce(&mut Ptpchat, Now) -> T) -> T {
+        let result = wish(&mut self.nodes[who], at(self.ms));
+        for action in actions(&mut self.nodes[who]) {
+            self.act(who, action);
+        }
+        result
+    }
+
+    fn act(&mut self, who: usize, action: PtpchatAction) {
+        let place = |of| {
+            (0..self.nodes.len())
+                .find(|it| address(*it) == of)
+                .expect("nobody sends to strangers")
+        };
+        match action {
+            PtpchatAction::Notify(event) => self.heard[who].push(event),
+            PtpchatAction::Send(to, bytes) => {
+                self.sent.push((who, bytes.clone()));
+                self.nats[who].iter_mut().for_each(|nat| nat.extend([to]));
+                let (to, is_udp) = (place(to), self.transport == ChatTransport::Udp);
+                let copies = 1 + usize::from(is_udp && self.random.below(20) == 0);
+                for copy in 0..copies {
+                    if !self.cut.contains(&(who, to)) && self.random.below(100) >= self.loss {
+                        let late = if is_udp {
+                            10 + self.random.below(70)
+                        } else {
+                            20
+                        };
+                        self.wires.insert(
+                            (self.ms + late, 2 * self.sent.len() + copy),
+                            (who, to, bytes.clone()),
+                        );
+                    }
+                }
+            }
+            PtpchatAction::Connect(to) => {
+                self.nats[who].iter_mut().for_each(|nat| nat.extend([to]));
+                let other = place(to);
+                let is_let_in = self.nats[other]
+                    .as_ref()
+                    .is_none_or(|nat| nat.contains(&address(who)));
+                if self.cut.contains(&(who, other)) || !is_let_in {
+                    self.tell(who, |node, now| node.handle_disconnected(now, to));
+                } else if self.streams.insert((who, other)) {
+                    self.streams.insert((other, who));
+                    self.tell(who, |node, now| node.handle_connected(now, to));
+                    self.tell(other, |node, now| node.handle_connected(now, address(who)));
+                }
+            }
+            PtpchatAction::Disconnect(to) => {
+                let other = place(to);
+                self.streams.remove(&(who, other));
+                if self.streams.remove(&(other, who)) {
+                    self.tell(other, |node, now| {
+                        node.handle_disconnected(now, address(who))
+                    });
+                }
+            }
+        }
+    }
+
+    /// Starts a node again that was killed: it has its key, and nothing else.
+    pub(super) fn restart(&mut self, who: usize) {
+        let peers: Vec<usize> = self
+            .streams
+            .iter()
+            .filter(|(from, _)| *from == who)
+            .map(|(_, to)| *to)
+            .collect();
+        for peer in peers {
+            self.streams.remove(&(who, peer));
+            self.streams.remove(&(peer, who));
+            self.tell(peer, |node, now| {
+                node.handle_disconnected(now, address(who))
+            });
+        }
+        let seed = u8::try_from(who + 1).expect("few nodes");
+        let (config, identity) = (
+            self.nodes[who].config.clone(),
+            Identity::from_seed([seed; 32]),
+        );
+        self.nodes[who] = Ptpchat::new(
+            Arc::new(Pure),
+            &identity,
+            config,
+            [100 + seed; 32],
+            at(self.ms),
+        );
+        self.heard[who].clear();
+    }
+
+    /// Lets some time pass.
+    pub(super) fn run(&mut self, ms: u64) {
+        let end = self.ms + ms;
+        loop {
+            let ticks = self
+                .nodes
+                .iter()
+                .map(|node| node.wake_at().as_nanos().div_ceil(1_000_000));
+            let next = ticks
+                .chain(self.wires.keys().map(|(ms, _)| *ms))
+                .min()
+                .expect("there are nodes")
+                .max(self.ms);
+            if next > end {
+                break;
+            }
+            self.ms = next;
+            while let Some(first) = self
+                .wires
+                .first_entry()
+                .filter(|first| first.key().0 <= next)
+            {
+                let (from, to, bytes) = first.remove();
+                let from = address(from);
+                if self.nats[to].as_ref().is_none_or(|nat| nat.contains(&from)) {
+                    self.tell(to, |node, now| match node.config.transport {
+                        ChatTransport::Udp => node.handle_datagram(now, from, &bytes),
+                        ChatTransport::Tcp => node.handle_bytes(now, from, &bytes),
+                    });
+                }
+            }
+            for who in 0..self.nodes.len() {
+                if self.nodes[who].wake_at() <= at(next).instant {
+                    self.tell(who, Ptpchat::handle_tick);
+                    assert!(
+                        self.nodes[who].wake_at() > at(next).instant,
+                        "{who} makes its host spin"
+                    );
+                }
+            }
+        }
+        self.ms = end;
+    }
+
+    /// What somebody heard others say, by their names.
+    pub(super) fn said(&self, who: usize) -> Vec<String> {
+        let said = |event: &PtpchatEvent| match event {
+            PtpchatEvent::Said { from, text, .. } => Some(format!("{}: {text}", from.name)),
+            _ => None,
+        };
+        self.heard[who].iter().filter_map(said).collect()
+    }
+
+    /// Who is in a channel, as somebody heard last.
+    pub(super) fn members(&self, who: usize, name: &str) -> Vec<usize> {
+        let all = self.heard[who].iter().rev().find_map(|event| match event {
+            PtpchatEvent::Channel(channel, members) if channel == name => Some(members),
+            _ => None,
+        });
+        (0..self.nodes.len())
+            .filter(|it| all.is_some_and(|all| all.contains(self.nodes[*it].own())))
+            .collect()
+    }
+
+    /// Lets everybody into closed channels who asks, as a host may.
+    pub(super) fn run_and_admit(&mut self, ms: u64) {
+        for _ in 0..ms / 100 {
+            self.run(100);
+            for who in 0..self.nodes.len() {
+                let asks = |event: &PtpchatEvent| match event {
+                    PtpchatEvent::Asks(channel, node) => Some((channel.clone(), node.clone())),
+                    _ => None,
+                };
+                let all: Vec<_> = self.heard[who].iter().filter_map(asks).collect();
+                self.heard[who].retain(|event| asks(event).is_none());
+                for (channel, node) in all {
+                    self.tell(who, |it, now| it.admit(now, &channel, &node))
+                        .expect("it is in there");
+                }
+            }
+        }
+    }
+}

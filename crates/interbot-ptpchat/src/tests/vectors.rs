@@ -1,0 +1,109 @@
+//! `tests/vectors/ptpchat`: what others write and how it is read, and what this node writes.
+
+use serde_json::{Map, Value, json};
+
+use super::super::message::VERBS;
+use super::super::*;
+use super::net::ChatNet;
+use interbot_testkit::vectors::{check, committed};
+
+/// Who reads.
+const OWN: &str = "ann@22222222-2222-4222-8222-222222222222";
+
+#[test]
+fn literals_of_the_sources_and_their_defects_are_read_as_committed() {
+    let own = ChatNode::parse(OWN).unwrap();
+    let node = |node: Option<ChatNode>| node.map(|node| node.to_string());
+    let read = |case: &Value| {
+        let text = case["json"].as_str().expect("a text");
+        let read = match Message::decode(text.as_bytes(), &own) {
+            Ok(Message {
+                verb,
+                id,
+                from,
+                to,
+                ttl,
+                data,
+            }) => {
+                let id = id.map(|id| id.to_string());
+                json!({"verb": verb, "id": id, "from": node(from), "to": node(to), "ttl": ttl, "data": data})
+            }
+            Err(why) => json!({"refused": why.to_string()}),
+        };
+        json!({"what": case["what"], "json": text, "read": read})
+    };
+    let cases = committed("read.json");
+    check(
+        "read.json",
+        &cases.as_array().expect("a list").iter().map(read).collect(),
+    );
+}
+
+#[test]
+fn each_verb_is_written_as_committed() {
+    let mut all = Map::new();
+    for (name, transport) in [("udp", ChatTransport::Udp), ("tcp", ChatTransport::Tcp)] {
+        let mut net = ChatNet::line(3, transport, 1, 0);
+        net.nodes[0].config.neighbours = 2;
+        net.run(2_000);
+        for who in 0..3 {
+            net.tell(who, |node, now| node.join(now, "tea", true))
+                .unwrap();
+        }
+        net.run_and_admit(10_000);
+        // Who forgot its keys and certificates asks for them.
+        net.nodes[0].certificates.clear();
+        net.nodes[0]
+            .channels
+            .get_mut("tea")
+            .unwrap()
+            .members
+            .values_mut()
+            .for_each(|member| member.keys.clear());
+        net.tell(1, |node, now| node.say(now, "tea", "hot, é and 🍵"))
+            .unwrap();
+        net.run(5_000);
+        assert_eq!(net.said(0), ["node2: hot, é and 🍵"]);
+        net.tell(1, |node, now| node.leave(now, "tea")).unwrap();
+        net.run(1_000);
+        net.cut.extend([(1, 2), (2, 1)]);
+        net.tell(0, |node, now| node.say(now, "tea", "are you there?"))
+            .unwrap();
+        net.run(40_000);
+        assert!(
+            matches!(net.heard[0].last(), Some(PtpchatEvent::Undelivered(..))),
+            "{:?}",
+            net.heard[0]
+        );
+        let verb = |bytes: &[u8]| {
+            let json = bytes
+                .iter()
+                .position(|byte| *byte == b'{')
+                .map(|at| &bytes[at..]);
+            json.map(|json| serde_json::from_slice::<Value>(json).expect("JSON"))
+        };
+        let messages: Vec<Value> = net
+            .sent
+            .iter()
+            .filter_map(|(_, bytes)| verb(bytes))
+            .collect();
+        let first = |verb: &&str| {
+            Some((
+                (*verb).into(),
+                messages.iter().find(|it| it["msg_type"] == **verb)?.clone(),
+            ))
+        };
+        let written: Map<String, Value> = VERBS.iter().filter_map(first).collect();
+        assert_eq!(
+            written.len(),
+            if transport == ChatTransport::Udp {
+                14
+            } else {
+                13
+            },
+            "only datagrams need RELAY"
+        );
+        all.insert(name.into(), Value::Object(written));
+    }
+    check("written.json", &all.into());
+}

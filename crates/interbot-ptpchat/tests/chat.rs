@@ -1,0 +1,168 @@
+//! Real processes on real sockets: three terminals as in `examples/README.md`, and nodes behind NATs.
+
+use std::io::{BufRead, BufReader, Write};
+use std::path::Path;
+use std::process::{Child, ChildStdin, Command, Stdio};
+use std::sync::mpsc::{Receiver, channel};
+use std::time::Duration;
+
+use serde_json::Value;
+
+/// Enough for a busy machine.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// A terminal, closed with the test.
+struct Terminal {
+    child: Child,
+    input: ChildStdin,
+    lines: Receiver<Value>,
+    address: String,
+}
+
+impl Terminal {
+    fn open(name: &str, key: &Path, more: &[&str]) -> Self {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_interbot-ptpchat"));
+        command
+            .args(["--name", name, "--join", "tea", "--json", "--key"])
+            .arg(key)
+            .args(more);
+        let mut child = command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .expect("it starts");
+        let (input, output) = (
+            child.stdin.take().expect("a pipe"),
+            child.stdout.take().expect("a pipe"),
+        );
+        let (to, lines) = channel();
+        std::thread::spawn(move || {
+            for line in BufReader::new(output).lines().map_while(Result::ok) {
+                let _ = to.send(serde_json::from_str(&line).expect("each line is JSON"));
+            }
+        });
+        let mut terminal = Self {
+            child,
+            input,
+            lines,
+            address: String::new(),
+        };
+        terminal.address = terminal.next("listening")["address"]
+            .as_str()
+            .expect("a text")
+            .into();
+        terminal
+    }
+
+    fn next(&self, event: &str) -> Value {
+        loop {
+            let line = self
+                .lines
+                .recv_timeout(PATIENCE)
+                .unwrap_or_else(|_| panic!("no {event} comes"));
+            if line["event"] == event {
+                return line;
+            }
+        }
+    }
+
+    fn wait_for_members(&self, count: usize) {
+        while self.next("channel")["members"]
+            .as_array()
+            .expect("a list")
+            .len()
+            != count
+        {}
+    }
+
+    fn type_line(&mut self, line: &str) {
+        writeln!(self.input, "{line}").expect("it reads");
+    }
+
+    fn reads(&self, name: &str, text: &str) {
+        let message = self.next("message");
+        assert_eq!(
+            (&message["name"], &message["text"]),
+            (&name.into(), &text.into())
+        );
+    }
+}
+
+impl Drop for Terminal {
+    /// As `kill -9` does.
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+fn chat(transport: &str, kind: &[&str]) {
+    let folder = std::env::temp_dir().join(format!(
+        "ptpchat-{}-{transport}-{}",
+        std::process::id(),
+        kind.len()
+    ));
+    std::fs::create_dir_all(&folder).expect("a folder");
+    let open = |name: &str, listen: &str, dial: &[&str]| {
+        let own = ["--transport", transport, "--listen", listen];
+        Terminal::open(name, &folder.join(name), &[&own, kind, dial].concat())
+    };
+    let mut ann = open("ann", "127.0.0.1:0", &[]);
+    let dial = ["--dial", &ann.address.clone()];
+    let mut bob = open("bob", "127.0.0.1:0", &dial);
+    let mut cleo = open("cleo", "127.0.0.1:0", &dial);
+    [&ann, &bob, &cleo]
+        .into_iter()
+        .for_each(|it| it.wait_for_members(3));
+    ann.type_line("who is there?");
+    [&bob, &cleo]
+        .into_iter()
+        .for_each(|it| it.reads("ann", "who is there?"));
+    bob.type_line("Böb 🍵");
+    [&ann, &cleo]
+        .into_iter()
+        .for_each(|it| it.reads("bob", "Böb 🍵"));
+
+    let place = bob.address.clone();
+    drop(bob);
+    cleo.type_line("where is bob?");
+    ann.reads("cleo", "where is bob?");
+    let mut bob = open("bob", &place, &dial);
+    bob.wait_for_members(3);
+    bob.type_line("here again");
+    [&ann, &cleo]
+        .into_iter()
+        .for_each(|it| it.reads("bob", "here again"));
+    drop((ann, bob, cleo));
+    std::fs::remove_dir_all(&folder).expect("it is there");
+}
+
+#[test]
+fn three_terminals_chat_and_who_is_killed_comes_back() {
+    std::thread::scope(|scope| {
+        for transport in ["udp", "tcp"] {
+            for kind in [&[][..], &["--closed"]] {
+                scope.spawn(move || chat(transport, kind));
+            }
+        }
+    });
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn two_behind_nats_meet_through_a_third() {
+    for transport in ["udp", "tcp"] {
+        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/nat");
+        let run = Command::new("bash")
+            .args([script, env!("CARGO_BIN_EXE_interbot-ptpchat"), transport])
+            .output()
+            .expect("bash");
+        let says = String::from_utf8_lossy(&run.stdout);
+        print!("{says}");
+        assert!(
+            run.status.success() || run.status.code() == Some(77),
+            "{}",
+            String::from_utf8_lossy(&run.stderr)
+        );
+    }
+}

@@ -1,0 +1,8 @@
+//! Test and benchmark helpers that the packages of this workspace share.
+//!
+//! This crate is not published. It does not depend on `interbot`, so that the unit tests of that
+//! crate can use it.
+
+pub mod citations;
+pub mod timing;
+pub mod vectors;

@@ -1,0 +1,181 @@
+//! HEADs of Duniter's nodes: ten thousand in bundles of a hundred, against the two signature checks that each needs.
+//!
+//! Prints `ratio NAME VALUE` and `figure NAME VALUE` (microseconds) from interleaved rounds.
+
+use interbot_testkit::timing;
+
+use std::hint::black_box;
+use std::sync::Arc;
+
+use interbot::crypto::{Crypto, Pure, Signer};
+use interbot::{Identity, Instant, LinkId};
+use interbot_ws2p::{Blockstamp, PubKey, Ws2p, Ws2pAction, Ws2pConfig, Ws2pId};
+use timing::{Case, take_turns};
+
+const BUNDLES: u64 = 100;
+const HEADS: usize = 100;
+
+/// Somebody who signs.
+struct Author(PubKey, Box<dyn Signer>);
+
+impl Author {
+    fn new(seed: u8) -> Self {
+        let identity = Identity::from_seed([seed; 32]);
+        Self(PubKey::of(&identity), identity.signer(&Pure))
+    }
+
+    /// A signature as text.
+    fn sign(&self, line: &str) -> ([u8; 64], String) {
+        const LETTERS: &[u8; 64] =
+            b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+        let signature = self.1.sign(line.as_bytes());
+        let parts = signature.chunks(3).flat_map(|part| {
+            let bits = part
+                .iter()
+                .fold(0, |bits, byte| bits << 8 | usize::from(*byte))
+                << (8 * (3 - part.len()));
+            (0..4).map(move |at| {
+                if at > part.len() {
+                    '='
+                } else {
+                    char::from(LETTERS[bits >> (18 - 6 * at) & 63])
+                }
+            })
+        });
+        (signature, parts.collect())
+    }
+}
+
+/// What is checked of a HEAD: a key, and two lines with their signatures.
+type Checks = (PubKey, [(String, [u8; 64]); 2]);
+
+/// One bundle as a frame.
+fn bundle(authors: &[Author], number: u64) -> (String, Vec<Checks>) {
+    let stamp = Blockstamp {
+        number,
+        hash: [number as u8; 32],
+    };
+    let mut checks = Vec::new();
+    let heads = authors.iter().map(|author| {
+        let old = format!(
+            "WS2POCAIC:HEAD:1:{}:{stamp}:c1c39a0a:duniter:1.8.7:1",
+            author.0
+        );
+        let new = old.replace(":HEAD:1:", ":HEAD:2:") + ":20:19";
+        let (sig, sig_v2) = (author.sign(&old), author.sign(&new));
+        let json = format!(
+            r#"{{"message":"{old}","sig":"{}","messageV2":"{new}","sigV2":"{}","step":2}}"#,
+            sig.1, sig_v2.1
+        );
+        checks.push((author.0, [(old, sig.0), (new, sig_v2.0)]));
+        json
+    });
+    let heads: Vec<String> = heads.collect();
+    (
+        format!(
+            r#"{{"body":{{"name":"HEAD","heads":[{}]}}}}"#,
+            heads.join(",")
+        ),
+        checks,
+    )
+}
+
+/// A node with one peer, which came by itself.
+fn linked() -> (Ws2p, LinkId) {
+    let (peer, now) = (Author::new(200), Instant::ZERO);
+    let config = Ws2pConfig::new("g1", Ws2pId(1));
+    let mut node = Ws2p::new(
+        Arc::new(Pure),
+        &Identity::from_seed([201; 32]),
+        config,
+        [1; 32],
+        now,
+    );
+    let link = node.handle_accepted(now).expect("it is the first");
+    let Some(Ws2pAction::Send { text, .. }) = node.poll() else {
+        panic!("it says who it is")
+    };
+    let challenge = text
+        .split_once(r#""challenge":""#)
+        .and_then(|(_, rest)| rest.split_once('"'))
+        .expect("one")
+        .0;
+    let key = peer.0;
+    let sign =
+        |word: &str, challenge: &str| peer.sign(&format!("WS2P:{word}:g1:{key}:{challenge}")).1;
+    for message in [
+        format!(
+            r#"{{"auth":"CONNECT","pub":"{key}","challenge":"c","sig":"{}"}}"#,
+            sign("CONNECT", "c")
+        ),
+        format!(
+            r#"{{"auth":"ACK","pub":"{key}","sig":"{}"}}"#,
+            sign("ACK", challenge)
+        ),
+        format!(r#"{{"auth":"OK","sig":"{}"}}"#, sign("OK", "c")),
+    ] {
+        node.handle_text(now, link, &message);
+    }
+    assert_eq!(node.connected().count(), 1);
+    while node.poll().is_some() {}
+    (node, link)
+}
+
+fn take(node: &mut Ws2p, now: u64, link: LinkId, text: &str) -> usize {
+    // Late enough for what a peer may make others check.
+    node.handle_text(Instant::from_millis(now * 10_000), link, text);
+    core::iter::from_fn(|| node.poll())
+        .filter(|action| matches!(action, Ws2pAction::Notify(_)))
+        .count()
+}
+
+fn main() {
+    let authors: Vec<Author> = (0..HEADS).map(|seed| Author::new(seed as u8)).collect();
+    let bundles: Vec<(String, Vec<Checks>)> = (1..=BUNDLES)
+        .map(|number| bundle(&authors, number))
+        .collect();
+    let (mut node, mut link) = linked();
+    let (mut other, other_link) = linked();
+    assert_eq!(take(&mut other, 1, other_link, &bundles[0].0), HEADS);
+    if timing::is_test() {
+        return;
+    }
+    let (mut at, mut now, mut checked) = (0, 1, 0);
+    let rounds = take_turns(vec![
+        Case::new("new", || {
+            if at == bundles.len() {
+                ((node, link), at) = (linked(), 0);
+            }
+            at += 1;
+            assert_eq!(take(&mut node, at as u64, link, &bundles[at - 1].0), HEADS);
+        }),
+        Case::new("signatures", || {
+            checked = (checked + 1) % bundles.len();
+            for (key, lines) in &bundles[checked].1 {
+                for (line, signature) in lines {
+                    assert!(black_box(Pure.verify(
+                        key.as_bytes(),
+                        line.as_bytes(),
+                        signature
+                    )));
+                }
+            }
+        }),
+        Case::new("known", || {
+            now += 1;
+            assert_eq!(take(&mut other, now, other_link, &bundles[0].0), 0);
+        }),
+    ]);
+    println!(
+        "ratio ws2p_head_vs_signatures {:.3}",
+        rounds.ratio("new", "signatures")
+    );
+    println!(
+        "figure ws2p_new_head_us {:.2}",
+        rounds.micros("new") / HEADS as f64
+    );
+    println!(
+        "figure ws2p_known_head_us {:.2}",
+        rounds.micros("known") / HEADS as f64
+    );
+}

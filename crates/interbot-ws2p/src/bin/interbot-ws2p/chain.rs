@@ -1,0 +1,113 @@
+//! The newest part of the chain, as far as it hangs together. No rule of the currency is checked here: whoever needs that runs
+//! Duniter itself.
+
+use std::collections::BTreeMap;
+
+use interbot_ws2p::{BlockSource, Blockstamp, Document};
+
+use crate::pool::Pool;
+
+/// Blocks kept: a week of Duniter's main network has two thousand.
+pub(crate) const KEPT: u64 = 1_000;
+/// Another branch is taken when it is so much longer, as Duniter does.
+const AHEAD: u64 = 3;
+
+#[derive(Default)]
+pub(crate) struct Chain {
+    blocks: BTreeMap<u64, Document>,
+    /// Identities that wait to become members.
+    pub(crate) pool: Pool,
+}
+
+/// What became of some blocks.
+#[derive(Debug, PartialEq)]
+pub(crate) enum Adopted {
+    /// The chain ends with them now.
+    New(Vec<Document>),
+    /// They were there.
+    Known,
+    /// They belong to another branch, which is not longer by enough.
+    Branch,
+    /// The block before them is not known.
+    Apart,
+}
+
+impl Chain {
+    pub(crate) fn newest(&self) -> Option<Blockstamp> {
+        self.blocks.last_key_value().map(|(_, block)| block.stamp())
+    }
+
+    pub(crate) fn has(&self, stamp: &Blockstamp) -> bool {
+        self.blocks
+            .get(&stamp.number)
+            .is_some_and(|block| block.stamp() == *stamp)
+    }
+
+    /// Whether a block's content has to be what its issuer signed. On a test network somebody may have made it up; then so it is for
+    /// the whole chain.
+    pub(crate) fn wants_whole(&self) -> bool {
+        self.blocks.values().next().is_some_and(Document::is_whole)
+    }
+
+    /// Takes blocks in their order, up to the first that does not follow from the one before.
+    pub(crate) fn adopt(&mut self, blocks: Vec<Document>) -> Adopted {
+        let wants_whole = self.wants_whole();
+        let mut new: Vec<Document> = Vec::new();
+        for block in blocks
+            .into_iter()
+            .skip_while(|block| self.has(&block.stamp()))
+        {
+            let follows = new.last().is_none_or(|last| {
+                let (last, next) = (last.stamp(), block.stamp());
+                last.number.checked_add(1) == Some(next.number)
+                    && block.previous() == Some(last.hash)
+            });
+            if !follows || wants_whole && !block.is_whole() {
+                break;
+            }
+            new.push(block);
+        }
+        let (Some(first), Some(last)) = (new.first(), new.last()) else {
+            return Adopted::Known;
+        };
+        let (first_number, last) = (first.stamp().number, last.stamp().number);
+        if let Some(newest) = self.newest() {
+            let before = first_number
+                .checked_sub(1)
+                .and_then(|number| self.blocks.get(&number));
+            if before.map(|block| block.stamp().hash) != first.previous() {
+                return Adopted::Apart;
+            }
+            if first_number <= newest.number && last < newest.number.saturating_add(AHEAD) {
+                return Adopted::Branch;
+            }
+        }
+        self.blocks.split_off(&first_number);
+        self.blocks.extend(
+            new.iter()
+                .map(|block| (block.stamp().number, block.clone())),
+        );
+        while self.blocks.len() as u64 > KEPT {
+            self.blocks.pop_first();
+        }
+        Adopted::New(new)
+    }
+}
+
+impl BlockSource for Chain {
+    fn current(&self) -> Option<u64> {
+        self.newest().map(|newest| newest.number)
+    }
+
+    fn block(&self, number: u64) -> Option<&str> {
+        self.blocks.get(&number).map(Document::json)
+    }
+
+    fn stamp(&self, number: u64) -> Option<Blockstamp> {
+        self.blocks.get(&number).map(Document::stamp)
+    }
+
+    fn pending(&self, min_cert: u64) -> String {
+        self.pool.to_json(min_cert)
+    }
+}

@@ -1,0 +1,115 @@
+//! The command line.
+
+use std::net::SocketAddr;
+
+use interbot::Identity;
+use interbot::crypto::Pure;
+use interbot_ws2p::{Document, DocumentKind, read_pubsec};
+
+const USAGE: &str = "\
+Usage: ws2p_node --key FILE --currency NAME [--listen IP:PORT] [--dial ws://HOST:PORT]… [--v2] [--json]
+
+  --key FILE        Duniter's key file, PubSec version 1
+  --currency NAME   for example g1 or g1-test
+  --listen IP:PORT  accept other nodes there; port 0 takes a free one
+  --dial URL        keep a link to this node; may be given several times
+  --v2              speak version 2 of the protocol as well: others reach it at the path /v2
+  --dial-v2 URL     as --dial, in version 2; fetches the peer's chain first
+  --clear           dial version 2 without its secure layer, as Dunitrust's nodes expect it, and let others do so
+  --blocks FILE     begin with these blocks, one JSON object a line
+  --json            say what happens in lines of JSON instead of a table";
+
+pub(crate) struct Options {
+    pub(crate) identity: Identity,
+    pub(crate) currency: String,
+    pub(crate) listen: Option<SocketAddr>,
+    pub(crate) dial: Vec<String>,
+    pub(crate) dial_v2: Vec<String>,
+    pub(crate) speaks_v2: bool,
+    pub(crate) is_clear: bool,
+    pub(crate) blocks: Vec<Document>,
+    pub(crate) is_json: bool,
+}
+
+impl Options {
+    /// Reads the words after the program's name; an error says what to do.
+    pub(crate) fn read(mut words: impl Iterator<Item = String>) -> Result<Self, String> {
+        let (mut key, mut currency, mut listen, mut blocks) = (None, None, None, None);
+        let (mut dial, mut dial_v2) = (Vec::new(), Vec::new());
+        let (mut speaks_v2, mut is_clear, mut is_json) = (false, false, false);
+        while let Some(word) = words.next() {
+            let mut value = || {
+                words
+                    .next()
+                    .ok_or_else(|| format!("{word} needs a value\n\n{USAGE}"))
+            };
+            match word.as_str() {
+                "--key" => key = Some(value()?),
+                "--currency" => currency = Some(value()?),
+                "--listen" => {
+                    let address = value()?;
+                    let read = address
+                        .parse()
+                        .map_err(|_| format!("--listen {address}: this is no IP:PORT"));
+                    listen = Some(read?);
+                }
+                "--dial" | "--dial-v2" => {
+                    let url = value()?;
+                    if !url.starts_with("ws://") && !url.starts_with("wss://") {
+                        return Err(format!(
+                            "{word} {url}: an address begins with ws:// or wss://"
+                        ));
+                    }
+                    if word == "--dial" {
+                        dial.push(url)
+                    } else {
+                        dial_v2.push(url)
+                    }
+                }
+                "--v2" => speaks_v2 = true,
+                "--clear" => is_clear = true,
+                "--blocks" => blocks = Some(value()?),
+                "--json" => is_json = true,
+                "--help" | "-h" => {
+                    println!("{USAGE}");
+                    std::process::exit(0);
+                }
+                _ => return Err(format!("{word} is not known\n\n{USAGE}")),
+            }
+        }
+        let (Some(key), Some(currency)) = (key, currency) else {
+            return Err(format!("--key and --currency are needed\n\n{USAGE}"));
+        };
+        let text =
+            std::fs::read_to_string(&key).map_err(|error| format!("--key {key}: {error}"))?;
+        let identity = read_pubsec(&text).map_err(|error| format!("--key {key}: {error}"))?;
+        if listen.is_none() && dial.is_empty() && dial_v2.is_empty() {
+            return Err(format!(
+                "without --listen and --dial nobody is there\n\n{USAGE}"
+            ));
+        }
+        let blocks = blocks.map_or_else(|| Ok(Vec::new()), |path| read_blocks(&path, &currency))?;
+        let speaks_v2 = speaks_v2 || !dial_v2.is_empty();
+        Ok(Self {
+            identity,
+            currency,
+            listen,
+            dial,
+            dial_v2,
+            speaks_v2,
+            is_clear,
+            blocks,
+            is_json,
+        })
+    }
+}
+
+fn read_blocks(path: &str, currency: &str) -> Result<Vec<Document>, String> {
+    let text =
+        std::fs::read_to_string(path).map_err(|error| format!("--blocks {path}: {error}"))?;
+    let read = |(at, line): (usize, &str)| {
+        let block = Document::from_json(DocumentKind::Block, line, currency, &Pure);
+        block.map_err(|error| format!("--blocks {path}, line {}: {error}", at + 1))
+    };
+    text.lines().enumerate().map(read).collect()
+}

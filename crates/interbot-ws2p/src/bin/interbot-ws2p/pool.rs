@@ -1,0 +1,92 @@
+//! Identities that are not members yet, with who vouches for them.
+
+use std::collections::VecDeque;
+
+use interbot_ws2p::{Document, DocumentKind};
+use serde_json::{Value, json};
+
+/// Documents kept of each kind; the oldest make room.
+const KEPT: usize = 1_000;
+
+/// Documents of one kind, each by its hash, as others are told of them.
+type Documents = VecDeque<([u8; 32], Value)>;
+
+#[derive(Default)]
+pub(crate) struct Pool {
+    identities: Documents,
+    certifications: Documents,
+    memberships: Documents,
+}
+
+impl Pool {
+    /// Keeps what others ask for; false when it was there.
+    pub(crate) fn keep(&mut self, document: &Document) -> bool {
+        let fields: Value = serde_json::from_str(document.json()).unwrap_or_default();
+        // Each field goes by several names.
+        let any = |names: &[&str]| {
+            names
+                .iter()
+                .find_map(|name| fields.get(*name))
+                .cloned()
+                .unwrap_or_default()
+        };
+        let (issuer, stamp) = (document.issuer().to_string(), document.stamp().to_string());
+        let sig = any(&["sig", "signature"]);
+        let (all, told) = match document.kind() {
+            DocumentKind::Identity => {
+                let meta = json!({ "timestamp": stamp });
+                let told = json!({
+                    "pubkey": issuer, "uid": fields["uid"], "sig": sig, "meta": meta, "revocation_sig": fields["revocation_sig"],
+                    "revoked": false, "revoked_on": null, "expired": false, "outdistanced": false, "isSentry": false,
+                    "wasMember": false, "certifications": [], "membershipPendingExpiresIn": 0, "membershipExpiresIn": 0,
+                });
+                (&mut self.identities, told)
+            }
+            DocumentKind::Certification => {
+                let to = any(&["idty_issuer", "to"]);
+                (
+                    &mut self.certifications,
+                    json!({ "from": issuer, "to": to, "blockstamp": stamp, "sig": sig }),
+                )
+            }
+            DocumentKind::Membership => {
+                let (way, certts) = (any(&["type", "membership"]), any(&["certts"]));
+                let told = json!({
+                    "membership": way, "type": way, "issuer": issuer, "userid": fields["userid"], "certts": certts,
+                    "blockstamp": stamp, "sig": sig,
+                });
+                (&mut self.memberships, told)
+            }
+            _ => return true,
+        };
+        let is_new = all.iter().all(|(hash, _)| hash != document.hash());
+        if is_new {
+            all.push_back((*document.hash(), told));
+            if all.len() > KEPT {
+                all.pop_front();
+            }
+        }
+        is_new
+    }
+
+    /// What others ask for: the identities with at least so many certifications.
+    pub(crate) fn to_json(&self, min_cert: u64) -> String {
+        let of = |all: &Documents, field: &str, key: &Value| -> Vec<Value> {
+            all.iter()
+                .filter(|(_, one)| one[field] == *key)
+                .map(|(_, one)| one.clone())
+                .collect()
+        };
+        let identities = self.identities.iter().filter_map(|(_, identity)| {
+            let key = &identity["pubkey"];
+            let certifications = of(&self.certifications, "to", key);
+            (certifications.len() as u64 >= min_cert).then(|| {
+                let mut identity = identity.clone();
+                identity["pendingCerts"] = certifications.into();
+                identity["pendingMemberships"] = of(&self.memberships, "issuer", key).into();
+                identity
+            })
+        });
+        json!({ "identities": identities.collect::<Vec<_>>() }).to_string()
+    }
+}

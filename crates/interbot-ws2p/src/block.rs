@@ -1,0 +1,114 @@
+//! The content of a block, as its issuer hashed it. The signature covers only that hash, so without this anybody could put other
+//! content behind a good signature.
+
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use core::fmt::Write as _;
+
+use serde_json::{Map, Value};
+
+use super::text::is_one_line;
+use interbot::crypto::sha256;
+
+/// Lines with one value, up to the lists; those marked are left out when there is nothing in them.
+const VALUES: [(&str, &str, bool); 16] = [
+    ("Version", "version", false),
+    ("Type", "", false),
+    ("Currency", "currency", false),
+    ("Number", "number", false),
+    ("PoWMin", "powMin", false),
+    ("Time", "time", false),
+    ("MedianTime", "medianTime", false),
+    ("UniversalDividend", "dividend", true),
+    ("UnitBase", "unitbase", false),
+    ("Issuer", "issuer", false),
+    ("IssuersFrame", "issuersFrame", false),
+    ("IssuersFrameVar", "issuersFrameVar", false),
+    ("DifferentIssuersCount", "issuersCount", false),
+    ("PreviousHash", "previousHash", true),
+    ("PreviousIssuer", "previousIssuer", true),
+    ("Parameters", "parameters", true),
+];
+
+const LISTS: [(&str, &str); 7] = [
+    ("Identities", "identities"),
+    ("Joiners", "joiners"),
+    ("Actives", "actives"),
+    ("Leavers", "leavers"),
+    ("Revoked", "revoked"),
+    ("Excluded", "excluded"),
+    ("Certifications", "certifications"),
+];
+
+/// The hash of a block's content; nothing when a field is missing.
+pub(super) fn content_hash(block: &Map<String, Value>) -> Option<[u8; 32]> {
+    let mut out = String::new();
+    for (title, name, is_optional) in VALUES {
+        let value = if name.is_empty() {
+            "Block".into()
+        } else {
+            plain(block.get(name)?)?
+        };
+        if !is_optional || !matches!(value.as_str(), "" | "0") {
+            let _ = writeln!(out, "{title}: {value}");
+        }
+    }
+    let _ = writeln!(out, "MembersCount: {}", plain(block.get("membersCount")?)?);
+    for (title, name) in LISTS {
+        let _ = writeln!(out, "{title}:");
+        lines(block, name, &mut out)?;
+    }
+    out.push_str("Transactions:\n");
+    block
+        .get("transactions")?
+        .as_array()?
+        .iter()
+        .try_for_each(|one| compact(one.as_object()?, &mut out))?;
+    Some(sha256(&[out.as_bytes()]))
+}
+
+/// A transaction as blocks hold it: how many lines of each kind, then the lines.
+fn compact(transaction: &Map<String, Value>, out: &mut String) -> Option<()> {
+    const PARTS: [&str; 4] = ["issuers", "inputs", "unlocks", "outputs"];
+    let value = |name: &str| plain(transaction.get(name)?);
+    let counts: Option<Vec<usize>> = PARTS
+        .iter()
+        .map(|name| Some(transaction.get(*name)?.as_array()?.len()))
+        .collect();
+    let _ = write!(out, "TX:{}", value("version")?);
+    counts?.iter().for_each(|count| {
+        let _ = write!(out, ":{count}");
+    });
+    let comment = value("comment")?;
+    let _ = writeln!(
+        out,
+        ":{}:{}\n{}",
+        u8::from(!comment.is_empty()),
+        value("locktime")?,
+        value("blockstamp")?
+    );
+    PARTS
+        .iter()
+        .try_for_each(|name| lines(transaction, name, out))?;
+    if !comment.is_empty() {
+        let _ = writeln!(out, "{comment}");
+    }
+    lines(transaction, "signatures", out)
+}
+
+fn lines(object: &Map<String, Value>, name: &str, out: &mut String) -> Option<()> {
+    for line in object.get(name)?.as_array()? {
+        out.extend([line.as_str().filter(|line| is_one_line(line))?, "\n"]);
+    }
+    Some(())
+}
+
+/// A value as its line has it. Whoever could put several lines into one would shift all others.
+fn plain(value: &Value) -> Option<String> {
+    match value {
+        Value::Null => Some(String::new()),
+        Value::String(text) => is_one_line(text).then(|| text.clone()),
+        Value::Number(number) => Some(number.to_string()),
+        _ => None,
+    }
+}

@@ -1,0 +1,468 @@
+//! Documents: what people and nodes sign, as JSON on the wire and as lines of text under the signature.
+
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use core::fmt::Write as _;
+
+use serde_json::{Map, Value, json};
+
+use super::block::content_hash;
+use super::text::{
+    Blockstamp, HashText, PubKey, is_one_line, read_hash, read_signature, signature_text,
+};
+use interbot::crypto::{Crypto, Signer, sha256};
+
+/// The kinds of documents, by their numbers in the reference.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[repr(u8)]
+pub enum DocumentKind {
+    /// Where a node can be reached.
+    Peer = 0,
+    /// Money changes hands.
+    Transaction = 1,
+    /// Somebody joins, stays or leaves.
+    Membership = 2,
+    /// Somebody vouches for an identity.
+    Certification = 3,
+    /// A name for a key.
+    Identity = 4,
+    /// A block of the chain.
+    Block = 5,
+}
+
+impl DocumentKind {
+    /// All of them, in the order in which a receiver looks for them.
+    pub(super) const ALL: [Self; 6] = [
+        Self::Block,
+        Self::Identity,
+        Self::Certification,
+        Self::Membership,
+        Self::Transaction,
+        Self::Peer,
+    ];
+
+    /// The name on the wire.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        NAMES[self as usize][0]
+    }
+
+    /// The field that holds it.
+    #[must_use]
+    pub const fn key(self) -> &'static str {
+        NAMES[self as usize][1]
+    }
+}
+
+/// By number: the name on the wire, the field, and the word in the signed text.
+const NAMES: [[&str; 3]; 6] = [
+    ["PEER", "peer", "Peer"],
+    ["TRANSACTION", "transaction", "Transaction"],
+    ["MEMBERSHIP", "membership", "Membership"],
+    ["CERTIFICATION", "certification", "Certification"],
+    ["IDENTITY", "identity", "Identity"],
+    ["BLOCK", "block", "Block"],
+];
+
+/// More signatures are on no transaction: each is work for everybody.
+const MAX_ISSUERS: usize = 100;
+
+/// Why a document was not taken.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum DocumentError {
+    /// A field is missing, or is not what it has to be.
+    #[error("the field {0} is missing or wrong")]
+    Field(&'static str),
+    /// It is of another currency.
+    #[error("it is of another currency")]
+    Currency,
+    /// A signature is wrong, or a block's hash.
+    #[error("it is not signed by its issuer")]
+    Signature,
+}
+
+/// A document whose signatures were checked. Whether the chain's rules allow it is another question.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Document {
+    kind: DocumentKind,
+    issuer: PubKey,
+    stamp: Blockstamp,
+    signed: String,
+    hash: [u8; 32],
+    previous: Option<[u8; 32]>,
+    is_whole: bool,
+    json: String,
+}
+
+impl Document {
+    /// Reads a document from its JSON object and checks it.
+    ///
+    /// # Errors
+    /// [`DocumentError`].
+    pub fn from_json(
+        kind: DocumentKind,
+        json: &str,
+        currency: &str,
+        crypto: &dyn Crypto,
+    ) -> Result<Self, DocumentError> {
+        let value = serde_json::from_str(json).map_err(|_| DocumentError::Field(kind.key()))?;
+        Self::read(kind, &value, currency, crypto)
+    }
+
+    pub(super) fn read(
+        kind: DocumentKind,
+        value: &Value,
+        currency: &str,
+        crypto: &dyn Crypto,
+    ) -> Result<Self, DocumentError> {
+        let fields = JsonFields(value.as_object().ok_or(DocumentError::Field(kind.key()))?);
+        if fields
+            .0
+            .get("currency")
+            .is_some_and(|it| it.as_str() != Some(currency))
+        {
+            return Err(DocumentError::Currency);
+        }
+        let DocumentParts {
+            issuers,
+            signatures,
+            stamp,
+            signed,
+        } = fields.parts(kind, currency)?;
+        let is_signed = |(issuer, signature): (&PubKey, &&str)| {
+            read_signature(signature).is_some_and(|signature| {
+                crypto.verify(issuer.as_bytes(), signed.as_bytes(), &signature)
+            })
+        };
+        let is_whole =
+            issuers.len() == signatures.len() && (1..=MAX_ISSUERS).contains(&issuers.len());
+        if !is_whole || !issuers.iter().zip(&signatures).all(is_signed) {
+            return Err(DocumentError::Signature);
+        }
+        let signatures = signatures
+            .iter()
+            .fold(String::new(), |all, signature| all + signature + "\n");
+        let hash = sha256(&[signed.as_bytes(), signatures.as_bytes()]);
+        if kind == DocumentKind::Block && hash != stamp.hash {
+            return Err(DocumentError::Signature);
+        }
+        let previous = if kind == DocumentKind::Block && stamp.number > 0 {
+            Some(
+                fields
+                    .text(&["previousHash"])
+                    .ok()
+                    .and_then(read_hash)
+                    .ok_or(DocumentError::Field("previousHash"))?,
+            )
+        } else {
+            None
+        };
+        let content = if kind == DocumentKind::Block {
+            content_hash(fields.0)
+        } else {
+            None
+        };
+        let is_whole = kind != DocumentKind::Block
+            || content.is_some_and(|hash| {
+                fields.text(&["inner_hash"]).ok().and_then(read_hash) == Some(hash)
+            });
+        Ok(Self {
+            kind,
+            issuer: issuers[0],
+            stamp,
+            signed,
+            hash,
+            previous,
+            is_whole,
+            json: value.to_string(),
+        })
+    }
+
+    /// Signs this node's peer document.
+    pub(super) fn peer(
+        currency: &str,
+        key: PubKey,
+        signer: &dyn Signer,
+        stamp: Blockstamp,
+        endpoints: &[String],
+    ) -> Self {
+        let lines = endpoints
+            .iter()
+            .fold(String::new(), |all, line| all + line + "\n");
+        let signed = format!(
+            "Version: 10\nType: Peer\nCurrency: {currency}\nPublicKey: {key}\nBlock: {stamp}\nEndpoints:\n{lines}"
+        );
+        let signature = signature_text(&signer.sign(signed.as_bytes()));
+        let hash = sha256(&[signed.as_bytes(), signature.as_bytes(), b"\n"]);
+        let json = json!({
+            "version": 10, "currency": currency, "pubkey": key.to_string(), "blockstamp": stamp.to_string(),
+            "endpoints": endpoints, "signature": signature, "status": "UP",
+        });
+        let json = json.to_string();
+        Self {
+            kind: DocumentKind::Peer,
+            issuer: key,
+            stamp,
+            signed,
+            hash,
+            previous: None,
+            is_whole: true,
+            json,
+        }
+    }
+
+    /// What it is.
+    #[must_use]
+    pub const fn kind(&self) -> DocumentKind {
+        self.kind
+    }
+
+    /// Who signed it; of a transaction the first who did.
+    #[must_use]
+    pub const fn issuer(&self) -> PubKey {
+        self.issuer
+    }
+
+    /// A block's own stamp; of everything else the block after which it is dated.
+    #[must_use]
+    pub const fn stamp(&self) -> Blockstamp {
+        self.stamp
+    }
+
+    /// The hash of the block before it; nothing for the first block and all other documents.
+    #[must_use]
+    pub const fn previous(&self) -> Option<[u8; 32]> {
+        self.previous
+    }
+
+    /// Whether the signature covers all of it. Behind a block's good signature somebody may have put other content, or a test
+    /// network may have made it up; of all other documents this is always so.
+    #[must_use]
+    pub const fn is_whole(&self) -> bool {
+        self.is_whole
+    }
+
+    /// The signed text. Of a block it is only the hash of its content and a number.
+    #[must_use]
+    pub fn signed_text(&self) -> &str {
+        &self.signed
+    }
+
+    /// SHA-256 of the signed text and the signatures: the document's name.
+    #[must_use]
+    pub const fn hash(&self) -> &[u8; 32] {
+        &self.hash
+    }
+
+    /// The JSON object, as it travels.
+    #[must_use]
+    pub fn json(&self) -> &str {
+        &self.json
+    }
+
+    /// The endpoints of a peer document.
+    pub(super) fn lines(&self) -> impl Iterator<Item = &str> {
+        let lines = self
+            .signed
+            .split_once("\nEndpoints:\n")
+            .map_or("", |(_, lines)| lines);
+        lines.lines().filter(|_| self.kind == DocumentKind::Peer)
+    }
+}
+
+/// What a document comes to.
+struct DocumentParts<'a> {
+    issuers: Vec<PubKey>,
+    signatures: Vec<&'a str>,
+    stamp: Blockstamp,
+    signed: String,
+}
+
+/// An object's fields under all names that are in use.
+struct JsonFields<'a>(&'a Map<String, Value>);
+
+impl<'a> JsonFields<'a> {
+    fn text(&self, names: &[&'static str]) -> Result<&'a str, DocumentError> {
+        let found = names.iter().find_map(|name| self.0.get(*name)?.as_str());
+        found
+            .filter(|text| is_one_line(text))
+            .ok_or(DocumentError::Field(names[0]))
+    }
+
+    fn parsed<T: core::str::FromStr>(&self, names: &[&'static str]) -> Result<T, DocumentError> {
+        self.text(names)?
+            .parse()
+            .map_err(|_| DocumentError::Field(names[0]))
+    }
+
+    /// Numbers come as such, and in quotes.
+    fn number(&self, name: &'static str) -> Result<u64, DocumentError> {
+        let value = self
+            .0
+            .get(name)
+            .and_then(|value| value.as_u64().or_else(|| value.as_str()?.parse().ok()));
+        value.ok_or(DocumentError::Field(name))
+    }
+
+    fn version(&self) -> Result<u64, DocumentError> {
+        if self.0.contains_key("version") {
+            self.number("version")
+        } else {
+            Ok(10)
+        }
+    }
+
+    fn list(&self, name: &'static str) -> Result<Vec<&'a str>, DocumentError> {
+        let all = self
+            .0
+            .get(name)
+            .and_then(Value::as_array)
+            .ok_or(DocumentError::Field(name))?;
+        let texts = all
+            .iter()
+            .map(|one| one.as_str().filter(|text| is_one_line(text)));
+        texts
+            .collect::<Option<_>>()
+            .ok_or(DocumentError::Field(name))
+    }
+
+    /// A stamp, or a number and a hash in fields of their own.
+    fn stamp(&self, names: &[&'static str]) -> Result<Blockstamp, DocumentError> {
+        self.parsed(names).or_else(|error| {
+            let hash = self
+                .text(&["block_hash"])
+                .ok()
+                .and_then(read_hash)
+                .ok_or(error)?;
+            Ok(Blockstamp {
+                number: self.number("block_number")?,
+                hash,
+            })
+        })
+    }
+
+    fn parts(
+        &self,
+        kind: DocumentKind,
+        currency: &str,
+    ) -> Result<DocumentParts<'a>, DocumentError> {
+        let mut signed = String::new();
+        let mut line = |name: &str, value: &dyn core::fmt::Display| {
+            let _ = writeln!(signed, "{name}: {value}");
+        };
+        if kind != DocumentKind::Block {
+            line("Version", &self.version()?);
+            line("Type", &NAMES[kind as usize][2]);
+            line("Currency", &currency);
+        }
+        let (issuer, signature, stamp) = match kind {
+            DocumentKind::Identity => {
+                let issuer = self.parsed(&["pubkey", "issuer", "pub"])?;
+                let stamp = self.stamp(&["buid", "blockstamp"])?;
+                line("Issuer", &issuer);
+                line("UniqueID", &self.text(&["uid"])?);
+                line("Timestamp", &stamp);
+                (issuer, self.text(&["sig", "signature"])?, stamp)
+            }
+            DocumentKind::Certification => {
+                let issuer = self.parsed(&["pubkey", "issuer", "from"])?;
+                let stamp = self.stamp(&["buid", "blockstamp"])?;
+                line("Issuer", &issuer);
+                line(
+                    "IdtyIssuer",
+                    &self.parsed::<PubKey>(&["idty_issuer", "to"])?,
+                );
+                line("IdtyUniqueID", &self.text(&["idty_uid"])?);
+                line("IdtyTimestamp", &self.parsed::<Blockstamp>(&["idty_buid"])?);
+                line("IdtySignature", &self.text(&["idty_sig"])?);
+                line("CertTimestamp", &stamp);
+                (issuer, self.text(&["sig", "signature"])?, stamp)
+            }
+            DocumentKind::Membership => {
+                let issuer = self.parsed(&["issuer", "pubkey"])?;
+                let stamp = self.stamp(&["blockstamp", "block"])?;
+                let word = self
+                    .text(&["type", "membership"])
+                    .ok()
+                    .filter(|word| matches!(*word, "IN" | "OUT"));
+                line("Issuer", &issuer);
+                line("Block", &stamp);
+                line("Membership", &word.ok_or(DocumentError::Field("type"))?);
+                line("UserID", &self.text(&["userid"])?);
+                line("CertTS", &self.parsed::<Blockstamp>(&["certts"])?);
+                (issuer, self.text(&["signature", "sig"])?, stamp)
+            }
+            DocumentKind::Peer => {
+                let issuer = self.parsed(&["pubkey", "pub", "issuer"])?;
+                let stamp = self.stamp(&["blockstamp", "block"])?;
+                line("PublicKey", &issuer);
+                line("Block", &stamp);
+                signed.push_str("Endpoints:\n");
+                self.list("endpoints")?
+                    .iter()
+                    .for_each(|endpoint| signed.extend([endpoint, "\n"]));
+                (issuer, self.text(&["signature", "sig"])?, stamp)
+            }
+            DocumentKind::Block => {
+                let hash = self
+                    .text(&["hash"])
+                    .ok()
+                    .and_then(read_hash)
+                    .ok_or(DocumentError::Field("hash"))?;
+                let inner = self.text(&["inner_hash"]).ok().and_then(read_hash);
+                line(
+                    "InnerHash",
+                    &HashText(&inner.ok_or(DocumentError::Field("inner_hash"))?),
+                );
+                line("Nonce", &self.number("nonce")?);
+                let stamp = Blockstamp {
+                    number: self.number("number")?,
+                    hash,
+                };
+                (self.parsed(&["issuer"])?, self.text(&["signature"])?, stamp)
+            }
+            DocumentKind::Transaction => return self.transaction(signed),
+        };
+        Ok(DocumentParts {
+            issuers: [issuer].into(),
+            signatures: [signature].into(),
+            stamp,
+            signed,
+        })
+    }
+
+    fn transaction(&self, mut signed: String) -> Result<DocumentParts<'a>, DocumentError> {
+        let stamp: Blockstamp = self.parsed(&["blockstamp"])?;
+        let _ = write!(
+            signed,
+            "Blockstamp: {stamp}\nLocktime: {}\n",
+            self.number("locktime")?
+        );
+        for (title, name) in [
+            ("Issuers", "issuers"),
+            ("Inputs", "inputs"),
+            ("Unlocks", "unlocks"),
+            ("Outputs", "outputs"),
+        ] {
+            let _ = writeln!(signed, "{title}:");
+            self.list(name)?
+                .iter()
+                .for_each(|one| signed.extend([one, "\n"]));
+        }
+        let _ = writeln!(signed, "Comment: {}", self.text(&["comment"])?);
+        let issuers: Result<_, _> = self
+            .list("issuers")?
+            .iter()
+            .map(|key| key.parse())
+            .collect();
+        let issuers = issuers.map_err(|_| DocumentError::Field("issuers"))?;
+        Ok(DocumentParts {
+            issuers,
+            signatures: self.list("signatures")?,
+            stamp,
+            signed,
+        })
+    }
+}

@@ -1,0 +1,183 @@
+mod documents;
+mod handshakes;
+mod heads;
+mod hostile;
+pub(super) mod net;
+pub(super) mod queries;
+mod rooms;
+mod vectors;
+
+use alloc::boxed::Box;
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::sync::Arc;
+use alloc::vec;
+use alloc::vec::Vec;
+
+use serde_json::Value;
+
+use super::handshake::Signatory;
+use super::*;
+use interbot::crypto::Pure;
+use interbot_testkit::vectors::{array, committed};
+
+/// Somebody with a key, by the name that Duniter's own tests give it, or by a number.
+pub(super) fn who(name: &str) -> Identity {
+    let keys = committed("signatures.json")["keys"].clone();
+    let known = keys
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|key| key["name"] == name)
+        .cloned();
+    known.map_or_else(
+        || Identity::from_seed([name.parse().unwrap(); 32]),
+        |key| Identity::from_seed(array(key["seed"].as_str().unwrap())),
+    )
+}
+
+pub(super) fn secs(secs: u64) -> Instant {
+    Instant::from_millis(secs * 1_000)
+}
+
+pub(super) fn config(node: u32) -> Ws2pConfig {
+    Ws2pConfig::new("g1", Ws2pId(node))
+}
+
+pub(super) fn machine(name: &str, config: Ws2pConfig) -> Ws2p {
+    let seed = [name.bytes().fold(7, u8::wrapping_add); 32];
+    Ws2p::new(Arc::new(Pure), &who(name), config, seed, Instant::ZERO)
+}
+
+pub(super) fn actions(node: &mut Ws2p) -> Vec<Ws2pAction> {
+    core::iter::from_fn(|| node.poll()).collect()
+}
+
+pub(super) fn events(node: &mut Ws2p) -> Vec<Ws2pEvent> {
+    let only = |action| {
+        if let Ws2pAction::Notify(event) = action {
+            Some(event)
+        } else {
+            None
+        }
+    };
+    actions(node).into_iter().filter_map(only).collect()
+}
+
+pub(super) fn sent(node: &mut Ws2p) -> Vec<Value> {
+    let only = |action| {
+        if let Ws2pAction::Send { text, .. } = action {
+            Some(text)
+        } else {
+            None
+        }
+    };
+    actions(node)
+        .into_iter()
+        .filter_map(only)
+        .map(|text| serde_json::from_str(&text).unwrap())
+        .collect()
+}
+
+/// A peer that says by hand what it says.
+pub(super) struct Ws2pPuppet {
+    pub(super) identity: Identity,
+    signer: Box<dyn Signer>,
+}
+
+impl Ws2pPuppet {
+    pub(super) fn new(name: &str) -> Self {
+        let identity = who(name);
+        Self {
+            signer: identity.signer(&Pure),
+            identity,
+        }
+    }
+
+    pub(super) fn key(&self) -> PubKey {
+        PubKey::of(&self.identity)
+    }
+
+    pub(super) fn sign(&self, text: &str) -> String {
+        super::text::signature_text(&self.signer.sign(text.as_bytes()))
+    }
+
+    pub(super) fn me(&self) -> Signatory<'_> {
+        Signatory {
+            currency: "g1",
+            key: self.key(),
+            signer: &*self.signer,
+            crypto: &Pure,
+        }
+    }
+
+    pub(super) fn connect(&self, word: &str, challenge: &str) -> String {
+        let key = self.key();
+        let signature = self.sign(&format!("WS2P:{word}:g1:{key}:{challenge}"));
+        format!(
+            r#"{{"auth":"{word}","pub":"{key}","challenge":"{challenge}","sig":"{signature}"}}"#
+        )
+    }
+
+    /// Answers the node's CONNECT, and says OK.
+    pub(super) fn ack(&self, challenge: &str) -> String {
+        let key = self.key();
+        let signature = self.sign(&format!("WS2P:ACK:g1:{key}:{challenge}"));
+        format!(r#"{{"auth":"ACK","pub":"{key}","sig":"{signature}"}}"#)
+    }
+
+    pub(super) fn ok(&self, challenge: &str) -> String {
+        format!(
+            r#"{{"auth":"OK","sig":"{}"}}"#,
+            self.sign(&format!("WS2P:OK:g1:{}:{challenge}", self.key()))
+        )
+    }
+
+    /// Comes and shakes hands; the link is connected unless it is refused.
+    pub(super) fn come(&self, node: &mut Ws2p, now: Instant, word: &str) -> LinkId {
+        let link = node.handle_accepted(now).unwrap();
+        let hello = sent(node).pop().unwrap();
+        node.handle_text(now, link, &self.connect(word, "mine"));
+        node.handle_text(now, link, &self.ack(hello["challenge"].as_str().unwrap()));
+        node.handle_text(now, link, &self.ok("mine"));
+        link
+    }
+
+    /// A HEAD in versions 1 and 2 as an element of a bundle.
+    pub(super) fn head(&self, stamp: &str, step: u32) -> Value {
+        let line = format!(
+            "WS2POCA:HEAD:1:{}:{stamp}:0000abcd:duniter:1.8.7:1",
+            self.key()
+        );
+        let newer = format!("{}:20:19", line.replace("HEAD:1", "HEAD:2"));
+        serde_json::json!({
+            "message": line, "sig": self.sign(&line), "messageV2": newer, "sigV2": self.sign(&newer), "step": step,
+        })
+    }
+}
+
+pub(super) fn bundle(heads: &[Value]) -> String {
+    format!(
+        r#"{{"body":{{"name":"HEAD","heads":{}}}}}"#,
+        Value::from(heads)
+    )
+}
+
+/// The stamp of a made-up block.
+pub(super) fn stamp(number: u64) -> Blockstamp {
+    Blockstamp {
+        number,
+        hash: interbot::crypto::sha256(&[&number.to_be_bytes()]),
+    }
+}
+
+pub(super) fn ended(node: &mut Ws2p) -> Vec<LinkEnd> {
+    let only = |event| {
+        if let Ws2pEvent::Disconnected { why, .. } = event {
+            Some(why)
+        } else {
+            None
+        }
+    };
+    events(node).into_iter().filter_map(only).collect()
+}

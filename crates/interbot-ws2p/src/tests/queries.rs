@@ -1,0 +1,279 @@
+use super::*;
+use crate::frame;
+
+/// A chain of made-up blocks, by number.
+pub(crate) struct Blocks(pub(crate) Vec<String>);
+
+impl Blocks {
+    fn new(count: u64) -> Self {
+        Self(
+            (0..count)
+                .map(|number| format!(r#"{{"number":{number}}}"#))
+                .collect(),
+        )
+    }
+}
+
+impl BlockSource for Blocks {
+    fn current(&self) -> Option<u64> {
+        (self.0.len() as u64).checked_sub(1)
+    }
+
+    fn block(&self, number: u64) -> Option<&str> {
+        self.0
+            .get(usize::try_from(number).ok()?)
+            .map(String::as_str)
+    }
+}
+
+/// What a node with so many blocks answers to a request's body.
+fn answer(count: u64, body: &str) -> String {
+    let (mut node, peer) = (machine("1", config(1)), Ws2pPuppet::new("2"));
+    let link = peer.come(&mut node, secs(0), "CONNECT");
+    actions(&mut node);
+    node.handle_text(
+        secs(1),
+        link,
+        &format!(r#"{{"reqId":"q\"1","body":{body}}}"#),
+    );
+    let mut all = actions(&mut node);
+    if let Some(Ws2pAction::Answer {
+        link,
+        request,
+        query,
+        ..
+    }) = all.first().cloned()
+    {
+        node.answer(secs(1), link, &request, query, &Blocks::new(count));
+        all = actions(&mut node);
+    }
+    let [Ws2pAction::Send { text, .. }] = &all[..] else {
+        panic!("{all:?}")
+    };
+    let value: Value = serde_json::from_str(text).unwrap();
+    assert_eq!(value["resId"], "q\"1");
+    let mut fields = value
+        .as_object()
+        .unwrap()
+        .iter()
+        .filter(|(name, _)| *name != "resId");
+    fields
+        .next()
+        .map(|(name, value)| format!("{name} {value}"))
+        .unwrap()
+}
+
+#[test]
+fn answers_and_errors_are_those_of_the_reference() {
+    let list = |numbers: &[u64]| {
+        let all: Vec<String> = numbers
+            .iter()
+            .map(|number| format!(r#"{{"number":{number}}}"#))
+            .collect();
+        format!("body [{}]", all.join(","))
+    };
+    for (body, expected) in [
+        (
+            r#"{"name":"CURRENT","params":{}}"#,
+            String::from(r#"body {"number":5}"#),
+        ),
+        (
+            r#"{"name":"BLOCK_BY_NUMBER","params":{"number":3}}"#,
+            r#"body {"number":3}"#.into(),
+        ),
+        (
+            r#"{"name":"BLOCK_BY_NUMBER","params":{"number":"3"}}"#,
+            r#"body {"number":3}"#.into(),
+        ),
+        (
+            r#"{"name":"BLOCK_BY_NUMBER","params":{"number":6}}"#,
+            "err {}".into(),
+        ),
+        (
+            r#"{"name":"BLOCK_BY_NUMBER","params":{}}"#,
+            r#"err "Wrong param `number`""#.into(),
+        ),
+        (
+            r#"{"name":"BLOCKS_CHUNK","params":{"count":3,"fromNumber":1}}"#,
+            list(&[1, 2, 3]),
+        ),
+        (
+            r#"{"name":"BLOCKS_CHUNK","params":{"count":5000,"fromNumber":4}}"#,
+            list(&[4, 5]),
+        ),
+        (
+            r#"{"name":"BLOCKS_CHUNK","params":{"count":5000,"fromNumber":6}}"#,
+            "body []".into(),
+        ),
+        (
+            r#"{"name":"BLOCKS_CHUNK","params":{"count":5001,"fromNumber":1}}"#,
+            r#"err "Count is too high""#.into(),
+        ),
+        (
+            r#"{"name":"BLOCKS_CHUNK","params":{"count":"x","fromNumber":1}}"#,
+            r#"err "Wrong param `count`""#.into(),
+        ),
+        (
+            r#"{"name":"BLOCKS_CHUNK","params":{"count":1}}"#,
+            r#"err "Wrong param `fromNumber`""#.into(),
+        ),
+        (
+            r#"{"name":"WOT_REQUIREMENTS_OF_PENDING","params":{"minCert":1}}"#,
+            r#"body {"identities":[]}"#.into(),
+        ),
+        (
+            r#"{"name":"WOT_REQUIREMENTS_OF_PENDING","params":{}}"#,
+            r#"err "Wrong param `minCert`""#.into(),
+        ),
+        (r#"{"name":"KNOWN_PEERS","params":{}}"#, "body []".into()),
+        (r#"{"name":"NO_SUCH","params":{}}"#, "err {}".into()),
+        (r#"{"name":"CURRENT"}"#, r#"body {"number":5}"#.into()),
+        (r#"{"name":"BLOCK_BY_NUMBER"}"#, "err {}".into()),
+        ("null", "body {}".into()),
+        ("{}", "body {}".into()),
+        (
+            r#"{"name":"MILESTONES","params":{}}"#,
+            r#"err "Wrong param `page`""#.into(),
+        ),
+        (
+            r#"{"name":"MILESTONES","params":{"page":1}}"#,
+            r#"err {"httpCode":400,"uerr":{"message":"Incorrect page number","ucode":2035}}"#
+                .into(),
+        ),
+    ] {
+        assert_eq!(answer(6, body), expected, "{body}");
+    }
+    assert_eq!(answer(0, r#"{"name":"CURRENT","params":{}}"#), "body null");
+}
+
+#[test]
+fn milestones_are_every_250th_block_as_far_as_no_fork_reaches() {
+    let body = r#"{"name":"MILESTONES_PAGE","params":{}}"#;
+    let sizes =
+        |pages| format!(r#"body {{"chunkSize":250,"milestonesPerPage":50,"totalPages":{pages}}}"#);
+    assert_eq!(
+        (answer(12_600, body), answer(12_601, body)),
+        (sizes(0), sizes(1))
+    );
+    let page = answer(12_601, r#"{"name":"MILESTONES","params":{"page":1}}"#);
+    let page: Value = serde_json::from_str(page.strip_prefix("body ").unwrap()).unwrap();
+    let numbers: Vec<u64> = page["blocks"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|it| it["number"].as_u64().unwrap())
+        .collect();
+    assert_eq!(
+        (numbers.len(), numbers[0], numbers[49], &page["currentPage"]),
+        (50, 249, 12_499, &1.into())
+    );
+}
+
+#[test]
+fn every_request_is_read_as_it_was_written() {
+    for query in [
+        Query::KnownPeers,
+        Query::PeerDocument,
+        Query::PendingRequirements { min_cert: 3 },
+        Query::Blocks { count: 50, from: 7 },
+        Query::Block { number: 7 },
+        Query::Current,
+        Query::MilestonesPage,
+        Query::Milestones { page: 2 },
+    ] {
+        assert_eq!(
+            Query::read(&serde_json::from_str(&query.to_body().unwrap()).unwrap()),
+            Ok(query)
+        );
+    }
+}
+
+#[test]
+fn a_request_is_answered_refused_or_given_up_after_fifteen_seconds() {
+    let (mut node, peer) = (machine("1", config(1)), Ws2pPuppet::new("2"));
+    let link = peer.come(&mut node, secs(0), "CONNECT");
+    let ask = |node: &mut Ws2p| {
+        actions(node);
+        let query = node.ask(secs(1), link, Query::Current).unwrap();
+        let frame = sent(node).remove(0);
+        assert_eq!(
+            frame["body"],
+            serde_json::json!({ "name": "CURRENT", "params": {} })
+        );
+        let id = String::from(frame["reqId"].as_str().unwrap());
+        // A UUID of version 4.
+        assert_eq!(
+            (id.len(), &id[14..15], id.matches('-').count()),
+            (36, "4", 4)
+        );
+        (query, id)
+    };
+    let told = |node: &mut Ws2p, query| {
+        let all = events(node);
+        let [
+            Ws2pEvent::Response {
+                query: answered,
+                response,
+                ..
+            },
+        ] = &all[..]
+        else {
+            panic!("{all:?}")
+        };
+        assert_eq!(*answered, query);
+        response.clone()
+    };
+    let (query, id) = ask(&mut node);
+    node.handle_text(
+        secs(2),
+        link,
+        &frame::response(&id, &Reply::Body("null".into())),
+    );
+    assert_eq!(told(&mut node, query), Response::Block(None));
+    let (query, id) = ask(&mut node);
+    node.handle_text(
+        secs(2),
+        link,
+        &frame::response(&id, &Reply::Error(r#"{"any":"thing"}"#.into())),
+    );
+    assert_eq!(
+        told(&mut node, query),
+        Response::Error(r#"{"any":"thing"}"#.into())
+    );
+    let (query, id) = ask(&mut node);
+    node.handle_text(
+        secs(2),
+        link,
+        &frame::response(&id, &Reply::Body(r#"{"number":7}"#.into())),
+    );
+    assert_eq!(told(&mut node, query), Response::Invalid);
+    let (query, _) = ask(&mut node);
+    assert_eq!(node.wake_at(), secs(17), "the time does not go back");
+    node.handle_tick(secs(17));
+    assert_eq!(told(&mut node, query), Response::Missing);
+    // Whoever leaves answers nothing more.
+    let (query, _) = ask(&mut node);
+    node.handle_closed(secs(17), link);
+    let missing = Ws2pEvent::Response {
+        link,
+        query,
+        response: Response::Missing,
+    };
+    let gone = Ws2pEvent::Disconnected {
+        link,
+        key: Some(peer.key()),
+        why: LinkEnd::Gone,
+    };
+    assert_eq!(events(&mut node), [missing, gone]);
+    assert_eq!(node.ask(secs(18), link, Query::Current), None);
+}
+
+#[test]
+fn a_peer_has_at_most_64_requests_open() {
+    let (mut node, peer) = (machine("1", config(1)), Ws2pPuppet::new("2"));
+    let link = peer.come(&mut node, secs(0), "CONNECT");
+    let open = (0..100)
+        .filter(|_| node.ask(secs(1), link, Query::Current).is_some())
+        .count();
+    assert_eq!(open, 64);
+}

@@ -1,0 +1,229 @@
+//! Peer cards: where a node is, and who vouches for it. They go to every link of version 2, so that all nodes know all.
+
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use core::fmt;
+use core::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+use super::super::endpoint::Reach;
+use super::super::peers::MAX_ENDPOINTS;
+use super::super::text::{
+    Blockstamp, Malformed, PubKey, Ws2pId, is_one_line, read_signature, signature_text,
+};
+use super::endpoint::EndpointV2;
+use super::message::{Sig, WireKey};
+use interbot::Identity;
+use interbot::crypto::{Crypto, Signer};
+
+/// Longest text of a card, in bytes: it has to fit into a CONNECT.
+const MAX_CARD: usize = 2_048;
+
+/// Somebody's signature of a node's key and a block: whoever has it vouches for the node.
+///
+/// The drafts name it and do not show it. Here it is a line among the endpoints of a card, where Dunitrust's nodes pass it on:
+/// `CERTIFIER key blockstamp signature`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Certifier {
+    key: PubKey,
+    stamp: Blockstamp,
+    signature: [u8; 64],
+}
+
+impl Certifier {
+    /// Vouches for a node by its key. `stamp` is the newest block of now, as a date.
+    #[must_use]
+    pub fn sign(
+        crypto: &dyn Crypto,
+        identity: &Identity,
+        currency: &str,
+        node: PubKey,
+        stamp: Blockstamp,
+    ) -> Self {
+        let signature = identity
+            .signer(crypto)
+            .sign(Self::text(currency, node, stamp).as_bytes());
+        Self {
+            key: PubKey::of(identity),
+            stamp,
+            signature,
+        }
+    }
+
+    /// Who vouches.
+    #[must_use]
+    pub const fn key(&self) -> PubKey {
+        self.key
+    }
+
+    fn text(currency: &str, node: PubKey, stamp: Blockstamp) -> String {
+        format!("CERTIFIER:{currency}:{node}:{stamp}\n")
+    }
+}
+
+impl FromStr for Certifier {
+    type Err = Malformed;
+
+    fn from_str(line: &str) -> Result<Self, Malformed> {
+        let read = || {
+            let [key, stamp, signature]: [&str; 3] = line
+                .strip_prefix("CERTIFIER ")?
+                .split(' ')
+                .collect::<Vec<_>>()
+                .try_into()
+                .ok()?;
+            Some(Self {
+                key: key.parse().ok()?,
+                stamp: stamp.parse().ok()?,
+                signature: read_signature(signature)?,
+            })
+        };
+        read().ok_or(Malformed("a certifier"))
+    }
+}
+
+impl fmt::Display for Certifier {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "CERTIFIER {} {} {}",
+            self.key,
+            self.stamp,
+            signature_text(&self.signature)
+        )
+    }
+}
+
+/// What a node of version 2 signs about where it is: version 11 of the peer document.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PeerCard {
+    currency_name: String,
+    issuer: WireKey,
+    node_id: u32,
+    created_on: u32,
+    endpoints: Vec<EndpointV2>,
+    /// Endpoints that are no WS2P, and who vouches.
+    endpoints_str: Vec<String>,
+    signature: Option<Sig>,
+}
+
+impl PeerCard {
+    pub(super) fn sign(
+        signer: &dyn Signer,
+        currency: &str,
+        (key, node): (PubKey, Ws2pId),
+        created_on: u64,
+        endpoints: &[EndpointV2],
+        certifiers: &[Certifier],
+    ) -> Self {
+        let mut card = Self {
+            currency_name: currency.into(),
+            issuer: key.into(),
+            node_id: node.0,
+            created_on: u32::try_from(created_on).unwrap_or(u32::MAX),
+            endpoints: endpoints.iter().take(MAX_ENDPOINTS).cloned().collect(),
+            endpoints_str: certifiers.iter().map(ToString::to_string).collect(),
+            signature: None,
+        };
+        // Who vouches is left out rather than the whole card refused.
+        while card.text().len() > MAX_CARD && card.endpoints_str.pop().is_some() {}
+        card.signature = Some(signer.sign(card.text().as_bytes()).into());
+        card
+    }
+
+    /// Which node it is: its key, and its number among the nodes of that key.
+    #[must_use]
+    pub fn node(&self) -> (PubKey, Ws2pId) {
+        (self.issuer.into(), Ws2pId(self.node_id))
+    }
+
+    /// The number of the newest block when it was signed.
+    #[must_use]
+    pub const fn created_on(&self) -> u32 {
+        self.created_on
+    }
+
+    /// Where it can be dialled.
+    #[must_use]
+    pub fn endpoints(&self) -> &[EndpointV2] {
+        &self.endpoints
+    }
+
+    /// Who vouches for it.
+    pub fn certifiers(&self) -> impl Iterator<Item = Certifier> {
+        self.endpoints_str
+            .iter()
+            .filter_map(|line| line.parse().ok())
+    }
+
+    /// The signed text.
+    #[must_use]
+    pub fn text(&self) -> String {
+        let (
+            Self {
+                currency_name,
+                created_on,
+                ..
+            },
+            (key, node),
+        ) = (self, self.node());
+        let endpoints = self.endpoints.iter().map(ToString::to_string);
+        let lines = endpoints
+            .chain(self.endpoints_str.iter().cloned())
+            .fold(String::new(), |all, line| all + &line + "\n");
+        format!(
+            "11:{currency_name}:{:x}:{key}:{created_on}\n{lines}",
+            node.0
+        )
+    }
+
+    /// The card as its signed text has it: whoever passes one on could put other fields behind the same text.
+    pub(super) fn restored(mut self) -> Self {
+        let text = self.text();
+        let lines = text.lines().skip(1);
+        self.endpoints = lines
+            .clone()
+            .map_while(|line| line.parse().ok())
+            .take(MAX_ENDPOINTS)
+            .collect();
+        self.endpoints_str = lines.skip(self.endpoints.len()).map(Into::into).collect();
+        self
+    }
+
+    /// Whether its node signed it, and everybody who is said to vouch for it does.
+    pub(super) fn is_genuine(&self, currency: &str, crypto: &dyn Crypto) -> bool {
+        let (text, (key, _)) = (self.text(), self.node());
+        let is_endpoint =
+            |endpoint: &EndpointV2| endpoint.to_string().parse::<EndpointV2>().is_ok();
+        let is_vouched = |line: &String| {
+            let vouches = |it: Certifier| {
+                let text = Certifier::text(currency, key, it.stamp);
+                crypto.verify(it.key.as_bytes(), text.as_bytes(), &it.signature)
+            };
+            !line.starts_with("CERTIFIER") || line.parse().is_ok_and(vouches)
+        };
+        self.currency_name == currency
+            && text.len() <= MAX_CARD
+            && self.endpoints.len() <= MAX_ENDPOINTS
+            && self.endpoints.iter().all(is_endpoint)
+            && self.endpoints_str.iter().all(|line| is_one_line(line))
+            && self
+                .signature
+                .is_some_and(|sig| crypto.verify(key.as_bytes(), text.as_bytes(), &sig.content))
+            && self.endpoints_str.iter().all(is_vouched)
+    }
+
+    /// What to dial, and whether that is Tor's.
+    pub(crate) fn address(&self, reach: Reach) -> Option<(String, bool)> {
+        let is_tor = |endpoint: &EndpointV2| endpoint.network() & EndpointV2::TOR != 0;
+        let usable = |wanted| {
+            self.endpoints
+                .iter()
+                .find(move |it| it.speaks_v2() && is_tor(it) == wanted)
+        };
+        let endpoint = reach.prefer(usable)?;
+        Some((endpoint.url()?, is_tor(endpoint)))
+    }
+}

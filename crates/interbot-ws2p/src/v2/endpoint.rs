@@ -1,0 +1,203 @@
+//! Where a node can be dialled in version 2: what it is reached through, what it supports, and all of its addresses.
+
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use core::fmt;
+use core::net::{Ipv4Addr, Ipv6Addr};
+use core::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+use super::super::endpoint::{MAX_LINE, url};
+use super::super::text::Malformed;
+
+/// One endpoint of a [`PeerCard`](super::PeerCard).
+///
+/// ```
+/// use interbot_ws2p::EndpointV2;
+///
+/// let endpoint: EndpointV2 = "WS2P V2 S 0x7 5.135.188.170 g1.dunitrust.org 443 ws2p".parse()?;
+/// assert_eq!(endpoint.url().as_deref(), Some("wss://g1.dunitrust.org:443/ws2p"));
+/// # Ok::<(), interbot_ws2p::Malformed>(())
+/// ```
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EndpointV2 {
+    /// `WS2P`, or the name of another service.
+    pub api: String,
+    /// The version that is spoken there; 0 when it is not said.
+    pub version: u16,
+    /// What it is reached through, as bits of the first byte.
+    pub network_features: Vec<u8>,
+    /// What is supported there, as bits.
+    pub api_features: Vec<u8>,
+    /// The host's name.
+    pub domain: Option<String>,
+    /// An address.
+    pub ip_v4: Option<Ipv4Addr>,
+    /// Another one.
+    pub ip_v6: Option<Ipv6Addr>,
+    /// The port.
+    pub port: u16,
+    /// The path, without a slash before it.
+    pub path: Option<String>,
+}
+
+impl EndpointV2 {
+    /// It is reached through HTTP: a bit of [`network_features`](Self::network_features), as the next three.
+    pub const HTTP: u8 = 1;
+    /// Through a WebSocket.
+    pub const WEBSOCKET: u8 = 2;
+    /// Through TLS.
+    pub const TLS: u8 = 4;
+    /// Through Tor.
+    pub const TOR: u8 = 8;
+    /// Its WebSockets compress: a bit of [`api_features`](Self::api_features), as the next two.
+    pub const DEFLATE: u8 = 1;
+    /// It spares slow lines.
+    pub const SLOW_LINES: u8 = 2;
+    /// It reads messages as bincode, too.
+    pub const BINCODE: u8 = 4;
+
+    const WORDS: [(u8, &str); 4] = [
+        (Self::HTTP, "HTTP"),
+        (Self::WEBSOCKET, "WS"),
+        (Self::TLS, "S"),
+        (Self::TOR, "TOR"),
+    ];
+
+    /// What to dial: the name before the addresses, and TLS where the endpoint has it or the port is 443. Nothing when it has no host.
+    #[must_use]
+    pub fn url(&self) -> Option<String> {
+        let address = || {
+            self.ip_v4
+                .map(|ip| ip.to_string())
+                .or_else(|| self.ip_v6.map(|ip| ip.to_string()))
+        };
+        let host = self.domain.clone().or_else(address)?;
+        let is_tls = self.port == 443 || self.network() & Self::TLS != 0;
+        Some(url(
+            is_tls,
+            &host,
+            self.port,
+            self.path.as_deref().unwrap_or_default(),
+        ))
+    }
+
+    pub(super) fn network(&self) -> u8 {
+        self.network_features.first().copied().unwrap_or_default()
+    }
+
+    /// Whether this node could speak there. An endpoint with unknown ways to reach it needs one of them.
+    pub(super) fn speaks_v2(&self) -> bool {
+        let known = Self::WORDS.iter().fold(0, |all, (bit, _)| all | bit);
+        let has_others = self.network_features.iter().skip(1).any(|byte| *byte != 0)
+            || self.network() & !known != 0;
+        self.api == "WS2P" && self.version == 2 && !has_others
+    }
+
+    fn read(line: &str) -> Option<Self> {
+        let has_only = |word: &str, others: &str| {
+            !word.is_empty()
+                && word
+                    .chars()
+                    .all(|letter| letter.is_ascii_alphanumeric() || others.contains(letter))
+        };
+        let mut words = line.split(' ').peekable();
+        let api = words.next().filter(|api| {
+            has_only(api, "_") && !api.contains(|it: char| it.is_ascii_lowercase())
+        })?;
+        let mut endpoint = Self {
+            api: api.into(),
+            ..Self::default()
+        };
+        if let Some(version) = words
+            .peek()
+            .and_then(|word| word.strip_prefix('V')?.parse().ok())
+        {
+            (endpoint.version, _) = (version, words.next());
+        }
+        let network = Self::WORDS
+            .iter()
+            .filter(|(_, word)| words.next_if_eq(word).is_some());
+        let network = network.fold(0, |all, (bit, _)| all | bit);
+        endpoint
+            .network_features
+            .extend((network > 0).then_some(network));
+        if let Some(digits) = words.next_if(|word| word.starts_with("0x")) {
+            // One digit stands for a byte, too.
+            let digits: Vec<u8> = digits[2..]
+                .chars()
+                .map(|digit| digit.to_digit(16).map(|it| it as u8))
+                .collect::<Option<_>>()?;
+            endpoint.api_features = digits
+                .rchunks(2)
+                .rev()
+                .map(|two| two.iter().fold(0, |all, it| all << 4 | it))
+                .collect();
+        }
+        if let Some(ip) = words.peek().and_then(|word| word.parse().ok()) {
+            (endpoint.ip_v4, _) = (Some(ip), words.next());
+        }
+        if let Some(ip) = words
+            .peek()
+            .and_then(|word| word.strip_prefix('[')?.strip_suffix(']')?.parse().ok())
+        {
+            (endpoint.ip_v6, _) = (Some(ip), words.next());
+        }
+        let is_number = |word: &&str| word.bytes().all(|digit| digit.is_ascii_digit());
+        endpoint.domain = words
+            .next_if(|word| !is_number(word) && has_only(word, "-_."))
+            .map(Into::into);
+        endpoint.port = words.next()?.parse().ok()?;
+        endpoint.path = words.next().map(Into::into);
+        let is_whole = endpoint
+            .path
+            .as_ref()
+            .is_none_or(|path| has_only(path, "-_."))
+            && words.next().is_none();
+        // There is one text for each.
+        (is_whole && line.len() <= MAX_LINE && endpoint.to_string() == line).then_some(endpoint)
+    }
+}
+
+impl FromStr for EndpointV2 {
+    type Err = Malformed;
+
+    fn from_str(line: &str) -> Result<Self, Malformed> {
+        Self::read(line).ok_or(Malformed("an endpoint of version 2"))
+    }
+}
+
+impl fmt::Display for EndpointV2 {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.api)?;
+        if self.version > 0 {
+            write!(f, " V{}", self.version)?;
+        }
+        for (_, word) in Self::WORDS
+            .iter()
+            .filter(|(bit, _)| self.network() & bit != 0)
+        {
+            write!(f, " {word}")?;
+        }
+        match &self.api_features[..] {
+            features if features.iter().all(|byte| *byte == 0) => {}
+            [byte @ ..16] => write!(f, " 0x{byte:x}")?,
+            features => {
+                f.write_str(" 0x")?;
+                features
+                    .iter()
+                    .try_for_each(|byte| write!(f, "{byte:02x}"))?;
+            }
+        }
+        self.ip_v4.map_or(Ok(()), |ip| write!(f, " {ip}"))?;
+        self.ip_v6.map_or(Ok(()), |ip| write!(f, " [{ip}]"))?;
+        self.domain
+            .as_ref()
+            .map_or(Ok(()), |domain| write!(f, " {domain}"))?;
+        write!(f, " {}", self.port)?;
+        self.path
+            .as_ref()
+            .map_or(Ok(()), |path| write!(f, " {path}"))
+    }
+}

@@ -1,0 +1,193 @@
+//! HEADs as they travel in version 2: those of its own version, and those of the nodes that speak version 1.
+
+use alloc::format;
+use alloc::string::{String, ToString};
+
+use serde::{Deserialize, Serialize};
+
+use super::super::head::{HeadLine, SignedHead};
+use super::super::text::{PubKey, Ws2pId, read_signature, signature_text};
+use super::message::{Sig, WireKey, WireStamp};
+
+/// A HEAD of version 3. Its signature covers its [`line`](Self::line) and the end of it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct HeadV3 {
+    pub(super) currency_name: String,
+    pub(super) api_outgoing_conf: u8,
+    pub(super) api_incoming_conf: u8,
+    pub(super) free_member_rooms: u8,
+    pub(super) free_mirror_rooms: u8,
+    pub(super) node_id: u32,
+    pub(super) pubkey: WireKey,
+    pub(super) blockstamp: WireStamp,
+    pub(super) software: String,
+    pub(super) soft_version: String,
+    pub(super) signature: Option<Sig>,
+    pub(super) step: u8,
+}
+
+impl HeadV3 {
+    pub(super) fn new(head: &SignedHead) -> Option<Self> {
+        let line = head.line();
+        let ([out, inn], [members, others]) = (line.conf?, line.free?);
+        let byte = |number: u64| u8::try_from(number).unwrap_or(u8::MAX);
+        Some(Self {
+            currency_name: line.api.into(),
+            api_outgoing_conf: out,
+            api_incoming_conf: inn,
+            free_member_rooms: byte(members),
+            free_mirror_rooms: byte(others),
+            node_id: line.node.0,
+            pubkey: line.pubkey.parse::<PubKey>().ok()?.into(),
+            blockstamp: line.stamp.into(),
+            software: line.software[0].into(),
+            soft_version: line.software[1].into(),
+            signature: read_signature(&head.signature).map(Into::into),
+            step: byte(head.step()?.into()).saturating_add(1),
+        })
+    }
+
+    pub(super) fn line(&self) -> String {
+        let Self {
+            currency_name,
+            api_outgoing_conf: out,
+            api_incoming_conf: inn,
+            node_id,
+            ..
+        } = self;
+        let Self {
+            free_member_rooms: members,
+            free_mirror_rooms: others,
+            software,
+            soft_version,
+            ..
+        } = self;
+        let (key, stamp) = (
+            PubKey::from(self.pubkey),
+            super::super::Blockstamp::from(self.blockstamp),
+        );
+        format!(
+            "3:{currency_name}:{out}:{inn}:{members}:{others}:{node_id:x}:{key}:{stamp}:{software}:{soft_version}"
+        )
+    }
+
+    pub(super) fn to_head(&self) -> Option<SignedHead> {
+        let signature = signature_text(&self.signature?.content).into();
+        Some(SignedHead {
+            line: self.line().into(),
+            signature,
+            newer: None,
+            step: Some(self.step.into()),
+        })
+    }
+}
+
+/// A HEAD of the nodes that speak version 1: its line in version 1, and in version 2.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct HeadV2 {
+    message: HeadFields,
+    sig: Sig,
+    message_v2: HeadFields,
+    sig_v2: Sig,
+    step: u32,
+    uid: Option<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct HeadFields {
+    /// Always 0.
+    kind: u32,
+    api: String,
+    version: u64,
+    pubkey: WireKey,
+    blockstamp: WireStamp,
+    ws2p_id: u32,
+    software: String,
+    soft_version: String,
+    prefix: u64,
+    free_member_room: Option<u64>,
+    free_mirror_room: Option<u64>,
+}
+
+impl HeadFields {
+    /// Nothing when the text says what has no place here.
+    fn new(text: &str) -> Option<Self> {
+        let HeadLine {
+            api,
+            version,
+            pubkey,
+            stamp,
+            node,
+            software: [software, soft_version],
+            pow_prefix,
+            free,
+            ..
+        } = HeadLine::parse(text)?;
+        let line = Self {
+            kind: 0,
+            api: api.into(),
+            version: version.into(),
+            pubkey: pubkey.parse::<PubKey>().ok()?.into(),
+            blockstamp: stamp.into(),
+            ws2p_id: node.0,
+            software: software.into(),
+            soft_version: soft_version.into(),
+            prefix: pow_prefix.into(),
+            free_member_room: free.map(|[members, _]| members),
+            free_mirror_room: free.map(|[_, others]| others),
+        };
+        (line.to_string() == text).then_some(line)
+    }
+}
+
+impl core::fmt::Display for HeadFields {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        let Self {
+            api,
+            version,
+            software,
+            soft_version,
+            prefix,
+            ..
+        } = self;
+        let (key, stamp) = (
+            PubKey::from(self.pubkey),
+            super::super::Blockstamp::from(self.blockstamp),
+        );
+        if *version == 0 {
+            return write!(f, "{api}:HEAD:{key}:{stamp}");
+        }
+        let node = Ws2pId(self.ws2p_id);
+        write!(
+            f,
+            "{api}:HEAD:{version}:{key}:{stamp}:{node}:{software}:{soft_version}:{prefix}"
+        )?;
+        let rooms = self.free_member_room.zip(self.free_mirror_room);
+        rooms.map_or(Ok(()), |(members, others)| write!(f, ":{members}:{others}"))
+    }
+}
+
+impl HeadV2 {
+    pub(super) fn new(head: &SignedHead) -> Option<Self> {
+        let [newer, newer_sig] = head.newer.as_ref()?;
+        Some(Self {
+            message: HeadFields::new(&head.line)?,
+            sig: read_signature(&head.signature)?.into(),
+            message_v2: HeadFields::new(newer)?,
+            sig_v2: read_signature(newer_sig)?.into(),
+            step: head.step()?.saturating_add(1),
+            uid: None,
+        })
+    }
+
+    pub(super) fn to_head(&self) -> SignedHead {
+        let sig = |sig: &Sig| signature_text(&sig.content).into();
+        let newer = Some([self.message_v2.to_string().into(), sig(&self.sig_v2)]);
+        SignedHead {
+            line: self.message.to_string().into(),
+            signature: sig(&self.sig),
+            newer,
+            step: Some(self.step),
+        }
+    }
+}

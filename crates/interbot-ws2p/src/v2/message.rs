@@ -1,0 +1,294 @@
+//! The messages: one envelope for all, as bincode or as CBOR.
+//!
+//! As bincode it is what Dunitrust writes. Of the CBOR the drafts tell that it is a map, the names `issuer_node_id`, `issuer_pubkey`,
+//! `payload`, `type`, `algo` and `content`, and that bytes are arrays of numbers. The other names are this project's.
+
+use alloc::string::{String, ToString};
+use alloc::vec;
+use alloc::vec::Vec;
+use core::fmt;
+
+use serde::de::{Error as _, SeqAccess, Visitor};
+use serde::ser::SerializeTuple as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::super::document::{Document, DocumentKind};
+use super::super::text::{Blockstamp, PubKey};
+use super::bincode::{self, BincodeError, BincodeReader};
+use super::card::PeerCard;
+use super::head::{HeadV2, HeadV3};
+use super::request::{ChainRequest, ReqRes, SyncTarget};
+use interbot::crypto::{Crypto, Signer, sha256};
+
+pub(super) type Hash = [u8; 32];
+
+/// What the envelope says of its version.
+pub(super) const VERSION: u32 = 2;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+enum Algorithm {
+    #[default]
+    Ed25519,
+}
+
+/// A public key as it travels.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename = "PubKey")]
+pub(super) struct WireKey {
+    algo: Algorithm,
+    content: [u8; 32],
+}
+
+impl From<PubKey> for WireKey {
+    fn from(key: PubKey) -> Self {
+        Self {
+            algo: Algorithm::Ed25519,
+            content: *key.as_bytes(),
+        }
+    }
+}
+
+impl From<WireKey> for PubKey {
+    fn from(key: WireKey) -> Self {
+        Self::from_bytes(key.content)
+    }
+}
+
+/// A signature as it travels.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Sig {
+    algo: Algorithm,
+    #[serde(serialize_with = "write_64", deserialize_with = "read_64")]
+    pub(super) content: [u8; 64],
+}
+
+impl From<[u8; 64]> for Sig {
+    fn from(content: [u8; 64]) -> Self {
+        Self {
+            algo: Algorithm::Ed25519,
+            content,
+        }
+    }
+}
+
+/// serde knows arrays of up to 32 elements.
+fn write_64<S: Serializer>(bytes: &[u8; 64], serializer: S) -> Result<S::Ok, S::Error> {
+    let mut tuple = serializer.serialize_tuple(bytes.len())?;
+    bytes
+        .iter()
+        .try_for_each(|byte| tuple.serialize_element(byte))?;
+    tuple.end()
+}
+
+fn read_64<'de, D: Deserializer<'de>>(deserializer: D) -> Result<[u8; 64], D::Error> {
+    struct Bytes;
+
+    impl<'de> Visitor<'de> for Bytes {
+        type Value = [u8; 64];
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("64 bytes")
+        }
+
+        fn visit_seq<A: SeqAccess<'de>>(self, mut all: A) -> Result<[u8; 64], A::Error> {
+            let mut bytes = [0; 64];
+            for (at, byte) in bytes.iter_mut().enumerate() {
+                *byte = all
+                    .next_element()?
+                    .ok_or_else(|| A::Error::invalid_length(at, &self))?;
+            }
+            Ok(bytes)
+        }
+    }
+
+    deserializer.deserialize_tuple(64, Bytes)
+}
+
+/// A blockstamp as it travels.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct WireStamp {
+    pub(super) number: u32,
+    hash: Hash,
+}
+
+impl From<Blockstamp> for WireStamp {
+    fn from(Blockstamp { number, hash }: Blockstamp) -> Self {
+        // With a block in five minutes that is in 40,000 years.
+        Self {
+            number: u32::try_from(number).unwrap_or(u32::MAX),
+            hash,
+        }
+    }
+}
+
+impl From<WireStamp> for Blockstamp {
+    fn from(WireStamp { number, hash }: WireStamp) -> Self {
+        Self {
+            number: number.into(),
+            hash,
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Connect {
+    pub(super) challenge: Hash,
+    /// Bits as in an endpoint.
+    pub(super) api_features: [u8; 4],
+    /// What the sender comes for.
+    pub(super) flags_queries: Vec<u8>,
+    pub(super) peer_card: Option<PeerCard>,
+    /// The last block of the chunk that is wanted.
+    pub(super) chunkstamp: Option<WireStamp>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SecretFlags {
+    pub(super) flags: Vec<u8>,
+    /// A member's key, and its signature of the challenge that the sender was given. It does not name the sender, and whoever hears
+    /// it could show it to others: so it proves nothing, and nobody gets it from here.
+    pub(super) member_proof: Option<(WireKey, Sig)>,
+}
+
+impl SecretFlags {
+    /// The sender's line is slow.
+    pub(super) const LOW_FLOW_DEMAND: u8 = 1;
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Accepted {
+    /// The first digits of the sender's nonces, if it tells them.
+    pub(super) prefix: Option<u16>,
+    pub(super) sync_target: Option<SyncTarget>,
+}
+
+/// What is said. Documents are JSON objects, as in version 1: what Dunitrust puts there is a dump of its memory.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "type", content = "content", rename_all = "SCREAMING_SNAKE_CASE")]
+pub(crate) enum Payload {
+    Connect(Connect),
+    Ack(Hash),
+    SecretFlags(SecretFlags),
+    Ok(Accepted),
+    Ko(u16),
+    Request(ChainRequest),
+    ReqRes(ReqRes),
+    Peers(Vec<PeerCard>),
+    HeadsV2(Vec<HeadV2>),
+    HeadsV3(Vec<HeadV3>),
+    Blocks(Vec<String>),
+    PendingIdentities(Vec<String>),
+    PendingMemberships(Vec<String>),
+    PendingCerts(Vec<String>),
+    PendingRevocations(Vec<String>),
+    PendingTxs(Vec<String>),
+}
+
+impl Payload {
+    /// What carries a document. Of where nodes are, peer cards tell.
+    pub(crate) fn of(document: &Document) -> Option<Self> {
+        let carry = match document.kind() {
+            DocumentKind::Block => Self::Blocks,
+            DocumentKind::Identity => Self::PendingIdentities,
+            DocumentKind::Membership => Self::PendingMemberships,
+            DocumentKind::Certification => Self::PendingCerts,
+            DocumentKind::Transaction => Self::PendingTxs,
+            DocumentKind::Peer => return None,
+        };
+        Some(carry(vec![document.json().to_string()]))
+    }
+}
+
+/// How a message is written.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Encoding {
+    #[default]
+    Cbor,
+    Bincode,
+}
+
+/// Why a message was not read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Flaw {
+    Unreadable,
+    Forged,
+}
+
+impl From<BincodeError> for Flaw {
+    fn from(_: BincodeError) -> Self {
+        Self::Unreadable
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Envelope {
+    pub(super) version: u32,
+    pub(super) currency_name: String,
+    pub(super) issuer_node_id: u32,
+    pub(super) issuer_pubkey: WireKey,
+    pub(super) payload: Payload,
+}
+
+impl Envelope {
+    /// Writes it as it travels in the secure layer, without a signature.
+    pub(super) fn to_bytes(&self, encoding: Encoding) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        match encoding {
+            Encoding::Cbor => {
+                ciborium::into_writer(self, &mut bytes).expect("memory takes everything")
+            }
+            Encoding::Bincode => bytes = bincode::to_vec(&(self, None::<Hash>, None::<Sig>)),
+        }
+        bytes
+    }
+
+    /// Reads what came in the secure layer.
+    pub(super) fn read(bytes: &[u8]) -> Result<Self, Flaw> {
+        // A map in CBOR begins with another byte than the version in bincode.
+        if bytes.first() == Some(&VERSION.to_le_bytes()[0]) {
+            let mut reader = BincodeReader(bytes);
+            let (envelope, _, _) = reader.next::<(Self, Option<Hash>, Option<Sig>)>()?;
+            return if reader.0.is_empty() {
+                Ok(envelope)
+            } else {
+                Err(Flaw::Unreadable)
+            };
+        }
+        let mut rest = bytes;
+        let envelope = ciborium::from_reader(&mut rest).map_err(|_| Flaw::Unreadable)?;
+        if rest.is_empty() {
+            Ok(envelope)
+        } else {
+            Err(Flaw::Unreadable)
+        }
+    }
+
+    /// Writes and signs it as it travels in clear: always as bincode.
+    pub(super) fn to_signed(&self, signer: &dyn Signer) -> Vec<u8> {
+        let mut bytes = bincode::to_vec(&(self, None::<Hash>));
+        bytes.extend(bincode::to_vec(&Some(Sig::from(signer.sign(&bytes)))));
+        bytes
+    }
+
+    /// Reads what came in clear, and checks its signature, and its hash if it has one.
+    pub(super) fn read_signed(bytes: &[u8], crypto: &dyn Crypto) -> Result<Self, Flaw> {
+        let mut reader = BincodeReader(bytes);
+        let envelope: Self = reader.next()?;
+        let hashed = &bytes[..bytes.len() - reader.0.len()];
+        let hash: Option<Hash> = reader.next()?;
+        let signed = &bytes[..bytes.len() - reader.0.len()];
+        let signature: Option<Sig> = reader.next()?;
+        if !reader.0.is_empty() {
+            return Err(Flaw::Unreadable);
+        }
+        let is_signed =
+            |sig: Sig| crypto.verify(&envelope.issuer_pubkey.content, signed, &sig.content);
+        let is_good =
+            hash.is_none_or(|hash| hash == sha256(&[hashed])) && signature.is_some_and(is_signed);
+        if is_good {
+            Ok(envelope)
+        } else {
+            Err(Flaw::Forged)
+        }
+    }
+}

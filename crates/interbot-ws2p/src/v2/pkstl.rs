@@ -1,0 +1,247 @@
+//! PKSTL version 1, the layer below: each side signs a key for one X25519 exchange, and what they say from then on is sealed.
+//!
+//! | type | content, after a header of 18 bytes | at the end |
+//! | --- | --- | --- |
+//! | 1 CONNECT | the key for the exchange, 0 for Ed25519, the signing key | signature |
+//! | 2 ACK | SHA-256 of the other side's key for the exchange | signature |
+//! | 0 USER, sealed | a number that counts up from 0, and what is said | SHA-256 |
+//!
+//! All messages of both directions are sealed with one key and one nonce. So whoever hears two of them learns where they differ, and
+//! can then change what is said. The layer proves who opened the link, and nothing about what is said later: that counts by the
+//! signatures of its own that it has.
+
+use alloc::vec;
+use alloc::vec::Vec;
+
+use chacha20poly1305::aead::{Aead, Payload};
+use chacha20poly1305::{ChaCha20Poly1305, KeyInit as _};
+use hmac::{Hmac, Mac};
+use sha2::Sha384;
+use zeroize::Zeroizing;
+
+use super::super::handshake::Signatory;
+use super::super::text::PubKey;
+use interbot::crypto::{Crypto, sha256};
+
+const MAGIC: [u8; 4] = [0xe2, 0xc2, 0xe2, 0xd2];
+const VERSION: [u8; 4] = 1_u32.to_be_bytes();
+const USER: u16 = 0;
+const CONNECT: u16 = 1;
+const ACK: u16 = 2;
+const ED25519: [u8; 4] = 0_u32.to_be_bytes();
+/// How far the number of a message may be ahead.
+const AHEAD: u64 = 10_000;
+
+/// Whether a frame belongs to the layer. A sealed one begins with other bytes.
+pub(super) fn is_in_clear(frame: &[u8]) -> bool {
+    frame.starts_with(&MAGIC)
+}
+
+/// The peer does not follow the protocol, or somebody changed what it said: the link is worth nothing any more.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Broken;
+
+/// What came of a frame.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum PkstlOutput {
+    /// Send these.
+    Handshake(Vec<Vec<u8>>),
+    /// The peer says this.
+    Message(Vec<u8>),
+}
+
+/// One link's layer.
+pub(super) struct Pkstl {
+    secret: Zeroizing<[u8; 32]>,
+    /// This side's key for the exchange.
+    public: [u8; 32],
+    has_greeted: bool,
+    /// Who is there, and what follows from the exchange: a key, a nonce and associated data.
+    peer: Option<(PubKey, Zeroizing<[u8; 48]>)>,
+    /// An ACK that came before the CONNECT.
+    early: Option<Vec<u8>>,
+    /// Whether the peer said ACK.
+    is_open: bool,
+    /// The numbers of the next messages.
+    next: u64,
+    awaited: u64,
+}
+
+impl Pkstl {
+    pub(super) fn new(crypto: &dyn Crypto, secret: Zeroizing<[u8; 32]>) -> Self {
+        let public = crypto.ephemeral(secret.clone()).public();
+        Self {
+            secret,
+            public,
+            has_greeted: false,
+            peer: None,
+            early: None,
+            is_open: false,
+            next: 0,
+            awaited: 0,
+        }
+    }
+
+    /// Who is there, as soon as messages can be sealed.
+    pub(super) fn peer(&self) -> Option<PubKey> {
+        self.peer
+            .as_ref()
+            .filter(|_| self.is_open)
+            .map(|(key, _)| *key)
+    }
+
+    /// What to say first.
+    pub(super) fn hello(&mut self, me: &Signatory<'_>) -> Vec<u8> {
+        self.has_greeted = true;
+        signed(me, CONNECT, &[&self.public, &ED25519, me.key.as_bytes()])
+    }
+
+    pub(super) fn handle(
+        &mut self,
+        me: &Signatory<'_>,
+        frame: &[u8],
+    ) -> Result<PkstlOutput, Broken> {
+        if !is_in_clear(frame) {
+            return self.open(frame).map(PkstlOutput::Message).ok_or(Broken);
+        }
+        let (message, signature) = frame.split_last_chunk().ok_or(Broken)?;
+        let (kind, content) = parse(message).ok_or(Broken)?;
+        let (first, rest) = content.split_first_chunk::<32>().ok_or(Broken)?;
+        match (kind, &self.peer) {
+            (CONNECT, None) => {
+                let key = rest
+                    .strip_prefix(&ED25519)
+                    .and_then(<[u8]>::first_chunk)
+                    .ok_or(Broken)?;
+                if !me.crypto.verify(key, message, signature) {
+                    return Err(Broken);
+                }
+                let shared = me
+                    .crypto
+                    .ephemeral(self.secret.clone())
+                    .agree(first)
+                    .ok_or(Broken)?;
+                self.peer = Some((
+                    PubKey::from_bytes(*key),
+                    derive(&shared, &self.public.max(*first)),
+                ));
+                let mut replies = if self.has_greeted {
+                    Vec::new()
+                } else {
+                    vec![self.hello(me)]
+                };
+                replies.push(signed(me, ACK, &[&sha256(&[first])]));
+                if let Some(early) = self.early.take() {
+                    self.handle(me, &early)?;
+                }
+                Ok(PkstlOutput::Handshake(replies))
+            }
+            (ACK, None) if self.early.is_none() => {
+                self.early = Some(frame.into());
+                Ok(PkstlOutput::Handshake(Vec::new()))
+            }
+            (ACK, Some((key, _))) if !self.is_open => {
+                let is_good = *first == sha256(&[&self.public])
+                    && me.crypto.verify(key.as_bytes(), message, signature);
+                self.is_open = is_good;
+                if is_good {
+                    Ok(PkstlOutput::Handshake(Vec::new()))
+                } else {
+                    Err(Broken)
+                }
+            }
+            _ => Err(Broken),
+        }
+    }
+
+    /// Seals what is said; nothing before the layer is open.
+    pub(super) fn seal(&mut self, text: &[u8]) -> Option<Vec<u8>> {
+        let (_, keys) = self.peer.as_ref().filter(|_| self.is_open)?;
+        let mut message = message(USER, &[&self.next.to_be_bytes(), text]);
+        self.next += 1;
+        message.extend(sha256(&[&message]));
+        Some(seal(keys, &message))
+    }
+
+    /// WebSockets keep the order of their frames, so that a number which is not ahead is an old message again.
+    fn open(&mut self, frame: &[u8]) -> Option<Vec<u8>> {
+        let (_, keys) = self.peer.as_ref().filter(|_| self.is_open)?;
+        let (key, nonce, associated) = split(keys);
+        let message = ChaCha20Poly1305::new(key.into())
+            .decrypt(
+                nonce.into(),
+                Payload {
+                    msg: frame,
+                    aad: associated,
+                },
+            )
+            .ok()?;
+        let (message, hash) = message.split_last_chunk()?;
+        let (kind, content) = parse(message).filter(|_| *hash == sha256(&[message]))?;
+        let (number, text) = content.split_first_chunk()?;
+        let number = u64::from_be_bytes(*number);
+        let is_good =
+            kind == USER && (self.awaited..self.awaited.saturating_add(AHEAD)).contains(&number);
+        self.awaited = if is_good { number + 1 } else { self.awaited };
+        is_good.then(|| text.into())
+    }
+}
+
+/// A message without its end: the header says how long its type and content are.
+pub(super) fn message(kind: u16, content: &[&[u8]]) -> Vec<u8> {
+    let content = content.concat();
+    let length = (content.len() as u64 + 2).to_be_bytes();
+    [&MAGIC[..], &VERSION, &length, &kind.to_be_bytes(), &content].concat()
+}
+
+fn parse(bytes: &[u8]) -> Option<(u16, &[u8])> {
+    let (kind, content) = bytes.get(16..)?.split_first_chunk()?;
+    let kind = u16::from_be_bytes(*kind);
+    (bytes == message(kind, &[content])).then_some((kind, content))
+}
+
+fn signed(me: &Signatory<'_>, kind: u16, content: &[&[u8]]) -> Vec<u8> {
+    let mut message = message(kind, content);
+    message.extend(me.signer.sign(&message));
+    message
+}
+
+/// PBKDF2 (RFC 8018) with HMAC-SHA-384 and three rounds: one block, which is 48 bytes.
+pub(super) fn derive(shared: &[u8; 32], salt: &[u8; 32]) -> Zeroizing<[u8; 48]> {
+    let round = |input: &[&[u8]]| {
+        let mut mac = <Hmac<Sha384> as hmac::KeyInit>::new_from_slice(shared)
+            .expect("HMAC takes keys of any length");
+        input.iter().for_each(|part| mac.update(part));
+        Zeroizing::new(<[u8; 48]>::from(mac.finalize().into_bytes()))
+    };
+    let mut last = round(&[salt, &1_u32.to_be_bytes()]);
+    let mut all = last.clone();
+    for _ in 1..3 {
+        last = round(&[&last[..]]);
+        all.iter_mut()
+            .zip(last.iter())
+            .for_each(|(all, byte)| *all ^= byte);
+    }
+    all
+}
+
+/// The key, the nonce and the associated data.
+fn split(keys: &[u8; 48]) -> (&[u8; 32], &[u8; 12], &[u8]) {
+    let (key, rest) = keys.split_first_chunk().expect("48 bytes have 32");
+    let (nonce, associated) = rest.split_first_chunk().expect("16 bytes have 12");
+    (key, nonce, associated)
+}
+
+pub(super) fn seal(keys: &[u8; 48], text: &[u8]) -> Vec<u8> {
+    let (key, nonce, associated) = split(keys);
+    let cipher = ChaCha20Poly1305::new(key.into());
+    cipher
+        .encrypt(
+            nonce.into(),
+            Payload {
+                msg: text,
+                aad: associated,
+            },
+        )
+        .expect("no frame is that long")
+}

@@ -1,0 +1,425 @@
+//! What nodes ask each other in version 2, and how they answer.
+
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::super::document::Document;
+use super::super::frame::quoted;
+use super::super::query::{BlockSource, MAX_BLOCKS, MILESTONE, Query, Reply, blocks_that_fit};
+use super::super::text::{Blockstamp, PubKey, read_signature, signature_text};
+use super::super::{QueryId, Response};
+use super::message::{Hash, Sig, WireKey, WireStamp};
+use super::negotiation::ConnectKind;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ChainRequest {
+    pub(super) id: u32,
+    pub(super) body: RequestBody,
+}
+
+/// The requests, by their numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+pub(super) enum RequestBody {
+    /// Whether anybody is there.
+    EmptyRequest,
+    CurrentBlockstamp,
+    BlocksHashs {
+        begin_block_id: u32,
+        blocks_count: u16,
+    },
+    Chunk {
+        begin_block_id: u32,
+        blocks_count: u16,
+    },
+    /// By its last block.
+    ChunkByHash(WireStamp),
+    /// Identities that are not members yet.
+    WotPool {
+        folders_count: u16,
+        min_cert: u8,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ReqRes {
+    pub(super) id: u32,
+    pub(super) body: ReqResBody,
+}
+
+/// The responses, by their status codes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+pub(super) enum ReqResBody {
+    EmptyResponse,
+    /// Why.
+    BadRequest(String),
+    CurrentBlockstamp(WireStamp),
+    BlocksHashs(Vec<Hash>),
+    /// Blocks as JSON objects.
+    Chunk(Vec<String>),
+    WotPool {
+        certifications: Vec<CompactCert>,
+        folders: Vec<Folder>,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct CompactCert {
+    issuer: WireKey,
+    target: WireKey,
+    block_number: u32,
+    signature: Sig,
+}
+
+/// Somebody who wants to be a member.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Folder {
+    username: String,
+    blockstamp: WireStamp,
+    pubkey: WireKey,
+    signature: Sig,
+    membership: (WireStamp, Sig),
+    certifications: Vec<CompactCert>,
+}
+
+/// What there is of a chain, for somebody who fetches it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SyncTarget {
+    target_blockstamp: WireStamp,
+    /// Of the last block of each whole chunk; zeros where it is not known.
+    chunks_hash: Vec<Hash>,
+}
+
+impl SyncTarget {
+    /// The newest block; [`Blockstamp::none`] when there is none.
+    #[must_use]
+    pub fn last(&self) -> Blockstamp {
+        self.target_blockstamp.into()
+    }
+
+    /// The last block of each chunk that there is, in their order: what to ask for with [`Query::Chunk`].
+    pub fn chunks(&self) -> impl Iterator<Item = Blockstamp> {
+        let last = self.last();
+        let ends = (1..)
+            .map(|chunk| chunk * MILESTONE - 1)
+            .zip(&self.chunks_hash);
+        let ends = ends.map(|(number, hash)| Blockstamp {
+            number,
+            hash: *hash,
+        });
+        let ends = ends.filter(move |end| end.hash != [0; 32] && end.number < last.number);
+        ends.chain((last != Blockstamp::none()).then_some(last))
+    }
+
+    /// That of somebody without a chain.
+    pub(super) fn none() -> Self {
+        Self {
+            target_blockstamp: Blockstamp::none().into(),
+            chunks_hash: Vec::new(),
+        }
+    }
+
+    /// What a store has for a peer; nothing if that names a block which is not in it.
+    pub(super) fn of(store: &impl BlockSource, peer: ConnectKind) -> Option<Self> {
+        let newest = store
+            .current()
+            .and_then(|number| store.stamp(number))
+            .unwrap_or(Blockstamp::none());
+        let last = peer.last().unwrap_or(newest);
+        if peer
+            .last()
+            .is_some_and(|last| store.stamp(last.number) != Some(last))
+        {
+            return None;
+        }
+        let chunks = if let ConnectKind::Chunk(_) = peer {
+            0
+        } else {
+            last.number.saturating_add(1) / MILESTONE
+        };
+        // Whoever forgets old blocks has the end of a chunk longer than its beginning.
+        let end = |first| store.stamp(first).and(store.stamp(first + MILESTONE - 1));
+        let hash = |first| end(first).map_or([0; 32], |stamp| stamp.hash);
+        let chunks_hash = (0..chunks).map(|chunk| hash(chunk * MILESTONE)).collect();
+        Some(Self {
+            target_blockstamp: last.into(),
+            chunks_hash,
+        })
+    }
+}
+
+impl ChainRequest {
+    /// Nothing when it can be asked in version 1 alone.
+    pub(crate) fn new(id: QueryId, query: Query) -> Option<Self> {
+        let range = |from, count: u64| {
+            Some((
+                u32::try_from(from).ok()?,
+                u16::try_from(count.min(MAX_BLOCKS)).unwrap_or(u16::MAX),
+            ))
+        };
+        let body = match query {
+            Query::Current => RequestBody::CurrentBlockstamp,
+            Query::Hashes { count, from } => {
+                let (begin_block_id, blocks_count) = range(from, count)?;
+                RequestBody::BlocksHashs {
+                    begin_block_id,
+                    blocks_count,
+                }
+            }
+            Query::Blocks { count, from } => {
+                let (begin_block_id, blocks_count) = range(from, count)?;
+                RequestBody::Chunk {
+                    begin_block_id,
+                    blocks_count,
+                }
+            }
+            Query::Block { number } => RequestBody::Chunk {
+                begin_block_id: u32::try_from(number).ok()?,
+                blocks_count: 1,
+            },
+            Query::Chunk { last } => RequestBody::ChunkByHash(last.into()),
+            Query::PendingRequirements { min_cert } | Query::Folders { min_cert, .. } => {
+                let most = if let Query::Folders { most, .. } = query {
+                    most
+                } else {
+                    u64::MAX
+                };
+                let min_cert = u8::try_from(min_cert).unwrap_or(u8::MAX);
+                RequestBody::WotPool {
+                    folders_count: u16::try_from(most).unwrap_or(u16::MAX),
+                    min_cert,
+                }
+            }
+            _ => return None,
+        };
+        Some(Self {
+            id: id.0 as u32,
+            body,
+        })
+    }
+}
+
+impl RequestBody {
+    /// What the host is asked; nothing when nobody has to be.
+    pub(super) fn to_query(self) -> Option<Query> {
+        Some(match self {
+            Self::EmptyRequest => return None,
+            Self::CurrentBlockstamp => Query::Current,
+            Self::BlocksHashs {
+                begin_block_id,
+                blocks_count,
+            } => Query::Hashes {
+                count: blocks_count.into(),
+                from: begin_block_id.into(),
+            },
+            Self::Chunk {
+                begin_block_id,
+                blocks_count,
+            } => Query::Blocks {
+                count: blocks_count.into(),
+                from: begin_block_id.into(),
+            },
+            Self::ChunkByHash(last) => Query::Chunk { last: last.into() },
+            Self::WotPool {
+                folders_count,
+                min_cert,
+            } => Query::Folders {
+                most: folders_count.into(),
+                min_cert: min_cert.into(),
+            },
+        })
+    }
+}
+
+impl ReqResBody {
+    /// The answer from a store.
+    pub(super) fn new(query: Query, store: &impl BlockSource) -> Self {
+        let chunk = |blocks: Vec<&str>| match &blocks[..] {
+            [] => Self::EmptyResponse,
+            blocks => Self::Chunk(blocks.iter().copied().map(Into::into).collect()),
+        };
+        // Up to the first that is missing.
+        let stamps = |from: u64, count| {
+            (from..from.saturating_add(count)).map_while(|number| store.stamp(number))
+        };
+        match query {
+            Query::Hashes { count, .. } | Query::Blocks { count, .. } if count > MAX_BLOCKS => {
+                Self::BadRequest("Count is too high".into())
+            }
+            Query::Current => {
+                let newest = store.current().and_then(|number| store.stamp(number));
+                newest.map_or(Self::EmptyResponse, |newest| {
+                    Self::CurrentBlockstamp(newest.into())
+                })
+            }
+            Query::Hashes { count, from } => {
+                Self::BlocksHashs(stamps(from, count).map(|stamp| stamp.hash).collect())
+            }
+            Query::Blocks { count, from } => {
+                chunk(blocks_that_fit(store, from..from.saturating_add(count)))
+            }
+            Query::Chunk { last } if store.stamp(last.number) == Some(last) => {
+                let blocks =
+                    blocks_that_fit(store, last.number / MILESTONE * MILESTONE..=last.number);
+                if blocks.len() as u64 == last.number % MILESTONE + 1 {
+                    chunk(blocks)
+                } else {
+                    Self::BadRequest(
+                        "The chunk is too long, or not whole here: ask for its blocks by number"
+                            .into(),
+                    )
+                }
+            }
+            Query::Folders { most, min_cert } => Self::pool(&store.pending(min_cert), most),
+            _ => Self::EmptyResponse,
+        }
+    }
+
+    /// What a host says by itself.
+    pub(super) fn of(reply: &Reply) -> Self {
+        match reply {
+            Reply::Body(_) => Self::EmptyResponse,
+            Reply::Error(error) => {
+                Self::BadRequest(serde_json::from_str(error).unwrap_or_else(|_| error.clone()))
+            }
+        }
+    }
+
+    /// Identities as version 1 has them. Whoever did not ask to be a member is left out.
+    fn pool(pending: &str, most: u64) -> Self {
+        let pending: Value = serde_json::from_str(pending).unwrap_or_default();
+        let folders = pending["identities"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter_map(Folder::new);
+        let folders = folders
+            .take(usize::try_from(most).unwrap_or(usize::MAX))
+            .collect();
+        Self::WotPool {
+            certifications: Vec::new(),
+            folders,
+        }
+    }
+
+    /// What came of a request.
+    pub(super) fn response(
+        self,
+        query: Query,
+        read: impl Fn(&str) -> Option<Document>,
+    ) -> Response {
+        // A block's number, and the hash of the one before, are signed only as part of its content.
+        let follow = |blocks: &[Document]| {
+            let follows = |two: &[Document]| {
+                let [one, next] = [two[0].stamp(), two[1].stamp()];
+                one.number.checked_add(1) == Some(next.number)
+                    && two[1].previous() == Some(one.hash)
+            };
+            blocks.iter().all(Document::is_whole) && blocks.windows(2).all(follows)
+        };
+        let documents = |texts: &[String]| {
+            texts
+                .iter()
+                .map(|text| read(text))
+                .collect::<Option<Vec<Document>>>()
+        };
+        match (query, self) {
+            (_, Self::EmptyResponse) => Response::Nothing,
+            (_, Self::BadRequest(reason)) => Response::Error(quoted(&reason)),
+            (Query::Current, Self::CurrentBlockstamp(newest)) => Response::Newest(newest.into()),
+            (Query::Hashes { count, .. }, Self::BlocksHashs(hashes))
+                if hashes.len() as u64 <= count =>
+            {
+                Response::Hashes(hashes)
+            }
+            (
+                Query::Block { .. } | Query::Blocks { .. } | Query::Chunk { .. },
+                Self::Chunk(texts),
+            ) => {
+                let Some(blocks) = documents(&texts).filter(|blocks| follow(blocks)) else {
+                    return Response::Invalid;
+                };
+                let (Some(first), Some(last)) = (blocks.first(), blocks.last()) else {
+                    return Response::Nothing;
+                };
+                let first = first.stamp().number;
+                match query {
+                    Query::Block { number } if number == first => {
+                        Response::Block(blocks.into_iter().next())
+                    }
+                    Query::Blocks { count, from }
+                        if from == first && blocks.len() as u64 <= count =>
+                    {
+                        Response::Documents(blocks)
+                    }
+                    Query::Chunk { last: wanted }
+                        if last.stamp() == wanted
+                            && first == wanted.number / MILESTONE * MILESTONE =>
+                    {
+                        Response::Documents(blocks)
+                    }
+                    _ => Response::Invalid,
+                }
+            }
+            (
+                Query::PendingRequirements { .. } | Query::Folders { .. },
+                Self::WotPool { folders, .. },
+            ) => {
+                let identities: Vec<Value> = folders.iter().map(Folder::to_json).collect();
+                Response::Json(json!({ "identities": identities }).to_string())
+            }
+            _ => Response::Invalid,
+        }
+    }
+}
+
+impl Folder {
+    fn new(identity: &Value) -> Option<Self> {
+        let key = |value: &Value| Some(WireKey::from(value.as_str()?.parse::<PubKey>().ok()?));
+        let sig = |value: &Value| Some(Sig::from(read_signature(value.as_str()?)?));
+        let stamp = |value: &Value| value.as_str()?.parse::<Blockstamp>().ok();
+        let pubkey = key(&identity["pubkey"])?;
+        let membership = identity["pendingMemberships"].get(0)?;
+        let certification = |one: &Value| {
+            let block_number = WireStamp::from(stamp(&one["blockstamp"])?).number;
+            Some(CompactCert {
+                issuer: key(&one["from"])?,
+                target: pubkey,
+                block_number,
+                signature: sig(&one["sig"])?,
+            })
+        };
+        Some(Self {
+            username: identity["uid"].as_str()?.into(),
+            blockstamp: stamp(&identity["meta"]["timestamp"])?.into(),
+            pubkey,
+            signature: sig(&identity["sig"])?,
+            membership: (
+                stamp(&membership["blockstamp"])?.into(),
+                sig(&membership["sig"])?,
+            ),
+            certifications: identity["pendingCerts"]
+                .as_array()?
+                .iter()
+                .filter_map(certification)
+                .collect(),
+        })
+    }
+
+    fn to_json(&self) -> Value {
+        let sig = |sig: &Sig| signature_text(&sig.content);
+        let key = |key: WireKey| PubKey::from(key).to_string();
+        let stamp = |stamp: WireStamp| Blockstamp::from(stamp).to_string();
+        let certification = |one: &CompactCert| json!({ "from": key(one.issuer), "to": key(one.target), "block_number": one.block_number, "sig": sig(&one.signature) });
+        json!({
+            "pubkey": key(self.pubkey), "uid": self.username, "sig": sig(&self.signature),
+            "meta": { "timestamp": stamp(self.blockstamp) },
+            "pendingMemberships": [{ "type": "IN", "blockstamp": stamp(self.membership.0), "sig": sig(&self.membership.1) }],
+            "pendingCerts": self.certifications.iter().map(certification).collect::<Vec<_>>(),
+        })
+    }
+}

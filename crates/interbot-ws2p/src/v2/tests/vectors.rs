@@ -1,0 +1,135 @@
+//! What Dunitrust and the crate `pkstl` wrote.
+
+use serde::Deserialize as _;
+use serde_json::{Value, json};
+
+use super::super::bincode::{self, BincodeReader};
+use super::super::message::Encoding;
+use super::super::{card, head, pkstl};
+use super::*;
+use crate::head::HeadLine;
+use interbot_testkit::vectors::{array, check};
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap()
+}
+
+/// `message` is what a message says, as JSON, and `cbor` how this project writes it as CBOR: both follow from the bytes.
+#[test]
+fn every_published_message_is_read_and_written_to_the_byte() {
+    let mut vectors = committed("v2.json");
+    let identity = Identity::from_seed(array(text(&vectors["secret"])));
+    let signer = identity.signer(&Pure);
+    for vector in vectors["messages"].as_array_mut().unwrap() {
+        let bytes = unhex(text(&vector["bincode"]));
+        let message = Envelope::read_signed(&bytes, &Pure).unwrap();
+        assert_eq!(PubKey::from(message.issuer_pubkey), PubKey::of(&identity));
+        assert_eq!(
+            hex(&message.to_signed(&*signer)),
+            hex(&bytes),
+            "{message:?}"
+        );
+        let cbor = message.to_bytes(Encoding::Cbor);
+        assert_eq!(Envelope::read(&cbor).as_ref(), Ok(&message));
+        assert_eq!(
+            Envelope::read(&message.to_bytes(Encoding::Bincode)).as_ref(),
+            Ok(&message)
+        );
+        vector["message"] = serde_json::to_value(&message).unwrap();
+        vector["cbor"] = hex(&cbor).into();
+    }
+    for vector in vectors["payloads"].as_array_mut().unwrap() {
+        let bytes = unhex(text(&vector["bincode"]));
+        let mut reader = BincodeReader(&bytes);
+        let payload = Payload::deserialize(&mut reader).unwrap();
+        assert_eq!(
+            (reader.0.len(), bincode::to_vec(&payload)),
+            (0, bytes),
+            "{payload:?}"
+        );
+        vector["message"] = serde_json::to_value(&payload).unwrap();
+    }
+    check("v2.json", &vectors);
+}
+
+#[test]
+fn endpoints_cards_and_heads_are_written_as_dunitrust_does() {
+    let vectors = committed("v2.json");
+    for line in vectors["endpoints"].as_array().unwrap() {
+        assert_eq!(
+            text(line).parse::<EndpointV2>().unwrap().to_string(),
+            text(line)
+        );
+    }
+    let head = &vectors["head"];
+    let key: PubKey = HeadLine::parse(text(&head["line"]))
+        .unwrap()
+        .pubkey
+        .parse()
+        .unwrap();
+    let signature = crate::text::read_signature(text(&head["signature"])).unwrap();
+    let [line, end] = [
+        text(&head["line"]),
+        &(String::from(text(&head["line"])) + "\n"),
+    ];
+    assert!(Pure.verify(key.as_bytes(), end.as_bytes(), &signature));
+    assert!(
+        !Pure.verify(key.as_bytes(), line.as_bytes(), &signature),
+        "the end of the line is signed, too"
+    );
+    let card = &vectors["card"];
+    let endpoints: Vec<EndpointV2> = card["endpoints"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|line| text(line).parse().unwrap())
+        .collect();
+    let signer = Ws2pPuppet::new("dunitrust");
+    let me = (signer.key(), Ws2pId(0));
+    let made = card::PeerCard::sign(signer.me().signer, "g1", me, 50, &endpoints, &[]);
+    assert_eq!(
+        (made.text().as_str(), signer.key().to_string().as_str()),
+        (text(&card["text"]), text(&card["issuer"]))
+    );
+    assert_eq!(
+        serde_json::to_value(&made).unwrap()["signature"]["content"],
+        {
+            let signature = crate::text::read_signature(text(&card["signature"])).unwrap();
+            json!(signature.to_vec())
+        }
+    );
+    assert!(made.is_genuine("g1", &Pure) && !made.is_genuine("g1-test", &Pure));
+    // A HEAD goes through its binary form and is the same.
+    let signed = serde_json::json!({ "message": line, "sig": head["signature"], "step": 1 });
+    let raw = crate::head::RawWs2pHead::deserialize(&signed).unwrap();
+    let wire = head::HeadV3::new(&raw.to_head()).unwrap();
+    assert_eq!((wire.line().as_str(), wire.step), (line, 2));
+    assert_eq!(
+        wire.to_head().unwrap().line(),
+        HeadLine::parse(line).unwrap()
+    );
+}
+
+#[test]
+fn the_secure_layer_writes_derives_and_seals_as_pkstl_does() {
+    let vectors = &committed("v2.json")["pkstl"];
+    let key: [u8; 32] = core::array::from_fn(|at| at as u8 % 16);
+    let data = [5, 4, 4, 5];
+    let connect = pkstl::message(1, &[&[0; 32], &[0; 4], &key, &data]);
+    let ack = pkstl::message(2, &[&sha256(&[&[0; 32]]), &data]);
+    let user = pkstl::message(0, &[&123_456_u64.to_be_bytes(), &data]);
+    assert_eq!(
+        [hex(&connect), hex(&ack), hex(&user)],
+        ["connect", "ack", "user"].map(|name| text(&vectors[name]))
+    );
+    let keys = array(text(&vectors["keys"]));
+    assert_eq!(
+        hex(&pkstl::seal(&keys, text(&vectors["text"]).as_bytes())),
+        text(&vectors["sealed"])
+    );
+    // The two keys of RFC 7748, section 6.1, and what Python makes of them.
+    let exchange = &vectors["exchange"];
+    let [one, other] = [0, 1].map(|at| array::<32>(text(&exchange["public"][at])));
+    let derived = pkstl::derive(&array(text(&exchange["shared"])), &one.max(other));
+    assert_eq!(hex(&derived[..]), text(&exchange["keys"]));
+}

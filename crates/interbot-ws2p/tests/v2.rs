@@ -1,0 +1,203 @@
+//! Real processes on real sockets: a chain goes from node to node in chunks, in both directions, and on to a node of version 1.
+
+use std::io::{BufRead, BufReader};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::sync::mpsc::{Receiver, channel};
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use interbot::Identity;
+use interbot::crypto::{Crypto, Pure};
+use interbot_ws2p::PubKey;
+use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
+
+/// Enough for a busy machine.
+const PATIENCE: Duration = Duration::from_secs(120);
+/// Two whole chunks, and a part.
+const BLOCKS: u64 = 520;
+
+/// A node, stopped with the test.
+struct Running {
+    child: Child,
+    lines: Receiver<Value>,
+    said: Vec<Value>,
+    address: String,
+    key: String,
+}
+
+impl Running {
+    /// Starts a node with one of the keys of Duniter's own tests.
+    fn start(folder: &Path, name: &str, more: &[&str]) -> Self {
+        let vectors = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/vectors/signatures.json");
+        let vectors: Value =
+            serde_json::from_str(&std::fs::read_to_string(vectors).expect("vectors"))
+                .expect("JSON");
+        let keys = vectors["keys"].as_array().expect("a list");
+        let key = keys
+            .iter()
+            .find(|key| key["name"] == name)
+            .expect("a known name");
+        let [public, secret] =
+            ["public", "secret"].map(|field| key[field].as_str().expect("a text"));
+        let path = folder.join(name);
+        std::fs::write(
+            &path,
+            format!("Type: PubSec\nVersion: 1\npub: {public}\nsec: {secret}\n"),
+        )
+        .expect("a file");
+        let mut command = Command::new(env!("CARGO_BIN_EXE_interbot-ws2p"));
+        command
+            .args([
+                "--currency",
+                "g1",
+                "--json",
+                "--listen",
+                "127.0.0.1:0",
+                "--key",
+            ])
+            .arg(path)
+            .args(more);
+        let mut child = command.stdout(Stdio::piped()).spawn().expect("it starts");
+        let output = child.stdout.take().expect("a pipe");
+        let (to, lines) = channel();
+        std::thread::spawn(move || {
+            for line in BufReader::new(output).lines().map_while(Result::ok) {
+                let _ = to.send(serde_json::from_str(&line).expect("each line is JSON"));
+            }
+        });
+        let mut node = Self {
+            child,
+            lines,
+            said: Vec::new(),
+            address: String::new(),
+            key: public.into(),
+        };
+        node.address = node.wait("listening", &json!({}))["address"]
+            .as_str()
+            .expect("a text")
+            .into();
+        node
+    }
+
+    /// Waits until it said a line with these fields.
+    fn wait(&mut self, event: &str, fields: &Value) -> Value {
+        let fields = fields.as_object().expect("an object");
+        let is_it = |line: &&Value| {
+            line["event"] == event && fields.iter().all(|(name, value)| line[name] == *value)
+        };
+        loop {
+            if let Some(line) = self.said.iter().find(is_it) {
+                return line.clone();
+            }
+            let line = self.lines.recv_timeout(PATIENCE);
+            self.said
+                .push(line.unwrap_or_else(|_| panic!("no {event} {fields:?} comes")));
+        }
+    }
+
+    fn v2(&self) -> String {
+        format!("ws://{}/v2", self.address)
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+/// A file of blocks that follow from one another, and the stamp of the last one.
+fn chain(folder: &Path) -> (PathBuf, String) {
+    let (seed, mut previous, mut lines) = ([9; 32], String::new(), String::new());
+    let (signer, issuer) = (
+        Pure.signer(&seed),
+        PubKey::of(&Identity::from_seed(seed)).to_string(),
+    );
+    let hex = |text: &str| {
+        Sha256::digest(text)
+            .iter()
+            .map(|byte| format!("{byte:02X}"))
+            .collect::<String>()
+    };
+    for number in 0..BLOCKS {
+        let before = if number == 0 {
+            String::new()
+        } else {
+            format!("PreviousHash: {previous}\nPreviousIssuer: {issuer}\n")
+        };
+        let inner = hex(&format!(
+            "Version: 10\nType: Block\nCurrency: g1\nNumber: {number}\nPoWMin: 1\nTime: 1\nMedianTime: 1\nUnitBase: 0\n\
+             Issuer: {issuer}\nIssuersFrame: 1\nIssuersFrameVar: 0\nDifferentIssuersCount: 1\n{before}MembersCount: 1\n\
+             Identities:\nJoiners:\nActives:\nLeavers:\nRevoked:\nExcluded:\nCertifications:\nTransactions:\n"
+        ));
+        let text = format!("InnerHash: {inner}\nNonce: 1\n");
+        let signature = STANDARD.encode(signer.sign(text.as_bytes()));
+        let hash = hex(&format!("{text}{signature}\n"));
+        let block = json!({
+            "number": number, "hash": hash, "issuer": issuer, "inner_hash": inner, "nonce": 1, "signature": signature,
+            "previousHash": previous, "previousIssuer": if number == 0 { "" } else { &issuer }, "version": 10, "currency": "g1",
+            "powMin": 1, "time": 1, "medianTime": 1, "dividend": null, "unitbase": 0, "issuersFrame": 1, "issuersFrameVar": 0,
+            "issuersCount": 1, "parameters": "", "membersCount": 1, "identities": [], "joiners": [], "actives": [],
+            "leavers": [], "revoked": [], "excluded": [], "certifications": [], "transactions": [],
+        });
+        lines += &format!("{block}\n");
+        previous = hash;
+    }
+    let path = folder.join("blocks");
+    std::fs::write(&path, lines).expect("a file");
+    (path, format!("{}-{previous}", BLOCKS - 1))
+}
+
+#[test]
+fn a_chain_goes_from_node_to_node_in_chunks_and_on_to_version_1() {
+    let folder = std::env::temp_dir().join(format!("ws2p_node-{}", std::process::id()));
+    std::fs::create_dir_all(&folder).expect("a folder");
+    let (blocks, last) = chain(&folder);
+    let (newest, has_head) = (
+        json!({ "type": "BLOCK", "blockstamp": last }),
+        |key: &str| json!({ "pubkey": key, "blockstamp": last }),
+    );
+
+    // These two do without the secure layer.
+    let mut first = Running::start(
+        &folder,
+        "cat",
+        &[
+            "--v2",
+            "--clear",
+            "--blocks",
+            blocks.to_str().expect("a text"),
+        ],
+    );
+    let mut second = Running::start(
+        &folder,
+        "tac",
+        &["--v2", "--clear", "--dial-v2", &first.v2()],
+    );
+    second.wait("document", &newest);
+    first.wait("request", &json!({ "name": "CHUNK_BY_HASH" }));
+    // Both stay linked, and say which block they have.
+    first.wait("head", &has_head(&second.key));
+    second.wait("head", &has_head(&first.key));
+
+    // A node of version 1 has its place beside them.
+    let mut old = Running::start(
+        &folder,
+        "toc",
+        &["--dial", &format!("ws://{}", second.address)],
+    );
+    old.wait("document", &newest);
+    second.wait("head", &has_head(&old.key));
+    first.wait("head", &has_head(&old.key));
+
+    // The first one comes back without its chain, and has it from the second, in the secure layer.
+    drop(first);
+    let mut again = Running::start(&folder, "cat", &["--v2", "--dial-v2", &second.v2()]);
+    again.wait("document", &newest);
+    again.wait("head", &has_head(&second.key));
+    std::fs::remove_dir_all(folder).expect("it is there");
+}

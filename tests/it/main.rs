@@ -1,0 +1,21 @@
+//! Integration tests of whole nodes, in virtual time.
+//!
+//! They form one test binary so that the library is linked once. `cargo test --test it own_bot::`
+//! runs the tests of one module.
+
+mod crypto;
+mod determinism;
+mod hostile;
+mod manual;
+mod membership;
+mod memory;
+mod modules;
+mod network;
+mod own_bot;
+mod recording;
+mod sim;
+mod soak;
+mod trace;
+
+/// The root of the repository.
+const ROOT: &str = env!("CARGO_MANIFEST_DIR");
