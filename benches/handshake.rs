@@ -8,7 +8,7 @@ mod pair;
 mod public_key;
 use interbot_testkit::timing;
 
-use interbot::crypto::Pure;
+use interbot::crypto::RustCrypto;
 use std::sync::Arc;
 
 use pair::Pair;
@@ -18,8 +18,8 @@ use timing::{Case, take_turns};
 fn main() {
     let mut operations = PublicKeyOperations::new();
     let (mut aes, mut chacha) = (
-        Pair::new(Arc::new(Pure), true),
-        Pair::new(Arc::new(Pure), false),
+        Pair::new(Arc::new(RustCrypto), true),
+        Pair::new(Arc::new(RustCrypto), false),
     );
     let rounds = take_turns(vec![
         Case::new("primitives", || operations.both_sides()),

@@ -9,7 +9,7 @@ mod decision;
 use interbot_testkit::timing;
 
 use bytes::Bytes;
-use interbot::crypto::{Crypto, Pure, Signer};
+use interbot::crypto::{CryptoProvider, RustCrypto, Signer};
 use interbot::protocol::ledger::{
     Body, Certificate, Change, ContentsId, Decision, Founding, Header, LedgerState, Preset, Rules,
     Statement, StatementId, View,
@@ -53,13 +53,13 @@ impl Story {
         };
         let keys: std::collections::BTreeMap<BotId, [u8; 32]> =
             (0..members + heights).map(|n| (id(n), secret(n))).collect();
-        let signer = |key: &BotId| -> Box<dyn Signer> { Pure.signer(&keys[key]) };
+        let signer = |key: &BotId| -> Box<dyn Signer> { RustCrypto.signer(&keys[key]) };
         let signatures: Vec<_> = founding
             .founders
             .iter()
             .map(|key| (*key, founding.sign(&*signer(key))))
             .collect();
-        let genesis = Genesis::new(founding, &signatures, &Pure).expect("all signed");
+        let genesis = Genesis::new(founding, &signatures, &RustCrypto).expect("all signed");
         let mut state = genesis.state();
         let (mut certificates, mut checks) = (Vec::new(), Vec::new());
         // A large community has more first members than founders: they come in by a height that is not counted.
@@ -73,7 +73,7 @@ impl Story {
                 (founders..members).map(id).collect(),
                 &signer,
             );
-            state = state.follow(&certificate, &Pure).expect("good");
+            state = state.follow(&certificate, &RustCrypto).expect("good");
         }
         for height in 0..heights {
             let gone = state
@@ -84,7 +84,7 @@ impl Story {
             let new = id(members + height);
             let changes = [Change::Removed(gone), Change::Admitted(new)].into();
             let (certificate, signed) = certify(&state, changes, [new].into(), &signer);
-            state = state.follow(&certificate, &Pure).expect("good");
+            state = state.follow(&certificate, &RustCrypto).expect("good");
             certificates.push(certificate.to_bytes().into());
             checks.extend(signed);
         }
@@ -103,7 +103,7 @@ impl Story {
         let mut state = self.genesis.state();
         for bytes in &self.certificates {
             let certificate = Certificate::from_bytes(bytes).expect("good");
-            state = state.follow(&certificate, &Pure).expect("good");
+            state = state.follow(&certificate, &RustCrypto).expect("good");
         }
         assert_eq!(state.place().height.0, self.certificates.len() as u64);
     }
@@ -112,7 +112,11 @@ impl Story {
         assert!(
             self.checks
                 .iter()
-                .all(|(key, message, signature)| Pure.verify(key.as_bytes(), message, signature))
+                .all(|(key, message, signature)| RustCrypto.verify(
+                    key.as_bytes(),
+                    message,
+                    signature
+                ))
         );
     }
 }

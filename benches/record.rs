@@ -10,7 +10,7 @@ use interbot_testkit::timing;
 
 use aes_gcm::Aes256Gcm;
 use chacha20poly1305::ChaCha20Poly1305;
-use interbot::crypto::Pure;
+use interbot::crypto::RustCrypto;
 use interbot::protocol::link::LinkStep;
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ const COUNTED: usize = 10_000;
 
 fn ratios() {
     for (len, name) in LENGTHS {
-        let pure = || Arc::new(Pure);
+        let pure = || Arc::new(RustCrypto);
         let (mut aes, mut chacha) = (
             Wire::new(pure(), true, len - 1),
             Wire::new(pure(), false, len - 1),
@@ -68,7 +68,7 @@ fn ratios() {
 
 /// Bytes allocated for each frame, on both paths, once buffers have grown.
 fn memory() {
-    let mut wire = Wire::new(Arc::new(Pure), true, 1024);
+    let mut wire = Wire::new(Arc::new(RustCrypto), true, 1024);
     let message = [5; 1024];
     let mut send = || {
         assert!(wire.sender.send(NOW, &message));
@@ -82,7 +82,7 @@ fn memory() {
     );
 
     // The receiver has to see every counter once, so the link is a new one and all its frames are kept.
-    let mut wire = Wire::new(Arc::new(Pure), true, 1024);
+    let mut wire = Wire::new(Arc::new(RustCrypto), true, 1024);
     frames.clear();
     for _ in 0..WARM_UP + COUNTED {
         assert!(wire.sender.send(NOW, &message));

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
 
 use interbot::{
-    Action, Binding, CommunityId, Config, Event, Identity, Instant, LinkId, Node, Output,
+    Action, ChannelBinding, CommunityId, Config, Event, Identity, Instant, LinkId, Node, Output,
 };
 
 const TICK: Duration = Duration::from_nanos(1_000_000_000 / 60);
@@ -16,7 +16,7 @@ const TICK: Duration = Duration::from_nanos(1_000_000_000 / 60);
 const BYTES_PER_TICK: usize = 4096;
 const MOVES: usize = 5;
 
-struct Wire {
+struct Connection {
     stream: TcpStream,
     /// What the node sent and the socket has not taken.
     pending: Vec<u8>,
@@ -25,7 +25,7 @@ struct Wire {
     closing: Option<Instant>,
 }
 
-impl Wire {
+impl Connection {
     /// Reads what is there and writes what fits; false when the stream is to go.
     fn step(&mut self, now: Instant, link: LinkId, node: &mut Node) -> bool {
         let waits = |error: std::io::Error| {
@@ -39,8 +39,8 @@ impl Wire {
             Some(Ok(len)) => node.handle_bytes(now, link, &buffer[..len]).is_ok(),
             Some(Err(error)) => waits(error),
         };
-        let most = self.pending.len().min(BYTES_PER_TICK);
-        let writes = match self.stream.write(&self.pending[..most]) {
+        let max = self.pending.len().min(BYTES_PER_TICK);
+        let writes = match self.stream.write(&self.pending[..max]) {
             Ok(len) => {
                 self.pending.drain(..len);
                 node.handle_written(now, link, len);
@@ -60,47 +60,51 @@ struct Player {
     name: &'static str,
     node: Node,
     listener: TcpListener,
-    wires: HashMap<LinkId, Wire>,
-    seen: usize,
+    connections: HashMap<LinkId, Connection>,
+    moves_received: usize,
 }
 
 impl Player {
     fn tick(&mut self, now: Instant) {
         while let Ok((stream, _)) = self.listener.accept() {
             // Refused: the stream is closed by dropping it.
-            if let Ok(link) = self.node.handle_accepted(now, Binding::None) {
-                self.add_wire(link, stream);
+            if let Ok(link) = self.node.handle_accepted(now, ChannelBinding::None) {
+                self.add_connection(link, stream);
             }
         }
-        self.wires.retain(|link, wire| {
-            wire.step(now, *link, &mut self.node) || {
-                self.node.handle_ended(now, *link);
+        self.connections.retain(|link, connection| {
+            connection.step(now, *link, &mut self.node) || {
+                self.node.handle_disconnected(now, *link);
                 false
             }
         });
         self.node.handle_timeout(now);
         while let Output::Do(action) = self.node.poll() {
             match action {
-                Action::Send { link, bytes } => {
-                    self.with(link, |wire| wire.pending.extend_from_slice(&bytes))
-                }
-                Action::CloseLink { link } => {
-                    self.with(link, |wire| wire.closing = Some(now + 180 * TICK))
-                }
+                Action::Send { link, bytes } => self.with_connection(link, |connection| {
+                    connection.pending.extend_from_slice(&bytes)
+                }),
+                Action::CloseLink { link } => self.with_connection(link, |connection| {
+                    connection.closing = Some(now + 180 * TICK)
+                }),
                 // std can only wait for a connection, on loopback not for long; elsewhere use a thread, or `socket2`.
                 Action::Dial { link, address, .. } => match TcpStream::connect(address) {
                     Ok(stream) => {
-                        self.add_wire(link, stream);
-                        self.node.handle_dialled(now, link, Binding::None);
+                        self.add_connection(link, stream);
+                        self.node.handle_dialled(now, link, ChannelBinding::None);
                     }
-                    Err(_) => self.node.handle_ended(now, link),
+                    Err(_) => self.node.handle_disconnected(now, link),
                 },
-                Action::PauseReading { link } => self.with(link, |wire| wire.paused = true),
-                Action::ResumeReading { link } => self.with(link, |wire| wire.paused = false),
+                Action::PauseReading { link } => {
+                    self.with_connection(link, |connection| connection.paused = true)
+                }
+                Action::ResumeReading { link } => {
+                    self.with_connection(link, |connection| connection.paused = false)
+                }
                 // These bots end with their process. One that comes back has the record on disk before it says so.
-                Action::Persist { id, .. } => self.node.persisted(now, id),
+                Action::Persist { id, .. } => self.node.handle_persisted(now, id),
                 Action::Notify(Event::Post { post, .. }) => {
-                    self.seen += 1;
+                    self.moves_received += 1;
                     println!(
                         "{:?} {} sees {} bytes of move {}",
                         now,
@@ -115,17 +119,17 @@ impl Player {
         }
     }
 
-    fn with(&mut self, link: LinkId, change: impl FnOnce(&mut Wire)) {
-        self.wires.get_mut(&link).map(change);
+    fn with_connection(&mut self, link: LinkId, change: impl FnOnce(&mut Connection)) {
+        self.connections.get_mut(&link).map(change);
     }
 
-    fn add_wire(&mut self, link: LinkId, stream: TcpStream) {
+    fn add_connection(&mut self, link: LinkId, stream: TcpStream) {
         stream
             .set_nonblocking(true)
             .expect("sockets can be non-blocking");
-        self.wires.insert(
+        self.connections.insert(
             link,
-            Wire {
+            Connection {
                 stream,
                 pending: Vec::new(),
                 paused: false,
@@ -162,8 +166,8 @@ fn main() -> ExitCode {
             name,
             node,
             listener,
-            wires: HashMap::new(),
-            seen: 0,
+            connections: HashMap::new(),
+            moves_received: 0,
         }
     });
     let address = players[0]
@@ -197,11 +201,11 @@ fn main() -> ExitCode {
                     .expect("a move at a time does not make a bot busy");
             }
         }
-        if players.iter().all(|player| player.seen == MOVES) {
+        if players.iter().all(|player| player.moves_received == MOVES) {
             for player in &mut players {
                 player.node.shut_down(now);
             }
-            if players.iter().all(|player| player.wires.is_empty()) {
+            if players.iter().all(|player| player.connections.is_empty()) {
                 return ExitCode::SUCCESS;
             }
         }

@@ -11,15 +11,15 @@ use std::thread::{self, Thread};
 use std::time::{Duration, SystemTime};
 
 use interbot::{
-    Action, Binding, CommunityId, Config, Event, Identity, Instant, LinkId, Node, Output,
+    Action, ChannelBinding, CommunityId, Config, Event, Identity, Instant, LinkId, Node, Output,
 };
 
 /// What other threads tell the loop.
-enum Input {
+enum IoEvent {
     Accepted(TcpStream),
     Dialled(LinkId, TcpStream),
     Bytes(LinkId, Vec<u8>),
-    Ended(LinkId),
+    Disconnected(LinkId),
 }
 
 struct Bot {
@@ -27,39 +27,39 @@ struct Bot {
     node: Node,
     start: std::time::Instant,
     /// Each link's stream, whether its reader is to wait, and that reader.
-    wires: HashMap<LinkId, (Arc<(TcpStream, AtomicBool)>, Thread)>,
-    inputs: SyncSender<Input>,
-    heard: Sender<()>,
+    connections: HashMap<LinkId, (Arc<(TcpStream, AtomicBool)>, Thread)>,
+    inputs: SyncSender<IoEvent>,
+    received: Sender<()>,
 }
 
 impl Bot {
-    fn run(mut self, queue: &Receiver<Input>) {
+    fn run(mut self, queue: &Receiver<IoEvent>) {
         loop {
             let wake_at = loop {
                 match self.node.poll() {
-                    Output::Do(action) => self.carry_out(action),
+                    Output::Do(action) => self.execute(action),
                     Output::Idle { wake_at } => break wake_at,
                 }
             };
             let wait = wake_at.map_or(Duration::MAX, |at| at.since(self.now()));
             let (input, now) = (queue.recv_timeout(wait), self.now());
             match input {
-                Ok(Input::Accepted(stream)) => {
-                    if let Ok(link) = self.node.handle_accepted(now, Binding::None) {
+                Ok(IoEvent::Accepted(stream)) => {
+                    if let Ok(link) = self.node.handle_accepted(now, ChannelBinding::None) {
                         self.start_reading(link, stream);
                     }
                 }
-                Ok(Input::Dialled(link, _)) if !self.node.links().any(|info| info.link == link) => {
-                } // given up meanwhile
-                Ok(Input::Dialled(link, stream)) => {
+                Ok(IoEvent::Dialled(link, _))
+                    if !self.node.links().any(|info| info.link == link) => {} // given up meanwhile
+                Ok(IoEvent::Dialled(link, stream)) => {
                     self.start_reading(link, stream);
-                    self.node.handle_dialled(now, link, Binding::None);
+                    self.node.handle_dialled(now, link, ChannelBinding::None);
                 }
-                Ok(Input::Bytes(link, bytes)) => self
+                Ok(IoEvent::Bytes(link, bytes)) => self
                     .node
                     .handle_bytes(now, link, &bytes)
                     .expect("polled until idle"),
-                Ok(Input::Ended(link)) => self.end(link),
+                Ok(IoEvent::Disconnected(link)) => self.close(link),
                 Err(_timed_out) => {}
             }
             // Also while there is always something else to do.
@@ -69,30 +69,32 @@ impl Bot {
         }
     }
 
-    fn carry_out(&mut self, action: Action) {
+    fn execute(&mut self, action: Action) {
         match action {
             // Blocks the bot, at most for the stream's time-out. With many links, give each a writer thread too.
             Action::Send { link, bytes } => match self
-                .wires
+                .connections
                 .get(&link)
                 .map(|(wire, _)| (&wire.0).write_all(&bytes))
             {
                 Some(Ok(())) => self.node.handle_written(self.now(), link, bytes.len()),
-                _ => self.end(link),
+                _ => self.close(link),
             },
-            Action::CloseLink { link } => self.end(link),
+            Action::CloseLink { link } => self.close(link),
             Action::Dial { link, address, .. } => {
                 let (inputs, dialled) = (self.inputs.clone(), move |stream| {
-                    Input::Dialled(link, stream)
+                    IoEvent::Dialled(link, stream)
                 });
                 thread::spawn(move || {
-                    inputs.send(TcpStream::connect(address).map_or(Input::Ended(link), dialled))
+                    inputs.send(
+                        TcpStream::connect(address).map_or(IoEvent::Disconnected(link), dialled),
+                    )
                 });
             }
             Action::PauseReading { link } => self.set_paused(link, true),
             Action::ResumeReading { link } => self.set_paused(link, false),
             // These bots end with their process. One that comes back has the record on disk before it says so.
-            Action::Persist { id, .. } => self.node.persisted(self.now(), id),
+            Action::Persist { id, .. } => self.node.handle_persisted(self.now(), id),
             Action::Notify(Event::LinkUp { .. }) => {
                 for text in ["hello", "how are you?", "bye"] {
                     self.node
@@ -101,13 +103,15 @@ impl Bot {
                 }
             }
             Action::Notify(Event::Post { post, .. }) => {
-                let (origin, body) = (post.id().origin.short(), post.body());
+                let (origin, body) = (post.id().author.short(), post.body());
                 println!(
                     "{} heard from {origin}…: {:?}",
                     self.name,
                     String::from_utf8_lossy(&body)
                 );
-                self.heard.send(()).expect("the main thread waits for it");
+                self.received
+                    .send(())
+                    .expect("the main thread waits for it");
             }
             // `Load` is for bots that share data.
             Action::Notify(_) | Action::Load { .. } => {}
@@ -126,18 +130,19 @@ impl Bot {
         let reader = thread::spawn(move || {
             let mut buffer = [0; 8 * 1024];
             while let Ok(len @ 1..) = (&shared.0).read(&mut buffer) {
-                let _ = inputs.send(Input::Bytes(link, buffer[..len].to_vec()));
+                let _ = inputs.send(IoEvent::Bytes(link, buffer[..len].to_vec()));
                 while shared.1.load(Ordering::Acquire) {
                     thread::park();
                 }
             }
-            let _ = inputs.send(Input::Ended(link));
+            let _ = inputs.send(IoEvent::Disconnected(link));
         });
-        self.wires.insert(link, (wire, reader.thread().clone()));
+        self.connections
+            .insert(link, (wire, reader.thread().clone()));
     }
 
     fn set_paused(&self, link: LinkId, pause: bool) {
-        let Some((wire, reader)) = self.wires.get(&link) else {
+        let Some((wire, reader)) = self.connections.get(&link) else {
             return;
         };
         wire.1.store(pause, Ordering::Release);
@@ -145,12 +150,12 @@ impl Bot {
     }
 
     /// Closes the stream, if it still stands, and tells the node, which does not mind if it closed the link itself.
-    fn end(&mut self, link: LinkId) {
+    fn close(&mut self, link: LinkId) {
         self.set_paused(link, false);
-        self.wires
+        self.connections
             .remove(&link)
             .map(|(wire, _)| wire.0.shutdown(Shutdown::Both));
-        self.node.handle_ended(self.now(), link);
+        self.node.handle_disconnected(self.now(), link);
     }
 
     fn now(&self) -> Instant {
@@ -178,7 +183,7 @@ fn main() {
     );
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let address = listener.local_addr().expect("it is bound").to_string();
-    let (heard, posts) = channel();
+    let (received, posts) = channel();
     let [to_ann, _] = [("ann", 0), ("bob", 1)].map(|(name, at)| {
         let (inputs, queue) = sync_channel(16);
         let mut node = Node::new(
@@ -193,9 +198,9 @@ fn main() {
             name,
             node,
             start,
-            wires,
+            connections: wires,
             inputs: inputs.clone(),
-            heard: heard.clone(),
+            received: received.clone(),
         };
         thread::spawn(move || bot.run(&queue));
         inputs
@@ -204,7 +209,7 @@ fn main() {
         listener
             .incoming()
             .flatten()
-            .try_for_each(|stream| to_ann.send(Input::Accepted(stream)))
+            .try_for_each(|stream| to_ann.send(IoEvent::Accepted(stream)))
     });
     let all = (0..6).all(|_| posts.recv_timeout(Duration::from_secs(10)).is_ok());
     std::process::exit(i32::from(!all));

@@ -10,7 +10,7 @@ use ed25519_dalek::{SigningKey, VerifyingKey};
 use sha2::{Digest, Sha256};
 use zeroize::Zeroizing;
 
-use crate::crypto::{Crypto, Signer, is_canonical, is_small_order};
+use crate::crypto::{CryptoProvider, Signer, is_canonical, is_small_order};
 use crate::ids::in_order_of_bytes;
 
 const ID_PREFIX: Hrp = Hrp::parse_unchecked("bot");
@@ -43,7 +43,7 @@ in_order_of_bytes!(BotId);
 pub enum IdError {
     /// The text has another length than an id or a secret.
     #[error("{what} has {expected} characters, this has {found}: copy it again, whole")]
-    Length {
+    InvalidLength {
         /// What was being read.
         what: &'static str,
         /// Characters of the textual form.
@@ -53,7 +53,7 @@ pub enum IdError {
     },
     /// The text starts with another prefix.
     #[error("{what} starts with `{prefix}1`: this is something else")]
-    Prefix {
+    InvalidPrefix {
         /// What was being read.
         what: &'static str,
         /// Prefix of the textual form.
@@ -61,7 +61,7 @@ pub enum IdError {
     },
     /// The checksum or an alphabet character is wrong.
     #[error("the checksum of {what} does not match: a character was mistyped, copy it again")]
-    Checksum {
+    InvalidChecksum {
         /// What was being read.
         what: &'static str,
     },
@@ -70,10 +70,10 @@ pub enum IdError {
     NotCanonical,
     /// The bytes are no point of the curve.
     #[error("the bytes are no Ed25519 public key: ask the owner for the id that the bot prints")]
-    NotAKey,
+    NotOnCurve,
     /// The key is of small or mixed order, so that a signature does not tie it to one holder.
     #[error("the key is weak (small or mixed order): no honest bot has it, do not admit it")]
-    Weak,
+    WeakKey,
 }
 
 impl BotId {
@@ -88,9 +88,9 @@ impl BotId {
         if !is_canonical(&bytes) {
             return Err(IdError::NotCanonical);
         }
-        let key = VerifyingKey::from_bytes(&bytes).map_err(|_| IdError::NotAKey)?;
+        let key = VerifyingKey::from_bytes(&bytes).map_err(|_| IdError::NotOnCurve)?;
         if is_small_order(&bytes) || !key.to_edwards().is_torsion_free() {
-            return Err(IdError::Weak);
+            return Err(IdError::WeakKey);
         }
         Ok(Self(bytes))
     }
@@ -99,7 +99,7 @@ impl BotId {
     ///
     /// The test for mixed order is left to the list of members that the id is looked up in.
     #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) const fn proved(bytes: [u8; 32]) -> Self {
+    pub(crate) const fn from_bytes_unchecked(bytes: [u8; 32]) -> Self {
         Self(bytes)
     }
 
@@ -135,30 +135,31 @@ fn decode(
         head.as_bytes()[shown.len()] == b'1' && head[..shown.len()].eq_ignore_ascii_case(shown)
     });
     if !starts {
-        return Err(IdError::Prefix {
+        return Err(IdError::InvalidPrefix {
             what,
             prefix: shown,
         });
     }
     let found = text.chars().count();
     if found != expected {
-        return Err(IdError::Length {
+        return Err(IdError::InvalidLength {
             what,
             expected,
             found,
         });
     }
     let checked = bech32::primitives::decode::CheckedHrpstring::new::<Bech32m>(text)
-        .map_err(|_| IdError::Checksum { what })?;
+        .map_err(|_| IdError::InvalidChecksum { what })?;
     let mut out = Zeroizing::new([0; 32]);
     let mut filled = 0;
     for byte in checked.byte_iter() {
-        *out.get_mut(filled).ok_or(IdError::Checksum { what })? = byte;
+        *out.get_mut(filled)
+            .ok_or(IdError::InvalidChecksum { what })? = byte;
         filled += 1;
     }
     // One encoding per value: the four padding bits are zero.
     if filled != 32 || encode(prefix, &out).as_str() != text.to_ascii_lowercase() {
-        return Err(IdError::Checksum { what });
+        return Err(IdError::InvalidChecksum { what });
     }
     Ok(out)
 }
@@ -225,7 +226,7 @@ impl Identity {
 
     /// The same once more, for a machine that is made later.
     #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn again(&self) -> Self {
+    pub(crate) fn duplicate(&self) -> Self {
         Self {
             seed: self.seed.clone(),
             id: self.id,
@@ -259,7 +260,7 @@ impl Identity {
 
     /// Signs with the secret half, through a provider: a founder's word in a genesis.
     #[must_use]
-    pub fn signer(&self, crypto: &dyn Crypto) -> Box<dyn Signer> {
+    pub fn signer(&self, crypto: &dyn CryptoProvider) -> Box<dyn Signer> {
         crypto.signer(&self.seed)
     }
 
@@ -342,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn an_id_survives_its_text_and_blanks_and_capitals() {
+    fn bot_id_text_round_trips_ignoring_whitespace_and_case() {
         let text = id().to_string();
         assert_eq!(text.len(), BotId::TEXT_LEN);
         assert!(
@@ -358,16 +359,16 @@ mod tests {
     }
 
     #[test]
-    fn every_single_mistyped_character_is_found() {
+    fn checksum_detects_any_mistyped_character() {
         let text = id().to_string();
-        for at in 4..text.len() {
+        for index in 4..text.len() {
             for wrong in "qpzry9x8gf2tvdw0s3jn54khce6mua7lb!".chars() {
                 let mut typed = text.clone();
-                typed.replace_range(at..=at, &wrong.to_string());
+                typed.replace_range(index..=index, &wrong.to_string());
                 if typed != text {
                     assert_eq!(
                         typed.parse::<BotId>(),
-                        Err(IdError::Checksum { what: "a bot id" }),
+                        Err(IdError::InvalidChecksum { what: "a bot id" }),
                         "{typed}"
                     );
                 }
@@ -376,12 +377,12 @@ mod tests {
     }
 
     #[test]
-    fn a_truncated_or_foreign_text_says_what_it_is() {
+    fn parse_reports_wrong_length_or_prefix() {
         let text = id().to_string();
         for len in 4..text.len() {
             assert_eq!(
                 text[..len].parse::<BotId>(),
-                Err(IdError::Length {
+                Err(IdError::InvalidLength {
                     what: "a bot id",
                     expected: 62,
                     found: len
@@ -398,7 +399,7 @@ mod tests {
         ] {
             assert_eq!(
                 foreign.parse::<BotId>(),
-                Err(IdError::Prefix {
+                Err(IdError::InvalidPrefix {
                     what: "a bot id",
                     prefix: "bot"
                 }),
@@ -408,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_survives_its_text_and_never_shows_in_debug() {
+    fn secret_text_round_trips_and_is_omitted_from_debug() {
         let identity = Identity::from_seed([9; 32]);
         let text = identity.secret_text();
         assert_eq!(
@@ -422,7 +423,7 @@ mod tests {
                 .parse::<BotId>()
                 .err()
                 .or(Identity::from_secret_text("bot1x").err()),
-            Some(IdError::Prefix {
+            Some(IdError::InvalidPrefix {
                 what: "a bot's secret key",
                 prefix: "botsecret"
             })
@@ -435,22 +436,22 @@ mod tests {
     }
 
     #[test]
-    fn zero_small_mixed_and_non_canonical_keys_are_refused() {
+    fn weak_and_non_canonical_keys_are_rejected() {
         // y = 0 is a point of order 4; y = 1 the identity; 2^255 − 19 + 1 encodes it again.
-        assert_eq!(BotId::from_bytes([0; 32]), Err(IdError::Weak));
+        assert_eq!(BotId::from_bytes([0; 32]), Err(IdError::WeakKey));
         let mut one = [0; 32];
         one[0] = 1;
-        assert_eq!(BotId::from_bytes(one), Err(IdError::Weak));
+        assert_eq!(BotId::from_bytes(one), Err(IdError::WeakKey));
         let mut again = [0xff; 32];
         again[0] = 0xee;
         again[31] = 0x7f;
         assert_eq!(BotId::from_bytes(again), Err(IdError::NotCanonical));
         let mut off_curve = [0; 32];
         off_curve[0] = 2;
-        assert_eq!(BotId::from_bytes(off_curve), Err(IdError::NotAKey));
+        assert_eq!(BotId::from_bytes(off_curve), Err(IdError::NotOnCurve));
         assert_eq!(
             BotId::from_bytes(crate::crypto::tests::mixed_order(id().as_bytes())),
-            Err(IdError::Weak)
+            Err(IdError::WeakKey)
         );
     }
 }

@@ -18,7 +18,7 @@
 //! No sockets: what one bot sends is handed to the other.
 //!
 //! ```
-//! use interbot::{Action, Binding, CommunityId, Config, Event, Identity, Instant, Node, Output, UnixMillis};
+//! use interbot::{Action, ChannelBinding, CommunityId, Config, Event, Identity, Instant, Node, Output, UnixMillis};
 //!
 //! let (ann, bob) = (Identity::from_seed([1; 32]), Identity::from_seed([2; 32]));
 //! let config = Config::new(CommunityId::from_name("example"), vec![ann.id(), bob.id()], UnixMillis(1_700_000_000_000));
@@ -35,8 +35,8 @@
 //!             idle = false;
 //!             match action {
 //!                 Action::Dial { link, .. } => {
-//!                     links = [Some(link), Some(nodes[1].handle_accepted(now, Binding::None)?)];
-//!                     nodes[0].handle_dialled(now, link, Binding::None);
+//!                     links = [Some(link), Some(nodes[1].handle_accepted(now, ChannelBinding::None)?)];
+//!                     nodes[0].handle_dialled(now, link, ChannelBinding::None);
 //!                 }
 //!                 Action::Send { link, bytes } => {
 //!                     if let Some(theirs) = links[1 - me] {
@@ -92,7 +92,7 @@
 //!             Ok(Input::Bytes(link, bytes)) => {
 //!                 node.handle_bytes(now(), link, &bytes).expect("it was drained");
 //!             }
-//!             Ok(Input::Ended(link)) => node.handle_ended(now(), link),
+//!             Ok(Input::Ended(link)) => node.handle_disconnected(now(), link),
 //!             Err(RecvTimeoutError::Timeout) => node.handle_timeout(now()),
 //!             Err(RecvTimeoutError::Disconnected) => return,
 //!         }
@@ -147,7 +147,7 @@
 //! | --- | --- |
 //! | a message is decoded | `hear` in `node/machines/mod.rs` |
 //! | a vote is counted | `tally` in `protocol/ledger/next.rs` |
-//! | a HEAD is refused | `take_heads` in `protocol/heads/take.rs` |
+//! | a HEAD is refused | `handle_heads` in `protocol/heads/take.rs` |
 //! | a limit bites | `protocol/link_table/limits.rs` has those of [`Limits`], with the file that applies each |
 //!
 //! [`node`] follows a post from the stream to its event, and `src/node/machines/README.md` says how to add a machine.
@@ -159,7 +159,7 @@
 //! - `serde`: serialises what a host stores, its configuration, invitations, and every input and output, events among them. What is signed keeps
 //!   its bytes; only a genesis has its signatures checked again when it is read.
 //! - `sim`: `lab`, whole networks in virtual time; brings `trace`.
-//! - `trace`: `trace`, what a node did as events for tools, and `tape`, a recorder whose recordings `lab::replay` runs again;
+//! - `trace`: `trace`, what a node did as events for tools, and `tape`, a recorder whose recordings `sim::replay` runs again;
 //!   without it nothing of them is compiled.
 //! - `tracing`: those events for the crate of that name.
 //! - `tokio`: `host`, a ready host with sockets, TLS, clocks and a disk.
@@ -183,18 +183,18 @@ macro_rules! promised {
 pub mod crypto;
 mod identity;
 mod ids;
-#[cfg(feature = "sim")]
-#[cfg_attr(docsrs, doc(cfg(feature = "sim")))]
-pub mod lab;
 #[doc(hidden)]
 pub mod macros;
 pub mod manual;
 pub mod node;
 pub mod protocol;
-pub mod storage;
 #[cfg(feature = "trace")]
 #[cfg_attr(docsrs, doc(cfg(feature = "trace")))]
-pub mod tape;
+pub mod recording;
+#[cfg(feature = "sim")]
+#[cfg_attr(docsrs, doc(cfg(feature = "sim")))]
+pub mod sim;
+pub mod storage;
 mod time;
 #[cfg(feature = "trace")]
 #[cfg_attr(docsrs, doc(cfg(feature = "trace")))]
@@ -205,17 +205,20 @@ pub mod wire;
 // What a host needs, by topic: who is who and when; the node; links and posts; what members say, share and vote on.
 pub use identity::{BotId, CommunityId, IdError, Identity};
 pub use ids::LinkId;
-pub use node::{Action, Config, Event, Input, JoinState, Limits, Node, Output, PersistId, Record};
+pub use node::{
+    Action, Config, Event, Input, JoinState, Limits, Node, Output, PersistId, StorageItem,
+};
+pub use protocol::broadcast::{Post, PostId};
 pub use protocol::commands::{
-    Answer, CommandEvent, CommandName, Outcome, Request, Target, Which, Who,
+    CallRequest, CallStatus, CallTarget, CommandEvent, CommandName, CommandScope, HandlerResult,
+    Principal,
 };
 pub use protocol::data::replica::SyncState;
 pub use protocol::data::store::StoreEvent;
-pub use protocol::data::{DataEvent, Namespaces, Quota, Rule};
-pub use protocol::heads::{Card, HeadEvent};
+pub use protocol::data::{DataEvent, MergePolicy, Namespaces, Quota};
+pub use protocol::heads::{BotInfo, HeadEvent};
 pub use protocol::join::Invitation;
 pub use protocol::ledger::{Ask, Genesis, LedgerEvent, Vote};
-pub use protocol::link::{Binding, CloseReason, Code};
-pub use protocol::live::{Post, PostId};
-pub use protocol::neighbours::NeighbourConfig;
+pub use protocol::link::{ChannelBinding, CloseCode, CloseReason};
+pub use protocol::overlay::OverlayConfig;
 pub use time::{Instant, Now, UnixMillis};

@@ -12,29 +12,29 @@ use crate::identity::BotId;
 
 /// A host that finds a greater one leaves the records alone.
 #[cfg_attr(feature = "internals", visibility::make(pub))]
-pub(crate) const FORMAT: u8 = 1;
+pub(crate) const FORMAT_VERSION: u8 = 1;
 /// The format and the owner.
-const HEAD: usize = 33;
+const HEADER_LEN: usize = 33;
 /// 64 bits: the disk is no attacker, who could write what it likes anyway.
-const HASH: usize = 8;
+const CHECKSUM_LEN: usize = 8;
 
 /// Why a record's value says nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "internals", visibility::make(pub))]
-pub(crate) enum Unreadable {
+pub(crate) enum ItemError {
     /// It was cut off, altered, or written under another key.
-    Damaged,
+    Corrupted,
     /// It is another bot's.
-    OtherBot(BotId),
+    WrongIdentity(BotId),
 }
 
-fn hash(key: &[u8], before: &[u8]) -> [u8; 32] {
-    sha256(&[b"interbot record\0", key, &[0], before])
+fn checksum(key: &[u8], contents: &[u8]) -> [u8; 32] {
+    sha256(&[b"interbot record\0", key, &[0], contents])
 }
 
 /// The key of a record that some bytes of a hash name.
 #[cfg_attr(feature = "internals", visibility::make(pub))]
-pub(crate) fn key(kind: &str, name: &[u8]) -> Bytes {
+pub(crate) fn item_key(kind: &str, name: &[u8]) -> Bytes {
     let digit = |value: u8| b"0123456789abcdef"[usize::from(value)];
     kind.bytes()
         .chain(
@@ -46,41 +46,43 @@ pub(crate) fn key(kind: &str, name: &[u8]) -> Bytes {
 
 /// Makes the value to be stored under a key.
 #[cfg_attr(feature = "internals", visibility::make(pub))]
-pub(crate) fn close(own: &BotId, key: &[u8], body: &[u8]) -> Bytes {
-    let mut value = Vec::with_capacity(HEAD + body.len() + HASH);
-    value.push(FORMAT);
-    value.extend_from_slice(own.as_bytes());
+pub(crate) fn encode_item(local_id: &BotId, key: &[u8], body: &[u8]) -> Bytes {
+    let mut value = Vec::with_capacity(HEADER_LEN + body.len() + CHECKSUM_LEN);
+    value.push(FORMAT_VERSION);
+    value.extend_from_slice(local_id.as_bytes());
     value.extend_from_slice(body);
-    let hash = hash(key, &value);
-    value.extend_from_slice(&hash[..HASH]);
+    let hash = checksum(key, &value);
+    value.extend_from_slice(&hash[..CHECKSUM_LEN]);
     value.into()
 }
 
 /// Whose record this is, by its own word.
 #[cfg_attr(feature = "internals", visibility::make(pub))]
-pub(crate) fn owner(value: &[u8]) -> Option<BotId> {
+pub(crate) fn item_bot_id(value: &[u8]) -> Option<BotId> {
     BotId::from_bytes(*value.get(1..)?.first_chunk()?).ok()
 }
 
 /// Finds what was closed in under this key, and by this bot.
 #[cfg_attr(feature = "internals", visibility::make(pub))]
-pub(crate) fn open(own: &BotId, key: &[u8], value: &Bytes) -> Result<Bytes, Unreadable> {
-    let (before, found) = value
-        .split_last_chunk::<HASH>()
-        .ok_or(Unreadable::Damaged)?;
-    if *found != hash(key, before)[..HASH] || before.first() != Some(&FORMAT) {
-        return Err(Unreadable::Damaged);
+pub(crate) fn decode_item(local_id: &BotId, key: &[u8], value: &Bytes) -> Result<Bytes, ItemError> {
+    let (contents, found) = value
+        .split_last_chunk::<CHECKSUM_LEN>()
+        .ok_or(ItemError::Corrupted)?;
+    if *found != checksum(key, contents)[..CHECKSUM_LEN]
+        || contents.first() != Some(&FORMAT_VERSION)
+    {
+        return Err(ItemError::Corrupted);
     }
-    if before.get(1..HEAD) == Some(own.as_bytes()) {
-        return Ok(value.slice(HEAD..before.len()));
+    if contents.get(1..HEADER_LEN) == Some(local_id.as_bytes()) {
+        return Ok(value.slice(HEADER_LEN..contents.len()));
     }
-    Err(owner(before).map_or(Unreadable::Damaged, Unreadable::OtherBot))
+    Err(item_bot_id(contents).map_or(ItemError::Corrupted, ItemError::WrongIdentity))
 }
 
 /// Something to store: the newest value of each key is what counts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-pub struct Record {
+pub struct StorageItem {
     /// What it replaces: at most 64 bytes of lower-case letters, digits and `/`.
     pub key: Bytes,
     /// The value; opaque to the host.
@@ -89,20 +91,20 @@ pub struct Record {
 
 /// Records that no machine has taken yet, by key. Those of later versions stay here.
 #[derive(Default)]
-pub(crate) struct Records(BTreeMap<Bytes, Bytes>);
+pub(crate) struct StoredState(BTreeMap<Bytes, Bytes>);
 
-impl FromIterator<Record> for Records {
-    fn from_iter<T: IntoIterator<Item = Record>>(records: T) -> Self {
+impl FromIterator<StorageItem> for StoredState {
+    fn from_iter<T: IntoIterator<Item = StorageItem>>(items: T) -> Self {
         Self(
-            records
+            items
                 .into_iter()
-                .map(|Record { key, value }| (key, value))
+                .map(|StorageItem { key, value }| (key, value))
                 .collect(),
         )
     }
 }
 
-impl Records {
+impl StoredState {
     /// Those whose keys begin like this.
     pub(crate) fn iter(&self, prefix: &'static [u8]) -> impl Iterator<Item = (&Bytes, &Bytes)> {
         self.0
@@ -120,10 +122,10 @@ impl Records {
     }
 
     /// All that are left.
-    pub(crate) fn to_vec(&self) -> Vec<Record> {
+    pub(crate) fn to_vec(&self) -> Vec<StorageItem> {
         self.0
             .iter()
-            .map(|(key, value)| Record {
+            .map(|(key, value)| StorageItem {
                 key: key.clone(),
                 value: value.clone(),
             })
@@ -136,25 +138,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_machine_takes_its_own_records_and_leaves_the_others() {
+    fn take_removes_only_items_with_prefix() {
         let keys = [&b"data/a"[..], b"data/b", b"datb", b"data", b"ledger/1"];
-        let record = |key| Record {
+        let item = |key| StorageItem {
             key: Bytes::from_static(key),
             value: Bytes::new(),
         };
-        let mut records: Records = keys.into_iter().map(record).collect();
-        assert_eq!(records.iter(b"data/").count(), 2);
-        let taken = records.take(b"data/");
+        let mut items: StoredState = keys.into_iter().map(item).collect();
+        assert_eq!(items.iter(b"data/").count(), 2);
+        let taken = items.take(b"data/");
         assert_eq!(
             taken.iter().map(|(key, _)| &key[..]).collect::<Vec<_>>(),
             keys[..2]
         );
         assert_eq!(
-            records.0.keys().map(|key| &key[..]).collect::<Vec<_>>(),
+            items.0.keys().map(|key| &key[..]).collect::<Vec<_>>(),
             [&b"data"[..], b"datb", b"ledger/1"]
         );
         assert_eq!(
-            (records.take(b"ledger/").len(), records.take(b"x").len()),
+            (items.take(b"ledger/").len(), items.take(b"x").len()),
             (1, 0)
         );
     }

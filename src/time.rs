@@ -106,16 +106,16 @@ pub struct Now {
 
 /// People's time, from what the host told last.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Wall {
-    pub(crate) told_at: Instant,
-    pub(crate) told: UnixMillis,
+pub(crate) struct WallClock {
+    pub(crate) sampled_at: Instant,
+    pub(crate) sample: UnixMillis,
 }
 
-impl Wall {
+impl WallClock {
     #[inline]
     pub(crate) fn at(self, now: Instant) -> UnixMillis {
-        let since = now.0.saturating_sub(self.told_at.0);
-        UnixMillis(self.told.0.saturating_add(since / 1_000_000))
+        let since = now.0.saturating_sub(self.sampled_at.0);
+        UnixMillis(self.sample.0.saturating_add(since / 1_000_000))
     }
 }
 
@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_instant_saturates_at_both_ends() {
+    fn instant_arithmetic_saturates() {
         let late = Instant::from_nanos(u64::MAX - 1);
         assert_eq!(late + Duration::from_secs(1), Instant::from_nanos(u64::MAX));
         assert_eq!(Instant::ZERO.since(late), Duration::ZERO);

@@ -6,13 +6,13 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use interbot::crypto::Crypto;
-use interbot::lab::ToyCrypto;
+use interbot::crypto::CryptoProvider;
 use interbot::protocol::ledger::{
     Application, Ask, Body, Certificate, Change, ContentsId, Decision, Founding, Header, Journal,
     Ledger, LedgerAction, LedgerMessage, LedgerState, Preset, Refusal, Rules, Statement,
     StatementId, View, Vote, Whole,
 };
+use interbot::sim::InsecureCrypto;
 use interbot::{BotId, Genesis, Identity, LedgerEvent, LinkId, UnixMillis};
 
 use super::{secret, timing};
@@ -54,7 +54,7 @@ fn settlers(state: &LedgerState, members: usize) -> Bytes {
         header: header.id(state.community()),
     };
     let commit = |n: usize| {
-        let signer = ToyCrypto.signer(&secret(n));
+        let signer = InsecureCrypto.signer(&secret(n));
         let said = Statement::new(
             state.community(),
             id(n),
@@ -132,12 +132,12 @@ pub(crate) fn figures(members: usize) {
         text: Bytes::new(),
         founders: (0..founders).map(id).collect(),
     };
-    let sign = |n| (id(n), founding.sign(&*ToyCrypto.signer(&secret(n))));
+    let sign = |n| (id(n), founding.sign(&*InsecureCrypto.signer(&secret(n))));
     let signatures: Vec<_> = (0..founders).map(sign).collect();
-    let genesis = Genesis::new(founding, &signatures, &ToyCrypto).expect("all signed");
+    let genesis = Genesis::new(founding, &signatures, &InsecureCrypto).expect("all signed");
     let start = |n| {
         Ledger::new(
-            Arc::new(ToyCrypto),
+            Arc::new(InsecureCrypto),
             &identity(n),
             &genesis,
             Journal::New,
@@ -182,7 +182,7 @@ pub(crate) fn figures(members: usize) {
     let before = village.ledgers[0].state().place().height;
     (village.frames, village.bytes, village.statements) = (0, 0, 0);
     let cpu = timing::cpu_nanos();
-    let signer = ToyCrypto.signer(&secret(members));
+    let signer = InsecureCrypto.signer(&secret(members));
     let application = Application::new(
         genesis.state().community(),
         id(members),

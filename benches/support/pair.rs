@@ -1,8 +1,10 @@
 //! Two bots of one community, and links between them in memory.
 
-use interbot::crypto::Crypto;
-use interbot::protocol::link::{Link, LinkKind, LinkStep, Setup, Strings, Times};
-use interbot::{Binding, CommunityId, Identity, Instant};
+use interbot::crypto::CryptoProvider;
+use interbot::protocol::link::{
+    ChallengeCache, HandshakeConfig, Link, LinkKind, LinkStep, LinkTimeouts,
+};
+use interbot::{ChannelBinding, CommunityId, Identity, Instant};
 use std::sync::Arc;
 
 /// The time of everything here: no deadline is ever due.
@@ -10,19 +12,19 @@ pub(crate) const NOW: Instant = Instant::ZERO;
 
 /// What two bots keep from one link to the next.
 pub(crate) struct Pair {
-    client: Arc<Setup>,
-    server: Arc<Setup>,
-    drawn: Strings,
-    seen: Strings,
+    client: Arc<HandshakeConfig>,
+    server: Arc<HandshakeConfig>,
+    drawn: ChallengeCache,
+    seen: ChallengeCache,
     links: u64,
 }
 
 impl Pair {
-    pub(crate) fn new(crypto: Arc<dyn Crypto>, aes: bool) -> Self {
+    pub(crate) fn new(crypto: Arc<dyn CryptoProvider>, aes: bool) -> Self {
         let setup = |seed| {
             let identity = Identity::from_seed([seed; 32]);
             let community = CommunityId::from_name("benches");
-            let setup = Setup::new(
+            let setup = HandshakeConfig::new(
                 crypto.clone(),
                 &identity,
                 community,
@@ -34,8 +36,8 @@ impl Pair {
         Self {
             client: setup(1),
             server: setup(2),
-            drawn: Strings::default(),
-            seen: Strings::default(),
+            drawn: ChallengeCache::default(),
+            seen: ChallengeCache::default(),
             links: 0,
         }
     }
@@ -47,29 +49,32 @@ impl Pair {
             self.client.clone(),
             NOW,
             seed,
-            Binding::None,
+            ChannelBinding::None,
             LinkKind::Member,
             self.server.id(),
             &mut self.drawn,
-            Times::default(),
+            LinkTimeouts::default(),
         );
         let mut server = Link::accept(
             self.server.clone(),
             NOW,
             other,
-            Binding::None,
-            Times::default(),
+            ChannelBinding::None,
+            LinkTimeouts::default(),
         );
 
         let connect = client.take_output();
-        assert_eq!(server.step(NOW, &mut &connect[..]), LinkStep::Hello);
-        server.answer().expect("the client's key is good");
+        assert_eq!(
+            server.step(NOW, &mut &connect[..]),
+            LinkStep::ConnectReceived
+        );
+        server.send_connect_ack().expect("the client's key is good");
         let accept = server.take_output();
         assert_eq!(client.step(NOW, &mut &accept[..]), LinkStep::NeedMore);
         let ack = client.take_output();
-        assert_eq!(server.step(NOW, &mut &ack[..]), LinkStep::Proved);
+        assert_eq!(server.step(NOW, &mut &ack[..]), LinkStep::PeerAuthenticated);
         assert!(
-            server.take_string(self.client.id().as_bytes(), &mut self.seen),
+            server.check_challenge(self.client.id().as_bytes(), &mut self.seen),
             "a string was drawn twice"
         );
         server.admit(NOW);

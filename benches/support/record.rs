@@ -2,7 +2,7 @@
 
 use aes_gcm::aead::consts::{U12, U16};
 use aes_gcm::aead::{AeadInOut, KeyInit};
-use interbot::crypto::Crypto;
+use interbot::crypto::CryptoProvider;
 use interbot::protocol::link::{Link, LinkStep};
 use std::hint::black_box;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ pub(crate) struct Wire {
 }
 
 impl Wire {
-    pub(crate) fn new(crypto: Arc<dyn Crypto>, aes: bool, message_bytes: usize) -> Self {
+    pub(crate) fn new(crypto: Arc<dyn CryptoProvider>, aes: bool, message_bytes: usize) -> Self {
         let (sender, receiver) = Pair::new(crypto, aes).handshake();
         Self {
             sender,

@@ -161,7 +161,7 @@ impl Cast {
         mut config: Config,
         first: impl FnOnce(&mut Node, Instant) -> Result<(), E>,
     ) -> Done {
-        config.aes = host::has_aes();
+        config.prefer_aes = host::has_aes();
         let listener = host::listen(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)))
             .map_err(|e| format!("cannot listen on loopback: {e}"))?;
         let (clock, tls, changed) = (self.clock, self.tls.clone(), self.changed.clone());

@@ -4,14 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use interbot::protocol::link::{Link, LinkKind, LinkStep, Setup, Strings, Times};
-use interbot::{Binding, BotId, CloseReason};
+use interbot::protocol::link::{
+    ChallengeCache, HandshakeConfig, Link, LinkKind, LinkStep, LinkTimeouts,
+};
+use interbot::{BotId, ChannelBinding, CloseReason};
 use interbot_host::{self as host, HostClock, Tls};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// What a liar needs to speak to one member.
 pub(crate) struct Call {
-    pub(crate) setup: Arc<Setup>,
+    pub(crate) setup: Arc<HandshakeConfig>,
     pub(crate) to: BotId,
     pub(crate) address: String,
     pub(crate) clock: HostClock,
@@ -41,7 +43,7 @@ impl Call {
             };
             let mut input = &buffer[..read?];
             if input.is_empty() {
-                return Ok(CloseReason::Ended);
+                return Ok(CloseReason::Disconnected);
             }
             let now = self.clock.now();
             loop {
@@ -50,7 +52,7 @@ impl Call {
                     LinkStep::Message(message) => answer(&message),
                     LinkStep::Closed(reason) => return Ok(reason),
                     LinkStep::NeedMore => break,
-                    LinkStep::Hello | LinkStep::Proved => None,
+                    LinkStep::ConnectReceived | LinkStep::PeerAuthenticated => None,
                 };
                 if let Some(said) = said {
                     let _ = link.send(now, &said);
@@ -59,9 +61,9 @@ impl Call {
         }
     }
 
-    fn link(&self, binding: Binding) -> Link {
+    fn link(&self, binding: ChannelBinding) -> Link {
         let (setup, now, seed) = (self.setup.clone(), self.clock.now(), host::random_seed());
-        let (expect, mut strings) = (self.to, Strings::default());
+        let (expect, mut strings) = (self.to, ChallengeCache::default());
         Link::dial(
             setup,
             now,
@@ -70,7 +72,7 @@ impl Call {
             LinkKind::Member,
             expect,
             &mut strings,
-            Times::default(),
+            LinkTimeouts::default(),
         )
     }
 }

@@ -6,10 +6,11 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use interbot::protocol::neighbours::Role;
+use interbot::protocol::overlay::Role;
 use interbot::{
-    Answer, BotId, Card, CommandEvent, CommandName, CommunityId, Config, Event, Identity, Instant,
-    NeighbourConfig, Node, Outcome, PostId, Request, Target, Which, Who,
+    BotId, BotInfo, CallRequest, CallStatus, CallTarget, CommandEvent, CommandName, CommandScope,
+    CommunityId, Config, Event, HandlerResult, Identity, Instant, Node, OverlayConfig, PostId,
+    Principal,
 };
 use interbot_host::{self as host, Host, HostClock, MemoryStore, Then, Tls, wall_clock};
 use sha2::{Digest, Sha256};
@@ -32,7 +33,7 @@ type Command = Box<dyn FnOnce(&mut Node, Instant) + Send>;
 #[derive(Default)]
 struct Told {
     posts: BTreeMap<PostId, u32>,
-    answers: BTreeMap<BotId, Answer>,
+    answers: BTreeMap<BotId, CallStatus>,
 }
 
 struct Bot {
@@ -112,12 +113,12 @@ pub(crate) async fn run(seed: u64, is_plain: bool, bots: usize, kill_percent: u8
     let living: BTreeSet<BotId> = all.iter().map(|bot| bot.id).collect();
     // What one of the dead said counts as soon as a survivor has it.
     let has = |post: &PostId| {
-        living.contains(&post.origin) || all.iter().any(|bot| bot.told().posts.contains_key(post))
+        living.contains(&post.author) || all.iter().any(|bot| bot.told().posts.contains_key(post))
     };
     let posts: Vec<PostId> = posts.into_iter().filter(has).collect();
     let lost = || -> usize {
         let lacks = |bot: &Bot, post: &PostId| {
-            post.origin != bot.id && !bot.told().posts.contains_key(post)
+            post.author != bot.id && !bot.told().posts.contains_key(post)
         };
         all.iter()
             .map(|bot| posts.iter().filter(|post| lacks(bot, post)).count())
@@ -161,31 +162,35 @@ fn start(seed: u64, is_plain: bool, bots: usize, clock: HostClock) -> Done<Vec<B
     for (identity, id) in identities.iter().zip(&ids) {
         let listener = host::listen(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)))?;
         let address = listener.local_addr()?.to_string();
-        let card = Card {
+        let card = BotInfo {
             software: "the community example".into(),
             endpoints: vec![address.clone()],
-            ..Card::default()
+            ..BotInfo::default()
         };
-        let wanted = NeighbourConfig {
+        let wanted = OverlayConfig {
             address: Some(address.clone()),
             children: 4,
-            ..NeighbourConfig::default()
+            ..OverlayConfig::default()
         };
         let mut config = Config::new(
             CommunityId::from_name("example network"),
             ids.clone(),
             wall_clock(),
         )
-        .announcing(&card)?
-        .finding_neighbours(wanted);
-        config.aes = interbot_host::has_aes();
+        .with_info(&card)?
+        .with_overlay(wanted);
+        config.prefer_aes = interbot_host::has_aes();
         let mut node = Node::new(config, identity, host::random_seed(), clock.now());
         let uptime = CommandName::new("uptime")?;
-        node.offer(clock.now(), uptime.clone(), "for how long the bot has run")?;
-        node.allow(clock.now(), Who::Everybody, Which::One(uptime));
+        node.register_command(clock.now(), uptime.clone(), "for how long the bot has run")?;
+        node.grant(
+            clock.now(),
+            Principal::AnyMember,
+            CommandScope::Named(uptime),
+        );
         let (contact, contact_address) = first.get_or_insert((*id, address)).clone();
         if contact != *id {
-            node.introduce(clock.now(), contact, contact_address);
+            node.add_peer_address(clock.now(), contact, contact_address);
         }
         let tls = if is_plain { None } else { Some(Tls::new()) };
         let (commands, receiver) = mpsc::channel::<Command>(16);
@@ -230,14 +235,18 @@ fn on_event(told: &mut Told, node: &mut Node, now: Instant, event: Event) {
     match event {
         Event::Post { post, .. } => *told.posts.entry(post.id()).or_default() += 1,
         Event::Command(event) => match *event {
-            CommandEvent::Run(run) => {
+            CommandEvent::Invocation(run) => {
                 let seconds = format!("{:.1} s", now.as_nanos() as f64 / 1e9);
                 let mut result = Vec::new();
                 ciborium::into_writer(&seconds, &mut result).expect("a vector takes all");
                 // It was begun just now.
-                let _ = node.finish(now, &run.id, Outcome::Done(result.into()));
+                let _ = node.respond(now, &run.id, HandlerResult::Done(result.into()));
             }
-            CommandEvent::Answer { from, answer, .. } if answer.is_last() => {
+            CommandEvent::Status {
+                from,
+                status: answer,
+                ..
+            } if answer.is_final() => {
                 told.answers.insert(from, answer);
             }
             _ => {}
@@ -255,7 +264,7 @@ async fn show_heads(bot: &Bot) -> Done {
         let (age, free) = (seen.age.as_secs(), seen.head.state().free_slots);
         println!(
             "  {:<14}{:>6} s{:>7}{:>8}",
-            seen.head.origin().short(),
+            seen.head.author().short(),
             age,
             seen.hops,
             free
@@ -270,10 +279,10 @@ async fn show_tree(all: &[Bot]) -> Done {
     let (mut children, mut spares) = (BTreeMap::<Option<BotId>, Vec<BotId>>::new(), 0);
     for bot in all {
         let neighbours = bot.with(|node, _| {
-            let neighbours = node.neighbours()?;
+            let neighbours = node.overlay()?;
             let spares = neighbours
                 .iter()
-                .filter(|neighbour| neighbour.role == Role::Spare);
+                .filter(|neighbour| neighbour.role == Role::Standby);
             Some((neighbours.parent(), spares.count()))
         });
         let (parent, more) = neighbours.await?.unwrap_or_default();
@@ -306,7 +315,7 @@ async fn call_all(all: &[Bot], clock: HostClock) -> Done {
     all[0].told().answers.clear();
     let name = CommandName::new("uptime")?;
     all[0]
-        .with(move |node, now| node.call(now, Request::new(Target::All, name, &[0xf6][..])))
+        .with(move |node, now| node.call(now, CallRequest::new(CallTarget::All, name, &[0xf6][..])))
         .await??;
     let living: BTreeSet<BotId> = all[1..].iter().map(|bot| bot.id).collect();
     until("everybody answered", async || {
@@ -318,14 +327,14 @@ async fn call_all(all: &[Bot], clock: HostClock) -> Done {
     let answers = all[0].told().answers.clone();
     let done = answers
         .values()
-        .filter(|answer| matches!(answer, Answer::Done(_)))
+        .filter(|answer| matches!(answer, CallStatus::Done(_)))
         .count();
     println!(
         "\n#0 calls `uptime` on all: {done} answers after {:.2} s.",
         seconds(clock, began)
     );
     for (bot, answer) in answers.iter().take(3) {
-        if let Answer::Done(result) = answer {
+        if let CallStatus::Done(result) = answer {
             println!(
                 "  {}: {}",
                 bot.short(),

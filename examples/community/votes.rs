@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use interbot::crypto::Pure;
+use interbot::crypto::RustCrypto;
 use interbot::protocol::ledger::{
     Body, Certificate, Change, Founding, HeaderId, Height, Journal, LedgerMessage, LedgerState,
     Preset, Proof, Rules, Statement, StatementId, View,
 };
-use interbot::protocol::link::{Facts, LinkKind, Setup};
+use interbot::protocol::link::{HandshakeConfig, LinkKind, PeerParams};
 use interbot::{
-    Ask, BotId, CloseReason, Code, CommunityId, Config, Event, Genesis, Instant, Invitation,
+    Ask, BotId, CloseCode, CloseReason, CommunityId, Config, Event, Genesis, Instant, Invitation,
     JoinState, LedgerEvent, Node, Vote,
 };
 use interbot_host::{self as host, Tls};
@@ -62,10 +62,10 @@ impl Story {
         let signatures = FOUNDERS.map(|who| {
             (
                 cast.id(who),
-                founding.sign(&*cast.identity(who).signer(&Pure)),
+                founding.sign(&*cast.identity(who).signer(&RustCrypto)),
             )
         });
-        let genesis = Genesis::new(founding, &signatures, &Pure)?;
+        let genesis = Genesis::new(founding, &signatures, &RustCrypto)?;
         Ok(Self {
             state: genesis.state(),
             genesis,
@@ -102,7 +102,8 @@ impl Story {
     async fn found(&mut self) -> Done {
         self.act("Five found a community");
         for who in FOUNDERS {
-            let config = Config::founded(self.genesis.clone(), Journal::New, host::wall_clock());
+            let config =
+                Config::from_genesis(self.genesis.clone(), Journal::New, host::wall_clock());
             self.cast.start(who, config)?;
         }
         for who in [Bob, Cleo, Dan, Eve] {
@@ -160,7 +161,7 @@ impl Story {
             .await??;
         let frank = self.cast.id(Frank);
         let is_it =
-            |event: &Event| matches!(event, Event::Post { post, .. } if post.id().origin == frank);
+            |event: &Event| matches!(event, Event::Post { post, .. } if post.id().author == frank);
         self.cast
             .all_saw(SOON, &FOUNDERS, "hears frank", is_it)
             .await?;
@@ -203,7 +204,7 @@ impl Story {
         let knew = self.certificates.len();
         self.cast.start(
             Eve,
-            Config::remembered(self.community(), host::wall_clock()),
+            Config::from_storage(self.community(), host::wall_clock()),
         )?;
         for other in [Ann, Bob] {
             self.dial(Eve, other).await?;
@@ -271,7 +272,7 @@ impl Story {
             let is_out = matches!(
                 reason,
                 CloseReason::Peer {
-                    code: Code::UnknownMember,
+                    code: CloseCode::UnknownMember,
                     ..
                 }
             );
@@ -295,19 +296,19 @@ impl Story {
             self.state.place(),
         );
         let height = u32::try_from(place.height.0)?;
-        let facts = Facts {
+        let facts = PeerParams {
             epoch_height: height,
             epoch_id: place.header.0,
-            ..Facts::default()
+            ..PeerParams::default()
         };
-        let setup = Arc::new(Setup::new(
-            Arc::new(Pure),
+        let setup = Arc::new(HandshakeConfig::new(
+            Arc::new(RustCrypto),
             identity,
             self.community(),
             interbot_host::has_aes(),
             facts,
         )?);
-        let signer = identity.signer(&Pure);
+        let signer = identity.signer(&RustCrypto);
         let mut calls = Vec::new();
         for (to, header) in [(Ann, HeaderId([1; 32])), (Cleo, HeaderId([2; 32]))] {
             let body = Body::Prepare {
@@ -349,9 +350,11 @@ impl Story {
             matches!(event, Event::LinkUp { .. }).then_some(())
         });
         let read = self.cast.saw(NewDan, |event| match event {
-            Event::Joining(JoinState::Reading { height }) => (*height >= checkpoint).then_some(()),
-            Event::Joining(JoinState::Dialling) => None,
-            Event::Joining(_) => Some(()),
+            Event::JoinProgress(JoinState::Reading { height }) => {
+                (*height >= checkpoint).then_some(())
+            }
+            Event::JoinProgress(JoinState::Dialling) => None,
+            Event::JoinProgress(_) => Some(()),
             _ => None,
         });
         let (Some((up, ())), Some((read, ()))) = (up, read) else {
@@ -399,13 +402,14 @@ impl Story {
             Bytes::from(proof.to_bytes()),
         );
         let began = self.cast.clock.now();
-        let genesis = Genesis::from_bytes(&genesis, &Pure)?;
+        let genesis = Genesis::from_bytes(&genesis, &RustCrypto)?;
         let story: Vec<_> = self
             .certificates
             .iter()
             .map(|bytes| Certificate::from_bytes(bytes))
             .collect::<Result<_, _>>()?;
-        let verified = Proof::from_bytes(&proof)?.verify_from_genesis(&genesis, &story, &Pure)?;
+        let verified =
+            Proof::from_bytes(&proof)?.verify_from_genesis(&genesis, &story, &RustCrypto)?;
         let took = millis(self.cast.clock.now().since(began));
         self.expect(verified == explained, "the proof says what ann said")?;
         self.say(
@@ -506,7 +510,7 @@ impl Story {
         let line = invitation.to_string();
         self.cast.start(
             who,
-            Config::invited(line.parse()?, words, host::wall_clock()),
+            Config::from_invitation(line.parse()?, words, host::wall_clock()),
         )
     }
 
@@ -581,7 +585,7 @@ impl Story {
             .await?;
         let certificate = Certificate::from_bytes(&bytes)?;
         let before = self.state.clone();
-        self.state = before.follow(&certificate, &Pure)?;
+        self.state = before.follow(&certificate, &RustCrypto)?;
         self.certificates.push(bytes);
         self.stand(height, present).await?;
         let header = &certificate.header;

@@ -4,14 +4,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use interbot::Instant;
-use interbot::lab::draw::Story;
-use interbot::lab::replay::Replay;
+use interbot::sim::replay::Replay;
+use interbot::sim::timeline::Timeline;
 
-use crate::failure::Failed;
+use crate::failure::FailureFile;
 use crate::{DrawArgs, Outcome, replay};
 
 pub(crate) fn draw(args: &DrawArgs) -> Outcome {
-    let story = if args
+    let timeline = if args
         .file
         .extension()
         .is_some_and(|extension| extension == "json")
@@ -23,9 +23,9 @@ pub(crate) fn draw(args: &DrawArgs) -> Outcome {
     let at = |seconds: Option<f64>, or| {
         seconds.map_or(or, |seconds| Instant::from_nanos((seconds * 1e9) as u64))
     };
-    let story = match (args.from, args.to) {
-        (None, None) => story,
-        (from, to) => story.between(
+    let timeline = match (args.from, args.to) {
+        (None, None) => timeline,
+        (from, to) => timeline.between(
             at(from, Instant::ZERO),
             at(to, Instant::from_nanos(u64::MAX)),
         ),
@@ -37,19 +37,19 @@ pub(crate) fn draw(args: &DrawArgs) -> Outcome {
     write(
         &args.out,
         &if is_mermaid {
-            story.mermaid()
+            timeline.mermaid()
         } else {
-            story.html()
+            timeline.html()
         },
     )?;
     Ok(true)
 }
 
 /// From a little before the first step to a little after what failed; the maps show everything.
-fn failure(file: &Path, out: &Path) -> Result<Story, Box<dyn std::error::Error>> {
-    let failed = Failed::read(file)?;
-    let net = failed.play()?;
-    let (failures, net) = (net.failures, net.net);
+fn failure(file: &Path, out: &Path) -> Result<Timeline, Box<dyn std::error::Error>> {
+    let failure_file = FailureFile::read(file)?;
+    let net = failure_file.run()?;
+    let (failures, net) = (net.violations, net.net);
     if out.is_dir() {
         return Err(format!(
             "{} is a folder: name a file in it, such as {}",
@@ -59,24 +59,28 @@ fn failure(file: &Path, out: &Path) -> Result<Story, Box<dyn std::error::Error>>
         .into());
     }
     write(
-        &beside(out, "links.svg"),
+        &sibling_path(out, "links.svg"),
         &net.link_map("Who was linked with whom"),
     )?;
     write(
-        &beside(out, "spread.svg"),
+        &sibling_path(out, "spread.svg"),
         &net.convergence("How fast posts spread"),
     )?;
-    let story = net.story(&failed.text);
+    let timeline = net.timeline(&failure_file.message);
     let Some(failure) = failures.first() else {
-        return Ok(story);
+        return Ok(timeline);
     };
     // Times of a schedule begin when the bots had time to link up.
-    let first = failed.schedule.steps.first().map_or(0, |step| step.at_ms);
+    let first = failure_file
+        .schedule
+        .steps
+        .first()
+        .map_or(0, |step| step.at_ms);
     let from = Instant::from_millis(first + 15_000);
-    Ok(story.between(from.min(failure.at), failure.at + Duration::from_secs(5)))
+    Ok(timeline.between(from.min(failure.at), failure.at + Duration::from_secs(5)))
 }
 
-fn recording(file: &Path) -> Result<Story, Box<dyn std::error::Error>> {
+fn recording(file: &Path) -> Result<Timeline, Box<dyn std::error::Error>> {
     let mut replay = Replay::new(replay::read(file)?);
     let mut events = Vec::new();
     while let Some(step) = replay.step() {
@@ -85,11 +89,11 @@ fn recording(file: &Path) -> Result<Story, Box<dyn std::error::Error>> {
             eprintln!("{divergence}");
         }
     }
-    Ok(Story::from_trace(&file.display().to_string(), &events))
+    Ok(Timeline::from_trace(&file.display().to_string(), &events))
 }
 
 /// `out.html` and `links.svg` make `out-links.svg`.
-fn beside(out: &Path, name: &str) -> PathBuf {
+fn sibling_path(out: &Path, name: &str) -> PathBuf {
     let mut stem = out.file_stem().unwrap_or_default().to_os_string();
     stem.push("-");
     stem.push(name);

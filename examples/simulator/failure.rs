@@ -2,27 +2,27 @@
 
 use std::path::Path;
 
-use interbot::lab::{RunReport, Scenario, Schedule};
+use interbot::sim::{RunReport, Scenario, Schedule};
 use serde::{Deserialize, Serialize};
 
-use crate::reading::parse;
+use crate::json::parse;
 
 /// What `failure.json` holds.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Failed {
+pub(crate) struct FailureFile {
     /// What this is, and the version of its form.
     interbot_failure: u32,
     pub(crate) seed: u64,
     /// What did not hold, as it was told.
-    pub(crate) text: String,
+    pub(crate) message: String,
     pub(crate) schedule: Schedule,
     pub(crate) scenario: Scenario,
 }
 
 const VERSION: u32 = 1;
 
-impl Failed {
+impl FailureFile {
     pub(crate) fn new(
         scenario: &Scenario,
         seed: u64,
@@ -30,13 +30,13 @@ impl Failed {
     ) -> Result<Self, Box<dyn std::error::Error>> {
         let run = scenario.run_schedule(seed, &schedule, |_| {})?;
         let text = run
-            .failures
+            .violations
             .first()
             .map_or_else(|| "it held the second time".into(), ToString::to_string);
         Ok(Self {
             interbot_failure: VERSION,
             seed,
-            text,
+            message: text,
             schedule,
             scenario: scenario.clone(),
         })
@@ -45,54 +45,58 @@ impl Failed {
     pub(crate) fn read(file: &Path) -> Result<Self, String> {
         let text = std::fs::read_to_string(file)
             .map_err(|error| format!("{} cannot be read: {error}", file.display()))?;
-        let failed: Self = parse(&text).map_err(|error| format!("{}: {error}", file.display()))?;
-        if failed.interbot_failure != VERSION {
+        let failure_file: Self =
+            parse(&text).map_err(|error| format!("{}: {error}", file.display()))?;
+        if failure_file.interbot_failure != VERSION {
             return Err(format!(
                 "{}: `interbot_failure` is {}: this program reads version {VERSION}",
                 file.display(),
-                failed.interbot_failure
+                failure_file.interbot_failure
             ));
         }
-        Ok(failed)
+        Ok(failure_file)
     }
 
     /// Plays it again, with a log and recordings.
-    pub(crate) fn play(&self) -> Result<RunReport, Box<dyn std::error::Error>> {
+    pub(crate) fn run(&self) -> Result<RunReport, Box<dyn std::error::Error>> {
         std::panic::set_hook(Box::new(|_| {}));
         Ok(self
             .scenario
             .run_schedule(self.seed, &self.schedule, |net| {
-                net.keep_log();
-                net.keep_recordings();
+                net.enable_log();
+                net.enable_recording();
             })?)
     }
 }
 
 /// Makes the folder for failures, before anything is run for it.
-pub(crate) fn make_place(place: &Path) -> Result<(), String> {
-    std::fs::create_dir_all(place)
-        .map_err(|error| format!("{} cannot be made: {error}", place.display()))
+pub(crate) fn create_dir(dir: &Path) -> Result<(), String> {
+    std::fs::create_dir_all(dir)
+        .map_err(|error| format!("{} cannot be made: {error}", dir.display()))
 }
 
-pub(crate) fn keep(failed: &Failed, place: &Path) -> Result<(), Box<dyn std::error::Error>> {
-    let folder = place.join(format!("seed-{}", failed.seed));
-    std::fs::create_dir_all(&folder)?;
-    let file = folder.join("failure.json");
-    std::fs::write(&file, serde_json::to_string_pretty(failed)? + "\n")?;
-    let mut net = failed.play()?.net;
+pub(crate) fn save(
+    failure_file: &FailureFile,
+    dir: &Path,
+) -> Result<(), Box<dyn std::error::Error>> {
+    let seed_dir = dir.join(format!("seed-{}", failure_file.seed));
+    std::fs::create_dir_all(&seed_dir)?;
+    let file = seed_dir.join("failure.json");
+    std::fs::write(&file, serde_json::to_string_pretty(failure_file)? + "\n")?;
+    let mut net = failure_file.run()?.net;
     for bot in net.bots() {
         // Only a life that is over has a whole recording.
         net.crash(bot);
-        for (life, recording) in net.recordings(bot).into_iter().enumerate() {
+        for (incarnation, recording) in net.recordings(bot).into_iter().enumerate() {
             std::fs::write(
-                folder.join(format!("bot-{}-life-{}.tape", bot.place(), life + 1)),
+                seed_dir.join(format!("bot-{}-life-{}.tape", bot.index(), incarnation + 1)),
                 recording,
             )?;
         }
     }
     say!(
         "kept in {}, with a recording of each life of each bot",
-        folder.display()
+        seed_dir.display()
     );
     say!(
         "play it again: cargo run --release -p lab -- replay {}",

@@ -3,12 +3,12 @@
 //! `cargo run --release -p lab -- --help` tells how.
 
 macro_rules! say {
-    ($($text:tt)*) => { $crate::say(format_args!($($text)*)) };
+    ($($text:tt)*) => { $crate::print_line(format_args!($($text)*)) };
 }
 
 mod draw;
 mod failure;
-mod reading;
+mod json;
 mod replay;
 mod run;
 mod speed;
@@ -57,7 +57,7 @@ struct RunArgs {
     year: Option<u16>,
     /// The last of them lies about what all share.
     #[arg(long, requires = "year")]
-    liar: bool,
+    byzantine: bool,
     /// One seed.
     #[arg(long, default_value_t = 1, conflicts_with = "seeds")]
     seed: u64,
@@ -119,14 +119,14 @@ struct SoakArgs {
 }
 
 fn seeds(text: &str) -> Result<(u64, u64), String> {
-    let advice = || format!("`{text}` is no range of seeds: write `1..1000`");
-    let (from, to) = text.split_once("..").ok_or_else(advice)?;
+    let error = || format!("`{text}` is no range of seeds: write `1..1000`");
+    let (from, to) = text.split_once("..").ok_or_else(error)?;
     let (from, to) = (
-        from.parse().map_err(|_| advice())?,
-        to.parse().map_err(|_| advice())?,
+        from.parse().map_err(|_| error())?,
+        to.parse().map_err(|_| error())?,
     );
     if from > to {
-        Err(advice())
+        Err(error())
     } else {
         Ok((from, to))
     }
@@ -149,7 +149,7 @@ fn minutes(text: &str) -> Result<f64, String> {
 }
 
 /// A line on standard output; who reads it may stop at any time.
-fn say(line: std::fmt::Arguments<'_>) {
+fn print_line(line: std::fmt::Arguments<'_>) {
     if let Err(error) = writeln!(std::io::stdout(), "{line}") {
         if error.kind() != std::io::ErrorKind::BrokenPipe {
             eprintln!("error: standard output: {error}");
@@ -159,14 +159,14 @@ fn say(line: std::fmt::Arguments<'_>) {
 }
 
 fn main() -> ExitCode {
-    let done = match Cli::parse().command {
+    let result = match Cli::parse().command {
         Command::Run(args) => run::run(&args),
         Command::Soak(args) => run::soak(&args),
         Command::Replay(args) => replay::replay(&args),
         Command::Draw(args) => draw::draw(&args),
         Command::Speed { bots, posts } => speed::speed(bots as usize, posts),
     };
-    match done {
+    match result {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::from(1),
         Err(error) => {

@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use interbot::Instant;
-use interbot::lab::replay::{Replay, ReplayOutcome as Played};
-use interbot::tape::Recording;
+use interbot::recording::Recording;
+use interbot::sim::replay::{Replay, ReplayOutcome as Played};
 
-use crate::failure::Failed;
+use crate::failure::FailureFile;
 use crate::{Outcome, ReplayArgs};
 
 pub(crate) fn replay(args: &ReplayArgs) -> Outcome {
@@ -28,15 +28,15 @@ pub(crate) fn replay(args: &ReplayArgs) -> Outcome {
 
 /// Plays a failure again; good when it fails in the same way.
 fn failure(file: &Path) -> Outcome {
-    let failed = Failed::read(file)?;
-    let run = failed.play()?;
-    for failure in &run.failures {
+    let failure_file = FailureFile::read(file)?;
+    let run = failure_file.run()?;
+    for failure in &run.violations {
         say!("{failure}");
     }
     let same = run
-        .failures
+        .violations
         .first()
-        .is_some_and(|failure| failure.to_string() == failed.text);
+        .is_some_and(|failure| failure.to_string() == failure_file.message);
     say!(
         "{}",
         if same {
@@ -64,7 +64,7 @@ fn recording(args: &ReplayArgs) -> Outcome {
     if until.is_none() && !args.steps {
         let outcome = replay.run();
         say!("{outcome}");
-        return Ok(matches!(outcome, Played::Same { .. }));
+        return Ok(matches!(outcome, Played::Identical { .. }));
     }
     while replay
         .next_at()

@@ -7,11 +7,14 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
-use interbot::lab::{Check, Faults, Latency, Liar, Lie, Line, Posts, RunReport, Scenario, Shape};
+use interbot::sim::{
+    AdversarySpec, Attack, Faults, Invariant, Latency, PathConfig, PostWorkload, RunReport,
+    Scenario, SimTopology,
+};
 use serde_json::json;
 
-use crate::failure::{self, Failed};
-use crate::reading::parse;
+use crate::failure::{self, FailureFile};
+use crate::json::parse;
 use crate::{Outcome, RunArgs, SoakArgs};
 
 /// Reads a scenario; what is wrong in it is said with its place.
@@ -26,25 +29,25 @@ pub(crate) fn read(file: &Path) -> Result<Scenario, String> {
     Ok(scenario)
 }
 
-fn progress(most: u64, style: &str) -> ProgressBar {
+fn progress(len: u64, style: &str) -> ProgressBar {
     if !std::io::stderr().is_terminal() {
         return ProgressBar::hidden();
     }
-    ProgressBar::new(most).with_style(ProgressStyle::with_template(style).expect("a good template"))
+    ProgressBar::new(len).with_style(ProgressStyle::with_template(style).expect("a good template"))
 }
 
 /// Runs seeds on all cores until one fails; the first failing seed, or the last run.
 fn first_failure(
     scenario: &Scenario,
     (from, to): (u64, u64),
-    tell: impl Fn(u64, &RunReport) + Sync,
+    on_report: impl Fn(u64, &RunReport) + Sync,
 ) -> Result<Option<u64>, String> {
     let (next, stop) = (AtomicU64::new(from), AtomicBool::new(false));
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let (found, failures) = mpsc::channel();
     std::thread::scope(|scope| {
         for _ in 0..threads {
-            let (found, tell, next, stop) = (found.clone(), &tell, &next, &stop);
+            let (found, on_report, next, stop) = (found.clone(), &on_report, &next, &stop);
             scope.spawn(move || {
                 while !stop.load(Ordering::Relaxed) {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
@@ -53,8 +56,8 @@ fn first_failure(
                     }
                     match scenario.run(seed) {
                         Ok(run) => {
-                            tell(seed, &run);
-                            if !run.failures.is_empty() {
+                            on_report(seed, &run);
+                            if !run.violations.is_empty() {
                                 stop.store(true, Ordering::Relaxed);
                                 let _ = found.send(Ok(seed));
                             }
@@ -69,28 +72,28 @@ fn first_failure(
         }
     });
     drop(found);
-    let mut least = None;
+    let mut lowest = None;
     for failure in failures {
         let seed = failure?;
-        least = Some(least.map_or(seed, |least: u64| least.min(seed)));
+        lowest = Some(lowest.map_or(seed, |lowest: u64| lowest.min(seed)));
     }
-    Ok(least)
+    Ok(lowest)
 }
 
 pub(crate) fn run(args: &RunArgs) -> Outcome {
     let scenario = match (&args.scenario, args.year) {
         (Some(file), _) => read(file)?,
         (None, bots) => {
-            let year = Scenario::year_of_accidents(bots.unwrap_or(3).into());
-            if args.liar {
-                year.beside_a_liar()
+            let year = Scenario::soak(bots.unwrap_or(3).into());
+            if args.byzantine {
+                year.with_byzantine_member()
             } else {
                 year
             }
         }
     };
-    if let Some(place) = &args.record {
-        failure::make_place(place)?;
+    if let Some(dir) = &args.record {
+        failure::create_dir(dir)?;
     }
     // A panic in a machine is a finding, told with its seed like any other.
     std::panic::set_hook(Box::new(|_| {}));
@@ -99,84 +102,84 @@ pub(crate) fn run(args: &RunArgs) -> Outcome {
         seeds.1 - seeds.0 + 1,
         "{bar:30} {pos}/{len} seeds, {eta} left",
     );
-    let one = seeds.0 == seeds.1;
-    let failed = first_failure(&scenario, seeds, |seed, run| {
+    let single_seed = seeds.0 == seeds.1;
+    let failure_file = first_failure(&scenario, seeds, |seed, run| {
         bar.inc(1);
-        let figures = run.figures;
+        let stats = run.stats;
         if args.json {
-            let failures: Vec<String> = run.failures.iter().map(ToString::to_string).collect();
+            let failures: Vec<String> = run.violations.iter().map(ToString::to_string).collect();
             say!(
                 "{}",
-                json!({ "seed": seed, "failures": failures, "published": figures.published,
-                        "delivered": figures.delivered, "links": figures.links, "ends": figures.ends,
-                        "from_nothing": figures.from_nothing })
+                json!({ "seed": seed, "failures": failures, "published": stats.published,
+                        "delivered": stats.delivered, "links": stats.links_opened, "ends": stats.shutdowns,
+                        "from_nothing": stats.discarded_states })
             );
-        } else if one {
+        } else if single_seed {
             say!(
                 "seed {seed}: {} posts, {} copies delivered",
-                figures.published,
-                figures.delivered
+                stats.published,
+                stats.delivered
             );
             say!(
                 "{} link ends opened, {} crashes and stops",
-                figures.links,
-                figures.ends
+                stats.links_opened,
+                stats.shutdowns
             );
         }
     })?;
     bar.finish_and_clear();
-    match failed {
+    match failure_file {
         None => {
             if !args.json {
-                let checks: Vec<String> = scenario
-                    .checks
+                let invariants: Vec<String> = scenario
+                    .invariants
                     .iter()
-                    .map(|check| format!("{check:?}"))
+                    .map(|invariant| format!("{invariant:?}"))
                     .collect();
                 say!(
                     "seeds {}..{}: every check held: {}",
                     seeds.0,
                     seeds.1,
-                    checks.join(", ")
+                    invariants.join(", ")
                 );
             }
             Ok(true)
         }
         Some(seed) => {
-            tell_failure(&scenario, seed, args.record.as_deref())?;
+            report_failure(&scenario, seed, args.record.as_deref())?;
             Ok(false)
         }
     }
 }
 
 /// Makes a failure small, keeps it, and says how to go on.
-fn tell_failure(
+fn report_failure(
     scenario: &Scenario,
     seed: u64,
     record: Option<&Path>,
 ) -> Result<(), Box<dyn std::error::Error>> {
-    let whole = scenario.draw(seed);
-    let schedule = scenario.shrink(seed, &whole)?;
-    let failed = Failed::new(scenario, seed, schedule)?;
-    say!("seed {seed} failed: {}", failed.text);
+    let original = scenario.generate_schedule(seed);
+    let schedule = scenario.shrink(seed, &original)?;
+    let failure_file = FailureFile::new(scenario, seed, schedule)?;
+    say!("seed {seed} failed: {}", failure_file.message);
     say!(
         "the smallest schedule found, {} of {} steps:",
-        failed.schedule.steps.len(),
-        whole.steps.len()
+        failure_file.schedule.steps.len(),
+        original.steps.len()
     );
-    for step in &failed.schedule.steps {
+    for step in &failure_file.schedule.steps {
         say!("  {}", serde_json::to_string(step)?);
     }
-    if let Some(place) = record {
-        failure::keep(&failed, place)?;
+    if let Some(dir) = record {
+        failure::save(&failure_file, dir)?;
     }
     Ok(())
 }
 
 /// A small generator of its own, so that a seed says everything (splitmix64).
-struct Draw(u64);
+struct SplitMix64(u64);
 
-impl Draw {
+impl SplitMix64 {
     fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -192,27 +195,27 @@ impl Draw {
 
 /// A random community, with random faults and liars.
 fn random_scenario(seed: u64) -> Scenario {
-    let mut draw = Draw(seed);
-    let mut scenario = Scenario::new(2 + usize::try_from(draw.below(20)).unwrap_or(0));
+    let mut rng = SplitMix64(seed);
+    let mut scenario = Scenario::new(2 + usize::try_from(rng.below(20)).unwrap_or(0));
     let bots = scenario.bots as u64;
-    scenario.about = format!("drawn from seed {seed}");
-    scenario.shape = match draw.below(8) {
-        0 => Shape::Star,
-        1 => Shape::Chain,
-        2 => Shape::Ring,
-        3 | 4 => Shape::Hub,
-        5 => Shape::PeerToPeer,
-        _ => Shape::Tree {
-            children: 1 + usize::try_from(draw.below(4)).unwrap_or(0),
+    scenario.description = format!("drawn from seed {seed}");
+    scenario.topology = match rng.below(8) {
+        0 => SimTopology::Star,
+        1 => SimTopology::Chain,
+        2 => SimTopology::Ring,
+        3 | 4 => SimTopology::Hub,
+        5 => SimTopology::PeerToPeer,
+        _ => SimTopology::Tree {
+            children: 1 + usize::try_from(rng.below(4)).unwrap_or(0),
         },
     };
-    let latency = match draw.below(3) {
+    let latency = match rng.below(3) {
         0 => Latency::Fixed {
-            ms: 1 + draw.below(100),
+            ms: 1 + rng.below(100),
         },
-        1 => Latency::Between {
-            min_ms: draw.below(50),
-            max_ms: 50 + draw.below(400),
+        1 => Latency::Uniform {
+            min_ms: rng.below(50),
+            max_ms: 50 + rng.below(400),
         },
         _ => Latency::LongTail {
             ms: 10,
@@ -220,54 +223,59 @@ fn random_scenario(seed: u64) -> Scenario {
             one_in: 50,
         },
     };
-    scenario.line = Line {
+    scenario.path = PathConfig {
         latency,
-        ..Line::default()
+        ..PathConfig::default()
     };
-    scenario.disk_ms = draw.below(200);
-    scenario.posts = Some(Posts {
-        count: draw.count(60),
-        bytes: usize::try_from(draw.below(2_000)).unwrap_or(0),
+    scenario.disk_ms = rng.below(200);
+    scenario.posts = Some(PostWorkload {
+        count: rng.count(60),
+        bytes: usize::try_from(rng.below(2_000)).unwrap_or(0),
     });
     scenario.faults = Faults {
-        crashes: draw.count(8),
-        partitions: draw.count(3),
-        blocks: draw.count(3),
-        pauses: draw.count(3),
-        clock_jumps: draw.count(3),
-        drifts: draw.count(3),
-        rolling_restarts: draw.count(2),
-        one_way: draw.count(3),
-        breaks: draw.count(4),
+        crashes: rng.count(8),
+        partitions: rng.count(3),
+        blocks: rng.count(3),
+        pauses: rng.count(3),
+        clock_jumps: rng.count(3),
+        drifts: rng.count(3),
+        rolling_restarts: rng.count(2),
+        one_way_partitions: rng.count(3),
+        link_breaks: rng.count(4),
         ..Faults::default()
     };
-    let is_sociable = matches!(scenario.shape, Shape::Hub | Shape::PeerToPeer);
-    if is_sociable {
-        scenario.faults.deaths = u32::try_from(draw.below(bots)).unwrap_or(0);
-        scenario.faults.wrong_dates = draw.count(4);
-        scenario
-            .checks
-            .extend([Check::Known, Check::OneRoot, Check::FewLinks]);
+    let has_overlay = matches!(
+        scenario.topology,
+        SimTopology::Hub | SimTopology::PeerToPeer
+    );
+    if has_overlay {
+        scenario.faults.permanent_crashes = u32::try_from(rng.below(bots)).unwrap_or(0);
+        scenario.faults.clock_offsets = rng.count(4);
+        scenario.invariants.extend([
+            Invariant::HeadsConverge,
+            Invariant::SingleRoot,
+            Invariant::BoundedDegree,
+        ]);
     }
-    if draw.below(3) == 0 {
-        let lies = [
-            Lie::Equivocator,
-            Lie::Flooder {
+    if rng.below(3) == 0 {
+        let attacks = [
+            Attack::Equivocator,
+            Attack::Flooder {
                 posts_per_second: 20,
             },
-            Lie::Silent,
-            Lie::ClockLiar,
-            Lie::Replayer,
-            Lie::SlowLoris,
-            Lie::SelectiveForwarder { drops_one_in: 2 },
-            Lie::HeadForger,
-            Lie::WrongDate { days: 2 },
-            Lie::Sybil { links: 5 },
+            Attack::Silent,
+            Attack::FastClock,
+            Attack::Replayer,
+            Attack::SlowLoris,
+            Attack::SelectiveForwarder { drops_one_in: 2 },
+            Attack::HeadForger,
+            Attack::ClockOffset { days: 2 },
+            Attack::Sybil { links: 5 },
         ];
-        let lie = lies[usize::try_from(draw.below(lies.len() as u64)).unwrap_or(0)];
-        scenario.liars.push(Liar {
-            bot: usize::try_from(draw.below(bots)).unwrap_or(0),
-            lie,
+        let attack = attacks[usize::try_from(rng.below(attacks.len() as u64)).unwrap_or(0)];
+        scenario.adversaries.push(AdversarySpec {
+            bot: usize::try_from(rng.below(bots)).unwrap_or(0),
+            attack,
         });
     }
     // Clocks that jumped back must have time to catch up.
@@ -275,15 +283,18 @@ fn random_scenario(seed: u64) -> Scenario {
         scenario.settle_seconds = 3600;
     }
     // A replayer tells old news to bots that lost their records.
-    if !is_sociable && !matches!(scenario.shape, Shape::Ring) && scenario.liars.is_empty() {
-        scenario.checks.push(Check::InOrder);
+    if !has_overlay
+        && !matches!(scenario.topology, SimTopology::Ring)
+        && scenario.adversaries.is_empty()
+    {
+        scenario.invariants.push(Invariant::FifoOrder);
     }
     scenario
 }
 
 pub(crate) fn soak(args: &SoakArgs) -> Outcome {
     let given = args.scenario.as_deref().map(read).transpose()?;
-    failure::make_place(&args.record)?;
+    failure::create_dir(&args.record)?;
     std::panic::set_hook(Box::new(|_| {}));
     let first = match args.seed {
         Some(seed) => seed,
@@ -297,31 +308,31 @@ pub(crate) fn soak(args: &SoakArgs) -> Outcome {
         "soak from seed {first} on, for {} min; the same with --seed {first}",
         args.minutes
     );
-    let (start, span) = (
+    let (start, duration) = (
         Instant::now(),
         Duration::try_from_secs_f64(args.minutes * 60.0)?,
     );
-    let bar = progress(span.as_secs(), "{bar:30} {elapsed}/{len} s, {msg}");
-    let (mut seed, mut copies) = (first, 0);
-    while start.elapsed() < span {
+    let bar = progress(duration.as_secs(), "{bar:30} {elapsed}/{len} s, {msg}");
+    let (mut seed, mut deliveries) = (first, 0);
+    while start.elapsed() < duration {
         let scenario = given.clone().unwrap_or_else(|| random_scenario(seed));
         let run = scenario.run(seed)?;
-        copies += run.figures.delivered;
-        if !run.failures.is_empty() {
+        deliveries += run.stats.delivered;
+        if !run.violations.is_empty() {
             bar.finish_and_clear();
-            tell_failure(&scenario, seed, Some(&args.record))?;
+            report_failure(&scenario, seed, Some(&args.record))?;
             return Ok(false);
         }
         seed = seed.wrapping_add(1);
         bar.set_position(start.elapsed().as_secs());
         bar.set_message(format!(
-            "{} runs, {copies} copies delivered",
+            "{} runs, {deliveries} copies delivered",
             seed.wrapping_sub(first)
         ));
     }
     bar.finish_and_clear();
     say!(
-        "{} runs, seeds {first}..{}, {copies} copies delivered: every check held",
+        "{} runs, seeds {first}..{}, {deliveries} copies delivered: every check held",
         seed - first,
         seed.wrapping_sub(1)
     );

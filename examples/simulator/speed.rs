@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use interbot::lab::{BotRef, Latency, Line, Network, ToyCrypto};
+use interbot::sim::{BotRef, InsecureCrypto, Latency, Network, PathConfig};
 use interbot::{CommunityId, Config};
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::Outcome;
 
-fn cpu() -> Duration {
+fn cpu_time() -> Duration {
     let now = clock_gettime(ClockId::ThreadCPUTime);
     Duration::new(
         now.tv_sec.unsigned_abs(),
@@ -17,24 +17,27 @@ fn cpu() -> Duration {
 }
 
 /// A tree of idle bots in which nothing was said yet.
-fn tree(bots: usize) -> Network {
+fn idle_tree(bots: usize) -> Network {
     let mut net = Network::new(1);
-    net.run_fast();
-    net.keep_no_events();
-    net.set_crypto(ToyCrypto);
-    net.set_line(Line {
-        latency: Latency::Between {
+    net.enable_fast_mode();
+    net.disable_event_history();
+    net.set_crypto(InsecureCrypto);
+    net.set_default_path(PathConfig {
+        latency: Latency::Uniform {
             min_ms: 10,
             max_ms: 100,
         },
-        ..Line::default()
+        ..PathConfig::default()
     });
-    let ids = (0..bots).map(|at| Network::identity_of(at).id());
-    let config = Config::new(CommunityId::from_name("lab"), ids, Network::DATE);
-    for at in 0..bots {
-        net.add(config.clone());
-        if at > 0 {
-            net.dial(BotRef::at(at), BotRef::at((at - 1) / 4));
+    let ids = (0..bots).map(|index| Network::identity_of(index).id());
+    let config = Config::new(CommunityId::from_name("lab"), ids, Network::START_TIME);
+    for index in 0..bots {
+        net.add_bot(config.clone());
+        if index > 0 {
+            net.dial(
+                BotRef::from_index(index),
+                BotRef::from_index((index - 1) / 4),
+            );
         }
     }
     net.run_for(Duration::from_secs(60));
@@ -43,23 +46,26 @@ fn tree(bots: usize) -> Network {
 
 pub(crate) fn speed(bots: usize, posts: u32) -> Outcome {
     let mut net = None;
-    let memory = allocation_counter::measure(|| net = Some(tree(bots)));
+    let memory = allocation_counter::measure(|| net = Some(idle_tree(bots)));
     let mut net = net.ok_or("no network")?;
-    let idle = cpu();
+    let idle = cpu_time();
     net.run_for(Duration::from_secs(60));
-    let idle = cpu() - idle;
-    let busy = cpu();
+    let idle = cpu_time() - idle;
+    let busy = cpu_time();
     let mut random = 1u64;
     for n in 0..posts {
         random = random
             .wrapping_mul(6_364_136_223_846_793_005)
             .wrapping_add(1_442_695_040_888_963_407);
-        let bot = BotRef::at(usize::try_from((random >> 33) % bots as u64)?);
+        let bot = BotRef::from_index(usize::try_from((random >> 33) % bots as u64)?);
         net.publish(bot, &[u8::try_from(n % 256)?; 200])?;
         net.run_for(Duration::from_secs(4));
     }
-    let busy = cpu() - busy;
-    let delivered: u64 = net.bots().map(|bot| net.node(bot).stats().live.posts).sum();
+    let busy = cpu_time() - busy;
+    let delivered: u64 = net
+        .bots()
+        .map(|bot| net.node(bot).stats().broadcast.posts)
+        .sum();
     let expected = u64::from(posts) * (bots as u64 - 1);
     say!(
         "{bots} bots in a tree of four, {posts} posts of 200 bytes, 10 to 100 ms, one every 4 s, toy crypto, one thread"

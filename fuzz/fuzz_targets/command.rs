@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Bytes, BytesMut};
 use interbot::protocol::commands::{
-    CallId, CommandAction, CommandMessage, Commands, Outcome, Pass, RunId, Target, Which, Who,
-    Words,
+    CallId, CallTarget, CommandAction, CommandMessage, CommandScope, Commands, Cookie,
+    HandlerResult, InvocationId, Principal, ShortText,
 };
-use interbot::{BotId, CommandEvent, CommandName, Identity, Instant, Now, Request, UnixMillis};
+use interbot::{BotId, CallRequest, CommandEvent, CommandName, Identity, Instant, Now, UnixMillis};
 use libfuzzer_sys::fuzz_target;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 
@@ -27,12 +27,12 @@ struct Scene {
     members: [BotId; 4],
     now: Now,
     disk: BTreeMap<Bytes, Bytes>,
-    begun: BTreeSet<RunId>,
+    begun: BTreeSet<InvocationId>,
     /// Those that did not end at once.
-    open: Vec<RunId>,
+    open: Vec<InvocationId>,
     /// What the bot called, and the last pass that it gave.
     called: Vec<CallId>,
-    pass: Option<Pass>,
+    pass: Option<Cookie>,
     starts: u8,
 }
 
@@ -49,11 +49,11 @@ impl Scene {
         self.bot = bot;
         self.bot.set_members(self.now, self.members);
         let say = CommandName::new("say").expect("a good name");
-        self.bot.offer(say.clone(), "says it");
-        self.bot.allow(Who::Everybody, Which::All);
+        self.bot.register_command(say.clone(), "says it");
+        self.bot.grant(Principal::AnyMember, CommandScope::All);
         self.members[1..]
             .iter()
-            .for_each(|member| self.bot.set_offers_of(*member, [say.clone()]));
+            .for_each(|member| self.bot.set_remote_commands(*member, [say.clone()]));
     }
 
     /// Does all that the bot asks; every other run ends at once.
@@ -63,7 +63,7 @@ impl Scene {
                 CommandAction::Send { to, message } => {
                     match &message {
                         CommandMessage::Call(call) => self.called.push(call.id),
-                        CommandMessage::Ready { pass, .. } => self.pass = Some(*pass),
+                        CommandMessage::Ready { cookie: pass, .. } => self.pass = Some(*pass),
                         _ => {}
                     }
                     assert_ne!(to, Some(self.members[0]), "it writes to itself");
@@ -80,13 +80,13 @@ impl Scene {
                     } else {
                         self.disk.insert(key, value)
                     };
-                    self.bot.persisted(self.now, write);
+                    self.bot.handle_persisted(self.now, write);
                 }
-                CommandAction::Notify(CommandEvent::Run(run)) => {
+                CommandAction::Notify(CommandEvent::Invocation(run)) => {
                     assert!(self.begun.insert(run.id), "it begins twice");
                     if run.id.call.0[0] % 2 == 0 {
                         self.bot
-                            .finish(self.now, &run.id, Outcome::Done(run.arguments))
+                            .respond(self.now, &run.id, HandlerResult::Done(run.arguments))
                             .expect("it runs");
                     } else {
                         self.open.push(run.id);
@@ -101,14 +101,14 @@ impl Scene {
     /// Puts what no fuzzer guesses into every second message: the name of a call, or a pass.
     fn help(&self, message: &mut CommandMessage) {
         match message {
-            CommandMessage::Ready { call, .. } | CommandMessage::Answer { call, .. }
+            CommandMessage::Ready { call, .. } | CommandMessage::Status { call, .. }
                 if call.0[0] % 2 == 1 =>
             {
                 let which = usize::from(call.0[1]) % self.called.len().max(1);
                 *call = self.called.get(which).copied().unwrap_or(*call);
             }
-            CommandMessage::Call(call) if call.pass.is_some_and(|pass| pass.0[0] % 2 == 1) => {
-                call.pass = self.pass
+            CommandMessage::Call(call) if call.cookie.is_some_and(|pass| pass.0[0] % 2 == 1) => {
+                call.cookie = self.pass
             }
             _ => {}
         }
@@ -123,21 +123,25 @@ impl Scene {
         else {
             return;
         };
-        let words = Words::new("no");
+        let words = ShortText::new("no");
         let _ = self
             .bot
-            .finish(self.now, &run, Outcome::Failed(words.clone()));
+            .respond(self.now, &run, HandlerResult::Failed(words.clone()));
         assert!(
             self.bot
-                .finish(self.now, &run, Outcome::Failed(words))
+                .respond(self.now, &run, HandlerResult::Failed(words))
                 .is_err(),
             "it ends twice"
         );
     }
 
     fn call(&mut self, how: u8) {
-        let target = [Target::All, Target::Any, Target::One(self.members[1])][usize::from(how % 3)];
-        let request = Request::new(
+        let target = [
+            CallTarget::All,
+            CallTarget::Any,
+            CallTarget::One(self.members[1]),
+        ][usize::from(how % 3)];
+        let request = CallRequest::new(
             target,
             CommandName::new("say").expect("a good name"),
             &[0xf6][..],
@@ -193,7 +197,7 @@ fuzz_target!(|input: &[u8]| {
                 let ms = (number as u64).pow(2);
                 scene.now.instant = scene.now.instant + core::time::Duration::from_millis(ms);
                 scene.now.wall.0 += ms;
-                scene.bot.handle_tick(scene.now);
+                scene.bot.handle_timeout(scene.now);
             }
             // A clock that was wrong.
             5 => scene.now.wall.0 = WALL + (number as u64) * 10_000,

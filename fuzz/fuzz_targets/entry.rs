@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use interbot::crypto::{Aead, Crypto, Ephemeral, Pure, Signer, Suite};
-use interbot::protocol::data::store::{Store, StoreAction, Verdict};
-use interbot::protocol::data::{EntryHeader, Members, Quota, Rule, Value};
+use interbot::crypto::{Aead, CipherSuite, CryptoProvider, Ephemeral, RustCrypto, Signer};
+use interbot::protocol::data::store::{EntryStore, MergeOutcome, StoreAction};
+use interbot::protocol::data::{Members, MergePolicy, Quota, SignedEntry, Value};
 use interbot::{BotId, CommunityId, Identity, Namespaces, UnixMillis};
 use libfuzzer_sys::fuzz_target;
 use zeroize::Zeroizing;
@@ -17,30 +17,30 @@ const NOW: UnixMillis = UnixMillis(1_760_000_000_000);
 #[derive(Debug)]
 struct Believer;
 
-impl Crypto for Believer {
+impl CryptoProvider for Believer {
     fn ephemeral(&self, secret: Zeroizing<[u8; 32]>) -> Box<dyn Ephemeral> {
-        Pure.ephemeral(secret)
+        RustCrypto.ephemeral(secret)
     }
 
     fn signer(&self, seed: &[u8; 32]) -> Box<dyn Signer> {
-        Pure.signer(seed)
+        RustCrypto.signer(seed)
     }
 
     fn verify(&self, _: &[u8; 32], _: &[u8], _: &[u8; 64]) -> bool {
         true
     }
 
-    fn aead(&self, suite: Suite, key: &[u8; 32]) -> Box<dyn Aead> {
-        Pure.aead(suite, key)
+    fn aead(&self, suite: CipherSuite, key: &[u8; 32]) -> Box<dyn Aead> {
+        RustCrypto.aead(suite, key)
     }
 }
 
 /// The header by the book, from what was read of it.
-fn written(header: &EntryHeader) -> Vec<u8> {
+fn written(header: &SignedEntry) -> Vec<u8> {
     let value = header.value();
     let flags = match &value {
-        Some(Value::Outside { .. }) => 0,
-        Some(Value::Inside(_)) => 2,
+        Some(Value::Blob { .. }) => 0,
+        Some(Value::Inline(_)) => 2,
         None => 1,
     };
     let mut out = vec![flags];
@@ -53,11 +53,11 @@ fn written(header: &EntryHeader) -> Vec<u8> {
         out.extend(name.as_bytes());
     }
     match value {
-        Some(Value::Inside(bytes)) => {
+        Some(Value::Inline(bytes)) => {
             out.push(bytes.len() as u8);
             out.extend(bytes);
         }
-        Some(Value::Outside { length, hash }) => {
+        Some(Value::Blob { length, hash }) => {
             out.extend(length.to_be_bytes());
             out.extend(hash.0);
         }
@@ -66,19 +66,19 @@ fn written(header: &EntryHeader) -> Vec<u8> {
     out
 }
 
-fn one(bytes: &[u8]) -> Option<EntryHeader> {
-    let header = EntryHeader::read(Bytes::copy_from_slice(bytes)).ok()?;
+fn one(bytes: &[u8]) -> Option<SignedEntry> {
+    let header = SignedEntry::decode(Bytes::copy_from_slice(bytes)).ok()?;
     assert_eq!(
         written(&header),
         bytes[..bytes.len() - 64],
         "one encoding for each value"
     );
-    let _ = header.is_genuine(&CommunityId::from_name("fuzz"), &Pure);
+    let _ = header.verify(&CommunityId::from_name("fuzz"), &RustCrypto);
     Some(header)
 }
 
 /// A flag, a length and a header, again and again.
-fn many(mut bytes: &[u8]) -> Vec<EntryHeader> {
+fn many(mut bytes: &[u8]) -> Vec<SignedEntry> {
     let mut headers = Vec::new();
     while let Some(([high, low], rest)) = bytes.split_first_chunk() {
         let length = usize::from(u16::from_be_bytes([*high, *low])).min(rest.len());
@@ -94,30 +94,30 @@ fn namespaces() -> Namespaces {
         bytes: 100,
         writes_per_hour: 10,
     };
-    let all = Namespaces::default().declare("notes", Rule::Own, budget);
-    let all = all.and_then(|all| all.declare("topics", Rule::Shared, budget));
-    all.and_then(|all| all.declare("bans", Rule::Threshold(2), budget))
+    let all = Namespaces::default().declare("notes", MergePolicy::PerAuthor, budget);
+    let all = all.and_then(|all| all.declare("topics", MergePolicy::LastWriterWins, budget));
+    all.and_then(|all| all.declare("bans", MergePolicy::Threshold(2), budget))
         .expect("good names")
 }
 
 /// What a store comes to, with its records.
 fn filled<'a>(
     members: &Members,
-    headers: impl Iterator<Item = &'a EntryHeader>,
-) -> (Store, Vec<(Bytes, Bytes)>) {
+    headers: impl Iterator<Item = &'a SignedEntry>,
+) -> (EntryStore, Vec<(Bytes, Bytes)>) {
     let (me, community) = (Identity::from_seed([1; 32]), CommunityId::from_name("fuzz"));
-    let mut store = Store::new(Arc::new(Believer), &me, community, namespaces());
+    let mut store = EntryStore::new(Arc::new(Believer), &me, community, namespaces());
     store.set_members(members.clone());
     let (mut records, mut held) = (Vec::new(), 0);
     for header in headers {
         match store.merge(NOW, header) {
-            Verdict::New => held += 1,
-            Verdict::Replaced
-            | Verdict::Known
-            | Verdict::Older
-            | Verdict::Parked
-            | Verdict::Refused
-            | Verdict::Forged => {}
+            MergeOutcome::New => held += 1,
+            MergeOutcome::Replaced
+            | MergeOutcome::Duplicate
+            | MergeOutcome::Superseded
+            | MergeOutcome::Deferred
+            | MergeOutcome::Rejected
+            | MergeOutcome::InvalidSignature => {}
         }
         assert!(store.len() <= held);
         while let Some(action) = store.poll() {
@@ -146,7 +146,7 @@ fuzz_target!(|data: &[u8]| {
     }
     let headers = many(bytes);
     // Everybody is a member but the last author, who was one until a while ago.
-    let authors: Vec<BotId> = headers.iter().map(EntryHeader::author).collect();
+    let authors: Vec<BotId> = headers.iter().map(SignedEntry::author).collect();
     let Some(last) = authors.last() else { return };
     let current = authors.iter().filter(|author| *author != last).copied();
     let members = Members::new(current).with_former(*last, UnixMillis(NOW.0 / 2));
@@ -155,6 +155,6 @@ fuzz_target!(|data: &[u8]| {
     assert_eq!(store.root(), backwards.root(), "the order does not matter");
     let (me, community) = (Identity::from_seed([1; 32]), CommunityId::from_name("fuzz"));
     let (mut again, damaged) =
-        Store::restore(Arc::new(Believer), &me, community, namespaces(), records);
+        EntryStore::restore(Arc::new(Believer), &me, community, namespaces(), records);
     assert_eq!((again.root(), damaged), (store.root(), Vec::new()));
 });

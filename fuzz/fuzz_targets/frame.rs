@@ -42,7 +42,7 @@ const KINDS: [FrameKind; 5] = [
     FrameKind::Connect,
     FrameKind::ConnectAck,
     FrameKind::Ack,
-    FrameKind::ClearKo,
+    FrameKind::CleartextKo,
     FrameKind::Record,
 ];
 
@@ -155,14 +155,14 @@ fn read<'a>(pieces: impl Iterator<Item = &'a [u8]>, limits: u8, keep: bool) -> R
                     return read;
                 }
             }
-            assert_eq!(reader.held_bytes(), 0);
+            assert_eq!(reader.buffered_bytes(), 0);
         }
-        assert!(reader.held_bytes() <= HEADER_LEN + FrameKind::Record.max_body());
+        assert!(reader.buffered_bytes() <= HEADER_LEN + FrameKind::Record.max_body());
     }
     for (kept, (_, _, body)) in kept.iter().zip(&read.frames) {
         assert_eq!(kept, body, "what was taken out does not change");
     }
-    read.held = reader.held_bytes();
+    read.held = reader.buffered_bytes();
     read
 }
 
@@ -179,15 +179,15 @@ fn expected(mut bytes: &[u8], limits: u8) -> Read {
             header[4],
         );
         let Some(kind) = KINDS.into_iter().find(|kind| *kind as u8 == number) else {
-            read.error = Some(FrameError::Kind(number));
+            read.error = Some(FrameError::UnexpectedKind(number));
             return read;
         };
         let Some(most) = limit(limits, kind).map(|most| most.min(kind.max_body())) else {
-            read.error = Some(FrameError::Kind(number));
+            read.error = Some(FrameError::UnexpectedKind(number));
             return read;
         };
         if length == 0 || length as usize > most + 1 {
-            read.error = Some(FrameError::Length {
+            read.error = Some(FrameError::InvalidLength {
                 kind: number,
                 length,
             });

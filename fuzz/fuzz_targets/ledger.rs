@@ -2,7 +2,7 @@
 #![no_main]
 
 use bytes::{Bytes, BytesMut};
-use interbot::crypto::Pure;
+use interbot::crypto::RustCrypto;
 use interbot::protocol::join::Token;
 use interbot::protocol::ledger::{
     Application, Ask, Certificate, HeaderId, Height, LedgerMessage, Listing, Place, Proof, Rules,
@@ -47,14 +47,14 @@ fuzz_target!(|data: &[u8]| {
     let shared = Bytes::copy_from_slice(bytes);
     let again = match kind % 10 {
         0 => Statement::read(&community, shared).ok().map(|statement| {
-            let _ = statement.is_genuine(&community, &Pure);
+            let _ = statement.is_genuine(&community, &RustCrypto);
             statement.bytes().to_vec()
         }),
         1 => Certificate::from_bytes(bytes)
             .ok()
             .map(|certificate| certificate.to_bytes()),
         2 => Ask::from_bytes(bytes).ok().map(|ask| ask.to_bytes()),
-        3 => Genesis::from_bytes(bytes, &Pure)
+        3 => Genesis::from_bytes(bytes, &RustCrypto)
             .ok()
             .map(|genesis| genesis.to_bytes()),
         4 => Application::from_bytes(bytes)

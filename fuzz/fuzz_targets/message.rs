@@ -3,10 +3,10 @@
 
 use bytes::{Bytes, BytesMut};
 use ciborium::Value;
+use interbot::protocol::broadcast::{Envelope, PlumtreeMessage, Post};
 use interbot::protocol::commands::CommandMessage;
 use interbot::protocol::heads::HeadMessage;
-use interbot::protocol::live::{Letter, Post, SpreadMessage};
-use interbot::protocol::neighbours::NeighbourMessage;
+use interbot::protocol::overlay::OverlayMessage;
 use interbot::wire::{CborError, CborReader, CborWriter};
 use libfuzzer_sys::fuzz_target;
 
@@ -16,16 +16,16 @@ const DEPTH: usize = 64;
 fn item(reader: &mut CborReader<'_>, depth: usize) -> Result<Value, CborError> {
     let at = *reader;
     match reader.uint() {
-        Err(CborError::Type) => *reader = at,
+        Err(CborError::TypeMismatch) => *reader = at,
         other => return other.map(Value::from),
     }
     match reader.bytes() {
-        Err(CborError::Type) => *reader = at,
+        Err(CborError::TypeMismatch) => *reader = at,
         other => return other.map(|bytes| Value::Bytes(bytes.to_vec())),
     }
     let count = reader.array()?;
     if depth == 0 {
-        return Err(CborError::Range);
+        return Err(CborError::OutOfRange);
     }
     // Not collected, which would trust the count.
     let mut items = Vec::new();
@@ -95,11 +95,11 @@ fuzz_target!(|bytes: &[u8]| {
         decoded.encode(&mut out);
         kinds += 1;
     }
-    if let Ok(decoded) = SpreadMessage::decode(&message) {
+    if let Ok(decoded) = PlumtreeMessage::decode(&message) {
         decoded.encode(&mut out);
         kinds += 1;
     }
-    if let Ok(decoded) = NeighbourMessage::decode(&message) {
+    if let Ok(decoded) = OverlayMessage::decode(&message) {
         decoded.encode(&mut out);
         kinds += 1;
     }
@@ -107,7 +107,7 @@ fuzz_target!(|bytes: &[u8]| {
         decoded.encode(&mut out);
         kinds += 1;
     }
-    if let Ok(letter) = Letter::decode(&message) {
+    if let Ok(letter) = Envelope::decode(&message) {
         out.extend_from_slice(letter.message());
         kinds += 1;
     }

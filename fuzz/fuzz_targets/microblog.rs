@@ -57,7 +57,7 @@ impl Scene {
                 BlogAction::Notify(BlogEvent::Post { hash, .. }) => {
                     assert!(self.told.insert(hash), "{hash} is told twice");
                 }
-                BlogAction::Keep { .. } | BlogAction::Notify(_) => {}
+                BlogAction::Persist { .. } | BlogAction::Notify(_) => {}
             }
         }
     }
@@ -176,7 +176,7 @@ fuzz_target!(|input: &[u8]| {
                 let ms = u64::from(number).pow(2) * 60;
                 scene.now.instant = scene.now.instant + Duration::from_millis(ms);
                 scene.now.wall.0 += ms;
-                scene.blog.handle_tick(scene.now);
+                scene.blog.handle_timeout(scene.now);
             }
             _ => {
                 // The right id, and anything else.

@@ -3,10 +3,11 @@
 #![no_main]
 
 use interbot::Event;
-use interbot::lab::{
-    Act, BotRef, FaultPoint, Liar, Lie, RunReport, Scenario, Schedule, Shape, TimedAct,
+use interbot::protocol::broadcast::MAX_POST_BODY;
+use interbot::sim::{
+    AdversarySpec, Attack, BotRef, FaultPoint, RunReport, Scenario, Schedule, ScheduleStep,
+    SimTopology, TimedStep,
 };
-use interbot::protocol::live::MAX_POST_BODY;
 use interbot_fuzz::model::{BOTS, Handed, Model};
 use libfuzzer_sys::fuzz_target;
 
@@ -14,12 +15,12 @@ const MOST_STEPS: usize = 40;
 /// Bytes of a step: its time, what is done and to whom, and how much of it.
 const STEP: usize = 6;
 
-fn step(bytes: [u8; STEP], far_ms: u64) -> TimedAct {
+fn step(bytes: [u8; STEP], far_ms: u64) -> TimedStep {
     let [time @ .., kind, bot, more, less] = bytes;
     let (bot, amount) = (usize::from(bot) % BOTS, u16::from_be_bytes([more, less]));
     let act = match kind % 16 {
         // Small ones mostly, and the largest.
-        0..6 => Act::Publish {
+        0..6 => ScheduleStep::Publish {
             bot,
             bytes: (usize::from(more) * usize::from(more)).min(MAX_POST_BODY),
         },
@@ -28,40 +29,40 @@ fn step(bytes: [u8; STEP], far_ms: u64) -> TimedAct {
                 FaultPoint::Now,
                 FaultPoint::BeforePersist,
                 FaultPoint::AfterPersist,
-                FaultPoint::TornRecord,
+                FaultPoint::TornWrite,
             ];
-            Act::Crash {
+            ScheduleStep::Crash {
                 bot,
                 point: points[usize::from(more) % 4],
             }
         }
-        7..9 => Act::Restart { bot },
-        9 => Act::Stop { bot },
-        10 => Act::Partition {
+        7..9 => ScheduleStep::Restart { bot },
+        9 => ScheduleStep::Stop { bot },
+        10 => ScheduleStep::Partition {
             partitions: vec![(0..BOTS).filter(|bot| more >> bot & 1 == 1).collect()],
         },
         // Never to itself.
-        11 => Act::Block {
+        11 => ScheduleStep::Block {
             from: bot,
             to: (bot + 1 + usize::from(more) % (BOTS - 1)) % BOTS,
         },
-        12 => Act::Heal,
-        13 => Act::Pause {
+        12 => ScheduleStep::Heal,
+        13 => ScheduleStep::Pause {
             bot,
             ms: u64::from(amount),
         },
-        14 => Act::JumpClock {
+        14 => ScheduleStep::JumpClock {
             bot,
             ms: i64::from(amount.cast_signed()) * 4,
         },
-        _ => Act::Drift {
+        _ => ScheduleStep::SetDrift {
             bot,
             ppm: i32::from(amount.cast_signed()) * 3,
         },
     };
-    TimedAct {
+    TimedStep {
         at_ms: at_ms(u16::from_be_bytes(time), far_ms),
-        act,
+        step: act,
     }
 }
 
@@ -81,7 +82,7 @@ fn handed(run: &RunReport, bot: BotRef) -> Vec<Handed> {
             .bots()
             .find(|bot| run.net.id(*bot) == id)
             .expect("a bot of the network")
-            .place()
+            .index()
     };
     let posts = run
         .net
@@ -90,7 +91,7 @@ fn handed(run: &RunReport, bot: BotRef) -> Vec<Handed> {
         .filter_map(|(at, event)| match event {
             Event::Post { post, .. } => Some(Handed {
                 at: at.since(run.started),
-                author: author(post.id().origin),
+                author: author(post.id().author),
                 body: post.body().to_vec(),
             }),
             _ => None,
@@ -104,15 +105,21 @@ fuzz_target!(|data: &[u8]| {
     };
     let mut scenario = Scenario::new(BOTS);
     scenario.posts = None;
-    scenario.shape = [Shape::Star, Shape::Chain, Shape::Ring][usize::from(*shape) % 3];
+    scenario.topology =
+        [SimTopology::Star, SimTopology::Chain, SimTopology::Ring][usize::from(*shape) % 3];
     // Clocks that were set back by all steps together have caught up by then.
     (scenario.seconds, scenario.settle_seconds) = (60, 7_200);
     let mut far_ms = 50;
-    let lies = [Lie::Equivocator, Lie::Replayer, Lie::Silent, Lie::ClockLiar];
+    let lies = [
+        Attack::Equivocator,
+        Attack::Replayer,
+        Attack::Silent,
+        Attack::FastClock,
+    ];
     if let Some(lie) = lies.get(usize::from(liar / BOTS as u8) % 8) {
-        scenario.liars.push(Liar {
+        scenario.adversaries.push(AdversarySpec {
             bot: usize::from(*liar) % BOTS,
-            lie: *lie,
+            attack: *lie,
         });
         // A liar that never rests makes each second of it dear.
         (scenario.settle_seconds, far_ms) = (150, 1);
@@ -123,8 +130,9 @@ fuzz_target!(|data: &[u8]| {
         .iter()
         .take(MOST_STEPS)
         .map(|bytes| step(*bytes, far_ms));
-    let steps = steps
-        .filter(|step| scenario.liars.is_empty() || !matches!(step.act, Act::JumpClock { .. }));
+    let steps = steps.filter(|step| {
+        scenario.adversaries.is_empty() || !matches!(step.step, ScheduleStep::JumpClock { .. })
+    });
     let mut schedule = Schedule {
         steps: steps.collect(),
     };
@@ -133,10 +141,14 @@ fuzz_target!(|data: &[u8]| {
     let run = scenario
         .run_schedule(seed, &schedule, |_| {})
         .expect("a good schedule");
-    assert!(run.failures.is_empty(), "{:?}\n{schedule:#?}", run.failures);
+    assert!(
+        run.violations.is_empty(),
+        "{:?}\n{schedule:#?}",
+        run.violations
+    );
     let model = Model::new(&scenario, &schedule);
-    for bot in run.net.bots().filter(|bot| run.net.lie(*bot).is_none()) {
-        let complaints = model.complaints(bot.place(), &handed(&run, bot));
+    for bot in run.net.bots().filter(|bot| run.net.attack(*bot).is_none()) {
+        let complaints = model.complaints(bot.index(), &handed(&run, bot));
         assert!(complaints.is_empty(), "{complaints:#?}\n{schedule:#?}");
     }
 });

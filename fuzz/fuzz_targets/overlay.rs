@@ -10,11 +10,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use interbot::crypto::{Aead, Crypto, Ephemeral, Pure, Signer, Suite};
+use interbot::crypto::{Aead, CipherSuite, CryptoProvider, Ephemeral, RustCrypto, Signer};
+use interbot::protocol::broadcast::{
+    Envelope, MessageId, Plumtree, PlumtreeAction, PlumtreeMessage,
+};
 use interbot::protocol::heads::{Epoch, HeadAction, HeadMessage, HeadVersion, Heads};
-use interbot::protocol::live::{Letter, LiveName, Spread, SpreadAction, SpreadMessage};
-use interbot::protocol::neighbours::{NeighbourAction, NeighbourMessage, Neighbours};
-use interbot::{BotId, CommunityId, Identity, Instant, LinkId, NeighbourConfig, Now, UnixMillis};
+use interbot::protocol::overlay::{Overlay, OverlayAction, OverlayMessage};
+use interbot::{BotId, CommunityId, Identity, Instant, LinkId, Now, OverlayConfig, UnixMillis};
 use libfuzzer_sys::fuzz_target;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 
@@ -37,9 +39,9 @@ impl Signer for Scribble {
     }
 }
 
-impl Crypto for Believer {
+impl CryptoProvider for Believer {
     fn ephemeral(&self, secret: zeroize::Zeroizing<[u8; 32]>) -> Box<dyn Ephemeral> {
-        Pure.ephemeral(secret)
+        RustCrypto.ephemeral(secret)
     }
     fn signer(&self, _: &[u8; 32]) -> Box<dyn Signer> {
         Box::new(Scribble)
@@ -47,8 +49,8 @@ impl Crypto for Believer {
     fn verify(&self, _: &[u8; 32], _: &[u8], signature: &[u8; 64]) -> bool {
         signature[0].is_multiple_of(2)
     }
-    fn aead(&self, suite: Suite, key: &[u8; 32]) -> Box<dyn Aead> {
-        Pure.aead(suite, key)
+    fn aead(&self, suite: CipherSuite, key: &[u8; 32]) -> Box<dyn Aead> {
+        RustCrypto.aead(suite, key)
     }
 }
 
@@ -59,12 +61,12 @@ fn community() -> CommunityId {
 struct Scene {
     now: Now,
     heads: Heads,
-    spread: Spread,
-    neighbours: Neighbours,
+    spread: Plumtree,
+    neighbours: Overlay,
     links: BTreeMap<LinkId, usize>,
     newest: BTreeMap<BotId, HeadVersion>,
     /// Live messages that were here.
-    live: BTreeSet<LiveName>,
+    live: BTreeSet<MessageId>,
     said: usize,
 }
 
@@ -84,64 +86,70 @@ impl Scene {
                         self.said += out.split().len();
                     }
                 }
-                HeadAction::Persist { write, .. } => self.heads.persisted(self.now, write),
-                HeadAction::Notify(_) | HeadAction::Differs(_) => {}
+                HeadAction::Persist { write, .. } => self.heads.handle_persisted(self.now, write),
+                HeadAction::Notify(_) | HeadAction::DigestMismatch(_) => {}
             }
         }
         loop {
             if let Some(action) = self.spread.poll() {
                 match action {
-                    SpreadAction::Pass { bytes, .. } => self.said += bytes.len(),
-                    SpreadAction::Send { message, .. } => {
+                    PlumtreeAction::Forward { bytes, .. } => self.said += bytes.len(),
+                    PlumtreeAction::Send { message, .. } => {
                         message.encode(&mut out);
                         assert_eq!(
-                            SpreadMessage::decode(&out),
+                            PlumtreeMessage::decode(&out),
                             Ok(message),
                             "others can read it"
                         );
                         self.said += out.split().len();
                     }
-                    SpreadAction::Eager { link: id, is_eager } => {
-                        self.neighbours.note_eager(id, is_eager)
+                    PlumtreeAction::ModeChanged { link: id, is_eager } => {
+                        self.neighbours.handle_mode_changed(id, is_eager)
                     }
-                    SpreadAction::Compared { link: id, has_news } => {
+                    PlumtreeAction::BacklogAnnounced {
+                        link: id,
+                        has_missing: has_news,
+                    } => {
                         self.neighbours
-                            .handle_compared(self.now.instant, id, has_news);
+                            .handle_backlog_announced(self.now.instant, id, has_news);
                     }
-                    SpreadAction::Informed { link: id } => {
-                        self.neighbours.handle_informed(self.now.instant, id);
+                    PlumtreeAction::SoleSource { link: id } => {
+                        self.neighbours.handle_sole_source(self.now.instant, id);
                     }
-                    SpreadAction::Unreliable { link: id, times } => {
+                    PlumtreeAction::Withholding {
+                        link: id,
+                        offences: times,
+                    } => {
                         self.neighbours
-                            .handle_unreliable(self.now.instant, id, times);
+                            .handle_withholding(self.now.instant, id, times);
                     }
                 }
             } else if let Some(action) = self.neighbours.poll() {
                 match action {
-                    NeighbourAction::Send { message, .. } => {
+                    OverlayAction::Send { message, .. } => {
                         message.encode(&mut out);
                         assert_eq!(
-                            NeighbourMessage::decode(&out),
+                            OverlayMessage::decode(&out),
                             Ok(message),
                             "others can read it"
                         );
                         self.said += out.split().len();
                     }
-                    NeighbourAction::Close { link: id, .. } => self.down(id),
-                    NeighbourAction::Dial { peer, .. } => {
+                    OverlayAction::Close { link: id, .. } => self.down(id),
+                    OverlayAction::Dial { peer, .. } => {
                         self.neighbours.handle_dial_failed(self.now.instant, peer)
                     }
-                    NeighbourAction::SetEager { link: id, is_eager } => {
+                    OverlayAction::SetEager { link: id, is_eager } => {
                         self.spread.set_eager(self.now.instant, id, is_eager);
                     }
-                    NeighbourAction::Persist { .. } | NeighbourAction::DialSilent { .. } => {}
+                    OverlayAction::Persist { .. } | OverlayAction::DialSilent { .. } => {}
                 }
             } else {
                 break;
             }
         }
         for seen in self.heads.iter() {
-            let before = self.newest.insert(seen.head.origin(), seen.head.version());
+            let before = self.newest.insert(seen.head.author(), seen.head.version());
             assert!(
                 before <= Some(seen.head.version()),
                 "what is known gets older"
@@ -169,12 +177,13 @@ impl Scene {
     }
 
     /// Spreads a live message, unless it was here before.
-    fn spread(&mut self, from: Option<LinkId>, name: LiveName, bytes: &Bytes) {
+    fn spread(&mut self, from: Option<LinkId>, name: MessageId, bytes: &Bytes) {
         if self.live.insert(name) {
-            self.spread.accept(self.now.instant, from, name, bytes);
-            self.neighbours.note_live(self.now.instant, from.is_none());
+            self.spread.broadcast(self.now.instant, from, name, bytes);
+            self.neighbours
+                .handle_broadcast(self.now.instant, from.is_none());
         } else if let Some(from) = from {
-            self.spread.note_duplicate(self.now.instant, from, name);
+            self.spread.handle_duplicate(self.now.instant, from, name);
         }
     }
 
@@ -183,25 +192,25 @@ impl Scene {
         if let Ok(message) = HeadMessage::decode(bytes) {
             message.encode(&mut out);
             let _ = self.heads.handle_message(self.now, id, message);
-        } else if let Ok(message) = SpreadMessage::decode(bytes) {
+        } else if let Ok(message) = PlumtreeMessage::decode(bytes) {
             message.encode(&mut out);
             self.spread.handle_message(self.now.instant, id, message);
-        } else if let Ok(message) = NeighbourMessage::decode(bytes) {
+        } else if let Ok(message) = OverlayMessage::decode(bytes) {
             message.encode(&mut out);
-            let beat = if let NeighbourMessage::Place(place) = &message {
-                Some(place.beat)
+            let beat = if let OverlayMessage::Position(place) = &message {
+                Some(place.heartbeat)
             } else {
                 None
             };
-            if beat.is_none_or(|beat| beat.is_genuine(&community(), &Believer)) {
+            if beat.is_none_or(|beat| beat.verify(&community(), &Believer)) {
                 self.neighbours
                     .handle_message(self.now.instant, id, message);
             } else {
                 self.down(id);
             }
-        } else if let Ok(letter) = Letter::decode(bytes) {
+        } else if let Ok(letter) = Envelope::decode(bytes) {
             out.extend_from_slice(letter.message());
-            self.spread(Some(id), letter.name(), bytes);
+            self.spread(Some(id), letter.message_id(), bytes);
         } else {
             return;
         }
@@ -232,18 +241,18 @@ fuzz_target!(|input: &[u8]| {
         None,
     );
     heads.set_members(now, Epoch::default(), ids.as_slice().into());
-    let config = NeighbourConfig {
+    let config = OverlayConfig {
         address: Some("here:1".into()),
         children: 4,
-        ..NeighbourConfig::default()
+        ..OverlayConfig::default()
     };
-    let mut neighbours = Neighbours::new(identity.id(), config, [2; 32], now.instant);
+    let mut neighbours = Overlay::new(identity.id(), config, [2; 32], now.instant);
     neighbours.set_members(now.instant, Arc::new(ids.iter().copied().collect()));
     let (links, newest, live) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
     let mut scene = Scene {
         now,
         heads,
-        spread: Spread::default(),
+        spread: Plumtree::default(),
         neighbours,
         links,
         newest,
@@ -268,14 +277,14 @@ fuzz_target!(|input: &[u8]| {
                 let ms = (number as u64).pow(2);
                 scene.now.instant = scene.now.instant + Duration::from_millis(ms);
                 scene.now.wall.0 += ms;
-                scene.heads.handle_tick(scene.now);
-                scene.spread.handle_tick(scene.now.instant);
-                scene.neighbours.handle_tick(scene.now.instant);
+                scene.heads.handle_timeout(scene.now);
+                scene.spread.handle_timeout(scene.now.instant);
+                scene.neighbours.handle_timeout(scene.now.instant);
                 heard = 1 << 40;
             }
             6 if scene.links.contains_key(&id) => scene.down(id),
             7 => {
-                let name = LiveName::of(&[low; 64]);
+                let name = MessageId::from_signature(&[low; 64]);
                 scene.spread(None, name, &Bytes::from(vec![low; number % 2_000]));
                 heard = 1 << 40;
             }

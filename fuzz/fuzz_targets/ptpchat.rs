@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use interbot::crypto::Pure;
+use interbot::crypto::RustCrypto;
 use interbot::{Identity, Instant, Now, UnixMillis};
 use interbot_ptpchat::{
     ChatNode, ChatTransport, Ptpchat, PtpchatAction, PtpchatConfig, PtpchatEvent,
@@ -50,13 +50,16 @@ impl Scene {
             2 => {
                 self.now.instant = now.instant + Duration::from_millis(length.into());
                 self.now.wall.0 += u64::from(length);
-                self.node.handle_tick(self.now);
+                self.node.handle_timeout(self.now);
                 assert!(
                     self.node.wake_at() > self.now.instant,
                     "it makes its host spin"
                 );
             }
-            3 => drop(self.node.say(now, "tea", &String::from_utf8_lossy(bytes))),
+            3 => drop(
+                self.node
+                    .send_text(now, "tea", &String::from_utf8_lossy(bytes)),
+            ),
             4 => self.asked.take().into_iter().for_each(|node| {
                 let _ = self.node.admit(now, "tea", &node);
             }),
@@ -80,7 +83,9 @@ impl Scene {
                         String::from_utf8_lossy(json)
                     );
                 }
-                PtpchatAction::Notify(PtpchatEvent::Asks(_, node)) => self.asked = Some(node),
+                PtpchatAction::Notify(PtpchatEvent::JoinRequested(_, node)) => {
+                    self.asked = Some(node)
+                }
                 _ => {}
             }
         }
@@ -104,10 +109,10 @@ fuzz_target!(|input: &[u8]| {
     let config = PtpchatConfig {
         transport,
         name: "node1".into(),
-        neighbours: 4,
+        target_neighbours: 4,
     };
     let node = Ptpchat::new(
-        Arc::new(Pure),
+        Arc::new(RustCrypto),
         &Identity::from_seed([1; 32]),
         config,
         [1; 32],

@@ -1,8 +1,8 @@
 //! Any bytes as a recording: read as far as they go, and replayed.
 #![no_main]
 
-use interbot::lab::replay::Replay;
-use interbot::tape::Recording;
+use interbot::recording::Recording;
+use interbot::sim::replay::Replay;
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {

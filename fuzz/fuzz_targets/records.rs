@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use arbitrary::Arbitrary;
 use interbot::protocol::link::{
-    Fault, KEY_LIFETIME, Link, LinkKind, LinkStep, MAX_MESSAGE, Side, Strings, Times,
+    ChallengeCache, KEY_LIFETIME, Link, LinkKind, LinkStep, LinkTimeouts, MAX_MESSAGE_LEN,
+    PeerError, Side,
 };
-use interbot::{Binding, CloseReason, Code, Instant};
+use interbot::{ChannelBinding, CloseCode, CloseReason, Instant};
 use interbot_fuzz::edit::{Edit, apply};
 use interbot_fuzz::flow::Flow;
 use interbot_fuzz::keys::{BELOW, NODE, Variant, id, setup};
@@ -67,23 +68,23 @@ fn open_pair(aes: bool, now: Instant) -> [Link; 2] {
         aes,
         elsewhere: false,
     };
-    let (expect, strings) = (id(NODE), &mut Strings::default());
+    let (expect, strings) = (id(NODE), &mut ChallengeCache::default());
     let client = Link::dial(
         setup(BELOW, variant),
         now,
         [1; 32],
-        Binding::None,
+        ChannelBinding::None,
         LinkKind::Member,
         expect,
         strings,
-        Times::default(),
+        LinkTimeouts::default(),
     );
     let server = Link::accept(
         setup(NODE, variant),
         now,
         [2; 32],
-        Binding::None,
-        Times::default(),
+        ChannelBinding::None,
+        LinkTimeouts::default(),
     );
     let mut client = Watched::new(client, Side::Client, Verdict::Admit);
     let mut server = Watched::new(server, Side::Server, Verdict::Admit);
@@ -104,10 +105,10 @@ impl Run {
                 let len = match len {
                     Len::Short(len) => usize::from(*len),
                     Len::Middle(len) => usize::from(*len),
-                    Len::Long(len) => MAX_MESSAGE + 2 - usize::from(*len) % 4,
+                    Len::Long(len) => MAX_MESSAGE_LEN + 2 - usize::from(*len) % 4,
                 };
                 let taken = self.ends[from].send(now, &vec![*fill; len]);
-                assert_eq!(taken, self.ends[from].is_open() && len <= MAX_MESSAGE);
+                assert_eq!(taken, self.ends[from].is_open() && len <= MAX_MESSAGE_LEN);
                 self.collect(from);
                 if taken {
                     let way = &mut self.ways[from];
@@ -129,7 +130,9 @@ impl Run {
                 let reason = self.ends[end].handle_timeout(now);
                 assert!(reason.is_none() || was_open, "said once");
                 assert!(
-                    reason.is_none_or(|reason| reason == CloseReason::Fault(Fault::Silence)),
+                    reason.is_none_or(
+                        |reason| reason == CloseReason::PeerError(PeerError::IdleTimeout)
+                    ),
                     "{reason:?}"
                 );
                 assert!(
@@ -153,7 +156,7 @@ impl Run {
                 let says_why = self.ends[end].is_open() && !silently;
                 self.ends[end].close(
                     now,
-                    Code::from_wire(*code),
+                    CloseCode::from_wire(*code),
                     Duration::from_secs(u64::from(*code)),
                 );
                 if *silently {
@@ -220,7 +223,7 @@ impl Run {
                     );
                     assert!(sent.is_empty(), "what was sent before arrived before");
                 }
-                LinkStep::Closed(CloseReason::Fault(fault)) => {
+                LinkStep::Closed(CloseReason::PeerError(fault)) => {
                     assert!(flow.is_altered(), "{fault:?} on a good stream")
                 }
                 other => panic!("{other:?} on an open link"),

@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use arbitrary::Arbitrary;
 use bytes::{Bytes, BytesMut};
-use interbot::crypto::Crypto;
-use interbot::protocol::data::replica::{DataRefusal, SyncState};
-use interbot::protocol::data::store::Store;
+use interbot::crypto::CryptoProvider;
+use interbot::protocol::data::replica::{DataMessageError, SyncState};
+use interbot::protocol::data::store::EntryStore;
 use interbot::protocol::data::{
-    DataAction, DataMessage, EntryHeader, EntryVersion, Members, Places, Quota, Replica, Rule,
-    TreeEntry, Value, sync,
+    DataAction, DataMessage, EntryVersion, Members, MergePolicy, Quota, Replica, SignedEntry,
+    TreeEntry, TreeKeyHasher, Value, sync,
 };
 use interbot::wire::CborWriter;
 use interbot::{BotId, Instant, LinkId, Namespaces, Now, UnixMillis};
@@ -109,7 +109,7 @@ fn value(said: &Said) -> Bytes {
 }
 
 fn hash(value: &[u8]) -> [u8; 32] {
-    Value::of(value)
+    Value::from_bytes(value)
         .expect("no longer than the longest")
         .hash()
         .0
@@ -190,7 +190,7 @@ fn namespaces() -> Namespaces {
         writes_per_hour: 1_000,
     };
     Namespaces::default()
-        .declare("notes", Rule::Own, budget)
+        .declare("notes", MergePolicy::PerAuthor, budget)
         .expect("a good name")
 }
 
@@ -227,15 +227,15 @@ impl Bot {
             match action {
                 DataAction::Persist { write, key, value } => {
                     self.disk.insert(key, value);
-                    self.replica.persisted(now, write);
+                    self.replica.handle_persisted(now, write);
                 }
-                DataAction::LoadValue { key } => {
+                DataAction::LoadBlob { key } => {
                     let value = self
                         .disk
                         .get(&key)
                         .filter(|value| !value.is_empty())
                         .cloned();
-                    self.replica.handle_value(now, &key, value);
+                    self.replica.handle_blob_loaded(now, &key, value);
                 }
                 DataAction::HasMessages(_) | DataAction::Notify(_) => {}
             }
@@ -267,7 +267,7 @@ struct Scene {
     bot: Bot,
     now: Now,
     /// What the liar knows, to answer with.
-    own: Store,
+    own: EntryStore,
     polls: Vec<[u8; 16]>,
     questions: Vec<Bytes>,
     is_linked: bool,
@@ -292,12 +292,12 @@ impl Scene {
     fn read(&mut self) {
         while let Some(message) = self.bot.replica.next_message(self.now.instant, LIAR) {
             match message {
-                DataMessage::Poll(poll) => {
+                DataMessage::RootQuery(poll) => {
                     let mut out = BytesMut::new();
-                    DataMessage::Poll(poll).encode(&mut out);
+                    DataMessage::RootQuery(poll).encode(&mut out);
                     self.polls.push(poll_id(&out[out.len() - 120..]));
                 }
-                DataMessage::Ask(question) => self.questions.push(question),
+                DataMessage::SyncRequest(question) => self.questions.push(question),
                 _ => {}
             }
         }
@@ -328,7 +328,7 @@ impl Scene {
     }
 
     fn learn(&mut self, said: &Said) {
-        if let Ok(header) = EntryHeader::read(said.header()) {
+        if let Ok(header) = SignedEntry::decode(said.header()) {
             let _ = self.own.merge(self.now.wall, &header);
             while self.own.poll().is_some() {}
         }
@@ -401,7 +401,7 @@ impl Scene {
                 }
                 let (question, mut out) = (self.questions.remove(0), Vec::new());
                 if honest {
-                    let _ = sync::answer(&mut self.own, &question, &mut out);
+                    let _ = sync::respond(&mut self.own, &question, &mut out);
                 } else {
                     out.push(answer_to(&question, &body).into());
                 }
@@ -410,7 +410,7 @@ impl Scene {
             }
             Step::Want { said } => {
                 let key = [b'a' + said.key % 26];
-                let key = Places::new(&community()).key_id(
+                let key = TreeKeyHasher::new(&community()).tree_key(
                     "notes",
                     &id(ABOVE),
                     &String::from_utf8_lossy(&key),
@@ -457,7 +457,7 @@ impl Scene {
     fn pass(&mut self, span: Duration) {
         self.now.instant = self.now.instant + span;
         self.now.wall.0 += span.as_millis() as u64;
-        self.bot.replica.handle_tick(self.now);
+        self.bot.replica.handle_timeout(self.now);
         self.bot.attend(self.now);
     }
 }
@@ -476,9 +476,9 @@ fn check(replica: &mut Replica, tree: &[TreeEntry]) {
     for entry in tree {
         let header = replica
             .store()
-            .header(&entry.key)
+            .signed_entry(&entry.key)
             .expect("the tree has what the store has");
-        assert!(header.is_genuine(&community(), &Cheap), "nobody signed it");
+        assert!(header.verify(&community(), &Cheap), "nobody signed it");
         let members: [BotId; 3] = [BELOW, NODE, ABOVE].map(id);
         assert!(members.contains(&header.author()) && header.version() < EntryVersion(1 << 63));
     }
@@ -487,19 +487,19 @@ fn check(replica: &mut Replica, tree: &[TreeEntry]) {
 /// The entries of a replica, by asking it as any neighbour may.
 fn entries(bot: &mut Bot) -> Vec<TreeEntry> {
     let members: [BotId; 3] = [BELOW, NODE, ABOVE].map(id);
-    let places = Places::new(&community());
+    let places = TreeKeyHasher::new(&community());
     let mut all = Vec::new();
     for author in members {
         let keys = (0..20)
             .map(|key| format!("{key}"))
             .chain((b'a'..=b'z').map(|key| char::from(key).to_string()));
         for key in keys {
-            let place = places.key_id("notes", &author, &key);
+            let place = places.tree_key("notes", &author, &key);
             all.extend(
                 bot.replica
                     .store()
-                    .header(&place)
-                    .map(|header| bot.replica.store().entry_of(&header)),
+                    .signed_entry(&place)
+                    .map(|header| bot.replica.store().tree_entry(&header)),
             );
         }
     }
@@ -512,7 +512,7 @@ fuzz_target!(|steps: Vec<Step>| {
         instant: Instant::from_millis(1),
         wall: UnixMillis(WALL),
     };
-    let mut own = Store::new(Arc::new(Cheap), identity(ABOVE), community(), namespaces());
+    let mut own = EntryStore::new(Arc::new(Cheap), identity(ABOVE), community(), namespaces());
     own.set_members(members());
     let bot = Bot::new(NODE, now);
     let mut scene = Scene {
@@ -581,11 +581,11 @@ fuzz_target!(|steps: Vec<Step>| {
             .max(now.instant + Duration::from_millis(5));
         now.wall.0 += next.since(now.instant).as_millis() as u64;
         now.instant = next;
-        bot.replica.handle_tick(now);
-        friend.replica.handle_tick(now);
+        bot.replica.handle_timeout(now);
+        friend.replica.handle_timeout(now);
     }
 });
 
-fn is_fault(taken: Result<(), DataRefusal>) -> bool {
-    taken.is_err_and(|refusal| refusal != DataRefusal::Unwanted)
+fn is_fault(taken: Result<(), DataMessageError>) -> bool {
+    taken.is_err_and(|refusal| refusal != DataMessageError::Dropped)
 }

@@ -1,7 +1,7 @@
 //! A comparison with somebody who says what it likes: questions of any bytes, and answers of any bytes that fit their questions.
 #![no_main]
 
-use interbot::protocol::data::sync::{Asker, MAX_SYNC, answer};
+use interbot::protocol::data::sync::{MAX_SYNC_MESSAGE_LEN, SyncInitiator, respond};
 use interbot_fuzz::sync::{Store, answer_to, common};
 use libfuzzer_sys::fuzz_target;
 
@@ -14,20 +14,24 @@ fuzz_target!(|data: &[u8]| {
     let before = store.entries();
     if kind & 1 == 0 {
         let mut out = Vec::new();
-        let given = answer(&mut store, bytes, &mut out);
+        let given = respond(&mut store, bytes, &mut out);
         assert!(given.is_ok() || out.is_empty());
-        assert!(out.iter().all(|answer| answer.len() <= MAX_SYNC));
+        assert!(
+            out.iter()
+                .all(|answer| answer.len() <= MAX_SYNC_MESSAGE_LEN)
+        );
     } else {
-        let (mut session, mut up, mut bytes) = (Asker::default(), Vec::new(), bytes);
+        let (mut session, mut up, mut bytes) = (SyncInitiator::default(), Vec::new(), bytes);
         session.start(&mut store, 0, &mut up);
         while let (Some(question), Some((length, rest))) = (up.pop(), bytes.split_first_chunk()) {
             let (body, rest) = rest.split_at(rest.len().min(u16::from_le_bytes(*length).into()));
             bytes = rest;
-            let Ok(progress) = session.handle(&mut store, &answer_to(&question, body), &mut up)
+            let Ok(progress) =
+                session.handle_response(&mut store, &answer_to(&question, body), &mut up)
             else {
                 continue;
             };
-            assert!(progress.found.is_empty(), "only a label confirms");
+            assert!(progress.received.is_empty(), "only a label confirms");
             assert!(up.iter().map(|question| question.len()).sum::<usize>() < 4 << 20);
         }
     }

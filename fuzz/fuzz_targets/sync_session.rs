@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use arbitrary::Arbitrary;
-use interbot::protocol::data::sync::{Asker, End, answer};
+use interbot::protocol::data::sync::{SyncInitiator, SyncOutcome, respond};
 use interbot_fuzz::sync::{Odd, Store, common};
 use libfuzzer_sys::fuzz_target;
 
@@ -26,14 +26,20 @@ enum Event {
 }
 
 /// A comparison until its end, with what happens on the way.
-fn compare(asker: &mut Store, holder: &mut Store, differing: u32, events: Vec<Event>) -> End {
-    let (mut session, mut up, mut events) = (Asker::default(), Vec::new(), events.into_iter());
+fn compare(
+    asker: &mut Store,
+    holder: &mut Store,
+    differing: u32,
+    events: Vec<Event>,
+) -> SyncOutcome {
+    let (mut session, mut up, mut events) =
+        (SyncInitiator::default(), Vec::new(), events.into_iter());
     session.start(asker, differing, &mut up);
     for _ in 0..10_000 {
         let mut down = Vec::new();
         for question in core::mem::take(&mut up) {
             match events.next() {
-                Some(Event::Break) => return End::GaveUp,
+                Some(Event::Break) => return SyncOutcome::Aborted,
                 Some(Event::Write {
                     holder: true,
                     entry,
@@ -44,15 +50,15 @@ fn compare(asker: &mut Store, holder: &mut Store, differing: u32, events: Vec<Ev
                 }) => asker.write(entry.entry()),
                 Some(Event::Nothing) | None => {}
             }
-            let given = answer(holder, &question, &mut down).expect("an honest asker");
+            let given = respond(holder, &question, &mut down).expect("an honest asker");
             holder.merge(given);
         }
         for answer in down {
             let progress = session
-                .handle(asker, &answer, &mut up)
+                .handle_response(asker, &answer, &mut up)
                 .expect("an honest holder");
-            asker.merge(progress.found);
-            if let Some(end) = progress.end {
+            asker.merge(progress.received);
+            if let Some(end) = progress.outcome {
                 return end;
             }
         }
@@ -86,6 +92,6 @@ fuzz_target!(|input: Input| {
     }
     compare(&mut asker, &mut holder, differing, vec![]);
     let end = compare(&mut holder, &mut asker, 0, vec![]);
-    assert_eq!((end, asker.entries()), (End::Equal, union));
+    assert_eq!((end, asker.entries()), (SyncOutcome::Converged, union));
     assert_eq!(asker.entries(), holder.entries());
 });

@@ -24,7 +24,7 @@ fuzz_target!(|input: &str| {
     for line in input.lines() {
         if let Ok(millis) = line.parse::<u32>() {
             scene.now = scene.now + Duration::from_millis(millis.into());
-            scene.node.handle_tick(scene.now);
+            scene.node.handle_timeout(scene.now);
         } else {
             scene.node.handle_text(scene.now, scene.link, line);
         }

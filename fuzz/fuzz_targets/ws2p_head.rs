@@ -16,8 +16,8 @@ fuzz_target!(|line: &str| {
         node,
         software: [name, release],
         pow_prefix,
-        free,
-        conf,
+        free_slots: free,
+        api_conf: conf,
     } = head;
     let again = match version {
         0 => format!("{api}:HEAD:{pubkey}:{stamp}"),

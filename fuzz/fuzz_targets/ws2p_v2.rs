@@ -39,7 +39,7 @@ fuzz_target!(|input: &[u8]| {
     ];
     let v2 = Some(V2Config {
         endpoints,
-        takes_clear: true,
+        accept_plaintext: true,
         ..V2Config::default()
     });
     let mut scene = Scene::new(Ws2pConfig {
@@ -54,7 +54,7 @@ fuzz_target!(|input: &[u8]| {
         if length == 0 {
             let seconds = frame.first().copied().unwrap_or_default();
             scene.now = scene.now + Duration::from_secs(seconds.into());
-            scene.node.handle_tick(scene.now);
+            scene.node.handle_timeout(scene.now);
         } else {
             let mut frame = frame.to_vec();
             if let Some(at) = frame.windows(MARK.len()).position(|part| part == MARK) {

@@ -3,7 +3,7 @@
 //! A fuzzer cannot guess a hash, so all rules hold as with real keys; and a handshake takes microseconds.
 
 use interbot::Identity;
-use interbot::crypto::{Aead, Crypto, Ephemeral, Pure, Signer, Suite};
+use interbot::crypto::{Aead, CipherSuite, CryptoProvider, Ephemeral, RustCrypto, Signer};
 use sha2::{Digest, Sha256};
 use zeroize::Zeroizing;
 
@@ -17,21 +17,21 @@ pub struct Cheap;
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Believing;
 
-impl Crypto for Believing {
+impl CryptoProvider for Believing {
     fn ephemeral(&self, secret: Zeroizing<[u8; 32]>) -> Box<dyn Ephemeral> {
-        Pure.ephemeral(secret)
+        RustCrypto.ephemeral(secret)
     }
 
     fn signer(&self, seed: &[u8; 32]) -> Box<dyn Signer> {
-        Pure.signer(seed)
+        RustCrypto.signer(seed)
     }
 
     fn verify(&self, _: &[u8; 32], _: &[u8], _: &[u8; 64]) -> bool {
         true
     }
 
-    fn aead(&self, suite: Suite, key: &[u8; 32]) -> Box<dyn Aead> {
-        Pure.aead(suite, key)
+    fn aead(&self, suite: CipherSuite, key: &[u8; 32]) -> Box<dyn Aead> {
+        RustCrypto.aead(suite, key)
     }
 }
 
@@ -51,7 +51,7 @@ fn signature(id: &[u8; 32], message: &[u8]) -> [u8; 64] {
     out
 }
 
-impl Crypto for Cheap {
+impl CryptoProvider for Cheap {
     fn ephemeral(&self, secret: Zeroizing<[u8; 32]>) -> Box<dyn Ephemeral> {
         Box::new(Pair(hash(b"public", [&secret[..], &[]])))
     }
@@ -70,8 +70,8 @@ impl Crypto for Cheap {
         signature(key, message) == *signed
     }
 
-    fn aead(&self, suite: Suite, key: &[u8; 32]) -> Box<dyn Aead> {
-        Pure.aead(suite, key)
+    fn aead(&self, suite: CipherSuite, key: &[u8; 32]) -> Box<dyn Aead> {
+        RustCrypto.aead(suite, key)
     }
 }
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use arbitrary::Arbitrary;
-use interbot::protocol::link::{Link, LinkKind, Side, Strings, Times};
-use interbot::{Binding, Code, Instant};
+use interbot::protocol::link::{ChallengeCache, Link, LinkKind, LinkTimeouts, Side};
+use interbot::{ChannelBinding, CloseCode, Instant};
 
 use crate::edit::{Edit, apply};
 use crate::keys::{ABOVE, BELOW, NODE, STRANGER, Variant, id, setup};
@@ -82,13 +82,13 @@ fn who(side: Side, at: usize) -> usize {
 pub fn run(side: Side, input: &Input) {
     let verdict = match input.refuse {
         None => Verdict::Admit,
-        Some((true, code)) => Verdict::RefuseHello(Code::from_wire(code)),
-        Some((false, code)) => Verdict::RefuseProved(Code::from_wire(code)),
+        Some((true, code)) => Verdict::RefuseHello(CloseCode::from_wire(code)),
+        Some((false, code)) => Verdict::RefuseProved(CloseCode::from_wire(code)),
     };
     let binding = if input.bound {
-        Binding::TlsExporter([7; 32])
+        ChannelBinding::TlsExporter([7; 32])
     } else {
-        Binding::None
+        ChannelBinding::None
     };
     let variant = Variant {
         aes: input.aes[0],
@@ -101,10 +101,10 @@ pub fn run(side: Side, input: &Input) {
             now,
             [100; 32],
             binding,
-            Times::default(),
+            LinkTimeouts::default(),
         ),
         Side::Client => {
-            let (expect, mut strings) = (id(NODE), Strings::default());
+            let (expect, mut strings) = (id(NODE), ChallengeCache::default());
             let setup = setup(BELOW, variant);
             Link::dial(
                 setup,
@@ -114,7 +114,7 @@ pub fn run(side: Side, input: &Input) {
                 LinkKind::Member,
                 expect,
                 &mut strings,
-                Times::default(),
+                LinkTimeouts::default(),
             )
         }
     };
@@ -151,21 +151,27 @@ impl Run {
                         2 => (LinkKind::Member, id(STRANGER)),
                         _ => (LinkKind::Member, id(NODE)),
                     };
-                    let strings = &mut Strings::default();
+                    let strings = &mut ChallengeCache::default();
                     let link = Link::dial(
                         setup,
                         now,
                         seed,
-                        Binding::None,
+                        ChannelBinding::None,
                         kind,
                         expect,
                         strings,
-                        Times::default(),
+                        LinkTimeouts::default(),
                     );
                     Watched::new(link, Side::Client, verdict)
                 }
                 Side::Client => {
-                    let link = Link::accept(setup, now, seed, Binding::None, Times::default());
+                    let link = Link::accept(
+                        setup,
+                        now,
+                        seed,
+                        ChannelBinding::None,
+                        LinkTimeouts::default(),
+                    );
                     Watched::new(link, Side::Server, verdict)
                 }
             }
@@ -231,7 +237,7 @@ impl Run {
                 }
             }
             Op::Close { silently } => self.subject.with(|link| {
-                link.close(now, Code::GoingAway, Duration::ZERO);
+                link.close(now, CloseCode::GoingAway, Duration::ZERO);
                 if *silently {
                     drop(link.take_output());
                 }

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
-use interbot::crypto::{Crypto, Pure};
-use interbot::protocol::link::Setup;
+use interbot::crypto::{CryptoProvider, RustCrypto};
+use interbot::protocol::link::HandshakeConfig;
 use interbot::{BotId, CommunityId, Identity};
 
 use crate::crypto::Cheap;
@@ -77,8 +77,9 @@ pub struct Variant {
 
 /// A setup, made once.
 #[must_use]
-pub fn setup(who: usize, variant: Variant) -> Arc<Setup> {
-    static SETUPS: [OnceLock<Arc<Setup>>; 8 * COUNT] = [const { OnceLock::new() }; 8 * COUNT];
+pub fn setup(who: usize, variant: Variant) -> Arc<HandshakeConfig> {
+    static SETUPS: [OnceLock<Arc<HandshakeConfig>>; 8 * COUNT] =
+        [const { OnceLock::new() }; 8 * COUNT];
     let Variant {
         cheap,
         aes,
@@ -86,10 +87,10 @@ pub fn setup(who: usize, variant: Variant) -> Arc<Setup> {
     } = variant;
     let at = who * 8 + usize::from(cheap) * 4 + usize::from(aes) * 2 + usize::from(elsewhere);
     let make = || {
-        let crypto: Arc<dyn Crypto> = if cheap {
+        let crypto: Arc<dyn CryptoProvider> = if cheap {
             Arc::new(Cheap)
         } else {
-            Arc::new(Pure)
+            Arc::new(RustCrypto)
         };
         let community = if elsewhere {
             CommunityId::from_name("elsewhere")
@@ -97,7 +98,7 @@ pub fn setup(who: usize, variant: Variant) -> Arc<Setup> {
             community()
         };
         Arc::new(
-            Setup::new(crypto, identity(who), community, aes, Default::default())
+            HandshakeConfig::new(crypto, identity(who), community, aes, Default::default())
                 .expect("no credentials"),
         )
     };

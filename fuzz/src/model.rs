@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use interbot::lab::{Act, FaultPoint, Scenario, Schedule, Shape, TimedAct};
-use interbot::protocol::live::MAX_POST_BODY;
+use interbot::protocol::broadcast::MAX_POST_BODY;
+use interbot::sim::{FaultPoint, Scenario, Schedule, ScheduleStep, SimTopology, TimedStep};
 
 /// Bots of the model.
 pub const BOTS: usize = 3;
@@ -44,7 +44,7 @@ struct Post {
 #[derive(Debug)]
 pub struct Model<'a> {
     scenario: &'a Scenario,
-    steps: &'a [TimedAct],
+    steps: &'a [TimedStep],
     /// When everything that goes wrong has ended.
     end: u64,
     posts: Vec<Post>,
@@ -66,7 +66,7 @@ impl<'a> Model<'a> {
             posts: Vec::new(),
         };
         for (number, step) in steps.iter().enumerate() {
-            if let Act::Publish { bot, bytes } = step.act {
+            if let ScheduleStep::Publish { bot, bytes } = step.step {
                 let mut body = format!("{number}:").into_bytes();
                 body.resize(bytes.max(body.len()), b'.');
                 body.truncate(MAX_POST_BODY);
@@ -172,18 +172,18 @@ impl<'a> Model<'a> {
     }
 
     fn is_liar(&self, bot: usize) -> bool {
-        self.scenario.liars.iter().any(|liar| liar.bot == bot)
+        self.scenario.adversaries.iter().any(|liar| liar.bot == bot)
     }
 
     fn is_honest_tree(&self) -> bool {
-        self.scenario.liars.is_empty() && !matches!(self.scenario.shape, Shape::Ring)
+        self.scenario.adversaries.is_empty() && !matches!(self.scenario.topology, SimTopology::Ring)
     }
 
     /// Whether two honest bots are neighbours.
     fn is_linked(&self, a: usize, b: usize) -> bool {
-        let neighbours = match self.scenario.shape {
-            Shape::Star => a.min(b) == 0,
-            Shape::Chain => a.abs_diff(b) == 1,
+        let neighbours = match self.scenario.topology {
+            SimTopology::Star => a.min(b) == 0,
+            SimTopology::Chain => a.abs_diff(b) == 1,
             _ => true,
         };
         neighbours && !self.is_liar(a) && !self.is_liar(b)
@@ -201,23 +201,31 @@ impl<'a> Model<'a> {
         let is_up = self.steps[..number]
             .iter()
             .rev()
-            .find_map(|step| match step.act {
-                Act::Restart { bot: of } if of == bot => Some(true),
+            .find_map(|step| match step.step {
+                ScheduleStep::Restart { bot: of } if of == bot => Some(true),
                 // A crash that waits for a write strikes at the post's.
-                Act::Crash { bot: of, .. } | Act::Stop { bot: of } if of == bot => Some(false),
+                ScheduleStep::Crash { bot: of, .. } | ScheduleStep::Stop { bot: of }
+                    if of == bot =>
+                {
+                    Some(false)
+                }
                 _ => None,
             });
         let mut asleep = false;
         for step in &self.steps[..number] {
-            match step.act {
-                Act::Pause { bot: of, ms } if of == bot => asleep |= step.at_ms + ms > at,
-                Act::Crash { bot: of, .. } | Act::Stop { bot: of } if of == bot => asleep = false,
+            match step.step {
+                ScheduleStep::Pause { bot: of, ms } if of == bot => asleep |= step.at_ms + ms > at,
+                ScheduleStep::Crash { bot: of, .. } | ScheduleStep::Stop { bot: of }
+                    if of == bot =>
+                {
+                    asleep = false
+                }
                 _ => {}
             }
         }
-        let ends = |step: &TimedAct| match step.act {
-            Act::Crash { bot: of, point } => of == bot && point == FaultPoint::Now,
-            Act::Stop { bot: of } => of == bot,
+        let ends = |step: &TimedStep| match step.step {
+            ScheduleStep::Crash { bot: of, point } => of == bot && point == FaultPoint::Now,
+            ScheduleStep::Stop { bot: of } => of == bot,
             _ => false,
         };
         let durable = !self.steps[number..]
@@ -232,7 +240,7 @@ impl<'a> Model<'a> {
     /// Whether a crash between these times can have cost a bot its memory; an orderly stop does not.
     fn forgets(&self, bot: usize, from: u64, to: u64) -> bool {
         self.steps.iter().enumerate().any(|(number, step)| {
-            let crashes = matches!(step.act, Act::Crash { bot: of, .. } if of == bot);
+            let crashes = matches!(step.step, ScheduleStep::Crash { bot: of, .. } if of == bot);
             crashes && step.at_ms <= to && self.restart_after(number, bot) >= from
         })
     }
@@ -240,15 +248,15 @@ impl<'a> Model<'a> {
     fn restart_after(&self, number: usize, bot: usize) -> u64 {
         self.next(
             number,
-            |act| matches!(act, Act::Restart { bot: of } if *of == bot),
+            |act| matches!(act, ScheduleStep::Restart { bot: of } if *of == bot),
         )
     }
 
     /// When the next step of a kind comes; all comes at the end.
-    fn next(&self, number: usize, is_it: impl Fn(&Act) -> bool) -> u64 {
+    fn next(&self, number: usize, is_it: impl Fn(&ScheduleStep) -> bool) -> u64 {
         self.steps[number + 1..]
             .iter()
-            .find(|step| is_it(&step.act))
+            .find(|step| is_it(&step.step))
             .map_or(self.end, |step| step.at_ms)
     }
 
@@ -275,37 +283,42 @@ impl<'a> Model<'a> {
 
     /// Until when a step keeps the link of two bots from working, if it does.
     fn troubled_until(&self, number: usize, a: usize, b: usize) -> Option<u64> {
-        let TimedAct { at_ms, act } = &self.steps[number];
+        let TimedStep { at_ms, step: act } = &self.steps[number];
         let is_end = |bot: &usize| *bot == a || *bot == b;
         match act {
-            Act::Crash { bot, .. } | Act::Stop { bot } => {
+            ScheduleStep::Crash { bot, .. } | ScheduleStep::Stop { bot } => {
                 is_end(bot).then(|| self.restart_after(number, *bot))
             }
-            Act::Pause { bot, ms } => is_end(bot).then_some(at_ms + ms),
+            ScheduleStep::Pause { bot, ms } => is_end(bot).then_some(at_ms + ms),
             // A node stands still until its clock, which may be slow, has made up for all steps back.
-            Act::JumpClock { bot, .. } => {
+            ScheduleStep::JumpClock { bot, .. } => {
                 is_end(bot).then(|| at_ms + 2 * self.behind(number, *bot))
             }
-            Act::Partition { partitions } => {
+            ScheduleStep::Partition { partitions } => {
                 let partition = |bot: usize| {
                     partitions
                         .iter()
                         .position(|partition| partition.contains(&bot))
                 };
-                let joined = |act: &Act| matches!(act, Act::Partition { .. } | Act::Heal);
+                let joined = |act: &ScheduleStep| {
+                    matches!(act, ScheduleStep::Partition { .. } | ScheduleStep::Heal)
+                };
                 (partition(a) != partition(b)).then(|| self.next(number, joined))
             }
-            Act::Block { from, to } => (is_end(from) && is_end(to))
-                .then(|| self.next(number, |act| matches!(act, Act::Heal))),
-            Act::Publish { .. } | Act::Restart { .. } | Act::Heal | Act::Drift { .. } => None,
+            ScheduleStep::Block { from, to } => (is_end(from) && is_end(to))
+                .then(|| self.next(number, |act| matches!(act, ScheduleStep::Heal))),
+            ScheduleStep::Publish { .. }
+            | ScheduleStep::Restart { .. }
+            | ScheduleStep::Heal
+            | ScheduleStep::SetDrift { .. } => None,
             _ => Some(self.end),
         }
     }
 
     /// How far a bot's clock has been set back by all steps up to this one.
     fn behind(&self, number: usize, bot: usize) -> u64 {
-        let back = |step: &TimedAct| match step.act {
-            Act::JumpClock { bot: of, ms } if of == bot => ms.min(0).unsigned_abs(),
+        let back = |step: &TimedStep| match step.step {
+            ScheduleStep::JumpClock { bot: of, ms } if of == bot => ms.min(0).unsigned_abs(),
             _ => 0,
         };
         self.steps[..=number].iter().map(back).sum()

@@ -6,15 +6,17 @@ use std::time::Duration;
 
 use arbitrary::Arbitrary;
 use bytes::{Bytes, BytesMut};
-use interbot::crypto::Crypto;
+use interbot::crypto::CryptoProvider;
 use interbot::node::{AcceptError, DialError, Limits, PersistId, PublishError};
-use interbot::protocol::link::{Link, LinkKind, Side, Strings, Times};
-use interbot::protocol::live::{Counter, Feeds, MAX_POST_BODY, Marks, PostId};
+use interbot::protocol::broadcast::{
+    DeliveryCursors, MAX_POST_BODY, PostCounter, PostId, PostSequencer,
+};
+use interbot::protocol::link::{ChallengeCache, Link, LinkKind, LinkTimeouts, Side};
 use interbot::util::token_bucket::Rate;
 use interbot::wire::MessageKind;
 use interbot::{
-    Action, Binding, BotId, CloseReason, Code, Config, Event, Instant, LinkId, Node, Output, Post,
-    Record,
+    Action, BotId, ChannelBinding, CloseCode, CloseReason, Config, Event, Instant, LinkId, Node,
+    Output, Post, StorageItem,
 };
 
 use crate::crypto::Cheap;
@@ -157,24 +159,24 @@ const WINDOW_BYTES: usize = 2048;
 /// Limits that a short run meets.
 fn limits(roomy: bool) -> Limits {
     Limits {
-        half_open: 3,
-        children: if roomy { 2 } else { 1 },
-        dials: 2,
-        handshakes: Rate {
+        max_pending_handshakes: 3,
+        max_inbound_links: if roomy { 2 } else { 1 },
+        max_dial_targets: 2,
+        handshake_rate: Rate {
             per_second: 5,
             burst: 8,
         },
-        window_bytes: WINDOW_BYTES,
+        send_window_bytes: WINDOW_BYTES,
         queue_high_bytes: 2048,
         queue_low_bytes: 512,
         queue_max_bytes: 8192,
-        posts: Rate {
+        link_message_rate: Rate {
             per_second: 10,
             burst: 5,
         },
-        author_posts: 16,
-        unpersisted_posts: 3,
-        outbox: 24,
+        max_author_posts: 16,
+        max_unpersisted_posts: 3,
+        max_queued_outputs: 24,
         ..Limits::default()
     }
 }
@@ -207,7 +209,9 @@ fn foreign() -> LinkId {
         let mut node = Node::new(config(true), identity(NODE), [0; 32], Instant::ZERO);
         let mut last = None;
         for _ in 0..10_000 {
-            last = node.handle_accepted(Instant::ZERO, Binding::None).ok();
+            last = node
+                .handle_accepted(Instant::ZERO, ChannelBinding::None)
+                .ok();
             while let Output::Do(_) = node.poll() {}
         }
         last.expect("there is room for one more")
@@ -290,8 +294,8 @@ struct Run {
     ids: Vec<LinkId>,
     wishes: BTreeSet<BotId>,
     /// Writes that the node asked for and are not confirmed.
-    writes: Vec<(PersistId, Record)>,
-    disk: BTreeMap<Bytes, Record>,
+    writes: Vec<(PersistId, StorageItem)>,
+    disk: BTreeMap<Bytes, StorageItem>,
     last_write: u64,
     durable: u64,
     /// Every write that was asked for.
@@ -314,7 +318,7 @@ struct Run {
     refusals: usize,
     readies: usize,
     lives: u8,
-    strings: Strings,
+    strings: ChallengeCache,
 }
 
 /// Runs a list of operations.
@@ -344,7 +348,7 @@ pub fn run(input: &Input) {
         refusals: 0,
         readies: 0,
         lives: 1,
-        strings: Strings::default(),
+        strings: ChallengeCache::default(),
     };
     for op in input.ops.iter().take(96) {
         run.step(op);
@@ -355,18 +359,18 @@ pub fn run(input: &Input) {
 fn post(author: u8, stream: u8, seq: u64, len: u16) -> Post {
     let author = usize::from(author) % COUNT;
     let stream = u64::from(stream) % 4;
-    let counter = Counter {
-        boot: stream,
-        next: seq,
+    let counter = PostCounter {
+        incarnation: stream,
+        next_seq: seq,
     };
-    let crypto: Arc<dyn Crypto> = Arc::new(Cheap);
-    let mut hub = Feeds::new(
+    let crypto: Arc<dyn CryptoProvider> = Arc::new(Cheap);
+    let mut hub = PostSequencer::new(
         crypto,
         identity(author),
         community(),
         members().clone(),
         counter,
-        Marks::default(),
+        DeliveryCursors::default(),
     );
     hub.publish(&vec![seq as u8; usize::from(len) % (MAX_POST_BODY + 1)])
 }
@@ -386,17 +390,17 @@ impl Run {
                 let peer = id(usize::from(*who) % COUNT);
                 match self.node.dial(now, peer, "address") {
                     Ok(()) => drop(self.wishes.insert(peer)),
-                    Err(DialError::OurOwnKey) => assert_eq!(peer, id(NODE)),
+                    Err(DialError::SelfConnection) => assert_eq!(peer, id(NODE)),
                     Err(DialError::NotAMember(who)) => assert!(who == peer && peer == id(STRANGER)),
                     // The host polls too seldom; nothing changed.
-                    Err(DialError::Undrained(_)) => {}
+                    Err(DialError::OutputQueueFull(_)) => {}
                     Err(error) => panic!("{error}"),
                 }
             }
             Op::Forget { who } => {
                 let peer = id(usize::from(*who) % COUNT);
                 self.wishes.remove(&peer);
-                self.node.forget(now, peer);
+                self.node.disconnect(now, peer);
             }
             Op::Dialled { at, who, refuse } => {
                 if let Some(link) = self.at(*at) {
@@ -451,9 +455,9 @@ impl Run {
                 match what % 5 {
                     0 => self.node.handle_bytes(now, link, bytes).unwrap_or_default(),
                     1 => self.node.handle_written(now, link, bytes.len()),
-                    2 => self.node.handle_ended(now, link),
-                    3 => self.node.handle_dialled(now, link, Binding::None),
-                    _ => self.node.close(now, link, Code::GoingAway),
+                    2 => self.node.handle_disconnected(now, link),
+                    3 => self.node.handle_dialled(now, link, ChannelBinding::None),
+                    _ => self.node.close(now, link, CloseCode::GoingAway),
                 }
             }
             Op::Later { millis } => {
@@ -478,7 +482,7 @@ impl Run {
             Op::Publish { len } => self.publish(*len),
             Op::Close { at, code } => {
                 if let Some(link) = self.at(*at) {
-                    self.node.close(now, link, Code::from_wire(*code));
+                    self.node.close(now, link, CloseCode::from_wire(*code));
                 }
             }
             Op::ShutDown => {
@@ -499,13 +503,13 @@ impl Run {
 
     fn accept(&mut self, who: Who, bound: bool) {
         let binding = if bound {
-            Binding::TlsExporter([9; 32])
+            ChannelBinding::TlsExporter([9; 32])
         } else {
-            Binding::None
+            ChannelBinding::None
         };
-        let link = match self.node.handle_accepted(self.now, Binding::None) {
+        let link = match self.node.handle_accepted(self.now, ChannelBinding::None) {
             Ok(link) => link,
-            Err(AcceptError::Undrained(_) | AcceptError::Full) => return,
+            Err(AcceptError::OutputQueueFull(_) | AcceptError::TooManyHandshakes) => return,
             Err(error) => panic!("{error}"),
         };
         let (at, kind) = match who {
@@ -534,7 +538,7 @@ impl Run {
                 kind,
                 expect,
                 &mut self.strings,
-                Times::default(),
+                LinkTimeouts::default(),
             );
             let end = Watched::new(end, Side::Client, Verdict::Admit);
             Peer {
@@ -579,8 +583,8 @@ impl Run {
             };
             let verdict = match refuse {
                 None => Verdict::Admit,
-                Some(code) if code % 2 == 0 => Verdict::RefuseHello(Code::from_wire(code / 2)),
-                Some(code) => Verdict::RefuseProved(Code::from_wire(code / 2)),
+                Some(code) if code % 2 == 0 => Verdict::RefuseHello(CloseCode::from_wire(code / 2)),
+                Some(code) => Verdict::RefuseProved(CloseCode::from_wire(code / 2)),
             };
             stream.peer = at.map(|at| {
                 let setup = setup(
@@ -590,7 +594,13 @@ impl Run {
                         ..Variant::default()
                     },
                 );
-                let end = Link::accept(setup, self.now, seed, Binding::None, Times::default());
+                let end = Link::accept(
+                    setup,
+                    self.now,
+                    seed,
+                    ChannelBinding::None,
+                    LinkTimeouts::default(),
+                );
                 let member = stream.dialled == Some(id(at));
                 Peer {
                     end: Watched::new(end, Side::Server, verdict),
@@ -600,7 +610,8 @@ impl Run {
                 }
             });
         }
-        self.node.handle_dialled(self.now, link, Binding::None);
+        self.node
+            .handle_dialled(self.now, link, ChannelBinding::None);
     }
 
     fn feed_node(&mut self, link: LinkId, len: usize) {
@@ -636,7 +647,7 @@ impl Run {
         let Some(peer) = &mut stream.peer else { return };
         peer.end.feed(now, &bytes);
         let honest = peer.member && !stream.flow.is_altered();
-        if let Some(Some(CloseReason::Fault(fault))) = peer.end.closed {
+        if let Some(Some(CloseReason::PeerError(fault))) = peer.end.closed {
             assert!(!honest, "{fault:?} of the node against an honest peer");
         }
         let heard = peer.end.messages[peer.heard..].to_vec();
@@ -659,7 +670,7 @@ impl Run {
             panic!("a node says what is in order")
         };
         let name = post.id();
-        if name.origin == id(NODE) {
+        if name.author == id(NODE) {
             let write = self.own.get(&name).expect("a post that was published");
             assert!(
                 *write <= self.durable,
@@ -668,7 +679,7 @@ impl Run {
             let body = self.public.entry(name).or_insert_with(|| post.body());
             assert_eq!(*body, post.body(), "one name, one post");
         } else {
-            assert!(members().contains(&name.origin));
+            assert!(members().contains(&name.author));
             if let Some(from) = self.delivered.get(&name) {
                 assert_ne!(*from, link, "nothing goes back where it came from");
             }
@@ -717,8 +728,9 @@ impl Run {
             Say::Bytes(bytes) => out.extend_from_slice(bytes),
             Say::Pings(times) => return self.pings(link, 2 * usize::from(*times)),
             Say::Close(code) => {
-                peer.end
-                    .with(|link| link.close(now, Code::from_wire(*code), Duration::from_secs(7)));
+                peer.end.with(|link| {
+                    link.close(now, CloseCode::from_wire(*code), Duration::from_secs(7))
+                });
                 return stream.collect();
             }
         }
@@ -752,7 +764,7 @@ impl Run {
         if let Some(stream) = self.streams.get_mut(&link) {
             stream.ended = true;
         }
-        self.node.handle_ended(self.now, link);
+        self.node.handle_disconnected(self.now, link);
     }
 
     fn publish(&mut self, len: u16) {
@@ -760,7 +772,7 @@ impl Run {
         self.longest = self.longest.max(body.len());
         match self.node.publish(self.now, &body) {
             Ok(name) => {
-                assert!(body.len() <= MAX_POST_BODY && name.origin == id(NODE));
+                assert!(body.len() <= MAX_POST_BODY && name.author == id(NODE));
                 assert!(
                     self.own.insert(name, u64::MAX).is_none(),
                     "a name is given once"
@@ -792,7 +804,7 @@ impl Run {
             self.disk.insert(record.key.clone(), record);
         }
         self.durable = self.durable.max(write.0);
-        self.node.persisted(self.now, write);
+        self.node.handle_persisted(self.now, write);
     }
 
     /// Does one thing that the node asks for; false when it is idle.
@@ -858,7 +870,7 @@ impl Run {
                 assert!(address == "address" && members().contains(&peer) && peer != id(NODE));
                 self.made(link, Stream::new(Some(peer)));
             }
-            (Action::Persist { id, record }, _) => {
+            (Action::Persist { id, item: record }, _) => {
                 assert!(id.0 > self.last_write, "writes grow");
                 self.last_write = id.0;
                 if record.key == "posts/counter" {
@@ -908,7 +920,7 @@ impl Run {
                     "a handshake that was altered opens no link"
                 );
             }
-            Event::Closed { link, reason, .. } => {
+            Event::LinkDown { link, reason, .. } => {
                 let stream = self
                     .streams
                     .get_mut(&link)
@@ -922,11 +934,11 @@ impl Run {
             }
             Event::Post { post, link } => {
                 let name = post.id();
-                assert!(members().contains(&name.origin) && name.origin != id(NODE));
+                assert!(members().contains(&name.author) && name.author != id(NODE));
                 let signed = post.signed_bytes(&community());
-                assert!(Cheap.verify(name.origin.as_bytes(), &signed, post.signature()));
+                assert!(Cheap.verify(name.author.as_bytes(), &signed, post.signature()));
                 self.delivered.insert(name, link);
-                let before = self.last.insert(name.origin, name);
+                let before = self.last.insert(name.author, name);
                 assert!(
                     before < Some(name),
                     "{name:?} comes once and in order, and not after {before:?}"
@@ -941,7 +953,7 @@ impl Run {
                 );
                 assert!(self.published.insert(id), "said once");
             }
-            Event::Ready => {
+            Event::PublishReady => {
                 self.refused = false;
                 self.readies += 1;
                 assert!(self.readies <= self.refusals, "said after a refusal");
@@ -972,7 +984,7 @@ impl Run {
         }
         assert!(links.keys().all(|link| self.streams.contains_key(link)));
         let behind = self.own.len() - self.published.len();
-        let quiet = links.is_empty() && behind < limits(self.roomy).unpersisted_posts;
+        let quiet = links.is_empty() && behind < limits(self.roomy).max_unpersisted_posts;
         // One that said as much as it may has to wait, and nothing else ends that.
         let waits = self
             .wake_at
@@ -1070,7 +1082,7 @@ impl Run {
         for (link, stream) in &self.streams {
             let reason = stream.closed.expect("each link is closed once");
             match reason {
-                CloseReason::Ended => assert!(!stream.close_seen, "{link:?} had ended"),
+                CloseReason::Disconnected => assert!(!stream.close_seen, "{link:?} had ended"),
                 CloseReason::Unreachable => {}
                 _ => assert!(stream.close_seen, "{link:?}: {reason:?} without CloseLink"),
             }

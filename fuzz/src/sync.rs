@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use arbitrary::Arbitrary;
 use bytes::Bytes;
-use interbot::protocol::data::sync::{Found, SyncSide};
-use interbot::protocol::data::{EntryVersion, HeaderHash, KeyId, Tree, TreeEntry};
+use interbot::protocol::data::sync::{ReceivedEntry, SyncStore};
+use interbot::protocol::data::{EntryHash, EntryVersion, Tree, TreeEntry, TreeKey};
 use sha2::{Digest, Sha256};
 
 /// An entry, chosen so that spots, weights and versions meet.
@@ -37,9 +37,9 @@ impl Odd {
             self.version.into()
         };
         TreeEntry {
-            key: KeyId(key),
+            key: TreeKey(key),
             version: EntryVersion(version),
-            header: HeaderHash([self.version / 64; 32]),
+            hash: EntryHash([self.version / 64; 32]),
         }
     }
 }
@@ -54,9 +54,9 @@ pub fn common(number: u64) -> TreeEntry {
             .into()
     };
     TreeEntry {
-        key: KeyId(hash(0)),
+        key: TreeKey(hash(0)),
         version: EntryVersion(1),
-        header: HeaderHash(hash(1)),
+        hash: EntryHash(hash(1)),
     }
 }
 
@@ -81,33 +81,37 @@ impl Store {
     }
 
     /// Takes what a comparison brought.
-    pub fn merge(&mut self, found: Vec<Found>) {
-        for Found { entry, header } in found {
+    pub fn merge(&mut self, found: Vec<ReceivedEntry>) {
+        for ReceivedEntry {
+            entry,
+            payload: header,
+        } in found
+        {
             assert_eq!(header, entry.to_bytes()[..]);
             self.write(entry);
         }
     }
 
     /// All entries.
-    pub fn entries(&self) -> BTreeMap<KeyId, TreeEntry> {
+    pub fn entries(&self) -> BTreeMap<TreeKey, TreeEntry> {
         self.tree.iter().map(|entry| (entry.key, entry)).collect()
     }
 }
 
-impl SyncSide for Store {
+impl SyncStore for Store {
     fn tree(&mut self) -> &mut Tree {
         &mut self.tree
     }
 
-    fn header(&self, entry: &TreeEntry) -> Option<Bytes> {
+    fn encode_entry(&self, entry: &TreeEntry) -> Option<Bytes> {
         Some(Bytes::copy_from_slice(&entry.to_bytes()))
     }
 
-    fn read_first(&self, headers: &[u8]) -> Option<Found> {
+    fn decode_entry(&self, headers: &[u8]) -> Option<ReceivedEntry> {
         let header = headers.first_chunk()?;
-        Some(Found {
+        Some(ReceivedEntry {
             entry: TreeEntry::from_bytes(header),
-            header: Bytes::copy_from_slice(header),
+            payload: Bytes::copy_from_slice(header),
         })
     }
 }

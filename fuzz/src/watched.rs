@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use interbot::protocol::link::{Link, LinkStep, Side};
-use interbot::{CloseReason, Code, Instant};
+use interbot::{CloseCode, CloseReason, Instant};
 
 /// What a server says.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -13,9 +13,9 @@ pub enum Verdict {
     #[default]
     Admit,
     /// No, before it signed anything.
-    RefuseHello(Code),
+    RefuseHello(CloseCode),
     /// No, when the peer proved itself.
-    RefuseProved(Code),
+    RefuseProved(CloseCode),
 }
 
 /// The link and its story.
@@ -86,17 +86,17 @@ impl Watched {
                     );
                     break;
                 }
-                LinkStep::Hello => {
+                LinkStep::ConnectReceived => {
                     assert!(!self.knocked && self.side == Side::Server);
                     self.knocked = true;
                     if let Verdict::RefuseHello(code) = self.verdict {
                         self.link.refuse(now, code, Duration::from_secs(1));
                         self.close(None);
-                    } else if let Err(fault) = self.link.answer() {
+                    } else if let Err(fault) = self.link.send_connect_ack() {
                         self.close(Some(fault.into()));
                     }
                 }
-                LinkStep::Proved => {
+                LinkStep::PeerAuthenticated => {
                     assert!(self.knocked && self.link.peer().is_some());
                     if let Verdict::RefuseProved(code) = self.verdict {
                         self.link.refuse(now, code, Duration::from_secs(1));
@@ -180,7 +180,10 @@ impl Watched {
             "a closed link has no deadline, any other has"
         );
         assert_eq!(self.link.output_len(), 0);
-        let refused = matches!(self.closed, Some(Some(CloseReason::Here(Code::Version))));
+        let refused = matches!(
+            self.closed,
+            Some(Some(CloseReason::Local(CloseCode::Version)))
+        );
         assert!(
             self.side == Side::Client || self.knocked || refused || self.emitted.is_empty(),
             "a server is silent before a good CONNECT"

@@ -25,7 +25,7 @@ impl BlockSource for OneBlock {
     }
 
     fn stamp(&self, number: u64) -> Option<Blockstamp> {
-        (number == 0).then(Blockstamp::none)
+        (number == 0).then(Blockstamp::before_genesis)
     }
 }
 
@@ -55,7 +55,7 @@ impl Scene {
             [2; 32],
             now,
         );
-        node.set_current(now, Blockstamp::none());
+        node.set_current(now, Blockstamp::before_genesis());
         let mut scene = Self {
             node,
             now,
@@ -82,7 +82,7 @@ impl Scene {
         let mut has_ended = false;
         while let Some(action) = self.node.poll() {
             match action {
-                Ws2pAction::Dial { link, .. } => self.node.handle_closed(self.now, link),
+                Ws2pAction::Dial { link, .. } => self.node.handle_disconnected(self.now, link),
                 Ws2pAction::Send { link, text } => {
                     assert!(!self.is_v2, "nobody speaks version 1");
                     assert!(
@@ -107,13 +107,14 @@ impl Scene {
                         self.challenge = *challenge;
                     }
                 }
-                Ws2pAction::Answer {
+                Ws2pAction::HandleRequest {
                     link,
                     request,
                     query,
                     ..
                 } => {
-                    self.node.answer(self.now, link, &request, query, &OneBlock);
+                    self.node
+                        .reply_from_store(self.now, link, &request, query, &OneBlock);
                 }
                 Ws2pAction::Notify(Ws2pEvent::Connected { link, .. }) => {
                     let query = if self.is_v2 {
@@ -121,12 +122,12 @@ impl Scene {
                     } else {
                         Query::Current
                     };
-                    self.node.ask(self.now, link, query);
+                    self.node.send_request(self.now, link, query);
                 }
                 Ws2pAction::Notify(Ws2pEvent::Document { link, document }) => {
                     match document.hash()[0] % 2 {
                         0 => self.node.publish(self.now, &document),
-                        _ => self.node.refuse(self.now, link, &document),
+                        _ => self.node.reject_document(self.now, link, &document),
                     }
                 }
                 Ws2pAction::Notify(Ws2pEvent::Disconnected { link, .. }) if link == self.link => {

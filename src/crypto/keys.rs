@@ -41,13 +41,13 @@ pub(crate) fn is_small_order(bytes: &[u8; 32]) -> bool {
 
 /// Whether a key read off the wire is canonical and not of small order.
 #[cfg_attr(feature = "internals", visibility::make(pub))]
-pub(crate) fn may_be_key(bytes: &[u8; 32]) -> bool {
+pub(crate) fn is_wire_key(bytes: &[u8; 32]) -> bool {
     is_canonical(bytes) && !is_small_order(bytes)
 }
 
 /// Whether a key and the first half of a signature, R, are canonical and not of small order. The strict rule asks this beside the
 /// equation, and libraries that only check the equation do not.
 #[must_use]
-pub fn are_sound(key: &[u8; 32], signature: &[u8; 64]) -> bool {
-    may_be_key(key) && signature.first_chunk().is_some_and(may_be_key)
+pub fn passes_strict_checks(key: &[u8; 32], signature: &[u8; 64]) -> bool {
+    is_wire_key(key) && signature.first_chunk().is_some_and(is_wire_key)
 }

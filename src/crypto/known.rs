@@ -149,8 +149,8 @@ impl Comb {
 /// For each place whether it counts plus: the bits of (number + 2²⁵⁶) / 2. An even number comes out greater by 1.
 fn signs(number: &Scalar) -> [u64; BLOCKS] {
     let (words, _) = number.as_bytes().as_chunks::<8>();
-    let word = |at: usize| words.get(at).copied().map_or(1, u64::from_le_bytes);
-    core::array::from_fn(|at| word(at) >> 1 | word(at + 1) << 63)
+    let word = |index: usize| words.get(index).copied().map_or(1, u64::from_le_bytes);
+    core::array::from_fn(|index| word(index) >> 1 | word(index + 1) << 63)
 }
 
 /// The sum of multiples of points, which share their doublings. It holds for points of any order.

@@ -1,16 +1,16 @@
 //! The crypto provider: one small trait, passed as a value.
 //!
-//! [`Pure`] is the default, in Rust alone. `benches/peers/src/aws_lc.rs` is another one, on aws-lc-rs, to copy from: its handshakes
+//! [`RustCrypto`] is the default, in Rust alone. `benches/peers/src/aws_lc.rs` is another one, on aws-lc-rs, to copy from: its handshakes
 //! are faster, and it builds C and assembly. Hashes and key derivation are not part of it: SHA-256 and HKDF-SHA-256 are the
 //! protocol's, never negotiated.
 
+#[cfg(any(test, feature = "sim"))]
+mod insecure;
 mod keys;
 #[cfg(feature = "std")]
 mod known;
-mod pure;
-mod sealed;
-#[cfg(any(test, feature = "sim"))]
-mod toy;
+mod rust_crypto;
+mod sealed_box;
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -23,16 +23,16 @@ use hkdf::Hkdf;
 use sha2::{Digest, Sha256};
 use zeroize::Zeroizing;
 
-pub use keys::are_sound;
-#[cfg_attr(feature = "internals", visibility::make(pub))]
-pub(crate) use keys::{is_canonical, is_small_order, may_be_key};
-pub use pure::Pure;
-#[cfg_attr(feature = "internals", visibility::make(pub))]
-pub(crate) use sealed::{SEAL_LEN, open, seal};
 #[cfg(any(test, feature = "sim"))]
-pub use toy::ToyCrypto;
+pub use insecure::InsecureCrypto;
 #[cfg(test)]
-pub(crate) use toy::{ToySigner, tests::Counting};
+pub(crate) use insecure::{InsecureSigner, tests::CountingCrypto};
+pub use keys::passes_strict_checks;
+#[cfg_attr(feature = "internals", visibility::make(pub))]
+pub(crate) use keys::{is_canonical, is_small_order, is_wire_key};
+pub use rust_crypto::RustCrypto;
+#[cfg_attr(feature = "internals", visibility::make(pub))]
+pub(crate) use sealed_box::{SEALED_BOX_OVERHEAD, open, seal};
 
 /// Bytes of an AEAD tag, in both suites.
 pub const TAG_LEN: usize = 16;
@@ -43,14 +43,14 @@ pub const TAG_LEN: usize = 16;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[repr(u8)]
-pub enum Suite {
+pub enum CipherSuite {
     /// AES-256-GCM; the first choice where both sides have AES instructions.
     Aes256Gcm = 1,
     /// ChaCha20-Poly1305 (RFC 8439).
     ChaCha20Poly1305 = 2,
 }
 
-impl fmt::Display for Suite {
+impl fmt::Display for CipherSuite {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Aes256Gcm => "aes-256-gcm",
@@ -59,7 +59,7 @@ impl fmt::Display for Suite {
     }
 }
 
-impl Suite {
+impl CipherSuite {
     /// The suite with this number.
     #[must_use]
     pub const fn from_wire(number: u8) -> Option<Self> {
@@ -81,7 +81,7 @@ impl Suite {
 ///
 /// Implementations must agree on every byte and every verdict; see the rules for signatures in
 /// [the manual](crate::manual::protocol).
-pub trait Crypto: fmt::Debug + Send + Sync {
+pub trait CryptoProvider: fmt::Debug + Send + Sync {
     /// Makes the key pair of one X25519 exchange from 32 secret bytes.
     fn ephemeral(&self, secret: Zeroizing<[u8; 32]>) -> Box<dyn Ephemeral>;
     /// Prepares an Ed25519 key for signing.
@@ -90,31 +90,31 @@ pub trait Crypto: fmt::Debug + Send + Sync {
     /// order, s < ℓ, and the equation without cofactor.
     fn verify(&self, key: &[u8; 32], message: &[u8], signature: &[u8; 64]) -> bool;
     /// Prepares a key for sealing and opening.
-    fn aead(&self, suite: Suite, key: &[u8; 32]) -> Box<dyn Aead>;
+    fn aead(&self, suite: CipherSuite, key: &[u8; 32]) -> Box<dyn Aead>;
     /// Sees random or derived bytes that are not secret. Keep the default, which does nothing: recordings note the bytes here, and
     /// replays restore them.
-    fn drawn(&self, _bytes: &mut [u8]) {}
+    fn observe_random(&self, _bytes: &mut [u8]) {}
     /// The same of a comparison with a secret.
-    fn compared(&self, is_equal: bool) -> bool {
+    fn observe_comparison(&self, is_equal: bool) -> bool {
         is_equal
     }
 }
 
 /// The providers of one node.
 #[derive(Clone, Debug)]
-pub struct Providers {
+pub struct CryptoProviders {
     /// For links and posts.
-    pub links: Arc<dyn Crypto>,
+    pub links: Arc<dyn CryptoProvider>,
     /// For all else.
-    pub rest: Arc<dyn Crypto>,
+    pub other: Arc<dyn CryptoProvider>,
 }
 
-impl Providers {
+impl CryptoProviders {
     /// One for all.
-    pub fn new(crypto: Arc<dyn Crypto>) -> Self {
+    pub fn new(crypto: Arc<dyn CryptoProvider>) -> Self {
         Self {
             links: crypto.clone(),
-            rest: crypto,
+            other: crypto,
         }
     }
 }
@@ -183,13 +183,13 @@ pub(crate) fn expand(prk: &[u8; 32], info: &[&[u8]], out: &mut [u8]) {
 pub(crate) struct Random {
     stream: ChaCha20Rng,
     /// Is shown what is no secret.
-    crypto: Option<Arc<dyn Crypto>>,
+    observer: Option<Arc<dyn CryptoProvider>>,
 }
 
 impl Random {
     /// Derives an independent generator for `purpose` from `seed`.
     #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn child(seed: &[u8; 32], purpose: &str) -> Self {
+    pub(crate) fn derive(seed: &[u8; 32], purpose: &str) -> Self {
         let mut key = Zeroizing::new([0; 32]);
         expand(
             &extract(b"interbot random", seed),
@@ -204,14 +204,14 @@ impl Random {
     pub(crate) fn from_seed(seed: &[u8; 32]) -> Self {
         Self {
             stream: ChaCha20Rng::from_seed(*seed),
-            crypto: None,
+            observer: None,
         }
     }
 
     /// The same, and a provider is shown what is drawn.
-    pub(crate) fn shown_to(self, crypto: &Arc<dyn Crypto>) -> Self {
+    pub(crate) fn observed_by(self, crypto: &Arc<dyn CryptoProvider>) -> Self {
         Self {
-            crypto: Some(crypto.clone()),
+            observer: Some(crypto.clone()),
             ..self
         }
     }
@@ -220,8 +220,8 @@ impl Random {
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn fill(&mut self, out: &mut [u8]) {
         self.stream.fill_bytes(out);
-        if let Some(crypto) = &self.crypto {
-            crypto.drawn(out);
+        if let Some(crypto) = &self.observer {
+            crypto.observe_random(out);
         }
     }
 
@@ -237,8 +237,8 @@ impl Random {
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn u64(&mut self) -> u64 {
         let mut bytes = self.stream.next_u64().to_be_bytes();
-        if let Some(crypto) = &self.crypto {
-            crypto.drawn(&mut bytes);
+        if let Some(crypto) = &self.observer {
+            crypto.observe_random(&mut bytes);
         }
         u64::from_be_bytes(bytes)
     }
@@ -253,10 +253,10 @@ impl Random {
 
     /// Leaves so many of them, each as likely as the others.
     #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn thin<T>(&mut self, all: &mut Vec<T>, most: usize) {
-        while all.len() > most {
-            let one = self.below(all.len() as u64);
-            all.swap_remove(usize::try_from(one).unwrap_or(0));
+    pub(crate) fn retain_sample<T>(&mut self, items: &mut Vec<T>, max_len: usize) {
+        while items.len() > max_len {
+            let index = self.below(items.len() as u64);
+            items.swap_remove(usize::try_from(index).unwrap_or(0));
         }
     }
 }
@@ -278,15 +278,15 @@ pub(crate) mod tests {
         let (mut borrow, mut y) = (0i16, *key);
         let sign = y[31] & 0x80;
         y[31] &= 0x7f;
-        for (at, byte) in out.iter_mut().enumerate() {
-            let p = if at == 0 {
+        for (index, byte) in out.iter_mut().enumerate() {
+            let p = if index == 0 {
                 0xed
-            } else if at == 31 {
+            } else if index == 31 {
                 0x7f
             } else {
                 0xff
             };
-            let difference = i16::from(p as u8) - i16::from(y[at]) - borrow;
+            let difference = i16::from(p as u8) - i16::from(y[index]) - borrow;
             borrow = i16::from(difference < 0);
             *byte = u8::try_from(difference.rem_euclid(256)).expect("below 256");
         }
@@ -295,12 +295,12 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn child_streams_differ_by_purpose_and_repeat_by_seed() {
-        let draw = |seed, purpose| Random::child(&[seed; 32], purpose).u64();
+    fn derived_generators_depend_on_seed_and_purpose() {
+        let draw = |seed, purpose| Random::derive(&[seed; 32], purpose).u64();
         assert_eq!(draw(1, "link"), draw(1, "link"));
         assert_ne!(draw(1, "link"), draw(1, "overlay"));
         assert_ne!(draw(1, "link"), draw(2, "link"));
-        let mut random = Random::child(&[1; 32], "below");
+        let mut random = Random::derive(&[1; 32], "below");
         assert!((0..1000).map(|_| random.below(10)).all(|n| n < 10));
         assert_eq!(random.below(0), 0);
     }

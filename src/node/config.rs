@@ -8,15 +8,15 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::monitor::Monitor;
-use crate::crypto::{Crypto, Pure};
+use crate::crypto::{CryptoProvider, RustCrypto};
 use crate::identity::{BotId, CommunityId};
 use crate::protocol::data::Namespaces;
-use crate::protocol::heads::{Card, CardError};
+use crate::protocol::heads::{BotInfo, BotInfoError};
 use crate::protocol::join::{Invitation, Origin};
 use crate::protocol::ledger::{Genesis, Journal};
 use crate::protocol::link::Capabilities;
 use crate::protocol::link_table::Limits;
-use crate::protocol::neighbours::NeighbourConfig;
+use crate::protocol::overlay::OverlayConfig;
 use crate::time::UnixMillis;
 
 /// What a node is made from. With `serde` its provider, its monitors and the token of an invitation are left out.
@@ -30,20 +30,20 @@ pub struct Config {
     pub members: Arc<BTreeSet<BotId>>,
     /// The wall clock's time at the start. Tell it again with [`Node::set_wall_clock`](super::Node::set_wall_clock) when the
     /// clock is set, and from time to time.
-    pub wall: UnixMillis,
+    pub wall_clock: UnixMillis,
     /// Where the ledger begins, by which members are admitted and removed; nothing when `members` stay who they are.
     pub ledger: Option<Origin>,
     /// What this community shares, the same in all its bots; nothing in one that takes no part in it.
-    pub data: Option<Namespaces>,
+    pub namespaces: Option<Namespaces>,
     /// What this bot tells everybody about itself; one that is too long is not told, see [`Config::announcing`].
-    pub card: Card,
+    pub info: BotInfo,
     /// How this bot finds its neighbours by itself; nothing in one that dials only whom it is told to.
-    pub neighbours: Option<NeighbourConfig>,
+    pub overlay: Option<OverlayConfig>,
     /// The crypto provider.
-    #[cfg_attr(feature = "serde", serde(skip, default = "pure"))]
-    pub crypto: Arc<dyn Crypto>,
+    #[cfg_attr(feature = "serde", serde(skip, default = "default_crypto"))]
+    pub crypto: Arc<dyn CryptoProvider>,
     /// Whether this machine has AES instructions; it then prefers AES-256-GCM.
-    pub aes: bool,
+    pub prefer_aes: bool,
     /// What this bot says it can do.
     pub capabilities: Capabilities,
     /// Bounds on time and memory.
@@ -53,8 +53,8 @@ pub struct Config {
     pub monitors: Vec<Arc<dyn Monitor>>,
 }
 
-fn pure() -> Arc<dyn Crypto> {
-    Arc::new(Pure)
+fn default_crypto() -> Arc<dyn CryptoProvider> {
+    Arc::new(RustCrypto)
 }
 
 impl Config {
@@ -69,13 +69,13 @@ impl Config {
         Self {
             community,
             members: Arc::new(members.into_iter().collect()),
-            wall,
+            wall_clock: wall,
             ledger: None,
-            data: None,
-            card: Card::default(),
-            neighbours: None,
-            crypto: pure(),
-            aes: false,
+            namespaces: None,
+            info: BotInfo::default(),
+            overlay: None,
+            crypto: default_crypto(),
+            prefer_aes: false,
             capabilities: Capabilities::NONE,
             limits: Limits::default(),
             monitors: Vec::new(),
@@ -87,7 +87,7 @@ impl Config {
     /// Another member whose records are lost comes with an invitation instead: nobody votes on it; it reads the ledger and
     /// finds itself among the members.
     #[must_use]
-    pub fn founded(genesis: Genesis, journal: Journal, wall: UnixMillis) -> Self {
+    pub fn from_genesis(genesis: Genesis, journal: Journal, wall: UnixMillis) -> Self {
         Self::with_ledger(
             Origin::Genesis {
                 genesis: Box::new(genesis),
@@ -103,11 +103,15 @@ impl Config {
     /// A new invitation is followed whatever the records say, as the members may have removed this bot while it was off; the one that it
     /// came in with is nothing new.
     #[must_use]
-    pub fn invited(invitation: Invitation, words: impl Into<Bytes>, wall: UnixMillis) -> Self {
+    pub fn from_invitation(
+        invitation: Invitation,
+        reason: impl Into<Bytes>,
+        wall: UnixMillis,
+    ) -> Self {
         Self::with_ledger(
             Origin::Invitation {
                 invitation: Box::new(invitation),
-                words: words.into(),
+                words: reason.into(),
             },
             wall,
         )
@@ -115,31 +119,31 @@ impl Config {
 
     /// A bot that starts again where members are voted in: goes on from its records. With a fixed list, use [`Config::new`] again.
     #[must_use]
-    pub fn remembered(community: CommunityId, wall: UnixMillis) -> Self {
+    pub fn from_storage(community: CommunityId, wall: UnixMillis) -> Self {
         Self::with_ledger(Origin::Records { community }, wall)
     }
 
     /// The same, and this bot shares data. All bots of a community declare the same namespaces.
     #[must_use]
-    pub fn sharing(mut self, namespaces: Namespaces) -> Self {
-        self.data = Some(namespaces);
+    pub fn with_namespaces(mut self, namespaces: Namespaces) -> Self {
+        self.namespaces = Some(namespaces);
         self
     }
 
     /// The same, and this bot tells everybody this about itself.
     ///
     /// # Errors
-    /// [`CardError`].
-    pub fn announcing(mut self, card: &Card) -> Result<Self, CardError> {
-        card.to_bytes()?;
-        self.card = card.clone();
+    /// [`BotInfoError`].
+    pub fn with_info(mut self, info: &BotInfo) -> Result<Self, BotInfoError> {
+        info.to_bytes()?;
+        self.info = info.clone();
         Ok(self)
     }
 
     /// The same, and this bot finds its neighbours by itself. Whom the host dials besides stays linked.
     #[must_use]
-    pub fn finding_neighbours(mut self, neighbours: NeighbourConfig) -> Self {
-        self.neighbours = Some(neighbours);
+    pub fn with_overlay(mut self, overlay: OverlayConfig) -> Self {
+        self.overlay = Some(overlay);
         self
     }
 

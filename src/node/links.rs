@@ -5,31 +5,32 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
-use super::interface::{Event, Input};
-use super::{MessageWay, Node};
+use super::io::{Event, Input};
+use super::{Direction, Node};
 use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::protocol::OpenLink;
 use crate::protocol::link::{
-    Authenticated, Binding, Capabilities, CloseReason, Code, Fault, Link, LinkKind, LinkStep, Side,
+    AuthenticatedPeer, Capabilities, ChannelBinding, CloseCode, CloseReason, Link, LinkKind,
+    LinkStep, PeerError, Side,
 };
 use crate::protocol::link_table::{
-    AcceptError, ApplicantLink, DialError, LinkEntry, LinkInfo, Stage, Undrained,
+    AcceptError, ApplicantLink, DialError, LinkEntry, LinkInfo, LinkStage, OutputQueueFull,
 };
 use crate::time::Instant;
 use crate::wire::MessageKind;
 
 /// Handshakes of applicants under way: 16, so that strangers who know the community leave the slots to members;
 /// the oldest makes room.
-const HALF_OPEN_APPLICANTS: usize = 16;
+const MAX_APPLICANT_HANDSHAKES: usize = 16;
 /// Links besides those of children, where neighbours are found: for those who keep this bot in reserve, and who only visit.
-const RESERVE: usize = 32;
+const EXTRA_OVERLAY_LINKS: usize = 32;
 
 /// How a peer that proved its key is met.
-enum PeerVerdict {
-    Admit { instead_of: Option<LinkId> },
-    Refuse(Code, Duration),
-    Drop(Fault),
+enum AdmissionDecision {
+    Admit { replaces: Option<LinkId> },
+    Refuse(CloseCode, Duration),
+    Drop(PeerError),
 }
 
 impl Node {
@@ -42,42 +43,56 @@ impl Node {
     pub fn handle_accepted(
         &mut self,
         now: Instant,
-        binding: Binding,
+        binding: ChannelBinding,
     ) -> Result<LinkId, AcceptError> {
-        let now = self.enter(now, |_| Input::Accepted(binding));
+        let now = self.begin_input(now, |_| Input::Accepted(binding));
         let link = self.accept(now, binding);
-        self.end(now, link)
+        self.finish_input(now, link)
     }
 
     /// Tells that the stream of an [`Action::Dial`](crate::Action::Dial) is open.
-    pub fn handle_dialled(&mut self, now: Instant, id: LinkId, binding: Binding) {
-        let now = self.enter(now, |_| Input::Dialled(id, binding));
+    pub fn handle_dialled(&mut self, now: Instant, id: LinkId, binding: ChannelBinding) {
+        let now = self.begin_input(now, |_| Input::Dialled(id, binding));
         let Some(entry) = self.links.touch(id) else {
             return;
         };
-        let (Stage::Dialling { .. }, Some(peer)) = (&entry.stage, entry.dialled) else {
+        let (LinkStage::Dialling { .. }, Some(peer)) = (&entry.stage, entry.dialled) else {
             return;
         };
-        let kind = self.dialled_kind(&peer);
+        let kind = self.outbound_link_kind(&peer);
         if let Some((other, _)) = self
             .links
-            .rival(id, peer)
+            .find_duplicate(id, peer)
             .filter(|_| kind == LinkKind::Member)
         {
             // The peer came by itself meanwhile. An applicant's link is another one.
-            self.links.serve_target(other);
-            self.close_entry(now, id, CloseReason::Here(Code::AlreadyConnected), true);
+            self.links.bind_target(other);
+            self.remove_link(
+                now,
+                id,
+                CloseReason::Local(CloseCode::AlreadyConnected),
+                true,
+            );
             return self.settle(now);
         }
         let applicant = (kind == LinkKind::Applicant)
-            .then(|| ApplicantLink::dialled(now, self.limits.times.handshake));
-        let (seed, setup) = (*self.random.secret(), self.setup_for(kind));
-        let (strings, times) = (&mut self.own_strings, self.limits.times);
-        let link = Link::dial(setup, now, seed, binding, kind, peer, strings, times);
+            .then(|| ApplicantLink::dialled(now, self.limits.link_timeouts.handshake));
+        let (seed, handshake_config) = (*self.random.secret(), self.handshake_config_for(kind));
+        let (strings, times) = (&mut self.sent_challenges, self.limits.link_timeouts);
+        let link = Link::dial(
+            handshake_config,
+            now,
+            seed,
+            binding,
+            kind,
+            peer,
+            strings,
+            times,
+        );
         let Some(entry) = self.links.touch(id) else {
             return;
         };
-        entry.stage = Stage::Live(link);
+        entry.stage = LinkStage::Connected(link);
         entry.applicant = applicant;
         self.settle(now);
     }
@@ -86,15 +101,15 @@ impl Node {
     /// has to fit those links' queues. Those of a closed link are ignored.
     ///
     /// # Errors
-    /// [`Undrained`]; poll, then hand in the same bytes again.
+    /// [`OutputQueueFull`]; poll, then hand in the same bytes again.
     pub fn handle_bytes(
         &mut self,
         now: Instant,
         id: LinkId,
         bytes: &[u8],
-    ) -> Result<(), Undrained> {
-        let now = self.enter(now, |node| {
-            let is_taken = node.check_drained().is_ok()
+    ) -> Result<(), OutputQueueFull> {
+        let now = self.begin_input(now, |node| {
+            let is_taken = node.check_output_capacity().is_ok()
                 && node
                     .links
                     .get(id)
@@ -104,26 +119,26 @@ impl Node {
                 Bytes::copy_from_slice(if is_taken { bytes } else { &[] }),
             )
         });
-        let taken = self.check_drained().map(|()| {
-            if self.links.is_too_much(id, bytes.len()) {
-                self.close_entry(now, id, Fault::OverBudget.into(), true);
+        let taken = self.check_output_capacity().map(|()| {
+            if self.links.charge_applicant(id, bytes.len()) {
+                self.remove_link(now, id, PeerError::RateLimitExceeded.into(), true);
             } else {
                 self.read_link(now, id, bytes);
             }
         });
-        self.end(now, taken)
+        self.finish_input(now, taken)
     }
 
     /// Tells how many bytes of the link's [`Action::Send`](crate::Action::Send) were written to its stream. Without it nothing more is sent once
-    /// [`Limits::window_bytes`](crate::node::Limits::window_bytes) are on their way.
+    /// [`Limits::send_window_bytes`](crate::node::Limits::send_window_bytes) are on their way.
     pub fn handle_written(&mut self, now: Instant, id: LinkId, bytes: usize) {
-        let now = self.enter(now, |_| Input::Written(id, bytes));
+        let now = self.begin_input(now, |_| Input::Written(id, bytes));
         let Some(entry) = self.links.get_mut(id) else {
             return;
         };
-        let waited = entry.written(now, bytes, &self.limits);
-        while let Some(post) = entry.flow.next_own_post() {
-            self.machines.live.note_sent(post);
+        let waited = entry.handle_written(now, bytes, &self.limits);
+        while let Some(post) = entry.send_queue.pop_written_post() {
+            self.machines.broadcast.handle_post_sent(post);
         }
         // Where nothing waits for the window, room in it changes nothing.
         if waited {
@@ -133,17 +148,17 @@ impl Node {
     }
 
     /// Tells that a link's stream ended or broke, or that it could not be opened.
-    pub fn handle_ended(&mut self, now: Instant, id: LinkId) {
-        let now = self.enter(now, |_| Input::Ended(id));
+    pub fn handle_disconnected(&mut self, now: Instant, id: LinkId) {
+        let now = self.begin_input(now, |_| Input::Disconnected(id));
         let Some(entry) = self.links.get(id) else {
             return;
         };
         let reason = if entry.link().is_some() {
-            CloseReason::Ended
+            CloseReason::Disconnected
         } else {
             CloseReason::Unreachable
         };
-        self.close_entry(now, id, reason, false);
+        self.remove_link(now, id, reason, false);
         self.settle(now);
     }
 
@@ -160,34 +175,39 @@ impl Node {
         address: impl Into<String>,
     ) -> Result<(), DialError> {
         let address = address.into();
-        let now = self.enter(now, |_| Input::Dial(peer, address.clone()));
-        let done = if peer == self.id() {
-            Err(DialError::OurOwnKey)
+        let now = self.begin_input(now, |_| Input::Dial(peer, address.clone()));
+        let result = if peer == self.id() {
+            Err(DialError::SelfConnection)
         } else if !self.members.contains(&peer) {
             Err(DialError::NotAMember(peer))
         } else {
-            self.links
-                .add_target(now, peer, address, &self.limits, self.check_drained())
+            self.links.add_target(
+                now,
+                peer,
+                address,
+                &self.limits,
+                self.check_output_capacity(),
+            )
         };
-        if done.is_ok() {
+        if result.is_ok() {
             self.run_link_timers(now);
         }
-        self.end(now, done)
+        self.finish_input(now, result)
     }
 
     /// Dials this peer no more, and closes the link with it, whoever dialled.
-    pub fn forget(&mut self, now: Instant, peer: BotId) {
-        let now = self.enter(now, |_| Input::Forget(peer));
+    pub fn disconnect(&mut self, now: Instant, peer: BotId) {
+        let now = self.begin_input(now, |_| Input::Disconnect(peer));
         self.links.targets.remove(&peer);
-        for id in self.links.filter(|entry| entry.peer() == Some(peer)) {
-            self.close_link(now, id, Code::GoingAway);
+        for id in self.links.ids_where(|entry| entry.peer() == Some(peer)) {
+            self.close_link(now, id, CloseCode::GoingAway);
         }
         self.settle(now);
     }
 
     /// Closes a link and tells the peer this code. A peer that this bot dials is dialled again later.
-    pub fn close(&mut self, now: Instant, id: LinkId, code: Code) {
-        let now = self.enter(now, |_| Input::Close(id, code));
+    pub fn close(&mut self, now: Instant, id: LinkId, code: CloseCode) {
+        let now = self.begin_input(now, |_| Input::Close(id, code));
         self.close_link(now, id, code);
         self.settle(now);
     }
@@ -199,29 +219,44 @@ impl Node {
             peer: entry.peer(),
             side: entry.side(),
             open_since: entry.opened_at,
-            is_eager: entry.is_open() && self.machines.live.is_eager(id),
+            is_eager: entry.is_open() && self.machines.broadcast.is_eager(id),
         })
     }
 
     // ---- what comes by a link ----
 
-    fn accept(&mut self, now: Instant, binding: Binding) -> Result<LinkId, AcceptError> {
-        self.check_drained()?;
+    fn accept(&mut self, now: Instant, binding: ChannelBinding) -> Result<LinkId, AcceptError> {
+        self.check_output_capacity()?;
         if self
-            .setup
-            .facts()
+            .handshake_config
+            .params()
             .capabilities
-            .has(Capabilities::CLIENT_ONLY)
+            .contains(Capabilities::CLIENT_ONLY)
         {
             return Err(AcceptError::ClientOnly);
         }
-        if self.links.half_open() >= self.limits.half_open {
-            let oldest = self.links.oldest_half_open().ok_or(AcceptError::Full)?;
-            self.close_entry(now, oldest, CloseReason::Here(Code::Full), true);
+        if self.links.pending_handshakes() >= self.limits.max_pending_handshakes {
+            let oldest = self
+                .links
+                .oldest_pending_handshake()
+                .ok_or(AcceptError::TooManyHandshakes)?;
+            self.remove_link(now, oldest, CloseReason::Local(CloseCode::Full), true);
         }
         let seed = *self.random.secret();
-        let link = Link::accept(self.setup.clone(), now, seed, binding, self.limits.times);
-        let entry = LinkEntry::new(Stage::Live(link), None, &self.limits, &mut self.random, now);
+        let link = Link::accept(
+            self.handshake_config.clone(),
+            now,
+            seed,
+            binding,
+            self.limits.link_timeouts,
+        );
+        let entry = LinkEntry::new(
+            LinkStage::Connected(link),
+            None,
+            &self.limits,
+            &mut self.random,
+            now,
+        );
         let id = self.links.insert(entry);
         Ok(id)
     }
@@ -232,11 +267,11 @@ impl Node {
             let step = link.step(now, &mut input);
             match step {
                 LinkStep::NeedMore => return,
-                LinkStep::Hello => self.on_hello(now, id),
-                LinkStep::Proved => self.on_proved(now, id),
-                LinkStep::Open => self.announce(now, id),
+                LinkStep::ConnectReceived => self.on_hello(now, id),
+                LinkStep::PeerAuthenticated => self.on_authenticated(now, id),
+                LinkStep::Open => self.on_open(now, id),
                 LinkStep::Message(message) => self.on_message(now, id, &message),
-                LinkStep::Closed(reason) => self.close_entry(now, id, reason, true),
+                LinkStep::Closed(reason) => self.remove_link(now, id, reason, true),
             }
             // What a message changes holds for the next one.
             self.work.steps = 0;
@@ -249,156 +284,156 @@ impl Node {
             .links
             .get(id)
             .and_then(LinkEntry::link)
-            .and_then(Link::knocks_as)
+            .and_then(Link::claimed_kind)
             == Some(LinkKind::Applicant);
-        let allowed = self.handshakes.try_take(now);
+        let allowed = self.handshake_limiter.try_consume(now);
         if allowed
             && is_applicant
-            && self.links.applicants_knocking().count() >= HALF_OPEN_APPLICANTS
+            && self.links.pending_applicants().count() >= MAX_APPLICANT_HANDSHAKES
         {
-            let oldest = self.links.applicants_knocking().next();
+            let oldest = self.links.pending_applicants().next();
             oldest.into_iter().for_each(|oldest| {
-                self.close_entry(now, oldest, CloseReason::Here(Code::Full), true)
+                self.remove_link(now, oldest, CloseReason::Local(CloseCode::Full), true)
             });
         }
         if let Some(entry) = self.links.touch(id).filter(|_| is_applicant) {
-            entry.applicant = Some(ApplicantLink::taken(now));
+            entry.applicant = Some(ApplicantLink::accepted(now));
         }
         let Some(link) = self.links.touch(id).and_then(LinkEntry::link_mut) else {
             return;
         };
         if !allowed {
-            link.refuse(now, Code::Full, Duration::from_secs(1));
-            self.close_entry(now, id, CloseReason::Here(Code::Full), true);
-        } else if let Err(fault) = link.answer() {
-            self.close_entry(now, id, fault.into(), true);
+            link.refuse(now, CloseCode::Full, Duration::from_secs(1));
+            self.remove_link(now, id, CloseReason::Local(CloseCode::Full), true);
+        } else if let Err(error) = link.send_connect_ack() {
+            self.remove_link(now, id, error.into(), true);
         }
     }
 
-    fn on_proved(&mut self, now: Instant, id: LinkId) {
+    fn on_authenticated(&mut self, now: Instant, id: LinkId) {
         if let Some(entry) = self.links.touch(id) {
             // A signature does not show that a stranger's key is of prime order, as an id is.
             let is_id = |peer: &BotId| {
                 self.members.contains(peer) || BotId::from_bytes(*peer.as_bytes()).is_ok()
             };
-            entry.proved = entry
+            entry.authenticated = entry
                 .link()
                 .and_then(Link::peer)
                 .map(|proof| proof.peer)
                 .filter(is_id);
         }
-        match self.verdict(now, id) {
-            PeerVerdict::Admit { instead_of } => {
-                self.links.serve_target(id);
-                if let Some(old) = instead_of {
-                    self.close_link(now, old, Code::Replaced);
+        match self.decide_admission(now, id) {
+            AdmissionDecision::Admit { replaces } => {
+                self.links.bind_target(id);
+                if let Some(old) = replaces {
+                    self.close_link(now, old, CloseCode::Replaced);
                 }
                 if let Some(link) = self.links.touch(id).and_then(LinkEntry::link_mut) {
                     link.admit(now);
-                    self.announce(now, id);
+                    self.on_open(now, id);
                 }
             }
-            PeerVerdict::Refuse(code, after) => {
-                if code == Code::AlreadyConnected {
-                    self.links.probe_rival(now, id);
+            AdmissionDecision::Refuse(code, after) => {
+                if code == CloseCode::AlreadyConnected {
+                    self.links.probe_duplicate(now, id);
                 }
                 if let Some(link) = self.links.touch(id).and_then(LinkEntry::link_mut) {
                     link.refuse(now, code, after);
                 }
-                self.close_entry(now, id, CloseReason::Here(code), true);
+                self.remove_link(now, id, CloseReason::Local(code), true);
             }
-            PeerVerdict::Drop(fault) => self.close_entry(now, id, fault.into(), true),
+            AdmissionDecision::Drop(error) => self.remove_link(now, id, error.into(), true),
         }
     }
 
     /// Applicants have a verdict of their own. Others: whether it is a member, is not shut out, has the string, has no other link, and finds room.
-    fn verdict(&mut self, now: Instant, id: LinkId) -> PeerVerdict {
+    fn decide_admission(&mut self, now: Instant, id: LinkId) -> AdmissionDecision {
         let Some(link) = self.links.get(id).and_then(LinkEntry::link) else {
-            return PeerVerdict::Drop(Fault::BadFrame);
+            return AdmissionDecision::Drop(PeerError::BadFrame);
         };
         let Some(proof) = link.peer() else {
-            return PeerVerdict::Drop(Fault::BadFrame);
+            return AdmissionDecision::Drop(PeerError::BadFrame);
         };
         let Some(peer) = self.links.get(id).and_then(LinkEntry::peer) else {
-            return PeerVerdict::Refuse(Code::UnknownMember, Duration::ZERO);
+            return AdmissionDecision::Refuse(CloseCode::UnknownMember, Duration::ZERO);
         };
         if proof.kind != LinkKind::Member {
-            let credentials = proof.facts.credentials.clone();
-            return self.verdict_on_applicant(now, id, peer, &credentials);
+            let credentials = proof.params.credentials.clone();
+            return self.decide_applicant_admission(now, id, peer, &credentials);
         }
         if !self.members.contains(&peer) {
-            return PeerVerdict::Refuse(Code::UnknownMember, Duration::ZERO);
+            return AdmissionDecision::Refuse(CloseCode::UnknownMember, Duration::ZERO);
         }
-        if let Some(rest) = self.links.penalties.rest(now, &peer) {
-            return PeerVerdict::Refuse(Code::Full, rest);
+        if let Some(rest) = self.links.penalties.remaining(now, &peer) {
+            return AdmissionDecision::Refuse(CloseCode::Full, rest);
         }
-        if !link.take_string(
-            &self.strings_key,
-            self.peer_strings.entry(peer).or_default(),
+        if !link.check_challenge(
+            &self.challenge_cache_key,
+            self.received_challenges.entry(peer).or_default(),
         ) {
-            return PeerVerdict::Drop(Fault::BadChallenge);
+            return AdmissionDecision::Drop(PeerError::BadChallenge);
         }
-        match self.links.rival(id, peer) {
+        match self.links.find_duplicate(id, peer) {
             // Opposite directions: the link that the lower id dialled stays.
-            Some((old, Side::Client)) if peer < self.setup.id() => PeerVerdict::Admit {
-                instead_of: Some(old),
-            },
-            Some(_) => PeerVerdict::Refuse(Code::AlreadyConnected, Duration::ZERO),
-            None if self.links.children() >= self.most_children() => {
-                PeerVerdict::Refuse(Code::Full, Duration::from_secs(60))
+            Some((old, Side::Client)) if peer < self.handshake_config.id() => {
+                AdmissionDecision::Admit {
+                    replaces: Some(old),
+                }
             }
-            None => PeerVerdict::Admit { instead_of: None },
+            Some(_) => AdmissionDecision::Refuse(CloseCode::AlreadyConnected, Duration::ZERO),
+            None if self.links.inbound_links() >= self.max_inbound_links() => {
+                AdmissionDecision::Refuse(CloseCode::Full, Duration::from_secs(60))
+            }
+            None => AdmissionDecision::Admit { replaces: None },
         }
     }
 
     /// With neighbours that it finds itself a bot has room for twice its children, for those who keep it in reserve, and for
     /// visitors.
-    fn most_children(&self) -> usize {
-        let needed = self
-            .machines
-            .neighbours
-            .as_ref()
-            .map_or(0, |neighbours| 2 * neighbours.children() + RESERVE);
-        self.limits.children.max(needed)
+    fn max_inbound_links(&self) -> usize {
+        let needed = self.machines.overlay.as_ref().map_or(0, |overlay| {
+            2 * overlay.max_children() + EXTRA_OVERLAY_LINKS
+        });
+        self.limits.max_inbound_links.max(needed)
     }
 
     /// Without a ledger there is nothing to apply for. An applicant that is of no use makes room.
-    fn verdict_on_applicant(
+    fn decide_applicant_admission(
         &mut self,
         now: Instant,
         id: LinkId,
         peer: BotId,
         credentials: &[u8],
-    ) -> PeerVerdict {
-        let (clocks, most) = (self.clocks(now), self.limits.applicants);
-        if most == 0 || !self.serves_applicants() {
-            return PeerVerdict::Refuse(Code::UnknownMember, Duration::ZERO);
+    ) -> AdmissionDecision {
+        let (clocks, max) = (self.clocks(now), self.limits.max_applicant_links);
+        if max == 0 || !self.accepts_applicants() {
+            return AdmissionDecision::Refuse(CloseCode::UnknownMember, Duration::ZERO);
         }
         let Some(goes) =
             self.machines
                 .admissions
-                .handle_link_up(clocks, id, peer, credentials, most)
+                .handle_link_up(clocks, id, peer, credentials, max)
         else {
-            return PeerVerdict::Refuse(Code::Full, Duration::from_secs(60));
+            return AdmissionDecision::Refuse(CloseCode::Full, Duration::from_secs(60));
         };
         goes.into_iter()
             .for_each(|(link, code)| self.close_link(now, link, code));
-        PeerVerdict::Admit { instead_of: None }
+        AdmissionDecision::Admit { replaces: None }
     }
 
-    fn announce(&mut self, now: Instant, id: LinkId) {
+    fn on_open(&mut self, now: Instant, id: LinkId) {
         let Some(entry) = self.links.touch(id) else {
             return;
         };
         let Some(proof) = entry.link().and_then(Link::peer) else {
             return;
         };
-        let (peer, is_with_member) = (proof.peer, entry.applicant.is_none());
-        let Authenticated {
+        let (peer, is_member_link) = (proof.peer, entry.applicant.is_none());
+        let AuthenticatedPeer {
             kind,
             side,
             suite,
-            bound,
+            channel_bound: bound,
             ..
         } = *proof;
         let opened = Event::LinkUp {
@@ -407,64 +442,64 @@ impl Node {
             kind,
             side,
             suite,
-            bound,
-            facts: proof.facts.clone(),
+            channel_bound: bound,
+            params: proof.params.clone(),
         };
-        (entry.opened_at, entry.proved) = (Some(now), Some(peer));
-        self.links.serve_target(id);
+        (entry.opened_at, entry.authenticated) = (Some(now), Some(peer));
+        self.links.bind_target(id);
         // An applicant's link never replaces a member's, even when a member applies.
-        if is_with_member {
+        if is_member_link {
             // A dial that is still under way has become needless.
-            if let Some(needless) = self.links.dialling(peer) {
-                self.close_entry(
+            if let Some(redundant) = self.links.dialling(peer) {
+                self.remove_link(
                     now,
-                    needless,
-                    CloseReason::Here(Code::AlreadyConnected),
+                    redundant,
+                    CloseReason::Local(CloseCode::AlreadyConnected),
                     true,
                 );
             }
             // The verdict saw to it at the server; the client's own dial is closed there when the peer's link opens.
             promised!(
-                self.links.rival(id, peer).is_none(),
+                self.links.find_duplicate(id, peer).is_none(),
                 "one link with one key"
             );
         }
-        self.handshakes_done += 1;
+        self.completed_handshakes += 1;
         self.outbox.notify(opened);
-        self.tell_link_up(now, id);
+        self.notify_link_up(now, id);
     }
 
     /// Every machine hears of an open link with a member, and those that have to do with joining of one with an applicant.
-    pub(super) fn tell_link_up(&mut self, now: Instant, id: LinkId) {
+    pub(super) fn notify_link_up(&mut self, now: Instant, id: LinkId) {
         let (clocks, Some(entry)) = (self.clocks(now), self.links.get(id)) else {
             return;
         };
         let Some((link, proof)) = entry.link().and_then(|link| Some((link, link.peer()?))) else {
             return;
         };
-        let (peer, height, round_trip) = (proof.peer, proof.facts.epoch_height, link.round_trip());
-        let (is_own, is_fixed) = (
+        let (peer, height, round_trip) = (proof.peer, proof.params.epoch_height, link.round_trip());
+        let (is_own, is_pinned) = (
             entry.dialled.is_some(),
             self.links.targets.contains_key(&peer),
         );
         let link = OpenLink {
             id,
             peer,
-            is_own,
-            is_fixed,
+            is_outbound: is_own,
+            is_pinned,
             round_trip,
         };
         if entry.applicant.is_none() {
             self.machines
                 .for_each(|machine| machine.handle_link_up(clocks, &link));
         } else {
-            self.tell_applying(clocks, &link, height);
+            self.notify_applicant_link_up(clocks, &link, height);
         }
-        self.count_free_slots(now);
+        self.update_free_slots(now);
     }
 
     /// Every machine hears of a link that is closed, or could not be opened.
-    pub(super) fn tell_link_down(
+    pub(super) fn notify_link_down(
         &mut self,
         now: Instant,
         id: LinkId,
@@ -479,64 +514,64 @@ impl Node {
             let is_refused = matches!(
                 reason,
                 CloseReason::Peer {
-                    code: Code::UnknownMember,
+                    code: CloseCode::UnknownMember,
                     ..
                 }
             );
             if is_refused && entry.applicant.is_none() {
-                self.strangers_to.insert(peer);
+                self.rejected_by.insert(peer);
             } else {
-                self.strangers_to.remove(&peer);
+                self.rejected_by.remove(&peer);
             }
-            self.lose_inviter(now, id, peer, entry);
+            self.on_inviter_link_down(now, id, peer, entry);
         }
         let failed = entry
             .dialled
             .filter(|peer| entry.opened_at.is_none() && !self.links.targets.contains_key(peer));
-        if let (Some(peer), Some(neighbours)) = (failed, &mut self.machines.neighbours) {
-            neighbours.handle_dial_failed(now, peer);
+        if let (Some(peer), Some(overlay)) = (failed, &mut self.machines.overlay) {
+            overlay.handle_dial_failed(now, peer);
         }
-        self.count_free_slots(now);
+        self.update_free_slots(now);
     }
 
     fn on_message(&mut self, now: Instant, id: LinkId, bytes: &Bytes) {
         let Some(entry) = self.links.touch(id) else {
             return;
         };
-        entry.over_budget_until = entry.posts.spend(now, 1);
-        if entry.posts.debt() > 4 * u64::from(self.limits.posts.burst) {
+        entry.rate_limited_until = entry.rate_limit.consume(now, 1);
+        if entry.rate_limit.debt() > 4 * u64::from(self.limits.link_message_rate.burst) {
             // The host was asked to stop reading and did not.
-            return self.close_entry(now, id, Fault::OverBudget.into(), true);
+            return self.remove_link(now, id, PeerError::RateLimitExceeded.into(), true);
         }
         self.monitors
             .iter()
-            .for_each(|monitor| monitor.message(id, entry.peer(), MessageWay::In, bytes));
-        let is_for_joining = entry.applicant.is_some();
-        let is_applying = is_for_joining && entry.dialled.is_some();
+            .for_each(|monitor| monitor.on_message(id, entry.peer(), Direction::Inbound, bytes));
+        let is_applicant_link = entry.applicant.is_some();
+        let is_applying = is_applicant_link && entry.dialled.is_some();
         if let Some(applicant) = entry.applicant.as_mut().filter(|_| is_applying) {
-            applicant.note_news(now, bytes.len());
+            applicant.handle_progress(now, bytes.len());
         }
         // An applicant and its inviter speak of joining, members of all else, and both of the ledger.
         let is_allowed = |kind: &MessageKind| match kind {
-            MessageKind::Apply => is_for_joining,
+            MessageKind::Apply => is_applicant_link,
             MessageKind::Receipt => is_applying,
             MessageKind::Ledger => true,
-            _ => !is_for_joining,
+            _ => !is_applicant_link,
         };
         let kind = MessageKind::of(bytes)
             .filter(is_allowed)
-            .ok_or(Fault::BadMessage);
-        match kind.and_then(|kind| self.hear(self.clocks(now), id, kind, bytes)) {
+            .ok_or(PeerError::BadMessage);
+        match kind.and_then(|kind| self.dispatch_message(self.clocks(now), id, kind, bytes)) {
             Ok(0) => {}
             Ok(posts) => {
                 if let Some(entry) = self.links.touch(id) {
-                    entry.over_budget_until = entry
-                        .posts
-                        .spend(now, u32::try_from(posts).unwrap_or(u32::MAX));
+                    entry.rate_limited_until = entry
+                        .rate_limit
+                        .consume(now, u32::try_from(posts).unwrap_or(u32::MAX));
                 }
             }
-            Err(fault) => return self.close_entry(now, id, fault.into(), true),
+            Err(error) => return self.remove_link(now, id, error.into(), true),
         }
-        self.work.is_joining_news |= is_applying;
+        self.work.join_state_changed |= is_applying;
     }
 }

@@ -17,27 +17,27 @@
 //! 5. `node/machines/mod.rs`: `hear` chooses decoder and machine by that kind.
 //! 6. `protocol/live/message.rs`: `Post::decode` reads the post.
 //! 7. `protocol/live/mod.rs`: `handle_post` has it checked, and counts it against its author's limit.
-//! 8. `protocol/live/feeds.rs`: `Feeds::judge` is that check. `Inbox::take` queues the post in its author's order.
-//! 9. `node/drain.rs`: `settle` ends every input. It calls `Live::write_marks`, and the host gets an [`Action::Persist`] with the author's *mark*, the
+//! 8. `protocol/live/feeds.rs`: `PostSequencer::judge` is that check. `ReorderBuffer::take` queues the post in its author's order.
+//! 9. `node/drain.rs`: `settle` ends every input. It calls `Live::persist_cursors`, and the host gets an [`Action::Persist`] with the author's *mark*, the
 //!    id of its last post taken. So no post is shown twice, also after a crash.
 //!
 //! From the disk to the event, through the same files:
-//! 1. [`Node::persisted`] calls `Live::persisted`, which takes the post from `Inbox::written` and queues a `LiveAction::Post`.
-//! 2. The loop, `drain`, calls the router's `act`, and `act_for_live` makes an [`Event::Post`] of it. [`Node::poll`] gives that out.
+//! 1. [`Node::persisted`] calls `Live::persisted`, which takes the post from `ReorderBuffer::written` and queues a `BroadcastAction::Post`.
+//! 2. The loop, `drain`, calls the router's `act`, and `on_broadcast_action` makes an [`Event::Post`] of it. [`Node::poll`] gives that out.
 //!
 //! These eight files call helpers that pass nothing on by themselves: `wire` for frames, CBOR and kinds, `crypto`, and `live/records.rs` for a mark's
 //! bytes. The copy for other bots branches off in `handle_post`, into `live/spread/`.
 
 mod config;
 mod drain;
-mod interface;
+mod flow_control;
+mod io;
 mod links;
 mod machines;
 mod monitor;
 mod start;
 #[cfg(all(test, feature = "sim"))]
 mod tests;
-mod upkeep;
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
@@ -46,50 +46,50 @@ use alloc::vec::Vec;
 use zeroize::Zeroizing;
 
 pub use crate::ids::LinkId;
+pub use crate::protocol::broadcast::PublishError;
 pub use crate::protocol::join::{InviteWishError, JoinState, Origin};
 pub use crate::protocol::ledger::RestoreError;
-pub use crate::protocol::link_table::{AcceptError, DialError, Limits, LinkInfo, Undrained};
-pub use crate::protocol::live::PublishError;
-pub use crate::storage::Record;
+pub use crate::protocol::link_table::{AcceptError, DialError, Limits, LinkInfo, OutputQueueFull};
+pub use crate::storage::StorageItem;
 pub use config::Config;
-use drain::{Outbox, Work};
-pub use interface::*;
+use drain::{Outbox, PendingWork};
+pub use io::*;
 use machines::{MachineId, Machines};
-pub use monitor::{MessageWay, Monitor};
+pub use monitor::{Direction, Monitor};
 
 use crate::crypto::Random;
 use crate::identity::BotId;
 use crate::macros::brief_debug;
-use crate::protocol::heads::Card;
-use crate::protocol::link::{Code, Setup, Strings};
-use crate::protocol::link_table::Links;
-use crate::time::{Instant, UnixMillis, Wall};
-use crate::util::token_bucket::Budget;
+use crate::protocol::heads::BotInfo;
+use crate::protocol::link::{ChallengeCache, CloseCode, HandshakeConfig};
+use crate::protocol::link_table::LinkTable;
+use crate::time::{Instant, UnixMillis, WallClock};
+use crate::util::token_bucket::TokenBucket;
 
 /// One bot of a community.
 pub struct Node {
-    setup: Arc<Setup>,
+    handshake_config: Arc<HandshakeConfig>,
     limits: Limits,
     members: Arc<BTreeSet<BotId>>,
     now: Instant,
-    wall: Wall,
+    wall_clock: WallClock,
     random: Random,
-    links: Links,
-    handshakes: Budget,
-    own_strings: Strings,
-    peer_strings: BTreeMap<BotId, Strings>,
-    strings_key: Zeroizing<[u8; 32]>,
+    links: LinkTable,
+    handshake_limiter: TokenBucket,
+    sent_challenges: ChallengeCache,
+    received_challenges: BTreeMap<BotId, ChallengeCache>,
+    challenge_cache_key: Zeroizing<[u8; 32]>,
     machines: Machines,
-    work: Work,
+    work: PendingWork,
     outbox: Outbox,
-    last_persist: u64,
-    handshakes_done: u64,
+    last_persist_id: u64,
+    completed_handshakes: u64,
     /// Whether the host was refused and waits for `Ready`.
     publish_refused: bool,
     /// Members that take this bot for a stranger: it asks them as one whether it was removed.
-    strangers_to: BTreeSet<BotId>,
+    rejected_by: BTreeSet<BotId>,
     /// The host's own card, to which the offers are added.
-    card: Card,
+    info: BotInfo,
     monitors: Vec<Arc<dyn Monitor>>,
 }
 
@@ -97,23 +97,23 @@ impl Node {
     /// Sends own posts that nobody has asked for yet, as far as the links' windows have room; closes all links with `going away`, and dials nobody any more. The next start needs only
     /// what was stored by then.
     pub fn shut_down(&mut self, now: Instant) {
-        let now = self.enter(now, |_| Input::ShutDown);
-        self.work.is_ending = true;
+        let now = self.begin_input(now, |_| Input::ShutDown);
+        self.work.is_shutting_down = true;
         self.links.targets.clear();
-        self.machines.live.hand_over();
+        self.machines.broadcast.flush_own_posts();
         self.drain(now);
         // It would look for others; whom it knows is for the next start.
         if let Some((key, value)) = self
             .machines
-            .neighbours
+            .overlay
             .take()
-            .and_then(|neighbours| neighbours.into_record())
+            .and_then(|overlay| overlay.into_storage_item())
         {
             self.persist(key, value);
         }
         let all: Vec<LinkId> = self.links.ids().collect();
         for id in all {
-            self.close_link(now, id, Code::GoingAway);
+            self.close_link(now, id, CloseCode::GoingAway);
         }
         self.settle(now);
     }
@@ -121,47 +121,47 @@ impl Node {
     /// Tells what people's clocks show now: the ledger measures its windows by it, and shared data are dated by it. Between two
     /// calls it goes on with the host's clock.
     pub fn set_wall_clock(&mut self, now: Instant, wall: UnixMillis) {
-        let now = self.enter(now, |_| Input::SetWallClock(wall));
-        self.wall = Wall {
-            told_at: now,
-            told: wall,
+        let now = self.begin_input(now, |_| Input::SetWallClock(wall));
+        self.wall_clock = WallClock {
+            sampled_at: now,
+            sample: wall,
         };
         MachineId::ALL
             .iter()
-            .for_each(|id| self.tick(self.clocks(now), *id));
+            .for_each(|id| self.dispatch_timeout(self.clocks(now), *id));
         self.settle(now);
     }
 
     /// This bot's id.
     #[must_use]
     pub fn id(&self) -> BotId {
-        self.setup.id()
+        self.handshake_config.id()
     }
 
     /// Counters.
     #[must_use]
     pub fn stats(&self) -> Stats {
         Stats {
-            live: self.machines.live.stats(),
+            broadcast: self.machines.broadcast.stats(),
             sent_bytes: self.links.sent_bytes,
-            handshakes: self.handshakes_done,
+            handshakes: self.completed_handshakes,
         }
     }
 
     /// The node's clock never goes back, whatever the host says, and stops before the end, where the deadlines are that never
     /// come.
-    fn clock(&mut self, now: Instant) -> Instant {
+    fn advance_clock(&mut self, now: Instant) -> Instant {
         self.now = self.now.max(now).min(Instant::from_nanos(u64::MAX - 1));
         // Whoever reads the table sees ages as they are.
-        self.machines.heads.tell_time(self.clocks(self.now));
+        self.machines.heads.advance_time(self.clocks(self.now));
         self.now
     }
 
-    fn check_drained(&self) -> Result<(), Undrained> {
-        if self.outbox.len() < self.limits.outbox {
+    fn check_output_capacity(&self) -> Result<(), OutputQueueFull> {
+        if self.outbox.len() < self.limits.max_queued_outputs {
             Ok(())
         } else {
-            Err(Undrained)
+            Err(OutputQueueFull)
         }
     }
 }

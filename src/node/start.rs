@@ -9,34 +9,34 @@ use zeroize::Zeroizing;
 
 use super::Node;
 use super::config::Config;
-use super::drain::{Outbox, Work};
-use super::interface::Event;
+use super::drain::{Outbox, PendingWork};
+use super::io::Event;
 use super::machines::Machines;
-use crate::crypto::{Providers, Random};
+use crate::crypto::{CryptoProviders, Random};
 use crate::identity::Identity;
 use crate::protocol::join::Origin;
 use crate::protocol::ledger::RestoreError;
-use crate::protocol::link::{Facts, Setup, Strings};
-use crate::protocol::link_table::Links;
-use crate::storage::{Record, Records};
-use crate::time::{Instant, Now, Wall};
-use crate::util::token_bucket::Budget;
+use crate::protocol::link::{ChallengeCache, HandshakeConfig, PeerParams};
+use crate::protocol::link_table::LinkTable;
+use crate::storage::{StorageItem, StoredState};
+use crate::time::{Instant, Now, WallClock};
+use crate::util::token_bucket::TokenBucket;
 
 /// What machines begin with.
-pub(super) struct Start<'a> {
+pub(super) struct StartContext<'a> {
     pub(super) identity: &'a Identity,
-    pub(super) crypto: Providers,
+    pub(super) crypto: CryptoProviders,
     pub(super) now: Now,
-    pub(super) records: Records,
+    pub(super) stored: StoredState,
     /// From which each draws a seed.
     pub(super) seed: &'a Zeroizing<[u8; 32]>,
     /// Keys of records that cannot be read, and without which the bot goes on.
-    pub(super) damaged: Vec<String>,
+    pub(super) corrupted_keys: Vec<String>,
 }
 
-impl Start<'_> {
+impl StartContext<'_> {
     fn random(&self, purpose: &str) -> Random {
-        Random::child(self.seed, purpose).shown_to(&self.crypto.links)
+        Random::derive(self.seed, purpose).observed_by(&self.crypto.links)
     }
 
     pub(super) fn seed(&self, purpose: &str) -> [u8; 32] {
@@ -67,14 +67,14 @@ impl Node {
         identity: &Identity,
         seed: [u8; 32],
         now: Instant,
-        records: impl IntoIterator<Item = Record>,
+        items: impl IntoIterator<Item = StorageItem>,
     ) -> Result<Self, RestoreError> {
         Self::start(
             config,
             identity,
             seed,
             now,
-            Some(records.into_iter().collect()),
+            Some(items.into_iter().collect()),
         )
     }
 
@@ -83,76 +83,76 @@ impl Node {
         identity: &Identity,
         seed: [u8; 32],
         now: Instant,
-        records: Option<Records>,
+        items: Option<StoredState>,
     ) -> Result<Self, RestoreError> {
         let seed = Zeroizing::new(seed);
-        let mut crypto = Providers::new(config.crypto.clone());
+        let mut crypto = CryptoProviders::new(config.crypto.clone());
         for monitor in &config.monitors {
-            let records = records.as_ref().map(Records::to_vec);
-            crypto = monitor.start(identity.id(), now, &config, records.as_deref(), crypto);
+            let items = items.as_ref().map(StoredState::to_vec);
+            crypto = monitor.on_start(identity.id(), now, &config, items.as_deref(), crypto);
         }
-        let facts = Facts {
-            capabilities: config.capabilities.named(),
-            ..Facts::default()
+        let params = PeerParams {
+            capabilities: config.capabilities.known(),
+            ..PeerParams::default()
         };
-        let setup = Setup::new(
+        let handshake_config = HandshakeConfig::new(
             crypto.links.clone(),
             identity,
             config.community,
-            config.aes,
-            facts,
+            config.prefer_aes,
+            params,
         );
-        let wall = Wall {
-            told_at: now,
-            told: config.wall,
+        let wall = WallClock {
+            sampled_at: now,
+            sample: config.wall_clock,
         };
-        let mut start = Start {
+        let mut start = StartContext {
             identity,
             crypto,
             now: Now {
                 instant: now,
-                wall: config.wall,
+                wall: config.wall_clock,
             },
-            records: records.unwrap_or_default(),
+            stored: items.unwrap_or_default(),
             seed: &seed,
-            damaged: Vec::new(),
+            corrupted_keys: Vec::new(),
         };
-        let machines = Machines::begin(&mut config, &mut start)?;
+        let machines = Machines::init(&mut config, &mut start)?;
         let mut node = Self {
-            setup: Arc::new(setup.expect("there are no credentials yet")),
-            handshakes: Budget::new(config.limits.handshakes, now),
+            handshake_config: Arc::new(handshake_config.expect("there are no credentials yet")),
+            handshake_limiter: TokenBucket::new(config.limits.handshake_rate, now),
             limits: config.limits,
             members: config.members,
             now,
             random: start.random("node"),
-            links: Links::default(),
-            own_strings: Strings::default(),
-            peer_strings: BTreeMap::new(),
-            strings_key: start.random("strings").secret(),
+            links: LinkTable::default(),
+            sent_challenges: ChallengeCache::default(),
+            received_challenges: BTreeMap::new(),
+            challenge_cache_key: start.random("strings").secret(),
             outbox: Outbox::default(),
-            last_persist: 0,
+            last_persist_id: 0,
             publish_refused: false,
-            handshakes_done: 0,
-            wall,
-            strangers_to: BTreeSet::new(),
-            card: config.card,
+            completed_handshakes: 0,
+            wall_clock: wall,
+            rejected_by: BTreeSet::new(),
+            info: config.info,
             machines,
-            work: Work::default(),
+            work: PendingWork::default(),
             monitors: config.monitors,
         };
-        if !start.damaged.is_empty() {
-            node.outbox.notify(Event::DamagedData {
-                records: start.damaged,
+        if !start.corrupted_keys.is_empty() {
+            node.outbox.notify(Event::StorageCorrupted {
+                keys: start.corrupted_keys,
             });
         }
-        node.follow_members(now);
-        node.seek_inviter(now);
-        node.say_capabilities(now);
-        node.show_card(now);
-        if node.machines.heads.has_old_records() {
-            node.machines.live.forget_past(now);
+        node.propagate_members(now);
+        node.dial_inviter(now);
+        node.publish_capabilities(now);
+        node.publish_info(now);
+        if node.machines.heads.is_rollback_detected() {
+            node.machines.broadcast.skip_backlog(now);
         }
-        node.work.is_joining_news = true;
+        node.work.join_state_changed = true;
         node.run_link_timers(now);
         node.settle(now);
         Ok(node)

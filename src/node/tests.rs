@@ -3,44 +3,44 @@
 use curve25519_dalek::constants::{ED25519_BASEPOINT_POINT, EIGHT_TORSION};
 
 use super::*;
-use crate::crypto::Pure;
+use crate::crypto::RustCrypto;
 use crate::identity::{CommunityId, Identity};
 use crate::protocol::join::saved::Trusting;
-use crate::protocol::link::{Binding, Facts, Link, LinkKind, LinkStep, Times};
+use crate::protocol::link::{ChannelBinding, Link, LinkKind, LinkStep, LinkTimeouts, PeerParams};
 
 /// Whom a node names when it refuses a stranger whose signature holds.
-fn refused(stranger: BotId) -> Option<BotId> {
-    let (own, community, now) = (
+fn reported_peer_after_refusal(non_member: BotId) -> Option<BotId> {
+    let (own_id, community, now) = (
         Identity::from_seed([1; 32]),
         CommunityId::from_name("x"),
         Instant::ZERO,
     );
-    let mut config = Config::new(community, [own.id()], UnixMillis(1_700_000_000_000));
+    let mut config = Config::new(community, [own_id.id()], UnixMillis(1_700_000_000_000));
     config.crypto = Arc::new(Trusting);
-    let mut node = Node::new(config, &own, [2; 32], now);
+    let mut node = Node::new(config, &own_id, [2; 32], now);
     let id = node
-        .handle_accepted(now, Binding::None)
+        .handle_accepted(now, ChannelBinding::None)
         .expect("there is room");
-    let setup = Setup::new(
-        Arc::new(Pure),
-        &Identity::without_secret(stranger),
+    let handshake_config = HandshakeConfig::new(
+        Arc::new(RustCrypto),
+        &Identity::without_secret(non_member),
         community,
         false,
-        Facts::default(),
+        PeerParams::default(),
     );
-    let (setup, strings) = (
-        Arc::new(setup.expect("no credentials")),
-        &mut Strings::default(),
+    let (handshake_config, strings) = (
+        Arc::new(handshake_config.expect("no credentials")),
+        &mut ChallengeCache::default(),
     );
     let mut link = Link::dial(
-        setup,
+        handshake_config,
         now,
         [3; 32],
-        Binding::None,
+        ChannelBinding::None,
         LinkKind::Applicant,
-        own.id(),
+        own_id.id(),
         strings,
-        Times::default(),
+        LinkTimeouts::default(),
     );
     for _ in 0..2 {
         node.handle_bytes(now, id, &link.take_output())
@@ -50,10 +50,10 @@ fn refused(stranger: BotId) -> Option<BotId> {
                 Action::Send { bytes, .. } => {
                     assert!(!matches!(link.step(now, &mut &bytes[..]), LinkStep::Open))
                 }
-                Action::Notify(Event::Closed { peer, reason, .. }) => {
+                Action::Notify(Event::LinkDown { peer, reason, .. }) => {
                     assert_eq!(
                         reason,
-                        crate::protocol::link::CloseReason::Here(Code::UnknownMember)
+                        crate::protocol::link::CloseReason::Local(CloseCode::UnknownMember)
                     );
                     return peer;
                 }
@@ -65,8 +65,15 @@ fn refused(stranger: BotId) -> Option<BotId> {
 }
 
 #[test]
-fn a_key_of_mixed_order_never_reaches_the_host_as_an_id() {
-    let [whole, mixed] =
-        [0, 4].map(|at| BotId::proved((ED25519_BASEPOINT_POINT + EIGHT_TORSION[at]).compress().0));
-    assert_eq!([refused(whole), refused(mixed)], [Some(whole), None]);
+fn mixed_order_key_is_not_reported_as_peer_id() {
+    let [whole, mixed] = [0, 4].map(|at| {
+        BotId::from_bytes_unchecked((ED25519_BASEPOINT_POINT + EIGHT_TORSION[at]).compress().0)
+    });
+    assert_eq!(
+        [
+            reported_peer_after_refusal(whole),
+            reported_peer_after_refusal(mixed)
+        ],
+        [Some(whole), None]
+    );
 }

@@ -6,11 +6,12 @@
 //! `poll` says what to do until it has nothing more, and `wake_at` when to tell the time again. Where a machine says `HasMessages` of a link,
 //! `next_message` gives them once the link has room. A promise is sent only after its write is durable. A machine without timers or records, such
 //! as the two of joining, lacks those methods; one link is driven by `step`, and is told the time like a node, by `handle_timeout`. [`live`] writes
-//! down once for all posts of one input, when `write_marks` is called after it.
+//! down once for all posts of one input, when `persist_cursors` is called after it.
 //!
 //! A machine's `message.rs` has its messages and their `decode`. The router in `node/machines/mod.rs` calls it, and carries out what the
 //! machines ask for; `README.md` there says how to add one.
 
+pub mod broadcast;
 pub mod commands;
 pub mod data;
 pub mod heads;
@@ -18,8 +19,7 @@ pub mod join;
 pub mod ledger;
 pub mod link;
 pub(crate) mod link_table;
-pub mod live;
-pub mod neighbours;
+pub mod overlay;
 
 use core::time::Duration;
 
@@ -31,7 +31,7 @@ use crate::time::{Instant, Now};
 
 /// What a node tells and asks all its machines alike. Each passes it on to its own method of that name, with the clock and the facts that it
 /// needs, and leaves out what it has no use for. Messages and actions have a type for each machine, so the router calls `handle_message` and `poll`.
-pub(crate) trait Machine {
+pub(crate) trait StateMachine {
     /// A link with a member is open; the ledger also hears of those with applicants.
     fn handle_link_up(&mut self, _now: Now, _link: &OpenLink) {}
 
@@ -49,10 +49,10 @@ pub(crate) trait Machine {
     }
 
     /// Tells it the time, sometimes before its deadline.
-    fn handle_tick(&mut self, _now: Now) {}
+    fn handle_timeout(&mut self, _now: Now) {}
 
     /// This write of its own, and all before it, are durable.
-    fn persisted(&mut self, _now: Now, _write: u64) {}
+    fn handle_persisted(&mut self, _now: Now, _write: u64) {}
 }
 
 /// An open link, as machines hear of it.
@@ -60,9 +60,9 @@ pub(crate) struct OpenLink {
     pub(crate) id: LinkId,
     pub(crate) peer: BotId,
     /// Whether this bot dialled.
-    pub(crate) is_own: bool,
+    pub(crate) is_outbound: bool,
     /// Whether the host wants it, whatever happens.
-    pub(crate) is_fixed: bool,
+    pub(crate) is_pinned: bool,
     /// How long its first answer took.
     pub(crate) round_trip: Duration,
 }

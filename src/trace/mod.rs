@@ -101,7 +101,7 @@ pub enum TraceKind {
     /// A link is open.
     LinkUp,
     /// A link, open or not yet, is closed.
-    Closed,
+    LinkDown,
     /// An own post is durable, and leaves.
     Published,
     /// The host is asked to store a record.
@@ -113,7 +113,7 @@ pub enum TraceKind {
     /// The host is asked to read it again.
     Resume,
     /// Publishing is possible again.
-    Ready,
+    PublishReady,
     /// The host asked for an end of everything.
     ShutDown,
     /// Something happened in the ledger, or on the way into it.
@@ -147,7 +147,7 @@ pub struct TraceEvent {
     /// The bot at the other end.
     pub peer: Option<BotId>,
     /// The link.
-    pub span: Option<LinkId>,
+    pub link: Option<LinkId>,
     /// What else is to be said: an object.
     pub fields: Value,
 }
@@ -185,7 +185,7 @@ pub fn emit(event: &TraceEvent) {
                 t_wall = event.t_wall.0,
                 kind = %event.kind,
                 peer = event.peer.map(tracing::field::display),
-                span = event.span.map(|link| link.0),
+                link = event.link.map(|link| link.0),
                 fields = %event.fields,
             )
         };
@@ -207,16 +207,16 @@ mod tests {
     use super::*;
 
     /// The kind's name as it is written.
-    fn written(kind: &str) -> String {
-        let letters = kind.char_indices().flat_map(|(at, letter)| {
-            let gap = (at > 0 && letter.is_ascii_uppercase()).then_some('_');
-            gap.into_iter().chain([letter.to_ascii_lowercase()])
+    fn snake_case(kind: &str) -> String {
+        let letters = kind.char_indices().flat_map(|(at, character)| {
+            let gap = (at > 0 && character.is_ascii_uppercase()).then_some('_');
+            gap.into_iter().chain([character.to_ascii_lowercase()])
         });
         letters.collect()
     }
 
     #[test]
-    fn every_kind_is_in_the_table_and_in_no_two_rows() {
+    fn every_kind_is_documented_in_exactly_one_row() {
         let source = include_str!("mod.rs");
         let (_, kinds) = source
             .split_once("pub enum TraceKind {\n")
@@ -225,11 +225,11 @@ mod tests {
             .lines()
             .take_while(|line| *line != "}")
             .filter_map(|line| line.trim().strip_suffix(','));
-        assert_eq!(written("BytesIn"), TraceKind::BytesIn.to_string());
+        assert_eq!(snake_case("BytesIn"), TraceKind::BytesIn.to_string());
         assert!(kinds.clone().count() > 20);
         for kind in kinds.filter(|kind| !kind.starts_with("//")) {
             let rows = source.lines().filter(|line| line.starts_with("//! | `"));
-            let name = alloc::format!("`{}`", written(kind));
+            let name = alloc::format!("`{}`", snake_case(kind));
             let first = |row: &str| {
                 row.split(" | ")
                     .nth(1)

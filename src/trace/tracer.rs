@@ -10,37 +10,37 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 
 use super::{TraceEvent, TraceKind};
-use crate::crypto::Providers;
+use crate::crypto::CryptoProviders;
 use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::node::{Action, Event, Input, Output};
-use crate::node::{Config, MessageWay, Monitor};
+use crate::node::{Config, Direction, Monitor};
+use crate::protocol::broadcast::{Post, PostId};
 use crate::protocol::data::DataEvent;
-use crate::protocol::link::Binding;
-use crate::protocol::live::{Post, PostId};
-use crate::storage::Record;
-use crate::time::{Instant, Wall};
+use crate::protocol::link::ChannelBinding;
+use crate::storage::StorageItem;
+use crate::time::{Instant, WallClock};
 use crate::wire::MessageKind;
 
 /// A [`Monitor`] that hands each event to a function: one for each node, also when that starts again.
 pub struct Tracer(Mutex<TracerState>);
 
 struct TracerState {
-    tell: Box<dyn FnMut(TraceEvent) + Send>,
+    sink: Box<dyn FnMut(TraceEvent) + Send>,
     /// Nothing before the node starts.
     node: Option<BotId>,
     now: Instant,
-    wall: Wall,
+    wall: WallClock,
     input: Option<Input>,
 }
 
 impl Tracer {
     /// Traces to this function, which is called inside the node's methods.
     #[must_use]
-    pub fn new(tell: impl FnMut(TraceEvent) + Send + 'static) -> Self {
-        let (tell, wall) = (Box::new(tell), Wall::default());
+    pub fn new(sink: impl FnMut(TraceEvent) + Send + 'static) -> Self {
+        let (sink, wall) = (Box::new(sink), WallClock::default());
         Self(Mutex::new(TracerState {
-            tell,
+            sink,
             node: None,
             now: Instant::ZERO,
             wall,
@@ -55,37 +55,37 @@ impl Tracer {
 }
 
 impl TracerState {
-    fn note(&mut self, kind: TraceKind, peer: Option<BotId>, span: Option<LinkId>, fields: Value) {
+    fn emit(&mut self, kind: TraceKind, peer: Option<BotId>, link: Option<LinkId>, fields: Value) {
         let Some(node) = self.node else { return };
         let (t_mono, t_wall) = (self.now, self.wall.at(self.now));
-        (self.tell)(TraceEvent {
+        (self.sink)(TraceEvent {
             node,
             t_mono,
             t_wall,
             kind,
             peer,
-            span,
+            link,
             fields,
         });
     }
 }
 
 impl Monitor for Tracer {
-    fn start(
+    fn on_start(
         &self,
         node: BotId,
         now: Instant,
         config: &Config,
-        _: Option<&[Record]>,
-        providers: Providers,
-    ) -> Providers {
-        let mut shared = self.lock();
-        (shared.node, shared.now) = (Some(node), now);
-        shared.wall = Wall {
-            told_at: now,
-            told: config.wall,
+        _: Option<&[StorageItem]>,
+        providers: CryptoProviders,
+    ) -> CryptoProviders {
+        let mut state = self.lock();
+        (state.node, state.now) = (Some(node), now);
+        state.wall = WallClock {
+            sampled_at: now,
+            sample: config.wall_clock,
         };
-        shared.note(
+        state.emit(
             TraceKind::Started,
             None,
             None,
@@ -94,15 +94,15 @@ impl Monitor for Tracer {
         providers
     }
 
-    fn input(&self, now: Instant, input: &Input) {
-        let mut shared = self.lock();
-        shared.now = shared.now.max(now);
-        shared.input = Some(input.clone());
+    fn on_input(&self, now: Instant, input: &Input) {
+        let mut state = self.lock();
+        state.now = state.now.max(now);
+        state.input = Some(input.clone());
         let (kind, link, fields) = match input {
             Input::Dialled(link, binding) => (
                 TraceKind::Dialled,
                 Some(*link),
-                json!({ "bound": *binding != Binding::None }),
+                json!({ "bound": *binding != ChannelBinding::None }),
             ),
             Input::Bytes(link, bytes) => (
                 TraceKind::BytesIn,
@@ -112,24 +112,24 @@ impl Monitor for Tracer {
             Input::Persisted(id) => (TraceKind::Persisted, None, json!({ "write": id.0 })),
             Input::ShutDown => (TraceKind::ShutDown, None, json!({})),
             Input::SetWallClock(wall) => {
-                return shared.wall = Wall {
-                    told_at: shared.now,
-                    told: *wall,
+                return state.wall = WallClock {
+                    sampled_at: state.now,
+                    sample: *wall,
                 };
             }
             _ => return,
         };
-        shared.note(kind, None, link, fields);
+        state.emit(kind, None, link, fields);
     }
 
-    fn result(&self, result: Result<&dyn fmt::Debug, &dyn fmt::Display>) {
-        let mut shared = self.lock();
-        if let (Err(reason), Some(input)) = (result, &shared.input) {
+    fn on_result(&self, result: Result<&dyn fmt::Debug, &dyn fmt::Display>) {
+        let mut state = self.lock();
+        if let (Err(reason), Some(input)) = (result, &state.input) {
             let name = format!("{input:?}")
                 .chars()
-                .take_while(|letter| letter.is_alphanumeric())
+                .take_while(|character| character.is_alphanumeric())
                 .collect::<String>();
-            shared.note(
+            state.emit(
                 TraceKind::Refused,
                 None,
                 None,
@@ -138,29 +138,29 @@ impl Monitor for Tracer {
         }
     }
 
-    fn output(&self, output: &Output) {
+    fn on_output(&self, output: &Output) {
         if let Output::Do(action) = output
-            && let Some((kind, peer, link, fields)) = told(action)
+            && let Some((kind, peer, link, fields)) = action_parts(action)
         {
-            self.lock().note(kind, peer, link, fields);
+            self.lock().emit(kind, peer, link, fields);
         }
     }
 
-    fn message(&self, link: LinkId, peer: Option<BotId>, way: MessageWay, message: &Bytes) {
+    fn on_message(&self, link: LinkId, peer: Option<BotId>, direction: Direction, message: &Bytes) {
         let kind = MessageKind::of(message);
-        let mut fields = json!({ "message": kind.map(word), "bytes": message.len() });
+        let mut fields = json!({ "message": kind.map(lowercase_name), "bytes": message.len() });
         if kind == Some(MessageKind::Post)
             && let Ok(post) = Post::decode(message)
         {
-            fields["origin"] = json!(post.id().origin);
-            name_post(&mut fields, post.id());
+            fields["origin"] = json!(post.id().author);
+            add_post_id(&mut fields, post.id());
         }
-        let kind = if way == MessageWay::In {
+        let kind = if direction == Direction::Inbound {
             TraceKind::MessageIn
         } else {
             TraceKind::MessageOut
         };
-        self.lock().note(kind, peer, Some(link), fields);
+        self.lock().emit(kind, peer, Some(link), fields);
     }
 }
 
@@ -171,19 +171,19 @@ impl fmt::Debug for Tracer {
 }
 
 /// A value without data, by its name.
-fn word(value: impl fmt::Debug) -> String {
+fn lowercase_name(value: impl fmt::Debug) -> String {
     format!("{value:?}").to_lowercase()
 }
 
-fn name_post(fields: &mut Value, id: PostId) {
-    fields["boot"] = json!(id.boot);
+fn add_post_id(fields: &mut Value, id: PostId) {
+    fields["boot"] = json!(id.incarnation);
     fields["post_seq"] = json!(id.seq);
 }
 
 type EventParts = (TraceKind, Option<BotId>, Option<LinkId>, Value);
 
 /// What the host is told to do.
-fn told(action: &Action) -> Option<EventParts> {
+fn action_parts(action: &Action) -> Option<EventParts> {
     Some(match action {
         Action::Dial { link, peer, .. } => (TraceKind::Dial, Some(*peer), Some(*link), json!({})),
         Action::Send { link, bytes } => (
@@ -194,7 +194,7 @@ fn told(action: &Action) -> Option<EventParts> {
         ),
         Action::PauseReading { link } => (TraceKind::Pause, None, Some(*link), json!({})),
         Action::ResumeReading { link } => (TraceKind::Resume, None, Some(*link), json!({})),
-        Action::Persist { id, record } => {
+        Action::Persist { id, item: record } => {
             let key = String::from_utf8_lossy(&record.key);
             (
                 TraceKind::Persist,
@@ -203,41 +203,42 @@ fn told(action: &Action) -> Option<EventParts> {
                 json!({ "write": id.0, "key": key, "bytes": record.value.len() }),
             )
         }
-        Action::Notify(event) => return told_event(event),
+        Action::Notify(event) => return event_parts(event),
         _ => return None,
     })
 }
 
-fn told_event(event: &Event) -> Option<EventParts> {
+fn event_parts(event: &Event) -> Option<EventParts> {
     Some(match event {
         Event::LinkUp {
             link,
             peer,
             side,
             suite,
-            bound,
+            channel_bound: bound,
             ..
         } => {
-            let fields = json!({ "side": word(side), "suite": suite.to_string(), "bound": bound });
+            let fields =
+                json!({ "side": lowercase_name(side), "suite": suite.to_string(), "bound": bound });
             (TraceKind::LinkUp, Some(*peer), Some(*link), fields)
         }
-        Event::Closed {
+        Event::LinkDown {
             link,
             peer,
             reason,
             retry_at,
         } => (
-            TraceKind::Closed,
+            TraceKind::LinkDown,
             *peer,
             Some(*link),
             json!({ "reason": reason.to_string(), "retry_at": retry_at }),
         ),
         Event::Published { id } => {
             let mut fields = json!({});
-            name_post(&mut fields, *id);
+            add_post_id(&mut fields, *id);
             (TraceKind::Published, None, None, fields)
         }
-        Event::Ready => (TraceKind::Ready, None, None, json!({})),
+        Event::PublishReady => (TraceKind::PublishReady, None, None, json!({})),
         Event::Data(event) => {
             let state = if let DataEvent::State(state) = &**event {
                 Some(state.name())
@@ -251,7 +252,9 @@ fn told_event(event: &Event) -> Option<EventParts> {
                 json!({ "what": event.name(), "state": state }),
             )
         }
-        Event::DamagedData { .. } => (TraceKind::Data, None, None, json!({ "what": "damaged" })),
+        Event::StorageCorrupted { .. } => {
+            (TraceKind::Data, None, None, json!({ "what": "damaged" }))
+        }
         Event::Head(event) => (
             TraceKind::Head,
             Some(event.member()),
@@ -273,13 +276,13 @@ fn told_event(event: &Event) -> Option<EventParts> {
                 json!({ "what": event.name(), "height": height }),
             )
         }
-        Event::Applied { applicant, .. } => (
+        Event::JoinRequested { applicant, .. } => (
             TraceKind::Ledger,
             Some(*applicant),
             None,
             json!({ "what": "applied" }),
         ),
-        Event::Joining(state) => (
+        Event::JoinProgress(state) => (
             TraceKind::Ledger,
             None,
             None,

@@ -3,7 +3,7 @@
 use core::net::{IpAddr, Ipv6Addr};
 
 /// For whom an address stands: whoever has one of IPv6 has all that begin with the same 64 bits.
-pub fn owner(address: IpAddr) -> IpAddr {
+pub fn source_prefix(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64).into(),
         ip => ip,
@@ -11,8 +11,8 @@ pub fn owner(address: IpAddr) -> IpAddr {
 }
 
 /// Whether two addresses may be one owner's. On one machine all are, and that is where people try things out.
-pub fn are_near(one: IpAddr, other: IpAddr) -> bool {
-    !one.to_canonical().is_loopback() && owner(one) == owner(other)
+pub fn share_source_prefix(one: IpAddr, other: IpAddr) -> bool {
+    !one.to_canonical().is_loopback() && source_prefix(one) == source_prefix(other)
 }
 
 /// Whether bots elsewhere may be able to dial it.
@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_behind_a_nat_is_not_public() {
+    fn private_and_shared_addresses_are_not_public() {
         for (address, is) in [
             ("100.63.255.255", true),
             ("100.64.0.0", false),

@@ -4,29 +4,37 @@ use core::cmp::Ordering;
 
 /// What a HEAD is beside the one that is held of its author.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Newness {
+pub enum HeadOrder {
     /// It is newer, or the first.
-    New,
+    Newer,
     /// It is the same, and came a shorter way.
-    Nearer,
+    FewerHops,
     /// It is the same.
-    Known,
+    Duplicate,
     /// It is older.
-    Old,
+    Older,
 }
 
 /// Compares a HEAD's version and step with those of the one that is held. A way of unknown length is shorter than none.
-pub fn newness<V: Ord, S: Ord>(held: Option<(V, Option<S>)>, told: (V, Option<S>)) -> Newness {
-    let Some((version, step)) = held else {
-        return Newness::New;
+pub fn compare_heads<V: Ord, S: Ord>(
+    stored: Option<(V, Option<S>)>,
+    received: (V, Option<S>),
+) -> HeadOrder {
+    let Some((version, hops)) = stored else {
+        return HeadOrder::Newer;
     };
-    match told.0.cmp(&version) {
-        Ordering::Greater => Newness::New,
-        Ordering::Less => Newness::Old,
-        Ordering::Equal if told.1.zip(step).is_some_and(|(told, held)| told < held) => {
-            Newness::Nearer
+    match received.0.cmp(&version) {
+        Ordering::Greater => HeadOrder::Newer,
+        Ordering::Less => HeadOrder::Older,
+        Ordering::Equal
+            if received
+                .1
+                .zip(hops)
+                .is_some_and(|(received, stored)| received < stored) =>
+        {
+            HeadOrder::FewerHops
         }
-        Ordering::Equal => Newness::Known,
+        Ordering::Equal => HeadOrder::Duplicate,
     }
 }
 
@@ -35,18 +43,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_version_counts_before_a_step() {
-        let held = Some((7, Some(3)));
-        for (told, expected) in [
-            ((8, Some(9)), Newness::New),
-            ((7, Some(2)), Newness::Nearer),
-            ((7, Some(3)), Newness::Known),
-            ((7, None), Newness::Known),
-            ((6, Some(1)), Newness::Old),
+    fn version_takes_precedence_over_hop_count() {
+        let stored = Some((7, Some(3)));
+        for (received, expected) in [
+            ((8, Some(9)), HeadOrder::Newer),
+            ((7, Some(2)), HeadOrder::FewerHops),
+            ((7, Some(3)), HeadOrder::Duplicate),
+            ((7, None), HeadOrder::Duplicate),
+            ((6, Some(1)), HeadOrder::Older),
         ] {
-            assert_eq!(newness(held, told), expected, "{told:?}");
+            assert_eq!(compare_heads(stored, received), expected, "{received:?}");
         }
-        assert_eq!(newness(None, (0, None::<u8>)), Newness::New);
-        assert_eq!(newness(Some((7, None)), (7, Some(1))), Newness::Known);
+        assert_eq!(compare_heads(None, (0, None::<u8>)), HeadOrder::Newer);
+        assert_eq!(
+            compare_heads(Some((7, None)), (7, Some(1))),
+            HeadOrder::Duplicate
+        );
     }
 }

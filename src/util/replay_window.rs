@@ -5,15 +5,15 @@
 /// Numbers start at 1. Whatever lies more than 511 below the highest counts as seen, so memory is constant and nothing is
 /// taken twice.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub struct SeenWindow {
+pub struct ReplayWindow {
     highest: u64,
     /// Bit k is set when `highest - k` was taken, the lowest word first.
-    taken: [u64; WORDS],
+    bitmap: [u64; WORDS],
 }
 
 const WORDS: usize = 8;
 
-impl SeenWindow {
+impl ReplayWindow {
     /// Numbers that the window tells apart: as many as the names that neighbours tell each other when a link opens, so that
     /// what was missed can still be taken when newer posts came first.
     pub const WIDTH: u64 = 64 * WORDS as u64;
@@ -21,7 +21,7 @@ impl SeenWindow {
     /// The highest number taken (0 before the first), and the bits of the 512 numbers that end with it, the nearest first.
     #[must_use]
     pub const fn parts(&self) -> (u64, [u64; WORDS]) {
-        (self.highest, self.taken)
+        (self.highest, self.bitmap)
     }
 
     /// Whether `seq` was taken before, lies too far back to tell, or is 0.
@@ -34,32 +34,32 @@ impl SeenWindow {
             return false;
         }
         let back = self.highest - seq;
-        back >= Self::WIDTH || self.taken[(back / 64) as usize] & (1 << (back % 64)) != 0
+        back >= Self::WIDTH || self.bitmap[(back / 64) as usize] & (1 << (back % 64)) != 0
     }
 
     /// Takes `seq`; false, and no change, when it [was seen](Self::is_seen).
-    pub fn take(&mut self, seq: u64) -> bool {
+    pub fn insert(&mut self, seq: u64) -> bool {
         if self.is_seen(seq) {
             return false;
         }
         if seq > self.highest {
-            self.move_on(seq - self.highest);
+            self.advance(seq - self.highest);
             self.highest = seq;
         }
         let back = self.highest - seq;
-        self.taken[(back / 64) as usize] |= 1 << (back % 64);
+        self.bitmap[(back / 64) as usize] |= 1 << (back % 64);
         true
     }
 
-    fn move_on(&mut self, by: u64) {
+    fn advance(&mut self, by: u64) {
         let (words, bits) = (
             usize::try_from(by / 64).unwrap_or(WORDS).min(WORDS),
             by % 64,
         );
-        self.taken.copy_within(..WORDS - words, words);
-        self.taken[..words].fill(0);
+        self.bitmap.copy_within(..WORDS - words, words);
+        self.bitmap[..words].fill(0);
         let mut carry = 0;
-        for word in self.taken.iter_mut().filter(|_| bits > 0) {
+        for word in self.bitmap.iter_mut().filter(|_| bits > 0) {
             (*word, carry) = (*word << bits | carry, *word >> (64 - bits));
         }
     }
@@ -75,22 +75,22 @@ mod tests {
     use stateright::{Checker, Model, Property};
 
     #[test]
-    fn the_ends_of_the_number_range_are_safe() {
-        let mut window = SeenWindow::default();
-        assert!(!window.take(0));
-        assert!(window.take(u64::MAX));
-        assert!(window.take(u64::MAX - 511));
-        assert!(!window.take(u64::MAX - 512));
-        assert!(!window.take(u64::MAX));
+    fn replay_window_handles_extreme_sequence_numbers() {
+        let mut window = ReplayWindow::default();
+        assert!(!window.insert(0));
+        assert!(window.insert(u64::MAX));
+        assert!(window.insert(u64::MAX - 511));
+        assert!(!window.insert(u64::MAX - 512));
+        assert!(!window.insert(u64::MAX));
     }
 
     proptest! {
         #[test]
-        fn a_window_agrees_with_a_set_inside_its_width(seqs in proptest::collection::vec(1u64..1_500, 0..300)) {
-            let (mut window, mut set, mut highest) = (SeenWindow::default(), BTreeSet::new(), 0);
+        fn replay_window_matches_set_within_width(seqs in proptest::collection::vec(1u64..1_500, 0..300)) {
+            let (mut window, mut set, mut highest) = (ReplayWindow::default(), BTreeSet::new(), 0);
             for seq in seqs {
-                let new = seq + SeenWindow::WIDTH > highest && set.insert(seq);
-                prop_assert_eq!(window.take(seq), new);
+                let new = seq + ReplayWindow::WIDTH > highest && set.insert(seq);
+                prop_assert_eq!(window.insert(seq), new);
                 highest = highest.max(seq);
                 prop_assert_eq!(window.parts().0, highest);
             }
@@ -102,11 +102,11 @@ mod tests {
 
     /// Numbers around the window's ends.
     const SEQS: [u64; 8] = [0, 1, W - 1, W, W + 1, 2 * W - 1, 2 * W, u64::MAX];
-    const W: u64 = SeenWindow::WIDTH;
+    const W: u64 = ReplayWindow::WIDTH;
 
     #[derive(Clone, Debug, PartialEq, Eq, Hash)]
     struct WindowState {
-        window: SeenWindow,
+        window: ReplayWindow,
         /// What a set without a bound would remember.
         taken: Vec<u64>,
         is_wrong: bool,
@@ -118,7 +118,7 @@ mod tests {
 
         fn init_states(&self) -> Vec<WindowState> {
             vec![WindowState {
-                window: SeenWindow::default(),
+                window: ReplayWindow::default(),
                 taken: Vec::new(),
                 is_wrong: false,
             }]
@@ -133,9 +133,9 @@ mod tests {
             let highest = seen.taken.iter().copied().max().unwrap_or(0);
             let is_new = seq > 0
                 && !seen.taken.contains(&seq)
-                && (seq > highest || highest - seq < SeenWindow::WIDTH);
+                && (seq > highest || highest - seq < ReplayWindow::WIDTH);
             let foretold = !next.window.is_seen(seq);
-            let taken = next.window.take(seq);
+            let taken = next.window.insert(seq);
             next.is_wrong |= taken != is_new || foretold != taken;
             if taken {
                 next.taken.push(seq);
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn the_window_takes_each_number_once_in_every_order() {
+    fn replay_window_accepts_each_number_once_in_any_order() {
         let checker = WindowModel.checker().spawn_bfs().join();
         checker.assert_properties();
     }

@@ -74,7 +74,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn deadlines_agree_with_a_map_of_all(
+        fn deadlines_match_reference_map(
             changes in prop::collection::vec((0_u8..6, prop::option::of(0_u64..20)), 0..60),
             now in 0_u64..20,
         ) {

@@ -16,28 +16,28 @@ pub struct Rate {
 
 /// A token bucket that may go into debt, so that work that already arrived is done and later work waits.
 #[derive(Clone, Debug)]
-pub struct Budget {
+pub struct TokenBucket {
     rate: Rate,
     /// In billionths of a token, so that refilling needs no fractions.
     level: i128,
-    at: Instant,
+    refilled_at: Instant,
 }
 
 const TOKEN: i128 = 1_000_000_000;
 
-impl Budget {
+impl TokenBucket {
     /// A full bucket.
     #[must_use]
     pub fn new(rate: Rate, now: Instant) -> Self {
         Self {
             rate,
             level: i128::from(rate.burst) * TOKEN,
-            at: now,
+            refilled_at: now,
         }
     }
 
     /// Takes one token if there is one.
-    pub fn try_take(&mut self, now: Instant) -> bool {
+    pub fn try_consume(&mut self, now: Instant) -> bool {
         self.refill(now);
         if self.level < TOKEN {
             return false;
@@ -47,7 +47,7 @@ impl Budget {
     }
 
     /// Takes `tokens` even into debt, and returns when the bucket is out of debt if it is in debt now.
-    pub fn spend(&mut self, now: Instant, tokens: u32) -> Option<Instant> {
+    pub fn consume(&mut self, now: Instant, tokens: u32) -> Option<Instant> {
         self.refill(now);
         self.level -= i128::from(tokens) * TOKEN;
         if self.level >= 0 {
@@ -67,13 +67,13 @@ impl Budget {
     }
 
     fn refill(&mut self, now: Instant) {
-        let nanos = i128::try_from(now.since(self.at).as_nanos()).unwrap_or(i128::MAX);
+        let nanos = i128::try_from(now.since(self.refilled_at).as_nanos()).unwrap_or(i128::MAX);
         let gained = nanos.saturating_mul(i128::from(self.rate.per_second));
         self.level = self
             .level
             .saturating_add(gained)
             .min(i128::from(self.rate.burst) * TOKEN);
-        self.at = self.at.max(now);
+        self.refilled_at = self.refilled_at.max(now);
     }
 }
 
@@ -82,36 +82,38 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bucket_refills_at_its_rate_and_not_above_its_burst() {
-        let mut budget = Budget::new(
+    fn bucket_refills_at_rate_up_to_burst() {
+        let mut bucket = TokenBucket::new(
             Rate {
                 per_second: 10,
                 burst: 2,
             },
             Instant::ZERO,
         );
-        assert!(budget.try_take(Instant::ZERO) && budget.try_take(Instant::ZERO));
-        assert!(!budget.try_take(Instant::from_millis(99)));
-        assert!(budget.try_take(Instant::from_millis(100)));
+        assert!(bucket.try_consume(Instant::ZERO) && bucket.try_consume(Instant::ZERO));
+        assert!(!bucket.try_consume(Instant::from_millis(99)));
+        assert!(bucket.try_consume(Instant::from_millis(100)));
         let later = Instant::from_millis(60_000);
-        assert!(budget.try_take(later) && budget.try_take(later) && !budget.try_take(later));
+        assert!(
+            bucket.try_consume(later) && bucket.try_consume(later) && !bucket.try_consume(later)
+        );
     }
 
     #[test]
-    fn debt_says_when_it_is_paid() {
-        let mut budget = Budget::new(
+    fn consume_returns_time_when_debt_is_repaid() {
+        let mut bucket = TokenBucket::new(
             Rate {
                 per_second: 10,
                 burst: 2,
             },
             Instant::ZERO,
         );
-        assert_eq!(budget.spend(Instant::ZERO, 2), None);
+        assert_eq!(bucket.consume(Instant::ZERO, 2), None);
         assert_eq!(
-            budget.spend(Instant::ZERO, 3),
+            bucket.consume(Instant::ZERO, 3),
             Some(Instant::from_millis(300))
         );
-        assert_eq!(budget.debt(), 3);
-        assert_eq!(budget.spend(Instant::from_millis(300), 0), None);
+        assert_eq!(bucket.debt(), 3);
+        assert_eq!(bucket.consume(Instant::from_millis(300), 0), None);
     }
 }

@@ -8,19 +8,19 @@ use bytes::{BufMut, BytesMut};
 pub enum CborError {
     /// The bytes end inside an item.
     #[error("the message ends too early")]
-    Short,
+    UnexpectedEnd,
     /// An item of another type than expected.
     #[error("the message has an item of another type")]
-    Type,
+    TypeMismatch,
     /// A length or number that is not in its shortest form, or of indefinite length.
     #[error("the message is not in its shortest form")]
-    NotShortest,
+    NonCanonical,
     /// A number or length outside its range.
     #[error("the message has a value out of range")]
-    Range,
+    OutOfRange,
     /// Bytes are left behind the message.
     #[error("the message has trailing bytes")]
-    Trailing,
+    TrailingBytes,
 }
 
 const UINT: u8 = 0;
@@ -59,7 +59,7 @@ impl<'a> CborReader<'a> {
     /// # Errors
     /// [`CborError`].
     pub fn u8(&mut self) -> Result<u8, CborError> {
-        u8::try_from(self.uint()?).map_err(|_| CborError::Range)
+        u8::try_from(self.uint()?).map_err(|_| CborError::OutOfRange)
     }
 
     /// A byte string.
@@ -67,8 +67,8 @@ impl<'a> CborReader<'a> {
     /// # Errors
     /// [`CborError`].
     pub fn bytes(&mut self) -> Result<&'a [u8], CborError> {
-        let n = usize::try_from(self.head(BYTES)?).map_err(|_| CborError::Short)?;
-        let (head, rest) = self.0.split_at_checked(n).ok_or(CborError::Short)?;
+        let n = usize::try_from(self.head(BYTES)?).map_err(|_| CborError::UnexpectedEnd)?;
+        let (head, rest) = self.0.split_at_checked(n).ok_or(CborError::UnexpectedEnd)?;
         self.0 = rest;
         Ok(head)
     }
@@ -78,42 +78,44 @@ impl<'a> CborReader<'a> {
     /// # Errors
     /// [`CborError`].
     pub fn byte_array<const N: usize>(&mut self) -> Result<&'a [u8; N], CborError> {
-        self.bytes()?.try_into().map_err(|_| CborError::Range)
+        self.bytes()?.try_into().map_err(|_| CborError::OutOfRange)
     }
 
     /// Refuses left-over bytes.
     ///
     /// # Errors
-    /// [`CborError::Trailing`].
+    /// [`CborError::TrailingBytes`].
     pub fn end(self) -> Result<(), CborError> {
         if self.0.is_empty() {
             Ok(())
         } else {
-            Err(CborError::Trailing)
+            Err(CborError::TrailingBytes)
         }
     }
 
     fn head(&mut self, major: u8) -> Result<u64, CborError> {
-        let (&first, rest) = self.0.split_first().ok_or(CborError::Short)?;
+        let (&first, rest) = self.0.split_first().ok_or(CborError::UnexpectedEnd)?;
         if first >> 5 != major {
-            return Err(CborError::Type);
+            return Err(CborError::TypeMismatch);
         }
         let short = first & 0x1f;
-        let (value, least, rest) = match short {
+        let (value, min, rest) = match short {
             0..=23 => (u64::from(short), 0, rest),
             24..=27 => {
                 let width = 1usize << (short - 24);
-                let (digits, rest) = rest.split_at_checked(width).ok_or(CborError::Short)?;
+                let (digits, rest) = rest
+                    .split_at_checked(width)
+                    .ok_or(CborError::UnexpectedEnd)?;
                 let value = digits
                     .iter()
                     .fold(0, |value, digit| value << 8 | u64::from(*digit));
-                let least = [24, 1 << 8, 1 << 16, 1 << 32][usize::from(short - 24)];
-                (value, least, rest)
+                let min = [24, 1 << 8, 1 << 16, 1 << 32][usize::from(short - 24)];
+                (value, min, rest)
             }
-            _ => return Err(CborError::NotShortest),
+            _ => return Err(CborError::NonCanonical),
         };
-        if value < least {
-            return Err(CborError::NotShortest);
+        if value < min {
+            return Err(CborError::NonCanonical);
         }
         self.0 = rest;
         Ok(value)
@@ -170,7 +172,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn every_longer_form_is_refused() {
+    fn non_canonical_encoding_is_rejected() {
         for wide in [
             &[0x18, 0][..],
             &[0x18, 23],
@@ -180,28 +182,28 @@ mod tests {
         ] {
             assert_eq!(
                 CborReader::new(wide).uint(),
-                Err(CborError::NotShortest),
+                Err(CborError::NonCanonical),
                 "{wide:x?}"
             );
         }
         for indefinite in [0x1fu8, 0x1c, 0x1d, 0x1e] {
             assert_eq!(
                 CborReader::new(&[indefinite]).uint(),
-                Err(CborError::NotShortest)
+                Err(CborError::NonCanonical)
             );
         }
         assert_eq!(
             CborReader::new(&[0x5f, 0xff]).bytes(),
-            Err(CborError::NotShortest)
+            Err(CborError::NonCanonical)
         );
         assert_eq!(
             CborReader::new(&[0x9f, 0xff]).array(),
-            Err(CborError::NotShortest)
+            Err(CborError::NonCanonical)
         );
     }
 
     #[test]
-    fn every_number_has_its_shortest_form() {
+    fn integers_use_shortest_form() {
         for (number, form) in [
             (0, &[0x00][..]),
             (23, &[0x17]),
@@ -222,26 +224,38 @@ mod tests {
     }
 
     #[test]
-    fn types_ranges_and_ends_are_checked() {
-        assert_eq!(CborReader::new(&[0x20]).uint(), Err(CborError::Type));
-        assert_eq!(CborReader::new(&[0x61, 0x61]).bytes(), Err(CborError::Type));
-        assert_eq!(CborReader::new(&[0x42, 1]).bytes(), Err(CborError::Short));
+    fn reader_checks_type_range_and_length() {
+        assert_eq!(
+            CborReader::new(&[0x20]).uint(),
+            Err(CborError::TypeMismatch)
+        );
+        assert_eq!(
+            CborReader::new(&[0x61, 0x61]).bytes(),
+            Err(CborError::TypeMismatch)
+        );
+        assert_eq!(
+            CborReader::new(&[0x42, 1]).bytes(),
+            Err(CborError::UnexpectedEnd)
+        );
         assert_eq!(
             CborReader::new(&[0x5b, 255, 255, 255, 255, 255, 255, 255, 255]).bytes(),
-            Err(CborError::Short)
+            Err(CborError::UnexpectedEnd)
         );
-        assert_eq!(CborReader::new(&[0x19, 1, 0]).u8(), Err(CborError::Range));
+        assert_eq!(
+            CborReader::new(&[0x19, 1, 0]).u8(),
+            Err(CborError::OutOfRange)
+        );
         assert_eq!(
             CborReader::new(&[0x41, 1]).byte_array::<2>(),
-            Err(CborError::Range)
+            Err(CborError::OutOfRange)
         );
-        assert_eq!(CborReader::new(&[]).array(), Err(CborError::Short));
-        assert_eq!(CborReader::new(&[0]).end(), Err(CborError::Trailing));
+        assert_eq!(CborReader::new(&[]).array(), Err(CborError::UnexpectedEnd));
+        assert_eq!(CborReader::new(&[0]).end(), Err(CborError::TrailingBytes));
     }
 
     proptest! {
         #[test]
-        fn what_is_written_is_read_and_another_library_agrees(n: u64, small in 0u64..70_000, bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
+        fn encoding_round_trips_and_matches_ciborium(n: u64, small in 0u64..70_000, bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
             let mut out = BytesMut::new();
             CborWriter(&mut out).array(3).uint(n).uint(small).bytes(&bytes);
             let mut reader = CborReader::new(&out);

@@ -22,7 +22,7 @@ pub enum FrameKind {
     /// Client's second message.
     Ack = 3,
     /// A refusal in clear, before keys exist.
-    ClearKo = 4,
+    CleartextKo = 4,
     /// Something sealed under the link's keys.
     Record = 16,
 }
@@ -35,7 +35,7 @@ impl FrameKind {
             1 => Self::Connect,
             2 => Self::ConnectAck,
             3 => Self::Ack,
-            4 => Self::ClearKo,
+            4 => Self::CleartextKo,
             16 => Self::Record,
             _ => return None,
         })
@@ -47,7 +47,7 @@ impl FrameKind {
         match self {
             Self::Connect => 128,
             Self::ConnectAck | Self::Ack => 2048,
-            Self::ClearKo => 5,
+            Self::CleartextKo => 5,
             Self::Record => MAX_PLAINTEXT + crate::crypto::TAG_LEN,
         }
     }
@@ -59,7 +59,7 @@ impl FrameKind {
 pub enum FrameError {
     /// The length is zero or above the limit of its kind; nothing was allocated for it.
     #[error("a frame of kind {kind} cannot be {length} bytes long")]
-    Length {
+    InvalidLength {
         /// Kind as received.
         kind: u8,
         /// Length as received: kind and body.
@@ -67,7 +67,7 @@ pub enum FrameError {
     },
     /// No such kind, or not at this point of the link.
     #[error("no frame of kind {0} is expected here")]
-    Kind(u8),
+    UnexpectedKind(u8),
 }
 
 /// One whole frame; the reader's own buffer, so that a record can be opened in place.
@@ -88,7 +88,7 @@ pub struct FrameReader {
     header_len: usize,
     body: BytesMut,
     /// How much memory the body has: a message that somebody keeps holds all of it.
-    room: usize,
+    capacity: usize,
     /// Whether `body` was handed out and must be emptied before the next frame.
     done: bool,
 }
@@ -112,18 +112,18 @@ impl FrameReader {
             self.body.clear();
         }
         let begins = self.header_len < HEADER_LEN;
-        if begins && !self.take_header(input) {
+        if begins && !self.read_header(input) {
             return Ok(None);
         }
         let [a, b, c, d, number] = self.header;
         let length = u32::from_be_bytes([a, b, c, d]);
-        let kind = FrameKind::from_wire(number).ok_or(FrameError::Kind(number))?;
+        let kind = FrameKind::from_wire(number).ok_or(FrameError::UnexpectedKind(number))?;
         if begins {
             let limit = limit(kind)
-                .ok_or(FrameError::Kind(number))?
+                .ok_or(FrameError::UnexpectedKind(number))?
                 .min(kind.max_body());
             if length == 0 || length as usize - 1 > limit {
-                return Err(FrameError::Length {
+                return Err(FrameError::InvalidLength {
                     kind: number,
                     length,
                 });
@@ -132,11 +132,11 @@ impl FrameReader {
         let body_len = length as usize - 1;
         let missing = body_len - self.body.len();
         if self.body.is_empty() {
-            if self.room > MAX_SLACK + 2 * body_len {
-                (self.body, self.room) = (BytesMut::new(), 0);
+            if self.capacity > MAX_SLACK + 2 * body_len {
+                (self.body, self.capacity) = (BytesMut::new(), 0);
             }
             self.body.reserve(body_len);
-            self.room = self.room.max(body_len);
+            self.capacity = self.capacity.max(body_len);
         }
         let (now, rest) = input.split_at(missing.min(input.len()));
         self.body.extend_from_slice(now);
@@ -153,7 +153,7 @@ impl FrameReader {
     }
 
     /// Takes what is missing of the header; whether it is whole now.
-    fn take_header(&mut self, input: &mut &[u8]) -> bool {
+    fn read_header(&mut self, input: &mut &[u8]) -> bool {
         let n = input.len().min(HEADER_LEN - self.header_len);
         let (head, rest) = input.split_at(n);
         self.header[self.header_len..][..n].copy_from_slice(head);
@@ -164,7 +164,7 @@ impl FrameReader {
 
     /// Bytes of an unfinished frame that are held, and whether there is one.
     #[must_use]
-    pub fn held_bytes(&self) -> usize {
+    pub fn buffered_bytes(&self) -> usize {
         if self.done {
             0
         } else {
@@ -194,7 +194,7 @@ mod tests {
     use super::*;
     use alloc::vec::Vec;
 
-    fn any(kind: FrameKind) -> Option<usize> {
+    fn accept_any(kind: FrameKind) -> Option<usize> {
         Some(kind.max_body())
     }
 
@@ -211,7 +211,7 @@ mod tests {
             let (mut chunk, rest) = input.split_at(step.min(input.len()));
             input = rest;
             while !chunk.is_empty() {
-                if let Some(frame) = reader.next(&mut chunk, any)? {
+                if let Some(frame) = reader.next(&mut chunk, accept_any)? {
                     out.push((frame.kind, frame.body.to_vec()));
                 }
             }
@@ -220,10 +220,10 @@ mod tests {
     }
 
     #[test]
-    fn frames_are_the_same_however_the_stream_is_cut() {
+    fn framing_is_independent_of_chunk_boundaries() {
         let wire = [
             frame(FrameKind::Connect, b"abc"),
-            frame(FrameKind::ClearKo, b""),
+            frame(FrameKind::CleartextKo, b""),
             frame(FrameKind::Record, &[7; 300]),
         ]
         .concat();
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_body_does_not_hold_the_memory_of_a_long_one() {
+    fn short_frame_does_not_retain_large_buffer() {
         let wire = [
             frame(FrameKind::Record, &[7; 60_000]),
             frame(FrameKind::Record, &[7; 300]),
@@ -244,14 +244,14 @@ mod tests {
         let (mut reader, mut input) = (FrameReader::default(), &wire[..]);
         drop(
             reader
-                .next(&mut input, any)
+                .next(&mut input, accept_any)
                 .expect("good")
                 .expect("whole")
                 .body
                 .split(),
         );
         let short = reader
-            .next(&mut input, any)
+            .next(&mut input, accept_any)
             .expect("good")
             .expect("whole")
             .body
@@ -260,20 +260,20 @@ mod tests {
     }
 
     #[test]
-    fn a_truncated_frame_yields_nothing_at_every_offset() {
+    fn truncated_frame_is_buffered() {
         let wire = frame(FrameKind::Ack, &[1; 40]);
-        for cut in 0..wire.len() {
+        for len in 0..wire.len() {
             let mut reader = FrameReader::default();
             assert!(
-                matches!(reader.next(&mut &wire[..cut], any), Ok(None)),
-                "cut {cut}"
+                matches!(reader.next(&mut &wire[..len], accept_any), Ok(None)),
+                "cut {len}"
             );
-            assert_eq!(reader.held_bytes(), cut);
+            assert_eq!(reader.buffered_bytes(), len);
         }
     }
 
     #[test]
-    fn an_oversized_length_is_refused_before_anything_is_allocated() {
+    fn oversized_frame_is_rejected_before_allocation() {
         for (kind, limit) in [(1u8, 128u32), (2, 2048), (3, 2048), (4, 5), (16, 65_552)] {
             for (length, good) in [
                 (0, false),
@@ -284,13 +284,15 @@ mod tests {
                 let mut header = length.to_be_bytes().to_vec();
                 header.push(kind);
                 let mut reader = FrameReader::default();
-                let got = reader.next(&mut &header[..], any).map(|f| f.is_some());
+                let got = reader
+                    .next(&mut &header[..], accept_any)
+                    .map(|f| f.is_some());
                 assert_eq!(
                     got,
                     if good {
                         Ok(false)
                     } else {
-                        Err(FrameError::Length { kind, length })
+                        Err(FrameError::InvalidLength { kind, length })
                     }
                 );
                 assert!(good || reader.body.capacity() == 0);
@@ -299,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_of_the_moment_is_checked_by_the_header_and_cannot_raise_the_kinds_own() {
+    fn caller_limit_can_only_lower_frame_limit() {
         let next = |length: u32, limit| {
             let mut header = length.to_be_bytes().to_vec();
             header.push(16);
@@ -311,7 +313,7 @@ mod tests {
             (next(276, 275), next(277, 275)),
             (
                 Ok(false),
-                Err(FrameError::Length {
+                Err(FrameError::InvalidLength {
                     kind: 16,
                     length: 277
                 })
@@ -319,7 +321,7 @@ mod tests {
         );
         assert_eq!(
             next(65_554, usize::MAX),
-            Err(FrameError::Length {
+            Err(FrameError::InvalidLength {
                 kind: 16,
                 length: 65_554
             })
@@ -327,10 +329,10 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_or_unexpected_kind_is_refused() {
+    fn unknown_or_unexpected_frame_kind_is_rejected() {
         for kind in [0u8, 5, 15, 17, 255] {
             let wire = [0, 0, 0, 2, kind, 0];
-            assert_eq!(read_all(&wire, 6), Err(FrameError::Kind(kind)));
+            assert_eq!(read_all(&wire, 6), Err(FrameError::UnexpectedKind(kind)));
         }
         let wire = frame(FrameKind::Record, b"x");
         let got = FrameReader::default()
@@ -338,6 +340,6 @@ mod tests {
                 (kind != FrameKind::Record).then_some(9)
             })
             .map(|_| ());
-        assert_eq!(got, Err(FrameError::Kind(16)));
+        assert_eq!(got, Err(FrameError::UnexpectedKind(16)));
     }
 }

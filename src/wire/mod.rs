@@ -9,7 +9,7 @@ mod frame;
 mod kind;
 
 pub use cbor::{CborError, CborReader, CborWriter};
-pub use fixed::{FixedReader, LayoutError};
+pub use fixed::{DecodeError, FixedReader};
 pub use frame::{Frame, FrameError, FrameKind, FrameReader, HEADER_LEN, MAX_PLAINTEXT, put_header};
 pub use kind::MessageKind;
 pub use kind::number;

@@ -1,12 +1,12 @@
 //! The crypto provider against the strict check of the library below: one verdict.
 
 use ed25519_dalek::{Signature, VerifyingKey};
-use interbot::crypto::{Crypto, Pure};
+use interbot::crypto::{CryptoProvider, RustCrypto};
 use interbot::{BotId, Identity};
 use proptest::prelude::*;
 
 /// The reference: canonical key, then the strict check of ed25519-dalek.
-fn strict(key: &[u8; 32], message: &[u8], signature: &[u8; 64]) -> bool {
+fn reference_verify(key: &[u8; 32], message: &[u8], signature: &[u8; 64]) -> bool {
     let canonical =
         !(key[31] & 0x7f == 0x7f && key[1..31].iter().all(|b| *b == 0xff) && key[0] >= 0xed);
     canonical
@@ -18,7 +18,7 @@ fn strict(key: &[u8; 32], message: &[u8], signature: &[u8; 64]) -> bool {
 }
 
 /// Encodings of the points of small order, canonical and not.
-fn odd_points() -> Vec<[u8; 32]> {
+fn small_order_encodings() -> Vec<[u8; 32]> {
     let order_8 = [
         0x26, 0xe8, 0x95, 0x8f, 0xc2, 0xb2, 0x27, 0xb0, 0x45, 0xc3, 0xf4, 0x89, 0xf2, 0xef, 0x98,
         0xf0, 0xd5, 0xdf, 0xac, 0x05, 0xd3, 0xc6, 0x33, 0x39, 0xb1, 0x38, 0x02, 0x88, 0x6d, 0x53,
@@ -49,8 +49,8 @@ fn odd_points() -> Vec<[u8; 32]> {
         near_p(0xee),
         near_p(0xff),
     ];
-    for at in 0..all.len() {
-        let mut signed = all[at];
+    for index in 0..all.len() {
+        let mut signed = all[index];
         signed[31] |= 0x80;
         all.push(signed);
     }
@@ -58,55 +58,55 @@ fn odd_points() -> Vec<[u8; 32]> {
 }
 
 #[test]
-fn weak_keys_and_weak_commitments_are_refused() {
+fn weak_key_or_weak_r_is_rejected() {
     let identity = Identity::from_seed([1; 32]);
     let good = *identity.id().as_bytes();
-    let signature = Pure.signer(&[1; 32]).sign(b"message");
-    assert!(Pure.verify(&good, b"message", &signature));
-    for point in odd_points() {
+    let signature = RustCrypto.signer(&[1; 32]).sign(b"message");
+    assert!(RustCrypto.verify(&good, b"message", &signature));
+    for point in small_order_encodings() {
         for s in [[0; 32], *signature.last_chunk().expect("s")] {
             let mut forged = [0; 64];
             forged[..32].copy_from_slice(&point);
             forged[32..].copy_from_slice(&s);
-            for key in odd_points().into_iter().chain([good]) {
+            for key in small_order_encodings().into_iter().chain([good]) {
                 assert!(
-                    !Pure.verify(&key, b"message", &forged),
+                    !RustCrypto.verify(&key, b"message", &forged),
                     "{key:x?} {point:x?}"
                 );
-                assert!(!strict(&key, b"message", &forged));
+                assert!(!reference_verify(&key, b"message", &forged));
             }
         }
-        assert!(!Pure.verify(&point, b"message", &signature));
+        assert!(!RustCrypto.verify(&point, b"message", &signature));
         assert!(BotId::from_bytes(point).is_err());
     }
 }
 
 #[test]
-fn a_scalar_above_the_order_is_refused() {
+fn non_canonical_scalar_is_rejected() {
     let good = *Identity::from_seed([1; 32]).id().as_bytes();
-    let signature = Pure.signer(&[1; 32]).sign(b"message");
+    let signature = RustCrypto.signer(&[1; 32]).sign(b"message");
     // s + ℓ is the same number modulo the order, and a second encoding.
     let order = [
         0xed, 0xd3, 0xf5, 0x5c, 0x1a, 0x63, 0x12, 0x58, 0xd6, 0x9c, 0xf7, 0xa2, 0xde, 0xf9, 0xde,
         0x14, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0x10,
     ];
     let (mut again, mut carry) = (signature, 0u16);
-    for at in 0..32 {
-        let sum = u16::from(signature[32 + at]) + order[at] + carry;
-        again[32 + at] = (sum & 0xff) as u8;
+    for index in 0..32 {
+        let sum = u16::from(signature[32 + index]) + order[index] + carry;
+        again[32 + index] = (sum & 0xff) as u8;
         carry = sum >> 8;
     }
-    assert!(!Pure.verify(&good, b"message", &again));
+    assert!(!RustCrypto.verify(&good, b"message", &again));
 }
 
 #[test]
-fn low_order_points_agree_with_nobody() {
-    let mut points = odd_points();
+fn key_agreement_rejects_low_order_points() {
+    let mut points = small_order_encodings();
     points.retain(|point| x25519_dalek::x25519([9; 32], *point) == [0; 32]);
     assert!(points.len() >= 4, "{}", points.len());
     for point in &points {
         assert!(
-            Pure.ephemeral([9; 32].into()).agree(point).is_none(),
+            RustCrypto.ephemeral([9; 32].into()).agree(point).is_none(),
             "{point:x?}"
         );
     }
@@ -116,15 +116,15 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn signatures_have_one_verdict(seed: [u8; 32], message in proptest::collection::vec(any::<u8>(), 0..200), bit in 0usize..1024) {
+    fn verify_matches_strict_reference(seed: [u8; 32], message in proptest::collection::vec(any::<u8>(), 0..200), bit in 0usize..1024) {
         let key = *Identity::from_seed(seed).id().as_bytes();
-        let signature = Pure.signer(&seed).sign(&message);
+        let signature = RustCrypto.signer(&seed).sign(&message);
         let (mut key, mut changed) = (key, signature);
         // A key that came often is checked another way.
         for _ in 0..24 {
-            prop_assert!(Pure.verify(&key, &message, &changed));
+            prop_assert!(RustCrypto.verify(&key, &message, &changed));
         }
         if bit < 512 { changed[bit / 8] ^= 1 << (bit % 8) } else { key[bit / 8 % 32] ^= 1 << (bit % 8) }
-        prop_assert_eq!(Pure.verify(&key, &message, &changed), strict(&key, &message, &changed));
+        prop_assert_eq!(RustCrypto.verify(&key, &message, &changed), reference_verify(&key, &message, &changed));
     }
 }

@@ -5,9 +5,9 @@ use std::process::Command;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use interbot::crypto::Pure;
-use interbot::lab::Network;
+use interbot::crypto::RustCrypto;
 use interbot::protocol::ledger::Vote;
+use interbot::sim::Network;
 use interbot::trace::{TraceEvent, Tracer};
 use interbot::{CommunityId, Config};
 use sha2::{Digest, Sha256};
@@ -17,10 +17,10 @@ use crate::membership::{Town, rules};
 /// A busy run with faults, real crypto, and pieces cut at random; all that the bots put out, hashed.
 fn transcript() -> String {
     let mut net = Network::new(77);
-    net.set_crypto(Pure);
+    net.set_crypto(RustCrypto);
     let bots = net.add_members("determinism", 6);
-    for at in 1..6 {
-        net.dial(bots[at], bots[(at - 1) / 2]);
+    for index in 1..6 {
+        net.dial(bots[index], bots[(index - 1) / 2]);
     }
     net.run_for(Duration::from_secs(3));
     for n in 0..40u8 {
@@ -49,8 +49,8 @@ fn traces() -> String {
     let mut net = Network::new(78);
     let config = Config::new(
         CommunityId::from_name("traces"),
-        (0..4).map(|at| Network::identity_of(at).id()),
-        Network::DATE,
+        (0..4).map(|index| Network::identity_of(index).id()),
+        Network::START_TIME,
     );
     let (to, events) = mpsc::channel::<TraceEvent>();
     let bots = [0; 4].map(|_| {
@@ -58,10 +58,10 @@ fn traces() -> String {
         config
             .monitors
             .push(Arc::new(Tracer::new(move |event| drop(to.send(event)))));
-        net.add(config)
+        net.add_bot(config)
     });
-    for at in 1..4 {
-        net.dial(bots[at], bots[0]);
+    for index in 1..4 {
+        net.dial(bots[index], bots[0]);
     }
     net.run_for(Duration::from_secs(3));
     for n in 0..8u8 {
@@ -85,28 +85,30 @@ fn traces() -> String {
 
 /// Three founders and a fourth bot that they admit: what is on their disks, and all that happened to them, as their recorders
 /// wrote it down.
-fn council() -> String {
-    let tapes = recorded::Tapes::default();
-    let all = tapes.clone();
-    let mut town =
+fn admission() -> String {
+    let recordings = recorded::Recordings::default();
+    let all = recordings.clone();
+    let mut network =
         Town::found_configured(rules(), 3, Box::new(move |_, config| all.record(config)));
-    town.everybody_says(Vote::Yes);
-    let line = town.invite(1);
-    let newcomer = town.invited(&line);
-    assert!(town.run_until(400, |town| (0..4).all(|at| town.is_member(at, newcomer))));
+    network.everybody_says(Vote::Yes);
+    let line = network.invite(1);
+    let applicant = network.invited(&line);
+    assert!(network.run_until(400, |network| {
+        (0..4).all(|index| network.is_member(index, applicant))
+    }));
     let mut lines = String::new();
-    for (at, bot) in town.bots.iter().enumerate() {
+    for (index, bot) in network.bots.iter().enumerate() {
         for (key, value) in &bot.disk {
             lines += &format!(
-                "bot {at}, {}: {:x?}\n",
+                "bot {index}, {}: {:x?}\n",
                 String::from_utf8_lossy(key),
                 Sha256::digest(value)
             );
         }
-        lines += &format!("bot {at} {:?}\n", bot.events);
+        lines += &format!("bot {index} {:?}\n", bot.events);
     }
-    drop(town);
-    tapes.describe(&mut lines);
+    drop(network);
+    recordings.describe(&mut lines);
     lines
 }
 
@@ -115,13 +117,13 @@ mod recorded {
     use std::sync::{Arc, Mutex};
 
     use interbot::Config;
-    use interbot::tape::Recorder;
+    use interbot::recording::Recorder;
     use sha2::{Digest, Sha256};
 
     #[derive(Clone, Default)]
-    struct File(Arc<Mutex<Vec<u8>>>);
+    struct MemoryFile(Arc<Mutex<Vec<u8>>>);
 
-    impl Write for File {
+    impl Write for MemoryFile {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             self.0.lock().expect("no panic").write(bytes)
         }
@@ -133,11 +135,11 @@ mod recorded {
 
     /// What the bots were told and what they answered, whole.
     #[derive(Clone, Default)]
-    pub(crate) struct Tapes(Arc<Mutex<Vec<File>>>);
+    pub(crate) struct Recordings(Arc<Mutex<Vec<MemoryFile>>>);
 
-    impl Tapes {
+    impl Recordings {
         pub(crate) fn record(&self, config: &mut Config) {
-            let file = File::default();
+            let file = MemoryFile::default();
             config.monitors.push(Arc::new(Recorder::new(file.clone())));
             self.0.lock().expect("no panic").push(file);
         }
@@ -156,32 +158,36 @@ mod recorded {
 }
 
 /// All that must be the same.
-fn said() -> String {
-    format!("transcript {}\n{}{}", transcript(), council(), traces())
+fn deterministic_output() -> String {
+    format!("transcript {}\n{}{}", transcript(), admission(), traces())
 }
 
-fn assert_same(here: &str, there: &str) {
-    for (at, (here, there)) in here.lines().zip(there.lines()).enumerate() {
-        assert_eq!(here, there, "line {}", at + 1);
+fn assert_same(expected: &str, actual: &str) {
+    for (index, (expected, actual)) in expected.lines().zip(actual.lines()).enumerate() {
+        assert_eq!(expected, actual, "line {}", index + 1);
     }
-    assert_eq!(here.len(), there.len());
+    assert_eq!(expected.len(), actual.len());
 }
 
 #[test]
-fn two_processes_give_the_same_bytes_and_traces() {
+fn two_processes_produce_identical_output() {
     const CHILD: &str = "INTERBOT_TEST_CHILD";
-    const MARK: &str = "===\n";
+    const SEPARATOR: &str = "===\n";
     if std::env::var_os(CHILD).is_some() {
-        print!("{MARK}{}{MARK}", said());
+        print!("{SEPARATOR}{}{SEPARATOR}", deterministic_output());
         return;
     }
-    let here = said();
+    let expected = deterministic_output();
     assert!(
-        here.contains("bot 3, ledger/self: "),
+        expected.contains("bot 3, ledger/self: "),
         "the newcomer has a ledger"
     );
-    assert!(here.lines().count() > 300, "{} lines", here.lines().count());
-    assert_same(&here, &said());
+    assert!(
+        expected.lines().count() > 300,
+        "{} lines",
+        expected.lines().count()
+    );
+    assert_same(&expected, &deterministic_output());
     // Each process draws hash seeds and addresses of its own.
     for _ in 0..2 {
         let child = Command::new(std::env::current_exe().expect("this test"))
@@ -194,12 +200,15 @@ fn two_processes_give_the_same_bytes_and_traces() {
             .output()
             .expect("it runs again");
         let out = String::from_utf8(child.stdout).expect("a text");
-        assert_same(&here, out.split(MARK).nth(1).expect("what it said"));
+        assert_same(
+            &expected,
+            out.split(SEPARATOR).nth(1).expect("what it said"),
+        );
     }
 }
 
-fn sources(folder: &Path, found: &mut Vec<PathBuf>) {
-    for entry in std::fs::read_dir(folder).expect("a folder").flatten() {
+fn sources(directory: &Path, found: &mut Vec<PathBuf>) {
+    for entry in std::fs::read_dir(directory).expect("a folder").flatten() {
         let path = entry.path();
         if path.is_dir() {
             sources(&path, found);
@@ -228,7 +237,7 @@ const BANNED: [&str; 14] = [
 ];
 
 /// The lines that may name the standard library. The core has none: it is `no_std`, and its tests do not count.
-const STD: [(&str, &[&str]); 8] = [
+const STD_ALLOWLIST: [(&str, &[&str]); 8] = [
     // What a host's clock showed is converted, and no clock is read.
     (
         "src/time.rs",
@@ -271,12 +280,12 @@ const STD: [(&str, &[&str]); 8] = [
 ];
 
 /// Whether a name stands in a line by itself; in quotes it is a feature's.
-fn names(line: &str, name: &str) -> bool {
+fn mentions(line: &str, name: &str) -> bool {
     let is_part = |c: char| c.is_alphanumeric() || c == '_' || c == '"';
-    line.match_indices(name).any(|(at, _)| {
+    line.match_indices(name).any(|(index, _)| {
         let (before, after) = (
-            line[..at].chars().next_back(),
-            line[at + name.len()..].chars().next(),
+            line[..index].chars().next_back(),
+            line[index + name.len()..].chars().next(),
         );
         !(before.is_some_and(is_part)
             || after.is_some_and(is_part) && name.ends_with(char::is_alphanumeric))
@@ -293,14 +302,14 @@ fn without_tests(text: &str) -> String {
 }
 
 /// Lines of code that use something banned: comments and test modules do not count.
-fn reaches(path: &str, text: &str) -> Vec<String> {
-    let allowed = STD
+fn violations(path: &str, text: &str) -> Vec<String> {
+    let allowed = STD_ALLOWLIST
         .iter()
         .find(|(file, _)| *file == path)
         .map_or(&[][..], |(_, lines)| lines);
     let is_wrong = |line: &str| {
         !allowed.contains(&line)
-            && (names(line, "std") || BANNED.iter().any(|word| names(line, word)))
+            && (mentions(line, "std") || BANNED.iter().any(|word| mentions(line, word)))
     };
     let code = without_tests(text);
     let lines = code
@@ -315,7 +324,7 @@ fn reaches(path: &str, text: &str) -> Vec<String> {
 }
 
 #[test]
-fn the_search_finds_every_way_out_of_the_core() {
+fn sans_io_check_detects_planted_violations() {
     for line in [
         "use std::{env, fs, thread, time};",
         "use std::time::Instant;",
@@ -335,12 +344,12 @@ fn the_search_finds_every_way_out_of_the_core() {
         "thread_local! {",
     ] {
         assert_eq!(
-            reaches("src/x.rs", &format!("fn f() {{\n    {line}\n}}\n")),
+            violations("src/x.rs", &format!("fn f() {{\n    {line}\n}}\n")),
             [format!("src/x.rs:2: {line}")]
         );
         let after = format!("#[cfg(test)]\nmod tests {{\n    use std::fs;\n}}\n{line}\n");
         assert_eq!(
-            reaches("src/x.rs", &after),
+            violations("src/x.rs", &after),
             [format!("src/x.rs:5: {line}")],
             "after the tests"
         );
@@ -353,24 +362,24 @@ fn the_search_finds_every_way_out_of_the_core() {
         "let stdout = 1;",
         "my_print!(1);",
     ] {
-        assert_eq!(reaches("src/x.rs", line), [""; 0]);
+        assert_eq!(violations("src/x.rs", line), [""; 0]);
     }
     let allowed = "use std::io::{self, BufWriter, Write};";
-    assert_eq!(reaches("src/tape/mod.rs", allowed), [""; 0]);
+    assert_eq!(violations("src/tape/mod.rs", allowed), [""; 0]);
     assert_eq!(
-        reaches("src/tape/shade.rs", allowed),
+        violations("src/tape/shade.rs", allowed),
         [format!("src/tape/shade.rs:1: {allowed}")]
     );
     let more = "use std::io::{self, Read, Write};";
     assert_eq!(
-        reaches("src/tape/mod.rs", more),
+        violations("src/tape/mod.rs", more),
         [format!("src/tape/mod.rs:1: {more}")],
         "a line is allowed, not a file"
     );
 }
 
 /// Files that are no core: the ready host, the program on it, and what is only compiled for tests.
-fn is_no_core(path: &str) -> bool {
+fn is_test_only(path: &str) -> bool {
     path.starts_with("src/host/")
         || path.starts_with("src/bin/")
         || path.ends_with("/tests.rs")
@@ -379,12 +388,15 @@ fn is_no_core(path: &str) -> bool {
 }
 
 #[test]
-fn nothing_in_the_core_reaches_for_a_clock_chance_threads_or_files() {
+fn core_uses_no_clock_randomness_threads_or_files() {
     let root = Path::new(crate::ROOT);
     let mut files = Vec::new();
     sources(&root.join("src"), &mut files);
     assert!(files.len() > 40, "{} files", files.len());
-    let (mut wrong, mut unused) = (Vec::new(), STD.map(|(file, lines)| (file, lines.to_vec())));
+    let (mut wrong, mut unused) = (
+        Vec::new(),
+        STD_ALLOWLIST.map(|(file, lines)| (file, lines.to_vec())),
+    );
     for file in files {
         let path = file
             .strip_prefix(root)
@@ -392,13 +404,13 @@ fn nothing_in_the_core_reaches_for_a_clock_chance_threads_or_files() {
             .to_str()
             .expect("a text")
             .replace('\\', "/");
-        if is_no_core(&path) {
+        if is_test_only(&path) {
             continue;
         }
         let text = std::fs::read_to_string(&file).expect("a source");
-        wrong.extend(reaches(&path, &text));
+        wrong.extend(violations(&path, &text));
         for (_, lines) in unused.iter_mut().filter(|(file, _)| *file == path) {
-            lines.retain(|line| !text.lines().any(|here| here.trim() == *line));
+            lines.retain(|line| !text.lines().any(|expected| expected.trim() == *line));
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));

@@ -5,11 +5,15 @@ use std::time::Duration;
 
 use allocation_counter::measure;
 use bytes::Bytes;
-use interbot::crypto::{Crypto, Pure};
+use interbot::crypto::{CryptoProvider, RustCrypto};
 use interbot::node::Limits;
-use interbot::protocol::link::{Facts, Link, LinkKind, LinkStep, Setup, Strings, Times};
-use interbot::protocol::live::{Counter, Feeds, Marks};
-use interbot::{Action, Binding, CommunityId, Config, Identity, Instant, LinkId, Node, Output};
+use interbot::protocol::broadcast::{DeliveryCursors, PostCounter, PostSequencer};
+use interbot::protocol::link::{
+    ChallengeCache, HandshakeConfig, Link, LinkKind, LinkStep, LinkTimeouts, PeerParams,
+};
+use interbot::{
+    Action, ChannelBinding, CommunityId, Config, Identity, Instant, LinkId, Node, Output,
+};
 
 const T0: Instant = Instant::from_millis(1_000);
 const KIB: i64 = 1024;
@@ -37,10 +41,10 @@ fn node() -> Node {
 }
 
 /// Bytes that the node holds once the attack is over; the attacker's own are gone by then.
-fn held(attack: impl FnOnce(&mut Node)) -> i64 {
+fn retained_bytes(attack: impl FnOnce(&mut Node)) -> i64 {
     // What a thread remembers of the members' keys is no node's.
     for member in [1, 2, 3].map(|seed| identity(seed).id()) {
-        assert!((0..24).all(|_| !Pure.verify(member.as_bytes(), b"", &[9; 64])));
+        assert!((0..24).all(|_| !RustCrypto.verify(member.as_bytes(), b"", &[9; 64])));
     }
     let mut kept = None;
     let counted = measure(|| {
@@ -64,7 +68,7 @@ fn drain(node: &mut Node, now: Instant, link: LinkId, reads: bool) -> Vec<u8> {
                 sent.extend_from_slice(&bytes);
             }
             Action::Send { link, bytes } => node.handle_written(now, link, bytes.len()),
-            Action::Persist { id, .. } => node.persisted(now, id),
+            Action::Persist { id, .. } => node.handle_persisted(now, id),
             _ => {}
         }
     }
@@ -72,7 +76,7 @@ fn drain(node: &mut Node, now: Instant, link: LinkId, reads: bool) -> Vec<u8> {
 }
 
 /// Neighbours may ask for what was said in the last two minutes.
-fn forget_posts(node: &mut Node, now: Instant) {
+fn expire_post_cache(node: &mut Node, now: Instant) {
     for minute in 1..6 {
         node.handle_timeout(now + minute * Duration::from_secs(60));
         let _ = drain(node, now, LinkId(0), true);
@@ -80,67 +84,69 @@ fn forget_posts(node: &mut Node, now: Instant) {
 }
 
 fn dial_as(seed: u8, link_seed: u64) -> Link {
-    let setup = Setup::new(
-        Arc::new(Pure),
+    let setup = HandshakeConfig::new(
+        Arc::new(RustCrypto),
         &identity(seed),
         community(),
         false,
-        Facts::default(),
+        PeerParams::default(),
     );
     let mut full = [seed; 32];
     full[..8].copy_from_slice(&link_seed.to_be_bytes());
-    let (expect, strings) = (identity(1).id(), &mut Strings::default());
+    let (expect, challenges) = (identity(1).id(), &mut ChallengeCache::default());
     let setup = Arc::new(setup.expect("no credentials"));
     Link::dial(
         setup,
         T0,
         full,
-        Binding::None,
+        ChannelBinding::None,
         LinkKind::Member,
         expect,
-        strings,
-        Times::default(),
+        challenges,
+        LinkTimeouts::default(),
     )
 }
 
 /// A link of this member that is open at both ends.
-fn linked(node: &mut Node, now: Instant, seed: u8, link_seed: u64) -> (LinkId, Link) {
-    let at = node.handle_accepted(now, Binding::None).expect("a slot");
+fn connect(node: &mut Node, now: Instant, seed: u8, link_seed: u64) -> (LinkId, Link) {
+    let id = node
+        .handle_accepted(now, ChannelBinding::None)
+        .expect("a slot");
     let mut link = dial_as(seed, link_seed);
     while !link.is_open() {
         let bytes = link.take_output();
-        node.handle_bytes(now, at, &bytes).expect("drained");
-        let (back, mut steps) = (drain(node, now, at, true), Vec::new());
+        node.handle_bytes(now, id, &bytes).expect("drained");
+        let (back, mut steps) = (drain(node, now, id, true), Vec::new());
         let mut back = &back[..];
         while !matches!(steps.last(), Some(LinkStep::NeedMore | LinkStep::Closed(_))) {
             steps.push(link.step(now, &mut back));
         }
         assert!(!link.is_closed(), "{steps:?}");
     }
-    (at, link)
+    (id, link)
 }
 
-fn feeds(seed: u8, stream: u64) -> Feeds {
-    let counter = Counter {
-        boot: stream,
-        next: 1,
+fn sequencer(seed: u8, incarnation: u64) -> PostSequencer {
+    let counter = PostCounter {
+        incarnation,
+        next_seq: 1,
     };
-    Feeds::new(
-        Arc::new(Pure),
+    PostSequencer::new(
+        Arc::new(RustCrypto),
         &identity(seed),
         community(),
         Arc::default(),
         counter,
-        Marks::default(),
+        DeliveryCursors::default(),
     )
 }
 
-fn wire(feeds: &mut Feeds, body: &[u8]) -> Bytes {
-    feeds.publish(body).message().clone()
+fn encoded_post(posts: &mut PostSequencer, body: &[u8]) -> Bytes {
+    posts.publish(body).message().clone()
 }
 
 /// Prints what was measured, and holds it to its bound from above and, so that the bound means something, from below.
-fn within(name: &str, bytes: i64, bound: i64) {
+fn assert_bound(name: &str, bytes: i64, bound: i64) {
     println!("{name}: {bytes} bytes, bound {bound}");
     assert!(
         bytes <= bound,
@@ -153,13 +159,13 @@ fn within(name: &str, bytes: i64, bound: i64) {
 }
 
 #[test]
-fn ten_thousand_half_open_links_hold_the_memory_of_256() {
+fn half_open_flood_retains_memory_of_256_links() {
     let hello = dial_as(2, 1).take_output();
-    let bytes = held(|node| {
+    let bytes = retained_bytes(|node| {
         for n in 0..10_000u64 {
             let now = T0 + Duration::from_micros(n * 100);
             let link = node
-                .handle_accepted(now, Binding::None)
+                .handle_accepted(now, ChannelBinding::None)
                 .expect("the oldest makes room");
             node.handle_bytes(now, link, &hello[..hello.len() - 1])
                 .expect("drained");
@@ -167,90 +173,92 @@ fn ten_thousand_half_open_links_hold_the_memory_of_256() {
         }
     });
     // 256 slots of a link with what it was sent of a CONNECT.
-    within("half-open links", bytes, 256 * 2 * KIB);
+    assert_bound("half-open links", bytes, 256 * 2 * KIB);
 }
 
 #[test]
-fn a_peer_that_does_not_read_holds_its_window_and_its_queue_and_no_more() {
+fn stalled_peer_retains_at_most_window_and_queue() {
     let limits = Limits::default();
-    let bound = i64::try_from(limits.window_bytes + limits.queue_max_bytes).expect("small");
-    let mut feeds = feeds(3, 1);
-    let bytes = held(|node| {
-        let (deaf, _link) = linked(node, T0, 2, 1);
-        let (loud, mut link) = linked(node, T0, 3, 2);
+    let bound = i64::try_from(limits.send_window_bytes + limits.queue_max_bytes).expect("small");
+    let mut posts = sequencer(3, 1);
+    let bytes = retained_bytes(|node| {
+        let (stalled, _link) = connect(node, T0, 2, 1);
+        let (sender, mut link) = connect(node, T0, 3, 2);
         // A host that ignores the pause reads on, until the deaf link holds nearly what closes it.
         for _ in 0..105 {
-            assert!(link.send(T0, &wire(&mut feeds, &[7; 10_000])));
+            assert!(link.send(T0, &encoded_post(&mut posts, &[7; 10_000])));
             let bytes = link.take_output();
-            node.handle_bytes(T0, loud, &bytes).expect("drained");
-            let _ = drain(node, T0, deaf, false);
+            node.handle_bytes(T0, sender, &bytes).expect("drained");
+            let _ = drain(node, T0, stalled, false);
         }
         assert_eq!(node.links().count(), 2, "not closed yet");
     });
-    within("a full queue", bytes, bound + 300 * KIB);
-    let after = held(|node| {
-        let (deaf, _link) = linked(node, T0, 2, 1);
-        let (loud, mut link) = linked(node, T0, 3, 2);
+    assert_bound("a full queue", bytes, bound + 300 * KIB);
+    let after = retained_bytes(|node| {
+        let (stalled, _link) = connect(node, T0, 2, 1);
+        let (sender, mut link) = connect(node, T0, 3, 2);
         for _ in 0..200 {
-            assert!(link.send(T0, &wire(&mut feeds, &[7; 10_000])));
+            assert!(link.send(T0, &encoded_post(&mut posts, &[7; 10_000])));
             let bytes = link.take_output();
-            node.handle_bytes(T0, loud, &bytes).expect("drained");
-            let _ = drain(node, T0, deaf, false);
+            node.handle_bytes(T0, sender, &bytes).expect("drained");
+            let _ = drain(node, T0, stalled, false);
         }
         assert_eq!(node.links().count(), 1, "closed");
-        forget_posts(node, T0);
+        expire_post_cache(node, T0);
     });
-    within("after it was closed", after, 192 * KIB);
+    assert_bound("after it was closed", after, 192 * KIB);
 }
 
 #[test]
-fn ever_new_streams_of_an_author_are_forgotten() {
+fn incarnation_flood_retains_constant_memory() {
     let mut bytes = [0; 2];
-    for (at, streams) in [1_000, 20_000].into_iter().enumerate() {
-        bytes[at] = held(|node| {
-            let (id, mut link) = linked(node, T0, 2, 1);
-            for stream in 0..streams {
-                let now = T0 + Duration::from_millis(stream);
-                assert!(link.send(now, &wire(&mut feeds(2, stream), b"x")));
+    for (index, incarnations) in [1_000, 20_000].into_iter().enumerate() {
+        bytes[index] = retained_bytes(|node| {
+            let (id, mut link) = connect(node, T0, 2, 1);
+            for incarnation in 0..incarnations {
+                let now = T0 + Duration::from_millis(incarnation);
+                assert!(link.send(now, &encoded_post(&mut sequencer(2, incarnation), b"x")));
                 let sealed = link.take_output();
                 node.handle_bytes(now, id, &sealed).expect("drained");
                 let _ = drain(node, now, id, true);
             }
-            forget_posts(node, T0 + Duration::from_millis(streams));
+            expire_post_cache(node, T0 + Duration::from_millis(incarnations));
         });
     }
     assert_eq!(
         bytes[0], bytes[1],
         "a thousand streams hold as much as twenty thousand"
     );
-    within("streams", bytes[1], 40 * KIB);
+    assert_bound("streams", bytes[1], 40 * KIB);
 }
 
 #[test]
-fn ever_new_strings_of_a_member_are_forgotten() {
+fn challenge_cache_of_member_is_bounded() {
     // 1,024 hashes of 8 bytes, in a buffer that doubles.
-    let bytes = held(|node| {
+    let bytes = retained_bytes(|node| {
         for n in 0..3_000 {
             let now = T0 + Duration::from_millis(n * 10);
-            let (id, _) = linked(node, now, 2, n);
-            node.handle_ended(now, id);
+            let (id, _) = connect(node, now, 2, n);
+            node.handle_disconnected(now, id);
             let _ = drain(node, now, id, true);
         }
     });
-    within("strings", bytes, 2 * 8 * KIB + 32 * KIB);
+    assert_bound("strings", bytes, 2 * 8 * KIB + 32 * KIB);
 }
 
 #[test]
-fn l24_strangers_that_prove_their_keys_leave_nothing_behind() {
-    let bytes = [4..=13, 4..=253].map(|strangers| {
-        held(|node| {
-            for seed in strangers {
-                let at = node.handle_accepted(T0, Binding::None).expect("a slot");
+fn authenticated_non_members_retain_no_memory() {
+    let bytes = [4..=13, 4..=253].map(|non_members| {
+        retained_bytes(|node| {
+            for seed in non_members {
+                let id = node
+                    .handle_accepted(T0, ChannelBinding::None)
+                    .expect("a slot");
                 let mut link = dial_as(seed, 1);
                 for _ in 0..2 {
                     let bytes = link.take_output();
-                    node.handle_bytes(T0, at, &bytes).expect("drained");
-                    let back = drain(node, T0, at, true);
+                    node.handle_bytes(T0, id, &bytes).expect("drained");
+                    let back = drain(node, T0, id, true);
                     let step = link.step(T0, &mut &back[..]);
                     assert_eq!(
                         matches!(step, LinkStep::Closed(_)),
@@ -266,13 +274,13 @@ fn l24_strangers_that_prove_their_keys_leave_nothing_behind() {
 }
 
 #[test]
-fn signs_of_life_whose_answers_nobody_reads_end_the_link() {
+fn ping_flood_with_unread_echoes_closes_link() {
     let limits = Limits::default();
-    let most = i64::try_from(limits.window_bytes + limits.queue_max_bytes).expect("small");
+    let max = i64::try_from(limits.send_window_bytes + limits.queue_max_bytes).expect("small");
     let mut peak = 0;
-    let bytes = held(|node| {
-        let (id, mut link) = linked(node, T0, 2, 1);
-        let mut answers = 0i64;
+    let bytes = retained_bytes(|node| {
+        let (id, mut link) = connect(node, T0, 2, 1);
+        let mut echo_bytes = 0i64;
         for n in 0..100_000u64 {
             let now = T0 + Duration::from_micros(n);
             // A probe that is answered by nobody is asked once; one of each instant needs the last to be over.
@@ -280,18 +288,18 @@ fn signs_of_life_whose_answers_nobody_reads_end_the_link() {
             let sealed = link.take_output();
             if sealed.is_empty() {
                 let echo = drain(node, now, id, false);
-                answers += i64::try_from(echo.len()).expect("small");
+                echo_bytes += i64::try_from(echo.len()).expect("small");
                 let _ = link.step(now, &mut &echo[..]);
             } else {
                 node.handle_bytes(now, id, &sealed).expect("drained");
             }
-            peak = peak.max(answers);
+            peak = peak.max(echo_bytes);
             if node.links().count() == 0 {
                 return;
             }
         }
-        panic!("the link was not closed after {answers} bytes of answers");
+        panic!("the link was not closed after {echo_bytes} bytes of answers");
     });
-    assert!(peak <= most + KIB, "{peak} bytes of answers");
-    within("after the flood", bytes, 16 * KIB);
+    assert!(peak <= max + KIB, "{peak} bytes of answers");
+    assert_bound("after the flood", bytes, 16 * KIB);
 }

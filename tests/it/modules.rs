@@ -88,7 +88,7 @@ fn named(text: &str) -> Vec<String> {
 }
 
 #[test]
-fn no_two_modules_need_each_other() {
+fn module_graph_is_acyclic() {
     let mut modules = modules();
     assert!(
         modules["node"].contains("link") && modules["lab"].contains("node"),
@@ -111,7 +111,7 @@ fn no_two_modules_need_each_other() {
 }
 
 #[test]
-fn no_module_imports_upwards() {
+fn no_module_imports_from_higher_layer() {
     let protocol = Path::new(crate::ROOT).join("src/protocol");
     let floor = |module: &str| match module {
         "host" | "lab" => 4,
@@ -129,7 +129,7 @@ fn no_module_imports_upwards() {
 }
 
 #[test]
-fn a_types_name_stands_for_nothing_else() {
+fn type_names_are_unique() {
     let mut places: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let mut folders = vec![Path::new(crate::ROOT).join("src")];
     while let Some(folder) = folders.pop() {
@@ -198,7 +198,7 @@ fn types(text: &str) -> Vec<String> {
 }
 
 #[test]
-fn machines_meet_only_in_the_router() {
+fn state_machines_interact_only_through_router() {
     let folder = Path::new(crate::ROOT).join("src/node/machines");
     let mut seen = 0;
     for path in fs::read_dir(folder)

@@ -4,15 +4,18 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use interbot::lab::{BotRef, Latency, Lie, Line, Network, ToyCrypto};
 use interbot::node::PublishError;
-use interbot::protocol::commands::{Answer, Outcome, Run, Target, Which, Who};
-use interbot::protocol::data::{Quota, Rule};
+use interbot::protocol::commands::{
+    CallStatus, CallTarget, CommandScope, HandlerResult, Invocation, Principal,
+};
+use interbot::protocol::data::{MergePolicy, Quota};
 use interbot::protocol::heads::{Freshness, HeadVersion};
-use interbot::protocol::link::{Fault, Side};
+use interbot::protocol::link::{PeerError, Side};
+use interbot::sim::{Attack, BotRef, InsecureCrypto, Latency, Network, PathConfig};
 use interbot::{
-    Action, BotId, Card, CloseReason, Code, CommandEvent, CommandName, CommunityId, Config, Event,
-    Identity, Instant, Namespaces, NeighbourConfig, Node, Output, Post, Request, UnixMillis,
+    Action, BotId, BotInfo, CallRequest, CloseCode, CloseReason, CommandEvent, CommandName,
+    CommunityId, Config, Event, Identity, Instant, Namespaces, Node, Output, OverlayConfig, Post,
+    UnixMillis,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -21,32 +24,32 @@ const SECOND: Duration = Duration::from_secs(1);
 fn tree(seed: u64, count: usize) -> (Network, Vec<BotRef>) {
     let mut net = Network::new(seed);
     let bots = net.add_members("test", count);
-    for at in 1..count {
-        net.dial(bots[at], bots[(at - 1) / 2]);
+    for index in 1..count {
+        net.dial(bots[index], bots[(index - 1) / 2]);
     }
     net.run_for(5 * SECOND);
     (net, bots)
 }
 
-fn seqs(net: &Network, bot: BotRef, origin: BotId) -> Vec<u64> {
+fn seqs(net: &Network, bot: BotRef, author: BotId) -> Vec<u64> {
     net.posts(bot)
         .iter()
         .map(|post| post.id())
-        .filter(|id| id.origin == origin)
+        .filter(|id| id.author == author)
         .map(|id| id.seq)
         .collect()
 }
 
-fn closings(net: &Network, bot: BotRef) -> Vec<CloseReason> {
+fn close_reasons(net: &Network, bot: BotRef) -> Vec<CloseReason> {
     let reasons = net.events(bot).iter().filter_map(|(_, event)| match event {
-        Event::Closed { reason, .. } => Some(*reason),
+        Event::LinkDown { reason, .. } => Some(*reason),
         _ => None,
     });
     reasons.collect()
 }
 
 #[test]
-fn i5_every_bot_gets_every_post_once_and_in_its_authors_order() {
+fn posts_reach_every_bot_once_in_author_order() {
     let (mut net, bots) = tree(1, 15);
     for n in 0..30u32 {
         for author in [bots[0], bots[7], bots[14]] {
@@ -62,16 +65,16 @@ fn i5_every_bot_gets_every_post_once_and_in_its_authors_order() {
             let expected = if *bot == author { &[][..] } else { &all };
             assert_eq!(seqs(&net, *bot, net.id(author)), expected);
         }
-        assert_eq!(net.node(*bot).stats().live.duplicates, 0);
+        assert_eq!(net.node(*bot).stats().broadcast.duplicates, 0);
     }
 }
 
 #[test]
-fn i5_a_cycle_of_three_terminates() {
+fn broadcast_in_cycle_terminates() {
     let mut net = Network::new(2);
     let bots = net.add_members("test", 3);
-    for at in 0..3 {
-        net.dial(bots[at], bots[(at + 1) % 3]);
+    for index in 0..3 {
+        net.dial(bots[index], bots[(index + 1) % 3]);
     }
     net.run_for(5 * SECOND);
     let sent = |net: &Network| {
@@ -90,22 +93,22 @@ fn i5_a_cycle_of_three_terminates() {
     assert!(sent(&net) - before < 4 * 220, "{}", sent(&net) - before);
     assert_eq!(
         bots.iter()
-            .map(|bot| net.node(*bot).stats().live.duplicates)
+            .map(|bot| net.node(*bot).stats().broadcast.duplicates)
             .sum::<u64>(),
         2
     );
 }
 
 #[test]
-fn the_same_run_gives_the_same_bytes_and_early_wake_ups_change_nothing() {
+fn transcript_is_deterministic_despite_early_timeouts() {
     let run = |seed, early: Option<u64>| {
         let mut net = Network::new(seed);
         if let Some(early) = early {
-            net.wake_early(early);
+            net.enable_spurious_wakeups(early);
         }
         let bots = net.add_members("test", 7);
-        for at in 1..7 {
-            net.dial(bots[at], bots[(at - 1) / 2]);
+        for index in 1..7 {
+            net.dial(bots[index], bots[(index - 1) / 2]);
         }
         net.run_for(3 * SECOND);
         for n in 0..50u8 {
@@ -132,12 +135,12 @@ fn the_same_run_gives_the_same_bytes_and_early_wake_ups_change_nothing() {
 }
 
 #[test]
-fn i28_a_partition_closes_links_and_they_come_back() {
+fn links_time_out_in_partition_and_recover_after_heal() {
     let (mut net, bots) = tree(3, 7);
     net.partition(&[&[bots[1], bots[3], bots[4]]]);
     net.run_for(60 * SECOND);
-    assert!(closings(&net, bots[0]).contains(&Fault::Silence.into()));
-    assert!(closings(&net, bots[1]).contains(&Fault::Silence.into()));
+    assert!(close_reasons(&net, bots[0]).contains(&PeerError::IdleTimeout.into()));
+    assert!(close_reasons(&net, bots[1]).contains(&PeerError::IdleTimeout.into()));
     net.publish(bots[3], b"in here").expect("nothing is busy");
     net.run_for(SECOND);
     assert_eq!((net.posts(bots[4]).len(), net.posts(bots[6]).len()), (1, 0));
@@ -155,11 +158,11 @@ fn i28_a_partition_closes_links_and_they_come_back() {
 }
 
 #[test]
-fn an_idle_network_stays_linked_for_a_day() {
+fn idle_network_stays_linked_for_a_day() {
     let (mut net, bots) = tree(4, 7);
     net.run_for(24 * 3600 * SECOND);
     for bot in &bots {
-        assert_eq!(closings(&net, *bot), []);
+        assert_eq!(close_reasons(&net, *bot), []);
     }
     net.publish(bots[5], b"still here")
         .expect("nothing is busy");
@@ -168,7 +171,7 @@ fn an_idle_network_stays_linked_for_a_day() {
 }
 
 #[test]
-fn a_post_leaves_only_once_its_number_is_durable() {
+fn post_is_sent_only_after_sequence_number_is_durable() {
     let (mut net, bots) = tree(5, 3);
     net.set_disk_latency(10 * SECOND);
     net.publish(bots[0], b"slow disk").expect("nothing is busy");
@@ -180,7 +183,7 @@ fn a_post_leaves_only_once_its_number_is_durable() {
 }
 
 #[test]
-fn a_crash_at_any_moment_never_lets_two_posts_have_one_name() {
+fn post_ids_stay_unique_across_crashes() {
     for crash_after in 0..12 {
         let (mut net, bots) = tree(6 + crash_after, 3);
         net.set_disk_latency(Duration::from_millis(4));
@@ -200,40 +203,41 @@ fn a_crash_at_any_moment_never_lets_two_posts_have_one_name() {
         for post in net.posts(bots[0]).iter().chain(&net.posts(bots[2])) {
             bodies.insert((post.id(), post.body()));
         }
-        let names: BTreeSet<_> = bodies.iter().map(|(id, _)| *id).collect();
-        assert_eq!(names.len(), bodies.len(), "crash after {crash_after} ms");
-        assert!(names.len() >= 4, "posts got through: {names:?}");
+        let ids: BTreeSet<_> = bodies.iter().map(|(id, _)| *id).collect();
+        assert_eq!(ids.len(), bodies.len(), "crash after {crash_after} ms");
+        assert!(ids.len() >= 4, "posts got through: {ids:?}");
     }
 }
 
 #[test]
-fn an_orderly_stop_keeps_what_was_seen_and_a_new_start_goes_on_counting() {
+fn restart_after_shutdown_keeps_cursors_and_sequence_number() {
     let mut net = Network::new(20);
     let config = Config::new(
         CommunityId::from_name("test"),
-        (0..4).map(|at| Network::identity_of(at).id()),
-        Network::DATE,
+        (0..4).map(|index| Network::identity_of(index).id()),
+        Network::START_TIME,
     );
-    let bots = [0; 3].map(|_| net.add(config.clone()));
-    let puppet = net.add_liar(config, Lie::Nothing);
+    let bots = [0; 3].map(|_| net.add_bot(config.clone()));
+    let adversary = net.add_adversary(config, Attack::Scripted);
     net.dial(bots[1], bots[0]);
     net.dial(bots[2], bots[0]);
-    net.dial(puppet, bots[1]);
+    net.dial(adversary, bots[1]);
     net.run_for(5 * SECOND);
-    let say = |net: &mut Network, posts: &[Post]| {
-        net.with_puppet(puppet, |puppet, now| {
-            let (link, _) = puppet.links().next().expect("a link");
-            let mut send = |post: &Post| puppet.send(now, link, post);
+    let send_posts = |net: &mut Network, posts: &[Post]| {
+        net.with_adversary(adversary, |adversary, now| {
+            let (link, _) = adversary.links().next().expect("a link");
+            let mut send = |post: &Post| adversary.send(now, link, post);
             assert!(posts.iter().all(&mut send));
         });
         net.run_for(SECOND);
     };
-    let theirs = net.with_puppet(puppet, |puppet, _| puppet.sign(b"theirs", false));
-    say(&mut net, std::slice::from_ref(&theirs));
+    let adversary_post =
+        net.with_adversary(adversary, |adversary, _| adversary.sign(b"theirs", false));
+    send_posts(&mut net, std::slice::from_ref(&adversary_post));
     net.publish(bots[0], b"one").expect("nothing is busy");
     net.publish(bots[1], b"own").expect("nothing is busy");
     net.run_for(SECOND);
-    let old = [net.posts(puppet), vec![theirs]].concat();
+    let old = [net.posts(adversary), vec![adversary_post]].concat();
     assert_eq!(
         old.iter().map(Post::body).collect::<Vec<_>>(),
         [&b"own"[..], b"one", b"theirs"]
@@ -242,20 +246,20 @@ fn an_orderly_stop_keeps_what_was_seen_and_a_new_start_goes_on_counting() {
     net.stop(bots[1]);
     net.run_for(SECOND);
     let reason = CloseReason::Peer {
-        code: Code::GoingAway,
+        code: CloseCode::GoingAway,
         retry_after: Duration::ZERO,
     };
-    assert_eq!(closings(&net, bots[0]), [reason]);
+    assert_eq!(close_reasons(&net, bots[0]), [reason]);
     net.restart(bots[1]);
     net.dial(bots[1], bots[0]);
     net.run_for(10 * SECOND);
-    say(&mut net, &old);
+    send_posts(&mut net, &old);
     assert_eq!(
         net.posts(bots[1]).len(),
         2,
         "no old post is handed over again"
     );
-    assert!(net.node(bots[1]).stats().live.duplicates >= 3);
+    assert!(net.node(bots[1]).stats().broadcast.duplicates >= 3);
     let again = net.publish(bots[1], b"own again").expect("nothing is busy");
     net.run_for(SECOND);
     assert_eq!(again.seq, 2);
@@ -263,47 +267,47 @@ fn an_orderly_stop_keeps_what_was_seen_and_a_new_start_goes_on_counting() {
 }
 
 #[test]
-fn an_unlisted_key_is_refused_and_told_so_under_the_links_keys() {
+fn non_member_receives_authenticated_refusal() {
     let mut net = Network::new(7);
     let bots = net.add_members("test", 2);
     let ids = [net.id(bots[0]), net.id(bots[1])].to_vec();
-    let stranger = net.add(Config::new(
+    let non_member = net.add_bot(Config::new(
         CommunityId::from_name("test"),
         ids,
-        Network::DATE,
+        Network::START_TIME,
     ));
-    net.dial(stranger, bots[0]);
+    net.dial(non_member, bots[0]);
     net.run_for(SECOND / 4);
-    let told = CloseReason::Peer {
-        code: Code::UnknownMember,
+    let expected = CloseReason::Peer {
+        code: CloseCode::UnknownMember,
         retry_after: Duration::ZERO,
     };
-    assert_eq!(closings(&net, stranger), [told]);
+    assert_eq!(close_reasons(&net, non_member), [expected]);
     assert_eq!(
-        closings(&net, bots[0]),
-        [CloseReason::Here(Code::UnknownMember)]
+        close_reasons(&net, bots[0]),
+        [CloseReason::Local(CloseCode::UnknownMember)]
     );
     assert_eq!(net.peers(bots[0]), []);
 }
 
 #[test]
-fn another_community_is_met_with_silence() {
+fn peer_from_other_community_gets_no_response() {
     let mut net = Network::new(8);
     let bots = net.add_members("test", 2);
     let ids = vec![net.id(bots[0])];
-    let other = net.add(Config::new(
+    let other = net.add_bot(Config::new(
         CommunityId::from_name("other"),
         ids,
-        Network::DATE,
+        Network::START_TIME,
     ));
     net.dial(other, bots[0]);
     net.run_for(SECOND / 4);
-    assert_eq!(closings(&net, bots[0]), [Fault::BadTag.into()]);
-    assert_eq!(closings(&net, other), [CloseReason::Ended]);
+    assert_eq!(close_reasons(&net, bots[0]), [PeerError::BadTag.into()]);
+    assert_eq!(close_reasons(&net, other), [CloseReason::Disconnected]);
 }
 
 #[test]
-fn two_bots_that_dial_each_other_keep_the_link_of_the_lower_id() {
+fn simultaneous_dials_keep_link_dialled_by_lower_id() {
     for seed in 0..20 {
         let mut net = Network::new(100 + seed);
         let bots = net.add_members("test", 2);
@@ -317,7 +321,7 @@ fn two_bots_that_dial_each_other_keep_the_link_of_the_lower_id() {
             (1, 0)
         };
         let links: Vec<_> = [low, high]
-            .map(|at| net.node(bots[at]).links().collect::<Vec<_>>())
+            .map(|index| net.node(bots[index]).links().collect::<Vec<_>>())
             .into();
         assert_eq!(
             (links[0].len(), links[1].len()),
@@ -342,15 +346,15 @@ fn two_bots_that_dial_each_other_keep_the_link_of_the_lower_id() {
 }
 
 #[test]
-fn a_second_link_in_one_direction_is_refused_and_a_dead_first_one_gives_way() {
+fn duplicate_link_is_refused_until_dead_link_times_out() {
     let mut net = Network::new(9);
     let bots = net.add_members("test", 2);
-    net.set_line_between(
+    net.set_path(
         bots[1],
         bots[0],
-        Line {
+        PathConfig {
             bytes_per_second: Some(1_000),
-            ..Line::default()
+            ..PathConfig::default()
         },
     );
     net.dial(bots[1], bots[0]);
@@ -360,17 +364,17 @@ fn a_second_link_in_one_direction_is_refused_and_a_dead_first_one_gives_way() {
     net.run_for(SECOND);
     net.crash(bots[1]);
     net.restart(bots[1]);
-    net.set_line_between(bots[1], bots[0], Line::default());
+    net.set_path(bots[1], bots[0], PathConfig::default());
     net.dial(bots[1], bots[0]);
     // A probe takes 10 s; without it the first one would stay until 25 s of silence have passed.
     net.run_for(11 * SECOND);
-    let refused = CloseReason::Here(Code::AlreadyConnected);
-    let (refusals, others): (Vec<_>, Vec<_>) = closings(&net, bots[0])
+    let refused = CloseReason::Local(CloseCode::AlreadyConnected);
+    let (refusals, others): (Vec<_>, Vec<_>) = close_reasons(&net, bots[0])
         .into_iter()
-        .partition(|why| *why == refused);
+        .partition(|reason| *reason == refused);
     assert_eq!(
         (refusals.is_empty(), others),
-        (false, vec![Fault::Silence.into()])
+        (false, vec![PeerError::IdleTimeout.into()])
     );
     net.run_for(20 * SECOND);
     assert_eq!(net.peers(bots[0]), [net.id(bots[1])]);
@@ -381,18 +385,22 @@ fn a_second_link_in_one_direction_is_refused_and_a_dead_first_one_gives_way() {
 }
 
 #[test]
-fn i2_a_client_only_bot_takes_no_links() {
+fn client_only_bot_dials_but_accepts_no_links() {
     let mut net = Network::new(10);
-    let mut config = Config::new(CommunityId::from_name("test"), vec![], Network::DATE);
-    config.members = std::sync::Arc::new((0..2).map(|at| Network::identity_of(at).id()).collect());
-    let server = net.add(config.clone());
+    let mut config = Config::new(CommunityId::from_name("test"), vec![], Network::START_TIME);
+    config.members = std::sync::Arc::new(
+        (0..2)
+            .map(|index| Network::identity_of(index).id())
+            .collect(),
+    );
+    let server = net.add_bot(config.clone());
     config.capabilities = interbot::protocol::link::Capabilities::CLIENT_ONLY;
-    let client = net.add(config);
+    let client = net.add_bot(config);
     net.dial(server, client);
     net.run_for(2 * SECOND);
     assert_eq!(net.peers(server), []);
     assert!(
-        closings(&net, server)
+        close_reasons(&net, server)
             .iter()
             .all(|reason| *reason == CloseReason::Unreachable)
     );
@@ -402,9 +410,9 @@ fn i2_a_client_only_bot_takes_no_links() {
 }
 
 #[test]
-fn a_peer_that_stops_reading_is_cut_off_and_nobody_else_loses_anything() {
+fn stalled_peer_is_closed_without_loss_for_others() {
     let (mut net, bots) = tree(11, 7);
-    net.set_deaf(bots[2], bots[0], true);
+    net.set_reads_paused(bots[2], bots[0], true);
     let mut published = 0u64;
     for _ in 0..6000 {
         match net.publish(bots[3], &[7; 1000]) {
@@ -417,36 +425,36 @@ fn a_peer_that_stops_reading_is_cut_off_and_nobody_else_loses_anything() {
     net.run_for(10 * SECOND);
     assert!(published > 1500, "{published}");
     assert!(
-        closings(&net, bots[0]).contains(&Fault::Stalled.into()),
+        close_reasons(&net, bots[0]).contains(&PeerError::Stalled.into()),
         "{:?}",
-        closings(&net, bots[0])
+        close_reasons(&net, bots[0])
     );
     let all: Vec<u64> = (1..=published).collect();
     for bot in [0, 1, 4] {
         assert_eq!(seqs(&net, bots[bot], net.id(bots[3])), all);
-        let lost: Vec<_> = closings(&net, bots[bot])
+        let lost: Vec<_> = close_reasons(&net, bots[bot])
             .into_iter()
-            .filter(|r| *r != Fault::Stalled.into())
+            .filter(|r| *r != PeerError::Stalled.into())
             .collect();
         assert!(bot == 0 || lost.is_empty(), "bot {bot}: {lost:?}");
     }
 }
 
 #[test]
-fn a_slow_link_that_moves_is_not_taken_for_silence() {
+fn bursty_reader_does_not_time_out() {
     let (mut net, bots) = tree(14, 3);
     let mut published = 0;
     // Bot 1 reads in gulps, with eight seconds between them: answers to keepalives come late, behind all that is queued.
     for tick in 0..6000 {
-        let gulp = tick % 180 < 20;
-        net.set_deaf(bots[1], bots[0], !gulp);
+        let is_reading = tick % 180 < 20;
+        net.set_reads_paused(bots[1], bots[0], !is_reading);
         published += u64::from(net.publish(bots[0], &[9; 3000]).is_ok());
         net.run_for(Duration::from_millis(50));
     }
-    net.set_deaf(bots[1], bots[0], false);
+    net.set_reads_paused(bots[1], bots[0], false);
     net.run_for(30 * SECOND);
     assert_eq!(
-        (closings(&net, bots[0]), closings(&net, bots[1])),
+        (close_reasons(&net, bots[0]), close_reasons(&net, bots[1])),
         (vec![], vec![])
     );
     let all: Vec<u64> = (1..=published).collect();
@@ -461,16 +469,16 @@ fn a_slow_link_that_moves_is_not_taken_for_silence() {
 }
 
 #[test]
-fn a_line_of_8_kb_a_second_with_full_buffers_is_not_taken_for_silence() {
+fn saturated_slow_path_does_not_time_out() {
     for capacity_bytes in [16 * 1024, 128 * 1024] {
         let mut net = Network::new(5);
         let bots = net.add_members("slow line", 2);
-        let slow = Line {
+        let slow = PathConfig {
             bytes_per_second: Some(8_000),
             capacity_bytes,
-            ..Line::default()
+            ..PathConfig::default()
         };
-        net.set_line_between(bots[0], bots[1], slow);
+        net.set_path(bots[0], bots[1], slow);
         net.dial(bots[1], bots[0]);
         net.run_for(5 * SECOND);
         let mut published = 0;
@@ -481,13 +489,13 @@ fn a_line_of_8_kb_a_second_with_full_buffers_is_not_taken_for_silence() {
             net.run_for(Duration::from_millis(100));
         }
         net.run_for(600 * SECOND);
-        assert_eq!(closings(&net, bots[0]), [], "{capacity_bytes} bytes");
+        assert_eq!(close_reasons(&net, bots[0]), [], "{capacity_bytes} bytes");
         assert_eq!(net.posts(bots[1]).len(), published);
     }
 }
 
 #[test]
-fn backpressure_reaches_the_author_and_nothing_is_lost() {
+fn backpressure_reaches_author_without_loss() {
     let (mut net, bots) = tree(12, 7);
     net.set_latency(Duration::from_millis(200));
     let (mut published, mut busy) = (0u64, 0);
@@ -509,17 +517,17 @@ fn backpressure_reaches_the_author_and_nothing_is_lost() {
     assert!(
         net.events(bots[6])
             .iter()
-            .any(|(_, event)| *event == Event::Ready)
+            .any(|(_, event)| *event == Event::PublishReady)
     );
     let all: Vec<u64> = (1..=published).collect();
     for bot in &bots[..6] {
         assert_eq!(seqs(&net, *bot, net.id(bots[6])), all);
     }
-    assert!(bots.iter().all(|bot| closings(&net, *bot).is_empty()));
+    assert!(bots.iter().all(|bot| close_reasons(&net, *bot).is_empty()));
 }
 
 #[test]
-fn a_lost_peer_is_dialled_again_ever_more_rarely() {
+fn unreachable_peer_is_redialled_with_backoff() {
     let (mut net, bots) = tree(13, 2);
     net.crash(bots[0]);
     net.run_for(3600 * SECOND);
@@ -529,13 +537,13 @@ fn a_lost_peer_is_dialled_again_ever_more_rarely() {
         .filter(|(_, event)| {
             matches!(
                 event,
-                Event::Closed {
+                Event::LinkDown {
                     reason: CloseReason::Unreachable,
                     ..
                 }
             )
         })
-        .map(|(at, _)| *at)
+        .map(|(index, _)| *index)
         .collect();
     assert!(
         (8..20).contains(&times.len()),
@@ -555,12 +563,12 @@ fn a_lost_peer_is_dialled_again_ever_more_rarely() {
 }
 
 #[test]
-fn a_ring_that_holds_itself_up_is_cut_in_one_place_and_goes_on() {
+fn backpressure_deadlock_in_ring_closes_one_link() {
     for seed in 0..10 {
         let mut net = Network::new(200 + seed);
         let bots = net.add_members("test", 6);
-        for at in 0..6 {
-            net.dial(bots[at], bots[(at + 1) % 6]);
+        for index in 0..6 {
+            net.dial(bots[index], bots[(index + 1) % 6]);
         }
         net.run_for(5 * SECOND);
         // Everybody's queues fill while nothing flows; then nobody reads because everybody's queues are full.
@@ -575,10 +583,10 @@ fn a_ring_that_holds_itself_up_is_cut_in_one_place_and_goes_on() {
         }
         net.heal();
         net.run_for(30 * SECOND);
-        let stalled: CloseReason = Fault::Stalled.into();
+        let stalled: CloseReason = PeerError::Stalled.into();
         let cut = bots
             .iter()
-            .flat_map(|bot| closings(&net, *bot))
+            .flat_map(|bot| close_reasons(&net, *bot))
             .filter(|reason| *reason == stalled)
             .count();
         assert_eq!(cut, 1, "seed {seed}");
@@ -588,57 +596,63 @@ fn a_ring_that_holds_itself_up_is_cut_in_one_place_and_goes_on() {
 }
 
 /// Milliseconds until posts of the second bot are at the third, each through the first; the slowest of thirty.
-fn slowest(with_flooder: bool) -> u128 {
+fn max_latency_millis(with_flooder: bool) -> u128 {
     let mut net = Network::new(21);
-    net.set_crypto(ToyCrypto);
+    net.set_crypto(InsecureCrypto);
     let config = Config::new(
         CommunityId::from_name("test"),
-        (0..4).map(|at| Network::identity_of(at).id()),
-        Network::DATE,
+        (0..4).map(|published_at| Network::identity_of(published_at).id()),
+        Network::START_TIME,
     );
-    let mut bots: Vec<BotRef> = (0..3).map(|_| net.add(config.clone())).collect();
+    let mut bots: Vec<BotRef> = (0..3).map(|_| net.add_bot(config.clone())).collect();
     if with_flooder {
-        bots.push(net.add_liar(
+        bots.push(net.add_adversary(
             config,
-            Lie::Flooder {
+            Attack::Flooder {
                 posts_per_second: 20_000,
             },
         ));
     }
-    (1..bots.len()).for_each(|at| net.dial(bots[at], bots[0]));
+    (1..bots.len()).for_each(|published_at| net.dial(bots[published_at], bots[0]));
     net.run_for(10 * SECOND);
-    let mut took = Vec::new();
+    let mut latencies = Vec::new();
     for number in 0..30_u8 {
-        let at = net.now();
+        let published_at = net.now();
         let id = net.publish(bots[1], &[number]).expect("nothing is busy");
         net.run_for(Duration::from_millis(300));
-        let came = net
+        let delivery = net
             .events(bots[2])
             .iter()
             .rev()
             .find(|(_, event)| matches!(event, Event::Post { post, .. } if post.id() == id));
-        took.push(came.expect("it came").0.since(at).as_millis());
+        latencies.push(delivery.expect("it came").0.since(published_at).as_millis());
     }
-    took.into_iter().max().unwrap_or_default()
+    latencies.into_iter().max().unwrap_or_default()
 }
 
 #[test]
-fn inv13_a_member_above_its_budget_slows_nobody_else() {
-    let (calm, flooded) = (slowest(false), slowest(true));
+fn flooding_member_does_not_delay_other_posts() {
+    let (baseline, flooded) = (max_latency_millis(false), max_latency_millis(true));
     assert!(
-        flooded * 10 <= calm * 11,
-        "{flooded} ms with a flooder, {calm} ms without"
+        flooded * 10 <= baseline * 11,
+        "{flooded} ms with a flooder, {baseline} ms without"
     );
 }
 
 #[test]
-fn inv14_whoever_pauses_is_silent_and_nothing_else_is_said_of_it() {
+fn paused_members_stay_in_head_table_and_become_fresh_again() {
     for seed in 0..10 {
         let mut net = Network::new(seed);
-        let all: Vec<BotId> = (0..12).map(|at| Network::identity_of(at).id()).collect();
-        let config = Config::new(CommunityId::from_name("test"), all.clone(), Network::DATE);
-        let bots: Vec<BotRef> = (0..12).map(|_| net.add(config.clone())).collect();
-        (1..12).for_each(|at| net.dial(bots[at], bots[(at - 1) / 2]));
+        let all: Vec<BotId> = (0..12)
+            .map(|index| Network::identity_of(index).id())
+            .collect();
+        let config = Config::new(
+            CommunityId::from_name("test"),
+            all.clone(),
+            Network::START_TIME,
+        );
+        let bots: Vec<BotRef> = (0..12).map(|_| net.add_bot(config.clone())).collect();
+        (1..12).for_each(|index| net.dial(bots[index], bots[(index - 1) / 2]));
         net.run_for(20 * SECOND);
         let versions = |net: &Network, bot: BotRef| -> Vec<Option<HeadVersion>> {
             let heads = net.node(bot).heads();
@@ -649,8 +663,8 @@ fn inv14_whoever_pauses_is_silent_and_nothing_else_is_said_of_it() {
         let before: Vec<_> = bots.iter().map(|bot| versions(&net, *bot)).collect();
         assert!(before.iter().flatten().all(Option::is_some));
         let paused: Vec<BotRef> = (0..12)
-            .filter(|at| (at * 7 + seed as usize).is_multiple_of(3))
-            .map(|at| bots[at])
+            .filter(|index| (index * 7 + seed as usize).is_multiple_of(3))
+            .map(|index| bots[index])
             .collect();
         paused
             .iter()
@@ -672,7 +686,7 @@ fn inv14_whoever_pauses_is_silent_and_nothing_else_is_said_of_it() {
             net.node(*bot)
                 .heads()
                 .iter()
-                .filter(|seen| seen.freshness() == Freshness::Fresh)
+                .filter(|entry| entry.freshness() == Freshness::Fresh)
                 .count()
         };
         assert_eq!(
@@ -684,11 +698,11 @@ fn inv14_whoever_pauses_is_silent_and_nothing_else_is_said_of_it() {
 }
 
 /// Bots that announce themselves, not linked yet.
-fn announcing(seed: u64, count: usize) -> (Network, Vec<BotRef>) {
+fn unlinked(seed: u64, count: usize) -> (Network, Vec<BotRef>) {
     let mut net = Network::new(seed);
-    let all = (0..count).map(|at| Network::identity_of(at).id());
-    let config = Config::new(CommunityId::from_name("test"), all, Network::DATE);
-    let bots = (0..count).map(|_| net.add(config.clone())).collect();
+    let all = (0..count).map(|index| Network::identity_of(index).id());
+    let config = Config::new(CommunityId::from_name("test"), all, Network::START_TIME);
+    let bots = (0..count).map(|_| net.add_bot(config.clone())).collect();
     (net, bots)
 }
 
@@ -697,9 +711,9 @@ fn bodies(net: &Network, bot: BotRef) -> Vec<u8> {
 }
 
 #[test]
-fn posts_come_once_and_in_order_whenever_their_reader_crashes() {
+fn posts_are_delivered_at_most_once_in_order_across_receiver_crashes() {
     for crash_after in 0..12 {
-        let (mut net, bots) = announcing(30 + crash_after, 2);
+        let (mut net, bots) = unlinked(30 + crash_after, 2);
         net.set_disk_latency(Duration::from_millis(4));
         net.dial(bots[1], bots[0]);
         net.run_for(5 * SECOND);
@@ -715,44 +729,44 @@ fn posts_come_once_and_in_order_whenever_their_reader_crashes() {
             }
         }
         net.run_for(20 * SECOND);
-        let heard = bodies(&net, bots[1]);
+        let received = bodies(&net, bots[1]);
         assert!(
-            heard.is_sorted_by(|one, next| one < next),
-            "crash after {crash_after} ms: {heard:?}"
+            received.is_sorted_by(|one, next| one < next),
+            "crash after {crash_after} ms: {received:?}"
         );
         // What was written down when the power went, and not shown yet, is lost: a write's worth.
         assert!(
-            heard.len() >= 40 - 3 * 4,
-            "crash after {crash_after} ms: {heard:?}"
+            received.len() >= 40 - 3 * 4,
+            "crash after {crash_after} ms: {received:?}"
         );
     }
 }
 
 #[test]
-fn what_was_said_during_an_absence_comes_before_what_is_said_now() {
+fn missed_posts_are_delivered_before_new_ones() {
     for seed in 0..10 {
-        let (mut net, bots) = announcing(50 + seed, 4);
-        (1..4).for_each(|at| net.dial(bots[at], bots[at - 1]));
+        let (mut net, bots) = unlinked(50 + seed, 4);
+        (1..4).for_each(|index| net.dial(bots[index], bots[index - 1]));
         net.run_for(10 * SECOND);
-        let say = |net: &mut Network, numbers: std::ops::Range<u8>, pause: u64| {
+        let send_posts = |net: &mut Network, numbers: std::ops::Range<u8>, pause: u64| {
             for number in numbers {
                 net.publish(bots[0], &[number]).expect("nothing is busy");
                 net.run_for(Duration::from_millis(pause));
             }
         };
-        say(&mut net, 0..10, 50);
+        send_posts(&mut net, 0..10, 50);
         net.crash(bots[3]);
         // Its author starts anew meanwhile, too.
-        say(&mut net, 10..60, 500);
+        send_posts(&mut net, 10..60, 500);
         net.stop(bots[0]);
         net.restart(bots[0]);
         net.dial(bots[0], bots[1]);
         net.run_for(10 * SECOND);
-        say(&mut net, 60..100, 500);
+        send_posts(&mut net, 60..100, 500);
         net.restart(bots[3]);
         net.dial(bots[3], bots[2]);
         // Live from the first moment, while the rest is still asked for.
-        say(&mut net, 100..200, 10);
+        send_posts(&mut net, 100..200, 10);
         net.run_for(10 * SECOND);
         assert_eq!(
             bodies(&net, bots[3]),
@@ -763,15 +777,15 @@ fn what_was_said_during_an_absence_comes_before_what_is_said_now() {
 }
 
 #[test]
-fn an_old_post_is_not_new_after_a_power_cut() {
+fn replayed_post_is_not_redelivered_after_crash() {
     let mut net = Network::new(7);
     let config = Config::new(
         CommunityId::from_name("test"),
-        (0..3).map(|at| Network::identity_of(at).id()),
-        Network::DATE,
+        (0..3).map(|index| Network::identity_of(index).id()),
+        Network::START_TIME,
     );
-    let (author, reader) = (net.add(config.clone()), net.add(config.clone()));
-    let relay = net.add_liar(config, Lie::Replayer);
+    let (author, reader) = (net.add_bot(config.clone()), net.add_bot(config.clone()));
+    let relay = net.add_adversary(config, Attack::Replayer);
     [author, reader]
         .iter()
         .for_each(|bot| net.dial(*bot, relay));
@@ -788,24 +802,24 @@ fn an_old_post_is_not_new_after_a_power_cut() {
 }
 
 #[test]
-fn a_bot_knows_what_it_sent_to_nobody_yet() {
-    let (mut net, bots) = announcing(8, 2);
-    let unsent = |net: &Network| net.node(bots[0]).unsent();
+fn pending_posts_counts_posts_not_yet_written_to_any_link() {
+    let (mut net, bots) = unlinked(8, 2);
+    let pending = |net: &Network| net.node(bots[0]).pending_posts();
     for number in 0..3 {
         net.publish(bots[0], &[number]).expect("nothing is busy");
         net.run_for(SECOND);
     }
-    assert_eq!(unsent(&net), 3, "nobody is linked");
+    assert_eq!(pending(&net), 3, "nobody is linked");
     net.dial(bots[0], bots[1]);
     net.run_for(5 * SECOND);
-    assert_eq!((unsent(&net), bodies(&net, bots[1])), (0, vec![0, 1, 2]));
-    net.set_line_between(
+    assert_eq!((pending(&net), bodies(&net, bots[1])), (0, vec![0, 1, 2]));
+    net.set_path(
         bots[0],
         bots[1],
-        Line {
+        PathConfig {
             bytes_per_second: Some(1_000),
             capacity_bytes: 4_096,
-            ..Line::default()
+            ..PathConfig::default()
         },
     );
     net.crash(bots[1]);
@@ -815,18 +829,18 @@ fn a_bot_knows_what_it_sent_to_nobody_yet() {
         net.publish(bots[0], &body).expect("nothing is busy");
         net.run_for(SECOND);
     }
-    assert_eq!(unsent(&net), 1, "the line takes one after the other");
+    assert_eq!(pending(&net), 1, "the line takes one after the other");
 }
 
 #[test]
-fn ages_go_on_while_nobody_says_anything() {
-    let (mut net, bots) = announcing(9, 2);
+fn head_age_advances_without_traffic() {
+    let (mut net, bots) = unlinked(9, 2);
     net.dial(bots[1], bots[0]);
     net.run_for(10 * SECOND);
     net.crash(bots[1]);
     let age = |net: &mut Network| {
         let other = net.id(bots[1]);
-        net.with(bots[0], |node, now| {
+        net.with_node(bots[0], |node, now| {
             node.handle_timeout(now);
             node.heads().get(&other).expect("it was heard").age
         })
@@ -837,23 +851,23 @@ fn ages_go_on_while_nobody_says_anything() {
 }
 
 #[test]
-fn a_bot_that_is_told_to_dial_whom_it_dials_by_itself_has_one_link_with_it() {
+fn host_dial_and_overlay_dial_share_one_link() {
     let mut net = Network::new(10);
     let config = Config::new(
         CommunityId::from_name("test"),
-        (0..3).map(|at| Network::identity_of(at).id()),
-        Network::DATE,
+        (0..3).map(|index| Network::identity_of(index).id()),
+        Network::START_TIME,
     );
-    let bots = [0, 1, 2].map(|at: usize| {
-        let wanted = NeighbourConfig {
-            address: Some(at.to_string()),
+    let bots = [0, 1, 2].map(|index: usize| {
+        let overlay = OverlayConfig {
+            address: Some(index.to_string()),
             children: 3,
-            ..NeighbourConfig::default()
+            ..OverlayConfig::default()
         };
-        net.add(config.clone().finding_neighbours(wanted))
+        net.add_bot(config.clone().with_overlay(overlay))
     });
     let first = net.id(bots[0]);
-    (1..3).for_each(|at| net.dial(bots[at], bots[0]));
+    (1..3).for_each(|index| net.dial(bots[index], bots[0]));
     // Until the others' addresses are on disk.
     net.run_for(120 * SECOND);
     for bot in &bots[1..] {
@@ -872,45 +886,51 @@ fn a_bot_that_is_told_to_dial_whom_it_dials_by_itself_has_one_link_with_it() {
 }
 
 #[test]
-fn a_member_whose_address_was_forgotten_is_found_by_its_card() {
+fn member_evicted_from_address_book_is_found_through_bot_info() {
     let mut net = Network::new(11);
-    let all: Vec<BotId> = (0..100).map(|at| Network::identity_of(at).id()).collect();
-    let config = Config::new(CommunityId::from_name("test"), all.clone(), Network::DATE);
+    let all: Vec<BotId> = (0..100)
+        .map(|index| Network::identity_of(index).id())
+        .collect();
+    let config = Config::new(
+        CommunityId::from_name("test"),
+        all.clone(),
+        Network::START_TIME,
+    );
     let at_address = |address: &str| {
-        let card = Card {
+        let info = BotInfo {
             endpoints: vec![address.to_string()],
-            ..Card::default()
+            ..BotInfo::default()
         };
-        config.clone().announcing(&card).expect("a short card")
+        config.clone().with_info(&info).expect("a short card")
     };
-    let wanted = NeighbourConfig {
+    let overlay = OverlayConfig {
         address: Some("0".to_string()),
         children: 3,
-        ..NeighbourConfig::default()
+        ..OverlayConfig::default()
     };
-    let seeker = net.add(at_address("0").finding_neighbours(wanted));
+    let seeker = net.add_bot(at_address("0").with_overlay(overlay));
     // It dials nobody.
-    let quiet = net.add(at_address("1"));
-    net.with(seeker, |node, now| node.introduce(now, all[1], "1"));
+    let quiet = net.add_bot(at_address("1"));
+    net.with_node(seeker, |node, now| node.add_peer_address(now, all[1], "1"));
     net.run_for(60 * SECOND);
-    let visits = |net: &Network| net.node(seeker).stats().handshakes;
-    assert!(visits(&net) > 0);
+    let handshakes = |net: &Network| net.node(seeker).stats().handshakes;
+    assert!(handshakes(&net) > 0);
     net.partition(&[&[quiet]]);
     for _ in 0..120 {
         net.run_for(60 * SECOND);
         // Each takes the place of somebody who does not answer.
-        net.with(seeker, |node, now| {
-            (2..100).for_each(|at| node.introduce(now, all[at], "nowhere"))
+        net.with_node(seeker, |node, now| {
+            (2..100).for_each(|index| node.add_peer_address(now, all[index], "nowhere"))
         });
     }
-    let before = visits(&net);
+    let before = handshakes(&net);
     net.heal();
     net.run_for(1_200 * SECOND);
-    assert!(visits(&net) > before);
+    assert!(handshakes(&net) > before);
 }
 
-fn ping(target: Target) -> Request {
-    Request::new(
+fn ping(target: CallTarget) -> CallRequest {
+    CallRequest::new(
         target,
         CommandName::new("ping").expect("a good name"),
         &[0x18, 42][..],
@@ -918,10 +938,10 @@ fn ping(target: Target) -> Request {
 }
 
 #[test]
-fn who_comes_back_in_order_gets_what_it_had_once_more_and_not_from_everybody() {
-    let (mut net, bots) = announcing(5, 5);
-    let dial_all = |net: &mut Network| (0..4).for_each(|at| net.dial(bots[4], bots[at]));
-    (1..4).for_each(|at| net.dial(bots[at], bots[0]));
+fn restarted_bot_receives_each_cached_post_at_most_once_more() {
+    let (mut net, bots) = unlinked(5, 5);
+    let dial_all = |net: &mut Network| (0..4).for_each(|index| net.dial(bots[4], bots[index]));
+    (1..4).for_each(|index| net.dial(bots[index], bots[0]));
     dial_all(&mut net);
     net.run_for(20 * SECOND);
     for number in 0..30_u8 {
@@ -933,7 +953,7 @@ fn who_comes_back_in_order_gets_what_it_had_once_more_and_not_from_everybody() {
     net.restart(bots[4]);
     dial_all(&mut net);
     net.run_for(60 * SECOND);
-    let stats = net.node(bots[4]).stats().live;
+    let stats = net.node(bots[4]).stats().broadcast;
     assert_eq!((net.posts(bots[4]).len(), stats.missed), (30, 0));
     assert!(
         stats.duplicates <= 30,
@@ -943,66 +963,70 @@ fn who_comes_back_in_order_gets_what_it_had_once_more_and_not_from_everybody() {
 }
 
 #[test]
-fn a_member_that_keeps_letters_back_stops_no_command() {
-    let (mut net, bots) = announcing(6, 4);
+fn call_completes_although_relay_withholds_envelopes() {
+    let (mut net, bots) = unlinked(6, 4);
     // From the first to the last there are two ways, and HEADs come by the shorter one.
     for (from, to, millis) in [(0, 1, 5), (1, 3, 5), (0, 2, 80), (2, 3, 80)] {
-        let line = Line {
+        let line = PathConfig {
             latency: Latency::Fixed { ms: millis },
-            ..Line::default()
+            ..PathConfig::default()
         };
-        net.set_line_between(bots[from], bots[to], line);
-        net.set_line_between(bots[to], bots[from], line);
+        net.set_path(bots[from], bots[to], line);
+        net.set_path(bots[to], bots[from], line);
         net.dial(bots[from], bots[to]);
     }
     net.run_for(20 * SECOND);
-    net.with(bots[3], |node, now| {
-        node.offer(
+    net.with_node(bots[3], |node, now| {
+        node.register_command(
             now,
             CommandName::new("ping").expect("a good name"),
             "answers",
         )
         .expect("there is room");
-        node.allow(now, Who::Everybody, Which::All);
+        node.grant(now, Principal::AnyMember, CommandScope::All);
     });
     net.run_for(5 * SECOND);
     net.pause(bots[1], 60 * SECOND);
     let last = net.id(bots[3]);
-    net.with(bots[0], |node, now| node.call(now, ping(Target::One(last))))
-        .expect("a good call");
+    net.with_node(bots[0], |node, now| {
+        node.call(now, ping(CallTarget::One(last)))
+    })
+    .expect("a good call");
     for _ in 0..20 {
         net.run_for(SECOND);
-        let runs: Vec<Run> = commands(&net, bots[3])
+        let invocations: Vec<Invocation> = command_events(&net, bots[3])
             .filter_map(|event| {
-                if let CommandEvent::Run(run) = event {
-                    Some(run.clone())
+                if let CommandEvent::Invocation(invocation) = event {
+                    Some(invocation.clone())
                 } else {
                     None
                 }
             })
             .collect();
-        for run in runs {
-            let result = Outcome::Done(run.arguments.clone());
+        for invocation in invocations {
+            let result = HandlerResult::Done(invocation.arguments.clone());
             // The second time it is over.
-            let _ = net.with(bots[3], |node, now| node.finish(now, &run.id, result));
+            let _ = net.with_node(bots[3], |node, now| {
+                node.respond(now, &invocation.id, result)
+            });
         }
     }
     let is_done = |event: &CommandEvent| {
         matches!(
             event,
-            CommandEvent::Answer {
-                answer: Answer::Done(_),
+            CommandEvent::Status {
+                status: CallStatus::Done(_),
                 ..
             }
         )
     };
     assert!(
-        commands(&net, bots[0]).any(is_done),
+        command_events(&net, bots[0]).any(is_done),
         "within 20 s, and before the link to the silent one ends"
     );
 }
 
-fn commands(net: &Network, bot: BotRef) -> impl Iterator<Item = &CommandEvent> {
+fn command_events(net: &Network, bot: BotRef) -> impl Iterator<Item = &CommandEvent> {
     net.events(bot).iter().filter_map(|(_, event)| {
         if let Event::Command(event) = event {
             Some(&**event)
@@ -1013,38 +1037,39 @@ fn commands(net: &Network, bot: BotRef) -> impl Iterator<Item = &CommandEvent> {
 }
 
 #[test]
-fn a_member_that_calls_everybody_all_the_time_is_heard_up_to_a_limit() {
-    let (mut net, bots) = announcing(7, 3);
-    (1..3).for_each(|at| net.dial(bots[at], bots[0]));
+fn broadcast_calls_are_rate_limited_at_first_hop() {
+    let (mut net, bots) = unlinked(7, 3);
+    (1..3).for_each(|index| net.dial(bots[index], bots[0]));
     net.run_for(20 * SECOND);
     for _ in 0..60 {
-        net.with(bots[1], |node, now| node.call(now, ping(Target::All)))
+        net.with_node(bots[1], |node, now| node.call(now, ping(CallTarget::All)))
             .expect("a good call");
     }
     net.run_for(SECOND);
     let excess: Vec<u64> = bots
         .iter()
-        .map(|bot| net.node(*bot).stats().live.excess)
+        .map(|bot| net.node(*bot).stats().broadcast.rate_limited)
         .collect();
     assert_eq!(excess, [20, 0, 0], "the first neighbour passes on forty");
 }
 
 #[test]
-fn what_another_program_has_collected_over_years_moves_in_within_an_hour() {
+fn bulk_import_replicates_within_an_hour() {
     let mut net = Network::new(9);
-    net.set_crypto(ToyCrypto);
-    net.run_fast();
-    let ids = (0..2).map(|at| Network::identity_of(at).id());
+    net.set_crypto(InsecureCrypto);
+    net.enable_fast_mode();
+    let ids = (0..2).map(|index| Network::identity_of(index).id());
     let facts = Namespaces::default()
-        .declare("facts", Rule::Shared, Quota::default())
+        .declare("facts", MergePolicy::LastWriterWins, Quota::default())
         .expect("a good name");
-    let config = Config::new(CommunityId::from_name("test"), ids, Network::DATE).sharing(facts);
-    let bots = [net.add(config.clone()), net.add(config)];
+    let config = Config::new(CommunityId::from_name("test"), ids, Network::START_TIME)
+        .with_namespaces(facts);
+    let bots = [net.add_bot(config.clone()), net.add_bot(config)];
     net.dial(bots[1], bots[0]);
-    for at in 0..5_000 {
-        let text = format!("{at}: {}", "text ".repeat(40));
-        net.with(bots[0], |node, now| {
-            node.put(now, "facts", &format!("fact{at}"), text, None)
+    for index in 0..5_000 {
+        let text = format!("{index}: {}", "text ".repeat(40));
+        net.with_node(bots[0], |node, now| {
+            node.put(now, "facts", &format!("fact{index}"), text, None)
         })
         .expect("there is room");
         net.run_for(SECOND / 5);
@@ -1055,17 +1080,23 @@ fn what_another_program_has_collected_over_years_moves_in_within_an_hour() {
 }
 
 #[test]
-fn whoever_shuts_down_dials_nobody_any_more() {
-    let all: Vec<BotId> = (0..6).map(|at| Network::identity_of(at).id()).collect();
-    let config = Config::new(CommunityId::from_name("test"), all.clone(), Network::DATE);
-    let config = config.finding_neighbours(NeighbourConfig {
+fn overlay_stops_dialling_after_shutdown() {
+    let all: Vec<BotId> = (0..6)
+        .map(|index| Network::identity_of(index).id())
+        .collect();
+    let config = Config::new(
+        CommunityId::from_name("test"),
+        all.clone(),
+        Network::START_TIME,
+    );
+    let config = config.with_overlay(OverlayConfig {
         children: 8,
-        ..NeighbourConfig::default()
+        ..OverlayConfig::default()
     });
     let mut node = Node::new(config, &Network::identity_of(0), [1; 32], Instant::ZERO);
     all[1..]
         .iter()
-        .for_each(|id| node.introduce(Instant::ZERO, *id, format!("{id:?}")));
+        .for_each(|id| node.add_peer_address(Instant::ZERO, *id, format!("{id:?}")));
     let dials = |node: &mut Node| {
         let actions = std::iter::from_fn(|| {
             if let Output::Do(action) = node.poll() {
@@ -1087,8 +1118,8 @@ fn whoever_shuts_down_dials_nobody_any_more() {
 }
 
 #[test]
-fn what_was_said_during_minutes_alone_arrives_however_much_it_is() {
-    let (mut net, bots) = announcing(12, 2);
+fn backlog_published_while_isolated_is_delivered_completely() {
+    let (mut net, bots) = unlinked(12, 2);
     net.crash(bots[1]);
     for second in 0..8_u32 {
         for number in 0..1_000 {
@@ -1111,45 +1142,49 @@ fn what_was_said_during_minutes_alone_arrives_however_much_it_is() {
             .parse()
             .expect("a number")
     };
-    let heard: Vec<u32> = net
+    let received: Vec<u32> = net
         .posts(bots[1])
         .iter()
         .map(|post| number(&post.body()))
         .collect();
-    assert_eq!(heard, (0..8_000).collect::<Vec<_>>());
+    assert_eq!(received, (0..8_000).collect::<Vec<_>>());
 }
 
 #[test]
-fn however_much_data_are_forgotten_at_once_there_is_room_for_other_outputs() {
+fn mass_garbage_collection_uses_at_most_half_of_output_queue() {
     const START: u64 = 1_800_000_000_000;
-    let me = Identity::from_seed([1; 32]);
-    let budget = Quota {
+    let identity = Identity::from_seed([1; 32]);
+    let quota = Quota {
         entries: 3_000,
         bytes: 1 << 20,
         writes_per_hour: 6_000,
     };
-    let spaces = Namespaces::default()
-        .declare("own", Rule::Own, budget)
+    let namespaces = Namespaces::default()
+        .declare("own", MergePolicy::PerAuthor, quota)
         .expect("a good name");
-    let mut config =
-        Config::new(CommunityId::from_name("test"), [me.id()], UnixMillis(START)).sharing(spaces);
-    config.limits.outbox = 1_000;
-    let mut node = Node::new(config, &me, [9; 32], Instant::ZERO);
+    let mut config = Config::new(
+        CommunityId::from_name("test"),
+        [identity.id()],
+        UnixMillis(START),
+    )
+    .with_namespaces(namespaces);
+    config.limits.max_queued_outputs = 1_000;
+    let mut node = Node::new(config, &identity, [9; 32], Instant::ZERO);
     // Takes all that waits, and does it then; how much it was, and how many records went.
     let drain = |node: &mut Node, now| {
-        let waits: Vec<Action> = std::iter::from_fn(|| match node.poll() {
+        let actions: Vec<Action> = std::iter::from_fn(|| match node.poll() {
             Output::Do(action) => Some(action),
             Output::Idle { .. } => None,
         })
         .collect();
-        let (count, mut gone) = (waits.len(), 0);
-        for action in waits {
-            if let Action::Persist { id, record } = action {
-                gone += usize::from(record.value.is_empty());
-                node.persisted(now, id);
+        let (count, mut deleted) = (actions.len(), 0);
+        for action in actions {
+            if let Action::Persist { id, item } = action {
+                deleted += usize::from(item.value.is_empty());
+                node.handle_persisted(now, id);
             }
         }
-        (count, gone)
+        (count, deleted)
     };
     for key in 0..3_000 {
         node.put(Instant::ZERO, "own", &key.to_string(), "x", None)
@@ -1161,13 +1196,13 @@ fn however_much_data_are_forgotten_at_once_there_is_room_for_other_outputs() {
     assert_eq!(node.data().expect("it shares data").len(), 3_000);
     node.set_wall_clock(Instant::ZERO, UnixMillis(START + 3 * 24 * 3_600 * 1000));
     assert_eq!(node.data().expect("it shares data").len(), 1, "the floor");
-    let (mut now, mut gone) = (Instant::ZERO, 0);
-    while gone < 3_000 {
-        let (waited, went) = drain(&mut node, now);
-        assert!(waited <= 501, "{waited}");
-        gone += went;
+    let (mut now, mut deleted) = (Instant::ZERO, 0);
+    while deleted < 3_000 {
+        let (queued, newly_deleted) = drain(&mut node, now);
+        assert!(queued <= 501, "{queued}");
+        deleted += newly_deleted;
         now = now + Duration::from_millis(5);
         node.handle_timeout(now);
-        assert!(now < Instant::from_millis(1_000), "{gone}");
+        assert!(now < Instant::from_millis(1_000), "{deleted}");
     }
 }

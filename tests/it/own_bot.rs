@@ -1,20 +1,20 @@
 //! A bot that learns facts, tested under crashes and partitions.
 
-use interbot::lab::{App, Chat, Counterexample, Faults, Network, Scenario};
-use interbot::protocol::data::{Quota, Rule, Value};
+use interbot::protocol::data::{MergePolicy, Quota, Value};
+use interbot::sim::{App, ChatWorkload, Counterexample, Faults, Network, Scenario};
 use interbot::{Instant, Namespaces, Node, UnixMillis};
 
 /// Learns from "learn tea = hot", and answers "what tea".
 #[derive(Default)]
 struct Factoids {
     /// Keys of facts that a power cut could still take away.
-    unsaid: Vec<String>,
+    unconfirmed: Vec<String>,
 }
 
 impl App for Factoids {
     fn handle_text(&mut self, node: &mut Node, now: Instant, text: &str) -> Option<String> {
         if let Some(key) = text.strip_prefix("what ") {
-            let Value::Inside(fact) = node.data()?.get(UnixMillis(0), "facts", None, key)?.value
+            let Value::Inline(fact) = node.data()?.get(UnixMillis(0), "facts", None, key)?.value
             else {
                 return None;
             };
@@ -24,36 +24,36 @@ impl App for Factoids {
         if let Err(error) = node.put(now, "facts", key, fact.to_owned(), None) {
             return Some(error.to_string());
         }
-        self.unsaid.push(key.into());
+        self.unconfirmed.push(key.into());
         None
     }
 
     fn handle_durable(&mut self, _: &mut Node, _: Instant) -> Option<String> {
-        let learned = std::mem::take(&mut self.unsaid);
+        let learned = std::mem::take(&mut self.unconfirmed);
         (!learned.is_empty()).then(|| format!("learned {}", learned.join(" ")))
     }
 }
 
 /// What one bot said that it learned, every bot knows in the end.
-fn all_know(net: &mut Network) -> Result<(), String> {
+fn confirmed_facts_reach_all_bots(net: &mut Network) -> Result<(), String> {
     let bots: Vec<_> = net.bots().collect();
-    let said: Vec<String> = bots
+    let replies: Vec<String> = bots
         .iter()
-        .flat_map(|bot| net.said(*bot))
+        .flat_map(|bot| net.replies(*bot))
         .map(|(_, text)| text.clone())
         .collect();
-    for key in said
+    for key in replies
         .iter()
         .filter_map(|text| text.strip_prefix("learned "))
         .flat_map(|keys| keys.split(' '))
     {
         if let Some(bot) = bots
             .iter()
-            .find(|bot| net.tell(**bot, &format!("what {key}")).is_none())
+            .find(|bot| net.send_text(**bot, &format!("what {key}")).is_none())
         {
             return Err(format!(
                 "{key} was learned, and bot {} does not know it",
-                bot.place()
+                bot.index()
             ));
         }
     }
@@ -61,21 +61,25 @@ fn all_know(net: &mut Network) -> Result<(), String> {
 }
 
 #[test]
-fn what_was_learned_is_known() -> Result<(), Counterexample> {
-    let mut village = Scenario::new(5);
-    village.data = Some(
+fn confirmed_facts_survive_crashes_and_partitions() -> Result<(), Counterexample> {
+    let mut scenario = Scenario::new(5);
+    scenario.namespaces = Some(
         Namespaces::default()
-            .declare("facts", Rule::Shared, Quota::default())
+            .declare("facts", MergePolicy::LastWriterWins, Quota::default())
             .expect("a good name"),
     );
-    village.chat = Some(Chat {
+    scenario.chat = Some(ChatWorkload {
         count: 20,
         texts: (0..20).map(|n| format!("learn key{n} = {n}")).collect(),
     });
-    village.faults = Faults {
+    scenario.faults = Faults {
         crashes: 10,
         partitions: 3,
         ..Faults::default()
     };
-    village.test_app(1..=20, |_| Factoids::default(), all_know)
+    scenario.test_app(
+        1..=20,
+        |_| Factoids::default(),
+        confirmed_facts_reach_all_bots,
+    )
 }

@@ -1,21 +1,22 @@
 //! The laboratory itself: that faults strike where they are said to, that liars lie, and that checks can fail.
 
-#[path = "../../examples/simulator/reading.rs"]
-pub(crate) mod reading;
+#[path = "../../examples/simulator/json.rs"]
+pub(crate) mod json;
 
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use interbot::lab::{
-    Act, BotRef, Check, FaultPoint, Faults, Latency, Liar, Lie, Line, Network, Posts, Restart,
-    RunReport, Scenario, Schedule, Shape, TimedAct, ToyCrypto, Votes,
-};
 use interbot::node::RestoreError;
-use interbot::protocol::data::{Quota, Rule};
-use interbot::protocol::link::{Fault, Side};
+use interbot::protocol::data::{MergePolicy, Quota};
+use interbot::protocol::link::{PeerError, Side};
+use interbot::sim::{
+    AdversarySpec, Attack, BotRef, FaultPoint, Faults, InsecureCrypto, Invariant, Latency, Network,
+    PathConfig, PostWorkload, RestartOutcome, RunReport, Scenario, Schedule, ScheduleStep,
+    SimTopology, TimedStep, VotingConfig,
+};
 use interbot::{
-    BotId, CloseReason, Code, CommunityId, Config, Event, HeadEvent, Instant, Namespaces,
+    BotId, CloseCode, CloseReason, CommunityId, Config, Event, HeadEvent, Instant, Namespaces,
     UnixMillis,
 };
 use proptest::prelude::*;
@@ -25,16 +26,16 @@ const SECOND: Duration = Duration::from_secs(1);
 fn config(count: usize) -> Config {
     Config::new(
         CommunityId::from_name("lab"),
-        (0..count).map(|at| Network::identity_of(at).id()),
-        Network::DATE,
+        (0..count).map(|index| Network::identity_of(index).id()),
+        Network::START_TIME,
     )
 }
 
 /// A star whose hub is the first bot; the last one lies.
-fn star(seed: u64, count: usize, lie: Lie) -> (Network, Vec<BotRef>) {
+fn star(seed: u64, count: usize, attack: Attack) -> (Network, Vec<BotRef>) {
     let mut net = Network::new(seed);
-    let mut bots: Vec<BotRef> = (1..count).map(|_| net.add(config(count))).collect();
-    bots.push(net.add_liar(config(count), lie));
+    let mut bots: Vec<BotRef> = (1..count).map(|_| net.add_bot(config(count))).collect();
+    bots.push(net.add_adversary(config(count), attack));
     for bot in &bots[1..] {
         net.dial(*bot, bots[0]);
     }
@@ -42,9 +43,9 @@ fn star(seed: u64, count: usize, lie: Lie) -> (Network, Vec<BotRef>) {
     (net, bots)
 }
 
-fn closings(net: &Network, bot: BotRef) -> Vec<CloseReason> {
+fn close_reasons(net: &Network, bot: BotRef) -> Vec<CloseReason> {
     let reason = |(_, event): &(Instant, Event)| match event {
-        Event::Closed { reason, .. } => Some(*reason),
+        Event::LinkDown { reason, .. } => Some(*reason),
         _ => None,
     };
     net.events(bot).iter().filter_map(reason).collect()
@@ -59,7 +60,7 @@ fn pair(seed: u64) -> (Network, Vec<BotRef>) {
 }
 
 #[test]
-fn a_crash_strikes_at_its_fault_point() {
+fn crash_happens_at_fault_point() {
     for (point, next) in [
         (FaultPoint::Now, 2),
         // The first post never was durable, so its number is free again, and nobody else has it.
@@ -75,7 +76,7 @@ fn a_crash_strikes_at_its_fault_point() {
             net.run_for(SECOND);
         }
         assert!(!net.is_up(bots[1]), "{point:?}");
-        assert_eq!(net.restart(bots[1]), Restart::Restored);
+        assert_eq!(net.restart(bots[1]), RestartOutcome::Restored);
         net.dial(bots[1], bots[0]);
         net.run_for(30 * SECOND);
         let id = net.publish(bots[1], b"after").expect("nothing is busy");
@@ -88,40 +89,40 @@ fn a_crash_strikes_at_its_fault_point() {
 }
 
 #[test]
-fn a_torn_record_is_found_and_the_bot_becomes_a_new_stream() {
+fn torn_write_is_detected_and_starts_new_post_stream() {
     let (mut net, bots) = pair(2);
     let before = net.publish(bots[1], b"first").expect("nothing is busy");
     net.run_for(SECOND);
-    net.crash_at(bots[1], FaultPoint::TornRecord);
+    net.crash_at(bots[1], FaultPoint::TornWrite);
     net.publish(bots[1], b"lost").expect("nothing is busy");
     net.run_for(SECOND);
     assert_eq!(
         net.restart(bots[1]),
-        Restart::FromNothing(RestoreError::Damaged("posts/counter".into()))
+        RestartOutcome::StateDiscarded(RestoreError::Damaged("posts/counter".into()))
     );
     net.dial(bots[1], bots[0]);
     net.run_for(30 * SECOND);
     let after = net.publish(bots[1], b"after").expect("nothing is busy");
     net.run_for(SECOND);
-    assert!(after.boot != before.boot && after.seq == 1);
+    assert!(after.incarnation != before.incarnation && after.seq == 1);
     assert_eq!(net.posts(bots[0]).len(), 2);
 }
 
 /// Two who share `facts`, where the newest word holds.
-fn sharing_pair(seed: u64) -> (Network, Vec<BotRef>) {
+fn replicating_pair(seed: u64) -> (Network, Vec<BotRef>) {
     let mut net = Network::new(seed);
     let facts = Namespaces::default()
-        .declare("facts", Rule::Shared, Quota::default())
+        .declare("facts", MergePolicy::LastWriterWins, Quota::default())
         .expect("a good name");
-    let config = config(2).sharing(facts);
-    let bots = vec![net.add(config.clone()), net.add(config)];
+    let config = config(2).with_namespaces(facts);
+    let bots = vec![net.add_bot(config.clone()), net.add_bot(config)];
     net.dial(bots[1], bots[0]);
     net.run_for(5 * SECOND);
     (net, bots)
 }
 
 fn put(net: &mut Network, bot: BotRef, key: &str) {
-    net.with(bot, |node, now| node.put(now, "facts", key, "text", None))
+    net.with_node(bot, |node, now| node.put(now, "facts", key, "text", None))
         .expect("there is room");
 }
 
@@ -134,23 +135,23 @@ fn entries(net: &Network, bot: BotRef) -> usize {
 }
 
 #[test]
-fn a_stop_in_order_keeps_all_records_and_finishes_what_is_being_written() {
-    let (mut net, bots) = sharing_pair(17);
+fn graceful_stop_flushes_pending_writes() {
+    let (mut net, bots) = replicating_pair(17);
     put(&mut net, bots[0], "old");
     net.run_for(SECOND);
     put(&mut net, bots[0], "new");
     net.stop(bots[0]);
-    assert_eq!(net.restart(bots[0]), Restart::Restored);
+    assert_eq!(net.restart(bots[0]), RestartOutcome::Restored);
     assert_eq!(entries(&net, bots[0]), 2);
 }
 
 #[test]
-fn a_bot_that_starts_again_or_wakes_up_is_told_the_time_of_day() {
-    let (mut net, bots) = sharing_pair(18);
-    net.misdate(bots[1], -3_600_000);
+fn wall_clock_is_set_on_restart_and_resume() {
+    let (mut net, bots) = replicating_pair(18);
+    net.set_clock_offset(bots[1], -3_600_000);
     net.crash(bots[1]);
     net.run_for(1_200 * SECOND);
-    net.misdate(bots[1], 0);
+    net.set_clock_offset(bots[1], 0);
     net.restart(bots[1]);
     net.dial(bots[1], bots[0]);
     net.run_for(5 * SECOND);
@@ -161,9 +162,9 @@ fn a_bot_that_starts_again_or_wakes_up_is_told_the_time_of_day() {
         1,
         "a day's time that lies ahead would have to wait"
     );
-    net.misdate(bots[1], -3_600_000);
+    net.set_clock_offset(bots[1], -3_600_000);
     net.pause(bots[1], 10 * SECOND);
-    net.misdate(bots[1], 0);
+    net.set_clock_offset(bots[1], 0);
     net.run_for(11 * SECOND);
     put(&mut net, bots[0], "after a sleep");
     net.run_for(5 * SECOND);
@@ -171,7 +172,7 @@ fn a_bot_that_starts_again_or_wakes_up_is_told_the_time_of_day() {
 }
 
 #[test]
-fn a_blocked_direction_carries_nothing_and_what_waited_comes_at_last() {
+fn blocked_direction_delivers_after_unblock() {
     let (mut net, bots) = pair(3);
     net.set_blocked(bots[0], bots[1], true);
     net.publish(bots[0], b"waits").expect("nothing is busy");
@@ -181,11 +182,11 @@ fn a_blocked_direction_carries_nothing_and_what_waited_comes_at_last() {
     net.set_blocked(bots[0], bots[1], false);
     net.run_for(SECOND);
     assert_eq!(net.posts(bots[1]).len(), 1);
-    assert_eq!(closings(&net, bots[1]), []);
+    assert_eq!(close_reasons(&net, bots[1]), []);
 }
 
 #[test]
-fn a_paused_machine_reads_first_what_arrived_and_keeps_its_links_if_it_was_short() {
+fn paused_host_keeps_links_only_after_short_pause() {
     let (mut net, bots) = pair(4);
     net.pause(bots[1], 20 * SECOND);
     net.publish(bots[0], b"meanwhile").expect("nothing is busy");
@@ -194,17 +195,20 @@ fn a_paused_machine_reads_first_what_arrived_and_keeps_its_links_if_it_was_short
     net.run_for(2 * SECOND);
     assert_eq!(net.posts(bots[1]).len(), 1);
     assert_eq!(
-        (closings(&net, bots[0]), closings(&net, bots[1])),
+        (close_reasons(&net, bots[0]), close_reasons(&net, bots[1])),
         (vec![], vec![])
     );
     net.pause(bots[1], 3600 * SECOND);
     net.run_for(3700 * SECOND);
-    assert_eq!(closings(&net, bots[0]), [Fault::Silence.into()]);
+    assert_eq!(
+        close_reasons(&net, bots[0]),
+        [PeerError::IdleTimeout.into()]
+    );
     assert_eq!(net.peers(bots[0]), [net.id(bots[1])], "and it comes back");
 }
 
 #[test]
-fn clocks_that_jump_and_drift_cut_no_link_for_long() {
+fn links_recover_from_clock_jumps_and_drift() {
     let (mut net, bots) = pair(5);
     for ms in [3_600_000, -3_600_000, 10_000, -1] {
         net.jump_clock(bots[0], ms);
@@ -222,18 +226,18 @@ fn clocks_that_jump_and_drift_cut_no_link_for_long() {
     assert_eq!(net.posts(bots[1]).len(), 1);
     // An hour back, and the deadlines lie an hour ahead: the link may go quiet for so long, but not for ever.
     assert!(
-        closings(&net, bots[1]).len() <= 2,
+        close_reasons(&net, bots[1]).len() <= 2,
         "{:?}",
-        closings(&net, bots[1])
+        close_reasons(&net, bots[1])
     );
 }
 
 #[test]
-fn bandwidth_delays_what_follows() {
+fn bandwidth_limit_delays_delivery() {
     let mut net = Network::new(6);
-    net.set_line(Line {
+    net.set_default_path(PathConfig {
         bytes_per_second: Some(1_000),
-        ..Line::default()
+        ..PathConfig::default()
     });
     let bots = net.add_members("lab", 2);
     net.dial(bots[1], bots[0]);
@@ -246,51 +250,54 @@ fn bandwidth_delays_what_follows() {
 }
 
 #[test]
-fn an_equivocator_tells_two_stories_and_each_bot_takes_one() {
-    let (mut net, bots) = star(7, 4, Lie::Equivocator);
+fn equivocated_post_is_delivered_once_per_bot() {
+    let (mut net, bots) = star(7, 4, Attack::Equivocator);
     net.dial(bots[3], bots[1]);
     net.run_for(5 * SECOND);
     net.publish(bots[3], b"story")
         .expect("a liar is never busy");
     net.run_for(SECOND);
-    let stories: BTreeSet<_> = bots[..3]
+    let versions: BTreeSet<_> = bots[..3]
         .iter()
         .flat_map(|bot| net.posts(*bot))
         .map(|post| post.body())
         .collect();
-    assert_eq!(stories.len(), 2);
+    assert_eq!(versions.len(), 2);
     for bot in &bots[..3] {
         assert_eq!(net.posts(*bot).len(), 1);
     }
 }
 
 #[test]
-fn a_silent_member_is_given_up_after_25_seconds() {
-    let (mut net, bots) = star(8, 3, Lie::Silent);
+fn silent_member_hits_idle_timeout() {
+    let (mut net, bots) = star(8, 3, Attack::Silent);
     assert!(net.peers(bots[0]).contains(&net.id(bots[2])));
     net.run_for(30 * SECOND);
-    assert_eq!(closings(&net, bots[0]), [Fault::Silence.into()]);
+    assert_eq!(
+        close_reasons(&net, bots[0]),
+        [PeerError::IdleTimeout.into()]
+    );
 }
 
 #[test]
-fn a_slow_loris_never_gets_a_link() {
-    let (mut net, bots) = star(9, 3, Lie::SlowLoris);
+fn slow_loris_hits_handshake_timeout() {
+    let (mut net, bots) = star(9, 3, Attack::SlowLoris);
     net.run_for(60 * SECOND);
     assert!(!net.peers(bots[0]).contains(&net.id(bots[2])));
-    let reasons = closings(&net, bots[0]);
+    let reasons = close_reasons(&net, bots[0]);
     assert!(
         reasons.len() > 3
             && reasons
                 .iter()
-                .all(|reason| *reason == Fault::HandshakeTimeout.into()),
+                .all(|reason| *reason == PeerError::HandshakeTimeout.into()),
         "{reasons:?}"
     );
 }
 
 #[test]
-fn a_replayer_and_a_clock_liar_disturb_nobody() {
-    for lie in [Lie::Replayer, Lie::ClockLiar] {
-        let (mut net, bots) = star(10, 4, lie);
+fn replayer_and_fast_clock_do_not_affect_honest_bots() {
+    for attack in [Attack::Replayer, Attack::FastClock] {
+        let (mut net, bots) = star(10, 4, attack);
         for n in 0..10u8 {
             net.publish(bots[1], &[n]).expect("nothing is busy");
             net.run_for(SECOND);
@@ -299,15 +306,15 @@ fn a_replayer_and_a_clock_liar_disturb_nobody() {
         assert_eq!(
             (net.posts(bots[0]).len(), net.posts(bots[2]).len()),
             (10, 10),
-            "{lie:?}"
+            "{attack:?}"
         );
-        match lie {
-            Lie::Replayer => assert!(
-                net.node(bots[0]).stats().live.duplicates > 1_000,
+        match attack {
+            Attack::Replayer => assert!(
+                net.node(bots[0]).stats().broadcast.duplicates > 1_000,
                 "it tried"
             ),
             _ => assert!(
-                closings(&net, bots[0]).len() > 2,
+                close_reasons(&net, bots[0]).len() > 2,
                 "it gave up again and again"
             ),
         }
@@ -316,11 +323,11 @@ fn a_replayer_and_a_clock_liar_disturb_nobody() {
 }
 
 #[test]
-fn a_selective_forwarder_drops_what_it_chooses() {
+fn selective_forwarder_drops_relayed_posts() {
     let mut net = Network::new(11);
-    let first = net.add(config(3));
-    let middle = net.add_liar(config(3), Lie::SelectiveForwarder { drops_one_in: 1 });
-    let last = net.add(config(3));
+    let first = net.add_bot(config(3));
+    let middle = net.add_adversary(config(3), Attack::SelectiveForwarder { drops_one_in: 1 });
+    let last = net.add_bot(config(3));
     net.dial(first, middle);
     net.dial(last, middle);
     net.run_for(5 * SECOND);
@@ -334,19 +341,19 @@ fn a_selective_forwarder_drops_what_it_chooses() {
 }
 
 #[test]
-fn a_flooder_is_read_no_faster_than_its_budget() {
+fn flooder_is_rate_limited() {
     let mut net = Network::new(12);
-    net.set_crypto(ToyCrypto);
-    net.run_fast();
+    net.set_crypto(InsecureCrypto);
+    net.enable_fast_mode();
     let mut hub = config(3);
-    hub.limits.posts.per_second = 100;
-    hub.limits.posts.burst = 100;
+    hub.limits.link_message_rate.per_second = 100;
+    hub.limits.link_message_rate.burst = 100;
     let bots = [
-        net.add(hub),
-        net.add(config(3)),
-        net.add_liar(
+        net.add_bot(hub),
+        net.add_bot(config(3)),
+        net.add_adversary(
             config(3),
-            Lie::Flooder {
+            Attack::Flooder {
                 posts_per_second: 5_000,
             },
         ),
@@ -357,44 +364,44 @@ fn a_flooder_is_read_no_faster_than_its_budget() {
     net.publish(bots[1], b"mine").expect("nothing is busy");
     net.run_for(SECOND);
     let posts = net.posts(bots[0]);
-    assert!(posts.iter().any(|post| post.id().origin == net.id(bots[1])));
+    assert!(posts.iter().any(|post| post.id().author == net.id(bots[1])));
     assert!(posts.len() < 66 * 100 + 700, "{}", posts.len());
     assert!(posts.len() > 60 * 100, "{}", posts.len());
 }
 
 #[test]
-fn a_puppet_says_what_a_test_wants() {
-    let (mut net, bots) = star(13, 3, Lie::Nothing);
-    let said = net.with_puppet(bots[2], |puppet, now| {
-        let (link, _) = puppet.links().next().expect("a link");
-        puppet.send_record(now, link, &[99, 1, 2, 3])
+fn scripted_adversary_sends_arbitrary_record() {
+    let (mut net, bots) = star(13, 3, Attack::Scripted);
+    let sent = net.with_adversary(bots[2], |adversary, now| {
+        let (link, _) = adversary.links().next().expect("a link");
+        adversary.send_record(now, link, &[99, 1, 2, 3])
     });
-    assert!(said);
+    assert!(sent);
     net.run_for(SECOND);
-    assert_eq!(closings(&net, bots[0]), [Fault::BadFrame.into()]);
+    assert_eq!(close_reasons(&net, bots[0]), [PeerError::BadFrame.into()]);
 }
 
 /// What a post looks like on a link, under another author's name.
-fn forged(post: &interbot::protocol::live::Post, author: BotId) -> Vec<u8> {
-    let (mut bytes, liar) = (post.message().to_vec(), post.id().origin);
-    let at = bytes
+fn forged(post: &interbot::protocol::broadcast::Post, author: BotId) -> Vec<u8> {
+    let (mut bytes, adversary) = (post.message().to_vec(), post.id().author);
+    let index = bytes
         .windows(32)
-        .position(|part| part == liar.as_bytes())
+        .position(|part| part == adversary.as_bytes())
         .expect("the name of its author");
-    bytes[at..at + 32].copy_from_slice(author.as_bytes());
+    bytes[index..index + 32].copy_from_slice(author.as_bytes());
     bytes
 }
 
 #[test]
-fn a_forger_loses_its_link_and_takes_no_name_away() {
-    let (mut net, bots) = star(14, 4, Lie::Nothing);
+fn forged_post_closes_link_and_does_not_consume_post_id() {
+    let (mut net, bots) = star(14, 4, Attack::Scripted);
     // In the name of each of the others that are linked there.
     for author in [bots[1], bots[2]] {
         let author = net.id(author);
-        let sent = net.with_puppet(bots[3], |puppet, now| {
-            let forged = forged(&puppet.sign(b"not mine", false), author);
-            let (link, _) = puppet.links().next().expect("a link");
-            puppet.send_raw(now, link, &forged)
+        let sent = net.with_adversary(bots[3], |adversary, now| {
+            let forged = forged(&adversary.sign(b"not mine", false), author);
+            let (link, _) = adversary.links().next().expect("a link");
+            adversary.send_raw(now, link, &forged)
         });
         assert!(sent);
         net.run_for(10 * SECOND);
@@ -403,9 +410,9 @@ fn a_forger_loses_its_link_and_takes_no_name_away() {
         assert_eq!(net.peers(bots[3]), [net.id(bots[0])], "it comes back");
     }
     let forgeries = |net: &Network| {
-        closings(net, bots[0])
+        close_reasons(net, bots[0])
             .into_iter()
-            .filter(|reason| *reason == Fault::BadSignature.into())
+            .filter(|reason| *reason == PeerError::BadSignature.into())
             .count()
     };
     assert_eq!(forgeries(&net), 2);
@@ -413,27 +420,27 @@ fn a_forger_loses_its_link_and_takes_no_name_away() {
     net.publish(bots[1], b"first").expect("nothing is busy");
     net.run_for(SECOND);
     let first = net.posts(bots[2])[0].id();
-    net.set_deaf(bots[0], bots[1], true);
+    net.set_reads_paused(bots[0], bots[1], true);
     net.publish(bots[1], b"a real post")
         .expect("nothing is busy");
     net.run_for(SECOND);
-    let heard = net.posts(bots[3]).pop().expect("the first");
-    assert_eq!(heard.id(), first);
-    let mut bytes = heard.message().to_vec();
+    let received = net.posts(bots[3]).pop().expect("the first");
+    assert_eq!(received.id(), first);
+    let mut bytes = received.message().to_vec();
     // Its number is the second now, and its text another.
-    let head = bytes
+    let offset = bytes
         .windows(8)
         .position(|part| part == first.seq.to_be_bytes())
         .expect("its number");
-    bytes[head + 7] += 1;
-    let sent = net.with_puppet(bots[3], |puppet, now| {
-        let (link, _) = puppet.links().next().expect("a link");
-        puppet.send_raw(now, link, &bytes)
+    bytes[offset + 7] += 1;
+    let sent = net.with_adversary(bots[3], |adversary, now| {
+        let (link, _) = adversary.links().next().expect("a link");
+        adversary.send_raw(now, link, &bytes)
     });
     assert!(sent);
     net.run_for(SECOND);
     assert_eq!(forgeries(&net), 3);
-    net.set_deaf(bots[0], bots[1], false);
+    net.set_reads_paused(bots[0], bots[1], false);
     net.run_for(SECOND);
     for bot in [bots[0], bots[2]] {
         let bodies: Vec<_> = net.posts(bot).iter().map(|post| post.body()).collect();
@@ -441,45 +448,49 @@ fn a_forger_loses_its_link_and_takes_no_name_away() {
             bodies,
             [&b"first"[..], b"a real post"],
             "bot {}",
-            bot.place()
+            bot.index()
         );
     }
-    assert_eq!(closings(&net, bots[2]), [], "nobody passes a forgery on");
+    assert_eq!(
+        close_reasons(&net, bots[2]),
+        [],
+        "nobody passes a forgery on"
+    );
 }
 
 #[test]
-fn a_stranger_gets_no_link_and_its_posts_get_nowhere() {
+fn non_member_is_refused_and_its_posts_are_dropped() {
     // Three members; the last of them, a liar, lets the stranger in.
     let mut net = Network::new(15);
-    let honest = [net.add(config(3)), net.add(config(3))];
-    let traitor = net.add_liar(config(4), Lie::Nothing);
-    let stranger = net.add_liar(config(4), Lie::Nothing);
+    let honest = [net.add_bot(config(3)), net.add_bot(config(3))];
+    let byzantine = net.add_adversary(config(4), Attack::Scripted);
+    let non_member = net.add_adversary(config(4), Attack::Scripted);
     net.dial(honest[1], honest[0]);
-    net.dial(traitor, honest[0]);
-    net.dial(stranger, honest[0]);
-    net.dial(stranger, traitor);
+    net.dial(byzantine, honest[0]);
+    net.dial(non_member, honest[0]);
+    net.dial(non_member, byzantine);
     net.run_for(12 * SECOND);
     assert_eq!(
-        closings(&net, honest[0]),
-        [CloseReason::Here(Code::UnknownMember); 3],
+        close_reasons(&net, honest[0]),
+        [CloseReason::Local(CloseCode::UnknownMember); 3],
         "it tries every 5 s"
     );
     assert_eq!(
-        (net.peers(stranger), net.peers(honest[0]).len()),
-        (vec![net.id(traitor)], 2)
+        (net.peers(non_member), net.peers(honest[0]).len()),
+        (vec![net.id(byzantine)], 2)
     );
-    let told = CloseReason::Peer {
-        code: Code::UnknownMember,
+    let expected = CloseReason::Peer {
+        code: CloseCode::UnknownMember,
         retry_after: Duration::ZERO,
     };
-    assert_eq!(closings(&net, stranger), [told; 3]);
+    assert_eq!(close_reasons(&net, non_member), [expected; 3]);
     net.publish(honest[1], b"for members")
         .expect("nothing is busy");
-    net.publish(stranger, b"let me in")
+    net.publish(non_member, b"let me in")
         .expect("a liar is never busy");
     net.run_for(SECOND);
     assert_eq!(
-        net.posts(traitor).len(),
+        net.posts(byzantine).len(),
         2,
         "the traitor hears both, and passes both on"
     );
@@ -487,15 +498,15 @@ fn a_stranger_gets_no_link_and_its_posts_get_nowhere() {
         (net.posts(honest[0]).len(), net.posts(honest[1]).len()),
         (1, 0)
     );
-    assert_eq!(net.node(honest[0]).stats().live.strangers, 1);
+    assert_eq!(net.node(honest[0]).stats().broadcast.non_members, 1);
     assert!(
-        net.peers(honest[0]).contains(&net.id(traitor)),
+        net.peers(honest[0]).contains(&net.id(byzantine)),
         "to hear a stranger is no fault"
     );
 }
 
 #[test]
-fn bots_that_all_dial_each_other_have_one_link_with_each_whatever_falls() {
+fn mutual_dials_leave_one_link_per_pair_after_faults() {
     let pairs = [(0, 1), (1, 0), (0, 2), (2, 0), (1, 2), (2, 1)];
     for seed in 0..10 {
         let mut net = Network::new(200 + seed);
@@ -507,14 +518,14 @@ fn bots_that_all_dial_each_other_have_one_link_with_each_whatever_falls() {
         // Dials that cross are decided at once: no first retry comes so soon.
         net.run_for(SECOND / 4);
         for bot in &bots {
-            assert_eq!(net.peers(*bot).len(), 2, "seed {seed}, bot {}", bot.place());
+            assert_eq!(net.peers(*bot).len(), 2, "seed {seed}, bot {}", bot.index());
         }
         net.run_for(30 * SECOND);
-        let fallen = bots[usize::try_from(seed).expect("small") % 3];
-        net.crash(fallen);
+        let crashed = bots[usize::try_from(seed).expect("small") % 3];
+        net.crash(crashed);
         net.run_for(Duration::from_millis(seed * 700));
-        net.restart(fallen);
-        for (from, to) in pairs.into_iter().filter(|(from, _)| bots[*from] == fallen) {
+        net.restart(crashed);
+        for (from, to) in pairs.into_iter().filter(|(from, _)| bots[*from] == crashed) {
             net.dial(bots[from], bots[to]);
         }
         net.partition(&[&bots[..1]]);
@@ -527,7 +538,7 @@ fn bots_that_all_dial_each_other_have_one_link_with_each_whatever_falls() {
                 links.len(),
                 2,
                 "seed {seed}, bot {}: {links:?}",
-                bot.place()
+                bot.index()
             );
             assert_eq!(
                 net.peers(*bot).into_iter().collect::<BTreeSet<_>>().len(),
@@ -544,31 +555,33 @@ fn bots_that_all_dial_each_other_have_one_link_with_each_whatever_falls() {
 }
 
 #[test]
-fn the_shipped_scenarios_hold_and_the_planted_defect_is_found_and_made_small() {
+fn example_scenarios_pass_and_injected_bug_is_found() {
     let mut names = Vec::new();
     for file in std::fs::read_dir(Path::new(crate::ROOT).join("examples/simulator/scenarios"))
         .expect("the folder")
         .flatten()
     {
         let text = std::fs::read_to_string(file.path()).expect("a file");
-        let scenario: Scenario = reading::parse(&text).expect("a scenario");
+        let scenario: Scenario = json::parse(&text).expect("a scenario");
         let name = file.file_name().into_string().expect("a name");
         if name == "planted.json" {
             let seed =
-                (1..100).find(|seed| !scenario.run(*seed).expect("good").failures.is_empty());
+                (1..100).find(|seed| !scenario.run(*seed).expect("good").violations.is_empty());
             let seed = seed.expect("found within a hundred seeds");
-            let small = scenario.shrink(seed, &scenario.draw(seed)).expect("good");
-            assert!(small.steps.len() <= 6, "{small:?}");
-            let run = scenario.run_schedule(seed, &small, |_| {}).expect("good");
+            let shrunk = scenario
+                .shrink(seed, &scenario.generate_schedule(seed))
+                .expect("good");
+            assert!(shrunk.steps.len() <= 6, "{shrunk:?}");
+            let run = scenario.run_schedule(seed, &shrunk, |_| {}).expect("good");
             assert_eq!(
-                run.failures.first().map(|failure| failure.check),
-                Some(Check::Once)
+                run.violations.first().map(|violation| violation.invariant),
+                Some(Invariant::AtMostOnce)
             );
         } else {
             for seed in 1..=2 {
                 let run = scenario.run(seed).expect("good");
-                assert_eq!(run.failures, [], "{name}, seed {seed}");
-                assert!(run.figures.delivered > 0, "{name}");
+                assert_eq!(run.violations, [], "{name}, seed {seed}");
+                assert!(run.stats.delivered > 0, "{name}");
             }
             names.push(name);
         }
@@ -596,144 +609,166 @@ fn the_shipped_scenarios_hold_and_the_planted_defect_is_found_and_made_small() {
 }
 
 #[test]
-fn checks_see_what_is_wrong() {
+fn delivery_invariants_detect_violations() {
     // A liar in the middle keeps everything from the ends of the chain.
     let mut scenario = Scenario::new(3);
-    scenario.shape = Shape::Chain;
+    scenario.topology = SimTopology::Chain;
     scenario.settle_seconds = 10;
-    scenario.liars = vec![Liar {
+    scenario.adversaries = vec![AdversarySpec {
         bot: 1,
-        lie: Lie::SelectiveForwarder { drops_one_in: 1 },
+        attack: Attack::SelectiveForwarder { drops_one_in: 1 },
     }];
-    scenario.checks = vec![Check::Complete];
+    scenario.invariants = vec![Invariant::CompleteDelivery];
     let run = scenario.run(1).expect("good");
     assert!(
-        run.failures
+        run.violations
             .iter()
-            .all(|failure| failure.check == Check::Complete)
-            && run.failures.len() == 2
+            .all(|violation| violation.invariant == Invariant::CompleteDelivery)
+            && run.violations.len() == 2
     );
     // The root is down for so long that its children dial it rarely, and no time is left.
     let mut scenario = Scenario::new(4);
     (scenario.seconds, scenario.settle_seconds) = (3_600, 0);
-    scenario.schedule.steps = vec![TimedAct {
+    scenario.schedule.steps = vec![TimedStep {
         at_ms: 20_000,
-        act: Act::Crash {
+        step: ScheduleStep::Crash {
             bot: 0,
             point: FaultPoint::Now,
         },
     }];
-    scenario.checks = vec![Check::Heals];
-    let failures = scenario.run(1).expect("good").failures;
+    scenario.invariants = vec![Invariant::Recovers];
+    let violations = scenario.run(1).expect("good").violations;
     assert!(
-        !failures.is_empty() && failures.iter().all(|failure| failure.check == Check::Heals),
-        "{failures:?}"
+        !violations.is_empty()
+            && violations
+                .iter()
+                .all(|violation| violation.invariant == Invariant::Recovers),
+        "{violations:?}"
     );
 }
 
 /// Bots that find each other, with some who lie; everything that can be asked of them holds.
-fn neighbours(shape: Shape, liars: &[Lie], steps: &[TimedAct]) -> RunReport {
-    let mut scenario = Scenario::new(9 + liars.len());
-    scenario.posts = Some(Posts {
+fn run_overlay_scenario(
+    topology: SimTopology,
+    adversaries: &[Attack],
+    steps: &[TimedStep],
+) -> RunReport {
+    let mut scenario = Scenario::new(9 + adversaries.len());
+    scenario.posts = Some(PostWorkload {
         count: 300,
         bytes: 100,
     });
-    (scenario.shape, scenario.seconds, scenario.settle_seconds) = (shape, 120, 60);
-    scenario.liars = liars
+    (scenario.topology, scenario.seconds, scenario.settle_seconds) = (topology, 120, 60);
+    scenario.adversaries = adversaries
         .iter()
         .enumerate()
-        .map(|(at, lie)| Liar {
-            bot: 9 + at,
-            lie: *lie,
+        .map(|(index, attack)| AdversarySpec {
+            bot: 9 + index,
+            attack: *attack,
         })
         .collect();
     scenario.schedule.steps = steps.to_vec();
-    scenario.checks.extend([
-        Check::Complete,
-        Check::Known,
-        Check::OneRoot,
-        Check::FewLinks,
+    scenario.invariants.extend([
+        Invariant::CompleteDelivery,
+        Invariant::HeadsConverge,
+        Invariant::SingleRoot,
+        Invariant::BoundedDegree,
     ]);
     let run = scenario.run(1).expect("good");
-    assert_eq!(run.failures, [], "{liars:?}");
+    assert_eq!(run.violations, [], "{adversaries:?}");
     run
 }
 
 #[test]
-fn checks_of_neighbours_see_what_is_wrong() {
-    let failing = |scenario: &Scenario| -> BTreeSet<Check> {
+fn overlay_invariants_detect_violations() {
+    let violated = |scenario: &Scenario| -> BTreeSet<Invariant> {
         scenario
             .run(1)
             .expect("good")
-            .failures
+            .violations
             .iter()
-            .map(|failure| failure.check)
+            .map(|violation| violation.invariant)
             .collect()
     };
     // Where a word takes ten minutes nobody finds anybody, nor knows of anybody.
     let mut scenario = Scenario::new(3);
-    (scenario.shape, scenario.settle_seconds) = (Shape::Hub, 0);
-    scenario.line.latency = Latency::Fixed { ms: 600_000 };
-    scenario.checks = vec![Check::Known, Check::OneRoot, Check::FewLinks];
-    assert_eq!(failing(&scenario), [Check::Known, Check::OneRoot].into());
+    (scenario.topology, scenario.settle_seconds) = (SimTopology::Hub, 0);
+    scenario.path.latency = Latency::Fixed { ms: 600_000 };
+    scenario.invariants = vec![
+        Invariant::HeadsConverge,
+        Invariant::SingleRoot,
+        Invariant::BoundedDegree,
+    ];
+    assert_eq!(
+        violated(&scenario),
+        [Invariant::HeadsConverge, Invariant::SingleRoot].into()
+    );
     // A star's middle has a link with everybody.
     let mut scenario = Scenario::new(20);
-    (scenario.shape, scenario.settle_seconds) = (Shape::Star, 0);
-    scenario.checks = vec![Check::FewLinks];
-    assert_eq!(failing(&scenario), [Check::FewLinks].into());
+    (scenario.topology, scenario.settle_seconds) = (SimTopology::Star, 0);
+    scenario.invariants = vec![Invariant::BoundedDegree];
+    assert_eq!(violated(&scenario), [Invariant::BoundedDegree].into());
 }
 
 #[test]
-fn heads_count_if_they_are_genuine_whatever_day_they_name() {
-    let run = neighbours(
-        Shape::PeerToPeer,
+fn validly_signed_heads_are_accepted_despite_clock_offset() {
+    let run = run_overlay_scenario(
+        SimTopology::PeerToPeer,
         &[
-            Lie::HeadForger,
-            Lie::WrongDate { days: 2 },
-            Lie::WrongDate { days: -700 },
+            Attack::HeadForger,
+            Attack::ClockOffset { days: 2 },
+            Attack::ClockOffset { days: -700 },
         ],
         &[],
     );
     for bot in run.net.bots().take(9) {
         let heads = run.net.node(bot).heads();
-        let is_known = |at| heads.get(&Network::identity_of(at).id()).is_some();
-        assert_eq!([9, 10, 11].map(is_known), [true; 3], "bot {}", bot.place());
+        let is_known = |index| heads.get(&Network::identity_of(index).id()).is_some();
+        assert_eq!([9, 10, 11].map(is_known), [true; 3], "bot {}", bot.index());
     }
     let mut bots = run.net.bots().take(9);
-    let fell = |bot| closings(&run.net, bot).contains(&Fault::BadSignature.into());
-    assert!(bots.any(fell), "a forger loses its links");
+    let closed_for_forgery =
+        |bot| close_reasons(&run.net, bot).contains(&PeerError::BadSignature.into());
+    assert!(bots.any(closed_for_forgery), "a forger loses its links");
 }
 
 #[test]
-fn a_second_life_of_a_key_is_told_to_the_first_and_neither_is_lost() {
-    let acts = [Act::Stop { bot: 9 }, Act::Restart { bot: 9 }];
-    let steps = acts.map(|act| TimedAct { at_ms: 1_000, act });
-    let run = neighbours(Shape::PeerToPeer, &[Lie::SecondLife { of: 4 }], &steps);
-    let told = |bot: BotRef| {
-        let is_it = |event: &Event| matches!(event, Event::Head(event) if matches!(**event, HeadEvent::SecondLife { .. }));
+fn duplicate_identity_is_reported_to_original_bot() {
+    let acts = [
+        ScheduleStep::Stop { bot: 9 },
+        ScheduleStep::Restart { bot: 9 },
+    ];
+    let steps = acts.map(|step| TimedStep { at_ms: 1_000, step });
+    let run = run_overlay_scenario(
+        SimTopology::PeerToPeer,
+        &[Attack::DuplicateIdentity { of: 4 }],
+        &steps,
+    );
+    let detections = |bot: BotRef| {
+        let is_match = |event: &Event| matches!(event, Event::Head(event) if matches!(**event, HeadEvent::DuplicateIdentity { .. }));
         run.net
             .events(bot)
             .iter()
-            .filter(|(_, event)| is_it(event))
+            .filter(|(_, event)| is_match(event))
             .count()
     };
-    let told: Vec<usize> = run.net.bots().take(9).map(told).collect();
-    assert_eq!(told, [0, 0, 0, 0, 1, 0, 0, 0, 0]);
+    let detections: Vec<usize> = run.net.bots().take(9).map(detections).collect();
+    assert_eq!(detections, [0, 0, 0, 0, 1, 0, 0, 0, 0]);
     assert!(
-        !run.net.peers(BotRef::at(9)).is_empty(),
+        !run.net.peers(BotRef::from_index(9)).is_empty(),
         "the second one has its links, too"
     );
 }
 
 #[test]
-fn a_quiet_tree_opens_few_links() {
+fn idle_tree_opens_few_links() {
     let mut quiet = Scenario::new(25);
-    (quiet.shape, quiet.seconds, quiet.posts) = (Shape::Hub, 7_200, None);
+    (quiet.topology, quiet.seconds, quiet.posts) = (SimTopology::Hub, 7_200, None);
     let run = quiet.run(1).expect("a good scenario");
-    assert_eq!(run.failures, []);
+    assert_eq!(run.violations, []);
     let dialled = |bot: BotRef| {
-        let is_late = |at: &Instant| run.net.now().since(*at) < 3_600 * SECOND;
-        let is_it = |event: &Event| {
+        let is_late = |index: &Instant| run.net.now().since(*index) < 3_600 * SECOND;
+        let is_match = |event: &Event| {
             matches!(
                 event,
                 Event::LinkUp {
@@ -745,7 +780,7 @@ fn a_quiet_tree_opens_few_links() {
         run.net
             .events(bot)
             .iter()
-            .filter(|(at, event)| is_late(at) && is_it(event))
+            .filter(|(index, event)| is_late(index) && is_match(event))
             .count()
     };
     let dialled: Vec<usize> = run.net.bots().map(dialled).collect();
@@ -757,24 +792,24 @@ fn a_quiet_tree_opens_few_links() {
 }
 
 #[test]
-fn many_strangers_from_one_place_get_no_link_and_take_none_away() {
-    let run = neighbours(Shape::Hub, &[Lie::Sybil { links: 20 }], &[]);
-    assert!(run.net.peers(BotRef::at(9)).is_empty());
+fn sybil_dials_are_refused_without_displacing_members() {
+    let run = run_overlay_scenario(SimTopology::Hub, &[Attack::Sybil { links: 20 }], &[]);
+    assert!(run.net.peers(BotRef::from_index(9)).is_empty());
     let refused = |bot| {
-        closings(&run.net, bot)
+        close_reasons(&run.net, bot)
             .iter()
-            .filter(|why| **why == CloseReason::Here(Code::UnknownMember))
+            .filter(|reason| **reason == CloseReason::Local(CloseCode::UnknownMember))
             .count()
     };
     assert!(run.net.bots().take(9).map(refused).sum::<usize>() > 200);
 }
 
 #[test]
-fn a_flooder_among_neighbours_keeps_nothing_from_the_others() {
-    for shape in [Shape::Hub, Shape::PeerToPeer] {
-        neighbours(
-            shape,
-            &[Lie::Flooder {
+fn flooder_in_overlay_does_not_prevent_delivery() {
+    for topology in [SimTopology::Hub, SimTopology::PeerToPeer] {
+        run_overlay_scenario(
+            topology,
+            &[Attack::Flooder {
                 posts_per_second: 200,
             }],
             &[],
@@ -783,109 +818,111 @@ fn a_flooder_among_neighbours_keeps_nothing_from_the_others() {
 }
 
 #[test]
-fn who_keeps_things_back_as_a_parent_is_found_out_and_left() {
+fn withholding_parent_is_penalized_and_replaced() {
     for drops_one_in in [1, 2] {
-        let run = neighbours(
-            Shape::Hub,
-            &[Lie::SelectiveForwarder { drops_one_in }; 2],
+        let run = run_overlay_scenario(
+            SimTopology::Hub,
+            &[Attack::SelectiveForwarder { drops_one_in }; 2],
             &[],
         );
-        let liars = [9, 10].map(|at| Network::identity_of(at).id());
-        let mut shunned = 0;
-        for neighbours in run
+        let adversaries = [9, 10].map(|index| Network::identity_of(index).id());
+        let mut penalized = 0;
+        for overlay in run
             .net
             .bots()
             .take(9)
-            .filter_map(|bot| run.net.node(bot).neighbours())
+            .filter_map(|bot| run.net.node(bot).overlay())
         {
             assert!(
-                neighbours.shunned().all(|peer| liars.contains(&peer)),
+                overlay.penalized().all(|peer| adversaries.contains(&peer)),
                 "an honest bot is suspected"
             );
             assert!(
-                neighbours
+                overlay
                     .parent()
-                    .is_none_or(|parent| !liars.contains(&parent)),
+                    .is_none_or(|parent| !adversaries.contains(&parent)),
                 "it stays with a liar"
             );
-            shunned += neighbours.shunned().count();
+            penalized += overlay.penalized().count();
         }
-        assert!(shunned > 0, "nobody fell for it, or nobody found out");
+        assert!(penalized > 0, "nobody fell for it, or nobody found out");
     }
 }
 
 #[test]
-fn a_scenario_that_makes_no_sense_is_refused_with_key_value_and_what_is_allowed() {
-    let wrong = |change: fn(&mut Scenario)| {
+fn invalid_scenario_error_names_key_value_and_constraint() {
+    let error_for = |change: fn(&mut Scenario)| {
         let mut scenario = Scenario::new(5);
         change(&mut scenario);
         scenario.run(1).expect_err("refused").to_string()
     };
     assert_eq!(
-        wrong(|s| s.bots = 0),
+        error_for(|s| s.bots = 0),
         "`bots` is 0: allowed is 1 to 1000000"
     );
     assert_eq!(
-        wrong(|s| s.seconds = u64::MAX),
+        error_for(|s| s.seconds = u64::MAX),
         "`seconds` is 18446744073709551615: allowed is 1 to 31622400"
     );
     assert_eq!(
-        wrong(|s| s.liars = vec![Liar {
+        error_for(|s| s.adversaries = vec![AdversarySpec {
             bot: 7,
-            lie: Lie::Silent
+            attack: Attack::Silent
         }]),
         "`liars[0].bot` is 7: allowed is 0 to 4"
     );
-    let twice = wrong(|s| {
-        s.liars = vec![
-            Liar {
+    let duplicate = error_for(|s| {
+        s.adversaries = vec![
+            AdversarySpec {
                 bot: 1,
-                lie: Lie::Silent
+                attack: Attack::Silent
             };
             2
         ]
     });
-    assert_eq!(twice, "`liars[1].bot` is 1: a bot tells one lie");
+    assert_eq!(duplicate, "`liars[1].bot` is 1: a bot tells one lie");
     assert_eq!(
-        wrong(|s| s.line.latency = Latency::Between {
+        error_for(|s| s.path.latency = Latency::Uniform {
             min_ms: 9,
             max_ms: 3
         }),
         "`line.latency` is Between { min_ms: 9, max_ms: 3 }: min_ms is at most max_ms, and one_in at least 1"
     );
     let votes = |s: &mut Scenario| {
-        s.votes = Some(Votes {
+        s.voting = Some(VotingConfig {
             window_seconds: 60,
-            newcomers: 1,
+            applicants: 1,
             lost_keys: 2,
             removals: 0,
         });
-        s.shape = Shape::Hub;
+        s.topology = SimTopology::Hub;
     };
-    assert_eq!(wrong(votes), "`votes.lost_keys` is 2: allowed is 0 to 1");
+    assert_eq!(
+        error_for(votes),
+        "`votes.lost_keys` is 2: allowed is 0 to 1"
+    );
     let in_a_star = |s: &mut Scenario| {
-        s.votes = Some(Votes {
+        s.voting = Some(VotingConfig {
             window_seconds: 60,
-            newcomers: 0,
+            applicants: 0,
             lost_keys: 0,
             removals: 0,
         });
-        s.shape = Shape::Star;
+        s.topology = SimTopology::Star;
     };
     assert_eq!(
-        wrong(in_a_star),
+        error_for(in_a_star),
         "`shape` is Star: with votes bots find their neighbours themselves: hub or peer_to_peer"
     );
     assert_eq!(
-        wrong(|s| s.schedule.steps.push(TimedAct {
+        error_for(|s| s.schedule.steps.push(TimedStep {
             at_ms: 0,
-            act: Act::Restart { bot: 5 }
+            step: ScheduleStep::Restart { bot: 5 }
         })),
         "`schedule[0].do.bot` is 5: allowed is 0 to 4"
     );
-    let unknown = reading::parse::<Scenario>(
-        r#"{"bots":3,"shape":"star","seconds":1,"checks":[],"botts":1}"#,
-    );
+    let unknown =
+        json::parse::<Scenario>(r#"{"bots":3,"shape":"star","seconds":1,"checks":[],"botts":1}"#);
     assert!(
         unknown
             .expect_err("refused")
@@ -894,18 +931,18 @@ fn a_scenario_that_makes_no_sense_is_refused_with_key_value_and_what_is_allowed(
 }
 
 #[test]
-fn a_file_with_a_wrong_type_is_refused_with_its_key_and_what_it_takes() {
-    let wrong = |key: &str, value: &str| {
+fn json_type_error_names_key_and_expected_type() {
+    let error_for = |key: &str, value: &str| {
         let mut json = serde_json::to_value(Scenario::new(3)).expect("plain data");
         json[key] = serde_json::from_str(value).expect("a value");
-        let error = reading::parse::<Scenario>(&json.to_string()).expect_err("refused");
+        let error = json::parse::<Scenario>(&json.to_string()).expect_err("refused");
         error
             .rsplit_once(" at line 1 column ")
             .expect("a place")
             .0
             .to_string()
     };
-    for (key, value, said) in [
+    for (key, value, expected) in [
         (
             "bots",
             "-1",
@@ -952,24 +989,24 @@ fn a_file_with_a_wrong_type_is_refused_with_its_key_and_what_it_takes() {
             "`checks[0]`: unknown variant `often`, expected one of `once`, `in_order`, ",
         ),
     ] {
-        let message = wrong(key, value);
-        assert!(message.starts_with(said), "{message}");
+        let message = error_for(key, value);
+        assert!(message.starts_with(expected), "{message}");
         assert!(
             !["usize", "u32", "u64", "i32", "i64", "struct"]
                 .iter()
-                .any(|word| message.contains(word)),
+                .any(|name| message.contains(name)),
             "{message}"
         );
     }
     assert_eq!(
-        reading::parse::<Scenario>("{").expect_err("refused"),
+        json::parse::<Scenario>("{").expect_err("refused"),
         "EOF while parsing an object at line 1 column 1"
     );
 }
 
 #[test]
-fn checks_that_could_not_fail_are_refused() {
-    let wrong = |change: fn(&mut Scenario)| {
+fn vacuous_scenario_is_rejected() {
+    let error_for = |change: fn(&mut Scenario)| {
         let mut scenario = Scenario::new(3);
         change(&mut scenario);
         scenario
@@ -978,92 +1015,92 @@ fn checks_that_could_not_fail_are_refused() {
             .to_string()
     };
     assert_eq!(
-        wrong(|s| s.checks.clear()),
+        error_for(|s| s.invariants.clear()),
         "`checks` is empty: name at least one check, or nothing is looked at"
     );
-    let all_lie = |s: &mut Scenario| {
-        s.liars = (0..3)
-            .map(|bot| Liar {
+    let all_adversaries = |s: &mut Scenario| {
+        s.adversaries = (0..3)
+            .map(|bot| AdversarySpec {
                 bot,
-                lie: Lie::Silent,
+                attack: Attack::Silent,
             })
             .collect()
     };
-    assert!(wrong(all_lie).starts_with("`liars` is 3: at least one bot is honest"));
+    assert!(error_for(all_adversaries).starts_with("`liars` is 3: at least one bot is honest"));
 }
 
 #[test]
-fn values_that_no_run_could_stand_are_refused() {
-    let wrong = |act: Act| {
+fn out_of_range_step_is_rejected() {
+    let error_for = |step: ScheduleStep| {
         let mut scenario = Scenario::new(3);
-        scenario.schedule.steps.push(TimedAct { at_ms: 1, act });
+        scenario.schedule.steps.push(TimedStep { at_ms: 1, step });
         scenario.validate().err().map(|error| error.to_string())
     };
     let year = 366 * 24 * 3_600_000;
-    for (good, bad, said) in [
+    for (good, bad, expected) in [
         (
-            Act::JumpClock { bot: 1, ms: year },
-            Act::JumpClock {
+            ScheduleStep::JumpClock { bot: 1, ms: year },
+            ScheduleStep::JumpClock {
                 bot: 1,
                 ms: i64::MAX,
             },
             "do.jump_clock.ms` is 9223372036854775807",
         ),
         (
-            Act::JumpClock { bot: 1, ms: -year },
-            Act::JumpClock {
+            ScheduleStep::JumpClock { bot: 1, ms: -year },
+            ScheduleStep::JumpClock {
                 bot: 1,
                 ms: i64::MIN,
             },
             "allowed is -31622400000 to",
         ),
         (
-            Act::Drift {
+            ScheduleStep::SetDrift {
                 bot: 1,
                 ppm: 900_000,
             },
-            Act::Drift {
+            ScheduleStep::SetDrift {
                 bot: 1,
                 ppm: i32::MIN,
             },
             "do.drift.ppm` is -2147483648",
         ),
         (
-            Act::Pause { bot: 1, ms: 5 },
-            Act::Pause {
+            ScheduleStep::Pause { bot: 1, ms: 5 },
+            ScheduleStep::Pause {
                 bot: 1,
                 ms: u64::MAX,
             },
             "do.pause.ms` is 9223372036854775807",
         ),
         (
-            Act::Disk { ms: 60_000 },
-            Act::Disk { ms: 60_001 },
+            ScheduleStep::SetDiskLatency { ms: 60_000 },
+            ScheduleStep::SetDiskLatency { ms: 60_001 },
             "do.disk.ms` is 60001: allowed is 0 to 60000",
         ),
         (
-            Act::Block { from: 1, to: 2 },
-            Act::Block { from: 1, to: 1 },
+            ScheduleStep::Block { from: 1, to: 2 },
+            ScheduleStep::Block { from: 1, to: 1 },
             "a bot has no line to itself",
         ),
         (
-            Act::Partition {
+            ScheduleStep::Partition {
                 partitions: vec![vec![0], vec![1]],
             },
-            Act::Partition {
+            ScheduleStep::Partition {
                 partitions: vec![vec![0], vec![0, 1]],
             },
             "do.partition` is 0: a bot is in one partition",
         ),
     ] {
-        assert_eq!(wrong(good), None);
-        let message = wrong(bad).expect("it is refused");
-        assert!(message.contains(said), "{message}");
+        assert_eq!(error_for(good), None);
+        let message = error_for(bad).expect("it is refused");
+        assert!(message.contains(expected), "{message}");
     }
     let mut flood = Scenario::new(3);
-    flood.liars.push(Liar {
+    flood.adversaries.push(AdversarySpec {
         bot: 2,
-        lie: Lie::Flooder {
+        attack: Attack::Flooder {
             posts_per_second: 0,
         },
     });
@@ -1075,20 +1112,20 @@ fn values_that_no_run_could_stand_are_refused() {
 }
 
 #[test]
-fn a_panic_is_a_failure_with_its_schedule_and_its_recordings() {
+fn panic_is_reported_as_violation_and_shrinks() {
     let mut json = serde_json::to_value(Scenario::new(3)).expect("plain data");
     json["planted"] = "panics".into();
-    let scenario: Scenario = reading::parse(&json.to_string()).expect("a scenario");
-    let schedule = scenario.draw(1);
+    let scenario: Scenario = json::parse(&json.to_string()).expect("a scenario");
+    let schedule = scenario.generate_schedule(1);
     let run = scenario
-        .run_schedule(1, &schedule, |net| net.keep_log())
+        .run_schedule(1, &schedule, |net| net.enable_log())
         .expect("a good scenario");
-    let [failure] = &run.failures[..] else {
-        panic!("{:?}", run.failures)
+    let [violation] = &run.violations[..] else {
+        panic!("{:?}", run.violations)
     };
     assert_eq!(
-        (failure.check, failure.text.as_str()),
-        (Check::Survives, "a planted panic")
+        (violation.invariant, violation.message.as_str()),
+        (Invariant::NoPanic, "a planted panic")
     );
     assert_eq!(
         scenario
@@ -1101,7 +1138,7 @@ fn a_panic_is_a_failure_with_its_schedule_and_its_recordings() {
 }
 
 #[test]
-fn a_longer_pause_is_not_ended_by_a_shorter_one() {
+fn overlapping_pauses_end_at_latest_deadline() {
     let (mut net, bots) = pair(3);
     net.pause(bots[1], 5 * SECOND);
     net.run_for(SECOND);
@@ -1114,7 +1151,7 @@ fn a_longer_pause_is_not_ended_by_a_shorter_one() {
 }
 
 #[test]
-fn fifty_bots_with_everything_that_goes_wrong_take_the_same_course_twice() {
+fn faulty_run_of_fifty_bots_is_deterministic() {
     let mut scenario = Scenario::new(50);
     scenario.faults = Faults {
         crashes: 10,
@@ -1125,18 +1162,18 @@ fn fifty_bots_with_everything_that_goes_wrong_take_the_same_course_twice() {
         drifts: 3,
         ..Faults::default()
     };
-    scenario.liars = vec![
-        Liar {
+    scenario.adversaries = vec![
+        AdversarySpec {
             bot: 49,
-            lie: Lie::Replayer,
+            attack: Attack::Replayer,
         },
-        Liar {
+        AdversarySpec {
             bot: 48,
-            lie: Lie::ClockLiar,
+            attack: Attack::FastClock,
         },
-        Liar {
+        AdversarySpec {
             bot: 47,
-            lie: Lie::Equivocator,
+            attack: Attack::Equivocator,
         },
     ];
     scenario.settle_seconds = 300;
@@ -1147,58 +1184,58 @@ fn fifty_bots_with_everything_that_goes_wrong_take_the_same_course_twice() {
             .bots()
             .flat_map(|bot| run.net.events(bot).to_vec())
             .collect();
-        (run.figures, format!("{events:?}"))
+        (run.stats, format!("{events:?}"))
     };
     assert_eq!(run(1), run(1));
     assert_ne!(run(1).1, run(2).1);
 }
 
 #[test]
-fn the_handshake_in_the_manual_is_what_a_run_draws() {
+fn manual_handshake_diagram_matches_simulation() {
     let mut net = Network::new(1);
-    net.run_fast();
-    net.keep_log();
+    net.enable_fast_mode();
+    net.enable_log();
     let bots = net.add_members("manual", 2);
     net.dial(bots[1], bots[0]);
     net.run_for(SECOND);
-    let drawn = net.story("").mermaid();
+    let diagram = net.timeline("").mermaid();
     for flight in ["CONNECT, 91 B", "CONNECT+ACK, 225 B", "ACK + RECORD, 213 B"] {
-        assert!(drawn.contains(flight), "{drawn}");
+        assert!(diagram.contains(flight), "{diagram}");
     }
     let file = Path::new(crate::ROOT).join("src/manual/protocol.md");
     let page = std::fs::read_to_string(&file).expect("the manual");
     let (before, rest) = page.split_once("```mermaid\n").expect("its picture");
-    let (there, after) = rest.split_once("```").expect("the end of its picture");
+    let (documented, after) = rest.split_once("```").expect("the end of its picture");
     if std::env::var_os("INTERBOT_WRITE_GOLDEN").is_some() {
-        std::fs::write(file, format!("{before}```mermaid\n{drawn}```{after}"))
+        std::fs::write(file, format!("{before}```mermaid\n{diagram}```{after}"))
             .expect("the manual can be written");
     } else {
         assert_eq!(
-            there, drawn,
+            documented, diagram,
             "stale: run this test with INTERBOT_WRITE_GOLDEN=1"
         );
     }
 }
 
-fn acts() -> impl Strategy<Value = Act> {
+fn any_step() -> impl Strategy<Value = ScheduleStep> {
     let point = prop_oneof![
         Just(FaultPoint::Now),
         Just(FaultPoint::BeforePersist),
         Just(FaultPoint::AfterPersist),
-        Just(FaultPoint::TornRecord)
+        Just(FaultPoint::TornWrite)
     ];
     prop_oneof![
-        4 => (0..6usize, 0..2_000usize).prop_map(|(bot, bytes)| Act::Publish { bot, bytes }),
-        2 => (0..6usize, point).prop_map(|(bot, point)| Act::Crash { bot, point }),
-        2 => (0..6usize).prop_map(|bot| Act::Restart { bot }),
-        1 => (0..6usize).prop_map(|bot| Act::Stop { bot }),
+        4 => (0..6usize, 0..2_000usize).prop_map(|(bot, bytes)| ScheduleStep::Publish { bot, bytes }),
+        2 => (0..6usize, point).prop_map(|(bot, point)| ScheduleStep::Crash { bot, point }),
+        2 => (0..6usize).prop_map(|bot| ScheduleStep::Restart { bot }),
+        1 => (0..6usize).prop_map(|bot| ScheduleStep::Stop { bot }),
         1 => proptest::sample::subsequence(vec![0, 1, 2, 3, 4, 5], 0..6)
-            .prop_map(|partition| Act::Partition { partitions: vec![partition] }),
-        1 => (0..6usize, 1..6usize).prop_map(|(from, by)| Act::Block { from, to: (from + by) % 6 }),
-        1 => Just(Act::Heal),
-        1 => (0..6usize, 0..90_000u64).prop_map(|(bot, ms)| Act::Pause { bot, ms }),
-        1 => (0..6usize, -300_000..3_600_000i64).prop_map(|(bot, ms)| Act::JumpClock { bot, ms }),
-        1 => (0..6usize, -100_000..100_000i32).prop_map(|(bot, ppm)| Act::Drift { bot, ppm }),
+            .prop_map(|partition| ScheduleStep::Partition { partitions: vec![partition] }),
+        1 => (0..6usize, 1..6usize).prop_map(|(from, by)| ScheduleStep::Block { from, to: (from + by) % 6 }),
+        1 => Just(ScheduleStep::Heal),
+        1 => (0..6usize, 0..90_000u64).prop_map(|(bot, ms)| ScheduleStep::Pause { bot, ms }),
+        1 => (0..6usize, -300_000..3_600_000i64).prop_map(|(bot, ms)| ScheduleStep::JumpClock { bot, ms }),
+        1 => (0..6usize, -100_000..100_000i32).prop_map(|(bot, ppm)| ScheduleStep::SetDrift { bot, ppm }),
     ]
 }
 
@@ -1206,20 +1243,20 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
     #[test]
-    fn whatever_goes_wrong_what_always_holds_holds(
+    fn default_invariants_hold_under_random_schedules(
         seed in 0..1_000u64,
-        steps in proptest::collection::vec((0..120_000u64, acts()).prop_map(|(at_ms, act)| TimedAct { at_ms, act }), 0..60),
+        steps in proptest::collection::vec((0..120_000u64, any_step()).prop_map(|(at_ms, step)| TimedStep { at_ms, step }), 0..60),
         ring: bool,
     ) {
         let mut scenario = Scenario::new(6);
         if ring {
-            scenario.shape = Shape::Ring;
+            scenario.topology = SimTopology::Ring;
         }
         // Clocks that jumped back must have time to catch up.
-        (scenario.seconds, scenario.settle_seconds, scenario.posts) = (120, 4 * 3600, None::<Posts>);
+        (scenario.seconds, scenario.settle_seconds, scenario.posts) = (120, 4 * 3600, None::<PostWorkload>);
         let mut schedule = Schedule { steps };
         schedule.sort();
         let run = scenario.run_schedule(seed, &schedule, |_| {}).expect("a good schedule");
-        prop_assert_eq!(run.failures, []);
+        prop_assert_eq!(run.violations, []);
     }
 }

@@ -1,48 +1,48 @@
 //! Years in the life of a community, in virtual time: lost keys, old backups, wrong clocks, and weeks away. These are the longest tests; by their name
 //! they start first.
 
-use interbot::lab::{Scenario, Sittings};
+use interbot::sim::{ActivityWindows, Scenario};
 
 /// Every second seed beside a member that lies about what all share.
-fn live_through_years(bots: usize, seeds: u64) {
+fn run_soak(bots: usize, seeds: u64) {
     for seed in 1..=seeds {
-        let mut year = Scenario::year_of_accidents(bots);
+        let mut scenario = Scenario::soak(bots);
         if bots > 7 {
             // With all of them one year takes three minutes: `.ci/long` has those.
-            year.sittings = Some(Sittings {
+            scenario.activity_windows = Some(ActivityWindows {
                 count: 20,
                 seconds: 600,
             });
         }
         if seed % 2 == 0 {
-            year = year.beside_a_liar();
+            scenario = scenario.with_byzantine_member();
         }
-        let run = year.run(seed).expect("a good scenario");
-        assert_eq!(run.failures, [], "seed {seed} of {bots} bots");
+        let run = scenario.run(seed).expect("a good scenario");
+        assert_eq!(run.violations, [], "seed {seed} of {bots} bots");
         assert!(
-            run.figures.delivered > 0 && run.figures.ends > bots,
+            run.stats.delivered > 0 && run.stats.shutdowns > bots,
             "{:?}",
-            run.figures
+            run.stats
         );
     }
 }
 
 #[test]
-fn a_year_among_25() {
-    live_through_years(25, 1);
+fn invariants_hold_for_a_year_with_25_bots() {
+    run_soak(25, 1);
 }
 
 #[test]
-fn a_year_among_3() {
-    live_through_years(3, 20);
+fn invariants_hold_for_a_year_with_3_bots() {
+    run_soak(3, 20);
 }
 
 #[test]
-fn a_year_among_4() {
-    live_through_years(4, 20);
+fn invariants_hold_for_a_year_with_4_bots() {
+    run_soak(4, 20);
 }
 
 #[test]
-fn a_year_among_7() {
-    live_through_years(7, 3);
+fn invariants_hold_for_a_year_with_7_bots() {
+    run_soak(7, 3);
 }

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock, Mutex};
 
 use bytes::Bytes;
-use interbot::protocol::commands::{Outcome, Target, Which, Who};
-use interbot::protocol::data::{Quota, Rule};
+use interbot::protocol::commands::{CallTarget, CommandScope, HandlerResult, Principal};
+use interbot::protocol::data::{MergePolicy, Quota};
 use interbot::protocol::ledger::{Ask, Rules, Vote};
 use interbot::trace::{self, TraceEvent, TraceKind, Tracer, UnixMillis};
 use interbot::util::token_bucket::Rate;
 use interbot::{
-    Action, Binding, CommandEvent, CommandName, CommunityId, Config, Event, Identity, Instant,
-    LinkId, Namespaces, Node, Output, Record, Request,
+    Action, CallRequest, ChannelBinding, CommandEvent, CommandName, CommunityId, Config, Event,
+    Identity, Instant, LinkId, Namespaces, Node, Output, StorageItem,
 };
 
 use crate::membership::{Town, rules};
@@ -36,7 +36,7 @@ fn config() -> (Config, [Identity; 2]) {
 struct Events(Arc<Mutex<Vec<TraceEvent>>>);
 
 impl Events {
-    fn watch(&self, config: &mut Config) {
+    fn attach(&self, config: &mut Config) {
         let all = self.clone();
         config.monitors = vec![Arc::new(Tracer::new(move |event| {
             all.0.lock().expect("no panic").push(event)
@@ -53,7 +53,7 @@ struct Pair {
     nodes: [Node; 2],
     links: [Option<LinkId>; 2],
     /// What the first one wrote, the newest of each key.
-    disk: BTreeMap<Bytes, Record>,
+    disk: BTreeMap<Bytes, StorageItem>,
     events: Events,
 }
 
@@ -62,7 +62,7 @@ impl Pair {
         let events = Events::default();
         let node = |identity, seed| {
             let mut config = config.clone();
-            events.watch(&mut config);
+            events.attach(&mut config);
             Node::new(config, identity, [seed; 32], Instant::ZERO)
         };
         Self {
@@ -81,40 +81,42 @@ impl Pair {
                 nodes, links, disk, ..
             },
         ) = (Instant::from_millis(millis), self);
-        for me in 0..2 {
-            while let Output::Do(action) = nodes[me].poll() {
+        for index in 0..2 {
+            while let Output::Do(action) = nodes[index].poll() {
                 match action {
                     Action::Dial { link, .. } => {
                         *links = [
                             Some(link),
                             Some(
                                 nodes[1]
-                                    .handle_accepted(now, Binding::None)
+                                    .handle_accepted(now, ChannelBinding::None)
                                     .expect("a member asks"),
                             ),
                         ];
-                        nodes[0].handle_dialled(now, link, Binding::None);
+                        nodes[0].handle_dialled(now, link, ChannelBinding::None);
                     }
                     Action::Send { link, bytes } => {
-                        if let Some(theirs) = links[1 - me] {
-                            nodes[1 - me]
-                                .handle_bytes(now, theirs, &bytes)
+                        if let Some(other) = links[1 - index] {
+                            nodes[1 - index]
+                                .handle_bytes(now, other, &bytes)
                                 .expect("drained");
                         }
-                        nodes[me].handle_written(now, link, bytes.len());
+                        nodes[index].handle_written(now, link, bytes.len());
                     }
-                    Action::Persist { id, record } => {
-                        if me == 0 {
-                            disk.insert(record.key.clone(), record);
+                    Action::Persist { id, item } => {
+                        if index == 0 {
+                            disk.insert(item.key.clone(), item);
                         }
-                        nodes[me].persisted(now, id);
+                        nodes[index].handle_persisted(now, id);
                     }
-                    Action::Notify(Event::LinkUp { .. }) => drop(nodes[me].publish(now, SECRET)),
-                    Action::CloseLink { link } if links[me] == Some(link) => links[me] = None,
+                    Action::Notify(Event::LinkUp { .. }) => drop(nodes[index].publish(now, SECRET)),
+                    Action::CloseLink { link } if links[index] == Some(link) => links[index] = None,
                     Action::Notify(Event::Command(event)) => {
-                        if let CommandEvent::Run(run) = *event {
-                            let result = Outcome::Done(run.arguments);
-                            nodes[me].finish(now, &run.id, result).expect("it runs");
+                        if let CommandEvent::Invocation(invocation) = *event {
+                            let result = HandlerResult::Done(invocation.arguments);
+                            nodes[index]
+                                .respond(now, &invocation.id, result)
+                                .expect("it runs");
                         }
                     }
                     Action::Notify(_) | Action::CloseLink { .. } => {}
@@ -128,7 +130,7 @@ impl Pair {
 }
 
 /// A link from its dial to its orderly end, and a post in each direction.
-fn run() -> Vec<TraceEvent> {
+fn link_lifecycle() -> Vec<TraceEvent> {
     let (config, identities) = config();
     let mut pair = Pair::new(&config, &identities);
     let ids = pair.nodes.each_ref().map(Node::id);
@@ -152,10 +154,10 @@ fn run() -> Vec<TraceEvent> {
 }
 
 /// A start from records, a slow disk, and a loud peer.
-fn pressed() -> Vec<TraceEvent> {
+fn backpressure() -> Vec<TraceEvent> {
     let (mut config, identities) = config();
-    config.limits.unpersisted_posts = 1;
-    config.limits.posts = Rate {
+    config.limits.max_unpersisted_posts = 1;
+    config.limits.link_message_rate = Rate {
         per_second: 10,
         burst: 30,
     };
@@ -170,10 +172,10 @@ fn pressed() -> Vec<TraceEvent> {
     pair.round(8);
     // What went before is in the other golden trace, all but the numbers.
     pair.events.take();
-    let records = core::mem::take(&mut pair.disk).into_values();
-    pair.events.watch(&mut config);
+    let items = core::mem::take(&mut pair.disk).into_values();
+    pair.events.attach(&mut config);
     pair.nodes[0] =
-        Node::restore(config, &identities[0], [5; 32], at(9), records).expect("its own records");
+        Node::restore(config, &identities[0], [5; 32], at(9), items).expect("its own records");
     pair.nodes[0]
         .dial(at(9), bob, "bob's address")
         .expect("a member");
@@ -198,7 +200,7 @@ fn pressed() -> Vec<TraceEvent> {
         }
     }
     let link = pair.links[0].expect("it is open");
-    pair.nodes[0].handle_ended(at(20_000), link);
+    pair.nodes[0].handle_disconnected(at(20_000), link);
     pair.round(20_000);
     assert!(pair.nodes[0].dial(at(20_000), ann, "myself").is_err());
     pair.events.take()
@@ -206,31 +208,34 @@ fn pressed() -> Vec<TraceEvent> {
 
 /// A founder alone asks itself something and seals the height; then it invites somebody, who becomes a member. Its bytes and writes are
 /// left out: the other traces have such events.
-fn council() -> Vec<TraceEvent> {
+fn membership() -> Vec<TraceEvent> {
     static EVENTS: LazyLock<Vec<TraceEvent>> = LazyLock::new(|| {
         let (all, mut events) = (Events::default(), Vec::new());
         let watched = all.clone();
-        let mut town =
-            Town::found_configured(rules(), 1, Box::new(move |_, config| watched.watch(config)));
-        town.everybody_says(Vote::Yes);
+        let mut network = Town::found_configured(
+            rules(),
+            1,
+            Box::new(move |_, config| watched.attach(config)),
+        );
+        network.everybody_says(Vote::Yes);
         let shown = [
             TraceKind::Started,
             TraceKind::Refused,
             TraceKind::LinkUp,
-            TraceKind::Closed,
+            TraceKind::LinkDown,
             TraceKind::Ledger,
         ];
-        let mut run = |town: &mut Town, seconds, stop: fn(&mut Town) -> bool| {
+        let mut run = |network: &mut Town, seconds, stop: fn(&mut Town) -> bool| {
             for _ in 0..seconds {
                 events.extend(
                     all.take()
                         .into_iter()
                         .filter(|event| shown.contains(&event.kind)),
                 );
-                if stop(town) {
+                if stop(network) {
                     return;
                 }
-                town.run(1);
+                network.run(1);
             }
             panic!("it never came to it");
         };
@@ -238,35 +243,42 @@ fn council() -> Vec<TraceEvent> {
             least: 2,
             ..rules()
         };
-        town.do_at(0, |node, now| {
-            node.propose(now, Ask::Amend(amended), SECRET)
-        })
-        .expect("a member asks");
-        let lasts = std::time::Duration::from_secs(60);
+        network
+            .do_at(0, |node, now| {
+                node.propose(now, Ask::Amend(amended), SECRET)
+            })
+            .expect("a member asks");
+        let lifetime = std::time::Duration::from_secs(60);
         assert!(
-            town.do_at(0, |node, now| node.invite(now, "no address", None, lasts))
+            network
+                .do_at(0, |node, now| node.invite(
+                    now,
+                    "no address",
+                    None,
+                    lifetime
+                ))
                 .is_err()
         );
-        run(&mut town, 400, |town| town.height(0) == 1);
-        let line = town.invite(0);
-        town.invited(&line);
-        run(&mut town, 400, |town| {
-            (0..2).all(|at| town.is_member(at, 1))
+        run(&mut network, 400, |network| network.height(0) == 1);
+        let line = network.invite(0);
+        network.invited(&line);
+        run(&mut network, 400, |network| {
+            (0..2).all(|at| network.is_member(at, 1))
         });
-        town.run(2);
-        run(&mut town, 1, |_| true);
+        network.run(2);
+        run(&mut network, 1, |_| true);
         events
     });
     EVENTS.clone()
 }
 
 /// Two bots that share data find out that they have the same, and one puts something.
-fn sharing() -> Vec<TraceEvent> {
+fn data_sync() -> Vec<TraceEvent> {
     let (config, identities) = config();
     let namespaces = Namespaces::default()
-        .declare("notes", Rule::Own, Quota::default())
+        .declare("notes", MergePolicy::PerAuthor, Quota::default())
         .expect("a good name");
-    let config = config.sharing(namespaces);
+    let config = config.with_namespaces(namespaces);
     let mut pair = Pair::new(&config, &identities);
     let (at, bob) = (Instant::from_millis, pair.nodes[1].id());
     pair.nodes[0]
@@ -293,15 +305,15 @@ fn sharing() -> Vec<TraceEvent> {
 }
 
 /// Two bots hear of each other, and one runs a command on the other.
-fn calling() -> Vec<TraceEvent> {
+fn command_call() -> Vec<TraceEvent> {
     let (config, identities) = config();
     let mut pair = Pair::new(&config, &identities);
     let (at, bob) = (Instant::from_millis, pair.nodes[1].id());
     let name = || CommandName::new("secret").expect("a good name");
     pair.nodes[1]
-        .offer(at(1), name(), "nobody's business")
+        .register_command(at(1), name(), "nobody's business")
         .expect("there is room");
-    pair.nodes[1].allow(at(1), Who::Everybody, Which::All);
+    pair.nodes[1].grant(at(1), Principal::AnyMember, CommandScope::All);
     pair.nodes[0]
         .dial(at(1), bob, "bob's address")
         .expect("a member");
@@ -312,7 +324,10 @@ fn calling() -> Vec<TraceEvent> {
             .for_each(|node| node.handle_timeout(now));
         if step == 200 {
             pair.nodes[0]
-                .call(now, Request::new(Target::One(bob), name(), &[0xf6][..]))
+                .call(
+                    now,
+                    CallRequest::new(CallTarget::One(bob), name(), &[0xf6][..]),
+                )
                 .expect("a good call");
         }
         pair.round(10 * step);
@@ -339,8 +354,8 @@ fn golden(name: &str, got: &str) -> String {
     }
     let golden =
         std::fs::read_to_string(&path).expect("the golden file; INTERBOT_WRITE_GOLDEN=1 writes it");
-    for (at, (ours, theirs)) in got.lines().zip(golden.lines()).enumerate() {
-        assert_eq!(ours, theirs, "line {} of {name}", at + 1);
+    for (at, (ours, other)) in got.lines().zip(golden.lines()).enumerate() {
+        assert_eq!(ours, other, "line {} of {name}", at + 1);
     }
     assert_eq!(got.lines().count(), golden.lines().count(), "{name}");
     golden
@@ -362,12 +377,12 @@ fn kinds() -> impl Iterator<Item = &'static str> {
 }
 
 #[test]
-fn fixed_runs_have_exactly_the_golden_traces_and_these_have_every_kind() {
-    let all = golden("trace.jsonl", &lines(&run()))
-        + &golden("pressed.jsonl", &lines(&pressed()))
-        + &golden("council.jsonl", &lines(&council()))
-        + &golden("sharing.jsonl", &lines(&sharing()))
-        + &golden("calling.jsonl", &lines(&calling()));
+fn golden_traces_match_and_cover_every_kind() {
+    let all = golden("trace.jsonl", &lines(&link_lifecycle()))
+        + &golden("pressed.jsonl", &lines(&backpressure()))
+        + &golden("council.jsonl", &lines(&membership()))
+        + &golden("sharing.jsonl", &lines(&data_sync()))
+        + &golden("calling.jsonl", &lines(&command_call()));
     for kind in kinds() {
         assert!(
             all.contains(&format!("\"kind\":\"{kind}\"")),
@@ -377,12 +392,12 @@ fn fixed_runs_have_exactly_the_golden_traces_and_these_have_every_kind() {
 }
 
 #[test]
-fn every_line_is_json_with_the_schema_and_none_has_a_body_or_an_address() {
-    let text = lines(&run())
-        + &lines(&pressed())
-        + &lines(&council())
-        + &lines(&sharing())
-        + &lines(&calling());
+fn trace_lines_match_schema_and_omit_bodies_and_addresses() {
+    let text = lines(&link_lifecycle())
+        + &lines(&backpressure())
+        + &lines(&membership())
+        + &lines(&data_sync())
+        + &lines(&command_call());
     let secret = std::str::from_utf8(SECRET).expect("a text");
     assert!(
         !text.contains(secret) && !text.contains("bob's address") && !text.contains("bot0.example")
@@ -404,8 +419,8 @@ fn every_line_is_json_with_the_schema_and_none_has_a_body_or_an_address() {
 }
 
 #[test]
-fn the_wall_clock_follows_the_hosts() {
-    for event in run() {
+fn trace_wall_clock_advances_with_monotonic_clock() {
+    for event in link_lifecycle() {
         assert_eq!(
             event.t_wall,
             UnixMillis(1_700_000_000_000 + event.t_mono.as_nanos() / 1_000_000)
@@ -423,11 +438,11 @@ mod bridge {
     type Line = BTreeMap<&'static str, String>;
 
     #[derive(Clone, Default)]
-    struct Keep(Arc<Mutex<Vec<(tracing::Level, Line)>>>);
+    struct Collector(Arc<Mutex<Vec<(tracing::Level, Line)>>>);
 
-    struct Into(Line);
+    struct FieldVisitor(Line);
 
-    impl Visit for Into {
+    impl Visit for FieldVisitor {
         fn record_debug(&mut self, field: &Field, value: &dyn std::fmt::Debug) {
             self.0.insert(field.name(), format!("{value:?}"));
         }
@@ -437,13 +452,13 @@ mod bridge {
         }
     }
 
-    impl tracing::Subscriber for Keep {
+    impl tracing::Subscriber for Collector {
         fn enabled(&self, metadata: &tracing::Metadata<'_>) -> bool {
             metadata.target() == "interbot"
         }
 
         fn event(&self, event: &tracing::Event<'_>) {
-            let mut line = Into(Line::new());
+            let mut line = FieldVisitor(Line::new());
             event.record(&mut line);
             self.0
                 .lock()
@@ -462,17 +477,22 @@ mod bridge {
     }
 
     #[test]
-    fn a_subscriber_gets_every_event_with_all_its_fields() {
-        let (keep, events) = (Keep::default(), [run(), pressed(), council()].concat());
-        tracing::subscriber::with_default(keep.clone(), || events.iter().for_each(trace::emit));
-        let got = keep.0.lock().expect("no panic");
+    fn tracing_subscriber_receives_every_event_and_field() {
+        let (collector, events) = (
+            Collector::default(),
+            [link_lifecycle(), backpressure(), membership()].concat(),
+        );
+        tracing::subscriber::with_default(collector.clone(), || {
+            events.iter().for_each(trace::emit)
+        });
+        let got = collector.0.lock().expect("no panic");
         assert_eq!(got.len(), events.len());
         for (event, (level, line)) in events.iter().zip(&*got) {
             assert_eq!(line["kind"], event.kind.to_string());
             assert_eq!(line["node"], event.node.to_string());
             assert_eq!(
                 line.get("span").cloned(),
-                event.span.map(|span| span.0.to_string())
+                event.link.map(|span| span.0.to_string())
             );
             assert_eq!(
                 line.get("peer").cloned(),

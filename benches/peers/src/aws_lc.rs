@@ -3,14 +3,16 @@
 use aws_lc_rs::aead::{AES_256_GCM, Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use aws_lc_rs::agreement::{PrivateKey, UnparsedPublicKey, X25519, agree};
 use aws_lc_rs::signature::{ED25519, Ed25519KeyPair, UnparsedPublicKey as VerifyKey};
-use interbot::crypto::{Aead, Crypto, Ephemeral, Signer, Suite, TAG_LEN, are_sound};
+use interbot::crypto::{
+    Aead, CipherSuite, CryptoProvider, Ephemeral, Signer, TAG_LEN, passes_strict_checks,
+};
 use zeroize::Zeroizing;
 
 /// The provider on aws-lc-rs.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct AwsLc;
 
-impl Crypto for AwsLc {
+impl CryptoProvider for AwsLc {
     fn ephemeral(&self, secret: Zeroizing<[u8; 32]>) -> Box<dyn Ephemeral> {
         let secret = PrivateKey::from_private_key(&X25519, &secret[..])
             .expect("any 32 bytes are an X25519 key");
@@ -31,16 +33,16 @@ impl Crypto for AwsLc {
     }
 
     fn verify(&self, key: &[u8; 32], message: &[u8], signature: &[u8; 64]) -> bool {
-        are_sound(key, signature)
+        passes_strict_checks(key, signature)
             && VerifyKey::new(&ED25519, key)
                 .verify(message, signature)
                 .is_ok()
     }
 
-    fn aead(&self, suite: Suite, key: &[u8; 32]) -> Box<dyn Aead> {
+    fn aead(&self, suite: CipherSuite, key: &[u8; 32]) -> Box<dyn Aead> {
         let algorithm = match suite {
-            Suite::Aes256Gcm => &AES_256_GCM,
-            Suite::ChaCha20Poly1305 => &CHACHA20_POLY1305,
+            CipherSuite::Aes256Gcm => &AES_256_GCM,
+            CipherSuite::ChaCha20Poly1305 => &CHACHA20_POLY1305,
         };
         let key = UnboundKey::new(algorithm, key).expect("both ciphers take keys of 32 bytes");
         Box::new(AeadKey(LessSafeKey::new(key)))

@@ -2,7 +2,7 @@
 
 use aes_gcm::Aes256Gcm;
 use chacha20poly1305::ChaCha20Poly1305;
-use interbot::crypto::Pure;
+use interbot::crypto::RustCrypto;
 use rustls::crypto::{aws_lc_rs, ring};
 use std::sync::Arc;
 
@@ -25,8 +25,8 @@ pub(crate) fn compare() -> Report {
 fn handshakes(report: &mut Report) {
     let mut operations = PublicKeyOperations::new();
     let (mut pure, mut chacha) = (
-        Pair::new(Arc::new(Pure), true),
-        Pair::new(Arc::new(Pure), false),
+        Pair::new(Arc::new(RustCrypto), true),
+        Pair::new(Arc::new(RustCrypto), false),
     );
     let mut aws_lc = Pair::new(Arc::new(AwsLc), true);
     let snow = Noise::new();
@@ -95,7 +95,7 @@ fn handshakes(report: &mut Report) {
 
 fn records(report: &mut Report) {
     const LEN: usize = 1024;
-    let pure = || Arc::new(Pure);
+    let pure = || Arc::new(RustCrypto);
     // A record's plaintext is its message and the byte that says what it is.
     let (mut aes, mut chacha) = (
         Wire::new(pure(), true, LEN - 1),

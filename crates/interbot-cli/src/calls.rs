@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use interbot::protocol::commands::{
-    Answer, CallError, CallId, Outcome, Run, RunId, Target, Which, Who, Words,
+    CallError, CallId, CallStatus, CallTarget, CommandScope, HandlerResult, Invocation,
+    InvocationId, Principal, ShortText,
 };
-use interbot::{BotId, CommandEvent, CommandName, Instant, Node, Request};
+use interbot::{BotId, CallRequest, CommandEvent, CommandName, Instant, Node};
 use serde_json::{Value, json};
 
 use crate::run::{Fields, TerminalApp, name, say};
@@ -27,7 +28,7 @@ pub(crate) struct Calls {
     /// What is answered by itself.
     texts: BTreeMap<String, String>,
     /// What waits for the owner.
-    waiting: Vec<RunId>,
+    waiting: Vec<InvocationId>,
 }
 
 /// Carries out a command about commands; nothing when it is none. The error says what to do instead.
@@ -43,14 +44,14 @@ pub(crate) fn command(
         "offer" if !first.is_empty() => offer(app, node, now, first, more),
         "offer" => Err("write `offer NAME`, or `offer NAME TEXT`".to_string()),
         "unoffer" if !first.is_empty() && more.is_empty() => {
-            let card = node.heads().card(&node.id()).unwrap_or_default();
-            if !card.offers.iter().any(|offer| offer.name == first) {
+            let card = node.heads().info(&node.id()).unwrap_or_default();
+            if !card.commands.iter().any(|offer| offer.name == first) {
                 return Some(Err(format!(
                     "this bot does not offer `{first}`: see `offers`"
                 )));
             }
             app.calls.texts.remove(first);
-            node.withdraw_offer(now, first);
+            node.unregister_command(now, first);
             say("offered_no_longer", &[("command", json!(first))]);
             Ok(())
         }
@@ -59,8 +60,14 @@ pub(crate) fn command(
         "answer" | "refuse" if first.is_empty() => Err(format!(
             "write `{verb} CALL TEXT`, with the `call` that `called` named"
         )),
-        "answer" => finish(app, node, now, first, Outcome::Done(text(more))),
-        "refuse" => finish(app, node, now, first, Outcome::Refused(Words::new(more))),
+        "answer" => finish(app, node, now, first, HandlerResult::Done(text(more))),
+        "refuse" => finish(
+            app,
+            node,
+            now,
+            first,
+            HandlerResult::Refused(ShortText::new(more)),
+        ),
         "call" => call(node, now, first, more),
         _ => return None,
     })
@@ -88,9 +95,9 @@ fn offer(
     } else {
         "answers by itself"
     };
-    node.offer(now, offered.clone(), help)
+    node.register_command(now, offered.clone(), help)
         .map_err(|error| error.to_string())?;
-    node.allow(now, Who::Everybody, Which::One(offered));
+    node.grant(now, Principal::AnyMember, CommandScope::Named(offered));
     app.calls.texts.remove(typed);
     if !text.is_empty() {
         app.calls.texts.insert(typed.to_string(), text.to_string());
@@ -103,7 +110,11 @@ fn offers(node: &Node) -> Result<(), String> {
     let heads = node.heads();
     let mut count = 0;
     for member in heads.members() {
-        for offer in heads.card(member).into_iter().flat_map(|card| card.offers) {
+        for offer in heads
+            .info(member)
+            .into_iter()
+            .flat_map(|card| card.commands)
+        {
             say(
                 "offer",
                 &[
@@ -128,16 +139,16 @@ fn call(node: &mut Node, now: Instant, whom: &str, rest: &str) -> Result<(), Str
         );
     }
     let target = match whom {
-        "all" => Target::All,
-        "any" => Target::Any,
-        id => Target::One(find(node, id)?),
+        "all" => CallTarget::All,
+        "any" => CallTarget::Any,
+        id => CallTarget::One(find(node, id)?),
     };
     let call = node.call(
         now,
-        Request::new(target, command_name(typed)?, text(argument)),
+        CallRequest::new(target, command_name(typed)?, text(argument)),
     );
     let call = call.map_err(|error| match error {
-        CallError::Nobody if whom == "any" => {
+        CallError::NoTarget if whom == "any" => {
             format!("nobody else offers `{typed}`: `offers` shows what there is")
         }
         error => error.to_string(),
@@ -169,7 +180,7 @@ fn finish(
     node: &mut Node,
     now: Instant,
     typed: &str,
-    outcome: Outcome,
+    outcome: HandlerResult,
 ) -> Result<(), String> {
     let found = app
         .calls
@@ -179,7 +190,7 @@ fn finish(
     let Some(at) = found else {
         return Err(format!("no call named `{typed}` waits for an answer"));
     };
-    node.finish(now, &app.calls.waiting[at], outcome)
+    node.respond(now, &app.calls.waiting[at], outcome)
         .map_err(|error| error.to_string())?;
     app.calls.waiting.remove(at);
     Ok(())
@@ -188,13 +199,20 @@ fn finish(
 /// Tells what happened to calls, and answers what can be answered at once.
 pub(crate) fn tell(app: &mut TerminalApp, node: &mut Node, now: Instant, event: &CommandEvent) {
     match event {
-        CommandEvent::Run(run) => on_run(app, node, now, run),
-        CommandEvent::Answer { call, from, answer } => {
+        CommandEvent::Invocation(run) => on_run(app, node, now, run),
+        CommandEvent::Status {
+            call,
+            from,
+            status: answer,
+        } => {
             let mut fields: Fields = [("call", short(call)), ("from", name(*from))].into();
             fields.extend(about(answer));
             say("answer", &fields);
         }
-        CommandEvent::Ended { call, missing } => {
+        CommandEvent::Ended {
+            call,
+            unfinished: missing,
+        } => {
             let missing: Vec<Value> = missing.iter().map(|(who, _)| name(*who)).collect();
             say(
                 "call_over",
@@ -206,7 +224,7 @@ pub(crate) fn tell(app: &mut TerminalApp, node: &mut Node, now: Instant, event: 
     }
 }
 
-fn on_run(app: &mut TerminalApp, node: &mut Node, now: Instant, run: &Run) {
+fn on_run(app: &mut TerminalApp, node: &mut Node, now: Instant, run: &Invocation) {
     let called = run.name.as_str();
     let mut fields: Fields = [
         ("call", short(&run.id.call)),
@@ -217,7 +235,7 @@ fn on_run(app: &mut TerminalApp, node: &mut Node, now: Instant, run: &Run) {
     fields.push(("text", value(&run.arguments)));
     if let Some(answer) = app.calls.texts.get(called) {
         // It was begun just now.
-        let _ = node.finish(now, &run.id, Outcome::Done(text(answer)));
+        let _ = node.respond(now, &run.id, HandlerResult::Done(text(answer)));
     } else {
         app.calls.waiting.push(run.id);
         fields.push((
@@ -231,21 +249,23 @@ fn on_run(app: &mut TerminalApp, node: &mut Node, now: Instant, run: &Run) {
     say("called", &fields);
 }
 
-fn about(answer: &Answer) -> Fields {
+fn about(answer: &CallStatus) -> Fields {
     let says = match answer {
-        Answer::Accepted => "runs it",
-        Answer::Busy => "is busy, and asked again",
-        Answer::ClocksApart => "has a clock that is more than a day off",
-        Answer::Done(result) => return [("says", json!("done")), ("text", value(result))].into(),
-        Answer::Failed(why) => {
+        CallStatus::Accepted => "runs it",
+        CallStatus::Busy => "is busy, and asked again",
+        CallStatus::ClockSkew => "has a clock that is more than a day off",
+        CallStatus::Done(result) => {
+            return [("says", json!("done")), ("text", value(result))].into();
+        }
+        CallStatus::Failed(why) => {
             return [("says", json!("failed")), ("why", json!(why.as_str()))].into();
         }
-        Answer::Refused(why) => {
+        CallStatus::Refused(why) => {
             return [("says", json!("refused")), ("why", json!(why.as_str()))].into();
         }
-        Answer::Interrupted => "stopped while it ran: nobody knows how far it came",
-        Answer::NotOffered => "does not offer it",
-        Answer::NotAllowed => "does not let this bot run it",
+        CallStatus::Interrupted => "stopped while it ran: nobody knows how far it came",
+        CallStatus::UnknownCommand => "does not offer it",
+        CallStatus::NotAllowed => "does not let this bot run it",
         _ => "came too late to it",
     };
     [("says", json!(says))].into()

@@ -1,8 +1,8 @@
 //! What the bots share, and what an owner may type about it.
 
 use interbot::protocol::data::replica::SyncState;
-use interbot::protocol::data::store::{By, Reading, StoreEvent};
-use interbot::protocol::data::{EntryHeader, Rule, Value as Said, ValueHash};
+use interbot::protocol::data::store::{ResolvedValue, StoreEvent, ValueSource};
+use interbot::protocol::data::{MergePolicy, SignedEntry, Value as Said, ValueHash};
 use interbot::{BotId, DataEvent, Instant, Node};
 pub(crate) use interbot_host::usual_namespaces as namespaces;
 use interbot_host::wall_clock;
@@ -23,7 +23,7 @@ pub(crate) const HELP: [&str; 7] = [
 ];
 
 /// Whose word holds in a namespace.
-pub(crate) fn rule(namespace: &str) -> Result<Rule, String> {
+pub(crate) fn rule(namespace: &str) -> Result<MergePolicy, String> {
     let all = namespaces();
     let found = all
         .iter()
@@ -55,7 +55,7 @@ impl<'a> KeyPlace<'a> {
     fn read(node: &Node, text: &'a str) -> Result<Self, String> {
         let wrong = || format!("`{text}` is no place: write own/KEY, all/KEY or bans/KEY");
         let (namespace, key) = text.split_once('/').ok_or_else(wrong)?;
-        if rule(namespace).map_err(|_| wrong())? != Rule::Own {
+        if rule(namespace).map_err(|_| wrong())? != MergePolicy::PerAuthor {
             return Ok(Self {
                 namespace,
                 key,
@@ -180,10 +180,10 @@ fn get(app: &mut TerminalApp, node: &mut Node, now: Instant, place: &str) -> Res
             "there is nothing at {place}; `why {place}` says more"
         ));
     };
-    if let Said::Outside { hash, .. } = reading.value {
+    if let Said::Blob { hash, .. } = reading.value {
         // It is on the disk, or at a neighbour.
         app.asked_for.push((hash, place.to_string()));
-        node.load(now, hash);
+        node.load_blob(now, hash);
         return Ok(());
     }
     say(
@@ -224,17 +224,17 @@ fn list(node: &Node, only: &str) -> Result<(), String> {
 fn why(node: &Node, place: &str) -> Result<(), String> {
     let at = KeyPlace::read(node, place)?;
     let data = node.data().ok_or("this bot shares no data")?;
-    let Some(why) = data.why(wall_clock(), at.namespace, at.owner.as_ref(), at.key) else {
+    let Some(why) = data.provenance(wall_clock(), at.namespace, at.owner.as_ref(), at.key) else {
         return Err(format!("nobody said anything about {place}"));
     };
-    let rule = match why.rule {
-        Rule::Own => "each bot writes its own".to_string(),
-        Rule::Shared => "the newest word holds".to_string(),
-        Rule::Threshold(least) => format!("a value holds once {least} members say it"),
+    let rule = match why.merge_policy {
+        MergePolicy::PerAuthor => "each bot writes its own".to_string(),
+        MergePolicy::LastWriterWins => "the newest word holds".to_string(),
+        MergePolicy::Threshold(least) => format!("a value holds once {least} members say it"),
     };
-    let is_deleted = why.holds.is_none() && why.rule == Rule::Shared;
+    let is_deleted = why.effective.is_none() && why.merge_policy == MergePolicy::LastWriterWins;
     let holds = why
-        .holds
+        .effective
         .as_ref()
         .map_or(Value::Null, |reading| text(&reading.value));
     say(
@@ -245,7 +245,7 @@ fn why(node: &Node, place: &str) -> Result<(), String> {
             ("holds", holds),
         ],
     );
-    for header in &why.said {
+    for header in &why.entries {
         let mut fields = word(header);
         if is_deleted {
             // What was taken away is not to be read here either.
@@ -257,7 +257,7 @@ fn why(node: &Node, place: &str) -> Result<(), String> {
         fields.push(("signed", json!(words::hex(header.bytes()))));
         say("said", &fields);
     }
-    for header in &why.waiting {
+    for header in &why.deferred {
         say("waits", &word(header));
     }
     Ok(())
@@ -269,9 +269,9 @@ pub(crate) fn status(node: &mut Node) -> Result<Fields, String> {
     let mut fields: Fields = state(&status.state);
     fields.push(("entries", json!(status.entries)));
     fields.push(("root", json!(words::hex(&status.root.0[..8]))));
-    fields.push(("missing_values", json!(status.missing_values)));
+    fields.push(("missing_values", json!(status.missing_blobs)));
     // They had nothing to show that this bot could take: a wrong clock, other members or namespaces, or a lie.
-    fields.push(("others_differ", json!(status.dissent)));
+    fields.push(("others_differ", json!(status.mismatches)));
     Ok(fields)
 }
 
@@ -289,14 +289,14 @@ pub(crate) fn tell(app: &mut TerminalApp, event: &DataEvent) {
         }
         DataEvent::Merged(report) => {
             let fields = [
-                ("taken", json!(report.taken)),
-                ("overridden", json!(report.overridden)),
-                ("parked", json!(report.parked)),
-                ("refused", json!(report.refused)),
+                ("taken", json!(report.added)),
+                ("overridden", json!(report.replaced)),
+                ("parked", json!(report.deferred)),
+                ("refused", json!(report.rejected)),
             ];
             say("data_merged", &fields);
         }
-        DataEvent::Value { hash, value } => {
+        DataEvent::Blob { hash, value } => {
             for (_, place) in app.asked_for.extract_if(.., |(wanted, _)| wanted == hash) {
                 let value = value.as_ref().map_or(Value::Null, |value| bytes(value));
                 say("value", &[("place", json!(place)), ("value", value)]);
@@ -325,7 +325,7 @@ fn place(namespace: &str, key: &str, owner: Option<&BotId>) -> String {
 }
 
 /// What somebody signed.
-fn word(header: &EntryHeader) -> Fields {
+fn word(header: &SignedEntry) -> Fields {
     let author = header.author();
     let owner = (header.namespace() == "own").then_some(&author);
     let mut fields: Fields = [(
@@ -339,9 +339,9 @@ fn word(header: &EntryHeader) -> Fields {
     fields
 }
 
-fn about(reading: &Reading) -> Fields {
-    let by = match reading.by {
-        By::Member(who, version) => {
+fn about(reading: &ResolvedValue) -> Fields {
+    let by = match reading.source {
+        ValueSource::Member(who, version) => {
             return [
                 ("value", text(&reading.value)),
                 ("by", name(who)),
@@ -349,8 +349,8 @@ fn about(reading: &Reading) -> Fields {
             ]
             .into();
         }
-        By::Members(count) => json!(format!("{count} members")),
-        By::Owner => json!("this bot's owner"),
+        ValueSource::Members(count) => json!(format!("{count} members")),
+        ValueSource::LocalOverride => json!("this bot's owner"),
         _ => Value::Null,
     };
     [("value", text(&reading.value)), ("by", by)].into()
@@ -358,8 +358,8 @@ fn about(reading: &Reading) -> Fields {
 
 fn text(value: &Said) -> Value {
     match value {
-        Said::Inside(value) => bytes(value),
-        Said::Outside { length, .. } => json!(format!("{length} bytes: `get` shows them")),
+        Said::Inline(value) => bytes(value),
+        Said::Blob { length, .. } => json!(format!("{length} bytes: `get` shows them")),
     }
 }
 
@@ -372,11 +372,11 @@ fn note(event: &StoreEvent) -> Fields {
     let (header, says) = match event {
         StoreEvent::Released(header) => (header, "its time has come: it holds now".to_string()),
         StoreEvent::Expired(header) => (header, "its time is over".to_string()),
-        StoreEvent::Parked(header) => (
+        StoreEvent::Deferred(header) => (
             header,
             "it is of a time to come, and waits: some clock is wrong".to_string(),
         ),
-        StoreEvent::Lapsed { author, entries } => {
+        StoreEvent::Purged { author, entries } => {
             let says = format!(
                 "what {} wrote after it had left does not count: {entries} entries",
                 author.short()
@@ -392,19 +392,21 @@ fn note(event: &StoreEvent) -> Fields {
 
 fn state(state: &SyncState) -> Fields {
     let says = match state {
-        SyncState::Alone => "nobody is linked".to_string(),
-        SyncState::Polling => "asks everybody where their data stand".to_string(),
+        SyncState::NoPeers => "nobody is linked".to_string(),
+        SyncState::Querying => "asks everybody where their data stand".to_string(),
         SyncState::Fetching { from } => {
             format!("compares with {}, and takes what it lacks", from.short())
         }
         SyncState::Confirming => "asks everybody whether they have the same".to_string(),
-        SyncState::Synchronised { witnesses: 0 } => {
+        SyncState::Synchronised { confirmations: 0 } => {
             "has everything: there is nobody else".to_string()
         }
-        SyncState::Synchronised { witnesses: 1 } => {
+        SyncState::Synchronised { confirmations: 1 } => {
             "has everything: 1 other has the same".to_string()
         }
-        SyncState::Synchronised { witnesses } => {
+        SyncState::Synchronised {
+            confirmations: witnesses,
+        } => {
             format!("has everything: {witnesses} others have the same")
         }
         _ => String::new(),

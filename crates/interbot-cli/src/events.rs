@@ -275,7 +275,7 @@ pub(crate) fn explanation(why: &Explanation) -> Vec<String> {
 pub(crate) fn joining(node: &Node, state: &JoinState) -> Fields {
     let mut fields: Fields = [("state", json!(state.name()))].into();
     let says = match state {
-        JoinState::WaitsForSponsor if node.is_uninvited() => {
+        JoinState::WaitsForSponsor if node.is_invitation_rejected() => {
             "the invitation is used, over or not the inviter's: now its owner has to decide; or ask for a new line, and start \
              again with it"
         }

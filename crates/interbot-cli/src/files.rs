@@ -5,7 +5,7 @@ use std::io::{ErrorKind, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use interbot::crypto::Pure;
+use interbot::crypto::RustCrypto;
 use interbot::protocol::join::InvitationError;
 use interbot::protocol::ledger::{Certificate, Explanation, Height, Ledger, Proof};
 use interbot::{BotId, Genesis, Identity, Invitation};
@@ -226,7 +226,7 @@ fn read_decision(text: &str) -> Result<(String, Explanation), String> {
             .map(Bytes::from)
             .ok_or_else(cut)
     };
-    let genesis = Genesis::from_bytes(&bytes(&parts["genesis"])?, &Pure)
+    let genesis = Genesis::from_bytes(&bytes(&parts["genesis"])?, &RustCrypto)
         .map_err(|error| error.to_string())?;
     let certificates = parts["certificates"].as_array().ok_or_else(cut)?.iter();
     let certificates: Vec<Certificate> = certificates
@@ -242,7 +242,7 @@ fn read_decision(text: &str) -> Result<(String, Explanation), String> {
     }
     let proof = Proof::from_bytes(&bytes(&parts["proof"])?).map_err(|_| cut())?;
     let explanation = proof
-        .verify_from_genesis(&genesis, &certificates, &Pure)
+        .verify_from_genesis(&genesis, &certificates, &RustCrypto)
         .map_err(|error| error.to_string())?;
     Ok((words::community(&community), explanation))
 }

@@ -8,8 +8,10 @@ use std::time::{Duration, Instant};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
-use interbot::Rule;
-use interbot::protocol::data::{MAX_INSIDE, MAX_KEY, MAX_VALUE, Value as Said, is_key};
+use interbot::MergePolicy;
+use interbot::protocol::data::{
+    MAX_INLINE_LEN, MAX_KEY_LEN, MAX_VALUE_LEN, Value as Said, is_valid_key,
+};
 use interbot_host::{Community, CommunityError, USUAL_QUOTA, wall_clock};
 use serde_json::Value;
 
@@ -63,7 +65,7 @@ pub(crate) async fn run(args: ImportArgs) -> Result<(), CliError> {
     let village = builder.start().await?;
     let (began, has_long) = (
         Instant::now(),
-        entries.values().any(|value| value.len() > MAX_INSIDE),
+        entries.values().any(|value| value.len() > MAX_INLINE_LEN),
     );
     let written = write(&village, &args.namespace, rule, entries).await;
     let is_shared = matches!(
@@ -98,7 +100,7 @@ async fn is_fetched_by(village: &Community, end: Instant) -> bool {
         match village
             .with(|node, _| {
                 (
-                    node.unsent_values(),
+                    node.pending_blobs(),
                     node.links().any(|it| it.open_since.is_some()),
                 )
             })
@@ -145,14 +147,14 @@ fn parse(text: &str) -> Result<Entries, String> {
             };
             let value = value
                 .ok_or_else(|| format!("the value of `{key}` is no text: put it in quotes"))?;
-            if !is_key(&key) {
+            if !is_valid_key(&key) {
                 return Err(format!(
-                    "{key:?} is no key: one has 1 to {MAX_KEY} bytes, and no control characters"
+                    "{key:?} is no key: one has 1 to {MAX_KEY_LEN} bytes, and no control characters"
                 ));
             }
-            if value.len() > MAX_VALUE {
+            if value.len() > MAX_VALUE_LEN {
                 return Err(format!(
-                    "the value of `{key}` has {} bytes, and may have {MAX_VALUE}: split it",
+                    "the value of `{key}` has {} bytes, and may have {MAX_VALUE_LEN}: split it",
                     value.len()
                 ));
             }
@@ -166,14 +168,14 @@ fn parse(text: &str) -> Result<Entries, String> {
 async fn write(
     village: &Community,
     namespace: &str,
-    rule: Rule,
+    rule: MergePolicy,
     entries: Entries,
 ) -> Result<(usize, usize), String> {
     let (all, mut new, mut said) = (entries.len(), 0, Instant::now());
     let mut entries = entries.into_iter();
     let mut done = 0;
     // Elsewhere it is what this bot says that counts.
-    let owner = (rule != Rule::Shared).then(|| village.id());
+    let owner = (rule != MergePolicy::LastWriterWins).then(|| village.id());
     while done < all {
         let batch: Vec<_> = entries.by_ref().take(BATCH).collect();
         done += batch.len();
@@ -183,7 +185,7 @@ async fn write(
                 let found = node
                     .data()
                     .and_then(|data| data.get(wall_clock(), &name, owner.as_ref(), key));
-                found.is_some_and(|reading| Some(reading.value) == Said::of(value))
+                found.is_some_and(|reading| Some(reading.value) == Said::from_bytes(value))
             };
             batch
                 .into_iter()

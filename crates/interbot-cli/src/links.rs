@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use interbot::protocol::link::Fault;
-use interbot::{BotId, CloseReason, Code, Instant, LinkId};
+use interbot::protocol::link::PeerError;
+use interbot::{BotId, CloseCode, CloseReason, Instant, LinkId};
 use serde_json::json;
 
 use crate::run::say;
@@ -60,51 +60,51 @@ impl LinkLog {
     ) -> Option<&'static str> {
         let was_open = self.open.remove(&link);
         Some(match reason {
-            CloseReason::Ended if peer.is_some() && !was_open => {
+            CloseReason::Disconnected if peer.is_some() && !was_open => {
                 "whoever is there has no answer for this community: if that goes on, compare its name at both ends, and the address"
             }
             CloseReason::Unreachable if peer.is_some() => {
                 "if this goes on, ask its owner whether it runs, and where: another address is told with `dial ID@HOST:PORT`"
             }
-            CloseReason::Fault(Fault::BadTag) => {
+            CloseReason::PeerError(PeerError::BadTag) => {
                 "whoever came names another community: if it is one of yours, compare the community's name at both ends"
             }
-            CloseReason::Fault(Fault::WrongPeer) => {
+            CloseReason::PeerError(PeerError::WrongPeer) => {
                 "another bot answers there: correct the id or the address"
             }
-            CloseReason::Fault(Fault::OurOwnKey) => {
+            CloseReason::PeerError(PeerError::SelfConnection) => {
                 "this bot's own key answers there: correct the address, or give the other bot a key of its own"
             }
             CloseReason::Peer {
-                code: Code::AlreadyConnected,
+                code: CloseCode::AlreadyConnected,
                 ..
             } => {
                 "there is a link with this bot's key already. After a crash it gives way within 10 s; if not, a second bot runs with \
                  the same key: stop it, or make it a key of its own with `interbot keygen`"
             }
-            CloseReason::Here(Code::AlreadyConnected) => {
+            CloseReason::Local(CloseCode::AlreadyConnected) => {
                 "its first link is being looked at. If this goes on, two bots run with this key: its owner has to stop one"
             }
             CloseReason::Peer {
-                code: Code::UnknownMember,
+                code: CloseCode::UnknownMember,
                 ..
             } if votes => {
                 "the peer counts this bot as no member: it was removed while it was off, or is not let in yet; a member's `invite` brings it \
                  back"
             }
             CloseReason::Peer {
-                code: Code::UnknownMember,
+                code: CloseCode::UnknownMember,
                 ..
             } => "this bot's id is not in the peer's list of members: send it to the peer's owner",
-            CloseReason::Here(Code::UnknownMember) if !votes => {
+            CloseReason::Local(CloseCode::UnknownMember) if !votes => {
                 "its id is not in this bot's list of members: if it belongs there, add it and start again"
             }
             CloseReason::Peer {
-                code: Code::Version,
+                code: CloseCode::Version,
                 ..
             }
-            | CloseReason::ClearKo {
-                code: Code::Version,
+            | CloseReason::UnauthenticatedReject {
+                code: CloseCode::Version,
                 ..
             } => "the two speak different versions: update both",
             _ => return None,

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use interbot::protocol::data::Value as Said;
-use interbot::protocol::heads::{Freshness, Seen};
-use interbot::protocol::neighbours::{Neighbour, Neighbours, Role};
-use interbot::{BotId, Card, HeadEvent, Instant, Node};
+use interbot::protocol::heads::{Freshness, HeadEntry};
+use interbot::protocol::overlay::{Neighbour, Overlay, Role};
+use interbot::{BotId, BotInfo, HeadEvent, Instant, Node};
 use interbot_host::wall_clock;
 use serde_json::{Value, json};
 
@@ -20,11 +20,11 @@ pub(crate) const HELP: [&str; 3] = [
 ];
 
 /// What this bot tells everybody about itself.
-pub(crate) fn card(address: Option<String>) -> Card {
-    Card {
+pub(crate) fn card(address: Option<String>) -> BotInfo {
+    BotInfo {
         software: concat!("interbot ", env!("CARGO_PKG_VERSION")).to_string(),
         endpoints: address.into_iter().collect(),
-        ..Card::default()
+        ..BotInfo::default()
     }
 }
 
@@ -62,7 +62,7 @@ pub(crate) fn members(node: &Node) -> (Vec<(BotId, Fields)>, usize) {
     let mut all = Vec::new();
     let mut silent: BTreeSet<BotId> = heads.members().iter().copied().collect();
     for seen in heads.iter() {
-        let (member, state) = (seen.head.origin(), seen.head.state());
+        let (member, state) = (seen.head.author(), seen.head.state());
         silent.remove(&member);
         let mut fields: Fields = [("member", name(member)), ("is", json!(how(&seen)))].into();
         fields.push(("age_s", json!(seen.age.as_secs())));
@@ -85,7 +85,7 @@ pub(crate) fn members(node: &Node) -> (Vec<(BotId, Fields)>, usize) {
         fields.push(("height", json!(state.epoch.height)));
         fields.push(("has_all_data", json!(state.is_synchronised)));
         fields.push(("free_slots", json!(state.free_slots)));
-        if let Some(card) = heads.card(&member) {
+        if let Some(card) = heads.info(&member) {
             fields.push(("runs", json!(card.software)));
             fields.push(("at", json!(card.endpoints)));
         }
@@ -111,9 +111,9 @@ pub(crate) fn name_of(node: &Node, member: &BotId) -> Option<String> {
         .get(wall_clock(), "own", Some(member), "name")?
         .value
     {
-        Said::Inside(name) => Some(words::visible(&String::from_utf8_lossy(&name))),
+        Said::Inline(name) => Some(words::visible(&String::from_utf8_lossy(&name))),
         // No name has more than 32 bytes.
-        Said::Outside { .. } => None,
+        Said::Blob { .. } => None,
     }
 }
 
@@ -134,13 +134,13 @@ fn peers(node: &Node, now: Instant) -> Result<(), String> {
         ]
         .into();
         // A bot that dials only whom it is told to sees no difference between them.
-        let found = |all: &Neighbours| {
+        let found = |all: &Overlay| {
             all.iter()
                 .find(|neighbour| Some(neighbour.peer) == info.peer)
                 .map(place_of)
         };
         fields.extend(
-            node.neighbours()
+            node.overlay()
                 .map(|all| ("is", json!(found(all).unwrap_or("a visitor")))),
         );
         say("peer", &fields);
@@ -150,10 +150,10 @@ fn peers(node: &Node, now: Instant) -> Result<(), String> {
 }
 
 fn place_of(neighbour: Neighbour) -> &'static str {
-    match (neighbour.role, neighbour.serves_as) {
+    match (neighbour.role, neighbour.local_role) {
         (Role::Parent, _) => "the parent",
         (_, Role::Parent) => "a child",
-        (Role::Near, _) | (_, Role::Near) => "an equal",
+        (Role::Mesh, _) | (_, Role::Mesh) => "an equal",
         _ => "in reserve",
     }
 }
@@ -162,13 +162,13 @@ fn place_of(neighbour: Neighbour) -> &'static str {
 fn tree(node: &Node) -> Result<(), String> {
     let heads = node.heads();
     for info in node.links().filter(|info| info.open_since.is_some()) {
-        let is_behind = |seen: &Seen| seen.via.is_some() && seen.via == info.peer;
-        let mut behind: Vec<Seen> = heads.iter().filter(is_behind).collect();
-        behind.retain(|seen| Some(seen.head.origin()) != info.peer);
-        behind.sort_by_key(|seen| (seen.hops, seen.head.origin()));
+        let is_behind = |seen: &HeadEntry| seen.via.is_some() && seen.via == info.peer;
+        let mut behind: Vec<HeadEntry> = heads.iter().filter(is_behind).collect();
+        behind.retain(|seen| Some(seen.head.author()) != info.peer);
+        behind.sort_by_key(|seen| (seen.hops, seen.head.author()));
         let behind: Vec<Value> = behind
             .iter()
-            .map(|seen| json!([seen.head.origin().to_string(), u16::from(seen.hops) + 1]))
+            .map(|seen| json!([seen.head.author().to_string(), u16::from(seen.hops) + 1]))
             .collect();
         say(
             "branch",
@@ -181,7 +181,7 @@ fn tree(node: &Node) -> Result<(), String> {
     Ok(())
 }
 
-fn how(seen: &Seen) -> &'static str {
+fn how(seen: &HeadEntry) -> &'static str {
     match seen.freshness() {
         Freshness::Fresh => "there",
         Freshness::Stale => "not heard for ten minutes",
@@ -192,7 +192,7 @@ fn how(seen: &Seen) -> &'static str {
 /// Tells what was heard of a member.
 pub(crate) fn tell(node: &Node, event: &HeadEvent) {
     let says = match event {
-        HeadEvent::SecondLife { .. } => {
+        HeadEvent::DuplicateIdentity { .. } => {
             "another bot was started with this bot's key, here or on another machine, and the members hear only that one: stop it, and \
              give it a key of its own with `interbot keygen`. Ten minutes later they hear this one again"
                 .to_string()
@@ -205,16 +205,16 @@ pub(crate) fn tell(node: &Node, event: &HeadEvent) {
         HeadEvent::Appeared { age, hops, .. } => {
             format!("it is there, heard {} s ago over {hops} others: `who` shows everybody", age.as_secs())
         }
-        HeadEvent::Card { member } => {
-            let card = node.heads().card(member).unwrap_or_default();
-            let offers: Vec<&str> = card.offers.iter().map(|offer| offer.name.as_str()).collect();
+        HeadEvent::InfoAvailable { member } => {
+            let card = node.heads().info(member).unwrap_or_default();
+            let offers: Vec<&str> = card.commands.iter().map(|offer| offer.name.as_str()).collect();
             if offers.is_empty() {
                 // Whoever wants to know the rest types `who`.
                 return;
             }
             format!("it offers {}: `call` runs it", offers.join(", "))
         }
-        HeadEvent::OtherMembers { epoch, .. } => {
+        HeadEvent::MembershipMismatch { epoch, .. } => {
             format!(
                 "it takes others for the members than this bot does, at height {}: compare the two lists",
                 epoch.height
@@ -225,12 +225,12 @@ pub(crate) fn tell(node: &Node, event: &HeadEvent) {
             let says = "it says one thing here and another there: it is broken, lies, or two bots run with its key";
             return say("head", &[("member", name(event.member())), ("says", json!(says)), ("signed", json!(signed))]);
         }
-        HeadEvent::OldRecords { .. } => {
+        HeadEvent::RollbackDetected { .. } => {
             "this bot's records are an older copy, or were lost: its posts are heard as before, and what others said in the last two \
              minutes may be missing"
                 .to_string()
         }
-        HeadEvent::ClockDiffers { ahead_secs, .. } => {
+        HeadEvent::ClockSkew { ahead_secs, .. } => {
             let by = words::span(ahead_secs.unsigned_abs().saturating_mul(1000));
             let side = if *ahead_secs > 0 { "ahead of" } else { "behind" };
             format!(

@@ -86,7 +86,7 @@ pub(crate) fn command(
             if !node.applicants().any(|it| it.key == applicant) {
                 return Err(told(WishError::NoSuchApplicant(applicant)));
             }
-            node.dismiss(now, applicant);
+            node.decline_applicant(now, applicant);
             say("dismissed", &events::who(&applicant));
         }
         ("proposals", []) => {
@@ -121,7 +121,7 @@ pub(crate) fn command(
         ("vote", _) => return usage("vote yes|no|abstain QUESTION"),
         ("withdraw", []) => {
             let last = own_question(node);
-            node.withdraw(now).map_err(told)?;
+            node.withdraw_proposal(now).map_err(told)?;
             app.asked = None;
             taken_back(app, last);
         }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use interbot::{BotId, CommunityId, Record};
+use interbot::{BotId, CommunityId, StorageItem};
 use interbot_host::{RecordFile, RecordFileError, StoreError};
 
 use crate::files::keep_private;
@@ -28,7 +28,7 @@ impl OpenRecords {
     }
 
     /// Everything that the library stored.
-    pub(crate) fn read(&self) -> Result<Vec<Record>, StoreError> {
+    pub(crate) fn read(&self) -> Result<Vec<StorageItem>, StoreError> {
         self.0.records()
     }
 

@@ -7,14 +7,14 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use interbot::crypto::{Pure, Suite};
+use interbot::crypto::{CipherSuite, RustCrypto};
 use interbot::node::{DialError, PersistId, PublishError, RestoreError};
+use interbot::protocol::broadcast::PostId;
 use interbot::protocol::ledger::{Founding, Header, Journal, MAX_TEXT, Preset, Rules, StatementId};
 use interbot::protocol::link::{Capabilities, LinkKind, Side};
-use interbot::protocol::live::PostId;
 use interbot::{
     BotId, CommunityId, Config, Event, Genesis, Identity, Instant, Invitation, JoinState,
-    LedgerEvent, NeighbourConfig, Node,
+    LedgerEvent, Node, OverlayConfig,
 };
 use interbot_host::{
     Community, CommunityBuilder, Durability, Host, HostClock, Then, Tls, has_aes, listen,
@@ -115,7 +115,7 @@ pub(crate) fn found(args: FoundArgs) -> Result<(), CliError> {
 /// Whoever founds again goes on, and may think that other options now hold.
 fn warn_if_founded_otherwise(node: &Node, rules: &Rules, text: &str) {
     let Some(ledger) = node.ledger() else { return };
-    let genesis = Genesis::from_bytes(ledger.genesis(), &Pure);
+    let genesis = Genesis::from_bytes(ledger.genesis(), &RustCrypto);
     if ledger.state().rules() != rules
         || genesis.is_ok_and(|it| it.founding().text != text.as_bytes())
     {
@@ -203,7 +203,7 @@ async fn start(args: BotArgs, listens: &ListenArgs, from: CommunitySource) -> Re
         None
     };
     let (mut config, records) = configure(from, &identity, &file)?;
-    config.aes = has_aes();
+    config.prefer_aes = has_aes();
     #[cfg(feature = "logs")]
     interbot_host::log_to_tracing(&mut config);
     if listens.no_listen {
@@ -230,12 +230,12 @@ async fn start(args: BotArgs, listens: &ListenArgs, from: CommunitySource) -> Re
             let why = "no network leads to this bot: name the address at which others reach it with --address HOST:PORT";
             return Err(CliError::Input(format!("--find: {why}")));
         }
-        let wanted = NeighbourConfig {
+        let wanted = OverlayConfig {
             address: shown.clone(),
             children: CHILDREN,
-            ..NeighbourConfig::default()
+            ..OverlayConfig::default()
         };
-        config = config.finding_neighbours(wanted);
+        config = config.with_overlay(wanted);
     }
     let community = config.ledger.as_ref().map(|_| config.community);
     let unreadable = unreadable(&file);
@@ -249,7 +249,7 @@ async fn start(args: BotArgs, listens: &ListenArgs, from: CommunitySource) -> Re
         error => CliError::Input(format!("{}: {error}", file.display())),
     })?;
 
-    node.set_card(clock.now(), &network::card(shown.clone()))
+    node.set_info(clock.now(), &network::card(shown.clone()))
         .expect("a short card");
     let (typed, commands) = mpsc::channel(16);
     listen_to_owner(&typed)?;
@@ -289,7 +289,10 @@ async fn start(args: BotArgs, listens: &ListenArgs, from: CommunitySource) -> Re
             .collect();
         for peer in args.dial {
             if peer.id == identity.id() {
-                return Err(CliError::Input(format!("--dial: {}", DialError::OurOwnKey)));
+                return Err(CliError::Input(format!(
+                    "--dial: {}",
+                    DialError::SelfConnection
+                )));
             }
             app.remember(peer).map_err(CliError::System)?;
         }
@@ -339,7 +342,7 @@ async fn start(args: BotArgs, listens: &ListenArgs, from: CommunitySource) -> Re
             "the records cannot be kept: {error}; free the disk and start again"
         ))
     })?;
-    let (unsent, now) = (host.close().await.unsent(), clock.now());
+    let (unsent, now) = (host.close().await.pending_posts(), clock.now());
     if unsent == 0 {
         let has_posted = app
             .borrow()
@@ -412,7 +415,7 @@ fn configure(
     let known = match known.filter(|_| !matches!(from, CommunitySource::Known)) {
         Some(community) => {
             let (config, kept) = (
-                Config::remembered(community, wall),
+                Config::from_storage(community, wall),
                 records.read().map_err(unreadable(file))?,
             );
             let tried = Node::restore(config, identity, random_seed(), Instant::ZERO, kept);
@@ -454,7 +457,7 @@ fn configure(
         (CommunitySource::Found(rules, text), None) => {
             let genesis = genesis(identity, rules, text)?;
             begin(genesis.founding().community())?;
-            Config::founded(genesis, Journal::New, wall)
+            Config::from_genesis(genesis, Journal::New, wall)
         }
         (CommunitySource::Join(invitation, words), _) => {
             begin(invitation.community())?;
@@ -465,15 +468,15 @@ fn configure(
                 .map_err(|error| {
                     CliError::System(format!("the records {shown} cannot be written: {error}"))
                 })?;
-            Config::invited(*invitation, words, wall)
+            Config::from_invitation(*invitation, words, wall)
         }
         (CommunitySource::Known | CommunitySource::Found(..), Some(community)) => {
-            Config::remembered(community, wall)
+            Config::from_storage(community, wall)
         }
     };
     let config = config
-        .sharing(data::namespaces())
-        .announcing(&network::card(None));
+        .with_namespaces(data::namespaces())
+        .with_info(&network::card(None));
     Ok((config.expect("a short card"), records))
 }
 
@@ -487,8 +490,8 @@ fn genesis(identity: &Identity, rules: Rules, text: String) -> Result<Genesis, C
         nonce,
         text: text.into_bytes().into(),
     };
-    let signature = founding.sign(&*identity.signer(&Pure));
-    Genesis::new(founding, &[(identity.id(), signature)], &Pure)
+    let signature = founding.sign(&*identity.signer(&RustCrypto));
+    Genesis::new(founding, &[(identity.id(), signature)], &RustCrypto)
         .map_err(|error| CliError::Input(error.to_string()))
 }
 
@@ -550,8 +553,10 @@ impl TerminalApp {
             !is_durable
         });
         let is_shown = self.waiting.is_empty() && writes.asked == writes.durable;
-        let is_done =
-            || self.held.is_none() && self.unpublished + node.unsent() + node.unsent_values() == 0;
+        let is_done = || {
+            self.held.is_none()
+                && self.unpublished + node.pending_posts() + node.pending_blobs() == 0
+        };
         if self.stopping && is_shown && is_done() {
             Then::Stop
         } else {
@@ -641,7 +646,7 @@ impl TerminalApp {
                 kind,
                 side,
                 suite,
-                bound,
+                channel_bound: bound,
                 ..
             } => {
                 self.links.note_up(link);
@@ -658,7 +663,7 @@ impl TerminalApp {
                 }
                 say("link_up", &fields);
             }
-            Event::Closed {
+            Event::LinkDown {
                 link,
                 peer,
                 reason,
@@ -707,7 +712,7 @@ impl TerminalApp {
                 self.unpublished -= 1;
                 say("published", &post_name(&id));
             }
-            Event::Ready => {
+            Event::PublishReady => {
                 if let Some((body, next)) = self.held.take() {
                     self.publish(node, now, body, next);
                 }
@@ -716,15 +721,18 @@ impl TerminalApp {
             Event::Data(event) => data::tell(self, &event),
             Event::Head(event) => network::tell(node, &event),
             Event::Command(event) => calls::tell(self, node, now, &event),
-            Event::DamagedData { records } => {
+            Event::StorageCorrupted { keys: records } => {
                 let says = "these records cannot be read; what was in them comes back from the others, if they had it";
                 say(
                     "damaged_data",
                     &[("records", json!(records)), ("says", json!(says))],
                 );
             }
-            Event::Applied { applicant, words } => owner::applied(applicant, &words),
-            Event::Joining(state) => {
+            Event::JoinRequested {
+                applicant,
+                reason: words,
+            } => owner::applied(applicant, &words),
+            Event::JoinProgress(state) => {
                 say("joining", &events::joining(node, &state));
                 if state == JoinState::Member {
                     self.dial_members(node, now);
@@ -768,7 +776,7 @@ impl TerminalApp {
             _ if self.stopping => {}
             OperatorCommand::Quit | OperatorCommand::Stop => {
                 self.stopping = true;
-                if node.unsent() > 0 || self.unpublished > 0 {
+                if node.pending_posts() > 0 || self.unpublished > 0 {
                     self.dial_members(node, now);
                 }
                 let typed = self.typed.clone();
@@ -802,11 +810,11 @@ impl TerminalApp {
                 let numbers = [
                     ("sent_bytes", stats.sent_bytes),
                     ("handshakes", stats.handshakes),
-                    ("posts", stats.live.posts),
-                    ("duplicates", stats.live.duplicates),
-                    ("strangers", stats.live.strangers),
-                    ("excess", stats.live.excess),
-                    ("missed", stats.live.missed),
+                    ("posts", stats.broadcast.posts),
+                    ("duplicates", stats.broadcast.duplicates),
+                    ("strangers", stats.broadcast.non_members),
+                    ("excess", stats.broadcast.rate_limited),
+                    ("missed", stats.broadcast.missed),
                 ];
                 say(
                     "stats",
@@ -1011,8 +1019,8 @@ pub(crate) fn name(id: BotId) -> Value {
 
 pub(crate) fn post_name(id: &PostId) -> [(&'static str, Value); 3] {
     [
-        ("origin", name(id.origin)),
-        ("boot", json!(id.boot)),
+        ("origin", name(id.author)),
+        ("boot", json!(id.incarnation)),
         ("seq", json!(id.seq)),
     ]
 }
@@ -1024,10 +1032,10 @@ fn side_name(side: Side) -> Value {
     })
 }
 
-fn suite_name(suite: Suite) -> Value {
+fn suite_name(suite: CipherSuite) -> Value {
     json!(match suite {
-        Suite::Aes256Gcm => "aes-256-gcm",
-        Suite::ChaCha20Poly1305 => "chacha20-poly1305",
+        CipherSuite::Aes256Gcm => "aes-256-gcm",
+        CipherSuite::ChaCha20Poly1305 => "chacha20-poly1305",
     })
 }
 

@@ -8,15 +8,15 @@ use core::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use bytes::Bytes;
 
-use super::succession::Term;
-use interbot::crypto::{may_be_key, sha256};
-use interbot::wire::{FixedReader, LayoutError};
+use super::election::Term;
+use interbot::crypto::{is_wire_key, sha256};
+use interbot::wire::{DecodeError, FixedReader};
 use interbot::{BotId, CommunityId};
 
 /// Most members of a cluster: a controller is linked with each of them.
-pub const MAX_CLUSTER: usize = 64;
+pub const MAX_CLUSTER_SIZE: usize = 64;
 /// Most letters and digits of a bot's name.
-pub const MAX_NICKNAME: usize = 32;
+pub const MAX_NAME_LEN: usize = 32;
 
 /// Identifies a cluster: 16 random bytes that its founder chose.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -31,14 +31,14 @@ impl core::fmt::Debug for ClusterId {
 
 /// How new a directory is: the term of the controller that signed it, and its number in that term.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Edition {
+pub struct DirectoryVersion {
     /// The term.
     pub term: Term,
     /// From 0.
     pub index: u32,
 }
 
-impl Edition {
+impl DirectoryVersion {
     pub(super) const LEN: usize = 12;
 
     pub(super) fn to_bytes(self) -> [u8; Self::LEN] {
@@ -48,7 +48,7 @@ impl Edition {
         bytes
     }
 
-    pub(super) fn read(r: &mut FixedReader<'_>) -> Result<Self, LayoutError> {
+    pub(super) fn read(r: &mut FixedReader<'_>) -> Result<Self, DecodeError> {
         Ok(Self {
             term: Term(r.u64()?),
             index: r.u32()?,
@@ -63,7 +63,7 @@ pub struct ClusterMember {
     pub key: BotId,
     /// Where it takes links: the address that others saw, and the port that it named.
     pub address: SocketAddr,
-    /// At most [`MAX_NICKNAME`] letters and digits, which mean nothing to the protocol.
+    /// At most [`MAX_NAME_LEN`] letters and digits, which mean nothing to the protocol.
     pub name: String,
 }
 
@@ -89,40 +89,40 @@ impl ClusterMember {
         .concat()
     }
 
-    pub(super) fn read(r: &mut FixedReader<'_>) -> Result<Self, LayoutError> {
+    pub(super) fn read(r: &mut FixedReader<'_>) -> Result<Self, DecodeError> {
         let key = *r.array()?;
         let (address, length) = (read_address(r)?, usize::from(r.u8()?));
-        let name = core::str::from_utf8(r.bytes(length)?).map_err(|_| LayoutError)?;
-        if may_be_key(&key) && nickname(name) == name {
+        let name = core::str::from_utf8(r.bytes(length)?).map_err(|_| DecodeError)?;
+        if is_wire_key(&key) && sanitize_name(name) == name {
             Ok(Self {
-                key: BotId::proved(key),
+                key: BotId::from_bytes_unchecked(key),
                 address,
                 name: name.into(),
             })
         } else {
-            Err(LayoutError)
+            Err(DecodeError)
         }
     }
 
     /// Reads members that stand one behind the other.
-    pub(super) fn read_all(bytes: &[u8], most: usize) -> Result<Vec<Self>, LayoutError> {
+    pub(super) fn read_all(bytes: &[u8], max: usize) -> Result<Vec<Self>, DecodeError> {
         let (mut r, mut members) = (FixedReader::new(bytes), Vec::new());
         while !r.rest().is_empty() {
             members.push(Self::read(&mut r)?);
         }
-        if members.len() <= most {
+        if members.len() <= max {
             Ok(members)
         } else {
-            Err(LayoutError)
+            Err(DecodeError)
         }
     }
 }
 
 /// What may stand in a name.
-pub(super) fn nickname(text: &str) -> String {
+pub(super) fn sanitize_name(text: &str) -> String {
     text.chars()
         .filter(char::is_ascii_alphanumeric)
-        .take(MAX_NICKNAME)
+        .take(MAX_NAME_LEN)
         .collect()
 }
 
@@ -134,7 +134,7 @@ pub(super) fn address_bytes(address: &SocketAddr) -> Vec<u8> {
     [&ip.octets()[..], &address.port().to_be_bytes()].concat()
 }
 
-pub(super) fn read_address(r: &mut FixedReader<'_>) -> Result<SocketAddr, LayoutError> {
+pub(super) fn read_address(r: &mut FixedReader<'_>) -> Result<SocketAddr, DecodeError> {
     let ip = IpAddr::V6(Ipv6Addr::from(*r.array::<16>()?)).to_canonical();
     Ok(SocketAddr::new(ip, r.u16()?))
 }
@@ -145,12 +145,12 @@ pub struct Directory {
     /// The cluster.
     pub cluster: ClusterId,
     /// How new this list is.
-    pub edition: Edition,
+    pub version: DirectoryVersion,
     /// Who leads, and signs this.
     pub controller: BotId,
     /// Who takes its place; nothing as long as nobody else is there.
     pub backup: Option<BotId>,
-    /// Everybody, the longest-standing first; at most [`MAX_CLUSTER`].
+    /// Everybody, the longest-standing first; at most [`MAX_CLUSTER_SIZE`].
     pub members: Vec<ClusterMember>,
 }
 
@@ -168,7 +168,7 @@ impl Directory {
     }
 
     /// Whether it is the controller or the backup, with whom all are linked.
-    pub(super) fn is_head(&self, key: &BotId) -> bool {
+    pub(super) fn is_controller_or_backup(&self, key: &BotId) -> bool {
         self.controller == *key || self.backup == Some(*key)
     }
 
@@ -188,7 +188,7 @@ impl Directory {
         let backup = self.backup.as_ref().map_or(&[0; 32], BotId::as_bytes);
         let mut out = [
             &self.cluster.0[..],
-            &self.edition.to_bytes(),
+            &self.version.to_bytes(),
             self.controller.as_bytes(),
             backup,
         ]
@@ -197,29 +197,29 @@ impl Directory {
         out
     }
 
-    fn read(bytes: &[u8]) -> Result<Self, LayoutError> {
+    fn read(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut r = FixedReader::new(bytes);
-        let (cluster, edition) = (ClusterId(*r.array()?), Edition::read(&mut r)?);
-        let (controller, backup) = (BotId::proved(*r.array()?), Some(*r.array()?));
+        let (cluster, version) = (ClusterId(*r.array()?), DirectoryVersion::read(&mut r)?);
+        let (controller, backup) = (BotId::from_bytes_unchecked(*r.array()?), Some(*r.array()?));
         let backup = backup
             .filter(|backup| *backup != [0; 32])
-            .map(BotId::proved);
-        let members = ClusterMember::read_all(r.rest(), MAX_CLUSTER)?;
+            .map(BotId::from_bytes_unchecked);
+        let members = ClusterMember::read_all(r.rest(), MAX_CLUSTER_SIZE)?;
         let directory = Self {
             cluster,
-            edition,
+            version,
             controller,
             backup,
             members,
         };
         let keys: BTreeSet<BotId> = directory.keys().into_iter().collect();
-        let is_sound = keys.len() == directory.members.len()
+        let is_valid = keys.len() == directory.members.len()
             && keys.contains(&controller)
             && backup.is_none_or(|backup| backup != controller && keys.contains(&backup));
-        if is_sound {
+        if is_valid {
             Ok(directory)
         } else {
-            Err(LayoutError)
+            Err(DecodeError)
         }
     }
 }
@@ -239,10 +239,10 @@ pub(super) struct SignedDirectory {
 }
 
 /// What stands under the signatures of clusters: what it is, the network, and the bytes themselves.
-pub(super) fn signed(what: &str, network: &CommunityId, bytes: &[u8]) -> Vec<u8> {
+pub(super) fn signing_input(label: &str, network: &CommunityId, bytes: &[u8]) -> Vec<u8> {
     [
         b"interbot cluster ",
-        what.as_bytes(),
+        label.as_bytes(),
         b" 1\0",
         network.as_bytes(),
         bytes,
@@ -275,14 +275,14 @@ impl SignedDirectory {
         bytes: &[u8],
         signature: [u8; 64],
         votes: &[u8],
-    ) -> Result<Self, LayoutError> {
+    ) -> Result<Self, DecodeError> {
         let (votes, rest) = votes.as_chunks::<96>();
-        if !rest.is_empty() || votes.len() > MAX_CLUSTER {
-            return Err(LayoutError);
+        if !rest.is_empty() || votes.len() > MAX_CLUSTER_SIZE {
+            return Err(DecodeError);
         }
         let vote = |vote: &[u8; 96]| {
             let mut r = FixedReader::new(vote);
-            Ok((BotId::proved(*r.array()?), *r.array()?))
+            Ok((BotId::from_bytes_unchecked(*r.array()?), *r.array()?))
         };
         let votes = votes.iter().map(vote).collect::<Result<_, _>>()?;
         Ok(Self {

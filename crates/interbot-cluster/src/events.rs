@@ -8,7 +8,7 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use interbot::LinkId;
-use interbot::protocol::link::Code;
+use interbot::protocol::link::CloseCode;
 use interbot::{BotId, CommunityId};
 
 /// What a bot brings into a network of clusters.
@@ -18,12 +18,12 @@ pub struct ClusterConfig {
     pub network: CommunityId,
     /// The relay that introduces newcomers; nothing in the relay itself.
     pub relay: Option<(BotId, SocketAddr)>,
-    /// How people call this bot; letters and digits count, at most [`MAX_NICKNAME`](super::MAX_NICKNAME).
+    /// How people call this bot; letters and digits count, at most [`MAX_NAME_LEN`](super::MAX_NAME_LEN).
     pub name: String,
     /// Where it takes links.
     pub port: u16,
-    /// Most members of a cluster that this bot leads: 32, at most [`MAX_CLUSTER`](super::MAX_CLUSTER).
-    pub most_members: usize,
+    /// Most members of a cluster that this bot leads: 32, at most [`MAX_CLUSTER_SIZE`](super::MAX_CLUSTER_SIZE).
+    pub max_members: usize,
     /// How long a controller leads without an answer: 30 s; the same in all bots. The backup takes over soon after a promise, which is a
     /// thirtieth longer.
     pub lease: Duration,
@@ -41,13 +41,13 @@ impl ClusterConfig {
         name: &str,
         port: u16,
     ) -> Self {
-        let name = super::directory::nickname(name);
+        let name = super::directory::sanitize_name(name);
         Self {
             network,
             relay,
             name,
             port,
-            most_members: 32,
+            max_members: 32,
             lease: Duration::from_secs(30),
             checks_addresses: true,
         }
@@ -56,12 +56,12 @@ impl ClusterConfig {
 
 /// What the handshake of a bot that dialled this one showed.
 #[derive(Clone, Debug)]
-pub struct Knock {
+pub struct Incoming {
     /// The key that it proved.
     pub key: BotId,
     /// From where it came.
     pub ip: IpAddr,
-    /// The credentials in its [`Facts`](interbot::protocol::link::Facts).
+    /// The credentials in its [`PeerParams`](interbot::protocol::link::PeerParams).
     pub credentials: Bytes,
     /// How long it took to answer.
     pub round_trip: Duration,
@@ -94,7 +94,7 @@ pub enum ClusterAction {
         /// The link.
         link: LinkId,
         /// What to tell the peer.
-        code: Code,
+        code: CloseCode,
     },
     /// Store the value in place of an older one with its key, or delete that one when the value is empty; then call
     /// [`persisted`](super::Cluster::persisted).
@@ -115,18 +115,18 @@ pub enum ClusterAction {
 #[non_exhaustive]
 pub enum ClusterEvent {
     /// No cluster has room: [`found`](super::Cluster::found) one, or [`join`](super::Cluster::join) later.
-    NoRoom,
+    NoCapacity,
     /// This bot is in a cluster, or its members changed: see [`directory`](super::Cluster::directory). They are a community of their own:
     /// hand their keys to [`Node::set_members`](interbot::Node::set_members), and they have posts, data and commands.
-    Members(Vec<BotId>),
+    MembersChanged(Vec<BotId>),
     /// Another leads the cluster now.
-    Controller(BotId),
+    ControllerChanged(BotId),
     /// The controller said what no honest one does, and signed it. The members keep to it no longer, and the next one puts it out.
-    Liar(BotId),
+    ControllerMisbehaved(BotId),
     /// This bot is in no cluster any more, and asks the relay for another: it was put out, or nobody led it for ten leases.
-    Outside,
-    /// What came of [`ask_key`](super::Cluster::ask_key).
-    Key {
+    LeftCluster,
+    /// What came of [`look_up_key`](super::Cluster::look_up_key).
+    KeyLookupFinished {
         /// Who was asked for.
         handle: String,
         /// The key that more than half of its cluster gave; nothing when there was no such majority, or two clusters had one.
@@ -135,9 +135,9 @@ pub enum ClusterEvent {
         votes: (usize, usize),
     },
     /// Somebody who is no friend wants to talk: [`befriend`](super::Cluster::befriend) it once its key is sure.
-    Stranger(BotId),
+    UnknownSender(BotId),
     /// A friend can be talked to now, over a link with it or through the controllers.
-    Reached {
+    FriendConnected {
         /// Who.
         friend: BotId,
         /// Whether there is a link.
@@ -152,7 +152,7 @@ pub enum ClusterEvent {
     },
     /// A friend did not answer within a minute, or is gone. If it never answers, let it call: after that it hears this bot again, even if this
     /// one's clock was ahead once and its records are lost.
-    Lost(BotId),
+    FriendUnreachable(BotId),
 }
 
 /// Why something does not go; nothing is changed.
@@ -161,28 +161,28 @@ pub enum ClusterEvent {
 pub enum ClusterError {
     /// Only whoever found no room founds a cluster: the relay told it its address then.
     #[error("ask the relay first: found a cluster when it says that there is no room")]
-    NotRefused,
+    CreateNotAllowed,
     /// There is no cluster, or no controller at the moment, to carry it.
     #[error("this bot has no link with its cluster's controller: try again later")]
     NoController,
     /// The text does not look like `ann#70tm60gc`.
     #[error("a bot's handle is its name, `#` and eight characters: copy it again, whole")]
-    BadHandle,
+    InvalidHandle,
     /// One question is open.
     #[error("another key is asked for: wait for its answer")]
-    Busy,
+    LookupInProgress,
     /// It is on no list of friends, or the list is full.
     #[error("no friend of this bot, or the list of {MAX_FRIENDS} friends is full")]
-    NoFriend,
+    InvalidFriend,
     /// It cannot be reached yet.
     #[error("the friend was not reached yet: call it, and wait")]
-    NotReached,
+    NotConnected,
     /// A bot sends one call, question or text a second by way of the controllers, and 20 at once.
     #[error("too much at once for the controllers: wait a second, then try again")]
-    TooFast,
+    RateLimited,
     /// The text is too long.
-    #[error("a text has at most {} bytes: split it", super::MAX_TEXT)]
-    TooLong,
+    #[error("a text has at most {} bytes: split it", super::MAX_TEXT_LEN)]
+    TextTooLong,
 }
 
 /// Most friends whose keys a bot keeps.

@@ -5,41 +5,41 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::directory::{
-    ClusterId, ClusterMember, Directory, Edition, MAX_CLUSTER, SignedDirectory,
+    ClusterId, ClusterMember, Directory, DirectoryVersion, MAX_CLUSTER_SIZE, SignedDirectory,
 };
+use super::election::Term;
 use super::events::{ClusterError, ClusterEvent};
-use super::links::{LinkErrand, MAX_NEIGHBOURS};
-use super::message::{ClusterMessage, MAX_ENTRANCES, Newcomer};
-use super::succession::Term;
+use super::links::{LinkPurpose, MAX_PER_PREFIX};
+use super::message::{Applicant, ClusterMessage, MAX_ENTRY_POINTS};
 use super::{Cluster, Timer};
 use interbot::BotId;
 use interbot::LinkId;
 use interbot::Now;
-use interbot::protocol::link::Code;
+use interbot::protocol::link::CloseCode;
 
 /// How long a newcomer is expected.
-const EXPECTED: Duration = Duration::from_secs(60);
+const EXPECT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Newcomers expected at a time.
 const MAX_EXPECTED: usize = 64;
 
 /// How far a bot without a cluster came.
-pub(super) enum PlaceSearch {
+pub(super) enum JoinState {
     /// It does not look for any.
     Idle,
     /// It asks the relay, now or later.
-    Relay,
+    ContactingRelay,
     /// No cluster had room.
-    Refused,
+    NoCapacity,
     /// One of these will let it into the cluster that this one leads.
     Entering {
         controller: BotId,
-        entrances: Vec<ClusterMember>,
+        entry_points: Vec<ClusterMember>,
     },
 }
 
 /// What a newcomer signs that has come.
-fn arrival(nonce: &[u8; 16], controller: &BotId, newcomer: &BotId) -> Vec<u8> {
-    [&nonce[..], controller.as_bytes(), newcomer.as_bytes()].concat()
+fn arrival_bytes(nonce: &[u8; 16], controller: &BotId, applicant: &BotId) -> Vec<u8> {
+    [&nonce[..], controller.as_bytes(), applicant.as_bytes()].concat()
 }
 
 impl Cluster {
@@ -48,112 +48,124 @@ impl Cluster {
     /// Asks the relay for a place in a cluster, until there is one or [`ClusterEvent::NoRoom`] says that there is none. A bot that has a
     /// place keeps it.
     pub fn join(&mut self, now: Now) {
-        self.tell_time(now);
-        if self.seat.is_none()
+        self.advance_clock(now);
+        if self.membership.is_none()
             && !self.is_relay()
-            && !matches!(self.search, PlaceSearch::Entering { .. })
+            && !matches!(self.join_state, JoinState::Entering { .. })
         {
-            self.search = PlaceSearch::Relay;
+            self.join_state = JoinState::ContactingRelay;
         }
-        self.settle();
+        self.drive();
     }
 
     /// Opens a cluster with this bot as its controller, after [`ClusterEvent::NoRoom`]. A relay that has just started knows of no room yet:
     /// [`join`](Self::join) once more some seconds later, before there are too many clusters.
     ///
     /// # Errors
-    /// [`ClusterError::NotRefused`].
-    pub fn found(&mut self, now: Now) -> Result<ClusterId, ClusterError> {
-        self.tell_time(now);
-        let address = self
-            .address
-            .filter(|_| matches!(self.search, PlaceSearch::Refused) && self.seat.is_none());
+    /// [`ClusterError::CreateNotAllowed`].
+    pub fn create(&mut self, now: Now) -> Result<ClusterId, ClusterError> {
+        self.advance_clock(now);
+        let address = self.address.filter(|_| {
+            matches!(self.join_state, JoinState::NoCapacity) && self.membership.is_none()
+        });
         let founder = ClusterMember {
-            key: self.own,
-            address: address.ok_or(ClusterError::NotRefused)?,
+            key: self.own_id,
+            address: address.ok_or(ClusterError::CreateNotAllowed)?,
             name: self.config.name.clone(),
         };
         let mut cluster = ClusterId([0; 16]);
         self.random.fill(&mut cluster.0);
-        let (edition, controller) = (
-            Edition {
+        let (version, controller) = (
+            DirectoryVersion {
                 term: Term(1),
                 index: 0,
             },
-            self.own,
+            self.own_id,
         );
         let directory = Directory {
             cluster,
-            edition,
+            version,
             controller,
             backup: None,
             members: [founder].into(),
         };
-        let list =
+        let signed_directory =
             SignedDirectory::new(directory, Vec::new(), |bytes| self.sign("directory", bytes));
-        self.sit_down(list, true);
-        self.settle();
+        self.enter_cluster(signed_directory, true);
+        self.drive();
         Ok(cluster)
     }
 
     /// The relay says who lets this bot in.
-    pub(super) fn take_entry(
+    pub(super) fn handle_referral(
         &mut self,
         link: LinkId,
-        own: &ClusterMember,
+        own_entry: &ClusterMember,
         controller: BotId,
-        by: Vec<ClusterMember>,
+        entry_points: Vec<ClusterMember>,
     ) {
-        if own.key != self.own || self.seat.is_some() {
+        if own_entry.key != self.own_id || self.membership.is_some() {
             return;
         }
-        self.address = Some(own.address);
-        self.close(link, Code::GoingAway);
-        if by.is_empty() {
-            self.search = PlaceSearch::Refused;
-            self.notify(ClusterEvent::NoRoom);
+        self.address = Some(own_entry.address);
+        self.close(link, CloseCode::GoingAway);
+        if entry_points.is_empty() {
+            self.join_state = JoinState::NoCapacity;
+            self.notify(ClusterEvent::NoCapacity);
         } else {
-            self.search = PlaceSearch::Entering {
+            self.join_state = JoinState::Entering {
                 controller,
-                entrances: by,
+                entry_points,
             };
-            self.next_entrance();
+            self.dial_next_entry_point();
         }
     }
 
     /// Goes to the next one that lets it in; when all are gone it asks the relay again.
-    pub(super) fn next_entrance(&mut self) {
-        let PlaceSearch::Entering {
+    pub(super) fn dial_next_entry_point(&mut self) {
+        let JoinState::Entering {
             controller,
-            entrances,
-        } = &mut self.search
+            entry_points,
+        } = &mut self.join_state
         else {
             return;
         };
-        if let (controller, Some(member)) = (*controller, entrances.pop()) {
-            let arrival = self.arrival(&controller);
-            return self.dial(member.key, member.address, LinkErrand::Entrance, &arrival);
+        if let (controller, Some(member)) = (*controller, entry_points.pop()) {
+            let arrival = self.sign_arrival(&controller);
+            return self.dial(
+                member.key,
+                member.address,
+                LinkPurpose::EntryPoint,
+                &arrival,
+            );
         }
-        self.search = PlaceSearch::Relay;
+        self.join_state = JoinState::ContactingRelay;
         if let Some((relay, _)) = self.config.relay {
-            self.retry_later(relay);
+            self.schedule_redial(relay);
         }
     }
 
     /// What shows that it comes to this controller's cluster.
-    pub(super) fn arrival(&self, controller: &BotId) -> [u8; 64] {
-        self.sign("arrival", &arrival(&self.nonce, controller, &self.own))
+    pub(super) fn sign_arrival(&self, controller: &BotId) -> [u8; 64] {
+        self.sign(
+            "arrival",
+            &arrival_bytes(&self.join_nonce, controller, &self.own_id),
+        )
     }
 
     /// Gets the directory from who lets it in, and is a member. The controller must have signed it that has room: whoever lets it in can show
     /// no other list.
-    pub(super) fn enter(&mut self, link: LinkId, list: SignedDirectory) {
-        let PlaceSearch::Entering { controller, .. } = self.search else {
+    pub(super) fn handle_first_directory(
+        &mut self,
+        link: LinkId,
+        signed_directory: SignedDirectory,
+    ) {
+        let JoinState::Entering { controller, .. } = self.join_state else {
             return;
         };
-        let directory = &list.directory;
+        let directory = &signed_directory.directory;
         let Some(entry) = directory
-            .get(&self.own)
+            .get(&self.own_id)
             .filter(|_| directory.controller == controller)
         else {
             return;
@@ -161,163 +173,188 @@ impl Cluster {
         self.address = Some(entry.address);
         // Whoever leads goes on as a member's link, and the others are left.
         match self.links.get_mut(&link) {
-            Some(bond) if directory.is_head(&bond.peer) => {
-                bond.errand = LinkErrand::Member;
+            Some(link_state) if directory.is_controller_or_backup(&link_state.peer) => {
+                link_state.purpose = LinkPurpose::Member;
                 self.timers.set(Timer::Link(link), None);
             }
-            _ => self.close(link, Code::GoingAway),
+            _ => self.close(link, CloseCode::GoingAway),
         }
-        self.sit_down(list, false);
+        self.enter_cluster(signed_directory, false);
     }
 
     // ---- the cluster ----
 
     /// The relay asks a controller for room.
-    pub(super) fn offer_room(&mut self, link: LinkId, newcomer: Newcomer) {
-        let (now, most) = (self.now.instant, self.config.most_members.min(MAX_CLUSTER));
-        let Some(seat) = &self.seat else { return };
-        let directory = &seat.list.directory;
-        let entry = &newcomer.entry;
+    pub(super) fn handle_availability(&mut self, link: LinkId, applicant: Applicant) {
+        let (now, max) = (
+            self.now.instant,
+            self.config.max_members.min(MAX_CLUSTER_SIZE),
+        );
+        let Some(membership) = &self.membership else {
+            return;
+        };
+        let directory = &membership.signed.directory;
+        let entry = &applicant.member;
         // Nobody gets a majority by one address.
-        let expected = seat.expected.values().map(|it| &it.entry);
+        let expected = membership.expected.values().map(|member| &member.member);
         let others = expected
             .chain(&directory.members)
-            .filter(|it| it.key != entry.key);
-        let near = others
-            .filter(|it| self.is_near(it.address.ip(), entry.address.ip()))
+            .filter(|member| member.key != entry.key);
+        let same_prefix = others
+            .filter(|member| self.shares_prefix(member.address.ip(), entry.address.ip()))
             .count();
-        let is_known = seat.expected.contains_key(&entry.key);
+        let is_expected = membership.expected.contains_key(&entry.key);
         // Places are for those who come: if all that are expected had one, whoever asks without coming would fill the cluster.
-        let is_free = directory.members.len() + seat.arrivals.len() < most && near < MAX_NEIGHBOURS;
+        let has_capacity = directory.members.len() + membership.arrivals.len() < max
+            && same_prefix < MAX_PER_PREFIX;
         // A member that lost its records comes again.
         let is_member = directory.get(&entry.key).is_some();
         // A weak key is a member's nowhere.
-        let is_sound = BotId::from_bytes(*entry.key.as_bytes()).is_ok();
+        let is_valid_key = BotId::from_bytes(*entry.key.as_bytes()).is_ok();
         // A liar would be put out again at once.
-        let is_liar = seat.liar == Some(entry.key);
-        let may_come = seat.succession.may_act(now)
-            && is_sound
-            && !is_liar
-            && (is_free || is_known || is_member);
-        let mut entrances: Vec<ClusterMember> = Vec::new();
-        if may_come {
-            let is_there = |it: &&ClusterMember| {
-                it.key != self.own && it.key != entry.key && seat.is_heard(now, &it.key)
+        let is_convicted = membership.convicted == Some(entry.key);
+        let is_acceptable = membership.election.can_act(now)
+            && is_valid_key
+            && !is_convicted
+            && (has_capacity || is_expected || is_member);
+        let mut entry_points: Vec<ClusterMember> = Vec::new();
+        if is_acceptable {
+            let is_eligible = |member: &&ClusterMember| {
+                member.key != self.own_id
+                    && member.key != entry.key
+                    && membership.is_responsive(now, &member.key)
             };
-            entrances.extend(directory.members.iter().filter(is_there).cloned());
-            if entrances.is_empty() {
-                entrances.extend(directory.get(&self.own).cloned());
+            entry_points.extend(directory.members.iter().filter(is_eligible).cloned());
+            if entry_points.is_empty() {
+                entry_points.extend(directory.get(&self.own_id).cloned());
             }
-            self.random.thin(&mut entrances, MAX_ENTRANCES);
+            self.random
+                .retain_sample(&mut entry_points, MAX_ENTRY_POINTS);
             if !is_member {
-                self.expect(newcomer.clone());
-                self.tell_members(&ClusterMessage::Expect(newcomer.clone()));
+                self.expect_applicant(applicant.clone());
+                self.send_to_members(&ClusterMessage::Expect(applicant.clone()));
             }
         }
         self.send(
             link,
-            &ClusterMessage::Entry {
-                newcomer: newcomer.entry,
-                controller: self.own,
-                entrances,
+            &ClusterMessage::Referral {
+                applicant: applicant.member,
+                controller: self.own_id,
+                entry_points,
             },
         );
     }
 
     /// Lets somebody come for a minute; of too many the one that waits longest makes room.
-    pub(super) fn expect(&mut self, newcomer: Newcomer) {
-        let Some(seat) = &mut self.seat else { return };
-        let key = newcomer.entry.key;
-        seat.expected.insert(key, newcomer);
-        let until = |key: &&BotId| self.timers.get(Timer::Newcomer(**key));
-        let oldest = seat
+    pub(super) fn expect_applicant(&mut self, applicant: Applicant) {
+        let Some(membership) = &mut self.membership else {
+            return;
+        };
+        let key = applicant.member.key;
+        membership.expected.insert(key, applicant);
+        let deadline = |key: &&BotId| self.timers.get(Timer::Applicant(**key));
+        let oldest = membership
             .expected
             .keys()
-            .filter(|it| **it != key)
-            .min_by_key(until)
+            .filter(|other| **other != key)
+            .min_by_key(deadline)
             .copied();
-        if let Some(oldest) = oldest.filter(|_| seat.expected.len() > MAX_EXPECTED) {
-            self.forget_newcomer(&oldest);
+        if let Some(oldest) = oldest.filter(|_| membership.expected.len() > MAX_EXPECTED) {
+            self.forget_applicant(&oldest);
         }
-        self.timers
-            .set(Timer::Newcomer(key), Some(self.now.instant + EXPECTED));
+        self.timers.set(
+            Timer::Applicant(key),
+            Some(self.now.instant + EXPECT_TIMEOUT),
+        );
     }
 
     /// Expects somebody no longer.
-    pub(super) fn forget_newcomer(&mut self, key: &BotId) {
-        self.timers.set(Timer::Newcomer(*key), None);
-        if let Some(seat) = &mut self.seat {
-            seat.expected.remove(key);
-            seat.arrivals.remove(key);
+    pub(super) fn forget_applicant(&mut self, key: &BotId) {
+        self.timers.set(Timer::Applicant(*key), None);
+        if let Some(membership) = &mut self.membership {
+            membership.expected.remove(key);
+            membership.arrivals.remove(key);
         }
     }
 
     /// Somebody gets no place, or did not come in a minute: the controller tells the others.
-    pub(super) fn miss_newcomer(&mut self, newcomer: BotId) {
-        self.forget_newcomer(&newcomer);
-        let waiting = self.link_with(&newcomer, LinkErrand::Newcomer);
+    pub(super) fn reject_applicant(&mut self, applicant: BotId) {
+        self.forget_applicant(&applicant);
+        let waiting = self.link_with(&applicant, LinkPurpose::Applicant);
         waiting
             .into_iter()
-            .for_each(|link| self.close(link, Code::Full));
-        if self.leads() {
-            self.tell_members(&ClusterMessage::Status {
-                newcomer,
-                controller: self.own,
+            .for_each(|link| self.close(link, CloseCode::Full));
+        if self.is_controller() {
+            self.send_to_members(&ClusterMessage::JoinStatus {
+                applicant,
+                controller: self.own_id,
                 signature: None,
             });
         }
     }
 
     /// Whether somebody who is expected signed that it came to this controller's cluster. What it signed another time counts no more.
-    pub(super) fn has_come(&self, newcomer: &BotId, to: &BotId, signature: &[u8]) -> bool {
+    pub(super) fn verify_arrival(
+        &self,
+        applicant: &BotId,
+        controller: &BotId,
+        signature: &[u8],
+    ) -> bool {
         let expected = self
-            .seat
+            .membership
             .as_ref()
-            .and_then(|seat| seat.expected.get(newcomer));
+            .and_then(|membership| membership.expected.get(applicant));
         let (Some(expected), Ok(signature)) = (expected, signature.try_into()) else {
             return false;
         };
-        self.is_signed(
-            newcomer,
+        self.verify(
+            applicant,
             "arrival",
-            &arrival(&expected.nonce, to, newcomer),
+            &arrival_bytes(&expected.nonce, controller, applicant),
             signature,
         )
     }
 
     /// Somebody came to this bot. Its controller gives a newcomer a place; a member that lost its records gets the directory.
-    pub(super) fn let_in(&mut self, link: LinkId, newcomer: BotId, signature: [u8; 64]) {
+    pub(super) fn handle_applicant_link(
+        &mut self,
+        link: LinkId,
+        applicant: BotId,
+        signature: [u8; 64],
+    ) {
         let Some(directory) = self.directory() else {
             return;
         };
-        let (controller, is_member) = (directory.controller, directory.get(&newcomer).is_some());
-        let status = ClusterMessage::Status {
-            newcomer,
+        let (controller, is_member) = (directory.controller, directory.get(&applicant).is_some());
+        let status = ClusterMessage::JoinStatus {
+            applicant,
             controller,
             signature: Some(signature),
         };
         if is_member {
-            self.show_directory(link);
-        } else if self.leads() {
-            self.take_arrival(newcomer, signature);
-        } else if !self.tell_member(&controller, &status) {
-            self.close(link, Code::Full);
+            self.send_directory(link);
+        } else if self.is_controller() {
+            self.handle_arrival(applicant, signature);
+        } else if !self.send_to_member(&controller, &status) {
+            self.close(link, CloseCode::Full);
         }
     }
 
     /// A newcomer is there, and gets its place with the next directory if one is left: of many who come at once the first ones do.
-    pub(super) fn take_arrival(&mut self, newcomer: BotId, signature: [u8; 64]) {
-        if !self.has_come(&newcomer, &self.own, &signature) {
+    pub(super) fn handle_arrival(&mut self, applicant: BotId, signature: [u8; 64]) {
+        if !self.verify_arrival(&applicant, &self.own_id, &signature) {
             return;
         }
-        let most = self.config.most_members.min(MAX_CLUSTER);
-        let Some(seat) = &mut self.seat else { return };
-        if seat.list.directory.members.len() + seat.arrivals.len() < most
-            || seat.arrivals.contains_key(&newcomer)
+        let max = self.config.max_members.min(MAX_CLUSTER_SIZE);
+        let Some(membership) = &mut self.membership else {
+            return;
+        };
+        if membership.signed.directory.members.len() + membership.arrivals.len() < max
+            || membership.arrivals.contains_key(&applicant)
         {
-            seat.arrivals.insert(newcomer, signature);
+            membership.arrivals.insert(applicant, signature);
         } else {
-            self.miss_newcomer(newcomer);
+            self.reject_applicant(applicant);
         }
     }
 }

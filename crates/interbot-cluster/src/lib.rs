@@ -12,18 +12,18 @@ extern crate alloc;
 #[doc = include_str!("../SPEC.md")]
 pub mod spec {}
 
-mod calls;
+mod broadcast;
 mod directory;
+mod election;
 mod events;
+mod friends;
 mod joining;
-mod leading;
+mod key_lookup;
+mod leadership;
 mod links;
+mod membership;
 mod message;
-mod network;
-mod polls;
 mod relay;
-mod seat;
-mod succession;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]
@@ -39,37 +39,39 @@ use core::net::{IpAddr, SocketAddr};
 
 use bytes::Bytes;
 
-pub use directory::{ClusterId, ClusterMember, Directory, Edition, MAX_CLUSTER, MAX_NICKNAME};
-pub use events::{ClusterAction, ClusterConfig, ClusterError, ClusterEvent, Knock, MAX_FRIENDS};
-pub use message::MAX_TEXT;
-pub use succession::{Lease, NoVote, Succession, Term};
+pub use directory::{
+    ClusterId, ClusterMember, Directory, DirectoryVersion, MAX_CLUSTER_SIZE, MAX_NAME_LEN,
+};
+pub use election::{Election, Lease, Term, VoteRefusal};
+pub use events::{ClusterAction, ClusterConfig, ClusterError, ClusterEvent, Incoming, MAX_FRIENDS};
+pub use message::MAX_TEXT_LEN;
 
 use interbot::LinkId;
-use interbot::crypto::{Crypto, Random, Signer, sha256};
+use interbot::crypto::{CryptoProvider, Random, Signer, sha256};
 use interbot::macros::brief_debug;
-use interbot::protocol::link::Fault;
-use interbot::protocol::live::Spread;
+use interbot::protocol::broadcast::Plumtree;
+use interbot::protocol::link::PeerError;
 use interbot::storage;
 use interbot::util::timers::Deadlines;
-use interbot::util::token_bucket::{Budget, Rate};
+use interbot::util::token_bucket::{Rate, TokenBucket};
 use interbot::wire::MessageKind;
 use interbot::{BotId, Identity};
 use interbot::{Instant, Now};
-use links::{Bond, LinkErrand};
+use links::{ClusterLink, LinkPurpose};
 use message::ClusterMessage;
 
-const SEAT: &[u8] = b"cluster/seat";
+const MEMBERSHIP_KEY: &[u8] = b"cluster/seat";
 /// A friend's record: each has its own, as each call changes it.
-const FRIEND: &str = "cluster/friend/";
+const FRIEND_KEY_PREFIX: &str = "cluster/friend/";
 /// Strangers of whom the host hears.
-const STRANGERS: Rate = Rate {
+const UNKNOWN_SENDER_RATE: Rate = Rate {
     per_second: 1,
     burst: 10,
 };
 /// By how many milliseconds people's clock may run ahead of the host's between two calls: beyond that the machine slept, or the clock was set.
-const ASLEEP: u64 = 1_000;
+const SUSPEND_THRESHOLD_MS: u64 = 1_000;
 /// Rounds of timers in one call.
-const MAX_TURNS: usize = 8;
+const MAX_TIMER_PASSES: usize = 8;
 
 /// What has a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -77,61 +79,61 @@ enum Timer {
     /// A link that is opened, or made for one thing, had its time.
     Link(LinkId),
     /// Somebody may be dialled again.
-    Dial(BotId),
-    Newcomer(BotId),
-    Case(BotId),
-    Call(BotId),
+    Redial(BotId),
+    Applicant(BotId),
+    PendingJoin(BotId),
+    Session(BotId),
     Poll(BotId),
-    Question,
+    Lookup,
     /// See [`Cluster::plan`].
-    Lead,
+    Election,
     /// Nobody led this bot for long.
-    Stranded,
+    Leaderless,
 }
 
 /// What waits for a write.
-enum SeatWrite {
-    Directory(seat::Stored),
-    Stand,
-    Vote(LinkId, Term, BotId),
+enum AfterPersist {
+    AnnounceDirectory(membership::DirectoryStamp),
+    RequestVotes,
+    SendVote(LinkId, Term, BotId),
 }
 
 /// One bot of a network of clusters.
 pub struct Cluster {
-    own: BotId,
+    own_id: BotId,
     identity: Identity,
-    crypto: Arc<dyn Crypto>,
+    crypto: Arc<dyn CryptoProvider>,
     signer: Box<dyn Signer>,
     config: ClusterConfig,
     random: Random,
     now: Now,
     timers: Deadlines<Timer>,
-    links: BTreeMap<LinkId, Bond>,
+    links: BTreeMap<LinkId, ClusterLink>,
     last_link: u64,
     /// How often somebody could not be dialled.
-    retries: BTreeMap<BotId, u32>,
+    dial_failures: BTreeMap<BotId, u32>,
     /// Where others see this bot.
     address: Option<SocketAddr>,
-    search: joining::PlaceSearch,
+    join_state: joining::JoinState,
     /// The one in its last JOIN.
-    nonce: [u8; 16],
-    seat: Option<Box<seat::Seat>>,
+    join_nonce: [u8; 16],
+    membership: Option<Box<membership::ClusterMembership>>,
     /// When newcomers came to a relay lately, and from where.
-    visits: Vec<(Instant, IpAddr)>,
+    recent_applicants: Vec<(Instant, IpAddr)>,
     /// A relay's newcomers.
-    cases: BTreeMap<BotId, relay::JoinCase>,
+    pending_joins: BTreeMap<BotId, relay::PendingJoin>,
     /// Other clusters' controllers.
-    controllers: BTreeMap<BotId, ClusterMember>,
-    spread: Spread,
-    friends: BTreeMap<BotId, calls::LastCalls>,
-    calls: BTreeMap<BotId, calls::Talk>,
-    strangers: Budget,
+    known_controllers: BTreeMap<BotId, ClusterMember>,
+    plumtree: Plumtree,
+    friends: BTreeMap<BotId, friends::CallNumbers>,
+    sessions: BTreeMap<BotId, friends::FriendSession>,
+    unknown_sender_limit: TokenBucket,
     /// What this bot may send into the network: its controller drops what is more.
-    notes: Budget,
-    question: Option<polls::KeySearch>,
-    polls: BTreeMap<BotId, polls::OpenPoll>,
-    writes: u64,
-    waiting: VecDeque<(u64, SeatWrite)>,
+    send_limit: TokenBucket,
+    lookup: Option<key_lookup::PendingLookup>,
+    polls: BTreeMap<BotId, key_lookup::OpenPoll>,
+    last_write: u64,
+    after_persist: VecDeque<(u64, AfterPersist)>,
     outbox: VecDeque<ClusterAction>,
 }
 
@@ -141,95 +143,102 @@ impl Cluster {
     #[must_use]
     pub fn new(
         config: ClusterConfig,
-        crypto: Arc<dyn Crypto>,
+        crypto: Arc<dyn CryptoProvider>,
         identity: &Identity,
         seed: [u8; 32],
         now: Now,
-        records: impl IntoIterator<Item = (Bytes, Bytes)>,
+        stored_items: impl IntoIterator<Item = (Bytes, Bytes)>,
     ) -> Self {
         let mut cluster = Self {
-            own: identity.id(),
-            identity: identity.again(),
+            own_id: identity.id(),
+            identity: identity.duplicate(),
             signer: identity.signer(&*crypto),
             crypto,
             config: ClusterConfig {
-                name: directory::nickname(&config.name),
+                name: directory::sanitize_name(&config.name),
                 ..config
             },
-            random: Random::child(&seed, "cluster"),
+            random: Random::derive(&seed, "cluster"),
             now,
             timers: Deadlines::default(),
             links: BTreeMap::new(),
             last_link: 0,
-            retries: BTreeMap::new(),
+            dial_failures: BTreeMap::new(),
             address: None,
-            search: joining::PlaceSearch::Idle,
-            nonce: [0; 16],
-            seat: None,
-            visits: Vec::new(),
-            cases: BTreeMap::new(),
-            controllers: BTreeMap::new(),
-            spread: Spread::default(),
+            join_state: joining::JoinState::Idle,
+            join_nonce: [0; 16],
+            membership: None,
+            recent_applicants: Vec::new(),
+            pending_joins: BTreeMap::new(),
+            known_controllers: BTreeMap::new(),
+            plumtree: Plumtree::default(),
             friends: BTreeMap::new(),
-            calls: BTreeMap::new(),
-            strangers: Budget::new(STRANGERS, now.instant),
-            notes: Budget::new(network::NOTES, now.instant),
-            question: None,
+            sessions: BTreeMap::new(),
+            unknown_sender_limit: TokenBucket::new(UNKNOWN_SENDER_RATE, now.instant),
+            send_limit: TokenBucket::new(broadcast::MEMBER_SEND_RATE, now.instant),
+            lookup: None,
             polls: BTreeMap::new(),
-            writes: 0,
-            waiting: VecDeque::new(),
+            last_write: 0,
+            after_persist: VecDeque::new(),
             outbox: VecDeque::new(),
         };
-        for (key, value) in records {
-            let Ok(body) = storage::open(&cluster.own, &key, &value) else {
+        for (key, value) in stored_items {
+            let Ok(body) = storage::decode_item(&cluster.own_id, &key, &value) else {
                 continue;
             };
-            if key == SEAT {
-                cluster.restore_seat(&body);
-            } else if key.starts_with(FRIEND.as_bytes()) {
+            if key == MEMBERSHIP_KEY {
+                cluster.restore_membership(&body);
+            } else if key.starts_with(FRIEND_KEY_PREFIX.as_bytes()) {
                 // One that is cut off is left out.
                 let _ = cluster.restore_friend(&body);
             }
         }
-        cluster.settle();
+        cluster.drive();
         cluster
     }
 
     /// Takes a message.
     ///
     /// # Errors
-    /// [`Fault`]: close the link, and tell so.
-    pub fn handle_message(&mut self, now: Now, link: LinkId, bytes: &Bytes) -> Result<(), Fault> {
-        self.tell_time(now);
-        let done = self.take(link, bytes);
-        self.settle();
-        done
+    /// [`PeerError`]: close the link, and tell so.
+    pub fn handle_message(
+        &mut self,
+        now: Now,
+        link: LinkId,
+        bytes: &Bytes,
+    ) -> Result<(), PeerError> {
+        self.advance_clock(now);
+        let result = self.dispatch_message(link, bytes);
+        self.drive();
+        result
     }
 
     /// Tells the time. Early and repeated calls do no harm.
-    pub fn handle_tick(&mut self, now: Now) {
-        self.tell_time(now);
-        self.settle();
+    pub fn handle_timeout(&mut self, now: Now) {
+        self.advance_clock(now);
+        self.drive();
     }
 
     /// Tells that this write, and all before it, are durable: what waited for it leaves.
-    pub fn persisted(&mut self, now: Now, write: u64) {
-        self.tell_time(now);
+    pub fn handle_persisted(&mut self, now: Now, write: u64) {
+        self.advance_clock(now);
         while self
-            .waiting
+            .after_persist
             .front()
-            .is_some_and(|(waits_for, _)| *waits_for <= write)
+            .is_some_and(|(awaited, _)| *awaited <= write)
         {
-            let Some((_, then)) = self.waiting.pop_front() else {
+            let Some((_, next_step)) = self.after_persist.pop_front() else {
                 break;
             };
-            match then {
-                SeatWrite::Directory(stored) => self.tell_directory(stored),
-                SeatWrite::Stand => self.ask_votes(),
-                SeatWrite::Vote(link, term, candidate) => self.give_vote(link, term, &candidate),
+            match next_step {
+                AfterPersist::AnnounceDirectory(stored) => self.announce_directory(stored),
+                AfterPersist::RequestVotes => self.request_votes(),
+                AfterPersist::SendVote(link, term, candidate) => {
+                    self.send_vote(link, term, &candidate)
+                }
             }
         }
-        self.settle();
+        self.drive();
     }
 
     /// What to do next; nothing when all is done.
@@ -243,28 +252,30 @@ impl Cluster {
         self.timers
             .earliest()
             .into_iter()
-            .chain(self.spread.wake_at())
+            .chain(self.plumtree.wake_at())
             .min()
     }
 
     /// The cluster in which this bot is.
     #[must_use]
     pub fn directory(&self) -> Option<&Directory> {
-        self.seat.as_ref().map(|seat| &seat.list.directory)
+        self.membership
+            .as_ref()
+            .map(|membership| &membership.signed.directory)
     }
 
     /// Twenty digits that two friends see alike, to be compared over another way: nobody finds keys that have the same ones.
     #[must_use]
-    pub fn code_with(&self, friend: &BotId) -> String {
-        let (one, other) = if self.own < *friend {
-            (&self.own, friend)
+    pub fn safety_code(&self, friend: &BotId) -> String {
+        let (lower, higher) = if self.own_id < *friend {
+            (&self.own_id, friend)
         } else {
-            (friend, &self.own)
+            (friend, &self.own_id)
         };
         let hash = sha256(&[
             b"interbot cluster friends 1\0",
-            one.as_bytes(),
-            other.as_bytes(),
+            lower.as_bytes(),
+            higher.as_bytes(),
         ]);
         let digits = |pair: &[u8; 2]| format!("{:04x}", u16::from_be_bytes(*pair));
         hash.as_chunks()
@@ -278,10 +289,10 @@ impl Cluster {
 
     /// Whether this bot leads its cluster, and nobody else can.
     #[must_use]
-    pub fn may_act(&self) -> bool {
-        self.seat
+    pub fn can_act(&self) -> bool {
+        self.membership
             .as_ref()
-            .is_some_and(|seat| seat.succession.may_act(self.now.instant))
+            .is_some_and(|membership| membership.election.can_act(self.now.instant))
     }
 
     // ---- inside ----
@@ -290,211 +301,230 @@ impl Cluster {
         self.config.relay.is_none()
     }
 
-    fn tell_time(&mut self, now: Now) {
+    fn advance_clock(&mut self, now: Now) {
         let instant = self.now.instant.max(now.instant);
-        let passed = u64::try_from(instant.since(self.now.instant).as_millis()).unwrap_or(u64::MAX);
-        let slept = now.wall.0.saturating_sub(self.now.wall.0) > passed.saturating_add(ASLEEP);
+        let elapsed_ms =
+            u64::try_from(instant.since(self.now.instant).as_millis()).unwrap_or(u64::MAX);
+        let was_suspended = now.wall.0.saturating_sub(self.now.wall.0)
+            > elapsed_ms.saturating_add(SUSPEND_THRESHOLD_MS);
         self.now = Now {
             instant,
             wall: now.wall,
         };
-        if let Some(seat) = self.seat.as_mut().filter(|_| slept) {
-            seat.succession.void_lease();
+        if let Some(membership) = self.membership.as_mut().filter(|_| was_suspended) {
+            membership.election.invalidate_lease();
         }
     }
 
-    fn sign(&self, what: &str, bytes: &[u8]) -> [u8; 64] {
-        self.signer
-            .sign(&directory::signed(what, &self.config.network, bytes))
+    fn sign(&self, label: &str, bytes: &[u8]) -> [u8; 64] {
+        self.signer.sign(&directory::signing_input(
+            label,
+            &self.config.network,
+            bytes,
+        ))
     }
 
-    fn is_signed(&self, by: &BotId, what: &str, bytes: &[u8], signature: &[u8; 64]) -> bool {
+    fn verify(&self, signer: &BotId, label: &str, bytes: &[u8], signature: &[u8; 64]) -> bool {
         self.crypto.verify(
-            by.as_bytes(),
-            &directory::signed(what, &self.config.network, bytes),
+            signer.as_bytes(),
+            &directory::signing_input(label, &self.config.network, bytes),
             signature,
         )
     }
 
     fn persist(&mut self, key: impl Into<Bytes>, value: Bytes) -> u64 {
-        self.writes += 1;
-        let (write, key) = (self.writes, key.into());
+        self.last_write += 1;
+        let (write, key) = (self.last_write, key.into());
         self.outbox
             .push_back(ClusterAction::Persist { write, key, value });
         write
     }
 
     /// Hands a message to whom it is for. Between members all are allowed at any time: one that comes late is no fault.
-    fn take(&mut self, link: LinkId, bytes: &Bytes) -> Result<(), Fault> {
+    fn dispatch_message(&mut self, link: LinkId, bytes: &Bytes) -> Result<(), PeerError> {
         use ClusterMessage as M;
-        let Some(bond) = self.links.get(&link).filter(|bond| bond.is_open) else {
+        let Some(link_state) = self
+            .links
+            .get(&link)
+            .filter(|link_state| link_state.is_open)
+        else {
             return Ok(());
         };
-        let (peer, errand) = (bond.peer, bond.errand);
-        let is_between = errand == LinkErrand::Controller && !self.is_relay();
-        if is_between && MessageKind::of(bytes) == Some(MessageKind::Spread) {
-            return self.take_spread(link, bytes);
+        let (peer, purpose) = (link_state.peer, link_state.purpose);
+        let is_controller_link = purpose == LinkPurpose::Controller && !self.is_relay();
+        if is_controller_link && MessageKind::of(bytes) == Some(MessageKind::Spread) {
+            return self.handle_plumtree_message(link, bytes);
         }
-        let message = M::decode(bytes).map_err(|_| Fault::BadMessage)?;
-        let is_led = || {
+        let message = M::decode(bytes).map_err(|_| PeerError::BadMessage)?;
+        let is_from_controller = || {
             self.directory()
                 .is_some_and(|directory| directory.controller == peer)
         };
-        match (errand, message) {
-            (LinkErrand::Applicant, M::Join { port, name, nonce }) => {
-                self.take_join(link, port, name, nonce)
+        match (purpose, message) {
+            (LinkPurpose::JoinRequest, M::Join { port, name, nonce }) => {
+                self.handle_join(link, port, name, nonce)
             }
             (
-                LinkErrand::Controller,
-                M::Entry {
-                    newcomer,
-                    entrances,
+                LinkPurpose::Controller,
+                M::Referral {
+                    applicant,
+                    entry_points,
                     ..
                 },
-            ) if !is_between => {
-                self.take_offer(link, peer, newcomer.key, entrances);
+            ) if !is_controller_link => {
+                self.handle_controller_referral(link, peer, applicant.key, entry_points);
             }
             (
-                LinkErrand::Relay,
-                M::Entry {
-                    newcomer,
+                LinkPurpose::Relay,
+                M::Referral {
+                    applicant,
                     controller,
-                    entrances,
+                    entry_points,
                 },
             ) => {
-                self.take_entry(link, &newcomer, controller, entrances);
+                self.handle_referral(link, &applicant, controller, entry_points);
             }
-            (LinkErrand::Relay, M::Room(newcomer)) => {
-                if self.may_note(link) {
-                    self.offer_room(link, newcomer);
+            (LinkPurpose::Relay, M::Availability(applicant)) => {
+                if self.check_receive_limit(link) {
+                    self.handle_availability(link, applicant);
                 }
             }
-            (LinkErrand::Relay | LinkErrand::Controller, M::Controllers(list)) => {
-                self.learn_controllers(list)
+            (LinkPurpose::Relay | LinkPurpose::Controller, M::Controllers(payload)) => {
+                self.handle_controllers(payload)
             }
             (
-                LinkErrand::Controller,
-                note @ (M::Parcel { .. }
-                | M::Inquiry(_)
-                | M::Status {
+                LinkPurpose::Controller,
+                note @ (M::Sealed { .. }
+                | M::Lookup(_)
+                | M::JoinStatus {
                     signature: Some(_), ..
                 }),
-            ) if is_between => {
-                self.take_note(link, note, bytes)?;
+            ) if is_controller_link => {
+                self.handle_broadcast(link, note, bytes)?;
             }
             (
-                LinkErrand::Member,
-                M::Status {
-                    newcomer,
+                LinkPurpose::Member,
+                M::JoinStatus {
+                    applicant,
                     signature: Some(signature),
                     ..
                 },
-            ) if self.leads() => {
-                self.take_arrival(newcomer, signature);
+            ) if self.is_controller() => {
+                self.handle_arrival(applicant, signature);
             }
             (
-                LinkErrand::Member,
-                M::Status {
-                    newcomer,
+                LinkPurpose::Member,
+                M::JoinStatus {
+                    applicant,
                     signature: None,
                     ..
                 },
-            ) if is_led() => {
-                self.miss_newcomer(newcomer);
+            ) if is_from_controller() => {
+                self.reject_applicant(applicant);
             }
-            (LinkErrand::Entrance | LinkErrand::Member, M::Directory(list)) => {
-                self.take_directory(link, *list)?
+            (LinkPurpose::EntryPoint | LinkPurpose::Member, M::Directory(payload)) => {
+                self.handle_directory(link, *payload)?
             }
-            (LinkErrand::Friend, M::Text(text)) => self.take_text(peer, text),
+            (LinkPurpose::Friend, M::Text(text)) => self.handle_text(peer, text),
             (
-                LinkErrand::Voter,
+                LinkPurpose::Voter,
                 M::Ballot {
                     cluster,
                     members,
                     key,
                 },
-            ) => self.take_ballot(link, cluster, members, key),
-            (LinkErrand::Member, M::Controllers(list)) if is_led() => self.learn_controllers(list),
-            (LinkErrand::Member, M::Expect(newcomer)) if is_led() => self.expect(newcomer),
-            (LinkErrand::Member, M::Poll(inquiry, signature)) => {
-                self.take_poll(&peer, inquiry, signature)
+            ) => self.handle_ballot(link, cluster, members, key),
+            (LinkPurpose::Member, M::Controllers(payload)) if is_from_controller() => {
+                self.handle_controllers(payload)
             }
-            (LinkErrand::Member, M::Parcel { to, sealed }) if is_led() && to == self.own => {
-                self.open_parcel(&sealed)
+            (LinkPurpose::Member, M::Expect(applicant)) if is_from_controller() => {
+                self.expect_applicant(applicant)
             }
-            (LinkErrand::Member, note @ (M::Parcel { .. } | M::Inquiry(_))) if self.leads() => {
-                if self.may_note(link) {
+            (LinkPurpose::Member, M::Poll(lookup, signature)) => {
+                self.handle_poll(&peer, lookup, signature)
+            }
+            (LinkPurpose::Member, M::Sealed { to, sealed })
+                if is_from_controller() && to == self.own_id =>
+            {
+                self.handle_sealed(&sealed)
+            }
+            (LinkPurpose::Member, note @ (M::Sealed { .. } | M::Lookup(_)))
+                if self.is_controller() =>
+            {
+                if self.check_receive_limit(link) {
                     // This bot signs what it hands out, and has to answer for it.
-                    if let M::Inquiry(inquiry) = &note
-                        && (inquiry.asker != peer || !self.is_genuine(inquiry))
+                    if let M::Lookup(lookup) = &note
+                        && (lookup.requester != peer || !self.verify_lookup(lookup))
                     {
-                        return Err(Fault::BadSignature);
+                        return Err(PeerError::BadSignature);
                     }
-                    self.carry(&note);
+                    self.route(&note);
                 }
             }
-            (LinkErrand::Member, M::Renew { edition, round }) => {
-                self.take_renewal(link, peer, edition, round)
+            (LinkPurpose::Member, M::Renew { version, round }) => {
+                self.handle_renew(link, peer, version, round)
             }
             (
-                LinkErrand::Member,
-                M::Held {
-                    edition,
+                LinkPurpose::Member,
+                M::Ack {
+                    version,
                     digest,
                     round,
                 },
-            ) => self.take_held(link, peer, edition, digest, round),
-            (LinkErrand::Member, M::Stand { term, edition }) => {
-                self.take_candidate(link, peer, term, edition)
+            ) => self.handle_ack(link, peer, version, digest, round),
+            (LinkPurpose::Member, M::RequestVote { term, version }) => {
+                self.handle_request_vote(link, peer, term, version)
             }
-            (LinkErrand::Member, M::Vote { term, signature }) => {
-                self.take_vote(peer, term, signature)
+            (LinkPurpose::Member, M::Vote { term, signature }) => {
+                self.handle_vote(peer, term, signature)
             }
-            (LinkErrand::Member, M::Later { term }) => self.take_later(term),
-            (LinkErrand::Member, M::Lie(two)) => self.take_lie(two),
-            (LinkErrand::Entrance | LinkErrand::Member, _) => {}
-            _ => return Err(Fault::BadMessage),
+            (LinkPurpose::Member, M::StaleTerm { term }) => self.handle_stale_term(term),
+            (LinkPurpose::Member, M::Equivocation(directories)) => {
+                self.handle_equivocation(directories)
+            }
+            (LinkPurpose::EntryPoint | LinkPurpose::Member, _) => {}
+            _ => return Err(PeerError::BadMessage),
         }
         Ok(())
     }
 
     /// Does what is due.
-    fn settle(&mut self) {
-        for _ in 0..MAX_TURNS {
+    fn drive(&mut self) {
+        for _ in 0..MAX_TIMER_PASSES {
             while let Some(timer) = { self.timers.due(self.now.instant).next() } {
                 self.timers.set(timer, None);
-                self.act(timer);
+                self.handle_timer(timer);
             }
-            self.lead();
-            self.keep_links();
-            self.plan();
+            self.update_directory();
+            self.maintain_links();
+            self.schedule_election_timer();
             if self
                 .timers
                 .earliest()
-                .is_none_or(|at| at > self.now.instant)
+                .is_none_or(|deadline| deadline > self.now.instant)
             {
                 break;
             }
         }
         if !self.is_relay() {
-            self.spread_notes();
+            self.drive_plumtree();
         }
     }
 
-    fn act(&mut self, timer: Timer) {
+    fn handle_timer(&mut self, timer: Timer) {
         match timer {
-            Timer::Link(link) => self.give_up(link),
+            Timer::Link(link) => self.time_out_link(link),
             // Whoever is missing is dialled afterwards.
-            Timer::Dial(_) => {}
-            Timer::Newcomer(key) => self.miss_newcomer(key),
-            Timer::Case(key) => self.decide(key, true),
-            Timer::Call(friend) => self.lose_call(friend),
-            Timer::Poll(asker) => drop(self.polls.remove(&asker)),
-            Timer::Question => self.count(),
-            Timer::Lead => self.take_turn(),
-            Timer::Stranded => self.leave(),
+            Timer::Redial(_) => {}
+            Timer::Applicant(key) => self.reject_applicant(key),
+            Timer::PendingJoin(key) => self.finish_join(key, true),
+            Timer::Session(friend) => self.lose_session(friend),
+            Timer::Poll(requester) => drop(self.polls.remove(&requester)),
+            Timer::Lookup => self.finish_lookup(),
+            Timer::Election => self.handle_election_timer(),
+            Timer::Leaderless => self.leave_cluster(),
         }
     }
 }
 
-brief_debug!(Cluster: own);
+brief_debug!(Cluster: own_id);

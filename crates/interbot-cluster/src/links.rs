@@ -7,48 +7,48 @@ use core::time::Duration;
 use bytes::Bytes;
 use subtle::ConstantTimeEq;
 
-use super::events::{ClusterAction, ClusterEvent, Knock};
-use super::joining::PlaceSearch;
+use super::events::{ClusterAction, ClusterEvent, Incoming};
+use super::joining::JoinState;
+use super::key_lookup::MAX_BALLOTS;
 use super::message::ClusterMessage;
-use super::polls::MAX_BALLOTS;
 use super::{Cluster, Timer};
 use interbot::BotId;
 use interbot::LinkId;
 use interbot::Now;
-use interbot::protocol::link::Code;
-use interbot::util::address::are_near;
+use interbot::protocol::link::CloseCode;
+use interbot::util::address::share_source_prefix;
 use interbot::util::backoff;
-use interbot::util::token_bucket::{Budget, Rate};
+use interbot::util::token_bucket::{Rate, TokenBucket};
 
 /// How long a link lasts that is made for one thing, and how long a dial may take.
-const VISIT: Duration = Duration::from_secs(15);
+const SHORT_LINK_TIMEOUT: Duration = Duration::from_secs(15);
 /// Longest wait between two dials: a relay that was away is to know its clusters soon.
-const LONGEST_WAIT: Duration = Duration::from_secs(60);
+const MAX_REDIAL_DELAY: Duration = Duration::from_secs(60);
 /// Other clusters' controllers with which a controller seeks links, and most that it has.
-const NEAR: usize = 3;
-const MAX_NEAR: usize = 16;
+const TARGET_CONTROLLER_LINKS: usize = 3;
+const MAX_CONTROLLER_LINKS: usize = 16;
 /// Clusters that a relay knows: two million bots.
 const MAX_CLUSTERS: usize = 65_536;
 /// Newcomers that a relay takes within a [`VISIT`], and those of one address.
 const MAX_APPLICANTS: usize = 512;
-const MAX_NEAR_APPLICANTS: usize = 8;
+const MAX_APPLICANTS_PER_PREFIX: usize = 8;
 /// Members, controllers and voters of one address.
-pub(super) const MAX_NEIGHBOURS: usize = 4;
+pub(super) const MAX_PER_PREFIX: usize = 4;
 /// Controllers of one address that a relay knows.
-const MAX_NEAR_CLUSTERS: usize = 16;
+const MAX_CLUSTERS_PER_PREFIX: usize = 16;
 /// What a member may send into the network, and what another controller may pass on, or a relay ask.
-const OWN_NOTES: Rate = Rate {
+const MEMBER_RECEIVE_RATE: Rate = Rate {
     per_second: 1,
     burst: 30,
 };
-const PASSED_NOTES: Rate = Rate {
+const FORWARDED_RECEIVE_RATE: Rate = Rate {
     per_second: 200,
     burst: 2_000,
 };
 
 /// Why two bots are linked, as one end sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum LinkErrand {
+pub(super) enum LinkPurpose {
     /// They are members of one cluster, and one of them leads it or is the backup.
     Member,
     /// They lead two clusters; or this is the relay, and the other one leads.
@@ -56,10 +56,10 @@ pub(super) enum LinkErrand {
     /// The other one is the relay.
     Relay,
     /// This is the relay, and the other one wants to join.
-    Applicant,
+    JoinRequest,
     /// The other one lets this bot in, and the other way round.
-    Entrance,
-    Newcomer,
+    EntryPoint,
+    Applicant,
     /// To see that a member has the key that others are told, at the end that looks.
     Probe,
     Friend,
@@ -69,15 +69,15 @@ pub(super) enum LinkErrand {
 }
 
 /// One link, or one that is being opened.
-pub(super) struct Bond {
+pub(super) struct ClusterLink {
     pub(super) peer: BotId,
-    pub(super) errand: LinkErrand,
+    pub(super) purpose: LinkPurpose,
     pub(super) is_dialled: bool,
     pub(super) is_open: bool,
     /// Where the other end takes links, if it said so, else from where it came.
     pub(super) address: SocketAddr,
     /// What it may send into the network.
-    pub(super) notes: Budget,
+    pub(super) receive_limit: TokenBucket,
 }
 
 impl Cluster {
@@ -85,198 +85,245 @@ impl Cluster {
     ///
     /// # Errors
     /// The code with which to refuse it.
-    pub fn handle_knock(&mut self, now: Now, caller: &Knock) -> Result<LinkId, Code> {
-        self.tell_time(now);
-        let (errand, port) = self.errand_of(caller)?;
-        self.make_way(caller.key, errand, false)?;
-        let link = self.add_link(caller.key, errand, SocketAddr::new(caller.ip, port), false);
-        self.begin(link, caller.round_trip);
-        if let Ok(arrival) = caller.credentials[..].try_into() {
-            self.let_in(link, caller.key, arrival);
+    pub fn handle_incoming(&mut self, now: Now, incoming: &Incoming) -> Result<LinkId, CloseCode> {
+        self.advance_clock(now);
+        let (purpose, port) = self.authorize(incoming)?;
+        self.resolve_duplicate(incoming.key, purpose, false)?;
+        let link = self.add_link(
+            incoming.key,
+            purpose,
+            SocketAddr::new(incoming.ip, port),
+            false,
+        );
+        self.open_link(link, incoming.round_trip);
+        if let Ok(arrival) = incoming.credentials[..].try_into() {
+            self.handle_applicant_link(link, incoming.key, arrival);
         }
-        self.settle();
+        self.drive();
         Ok(link)
     }
 
     /// A link that this bot dialled is open; `round_trip` is how long the other end took to answer.
     pub fn handle_link_up(&mut self, now: Now, link: LinkId, round_trip: Duration) {
-        self.tell_time(now);
+        self.advance_clock(now);
         if self.links.contains_key(&link) {
-            self.begin(link, round_trip);
+            self.open_link(link, round_trip);
         } else {
             self.outbox.push_back(ClusterAction::Close {
                 link,
-                code: Code::GoingAway,
+                code: CloseCode::GoingAway,
             });
         }
-        self.settle();
+        self.drive();
     }
 
     /// A link is closed, or could not be opened; `refused` is what the other end said, if it did.
-    pub fn handle_link_down(&mut self, now: Now, link: LinkId, refused: Option<Code>) {
-        self.tell_time(now);
-        self.lose(link, refused);
-        self.settle();
+    pub fn handle_link_down(&mut self, now: Now, link: LinkId, refused: Option<CloseCode>) {
+        self.advance_clock(now);
+        self.handle_link_lost(link, refused);
+        self.drive();
     }
 
     /// What a caller wants, by its credentials: a port that is a controller's, a password, a newcomer's signature, or nothing.
-    fn errand_of(&mut self, caller: &Knock) -> Result<(LinkErrand, u16), Code> {
-        let Knock {
+    fn authorize(&mut self, incoming: &Incoming) -> Result<(LinkPurpose, u16), CloseCode> {
+        let Incoming {
             key,
             ip,
             credentials,
             ..
-        } = caller;
+        } = incoming;
         let port = credentials[..].try_into().ok().map(u16::from_be_bytes);
-        let (errand, most, most_near) = match port {
-            Some(_) if self.is_relay() => (LinkErrand::Controller, MAX_CLUSTERS, MAX_NEAR_CLUSTERS),
-            Some(_) if self.leads() => (LinkErrand::Controller, MAX_NEAR, MAX_NEIGHBOURS),
-            Some(_) => return Err(Code::UnknownMember),
-            None if self.is_relay() => return self.take_visit(*ip),
-            None if credentials.len() == 16 => match self.errand_by_password(caller)? {
-                LinkErrand::Voter => (LinkErrand::Voter, MAX_BALLOTS, MAX_NEIGHBOURS),
-                errand => return Ok((errand, 0)),
+        let (purpose, max, max_per_prefix) = match port {
+            Some(_) if self.is_relay() => (
+                LinkPurpose::Controller,
+                MAX_CLUSTERS,
+                MAX_CLUSTERS_PER_PREFIX,
+            ),
+            Some(_) if self.is_controller() => (
+                LinkPurpose::Controller,
+                MAX_CONTROLLER_LINKS,
+                MAX_PER_PREFIX,
+            ),
+            Some(_) => return Err(CloseCode::UnknownMember),
+            None if self.is_relay() => return self.authorize_join_request(*ip),
+            None if credentials.len() == 16 => match self.authorize_by_password(incoming)? {
+                LinkPurpose::Voter => (LinkPurpose::Voter, MAX_BALLOTS, MAX_PER_PREFIX),
+                purpose => return Ok((purpose, 0)),
             },
-            None => return self.errand_in_cluster(caller),
+            None => return self.authorize_cluster_link(incoming),
         };
-        let same = || self.links.values().filter(|bond| bond.errand == errand);
-        let near = same().filter(|bond| {
-            bond.peer != *key && !bond.is_dialled && self.is_near(bond.address.ip(), *ip)
+        let same_purpose = || {
+            self.links
+                .values()
+                .filter(|link_state| link_state.purpose == purpose)
+        };
+        let same_prefix = same_purpose().filter(|link_state| {
+            link_state.peer != *key
+                && !link_state.is_dialled
+                && self.shares_prefix(link_state.address.ip(), *ip)
         });
-        let is_free = same().count() < most && near.count() < most_near;
-        if is_free {
-            Ok((errand, port.unwrap_or(0)))
+        let has_capacity = same_purpose().count() < max && same_prefix.count() < max_per_prefix;
+        if has_capacity {
+            Ok((purpose, port.unwrap_or(0)))
         } else {
-            Err(Code::Full)
+            Err(CloseCode::Full)
         }
     }
 
     /// A newcomer comes to the relay. However short its visits are, whoever has a few addresses keeps nobody else out.
-    fn take_visit(&mut self, ip: IpAddr) -> Result<(LinkErrand, u16), Code> {
+    fn authorize_join_request(&mut self, ip: IpAddr) -> Result<(LinkPurpose, u16), CloseCode> {
         let now = self.now.instant;
-        self.visits.retain(|(at, _)| now.since(*at) < VISIT);
-        let near = self
-            .visits
+        self.recent_applicants
+            .retain(|(arrived_at, _)| now.since(*arrived_at) < SHORT_LINK_TIMEOUT);
+        let same_prefix = self
+            .recent_applicants
             .iter()
-            .filter(|(_, other)| are_near(*other, ip))
+            .filter(|(_, other)| share_source_prefix(*other, ip))
             .count();
-        if self.visits.len() >= MAX_APPLICANTS || near >= MAX_NEAR_APPLICANTS {
-            return Err(Code::Full);
+        if self.recent_applicants.len() >= MAX_APPLICANTS
+            || same_prefix >= MAX_APPLICANTS_PER_PREFIX
+        {
+            return Err(CloseCode::Full);
         }
-        self.visits.push((now, ip));
-        Ok((LinkErrand::Applicant, 0))
+        self.recent_applicants.push((now, ip));
+        Ok((LinkPurpose::JoinRequest, 0))
     }
 
     /// A member comes, or a newcomer that is expected.
-    fn errand_in_cluster(
+    fn authorize_cluster_link(
         &self,
-        Knock {
+        Incoming {
             key,
             ip,
             credentials,
             ..
-        }: &Knock,
-    ) -> Result<(LinkErrand, u16), Code> {
-        let seat = self.seat.as_ref().ok_or(Code::UnknownMember)?;
-        if let Some(member) = seat.list.directory.get(key) {
-            return Ok((LinkErrand::Member, member.address.port()));
+        }: &Incoming,
+    ) -> Result<(LinkPurpose, u16), CloseCode> {
+        let membership = self.membership.as_ref().ok_or(CloseCode::UnknownMember)?;
+        if let Some(member) = membership.signed.directory.get(key) {
+            return Ok((LinkPurpose::Member, member.address.port()));
         }
-        let expected = seat.expected.get(key).ok_or(Code::UnknownMember)?;
-        let is_there =
-            !self.config.checks_addresses || expected.entry.address.ip() == ip.to_canonical();
-        let has_come = is_there && self.has_come(key, &seat.list.directory.controller, credentials);
-        if has_come {
-            Ok((LinkErrand::Newcomer, 0))
+        let expected = membership
+            .expected
+            .get(key)
+            .ok_or(CloseCode::UnknownMember)?;
+        let address_matches =
+            !self.config.checks_addresses || expected.member.address.ip() == ip.to_canonical();
+        let is_valid = address_matches
+            && self.verify_arrival(key, &membership.signed.directory.controller, credentials);
+        if is_valid {
+            Ok((LinkPurpose::Applicant, 0))
         } else {
-            Err(Code::UnknownMember)
+            Err(CloseCode::UnknownMember)
         }
     }
 
     /// Only a friend that was called, and those who bring the answer to a question, know one.
-    fn errand_by_password(
+    fn authorize_by_password(
         &mut self,
-        Knock {
+        Incoming {
             key, credentials, ..
-        }: &Knock,
-    ) -> Result<LinkErrand, Code> {
-        let is = |password: &[u8; 16]| bool::from(password[..].ct_eq(&credentials[..]));
-        if let Some(call) = self.calls.get_mut(key).filter(|call| call.may_come()) {
-            if is(&call.password) {
-                return Ok(LinkErrand::Friend);
+        }: &Incoming,
+    ) -> Result<LinkPurpose, CloseCode> {
+        let is_presented = |password: &[u8; 16]| bool::from(password[..].ct_eq(&credentials[..]));
+        if let Some(session) = self
+            .sessions
+            .get_mut(key)
+            .filter(|session| session.accepts_connection())
+        {
+            if is_presented(&session.password) {
+                return Ok(LinkPurpose::Friend);
             }
-            call.failures += 1;
+            session.failures += 1;
         }
-        let is_asked = self
-            .question
+        let is_voter = self
+            .lookup
             .as_ref()
-            .is_some_and(|question| is(&question.password));
-        if is_asked {
-            Ok(LinkErrand::Voter)
+            .is_some_and(|lookup| is_presented(&lookup.password));
+        if is_voter {
+            Ok(LinkPurpose::Voter)
         } else {
-            Err(Code::UnknownMember)
+            Err(CloseCode::UnknownMember)
         }
     }
 
     /// Whether two addresses may be one owner's, who is to have few places.
-    pub(super) fn is_near(&self, one: IpAddr, other: IpAddr) -> bool {
-        self.config.checks_addresses && are_near(one, other)
+    pub(super) fn shares_prefix(&self, one: IpAddr, other: IpAddr) -> bool {
+        self.config.checks_addresses && share_source_prefix(one, other)
     }
 
     /// Makes way for another link with the same bot for the same reason. Of two that dial each other, the lower id's dial stays.
-    fn make_way(&mut self, peer: BotId, errand: LinkErrand, is_dialled: bool) -> Result<(), Code> {
+    fn resolve_duplicate(
+        &mut self,
+        peer: BotId,
+        purpose: LinkPurpose,
+        is_dialled: bool,
+    ) -> Result<(), CloseCode> {
         // What friends say goes on until their next link is open.
-        let same = |bond: &Bond| {
-            bond.peer == peer
-                && bond.errand == errand
-                && !(errand == LinkErrand::Friend && bond.is_open)
+        let is_duplicate = |link_state: &ClusterLink| {
+            link_state.peer == peer
+                && link_state.purpose == purpose
+                && !(purpose == LinkPurpose::Friend && link_state.is_open)
         };
-        let Some((old, bond)) = self.links.iter().find(|(_, bond)| same(bond)) else {
+        let Some((old, link_state)) = self
+            .links
+            .iter()
+            .find(|(_, link_state)| is_duplicate(link_state))
+        else {
             return Ok(());
         };
-        if bond.is_dialled != is_dialled && (self.own < peer) != is_dialled {
-            return Err(Code::AlreadyConnected);
+        if link_state.is_dialled != is_dialled && (self.own_id < peer) != is_dialled {
+            return Err(CloseCode::AlreadyConnected);
         }
-        self.close(*old, Code::Replaced);
+        self.close(*old, CloseCode::Replaced);
         Ok(())
     }
 
     fn add_link(
         &mut self,
         peer: BotId,
-        errand: LinkErrand,
+        purpose: LinkPurpose,
         address: SocketAddr,
         is_dialled: bool,
     ) -> LinkId {
         self.last_link += 1;
         let (link, now) = (LinkId(self.last_link), self.now.instant);
-        let is_passing = matches!(errand, LinkErrand::Controller | LinkErrand::Relay);
-        let notes = Budget::new(if is_passing { PASSED_NOTES } else { OWN_NOTES }, now);
+        let is_forwarding = matches!(purpose, LinkPurpose::Controller | LinkPurpose::Relay);
+        let receive_limit = TokenBucket::new(
+            if is_forwarding {
+                FORWARDED_RECEIVE_RATE
+            } else {
+                MEMBER_RECEIVE_RATE
+            },
+            now,
+        );
         self.links.insert(
             link,
-            Bond {
+            ClusterLink {
                 peer,
-                errand,
+                purpose,
                 is_dialled,
                 is_open: false,
                 address,
-                notes,
+                receive_limit,
             },
         );
-        self.timers.set(Timer::Link(link), Some(now + VISIT));
+        self.timers
+            .set(Timer::Link(link), Some(now + SHORT_LINK_TIMEOUT));
         link
     }
 
-    /// Dials somebody; the credentials are as [`Cluster::errand_of`] reads them.
+    /// Dials somebody; the credentials are as [`Cluster::authorize`] reads them.
     pub(super) fn dial(
         &mut self,
         peer: BotId,
         address: SocketAddr,
-        errand: LinkErrand,
+        purpose: LinkPurpose,
         credentials: &[u8],
     ) {
-        if self.make_way(peer, errand, true).is_ok() {
+        if self.resolve_duplicate(peer, purpose, true).is_ok() {
             let (link, credentials) = (
-                self.add_link(peer, errand, address, true),
+                self.add_link(peer, purpose, address, true),
                 Bytes::copy_from_slice(credentials),
             );
             self.outbox.push_back(ClusterAction::Dial {
@@ -289,245 +336,267 @@ impl Cluster {
     }
 
     /// Does what a link is for, now that it is open.
-    fn begin(&mut self, link: LinkId, round_trip: Duration) {
-        let Some(bond) = self.links.get_mut(&link) else {
+    fn open_link(&mut self, link: LinkId, round_trip: Duration) {
+        let Some(link_state) = self.links.get_mut(&link) else {
             return;
         };
-        bond.is_open = true;
-        let (peer, errand) = (bond.peer, bond.errand);
-        let is_lasting = matches!(
-            errand,
-            LinkErrand::Member | LinkErrand::Controller | LinkErrand::Friend
-        ) || errand == LinkErrand::Relay && self.seat.is_some();
-        if is_lasting {
+        link_state.is_open = true;
+        let (peer, purpose) = (link_state.peer, link_state.purpose);
+        let is_long_lived = matches!(
+            purpose,
+            LinkPurpose::Member | LinkPurpose::Controller | LinkPurpose::Friend
+        ) || purpose == LinkPurpose::Relay && self.membership.is_some();
+        if is_long_lived {
             self.timers.set(Timer::Link(link), None);
         }
-        self.retries.remove(&peer);
-        self.timers.set(Timer::Dial(peer), None);
-        match errand {
-            LinkErrand::Member => self.greet_member(link, peer),
-            LinkErrand::Controller => self.greet_controller(link, round_trip),
-            LinkErrand::Relay if self.seat.is_none() => {
-                self.random.fill(&mut self.nonce);
-                let (port, name, nonce) = (self.config.port, self.config.name.clone(), self.nonce);
+        self.dial_failures.remove(&peer);
+        self.timers.set(Timer::Redial(peer), None);
+        match purpose {
+            LinkPurpose::Member => self.handle_member_link_up(link, peer),
+            LinkPurpose::Controller => self.handle_controller_link_up(link, round_trip),
+            LinkPurpose::Relay if self.membership.is_none() => {
+                self.random.fill(&mut self.join_nonce);
+                let (port, name, nonce) =
+                    (self.config.port, self.config.name.clone(), self.join_nonce);
                 self.send(link, &ClusterMessage::Join { port, name, nonce });
             }
-            LinkErrand::Probe => {
-                self.close(link, Code::GoingAway);
-                self.vote_for(peer);
+            LinkPurpose::Probe => {
+                self.close(link, CloseCode::GoingAway);
+                self.dial_requesters(peer);
             }
-            LinkErrand::Ballot => self.cast(link, peer),
-            LinkErrand::Friend => self.reach(link, peer),
+            LinkPurpose::Ballot => self.send_ballot(link, peer),
+            LinkPurpose::Friend => self.handle_friend_link_up(link, peer),
             _ => {}
         }
     }
 
     /// A link is gone that this bot did not close.
-    fn lose(&mut self, link: LinkId, refused: Option<Code>) {
-        let Some(bond) = self.forget_link(link) else {
+    fn handle_link_lost(&mut self, link: LinkId, refused: Option<CloseCode>) {
+        let Some(link_state) = self.remove_link(link) else {
             return;
         };
-        match bond.errand {
-            LinkErrand::Member if refused == Some(Code::UnknownMember) => {
-                let leads = |seat: &super::seat::Seat| seat.list.directory.controller == bond.peer;
+        match link_state.purpose {
+            LinkPurpose::Member if refused == Some(CloseCode::UnknownMember) => {
+                let is_controller = |membership: &super::membership::ClusterMembership| {
+                    membership.signed.directory.controller == link_state.peer
+                };
                 // A controller that lost its records knows nobody: the backup has its time first.
-                let left = self
+                let remaining = self
                     .timers
-                    .get(Timer::Stranded)
+                    .get(Timer::Leaderless)
                     .map(|at| at.since(self.now.instant));
-                if self.seat.as_deref().is_some_and(leads)
-                    && left.is_none_or(|left| left < self.config.lease * 8)
+                if self.membership.as_deref().is_some_and(is_controller)
+                    && remaining.is_none_or(|remaining| remaining < self.config.lease * 8)
                 {
-                    return self.leave();
+                    return self.leave_cluster();
                 }
             }
-            LinkErrand::Applicant => drop(self.cases.remove(&bond.peer)),
-            LinkErrand::Entrance => return self.next_entrance(),
-            LinkErrand::Friend => return self.lose_friend(bond.peer),
+            LinkPurpose::JoinRequest => drop(self.pending_joins.remove(&link_state.peer)),
+            LinkPurpose::EntryPoint => return self.dial_next_entry_point(),
+            LinkPurpose::Friend => return self.handle_friend_link_down(link_state.peer),
             // Others are named again and again.
-            LinkErrand::Controller if !bond.is_open => {
-                return drop(self.controllers.remove(&bond.peer));
+            LinkPurpose::Controller if !link_state.is_open => {
+                return drop(self.known_controllers.remove(&link_state.peer));
             }
             _ => {}
         }
-        if bond.is_dialled
+        if link_state.is_dialled
             && matches!(
-                bond.errand,
-                LinkErrand::Member | LinkErrand::Relay | LinkErrand::Controller
+                link_state.purpose,
+                LinkPurpose::Member | LinkPurpose::Relay | LinkPurpose::Controller
             )
         {
-            self.retry_later(bond.peer);
+            self.schedule_redial(link_state.peer);
         }
     }
 
-    pub(super) fn retry_later(&mut self, peer: BotId) {
-        let failures = self.retries.entry(peer).or_default();
-        let wait = backoff::wait(
+    pub(super) fn schedule_redial(&mut self, peer: BotId) {
+        let failures = self.dial_failures.entry(peer).or_default();
+        let wait = backoff::delay(
             self.config.lease / 30,
-            LONGEST_WAIT,
+            MAX_REDIAL_DELAY,
             *failures,
             &mut self.random,
         );
         *failures += 1;
         self.timers
-            .set(Timer::Dial(peer), Some(self.now.instant + wait));
+            .set(Timer::Redial(peer), Some(self.now.instant + wait));
     }
 
     /// Closes a link, which is then as if it had never been.
-    pub(super) fn close(&mut self, link: LinkId, code: Code) {
-        if self.forget_link(link).is_some() {
+    pub(super) fn close(&mut self, link: LinkId, code: CloseCode) {
+        if self.remove_link(link).is_some() {
             self.outbox.push_back(ClusterAction::Close { link, code });
         }
     }
 
-    fn forget_link(&mut self, link: LinkId) -> Option<Bond> {
-        let bond = self.links.remove(&link)?;
+    fn remove_link(&mut self, link: LinkId) -> Option<ClusterLink> {
+        let link_state = self.links.remove(&link)?;
         self.timers.set(Timer::Link(link), None);
-        if bond.errand == LinkErrand::Controller && !self.is_relay() {
-            self.spread.handle_link_down(self.now.instant, link);
+        if link_state.purpose == LinkPurpose::Controller && !self.is_relay() {
+            self.plumtree.handle_link_down(self.now.instant, link);
         }
-        Some(bond)
+        Some(link_state)
     }
 
     /// A link had its time: whoever waits for something there goes on without it.
-    pub(super) fn give_up(&mut self, link: LinkId) {
+    pub(super) fn time_out_link(&mut self, link: LinkId) {
         self.outbox.push_back(ClusterAction::Close {
             link,
-            code: Code::Timeout,
+            code: CloseCode::Timeout,
         });
-        self.lose(link, None);
+        self.handle_link_lost(link, None);
     }
 
     /// An open link with somebody for this reason.
-    pub(super) fn link_with(&self, peer: &BotId, errand: LinkErrand) -> Option<LinkId> {
-        let is = |bond: &Bond| bond.is_open && bond.errand == errand && bond.peer == *peer;
+    pub(super) fn link_with(&self, peer: &BotId, purpose: LinkPurpose) -> Option<LinkId> {
+        let is_match = |link_state: &ClusterLink| {
+            link_state.is_open && link_state.purpose == purpose && link_state.peer == *peer
+        };
         self.links
             .iter()
-            .find(|(_, bond)| is(bond))
+            .find(|(_, link_state)| is_match(link_state))
             .map(|(link, _)| *link)
     }
 
     /// All open links of one kind.
-    pub(super) fn links_of(&self, errand: LinkErrand) -> Vec<(LinkId, BotId)> {
+    pub(super) fn links_of(&self, purpose: LinkPurpose) -> Vec<(LinkId, BotId)> {
         let open = self
             .links
             .iter()
-            .filter(|(_, bond)| bond.is_open && bond.errand == errand);
-        open.map(|(link, bond)| (*link, bond.peer)).collect()
+            .filter(|(_, link_state)| link_state.is_open && link_state.purpose == purpose);
+        open.map(|(link, link_state)| (*link, link_state.peer))
+            .collect()
     }
 
     /// With whom this bot wants to be linked all the time, and where they are.
-    fn wanted(&self) -> Vec<(BotId, SocketAddr, LinkErrand)> {
+    fn desired_links(&self) -> Vec<(BotId, SocketAddr, LinkPurpose)> {
         let relay = self
             .config
             .relay
-            .map(|(key, address)| (key, address, LinkErrand::Relay));
-        let Some(seat) = &self.seat else {
+            .map(|(key, address)| (key, address, LinkPurpose::Relay));
+        let Some(membership) = &self.membership else {
             return relay
-                .filter(|_| matches!(self.search, PlaceSearch::Relay))
+                .filter(|_| matches!(self.join_state, JoinState::ContactingRelay))
                 .into_iter()
                 .collect();
         };
-        let (directory, leads) = (&seat.list.directory, seat.succession.is_controller());
-        let calls_all = seat.succession.is_candidate() || directory.is_head(&self.own);
-        let others = directory
-            .members
-            .iter()
-            .filter(|it| it.key != self.own && (calls_all || directory.is_head(&it.key)));
-        let mut wanted: Vec<_> = others
-            .map(|it| (it.key, it.address, LinkErrand::Member))
+        let (directory, is_controller) = (
+            &membership.signed.directory,
+            membership.election.is_controller(),
+        );
+        let dials_all =
+            membership.election.is_candidate() || directory.is_controller_or_backup(&self.own_id);
+        let others = directory.members.iter().filter(|member| {
+            member.key != self.own_id
+                && (dials_all || directory.is_controller_or_backup(&member.key))
+        });
+        let mut desired: Vec<_> = others
+            .map(|member| (member.key, member.address, LinkPurpose::Member))
             .collect();
-        if leads {
-            wanted.extend(relay);
-            let near = || {
-                self.links
-                    .values()
-                    .filter(|bond| bond.is_open && bond.errand == LinkErrand::Controller)
+        if is_controller {
+            desired.extend(relay);
+            let controller_links = || {
+                self.links.values().filter(|link_state| {
+                    link_state.is_open && link_state.purpose == LinkPurpose::Controller
+                })
             };
-            let others = self
-                .controllers
-                .values()
-                .filter(|it| near().all(|bond| bond.peer != it.key));
+            let others = self.known_controllers.values().filter(|member| {
+                controller_links().all(|link_state| link_state.peer != member.key)
+            });
             // Those who dialled this bot may do so to keep it from all others.
-            let missing = NEAR.saturating_sub(near().filter(|bond| bond.is_dialled).count());
-            wanted.extend(
+            let missing = TARGET_CONTROLLER_LINKS.saturating_sub(
+                controller_links()
+                    .filter(|link_state| link_state.is_dialled)
+                    .count(),
+            );
+            desired.extend(
                 others
                     .take(missing)
-                    .map(|it| (it.key, it.address, LinkErrand::Controller)),
+                    .map(|member| (member.key, member.address, LinkPurpose::Controller)),
             );
         }
-        wanted
+        desired
     }
 
     /// Dials who is missing, and closes what is no more needed.
-    pub(super) fn keep_links(&mut self) {
+    pub(super) fn maintain_links(&mut self) {
         if self.is_relay() {
             return;
         }
-        let (wanted, leads) = (self.wanted(), self.leads());
-        self.retries
-            .retain(|key, _| wanted.iter().any(|(wanted, ..)| wanted == key));
-        let is_wanted = |bond: &Bond| {
-            wanted
+        let (desired, is_controller) = (self.desired_links(), self.is_controller());
+        self.dial_failures
+            .retain(|key, _| desired.iter().any(|(desired, ..)| desired == key));
+        let is_desired = |link_state: &ClusterLink| {
+            desired
                 .iter()
-                .any(|(key, _, errand)| (*key, *errand) == (bond.peer, bond.errand))
+                .any(|(key, _, purpose)| (*key, *purpose) == (link_state.peer, link_state.purpose))
         };
         let is_member = |key: &BotId| {
-            self.seat
+            self.membership
                 .as_ref()
-                .is_some_and(|seat| seat.list.directory.get(key).is_some())
+                .is_some_and(|membership| membership.signed.directory.get(key).is_some())
         };
-        let needless = |bond: &Bond| match bond.errand {
-            LinkErrand::Member => bond.is_dialled && !is_wanted(bond) || !is_member(&bond.peer),
-            LinkErrand::Relay => !is_wanted(bond),
-            LinkErrand::Controller => !leads,
+        let obsolete = |link_state: &ClusterLink| match link_state.purpose {
+            LinkPurpose::Member => {
+                link_state.is_dialled && !is_desired(link_state) || !is_member(&link_state.peer)
+            }
+            LinkPurpose::Relay => !is_desired(link_state),
+            LinkPurpose::Controller => !is_controller,
             _ => false,
         };
-        let needless: Vec<LinkId> = self
+        let obsolete: Vec<LinkId> = self
             .links
             .iter()
-            .filter(|(_, bond)| needless(bond))
+            .filter(|(_, link_state)| obsolete(link_state))
             .map(|(link, _)| *link)
             .collect();
-        needless
+        obsolete
             .into_iter()
-            .for_each(|link| self.close(link, Code::GoingAway));
-        for (key, address, errand) in wanted {
-            let is_there = self
+            .for_each(|link| self.close(link, CloseCode::GoingAway));
+        for (key, address, purpose) in desired {
+            let has_link = self
                 .links
                 .values()
-                .any(|bond| (bond.peer, bond.errand) == (key, errand));
-            if is_there || self.timers.get(Timer::Dial(key)).is_some() {
+                .any(|link_state| (link_state.peer, link_state.purpose) == (key, purpose));
+            if has_link || self.timers.get(Timer::Redial(key)).is_some() {
                 continue;
             }
-            if errand == LinkErrand::Member && self.awaits(&key) && !self.retries.contains_key(&key)
+            if purpose == LinkPurpose::Member
+                && self.expects_dial_from(&key)
+                && !self.dial_failures.contains_key(&key)
             {
-                self.retries.insert(key, 0);
+                self.dial_failures.insert(key, 0);
                 self.timers.set(
-                    Timer::Dial(key),
+                    Timer::Redial(key),
                     Some(self.now.instant + self.config.lease / 6),
                 );
                 continue;
             }
             let port = self.config.port.to_be_bytes();
-            let shows_port =
-                errand == LinkErrand::Controller || errand == LinkErrand::Relay && leads;
-            self.dial(key, address, errand, if shows_port { &port } else { &[] });
+            let presents_port = purpose == LinkPurpose::Controller
+                || purpose == LinkPurpose::Relay && is_controller;
+            self.dial(
+                key,
+                address,
+                purpose,
+                if presents_port { &port } else { &[] },
+            );
         }
     }
 
     /// Whether a member is to dial this bot: all dial the controller and the backup, and only one that does not come is called.
-    fn awaits(&self, key: &BotId) -> bool {
-        let Some(seat) = self
-            .seat
+    fn expects_dial_from(&self, key: &BotId) -> bool {
+        let Some(membership) = self
+            .membership
             .as_ref()
-            .filter(|seat| !seat.succession.is_candidate())
+            .filter(|membership| !membership.election.is_candidate())
         else {
             return false;
         };
-        let directory = &seat.list.directory;
-        directory.controller == self.own
-            || directory.backup == Some(self.own) && directory.controller != *key
+        let directory = &membership.signed.directory;
+        directory.controller == self.own_id
+            || directory.backup == Some(self.own_id) && directory.controller != *key
     }
 
     pub(super) fn notify(&mut self, event: ClusterEvent) {
@@ -535,10 +604,10 @@ impl Cluster {
     }
 
     /// Whether somebody may send one more note into the network.
-    pub(super) fn may_note(&mut self, link: LinkId) -> bool {
+    pub(super) fn check_receive_limit(&mut self, link: LinkId) -> bool {
         let now = self.now.instant;
         self.links
             .get_mut(&link)
-            .is_some_and(|bond| bond.notes.try_take(now))
+            .is_some_and(|link_state| link_state.receive_limit.try_consume(now))
     }
 }

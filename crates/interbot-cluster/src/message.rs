@@ -9,31 +9,31 @@ use core::ops::RangeInclusive;
 use bytes::{Bytes, BytesMut};
 
 use super::directory::{
-    ClusterId, ClusterMember, Edition, MAX_CLUSTER, SignedDirectory, address_bytes, nickname,
-    read_address,
+    ClusterId, ClusterMember, DirectoryVersion, MAX_CLUSTER_SIZE, SignedDirectory, address_bytes,
+    read_address, sanitize_name,
 };
-use super::succession::Term;
+use super::election::Term;
 use interbot::BotId;
-use interbot::crypto::{SEAL_LEN, may_be_key};
+use interbot::crypto::{SEALED_BOX_OVERHEAD, is_wire_key};
 use interbot::wire::number::cluster::{
     BALLOT, CONTROLLERS, DIRECTORY, ENTRY, EXPECT, HELD, INQUIRY, JOIN, LATER, LIE, PARCEL, POLL,
     RENEW, ROOM, STAND, STATUS, TEXT, VOTE,
 };
-use interbot::wire::{CborError, CborReader, CborWriter, FixedReader, LayoutError};
+use interbot::wire::{CborError, CborReader, CborWriter, DecodeError, FixedReader};
 
 /// Most bytes that one friend says to another at once.
-pub const MAX_TEXT: usize = 4096;
+pub const MAX_TEXT_LEN: usize = 4096;
 /// Most members that let one newcomer in: if one is gone, it takes the next.
-pub(super) const MAX_ENTRANCES: usize = 3;
+pub(super) const MAX_ENTRY_POINTS: usize = 3;
 /// Most controllers that are named at once.
-pub(super) const MAX_NAMED: usize = 8;
+pub(super) const MAX_LISTED_CONTROLLERS: usize = 8;
 /// Most bytes of a parcel: a text with its author, kind, password and number before it, a signature behind it, and the box around it.
-const MAX_PARCEL: usize = SEAL_LEN + 32 + 1 + 16 + 4 + MAX_TEXT + 64;
+const MAX_SEALED_LEN: usize = SEALED_BOX_OVERHEAD + 32 + 1 + 16 + 4 + MAX_TEXT_LEN + 64;
 
 /// What a bot wants to know that looks for somebody's key, and where it waits for the answers.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Inquiry {
-    pub(super) asker: BotId,
+pub(super) struct KeyLookup {
+    pub(super) requester: BotId,
     pub(super) address: SocketAddr,
     /// Whoever comes with an answer shows it.
     pub(super) password: [u8; 16],
@@ -43,11 +43,11 @@ pub(super) struct Inquiry {
     pub(super) signature: [u8; 64],
 }
 
-impl Inquiry {
+impl KeyLookup {
     pub(super) fn to_bytes(&self) -> Vec<u8> {
         let address = address_bytes(&self.address);
         [
-            self.asker.as_bytes(),
+            self.requester.as_bytes(),
             &address[..],
             &self.password,
             self.handle.as_bytes(),
@@ -57,15 +57,16 @@ impl Inquiry {
 
     /// One that is not signed yet; nothing when this is no handle.
     pub(super) fn new(
-        asker: BotId,
+        requester: BotId,
         address: SocketAddr,
         password: [u8; 16],
         handle: &str,
     ) -> Option<Self> {
         let (name, digits) = handle.split_once('#')?;
-        let is_sound = nickname(name) == name && nickname(digits) == digits && digits.len() == 8;
-        is_sound.then(|| Self {
-            asker,
+        let is_valid =
+            sanitize_name(name) == name && sanitize_name(digits) == digits && digits.len() == 8;
+        is_valid.then(|| Self {
+            requester,
             address,
             password,
             handle: handle.into(),
@@ -73,31 +74,36 @@ impl Inquiry {
         })
     }
 
-    fn read(bytes: &[u8], signature: [u8; 64]) -> Result<Self, LayoutError> {
+    fn read(bytes: &[u8], signature: [u8; 64]) -> Result<Self, DecodeError> {
         let mut r = FixedReader::new(bytes);
-        let (asker, address, password) = (*r.array()?, read_address(&mut r)?, *r.array()?);
+        let (requester, address, password) = (*r.array()?, read_address(&mut r)?, *r.array()?);
         let handle = core::str::from_utf8(r.rest())
             .ok()
-            .filter(|_| may_be_key(&asker))
-            .ok_or(LayoutError)?;
-        let inquiry =
-            Self::new(BotId::proved(asker), address, password, handle).ok_or(LayoutError)?;
+            .filter(|_| is_wire_key(&requester))
+            .ok_or(DecodeError)?;
+        let lookup = Self::new(
+            BotId::from_bytes_unchecked(requester),
+            address,
+            password,
+            handle,
+        )
+        .ok_or(DecodeError)?;
         Ok(Self {
             signature,
-            ..inquiry
+            ..lookup
         })
     }
 
     /// What a controller signs that hands it out.
-    pub(super) fn handed_out(&self) -> Vec<u8> {
+    pub(super) fn poll_bytes(&self) -> Vec<u8> {
         [&self.to_bytes()[..], &self.signature].concat()
     }
 }
 
 /// Somebody who wants to join.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Newcomer {
-    pub(super) entry: ClusterMember,
+pub(super) struct Applicant {
+    pub(super) member: ClusterMember,
     /// It draws another one each time, so that what it signed before is worth nothing now.
     pub(super) nonce: [u8; 16],
 }
@@ -111,46 +117,52 @@ pub(super) enum ClusterMessage {
         nonce: [u8; 16],
     },
     /// Relay to every controller: is there room for this one?
-    Room(Newcomer),
+    Availability(Applicant),
     /// Controller to relay, relay to newcomer: these let you into the cluster that this one leads. Without any there is no room.
-    Entry {
-        newcomer: ClusterMember,
+    Referral {
+        applicant: ClusterMember,
         controller: BotId,
-        entrances: Vec<ClusterMember>,
+        entry_points: Vec<ClusterMember>,
     },
     /// Controller to members: this one may come, from this address.
-    Expect(Newcomer),
+    Expect(Applicant),
     /// To the controller, and from it to all others: the newcomer came to this controller's cluster, and signed that. Without a signature, to
     /// members: it is not coming.
-    Status {
-        newcomer: BotId,
+    JoinStatus {
+        applicant: BotId,
         controller: BotId,
         signature: Option<[u8; 64]>,
     },
     /// The members, and who leads them.
     Directory(Box<SignedDirectory>),
     /// Controller to members: keep to me.
-    Renew { edition: Edition, round: u32 },
+    Renew {
+        version: DirectoryVersion,
+        round: u32,
+    },
     /// The answer, if it has a round; and which directory the member has stored.
-    Held {
-        edition: Edition,
+    Ack {
+        version: DirectoryVersion,
         digest: [u8; 8],
         round: u32,
     },
     /// Candidate to members: I want to lead, and have this directory.
-    Stand { term: Term, edition: Edition },
+    RequestVote {
+        term: Term,
+        version: DirectoryVersion,
+    },
     /// The answer.
     Vote { term: Term, signature: [u8; 64] },
     /// To a candidate or controller: this term was begun already.
-    Later { term: Term },
+    StaleTerm { term: Term },
     /// Where other clusters' controllers are.
     Controllers(Vec<ClusterMember>),
     /// Sealed for one bot, wherever it is.
-    Parcel { to: BotId, sealed: Bytes },
+    Sealed { to: BotId, sealed: Bytes },
     /// To all clusters: whose key has this name?
-    Inquiry(Inquiry),
+    Lookup(KeyLookup),
     /// Controller to members: answer this. If its asker never signed it, members show it to each other: the controller's signature convicts it.
-    Poll(Inquiry, [u8; 64]),
+    Poll(KeyLookup, [u8; 64]),
     /// Member to asker: one of so many members says that this is the key.
     Ballot {
         cluster: ClusterId,
@@ -160,57 +172,58 @@ pub(super) enum ClusterMessage {
     /// Between friends.
     Text(Bytes),
     /// What proves that the controller lied: two directories of one edition.
-    Lie(Box<[SignedDirectory; 2]>),
+    Equivocation(Box<[SignedDirectory; 2]>),
 }
 
-fn edition(r: &mut CborReader<'_>) -> Result<Edition, CborError> {
-    let bytes: &[u8; Edition::LEN] = r.byte_array()?;
-    Edition::read(&mut FixedReader::new(bytes)).map_err(|LayoutError| CborError::Range)
+fn read_version(r: &mut CborReader<'_>) -> Result<DirectoryVersion, CborError> {
+    let bytes: &[u8; DirectoryVersion::LEN] = r.byte_array()?;
+    DirectoryVersion::read(&mut FixedReader::new(bytes))
+        .map_err(|DecodeError| CborError::OutOfRange)
 }
 
-fn term(r: &mut CborReader<'_>) -> Result<Term, CborError> {
+fn read_term(r: &mut CborReader<'_>) -> Result<Term, CborError> {
     Ok(Term(u64::from_be_bytes(*r.byte_array()?)))
 }
 
-fn round(r: &mut CborReader<'_>) -> Result<u32, CborError> {
-    u32::try_from(r.uint()?).map_err(|_| CborError::Range)
+fn read_round(r: &mut CborReader<'_>) -> Result<u32, CborError> {
+    u32::try_from(r.uint()?).map_err(|_| CborError::OutOfRange)
 }
 
-fn key(r: &mut CborReader<'_>) -> Result<BotId, CborError> {
+fn read_key(r: &mut CborReader<'_>) -> Result<BotId, CborError> {
     let key = r.byte_array()?;
-    if may_be_key(key) {
-        Ok(BotId::proved(*key))
+    if is_wire_key(key) {
+        Ok(BotId::from_bytes_unchecked(*key))
     } else {
-        Err(CborError::Range)
+        Err(CborError::OutOfRange)
     }
 }
 
-fn members(r: &mut CborReader<'_>, most: usize) -> Result<Vec<ClusterMember>, CborError> {
-    ClusterMember::read_all(r.bytes()?, most).map_err(|LayoutError| CborError::Range)
+fn read_members(r: &mut CborReader<'_>, max: usize) -> Result<Vec<ClusterMember>, CborError> {
+    ClusterMember::read_all(r.bytes()?, max).map_err(|DecodeError| CborError::OutOfRange)
 }
 
-fn member(r: &mut CborReader<'_>) -> Result<ClusterMember, CborError> {
-    members(r, 1)?.pop().ok_or(CborError::Range)
+fn read_member(r: &mut CborReader<'_>) -> Result<ClusterMember, CborError> {
+    read_members(r, 1)?.pop().ok_or(CborError::OutOfRange)
 }
 
-fn newcomer(r: &mut CborReader<'_>) -> Result<Newcomer, CborError> {
-    Ok(Newcomer {
-        entry: member(r)?,
+fn read_applicant(r: &mut CborReader<'_>) -> Result<Applicant, CborError> {
+    Ok(Applicant {
+        member: read_member(r)?,
         nonce: *r.byte_array()?,
     })
 }
 
-fn inquiry(r: &mut CborReader<'_>) -> Result<Inquiry, CborError> {
-    Inquiry::read(r.bytes()?, *r.byte_array()?).map_err(|LayoutError| CborError::Range)
+fn read_lookup(r: &mut CborReader<'_>) -> Result<KeyLookup, CborError> {
+    KeyLookup::read(r.bytes()?, *r.byte_array()?).map_err(|DecodeError| CborError::OutOfRange)
 }
 
-fn directory(r: &mut CborReader<'_>, has_votes: bool) -> Result<SignedDirectory, CborError> {
+fn read_directory(r: &mut CborReader<'_>, has_votes: bool) -> Result<SignedDirectory, CborError> {
     let (bytes, signature) = (r.bytes()?, *r.byte_array()?);
     let votes = if has_votes { r.bytes()? } else { &[] };
-    SignedDirectory::read(bytes, signature, votes).map_err(|LayoutError| CborError::Range)
+    SignedDirectory::read(bytes, signature, votes).map_err(|DecodeError| CborError::OutOfRange)
 }
 
-fn joined<'a>(members: impl IntoIterator<Item = &'a ClusterMember>) -> Vec<u8> {
+fn encode_members<'a>(members: impl IntoIterator<Item = &'a ClusterMember>) -> Vec<u8> {
     members
         .into_iter()
         .flat_map(ClusterMember::to_bytes)
@@ -218,13 +231,13 @@ fn joined<'a>(members: impl IntoIterator<Item = &'a ClusterMember>) -> Vec<u8> {
 }
 
 /// Reads bytes of which there are so many.
-fn bounded<'a>(
+fn read_bounded<'a>(
     r: &mut CborReader<'a>,
     lengths: RangeInclusive<usize>,
 ) -> Result<&'a [u8], CborError> {
     Some(r.bytes()?)
         .filter(|bytes| lengths.contains(&bytes.len()))
-        .ok_or(CborError::Range)
+        .ok_or(CborError::OutOfRange)
 }
 
 impl ClusterMessage {
@@ -234,67 +247,69 @@ impl ClusterMessage {
         let message = match (r.array()?, r.uint()?) {
             (4, JOIN) => {
                 let (port, name) = (
-                    u16::try_from(r.uint()?).map_err(|_| CborError::Range)?,
+                    u16::try_from(r.uint()?).map_err(|_| CborError::OutOfRange)?,
                     r.bytes()?,
                 );
                 let name = core::str::from_utf8(name)
                     .ok()
-                    .filter(|name| nickname(name) == *name);
+                    .filter(|name| sanitize_name(name) == *name);
                 Self::Join {
                     port,
-                    name: name.ok_or(CborError::Range)?.into(),
+                    name: name.ok_or(CborError::OutOfRange)?.into(),
                     nonce: *r.byte_array()?,
                 }
             }
-            (3, ROOM) => Self::Room(newcomer(r)?),
-            (4, ENTRY) => Self::Entry {
-                newcomer: member(r)?,
-                controller: key(r)?,
-                entrances: members(r, MAX_ENTRANCES)?,
+            (3, ROOM) => Self::Availability(read_applicant(r)?),
+            (4, ENTRY) => Self::Referral {
+                applicant: read_member(r)?,
+                controller: read_key(r)?,
+                entry_points: read_members(r, MAX_ENTRY_POINTS)?,
             },
-            (3, EXPECT) => Self::Expect(newcomer(r)?),
+            (3, EXPECT) => Self::Expect(read_applicant(r)?),
             (4, STATUS) => {
-                let (newcomer, controller, signature) = (key(r)?, key(r)?, r.bytes()?);
+                let (applicant, controller, signature) = (read_key(r)?, read_key(r)?, r.bytes()?);
                 let signature = match signature {
                     [] => None,
-                    bytes => Some(bytes.try_into().map_err(|_| CborError::Range)?),
+                    bytes => Some(bytes.try_into().map_err(|_| CborError::OutOfRange)?),
                 };
-                Self::Status {
-                    newcomer,
+                Self::JoinStatus {
+                    applicant,
                     controller,
                     signature,
                 }
             }
-            (4, DIRECTORY) => Self::Directory(Box::new(directory(r, true)?)),
+            (4, DIRECTORY) => Self::Directory(Box::new(read_directory(r, true)?)),
             (3, RENEW) => Self::Renew {
-                edition: edition(r)?,
-                round: round(r)?,
+                version: read_version(r)?,
+                round: read_round(r)?,
             },
-            (4, HELD) => Self::Held {
-                edition: edition(r)?,
+            (4, HELD) => Self::Ack {
+                version: read_version(r)?,
                 digest: *r.byte_array()?,
-                round: round(r)?,
+                round: read_round(r)?,
             },
-            (3, STAND) => Self::Stand {
-                term: term(r)?,
-                edition: edition(r)?,
+            (3, STAND) => Self::RequestVote {
+                term: read_term(r)?,
+                version: read_version(r)?,
             },
             (3, VOTE) => Self::Vote {
-                term: term(r)?,
+                term: read_term(r)?,
                 signature: *r.byte_array()?,
             },
-            (2, LATER) => Self::Later { term: term(r)? },
-            (2, CONTROLLERS) => Self::Controllers(members(r, MAX_NAMED)?),
-            (3, PARCEL) => Self::Parcel {
-                to: key(r)?,
-                sealed: bytes.slice_ref(bounded(r, SEAL_LEN..=MAX_PARCEL)?),
+            (2, LATER) => Self::StaleTerm {
+                term: read_term(r)?,
             },
-            (3, INQUIRY) => Self::Inquiry(inquiry(r)?),
-            (4, POLL) => Self::Poll(inquiry(r)?, *r.byte_array()?),
+            (2, CONTROLLERS) => Self::Controllers(read_members(r, MAX_LISTED_CONTROLLERS)?),
+            (3, PARCEL) => Self::Sealed {
+                to: read_key(r)?,
+                sealed: bytes.slice_ref(read_bounded(r, SEALED_BOX_OVERHEAD..=MAX_SEALED_LEN)?),
+            },
+            (3, INQUIRY) => Self::Lookup(read_lookup(r)?),
+            (4, POLL) => Self::Poll(read_lookup(r)?, *r.byte_array()?),
             (4, BALLOT) => {
-                let (cluster, members, key) = (ClusterId(*r.byte_array()?), r.u8()?, key(r)?);
-                if !(1..=MAX_CLUSTER).contains(&usize::from(members)) {
-                    return Err(CborError::Range);
+                let (cluster, members, key) = (ClusterId(*r.byte_array()?), r.u8()?, read_key(r)?);
+                if !(1..=MAX_CLUSTER_SIZE).contains(&usize::from(members)) {
+                    return Err(CborError::OutOfRange);
                 }
                 Self::Ballot {
                     cluster,
@@ -302,9 +317,12 @@ impl ClusterMessage {
                     key,
                 }
             }
-            (2, TEXT) => Self::Text(bytes.slice_ref(bounded(r, 0..=MAX_TEXT)?)),
-            (5, LIE) => Self::Lie(Box::new([directory(r, false)?, directory(r, false)?])),
-            _ => return Err(CborError::Range),
+            (2, TEXT) => Self::Text(bytes.slice_ref(read_bounded(r, 0..=MAX_TEXT_LEN)?)),
+            (5, LIE) => Self::Equivocation(Box::new([
+                read_directory(r, false)?,
+                read_directory(r, false)?,
+            ])),
+            _ => return Err(CborError::OutOfRange),
         };
         r.end()?;
         Ok(message)
@@ -320,24 +338,28 @@ impl ClusterMessage {
                 .uint((*port).into())
                 .bytes(name.as_bytes())
                 .bytes(nonce),
-            Self::Room(Newcomer { entry, nonce }) => {
-                w.array(3).uint(ROOM).bytes(&joined([entry])).bytes(nonce)
-            }
-            Self::Entry {
-                newcomer,
+            Self::Availability(Applicant { member, nonce }) => w
+                .array(3)
+                .uint(ROOM)
+                .bytes(&encode_members([member]))
+                .bytes(nonce),
+            Self::Referral {
+                applicant,
                 controller,
-                entrances,
+                entry_points,
             } => w
                 .array(4)
                 .uint(ENTRY)
-                .bytes(&joined([newcomer]))
+                .bytes(&encode_members([applicant]))
                 .bytes(controller.as_bytes())
-                .bytes(&joined(entrances)),
-            Self::Expect(Newcomer { entry, nonce }) => {
-                w.array(3).uint(EXPECT).bytes(&joined([entry])).bytes(nonce)
-            }
-            Self::Status {
-                newcomer,
+                .bytes(&encode_members(entry_points)),
+            Self::Expect(Applicant { member, nonce }) => w
+                .array(3)
+                .uint(EXPECT)
+                .bytes(&encode_members([member]))
+                .bytes(nonce),
+            Self::JoinStatus {
+                applicant,
                 controller,
                 signature,
             } => {
@@ -346,7 +368,7 @@ impl ClusterMessage {
                     .map_or(&[][..], |signature| &signature[..]);
                 w.array(4)
                     .uint(STATUS)
-                    .bytes(newcomer.as_bytes())
+                    .bytes(applicant.as_bytes())
                     .bytes(controller.as_bytes())
                     .bytes(signature)
             }
@@ -356,48 +378,49 @@ impl ClusterMessage {
                 .bytes(&signed.bytes)
                 .bytes(&signed.signature)
                 .bytes(&signed.votes_bytes()),
-            Self::Renew { edition, round } => w
+            Self::Renew { version, round } => w
                 .array(3)
                 .uint(RENEW)
-                .bytes(&edition.to_bytes())
+                .bytes(&version.to_bytes())
                 .uint((*round).into()),
-            Self::Held {
-                edition,
+            Self::Ack {
+                version,
                 digest,
                 round,
             } => w
                 .array(4)
                 .uint(HELD)
-                .bytes(&edition.to_bytes())
+                .bytes(&version.to_bytes())
                 .bytes(digest)
                 .uint((*round).into()),
-            Self::Stand { term, edition } => w
+            Self::RequestVote { term, version } => w
                 .array(3)
                 .uint(STAND)
                 .bytes(&term.0.to_be_bytes())
-                .bytes(&edition.to_bytes()),
+                .bytes(&version.to_bytes()),
             Self::Vote { term, signature } => w
                 .array(3)
                 .uint(VOTE)
                 .bytes(&term.0.to_be_bytes())
                 .bytes(signature),
-            Self::Later { term } => w.array(2).uint(LATER).bytes(&term.0.to_be_bytes()),
-            Self::Controllers(controllers) => {
-                w.array(2).uint(CONTROLLERS).bytes(&joined(controllers))
-            }
-            Self::Parcel { to, sealed } => {
+            Self::StaleTerm { term } => w.array(2).uint(LATER).bytes(&term.0.to_be_bytes()),
+            Self::Controllers(controllers) => w
+                .array(2)
+                .uint(CONTROLLERS)
+                .bytes(&encode_members(controllers)),
+            Self::Sealed { to, sealed } => {
                 w.array(3).uint(PARCEL).bytes(to.as_bytes()).bytes(sealed)
             }
-            Self::Inquiry(inquiry) => w
+            Self::Lookup(lookup) => w
                 .array(3)
                 .uint(INQUIRY)
-                .bytes(&inquiry.to_bytes())
-                .bytes(&inquiry.signature),
-            Self::Poll(inquiry, signature) => w
+                .bytes(&lookup.to_bytes())
+                .bytes(&lookup.signature),
+            Self::Poll(lookup, signature) => w
                 .array(4)
                 .uint(POLL)
-                .bytes(&inquiry.to_bytes())
-                .bytes(&inquiry.signature)
+                .bytes(&lookup.to_bytes())
+                .bytes(&lookup.signature)
                 .bytes(signature),
             Self::Ballot {
                 cluster,
@@ -410,10 +433,12 @@ impl ClusterMessage {
                 .uint((*members).into())
                 .bytes(key.as_bytes()),
             Self::Text(text) => w.array(2).uint(TEXT).bytes(text),
-            Self::Lie(two) => {
+            Self::Equivocation(directories) => {
                 w.array(5).uint(LIE);
-                two.iter()
-                    .fold(&mut w, |w, one| w.bytes(&one.bytes).bytes(&one.signature))
+                directories.iter().fold(&mut w, |w, signed_directory| {
+                    w.bytes(&signed_directory.bytes)
+                        .bytes(&signed_directory.signature)
+                })
             }
         };
         out.freeze()

@@ -7,142 +7,145 @@ use core::net::SocketAddr;
 use core::time::Duration;
 
 use super::directory::ClusterMember;
-use super::links::LinkErrand;
-use super::message::{ClusterMessage, MAX_NAMED, Newcomer};
+use super::links::LinkPurpose;
+use super::message::{Applicant, ClusterMessage, MAX_LISTED_CONTROLLERS};
 use super::{Cluster, Timer};
 use interbot::BotId;
 use interbot::LinkId;
-use interbot::protocol::link::Code;
+use interbot::protocol::link::CloseCode;
 
 /// How long a relay waits for clusters that do not answer.
-const PATIENCE: Duration = Duration::from_secs(2);
+const AVAILABILITY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A newcomer for whom clusters were asked.
-pub(super) struct JoinCase {
+pub(super) struct PendingJoin {
     link: LinkId,
-    newcomer: ClusterMember,
+    applicant: ClusterMember,
     /// Controllers that did not answer yet.
-    asked: BTreeSet<LinkId>,
+    awaited: BTreeSet<LinkId>,
     /// One of the offers, each as likely as the others, and how many there were.
-    offer: Option<(BotId, Vec<ClusterMember>)>,
-    offers: u64,
+    chosen: Option<(BotId, Vec<ClusterMember>)>,
+    referrals: u64,
 }
 
 impl Cluster {
     /// A newcomer wants to join: every controller is asked.
-    pub(super) fn take_join(&mut self, link: LinkId, port: u16, name: String, nonce: [u8; 16]) {
-        let Some(bond) = self
+    pub(super) fn handle_join(&mut self, link: LinkId, port: u16, name: String, nonce: [u8; 16]) {
+        let Some(link_state) = self
             .links
             .get(&link)
-            .filter(|bond| !self.cases.contains_key(&bond.peer))
+            .filter(|link_state| !self.pending_joins.contains_key(&link_state.peer))
         else {
             return;
         };
         let (key, address) = (
-            bond.peer,
-            SocketAddr::new(bond.address.ip().to_canonical(), port),
+            link_state.peer,
+            SocketAddr::new(link_state.address.ip().to_canonical(), port),
         );
-        let newcomer = ClusterMember { key, address, name };
-        let asked: BTreeSet<LinkId> = self
-            .links_of(LinkErrand::Controller)
+        let applicant = ClusterMember { key, address, name };
+        let awaited: BTreeSet<LinkId> = self
+            .links_of(LinkPurpose::Controller)
             .into_iter()
             .map(|(link, _)| link)
             .collect();
-        let room = ClusterMessage::Room(Newcomer {
-            entry: newcomer.clone(),
+        let request = ClusterMessage::Availability(Applicant {
+            member: applicant.clone(),
             nonce,
         })
         .encode();
-        asked
+        awaited
             .iter()
-            .for_each(|controller| self.send_bytes(*controller, room.clone()));
-        self.cases.insert(
+            .for_each(|controller| self.send_bytes(*controller, request.clone()));
+        self.pending_joins.insert(
             key,
-            JoinCase {
+            PendingJoin {
                 link,
-                newcomer,
-                asked,
-                offer: None,
-                offers: 0,
+                applicant,
+                awaited,
+                chosen: None,
+                referrals: 0,
             },
         );
-        self.timers
-            .set(Timer::Case(key), Some(self.now.instant + PATIENCE));
-        self.decide(key, false);
+        self.timers.set(
+            Timer::PendingJoin(key),
+            Some(self.now.instant + AVAILABILITY_TIMEOUT),
+        );
+        self.finish_join(key, false);
     }
 
     /// A controller answers.
-    pub(super) fn take_offer(
+    pub(super) fn handle_controller_referral(
         &mut self,
         from: LinkId,
         controller: BotId,
         key: BotId,
-        entrances: Vec<ClusterMember>,
+        entry_points: Vec<ClusterMember>,
     ) {
-        let Some(case) = self
-            .cases
+        let Some(pending) = self
+            .pending_joins
             .get_mut(&key)
-            .filter(|case| case.asked.contains(&from))
+            .filter(|pending| pending.awaited.contains(&from))
         else {
             return;
         };
-        case.asked.remove(&from);
-        if !entrances.is_empty() {
-            case.offers += 1;
-            if self.random.below(case.offers) == 0 {
-                case.offer = Some((controller, entrances));
+        pending.awaited.remove(&from);
+        if !entry_points.is_empty() {
+            pending.referrals += 1;
+            if self.random.below(pending.referrals) == 0 {
+                pending.chosen = Some((controller, entry_points));
             }
         }
-        self.decide(key, false);
+        self.finish_join(key, false);
     }
 
     /// Tells a newcomer where to go, once all have answered or the time is over.
-    pub(super) fn decide(&mut self, key: BotId, is_late: bool) {
+    pub(super) fn finish_join(&mut self, key: BotId, timed_out: bool) {
         if !self
-            .cases
+            .pending_joins
             .get(&key)
-            .is_some_and(|case| is_late || case.asked.is_empty())
+            .is_some_and(|pending| timed_out || pending.awaited.is_empty())
         {
             return;
         }
-        let Some(JoinCase {
+        let Some(PendingJoin {
             link,
-            newcomer,
-            offer,
+            applicant,
+            chosen,
             ..
-        }) = self.cases.remove(&key)
+        }) = self.pending_joins.remove(&key)
         else {
             return;
         };
-        self.timers.set(Timer::Case(key), None);
-        let (controller, entrances) = offer.unwrap_or((self.own, Vec::new()));
+        self.timers.set(Timer::PendingJoin(key), None);
+        let (controller, entry_points) = chosen.unwrap_or((self.own_id, Vec::new()));
         self.send(
             link,
-            &ClusterMessage::Entry {
-                newcomer,
+            &ClusterMessage::Referral {
+                applicant,
                 controller,
-                entrances,
+                entry_points,
             },
         );
-        self.close(link, Code::GoingAway);
+        self.close(link, CloseCode::GoingAway);
     }
 
     /// Some of the controllers that a relay or a controller knows, but not this one.
-    pub(super) fn name_controllers(&mut self, to: LinkId) {
+    pub(super) fn send_controllers(&mut self, to: LinkId) {
         let known = self
             .links
             .iter()
-            .filter(|(link, bond)| **link != to && bond.is_open);
-        let known = known.filter(|(_, bond)| bond.errand == LinkErrand::Controller);
-        let named = |(key, address): (BotId, SocketAddr)| ClusterMember {
+            .filter(|(link, link_state)| **link != to && link_state.is_open);
+        let known = known.filter(|(_, link_state)| link_state.purpose == LinkPurpose::Controller);
+        let to_member = |(key, address): (BotId, SocketAddr)| ClusterMember {
             key,
             address,
             name: String::new(),
         };
         let mut known: Vec<_> = known
-            .map(|(_, bond)| named((bond.peer, bond.address)))
+            .map(|(_, link_state)| to_member((link_state.peer, link_state.address)))
             .collect();
-        self.random.thin(&mut known, MAX_NAMED);
+        self.random
+            .retain_sample(&mut known, MAX_LISTED_CONTROLLERS);
         self.send(to, &ClusterMessage::Controllers(known));
     }
 }

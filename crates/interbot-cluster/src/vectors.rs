@@ -6,13 +6,14 @@ use core::net::SocketAddr;
 use bytes::{Bytes, BytesMut};
 use serde_json::{Value, json};
 
-use super::calls::SealedNote;
 use super::directory::{
-    ClusterId, ClusterMember, Directory, Edition, SignedDirectory, signed, vote_bytes,
+    ClusterId, ClusterMember, Directory, DirectoryVersion, SignedDirectory, signing_input,
+    vote_bytes,
 };
-use super::message::{ClusterMessage, Inquiry, Newcomer};
-use super::succession::Term;
-use interbot::crypto::{Crypto, Pure, Random, seal};
+use super::election::Term;
+use super::friends::FriendMessage;
+use super::message::{Applicant, ClusterMessage, KeyLookup};
+use interbot::crypto::{CryptoProvider, Random, RustCrypto, seal};
 use interbot::wire::CborWriter;
 use interbot::{BotId, CommunityId, Identity};
 use interbot_testkit::vectors::{check, hex};
@@ -22,9 +23,12 @@ fn key(number: u8) -> BotId {
     Identity::from_seed([number; 32]).id()
 }
 
-fn sign(number: u8, what: &str, bytes: &[u8]) -> [u8; 64] {
-    Pure.signer(&[number; 32])
-        .sign(&signed(what, &CommunityId::from_name("test"), bytes))
+fn sign(number: u8, label: &str, bytes: &[u8]) -> [u8; 64] {
+    RustCrypto.signer(&[number; 32]).sign(&signing_input(
+        label,
+        &CommunityId::from_name("test"),
+        bytes,
+    ))
 }
 
 fn member(number: u8, address: &str, name: &str) -> ClusterMember {
@@ -42,21 +46,21 @@ fn directory() -> Directory {
         member(2, "[2001:db8::2]:7700", "bob"),
         member(3, "192.0.2.3:1", ""),
     ];
-    let edition = Edition {
+    let version = DirectoryVersion {
         term: Term(2),
         index: 5,
     };
     Directory {
         cluster: ClusterId([9; 16]),
-        edition,
+        version,
         controller: key(2),
         backup: Some(key(1)),
         members: members.into(),
     }
 }
 
-fn list(directory: Directory, has_votes: bool) -> SignedDirectory {
-    let vote = vote_bytes(&directory.cluster, directory.edition.term, &key(2));
+fn sign_directory(directory: Directory, has_votes: bool) -> SignedDirectory {
+    let vote = vote_bytes(&directory.cluster, directory.version.term, &key(2));
     let votes = [2, 3].map(|voter| (key(voter), sign(voter, "vote", &vote)));
     SignedDirectory::new(
         directory,
@@ -65,23 +69,20 @@ fn list(directory: Directory, has_votes: bool) -> SignedDirectory {
     )
 }
 
-fn inquiry() -> Inquiry {
+fn lookup() -> KeyLookup {
     let address = "192.0.2.4:7700".parse().expect("an address");
-    let mut inquiry =
-        Inquiry::new(key(4), address, [5; 16], &directory().members[0].handle()).expect("a handle");
-    inquiry.signature = sign(4, "inquiry", &inquiry.to_bytes());
-    inquiry
+    let mut lookup = KeyLookup::new(key(4), address, [5; 16], &directory().members[0].handle())
+        .expect("a handle");
+    lookup.signature = sign(4, "inquiry", &lookup.to_bytes());
+    lookup
 }
 
 fn messages() -> Vec<(&'static str, ClusterMessage)> {
     use ClusterMessage as M;
-    let (edition, handed_out) = (
-        directory().edition,
-        sign(2, "poll", &inquiry().handed_out()),
-    );
-    let (newcomer, nonce) = (member(4, "192.0.2.4:7700", "dan"), [3; 16]);
-    let joins = Newcomer {
-        entry: newcomer.clone(),
+    let (version, poll_signature) = (directory().version, sign(2, "poll", &lookup().poll_bytes()));
+    let (applicant, nonce) = (member(4, "192.0.2.4:7700", "dan"), [3; 16]);
+    let joining = Applicant {
+        member: applicant.clone(),
         nonce,
     };
     let arrival = sign(
@@ -91,18 +92,18 @@ fn messages() -> Vec<(&'static str, ClusterMessage)> {
     );
     let mut other = directory();
     other.members.pop();
-    let letter = SealedNote::Call {
-        address: newcomer.address,
+    let call = FriendMessage::Call {
+        address: applicant.address,
         password: [6; 16],
         number: 8,
-        taken: 7,
-        answers: None,
+        accepted: 7,
+        reply_to: None,
     };
-    let text = [&key(4).as_bytes()[..], &letter.to_bytes()].concat();
+    let text = [&key(4).as_bytes()[..], &call.to_bytes()].concat();
     let signature = sign(4, "letter", &[key(1).as_bytes(), &text[..]].concat());
     let text = [&text[..], &signature].concat();
     let sealed = seal(
-        &Pure,
+        &RustCrypto,
         &mut Random::from_seed(&[7; 32]),
         key(1).as_bytes(),
         &text,
@@ -125,59 +126,62 @@ fn messages() -> Vec<(&'static str, ClusterMessage)> {
                 nonce,
             },
         ),
-        ("ROOM", M::Room(joins.clone())),
+        ("ROOM", M::Availability(joining.clone())),
         (
             "ENTRY",
-            M::Entry {
-                newcomer: newcomer.clone(),
+            M::Referral {
+                applicant: applicant.clone(),
                 controller: key(2),
-                entrances: directory().members,
+                entry_points: directory().members,
             },
         ),
         (
             "ENTRY: no room",
-            M::Entry {
-                newcomer,
+            M::Referral {
+                applicant,
                 controller: key(2),
-                entrances: Vec::new(),
+                entry_points: Vec::new(),
             },
         ),
-        ("EXPECT", M::Expect(joins)),
+        ("EXPECT", M::Expect(joining)),
         (
             "STATUS: it came",
-            M::Status {
-                newcomer: key(4),
+            M::JoinStatus {
+                applicant: key(4),
                 controller: key(2),
                 signature: Some(arrival),
             },
         ),
         (
             "STATUS: it does not come",
-            M::Status {
-                newcomer: key(4),
+            M::JoinStatus {
+                applicant: key(4),
                 controller: key(2),
                 signature: None,
             },
         ),
-        ("DIRECTORY", M::Directory(list(directory(), true).into())),
+        (
+            "DIRECTORY",
+            M::Directory(sign_directory(directory(), true).into()),
+        ),
         (
             "DIRECTORY of a founder",
-            M::Directory(list(directory(), false).into()),
+            M::Directory(sign_directory(directory(), false).into()),
         ),
-        ("RENEW", M::Renew { edition, round: 7 }),
+        ("RENEW", M::Renew { version, round: 7 }),
         (
             "HELD",
-            M::Held {
-                edition,
-                digest: list(directory(), true).digest(),
+            M::Ack {
+                version,
+                digest: sign_directory(directory(), true).digest(),
                 round: 7,
             },
         ),
         (
             "STAND",
-            M::Stand {
+            M::RequestVote {
                 term: Term(3),
-                edition,
+                version,
             },
         ),
         (
@@ -191,20 +195,20 @@ fn messages() -> Vec<(&'static str, ClusterMessage)> {
                 ),
             },
         ),
-        ("LATER", M::Later { term: Term(4) }),
+        ("LATER", M::StaleTerm { term: Term(4) }),
         (
             "CONTROLLERS",
             M::Controllers([member(5, "192.0.2.5:7700", "")].into()),
         ),
         (
             "PARCEL with a call",
-            M::Parcel {
+            M::Sealed {
                 to: key(1),
                 sealed: sealed.into(),
             },
         ),
-        ("INQUIRY", M::Inquiry(inquiry())),
-        ("POLL", M::Poll(inquiry(), handed_out)),
+        ("INQUIRY", M::Lookup(lookup())),
+        ("POLL", M::Poll(lookup(), poll_signature)),
         (
             "BALLOT",
             M::Ballot {
@@ -216,7 +220,13 @@ fn messages() -> Vec<(&'static str, ClusterMessage)> {
         ("TEXT", M::Text(Bytes::from_static(b"hello"))),
         (
             "LIE",
-            M::Lie([list(directory(), false), list(other, false)].into()),
+            M::Equivocation(
+                [
+                    sign_directory(directory(), false),
+                    sign_directory(other, false),
+                ]
+                .into(),
+            ),
         ),
     ]
     .into()
@@ -237,10 +247,10 @@ fn refused() -> Vec<(&'static str, Bytes)> {
         .to_bytes();
         write(&|w| _ = w.array(3).uint(81).bytes(&out).bytes(&[3; 16]))
     };
-    let list_of = |change: &dyn Fn(&mut Directory)| {
+    let directory_with = |change: &dyn Fn(&mut Directory)| {
         let mut directory = directory();
         change(&mut directory);
-        ClusterMessage::Directory(list(directory, false).into()).encode()
+        ClusterMessage::Directory(sign_directory(directory, false).into()).encode()
     };
     [
         (
@@ -261,10 +271,10 @@ fn refused() -> Vec<(&'static str, Bytes)> {
         ("ROOM for a name with a blank", member_with("d n")),
         (
             "ENTRY by four",
-            ClusterMessage::Entry {
-                newcomer: member(4, "192.0.2.4:7700", ""),
+            ClusterMessage::Referral {
+                applicant: member(4, "192.0.2.4:7700", ""),
                 controller: key(2),
-                entrances: [
+                entry_points: [
                     member(1, "192.0.2.1:7700", "abcdefghijklmnopqrstuvwxyzabcdef"),
                     member(2, "192.0.2.1:7700", "abcdefghijklmnopqrstuvwxyzabcdef"),
                     member(3, "192.0.2.1:7700", "abcdefghijklmnopqrstuvwxyzabcdef"),
@@ -276,11 +286,11 @@ fn refused() -> Vec<(&'static str, Bytes)> {
         ),
         (
             "DIRECTORY with a member twice",
-            list_of(&|list| list.members.push(list.members[0].clone())),
+            directory_with(&|changed| changed.members.push(changed.members[0].clone())),
         ),
         (
             "DIRECTORY of a controller that is no member",
-            list_of(&|list| list.controller = key(7)),
+            directory_with(&|changed| changed.controller = key(7)),
         ),
         (
             "HELD with a digest of 7 bytes",
@@ -306,7 +316,7 @@ fn refused() -> Vec<(&'static str, Bytes)> {
 }
 
 #[test]
-fn c36_every_message_is_that_of_the_vectors() {
+fn messages_match_vectors() {
     let all = messages();
     for (name, message) in &all {
         let bytes = message.encode();

@@ -80,7 +80,7 @@ pub(super) fn who_yields(owners: &[IpAddr]) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use interbot::util::address::owner;
+    use interbot::util::address::source_prefix;
 
     #[test]
     fn others_dial_one_machine_at_one_port() {
@@ -155,7 +155,7 @@ mod tests {
         let all = |texts: &[&str]| {
             texts
                 .iter()
-                .map(|text| owner(text.parse().unwrap()))
+                .map(|text| source_prefix(text.parse().unwrap()))
                 .collect::<Vec<_>>()
         };
         assert_eq!(who_yields(&[]), None);

@@ -1,7 +1,7 @@
 //! Bans that members share.
 //!
 //! In the namespace [`BANS`] the key is the mask, and all who want the ban say the same value: so it holds once as many members say it as the
-//! namespace's [`Rule`](interbot::protocol::data::Rule) asks for, whatever their reasons. Each member's reason stands beside it, under a key of its own.
+//! namespace's [`MergePolicy`](interbot::protocol::data::MergePolicy) asks for, whatever their reasons. Each member's reason stands beside it, under a key of its own.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -16,7 +16,7 @@ use super::requests::OpenRequests;
 use interbot::BotId;
 use interbot::UnixMillis;
 use interbot::node::Node;
-use interbot::protocol::data::Rule;
+use interbot::protocol::data::MergePolicy;
 
 /// The namespace with the bans of a community.
 pub const BANS: &str = "bans";
@@ -208,8 +208,8 @@ impl BanWatch {
             // Where it holds for all others, it is not over.
             let holds_there = node
                 .data()?
-                .why(at, BANS, None, key)
-                .is_some_and(|why| why.community.is_some());
+                .provenance(at, BANS, None, key)
+                .is_some_and(|why| why.replicated.is_some());
             self.told.remove(&mask).then_some(CommunityEvent::BanOver {
                 mask,
                 is_news: is_news && !holds_there,
@@ -388,8 +388,8 @@ impl Community {
 /// A ban with all who say it now, without their reasons.
 fn read(node: &Node, watch: &BanWatch, mask: HostMask) -> Option<SharedBan> {
     let (now, members) = (wall_clock(), node.heads().members());
-    let why = node.data()?.why(now, BANS, None, &mask.0)?;
-    let said = why.said.iter().filter(|header| {
+    let why = node.data()?.provenance(now, BANS, None, &mask.0)?;
+    let said = why.entries.iter().filter(|header| {
         let is_over = header.value().is_none() || header.expiry().is_some_and(|end| end <= now);
         !is_over && members.contains(&header.author())
     });
@@ -400,17 +400,17 @@ fn read(node: &Node, watch: &BanWatch, mask: HostMask) -> Option<SharedBan> {
         .map(|header| header.expiry().unwrap_or(UnixMillis(u64::MAX)))
         .collect();
     ends.sort_unstable_by(|a, b| b.cmp(a));
-    let least = if let Rule::Threshold(least) = why.rule {
+    let least = if let MergePolicy::Threshold(least) = why.merge_policy {
         least as usize
     } else {
         1
     };
-    let holds = why.community.is_some();
+    let holds = why.replicated.is_some();
     Some(SharedBan {
         // With fewer than that it does not hold any more.
         until: *ends.get(least.saturating_sub(1)).or(ends.last())?,
         lacks: least.saturating_sub(said.len()),
-        ignored_here: holds && (why.holds.is_none() || watch.spared_by(&mask).is_some()),
+        ignored_here: holds && (why.effective.is_none() || watch.spared_by(&mask).is_some()),
         said_by: said
             .iter()
             .map(|header| BanVoice {

@@ -46,9 +46,9 @@ use super::{
 };
 use interbot::Instant;
 use interbot::node::Node;
+use interbot::protocol::broadcast::PostId;
 use interbot::protocol::join::Invitation;
 use interbot::protocol::ledger::{Ask, Explanation, StatementId, Vote};
-use interbot::protocol::live::PostId;
 use interbot::{BotId, CommunityId, Identity};
 
 /// Calls of one command that run at once, each in a thread. More are refused: a handler that hangs cannot be stopped.

@@ -25,14 +25,14 @@ use super::store::{EDITION, NOTE, RecordStore, StoreError, is_newer};
 use super::task::{spawn_run, stop_on_signals};
 use super::tls::Tls;
 use super::{blocking, has_aes, random_seed};
-use interbot::crypto::Pure;
-use interbot::node::{Config, Node, Record, RestoreError};
-use interbot::protocol::data::{NamespaceError, Namespaces, Quota, Rule};
-use interbot::protocol::heads::{Card, CardError};
+use interbot::crypto::RustCrypto;
+use interbot::node::{Config, Node, RestoreError, StorageItem};
+use interbot::protocol::data::{MergePolicy, NamespaceError, Namespaces, Quota};
+use interbot::protocol::heads::{BotInfo, BotInfoError};
 use interbot::protocol::join::{Invitation, InvitationError, InvitationExpired};
 use interbot::protocol::ledger::{Founding, Genesis, Journal, Preset, Rules, RulesError};
 use interbot::protocol::link::Capabilities;
-use interbot::protocol::neighbours::NeighbourConfig;
+use interbot::protocol::overlay::OverlayConfig;
 use interbot::storage;
 use interbot::{BotId, CommunityId, IdError, Identity};
 
@@ -109,7 +109,7 @@ pub enum StartError {
     Namespace(#[from] NamespaceError),
     /// The address does not fit this bot's card.
     #[error(transparent)]
-    Card(#[from] CardError),
+    Card(#[from] BotInfoError),
     /// There is no thread for the bot.
     #[error("cannot start the bot's thread: {0}; raise the system's limit")]
     Thread(io::Error),
@@ -158,9 +158,9 @@ pub const USUAL_QUOTA: Quota = Quota {
 /// Never: the names are good.
 #[must_use]
 pub fn usual_namespaces() -> Namespaces {
-    let all = Namespaces::default().declare("own", Rule::Own, USUAL_QUOTA);
-    let all = all.and_then(|all| all.declare("all", Rule::Shared, USUAL_QUOTA));
-    all.and_then(|all| all.declare(BANS, Rule::Threshold(2), USUAL_QUOTA))
+    let all = Namespaces::default().declare("own", MergePolicy::PerAuthor, USUAL_QUOTA);
+    let all = all.and_then(|all| all.declare("all", MergePolicy::LastWriterWins, USUAL_QUOTA));
+    all.and_then(|all| all.declare(BANS, MergePolicy::Threshold(2), USUAL_QUOTA))
         .expect("three good names")
 }
 
@@ -170,7 +170,7 @@ pub struct CommunityBuilder {
     home: Home,
     listen: Option<String>,
     address: Option<String>,
-    shared: Vec<(String, Rule, Quota)>,
+    shared: Vec<(String, MergePolicy, Quota)>,
     beginning: FirstRun,
     known: Vec<(BotId, String)>,
     relocation: Option<Relocation>,
@@ -230,12 +230,17 @@ impl CommunityBuilder {
 
     /// Shares a namespace in which all write and the newest word holds. All bots of a community share the same namespaces.
     pub fn share(self, namespace: impl Into<String>) -> Self {
-        self.share_by(namespace, Rule::Shared, Quota::default())
+        self.share_by(namespace, MergePolicy::LastWriterWins, Quota::default())
     }
 
     /// The same with another rule on whose word holds, and on how much a member may write: a [`Quota`] with more `entries` is for a large
     /// import. All bots of a community declare the same.
-    pub fn share_by(mut self, namespace: impl Into<String>, rule: Rule, quota: Quota) -> Self {
+    pub fn share_by(
+        mut self,
+        namespace: impl Into<String>,
+        rule: MergePolicy,
+        quota: Quota,
+    ) -> Self {
         self.shared.push((namespace.into(), rule, quota));
         self
     }
@@ -381,7 +386,7 @@ impl CommunityBuilder {
         {
             let old = notes.drain(..).chain(kept.drain(..));
             forgotten = old
-                .map(|record| Record {
+                .map(|record| StorageItem {
                     value: Bytes::new(),
                     ..record
                 })
@@ -404,9 +409,9 @@ impl CommunityBuilder {
             .or_else(|| Some(own_address(listens_at?)?.to_string()));
         let (mut config, invitation) = self.begin(&notes, kept.is_empty(), &identity)?;
         for (name, rule, quota) in &self.shared {
-            config.data = Some(
+            config.namespaces = Some(
                 config
-                    .data
+                    .namespaces
                     .take()
                     .unwrap_or_default()
                     .declare(name, *rule, *quota)?,
@@ -415,17 +420,17 @@ impl CommunityBuilder {
         if listener.is_none() {
             config.capabilities = Capabilities::CLIENT_ONLY;
         }
-        config.aes = has_aes();
-        let card = Card {
+        config.prefer_aes = has_aes();
+        let card = BotInfo {
             endpoints: address.iter().cloned().collect(),
-            ..Card::default()
+            ..BotInfo::default()
         };
-        let neighbours = NeighbourConfig {
+        let neighbours = OverlayConfig {
             address: address.clone(),
             children: CHILDREN,
-            ..NeighbourConfig::default()
+            ..OverlayConfig::default()
         };
-        config = config.announcing(&card)?.finding_neighbours(neighbours);
+        config = config.with_info(&card)?.with_overlay(neighbours);
         #[cfg(feature = "tracing")]
         super::log_to_tracing(&mut config);
         if let Some(configure) = self.configure.take() {
@@ -437,11 +442,11 @@ impl CommunityBuilder {
             RestoreError::OtherCommunity => StartError::OtherCommunity,
             error => error.into(),
         })?;
-        let note = |key: &[u8], value: &[u8]| Record {
+        let note = |key: &[u8], value: &[u8]| StorageItem {
             key: key.to_vec().into(),
             value: value.to_vec().into(),
         };
-        let mut new = vec![note(EDITION, &[storage::FORMAT])];
+        let mut new = vec![note(EDITION, &[storage::FORMAT_VERSION])];
         if !matches!(self.beginning, FirstRun::List(..)) {
             new.push(note(COMMUNITY, community.as_bytes()));
         }
@@ -483,7 +488,7 @@ impl CommunityBuilder {
         }
         let mut host = Host::new(node, clock, Some(Tls::new()), store);
         for (id, address) in known.into_iter().chain(self.known) {
-            host.node.introduce(clock.now(), id, &address);
+            host.node.add_peer_address(clock.now(), id, &address);
             host.own_addresses.insert(address);
         }
         host.is_local = listens_at.is_some_and(|at| at.ip().is_loopback());
@@ -512,7 +517,7 @@ impl CommunityBuilder {
     /// With records the bot goes on; a new invitation counts all the same.
     fn begin(
         &self,
-        notes: &[Record],
+        notes: &[StorageItem],
         is_new: bool,
         identity: &Identity,
     ) -> Result<(Config, Option<Invitation>), StartError> {
@@ -530,7 +535,7 @@ impl CommunityBuilder {
                 }
                 let words = Bytes::from(self.words.clone());
                 Ok((
-                    Config::invited(invitation.clone(), words, wall),
+                    Config::from_invitation(invitation.clone(), words, wall),
                     Some(invitation),
                 ))
             }
@@ -538,7 +543,7 @@ impl CommunityBuilder {
             (FirstRun::List(community, members), None) => {
                 Ok((Config::new(*community, members.iter().copied(), wall), None))
             }
-            (_, Some(community)) => Ok((Config::remembered(community, wall), None)),
+            (_, Some(community)) => Ok((Config::from_storage(community, wall), None)),
             (FirstRun::Found, None) => {
                 self.rules.check()?;
                 let nonce = *random_seed().first_chunk().expect("16 of 32 bytes");
@@ -549,10 +554,10 @@ impl CommunityBuilder {
                     text: Bytes::new(),
                     founders,
                 };
-                let signature = founding.sign(&*identity.signer(&Pure));
-                let genesis = Genesis::new(founding, &[(identity.id(), signature)], &Pure);
+                let signature = founding.sign(&*identity.signer(&RustCrypto));
+                let genesis = Genesis::new(founding, &[(identity.id(), signature)], &RustCrypto);
                 Ok((
-                    Config::founded(
+                    Config::from_genesis(
                         genesis.expect("its only founder signed"),
                         Journal::New,
                         wall,
@@ -579,7 +584,7 @@ impl fmt::Debug for CommunityBuilder {
 }
 
 /// The key, the place for records, and what is in it.
-type OpenHome = (Identity, Box<dyn RecordStore>, Vec<Record>);
+type OpenHome = (Identity, Box<dyn RecordStore>, Vec<StorageItem>);
 
 impl Home {
     fn open(self) -> Result<OpenHome, StartError> {

@@ -25,16 +25,17 @@ use super::store::RecordStore;
 use super::writer::ValueWriter;
 use interbot::Instant;
 use interbot::node::{Node, PublishError};
+use interbot::protocol::broadcast::PostId;
 use interbot::protocol::commands::{
-    Answer, CallError, CommandName, NameError, Outcome, Request, Target, Which, Who, Words,
+    CallError, CallRequest, CallStatus, CallTarget, CommandName, CommandScope, HandlerResult,
+    InvalidCommandName, Principal, ShortText,
 };
 use interbot::protocol::data::Value;
 use interbot::protocol::data::replica::SyncState;
 use interbot::protocol::data::store::WriteError;
-use interbot::protocol::heads::CardError;
+use interbot::protocol::heads::BotInfoError;
 use interbot::protocol::join::{Invitation, InviteWishError, JoinState};
 use interbot::protocol::ledger::{Ask, Explanation, Ledger, StatementId, Vote, WishError};
-use interbot::protocol::live::PostId;
 use interbot::{BotId, CommunityId, Identity};
 
 /// How long an invitation lasts.
@@ -117,10 +118,10 @@ pub enum CommunityError {
     Votes,
     /// It is no name of a command.
     #[error(transparent)]
-    Name(#[from] NameError),
+    Name(#[from] InvalidCommandName),
     /// A command cannot be offered.
     #[error(transparent)]
-    Offer(#[from] CardError),
+    Offer(#[from] BotInfoError),
     /// A call cannot be made.
     #[error(transparent)]
     Call(#[from] CallError),
@@ -129,7 +130,7 @@ pub enum CommunityError {
     Codec(String),
     /// A call brought no result: what was said last, if anything.
     #[error("the call brought no result: {}", .0.as_ref().map_or("nobody who offers it answered in time".into(), told))]
-    NoResult(Option<Answer>),
+    NoResult(Option<CallStatus>),
 }
 
 /// The words for people, as with [`StartError`](super::StartError).
@@ -147,13 +148,13 @@ fn is_on_its_way(node: &Node) -> bool {
     )
 }
 
-fn told(answer: &Answer) -> String {
+fn told(answer: &CallStatus) -> String {
     match answer {
-        Answer::Failed(words) | Answer::Refused(words) => words.as_str().into(),
-        Answer::NotOffered => "the bot there has no such command".into(),
-        Answer::NotAllowed => "the bot there does not allow it".into(),
-        Answer::Busy => "the bot there has too much to do".into(),
-        Answer::ClocksApart => "the two bots' clocks are more than a day apart".into(),
+        CallStatus::Failed(words) | CallStatus::Refused(words) => words.as_str().into(),
+        CallStatus::UnknownCommand => "the bot there has no such command".into(),
+        CallStatus::NotAllowed => "the bot there does not allow it".into(),
+        CallStatus::Busy => "the bot there has too much to do".into(),
+        CallStatus::ClockSkew => "the two bots' clocks are more than a day apart".into(),
         _ => "nobody knows how far it came".into(),
     }
 }
@@ -351,7 +352,7 @@ impl Community {
     pub async fn withdraw(&self) -> Result<(), CommunityError> {
         self.0
             .orders
-            .ask_and_write(|node, now, _| node.withdraw(now))
+            .ask_and_write(|node, now, _| node.withdraw_proposal(now))
             .await
     }
 
@@ -377,7 +378,7 @@ impl Community {
     /// # Errors
     /// [`CommunityError::Stopped`].
     pub async fn dismiss(&self, applicant: BotId) -> Result<(), CommunityError> {
-        self.with(move |node, now| node.dismiss(now, applicant))
+        self.with(move |node, now| node.decline_applicant(now, applicant))
             .await
     }
 
@@ -508,8 +509,7 @@ impl Community {
     /// [`CommunityError::Stopped`].
     pub async fn synchronised(&self) -> Result<(), CommunityError> {
         let is_so = |node: &mut Node, _| {
-            let is_confirmed =
-                |state| matches!(state, SyncState::Synchronised { witnesses } if witnesses > 0);
+            let is_confirmed = |state| matches!(state, SyncState::Synchronised { confirmations: witnesses } if witnesses > 0);
             is_alone(node)
                 || node
                     .data_status()
@@ -530,7 +530,7 @@ impl Community {
         self.fetch(None, namespace, key).await
     }
 
-    /// The same where each member has keys of its own ([`Rule::Own`](interbot::protocol::data::Rule::Own)).
+    /// The same where each member has keys of its own ([`MergePolicy::Own`](interbot::protocol::data::MergePolicy::Own)).
     ///
     /// # Errors
     /// [`CommunityError::NoValue`].
@@ -557,10 +557,10 @@ impl Community {
                 .and_then(|data| data.get(wall_clock(), &namespace, owner.as_ref(), &key));
             let is_there = match found.map(|reading| reading.value) {
                 None => false,
-                Some(Value::Inside(value)) => fetched.send(Some(value)).is_ok(),
-                Some(Value::Outside { hash, .. }) => {
+                Some(Value::Inline(value)) => fetched.send(Some(value)).is_ok(),
+                Some(Value::Blob { hash, .. }) => {
                     requests.wait_for_value(hash, fetched);
-                    node.load(now, hash);
+                    node.load_blob(now, hash);
                     true
                 }
             };
@@ -610,20 +610,20 @@ impl Community {
                 // Read before anything is waited for, so that arguments need not outlive it.
                 let work = match ciborium::from_reader(&arguments[..]) {
                     Ok(arguments) => handler(caller, arguments),
-                    Err(error) => return Outcome::Refused(words(&error)),
+                    Err(error) => return HandlerResult::Refused(words(&error)),
                 };
                 match work.await.map(|result| encode(&result)) {
-                    Ok(Ok(result)) => Outcome::Done(result),
-                    Ok(Err(error)) => Outcome::Failed(words(&error)),
-                    Err(error) => Outcome::Failed(words(&error)),
+                    Ok(Ok(result)) => HandlerResult::Done(result),
+                    Ok(Err(error)) => HandlerResult::Failed(words(&error)),
+                    Err(error) => HandlerResult::Failed(words(&error)),
                 }
             })
         });
         let offered = self.0.orders.ask(move |node, now, requests, reply| {
-            let done = node.offer(now, name.clone(), "");
+            let done = node.register_command(now, name.clone(), "");
             if done.is_ok() {
                 requests.set_handler(name.as_str(), run);
-                node.allow(now, Who::Everybody, Which::One(name));
+                node.grant(now, Principal::AnyMember, CommandScope::Named(name));
             }
             let _ = reply.send(done);
         });
@@ -640,7 +640,7 @@ impl Community {
         name: &str,
         arguments: &(impl Serialize + ?Sized),
     ) -> Result<R, CommunityError> {
-        self.call_target(Target::Any, name, arguments).await
+        self.call_target(CallTarget::Any, name, arguments).await
     }
 
     /// The same of one member.
@@ -653,16 +653,17 @@ impl Community {
         name: &str,
         arguments: &(impl Serialize + ?Sized),
     ) -> Result<R, CommunityError> {
-        self.call_target(Target::One(member), name, arguments).await
+        self.call_target(CallTarget::One(member), name, arguments)
+            .await
     }
 
     async fn call_target<R: DeserializeOwned>(
         &self,
-        target: Target,
+        target: CallTarget,
         name: &str,
         arguments: &(impl Serialize + ?Sized),
     ) -> Result<R, CommunityError> {
-        let request = Request::new(target, CommandName::new(name)?, encode(arguments)?);
+        let request = CallRequest::new(target, CommandName::new(name)?, encode(arguments)?);
         let called = self.0.orders.ask(move |node, now, requests, reply| {
             let (ended, ending) = oneshot::channel();
             let called = requests.call(node, now, request, ended);
@@ -705,8 +706,8 @@ impl fmt::Debug for Community {
     }
 }
 
-fn words(error: &impl Display) -> Words {
-    Words::new(&error.to_string())
+fn words(error: &impl Display) -> ShortText {
+    ShortText::new(&error.to_string())
 }
 
 fn encode(value: &(impl Serialize + ?Sized)) -> Result<Bytes, CommunityError> {

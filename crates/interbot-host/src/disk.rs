@@ -9,14 +9,14 @@ use tokio::task::JoinSet;
 
 use super::driver::Happened;
 use super::store::{RecordStore, StoreError};
-use interbot::node::{PersistId, Record};
+use interbot::node::{PersistId, StorageItem};
 
 const PANICKED: &str = "the store panicked";
 
 /// What the disk is to do.
 pub(super) enum Errand {
     /// A record of the node, or a note of the host.
-    Write(Option<PersistId>, Record),
+    Write(Option<PersistId>, StorageItem),
     Read(Bytes),
 }
 

@@ -23,8 +23,8 @@ use super::tls::{ByteStream, Tls, wrap};
 use super::wires::{LINGER, WireSet};
 use interbot::Instant;
 use interbot::LinkId;
-use interbot::node::{Action, Event, Node, Output, PersistId, Record};
-use interbot::protocol::link::Binding;
+use interbot::node::{Action, Event, Node, Output, PersistId, StorageItem};
+use interbot::protocol::link::ChannelBinding;
 
 /// How long a TCP connection with its TLS handshake may take.
 pub(super) const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -38,11 +38,11 @@ pub(super) enum Happened {
     Written(LinkId, usize),
     Ended(LinkId),
     Unreachable(LinkId, Error),
-    Dialled(LinkId, Box<dyn ByteStream>, Binding),
-    Accepted(Box<dyn ByteStream>, Binding),
+    Dialled(LinkId, Box<dyn ByteStream>, ChannelBinding),
+    Accepted(Box<dyn ByteStream>, ChannelBinding),
     Persisted(PersistId),
     /// The host has something to write down.
-    Noted(Record),
+    Noted(StorageItem),
     Loaded(Bytes, Option<Bytes>),
 }
 
@@ -331,7 +331,7 @@ impl Host {
     }
 
     fn cause_of(&mut self, event: &Event) -> Option<Error> {
-        let closed = |(link, _): &mut (LinkId, _)| matches!(event, Event::Closed { link: closed, .. } if closed == link);
+        let closed = |(link, _): &mut (LinkId, _)| matches!(event, Event::LinkDown { link: closed, .. } if closed == link);
         self.cause.take_if(closed).map(|(_, cause)| cause)
     }
 
@@ -346,12 +346,12 @@ impl Host {
             Happened::Written(link, bytes) => self.node.handle_written(now, link, bytes),
             Happened::Ended(link) => {
                 self.let_go(link);
-                self.node.handle_ended(now, link);
+                self.node.handle_disconnected(now, link);
             }
             Happened::Unreachable(link, cause) => {
                 self.let_go(link);
                 self.cause = Some((link, cause));
-                self.node.handle_ended(now, link);
+                self.node.handle_disconnected(now, link);
             }
             // The node may have given up this link meanwhile.
             Happened::Dialled(link, ..) if !self.node.links().any(|info| info.link == link) => {}
@@ -367,7 +367,7 @@ impl Host {
             }
             Happened::Persisted(id) => {
                 self.writes.durable = Some(id);
-                self.node.persisted(now, id);
+                self.node.handle_persisted(now, id);
             }
             Happened::Noted(note) => self.disk.add(Errand::Write(None, note)),
             Happened::Loaded(key, value) => self.node.handle_loaded(now, &key, value),
@@ -381,7 +381,7 @@ impl Host {
             Action::Dial {
                 link,
                 address,
-                is_hearsay,
+                untrusted_address: is_hearsay,
                 ..
             } => {
                 let is_hearsay = is_hearsay && !self.own_addresses.contains(&address);
@@ -407,7 +407,7 @@ impl Host {
             }
             Action::PauseReading { link } => self.wires.set_paused(link, true),
             Action::ResumeReading { link } => self.wires.set_paused(link, false),
-            Action::Persist { id, record } => {
+            Action::Persist { id, item: record } => {
                 self.writes.asked = Some(id);
                 self.disk.add(Errand::Write(Some(id), record));
             }

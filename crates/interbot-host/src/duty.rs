@@ -10,7 +10,7 @@ use super::chat::name;
 use super::community::{Community, CommunityError};
 use interbot::BotId;
 use interbot::node::Node;
-use interbot::protocol::commands::{CommandName, NameError};
+use interbot::protocol::commands::{CommandName, InvalidCommandName};
 use interbot::protocol::heads::Freshness;
 
 /// How long each bot has that comes before this one. Somebody waits for an answer; news have time, also in a queue for a slow server.
@@ -54,10 +54,10 @@ impl Community {
             node.handle_timeout(now);
             if !node
                 .commands()
-                .offers()
+                .registered_commands()
                 .any(|(offered, _)| *offered == name)
             {
-                node.offer(now, name.clone(), &words)?;
+                node.register_command(now, name.clone(), &words)?;
             }
             Ok(place_of(node, &name))
         });
@@ -70,7 +70,7 @@ impl Community {
     /// [`CommunityError::Stopped`].
     pub async fn off_duty(&self, duty: &str) -> Result<(), CommunityError> {
         let name = name_of(duty)?;
-        self.with(move |node, now| node.withdraw_offer(now, name.as_str()))
+        self.with(move |node, now| node.unregister_command(now, name.as_str()))
             .await
     }
 }
@@ -211,7 +211,7 @@ fn answer_to(asker: &str) -> String {
 }
 
 /// A duty is an offer that nobody may call, so that all members hear of it.
-fn name_of(duty: &str) -> Result<CommandName, NameError> {
+fn name_of(duty: &str) -> Result<CommandName, InvalidCommandName> {
     CommandName::new(&format!(
         "duty.{}",
         &blake3::hash(duty.as_bytes()).to_hex()[..16]
@@ -225,7 +225,7 @@ fn place_of(node: &Node, name: &CommandName) -> DutyPlace {
         let is_fresh = heads
             .get(member)
             .is_some_and(|seen| seen.freshness() == Freshness::Fresh);
-        is_fresh && node.commands().does_offer(member, name.as_str())
+        is_fresh && node.commands().has_remote_command(member, name.as_str())
     };
     // Each duty has an order of its own, and whoever comes or goes changes no other's turn (rendezvous hashing). Who lags behind, by its own
     // signed word, comes last.

@@ -76,7 +76,7 @@ pub use tls::{ByteStream, Tls};
 pub use writer::ValueWriter;
 
 // What a program says to its community, and shares.
-pub use interbot::protocol::data::{Mode, Quota, Rule};
+pub use interbot::protocol::data::{LocalPolicy, MergePolicy, Quota};
 pub use interbot::protocol::ledger::{Ask, Preset, Vote};
 
 /// Has the node tell `tracing` all that it does, if anybody has subscribed by now. A [`Community`] does so by itself.

@@ -16,8 +16,8 @@ use super::address::who_yields;
 use super::driver::{Happened, OPEN_TIMEOUT};
 use super::sockets::CalmStream;
 use super::tls::{ByteStream, Tls, export};
-use interbot::protocol::link::Binding;
-use interbot::util::address::owner;
+use interbot::protocol::link::ChannelBinding;
+use interbot::util::address::source_prefix;
 
 /// One handshake of TLS begins in this time, so 100 a second, some percent of one core. The others wait.
 const TURN: Duration = Duration::from_millis(10);
@@ -53,7 +53,7 @@ pub(super) async fn serve(listener: TcpListener, tls: Option<Tls>, inputs: mpsc:
                 let _ = inputs.send(Happened::Accepted(stream, binding)).await;
             }
         });
-        opening.push_back((owner(from.ip()), task.abort_handle()));
+        opening.push_back((source_prefix(from.ip()), task.abort_handle()));
     }
 }
 
@@ -61,7 +61,7 @@ async fn open(
     mut stream: TcpStream,
     tls: Option<Tls>,
     turns: &Mutex<Interval>,
-) -> Result<(Box<dyn ByteStream>, Binding)> {
+) -> Result<(Box<dyn ByteStream>, ChannelBinding)> {
     stream.set_nodelay(true)?;
     let mut byte = [0];
     let Some(tls) = tls else {
@@ -72,7 +72,7 @@ async fn open(
             stream.write_all(&NO_TLS).await?;
             return Err(ErrorKind::InvalidData.into());
         }
-        return Ok((Box::new(CalmStream::new(stream)), Binding::None));
+        return Ok((Box::new(CalmStream::new(stream)), ChannelBinding::None));
     };
     // So far nothing is computed. Whoever leaves before its turn has none.
     let hello = LazyConfigAcceptor::new(Default::default(), CalmStream::new(stream)).await?;
@@ -83,5 +83,5 @@ async fn open(
     }
     let stream = hello.into_stream(tls.server).await?;
     let secret = export(stream.get_ref().1)?;
-    Ok((Box::new(stream), Binding::TlsExporter(secret)))
+    Ok((Box::new(stream), ChannelBinding::TlsExporter(secret)))
 }

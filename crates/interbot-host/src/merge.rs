@@ -11,7 +11,7 @@ use super::clock::wall_clock;
 use interbot::BotId;
 use interbot::UnixMillis;
 use interbot::node::Node;
-use interbot::protocol::data::EntryHeader;
+use interbot::protocol::data::SignedEntry;
 use interbot::protocol::ledger::Presence;
 
 /// Between bots that reach each other nothing takes as long, also on slow machines.
@@ -56,7 +56,7 @@ impl LateNews {
     }
 
     /// Looks at what another member wrote, and says whether it comes late.
-    pub(super) fn look(&mut self, node: &Node, header: &EntryHeader) -> bool {
+    pub(super) fn look(&mut self, node: &Node, header: &SignedEntry) -> bool {
         let author = header.author();
         let ahead = if let Presence::There { ahead_secs } = node.presence(&author) {
             ahead_secs

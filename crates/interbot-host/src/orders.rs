@@ -10,7 +10,7 @@ use super::community::CommunityError;
 use super::requests::OpenRequests;
 use interbot::Instant;
 use interbot::node::Node;
-use interbot::protocol::commands::{Outcome, RunId};
+use interbot::protocol::commands::{HandlerResult, InvocationId};
 
 /// There may be as many as there are tasks, each of which waits for its answer. If some had to wait for room, others could overtake them.
 const MAX_ORDERS: usize = Semaphore::MAX_PERMITS;
@@ -26,7 +26,7 @@ pub(super) type Job = Box<dyn FnOnce(&mut Node, Instant, &mut OpenRequests) + Se
 pub(super) enum Order {
     Do(Job),
     /// A command has run here, and perhaps another bot waits for what it brought.
-    Finish(Option<(RunId, Outcome)>),
+    Finish(Option<(InvocationId, HandlerResult)>),
     /// Send what waits, and stop.
     Stop,
     /// Stop now.
@@ -164,7 +164,7 @@ impl WeakOrders {
     }
 
     /// Tells that a command has run; also when the last handle is gone.
-    pub(super) fn finish(&self, answer: Option<(RunId, Outcome)>) {
+    pub(super) fn finish(&self, answer: Option<(InvocationId, HandlerResult)>) {
         let _ = self
             .to_node
             .upgrade()

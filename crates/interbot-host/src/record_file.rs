@@ -26,7 +26,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use super::store::{EDITION, NOTE, RecordStore, StoreError, is_newer};
-use interbot::node::Record;
+use interbot::node::StorageItem;
 
 #[cfg(test)]
 mod tests;
@@ -108,7 +108,7 @@ impl RecordFile {
     ///
     /// # Errors
     /// [`StoreError`].
-    pub fn records(&self) -> Result<Vec<Record>, StoreError> {
+    pub fn records(&self) -> Result<Vec<StorageItem>, StoreError> {
         Ok(self
             .lock()
             .read()?
@@ -121,10 +121,10 @@ impl RecordFile {
     ///
     /// # Errors
     /// [`StoreError`].
-    pub fn notes(&self) -> Result<Vec<Record>, StoreError> {
+    pub fn notes(&self) -> Result<Vec<StorageItem>, StoreError> {
         let all = self.lock().read()?.into_iter();
-        let note = |Record { key, value }| {
-            key.starts_with(NOTE).then(|| Record {
+        let note = |StorageItem { key, value }| {
+            key.starts_with(NOTE).then(|| StorageItem {
                 key: key.slice(NOTE.len()..),
                 value,
             })
@@ -138,7 +138,7 @@ impl RecordFile {
     /// [`StoreError`].
     pub fn set_note(&self, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
         let (key, value) = ([NOTE, key].concat().into(), Bytes::copy_from_slice(value));
-        self.lock().write(&[Record { key, value }])
+        self.lock().write(&[StorageItem { key, value }])
     }
 
     fn lock(&self) -> MutexGuard<'_, RecordJournal> {
@@ -147,7 +147,7 @@ impl RecordFile {
 }
 
 impl RecordStore for RecordFile {
-    fn read_all(&mut self) -> Result<Vec<Record>, StoreError> {
+    fn read_all(&mut self) -> Result<Vec<StorageItem>, StoreError> {
         Ok(self.lock().read()?)
     }
 
@@ -155,7 +155,7 @@ impl RecordStore for RecordFile {
         Ok(self.lock().get(key)?)
     }
 
-    fn put(&mut self, records: &[Record]) -> Result<(), StoreError> {
+    fn put(&mut self, records: &[StorageItem]) -> Result<(), StoreError> {
         self.lock().write(records)
     }
 
@@ -267,7 +267,7 @@ impl RecordJournal {
     }
 
     /// Reads all records that count, batch by batch, and checks them once more.
-    fn for_each(&self, mut take: impl FnMut(Record) -> io::Result<()>) -> io::Result<()> {
+    fn for_each(&self, mut take: impl FnMut(StorageItem) -> io::Result<()>) -> io::Result<()> {
         let mut file = BufReader::new(self.file.try_clone()?);
         let mut at = file.seek(SeekFrom::Start(HEADER as u64))?;
         while at < self.end {
@@ -281,7 +281,7 @@ impl RecordJournal {
                     .is_some_and(|(counts, _)| *counts == at + place)
                 {
                     let [key, value] = [key, value].map(Bytes::copy_from_slice);
-                    take(Record { key, value })?;
+                    take(StorageItem { key, value })?;
                 }
             }
             at += batch.len() as u64;
@@ -289,7 +289,7 @@ impl RecordJournal {
         Ok(())
     }
 
-    fn read(&self) -> io::Result<Vec<Record>> {
+    fn read(&self) -> io::Result<Vec<StorageItem>> {
         let mut records = Vec::with_capacity(self.places.len());
         self.for_each(|record| {
             records.push(record);
@@ -309,7 +309,7 @@ impl RecordJournal {
     }
 
     /// All or nothing; returns once the disk has it.
-    fn write(&mut self, records: &[Record]) -> Result<(), StoreError> {
+    fn write(&mut self, records: &[StorageItem]) -> Result<(), StoreError> {
         if self.has_failed {
             return Err("an earlier write failed".into());
         }
@@ -325,7 +325,7 @@ impl RecordJournal {
         Ok(())
     }
 
-    fn append(&mut self, records: &[Record]) -> io::Result<()> {
+    fn append(&mut self, records: &[StorageItem]) -> io::Result<()> {
         let batch = batch(records)?;
         write_at(&self.file, &batch, self.end)?;
         self.take(&batch);
@@ -491,14 +491,14 @@ fn header(durable: u64) -> [u8; HEADER] {
     header
 }
 
-fn batch(records: &[Record]) -> io::Result<Vec<u8>> {
+fn batch(records: &[StorageItem]) -> io::Result<Vec<u8>> {
     let length = records
         .iter()
         .map(|record| 8 + record.key.len() + record.value.len())
         .sum::<usize>();
     let mut batch = Vec::with_capacity(BATCH_HEADER + length);
     batch.resize(BATCH_HEADER, 0);
-    for Record { key, value } in records {
+    for StorageItem { key, value } in records {
         for part in [key, value] {
             batch.extend(
                 u32::try_from(part.len())

@@ -10,9 +10,9 @@ use tokio::time::sleep;
 use super::clock::wall_clock;
 use super::community::{Community, CommunityError};
 use super::driver::Happened;
-use interbot::node::{Node, Record};
+use interbot::node::{Node, StorageItem};
 use interbot::protocol::data::replica::SyncState;
-use interbot::protocol::data::store::By;
+use interbot::protocol::data::store::ValueSource;
 use interbot::protocol::join::{Invitation, InvitationExpired};
 use interbot::{BotId, CommunityId};
 
@@ -49,7 +49,7 @@ pub(super) struct TakenValue {
 }
 
 impl TakenValue {
-    pub(super) fn to_note(&self) -> Record {
+    pub(super) fn to_note(&self) -> StorageItem {
         let name = [
             &[u8::from(self.owner.is_some())],
             self.namespace.as_bytes(),
@@ -58,13 +58,13 @@ impl TakenValue {
         ]
         .concat();
         // A record without a value is deleted, and this one may have none.
-        Record {
+        StorageItem {
             key: [LUGGAGE, &name].concat().into(),
             value: [&[0], &self.value[..]].concat().into(),
         }
     }
 
-    pub(super) fn from_note(note: &Record, own: BotId) -> Option<Self> {
+    pub(super) fn from_note(note: &StorageItem, own: BotId) -> Option<Self> {
         let (is_own, name) = note.key.strip_prefix(LUGGAGE)?.split_first()?;
         note.value.first()?;
         let (namespace, key) = str::from_utf8(name).ok()?.split_once('\0')?;
@@ -127,7 +127,7 @@ impl Community {
                     .into_iter()
                     .flat_map(|data| data.list(wall_clock(), &name));
                 let own = said.filter(
-                    |(_, _, reading)| matches!(reading.by, By::Member(who, _) if who == node.id()),
+                    |(_, _, reading)| matches!(reading.source, ValueSource::Member(who, _) if who == node.id()),
                 );
                 own.map(|(owner, key, _)| (owner, key.to_owned()))
                     .collect::<Vec<_>>()
@@ -179,7 +179,7 @@ impl Community {
                     goes = value.arrives(&village).await;
                     if goes {
                         let _ = host
-                            .send(Happened::Noted(Record {
+                            .send(Happened::Noted(StorageItem {
                                 value: Bytes::new(),
                                 ..value.to_note()
                             }))
@@ -203,7 +203,7 @@ fn is_member(node: &Node) -> bool {
 /// Whether this bot has what the others have: before that, it would overwrite what it has not heard.
 fn knows_others(node: &mut Node) -> bool {
     let state = node.data_status().map(|status| status.state);
-    matches!(state, Some(SyncState::Synchronised { witnesses }) if witnesses > 0)
+    matches!(state, Some(SyncState::Synchronised { confirmations: witnesses }) if witnesses > 0)
 }
 
 fn may_leave(node: &Node, here: CommunityId, there: CommunityId) -> Result<(), RelocationError> {

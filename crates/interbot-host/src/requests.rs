@@ -19,9 +19,10 @@ use super::orders::{Order, WeakOrders};
 use super::question::PendingQuestion;
 use interbot::BotId;
 use interbot::node::{Event, Node, PersistId, PublishError};
+use interbot::protocol::broadcast::PostId;
 use interbot::protocol::commands::{
-    Answer, CallError, CallId, CommandEvent, CommandName, MAX_CALLS, MAX_VALUE, Outcome, Request,
-    Run, RunId, Target, Words,
+    CallError, CallId, CallRequest, CallStatus, CallTarget, CommandEvent, CommandName,
+    HandlerResult, Invocation, InvocationId, MAX_CALLS, MAX_PAYLOAD, ShortText,
 };
 use interbot::protocol::data::store::StoreEvent;
 use interbot::protocol::data::{DataEvent, ValueHash};
@@ -31,7 +32,6 @@ use interbot::protocol::ledger::{
     Ask, Change, Decision, Header, LedgerEvent, Question, StatementId,
 };
 use interbot::protocol::link::LinkKind;
-use interbot::protocol::live::PostId;
 use interbot::{Instant, UnixMillis};
 
 /// After so long a link whose other end is gone is closed.
@@ -39,10 +39,10 @@ const DEAD_LINK: Duration = Duration::from_secs(45);
 
 /// Runs a command for somebody, with its arguments.
 pub(super) type Handler =
-    Arc<dyn Fn(BotId, Bytes) -> Pin<Box<dyn Future<Output = Outcome> + Send>> + Send + Sync>;
+    Arc<dyn Fn(BotId, Bytes) -> Pin<Box<dyn Future<Output = HandlerResult> + Send>> + Send + Sync>;
 
 /// Why a call brought no result.
-pub(super) type CallResult = Result<Bytes, Option<Answer>>;
+pub(super) type CallResult = Result<Bytes, Option<CallStatus>>;
 
 /// A post that somebody waits to be taken.
 pub(super) struct WaitingPost {
@@ -140,33 +140,37 @@ impl OpenRequests {
         &mut self,
         node: &mut Node,
         now: Instant,
-        request: Request,
+        request: CallRequest,
         reply: oneshot::Sender<CallResult>,
     ) -> Result<(), CallError> {
         let (
             own,
-            Request {
+            CallRequest {
                 target,
                 name,
                 arguments,
-                within,
+                timeout: within,
                 ..
             },
         ) = (node.id(), request.clone());
         match node.call(now, request) {
             Ok(call) => drop(self.calls.insert(call, reply)),
-            Err(CallError::Nobody) if [Target::Any, Target::One(own)].contains(&target) => {
-                let handler = self.handler(node, &name).ok_or(CallError::Nobody)?;
+            Err(CallError::NoTarget)
+                if [CallTarget::Any, CallTarget::One(own)].contains(&target) =>
+            {
+                let handler = self.handler(node, &name).ok_or(CallError::NoTarget)?;
                 if self.running >= MAX_CALLS {
-                    return Err(CallError::TooMany);
+                    return Err(CallError::TooManyCalls);
                 }
                 self.running += 1;
                 let orders = self.orders.clone();
                 tokio::spawn(async move {
                     let _ = reply.send(match run_apart(handler, own, arguments, within).await {
-                        Some(Outcome::Done(result)) => Ok(result),
-                        Some(Outcome::Failed(words)) => Err(Some(Answer::Failed(words))),
-                        Some(Outcome::Refused(words)) => Err(Some(Answer::Refused(words))),
+                        Some(HandlerResult::Done(result)) => Ok(result),
+                        Some(HandlerResult::Failed(words)) => Err(Some(CallStatus::Failed(words))),
+                        Some(HandlerResult::Refused(words)) => {
+                            Err(Some(CallStatus::Refused(words)))
+                        }
                         _ => Err(None),
                     });
                     orders.finish(None);
@@ -187,7 +191,10 @@ impl OpenRequests {
 
     /// What runs a command that this bot offers.
     fn handler(&self, node: &Node, name: &CommandName) -> Option<Handler> {
-        let is_offered = node.commands().offers().any(|(offered, _)| offered == name);
+        let is_offered = node
+            .commands()
+            .registered_commands()
+            .any(|(offered, _)| offered == name);
         self.handlers
             .get(name.as_str())
             .filter(|_| is_offered)
@@ -234,7 +241,8 @@ impl OpenRequests {
         {
             let _ = reply.send(());
         }
-        let waits = || node.unsent() + node.unsent_values() + self.running + self.posts.len();
+        let waits =
+            || node.pending_posts() + node.pending_blobs() + self.running + self.posts.len();
         if self.is_stopping && waits() == 0 && writes.is_whole() {
             Then::Stop
         } else {
@@ -252,12 +260,12 @@ impl OpenRequests {
         match event {
             Event::Post { post, .. } => {
                 self.events.push(CommunityEvent::Post {
-                    from: post.id().origin,
+                    from: post.id().author,
                     body: post.body(),
                 });
             }
             Event::Published { .. } => self.posted_at = Some(std::time::Instant::now()),
-            Event::Closed {
+            Event::LinkDown {
                 peer: Some(_),
                 reason,
                 ..
@@ -267,7 +275,7 @@ impl OpenRequests {
                     self.warn(CommunityError::Unreached(why).to_string());
                 }
             }
-            Event::Ready => self.publish_waiting(node, now),
+            Event::PublishReady => self.publish_waiting(node, now),
             Event::LinkUp {
                 kind: LinkKind::Member,
                 ..
@@ -276,19 +284,22 @@ impl OpenRequests {
             Event::Data(event) => self.on_data(node, *event),
             Event::Command(event) => self.on_command(node, now, *event),
             Event::Head(event) => self.on_head(node, &event),
-            Event::Joining(state) => {
+            Event::JoinProgress(state) => {
                 self.unreached.take_if(|_| state != JoinState::Dialling);
                 if state == JoinState::Member {
                     self.late.begin();
                 }
                 self.events.push(CommunityEvent::Joining(state));
             }
-            Event::Applied { applicant, words } => {
+            Event::JoinRequested {
+                applicant,
+                reason: words,
+            } => {
                 let words = String::from_utf8_lossy(&words).into_owned();
                 self.events
                     .push(CommunityEvent::Applied { applicant, words });
             }
-            Event::DamagedData { records } => {
+            Event::StorageCorrupted { keys: records } => {
                 let damaged = records.len();
                 self.warn(format!(
                     "{damaged} records cannot be read; what was in them comes back from the others"
@@ -429,7 +440,7 @@ impl OpenRequests {
                             !is_late,
                         );
                     }
-                    StoreEvent::Lapsed { .. } => self.look_at_bans(node),
+                    StoreEvent::Purged { .. } => self.look_at_bans(node),
                     _ => {}
                 }
                 if let StoreEvent::Changed(header) = event {
@@ -438,7 +449,7 @@ impl OpenRequests {
                     self.events.push(CommunityEvent::Changed { namespace, key });
                 }
             }
-            DataEvent::Value { hash, value } => {
+            DataEvent::Blob { hash, value } => {
                 for (_, reply) in self.values.extract_if(.., |(wanted, _)| *wanted == hash) {
                     let _ = reply.send(value.clone());
                 }
@@ -449,7 +460,7 @@ impl OpenRequests {
 
     fn on_head(&self, node: &Node, event: &HeadEvent) {
         match event {
-            HeadEvent::SecondLife { .. } => {
+            HeadEvent::DuplicateIdentity { .. } => {
                 self.warn(
                     "another bot was started with this bot's key: stop one of the two".into(),
                 );
@@ -457,7 +468,7 @@ impl OpenRequests {
             HeadEvent::Equivocation { .. } if event.member() == node.id() => {
                 self.warn("another bot runs with this bot's key: stop one of the two".into());
             }
-            HeadEvent::ClockDiffers { ahead_secs, .. } => {
+            HeadEvent::ClockSkew { ahead_secs, .. } => {
                 let side = if *ahead_secs > 0 {
                     "ahead of"
                 } else {
@@ -474,25 +485,32 @@ impl OpenRequests {
 
     fn on_command(&mut self, node: &mut Node, now: Instant, event: CommandEvent) {
         match event {
-            CommandEvent::Run(run) if self.is_stopping => {
+            CommandEvent::Invocation(run) if self.is_stopping => {
                 finish(
                     node,
                     now,
                     &run.id,
-                    Outcome::Refused(Words::new("the bot there is stopping")),
+                    HandlerResult::Refused(ShortText::new("the bot there is stopping")),
                 );
             }
-            CommandEvent::Run(run) => self.run(now, run),
-            CommandEvent::Answer { call, answer, .. } if answer.is_last() => {
+            CommandEvent::Invocation(run) => self.run(now, run),
+            CommandEvent::Status {
+                call,
+                status: answer,
+                ..
+            } if answer.is_final() => {
                 if let Some(reply) = self.calls.remove(&call) {
-                    let _ = reply.send(if let Answer::Done(result) = answer {
+                    let _ = reply.send(if let CallStatus::Done(result) = answer {
                         Ok(result)
                     } else {
                         Err(Some(answer))
                     });
                 }
             }
-            CommandEvent::Ended { call, missing } => {
+            CommandEvent::Ended {
+                call,
+                unfinished: missing,
+            } => {
                 let last = missing.into_iter().find_map(|(_, answer)| answer);
                 self.calls
                     .remove(&call)
@@ -503,16 +521,16 @@ impl OpenRequests {
         }
     }
 
-    fn run(&mut self, now: Instant, run: Run) {
+    fn run(&mut self, now: Instant, run: Invocation) {
         let (orders, handler) = (
             self.orders.clone(),
             self.handlers.get(run.name.as_str()).cloned(),
         );
-        let time = run.until.since(now).max(Duration::from_millis(1));
+        let time = run.deadline.since(now).max(Duration::from_millis(1));
         self.running += 1;
         tokio::spawn(async move {
             let outcome = match handler {
-                None => Some(Outcome::Refused(Words::new(
+                None => Some(HandlerResult::Refused(ShortText::new(
                     "the program here does not run it",
                 ))),
                 Some(handler) => run_apart(handler, run.id.caller, run.arguments, time).await,
@@ -528,13 +546,13 @@ async fn run_apart(
     caller: BotId,
     arguments: Bytes,
     time: Duration,
-) -> Option<Outcome> {
+) -> Option<HandlerResult> {
     let mut task = tokio::spawn(handler(caller, arguments));
     let ended = tokio::time::timeout(time, &mut task).await;
     task.abort();
-    let failed = |why| Outcome::Failed(Words::new(why));
+    let failed = |why| HandlerResult::Failed(ShortText::new(why));
     Some(match ended.ok()? {
-        Ok(Outcome::Done(result)) if result.len() > MAX_VALUE => {
+        Ok(HandlerResult::Done(result)) if result.len() > MAX_PAYLOAD => {
             failed("its result is too long: it has at most 16 KiB")
         }
         Ok(outcome) => outcome,
@@ -542,9 +560,9 @@ async fn run_apart(
     })
 }
 
-fn finish(node: &mut Node, now: Instant, run: &RunId, outcome: Outcome) {
+fn finish(node: &mut Node, now: Instant, run: &InvocationId, outcome: HandlerResult) {
     // Nothing is running any more if its time is over.
-    let _ = node.finish(now, run, outcome);
+    let _ = node.respond(now, run, outcome);
 }
 
 /// Whether there is nobody else, and this bot is on its way to nobody.

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use super::address;
 use super::tls::{ByteStream, Tls, wrap};
-use interbot::protocol::link::Binding;
+use interbot::protocol::link::ChannelBinding;
 
 /// The kernel's buffer for what is sent: small, so that backpressure is felt soon. What is received keeps the system's own
 /// sizes: a small buffer there is filled by the overhead of many short segments, and the kernel then throws some away.
@@ -108,7 +108,10 @@ pub(super) async fn connect_by_hearsay(address: &str, is_local: bool) -> Result<
 ///
 /// # Errors
 /// Nobody answers there, or somebody else does.
-pub async fn dial(addresses: &str, tls: Option<Tls>) -> Result<(Box<dyn ByteStream>, Binding)> {
+pub async fn dial(
+    addresses: &str,
+    tls: Option<Tls>,
+) -> Result<(Box<dyn ByteStream>, ChannelBinding)> {
     let open = |address: SocketAddr, tls| async move {
         wrap(socket_for(address)?.connect(address).await?, tls).await
     };

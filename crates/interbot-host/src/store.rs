@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 
-use interbot::node::Record;
+use interbot::node::StorageItem;
 
 /// How the keys of the host's own notes begin; no record of a node does.
 pub(super) const NOTE: &[u8] = b"host/";
@@ -15,7 +15,7 @@ pub(super) const EDITION: &[u8] = b"host/edition";
 
 /// Whether a newer version of this program wrote that note.
 pub(super) fn is_newer(edition: &[u8]) -> bool {
-    edition > &[interbot::storage::FORMAT][..]
+    edition > &[interbot::storage::FORMAT_VERSION][..]
 }
 
 /// Why records cannot be kept: the store's own words.
@@ -27,7 +27,7 @@ pub trait RecordStore: Send + 'static {
     ///
     /// # Errors
     /// [`StoreError`]; the bot does not start.
-    fn read_all(&mut self) -> Result<Vec<Record>, StoreError>;
+    fn read_all(&mut self) -> Result<Vec<StorageItem>, StoreError>;
 
     /// Reads the value under a key, as it was stored last.
     ///
@@ -39,7 +39,7 @@ pub trait RecordStore: Send + 'static {
     ///
     /// # Errors
     /// [`StoreError`]; the host stops.
-    fn put(&mut self, records: &[Record]) -> Result<(), StoreError>;
+    fn put(&mut self, records: &[StorageItem]) -> Result<(), StoreError>;
 
     /// Whether the next [`RecordStore::put`] is likely to take less than some 0.2 ms. Then the bot's task does it itself; otherwise another thread
     /// does, and the links go on meanwhile.
@@ -49,7 +49,7 @@ pub trait RecordStore: Send + 'static {
 }
 
 impl<S: RecordStore + ?Sized> RecordStore for Box<S> {
-    fn read_all(&mut self) -> Result<Vec<Record>, StoreError> {
+    fn read_all(&mut self) -> Result<Vec<StorageItem>, StoreError> {
         (**self).read_all()
     }
 
@@ -57,7 +57,7 @@ impl<S: RecordStore + ?Sized> RecordStore for Box<S> {
         (**self).get(key)
     }
 
-    fn put(&mut self, records: &[Record]) -> Result<(), StoreError> {
+    fn put(&mut self, records: &[StorageItem]) -> Result<(), StoreError> {
         (**self).put(records)
     }
 
@@ -77,8 +77,8 @@ impl MemoryStore {
 }
 
 impl RecordStore for MemoryStore {
-    fn read_all(&mut self) -> Result<Vec<Record>, StoreError> {
-        let record = |(key, value): (&Bytes, &Bytes)| Record {
+    fn read_all(&mut self) -> Result<Vec<StorageItem>, StoreError> {
+        let record = |(key, value): (&Bytes, &Bytes)| StorageItem {
             key: key.clone(),
             value: value.clone(),
         };
@@ -89,9 +89,9 @@ impl RecordStore for MemoryStore {
         Ok(self.lock().get(key).cloned())
     }
 
-    fn put(&mut self, records: &[Record]) -> Result<(), StoreError> {
+    fn put(&mut self, records: &[StorageItem]) -> Result<(), StoreError> {
         let mut all = self.lock();
-        for Record { key, value } in records {
+        for StorageItem { key, value } in records {
             if value.is_empty() {
                 all.remove(key);
             } else {

@@ -66,7 +66,7 @@ async fn run(
         .await;
     running.has_ended = true;
     drop(running);
-    let lost = host.close().await.unsent();
+    let lost = host.close().await.pending_posts();
     let has_just_posted = locked().has_just_posted();
     drop(requests);
     over.send_replace(Some(match ended {

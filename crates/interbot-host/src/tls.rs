@@ -8,7 +8,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::rustls;
 
 use super::sockets::CalmStream;
-use interbot::protocol::link::Binding;
+use interbot::protocol::link::ChannelBinding;
 
 /// Any stream that a link runs over.
 pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -125,11 +125,11 @@ impl rustls::client::danger::ServerCertVerifier for Unchecked {
 pub(super) async fn wrap(
     stream: TcpStream,
     tls: Option<Tls>,
-) -> io::Result<(Box<dyn ByteStream>, Binding)> {
+) -> io::Result<(Box<dyn ByteStream>, ChannelBinding)> {
     stream.set_nodelay(true)?;
     let stream = CalmStream::new(stream);
     let Some(tls) = tls else {
-        return Ok((Box::new(stream), Binding::None));
+        return Ok((Box::new(stream), ChannelBinding::None));
     };
     let name = rustls::pki_types::ServerName::try_from("interbot").expect("a valid name");
     let stream =
@@ -144,7 +144,7 @@ pub(super) async fn wrap(
                 None => error,
             })?;
     let secret = export(stream.get_ref().1)?;
-    Ok((Box::new(stream), Binding::TlsExporter(secret)))
+    Ok((Box::new(stream), ChannelBinding::TlsExporter(secret)))
 }
 
 fn tls_error(error: &Error) -> Option<&rustls::Error> {
@@ -152,6 +152,6 @@ fn tls_error(error: &Error) -> Option<&rustls::Error> {
 }
 
 pub(super) fn export<D>(tls: &rustls::ConnectionCommon<D>) -> io::Result<[u8; 32]> {
-    tls.export_keying_material([0; 32], Binding::TLS_LABEL, Some(&[]))
+    tls.export_keying_material([0; 32], ChannelBinding::TLS_LABEL, Some(&[]))
         .map_err(Error::other)
 }

@@ -18,7 +18,7 @@ use rustix::time::{ClockId, clock_gettime};
 const MESSAGES: usize = 10_000;
 /// Odd, so that the median is one of them.
 const ROUNDS: usize = 21;
-const UNDER_WAY: usize = 32;
+const IN_FLIGHT: usize = 32;
 
 fn now(start: Clock) -> Now {
     Now {
@@ -48,7 +48,7 @@ fn socket() -> UdpSocket {
 /// Starts a peer with all the messages in a thread of its own.
 fn publish() -> SocketAddr {
     let (socket, start) = (socket(), Clock::now());
-    let at = socket.local_addr().expect("it is bound");
+    let address = socket.local_addr().expect("it is bound");
     let mut blog = peer("author");
     for number in 0..MESSAGES {
         blog.publish(now(start), &format!("message {number}"), None)
@@ -67,7 +67,7 @@ fn publish() -> SocketAddr {
             }
         }
     });
-    at
+    address
 }
 
 /// Follows the author to the end, and returns what was asked for.
@@ -75,8 +75,8 @@ fn follow(author: SocketAddr) -> Vec<BlogHash> {
     let (socket, start, mut buffer) = (socket(), Clock::now(), [0; 2_048]);
     let mut blog = peer("reader");
     blog.follow(now(start), BlogName::new("author").expect("a name"), []);
-    let (mut asked, mut told) = (Vec::new(), 0);
-    while told < MESSAGES {
+    let (mut requested, mut delivered) = (Vec::new(), 0);
+    while delivered < MESSAGES {
         while let Some(action) = blog.poll() {
             match action {
                 BlogAction::Send { to, bytes } => {
@@ -86,11 +86,11 @@ fn follow(author: SocketAddr) -> Vec<BlogHash> {
                         ..
                     }) = BlogDatagram::decode(&bytes)
                     {
-                        asked.push(hash);
+                        requested.push(hash);
                     }
                 }
                 BlogAction::Request(request) => {
-                    let listed = format!(
+                    let listing = format!(
                         r#"{{"addresses":[{{"ip":"{}","port":{}}}]}}"#,
                         author.ip(),
                         author.port()
@@ -99,22 +99,22 @@ fn follow(author: SocketAddr) -> Vec<BlogHash> {
                     blog.handle_response(
                         now(start),
                         &request,
-                        is_author.then_some((200, listed.as_bytes())),
+                        is_author.then_some((200, listing.as_bytes())),
                     );
                 }
                 BlogAction::Notify(BlogEvent::Post { post, .. }) => {
                     black_box(post);
-                    told += 1;
+                    delivered += 1;
                 }
-                BlogAction::Keep { .. } | BlogAction::Notify(_) => {}
+                BlogAction::Persist { .. } | BlogAction::Notify(_) => {}
             }
         }
         match socket.recv_from(&mut buffer) {
             Ok((length, from)) => blog.handle_datagram(now(start), from, &buffer[..length]),
-            Err(_) => blog.handle_tick(now(start)),
+            Err(_) => blog.handle_timeout(now(start)),
         }
     }
-    asked
+    requested
 }
 
 /// Fetches the same nodes, checks their hashes, and does nothing else.
@@ -129,12 +129,12 @@ fn fetch(author: SocketAddr, hashes: &[BlogHash]) {
     socket.recv_from(&mut buffer).expect("a HelloReply");
     let mut request = [0, 0, 0, 1, 2, 0, 32].to_vec();
     request.resize(39, 0);
-    let mut ask = |hash: &BlogHash| {
+    let mut send_request = |hash: &BlogHash| {
         request[7..].copy_from_slice(&hash.0);
         socket.send_to(&request, author).expect("loopback");
     };
-    hashes.iter().take(UNDER_WAY).for_each(&mut ask);
-    for at in 0..hashes.len() {
+    hashes.iter().take(IN_FLIGHT).for_each(&mut send_request);
+    for index in 0..hashes.len() {
         let (length, _) = socket
             .recv_from(&mut buffer)
             .expect("loopback loses nothing");
@@ -143,7 +143,10 @@ fn fetch(author: SocketAddr, hashes: &[BlogHash]) {
             buffer[7..39],
             "a node has its hash"
         );
-        hashes.get(at + UNDER_WAY).into_iter().for_each(&mut ask);
+        hashes
+            .get(index + IN_FLIGHT)
+            .into_iter()
+            .for_each(&mut send_request);
     }
 }
 

@@ -5,20 +5,20 @@ use super::reader::{TreeReader, Visited};
 use super::*;
 
 /// How long others are trusted to remember a `Hello`: five minutes less than they should.
-const SESSION: Duration = Duration::from_secs(55 * 60);
+const OUTBOUND_SESSION_LIFETIME: Duration = Duration::from_secs(55 * 60);
 /// Most requests under way to one peer. It has room for them: 36 kB of answers.
 const MAX_WINDOW: usize = 32;
 /// Most addresses at which one peer is greeted at once: those that the server lists, and those from which it showed itself.
-const MAX_GREETED: usize = 16;
+const MAX_HELLO_ADDRESSES: usize = 16;
 /// Whoever is not there is looked for again after ever more time, since it may just be starting.
-pub(super) const FIRST_PAUSE: Duration = Duration::from_secs(2);
+pub(super) const MIN_RETRY_DELAY: Duration = Duration::from_secs(2);
 /// But at least so often, or as often as news are asked for.
-pub(super) const MAX_PAUSE: Duration = Duration::from_secs(60);
+pub(super) const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// How long the host may take to ask the server.
-pub(super) const RESPONSE_WAIT: Duration = Duration::from_secs(60);
+pub(super) const HTTP_RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
-pub(super) struct Followed {
+pub(super) struct FollowedPeer {
     key: Option<BlogPublicKey>,
     /// Where it answered, and until when it knows this peer.
     session: Option<(SocketAddr, Instant)>,
@@ -27,18 +27,18 @@ pub(super) struct Followed {
     state: Option<BlogPeerState>,
     /// When to begin again; nothing while requests are under way.
     due: Option<Instant>,
-    under_way: usize,
+    in_flight: usize,
     /// How many may be: one more for each answer, half as many for each that is late.
     window: usize,
     /// How often it could not be reached since it last was.
     failures: u32,
     /// Whether it had no answer for one of its nodes: its tree changed.
-    is_torn: bool,
+    has_missing_node: bool,
     /// Whether a node came since the root did. Else it does not help to ask for the root again.
-    has_news: bool,
+    has_progress: bool,
 }
 
-impl Followed {
+impl FollowedPeer {
     pub(super) fn new(now: Instant) -> Self {
         Self {
             key: None,
@@ -46,20 +46,20 @@ impl Followed {
             reader: TreeReader::default(),
             state: None,
             due: Some(now),
-            under_way: 0,
+            in_flight: 0,
             window: MAX_WINDOW / 4,
             failures: 0,
-            is_torn: false,
-            has_news: false,
+            has_missing_node: false,
+            has_progress: false,
         }
     }
 
-    pub(super) fn restore(&mut self, record: &[u8]) {
-        self.reader.restore(record);
+    pub(super) fn restore(&mut self, item: &[u8]) {
+        self.reader.restore(item);
     }
 
-    pub(super) fn hurry(&mut self, now: Instant) {
-        if self.under_way == 0 {
+    pub(super) fn poll_now(&mut self, now: Instant) {
+        if self.in_flight == 0 {
             self.due = Some(now);
         }
     }
@@ -75,19 +75,19 @@ impl Followed {
 
 impl Microblog {
     /// Asks those for news whose turn it is.
-    pub(super) fn visit_followed(&mut self) {
+    pub(super) fn drive_followed(&mut self) {
         let now = self.now.instant;
         while let Some((name, followed)) = self
             .followed
             .iter_mut()
-            .find(|(_, it)| it.due.is_some_and(|at| at <= now))
+            .find(|(_, entry)| entry.due.is_some_and(|address| address <= now))
         {
             let name = name.clone();
             followed.session = followed.session.filter(|(_, until)| now < *until);
-            if let Some((at, _)) = followed.session {
-                self.ask_followed(&name, at, Asked::Root);
+            if let Some((address, _)) = followed.session {
+                self.request_from_peer(&name, address, RequestKind::Root);
             } else {
-                followed.due = Some(now + RESPONSE_WAIT);
+                followed.due = Some(now + HTTP_RESPONSE_TIMEOUT);
                 self.outbox
                     .push_back(BlogAction::Request(BlogRequest::Peer(name)));
             }
@@ -95,100 +95,104 @@ impl Microblog {
     }
 
     /// Takes what the server says of a peer, and tries all its addresses.
-    pub(super) fn take_listed(&mut self, name: &BlogName, response: Option<(u16, &[u8])>) {
+    pub(super) fn handle_peer_listing(&mut self, name: &BlogName, response: Option<(u16, &[u8])>) {
         let Some(followed) = self.followed.get_mut(name) else {
             return;
         };
-        if followed.under_way > 0 || followed.session.is_some() {
+        if followed.in_flight > 0 || followed.session.is_some() {
             return;
         }
-        let listed = response
+        let listing = response
             .filter(|(status, _)| *status == 200)
             .and_then(|(_, body)| read_peer(body));
-        let Some(listed) = listed else {
-            return self.rest(name, BlogPeerState::Unlisted);
+        let Some(listing) = listing else {
+            return self.schedule_poll(name, BlogPeerState::Unlisted);
         };
-        followed.key = listed.key;
-        for address in listed.addresses {
-            self.ask_followed(name, address, Asked::Hello);
+        followed.key = listing.key;
+        for address in listing.addresses {
+            self.request_from_peer(name, address, RequestKind::Hello);
         }
     }
 
-    fn ask_followed(&mut self, name: &BlogName, to: SocketAddr, asked: Asked) {
+    fn request_from_peer(&mut self, name: &BlogName, to: SocketAddr, kind: RequestKind) {
         if let Some(followed) = self.followed.get_mut(name) {
-            (followed.due, followed.under_way) = (None, followed.under_way + 1);
-            self.ask(to, Whom::Peer(name.clone()), asked);
+            (followed.due, followed.in_flight) = (None, followed.in_flight + 1);
+            self.send_request(to, Destination::Peer(name.clone()), kind);
         }
     }
 
     /// Takes an answer that was checked.
-    pub(super) fn go_on(
+    pub(super) fn handle_peer_reply(
         &mut self,
         name: &BlogName,
         from: SocketAddr,
-        asked: Asked,
+        kind: RequestKind,
         message: BlogMessage<'_>,
     ) {
         let Some(followed) = self.followed.get_mut(name) else {
             return;
         };
-        followed.under_way -= 1;
+        followed.in_flight -= 1;
         followed.window = (followed.window + 1).min(MAX_WINDOW);
-        match (asked, message) {
-            (Asked::Hello, _) => {
+        match (kind, message) {
+            (RequestKind::Hello, _) => {
                 // Its other addresses are not needed.
-                self.leave(name);
+                self.close_session(name);
                 if let Some(followed) = self.followed.get_mut(name) {
-                    followed.session = Some((from, self.now.instant + SESSION));
+                    followed.session = Some((from, self.now.instant + OUTBOUND_SESSION_LIFETIME));
                 }
-                self.ask_followed(name, from, Asked::Root);
+                self.request_from_peer(name, from, RequestKind::Root);
             }
             (_, BlogMessage::Root(root)) => {
-                (followed.failures, followed.is_torn, followed.has_news) = (0, false, false);
+                (
+                    followed.failures,
+                    followed.has_missing_node,
+                    followed.has_progress,
+                ) = (0, false, false);
                 let is_known = followed.reader.has_read(&root);
                 followed.reader.start(root);
                 if !is_known {
-                    self.tell_state(name, BlogPeerState::Reading);
+                    self.set_peer_state(name, BlogPeerState::Syncing);
                 }
-                self.read_on(name);
+                self.advance_reader(name);
             }
-            (Asked::Datum(hash), BlogMessage::Datum { value, .. }) => {
-                followed.reader.take(hash, value);
-                followed.has_news = true;
-                self.read_on(name);
+            (RequestKind::Datum(hash), BlogMessage::Datum { value, .. }) => {
+                followed.reader.insert(hash, value);
+                followed.has_progress = true;
+                self.advance_reader(name);
             }
-            (Asked::Datum(hash), BlogMessage::NoDatum(_)) => {
-                followed.reader.give_up(&hash);
-                followed.is_torn = true;
-                self.read_on(name);
+            (RequestKind::Datum(hash), BlogMessage::NoDatum(_)) => {
+                followed.reader.cancel(&hash);
+                followed.has_missing_node = true;
+                self.advance_reader(name);
             }
             // It forgot this peer, mostly since it was started anew.
             _ => {
-                let is_first = asked == Asked::Root && followed.failures == 0;
-                self.leave(name);
+                let is_first_failure = kind == RequestKind::Root && followed.failures == 0;
+                self.close_session(name);
                 match self.followed.get_mut(name) {
-                    Some(followed) if is_first => {
+                    Some(followed) if is_first_failure => {
                         (followed.failures, followed.due) = (1, Some(self.now.instant))
                     }
-                    _ => self.rest(name, BlogPeerState::Silent),
+                    _ => self.schedule_poll(name, BlogPeerState::Unreachable),
                 }
             }
         }
     }
 
     /// Hands over what was read, and asks for more.
-    fn read_on(&mut self, name: &BlogName) {
+    fn advance_reader(&mut self, name: &BlogName) {
         let Some(followed) = self.followed.get_mut(name) else {
             return;
         };
         loop {
             match followed.reader.next() {
-                Ok(Some((passed, record))) => {
-                    self.outbox.push_back(BlogAction::Keep {
+                Ok(Some((visited, item))) => {
+                    self.outbox.push_back(BlogAction::Persist {
                         peer: name.clone(),
-                        record,
+                        item,
                     });
-                    if let Visited::Post(hash, post) = passed {
+                    if let Visited::Post(hash, post) = visited {
                         let event = BlogEvent::Post {
                             peer: name.clone(),
                             hash,
@@ -199,37 +203,49 @@ impl Microblog {
                 }
                 Ok(None) => break,
                 Err(_) => {
-                    self.leave(name);
-                    return self.tell_state(name, BlogPeerState::TooLarge);
+                    self.close_session(name);
+                    return self.set_peer_state(name, BlogPeerState::TooLarge);
                 }
             }
         }
-        let Some((at, _)) = followed.session else {
+        let Some((address, _)) = followed.session else {
             return;
         };
         if followed.reader.is_done() {
-            self.rest(name, BlogPeerState::Read);
-        } else if followed.is_torn {
+            self.schedule_poll(name, BlogPeerState::Synced);
+        } else if followed.has_missing_node {
             // What is under way may still come, and is kept.
-            match (followed.under_way, followed.has_news) {
-                (0, true) => self.ask_followed(name, at, Asked::Root),
-                (0, false) => self.rest(name, BlogPeerState::Reading),
+            match (followed.in_flight, followed.has_progress) {
+                (0, true) => self.request_from_peer(name, address, RequestKind::Root),
+                (0, false) => self.schedule_poll(name, BlogPeerState::Syncing),
                 _ => {}
             }
-        } else if followed.under_way <= followed.window / 2 {
-            for hash in followed.reader.wanted(followed.window - followed.under_way) {
-                self.ask_followed(name, at, Asked::Datum(hash));
+        } else if followed.in_flight <= followed.window / 2 {
+            for hash in followed
+                .reader
+                .next_requests(followed.window - followed.in_flight)
+            {
+                self.request_from_peer(name, address, RequestKind::Datum(hash));
             }
         }
     }
 
     /// A request was sent again. What begins a talk may not have come through a NAT: the server tells the other side to open it.
-    pub(super) fn note_loss(&mut self, to: SocketAddr, whom: &Whom, asked: Asked) {
-        let Whom::Peer(name) = whom else { return };
+    pub(super) fn handle_retransmission(
+        &mut self,
+        to: SocketAddr,
+        destination: &Destination,
+        kind: RequestKind,
+    ) {
+        let Destination::Peer(name) = destination else {
+            return;
+        };
         if let Some(followed) = self.followed.get_mut(name) {
             followed.window = (followed.window / 2).max(1);
         }
-        if let (Asked::Hello | Asked::Root, Some(server)) = (asked, self.server.address()) {
+        if let (RequestKind::Hello | RequestKind::Root, Some(server)) =
+            (kind, self.server.address())
+        {
             let bytes = BlogMessage::NatTraversalClient(to).encode(0, Some(&self.key));
             self.outbox
                 .push_back(BlogAction::Send { to: server, bytes });
@@ -238,96 +254,102 @@ impl Microblog {
 
     /// Somebody said `HelloReply` unasked. Some routers give a peer another port for each address that it writes to: the listed one leads
     /// nowhere then, and this one to the peer.
-    pub(super) fn note_port(&mut self, from: SocketAddr, name: &[u8], datagram: &BlogDatagram<'_>) {
+    pub(super) fn handle_unsolicited_hello_reply(
+        &mut self,
+        from: SocketAddr,
+        name: &[u8],
+        datagram: &BlogDatagram<'_>,
+    ) {
         let peer = self
             .followed
             .iter()
             .find(|(peer, _)| peer.as_str().as_bytes() == name);
         let Some((
             peer,
-            Followed {
+            FollowedPeer {
                 key: Some(key),
                 session: None,
-                under_way: 1..MAX_GREETED,
+                in_flight: 1..MAX_HELLO_ADDRESSES,
                 ..
             },
         )) = peer
         else {
             return;
         };
-        let is_new = !self.requests.is_greeting(from) && self.signatures.try_take(self.now.instant);
+        let is_new = !self.requests.has_pending_hello(from)
+            && self.signature_limit.try_consume(self.now.instant);
         if is_new && datagram.is_signed_by(key) {
-            self.ask_followed(&peer.clone(), from, Asked::Hello);
+            self.request_from_peer(&peer.clone(), from, RequestKind::Hello);
         }
     }
 
     /// A request was never answered.
-    pub(super) fn note_silence(&mut self, name: &BlogName, asked: Asked) {
+    pub(super) fn handle_request_expired(&mut self, name: &BlogName, kind: RequestKind) {
         let Some(followed) = self.followed.get_mut(name) else {
             return;
         };
-        followed.under_way -= 1;
-        if let Asked::Datum(hash) = asked {
-            followed.reader.give_up(&hash);
+        followed.in_flight -= 1;
+        if let RequestKind::Datum(hash) = kind {
+            followed.reader.cancel(&hash);
         }
         // Its other addresses may be better.
-        if asked != Asked::Hello || followed.under_way == 0 {
+        if kind != RequestKind::Hello || followed.in_flight == 0 {
             let is_unsigned = followed.state == Some(BlogPeerState::Unsigned);
-            self.leave(name);
-            self.rest(
+            self.close_session(name);
+            self.schedule_poll(
                 name,
                 if is_unsigned {
                     BlogPeerState::Unsigned
                 } else {
-                    BlogPeerState::Silent
+                    BlogPeerState::Unreachable
                 },
             );
         }
     }
 
     /// Ends the session and all requests of it.
-    fn leave(&mut self, name: &BlogName) {
+    fn close_session(&mut self, name: &BlogName) {
         let Some(followed) = self.followed.get_mut(name) else {
             return;
         };
-        for pending in self.requests.cancel(&Whom::Peer(name.clone())) {
-            if let Asked::Datum(hash) = pending.asked {
-                followed.reader.give_up(&hash);
+        for pending in self.requests.cancel(&Destination::Peer(name.clone())) {
+            if let RequestKind::Datum(hash) = pending.kind {
+                followed.reader.cancel(&hash);
             }
         }
-        (followed.session, followed.under_way, followed.due) = (None, 0, None);
+        (followed.session, followed.in_flight, followed.due) = (None, 0, None);
     }
 
     /// Leaves a peer alone for a while.
-    fn rest(&mut self, name: &BlogName, state: BlogPeerState) {
-        let (now, every) = (
+    fn schedule_poll(&mut self, name: &BlogName, state: BlogPeerState) {
+        let (now, poll_interval) = (
             self.now.instant,
-            self.config.every.max(Duration::from_secs(1)),
+            self.config.poll_interval.max(Duration::from_secs(1)),
         );
         let Some(followed) = self.followed.get_mut(name) else {
             return;
         };
-        let mut pause = every;
+        let mut delay = poll_interval;
         if followed.session.is_none() {
-            pause = backoff::wait(
-                FIRST_PAUSE.min(every),
-                MAX_PAUSE.max(every),
+            delay = backoff::delay(
+                MIN_RETRY_DELAY.min(poll_interval),
+                MAX_RETRY_DELAY.max(poll_interval),
                 followed.failures,
                 &mut self.random,
             );
             followed.failures += 1;
         }
-        followed.due = Some(now + pause);
-        self.tell_state(name, state);
+        followed.due = Some(now + delay);
+        self.set_peer_state(name, state);
     }
 
-    pub(super) fn tell_state(&mut self, name: &BlogName, state: BlogPeerState) {
+    pub(super) fn set_peer_state(&mut self, name: &BlogName, state: BlogPeerState) {
         let Some(followed) = self.followed.get_mut(name) else {
             return;
         };
         if followed.state != Some(state) {
             followed.state = Some(state);
-            self.notify(BlogEvent::Peer {
+            self.notify(BlogEvent::PeerStateChanged {
                 peer: name.clone(),
                 state,
             });

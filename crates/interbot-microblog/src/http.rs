@@ -69,20 +69,20 @@ impl BlogRequest {
 }
 
 /// What a server says of a peer.
-pub(super) struct Listed {
+pub(super) struct PeerListing {
     /// Nothing for a peer that signs nothing.
     pub(super) key: Option<BlogPublicKey>,
     /// At least one.
     pub(super) addresses: Vec<SocketAddr>,
 }
 
-pub(super) fn read_peer(body: &[u8]) -> Option<Listed> {
+pub(super) fn read_peer(body: &[u8]) -> Option<PeerListing> {
     let peer: Value = serde_json::from_slice(body).ok()?;
     let key = match peer["key"].as_str().unwrap_or_default() {
         "" => None,
         text => Some(BlogPublicKey::from_text(text)?),
     };
-    Some(Listed {
+    Some(PeerListing {
         key,
         addresses: addresses(&peer["addresses"])?,
     })
@@ -94,7 +94,7 @@ pub(super) fn read_addresses(body: &[u8]) -> Option<Vec<SocketAddr>> {
 
 /// Those that can be somebody's; nothing when there are none.
 fn addresses(list: &Value) -> Option<Vec<SocketAddr>> {
-    let one = |entry: &Value| {
+    let parse_entry = |entry: &Value| {
         let ip = entry["ip"].as_str()?.parse::<IpAddr>().ok()?.to_canonical();
         let port = u16::try_from(entry["port"].as_u64()?)
             .ok()
@@ -102,7 +102,7 @@ fn addresses(list: &Value) -> Option<Vec<SocketAddr>> {
         let is_usable = !ip.is_unspecified() && !ip.is_multicast() && ip != IpAddr::from([255; 4]);
         is_usable.then(|| SocketAddr::new(ip, port))
     };
-    let mut addresses: Vec<SocketAddr> = list.as_array()?.iter().filter_map(one).collect();
+    let mut addresses: Vec<SocketAddr> = list.as_array()?.iter().filter_map(parse_entry).collect();
     addresses.sort_unstable();
     addresses.dedup();
     addresses.truncate(MAX_ADDRESSES);

@@ -24,15 +24,15 @@ extern crate alloc;
 #[doc = include_str!("../SPEC.md")]
 pub mod spec {}
 
-mod answer;
+mod dispatch;
 mod follow;
 mod http;
 mod key;
 mod message;
 mod names;
 mod reader;
+mod registration;
 mod requests;
-mod server;
 #[cfg(test)]
 mod tests;
 mod tree;
@@ -45,29 +45,29 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
-use answer::Guests;
-use follow::Followed;
+use dispatch::InboundSessions;
+use follow::FollowedPeer;
 pub use http::BlogRequest;
 pub use key::{BlogKey, BlogPublicKey};
 pub use message::{BlogDatagram, BlogDatagramError, BlogMessage};
 pub use names::{BlogName, BlogNameError};
-use requests::{Asked, Overdue, Requests, Whom};
-use server::Server;
+use registration::Registration;
+use requests::{Destination, Expiry, RequestKind, Requests};
 use tree::OwnTree;
 pub use tree::{BlogHash, BlogPost, BlogTextTooLong};
 
 use interbot::crypto::Random;
 use interbot::util::backoff;
-use interbot::util::token_bucket::{Budget, Rate};
+use interbot::util::token_bucket::{Rate, TokenBucket};
 use interbot::{Instant, Now};
 
 /// What strangers may have signed: a twentieth of a core. Whoever gets no answer asks again.
-const SIGNATURES: Rate = Rate {
+const SIGNATURE_RATE: Rate = Rate {
     per_second: 1_000,
     burst: 1_000,
 };
 /// As long as so many actions wait for the host, strangers get no answers, as when its socket is full.
-const MAX_WAITING: usize = 4_096;
+const MAX_QUEUED_ACTIONS: usize = 4_096;
 /// The host is not woken less often.
 const MAX_SLEEP: Duration = Duration::from_secs(3_600);
 
@@ -78,7 +78,7 @@ pub struct BlogConfig {
     /// The name to register.
     pub name: BlogName,
     /// How often followed peers are asked for news.
-    pub every: Duration,
+    pub poll_interval: Duration,
     /// Whether the dates of own messages count from 1970, as some programs read them, and not from 2022.
     pub has_unix_dates: bool,
     /// Whether answers without a signature are taken from peers that published a key. Some programs publish one and never sign; and
@@ -92,7 +92,7 @@ impl BlogConfig {
     pub const fn new(name: BlogName) -> Self {
         Self {
             name,
-            every: Duration::from_secs(30),
+            poll_interval: Duration::from_secs(30),
             has_unix_dates: false,
             accepts_unsigned: false,
         }
@@ -116,11 +116,11 @@ pub enum BlogAction {
     Request(BlogRequest),
     /// Add this to what is kept of a peer, before anything that follows. At the next start all of it goes to [`Microblog::restore`],
     /// or [`Microblog::follow`] for somebody else's. The record of a message can be read with [`BlogPost::decode`].
-    Keep {
+    Persist {
         /// Whose messages it is about.
         peer: BlogName,
         /// What to keep.
-        record: Bytes,
+        item: Bytes,
     },
     /// Tell whom it concerns.
     Notify(BlogEvent),
@@ -133,12 +133,12 @@ pub enum BlogEvent {
     /// The server lists this peer, so others can find it.
     Registered,
     /// The server refuses the name, mostly since it is registered with another key. It is not asked again.
-    Refused {
+    RegistrationRefused {
         /// In the server's words.
         reason: String,
     },
     /// The server cannot be reached, or makes no sense. It is asked again.
-    ServerLost,
+    ServerUnreachable,
     /// The names that the server lists, as [asked for](Microblog::list_peers).
     Peers(Vec<BlogName>),
     /// A message, once: a new one of this peer, or one that it came past in somebody's tree.
@@ -151,7 +151,7 @@ pub enum BlogEvent {
         post: BlogPost,
     },
     /// How things stand with a followed peer, when that changes.
-    Peer {
+    PeerStateChanged {
         /// Who.
         peer: BlogName,
         /// How.
@@ -167,13 +167,13 @@ pub enum BlogPeerState {
     Unlisted,
     /// Nobody answers at its addresses: it is switched off, or [no way](crate::spec) leads through the routers between.
     /// They are tried again.
-    Silent,
+    Unreachable,
     /// It answers without a signature though it has a key; see [`BlogConfig::accepts_unsigned`].
     Unsigned,
     /// Its messages are being read.
-    Reading,
+    Syncing,
     /// All its messages were read, and it is asked for news now and then.
-    Read,
+    Synced,
     /// Its tree has more than is taken of one peer: 262,144 nodes, or messages of 256 MB. What was read so far is all.
     TooLarge,
 }
@@ -185,12 +185,12 @@ pub struct Microblog {
     key: BlogKey,
     random: Random,
     now: Now,
-    own: OwnTree,
-    server: Server,
-    guests: Guests,
-    followed: BTreeMap<BlogName, Followed>,
+    own_tree: OwnTree,
+    server: Registration,
+    sessions: InboundSessions,
+    followed: BTreeMap<BlogName, FollowedPeer>,
     requests: Requests,
-    signatures: Budget,
+    signature_limit: TokenBucket,
     outbox: VecDeque<BlogAction>,
 }
 
@@ -201,37 +201,37 @@ impl Microblog {
         let mut blog = Self {
             config,
             key,
-            random: Random::child(&seed, "microblog"),
+            random: Random::derive(&seed, "microblog"),
             now,
-            own: OwnTree::default(),
-            server: Server::new(now.instant),
-            guests: Guests::default(),
+            own_tree: OwnTree::default(),
+            server: Registration::new(now.instant),
+            sessions: InboundSessions::default(),
             followed: BTreeMap::new(),
             requests: Requests::default(),
-            signatures: Budget::new(SIGNATURES, now.instant),
+            signature_limit: TokenBucket::new(SIGNATURE_RATE, now.instant),
             outbox: VecDeque::new(),
         };
-        blog.settle();
+        blog.drive();
         blog
     }
 
     /// Takes back this peer's own messages, as they were [kept](BlogAction::Keep) and in that order.
-    pub fn restore(&mut self, records: impl IntoIterator<Item = Bytes>) {
-        records
+    pub fn restore(&mut self, items: impl IntoIterator<Item = Bytes>) {
+        items
             .into_iter()
-            .filter(|record| BlogPost::decode(record).is_some())
-            .for_each(|record| self.own.push(record));
+            .filter(|item| BlogPost::decode(item).is_some())
+            .for_each(|item| self.own_tree.push(item));
     }
 
     /// Takes a datagram from the network.
     pub fn handle_datagram(&mut self, now: Now, from: SocketAddr, bytes: &[u8]) {
-        self.tell_time(now);
+        self.advance_clock(now);
         let from = SocketAddr::new(from.ip().to_canonical(), from.port());
         // What cannot be read is nobody's fault who could be told: a stranger wrote any sender on it.
         if let Ok(datagram) = BlogDatagram::decode(bytes) {
-            self.take(from, &datagram);
+            self.dispatch_datagram(from, &datagram);
         }
-        self.settle();
+        self.drive();
     }
 
     /// Takes the server's status and answer to a [request](BlogAction::Request); nothing when there is none after half a minute.
@@ -241,7 +241,7 @@ impl Microblog {
         request: &BlogRequest,
         response: Option<(u16, &[u8])>,
     ) {
-        self.tell_time(now);
+        self.advance_clock(now);
         match request {
             BlogRequest::Peers => {
                 let names = response
@@ -250,37 +250,38 @@ impl Microblog {
                 self.notify(BlogEvent::Peers(names.unwrap_or_default()));
             }
             BlogRequest::Peer(name) if *name != self.config.name => {
-                self.take_listed(name, response)
+                self.handle_peer_listing(name, response)
             }
-            _ => self.take_registration(request, response),
+            _ => self.handle_registration_response(request, response),
         }
-        self.settle();
+        self.drive();
     }
 
     /// Tells the time. Early and repeated calls do no harm.
-    pub fn handle_tick(&mut self, now: Now) {
-        self.tell_time(now);
+    pub fn handle_timeout(&mut self, now: Now) {
+        self.advance_clock(now);
         for id in self.requests.due(self.now.instant) {
             match self
                 .requests
-                .handle_due(self.now.instant, &mut self.random, id)
+                .handle_deadline(self.now.instant, &mut self.random, id)
             {
-                Some(Overdue::Again(pending)) => {
-                    let (to, whom, asked) = (pending.to, pending.whom.clone(), pending.asked);
+                Some(Expiry::Retransmit(pending)) => {
+                    let (to, destination, kind) =
+                        (pending.to, pending.destination.clone(), pending.kind);
                     self.outbox.push_back(BlogAction::Send {
                         to,
                         bytes: pending.bytes.clone(),
                     });
-                    self.note_loss(to, &whom, asked);
+                    self.handle_retransmission(to, &destination, kind);
                 }
-                Some(Overdue::Over(pending)) => match pending.whom {
-                    Whom::Server => self.lose_server(pending.to),
-                    Whom::Peer(name) => self.note_silence(&name, pending.asked),
+                Some(Expiry::GiveUp(pending)) => match pending.destination {
+                    Destination::Server => self.handle_server_timeout(pending.to),
+                    Destination::Peer(name) => self.handle_request_expired(&name, pending.kind),
                 },
                 None => {}
             }
         }
-        self.settle();
+        self.drive();
     }
 
     /// Publishes a message, an answer to another one if its hash is given.
@@ -293,54 +294,52 @@ impl Microblog {
         text: &str,
         reply_to: Option<BlogHash>,
     ) -> Result<BlogHash, BlogTextTooLong> {
-        self.tell_time(now);
+        self.advance_clock(now);
         let date = BlogPost::date_at(now.wall, self.config.has_unix_dates);
         let mut post = BlogPost {
             date,
             reply_to,
             text: text.into(),
         };
-        let mut record = post.encode()?;
+        let mut item = post.encode()?;
         // The same words in the same second would be the same message.
-        while self.own.get(&BlogHash::of(&record)).is_some() {
+        while self.own_tree.get(&BlogHash::of(&item)).is_some() {
             post.date = post.date.wrapping_add(1);
-            record = post.encode()?;
+            item = post.encode()?;
         }
-        let (peer, hash) = (self.config.name.clone(), BlogHash::of(&record));
-        self.own.push(record.clone());
-        self.outbox.push_back(BlogAction::Keep {
+        let (peer, hash) = (self.config.name.clone(), BlogHash::of(&item));
+        self.own_tree.push(item.clone());
+        self.outbox.push_back(BlogAction::Persist {
             peer: peer.clone(),
-            record,
+            item,
         });
         self.notify(BlogEvent::Post { peer, hash, post });
-        self.settle();
+        self.drive();
         Ok(hash)
     }
 
     /// Follows a peer, from what was [kept](BlogAction::Keep) of it on. Whoever is followed already is asked for news now.
     /// Its own name is ignored.
-    pub fn follow(&mut self, now: Now, peer: BlogName, records: impl IntoIterator<Item = Bytes>) {
-        self.tell_time(now);
+    pub fn follow(&mut self, now: Now, peer: BlogName, items: impl IntoIterator<Item = Bytes>) {
+        self.advance_clock(now);
         if peer == self.config.name {
             return;
         }
         let followed = self
             .followed
             .entry(peer)
-            .or_insert_with(|| Followed::new(now.instant));
-        records
-            .into_iter()
-            .for_each(|record| followed.restore(&record));
-        followed.hurry(now.instant);
-        self.settle();
+            .or_insert_with(|| FollowedPeer::new(now.instant));
+        items.into_iter().for_each(|item| followed.restore(&item));
+        followed.poll_now(now.instant);
+        self.drive();
     }
 
     /// Follows a peer no longer.
     pub fn unfollow(&mut self, now: Now, peer: &BlogName) {
-        self.tell_time(now);
+        self.advance_clock(now);
         self.followed.remove(peer);
-        self.requests.cancel(&Whom::Peer(peer.clone()));
-        self.settle();
+        self.requests.cancel(&Destination::Peer(peer.clone()));
+        self.drive();
     }
 
     /// Asks the server who is there; [`BlogEvent::Peers`] tells.
@@ -357,23 +356,23 @@ impl Microblog {
     /// When to tell the time again.
     #[must_use]
     pub fn wake_at(&self) -> Instant {
-        let followed = self.followed.values().filter_map(Followed::due);
+        let followed = self.followed.values().filter_map(FollowedPeer::due);
         let next = followed
             .chain(self.server.due())
             .chain(self.requests.wake_at())
             .min();
-        let last = self.now.instant + MAX_SLEEP;
-        next.map_or(last, |next| next.min(last))
+        let latest = self.now.instant + MAX_SLEEP;
+        next.map_or(latest, |next| next.min(latest))
     }
 
     /// The root of this peer's tree.
     #[must_use]
     pub fn root(&self) -> BlogHash {
-        self.own.root()
+        self.own_tree.root()
     }
 
     /// The host's clock does not go back; people's may.
-    fn tell_time(&mut self, now: Now) {
+    fn advance_clock(&mut self, now: Now) {
         self.now = Now {
             instant: self.now.instant.max(now.instant),
             wall: now.wall,
@@ -381,22 +380,22 @@ impl Microblog {
     }
 
     /// Does what is due.
-    fn settle(&mut self) {
-        self.visit_server();
-        self.visit_followed();
+    fn drive(&mut self) {
+        self.drive_registration();
+        self.drive_followed();
     }
 
     /// Asks somebody, and goes on asking.
-    fn ask(&mut self, to: SocketAddr, whom: Whom, asked: Asked) {
+    fn send_request(&mut self, to: SocketAddr, destination: Destination, kind: RequestKind) {
         let (id, name) = (
             self.requests.free_id(&mut self.random),
             self.config.name.as_str().as_bytes(),
         );
-        let bytes = match asked {
-            Asked::Hello => BlogMessage::Hello { flags: 0, name }.encode(id, Some(&self.key)),
-            Asked::Root => BlogMessage::RootRequest.encode(id, Some(&self.key)),
+        let bytes = match kind {
+            RequestKind::Hello => BlogMessage::Hello { flags: 0, name }.encode(id, Some(&self.key)),
+            RequestKind::Root => BlogMessage::RootRequest.encode(id, Some(&self.key)),
             // Its answer proves itself.
-            Asked::Datum(hash) => BlogMessage::GetDatum(hash).encode(id, None),
+            RequestKind::Datum(hash) => BlogMessage::GetDatum(hash).encode(id, None),
         };
         self.outbox.push_back(BlogAction::Send {
             to,
@@ -406,7 +405,7 @@ impl Microblog {
             self.now.instant,
             &mut self.random,
             id,
-            (to, whom, asked, bytes),
+            (to, destination, kind, bytes),
         );
     }
 

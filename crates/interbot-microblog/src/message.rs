@@ -17,7 +17,7 @@ use super::tree::BlogHash;
 
 const HEADER_LEN: usize = 7;
 /// What UDP over IPv4 carries, less header and signature.
-pub(super) const MAX_BODY: usize = 65_507 - HEADER_LEN - SIGNATURE_LEN;
+pub(super) const MAX_BODY_LEN: usize = 65_507 - HEADER_LEN - SIGNATURE_LEN;
 
 /// What a datagram says. Types below 128 ask, the others answer or come unasked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,7 +110,7 @@ impl BlogMessage<'_> {
             Self::Error(text) => out.put_slice(text),
             Self::RootRequest | Self::Other(_) => {}
         }
-        out.truncate(HEADER_LEN + MAX_BODY);
+        out.truncate(HEADER_LEN + MAX_BODY_LEN);
         let length = u16::try_from(out.len() - HEADER_LEN).expect("it was cut to fewer bytes");
         out[5..HEADER_LEN].copy_from_slice(&length.to_be_bytes());
         if let Some(key) = key {
@@ -136,18 +136,18 @@ impl BlogMessage<'_> {
 pub enum BlogDatagramError {
     /// It ends before its header does.
     #[error("a datagram of {0} bytes has no room for a header")]
-    Short(usize),
+    TooShort(usize),
     /// Its body would be longer than the datagram.
-    #[error("a body of {said} bytes is announced, and {left} follow")]
-    Length {
+    #[error("a body of {declared} bytes is announced, and {available} follow")]
+    TruncatedBody {
         /// What the header says.
-        said: u16,
+        declared: u16,
         /// What is there.
-        left: usize,
+        available: usize,
     },
     /// Its body is none of its type.
     #[error("the body does not fit type {0}")]
-    Body(u8),
+    InvalidBody(u8),
 }
 
 /// A datagram that was read, and whether it is signed.
@@ -172,16 +172,16 @@ impl<'a> BlogDatagram<'a> {
     pub fn decode(bytes: &'a [u8]) -> Result<Self, BlogDatagramError> {
         let Some(([a, b, c, d, kind, high, low], rest)) = bytes.split_first_chunk::<HEADER_LEN>()
         else {
-            return Err(BlogDatagramError::Short(bytes.len()));
+            return Err(BlogDatagramError::TooShort(bytes.len()));
         };
-        let said = u16::from_be_bytes([*high, *low]);
-        let Some((body, tail)) = rest.split_at_checked(said.into()) else {
-            return Err(BlogDatagramError::Length {
-                said,
-                left: rest.len(),
+        let declared = u16::from_be_bytes([*high, *low]);
+        let Some((body, tail)) = rest.split_at_checked(declared.into()) else {
+            return Err(BlogDatagramError::TruncatedBody {
+                declared,
+                available: rest.len(),
             });
         };
-        let message = read(*kind, body).ok_or(BlogDatagramError::Body(*kind))?;
+        let message = read(*kind, body).ok_or(BlogDatagramError::InvalidBody(*kind))?;
         let signature = tail
             .first_chunk()
             .filter(|signature| signature.iter().any(|byte| *byte != 0));

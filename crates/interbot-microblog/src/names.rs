@@ -39,14 +39,14 @@ impl BlogName {
     /// As a part of a path.
     pub(super) fn escaped(&self) -> String {
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
-        let part = |byte| {
+        let escape = |byte| {
             if is_plain(byte) {
                 char::from(byte).to_string()
             } else {
                 format!("%{byte:02X}")
             }
         };
-        self.0.bytes().map(part).collect()
+        self.0.bytes().map(escape).collect()
     }
 }
 

@@ -18,22 +18,22 @@ pub(super) const MAX_NODES: usize = 1 << 18;
 /// Most bytes of messages that are taken of one peer, so that nobody fills the host's disk.
 const MAX_POST_BYTES: usize = 256 << 20;
 /// Most bytes of nodes that came before their turn or are being read. Half of them are for those that came early.
-const MAX_HELD_BYTES: usize = 16 << 20;
+const MAX_BUFFERED_BYTES: usize = 16 << 20;
 /// How many nodes ahead are looked at for some to ask for. One that is lost holds up the reading for seconds, and meanwhile so many
 /// others can come.
 const LOOK_AHEAD: usize = 1_024;
 /// The first byte of a record that names what was read, in place of a type of node.
-const READ: u8 = 255;
+const VISITED_TAG: u8 = 255;
 
 #[derive(Debug)]
 enum TreeNodeState {
-    Asked,
+    Requested,
     /// It came, and its turn has not, or what is below it is being read.
-    Held(Box<[u8]>),
+    Buffered(Box<[u8]>),
     /// What is below it is being read, and there is no room to hold it.
-    Open,
+    Expanded,
     /// It was read, with all below it.
-    Read {
+    Visited {
         is_post: bool,
     },
 }
@@ -61,143 +61,144 @@ pub(super) struct TooLarge;
 pub(super) struct TreeReader {
     nodes: BTreeMap<BlogHash, TreeNodeState>,
     /// What is still to be done, the next at the end. No recursion: some trees are as deep as they have messages.
-    steps: Vec<WalkStep>,
-    pub(super) held_bytes: usize,
+    stack: Vec<WalkStep>,
+    pub(super) buffered_bytes: usize,
     post_bytes: usize,
 }
 
 impl TreeReader {
     /// Takes back what was to be kept.
-    pub(super) fn restore(&mut self, record: &[u8]) {
-        let (hash, is_post) = match record {
-            [READ, hash @ ..] if hash.len() == 32 => {
+    pub(super) fn restore(&mut self, item: &[u8]) {
+        let (hash, is_post) = match item {
+            [VISITED_TAG, hash @ ..] if hash.len() == 32 => {
                 (BlogHash(hash.try_into().unwrap_or_default()), false)
             }
-            _ => (BlogHash::of(record), true),
+            _ => (BlogHash::of(item), true),
         };
-        self.post_bytes += if is_post { record.len() } else { 0 };
-        self.nodes.insert(hash, TreeNodeState::Read { is_post });
+        self.post_bytes += if is_post { item.len() } else { 0 };
+        self.nodes.insert(hash, TreeNodeState::Visited { is_post });
     }
 
     /// Whether all of this tree was read.
     pub(super) fn has_read(&self, root: &BlogHash) -> bool {
-        *root == BlogHash::EMPTY || matches!(self.nodes.get(root), Some(TreeNodeState::Read { .. }))
+        *root == BlogHash::EMPTY
+            || matches!(self.nodes.get(root), Some(TreeNodeState::Visited { .. }))
     }
 
     pub(super) fn is_done(&self) -> bool {
-        self.steps.is_empty()
+        self.stack.is_empty()
     }
 
     /// Begins at this root, and keeps what is there.
     pub(super) fn start(&mut self, root: BlogHash) {
-        self.steps.clear();
+        self.stack.clear();
         if self.has_read(&root) {
             return;
         }
         // Groups of messages can be read again; a message that was forgotten would be told again.
         let is_full = self.nodes.len() > MAX_NODES / 2;
         self.nodes.retain(|_, node| match node {
-            TreeNodeState::Open => false,
-            TreeNodeState::Read { is_post } => *is_post || !is_full,
-            TreeNodeState::Asked | TreeNodeState::Held(_) => true,
+            TreeNodeState::Expanded => false,
+            TreeNodeState::Visited { is_post } => *is_post || !is_full,
+            TreeNodeState::Requested | TreeNodeState::Buffered(_) => true,
         });
-        if self.held_bytes > MAX_HELD_BYTES / 2 {
-            self.drop_held();
+        if self.buffered_bytes > MAX_BUFFERED_BYTES / 2 {
+            self.drop_buffered();
         }
         // Nobody has a node for nothing.
         self.nodes
-            .insert(BlogHash::EMPTY, TreeNodeState::Read { is_post: true });
-        self.steps.push(WalkStep::Visit(root));
+            .insert(BlogHash::EMPTY, TreeNodeState::Visited { is_post: true });
+        self.stack.push(WalkStep::Visit(root));
     }
 
     /// Takes a node whose hash was checked; others than those asked for are ignored.
-    pub(super) fn take(&mut self, hash: BlogHash, value: &[u8]) {
-        if let Some(node @ TreeNodeState::Asked) = self.nodes.get_mut(&hash) {
-            self.held_bytes += value.len();
-            *node = TreeNodeState::Held(value.into());
+    pub(super) fn insert(&mut self, hash: BlogHash, value: &[u8]) {
+        if let Some(node @ TreeNodeState::Requested) = self.nodes.get_mut(&hash) {
+            self.buffered_bytes += value.len();
+            *node = TreeNodeState::Buffered(value.into());
         }
     }
 
     /// Forgets that a node was asked for: it does not come.
-    pub(super) fn give_up(&mut self, hash: &BlogHash) {
-        if let Some(TreeNodeState::Asked) = self.nodes.get(hash) {
+    pub(super) fn cancel(&mut self, hash: &BlogHash) {
+        if let Some(TreeNodeState::Requested) = self.nodes.get(hash) {
             self.nodes.remove(hash);
         }
     }
 
     /// Goes on to the next node that was not read before, as far as nodes are there. The record is to be kept.
     pub(super) fn next(&mut self) -> Result<Option<(Visited, Bytes)>, TooLarge> {
-        while let Some(step) = self.steps.last().copied() {
-            if self.steps.len().max(self.nodes.len()) > MAX_NODES
+        while let Some(step) = self.stack.last().copied() {
+            if self.stack.len().max(self.nodes.len()) > MAX_NODES
                 || self.post_bytes > MAX_POST_BYTES
             {
-                self.steps.clear();
-                self.drop_held();
+                self.stack.clear();
+                self.drop_buffered();
                 return Err(TooLarge);
             }
             let hash = match step {
                 WalkStep::Visit(hash) => hash,
                 WalkStep::Leave(hash) => {
-                    self.steps.pop();
-                    if let Some(TreeNodeState::Held(value)) = self
+                    self.stack.pop();
+                    if let Some(TreeNodeState::Buffered(value)) = self
                         .nodes
-                        .insert(hash, TreeNodeState::Read { is_post: false })
+                        .insert(hash, TreeNodeState::Visited { is_post: false })
                     {
-                        self.held_bytes -= value.len();
+                        self.buffered_bytes -= value.len();
                     }
-                    return Ok(Some(passed(hash)));
+                    return Ok(Some(visited_non_post(hash)));
                 }
             };
             let node = match self.nodes.get_mut(&hash) {
-                Some(node @ (TreeNodeState::Held(_) | TreeNodeState::Read { .. })) => node,
+                Some(node @ (TreeNodeState::Buffered(_) | TreeNodeState::Visited { .. })) => node,
                 _ => return Ok(None),
             };
-            self.steps.pop();
-            let TreeNodeState::Held(value) = node else {
+            self.stack.pop();
+            let TreeNodeState::Buffered(value) = node else {
                 continue;
             };
             if let Some(children) = children(value) {
-                self.steps.push(WalkStep::Leave(hash));
-                self.steps.extend(
+                self.stack.push(WalkStep::Leave(hash));
+                self.stack.extend(
                     children
                         .iter()
                         .rev()
                         .map(|child| WalkStep::Visit(BlogHash(*child))),
                 );
-                if self.held_bytes > MAX_HELD_BYTES {
-                    self.held_bytes -= value.len();
-                    *node = TreeNodeState::Open;
+                if self.buffered_bytes > MAX_BUFFERED_BYTES {
+                    self.buffered_bytes -= value.len();
+                    *node = TreeNodeState::Expanded;
                 }
                 continue;
             }
-            let record = Bytes::from(core::mem::take(value));
-            self.held_bytes -= record.len();
-            let post = BlogPost::decode(&record);
-            *node = TreeNodeState::Read {
+            let item = Bytes::from(core::mem::take(value));
+            self.buffered_bytes -= item.len();
+            let post = BlogPost::decode(&item);
+            *node = TreeNodeState::Visited {
                 is_post: post.is_some(),
             };
             let Some(post) = post else {
-                return Ok(Some(passed(hash)));
+                return Ok(Some(visited_non_post(hash)));
             };
-            self.post_bytes += record.len();
-            return Ok(Some((Visited::Post(hash, post), record)));
+            self.post_bytes += item.len();
+            return Ok(Some((Visited::Post(hash, post), item)));
         }
-        self.drop_held();
+        self.drop_buffered();
         Ok(None)
     }
 
     /// At most so many nodes to ask for now, in the order in which they will be read.
-    pub(super) fn wanted(&mut self, most: usize) -> Vec<BlogHash> {
+    pub(super) fn next_requests(&mut self, max: usize) -> Vec<BlogHash> {
         let (mut wanted, mut ahead) = (Vec::new(), Vec::new());
         // Of what cannot be held only the next is of use.
-        let far = if self.held_bytes > MAX_HELD_BYTES / 2 {
+        let look_ahead = if self.buffered_bytes > MAX_BUFFERED_BYTES / 2 {
             1
         } else {
             LOOK_AHEAD
         };
-        let mut steps = self.steps.iter().rev();
-        for _ in 0..far {
-            if wanted.len() >= most {
+        let mut steps = self.stack.iter().rev();
+        for _ in 0..look_ahead {
+            if wanted.len() >= max {
                 break;
             }
             let hash = match ahead.pop() {
@@ -210,11 +211,11 @@ impl TreeReader {
             };
             match self.nodes.entry(hash) {
                 Entry::Vacant(node) => {
-                    node.insert(TreeNodeState::Asked);
+                    node.insert(TreeNodeState::Requested);
                     wanted.push(hash);
                 }
                 Entry::Occupied(node) => {
-                    if let TreeNodeState::Held(value) = node.get() {
+                    if let TreeNodeState::Buffered(value) = node.get() {
                         ahead.extend(children(value).into_iter().flatten().rev());
                     }
                 }
@@ -224,16 +225,19 @@ impl TreeReader {
     }
 
     /// Drops nodes of former trees.
-    fn drop_held(&mut self) {
-        if self.held_bytes > 0 {
+    fn drop_buffered(&mut self) {
+        if self.buffered_bytes > 0 {
             self.nodes
-                .retain(|_, node| !matches!(node, TreeNodeState::Held(_)));
-            self.held_bytes = 0;
+                .retain(|_, node| !matches!(node, TreeNodeState::Buffered(_)));
+            self.buffered_bytes = 0;
         }
     }
 }
 
 /// An inner node or an unknown one, and its record.
-fn passed(hash: BlogHash) -> (Visited, Bytes) {
-    (Visited::Other, [READ].into_iter().chain(hash.0).collect())
+fn visited_non_post(hash: BlogHash) -> (Visited, Bytes) {
+    (
+        Visited::Other,
+        [VISITED_TAG].into_iter().chain(hash.0).collect(),
+    )
 }

@@ -14,46 +14,46 @@ use interbot::crypto::Random;
 use interbot::util::timers::Deadlines;
 
 /// How long the first answer may take; each later one has twice the time.
-const FIRST_WAIT: Duration = Duration::from_secs(2);
+const INITIAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a request is sent before it is given up, after 30 s: most peers of a list are switched off.
-const TRIES: u32 = 4;
+const MAX_TRANSMISSIONS: u32 = 4;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Whom {
+pub(super) enum Destination {
     Server,
     Peer(BlogName),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Asked {
+pub(super) enum RequestKind {
     Hello,
     Root,
     Datum(BlogHash),
 }
 
 #[derive(Debug)]
-pub(super) struct Pending {
+pub(super) struct PendingRequest {
     pub(super) to: SocketAddr,
-    pub(super) whom: Whom,
-    pub(super) asked: Asked,
+    pub(super) destination: Destination,
+    pub(super) kind: RequestKind,
     pub(super) bytes: Bytes,
     /// How often it was sent.
-    tries: u32,
+    transmissions: u32,
     /// Whether it was sent out of turn, which happens once.
-    is_hurried: bool,
+    was_sent_early: bool,
 }
 
 /// What becomes of a request whose time is over.
 #[derive(Debug)]
-pub(super) enum Overdue<'a> {
-    Again(&'a Pending),
-    Over(Pending),
+pub(super) enum Expiry<'a> {
+    Retransmit(&'a PendingRequest),
+    GiveUp(PendingRequest),
 }
 
 /// By id. There are at most as many as this peer begins, some dozens for each that it follows.
 #[derive(Debug, Default)]
 pub(super) struct Requests {
-    pub(super) pending: BTreeMap<u32, Pending>,
+    pub(super) pending: BTreeMap<u32, PendingRequest>,
     pub(super) deadlines: Deadlines<u32>,
 }
 
@@ -74,56 +74,57 @@ impl Requests {
         now: Instant,
         random: &mut Random,
         id: u32,
-        (to, whom, asked, bytes): (SocketAddr, Whom, Asked, Bytes),
+        (to, destination, kind, bytes): (SocketAddr, Destination, RequestKind, Bytes),
     ) {
         self.pending.insert(
             id,
-            Pending {
+            PendingRequest {
                 to,
-                whom,
-                asked,
+                destination,
+                kind,
                 bytes,
-                tries: 1,
-                is_hurried: false,
+                transmissions: 1,
+                was_sent_early: false,
             },
         );
-        self.deadlines.set(id, Some(now + wait(1, random)));
+        self.deadlines.set(id, Some(now + timeout(1, random)));
     }
 
-    pub(super) fn get(&self, id: u32, from: SocketAddr) -> Option<&Pending> {
+    pub(super) fn get(&self, id: u32, from: SocketAddr) -> Option<&PendingRequest> {
         self.pending.get(&id).filter(|pending| pending.to == from)
     }
 
-    pub(super) fn remove(&mut self, id: u32) -> Option<Pending> {
+    pub(super) fn remove(&mut self, id: u32) -> Option<PendingRequest> {
         self.deadlines.set(id, None);
         self.pending.remove(&id)
     }
 
     /// Ends all that wait for one peer's answer.
-    pub(super) fn cancel(&mut self, whom: &Whom) -> Vec<Pending> {
+    pub(super) fn cancel(&mut self, destination: &Destination) -> Vec<PendingRequest> {
         let ids: Vec<u32> = self
             .pending
             .iter()
-            .filter(|(_, pending)| pending.whom == *whom)
+            .filter(|(_, pending)| pending.destination == *destination)
             .map(|(id, _)| *id)
             .collect();
         ids.into_iter().filter_map(|id| self.remove(id)).collect()
     }
 
     /// Whether a `Hello` waits for an answer from this address.
-    pub(super) fn is_greeting(&self, to: SocketAddr) -> bool {
+    pub(super) fn has_pending_hello(&self, to: SocketAddr) -> bool {
         self.pending
             .values()
-            .any(|pending| pending.to == to && pending.asked == Asked::Hello)
+            .any(|pending| pending.to == to && pending.kind == RequestKind::Hello)
     }
 
     /// What waits for an answer from this address and begins a talk, if it may be sent once more out of turn.
-    pub(super) fn hurry(&mut self, to: SocketAddr) -> Option<&Pending> {
-        let begins =
-            |pending: &Pending| !matches!(pending.asked, Asked::Datum(_)) && !pending.is_hurried;
-        let is_it = |pending: &&mut Pending| pending.to == to && begins(pending);
-        let pending = self.pending.values_mut().find(is_it)?;
-        pending.is_hurried = true;
+    pub(super) fn take_early_retransmission(&mut self, to: SocketAddr) -> Option<&PendingRequest> {
+        let is_eligible = |pending: &PendingRequest| {
+            !matches!(pending.kind, RequestKind::Datum(_)) && !pending.was_sent_early
+        };
+        let is_match = |pending: &&mut PendingRequest| pending.to == to && is_eligible(pending);
+        let pending = self.pending.values_mut().find(is_match)?;
+        pending.was_sent_early = true;
         Some(pending)
     }
 
@@ -132,20 +133,20 @@ impl Requests {
     }
 
     /// Sends a request again, or ends it.
-    pub(super) fn handle_due(
+    pub(super) fn handle_deadline(
         &mut self,
         now: Instant,
         random: &mut Random,
         id: u32,
-    ) -> Option<Overdue<'_>> {
-        if self.pending.get(&id)?.tries >= TRIES {
-            return self.remove(id).map(Overdue::Over);
+    ) -> Option<Expiry<'_>> {
+        if self.pending.get(&id)?.transmissions >= MAX_TRANSMISSIONS {
+            return self.remove(id).map(Expiry::GiveUp);
         }
         let pending = self.pending.get_mut(&id)?;
-        pending.tries += 1;
+        pending.transmissions += 1;
         self.deadlines
-            .set(id, Some(now + wait(pending.tries, random)));
-        Some(Overdue::Again(pending))
+            .set(id, Some(now + timeout(pending.transmissions, random)));
+        Some(Expiry::Retransmit(pending))
     }
 
     pub(super) const fn wake_at(&self) -> Option<Instant> {
@@ -154,7 +155,7 @@ impl Requests {
 }
 
 /// 2, 4, 8, 16 s, and up to a tenth more, so that what was lost together does not come back together.
-fn wait(tries: u32, random: &mut Random) -> Duration {
-    let wait = FIRST_WAIT * (1 << (tries - 1));
-    wait + Duration::from_millis(random.below(wait.as_millis() as u64 / 10))
+fn timeout(transmissions: u32, random: &mut Random) -> Duration {
+    let base = INITIAL_TIMEOUT * (1 << (transmissions - 1));
+    base + Duration::from_millis(random.below(base.as_millis() as u64 / 10))
 }

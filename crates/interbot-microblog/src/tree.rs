@@ -16,11 +16,11 @@ pub(super) const MAX_CHILDREN: usize = 32;
 const POST: u8 = 0;
 const INNER: u8 = 1;
 /// Type, date, message answered, length of the text.
-const POST_HEADER: usize = 39;
+const POST_HEADER_LEN: usize = 39;
 /// 2022-01-01 in seconds since 1970: dates count from there, but some programs count from 1970.
 const EPOCH: u64 = 1_640_995_200;
 /// Dates from here on count from 1970. In the other epoch it lies in 2072.
-const FIRST_UNIX: u32 = 1_600_000_000;
+const MIN_UNIX_DATE: u32 = 1_600_000_000;
 
 /// The SHA-256 of a node, by which it is asked for.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -44,9 +44,9 @@ impl BlogHash {
     #[must_use]
     pub fn from_hex(text: &str) -> Option<Self> {
         let mut hash = [0; 32];
-        let is_hex = text.len() == 64 && text.bytes().all(|letter| letter.is_ascii_hexdigit());
-        for (at, byte) in hash.iter_mut().enumerate().filter(|_| is_hex) {
-            *byte = u8::from_str_radix(&text[2 * at..2 * at + 2], 16).ok()?;
+        let is_hex = text.len() == 64 && text.bytes().all(|digit| digit.is_ascii_hexdigit());
+        for (index, byte) in hash.iter_mut().enumerate().filter(|_| is_hex) {
+            *byte = u8::from_str_radix(&text[2 * index..2 * index + 2], 16).ok()?;
         }
         is_hex.then_some(Self(hash))
     }
@@ -82,21 +82,21 @@ pub struct BlogTextTooLong(pub usize);
 
 impl BlogPost {
     /// Most bytes of a text that is published: the node then has 1,024, for which all known programs have room.
-    pub const MAX_TEXT: usize = 1_024 - POST_HEADER;
+    pub const MAX_TEXT: usize = 1_024 - POST_HEADER_LEN;
 
     /// Reads the node of a message; nothing if it is another one.
     #[must_use]
     pub fn decode(value: &[u8]) -> Option<Self> {
-        let ([POST, a, b, c, d, rest @ ..], text) = value.split_first_chunk::<POST_HEADER>()?
+        let ([POST, a, b, c, d, rest @ ..], text) = value.split_first_chunk::<POST_HEADER_LEN>()?
         else {
             return None;
         };
-        let (answered, length) = rest.split_first_chunk::<32>()?;
+        let (reply_to, length) = rest.split_first_chunk::<32>()?;
         // Some programs pad their nodes behind the text.
         let text = text.get(..usize::from(u16::from_be_bytes(length.try_into().ok()?)))?;
         Some(Self {
             date: u32::from_be_bytes([*a, *b, *c, *d]),
-            reply_to: (*answered != [0; 32]).then_some(BlogHash(*answered)),
+            reply_to: (*reply_to != [0; 32]).then_some(BlogHash(*reply_to)),
             text: String::from_utf8_lossy(text).into_owned(),
         })
     }
@@ -109,7 +109,7 @@ impl BlogPost {
         if self.text.len() > Self::MAX_TEXT {
             return Err(BlogTextTooLong(self.text.len()));
         }
-        let mut out = BytesMut::with_capacity(POST_HEADER + self.text.len());
+        let mut out = BytesMut::with_capacity(POST_HEADER_LEN + self.text.len());
         out.put_u8(POST);
         out.put_u32(self.date);
         out.put_slice(&self.reply_to.map_or([0; 32], |hash| hash.0));
@@ -121,7 +121,7 @@ impl BlogPost {
     /// When it was written, in seconds since 1970, by its author's clock.
     #[must_use]
     pub fn unix_seconds(&self) -> u64 {
-        u64::from(self.date) + if self.date < FIRST_UNIX { EPOCH } else { 0 }
+        u64::from(self.date) + if self.date < MIN_UNIX_DATE { EPOCH } else { 0 }
     }
 
     /// The date field for a time.
@@ -173,31 +173,31 @@ impl OwnTree {
         if self.nodes.insert(node, value).is_some() {
             return;
         }
-        let mut at = self.levels.first().map_or(0, Vec::len);
+        let mut index = self.levels.first().map_or(0, Vec::len);
         for level in 0.. {
             if self.levels.len() == level {
                 self.levels.push(Vec::new());
             }
             let nodes = &mut self.levels[level];
-            let old = nodes.get(at).copied();
-            nodes.truncate(at);
+            let old = nodes.get(index).copied();
+            nodes.truncate(index);
             nodes.push(node);
             if let Some(old) = old {
-                self.retire(level, at, old);
+                self.retire(level, index, old);
             }
             if self.levels[level].len() == 1 {
                 return;
             }
-            at /= MAX_CHILDREN;
-            node = self.group(level, at);
+            index /= MAX_CHILDREN;
+            node = self.group(level, index);
         }
     }
 
     /// The node above this group of a level.
-    fn group(&mut self, level: usize, at: usize) -> BlogHash {
-        let children = &self.levels[level][at * MAX_CHILDREN..];
-        if let [alone] = children {
-            return *alone;
+    fn group(&mut self, level: usize, index: usize) -> BlogHash {
+        let children = &self.levels[level][index * MAX_CHILDREN..];
+        if let [only] = children {
+            return *only;
         }
         let value: Vec<u8> = [INNER]
             .into_iter()
@@ -209,14 +209,15 @@ impl OwnTree {
     }
 
     /// Drops what stood here before, but not yet: others may be reading that tree.
-    fn retire(&mut self, level: usize, at: usize, old: BlogHash) {
+    fn retire(&mut self, level: usize, index: usize, old: BlogHash) {
         // What went up alone may still be in use on some level below, or was replaced there just now.
-        let first_below = core::iter::successors(Some(at), |at| Some(at * MAX_CHILDREN)).skip(1);
+        let first_below =
+            core::iter::successors(Some(index), |index| Some(index * MAX_CHILDREN)).skip(1);
         let is_in_use = self.levels[..level]
             .iter()
             .rev()
             .zip(first_below)
-            .any(|(below, at)| below.get(at) == Some(&old));
+            .any(|(below, index)| below.get(index) == Some(&old));
         if is_in_use || self.replaced.back() == Some(&old) {
             return;
         }

@@ -13,7 +13,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use bytes::Bytes;
-use interbot::lab::{Datagrams, Latency, Weather};
+use interbot::sim::{DatagramConfig, DatagramNetwork, Latency};
 use interbot::{Instant, Now, UnixMillis};
 use interbot_microblog::{
     BlogAction, BlogConfig, BlogDatagram, BlogEvent, BlogHash, BlogKey, BlogMessage, BlogName,
@@ -28,55 +28,55 @@ const NAMES: [&str; 4] = ["", "ann", "bob", "cleo"];
 /// Where all of them are.
 const LOCALHOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 /// How long a router remembers where somebody behind it sent datagrams.
-const NAT_MEMORY: Duration = Duration::from_secs(60);
+const NAT_MAPPING_LIFETIME: Duration = Duration::from_secs(60);
 
-fn name(place: usize) -> BlogName {
-    BlogName::new(NAMES[place]).unwrap()
+fn name(index: usize) -> BlogName {
+    BlogName::new(NAMES[index]).unwrap()
 }
 
-fn key(place: usize) -> BlogKey {
-    BlogKey::from_bytes(&[place as u8 + 1; 32]).unwrap()
+fn key(index: usize) -> BlogKey {
+    BlogKey::from_bytes(&[index as u8 + 1; 32]).unwrap()
 }
 
-fn address(place: usize) -> SocketAddr {
-    SocketAddr::from(([192, 0, 2, place as u8 + 1], 4_000))
+fn address(index: usize) -> SocketAddr {
+    SocketAddr::from(([192, 0, 2, index as u8 + 1], 4_000))
 }
 
 /// One peer, what it keeps on its disk, and what it told its host.
 struct Peer {
     blog: Microblog,
-    kept: Vec<(BlogName, Bytes)>,
-    heard: Vec<(BlogName, String)>,
+    persisted: Vec<(BlogName, Bytes)>,
+    delivered: Vec<(BlogName, String)>,
     states: Vec<BlogPeerState>,
     refusal: Option<String>,
     /// Datagrams that came from other peers.
     received: usize,
 }
 
-struct Net {
+struct TestNetwork {
     now: Instant,
     /// How often peers ask for news.
-    every: Duration,
+    poll_interval: Duration,
     sockets: [UdpSocket; NAMES.len()],
-    datagrams: Datagrams,
+    datagrams: DatagramNetwork,
     server: Rendezvous,
     peers: BTreeMap<usize, Peer>,
     /// Who is behind a router, and when it last sent something to whom.
-    routers: BTreeMap<usize, BTreeMap<usize, Instant>>,
+    nat_mappings: BTreeMap<usize, BTreeMap<usize, Instant>>,
 }
 
-impl Net {
-    fn new(seed: u64, weather: Weather) -> Self {
+impl TestNetwork {
+    fn new(seed: u64, datagram_config: DatagramConfig) -> Self {
         let sockets = std::array::from_fn(|_| UdpSocket::bind("127.0.0.1:0").unwrap());
-        let at = sockets[SERVER].local_addr().unwrap();
+        let server_address = sockets[SERVER].local_addr().unwrap();
         Self {
             now: Instant::ZERO,
-            every: Duration::from_secs(30),
+            poll_interval: Duration::from_secs(30),
             sockets,
-            datagrams: Datagrams::new(seed, weather),
-            server: Rendezvous::new(key(SERVER), [1; 32], at, Instant::ZERO),
+            datagrams: DatagramNetwork::new(seed, datagram_config),
+            server: Rendezvous::new(key(SERVER), [1; 32], server_address, Instant::ZERO),
             peers: BTreeMap::new(),
-            routers: BTreeMap::new(),
+            nat_mappings: BTreeMap::new(),
         }
     }
 
@@ -91,32 +91,30 @@ impl Net {
     /// Starts a peer with what it kept, and lets it follow others.
     fn start(
         &mut self,
-        place: usize,
+        index: usize,
         key: BlogKey,
-        kept: Vec<(BlogName, Bytes)>,
+        persisted: Vec<(BlogName, Bytes)>,
         follows: &[usize],
     ) {
         let now = self.clock();
-        let mut config = BlogConfig::new(name(place));
-        config.every = self.every;
-        let mut blog = Microblog::new(config, key, [place as u8; 32], now);
+        let mut config = BlogConfig::new(name(index));
+        config.poll_interval = self.poll_interval;
+        let mut blog = Microblog::new(config, key, [index as u8; 32], now);
         let of = |peer: &BlogName| {
-            let records = kept.iter().filter(|(of, _)| of == peer);
-            records
-                .map(|(_, record)| record.clone())
-                .collect::<Vec<_>>()
+            let items = persisted.iter().filter(|(of, _)| of == peer);
+            items.map(|(_, item)| item.clone()).collect::<Vec<_>>()
         };
-        blog.restore(of(&name(place)));
+        blog.restore(of(&name(index)));
         follows
             .iter()
             .for_each(|other| blog.follow(now, name(*other), of(&name(*other))));
-        let (heard, states) = (Vec::new(), Vec::new());
+        let (delivered, states) = (Vec::new(), Vec::new());
         self.peers.insert(
-            place,
+            index,
             Peer {
                 blog,
-                kept,
-                heard,
+                persisted,
+                delivered,
                 states,
                 refusal: None,
                 received: 0,
@@ -124,9 +122,9 @@ impl Net {
         );
     }
 
-    fn publish(&mut self, place: usize, texts: impl IntoIterator<Item = String>) {
+    fn publish(&mut self, index: usize, texts: impl IntoIterator<Item = String>) {
         let now = self.clock();
-        let blog = &mut self.peers.get_mut(&place).unwrap().blog;
+        let blog = &mut self.peers.get_mut(&index).unwrap().blog;
         for text in texts {
             blog.publish(now, &text, None).unwrap();
         }
@@ -138,18 +136,18 @@ impl Net {
             .iter()
             .position(|socket| socket.local_addr().unwrap() == to)
             .unwrap();
-        if let Some(router) = self.routers.get_mut(&from) {
+        if let Some(router) = self.nat_mappings.get_mut(&from) {
             router.insert(to, self.now);
         }
         self.datagrams.send(self.now, from, to, bytes);
     }
 
     /// Does what everybody asks for.
-    fn settle(&mut self) {
-        for place in 1..NAMES.len() {
-            while let Some(action) = self.peers.get_mut(&place).and_then(|peer| peer.blog.poll()) {
+    fn drain_actions(&mut self) {
+        for index in 1..NAMES.len() {
+            while let Some(action) = self.peers.get_mut(&index).and_then(|peer| peer.blog.poll()) {
                 match action {
-                    BlogAction::Send { to, bytes } => self.send(place, to, bytes),
+                    BlogAction::Send { to, bytes } => self.send(index, to, bytes),
                     BlogAction::Request(request) => {
                         let (body, now) = (request.body().unwrap_or_default(), self.clock());
                         let (method, path) = (request.method(), request.path());
@@ -160,39 +158,39 @@ impl Net {
                             &path,
                             body.as_bytes(),
                         );
-                        let blog = &mut self.peers.get_mut(&place).unwrap().blog;
+                        let blog = &mut self.peers.get_mut(&index).unwrap().blog;
                         blog.handle_response(now, &request, Some((status, &answer)));
                     }
-                    BlogAction::Keep { peer, record } => {
+                    BlogAction::Persist { peer, item } => {
                         self.peers
-                            .get_mut(&place)
+                            .get_mut(&index)
                             .unwrap()
-                            .kept
-                            .push((peer, record));
+                            .persisted
+                            .push((peer, item));
                     }
-                    BlogAction::Notify(event) => self.note(place, event),
+                    BlogAction::Notify(event) => self.handle_event(index, event),
                 }
             }
         }
     }
 
-    fn note(&mut self, place: usize, event: BlogEvent) {
-        let peer = self.peers.get_mut(&place).unwrap();
+    fn handle_event(&mut self, index: usize, event: BlogEvent) {
+        let peer = self.peers.get_mut(&index).unwrap();
         match event {
             BlogEvent::Post {
-                peer: whose, post, ..
-            } => peer.heard.push((whose, post.text)),
-            BlogEvent::Peer { state, .. } => peer.states.push(state),
-            BlogEvent::Refused { reason } => peer.refusal = Some(reason),
+                peer: author, post, ..
+            } => peer.delivered.push((author, post.text)),
+            BlogEvent::PeerStateChanged { state, .. } => peer.states.push(state),
+            BlogEvent::RegistrationRefused { reason } => peer.refusal = Some(reason),
             _ => {}
         }
     }
 
-    fn run_for(&mut self, span: Duration) {
-        let end = self.now + span;
-        let mut turns = 0;
+    fn run_for(&mut self, duration: Duration) {
+        let end = self.now + duration;
+        let mut iterations = 0;
         loop {
-            self.settle();
+            self.drain_actions();
             let wakes = self.peers.values().map(|peer| peer.blog.wake_at());
             let next = wakes
                 .chain(self.datagrams.wake_at())
@@ -201,14 +199,14 @@ impl Net {
             let Some(next) = next.filter(|next| *next <= end) else {
                 break;
             };
-            turns = if next > self.now { 0 } else { turns + 1 };
+            iterations = if next > self.now { 0 } else { iterations + 1 };
             let wakes: Vec<Instant> = self
                 .peers
                 .values()
                 .map(|peer| peer.blog.wake_at())
                 .collect();
             assert!(
-                turns < 100,
+                iterations < 100,
                 "somebody spins at {:?}: {wakes:?}, {:?}",
                 self.now,
                 self.server.wake_at()
@@ -218,24 +216,26 @@ impl Net {
                 self.deliver(datagram.from, datagram.to, &datagram.bytes);
             }
             let now = self.clock();
-            for (to, bytes) in self.server.handle_tick(self.now) {
+            for (to, bytes) in self.server.handle_timeout(self.now) {
                 self.send(SERVER, to, bytes);
             }
             self.peers
                 .values_mut()
-                .for_each(|peer| peer.blog.handle_tick(now));
+                .for_each(|peer| peer.blog.handle_timeout(now));
         }
         self.now = end;
     }
 
     fn deliver(&mut self, from: usize, to: usize, bytes: &[u8]) {
-        let heard_of = |router: &BTreeMap<usize, Instant>| {
-            router.get(&from).map(|at| self.now < *at + NAT_MEMORY)
+        let has_mapping = |router: &BTreeMap<usize, Instant>| {
+            router
+                .get(&from)
+                .map(|last_sent_at| self.now < *last_sent_at + NAT_MAPPING_LIFETIME)
         };
         if self
-            .routers
+            .nat_mappings
             .get(&to)
-            .is_some_and(|router| heard_of(router) != Some(true))
+            .is_some_and(|router| has_mapping(router) != Some(true))
         {
             return;
         }
@@ -254,16 +254,16 @@ impl Net {
             peer.received += usize::from(from != SERVER);
             peer.blog.handle_datagram(now, address, bytes);
         }
-        self.settle();
+        self.drain_actions();
     }
 
     /// The messages of one peer that another was told, in that order.
-    fn heard(&self, place: usize, whose: usize) -> Vec<&str> {
-        let heard = self.peers[&place]
-            .heard
+    fn delivered(&self, index: usize, author: usize) -> Vec<&str> {
+        let delivered = self.peers[&index]
+            .delivered
             .iter()
-            .filter(|(peer, _)| *peer == name(whose));
-        heard.map(|(_, text)| text.as_str()).collect()
+            .filter(|(peer, _)| *peer == name(author));
+        delivered.map(|(_, text)| text.as_str()).collect()
     }
 }
 
@@ -272,19 +272,19 @@ fn texts(numbers: std::ops::Range<usize>) -> Vec<String> {
 }
 
 #[test]
-fn two_peers_follow_each_other_in_bad_weather() {
-    let latency = Latency::Between {
+fn peers_sync_over_lossy_network() {
+    let latency = Latency::Uniform {
         min_ms: 5,
         max_ms: 300,
     };
-    let bad = Weather {
+    let bad = DatagramConfig {
         latency,
         loss_ppm: 200_000,
-        twice_ppm: 200_000,
-        ..Weather::default()
+        duplicate_ppm: 200_000,
+        ..DatagramConfig::default()
     };
     for seed in 0..8 {
-        let mut net = Net::new(seed, bad);
+        let mut net = TestNetwork::new(seed, bad);
         net.start(1, key(1), Vec::new(), &[2]);
         net.start(2, key(2), Vec::new(), &[1]);
         net.publish(1, texts(0..100));
@@ -293,46 +293,50 @@ fn two_peers_follow_each_other_in_bad_weather() {
             net.run_for(Duration::from_secs(5));
         }
         net.run_for(Duration::from_secs(200));
-        assert_eq!(net.heard(2, 1), texts(0..100), "seed {seed}");
-        assert_eq!(net.heard(1, 2), texts(0..60), "seed {seed}");
+        assert_eq!(net.delivered(2, 1), texts(0..100), "seed {seed}");
+        assert_eq!(net.delivered(1, 2), texts(0..60), "seed {seed}");
     }
 }
 
 #[test]
-fn peers_behind_routers_reach_each_other_through_the_server() {
+fn peers_behind_nat_sync_after_hole_punching() {
     // In five minutes without a datagram each router forgets the other side.
     for (behind, every) in [(vec![2], 30), (vec![1, 2], 30), (vec![1, 2], 300)] {
-        let mut net = Net::new(1, Weather::default());
-        net.every = Duration::from_secs(every);
-        net.routers = behind
+        let mut net = TestNetwork::new(1, DatagramConfig::default());
+        net.poll_interval = Duration::from_secs(every);
+        net.nat_mappings = behind
             .iter()
-            .map(|place| (*place, BTreeMap::new()))
+            .map(|index| (*index, BTreeMap::new()))
             .collect();
         net.start(2, key(2), Vec::new(), &[]);
         net.publish(2, texts(0..5));
         net.run_for(Duration::from_secs(10));
         net.start(1, key(1), Vec::new(), &[2]);
         net.run_for(Duration::from_secs(5));
-        assert_eq!(net.heard(1, 2), texts(0..5), "behind routers: {behind:?}");
+        assert_eq!(
+            net.delivered(1, 2),
+            texts(0..5),
+            "behind routers: {behind:?}"
+        );
         net.run_for(Duration::from_secs(65 * 60));
         net.publish(2, texts(5..6));
-        net.run_for(net.every + Duration::from_secs(5));
-        assert_eq!(net.heard(1, 2), texts(0..6));
+        net.run_for(net.poll_interval + Duration::from_secs(5));
+        assert_eq!(net.delivered(1, 2), texts(0..6));
         assert_eq!(
             net.peers[&1].states,
-            [BlogPeerState::Reading, BlogPeerState::Read].repeat(2)
+            [BlogPeerState::Syncing, BlogPeerState::Synced].repeat(2)
         );
     }
 }
 
 #[test]
-fn one_message_after_ten_thousand_costs_five_datagrams() {
-    let mut net = Net::new(1, Weather::default());
+fn one_post_after_ten_thousand_costs_five_datagrams() {
+    let mut net = TestNetwork::new(1, DatagramConfig::default());
     net.start(1, key(1), Vec::new(), &[]);
     net.publish(1, texts(0..10_000));
     net.start(2, key(2), Vec::new(), &[1]);
     net.run_for(Duration::from_secs(120));
-    assert_eq!(net.heard(2, 1), texts(0..10_000));
+    assert_eq!(net.delivered(2, 1), texts(0..10_000));
     // 10,000 messages, the groups of 32 of three levels, the HelloReply, and one root for each time that it asked.
     let received = std::mem::take(&mut net.peers.get_mut(&2).unwrap().received);
     assert!((10_325..10_335).contains(&received), "{received}");
@@ -342,21 +346,21 @@ fn one_message_after_ten_thousand_costs_five_datagrams() {
     assert_eq!(quiet, 10, "without news it is one datagram each way");
     net.publish(1, texts(10_000..10_001));
     net.run_for(Duration::from_secs(30));
-    assert_eq!(net.heard(2, 1).len(), 10_001);
+    assert_eq!(net.delivered(2, 1).len(), 10_001);
     assert_eq!(net.peers[&2].received, 5);
 
     // The same after a start with what was kept.
-    let kept = net.peers.remove(&2).unwrap().kept;
+    let persisted = net.peers.remove(&2).unwrap().persisted;
     net.publish(1, texts(10_001..10_002));
-    net.start(2, key(2), kept, &[1]);
+    net.start(2, key(2), persisted, &[1]);
     net.run_for(Duration::from_secs(20));
-    assert_eq!(net.heard(2, 1), texts(10_001..10_002));
+    assert_eq!(net.delivered(2, 1), texts(10_001..10_002));
     assert_eq!(net.peers[&2].received, 6, "one more for the HelloReply");
 }
 
 #[test]
-fn a_name_belongs_to_the_key_that_registered_it() {
-    let mut net = Net::new(1, Weather::default());
+fn server_binds_name_to_first_key() {
+    let mut net = TestNetwork::new(1, DatagramConfig::default());
     net.start(1, key(1), Vec::new(), &[]);
     net.run_for(Duration::from_secs(10));
     net.start(1, key(3), Vec::new(), &[]);
@@ -366,10 +370,10 @@ fn a_name_belongs_to_the_key_that_registered_it() {
     // Its peer was away for a day, and is listed again.
     net.peers.clear();
     net.run_for(Duration::from_secs(24 * 3_600));
-    assert_eq!(ask(&mut net, &BlogRequest::Peer(name(1))).0, 404);
+    assert_eq!(query_server(&mut net, &BlogRequest::Peer(name(1))).0, 404);
     net.start(1, key(1), Vec::new(), &[]);
     net.run_for(Duration::from_secs(10));
-    let (status, body) = ask(&mut net, &BlogRequest::Peer(name(1)));
+    let (status, body) = query_server(&mut net, &BlogRequest::Peer(name(1)));
     let peer: serde_json::Value = serde_json::from_str(&body).unwrap();
     assert_eq!(
         (status, &peer["name"], &peer["addresses"][0]["ip"]),
@@ -379,10 +383,13 @@ fn a_name_belongs_to_the_key_that_registered_it() {
         BlogPublicKey::from_text(peer["key"].as_str().unwrap()),
         Some(key(1).public())
     );
-    assert_eq!(ask(&mut net, &BlogRequest::Peers), (200, "ann\n".into()));
+    assert_eq!(
+        query_server(&mut net, &BlogRequest::Peers),
+        (200, "ann\n".into())
+    );
 }
 
-fn ask(net: &mut Net, request: &BlogRequest) -> (u16, String) {
+fn query_server(net: &mut TestNetwork, request: &BlogRequest) -> (u16, String) {
     let body = request.body().unwrap_or_default();
     let (status, answer) = net.server.handle_request(
         net.now,
@@ -395,7 +402,7 @@ fn ask(net: &mut Net, request: &BlogRequest) -> (u16, String) {
 }
 
 #[test]
-fn the_server_lists_no_address_that_did_not_answer() {
+fn server_lists_address_only_after_challenge() {
     let mut server = Rendezvous::new(key(SERVER), [1; 32], address(SERVER), Instant::ZERO);
     let request = BlogRequest::Register {
         name: name(1),
@@ -416,20 +423,20 @@ fn the_server_lists_no_address_that_did_not_answer() {
         }
         .encode(1, Some(key))
     };
-    let told = server.handle_datagram(now, address(1), &hello(&key(2)));
-    let kinds: Vec<u8> = told
+    let replies = server.handle_datagram(now, address(1), &hello(&key(2)));
+    let kinds: Vec<u8> = replies
         .iter()
         .map(|(_, bytes)| BlogDatagram::decode(bytes).unwrap().message.kind())
         .collect();
     assert_eq!(kinds, [128, 254], "another key signed it");
     let answers = server.handle_datagram(now, address(1), &hello(&key(1)));
-    let [reply, greeting] = [&answers[0], &answers[1]].map(|(to, bytes)| {
+    let [reply, challenge] = [&answers[0], &answers[1]].map(|(to, bytes)| {
         assert_eq!(*to, address(1));
         let datagram = BlogDatagram::decode(bytes).unwrap();
         assert!(datagram.is_signed_by(&key(SERVER).public()));
         (datagram.id, datagram.message.kind())
     });
-    assert_eq!((reply, greeting.1), ((1, 128), 0));
+    assert_eq!((reply, challenge.1), ((1, 128), 0));
     let peers = |server: &mut Rendezvous| {
         server
             .handle_request(now, address(0).ip(), "GET", "/peers", b"")
@@ -443,24 +450,24 @@ fn the_server_lists_no_address_that_did_not_answer() {
         .encode(id, Some(key))
     };
     for (id, key) in [
-        (greeting.0 ^ 256, key(1)),
+        (challenge.0 ^ 256, key(1)),
         (0, key(1)),
-        (greeting.0, key(2)),
+        (challenge.0, key(2)),
     ] {
         server.handle_datagram(now, address(1), &answer(id, &key));
         assert_eq!(peers(&mut server), b"");
     }
     // Nobody is sent to where nobody is listed.
-    let wish = BlogMessage::NatTraversalClient(address(2)).encode(0, Some(&key(1)));
-    assert_eq!(server.handle_datagram(now, address(1), &wish), []);
-    server.handle_datagram(now, address(1), &answer(greeting.0, &key(1)));
+    let traversal = BlogMessage::NatTraversalClient(address(2)).encode(0, Some(&key(1)));
+    assert_eq!(server.handle_datagram(now, address(1), &traversal), []);
+    server.handle_datagram(now, address(1), &answer(challenge.0, &key(1)));
     assert_eq!(peers(&mut server), b"ann\n");
-    assert_eq!(server.handle_datagram(now, address(1), &wish), []);
+    assert_eq!(server.handle_datagram(now, address(1), &traversal), []);
     assert_eq!(server.wake_at(), None);
 }
 
 #[test]
-fn the_server_answers_nonsense_with_a_reason() {
+fn server_rejects_invalid_http_requests() {
     let mut server = Rendezvous::new(
         key(SERVER),
         [1; 32],
@@ -500,12 +507,12 @@ fn the_server_answers_nonsense_with_a_reason() {
 }
 
 #[test]
-fn a_tree_that_grows_faster_than_it_can_be_read_is_read_all_the_same() {
-    let slow = Weather {
+fn sync_progresses_while_tree_grows_faster_than_it_is_read() {
+    let slow = DatagramConfig {
         latency: Latency::Fixed { ms: 400 },
-        ..Weather::default()
+        ..DatagramConfig::default()
     };
-    let mut net = Net::new(1, slow);
+    let mut net = TestNetwork::new(1, slow);
     net.start(1, key(1), Vec::new(), &[]);
     net.publish(1, texts(0..2_000));
     net.start(2, key(2), Vec::new(), &[1]);
@@ -515,15 +522,15 @@ fn a_tree_that_grows_faster_than_it_can_be_read_is_read_all_the_same() {
         count += 60;
         net.run_for(Duration::from_secs(1));
     }
-    let meanwhile = net.heard(2, 1).len();
+    let meanwhile = net.delivered(2, 1).len();
     assert!(meanwhile > 1_000, "{meanwhile}");
     net.run_for(Duration::from_secs(1_200));
-    assert_eq!(net.heard(2, 1), texts(0..count));
+    assert_eq!(net.delivered(2, 1), texts(0..count));
     let root = net.peers[&1].blog.root();
     assert_ne!(root, BlogHash::EMPTY);
-    let records = net.peers[&2]
-        .kept
+    let items = net.peers[&2]
+        .persisted
         .iter()
-        .filter(|(_, record)| BlogPost::decode(record).is_some());
-    assert_eq!(records.count(), count, "each message is kept once");
+        .filter(|(_, item)| BlogPost::decode(item).is_some());
+    assert_eq!(items.count(), count, "each message is kept once");
 }

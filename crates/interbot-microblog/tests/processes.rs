@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_interbot-microblog");
 /// Enough for a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const OUTPUT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A process, ended with the test.
 struct Program {
@@ -20,13 +20,13 @@ struct Program {
 }
 
 impl Program {
-    fn start(folder: &Path, arguments: &[&str]) -> Self {
-        Self::start_by(Command::new(PROGRAM), folder, arguments)
+    fn start(directory: &Path, arguments: &[&str]) -> Self {
+        Self::start_with(Command::new(PROGRAM), directory, arguments)
     }
 
-    fn start_by(mut command: Command, folder: &Path, arguments: &[&str]) -> Self {
+    fn start_with(mut command: Command, directory: &Path, arguments: &[&str]) -> Self {
         command
-            .current_dir(folder)
+            .current_dir(directory)
             .args(arguments)
             .args(["--json", "--ca", "server.pem"]);
         let mut child = command
@@ -52,7 +52,9 @@ impl Program {
     }
 
     fn next(&self) -> Value {
-        self.lines.recv_timeout(PATIENCE).expect("one more line")
+        self.lines
+            .recv_timeout(OUTPUT_TIMEOUT)
+            .expect("one more line")
     }
 
     /// Peer and text of the next messages.
@@ -77,11 +79,11 @@ impl Drop for Program {
     }
 }
 
-fn folder(test: &str) -> PathBuf {
-    let folder = std::env::temp_dir().join(format!("microblog-{test}-{}", std::process::id()));
-    let _ = std::fs::remove_dir_all(&folder);
-    std::fs::create_dir_all(&folder).expect("a folder");
-    folder
+fn directory(test: &str) -> PathBuf {
+    let directory = std::env::temp_dir().join(format!("microblog-{test}-{}", std::process::id()));
+    let _ = std::fs::remove_dir_all(&directory);
+    std::fs::create_dir_all(&directory).expect("a folder");
+    directory
 }
 
 fn post(peer: &str, text: &str) -> (String, String) {
@@ -89,8 +91,8 @@ fn post(peer: &str, text: &str) -> (String, String) {
 }
 
 #[test]
-fn two_people_follow_each_other_through_the_server() {
-    let folder = folder("two");
+fn peer_processes_exchange_posts() {
+    let folder = directory("two");
     let server = Program::start(
         &folder,
         &[
@@ -134,9 +136,12 @@ fn two_people_follow_each_other_through_the_server() {
     ann.type_line("/three");
     bob.type_line("hello, ann");
     for peer in [&ann, &bob] {
-        let mut heard = peer.posts(2);
-        heard.sort();
-        assert_eq!(heard, [post("ann", "/three"), post("bob", "hello, ann")]);
+        let mut delivered = peer.posts(2);
+        delivered.sort();
+        assert_eq!(
+            delivered,
+            [post("ann", "/three"), post("bob", "hello, ann")]
+        );
     }
 
     // What was told once is not told again.
@@ -160,7 +165,7 @@ struct Networks(Child);
 
 impl Networks {
     /// Nothing where they cannot be made.
-    fn make() -> Option<Self> {
+    fn create() -> Option<Self> {
         let mut command = Command::new("unshare");
         command.args([
             "--user",
@@ -207,16 +212,16 @@ impl Drop for Networks {
 }
 
 #[test]
-fn people_behind_routers_follow_each_other() {
-    let Some(networks) = Networks::make() else {
+fn peer_processes_exchange_posts_through_kernel_nat() {
+    let Some(networks) = Networks::create() else {
         return println!(
             "SKIP: no networks can be made here; that takes Linux, iproute2, nftables and user namespaces"
         );
     };
-    let folder = folder("routers");
-    let at = "198.51.100.1:0";
-    let server = ["--serve", at, "--udp", at, "--key", "server.key"];
-    let server = Program::start_by(networks.on("internet"), &folder, &server);
+    let folder = directory("routers");
+    let address = "198.51.100.1:0";
+    let server = ["--serve", address, "--udp", address, "--key", "server.key"];
+    let server = Program::start_with(networks.on("internet"), &folder, &server);
     let url = server.next()["url"]
         .as_str()
         .expect("an address")
@@ -227,7 +232,7 @@ fn people_behind_routers_follow_each_other() {
             "--name", name, "--key", &key, "--server", &url, "--every", "1", "--post", name,
             "--follow", follows,
         ];
-        Program::start_by(networks.on(host), &folder, &own)
+        Program::start_with(networks.on(host), &folder, &own)
     };
     // The router of the last one lets her be found by those alone who have none.
     let all = [

@@ -8,42 +8,44 @@ use core::time::Duration;
 use serde_json::{Value, json};
 
 use super::ids::{ChatNode, Guid};
-use super::message::{MAX_TTL, Message, Object, base64, is_for_all, node, object, to_base64};
-use super::{ChatRefusal, ChatTransport, Ptpchat, PtpchatEvent};
+use super::message::{
+    MAX_TTL, Message, Object, is_flood_verb, object, parse_base64, parse_node, to_base64,
+};
+use super::{ChatTransport, MessageError, Ptpchat, PtpchatEvent};
 use interbot::Instant;
 
 /// Messages of one neighbour that are held for others. It keeps what is not acknowledged, so that a crowd waits where it comes from.
-const MAX_FOREIGN: usize = 32;
+const MAX_FORWARDED_PER_NEIGHBOUR: usize = 32;
 /// Messages that this node wrote itself.
-const MAX_OWN: usize = 1_024;
+const MAX_LOCAL_IN_FLIGHT: usize = 1_024;
 /// Messages that are known again: more than come in while one is under way.
 const MAX_SEEN: usize = 4_096;
 /// How long the first acknowledgement may take; each next one may take twice as long.
-const PATIENCE: Duration = Duration::from_millis(500);
+const INITIAL_ACK_TIMEOUT: Duration = Duration::from_millis(500);
 /// After so many sends without an answer, 3.5 s, another way is tried.
-const TRIES: u32 = 3;
+const ATTEMPTS_PER_ROUTE: u32 = 3;
 /// How often a message without a way looks for one.
-const LOOK: Duration = Duration::from_secs(1);
+const ROUTE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A message that was here, by its sender and id; one for others also by who brought it with how much time to live.
 pub(super) type SeenMessage = (Guid, Guid, Option<(SocketAddr, u8)>);
 
 /// A message that nobody else is known to have.
-pub(super) struct Held {
+pub(super) struct InFlight {
     /// Without its data, which is kept as JSON: that takes a tenth of the memory.
     message: Message,
     data: String,
     /// Who brought it: it does not go back there.
     source: Option<SocketAddr>,
     /// Who is still to acknowledge what is for all.
-    open: Vec<SocketAddr>,
-    sends: u32,
-    since: Instant,
+    unacked: Vec<SocketAddr>,
+    attempts: u32,
+    queued_at: Instant,
     pub(super) due_at: Instant,
 }
 
-impl Held {
-    pub(super) fn whole(&self) -> Message {
+impl InFlight {
+    pub(super) fn to_message(&self) -> Message {
         Message {
             data: serde_json::from_str(&self.data).unwrap_or_default(),
             ..self.message.clone()
@@ -53,104 +55,107 @@ impl Held {
 
 impl Ptpchat {
     /// Signs something and sends it to a node, or to all. Nothing when too much is under way.
-    pub(super) fn post(
+    pub(super) fn send_signed(
         &mut self,
         verb: &'static str,
         to: Option<ChatNode>,
         data: Object,
     ) -> Option<Guid> {
-        let mut message = self.message(verb, to, MAX_TTL, data);
-        if is_for_all(verb) {
+        let mut message = self.new_message(verb, to, MAX_TTL, data);
+        if is_flood_verb(verb) {
             message.data.insert(
                 "certificate".into(),
                 to_base64(&self.keys.certificate.bytes).into(),
             );
         }
         self.keys.sign(&mut message);
-        self.hold(message, None)
+        self.enqueue(message, None)
     }
 
-    fn hold(&mut self, mut message: Message, source: Option<SocketAddr>) -> Option<Guid> {
+    fn enqueue(&mut self, mut message: Message, source: Option<SocketAddr>) -> Option<Guid> {
         // What others can cause leaves room for what the host wants to say.
-        let most = if message.verb == "MESSAGE" {
-            MAX_OWN
+        let max = if message.verb == "MESSAGE" {
+            MAX_LOCAL_IN_FLIGHT
         } else {
-            MAX_OWN / 2
+            MAX_LOCAL_IN_FLIGHT / 2
         };
-        if source.is_none() && self.count_held(source) >= most {
+        if source.is_none() && self.count_in_flight(source) >= max {
             return None;
         }
-        let (id, since) = (message.id, self.now.instant);
+        let (id, queued_at) = (message.id, self.now.instant);
         let data = Value::Object(core::mem::take(&mut message.data)).to_string();
         let others = self
             .neighbours
             .keys()
             .copied()
-            .filter(|at| message.to.is_none() && Some(*at) != source);
-        let open = others.collect();
-        self.held.push(Held {
+            .filter(|address| message.to.is_none() && Some(*address) != source);
+        let unacked = others.collect();
+        self.in_flight.push(InFlight {
             message,
             data,
             source,
-            open,
-            sends: 0,
-            since,
-            due_at: since,
+            unacked,
+            attempts: 0,
+            queued_at,
+            due_at: queued_at,
         });
         id
     }
 
     /// How many messages are here that a neighbour brought, or this node wrote.
-    fn count_held(&self, source: Option<SocketAddr>) -> usize {
-        self.held
+    fn count_in_flight(&self, source: Option<SocketAddr>) -> usize {
+        self.in_flight
             .iter()
-            .filter(|held| held.source == source)
+            .filter(|entry| entry.source == source)
             .count()
     }
 
     /// Takes a message for this node, for another one or for all, and acknowledges it once it is safe.
-    pub(super) fn receive(
+    pub(super) fn handle_routed(
         &mut self,
         via: SocketAddr,
         mut message: Message,
-    ) -> Result<(), ChatRefusal> {
-        let (from, id) = message.key()?;
-        let (is_for_all, is_for_me) =
-            (message.to.is_none(), message.to.as_ref() == Some(&self.own));
+    ) -> Result<(), MessageError> {
+        let (from, id) = message.dedup_key()?;
+        let (is_broadcast, is_for_me) = (
+            message.to.is_none(),
+            message.to.as_ref() == Some(&self.local),
+        );
         // What comes back went in a circle: it is sent on again, until its time is over and its sender is told.
-        let turn = (!is_for_all && !is_for_me).then_some((via, message.ttl));
-        let mut taken = Ok(true);
-        if (from != self.own.id || turn.is_some()) && !self.seen.contains(&(from, id, turn)) {
-            if !is_for_me && self.count_held(Some(via)) >= MAX_FOREIGN {
+        let transit = (!is_broadcast && !is_for_me).then_some((via, message.ttl));
+        let mut result = Ok(true);
+        if (from != self.local.id || transit.is_some()) && !self.seen.contains(&(from, id, transit))
+        {
+            if !is_for_me && self.count_in_flight(Some(via)) >= MAX_FORWARDED_PER_NEIGHBOUR {
                 return Ok(());
             }
-            if turn.is_none() {
-                taken = self.deliver(&message);
+            if transit.is_none() {
+                result = self.deliver(&message);
             }
-            if is_for_me && taken == Ok(false) {
+            if is_for_me && result == Ok(false) {
                 return Ok(());
             }
-            if taken.is_ok() {
-                self.remember((from, id, turn));
+            if result.is_ok() {
+                self.mark_seen((from, id, transit));
                 if !is_for_me {
                     message.ttl -= 1;
-                    self.hold(message, Some(via));
+                    self.enqueue(message, Some(via));
                 }
             }
         }
         // The original's programs expect no answer to what is for all.
-        if !is_for_all
+        if !is_broadcast
             || self
                 .neighbours
                 .get(&via)
                 .is_some_and(|neighbour| neighbour.relays)
         {
-            self.tell(via, "ACK", json!({"msg_id": id.to_string()}));
+            self.send_to_neighbour(via, "ACK", json!({"msg_id": id.to_string()}));
         }
-        taken.map(drop)
+        result.map(drop)
     }
 
-    pub(super) fn remember(&mut self, key: SeenMessage) {
+    pub(super) fn mark_seen(&mut self, key: SeenMessage) {
         self.seen.push_back(key);
         if self.seen.len() > MAX_SEEN {
             self.seen.pop_front();
@@ -158,65 +163,74 @@ impl Ptpchat {
     }
 
     /// Takes what is for this node. False when something else has to come first: the message will come again.
-    fn deliver(&mut self, message: &Message) -> Result<bool, ChatRefusal> {
-        let from = message.from.as_ref().ok_or(ChatRefusal::Field("node_id"))?;
+    fn deliver(&mut self, message: &Message) -> Result<bool, MessageError> {
+        let from = message
+            .from
+            .as_ref()
+            .ok_or(MessageError::InvalidField("node_id"))?;
         match message.verb {
             "RELAY" => {
-                let inner = Message::read(
-                    message.get("message", |inner| inner.as_object().cloned())?,
-                    &self.own,
+                let inner = Message::from_json(
+                    message.required_field("message", |inner| inner.as_object().cloned())?,
+                    &self.local,
                 )?;
-                if inner.verb == "RELAY" || inner.to.as_ref() != Some(&self.own) {
-                    return Err(ChatRefusal::Field("message"));
+                if inner.verb == "RELAY" || inner.to.as_ref() != Some(&self.local) {
+                    return Err(MessageError::InvalidField("message"));
                 }
-                let (from, id) = inner.key()?;
-                let is_new = (from, id) == message.key()? || !self.seen.contains(&(from, id, None));
-                let taken = if is_new {
+                let (from, id) = inner.dedup_key()?;
+                let is_new =
+                    (from, id) == message.dedup_key()? || !self.seen.contains(&(from, id, None));
+                let result = if is_new {
                     self.deliver(&inner)
                 } else {
                     Ok(true)
                 };
-                if is_new && taken == Ok(true) {
-                    self.remember((from, id, None));
+                if is_new && result == Ok(true) {
+                    self.mark_seen((from, id, None));
                 }
-                return taken;
+                return result;
             }
             "NACK" => {
-                let id = message.subject().ok_or(ChatRefusal::Field("msg_id"))?;
-                self.note_undelivered(message.get("recipient_id", node)?, id);
+                let id = message
+                    .acked_id()
+                    .ok_or(MessageError::InvalidField("msg_id"))?;
+                self.report_undelivered(message.required_field("recipient_id", parse_node)?, id);
             }
             "GETCERTIFICATE" => {
                 let certificate = to_base64(&self.keys.certificate.bytes);
-                let data = json!({"recipient_id": self.config.transport.id_of(from), "certificate": certificate});
-                let answer = self.message("CERTIFICATE", Some(from.clone()), MAX_TTL, object(data));
-                self.hold(
+                let data = json!({"recipient_id": self.config.transport.format_node_id(from), "certificate": certificate});
+                let response =
+                    self.new_message("CERTIFICATE", Some(from.clone()), MAX_TTL, object(data));
+                self.enqueue(
                     Message {
                         id: message.id,
-                        ..answer
+                        ..response
                     },
                     None,
                 );
             }
             "CERTIFICATE" if self.certificates.contains_key(&from.id) => {
-                self.note_certificate(from, message.get("certificate", base64)?)?;
+                self.store_certificate(from, message.required_field("certificate", parse_base64)?)?;
             }
             "CERTIFICATE" => {}
-            _ => return self.hear_channel(from, message),
+            _ => return self.handle_channel_message(from, message),
         }
         Ok(true)
     }
 
     /// A neighbour has a message, and is responsible for it now.
-    pub(super) fn note_ack(&mut self, from: SocketAddr, id: Option<Guid>) {
-        let is_this = |held: &Held| held.message.id == id && held.source != Some(from);
-        let Some(at) = self.held.iter().position(is_this) else {
+    pub(super) fn handle_ack(&mut self, from: SocketAddr, id: Option<Guid>) {
+        let is_this = |entry: &InFlight| entry.message.id == id && entry.source != Some(from);
+        let Some(index) = self.in_flight.iter().position(is_this) else {
             return;
         };
-        self.held[at].open.retain(|open| *open != from);
-        if self.held[at].open.is_empty() {
-            let Held {
+        self.in_flight[index]
+            .unacked
+            .retain(|unacked| *unacked != from);
+        if self.in_flight[index].unacked.is_empty() {
+            let InFlight {
                 message, source, ..
-            } = self.held.remove(at);
+            } = self.in_flight.remove(index);
             if let (
                 Message {
                     verb: "MESSAGE",
@@ -233,68 +247,72 @@ impl Ptpchat {
     }
 
     /// Sends what is due.
-    pub(super) fn carry(&mut self) {
+    pub(super) fn transmit_due(&mut self) {
         let now = self.now.instant;
-        while self.held.iter().any(|held| held.due_at <= now) {
-            for mut held in core::mem::take(&mut self.held) {
-                if held.due_at > now || self.pass_on(&mut held) {
-                    self.held.push(held);
+        while self.in_flight.iter().any(|entry| entry.due_at <= now) {
+            for mut entry in core::mem::take(&mut self.in_flight) {
+                if entry.due_at > now || self.transmit(&mut entry) {
+                    self.in_flight.push(entry);
                 }
             }
         }
     }
 
     /// Sends a message on. False when nothing more is to be done for it.
-    fn pass_on(&mut self, held: &mut Held) -> bool {
+    fn transmit(&mut self, entry: &mut InFlight) -> bool {
         let now = self.now.instant;
         // Each hop and each full second take one of its time to live.
-        let seconds = now.since(held.since).as_secs();
+        let seconds = now.since(entry.queued_at).as_secs();
         let ttl =
-            u8::try_from(seconds).map_or(0, |seconds| held.message.ttl.saturating_sub(seconds));
+            u8::try_from(seconds).map_or(0, |seconds| entry.message.ttl.saturating_sub(seconds));
         let mut message = Message {
             ttl,
-            ..held.whole()
+            ..entry.to_message()
         };
         if ttl == 0 {
-            self.give_up(message);
+            self.handle_expired(message);
             return false;
         }
-        let mut next = held.open.clone();
+        let mut next = entry.unacked.clone();
         if let Some(to) = &message.to {
-            let mut ways: Vec<_> = self
-                .ways(to)
-                .filter(|(.., at)| Some(*at) != held.source)
+            let mut routes: Vec<_> = self
+                .routes_to(to)
+                .filter(|(.., address)| Some(*address) != entry.source)
                 .collect();
-            ways.sort();
-            let Some((hops, _, way)) = ways.iter().cycle().nth((held.sends / TRIES) as usize)
+            routes.sort();
+            let Some((hops, _, next_hop)) = routes
+                .iter()
+                .cycle()
+                .nth((entry.attempts / ATTEMPTS_PER_ROUTE) as usize)
             else {
-                held.due_at = now + LOOK;
+                entry.due_at = now + ROUTE_RETRY_INTERVAL;
                 return true;
             };
             // In datagrams nothing but RELAY goes further than to a neighbour.
             if *hops > 0 && self.config.transport == ChatTransport::Udp && message.verb != "RELAY" {
                 message.data =
-                    object(json!({"message": message.write(ChatTransport::Udp), "delay": 0}));
+                    object(json!({"message": message.to_json(ChatTransport::Udp), "delay": 0}));
                 message.verb = "RELAY";
             }
-            next.push(*way);
+            next.push(*next_hop);
         }
         if let Some(delay) = message.data.get_mut("delay") {
             *delay = delay.as_u64().unwrap_or(0).saturating_add(seconds).into();
         }
-        next.into_iter().for_each(|at| self.send(at, &message));
-        held.open.retain(|at| {
+        next.into_iter()
+            .for_each(|address| self.send(address, &message));
+        entry.unacked.retain(|address| {
             self.neighbours
-                .get(at)
+                .get(address)
                 .is_some_and(|neighbour| neighbour.relays)
         });
-        held.due_at = now + PATIENCE * 2_u32.pow(held.sends % TRIES);
-        held.sends += 1;
-        message.to.is_some() || !held.open.is_empty() && held.sends <= TRIES
+        entry.due_at = now + INITIAL_ACK_TIMEOUT * 2_u32.pow(entry.attempts % ATTEMPTS_PER_ROUTE);
+        entry.attempts += 1;
+        message.to.is_some() || !entry.unacked.is_empty() && entry.attempts <= ATTEMPTS_PER_ROUTE
     }
 
     /// Tells the sender that a message found no way in time, unless it was to tell just that.
-    fn give_up(&mut self, message: Message) {
+    fn handle_expired(&mut self, message: Message) {
         let Message {
             verb,
             id: Some(id),
@@ -310,22 +328,21 @@ impl Ptpchat {
             .get("message")
             .and_then(|inner| inner["msg_type"].as_str())
             .unwrap_or(verb);
-        if from.as_ref() != Some(&self.own) && verb != "NACK" {
-            let data =
-                json!({"msg_id": id.to_string(), "recipient_id": self.config.transport.id_of(&to)});
-            let nack = self.message("NACK", from, MAX_TTL, object(data));
-            self.hold(nack, None);
+        if from.as_ref() != Some(&self.local) && verb != "NACK" {
+            let data = json!({"msg_id": id.to_string(), "recipient_id": self.config.transport.format_node_id(&to)});
+            let nack = self.new_message("NACK", from, MAX_TTL, object(data));
+            self.enqueue(nack, None);
         } else if verb == "MESSAGE" {
-            self.note_undelivered(to, id);
+            self.report_undelivered(to, id);
         }
     }
 
     /// Tells once that a text found no way. A hop that heard no answer sent it on twice, and each copy has its end; nobody asks after
     /// other messages.
-    fn note_undelivered(&mut self, to: ChatNode, id: Guid) {
-        let own = self.own.id;
-        if let Some(at) = self.seen.iter().position(|seen| *seen == (own, id, None)) {
-            self.seen.remove(at);
+    fn report_undelivered(&mut self, to: ChatNode, id: Guid) {
+        let own = self.local.id;
+        if let Some(index) = self.seen.iter().position(|seen| *seen == (own, id, None)) {
+            self.seen.remove(index);
             self.notify(PtpchatEvent::Undelivered(to, id));
         }
     }

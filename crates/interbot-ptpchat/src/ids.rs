@@ -9,7 +9,7 @@ use core::fmt;
 use interbot::crypto::sha256;
 
 /// Longest name of a node. The original has no limit; this is what a line of chat has room for.
-pub(super) const MAX_NAME: usize = 32;
+pub(super) const MAX_NAME_LEN: usize = 32;
 
 /// What names a node, a channel or a message. Never zero, which the original writes for an id that is not set.
 ///
@@ -27,7 +27,7 @@ impl Guid {
     }
 
     /// The id of whoever has this Ed25519 key: a hash, so that nobody has a key that fits another's id.
-    pub(super) fn of_key(key: &[u8; 32]) -> Self {
+    pub(super) fn from_public_key(key: &[u8; 32]) -> Self {
         let hash = sha256(&[b"interbot ptpchat node\0", key]);
         Self::from_random(*hash.first_chunk().expect("a hash has 32 bytes"))
     }
@@ -39,8 +39,8 @@ impl Guid {
         let within = |open, close| text.strip_prefix(open)?.strip_suffix(close);
         let mut digits = String::new();
         if let Some(numbers) = within("{0x", "}}") {
-            for (at, number) in numbers.splitn(12, ',').enumerate() {
-                let width = [8, 4, 4].get(at).copied().unwrap_or(2);
+            for (index, number) in numbers.splitn(12, ',').enumerate() {
+                let width = [8, 4, 4].get(index).copied().unwrap_or(2);
                 let number = number
                     .trim()
                     .trim_start_matches('{')
@@ -58,10 +58,10 @@ impl Guid {
                 bare.to_string()
             };
         }
-        let is_whole = digits.len() == 32 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
+        let is_valid = digits.len() == 32 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
         u128::from_str_radix(&digits, 16)
             .ok()
-            .filter(|number| is_whole && *number != 0)
+            .filter(|number| is_valid && *number != 0)
             .map(Self)
     }
 }
@@ -100,8 +100,7 @@ pub struct ChatNode {
 
 impl ChatNode {
     pub(super) fn new(id: Guid, name: &str) -> Option<Self> {
-        let is_name =
-            name.len() <= MAX_NAME && name.bytes().all(|letter| letter.is_ascii_alphanumeric());
+        let is_name = name.len() <= MAX_NAME_LEN && name.bytes().all(|c| c.is_ascii_alphanumeric());
         is_name.then(|| Self {
             id,
             name: name.into(),
@@ -121,8 +120,8 @@ impl ChatNode {
 /// As it is written on TCP.
 impl fmt::Display for ChatNode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let at = if self.name.is_empty() { "" } else { "@" };
-        write!(f, "{}{at}{}", self.name, self.id)
+        let separator = if self.name.is_empty() { "" } else { "@" };
+        write!(f, "{}{separator}{}", self.name, self.id)
     }
 }
 

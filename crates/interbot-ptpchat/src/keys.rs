@@ -11,12 +11,12 @@ use chacha20poly1305::{XChaCha20Poly1305, XNonce};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
-use super::ids::{ChatNode, Guid, MAX_NAME};
-use super::message::{Message, base64, to_base64};
+use super::ids::{ChatNode, Guid, MAX_NAME_LEN};
+use super::message::{Message, parse_base64, to_base64};
 use interbot::Identity;
 use interbot::UnixMillis;
-use interbot::crypto::{Crypto, Random, Signer, expand, extract};
-use interbot::util::replay_window::SeenWindow;
+use interbot::crypto::{CryptoProvider, Random, Signer, expand, extract};
+use interbot::util::replay_window::ReplayWindow;
 
 /// The cipher of closed channels, as KEY names it.
 pub(super) const CIPHER: &str = "XCHACHA20-POLY1305";
@@ -25,17 +25,17 @@ pub(super) const CIPHER: &str = "XCHACHA20-POLY1305";
 #[derive(Clone)]
 pub(super) struct ChatCertificate {
     pub(super) node: ChatNode,
-    sign_key: [u8; 32],
-    seal_key: [u8; 32],
+    verifying_key: [u8; 32],
+    exchange_key: [u8; 32],
     pub(super) bytes: Vec<u8>,
 }
 
-fn certified(contents: &[u8]) -> Vec<u8> {
+fn certificate_signing_input(contents: &[u8]) -> Vec<u8> {
     [b"interbot ptpchat certificate\0", contents].concat()
 }
 
 /// All of a message that hops do not change, in the one order of its fields that is signed.
-fn signed(message: &Message) -> Vec<u8> {
+fn message_signing_input(message: &Message) -> Vec<u8> {
     let mut data = message.data.clone();
     data.remove("signature");
     let id = |node: &Option<ChatNode>| node.as_ref().map(|node| node.id.to_string());
@@ -52,60 +52,76 @@ fn signed(message: &Message) -> Vec<u8> {
 
 impl ChatCertificate {
     /// Reads a certificate. The node's id is a hash of its key, so that nobody has another certificate for it.
-    pub(super) fn open(bytes: Vec<u8>, crypto: &dyn Crypto) -> Option<Self> {
+    pub(super) fn decode(bytes: Vec<u8>, crypto: &dyn CryptoProvider) -> Option<Self> {
         let (signature, contents) = bytes.split_first_chunk()?;
-        let (sign_key, rest) = contents.split_first_chunk()?;
-        let (seal_key, name) = rest.split_first_chunk()?;
-        let node = ChatNode::new(Guid::of_key(sign_key), core::str::from_utf8(name).ok()?)?;
-        let is_genuine = crypto.verify(sign_key, &certified(contents), signature);
-        let (sign_key, seal_key) = (*sign_key, *seal_key);
-        is_genuine.then_some(Self {
+        let (verifying_key, rest) = contents.split_first_chunk()?;
+        let (exchange_key, name) = rest.split_first_chunk()?;
+        let node = ChatNode::new(
+            Guid::from_public_key(verifying_key),
+            core::str::from_utf8(name).ok()?,
+        )?;
+        let is_valid = crypto.verify(
+            verifying_key,
+            &certificate_signing_input(contents),
+            signature,
+        );
+        let (verifying_key, exchange_key) = (*verifying_key, *exchange_key);
+        is_valid.then_some(Self {
             node,
-            sign_key,
-            seal_key,
+            verifying_key,
+            exchange_key,
             bytes,
         })
     }
 
     /// Whether its owner signed a message.
-    pub(super) fn proves(&self, message: &Message, crypto: &dyn Crypto) -> bool {
+    pub(super) fn verify_message(&self, message: &Message, crypto: &dyn CryptoProvider) -> bool {
         let signature = message
             .data
             .get("signature")
-            .and_then(base64)
+            .and_then(parse_base64)
             .and_then(|it| it.try_into().ok());
-        signature
-            .is_some_and(|signature| crypto.verify(&self.sign_key, &signed(message), &signature))
+        signature.is_some_and(|signature| {
+            crypto.verify(
+                &self.verifying_key,
+                &message_signing_input(message),
+                &signature,
+            )
+        })
     }
 }
 
 /// This node's own keys.
-pub(super) struct Keys {
+pub(super) struct LocalKeys {
     signer: Box<dyn Signer>,
     secret: Zeroizing<[u8; 32]>,
-    pub(super) crypto: Arc<dyn Crypto>,
+    pub(super) crypto: Arc<dyn CryptoProvider>,
     pub(super) certificate: ChatCertificate,
 }
 
-impl Keys {
-    pub(super) fn new(crypto: Arc<dyn Crypto>, identity: &Identity, name: &str) -> Self {
+impl LocalKeys {
+    pub(super) fn new(crypto: Arc<dyn CryptoProvider>, identity: &Identity, name: &str) -> Self {
         let mut secret = Zeroizing::new([0; 32]);
         expand(
             &extract(b"interbot ptpchat", identity.seed()),
             &[b"exchange"],
             &mut secret[..],
         );
-        let (signer, sign_key) = (identity.signer(&*crypto), *identity.id().as_bytes());
-        let seal_key = crypto.ephemeral(secret.clone()).public();
+        let (signer, verifying_key) = (identity.signer(&*crypto), *identity.id().as_bytes());
+        let exchange_key = crypto.ephemeral(secret.clone()).public();
         let name: String = name
             .chars()
             .filter(char::is_ascii_alphanumeric)
-            .take(MAX_NAME)
+            .take(MAX_NAME_LEN)
             .collect();
-        let contents = [&sign_key, &seal_key, name.as_bytes()].concat();
-        let bytes = [&signer.sign(&certified(&contents))[..], &contents].concat();
+        let contents = [&verifying_key, &exchange_key, name.as_bytes()].concat();
+        let bytes = [
+            &signer.sign(&certificate_signing_input(&contents))[..],
+            &contents,
+        ]
+        .concat();
         let node = ChatNode {
-            id: Guid::of_key(&sign_key),
+            id: Guid::from_public_key(&verifying_key),
             name: name.into(),
         };
         Self {
@@ -114,22 +130,22 @@ impl Keys {
             crypto,
             certificate: ChatCertificate {
                 node,
-                sign_key,
-                seal_key,
+                verifying_key,
+                exchange_key,
                 bytes,
             },
         }
     }
 
     pub(super) fn sign(&self, message: &mut Message) {
-        let signature = to_base64(&self.signer.sign(&signed(message)));
+        let signature = to_base64(&self.signer.sign(&message_signing_input(message)));
         message
             .data
             .insert("signature".into(), Value::String(signature));
     }
 
     /// Seals a channel's key to a node: X25519 key of this one letter ‖ sealed key.
-    pub(super) fn seal(
+    pub(super) fn wrap_key(
         &self,
         key: &ChannelKey,
         to: &ChatCertificate,
@@ -137,7 +153,11 @@ impl Keys {
     ) -> Option<Vec<u8>> {
         let ephemeral = self.crypto.ephemeral(random.secret());
         let public = ephemeral.public();
-        let cipher = wrapping(&*ephemeral.agree(&to.seal_key)?, &public, &to.seal_key);
+        let cipher = wrapping_cipher(
+            &*ephemeral.agree(&to.exchange_key)?,
+            &public,
+            &to.exchange_key,
+        );
         let contents = Zeroizing::new([&key.created.0.to_be_bytes()[..], &key.secret[..]].concat());
         Some(
             [
@@ -148,10 +168,10 @@ impl Keys {
         )
     }
 
-    pub(super) fn open(&self, sealed: &[u8]) -> Option<ChannelKey> {
+    pub(super) fn unwrap_key(&self, sealed: &[u8]) -> Option<ChannelKey> {
         let (public, sealed) = sealed.split_first_chunk()?;
         let shared = self.crypto.ephemeral(self.secret.clone()).agree(public)?;
-        let cipher = wrapping(&shared, public, &self.certificate.seal_key);
+        let cipher = wrapping_cipher(&shared, public, &self.certificate.exchange_key);
         let contents = Zeroizing::new(cipher.decrypt(&XNonce::default(), sealed).ok()?);
         let (created, secret) = contents.split_first_chunk()?;
         Some(ChannelKey::new(
@@ -162,7 +182,7 @@ impl Keys {
 }
 
 /// A cipher that seals one key only, and so needs no nonce.
-fn wrapping(shared: &[u8; 32], public: &[u8; 32], to: &[u8; 32]) -> XChaCha20Poly1305 {
+fn wrapping_cipher(shared: &[u8; 32], public: &[u8; 32], to: &[u8; 32]) -> XChaCha20Poly1305 {
     let mut key = Zeroizing::new([0; 32]);
     expand(
         &extract(b"interbot ptpchat key", shared),
@@ -178,8 +198,8 @@ pub(super) struct ChannelKey {
     secret: Zeroizing<[u8; 32]>,
     /// So that an old key that comes again is known as old.
     pub(super) created: UnixMillis,
-    sealed: u64,
-    opened: SeenWindow,
+    send_counter: u64,
+    replay_window: ReplayWindow,
 }
 
 impl ChannelKey {
@@ -187,8 +207,8 @@ impl ChannelKey {
         Self {
             secret,
             created,
-            sealed: 0,
-            opened: SeenWindow::default(),
+            send_counter: 0,
+            replay_window: ReplayWindow::default(),
         }
     }
 
@@ -196,8 +216,8 @@ impl ChannelKey {
     pub(super) fn seal(&mut self, text: &str, aad: &[u8], random: &mut Random) -> Vec<u8> {
         let mut nonce = XNonce::default();
         random.fill(&mut nonce);
-        self.sealed += 1;
-        let msg = &[&self.sealed.to_be_bytes()[..], text.as_bytes()].concat();
+        self.send_counter += 1;
+        let msg = &[&self.send_counter.to_be_bytes()[..], text.as_bytes()].concat();
         let sealed =
             XChaCha20Poly1305::new((&*self.secret).into()).encrypt(&nonce, Payload { msg, aad });
         [
@@ -214,8 +234,8 @@ impl ChannelKey {
             .decrypt(&(*nonce).into(), Payload { msg, aad })
             .ok()?;
         let (number, text) = text.split_first_chunk()?;
-        self.opened
-            .take(u64::from_be_bytes(*number))
+        self.replay_window
+            .insert(u64::from_be_bytes(*number))
             .then(|| text.to_vec())
     }
 }

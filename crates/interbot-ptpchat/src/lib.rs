@@ -28,21 +28,21 @@ use core::net::SocketAddr;
 use core::time::Duration;
 
 use channels::Channel;
-use delivery::{Held, SeenMessage};
+use delivery::{InFlight, SeenMessage};
 pub use ids::{ChatNode, Guid};
-use keys::{ChatCertificate, Keys};
+use keys::{ChatCertificate, LocalKeys};
 use message::{Message, Object};
 use neighbours::ChatNeighbour;
 
 use interbot::Identity;
-use interbot::crypto::{Crypto, Random};
-use interbot::util::token_bucket::{Budget, Rate};
+use interbot::crypto::{CryptoProvider, Random};
+use interbot::util::token_bucket::{Rate, TokenBucket};
 use interbot::{Instant, Now};
 
 /// Longest text of a message: sealed and in JSON it fits the 8,192 bytes that the original's server reads of a datagram.
-pub const MAX_TEXT: usize = 4_096;
+pub const MAX_TEXT_LEN: usize = 4_096;
 /// Messages that all strangers together may send: some milliseconds of work a second.
-const STRANGERS: Rate = Rate {
+const UNKNOWN_SOURCE_RATE: Rate = Rate {
     per_second: 100,
     burst: 200,
 };
@@ -58,7 +58,7 @@ pub enum ChatTransport {
 
 impl ChatTransport {
     /// A node as messages name it: on TCP with its name.
-    fn id_of(self, node: &ChatNode) -> String {
+    fn format_node_id(self, node: &ChatNode) -> String {
         if self == Self::Udp {
             node.id.to_string()
         } else {
@@ -75,7 +75,7 @@ pub struct PtpchatConfig {
     /// What it is called: up to 32 ASCII letters and digits; all else is left out.
     pub name: String,
     /// With fewer neighbours it looks for more; 0 for a node that only talks with those it is told.
-    pub neighbours: usize,
+    pub target_neighbours: usize,
 }
 
 /// What the host is to do. Exhaustive on purpose: each is a duty.
@@ -98,15 +98,15 @@ pub enum PtpchatAction {
 #[non_exhaustive]
 pub enum PtpchatEvent {
     /// A node became a neighbour; what its program calls itself.
-    Node(ChatNode, String),
+    NeighbourUp(ChatNode, String),
     /// A neighbour is silent, or closed its stream.
-    Gone(ChatNode),
+    NeighbourDown(ChatNode),
     /// Who is in a channel from now on and can be reached, this node too.
-    Channel(String, Vec<ChatNode>),
+    MembersChanged(String, Vec<ChatNode>),
     /// A node wants to be in a closed channel: [`Ptpchat::admit`] lets it in.
-    Asks(String, ChatNode),
+    JoinRequested(String, ChatNode),
     /// Somebody said something in a channel.
-    Said {
+    Message {
         /// The channel.
         channel: String,
         /// Who. Its signature was checked, unless it is a program of the original's, which signs nothing.
@@ -121,25 +121,25 @@ pub enum PtpchatEvent {
     /// The copy for this member found no way.
     Undelivered(ChatNode, Guid),
     /// What came from an address was not taken.
-    Refused(SocketAddr, ChatRefusal),
+    MessageRejected(SocketAddr, MessageError),
 }
 
 /// Why a message was not taken. Nothing changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-pub enum ChatRefusal {
+pub enum MessageError {
     /// It is no JSON object, or too long.
     #[error("it is no JSON object, or too long")]
-    Json,
+    Malformed,
     /// A field is missing, or has another type or range.
     #[error("`{0}` is missing or wrong")]
-    Field(&'static str),
+    InvalidField(&'static str),
     /// It names another cipher, such as DES-CBC and NONE, which were the sources'.
     #[error("{0} is refused: XCHACHA20-POLY1305 is the only cipher")]
-    Cipher(String),
+    UnsupportedCipher(String),
     /// Its signature or its seal is missing or wrong, or it was used before.
     #[error("it is forged")]
-    Forged,
+    AuthenticationFailed,
 }
 
 /// Why a wish was not followed. Nothing changed.
@@ -148,10 +148,10 @@ pub enum ChatRefusal {
 pub enum ChatError {
     /// The name or the text is empty or too long.
     #[error("a channel's name has 1 to 64 bytes, a text 1 to 4,096: choose another")]
-    Length,
+    InvalidLength,
     /// This node is in a channel of that name.
     #[error("this node is in a channel of that name: leave it first")]
-    Joined,
+    AlreadyJoined,
     /// This node is in no such channel.
     #[error("this node is in no such channel: join it first")]
     NotJoined,
@@ -160,19 +160,19 @@ pub enum ChatError {
 /// One node.
 pub struct Ptpchat {
     config: PtpchatConfig,
-    own: ChatNode,
-    keys: Keys,
+    local: ChatNode,
+    keys: LocalKeys,
     random: Random,
     now: Now,
-    strangers: Budget,
+    unknown_source_limiter: TokenBucket,
     neighbours: BTreeMap<SocketAddr, ChatNeighbour>,
     /// Where nodes are greeted: those the host named for ever, others for some seconds.
     dials: BTreeMap<SocketAddr, Option<Instant>>,
-    hello_at: Instant,
-    routing_at: Instant,
+    next_hello: Instant,
+    next_routing: Instant,
     /// When this node last said whom it can reach.
-    routed_at: Instant,
-    held: Vec<Held>,
+    last_routing: Instant,
+    in_flight: Vec<InFlight>,
     seen: VecDeque<SeenMessage>,
     /// Others' certificates, or when each was asked for.
     certificates: BTreeMap<Guid, Result<ChatCertificate, Instant>>,
@@ -184,26 +184,26 @@ impl Ptpchat {
     /// Starts alone. The node's id follows from its identity; `seed` is 32 random bytes, new ones at each start.
     #[must_use]
     pub fn new(
-        crypto: Arc<dyn Crypto>,
+        crypto: Arc<dyn CryptoProvider>,
         identity: &Identity,
         config: PtpchatConfig,
         seed: [u8; 32],
         now: Now,
     ) -> Self {
-        let keys = Keys::new(crypto, identity, &config.name);
+        let keys = LocalKeys::new(crypto, identity, &config.name);
         Self {
             config,
-            own: keys.certificate.node.clone(),
+            local: keys.certificate.node.clone(),
             keys,
-            random: Random::child(&seed, "ptpchat"),
+            random: Random::derive(&seed, "ptpchat"),
             now,
-            strangers: Budget::new(STRANGERS, now.instant),
+            unknown_source_limiter: TokenBucket::new(UNKNOWN_SOURCE_RATE, now.instant),
             neighbours: BTreeMap::new(),
             dials: BTreeMap::new(),
-            hello_at: now.instant,
-            routing_at: now.instant,
-            routed_at: now.instant,
-            held: Vec::new(),
+            next_hello: now.instant,
+            next_routing: now.instant,
+            last_routing: now.instant,
+            in_flight: Vec::new(),
             seen: VecDeque::new(),
             certificates: BTreeMap::new(),
             channels: BTreeMap::new(),
@@ -213,15 +213,15 @@ impl Ptpchat {
 
     /// Takes a datagram.
     pub fn handle_datagram(&mut self, now: Now, from: SocketAddr, datagram: &[u8]) {
-        self.tell_time(now);
-        self.hear(from, datagram);
-        self.settle();
+        self.advance_time(now);
+        self.dispatch_message(from, datagram);
+        self.run_timers();
     }
 
     /// Tells the time. Early and repeated calls do no harm.
-    pub fn handle_tick(&mut self, now: Now) {
-        self.tell_time(now);
-        self.settle();
+    pub fn handle_timeout(&mut self, now: Now) {
+        self.advance_time(now);
+        self.run_timers();
     }
 
     /// What to do next; nothing when all is done.
@@ -233,20 +233,20 @@ impl Ptpchat {
     #[must_use]
     pub fn wake_at(&self) -> Instant {
         let due = self
-            .held
+            .in_flight
             .iter()
-            .map(|held| held.due_at)
-            .chain(self.channels.values().map(|it| it.announce_at));
-        due.fold(self.hello_at.min(self.routing_at), Instant::min)
+            .map(|entry| entry.due_at)
+            .chain(self.channels.values().map(|channel| channel.next_announce));
+        due.fold(self.next_hello.min(self.next_routing), Instant::min)
     }
 
     /// This node.
     #[must_use]
-    pub const fn own(&self) -> &ChatNode {
-        &self.own
+    pub const fn local_node(&self) -> &ChatNode {
+        &self.local
     }
 
-    fn tell_time(&mut self, now: Now) {
+    fn advance_time(&mut self, now: Now) {
         self.now = Now {
             instant: self.now.instant.max(now.instant),
             wall: now.wall,
@@ -254,37 +254,37 @@ impl Ptpchat {
     }
 
     /// Takes one message. Whoever said no HELLO is not listened to.
-    fn hear(&mut self, from: SocketAddr, json: &[u8]) {
-        let (is_known, budget) = match self.neighbours.get_mut(&from) {
-            Some(neighbour) => (neighbour.node.is_some(), &mut neighbour.budget),
-            None => (false, &mut self.strangers),
+    fn dispatch_message(&mut self, from: SocketAddr, json: &[u8]) {
+        let (is_known, limiter) = match self.neighbours.get_mut(&from) {
+            Some(neighbour) => (neighbour.node.is_some(), &mut neighbour.message_limiter),
+            None => (false, &mut self.unknown_source_limiter),
         };
-        if !budget.try_take(self.now.instant) {
+        if !limiter.try_consume(self.now.instant) {
             return;
         }
-        let taken = Message::decode(json, &self.own).and_then(|message| match message.verb {
-            "HELLO" => self.greet(from, &message),
+        let result = Message::decode(json, &self.local).and_then(|message| match message.verb {
+            "HELLO" => self.handle_hello(from, &message),
             _ if !is_known => Ok(()),
             "ACK" => {
-                self.note_ack(from, message.subject());
+                self.handle_ack(from, message.acked_id());
                 Ok(())
             }
-            "ROUTING" => self.learn(from, &message),
-            "CONNECT" => self.introduce(from, &message),
-            _ => self.receive(from, message),
+            "ROUTING" => self.handle_routing(from, &message),
+            "CONNECT" => self.handle_connect(from, &message),
+            _ => self.handle_routed(from, message),
         });
-        taken.unwrap_or_else(|why| self.notify(PtpchatEvent::Refused(from, why)));
+        result.unwrap_or_else(|error| self.notify(PtpchatEvent::MessageRejected(from, error)));
     }
 
     /// Does what is due.
-    fn settle(&mut self) {
-        self.greet_all();
-        self.tell_routes();
-        self.tend_channels();
-        self.carry();
+    fn run_timers(&mut self) {
+        self.send_keepalives();
+        self.send_routing();
+        self.maintain_channels();
+        self.transmit_due();
     }
 
-    fn message(
+    fn new_message(
         &mut self,
         verb: &'static str,
         to: Option<ChatNode>,
@@ -294,7 +294,7 @@ impl Ptpchat {
         Message {
             verb,
             id: Some(self.new_id()),
-            from: Some(self.own.clone()),
+            from: Some(self.local.clone()),
             to,
             ttl,
             data,
@@ -308,8 +308,8 @@ impl Ptpchat {
     }
 
     /// Says something to a neighbour alone.
-    fn tell(&mut self, to: SocketAddr, verb: &'static str, data: serde_json::Value) {
-        let message = self.message(verb, None, 1, message::object(data));
+    fn send_to_neighbour(&mut self, to: SocketAddr, verb: &'static str, data: serde_json::Value) {
+        let message = self.new_message(verb, None, 1, message::object(data));
         self.send(to, &message);
     }
 
@@ -327,15 +327,15 @@ impl Ptpchat {
     }
 
     /// Some time between two numbers of milliseconds, so that nodes which began together do not speak together.
-    fn between(&mut self, [least, most]: [u64; 2]) -> Duration {
-        Duration::from_millis(least + self.random.below(most - least))
+    fn random_duration(&mut self, [min, max]: [u64; 2]) -> Duration {
+        Duration::from_millis(min + self.random.below(max - min))
     }
 }
 
 impl fmt::Debug for Ptpchat {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Ptpchat")
-            .field("own", &self.own)
+            .field("own", &self.local)
             .finish_non_exhaustive()
     }
 }

@@ -11,17 +11,17 @@ use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use serde_json::{Map, Value, json};
 
 use super::ids::{ChatNode, Guid};
-use super::{ChatRefusal, ChatTransport};
+use super::{ChatTransport, MessageError};
 use interbot::UnixMillis;
 
 /// Hops and seconds that a message may take: the original's default, and less than the time between two announcements of a channel.
 pub(super) const MAX_TTL: u8 = 32;
 /// Longest message that is read: at 100,000 bytes the original's server closes a stream.
-pub(super) const MAX_FRAME: usize = 99_999;
+pub(super) const MAX_FRAME_LEN: usize = 99_999;
 /// Longest message that others are sent: so much the original's server reads of a datagram. Its ROUTING is longer where it knows many.
-const MAX_MESSAGE: usize = 8_192;
+const MAX_MESSAGE_LEN: usize = 8_192;
 /// Longest name of a channel, version or time. The original has no limit.
-pub(super) const MAX_WORDS: usize = 64;
+pub(super) const MAX_STRING_LEN: usize = 64;
 #[rustfmt::skip]
 pub(super) const VERBS: [&str; 14] = [
     "HELLO", "ACK", "NACK", "JOIN", "CHANNEL", "LEAVE", "GETCERTIFICATE", "CERTIFICATE", "GETKEY", "KEY", "MESSAGE", "CONNECT",
@@ -51,27 +51,27 @@ pub(super) struct Message {
 }
 
 /// Whether a verb is for everybody when it names nobody.
-pub(super) fn is_for_all(verb: &str) -> bool {
+pub(super) fn is_flood_verb(verb: &str) -> bool {
     matches!(verb, "JOIN" | "CHANNEL" | "LEAVE")
 }
 
 impl Message {
     /// Reads a message to `own`.
-    pub(super) fn decode(json: &[u8], own: &ChatNode) -> Result<Self, ChatRefusal> {
-        let message = Self::read(
-            serde_json::from_slice(json).map_err(|_| ChatRefusal::Json)?,
-            own,
+    pub(super) fn decode(json: &[u8], local: &ChatNode) -> Result<Self, MessageError> {
+        let message = Self::from_json(
+            serde_json::from_slice(json).map_err(|_| MessageError::Malformed)?,
+            local,
         )?;
-        let is_short = json.len() <= MAX_MESSAGE || message.verb == "ROUTING";
+        let is_short = json.len() <= MAX_MESSAGE_LEN || message.verb == "ROUTING";
         if is_short {
             Ok(message)
         } else {
-            Err(ChatRefusal::Json)
+            Err(MessageError::Malformed)
         }
     }
 
     /// Who, to whom and how far stands in the head on TCP, and in the data of a datagram.
-    pub(super) fn read(mut head: Object, own: &ChatNode) -> Result<Self, ChatRefusal> {
+    pub(super) fn from_json(mut head: Object, local: &ChatNode) -> Result<Self, MessageError> {
         let verb = head
             .get("msg_type")
             .and_then(Value::as_str)
@@ -79,11 +79,11 @@ impl Message {
         let verb = VERBS
             .into_iter()
             .find(|known| known.eq_ignore_ascii_case(verb));
-        let verb = verb.ok_or(ChatRefusal::Field("msg_type"))?;
+        let verb = verb.ok_or(MessageError::InvalidField("msg_type"))?;
         let mut data = match head.remove("msg_data") {
             None | Some(Value::Null) => Object::new(),
             Some(Value::Object(data)) => data,
-            _ => return Err(ChatRefusal::Field("msg_data")),
+            _ => return Err(MessageError::InvalidField("msg_data")),
         };
         let mut take = |name| {
             [&mut head, &mut data]
@@ -106,33 +106,35 @@ impl Message {
         let ttl = ttl
             .as_u64()
             .filter(|ttl| *ttl > 0)
-            .ok_or(ChatRefusal::Field("ttl"))?;
-        let is_flood = is_flood.as_bool().ok_or(ChatRefusal::Field("flood"))?
-            && is_for_all(verb)
+            .ok_or(MessageError::InvalidField("ttl"))?;
+        let is_flood = is_flood
+            .as_bool()
+            .ok_or(MessageError::InvalidField("flood"))?
+            && is_flood_verb(verb)
             && to.is_none();
         let node = |value: Option<Value>, name| {
             value
-                .map(|it| node(&it).ok_or(ChatRefusal::Field(name)))
+                .map(|it| parse_node(&it).ok_or(MessageError::InvalidField(name)))
                 .transpose()
         };
         Ok(Self {
             verb,
-            id: id.as_ref().and_then(guid),
+            id: id.as_ref().and_then(parse_guid),
             from: node(from, "node_id")?,
-            to: node(to, "target_id")?.or_else(|| (!is_flood).then(|| own.clone())),
+            to: node(to, "target_id")?.or_else(|| (!is_flood).then(|| local.clone())),
             ttl: u8::try_from(ttl).unwrap_or(MAX_TTL).min(MAX_TTL),
             data,
         })
     }
 
-    pub(super) fn write(&self, transport: ChatTransport) -> Value {
-        let id = |node: &Option<ChatNode>| node.as_ref().map(|node| transport.id_of(node));
+    pub(super) fn to_json(&self, transport: ChatTransport) -> Value {
+        let id = |node: &Option<ChatNode>| node.as_ref().map(|node| transport.format_node_id(node));
         let (msg_id, from, to) = (
             self.id.map(|id| id.to_string()),
             id(&self.from),
             id(&self.to),
         );
-        let (ttl, flood) = (self.ttl, is_for_all(self.verb) && self.to.is_none());
+        let (ttl, flood) = (self.ttl, is_flood_verb(self.verb) && self.to.is_none());
         let mut head = json!({"msg_id": msg_id, "target_id": to, "ttl": ttl, "flood": flood});
         if transport == ChatTransport::Tcp {
             (head["sender_id"], head["msg_data"]) = (from.into(), self.data.clone().into());
@@ -154,10 +156,10 @@ impl Message {
     /// Writes a message in ASCII: the original's client reads other bytes as question marks, but knows what is escaped.
     pub(super) fn encode(&self, transport: ChatTransport) -> Vec<u8> {
         let mut ascii = String::new();
-        for letter in self.write(transport).to_string().chars() {
-            match letter {
-                letter if letter.is_ascii() => ascii.push(letter),
-                _ => letter
+        for c in self.to_json(transport).to_string().chars() {
+            match c {
+                c if c.is_ascii() => ascii.push(c),
+                _ => c
                     .encode_utf16(&mut [0; 2])
                     .iter()
                     .for_each(|unit| ascii += &format!("\\u{unit:04x}")),
@@ -167,61 +169,68 @@ impl Message {
     }
 
     /// What a field says, if it is there.
-    pub(super) fn find<T>(
+    pub(super) fn optional_field<T>(
         &self,
         name: &'static str,
         read: impl Fn(&Value) -> Option<T>,
-    ) -> Result<Option<T>, ChatRefusal> {
+    ) -> Result<Option<T>, MessageError> {
         let found = self.data.get(name).filter(|value| !value.is_null());
         found
-            .map(|value| read(value).ok_or(ChatRefusal::Field(name)))
+            .map(|value| read(value).ok_or(MessageError::InvalidField(name)))
             .transpose()
     }
 
     /// What a field says that has to be there.
-    pub(super) fn get<T>(
+    pub(super) fn required_field<T>(
         &self,
         name: &'static str,
         read: impl Fn(&Value) -> Option<T>,
-    ) -> Result<T, ChatRefusal> {
-        self.find(name, read)?.ok_or(ChatRefusal::Field(name))
+    ) -> Result<T, MessageError> {
+        self.optional_field(name, read)?
+            .ok_or(MessageError::InvalidField(name))
     }
 
     /// What makes a message known again.
-    pub(super) fn key(&self) -> Result<(Guid, Guid), ChatRefusal> {
-        let from = self.from.as_ref().ok_or(ChatRefusal::Field("node_id"))?;
-        Ok((from.id, self.id.ok_or(ChatRefusal::Field("msg_id"))?))
+    pub(super) fn dedup_key(&self) -> Result<(Guid, Guid), MessageError> {
+        let from = self
+            .from
+            .as_ref()
+            .ok_or(MessageError::InvalidField("node_id"))?;
+        Ok((
+            from.id,
+            self.id.ok_or(MessageError::InvalidField("msg_id"))?,
+        ))
     }
 
     /// Which message an acknowledgement is about.
-    pub(super) fn subject(&self) -> Option<Guid> {
-        self.data.get("msg_id").and_then(guid).or(self.id)
+    pub(super) fn acked_id(&self) -> Option<Guid> {
+        self.data.get("msg_id").and_then(parse_guid).or(self.id)
     }
 }
 
 // ---- what stands in fields ----
 
-pub(super) fn guid(value: &Value) -> Option<Guid> {
+pub(super) fn parse_guid(value: &Value) -> Option<Guid> {
     Guid::parse(value.as_str()?)
 }
 
 /// A node: its id, or an object with the id and maybe a name.
-pub(super) fn node(value: &Value) -> Option<ChatNode> {
+pub(super) fn parse_node(value: &Value) -> Option<ChatNode> {
     let node = ChatNode::parse(value.get("node_id").unwrap_or(value).as_str()?)?;
     value.get("name").map_or(Some(node.clone()), |name| {
         ChatNode::new(node.id, name.as_str()?)
     })
 }
 
-pub(super) fn words(value: &Value) -> Option<String> {
+pub(super) fn parse_short_string(value: &Value) -> Option<String> {
     value
         .as_str()
-        .filter(|words| words.len() <= MAX_WORDS)
+        .filter(|text| text.len() <= MAX_STRING_LEN)
         .map(Into::into)
 }
 
 /// Bytes in base64, with padding or without.
-pub(super) fn base64(value: &Value) -> Option<Vec<u8>> {
+pub(super) fn parse_base64(value: &Value) -> Option<Vec<u8>> {
     STANDARD_NO_PAD
         .decode(value.as_str()?.trim_end_matches('='))
         .ok()
@@ -232,7 +241,7 @@ pub(super) fn to_base64(bytes: &[u8]) -> String {
 }
 
 /// Writes a time in UTC, to the millisecond (RFC 3339).
-pub(super) fn utc(time: UnixMillis) -> String {
+pub(super) fn format_timestamp(time: UnixMillis) -> String {
     let (days, millis) = (time.0 / 86_400_000, time.0 % 86_400_000);
     // Years begin in March here, so that the leap day is a year's last (Howard Hinnant, civil_from_days).
     let (era, day) = ((days + 719_468) / 146_097, (days + 719_468) % 146_097);
@@ -253,7 +262,7 @@ pub(super) fn utc(time: UnixMillis) -> String {
 }
 
 /// A full or partial address: who sees a node adds what it cannot know itself.
-pub(super) fn socket(value: &Value) -> Option<(Option<IpAddr>, Option<u16>)> {
+pub(super) fn parse_partial_address(value: &Value) -> Option<(Option<IpAddr>, Option<u16>)> {
     let text = value.as_str()?;
     if let Ok(address) = text.parse::<SocketAddr>() {
         return Some((

@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 /// Enough for a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const EVENT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A terminal, closed with the test.
 struct Terminal {
@@ -20,12 +20,12 @@ struct Terminal {
 }
 
 impl Terminal {
-    fn open(name: &str, key: &Path, more: &[&str]) -> Self {
+    fn open(name: &str, key: &Path, extra: &[&str]) -> Self {
         let mut command = Command::new(env!("CARGO_BIN_EXE_interbot-ptpchat"));
         command
             .args(["--name", name, "--join", "tea", "--json", "--key"])
             .arg(key)
-            .args(more);
+            .args(extra);
         let mut child = command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -58,7 +58,7 @@ impl Terminal {
         loop {
             let line = self
                 .lines
-                .recv_timeout(PATIENCE)
+                .recv_timeout(EVENT_TIMEOUT)
                 .unwrap_or_else(|_| panic!("no {event} comes"));
             if line["event"] == event {
                 return line;
@@ -79,7 +79,7 @@ impl Terminal {
         writeln!(self.input, "{line}").expect("it reads");
     }
 
-    fn reads(&self, name: &str, text: &str) {
+    fn expect_message(&self, name: &str, text: &str) {
         let message = self.next("message");
         assert_eq!(
             (&message["name"], &message["text"]),
@@ -97,15 +97,15 @@ impl Drop for Terminal {
 }
 
 fn chat(transport: &str, kind: &[&str]) {
-    let folder = std::env::temp_dir().join(format!(
+    let dir = std::env::temp_dir().join(format!(
         "ptpchat-{}-{transport}-{}",
         std::process::id(),
         kind.len()
     ));
-    std::fs::create_dir_all(&folder).expect("a folder");
+    std::fs::create_dir_all(&dir).expect("a folder");
     let open = |name: &str, listen: &str, dial: &[&str]| {
         let own = ["--transport", transport, "--listen", listen];
-        Terminal::open(name, &folder.join(name), &[&own, kind, dial].concat())
+        Terminal::open(name, &dir.join(name), &[&own, kind, dial].concat())
     };
     let mut ann = open("ann", "127.0.0.1:0", &[]);
     let dial = ["--dial", &ann.address.clone()];
@@ -113,32 +113,32 @@ fn chat(transport: &str, kind: &[&str]) {
     let mut cleo = open("cleo", "127.0.0.1:0", &dial);
     [&ann, &bob, &cleo]
         .into_iter()
-        .for_each(|it| it.wait_for_members(3));
+        .for_each(|terminal| terminal.wait_for_members(3));
     ann.type_line("who is there?");
     [&bob, &cleo]
         .into_iter()
-        .for_each(|it| it.reads("ann", "who is there?"));
+        .for_each(|terminal| terminal.expect_message("ann", "who is there?"));
     bob.type_line("Böb 🍵");
     [&ann, &cleo]
         .into_iter()
-        .for_each(|it| it.reads("bob", "Böb 🍵"));
+        .for_each(|terminal| terminal.expect_message("bob", "Böb 🍵"));
 
-    let place = bob.address.clone();
+    let address = bob.address.clone();
     drop(bob);
     cleo.type_line("where is bob?");
-    ann.reads("cleo", "where is bob?");
-    let mut bob = open("bob", &place, &dial);
+    ann.expect_message("cleo", "where is bob?");
+    let mut bob = open("bob", &address, &dial);
     bob.wait_for_members(3);
     bob.type_line("here again");
     [&ann, &cleo]
         .into_iter()
-        .for_each(|it| it.reads("bob", "here again"));
+        .for_each(|terminal| terminal.expect_message("bob", "here again"));
     drop((ann, bob, cleo));
-    std::fs::remove_dir_all(&folder).expect("it is there");
+    std::fs::remove_dir_all(&dir).expect("it is there");
 }
 
 #[test]
-fn three_terminals_chat_and_who_is_killed_comes_back() {
+fn three_processes_chat_and_killed_member_rejoins() {
     std::thread::scope(|scope| {
         for transport in ["udp", "tcp"] {
             for kind in [&[][..], &["--closed"]] {
@@ -150,15 +150,15 @@ fn three_terminals_chat_and_who_is_killed_comes_back() {
 
 #[test]
 #[cfg(target_os = "linux")]
-fn two_behind_nats_meet_through_a_third() {
+fn hole_punching_works_through_linux_nats() {
     for transport in ["udp", "tcp"] {
         let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/nat");
         let run = Command::new("bash")
             .args([script, env!("CARGO_BIN_EXE_interbot-ptpchat"), transport])
             .output()
             .expect("bash");
-        let says = String::from_utf8_lossy(&run.stdout);
-        print!("{says}");
+        let stdout = String::from_utf8_lossy(&run.stdout);
+        print!("{stdout}");
         assert!(
             run.status.success() || run.status.code() == Some(77),
             "{}",

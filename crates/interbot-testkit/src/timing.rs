@@ -9,11 +9,11 @@ use rustix::time::{ClockId, clock_gettime};
 const ROUNDS: usize = 201;
 
 /// CPU time of one case in one turn, in nanoseconds: long against the clock, short against a neighbour's burst of load.
-const TURN_NANOS: f64 = 3e6;
+const SAMPLE_NANOS: f64 = 3e6;
 
 /// Depths of the stack that the rounds go through: where a run's vectors lie decides over some 4 % of a signature check, so a
 /// single depth, which is another in every process, says little. At least 64 bytes a step, they cover a page.
-const DEPTHS: usize = 67;
+const STACK_DEPTHS: usize = 67;
 
 /// CPU time of this thread, in nanoseconds.
 pub fn cpu_nanos() -> f64 {
@@ -42,27 +42,27 @@ impl<'a> Case<'a> {
         }
     }
 
-    fn time(&mut self, times: u64, depth: usize) -> f64 {
+    fn time(&mut self, iterations: u64, depth: usize) -> f64 {
         let mut nanos = 0.0;
-        deep_in_the_stack(depth, &mut || {
+        at_stack_depth(depth, &mut || {
             let start = cpu_nanos();
-            for _ in 0..times {
+            for _ in 0..iterations {
                 (self.run)();
             }
             nanos = cpu_nanos() - start;
         });
-        nanos / times as f64
+        nanos / iterations as f64
     }
 
     /// How many runs fill one turn.
-    fn runs_in_a_turn(&mut self) -> u64 {
-        let mut times = 1;
+    fn iterations_per_sample(&mut self) -> u64 {
+        let mut iterations = 1;
         loop {
-            let nanos = self.time(times, 0);
-            if nanos * times as f64 >= TURN_NANOS / 4.0 {
-                return (TURN_NANOS / nanos).ceil() as u64;
+            let nanos = self.time(iterations, 0);
+            if nanos * iterations as f64 >= SAMPLE_NANOS / 4.0 {
+                return (SAMPLE_NANOS / nanos).ceil() as u64;
             }
-            times *= 4;
+            iterations *= 4;
         }
     }
 }
@@ -86,11 +86,11 @@ pub fn take_turns(mut cases: Vec<Case<'_>>) -> Rounds {
                 .collect(),
         );
     }
-    let runs: Vec<u64> = cases.iter_mut().map(Case::runs_in_a_turn).collect();
+    let runs: Vec<u64> = cases.iter_mut().map(Case::iterations_per_sample).collect();
     // A case that takes far longer than a turn needs fewer of them to be told from noise.
     let rounds = if cases
         .iter_mut()
-        .any(|case| case.time(1, 0) > 10.0 * TURN_NANOS)
+        .any(|case| case.time(1, 0) > 10.0 * SAMPLE_NANOS)
     {
         ROUNDS / 5 + 1
     } else {
@@ -99,7 +99,7 @@ pub fn take_turns(mut cases: Vec<Case<'_>>) -> Rounds {
     let mut nanos = vec![Vec::with_capacity(rounds); cases.len()];
     for round in 0..rounds {
         for ((case, runs), nanos) in cases.iter_mut().zip(&runs).zip(&mut nanos) {
-            nanos.push(case.time(*runs, round % DEPTHS));
+            nanos.push(case.time(*runs, round % STACK_DEPTHS));
         }
     }
     Rounds(cases.iter().map(|case| case.name).zip(nanos).collect())
@@ -108,32 +108,32 @@ pub fn take_turns(mut cases: Vec<Case<'_>>) -> Rounds {
 impl Rounds {
     /// The median over the rounds, in microseconds.
     pub fn micros(&self, name: &str) -> f64 {
-        median(self.of(name).to_vec()) / 1e3
+        median(self.samples(name).to_vec()) / 1e3
     }
 
     /// The median over the rounds of the quotient within each round.
-    pub fn ratio(&self, ours: &str, theirs: &str) -> f64 {
+    pub fn ratio(&self, numerator: &str, denominator: &str) -> f64 {
         median(
-            self.of(ours)
+            self.samples(numerator)
                 .iter()
-                .zip(self.of(theirs))
-                .map(|(ours, theirs)| ours / theirs)
+                .zip(self.samples(denominator))
+                .map(|(numerator, denominator)| numerator / denominator)
                 .collect(),
         )
     }
 
-    fn of(&self, name: &str) -> &[f64] {
+    fn samples(&self, name: &str) -> &[f64] {
         let found = self.0.iter().find(|(case, _)| *case == name);
         &found.expect("the name of a case that was timed").1
     }
 }
 
 #[inline(never)]
-fn deep_in_the_stack(steps: usize, run: &mut dyn FnMut()) {
+fn at_stack_depth(steps: usize, run: &mut dyn FnMut()) {
     let frame = black_box([0; 48]);
     match steps.checked_sub(1) {
         None => run(),
-        Some(fewer) => deep_in_the_stack(fewer, run),
+        Some(fewer) => at_stack_depth(fewer, run),
     }
     black_box::<&[u8; 48]>(&frame);
 }

@@ -17,19 +17,19 @@ pub fn unhex(text: &str) -> Vec<u8> {
     assert_eq!(text.len() % 2, 0, "{text}");
     (0..text.len())
         .step_by(2)
-        .map(|at| u8::from_str_radix(&text[at..at + 2], 16).expect("hex"))
+        .map(|index| u8::from_str_radix(&text[index..index + 2], 16).expect("hex"))
         .collect()
 }
 
 /// `bytes` with one byte changed.
-pub fn changed(bytes: &[u8], at: usize, byte: u8) -> Vec<u8> {
-    assert_ne!(bytes[at], byte, "nothing would change");
-    with(bytes, at, &[byte])
+pub fn changed(bytes: &[u8], index: usize, byte: u8) -> Vec<u8> {
+    assert_ne!(bytes[index], byte, "nothing would change");
+    with(bytes, index, &[byte])
 }
 
 /// `bytes` with others in place of some.
-pub fn with(bytes: &[u8], at: usize, part: &[u8]) -> Vec<u8> {
-    [&bytes[..at], part, &bytes[at + part.len()..]].concat()
+pub fn with(bytes: &[u8], index: usize, part: &[u8]) -> Vec<u8> {
+    [&bytes[..index], part, &bytes[index + part.len()..]].concat()
 }
 
 /// Decodes exactly `N` bytes of hexadecimal text.
@@ -54,25 +54,26 @@ pub fn check(name: &str, value: &Value) {
         let text = serde_json::to_string_pretty(value).expect("JSON of strings and numbers") + "\n";
         std::fs::write(path(name), text).expect("the folder of vectors is writable");
     }
-    if let Some(at) = difference(&committed(name), value) {
+    if let Some(index) = first_difference(&committed(name), value) {
         panic!(
-            "{name} and the code differ at {at}; INTERBOT_WRITE_VECTORS=1 cargo test vectors writes what the code says"
+            "{name} and the code differ at {index}; INTERBOT_WRITE_VECTORS=1 cargo test vectors writes what the code says"
         );
     }
 }
 
 /// Where two values first differ: a whole file on the screen helps nobody.
-fn difference(kept: &Value, made: &Value) -> Option<String> {
-    let below =
-        |key: &dyn Display, kept, made| difference(kept, made).map(|at| format!("/{key}{at}"));
-    match (kept, made) {
+fn first_difference(expected: &Value, actual: &Value) -> Option<String> {
+    let below = |key: &dyn Display, expected, actual| {
+        first_difference(expected, actual).map(|index| format!("/{key}{index}"))
+    };
+    match (expected, actual) {
         (Value::Object(a), Value::Object(b)) if a.keys().eq(b.keys()) => a
             .iter()
             .zip(b.values())
-            .find_map(|((key, kept), made)| below(key, kept, made)),
+            .find_map(|((key, expected), actual)| below(key, expected, actual)),
         (Value::Array(a), Value::Array(b)) if a.len() == b.len() => (0..)
             .zip(a.iter().zip(b))
-            .find_map(|(at, (kept, made)): (usize, _)| below(&at, kept, made)),
-        _ => (kept != made).then(String::new),
+            .find_map(|(index, (expected, actual)): (usize, _)| below(&index, expected, actual)),
+        _ => (expected != actual).then(String::new),
     }
 }

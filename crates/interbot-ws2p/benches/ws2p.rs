@@ -7,7 +7,7 @@ use interbot_testkit::timing;
 use std::hint::black_box;
 use std::sync::Arc;
 
-use interbot::crypto::{Crypto, Pure, Signer};
+use interbot::crypto::{CryptoProvider, RustCrypto, Signer};
 use interbot::{Identity, Instant, LinkId};
 use interbot_ws2p::{Blockstamp, PubKey, Ws2p, Ws2pAction, Ws2pConfig, Ws2pId};
 use timing::{Case, take_turns};
@@ -21,12 +21,15 @@ struct Author(PubKey, Box<dyn Signer>);
 impl Author {
     fn new(seed: u8) -> Self {
         let identity = Identity::from_seed([seed; 32]);
-        Self(PubKey::of(&identity), identity.signer(&Pure))
+        Self(
+            PubKey::from_identity(&identity),
+            identity.signer(&RustCrypto),
+        )
     }
 
     /// A signature as text.
     fn sign(&self, line: &str) -> ([u8; 64], String) {
-        const LETTERS: &[u8; 64] =
+        const ALPHABET: &[u8; 64] =
             b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
         let signature = self.1.sign(line.as_bytes());
         let parts = signature.chunks(3).flat_map(|part| {
@@ -34,11 +37,11 @@ impl Author {
                 .iter()
                 .fold(0, |bits, byte| bits << 8 | usize::from(*byte))
                 << (8 * (3 - part.len()));
-            (0..4).map(move |at| {
-                if at > part.len() {
+            (0..4).map(move |index| {
+                if index > part.len() {
                     '='
                 } else {
-                    char::from(LETTERS[bits >> (18 - 6 * at) & 63])
+                    char::from(ALPHABET[bits >> (18 - 6 * index) & 63])
                 }
             })
         });
@@ -47,10 +50,10 @@ impl Author {
 }
 
 /// What is checked of a HEAD: a key, and two lines with their signatures.
-type Checks = (PubKey, [(String, [u8; 64]); 2]);
+type SignedLines = (PubKey, [(String, [u8; 64]); 2]);
 
 /// One bundle as a frame.
-fn bundle(authors: &[Author], number: u64) -> (String, Vec<Checks>) {
+fn bundle(authors: &[Author], number: u64) -> (String, Vec<SignedLines>) {
     let stamp = Blockstamp {
         number,
         hash: [number as u8; 32],
@@ -81,11 +84,11 @@ fn bundle(authors: &[Author], number: u64) -> (String, Vec<Checks>) {
 }
 
 /// A node with one peer, which came by itself.
-fn linked() -> (Ws2p, LinkId) {
+fn connected_node() -> (Ws2p, LinkId) {
     let (peer, now) = (Author::new(200), Instant::ZERO);
     let config = Ws2pConfig::new("g1", Ws2pId(1));
     let mut node = Ws2p::new(
-        Arc::new(Pure),
+        Arc::new(RustCrypto),
         &Identity::from_seed([201; 32]),
         config,
         [1; 32],
@@ -101,8 +104,9 @@ fn linked() -> (Ws2p, LinkId) {
         .expect("one")
         .0;
     let key = peer.0;
-    let sign =
-        |word: &str, challenge: &str| peer.sign(&format!("WS2P:{word}:g1:{key}:{challenge}")).1;
+    let sign = |keyword: &str, challenge: &str| {
+        peer.sign(&format!("WS2P:{keyword}:g1:{key}:{challenge}")).1
+    };
     for message in [
         format!(
             r#"{{"auth":"CONNECT","pub":"{key}","challenge":"c","sig":"{}"}}"#,
@@ -121,7 +125,7 @@ fn linked() -> (Ws2p, LinkId) {
     (node, link)
 }
 
-fn take(node: &mut Ws2p, now: u64, link: LinkId, text: &str) -> usize {
+fn feed_frame(node: &mut Ws2p, now: u64, link: LinkId, text: &str) -> usize {
     // Late enough for what a peer may make others check.
     node.handle_text(Instant::from_millis(now * 10_000), link, text);
     core::iter::from_fn(|| node.poll())
@@ -131,29 +135,32 @@ fn take(node: &mut Ws2p, now: u64, link: LinkId, text: &str) -> usize {
 
 fn main() {
     let authors: Vec<Author> = (0..HEADS).map(|seed| Author::new(seed as u8)).collect();
-    let bundles: Vec<(String, Vec<Checks>)> = (1..=BUNDLES)
+    let bundles: Vec<(String, Vec<SignedLines>)> = (1..=BUNDLES)
         .map(|number| bundle(&authors, number))
         .collect();
-    let (mut node, mut link) = linked();
-    let (mut other, other_link) = linked();
-    assert_eq!(take(&mut other, 1, other_link, &bundles[0].0), HEADS);
+    let (mut node, mut link) = connected_node();
+    let (mut other, other_link) = connected_node();
+    assert_eq!(feed_frame(&mut other, 1, other_link, &bundles[0].0), HEADS);
     if timing::is_test() {
         return;
     }
-    let (mut at, mut now, mut checked) = (0, 1, 0);
+    let (mut index, mut now, mut checked) = (0, 1, 0);
     let rounds = take_turns(vec![
         Case::new("new", || {
-            if at == bundles.len() {
-                ((node, link), at) = (linked(), 0);
+            if index == bundles.len() {
+                ((node, link), index) = (connected_node(), 0);
             }
-            at += 1;
-            assert_eq!(take(&mut node, at as u64, link, &bundles[at - 1].0), HEADS);
+            index += 1;
+            assert_eq!(
+                feed_frame(&mut node, index as u64, link, &bundles[index - 1].0),
+                HEADS
+            );
         }),
         Case::new("signatures", || {
             checked = (checked + 1) % bundles.len();
             for (key, lines) in &bundles[checked].1 {
                 for (line, signature) in lines {
-                    assert!(black_box(Pure.verify(
+                    assert!(black_box(RustCrypto.verify(
                         key.as_bytes(),
                         line.as_bytes(),
                         signature
@@ -163,7 +170,7 @@ fn main() {
         }),
         Case::new("known", || {
             now += 1;
-            assert_eq!(take(&mut other, now, other_link, &bundles[0].0), 0);
+            assert_eq!(feed_frame(&mut other, now, other_link, &bundles[0].0), 0);
         }),
     ]);
     println!(

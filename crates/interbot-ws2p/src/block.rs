@@ -7,11 +7,11 @@ use core::fmt::Write as _;
 
 use serde_json::{Map, Value};
 
-use super::text::is_one_line;
+use super::text::is_single_line;
 use interbot::crypto::sha256;
 
 /// Lines with one value, up to the lists; those marked are left out when there is nothing in them.
-const VALUES: [(&str, &str, bool); 16] = [
+const SCALAR_FIELDS: [(&str, &str, bool); 16] = [
     ("Version", "version", false),
     ("Type", "", false),
     ("Currency", "currency", false),
@@ -30,7 +30,7 @@ const VALUES: [(&str, &str, bool); 16] = [
     ("Parameters", "parameters", true),
 ];
 
-const LISTS: [(&str, &str); 7] = [
+const LIST_FIELDS: [(&str, &str); 7] = [
     ("Identities", "identities"),
     ("Joiners", "joiners"),
     ("Actives", "actives"),
@@ -43,35 +43,39 @@ const LISTS: [(&str, &str); 7] = [
 /// The hash of a block's content; nothing when a field is missing.
 pub(super) fn content_hash(block: &Map<String, Value>) -> Option<[u8; 32]> {
     let mut out = String::new();
-    for (title, name, is_optional) in VALUES {
+    for (title, name, is_optional) in SCALAR_FIELDS {
         let value = if name.is_empty() {
             "Block".into()
         } else {
-            plain(block.get(name)?)?
+            scalar_text(block.get(name)?)?
         };
         if !is_optional || !matches!(value.as_str(), "" | "0") {
             let _ = writeln!(out, "{title}: {value}");
         }
     }
-    let _ = writeln!(out, "MembersCount: {}", plain(block.get("membersCount")?)?);
-    for (title, name) in LISTS {
+    let _ = writeln!(
+        out,
+        "MembersCount: {}",
+        scalar_text(block.get("membersCount")?)?
+    );
+    for (title, name) in LIST_FIELDS {
         let _ = writeln!(out, "{title}:");
-        lines(block, name, &mut out)?;
+        write_lines(block, name, &mut out)?;
     }
     out.push_str("Transactions:\n");
     block
         .get("transactions")?
         .as_array()?
         .iter()
-        .try_for_each(|one| compact(one.as_object()?, &mut out))?;
+        .try_for_each(|item| write_compact_transaction(item.as_object()?, &mut out))?;
     Some(sha256(&[out.as_bytes()]))
 }
 
 /// A transaction as blocks hold it: how many lines of each kind, then the lines.
-fn compact(transaction: &Map<String, Value>, out: &mut String) -> Option<()> {
-    const PARTS: [&str; 4] = ["issuers", "inputs", "unlocks", "outputs"];
-    let value = |name: &str| plain(transaction.get(name)?);
-    let counts: Option<Vec<usize>> = PARTS
+fn write_compact_transaction(transaction: &Map<String, Value>, out: &mut String) -> Option<()> {
+    const SECTIONS: [&str; 4] = ["issuers", "inputs", "unlocks", "outputs"];
+    let value = |name: &str| scalar_text(transaction.get(name)?);
+    let counts: Option<Vec<usize>> = SECTIONS
         .iter()
         .map(|name| Some(transaction.get(*name)?.as_array()?.len()))
         .collect();
@@ -87,27 +91,27 @@ fn compact(transaction: &Map<String, Value>, out: &mut String) -> Option<()> {
         value("locktime")?,
         value("blockstamp")?
     );
-    PARTS
+    SECTIONS
         .iter()
-        .try_for_each(|name| lines(transaction, name, out))?;
+        .try_for_each(|name| write_lines(transaction, name, out))?;
     if !comment.is_empty() {
         let _ = writeln!(out, "{comment}");
     }
-    lines(transaction, "signatures", out)
+    write_lines(transaction, "signatures", out)
 }
 
-fn lines(object: &Map<String, Value>, name: &str, out: &mut String) -> Option<()> {
+fn write_lines(object: &Map<String, Value>, name: &str, out: &mut String) -> Option<()> {
     for line in object.get(name)?.as_array()? {
-        out.extend([line.as_str().filter(|line| is_one_line(line))?, "\n"]);
+        out.extend([line.as_str().filter(|line| is_single_line(line))?, "\n"]);
     }
     Some(())
 }
 
 /// A value as its line has it. Whoever could put several lines into one would shift all others.
-fn plain(value: &Value) -> Option<String> {
+fn scalar_text(value: &Value) -> Option<String> {
     match value {
         Value::Null => Some(String::new()),
-        Value::String(text) => is_one_line(text).then(|| text.clone()),
+        Value::String(text) => is_single_line(text).then(|| text.clone()),
         Value::Number(number) => Some(number.to_string()),
         _ => None,
     }

@@ -9,9 +9,9 @@ use serde_json::{Map, Value, json};
 
 use super::block::content_hash;
 use super::text::{
-    Blockstamp, HashText, PubKey, is_one_line, read_hash, read_signature, signature_text,
+    Blockstamp, HashText, PubKey, encode_signature, is_single_line, parse_hash, parse_signature,
 };
-use interbot::crypto::{Crypto, Signer, sha256};
+use interbot::crypto::{CryptoProvider, Signer, sha256};
 
 /// The kinds of documents, by their numbers in the reference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -50,7 +50,7 @@ impl DocumentKind {
 
     /// The field that holds it.
     #[must_use]
-    pub const fn key(self) -> &'static str {
+    pub const fn json_key(self) -> &'static str {
         NAMES[self as usize][1]
     }
 }
@@ -74,13 +74,13 @@ const MAX_ISSUERS: usize = 100;
 pub enum DocumentError {
     /// A field is missing, or is not what it has to be.
     #[error("the field {0} is missing or wrong")]
-    Field(&'static str),
+    InvalidField(&'static str),
     /// It is of another currency.
     #[error("it is of another currency")]
-    Currency,
+    CurrencyMismatch,
     /// A signature is wrong, or a block's hash.
     #[error("it is not signed by its issuer")]
-    Signature,
+    BadSignature,
 }
 
 /// A document whose signatures were checked. Whether the chain's rules allow it is another question.
@@ -89,10 +89,10 @@ pub struct Document {
     kind: DocumentKind,
     issuer: PubKey,
     stamp: Blockstamp,
-    signed: String,
+    signed_text: String,
     hash: [u8; 32],
-    previous: Option<[u8; 32]>,
-    is_whole: bool,
+    previous_hash: Option<[u8; 32]>,
+    is_content_verified: bool,
     json: String,
 }
 
@@ -105,25 +105,30 @@ impl Document {
         kind: DocumentKind,
         json: &str,
         currency: &str,
-        crypto: &dyn Crypto,
+        crypto: &dyn CryptoProvider,
     ) -> Result<Self, DocumentError> {
-        let value = serde_json::from_str(json).map_err(|_| DocumentError::Field(kind.key()))?;
-        Self::read(kind, &value, currency, crypto)
+        let value =
+            serde_json::from_str(json).map_err(|_| DocumentError::InvalidField(kind.json_key()))?;
+        Self::from_value(kind, &value, currency, crypto)
     }
 
-    pub(super) fn read(
+    pub(super) fn from_value(
         kind: DocumentKind,
         value: &Value,
         currency: &str,
-        crypto: &dyn Crypto,
+        crypto: &dyn CryptoProvider,
     ) -> Result<Self, DocumentError> {
-        let fields = JsonFields(value.as_object().ok_or(DocumentError::Field(kind.key()))?);
+        let fields = JsonFields(
+            value
+                .as_object()
+                .ok_or(DocumentError::InvalidField(kind.json_key()))?,
+        );
         if fields
             .0
             .get("currency")
-            .is_some_and(|it| it.as_str() != Some(currency))
+            .is_some_and(|item| item.as_str() != Some(currency))
         {
-            return Err(DocumentError::Currency);
+            return Err(DocumentError::CurrencyMismatch);
         }
         let DocumentParts {
             issuers,
@@ -132,29 +137,29 @@ impl Document {
             signed,
         } = fields.parts(kind, currency)?;
         let is_signed = |(issuer, signature): (&PubKey, &&str)| {
-            read_signature(signature).is_some_and(|signature| {
+            parse_signature(signature).is_some_and(|signature| {
                 crypto.verify(issuer.as_bytes(), signed.as_bytes(), &signature)
             })
         };
-        let is_whole =
+        let is_valid =
             issuers.len() == signatures.len() && (1..=MAX_ISSUERS).contains(&issuers.len());
-        if !is_whole || !issuers.iter().zip(&signatures).all(is_signed) {
-            return Err(DocumentError::Signature);
+        if !is_valid || !issuers.iter().zip(&signatures).all(is_signed) {
+            return Err(DocumentError::BadSignature);
         }
         let signatures = signatures
             .iter()
             .fold(String::new(), |all, signature| all + signature + "\n");
         let hash = sha256(&[signed.as_bytes(), signatures.as_bytes()]);
         if kind == DocumentKind::Block && hash != stamp.hash {
-            return Err(DocumentError::Signature);
+            return Err(DocumentError::BadSignature);
         }
         let previous = if kind == DocumentKind::Block && stamp.number > 0 {
             Some(
                 fields
                     .text(&["previousHash"])
                     .ok()
-                    .and_then(read_hash)
-                    .ok_or(DocumentError::Field("previousHash"))?,
+                    .and_then(parse_hash)
+                    .ok_or(DocumentError::InvalidField("previousHash"))?,
             )
         } else {
             None
@@ -164,24 +169,24 @@ impl Document {
         } else {
             None
         };
-        let is_whole = kind != DocumentKind::Block
+        let is_valid = kind != DocumentKind::Block
             || content.is_some_and(|hash| {
-                fields.text(&["inner_hash"]).ok().and_then(read_hash) == Some(hash)
+                fields.text(&["inner_hash"]).ok().and_then(parse_hash) == Some(hash)
             });
         Ok(Self {
             kind,
             issuer: issuers[0],
             stamp,
-            signed,
+            signed_text: signed,
             hash,
-            previous,
-            is_whole,
+            previous_hash: previous,
+            is_content_verified: is_valid,
             json: value.to_string(),
         })
     }
 
     /// Signs this node's peer document.
-    pub(super) fn peer(
+    pub(super) fn sign_peer(
         currency: &str,
         key: PubKey,
         signer: &dyn Signer,
@@ -194,7 +199,7 @@ impl Document {
         let signed = format!(
             "Version: 10\nType: Peer\nCurrency: {currency}\nPublicKey: {key}\nBlock: {stamp}\nEndpoints:\n{lines}"
         );
-        let signature = signature_text(&signer.sign(signed.as_bytes()));
+        let signature = encode_signature(&signer.sign(signed.as_bytes()));
         let hash = sha256(&[signed.as_bytes(), signature.as_bytes(), b"\n"]);
         let json = json!({
             "version": 10, "currency": currency, "pubkey": key.to_string(), "blockstamp": stamp.to_string(),
@@ -205,10 +210,10 @@ impl Document {
             kind: DocumentKind::Peer,
             issuer: key,
             stamp,
-            signed,
+            signed_text: signed,
             hash,
-            previous: None,
-            is_whole: true,
+            previous_hash: None,
+            is_content_verified: true,
             json,
         }
     }
@@ -233,21 +238,21 @@ impl Document {
 
     /// The hash of the block before it; nothing for the first block and all other documents.
     #[must_use]
-    pub const fn previous(&self) -> Option<[u8; 32]> {
-        self.previous
+    pub const fn previous_hash(&self) -> Option<[u8; 32]> {
+        self.previous_hash
     }
 
     /// Whether the signature covers all of it. Behind a block's good signature somebody may have put other content, or a test
     /// network may have made it up; of all other documents this is always so.
     #[must_use]
-    pub const fn is_whole(&self) -> bool {
-        self.is_whole
+    pub const fn is_content_verified(&self) -> bool {
+        self.is_content_verified
     }
 
     /// The signed text. Of a block it is only the hash of its content and a number.
     #[must_use]
     pub fn signed_text(&self) -> &str {
-        &self.signed
+        &self.signed_text
     }
 
     /// SHA-256 of the signed text and the signatures: the document's name.
@@ -263,9 +268,9 @@ impl Document {
     }
 
     /// The endpoints of a peer document.
-    pub(super) fn lines(&self) -> impl Iterator<Item = &str> {
+    pub(super) fn endpoint_lines(&self) -> impl Iterator<Item = &str> {
         let lines = self
-            .signed
+            .signed_text
             .split_once("\nEndpoints:\n")
             .map_or("", |(_, lines)| lines);
         lines.lines().filter(|_| self.kind == DocumentKind::Peer)
@@ -287,14 +292,14 @@ impl<'a> JsonFields<'a> {
     fn text(&self, names: &[&'static str]) -> Result<&'a str, DocumentError> {
         let found = names.iter().find_map(|name| self.0.get(*name)?.as_str());
         found
-            .filter(|text| is_one_line(text))
-            .ok_or(DocumentError::Field(names[0]))
+            .filter(|text| is_single_line(text))
+            .ok_or(DocumentError::InvalidField(names[0]))
     }
 
     fn parsed<T: core::str::FromStr>(&self, names: &[&'static str]) -> Result<T, DocumentError> {
         self.text(names)?
             .parse()
-            .map_err(|_| DocumentError::Field(names[0]))
+            .map_err(|_| DocumentError::InvalidField(names[0]))
     }
 
     /// Numbers come as such, and in quotes.
@@ -303,7 +308,7 @@ impl<'a> JsonFields<'a> {
             .0
             .get(name)
             .and_then(|value| value.as_u64().or_else(|| value.as_str()?.parse().ok()));
-        value.ok_or(DocumentError::Field(name))
+        value.ok_or(DocumentError::InvalidField(name))
     }
 
     fn version(&self) -> Result<u64, DocumentError> {
@@ -319,13 +324,13 @@ impl<'a> JsonFields<'a> {
             .0
             .get(name)
             .and_then(Value::as_array)
-            .ok_or(DocumentError::Field(name))?;
+            .ok_or(DocumentError::InvalidField(name))?;
         let texts = all
             .iter()
-            .map(|one| one.as_str().filter(|text| is_one_line(text)));
+            .map(|item| item.as_str().filter(|text| is_single_line(text)));
         texts
             .collect::<Option<_>>()
-            .ok_or(DocumentError::Field(name))
+            .ok_or(DocumentError::InvalidField(name))
     }
 
     /// A stamp, or a number and a hash in fields of their own.
@@ -334,7 +339,7 @@ impl<'a> JsonFields<'a> {
             let hash = self
                 .text(&["block_hash"])
                 .ok()
-                .and_then(read_hash)
+                .and_then(parse_hash)
                 .ok_or(error)?;
             Ok(Blockstamp {
                 number: self.number("block_number")?,
@@ -383,13 +388,16 @@ impl<'a> JsonFields<'a> {
             DocumentKind::Membership => {
                 let issuer = self.parsed(&["issuer", "pubkey"])?;
                 let stamp = self.stamp(&["blockstamp", "block"])?;
-                let word = self
+                let keyword = self
                     .text(&["type", "membership"])
                     .ok()
-                    .filter(|word| matches!(*word, "IN" | "OUT"));
+                    .filter(|keyword| matches!(*keyword, "IN" | "OUT"));
                 line("Issuer", &issuer);
                 line("Block", &stamp);
-                line("Membership", &word.ok_or(DocumentError::Field("type"))?);
+                line(
+                    "Membership",
+                    &keyword.ok_or(DocumentError::InvalidField("type"))?,
+                );
                 line("UserID", &self.text(&["userid"])?);
                 line("CertTS", &self.parsed::<Blockstamp>(&["certts"])?);
                 (issuer, self.text(&["signature", "sig"])?, stamp)
@@ -409,12 +417,12 @@ impl<'a> JsonFields<'a> {
                 let hash = self
                     .text(&["hash"])
                     .ok()
-                    .and_then(read_hash)
-                    .ok_or(DocumentError::Field("hash"))?;
-                let inner = self.text(&["inner_hash"]).ok().and_then(read_hash);
+                    .and_then(parse_hash)
+                    .ok_or(DocumentError::InvalidField("hash"))?;
+                let inner = self.text(&["inner_hash"]).ok().and_then(parse_hash);
                 line(
                     "InnerHash",
-                    &HashText(&inner.ok_or(DocumentError::Field("inner_hash"))?),
+                    &HashText(&inner.ok_or(DocumentError::InvalidField("inner_hash"))?),
                 );
                 line("Nonce", &self.number("nonce")?);
                 let stamp = Blockstamp {
@@ -449,7 +457,7 @@ impl<'a> JsonFields<'a> {
             let _ = writeln!(signed, "{title}:");
             self.list(name)?
                 .iter()
-                .for_each(|one| signed.extend([one, "\n"]));
+                .for_each(|item| signed.extend([item, "\n"]));
         }
         let _ = writeln!(signed, "Comment: {}", self.text(&["comment"])?);
         let issuers: Result<_, _> = self
@@ -457,7 +465,7 @@ impl<'a> JsonFields<'a> {
             .iter()
             .map(|key| key.parse())
             .collect();
-        let issuers = issuers.map_err(|_| DocumentError::Field("issuers"))?;
+        let issuers = issuers.map_err(|_| DocumentError::InvalidField("issuers"))?;
         Ok(DocumentParts {
             issuers,
             signatures: self.list("signatures")?,

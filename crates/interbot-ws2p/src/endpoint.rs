@@ -5,7 +5,7 @@ use alloc::string::String;
 use core::fmt;
 use core::str::FromStr;
 
-use super::text::{Malformed, Ws2pId};
+use super::text::{ParseError, Ws2pId};
 
 /// One address of a node.
 ///
@@ -33,7 +33,7 @@ pub struct Endpoint {
 }
 
 /// Longer lines are none: a host's name has at most 253 letters.
-pub(super) const MAX_LINE: usize = 512;
+pub(super) const MAX_ENDPOINT_LEN: usize = 512;
 
 impl Endpoint {
     /// What to dial: TLS on port 443, else none.
@@ -48,14 +48,14 @@ impl Endpoint {
     }
 
     /// Reads what follows the optional version.
-    fn read(is_tor: bool, version: Option<u32>, rest: &str) -> Option<Self> {
+    fn parse_address(is_tor: bool, version: Option<u32>, rest: &str) -> Option<Self> {
         let mut parts = rest.splitn(4, ' ');
         let (node, host, port) = (parts.next()?.parse().ok()?, parts.next()?, parts.next()?);
         let is_port = port.bytes().all(|digit| digit.is_ascii_digit());
         let port = port.parse().ok().filter(|_| is_port)?;
         let path = parts.next();
-        let is_whole = is_host(host, is_tor) && path != Some("");
-        is_whole.then(|| Self {
+        let is_valid = is_host(host, is_tor) && path != Some("");
+        is_valid.then(|| Self {
             is_tor,
             version,
             node,
@@ -83,20 +83,18 @@ pub(super) fn url(is_tls: bool, host: &str, port: u16, path: &str) -> String {
 }
 
 fn is_host(host: &str, is_tor: bool) -> bool {
-    let has_only = |is_it: fn(u8) -> bool| !host.is_empty() && host.bytes().all(is_it);
-    let is_name =
-        has_only(|letter| matches!(letter, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.'))
-            && (is_tor
-                || host.starts_with(|letter: char| letter.is_ascii_lowercase() || letter == '_'));
+    let has_only = |is_allowed: fn(u8) -> bool| !host.is_empty() && host.bytes().all(is_allowed);
+    let is_name = has_only(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.'))
+        && (is_tor || host.starts_with(|byte: char| byte.is_ascii_lowercase() || byte == '_'));
     is_name
-        || has_only(|letter| matches!(letter, b'0'..=b'9' | b'.'))
-        || has_only(|letter| matches!(letter, b'0'..=b'9' | b'a'..=b'f' | b':'))
+        || has_only(|byte| matches!(byte, b'0'..=b'9' | b'.'))
+        || has_only(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f' | b':'))
 }
 
 impl FromStr for Endpoint {
-    type Err = Malformed;
+    type Err = ParseError;
 
-    fn from_str(line: &str) -> Result<Self, Malformed> {
+    fn from_str(line: &str) -> Result<Self, ParseError> {
         let read = |line: &str| {
             let (api, rest) = line.split_once(' ')?;
             let is_tor = matches!(api, "WS2PTOR");
@@ -108,14 +106,14 @@ impl FromStr for Endpoint {
                 let is_version = version.bytes().all(|digit| digit.is_ascii_digit())
                     && !version.starts_with('0');
                 let version = version.parse().ok().filter(|_| is_version)?;
-                Self::read(is_tor, Some(version), rest)
+                Self::parse_address(is_tor, Some(version), rest)
             });
-            versioned.or_else(|| Self::read(is_tor, None, rest))
+            versioned.or_else(|| Self::parse_address(is_tor, None, rest))
         };
-        let is_short = line.len() <= MAX_LINE && super::text::is_one_line(line);
+        let is_short = line.len() <= MAX_ENDPOINT_LEN && super::text::is_single_line(line);
         read(line)
             .filter(|_| is_short)
-            .ok_or(Malformed("a WS2P endpoint"))
+            .ok_or(ParseError("a WS2P endpoint"))
     }
 }
 
@@ -135,19 +133,19 @@ impl fmt::Display for Endpoint {
 
 /// What a node can reach, and how it says so in its HEADs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Reach {
+pub enum Reachability {
     /// Only endpoints in clear; `OC`.
     #[default]
-    Clear,
+    Clearnet,
     /// Endpoints in clear directly, those of Tor through Tor; `OTM`.
     Mixed,
     /// Everything through Tor; `OTA`.
     AllThroughTor,
     /// Only endpoints of Tor; `OTS`.
-    OnlyTor,
+    TorOnly,
 }
 
-impl Reach {
+impl Reachability {
     /// The endpoint to dial of several: Tor before clear, the highest version first.
     #[must_use]
     pub fn choose(self, endpoints: &[Endpoint]) -> Option<&Endpoint> {
@@ -158,21 +156,21 @@ impl Reach {
                 .filter(move |endpoint| endpoint.is_tor == is_tor);
             all.max_by_key(|endpoint| endpoint.version.unwrap_or(1))
         };
-        self.prefer(best)
+        self.select(best)
     }
 
     /// What is reached through Tor before what is reached in clear, as far as this node can. `best` is told whether it is through Tor.
-    pub(super) fn prefer<T>(self, best: impl Fn(bool) -> Option<T>) -> Option<T> {
-        let through_tor = best(true).filter(|_| self != Self::Clear);
-        through_tor.or_else(|| best(false).filter(|_| self != Self::OnlyTor))
+    pub(super) fn select<T>(self, best: impl Fn(bool) -> Option<T>) -> Option<T> {
+        let through_tor = best(true).filter(|_| self != Self::Clearnet);
+        through_tor.or_else(|| best(false).filter(|_| self != Self::TorOnly))
     }
 
-    pub(super) const fn letters(self) -> &'static str {
+    pub(super) const fn api_suffix(self) -> &'static str {
         match self {
-            Self::Clear => "OCA",
+            Self::Clearnet => "OCA",
             Self::Mixed => "OTM",
             Self::AllThroughTor => "OTA",
-            Self::OnlyTor => "OTS",
+            Self::TorOnly => "OTS",
         }
     }
 }

@@ -7,8 +7,8 @@ use alloc::vec::Vec;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use super::handshake::Auth;
-use super::head::RawWs2pHead;
+use super::handshake::AuthMessage;
+use super::head::RawHead;
 use super::query::Reply;
 
 /// What counts against a peer; after [five](super::MAX_ERRORS) its link is cut. They are never told to it.
@@ -16,13 +16,13 @@ use super::query::Reply;
 #[non_exhaustive]
 pub enum ProtocolError {
     /// It was refused, and went on.
-    Refused,
+    Rejected,
     /// Its CONNECT or SYNC lacks a field, or has one of another type.
-    ConnectFields,
+    MalformedConnect,
     /// So does its ACK.
-    AckFields,
+    MalformedAck,
     /// So does its OK.
-    OkFields,
+    MalformedOk,
     /// Its `auth` is none of the four words.
     UnknownAuth,
     /// It connects again when both sides are known, or says OK again.
@@ -36,40 +36,40 @@ pub enum ProtocolError {
     /// It answers what it was not asked.
     UnknownRequest,
     /// Its message is none; only in version 2, as the next one.
-    Unreadable,
+    Malformed,
     /// Its message has no place there: the link ends at once.
-    OutOfTurn,
+    UnexpectedMessage,
 }
 
 pub(super) enum V1Message<'a> {
-    Auth(Auth),
+    Auth(AuthMessage),
     /// Both begin with the request's id.
     Request(String, Option<Value>),
     Response(String, Result<Value, Value>),
     Push(Map<String, Value>),
-    Heads(Vec<RawWs2pHead<'a>>),
+    Heads(Vec<RawHead<'a>>),
     /// Not JSON, or an object that says nothing: passed over, as the reference does.
-    Nothing,
+    Ignored,
 }
 
 /// Most frames are HEADs, and most of those are known: they are read in place. Whatever has another form is read as any JSON.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Bundle<'a> {
+struct HeadsFrame<'a> {
     #[serde(borrow)]
-    body: BundleBody<'a>,
+    body: HeadsBody<'a>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct BundleBody<'a> {
+struct HeadsBody<'a> {
     name: &'a str,
-    heads: Vec<RawWs2pHead<'a>>,
+    heads: Vec<RawHead<'a>>,
 }
 
-pub(super) fn read(text: &str) -> Result<V1Message<'_>, ProtocolError> {
-    if let Ok(Bundle {
-        body: BundleBody {
+pub(super) fn decode(text: &str) -> Result<V1Message<'_>, ProtocolError> {
+    if let Ok(HeadsFrame {
+        body: HeadsBody {
             name: "HEAD",
             heads,
         },
@@ -79,20 +79,20 @@ pub(super) fn read(text: &str) -> Result<V1Message<'_>, ProtocolError> {
         return Ok(V1Message::Heads(heads));
     }
     let Ok(value) = serde_json::from_str::<Value>(text) else {
-        return Ok(V1Message::Nothing);
+        return Ok(V1Message::Ignored);
     };
     let Value::Object(mut object) = value else {
         return Err(ProtocolError::NotAnObject);
     };
     if object.contains_key("auth") {
-        return Auth::read(&object).map(V1Message::Auth);
+        return AuthMessage::decode(&object).map(V1Message::Auth);
     }
     let mut id = |name| match object.remove(name) {
         Some(Value::String(id)) if !id.is_empty() => Some(id),
         _ => None,
     };
-    let (asks, answers) = (id("reqId"), id("resId"));
-    Ok(match (asks, answers, object.remove("body")) {
+    let (request_id, response_id) = (id("reqId"), id("resId"));
+    Ok(match (request_id, response_id, object.remove("body")) {
         (Some(id), _, body) => V1Message::Request(id, body.filter(|body| !body.is_null())),
         (None, Some(id), body) => {
             let result = object
@@ -101,7 +101,7 @@ pub(super) fn read(text: &str) -> Result<V1Message<'_>, ProtocolError> {
             V1Message::Response(id, result)
         }
         (None, None, Some(Value::Object(body))) => V1Message::Push(body),
-        _ => V1Message::Nothing,
+        _ => V1Message::Ignored,
     })
 }
 

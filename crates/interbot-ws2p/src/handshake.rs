@@ -14,17 +14,17 @@ use alloc::string::String;
 
 use serde_json::{Map, Value};
 
-use super::access::Rejection;
+use super::access::RejectReason;
 use super::frame::{ProtocolError, quoted};
-use super::text::{PubKey, read_signature, signature_text};
-use interbot::crypto::{Crypto, Signer};
+use super::text::{PubKey, encode_signature, parse_signature};
+use interbot::crypto::{CryptoProvider, Signer};
 
 /// Two UUIDs have 72 letters. What is longer is no challenge here, while the reference takes any.
-const MAX_CHALLENGE: usize = 256;
+const MAX_CHALLENGE_LEN: usize = 256;
 
 /// A message of the handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Auth {
+pub(super) enum AuthMessage {
     Connect {
         is_sync: bool,
         key: String,
@@ -41,8 +41,8 @@ pub(super) enum Auth {
     },
 }
 
-impl Auth {
-    pub(super) fn read(object: &Map<String, Value>) -> Result<Self, ProtocolError> {
+impl AuthMessage {
+    pub(super) fn decode(object: &Map<String, Value>) -> Result<Self, ProtocolError> {
         let text = |name| {
             object
                 .get(name)
@@ -50,17 +50,18 @@ impl Auth {
                 .filter(|text| !text.is_empty())
                 .map(String::from)
         };
-        let word = text("auth");
-        match word.as_deref() {
+        let keyword = text("auth");
+        match keyword.as_deref() {
             Some("CONNECT" | "SYNC") => {
                 let currency = text("currency");
                 let is_typed = currency.is_some() || !object.contains_key("currency");
                 let challenge =
-                    text("challenge").filter(|it| it.len() <= MAX_CHALLENGE && is_typed);
+                    text("challenge").filter(|item| item.len() <= MAX_CHALLENGE_LEN && is_typed);
                 let fields = text("pub").zip(text("sig")).zip(challenge);
-                let ((key, signature), challenge) = fields.ok_or(ProtocolError::ConnectFields)?;
+                let ((key, signature), challenge) =
+                    fields.ok_or(ProtocolError::MalformedConnect)?;
                 Ok(Self::Connect {
-                    is_sync: word.as_deref() == Some("SYNC"),
+                    is_sync: keyword.as_deref() == Some("SYNC"),
                     key,
                     challenge,
                     signature,
@@ -70,11 +71,11 @@ impl Auth {
             Some("ACK") => {
                 let (key, signature) = text("pub")
                     .zip(text("sig"))
-                    .ok_or(ProtocolError::AckFields)?;
+                    .ok_or(ProtocolError::MalformedAck)?;
                 Ok(Self::Ack { key, signature })
             }
             Some("OK") => Ok(Self::Ok {
-                signature: text("sig").ok_or(ProtocolError::OkFields)?,
+                signature: text("sig").ok_or(ProtocolError::MalformedOk)?,
             }),
             _ => Err(ProtocolError::UnknownAuth),
         }
@@ -82,29 +83,29 @@ impl Auth {
 }
 
 /// Who this node is, for everything that it signs.
-pub(super) struct Signatory<'a> {
+pub(super) struct SigningContext<'a> {
     pub(super) currency: &'a str,
     pub(super) key: PubKey,
     pub(super) signer: &'a dyn Signer,
-    pub(super) crypto: &'a dyn Crypto,
+    pub(super) crypto: &'a dyn CryptoProvider,
 }
 
-impl Signatory<'_> {
-    fn text(&self, word: &str, key: &PubKey, challenge: &str) -> String {
-        format!("WS2P:{word}:{}:{key}:{challenge}", self.currency)
+impl SigningContext<'_> {
+    fn signed_text(&self, keyword: &str, key: &PubKey, challenge: &str) -> String {
+        format!("WS2P:{keyword}:{}:{key}:{challenge}", self.currency)
     }
 
-    fn sign(&self, word: &str, challenge: &str) -> String {
-        signature_text(
+    fn sign(&self, keyword: &str, challenge: &str) -> String {
+        encode_signature(
             &self
                 .signer
-                .sign(self.text(word, &self.key, challenge).as_bytes()),
+                .sign(self.signed_text(keyword, &self.key, challenge).as_bytes()),
         )
     }
 
-    fn verify(&self, word: &str, key: &PubKey, challenge: &str, signature: &str) -> bool {
-        let text = self.text(word, key, challenge);
-        read_signature(signature).is_some_and(|signature| {
+    fn verify(&self, keyword: &str, key: &PubKey, challenge: &str, signature: &str) -> bool {
+        let text = self.signed_text(keyword, key, challenge);
+        parse_signature(signature).is_some_and(|signature| {
             self.crypto
                 .verify(key.as_bytes(), text.as_bytes(), &signature)
         })
@@ -117,22 +118,22 @@ pub(super) enum HandshakeStep {
     /// Send this.
     Reply(String),
     /// There is nothing to say.
-    Nothing,
+    Continue,
     /// This link is not for it: say nothing, and let it end when its time is over; or close it.
-    Refused(Rejection),
+    Rejected(RejectReason),
     /// It counts against the peer.
     Error(ProtocolError),
     /// Close the link: a proof is wrong.
-    Forged,
+    AuthenticationFailed,
 }
 
 /// What a handshake finds out about the other end, in either version of the protocol.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Party {
+pub(super) struct HandshakeStatus {
     /// Its key: the one that was dialled, or the first that it said.
     pub(super) key: Option<PubKey>,
     /// Whether this side came to fetch the chain only.
-    pub(super) is_sync: bool,
+    pub(super) is_local_sync: bool,
     /// Whether the peer did.
     pub(super) is_peer_sync: bool,
     /// Whether the peer proved its key.
@@ -141,10 +142,10 @@ pub(super) struct Party {
     pub(super) is_confirmed: bool,
 }
 
-impl Party {
+impl HandshakeStatus {
     /// Whether either side came to fetch the chain only.
     pub(super) const fn is_for_sync(&self) -> bool {
-        self.is_sync || self.is_peer_sync
+        self.is_local_sync || self.is_peer_sync
     }
 }
 
@@ -153,58 +154,58 @@ impl Party {
 pub(super) struct Handshake {
     /// Chosen by this side.
     challenge: String,
-    pub(super) party: Party,
+    pub(super) status: HandshakeStatus,
     /// The peer's challenge, to which this side said ACK.
-    acknowledged: Option<String>,
+    peer_challenge: Option<String>,
 }
 
 impl Handshake {
     pub(super) fn new(challenge: String, key: Option<PubKey>, is_sync: bool) -> Self {
         Self {
             challenge,
-            party: Party {
+            status: HandshakeStatus {
                 key,
-                is_sync,
-                ..Party::default()
+                is_local_sync: is_sync,
+                ..HandshakeStatus::default()
             },
-            acknowledged: None,
+            peer_challenge: None,
         }
     }
 
     /// What to say first. The challenge has no letters that need escapes.
-    pub(super) fn hello(&self, me: &Signatory<'_>) -> String {
-        let (word, challenge) = (
-            if self.party.is_sync {
+    pub(super) fn connect_message(&self, local: &SigningContext<'_>) -> String {
+        let (keyword, challenge) = (
+            if self.status.is_local_sync {
                 "SYNC"
             } else {
                 "CONNECT"
             },
             &self.challenge,
         );
-        let (signature, currency) = (me.sign(word, challenge), quoted(me.currency));
-        let key = me.key;
+        let (signature, currency) = (local.sign(keyword, challenge), quoted(local.currency));
+        let key = local.key;
         format!(
-            r#"{{"auth":"{word}","pub":"{key}","challenge":"{challenge}","sig":"{signature}","currency":{currency}}}"#
+            r#"{{"auth":"{keyword}","pub":"{key}","challenge":"{challenge}","sig":"{signature}","currency":{currency}}}"#
         )
     }
 
     /// Whether both sides know each other.
     pub(super) fn is_done(&self) -> bool {
-        self.party.is_authenticated && self.party.is_confirmed
+        self.status.is_authenticated && self.status.is_confirmed
     }
 
     /// Takes a message. `admits` says whether a key may have this link; the second word is whether it comes for SYNC.
     pub(super) fn handle(
         &mut self,
-        me: &Signatory<'_>,
-        message: &Auth,
-        admits: impl FnOnce(&PubKey, bool) -> Result<(), Rejection>,
+        local: &SigningContext<'_>,
+        message: &AuthMessage,
+        check_access: impl FnOnce(&PubKey, bool) -> Result<(), RejectReason>,
     ) -> HandshakeStep {
         match message {
-            Auth::Connect { .. } | Auth::Ok { .. } if self.party.is_confirmed => {
+            AuthMessage::Connect { .. } | AuthMessage::Ok { .. } if self.status.is_confirmed => {
                 HandshakeStep::Error(ProtocolError::AlreadyAuthenticated)
             }
-            Auth::Connect {
+            AuthMessage::Connect {
                 is_sync,
                 key,
                 challenge,
@@ -213,69 +214,69 @@ impl Handshake {
             } => {
                 if currency
                     .as_ref()
-                    .is_some_and(|currency| currency != me.currency)
+                    .is_some_and(|currency| currency != local.currency)
                 {
-                    return HandshakeStep::Refused(Rejection::OtherCurrency);
+                    return HandshakeStep::Rejected(RejectReason::CurrencyMismatch);
                 }
-                let Some(key) = self.expected(key) else {
-                    return HandshakeStep::Refused(Rejection::OtherKey);
+                let Some(key) = self.parse_expected_key(key) else {
+                    return HandshakeStep::Rejected(RejectReason::KeyMismatch);
                 };
-                if let Err(rejection) = admits(&key, *is_sync || self.party.is_sync) {
-                    return HandshakeStep::Refused(rejection);
+                if let Err(reason) = check_access(&key, *is_sync || self.status.is_local_sync) {
+                    return HandshakeStep::Rejected(reason);
                 }
-                if !me.verify(
+                if !local.verify(
                     if *is_sync { "SYNC" } else { "CONNECT" },
                     &key,
                     challenge,
                     signature,
                 ) {
-                    return HandshakeStep::Refused(Rejection::BadSignature);
+                    return HandshakeStep::Rejected(RejectReason::BadSignature);
                 }
-                (self.party.key, self.party.is_peer_sync) = (Some(key), *is_sync);
-                self.acknowledged = Some(challenge.clone());
-                let (own, signature) = (me.key, me.sign("ACK", challenge));
+                (self.status.key, self.status.is_peer_sync) = (Some(key), *is_sync);
+                self.peer_challenge = Some(challenge.clone());
+                let (own, signature) = (local.key, local.sign("ACK", challenge));
                 HandshakeStep::Reply(format!(
                     r#"{{"auth":"ACK","pub":"{own}","sig":"{signature}"}}"#
                 ))
             }
-            Auth::Ack { .. } if self.party.is_authenticated => {
+            AuthMessage::Ack { .. } if self.status.is_authenticated => {
                 HandshakeStep::Error(ProtocolError::AlreadyAcknowledged)
             }
-            Auth::Ack { key, signature } => {
-                let Some(key) = self.expected(key) else {
-                    return HandshakeStep::Refused(Rejection::OtherKey);
+            AuthMessage::Ack { key, signature } => {
+                let Some(key) = self.parse_expected_key(key) else {
+                    return HandshakeStep::Rejected(RejectReason::KeyMismatch);
                 };
-                if let Err(rejection) = admits(&key, self.party.is_for_sync()) {
-                    return HandshakeStep::Refused(rejection);
+                if let Err(reason) = check_access(&key, self.status.is_for_sync()) {
+                    return HandshakeStep::Rejected(reason);
                 }
-                if !me.verify("ACK", &key, &self.challenge, signature) {
-                    return HandshakeStep::Forged;
+                if !local.verify("ACK", &key, &self.challenge, signature) {
+                    return HandshakeStep::AuthenticationFailed;
                 }
-                (self.party.key, self.party.is_authenticated) = (Some(key), true);
+                (self.status.key, self.status.is_authenticated) = (Some(key), true);
                 HandshakeStep::Reply(format!(
                     r#"{{"auth":"OK","sig":"{}"}}"#,
-                    me.sign("OK", &self.challenge)
+                    local.sign("OK", &self.challenge)
                 ))
             }
-            Auth::Ok { signature } => {
+            AuthMessage::Ok { signature } => {
                 // Before a CONNECT nobody knows whose word it is.
                 if let Some((challenge, key)) =
-                    self.acknowledged.as_ref().zip(self.party.key.as_ref())
+                    self.peer_challenge.as_ref().zip(self.status.key.as_ref())
                 {
-                    if !me.verify("OK", key, challenge, signature) {
-                        return HandshakeStep::Forged;
+                    if !local.verify("OK", key, challenge, signature) {
+                        return HandshakeStep::AuthenticationFailed;
                     }
-                    self.party.is_confirmed = true;
+                    self.status.is_confirmed = true;
                 }
-                HandshakeStep::Nothing
+                HandshakeStep::Continue
             }
         }
     }
 
     /// The key that a peer says, if it is the one that it has to be.
-    fn expected(&self, text: &str) -> Option<PubKey> {
+    fn parse_expected_key(&self, text: &str) -> Option<PubKey> {
         text.parse()
             .ok()
-            .filter(|key| self.party.key.is_none_or(|expected| expected == *key))
+            .filter(|key| self.status.key.is_none_or(|expected| expected == *key))
     }
 }

@@ -9,9 +9,9 @@ use core::fmt::Write as _;
 use serde::Deserialize;
 
 use super::text::{
-    Blockstamp, PubKey, Ws2pId, is_key, read_number, read_signature, signature_text,
+    Blockstamp, PubKey, Ws2pId, encode_signature, looks_like_key, parse_number, parse_signature,
 };
-use interbot::crypto::{Crypto, Signer};
+use interbot::crypto::{CryptoProvider, Signer};
 
 /// What one signed line of a HEAD says. Versions 0, 1 and 2 say more and more; version 3 belongs to the second version of the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,9 +31,9 @@ pub struct HeadLine<'a> {
     /// The first digits of its nonces, 1 to 899; 0 in versions 0 and 3.
     pub pow_prefix: u16,
     /// How many more members, and others, it accepts; from version 2 on.
-    pub free: Option<[u64; 2]>,
+    pub free_slots: Option<[u64; 2]>,
     /// Which links the node makes, and which it accepts, as bits; only in version 3.
-    pub conf: Option<[u8; 2]>,
+    pub api_conf: Option<[u8; 2]>,
 }
 
 impl<'a> HeadLine<'a> {
@@ -53,7 +53,7 @@ impl<'a> HeadLine<'a> {
         let pubkey = if version == 0 { third } else { parts.next()? };
         let stamp = parts.next()?.parse().ok()?;
         let is_head = kind == "HEAD"
-            && is_key(pubkey)
+            && looks_like_key(pubkey)
             && if version == 0 {
                 api == "WS2P"
             } else {
@@ -68,34 +68,33 @@ impl<'a> HeadLine<'a> {
             node,
             software,
             pow_prefix: 0,
-            free: None,
-            conf: None,
+            free_slots: None,
+            api_conf: None,
         };
         if version > 0 {
             head.node = parts.next()?.parse().ok()?;
             head.software = [parts.next()?, parts.next()?];
-            let prefix = read_number(parts.next()?).filter(|prefix| (1..=899).contains(prefix))?;
+            let prefix = parse_number(parts.next()?).filter(|prefix| (1..=899).contains(prefix))?;
             head.pow_prefix = u16::try_from(prefix).ok()?;
         }
         if version == 2 {
-            head.free = Some([read_number(parts.next()?)?, read_number(parts.next()?)?]);
+            head.free_slots = Some([parse_number(parts.next()?)?, parse_number(parts.next()?)?]);
             // The time is optional, and of no use.
             if parts
                 .next()
-                .is_some_and(|time| read_number(time).is_none_or(|time| time == 0))
+                .is_some_and(|time| parse_number(time).is_none_or(|time| time == 0))
             {
                 return None;
             }
         }
-        let is_word = |word: &str| {
-            let is_letter =
-                |letter| matches!(letter, b'0'..=b'9' | b'a'..=b'z' | b'.' | b'_' | b'-');
-            (2..=15).contains(&word.len()) && word.bytes().all(is_letter)
+        let is_token = |token: &str| {
+            let is_allowed = |byte| matches!(byte, b'0'..=b'9' | b'a'..=b'z' | b'.' | b'_' | b'-');
+            (2..=15).contains(&token.len()) && token.bytes().all(is_allowed)
         };
-        let is_whole = is_head
+        let is_valid = is_head
             && parts.next().is_none()
-            && (version == 0 || head.software.into_iter().all(is_word));
-        is_whole.then_some(head)
+            && (version == 0 || head.software.into_iter().all(is_token));
+        is_valid.then_some(head)
     }
 
     fn parse_v3(line: &'a str) -> Option<Self> {
@@ -113,22 +112,22 @@ impl<'a> HeadLine<'a> {
             software,
             release,
         ] = parts;
-        let byte = |text| u8::try_from(read_number(text)?).ok();
-        let is_letter =
+        let byte = |text| u8::try_from(parse_number(text)?).ok();
+        let is_allowed =
             |letter: u8| letter.is_ascii_alphanumeric() || matches!(letter, b'_' | b'-' | b'.');
-        let is_word =
-            |word: &str, most| (1..=most).contains(&word.len()) && word.bytes().all(is_letter);
+        let is_token =
+            |token: &str, max| (1..=max).contains(&token.len()) && token.bytes().all(is_allowed);
         // Here the node's id has no zeros before it.
         let id = Ws2pId(
             u32::from_str_radix(node, 16)
                 .ok()
                 .filter(|id| format!("{id:x}") == node)?,
         );
-        let is_whole = is_word(currency, 256)
-            && is_key(pubkey)
-            && is_word(software, 32)
-            && is_word(release, 32);
-        is_whole.then_some(Self {
+        let is_valid = is_token(currency, 256)
+            && looks_like_key(pubkey)
+            && is_token(software, 32)
+            && is_token(release, 32);
+        is_valid.then_some(Self {
             api: currency,
             version: 3,
             pubkey,
@@ -136,16 +135,16 @@ impl<'a> HeadLine<'a> {
             node: id,
             software: [software, release],
             pow_prefix: 0,
-            free: Some([byte(members)?.into(), byte(others)?.into()]),
-            conf: Some([byte(dials)?, byte(accepts)?]),
+            free_slots: Some([byte(members)?.into(), byte(others)?.into()]),
+            api_conf: Some([byte(dials)?, byte(accepts)?]),
         })
     }
 
     /// Whether two lines are of one HEAD.
-    fn agrees(&self, other: &Self) -> bool {
+    fn is_consistent_with(&self, other: &Self) -> bool {
         // Version 0 does not know its node.
-        let is_one_node = self.node == other.node || self.version == 0 || other.version == 0;
-        self.pubkey == other.pubkey && self.stamp == other.stamp && is_one_node
+        let is_same_node = self.node == other.node || self.version == 0 || other.version == 0;
+        self.pubkey == other.pubkey && self.stamp == other.stamp && is_same_node
     }
 }
 
@@ -161,11 +160,11 @@ fn is_api(api: &str) -> bool {
 
 /// How HEADs are checked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum HeadRules {
+pub enum HeadValidation {
     /// Both signatures verify, and both lines name the same key, block and node.
     #[default]
     Strict,
-    /// As Duniter does. It differs from [`HeadRules::Strict`] in three ways: the signature of version 2 may be wrong, both lines need
+    /// As Duniter does. It differs from [`HeadValidation::Strict`] in three ways: the signature of version 2 may be wrong, both lines need
     /// not agree, and a HEAD of an unknown block counts when it comes a second time.
     Lax,
 }
@@ -176,30 +175,30 @@ pub enum HeadRules {
 pub struct SignedHead {
     pub(super) line: Box<str>,
     pub(super) signature: Box<str>,
-    pub(super) newer: Option<[Box<str>; 2]>,
+    pub(super) v2: Option<[Box<str>; 2]>,
     pub(super) step: Option<u32>,
 }
 
 /// The same as it comes, not copied yet: most HEADs are known.
 #[derive(Clone, Copy, Debug, Deserialize)]
-pub(super) struct RawWs2pHead<'a> {
+pub(super) struct RawHead<'a> {
     message: &'a str,
     sig: &'a str,
     /// Empty when there is no version 2.
     #[serde(default, rename = "messageV2")]
-    newer: &'a str,
+    message_v2: &'a str,
     #[serde(default, rename = "sigV2")]
-    newer_sig: &'a str,
+    sig_v2: &'a str,
     pub(super) step: Option<u32>,
 }
 
-impl<'a> RawWs2pHead<'a> {
+impl<'a> RawHead<'a> {
     /// What the newest line says.
     pub(super) fn parse(&self) -> Option<HeadLine<'a>> {
-        HeadLine::parse(if self.newer.is_empty() {
+        HeadLine::parse(if self.message_v2.is_empty() {
             self.message
         } else {
-            self.newer
+            self.message_v2
         })
     }
 
@@ -208,8 +207,8 @@ impl<'a> RawWs2pHead<'a> {
         &self,
         key: &PubKey,
         newest: &HeadLine<'_>,
-        rules: HeadRules,
-        crypto: &dyn Crypto,
+        validation: HeadValidation,
+        crypto: &dyn CryptoProvider,
     ) -> bool {
         let Some(line) = HeadLine::parse(self.message).filter(|line| line.version != 2) else {
             return false;
@@ -217,37 +216,39 @@ impl<'a> RawWs2pHead<'a> {
         if line.version == 3 {
             // The end of its line is signed, too.
             let text = format!("{}\n", self.message);
-            let signature = read_signature(self.sig).filter(|_| self.newer.is_empty());
+            let signature = parse_signature(self.sig).filter(|_| self.message_v2.is_empty());
             return signature.is_some_and(|signature| {
                 crypto.verify(key.as_bytes(), text.as_bytes(), &signature)
             });
         }
         let is_signed = |line: &str, signature: &str| {
-            read_signature(signature)
+            parse_signature(signature)
                 .is_some_and(|signature| crypto.verify(key.as_bytes(), line.as_bytes(), &signature))
         };
-        let is_letter =
-            |letter: u8| letter.is_ascii_alphanumeric() || matches!(letter, b'+' | b'/' | b'=');
-        let has_form = |signature: &str| {
-            matches!(signature.len(), 87 | 88) && signature.bytes().all(is_letter)
+        let is_allowed =
+            |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'/' | b'=');
+        let is_well_formed = |signature: &str| {
+            matches!(signature.len(), 87 | 88) && signature.bytes().all(is_allowed)
         };
-        let is_strict = rules == HeadRules::Strict;
-        let is_good = |sig| {
+        let is_strict = validation == HeadValidation::Strict;
+        let is_valid = |sig| {
             if is_strict {
-                newest.agrees(&line) && is_signed(self.newer, sig)
+                newest.is_consistent_with(&line) && is_signed(self.message_v2, sig)
             } else {
-                has_form(sig)
+                is_well_formed(sig)
             }
         };
-        let has_newer = self.newer.is_empty() || newest.version == 2 && is_good(self.newer_sig);
-        has_newer && is_signed(self.message, self.sig)
+        let is_v2_valid =
+            self.message_v2.is_empty() || newest.version == 2 && is_valid(self.sig_v2);
+        is_v2_valid && is_signed(self.message, self.sig)
     }
 
     pub(super) fn to_head(self) -> SignedHead {
         SignedHead {
             line: self.message.into(),
             signature: self.sig.into(),
-            newer: (!self.newer.is_empty()).then(|| [self.newer, self.newer_sig].map(Into::into)),
+            v2: (!self.message_v2.is_empty())
+                .then(|| [self.message_v2, self.sig_v2].map(Into::into)),
             step: self.step,
         }
     }
@@ -265,13 +266,13 @@ impl SignedHead {
         // It makes no blocks, so the prefix of its nonces means nothing.
         let software = concat!("interbot:", env!("CARGO_PKG_VERSION"), ":1");
         let line = |version| format!("{api}:HEAD:{version}:{key}:{stamp}:{node}:{software}");
-        let (line, newer) = (line(1), format!("{}:{members}:{others}", line(2)));
-        let sign = |line: &str| signature_text(&signer.sign(line.as_bytes())).into();
-        let (signature, newer) = (sign(&line), Some([newer.as_str().into(), sign(&newer)]));
+        let (line, line_v2) = (line(1), format!("{}:{members}:{others}", line(2)));
+        let sign = |line: &str| encode_signature(&signer.sign(line.as_bytes())).into();
+        let (signature, line_v2) = (sign(&line), Some([line_v2.as_str().into(), sign(&line_v2)]));
         Self {
             line: line.into(),
             signature,
-            newer,
+            v2: line_v2,
             step: Some(0),
         }
     }
@@ -282,34 +283,34 @@ impl SignedHead {
         (currency, [dials, accepts]): (&str, [u8; 2]),
         (key, node): (PubKey, Ws2pId),
         stamp: Blockstamp,
-        free: [usize; 2],
+        free_slots: [usize; 2],
     ) -> Self {
-        let [members, others] = free.map(|free| free.min(255));
+        let [members, others] = free_slots.map(|free_slots| free_slots.min(255));
         let software = concat!("interbot:", env!("CARGO_PKG_VERSION"));
         let line = format!(
             "3:{currency}:{dials}:{accepts}:{members}:{others}:{:x}:{key}:{stamp}:{software}\n",
             node.0
         );
-        let signature = signature_text(&signer.sign(line.as_bytes())).into();
+        let signature = encode_signature(&signer.sign(line.as_bytes())).into();
         Self {
             line: line.trim_end().into(),
             signature,
-            newer: None,
+            v2: None,
             step: Some(0),
         }
     }
 
     /// The same, as it would come.
-    pub(super) fn as_raw(&self) -> RawWs2pHead<'_> {
-        let [newer, newer_sig] = self
-            .newer
+    pub(super) fn as_raw(&self) -> RawHead<'_> {
+        let [line_v2, sig_v2] = self
+            .v2
             .as_ref()
-            .map_or([""; 2], |newer| newer.each_ref().map(|text| &**text));
-        RawWs2pHead {
+            .map_or([""; 2], |line_v2| line_v2.each_ref().map(|text| &**text));
+        RawHead {
             message: &self.line,
             sig: &self.signature,
-            newer,
-            newer_sig,
+            message_v2: line_v2,
+            sig_v2,
             step: self.step,
         }
     }
@@ -317,7 +318,7 @@ impl SignedHead {
     /// What it says, in the newest version that it has.
     #[must_use]
     pub fn line(&self) -> HeadLine<'_> {
-        let newest = self.newer.as_ref().map_or(&self.line, |[line, _]| line);
+        let newest = self.v2.as_ref().map_or(&self.line, |[line, _]| line);
         HeadLine::parse(newest).expect("it was read before it was kept")
     }
 
@@ -328,15 +329,15 @@ impl SignedHead {
     }
 
     /// Writes what goes to the next node. Nothing in it needs escapes.
-    pub(super) fn write(&self, out: &mut String) {
+    pub(super) fn write_json(&self, out: &mut String) {
         let Self {
             line,
             signature,
-            newer,
+            v2: line_v2,
             step,
         } = self;
         let _ = write!(out, r#"{{"message":"{line}","sig":"{signature}""#);
-        if let Some([line, signature]) = newer {
+        if let Some([line, signature]) = line_v2 {
             let _ = write!(out, r#","messageV2":"{line}","sigV2":"{signature}""#);
         }
         if let Some(step) = step {

@@ -18,6 +18,7 @@ mod access;
 mod block;
 mod document;
 mod endpoint;
+mod expiring_map;
 mod frame;
 mod handshake;
 mod head;
@@ -25,7 +26,6 @@ mod heads;
 mod links;
 mod peers;
 mod query;
-mod remembered;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -39,46 +39,46 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::time::Duration;
 
-use access::Access;
-pub use access::{Level, Rejection};
+use access::AccessControl;
+pub use access::{LinkPolicy, RejectReason};
 pub use document::{Document, DocumentError, DocumentKind};
-pub use endpoint::{Endpoint, Reach};
+pub use endpoint::{Endpoint, Reachability};
+use expiring_map::ExpiringMap;
 pub use frame::ProtocolError;
-use handshake::Signatory;
-pub use head::{HeadLine, HeadRules, SignedHead};
+use handshake::SigningContext;
+pub use head::{HeadLine, HeadValidation, SignedHead};
 use heads::HeadTable;
-use links::{Speech, Ws2pLink};
-use peers::{KnownPeers, ROUND};
+use links::{LinkMode, LinkState};
+use peers::{DIAL_ROUND_INTERVAL, KnownPeers};
 pub use query::{BlockSource, MAX_BLOCKS, Query, Reply, Response};
-use remembered::Remembered;
-pub use text::{Blockstamp, Malformed, PubKey, Ws2pId, read_pubsec};
+pub use text::{Blockstamp, ParseError, PubKey, Ws2pId, parse_pubsec};
 use v2::ConnectKind;
 pub use v2::{Certifier, EndpointV2, KoReason, PeerCard, SyncTarget, V2Config};
 
 use interbot::Identity;
 use interbot::Instant;
 use interbot::LinkId;
-use interbot::crypto::{Crypto, Random, Signer};
+use interbot::crypto::{CryptoProvider, Random, Signer};
 use interbot::util::timers::Deadlines;
 
 /// Errors of a peer after which its link is cut.
 pub const MAX_ERRORS: u8 = 5;
 /// Longest frame, in bytes, of a peer that was asked something: 50 full blocks. Tell your WebSocket library.
-pub const MAX_ANSWER: usize = 8 << 20;
+pub const MAX_RESPONSE_LEN: usize = 8 << 20;
 /// Longest frame of a peer that was asked nothing: several blocks, or a thousand HEADs. JSON takes up to sixteen times as much when
 /// it is read.
-pub const MAX_FRAME: usize = 1 << 20;
+pub const MAX_FRAME_LEN: usize = 1 << 20;
 /// Longest frame of somebody who did not say yet who it is.
-pub const MAX_HELLO: usize = 4 << 10;
+pub const MAX_HANDSHAKE_FRAME_LEN: usize = 4 << 10;
 /// Most accepted links at once whose other end did not prove its key yet.
-pub const MAX_STRANGERS: usize = 64;
+pub const MAX_PENDING_HANDSHAKES: usize = 64;
 
 /// How long a document is remembered: as one that a peer has, or as a wrong one of a peer.
-const REMEMBERED: Duration = Duration::from_secs(60);
+const DOCUMENT_CACHE_TTL: Duration = Duration::from_secs(60);
 /// Documents remembered, all peers together.
-const MAX_REMEMBERED: usize = 8_192;
+const DOCUMENT_CACHE_CAPACITY: usize = 8_192;
 /// Whoever sends the same wrong document so often is banned.
-const MAX_WRONG: u8 = 5;
+const BAN_THRESHOLD: u8 = 5;
 
 /// What a node is, and whom it wants to be linked with.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -90,15 +90,15 @@ pub struct Ws2pConfig {
     /// Where others can dial this node, for its peer document; empty when they cannot.
     pub endpoints: Vec<Endpoint>,
     /// What can be reached.
-    pub reach: Reach,
+    pub reachability: Reachability,
     /// Links that this node dials: 5 are usual.
-    pub dialled: Level,
+    pub outbound: LinkPolicy,
     /// Links that it accepts: 20 are usual.
-    pub accepted: Level,
+    pub inbound: LinkPolicy,
     /// Whether whoever is refused sees its link closed at once. The reference stays silent until the handshake's time is over.
-    pub closes_refused: bool,
+    pub close_rejected: bool,
     /// How HEADs are checked.
-    pub heads: HeadRules,
+    pub head_validation: HeadValidation,
     /// What it says of itself in version 2; nothing when it speaks version 1 alone.
     pub v2: Option<V2Config>,
 }
@@ -111,17 +111,17 @@ impl Ws2pConfig {
             currency: currency.into(),
             node,
             endpoints: Vec::new(),
-            reach: Reach::Clear,
-            dialled: Level {
-                most: 5,
-                ..Level::default()
+            reachability: Reachability::Clearnet,
+            outbound: LinkPolicy {
+                max_links: 5,
+                ..LinkPolicy::default()
             },
-            accepted: Level {
-                most: 20,
-                ..Level::default()
+            inbound: LinkPolicy {
+                max_links: 20,
+                ..LinkPolicy::default()
             },
-            closes_refused: false,
-            heads: HeadRules::Strict,
+            close_rejected: false,
+            head_validation: HeadValidation::Strict,
             v2: None,
         }
     }
@@ -133,7 +133,7 @@ pub struct QueryId(u128);
 
 impl QueryId {
     /// The same for version 2; 0 is none.
-    fn short(self) -> Self {
+    fn to_v2(self) -> Self {
         Self((self.0 & u128::from(u32::MAX)).max(1))
     }
 }
@@ -157,7 +157,7 @@ impl fmt::Display for QueryId {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use = "without it the node falls silent"]
 pub enum Ws2pAction {
-    /// Open a WebSocket without subprotocol; then [`Ws2p::handle_dialled`], or [`Ws2p::handle_closed`] when it fails.
+    /// Open a WebSocket without subprotocol; then [`Ws2p::handle_dialled`], or [`Ws2p::handle_disconnected`] when it fails.
     Dial {
         /// Its name from now on.
         link: LinkId,
@@ -186,7 +186,7 @@ pub enum Ws2pAction {
         is_abrupt: bool,
     },
     /// Answer a request: at once with [`Ws2p::answer`], or later with [`Ws2p::reply`].
-    Answer {
+    HandleRequest {
         /// On which link.
         link: LinkId,
         /// Who asks.
@@ -220,7 +220,7 @@ pub enum Ws2pEvent {
         /// Who was there, if it was [connected](Self::Connected).
         key: Option<PubKey>,
         /// Why.
-        why: LinkEnd,
+        reason: DisconnectReason,
     },
     /// A node says something new of itself.
     Head {
@@ -265,35 +265,35 @@ pub enum Ws2pEvent {
 /// Why a link ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum LinkEnd {
+pub enum DisconnectReason {
     /// The other side closed it, the network did, or nobody answered.
-    Gone,
+    ConnectionLost,
     /// The handshake took too long.
     Timeout,
     /// This node refused the other one.
-    Refused(Rejection),
+    Rejected(RejectReason),
     /// The fifth error, or in version 2 one that ends a link at once; and which it was.
-    Errors(ProtocolError),
+    Protocol(ProtocolError),
     /// A proof in the handshake was wrong.
-    Forged,
+    AuthenticationFailed,
     /// The same wrong document came five times.
     Banned,
     /// Somebody who counts more needed the room.
-    NoRoom,
+    Evicted,
     /// The same key has another link.
     Duplicate,
     /// The time for fetching the chain is over, or something else was sent on a link for that.
-    SyncOver,
+    SyncEnded,
     /// A frame was too long.
-    TooLong,
+    FrameTooLarge,
     /// The peer said why, and will close it; only in version 2.
-    Told(KoReason),
+    PeerKo(KoReason),
     /// The peer wants a chunk of another branch; only in version 2.
     OtherBranch,
     /// The peer answers in an older version than it was asked in, or without the secure layer.
     Downgrade,
     /// The host wished it.
-    Host,
+    Local,
 }
 
 /// What has a deadline.
@@ -303,30 +303,30 @@ enum Ws2pTimer {
     Link(LinkId),
     Query(LinkId, QueryId),
     Relay,
-    Round,
+    DialRound,
     /// The peers that were dialled last had their time.
-    Bundle,
+    DialBatch,
     /// A fixed address, by its place.
-    Address(usize),
+    Redial(usize),
 }
 
 /// One node.
 pub struct Ws2p {
     config: Ws2pConfig,
     key: PubKey,
-    crypto: Arc<dyn Crypto>,
+    crypto: Arc<dyn CryptoProvider>,
     signer: Box<dyn Signer>,
     random: Random,
     now: Instant,
-    access: Access,
-    ties: BTreeMap<LinkId, Ws2pLink>,
+    access: AccessControl,
+    links: BTreeMap<LinkId, LinkState>,
     next_link: u64,
     heads: HeadTable,
     peers: KnownPeers,
     /// Documents that were handed over.
-    seen: Remembered<[u8; 32], ()>,
+    seen_documents: ExpiringMap<[u8; 32], ()>,
     /// How often a key sent a wrong document.
-    wrong: Remembered<(PubKey, [u8; 32]), u8>,
+    invalid_documents: ExpiringMap<(PubKey, [u8; 32]), u8>,
     deadlines: Deadlines<Ws2pTimer>,
     outbox: VecDeque<Ws2pAction>,
 }
@@ -335,29 +335,29 @@ impl Ws2p {
     /// Begins without links. `seed` is 32 random bytes, new ones at each start.
     #[must_use]
     pub fn new(
-        crypto: Arc<dyn Crypto>,
+        crypto: Arc<dyn CryptoProvider>,
         identity: &Identity,
         config: Ws2pConfig,
         seed: [u8; 32],
         now: Instant,
     ) -> Self {
-        let key = PubKey::of(identity);
+        let key = PubKey::from_identity(identity);
         let mut deadlines = Deadlines::default();
-        deadlines.set(Ws2pTimer::Round, Some(now));
+        deadlines.set(Ws2pTimer::DialRound, Some(now));
         Self {
-            access: Access::new(key, config.node),
+            access: AccessControl::new(key, config.node),
             config,
             key,
             signer: identity.signer(&*crypto),
             crypto,
-            random: Random::child(&seed, "ws2p"),
+            random: Random::derive(&seed, "ws2p"),
             now,
-            ties: BTreeMap::new(),
+            links: BTreeMap::new(),
             next_link: 0,
             heads: HeadTable::default(),
             peers: KnownPeers::default(),
-            seen: Remembered::new(REMEMBERED, MAX_REMEMBERED),
-            wrong: Remembered::new(REMEMBERED, MAX_REMEMBERED),
+            seen_documents: ExpiringMap::new(DOCUMENT_CACHE_TTL, DOCUMENT_CACHE_CAPACITY),
+            invalid_documents: ExpiringMap::new(DOCUMENT_CACHE_TTL, DOCUMENT_CACHE_CAPACITY),
             deadlines,
             outbox: VecDeque::new(),
         }
@@ -367,13 +367,13 @@ impl Ws2p {
 
     /// Tells that somebody opened a WebSocket here, and names the link. Nothing when too many wait for their handshake: close it.
     pub fn handle_accepted(&mut self, now: Instant) -> Option<LinkId> {
-        self.accept(now, Speech::V1 { is_sync: false })
+        self.accept(now, LinkMode::V1 { is_sync: false })
     }
 
     /// The same for somebody who speaks version 2: by its path, for example, which is in this node's endpoints.
     pub fn handle_accepted_v2(&mut self, now: Instant) -> Option<LinkId> {
         if self.config.v2.is_some() {
-            self.accept(now, Speech::V2(ConnectKind::Incoming))
+            self.accept(now, LinkMode::V2(ConnectKind::Incoming))
         } else {
             None
         }
@@ -381,59 +381,59 @@ impl Ws2p {
 
     /// Tells that a WebSocket which was to be dialled is open.
     pub fn handle_dialled(&mut self, now: Instant, link: LinkId) {
-        self.tell_time(now);
-        self.greet(link);
-        self.settle();
+        self.advance_time(now);
+        self.start_handshake(link);
+        self.run_timers();
     }
 
     /// Tells that a WebSocket is closed, or could not be opened.
-    pub fn handle_closed(&mut self, now: Instant, link: LinkId) {
-        self.tell_time(now);
-        self.end(link, LinkEnd::Gone);
-        self.settle();
+    pub fn handle_disconnected(&mut self, now: Instant, link: LinkId) {
+        self.advance_time(now);
+        self.remove_link(link, DisconnectReason::ConnectionLost);
+        self.run_timers();
     }
 
     /// Takes a text frame. What is wrong with it is dealt with here.
     pub fn handle_text(&mut self, now: Instant, link: LinkId, text: &str) {
-        self.tell_time(now);
-        self.take(link, text);
-        self.settle();
+        self.advance_time(now);
+        self.dispatch_text(link, text);
+        self.run_timers();
     }
 
     /// Takes a binary frame. In version 1 it means nothing.
     pub fn handle_binary(&mut self, now: Instant, link: LinkId, bytes: &[u8]) {
-        self.tell_time(now);
-        self.take_binary(link, bytes);
-        self.settle();
+        self.advance_time(now);
+        self.dispatch_binary(link, bytes);
+        self.run_timers();
     }
 
     /// Tells the time. Early and repeated calls do no harm.
-    pub fn handle_tick(&mut self, now: Instant) {
-        self.tell_time(now);
-        self.settle();
+    pub fn handle_timeout(&mut self, now: Instant) {
+        self.advance_time(now);
+        self.run_timers();
     }
 
     // ---- what the host wishes and knows ----
 
     /// Keeps a link to this address, and dials it again whenever it is lost.
     pub fn dial(&mut self, now: Instant, url: &str) {
-        self.tell_time(now);
-        self.keep_link(url, Speech::V1 { is_sync: false });
+        self.advance_time(now);
+        self.add_persistent_peer(url, LinkMode::V1 { is_sync: false });
     }
 
     /// The same in version 2. Nobody is dialled while [`Ws2pConfig::v2`] is nothing.
     pub fn dial_v2(&mut self, now: Instant, url: &str) {
-        self.tell_time(now);
+        self.advance_time(now);
         if self.config.v2.is_some() {
-            self.keep_link(url, Speech::V2(self.kind()));
+            self.add_persistent_peer(url, LinkMode::V2(self.connect_kind()));
         }
     }
 
     /// Dials an address once, to fetch its chain: the peer pushes nothing but HEADs and takes nothing but requests.
     pub fn dial_for_sync(&mut self, now: Instant, url: &str) -> LinkId {
-        self.tell_time(now);
-        let link = self.add_tie(Some(url.into()), None, None, Speech::V1 { is_sync: true });
-        self.settle();
+        self.advance_time(now);
+        let link = self.add_link(Some(url.into()), None, None, LinkMode::V1 { is_sync: true });
+        self.run_timers();
         link
     }
 
@@ -445,32 +445,32 @@ impl Ws2p {
         url: &str,
         last: Option<Blockstamp>,
     ) -> Option<LinkId> {
-        self.tell_time(now);
+        self.advance_time(now);
         self.config.v2.as_ref()?;
         let kind = last.map_or(ConnectKind::Sync(None), ConnectKind::Chunk);
-        let link = self.add_tie(Some(url.into()), None, None, Speech::V2(kind));
-        self.settle();
+        let link = self.add_link(Some(url.into()), None, None, LinkMode::V2(kind));
+        self.run_timers();
         Some(link)
     }
 
     /// Closes a link.
     pub fn close(&mut self, now: Instant, link: LinkId) {
-        self.tell_time(now);
-        self.cut(link, LinkEnd::Host, false);
-        self.settle();
+        self.advance_time(now);
+        self.close_link(link, DisconnectReason::Local, false);
+        self.run_timers();
     }
 
     /// Asks a peer; [`Ws2pEvent::Response`] says what came of it, after 15 s at the latest. Nothing when the link is not connected, or
     /// has too many requests open.
-    pub fn ask(&mut self, now: Instant, link: LinkId, query: Query) -> Option<QueryId> {
-        self.tell_time(now);
+    pub fn send_request(&mut self, now: Instant, link: LinkId, query: Query) -> Option<QueryId> {
+        self.advance_time(now);
         let id = self.send_query(link, query);
-        self.settle();
+        self.run_timers();
         id
     }
 
     /// Answers a request from a store of blocks; what is asked about peers is known here.
-    pub fn answer(
+    pub fn reply_from_store(
         &mut self,
         now: Instant,
         link: LinkId,
@@ -478,12 +478,12 @@ impl Ws2p {
         query: Query,
         store: &impl BlockSource,
     ) {
-        self.tell_time(now);
-        let Some(tie) = self.ties.get_mut(&link) else {
+        self.advance_time(now);
+        let Some(state) = self.links.get_mut(&link) else {
             return;
         };
-        let is_v2 = tie.is_v2();
-        if tie.requests.spend(self.now, 0).is_some() {
+        let is_v2 = state.is_v2();
+        if state.request_limiter.consume(self.now, 0).is_some() {
             return self.reply(
                 now,
                 link,
@@ -492,70 +492,70 @@ impl Ws2p {
             );
         }
         if is_v2 {
-            self.answer_v2(link, request, query, store);
-            return self.settle();
+            self.reply_from_store_v2(link, request, query, store);
+            return self.run_timers();
         }
         let reply = match query {
             Query::KnownPeers => Reply::Body(self.peers.to_json()),
             Query::PeerDocument => Reply::Body(self.own_document().json().into()),
-            _ => query.answer(store),
+            _ => query.reply_from_store(store),
         };
         if let Reply::Body(body) = &reply {
-            self.charge(link, body.len());
+            self.charge_response(link, body.len());
         }
         self.reply(now, link, request, &reply);
     }
 
     /// Answers a request. In version 2 nothing but errors can be said so, and a body means that there is nothing.
     pub fn reply(&mut self, now: Instant, link: LinkId, request: &str, reply: &Reply) {
-        self.tell_time(now);
-        if self.ties.get(&link).is_some_and(Ws2pLink::is_v2) {
+        self.advance_time(now);
+        if self.links.get(&link).is_some_and(LinkState::is_v2) {
             self.reply_v2(link, request, reply);
         } else {
             self.send(link, frame::response(request, reply).into());
         }
-        self.settle();
+        self.run_timers();
     }
 
     /// Sends a document to every peer that did not have it within the last minute.
     pub fn publish(&mut self, now: Instant, document: &Document) {
-        self.tell_time(now);
-        self.push_document(document);
-        self.settle();
+        self.advance_time(now);
+        self.broadcast_document(document);
+        self.run_timers();
     }
 
     /// Says that the chain's rules forbid a document. Whoever sends it five times in a minute is banned for two.
-    pub fn refuse(&mut self, now: Instant, link: LinkId, document: &Document) {
-        self.tell_time(now);
+    pub fn reject_document(&mut self, now: Instant, link: LinkId, document: &Document) {
+        self.advance_time(now);
         // It is to be heard again, or nobody could count.
-        self.seen.remove(document.hash());
-        self.note_wrong(link, *document.hash());
-        self.settle();
+        self.seen_documents.remove(document.hash());
+        self.record_invalid_document(link, *document.hash());
+        self.run_timers();
     }
 
     /// Tells who is a member, so that HEADs of others count only while they are linked here. Until then everybody's do.
     pub fn set_members(&mut self, now: Instant, members: BTreeSet<PubKey>) {
-        self.tell_time(now);
+        self.advance_time(now);
         self.access.members = Some(members);
-        self.settle();
+        self.run_timers();
     }
 
     /// Tells that the store has this block, on whichever branch. HEADs count only if their block is known, as soon as any is.
     pub fn add_block(&mut self, now: Instant, stamp: Blockstamp) {
-        self.tell_time(now);
-        self.learn_block(stamp);
-        self.settle();
+        self.advance_time(now);
+        self.insert_block(stamp);
+        self.run_timers();
     }
 
     /// Tells which block is the newest, and says so to everybody in a HEAD of this node.
     pub fn set_current(&mut self, now: Instant, stamp: Blockstamp) {
-        self.tell_time(now);
-        self.learn_block(stamp);
+        self.advance_time(now);
+        self.insert_block(stamp);
         if self.heads.current.replace(stamp) != Some(stamp) {
-            self.say_head(stamp);
-            self.renew_document();
+            self.publish_head(stamp);
+            self.renew_peer_document();
         }
-        self.settle();
+        self.run_timers();
     }
 
     /// What to do next; nothing when all is done.
@@ -566,7 +566,9 @@ impl Ws2p {
     /// When to tell the time again.
     #[must_use]
     pub fn wake_at(&self) -> Instant {
-        self.deadlines.earliest().unwrap_or(self.now + ROUND)
+        self.deadlines
+            .earliest()
+            .unwrap_or(self.now + DIAL_ROUND_INTERVAL)
     }
 
     /// This node's key.
@@ -582,46 +584,50 @@ impl Ws2p {
 
     /// Who is connected, and whether this node dialled it.
     pub fn connected(&self) -> impl Iterator<Item = (LinkId, PubKey, bool)> {
-        self.ties
+        self.links
             .iter()
-            .filter_map(|(link, tie)| Some((*link, tie.key()?, tie.is_dialled())))
+            .filter_map(|(link, state)| Some((*link, state.key()?, state.is_dialled())))
     }
 
-    fn accept(&mut self, now: Instant, speech: Speech) -> Option<LinkId> {
-        self.tell_time(now);
-        let strangers = self.ties.values().filter(|tie| tie.is_stranger()).count();
-        let link = (strangers < MAX_STRANGERS).then(|| self.add_tie(None, None, None, speech));
-        link.into_iter().for_each(|link| self.greet(link));
-        self.settle();
+    fn accept(&mut self, now: Instant, mode: LinkMode) -> Option<LinkId> {
+        self.advance_time(now);
+        let pending = self
+            .links
+            .values()
+            .filter(|state| state.is_pending_inbound())
+            .count();
+        let link =
+            (pending < MAX_PENDING_HANDSHAKES).then(|| self.add_link(None, None, None, mode));
+        link.into_iter().for_each(|link| self.start_handshake(link));
+        self.run_timers();
         link
     }
 
-    fn keep_link(&mut self, url: &str, speech: Speech) {
-        let place = self.peers.fix(url, speech);
-        self.deadlines
-            .set(Ws2pTimer::Address(place), Some(self.now));
-        self.settle();
+    fn add_persistent_peer(&mut self, url: &str, mode: LinkMode) {
+        let index = self.peers.add_persistent(url, mode);
+        self.deadlines.set(Ws2pTimer::Redial(index), Some(self.now));
+        self.run_timers();
     }
 
     // ---- what every input ends with ----
 
-    fn settle(&mut self) {
+    fn run_timers(&mut self) {
         let due: Vec<Ws2pTimer> = self.deadlines.due(self.now).collect();
         for due in due {
             self.deadlines.set(due, None);
             match due {
-                Ws2pTimer::Link(link) => self.expire(link),
-                Ws2pTimer::Query(link, query) => self.give_up(link, query),
-                Ws2pTimer::Relay => self.relay(),
-                Ws2pTimer::Round => self.begin_round(),
-                Ws2pTimer::Bundle => self.end_bundle(),
-                Ws2pTimer::Address(place) => self.dial_fixed(place),
+                Ws2pTimer::Link(link) => self.handle_link_timeout(link),
+                Ws2pTimer::Query(link, query) => self.handle_request_timeout(link, query),
+                Ws2pTimer::Relay => self.relay_heads(),
+                Ws2pTimer::DialRound => self.start_dial_round(),
+                Ws2pTimer::DialBatch => self.finish_dial_batch(),
+                Ws2pTimer::Redial(index) => self.dial_persistent(index),
             }
         }
     }
 
-    fn signatory(&self) -> Signatory<'_> {
-        Signatory {
+    fn signing_context(&self) -> SigningContext<'_> {
+        SigningContext {
             currency: &self.config.currency,
             key: self.key,
             signer: &*self.signer,
@@ -629,7 +635,7 @@ impl Ws2p {
         }
     }
 
-    fn uuid(&mut self) -> QueryId {
+    fn random_uuid(&mut self) -> QueryId {
         let mut bytes = [0; 16];
         self.random.fill(&mut bytes);
         // Version 4, of RFC 9562: drawn by chance.
@@ -641,7 +647,7 @@ impl Ws2p {
         self.outbox.push_back(Ws2pAction::Notify(event));
     }
 
-    fn tell_time(&mut self, now: Instant) {
+    fn advance_time(&mut self, now: Instant) {
         self.now = self.now.max(now);
     }
 }
@@ -650,7 +656,7 @@ impl fmt::Debug for Ws2p {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Ws2p")
             .field("key", &self.key)
-            .field("links", &self.ties.len())
+            .field("links", &self.links.len())
             .finish_non_exhaustive()
     }
 }

@@ -10,119 +10,121 @@ use core::time::Duration;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use super::access::{Access, Holder, MAX_SYNCS_OF_ONE, Rejection, SYNC_LIFE};
+use super::access::{
+    AccessControl, LinkPeer, MAX_SYNC_LINKS_PER_KEY, RejectReason, SYNC_LINK_LIFETIME,
+};
 use super::document::{Document, DocumentKind};
+use super::expiring_map::ExpiringMap;
 use super::frame::{self, ProtocolError, V1Message};
-use super::handshake::{Auth, Handshake, HandshakeStep, Party};
-use super::head::RawWs2pHead;
+use super::handshake::{AuthMessage, Handshake, HandshakeStatus, HandshakeStep};
+use super::head::RawHead;
 use super::query::{Query, Reply, Response};
-use super::remembered::Remembered;
 use super::text::{PubKey, Ws2pId};
-use super::v2::{ChainRequest, ConnectKind, IDLE, Payload, SessionV2};
+use super::v2::{ChainRequest, ConnectKind, IDLE_TIMEOUT, Payload, SessionV2};
 use super::{
-    LinkEnd, MAX_ANSWER, MAX_ERRORS, MAX_FRAME, MAX_HELLO, MAX_WRONG, QueryId, REMEMBERED,
-    Ws2pTimer,
+    BAN_THRESHOLD, DOCUMENT_CACHE_TTL, DisconnectReason, MAX_ERRORS, MAX_FRAME_LEN,
+    MAX_HANDSHAKE_FRAME_LEN, MAX_RESPONSE_LEN, QueryId, Ws2pTimer,
 };
 use super::{Ws2p, Ws2pAction, Ws2pConfig, Ws2pEvent};
 use interbot::Instant;
 use interbot::LinkId;
 use interbot::crypto::sha256;
-use interbot::util::token_bucket::{Budget, Rate};
+use interbot::util::token_bucket::{Rate, TokenBucket};
 
 /// Time to open a link, for its handshake, and for an answer, by the reference; through Tor it is longer.
-const HANDSHAKE: [Duration; 2] = [Duration::from_secs(15), Duration::from_secs(30)];
-const ANSWER: [Duration; 2] = [Duration::from_secs(15), Duration::from_secs(60)];
+const HANDSHAKE_TIMEOUT: [Duration; 2] = [Duration::from_secs(15), Duration::from_secs(30)];
+const RESPONSE_TIMEOUT: [Duration; 2] = [Duration::from_secs(15), Duration::from_secs(60)];
 /// Most requests of this node that a peer has open.
-const MAX_OPEN: usize = 64;
+const MAX_PENDING_REQUESTS: usize = 64;
 /// Signatures that a peer makes this node check without being asked: ten thousand HEADs at once, half a second of work, and then
 /// one percent of a processor.
-const CHECKS: Rate = Rate {
+const VERIFICATION_RATE: Rate = Rate {
     per_second: 200,
     burst: 20_000,
 };
 /// Requests that a peer has answered. Whoever fetches the chain asks one after the other.
-const REQUESTS: Rate = Rate {
+const REQUEST_RATE: Rate = Rate {
     per_second: 20,
     burst: 200,
 };
 /// Bytes of an answer that count as one more request: 50 MiB at once, and then 5 a second.
-const BYTES_OF_REQUEST: usize = 256 << 10;
+const RESPONSE_BYTES_PER_TOKEN: usize = 256 << 10;
 /// Documents of which it is remembered that a peer has them.
-const MAX_SENT: usize = 1_024;
+const PEER_DOCUMENT_CACHE_CAPACITY: usize = 1_024;
 /// Longest name of a request that is answered: UUIDs have 36 letters.
-const MAX_REQUEST_ID: usize = 256;
+const MAX_REQUEST_ID_LEN: usize = 256;
 
 /// Which version is spoken on a link, and what for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Speech {
+pub(super) enum LinkMode {
     V1 { is_sync: bool },
     V2(ConnectKind),
 }
 
 /// What was said so far, by version.
-pub(super) enum Conversation {
+pub(super) enum LinkProtocol {
     V1(Handshake),
     V2(Box<SessionV2>),
 }
 
 /// One link.
-pub(super) struct Ws2pLink {
+pub(super) struct LinkState {
     /// Where it was dialled; nothing for one that was accepted.
     pub(super) url: Option<String>,
     pub(super) node: Option<Ws2pId>,
-    pub(super) talk: Conversation,
+    pub(super) protocol: LinkProtocol,
     /// Whether the host was told that both sides know each other.
     pub(super) is_connected: bool,
     errors: u8,
-    rejection: Option<Rejection>,
-    asked: Vec<(QueryId, Query)>,
+    rejection: Option<RejectReason>,
+    pending_requests: Vec<(QueryId, Query)>,
     /// Documents that the peer has.
-    sent: Remembered<[u8; 32], ()>,
-    pub(super) checks: Budget,
-    pub(super) requests: Budget,
+    known_documents: ExpiringMap<[u8; 32], ()>,
+    pub(super) verification_limiter: TokenBucket,
+    pub(super) request_limiter: TokenBucket,
 }
 
-impl Ws2pLink {
+impl LinkState {
     /// Who is there, once both sides know each other.
     pub(super) fn key(&self) -> Option<PubKey> {
-        self.expected().filter(|_| self.is_connected)
+        self.claimed_key().filter(|_| self.is_connected)
     }
 
     /// Whose link it will be.
-    pub(super) fn expected(&self) -> Option<PubKey> {
-        self.party().key
+    pub(super) fn claimed_key(&self) -> Option<PubKey> {
+        self.status().key
     }
 
-    pub(super) fn party(&self) -> &Party {
-        match &self.talk {
-            Conversation::V1(handshake) => &handshake.party,
-            Conversation::V2(session) => session.party(),
+    pub(super) fn status(&self) -> &HandshakeStatus {
+        match &self.protocol {
+            LinkProtocol::V1(handshake) => &handshake.status,
+            LinkProtocol::V2(session) => session.status(),
         }
     }
 
-    fn is_done(&self) -> bool {
-        match &self.talk {
-            Conversation::V1(handshake) => handshake.is_done(),
-            Conversation::V2(session) => session.is_done(),
+    fn is_handshake_done(&self) -> bool {
+        match &self.protocol {
+            LinkProtocol::V1(handshake) => handshake.is_done(),
+            LinkProtocol::V2(session) => session.is_done(),
         }
     }
 
     pub(super) const fn is_v2(&self) -> bool {
-        matches!(self.talk, Conversation::V2(_))
+        matches!(self.protocol, LinkProtocol::V2(_))
     }
 
     pub(super) const fn is_dialled(&self) -> bool {
         self.url.is_some()
     }
 
-    pub(super) fn is_stranger(&self) -> bool {
+    pub(super) fn is_pending_inbound(&self) -> bool {
         self.url.is_none() && !self.is_connected
     }
 
     /// Whether it counts among those that have a link.
-    pub(super) fn holder(&self) -> Option<Holder> {
-        let key = self.key().filter(|_| !self.party().is_for_sync())?;
-        Some(Holder {
+    pub(super) fn peer(&self) -> Option<LinkPeer> {
+        let key = self.key().filter(|_| !self.status().is_for_sync())?;
+        Some(LinkPeer {
             key,
             node: self.node,
             is_dialled: self.is_dialled(),
@@ -130,172 +132,179 @@ impl Ws2pLink {
     }
 
     /// HEADs go over links on which others fetch the chain, too.
-    pub(super) fn takes_heads(&self) -> bool {
-        self.is_connected && !self.party().is_sync
+    pub(super) fn wants_heads(&self) -> bool {
+        self.is_connected && !self.status().is_local_sync
     }
 
-    pub(super) fn takes_documents(&self) -> bool {
-        let is_slow = matches!(&self.talk, Conversation::V2(session) if session.is_slow());
-        self.is_connected && !self.party().is_for_sync() && !is_slow
+    pub(super) fn wants_documents(&self) -> bool {
+        let is_slow =
+            matches!(&self.protocol, LinkProtocol::V2(session) if session.is_low_bandwidth());
+        self.is_connected && !self.status().is_for_sync() && !is_slow
     }
 
     /// Bytes of the longest frame that is taken.
-    pub(super) fn max_frame(&self) -> usize {
-        match (self.party().is_authenticated, self.asked.is_empty()) {
-            (false, _) => MAX_HELLO,
-            (true, true) => MAX_FRAME,
-            (true, false) => MAX_ANSWER,
+    pub(super) fn max_frame_len(&self) -> usize {
+        match (
+            self.status().is_authenticated,
+            self.pending_requests.is_empty(),
+        ) {
+            (false, _) => MAX_HANDSHAKE_FRAME_LEN,
+            (true, true) => MAX_FRAME_LEN,
+            (true, false) => MAX_RESPONSE_LEN,
         }
     }
 
     /// How long to wait, in clear or through Tor.
-    fn patience(&self, of: [Duration; 2]) -> Duration {
-        of[usize::from(self.url.as_ref().is_some_and(|url| url.contains(".onion")))]
+    fn timeout(&self, timeouts: [Duration; 2]) -> Duration {
+        timeouts[usize::from(self.url.as_ref().is_some_and(|url| url.contains(".onion")))]
     }
 }
 
 /// Whether a key may have a link beside all others.
-pub(super) fn admit(
-    (access, config): (&mut Access, &Ws2pConfig),
-    ties: &BTreeMap<LinkId, Ws2pLink>,
+pub(super) fn check_link_access(
+    (access, config): (&mut AccessControl, &Ws2pConfig),
+    links: &BTreeMap<LinkId, LinkState>,
     now: Instant,
-    wanted: Holder,
+    candidate: LinkPeer,
     is_sync: bool,
-) -> Result<(), Rejection> {
-    if is_sync && wanted.is_dialled {
+) -> Result<(), RejectReason> {
+    if is_sync && candidate.is_dialled {
         return Ok(());
     }
     if is_sync {
-        return access.admits_sync(
+        return access.check_sync(
             now,
-            &wanted.key,
-            ties.values().filter(|tie| tie.party().is_peer_sync).count(),
+            &candidate.key,
+            links
+                .values()
+                .filter(|state| state.status().is_peer_sync)
+                .count(),
         );
     }
-    let level = if wanted.is_dialled {
-        &config.dialled
+    let policy = if candidate.is_dialled {
+        &config.outbound
     } else {
-        &config.accepted
+        &config.inbound
     };
-    access.admits(
+    access.check(
         now,
-        level,
-        wanted,
-        ties.values().filter_map(Ws2pLink::holder),
+        policy,
+        candidate,
+        links.values().filter_map(LinkState::peer),
     )
 }
 
 impl Ws2p {
-    pub(super) fn add_tie(
+    pub(super) fn add_link(
         &mut self,
         url: Option<String>,
         key: Option<PubKey>,
         node: Option<Ws2pId>,
-        speech: Speech,
+        mode: LinkMode,
     ) -> LinkId {
         let link = LinkId(self.next_link);
         self.next_link += 1;
-        let talk = match speech {
+        let protocol = match mode {
             // Two UUIDs, as the reference does.
-            Speech::V1 { is_sync } => Conversation::V1(Handshake::new(
-                alloc::format!("{}{}", self.uuid(), self.uuid()),
+            LinkMode::V1 { is_sync } => LinkProtocol::V1(Handshake::new(
+                alloc::format!("{}{}", self.random_uuid(), self.random_uuid()),
                 key,
                 is_sync,
             )),
-            Speech::V2(kind) => Conversation::V2(Box::new(self.new_session(key, kind))),
+            LinkMode::V2(kind) => LinkProtocol::V2(Box::new(self.new_session(key, kind))),
         };
         if let Some(url) = url.clone() {
             self.outbox.push_back(Ws2pAction::Dial { link, url });
         }
-        let tie = Ws2pLink {
+        let state = LinkState {
             url,
             node,
-            talk,
+            protocol,
             is_connected: false,
             errors: 0,
             rejection: None,
-            asked: Vec::new(),
-            sent: Remembered::new(REMEMBERED, MAX_SENT),
-            checks: Budget::new(CHECKS, self.now),
-            requests: Budget::new(REQUESTS, self.now),
+            pending_requests: Vec::new(),
+            known_documents: ExpiringMap::new(DOCUMENT_CACHE_TTL, PEER_DOCUMENT_CACHE_CAPACITY),
+            verification_limiter: TokenBucket::new(VERIFICATION_RATE, self.now),
+            request_limiter: TokenBucket::new(REQUEST_RATE, self.now),
         };
         self.deadlines.set(
             Ws2pTimer::Link(link),
-            Some(self.now + tie.patience(HANDSHAKE)),
+            Some(self.now + state.timeout(HANDSHAKE_TIMEOUT)),
         );
-        self.ties.insert(link, tie);
+        self.links.insert(link, state);
         link
     }
 
     /// Says who this node is, as soon as the link is open. In version 2 only who dials does.
-    pub(super) fn greet(&mut self, link: LinkId) {
-        let Some(tie) = self.ties.get(&link) else {
+    pub(super) fn start_handshake(&mut self, link: LinkId) {
+        let Some(state) = self.links.get(&link) else {
             return;
         };
         self.deadlines.set(
             Ws2pTimer::Link(link),
-            Some(self.now + tie.patience(HANDSHAKE)),
+            Some(self.now + state.timeout(HANDSHAKE_TIMEOUT)),
         );
-        match &tie.talk {
-            Conversation::V1(handshake) => {
-                let hello = handshake.hello(&self.signatory());
-                self.send(link, hello.into());
+        match &state.protocol {
+            LinkProtocol::V1(handshake) => {
+                let connect = handshake.connect_message(&self.signing_context());
+                self.send(link, connect.into());
             }
-            Conversation::V2(_) if tie.is_dialled() => self.open_session(link),
-            Conversation::V2(_) => {}
+            LinkProtocol::V2(_) if state.is_dialled() => self.open_session(link),
+            LinkProtocol::V2(_) => {}
         }
     }
 
     pub(super) fn send(&mut self, link: LinkId, text: Arc<str>) {
-        if self.ties.contains_key(&link) {
+        if self.links.contains_key(&link) {
             self.outbox.push_back(Ws2pAction::Send { link, text });
         }
     }
 
     // ---- frames ----
 
-    pub(super) fn take(&mut self, link: LinkId, text: &str) {
-        let Some(tie) = self.ties.get(&link) else {
+    pub(super) fn dispatch_text(&mut self, link: LinkId, text: &str) {
+        let Some(state) = self.links.get(&link) else {
             return;
         };
-        let Party {
+        let HandshakeStatus {
             is_authenticated: is_known,
             is_peer_sync: is_sync,
             ..
-        } = *tie.party();
-        if tie.is_v2() {
-            return self.cut(link, LinkEnd::Downgrade, false);
+        } = *state.status();
+        if state.is_v2() {
+            return self.close_link(link, DisconnectReason::Downgrade, false);
         }
-        if text.len() > tie.max_frame() {
-            return self.cut(link, LinkEnd::TooLong, true);
+        if text.len() > state.max_frame_len() {
+            return self.close_link(link, DisconnectReason::FrameTooLarge, true);
         }
-        match frame::read(text) {
-            Err(error) => self.count(link, error),
-            Ok(V1Message::Auth(message)) => self.take_auth(link, &message),
-            Ok(V1Message::Nothing) => {}
-            Ok(_) if !is_known => self.count(link, ProtocolError::NotAuthenticated),
-            Ok(V1Message::Request(id, body)) => self.take_request(link, id, body.as_ref()),
-            Ok(V1Message::Response(id, result)) => self.take_response(link, &id, result),
+        match frame::decode(text) {
+            Err(error) => self.record_error(link, error),
+            Ok(V1Message::Auth(message)) => self.handle_auth(link, &message),
+            Ok(V1Message::Ignored) => {}
+            Ok(_) if !is_known => self.record_error(link, ProtocolError::NotAuthenticated),
+            Ok(V1Message::Request(id, body)) => self.handle_request(link, id, body.as_ref()),
+            Ok(V1Message::Response(id, result)) => self.handle_response(link, &id, result),
             Ok(V1Message::Push(_) | V1Message::Heads(_)) if is_sync => {
-                self.cut(link, LinkEnd::SyncOver, false)
+                self.close_link(link, DisconnectReason::SyncEnded, false)
             }
-            Ok(V1Message::Push(body)) => self.take_push(link, &body),
-            Ok(V1Message::Heads(heads)) => self.take_heads(link, heads),
+            Ok(V1Message::Push(body)) => self.handle_push(link, &body),
+            Ok(V1Message::Heads(heads)) => self.handle_heads(link, heads),
         }
     }
 
-    fn take_auth(&mut self, link: LinkId, message: &Auth) {
-        let Some(mut tie) = self.ties.remove(&link) else {
+    fn handle_auth(&mut self, link: LinkId, message: &AuthMessage) {
+        let Some(mut state) = self.links.remove(&link) else {
             return;
         };
-        let (node, is_dialled) = (tie.node, tie.is_dialled());
-        let (access, ties, now) = ((&mut self.access, &self.config), &self.ties, self.now);
-        let admits = |key: &PubKey, is_sync| {
-            admit(
+        let (node, is_dialled) = (state.node, state.is_dialled());
+        let (access, links, now) = ((&mut self.access, &self.config), &self.links, self.now);
+        let check_access = |key: &PubKey, is_sync| {
+            check_link_access(
                 access,
-                ties,
+                links,
                 now,
-                Holder {
+                LinkPeer {
                     key: *key,
                     node,
                     is_dialled,
@@ -303,232 +312,242 @@ impl Ws2p {
                 is_sync,
             )
         };
-        let me = super::Signatory {
+        let local = super::SigningContext {
             currency: &self.config.currency,
             key: self.key,
             signer: &*self.signer,
             crypto: &*self.crypto,
         };
-        let verdict = match &mut tie.talk {
-            Conversation::V1(handshake) => handshake.handle(&me, message, admits),
-            Conversation::V2(_) => HandshakeStep::Nothing,
+        let step = match &mut state.protocol {
+            LinkProtocol::V1(handshake) => handshake.handle(&local, message, check_access),
+            LinkProtocol::V2(_) => HandshakeStep::Continue,
         };
-        self.ties.insert(link, tie);
-        match verdict {
+        self.links.insert(link, state);
+        match step {
             HandshakeStep::Reply(text) => self.send(link, text.into()),
-            HandshakeStep::Nothing => {}
-            HandshakeStep::Error(error) => return self.count(link, error),
-            HandshakeStep::Forged => return self.cut(link, LinkEnd::Forged, false),
-            HandshakeStep::Refused(rejection) => return self.reject(link, rejection),
+            HandshakeStep::Continue => {}
+            HandshakeStep::Error(error) => return self.record_error(link, error),
+            HandshakeStep::AuthenticationFailed => {
+                return self.close_link(link, DisconnectReason::AuthenticationFailed, false);
+            }
+            HandshakeStep::Rejected(rejection) => return self.reject(link, rejection),
         }
-        self.connect(link);
+        self.try_establish(link);
     }
 
     /// Tells the host when both sides know each other, and makes room.
-    pub(super) fn connect(&mut self, link: LinkId) {
-        let Some(tie) = self
-            .ties
+    pub(super) fn try_establish(&mut self, link: LinkId) {
+        let Some(state) = self
+            .links
             .get(&link)
-            .filter(|tie| !tie.is_connected && tie.is_done())
+            .filter(|state| !state.is_connected && state.is_handshake_done())
         else {
             return;
         };
-        let is_v2 = tie.is_v2();
-        let (Some(key), is_dialled, is_sync) =
-            (tie.expected(), tie.is_dialled(), tie.party().is_peer_sync)
-        else {
+        let is_v2 = state.is_v2();
+        let (Some(key), is_dialled, is_sync) = (
+            state.claimed_key(),
+            state.is_dialled(),
+            state.status().is_peer_sync,
+        ) else {
             return;
         };
         // Several handshakes of one key may have gone on at once.
-        let mut holders = self.ties.values().filter_map(Ws2pLink::holder);
-        let syncs = self
-            .ties
+        let mut active_links = self.links.values().filter_map(LinkState::peer);
+        let sync_links = self
+            .links
             .values()
-            .filter(|tie| tie.party().is_peer_sync && tie.key() == Some(key));
-        let has_enough = if is_sync {
-            syncs.count() >= MAX_SYNCS_OF_ONE
+            .filter(|state| state.status().is_peer_sync && state.key() == Some(key));
+        let is_duplicate = if is_sync {
+            sync_links.count() >= MAX_SYNC_LINKS_PER_KEY
         } else {
             // Whoever fetches a chain may have another link there.
-            let is_same = |held: Holder| held.key == key && held.is_dialled == is_dialled;
-            !tie.party().is_sync && key != self.key && holders.any(is_same)
+            let is_same = |peer: LinkPeer| peer.key == key && peer.is_dialled == is_dialled;
+            !state.status().is_local_sync && key != self.key && active_links.any(is_same)
         };
-        if has_enough {
-            return self.cut(link, LinkEnd::Duplicate, false);
+        if is_duplicate {
+            return self.close_link(link, DisconnectReason::Duplicate, false);
         }
-        if let Some(tie) = self.ties.get_mut(&link) {
-            (tie.is_connected, tie.rejection) = (true, None);
+        if let Some(state) = self.links.get_mut(&link) {
+            (state.is_connected, state.rejection) = (true, None);
         }
-        let lasts = if is_sync {
-            Some(SYNC_LIFE)
+        let lifetime = if is_sync {
+            Some(SYNC_LINK_LIFETIME)
         } else {
-            is_v2.then_some(IDLE / 2)
+            is_v2.then_some(IDLE_TIMEOUT / 2)
         };
-        self.deadlines
-            .set(Ws2pTimer::Link(link), lasts.map(|lasts| self.now + lasts));
+        self.deadlines.set(
+            Ws2pTimer::Link(link),
+            lifetime.map(|lifetime| self.now + lifetime),
+        );
         if is_sync {
-            self.access.syncs.insert(self.now, key);
+            self.access.sync_clients.insert(self.now, key);
         }
-        self.peers.note_answer(link, key);
+        self.peers.record_connected(link, key);
         self.notify(Ws2pEvent::Connected {
             link,
             key,
             is_dialled,
         });
-        self.trim(is_dialled, 0);
+        self.evict_excess_links(is_dialled, 0);
         if is_v2 {
-            self.share(link);
+            self.send_initial_state(link);
         }
     }
 
     /// The fifth error ends a link.
-    pub(super) fn count(&mut self, link: LinkId, error: ProtocolError) {
-        let Some(tie) = self.ties.get_mut(&link) else {
+    pub(super) fn record_error(&mut self, link: LinkId, error: ProtocolError) {
+        let Some(state) = self.links.get_mut(&link) else {
             return;
         };
-        tie.errors += 1;
-        if tie.errors >= MAX_ERRORS {
-            self.cut(link, LinkEnd::Errors(error), true);
+        state.errors += 1;
+        if state.errors >= MAX_ERRORS {
+            self.close_link(link, DisconnectReason::Protocol(error), true);
         }
     }
 
-    fn reject(&mut self, link: LinkId, rejection: Rejection) {
-        if self.config.closes_refused {
-            return self.cut(link, LinkEnd::Refused(rejection), false);
+    fn reject(&mut self, link: LinkId, rejection: RejectReason) {
+        if self.config.close_rejected {
+            return self.close_link(link, DisconnectReason::Rejected(rejection), false);
         }
-        if let Some(tie) = self.ties.get_mut(&link) {
-            tie.rejection = Some(rejection);
+        if let Some(state) = self.links.get_mut(&link) {
+            state.rejection = Some(rejection);
         }
-        self.count(link, ProtocolError::Refused);
+        self.record_error(link, ProtocolError::Rejected);
     }
 
     /// A link's time is over.
-    pub(super) fn expire(&mut self, link: LinkId) {
-        let Some(tie) = self.ties.get(&link) else {
+    pub(super) fn handle_link_timeout(&mut self, link: LinkId) {
+        let Some(state) = self.links.get(&link) else {
             return;
         };
-        let is_connected = tie.is_connected;
-        if is_connected && !tie.party().is_peer_sync {
+        let is_connected = state.is_connected;
+        if is_connected && !state.status().is_peer_sync {
             return self.keep_alive(link);
         }
-        self.cut(
+        self.close_link(
             link,
             if is_connected {
-                LinkEnd::SyncOver
+                DisconnectReason::SyncEnded
             } else {
-                LinkEnd::Timeout
+                DisconnectReason::Timeout
             },
             false,
         );
     }
 
-    pub(super) fn cut(&mut self, link: LinkId, why: LinkEnd, is_abrupt: bool) {
-        if self.ties.contains_key(&link) {
-            self.say_why(link, why);
+    pub(super) fn close_link(&mut self, link: LinkId, reason: DisconnectReason, is_abrupt: bool) {
+        if self.links.contains_key(&link) {
+            self.send_ko(link, reason);
             self.outbox.push_back(Ws2pAction::Close { link, is_abrupt });
-            self.end(link, why);
+            self.remove_link(link, reason);
         }
     }
 
     /// Forgets a link, and tells what that means.
-    pub(super) fn end(&mut self, link: LinkId, why: LinkEnd) {
-        let Some(tie) = self.ties.remove(&link) else {
+    pub(super) fn remove_link(&mut self, link: LinkId, reason: DisconnectReason) {
+        let Some(state) = self.links.remove(&link) else {
             return;
         };
         // Whoever was refused may lose its patience first.
-        let why = tie.rejection.map_or(why, LinkEnd::Refused);
+        let reason = state.rejection.map_or(reason, DisconnectReason::Rejected);
         self.deadlines.set(Ws2pTimer::Link(link), None);
-        for (query, _) in &tie.asked {
+        for (query, _) in &state.pending_requests {
             self.deadlines.set(Ws2pTimer::Query(link, *query), None);
             self.notify(Ws2pEvent::Response {
                 link,
                 query: *query,
-                response: Response::Missing,
+                response: Response::NoResponse,
             });
         }
-        self.note_lost(link);
+        self.schedule_redial(link);
         self.notify(Ws2pEvent::Disconnected {
             link,
-            key: tie.key(),
-            why,
+            key: state.key(),
+            reason,
         });
     }
 
     // ---- requests ----
 
     pub(super) fn send_query(&mut self, link: LinkId, query: Query) -> Option<QueryId> {
-        let mut id = self.uuid();
-        let tie = self
-            .ties
-            .get(&link)
-            .filter(|tie| tie.is_connected && tie.asked.len() < MAX_OPEN)?;
-        if tie.is_v2() {
-            id = id.short();
+        let mut id = self.random_uuid();
+        let state = self.links.get(&link).filter(|state| {
+            state.is_connected && state.pending_requests.len() < MAX_PENDING_REQUESTS
+        })?;
+        if state.is_v2() {
+            id = id.to_v2();
             let request = ChainRequest::new(id, query)?;
-            self.say(link, Payload::Request(request));
+            self.send_payload(link, Payload::Request(request));
         } else {
             let body = query.to_body()?;
             self.send(link, frame::request(&alloc::format!("{id}"), &body).into());
         }
-        let tie = self.ties.get_mut(&link)?;
-        tie.asked.push((id, query));
+        let state = self.links.get_mut(&link)?;
+        state.pending_requests.push((id, query));
         self.deadlines.set(
             Ws2pTimer::Query(link, id),
-            Some(self.now + tie.patience(ANSWER)),
+            Some(self.now + state.timeout(RESPONSE_TIMEOUT)),
         );
         Some(id)
     }
 
     /// A request was not answered in time. An answer that comes later counts as an error.
-    pub(super) fn give_up(&mut self, link: LinkId, query: QueryId) {
-        if let Some(tie) = self.ties.get_mut(&link) {
-            tie.asked.retain(|(id, _)| *id != query);
+    pub(super) fn handle_request_timeout(&mut self, link: LinkId, query: QueryId) {
+        if let Some(state) = self.links.get_mut(&link) {
+            state.pending_requests.retain(|(id, _)| *id != query);
             self.notify(Ws2pEvent::Response {
                 link,
                 query,
-                response: Response::Missing,
+                response: Response::NoResponse,
             });
         }
     }
 
     /// Ends the time of a request that is answered. An answer to none counts as an error.
-    pub(super) fn close_query(
+    pub(super) fn complete_request(
         &mut self,
         link: LinkId,
-        is_it: impl Fn(QueryId) -> bool,
+        matches: impl Fn(QueryId) -> bool,
     ) -> Option<(QueryId, Query)> {
-        let tie = self.ties.get_mut(&link)?;
-        let Some(place) = tie.asked.iter().position(|(asked, _)| is_it(*asked)) else {
-            self.count(link, ProtocolError::UnknownRequest);
+        let state = self.links.get_mut(&link)?;
+        let Some(index) = state
+            .pending_requests
+            .iter()
+            .position(|(request, _)| matches(*request))
+        else {
+            self.record_error(link, ProtocolError::UnknownRequest);
             return None;
         };
-        let (query, asked) = tie.asked.swap_remove(place);
+        let (query, request) = state.pending_requests.swap_remove(index);
         self.deadlines.set(Ws2pTimer::Query(link, query), None);
-        Some((query, asked))
+        Some((query, request))
     }
 
-    fn take_response(&mut self, link: LinkId, id: &str, result: Result<Value, Value>) {
-        let Some((query, asked)) = self.close_query(link, |asked| alloc::format!("{asked}") == id)
+    fn handle_response(&mut self, link: LinkId, id: &str, result: Result<Value, Value>) {
+        let Some((query, request)) =
+            self.complete_request(link, |request| alloc::format!("{request}") == id)
         else {
             return;
         };
         let response = match result {
             Err(error) => Response::Error(alloc::format!("{error}")),
-            Ok(body) => Response::read(asked, body, |kind, body| {
-                Document::read(kind, &body, &self.config.currency, &*self.crypto).ok()
+            Ok(body) => Response::decode(request, body, |kind, body| {
+                Document::from_value(kind, &body, &self.config.currency, &*self.crypto).ok()
             }),
         };
-        self.respond(link, query, response);
+        self.deliver_response(link, query, response);
     }
 
     /// Tells the host what came of a request.
-    pub(super) fn respond(&mut self, link: LinkId, query: QueryId, response: Response) {
+    pub(super) fn deliver_response(&mut self, link: LinkId, query: QueryId, response: Response) {
         if let Response::Documents(documents) = &response {
             for document in documents {
                 let _ = self
-                    .ties
+                    .links
                     .get_mut(&link)
-                    .map(|tie| tie.sent.insert(self.now, *document.hash()));
-                self.learn_peer(document);
+                    .map(|state| state.known_documents.insert(self.now, *document.hash()));
+                self.insert_peer_document(document);
             }
         }
         self.notify(Ws2pEvent::Response {
@@ -539,36 +558,38 @@ impl Ws2p {
     }
 
     /// Counts a long answer as more than one request.
-    pub(super) fn charge(&mut self, link: LinkId, bytes: usize) {
-        if let Some(tie) = self.ties.get_mut(&link) {
-            tie.requests.spend(
+    pub(super) fn charge_response(&mut self, link: LinkId, bytes: usize) {
+        if let Some(state) = self.links.get_mut(&link) {
+            state.request_limiter.consume(
                 self.now,
-                u32::try_from(bytes / BYTES_OF_REQUEST).unwrap_or(u32::MAX),
+                u32::try_from(bytes / RESPONSE_BYTES_PER_TOKEN).unwrap_or(u32::MAX),
             );
         }
     }
 
-    fn take_request(&mut self, link: LinkId, request: String, body: Option<&Value>) {
-        let Some(tie) = self
-            .ties
+    fn handle_request(&mut self, link: LinkId, request: String, body: Option<&Value>) {
+        let Some(state) = self
+            .links
             .get_mut(&link)
-            .filter(|_| request.len() <= MAX_REQUEST_ID)
+            .filter(|_| request.len() <= MAX_REQUEST_ID_LEN)
         else {
             return;
         };
-        let Some(key) = tie.expected() else { return };
+        let Some(key) = state.claimed_key() else {
+            return;
+        };
         let is_nameless = body.is_none_or(|body| body.get("name").is_none());
-        if tie.party().is_peer_sync && is_nameless {
-            return self.cut(link, LinkEnd::SyncOver, false);
+        if state.status().is_peer_sync && is_nameless {
+            return self.close_link(link, DisconnectReason::SyncEnded, false);
         }
         let query = match body {
-            _ if !tie.requests.try_take(self.now) => {
+            _ if !state.request_limiter.try_consume(self.now) => {
                 Err(Reply::Error(frame::quoted("Too many requests")))
             }
-            body => Query::read(body.unwrap_or(&Value::Null)),
+            body => Query::decode(body.unwrap_or(&Value::Null)),
         };
         match query {
-            Ok(query) => self.outbox.push_back(Ws2pAction::Answer {
+            Ok(query) => self.outbox.push_back(Ws2pAction::HandleRequest {
                 link,
                 key,
                 request,
@@ -580,60 +601,64 @@ impl Ws2p {
 
     // ---- documents ----
 
-    fn take_push(&mut self, link: LinkId, body: &Map<String, Value>) {
+    fn handle_push(&mut self, link: LinkId, body: &Map<String, Value>) {
         let found = DocumentKind::ALL
             .into_iter()
-            .find_map(|kind| Some((kind, body.get(kind.key())?)));
+            .find_map(|kind| Some((kind, body.get(kind.json_key())?)));
         let Some((kind, value)) = found else {
             match body.get("heads").map(Value::as_array) {
                 Some(Some(heads)) if !heads.is_empty() => {
-                    self.take_heads(
+                    self.handle_heads(
                         link,
                         heads
                             .iter()
-                            .filter_map(|head| RawWs2pHead::deserialize(head).ok()),
+                            .filter_map(|head| RawHead::deserialize(head).ok()),
                     );
                 }
-                Some(_) => self.note_wrong(link, sha256(&[b"heads"])),
+                Some(_) => self.record_invalid_document(link, sha256(&[b"heads"])),
                 None => {}
             }
             return;
         };
-        self.take_document(link, kind, value);
+        self.handle_document(link, kind, value);
     }
 
     /// Takes a document that was not asked for.
-    pub(super) fn take_document(&mut self, link: LinkId, kind: DocumentKind, value: &Value) {
-        let Some(tie) = self
-            .ties
-            .get_mut(&link)
-            .and_then(|tie| tie.checks.try_take(self.now).then_some(tie))
-        else {
+    pub(super) fn handle_document(&mut self, link: LinkId, kind: DocumentKind, value: &Value) {
+        let Some(state) = self.links.get_mut(&link).and_then(|state| {
+            state
+                .verification_limiter
+                .try_consume(self.now)
+                .then_some(state)
+        }) else {
             return;
         };
-        let Ok(document) = Document::read(kind, value, &self.config.currency, &*self.crypto) else {
-            return self.note_wrong(link, sha256(&[alloc::format!("{value}").as_bytes()]));
+        let Ok(document) = Document::from_value(kind, value, &self.config.currency, &*self.crypto)
+        else {
+            return self
+                .record_invalid_document(link, sha256(&[alloc::format!("{value}").as_bytes()]));
         };
-        tie.sent.insert(self.now, *document.hash());
+        state.known_documents.insert(self.now, *document.hash());
         // Nodes send everything to everybody, back to where it came from, too.
-        if self.seen.insert(self.now, *document.hash())
-            && (kind != DocumentKind::Peer || self.learn_peer(&document))
+        if self.seen_documents.insert(self.now, *document.hash())
+            && (kind != DocumentKind::Peer || self.insert_peer_document(&document))
         {
             self.notify(Ws2pEvent::Document { link, document });
         }
     }
 
-    pub(super) fn push_document(&mut self, document: &Document) {
-        self.seen.insert(self.now, *document.hash());
-        let (name, key) = (document.kind().name(), document.kind().key());
+    pub(super) fn broadcast_document(&mut self, document: &Document) {
+        self.seen_documents.insert(self.now, *document.hash());
+        let (name, key) = (document.kind().name(), document.kind().json_key());
         let text: Arc<str> = frame::push(name, key, document.json()).into();
-        let mut newer = Vec::new();
-        for (link, tie) in &mut self.ties {
-            if !tie.takes_documents() || !tie.sent.insert(self.now, *document.hash()) {
+        let mut v2_links = Vec::new();
+        for (link, state) in &mut self.links {
+            if !state.wants_documents() || !state.known_documents.insert(self.now, *document.hash())
+            {
                 continue;
             }
-            if tie.is_v2() {
-                newer.push(*link);
+            if state.is_v2() {
+                v2_links.push(*link);
             } else {
                 self.outbox.push_back(Ws2pAction::Send {
                     link: *link,
@@ -641,53 +666,53 @@ impl Ws2p {
                 });
             }
         }
-        if let Some(payload) = Payload::of(document) {
-            self.say_all(newer, payload);
+        if let Some(payload) = Payload::from_document(document) {
+            self.send_payload_to(v2_links, payload);
         }
     }
 
     /// Counts a wrong document against its sender, and not against who wrote it.
-    pub(super) fn note_wrong(&mut self, link: LinkId, document: [u8; 32]) {
-        let Some(key) = self.ties.get(&link).and_then(Ws2pLink::expected) else {
+    pub(super) fn record_invalid_document(&mut self, link: LinkId, document: [u8; 32]) {
+        let Some(key) = self.links.get(&link).and_then(LinkState::claimed_key) else {
             return;
         };
-        let times = self.wrong.note(self.now, (key, document));
-        *times += 1;
-        if *times >= MAX_WRONG && key != self.key {
+        let count = self.invalid_documents.entry(self.now, (key, document));
+        *count += 1;
+        if *count >= BAN_THRESHOLD && key != self.key {
             self.access.banned.insert(self.now, key);
             let links = self
-                .ties
+                .links
                 .iter()
-                .filter(|(_, tie)| tie.expected() == Some(key))
+                .filter(|(_, state)| state.claimed_key() == Some(key))
                 .map(|(link, _)| *link);
             links
                 .collect::<Vec<_>>()
                 .into_iter()
-                .for_each(|link| self.cut(link, LinkEnd::Banned, false));
+                .for_each(|link| self.close_link(link, DisconnectReason::Banned, false));
         }
     }
 
     // ---- room ----
 
     /// Cuts those who count least, the newest of them first, until `spare` more fit into a level.
-    pub(super) fn trim(&mut self, is_dialled: bool, spare: usize) {
-        let level = if is_dialled {
-            &self.config.dialled
+    pub(super) fn evict_excess_links(&mut self, is_dialled: bool, spare: usize) {
+        let policy = if is_dialled {
+            &self.config.outbound
         } else {
-            &self.config.accepted
+            &self.config.inbound
         };
         let others = self
-            .ties
+            .links
             .iter()
-            .filter_map(|(link, tie)| Some((*link, tie.holder()?)));
-        let mut held: Vec<(u8, LinkId)> = others
-            .filter(|(_, held)| held.is_dialled == is_dialled && held.key != self.key)
-            .map(|(link, held)| (self.access.weight(level, &held.key), link))
+            .filter_map(|(link, state)| Some((*link, state.peer()?)));
+        let mut peer: Vec<(u8, LinkId)> = others
+            .filter(|(_, peer)| peer.is_dialled == is_dialled && peer.key != self.key)
+            .map(|(link, peer)| (self.access.priority(policy, &peer.key), link))
             .collect();
-        held.sort_unstable_by_key(|(weight, link)| (*weight, core::cmp::Reverse(*link)));
-        let excess = (held.len() + spare).saturating_sub(level.most);
-        held.into_iter()
+        peer.sort_unstable_by_key(|(priority, link)| (*priority, core::cmp::Reverse(*link)));
+        let excess = (peer.len() + spare).saturating_sub(policy.max_links);
+        peer.into_iter()
             .take(excess)
-            .for_each(|(_, link)| self.cut(link, LinkEnd::NoRoom, false));
+            .for_each(|(_, link)| self.close_link(link, DisconnectReason::Evicted, false));
     }
 }

@@ -8,14 +8,14 @@ use serde_json::Value;
 
 use super::document::{Document, DocumentKind};
 use super::frame::quoted;
-use super::text::{Blockstamp, read_hash};
-use super::{MAX_ANSWER, MAX_FRAME};
+use super::text::{Blockstamp, parse_hash};
+use super::{MAX_FRAME_LEN, MAX_RESPONSE_LEN};
 
 /// Most blocks in one answer, by the reference.
 pub const MAX_BLOCKS: u64 = 5_000;
 /// Blocks between two milestones, milestones on a page, and how far a chain may still fork.
-pub(super) const MILESTONE: u64 = 250;
-const PAGE: u64 = 50;
+pub(super) const CHUNK_SIZE: u64 = 250;
+const MILESTONES_PER_PAGE: u64 = 50;
 const FORK_WINDOW: u64 = 100;
 
 /// A request. All names that Duniter 1.8 knows.
@@ -66,9 +66,9 @@ pub enum Query {
         last: Blockstamp,
     },
     /// As [`PendingRequirements`](Self::PendingRequirements), and at most so many identities; only in version 2.
-    Folders {
+    WotPool {
         /// At most so many.
-        most: u64,
+        max_count: u64,
         /// How many certifications each has at least.
         min_cert: u64,
     },
@@ -106,7 +106,7 @@ pub trait BlockSource {
         let block: Value = serde_json::from_str(self.block(number)?).ok()?;
         Some(Blockstamp {
             number,
-            hash: read_hash(block.get("hash")?.as_str()?)?,
+            hash: parse_hash(block.get("hash")?.as_str()?)?,
         })
     }
     /// Identities that are not members yet, as `{"identities":[…]}`.
@@ -120,10 +120,10 @@ pub(super) fn blocks_that_fit(
     store: &impl BlockSource,
     mut numbers: impl Iterator<Item = u64>,
 ) -> Vec<&str> {
-    let mut room = MAX_ANSWER - MAX_FRAME;
+    let mut remaining = MAX_RESPONSE_LEN - MAX_FRAME_LEN;
     let next = || {
         let block = store.block(numbers.next()?)?;
-        room = room.checked_sub(block.len())?;
+        remaining = remaining.checked_sub(block.len())?;
         Some(block)
     };
     core::iter::from_fn(next).collect()
@@ -144,7 +144,7 @@ impl Query {
             Self::Milestones { .. } => "MILESTONES",
             Self::Hashes { .. } => "BLOCKS_HASHS",
             Self::Chunk { .. } => "CHUNK_BY_HASH",
-            Self::Folders { .. } => "WOT_POOL",
+            Self::WotPool { .. } => "WOT_POOL",
             Self::SyncTarget { .. } => "SYNC_INFO",
         }
     }
@@ -161,14 +161,14 @@ impl Query {
             }
             Self::Hashes { .. }
             | Self::Chunk { .. }
-            | Self::Folders { .. }
+            | Self::WotPool { .. }
             | Self::SyncTarget { .. } => return None,
         };
         Some(format!(r#"{{"name":"{}","params":{params}}}"#, self.name()))
     }
 
     /// Reads a request's body; what is wrong with it is said as the reference says it.
-    pub(super) fn read(body: &Value) -> Result<Self, Reply> {
+    pub(super) fn decode(body: &Value) -> Result<Self, Reply> {
         let number = |name| {
             let params = body
                 .get("params")
@@ -177,7 +177,7 @@ impl Query {
             // A number in quotes is one to JavaScript.
             let value = params
                 .get(name)
-                .and_then(|it| it.as_u64().or_else(|| it.as_str()?.parse().ok()));
+                .and_then(|item| item.as_u64().or_else(|| item.as_str()?.parse().ok()));
             value.ok_or_else(|| Reply::Error(quoted(&format!("Wrong param `{name}`"))))
         };
         let Some(name) = body.get("name") else {
@@ -207,21 +207,22 @@ impl Query {
 
     /// The answer from a store, for what is about blocks and identities. The machine itself answers about peers.
     #[must_use]
-    pub fn answer(&self, store: &impl BlockSource) -> Reply {
+    pub fn reply_from_store(&self, store: &impl BlockSource) -> Reply {
         let current = store.current();
         let list = |numbers: &mut dyn Iterator<Item = u64>| {
             format!("[{}]", blocks_that_fit(store, numbers).join(","))
         };
         let pages = current.map_or(0, |current| {
-            current.saturating_sub(FORK_WINDOW) / MILESTONE / PAGE
+            current.saturating_sub(FORK_WINDOW) / CHUNK_SIZE / MILESTONES_PER_PAGE
         });
-        let sizes =
-            format!(r#""totalPages":{pages},"chunkSize":{MILESTONE},"milestonesPerPage":{PAGE}"#);
+        let sizes = format!(
+            r#""totalPages":{pages},"chunkSize":{CHUNK_SIZE},"milestonesPerPage":{MILESTONES_PER_PAGE}"#
+        );
         match *self {
             Self::KnownPeers | Self::PeerDocument => Reply::unknown(),
             Self::Hashes { .. }
             | Self::Chunk { .. }
-            | Self::Folders { .. }
+            | Self::WotPool { .. }
             | Self::SyncTarget { .. } => Reply::unknown(),
             Self::PendingRequirements { min_cert } => Reply::Body(store.pending(min_cert)),
             Self::Blocks { count, from } => {
@@ -239,9 +240,11 @@ impl Query {
             ),
             Self::MilestonesPage => Reply::Body(format!("{{{sizes}}}")),
             Self::Milestones { page } if (1..=pages).contains(&page) => {
-                let first = (page - 1) * PAGE + 1;
-                let blocks =
-                    list(&mut (first..first + PAGE).map(|milestone| milestone * MILESTONE - 1));
+                let first = (page - 1) * MILESTONES_PER_PAGE + 1;
+                let blocks = list(
+                    &mut (first..first + MILESTONES_PER_PAGE)
+                        .map(|milestone| milestone * CHUNK_SIZE - 1),
+                );
                 Reply::Body(format!(
                     r#"{{{sizes},"currentPage":{page},"blocks":{blocks}}}"#
                 ))
@@ -263,23 +266,23 @@ pub enum Response {
     /// Blocks, or peer documents; up to the first that is not genuine.
     Documents(Vec<Document>),
     /// The newest block, without its content; only in version 2.
-    Newest(Blockstamp),
+    CurrentBlockstamp(Blockstamp),
     /// Hashes of blocks, in their order; only in version 2.
     Hashes(Vec<[u8; 32]>),
     /// Whatever else, as JSON.
     Json(String),
     /// The peer has nothing of the kind; only in version 2.
-    Nothing,
+    Empty,
     /// The peer's word for why there is none, as JSON.
     Error(String),
     /// It is not what was asked for, or not genuine.
     Invalid,
     /// It did not come in time, or the link ended.
-    Missing,
+    NoResponse,
 }
 
 impl Response {
-    pub(super) fn read(
+    pub(super) fn decode(
         query: Query,
         body: Value,
         document: impl Fn(DocumentKind, Value) -> Option<Document>,
@@ -287,7 +290,7 @@ impl Response {
         let list = |kind, body| match body {
             Value::Array(all) => Self::Documents(
                 all.into_iter()
-                    .map_while(|one| document(kind, one))
+                    .map_while(|item| document(kind, item))
                     .collect(),
             ),
             _ => Self::Invalid,
@@ -305,7 +308,7 @@ impl Response {
             | Query::Milestones { .. } => Self::Json(body.to_string()),
             Query::Hashes { .. }
             | Query::Chunk { .. }
-            | Query::Folders { .. }
+            | Query::WotPool { .. }
             | Query::SyncTarget { .. } => Self::Invalid,
         }
     }

@@ -14,7 +14,7 @@ use interbot::crypto::sha256;
 /// Why a text was not read: it is not written as Duniter writes such a thing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("this is not {0}, as Duniter writes it")]
-pub struct Malformed(pub &'static str);
+pub struct ParseError(pub &'static str);
 
 /// An Ed25519 public key, in Base58 as text: 43 or 44 letters and digits.
 ///
@@ -29,7 +29,7 @@ impl PubKey {
 
     /// The key of an identity.
     #[must_use]
-    pub fn of(identity: &Identity) -> Self {
+    pub fn from_identity(identity: &Identity) -> Self {
         Self(*identity.id().as_bytes())
     }
 
@@ -41,15 +41,15 @@ impl PubKey {
 }
 
 impl FromStr for PubKey {
-    type Err = Malformed;
+    type Err = ParseError;
 
-    fn from_str(text: &str) -> Result<Self, Malformed> {
+    fn from_str(text: &str) -> Result<Self, ParseError> {
         let mut key = [0; 32];
-        let is_read = is_key(text) && bs58::decode(text).onto(&mut key) == Ok(32);
-        if is_read {
+        let is_valid = looks_like_key(text) && bs58::decode(text).onto(&mut key) == Ok(32);
+        if is_valid {
             Ok(Self(key))
         } else {
-            Err(Malformed("a public key"))
+            Err(ParseError("a public key"))
         }
     }
 }
@@ -67,14 +67,14 @@ impl fmt::Debug for PubKey {
 }
 
 /// Whether a text has a key's length and letters; what it says is read where it is needed.
-pub(super) fn is_key(text: &str) -> bool {
-    let is_letter =
-        |letter: u8| letter.is_ascii_alphanumeric() && !matches!(letter, b'0' | b'I' | b'O' | b'l');
-    matches!(text.len(), 43 | 44) && text.bytes().all(is_letter)
+pub(super) fn looks_like_key(text: &str) -> bool {
+    let is_allowed =
+        |byte: u8| byte.is_ascii_alphanumeric() && !matches!(byte, b'0' | b'I' | b'O' | b'l');
+    matches!(text.len(), 43 | 44) && text.bytes().all(is_allowed)
 }
 
 /// Reads a signature in its one encoding: Base64 with padding, 88 letters.
-pub(super) fn read_signature(text: &str) -> Option<[u8; 64]> {
+pub(super) fn parse_signature(text: &str) -> Option<[u8; 64]> {
     let mut out = [0; 66];
     let length = if text.len() == 88 {
         STANDARD.decode_slice(text, &mut out).ok()
@@ -86,7 +86,7 @@ pub(super) fn read_signature(text: &str) -> Option<[u8; 64]> {
         .and_then(|_| out.first_chunk().copied())
 }
 
-pub(super) fn signature_text(signature: &[u8; 64]) -> String {
+pub(super) fn encode_signature(signature: &[u8; 64]) -> String {
     STANDARD.encode(signature)
 }
 
@@ -102,7 +102,7 @@ pub struct Blockstamp {
 impl Blockstamp {
     /// What stands for a block before there is one: number 0 and the hash of nothing.
     #[must_use]
-    pub fn none() -> Self {
+    pub fn before_genesis() -> Self {
         Self {
             number: 0,
             hash: sha256(&[]),
@@ -111,15 +111,15 @@ impl Blockstamp {
 }
 
 impl FromStr for Blockstamp {
-    type Err = Malformed;
+    type Err = ParseError;
 
-    fn from_str(text: &str) -> Result<Self, Malformed> {
+    fn from_str(text: &str) -> Result<Self, ParseError> {
         let stamp = text
             .split_once('-')
-            .and_then(|(number, hash)| Some((read_number(number)?, read_hash(hash)?)));
+            .and_then(|(number, hash)| Some((parse_number(number)?, parse_hash(hash)?)));
         stamp
             .map(|(number, hash)| Self { number, hash })
-            .ok_or(Malformed("a blockstamp"))
+            .ok_or(ParseError("a blockstamp"))
     }
 }
 
@@ -149,20 +149,20 @@ impl fmt::Display for HashText<'_> {
 }
 
 /// Reads a hash of 64 digits, the letters in upper case.
-pub(super) fn read_hash(text: &str) -> Option<[u8; 32]> {
+pub(super) fn parse_hash(text: &str) -> Option<[u8; 32]> {
     let mut hash = [0; 32];
     let has_length = text.len() == 2 * hash.len();
-    for (at, letter) in text.bytes().enumerate().filter(|_| has_length) {
-        let digit = char::from(letter)
+    for (index, byte) in text.bytes().enumerate().filter(|_| has_length) {
+        let digit = char::from(byte)
             .to_digit(16)
-            .filter(|_| !letter.is_ascii_lowercase())?;
-        hash[at / 2] = hash[at / 2] << 4 | digit as u8;
+            .filter(|_| !byte.is_ascii_lowercase())?;
+        hash[index / 2] = hash[index / 2] << 4 | digit as u8;
     }
     has_length.then_some(hash)
 }
 
 /// Reads a number of at most 19 digits without zeros before it.
-pub(super) fn read_number(text: &str) -> Option<u64> {
+pub(super) fn parse_number(text: &str) -> Option<u64> {
     let is_number = (1..=19).contains(&text.len())
         && text.bytes().all(|digit| digit.is_ascii_digit())
         && (text == "0" || !text.starts_with('0'));
@@ -174,18 +174,18 @@ pub(super) fn read_number(text: &str) -> Option<u64> {
 pub struct Ws2pId(pub u32);
 
 impl FromStr for Ws2pId {
-    type Err = Malformed;
+    type Err = ParseError;
 
-    fn from_str(text: &str) -> Result<Self, Malformed> {
+    fn from_str(text: &str) -> Result<Self, ParseError> {
         let is_id = text.len() == 8
             && text
                 .bytes()
-                .all(|letter| matches!(letter, b'0'..=b'9' | b'a'..=b'f'));
+                .all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
         u32::from_str_radix(text, 16)
             .ok()
             .filter(|_| is_id)
             .map(Self)
-            .ok_or(Malformed("a WS2PID"))
+            .ok_or(ParseError("a WS2PID"))
     }
 }
 
@@ -199,7 +199,7 @@ impl fmt::Display for Ws2pId {
 ///
 /// # Errors
 /// [`Malformed`] when a line is missing or damaged, or the two do not belong together.
-pub fn read_pubsec(text: &str) -> Result<Identity, Malformed> {
+pub fn parse_pubsec(text: &str) -> Result<Identity, ParseError> {
     let line = |name: &str| {
         text.lines()
             .find_map(|line| line.trim().strip_prefix(name))
@@ -214,17 +214,18 @@ pub fn read_pubsec(text: &str) -> Result<Identity, Malformed> {
         .and_then(|secret| secret.first_chunk().copied());
     let identity = seed
         .map(Identity::from_seed)
-        .ok_or(Malformed("the secret of a PubSec file"))?;
-    let is_whole = secret.is_some_and(|secret| secret.ends_with(identity.id().as_bytes()));
-    let is_named = line("pub:").is_some_and(|key| key.parse() == Ok(PubKey::of(&identity)));
-    if is_whole && is_named {
+        .ok_or(ParseError("the secret of a PubSec file"))?;
+    let is_consistent = secret.is_some_and(|secret| secret.ends_with(identity.id().as_bytes()));
+    let matches_public_key =
+        line("pub:").is_some_and(|key| key.parse() == Ok(PubKey::from_identity(&identity)));
+    if is_consistent && matches_public_key {
         Ok(identity)
     } else {
-        Err(Malformed("a PubSec file of one key"))
+        Err(ParseError("a PubSec file of one key"))
     }
 }
 
 /// Whether a name can stand in a signed line: currencies, user names and comments cannot have lines of their own.
-pub(super) fn is_one_line(text: &str) -> bool {
+pub(super) fn is_single_line(text: &str) -> bool {
     !text.chars().any(char::is_control)
 }

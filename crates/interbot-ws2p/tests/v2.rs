@@ -9,28 +9,28 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use interbot::Identity;
-use interbot::crypto::{Crypto, Pure};
+use interbot::crypto::{CryptoProvider, RustCrypto};
 use interbot_ws2p::PubKey;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 /// Enough for a busy machine.
-const PATIENCE: Duration = Duration::from_secs(120);
+const EVENT_TIMEOUT: Duration = Duration::from_secs(120);
 /// Two whole chunks, and a part.
 const BLOCKS: u64 = 520;
 
 /// A node, stopped with the test.
-struct Running {
+struct NodeProcess {
     child: Child,
     lines: Receiver<Value>,
-    said: Vec<Value>,
+    events: Vec<Value>,
     address: String,
     key: String,
 }
 
-impl Running {
+impl NodeProcess {
     /// Starts a node with one of the keys of Duniter's own tests.
-    fn start(folder: &Path, name: &str, more: &[&str]) -> Self {
+    fn start(dir: &Path, name: &str, extra_args: &[&str]) -> Self {
         let vectors = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/vectors/signatures.json");
         let vectors: Value =
             serde_json::from_str(&std::fs::read_to_string(vectors).expect("vectors"))
@@ -42,7 +42,7 @@ impl Running {
             .expect("a known name");
         let [public, secret] =
             ["public", "secret"].map(|field| key[field].as_str().expect("a text"));
-        let path = folder.join(name);
+        let path = dir.join(name);
         std::fs::write(
             &path,
             format!("Type: PubSec\nVersion: 1\npub: {public}\nsec: {secret}\n"),
@@ -59,7 +59,7 @@ impl Running {
                 "--key",
             ])
             .arg(path)
-            .args(more);
+            .args(extra_args);
         let mut child = command.stdout(Stdio::piped()).spawn().expect("it starts");
         let output = child.stdout.take().expect("a pipe");
         let (to, lines) = channel();
@@ -71,7 +71,7 @@ impl Running {
         let mut node = Self {
             child,
             lines,
-            said: Vec::new(),
+            events: Vec::new(),
             address: String::new(),
             key: public.into(),
         };
@@ -85,15 +85,15 @@ impl Running {
     /// Waits until it said a line with these fields.
     fn wait(&mut self, event: &str, fields: &Value) -> Value {
         let fields = fields.as_object().expect("an object");
-        let is_it = |line: &&Value| {
+        let matches = |line: &&Value| {
             line["event"] == event && fields.iter().all(|(name, value)| line[name] == *value)
         };
         loop {
-            if let Some(line) = self.said.iter().find(is_it) {
+            if let Some(line) = self.events.iter().find(matches) {
                 return line.clone();
             }
-            let line = self.lines.recv_timeout(PATIENCE);
-            self.said
+            let line = self.lines.recv_timeout(EVENT_TIMEOUT);
+            self.events
                 .push(line.unwrap_or_else(|_| panic!("no {event} {fields:?} comes")));
         }
     }
@@ -103,7 +103,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for NodeProcess {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
@@ -111,11 +111,11 @@ impl Drop for Running {
 }
 
 /// A file of blocks that follow from one another, and the stamp of the last one.
-fn chain(folder: &Path) -> (PathBuf, String) {
+fn chain(dir: &Path) -> (PathBuf, String) {
     let (seed, mut previous, mut lines) = ([9; 32], String::new(), String::new());
     let (signer, issuer) = (
-        Pure.signer(&seed),
-        PubKey::of(&Identity::from_seed(seed)).to_string(),
+        RustCrypto.signer(&seed),
+        PubKey::from_identity(&Identity::from_seed(seed)).to_string(),
     );
     let hex = |text: &str| {
         Sha256::digest(text)
@@ -147,24 +147,24 @@ fn chain(folder: &Path) -> (PathBuf, String) {
         lines += &format!("{block}\n");
         previous = hash;
     }
-    let path = folder.join("blocks");
+    let path = dir.join("blocks");
     std::fs::write(&path, lines).expect("a file");
     (path, format!("{}-{previous}", BLOCKS - 1))
 }
 
 #[test]
-fn a_chain_goes_from_node_to_node_in_chunks_and_on_to_version_1() {
-    let folder = std::env::temp_dir().join(format!("ws2p_node-{}", std::process::id()));
-    std::fs::create_dir_all(&folder).expect("a folder");
-    let (blocks, last) = chain(&folder);
+fn chain_syncs_between_v2_processes_and_reaches_v1_node() {
+    let dir = std::env::temp_dir().join(format!("ws2p_node-{}", std::process::id()));
+    std::fs::create_dir_all(&dir).expect("a folder");
+    let (blocks, last) = chain(&dir);
     let (newest, has_head) = (
         json!({ "type": "BLOCK", "blockstamp": last }),
         |key: &str| json!({ "pubkey": key, "blockstamp": last }),
     );
 
     // These two do without the secure layer.
-    let mut first = Running::start(
-        &folder,
+    let mut first = NodeProcess::start(
+        &dir,
         "cat",
         &[
             "--v2",
@@ -173,11 +173,8 @@ fn a_chain_goes_from_node_to_node_in_chunks_and_on_to_version_1() {
             blocks.to_str().expect("a text"),
         ],
     );
-    let mut second = Running::start(
-        &folder,
-        "tac",
-        &["--v2", "--clear", "--dial-v2", &first.v2()],
-    );
+    let mut second =
+        NodeProcess::start(&dir, "tac", &["--v2", "--clear", "--dial-v2", &first.v2()]);
     second.wait("document", &newest);
     first.wait("request", &json!({ "name": "CHUNK_BY_HASH" }));
     // Both stay linked, and say which block they have.
@@ -185,8 +182,8 @@ fn a_chain_goes_from_node_to_node_in_chunks_and_on_to_version_1() {
     second.wait("head", &has_head(&first.key));
 
     // A node of version 1 has its place beside them.
-    let mut old = Running::start(
-        &folder,
+    let mut old = NodeProcess::start(
+        &dir,
         "toc",
         &["--dial", &format!("ws://{}", second.address)],
     );
@@ -196,8 +193,8 @@ fn a_chain_goes_from_node_to_node_in_chunks_and_on_to_version_1() {
 
     // The first one comes back without its chain, and has it from the second, in the secure layer.
     drop(first);
-    let mut again = Running::start(&folder, "cat", &["--v2", "--dial-v2", &second.v2()]);
+    let mut again = NodeProcess::start(&dir, "cat", &["--v2", "--dial-v2", &second.v2()]);
     again.wait("document", &newest);
     again.wait("head", &has_head(&second.key));
-    std::fs::remove_dir_all(folder).expect("it is there");
+    std::fs::remove_dir_all(dir).expect("it is there");
 }

@@ -1,7 +1,7 @@
 //! What a member says that lies about data.
 
 use bytes::Bytes;
-use interbot::protocol::data::replica::DataHead;
+use interbot::protocol::data::replica::RootSummary;
 use interbot::protocol::data::{DataMessage, EntryVersion, Root};
 use interbot_host as host;
 
@@ -25,21 +25,21 @@ impl Lie {
                 // Newer than the true one, or nobody would look.
                 header[39] |= 0x40;
                 DataMessage::Entry {
-                    header: header.into(),
+                    signed: header.into(),
                     value: Bytes::new(),
                 }
             }
             Self::Boast => {
                 let now = EntryVersion::at(host::wall_clock());
-                let head = DataHead {
-                    cut: now,
+                let head = RootSummary {
+                    cutoff: now,
                     root: Some(Root([7; 32])),
                     entries: u32::MAX.into(),
                     newest: now,
                     is_synchronised: true,
-                    is_further: false,
+                    has_newer_entries: false,
                 };
-                DataMessage::Here(head)
+                DataMessage::Status(head)
             }
         }
     }
@@ -47,7 +47,7 @@ impl Lie {
     /// What it says when it is asked for entries.
     pub(super) fn answer(message: &Bytes) -> Option<DataMessage> {
         match DataMessage::decode(message) {
-            Ok(DataMessage::Ask(_)) => Some(DataMessage::Answer(Bytes::from_static(
+            Ok(DataMessage::SyncRequest(_)) => Some(DataMessage::SyncResponse(Bytes::from_static(
                 b"take my word for it",
             ))),
             _ => None,

@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
-use interbot::crypto::Pure;
+use interbot::crypto::RustCrypto;
 use interbot::protocol::data::replica::DataStatus;
 use interbot::protocol::data::{DataMessage, Root, Value};
-use interbot::protocol::link::{Facts, Setup};
+use interbot::protocol::link::{HandshakeConfig, PeerParams};
 use interbot::{
-    BotId, CloseReason, CommunityId, Config, DataEvent, Event, Instant, Namespaces, Node, Quota,
-    Rule, StoreEvent, SyncState,
+    BotId, CloseReason, CommunityId, Config, DataEvent, Event, Instant, MergePolicy, Namespaces,
+    Node, Quota, StoreEvent, SyncState,
 };
 use interbot_host::{self as host, Tls};
 use liar::Lie;
@@ -171,7 +171,7 @@ impl Story {
         self.act("Two halves that do not hear each other");
         let ann = self.cast.id(Ann);
         self.cast
-            .with(Cleo, move |node, now| node.forget(now, ann))
+            .with(Cleo, move |node, now| node.disconnect(now, ann))
             .await?;
         let cleo = self.cast.id(Cleo);
         let is_alone = move |node: &Node| {
@@ -225,7 +225,7 @@ impl Story {
                 _ => None,
             });
             if let Some((_, report)) = merged.filter(|(at, _)| *at > began) {
-                let (new, over) = (report.taken, report.overridden);
+                let (new, over) = (report.added, report.replaced);
                 self.say(
                     who,
                     format!("is told what the merge did: {new} new entries, {over} that replaced older ones"),
@@ -239,8 +239,10 @@ impl Story {
         self.act("One lies");
         let before = self.status(Ann).await?;
         let word = self.cast.with(Ann, |node, _| {
-            let why = node.data()?.why(host::wall_clock(), SPACE, None, &key(7))?;
-            Some(why.said.first()?.bytes().clone())
+            let why = node
+                .data()?
+                .provenance(host::wall_clock(), SPACE, None, &key(7))?;
+            Some(why.entries.first()?.bytes().clone())
         });
         let word = word.await?.ok_or("ann can show dan's word")?;
         for (lie, says, end) in [
@@ -260,13 +262,13 @@ impl Story {
             let reason = self.call(Ann, lie).await?;
             self.say(Eve, says);
             self.expect(
-                matches!(reason, CloseReason::Ended | CloseReason::Peer { .. }),
+                matches!(reason, CloseReason::Disconnected | CloseReason::Peer { .. }),
                 "ann ends the link",
             )?;
             let eve = self.cast.id(Eve);
             let look = async || {
                 let closed = self.cast.saw_last(Ann, |event| match event {
-                    Event::Closed {
+                    Event::LinkDown {
                         peer: Some(peer),
                         reason,
                         ..
@@ -313,10 +315,11 @@ impl Story {
             bytes: 1 << 30,
             writes_per_hour: u32::MAX,
         };
-        let namespaces = Namespaces::default().declare(SPACE, Rule::Shared, budget)?;
+        let namespaces =
+            Namespaces::default().declare(SPACE, MergePolicy::LastWriterWins, budget)?;
         let members: Vec<BotId> = Who::ALL.map(|who| self.cast.id(who)).into();
         let config = Config::new(CommunityId::from_name(NAME), members, host::wall_clock())
-            .sharing(namespaces);
+            .with_namespaces(namespaces);
         let dial =
             parent.map(|parent| (self.cast.id(parent), self.cast.address(parent).to_owned()));
         self.cast
@@ -339,12 +342,12 @@ impl Story {
     /// A liar says one thing to a bot; how that ended.
     async fn call(&self, to: Who, lie: Lie) -> Done<CloseReason> {
         let community = CommunityId::from_name(NAME);
-        let setup = Setup::new(
-            Arc::new(Pure),
+        let setup = HandshakeConfig::new(
+            Arc::new(RustCrypto),
             self.cast.identity(Eve),
             community,
             interbot_host::has_aes(),
-            Facts::default(),
+            PeerParams::default(),
         )?;
         let call = Call {
             setup: Arc::new(setup),
@@ -443,7 +446,7 @@ impl Story {
                         DataEvent::Store(StoreEvent::Changed(header))
                             if header.key() == key(place) =>
                         {
-                            matches!(header.value(), Some(Value::Inside(value)) if value == text)
+                            matches!(header.value(), Some(Value::Inline(value)) if value == text)
                                 .then_some(())
                         }
                         _ => None,

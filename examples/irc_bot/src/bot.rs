@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use interbot_host::{
     BANS, ChatCommands, ChatLine, Community, CommunityBuilder, CommunityError, CommunityEvent,
-    HostMask, Mode, Relocation, SpeakingTurn,
+    HostMask, LocalPolicy, Relocation, SpeakingTurn,
 };
 use irc::client::prelude::{ChannelExt, ChannelMode, Command, Message, Mode as IrcMode, Response};
 use tokio::sync::mpsc;
@@ -133,7 +133,7 @@ impl Bot {
         self.village.set_owners(self.owners.clone()).await?;
         if self.settings.bans == BanMode::Ignore {
             self.village
-                .with(|node, now| node.set_mode(now, BANS, Mode::Ignore))
+                .with(|node, now| node.set_local_policy(now, BANS, LocalPolicy::Ignore))
                 .await?;
         }
         for channel in &self.channels {

@@ -6,19 +6,19 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use crate::identity::BotId;
-use crate::node::start::Start;
+use crate::node::start::StartContext;
 use crate::node::{Input, Node, RestoreError};
 use crate::protocol::join::{Admissions, Invitation, InviteWishError, Token};
 use crate::protocol::ledger::{Application, StatementId, WishError};
 use crate::protocol::link::Capabilities;
 use crate::time::Instant;
 
-pub(super) fn begin(start: &mut Start<'_>) -> Result<Box<Admissions>, RestoreError> {
+pub(super) fn init(start: &mut StartContext<'_>) -> Result<Box<Admissions>, RestoreError> {
     let mut admissions = Admissions::new(start.identity.id(), start.crypto.links.clone());
-    for (key, value) in start.records.take(b"join/") {
+    for (key, value) in start.stored.take(b"join/") {
         admissions
             .restore(&key, &value)
-            .map_err(|why| RestoreError::of(&key, why))?;
+            .map_err(|error| RestoreError::of(&key, error))?;
     }
     Ok(Box::new(admissions))
 }
@@ -36,19 +36,19 @@ impl Node {
         now: Instant,
         address: &str,
         second_address: Option<&str>,
-        lasts: Duration,
+        lifetime: Duration,
     ) -> Result<Invitation, InviteWishError> {
-        let now = self.enter(now, |_| {
-            Input::Invite(address.into(), second_address.map(Into::into), lasts)
+        let now = self.begin_input(now, |_| {
+            Input::Invite(address.into(), second_address.map(Into::into), lifetime)
         });
         let is_client_only = self
-            .setup
-            .facts()
+            .handshake_config
+            .params()
             .capabilities
-            .has(Capabilities::CLIENT_ONLY);
+            .contains(Capabilities::CLIENT_ONLY);
         let token = Token::from_bytes(*self.random.secret().first_chunk().expect("16 of 32 bytes"));
-        let wall = self.wall.at(now);
-        let made = if is_client_only {
+        let wall = self.wall_clock.at(now);
+        let result = if is_client_only {
             Err(InviteWishError::ClientOnly)
         } else {
             self.machines.admissions.invite(
@@ -56,13 +56,13 @@ impl Node {
                 token,
                 address,
                 second_address,
-                lasts,
+                lifetime,
                 self.machines.ledger.as_deref(),
             )
         };
         // The line lets somebody in: a recording has its end only.
-        let _ = self.end(now, made.as_ref().map(Invitation::expires_at));
-        made
+        let _ = self.finish_input(now, result.as_ref().map(Invitation::expires_at));
+        result
     }
 
     /// Who asked this bot to speak for it, came without an invitation, and waits for the owner.
@@ -78,10 +78,10 @@ impl Node {
         &mut self,
         now: Instant,
         applicant: BotId,
-        words: impl Into<Bytes>,
+        reason: impl Into<Bytes>,
     ) -> Result<StatementId, WishError> {
-        let words = words.into();
-        let now = self.enter(now, |_| Input::Sponsor(applicant, words.clone()));
+        let reason = reason.into();
+        let now = self.begin_input(now, |_| Input::Sponsor(applicant, reason.clone()));
         let application = self
             .applicants()
             .find(|application| application.key == applicant)
@@ -92,19 +92,20 @@ impl Node {
             WishError::NoLedger
         };
         let application = application.ok_or(unknown);
-        let asked = application.and_then(|application| self.ask_to_admit(now, application, words));
-        self.end(now, asked)
+        let result =
+            application.and_then(|application| self.propose_admission(now, application, reason));
+        self.finish_input(now, result)
     }
 
     /// Does not speak for somebody who waits, and tells it so.
-    pub fn dismiss(&mut self, now: Instant, applicant: BotId) {
-        let now = self.enter(now, |_| Input::Dismiss(applicant));
+    pub fn decline_applicant(&mut self, now: Instant, applicant: BotId) {
+        let now = self.begin_input(now, |_| Input::DeclineApplicant(applicant));
         self.machines.admissions.dismiss(applicant);
         self.settle(now);
     }
 
     /// Whether this bot is a member of a community that votes.
-    pub(in crate::node) fn serves_applicants(&self) -> bool {
+    pub(in crate::node) fn accepts_applicants(&self) -> bool {
         let ledger = self.machines.ledger.as_deref();
         ledger.is_some_and(|ledger| {
             ledger.fork().is_none() && ledger.state().get(&self.id()).is_some()

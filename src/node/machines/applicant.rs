@@ -7,8 +7,8 @@ use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::node::Node;
 use crate::protocol::join::{Applicant, JoinState};
-use crate::protocol::link::{Code, Facts, LinkKind, Setup};
-use crate::protocol::link_table::{DialState, LinkEntry, LinkTarget};
+use crate::protocol::link::{CloseCode, HandshakeConfig, LinkKind, PeerParams};
+use crate::protocol::link_table::{DialState, DialTarget, LinkEntry};
 use crate::time::Instant;
 
 impl Node {
@@ -27,7 +27,7 @@ impl Node {
     /// Whether the inviter did not take this bot's invitation: it was used, is over, or is none of the inviter's. Its owner is
     /// asked instead, see [`JoinState::WaitsForSponsor`].
     #[must_use]
-    pub fn is_uninvited(&self) -> bool {
+    pub fn is_invitation_rejected(&self) -> bool {
         self.machines
             .applicant
             .as_ref()
@@ -35,12 +35,12 @@ impl Node {
     }
 
     /// Wishes for a link with the inviter.
-    pub(in crate::node) fn seek_inviter(&mut self, now: Instant) {
+    pub(in crate::node) fn dial_inviter(&mut self, now: Instant) {
         let Some(applicant) = &self.machines.applicant else {
             return;
         };
         let (inviter, address) = (applicant.inviter(), applicant.address());
-        let target = LinkTarget {
+        let target = DialTarget {
             address,
             state: DialState::Waiting(now),
             failures: 0,
@@ -49,7 +49,7 @@ impl Node {
     }
 
     /// The kind of link with which this bot dials a peer.
-    pub(in crate::node) fn dialled_kind(&self, peer: &BotId) -> LinkKind {
+    pub(in crate::node) fn outbound_link_kind(&self, peer: &BotId) -> LinkKind {
         let applicant = self
             .machines
             .applicant
@@ -57,7 +57,7 @@ impl Node {
             .filter(|applicant| applicant.inviter() == *peer);
         let is_joining =
             applicant.is_some_and(|it| !it.has_read() || !self.members.contains(&self.id()));
-        if is_joining || self.strangers_to.contains(peer) {
+        if is_joining || self.rejected_by.contains(peer) {
             LinkKind::Applicant
         } else {
             LinkKind::Member
@@ -65,7 +65,7 @@ impl Node {
     }
 
     /// What this bot says about itself on a link that it dials: an applicant shows its invitation, by the token's hash.
-    pub(in crate::node) fn setup_for(&self, kind: LinkKind) -> Arc<Setup> {
+    pub(in crate::node) fn handshake_config_for(&self, kind: LinkKind) -> Arc<HandshakeConfig> {
         let applicant = self
             .machines
             .applicant
@@ -73,18 +73,22 @@ impl Node {
             .filter(|_| kind == LinkKind::Applicant);
         match applicant {
             Some(applicant) => {
-                let facts = Facts {
+                let params = PeerParams {
                     credentials: applicant.credentials(),
-                    ..self.setup.facts().clone()
+                    ..self.handshake_config.params().clone()
                 };
-                Arc::new(self.setup.saying(facts).expect("a hash fits"))
+                Arc::new(
+                    self.handshake_config
+                        .with_params(params)
+                        .expect("a hash fits"),
+                )
             }
-            None => self.setup.clone(),
+            None => self.handshake_config.clone(),
         }
     }
 
     /// A link with the inviter ended: the next attempt goes to its next address, or waits for news.
-    pub(in crate::node) fn lose_inviter(
+    pub(in crate::node) fn on_inviter_link_down(
         &mut self,
         now: Instant,
         id: LinkId,
@@ -99,8 +103,8 @@ impl Node {
         else {
             return;
         };
-        let (was_open, was_to_apply) = (entry.opened_at.is_some(), entry.applicant.is_some());
-        applicant.handle_link_down(id, was_open, was_to_apply);
+        let (was_open, was_applicant_link) = (entry.opened_at.is_some(), entry.applicant.is_some());
+        applicant.handle_link_down(id, was_open, was_applicant_link);
         let (address, pause) = (
             applicant.address(),
             Applicant::pause(self.machines.ledger.as_deref()),
@@ -109,22 +113,22 @@ impl Node {
             return;
         };
         target.address = address;
-        if was_open && was_to_apply {
+        if was_open && was_applicant_link {
             // All went well: there was no more to say.
             target.failures = 0;
             target.state = DialState::Waiting(now + pause);
         }
     }
 
-    pub(super) fn stop_applying(&mut self, now: Instant, inviter: BotId) {
-        let links = self.links.filter(|entry| entry.is_applying_to(inviter));
+    pub(super) fn close_applicant_links(&mut self, now: Instant, inviter: BotId) {
+        let links = self.links.ids_where(|entry| entry.is_applying_to(inviter));
         links
             .into_iter()
-            .for_each(|id| self.close_link(now, id, Code::GoingAway));
+            .for_each(|id| self.close_link(now, id, CloseCode::GoingAway));
     }
 
     /// Dials those at whom it applied as what this bot has become.
-    pub(super) fn come_as_oneself(&mut self, now: Instant) {
+    pub(super) fn redial_as_member(&mut self, now: Instant) {
         let inviters = self
             .links
             .iter()
@@ -132,7 +136,7 @@ impl Node {
             .filter_map(|(_, entry)| entry.dialled);
         let inviters: Vec<BotId> = inviters.collect();
         for peer in inviters {
-            self.stop_applying(now, peer);
+            self.close_applicant_links(now, peer);
             if let Some(target) = self.links.targets.get_mut(&peer) {
                 target.state = DialState::Waiting(now);
                 target.failures = 0;

@@ -13,11 +13,11 @@ use crate::protocol::OpenLink;
 use crate::protocol::commands::CommandName;
 use crate::protocol::data::Members;
 use crate::protocol::data::replica::SyncState;
-use crate::protocol::heads::{Card, Epoch, Freshness, Offer, Seen};
+use crate::protocol::heads::{BotInfo, CommandInfo, Epoch, Freshness, HeadEntry};
 use crate::protocol::ledger::{Application, Ask, Place, Presence, StatementId, WishError};
-use crate::protocol::link::{Capabilities, Code, Facts};
+use crate::protocol::link::{Capabilities, CloseCode, PeerParams};
 use crate::protocol::link_table::LinkEntry;
-use crate::protocol::neighbours::{Contact, MAX_ADDRESS};
+use crate::protocol::overlay::{Contact, MAX_ADDRESS_LEN};
 use crate::time::{Instant, Now};
 
 impl Node {
@@ -30,15 +30,15 @@ impl Node {
 
     /// At the start, and when the members are others or the ledger is one height on: links with others are closed, and all machines hear
     /// whose word counts.
-    pub(in crate::node) fn follow_members(&mut self, now: Instant) {
-        let (own, clocks) = (self.id(), self.clocks(now));
+    pub(in crate::node) fn propagate_members(&mut self, now: Instant) {
+        let (own_id, clocks) = (self.id(), self.clocks(now));
         let mut epoch = Epoch::default();
         if let Some(ledger) = &self.machines.ledger {
             // Nobody, before this bot is one of them.
             let members = ledger
                 .state()
                 .members()
-                .filter(|_| ledger.state().get(&own).is_some());
+                .filter(|_| ledger.state().get(&own_id).is_some());
             self.members = Arc::new(members.map(|(key, _)| *key).collect());
             let Place { height, header } = ledger.state().place();
             let epoch_height = u32::try_from(height.0).unwrap_or(u32::MAX);
@@ -47,26 +47,30 @@ impl Node {
                 id: core::array::from_fn(|at| header.0[at]),
             };
             // From now on this bot says on its links where it stands.
-            let facts = Facts {
+            let params = PeerParams {
                 epoch_height,
                 epoch_id: header.0,
-                ..self.setup.facts().clone()
+                ..self.handshake_config.params().clone()
             };
-            self.setup = Arc::new(self.setup.saying(facts).expect("no more than before"));
+            self.handshake_config = Arc::new(
+                self.handshake_config
+                    .with_params(params)
+                    .expect("no more than before"),
+            );
         }
-        self.leave_others(now);
+        self.disconnect_non_members(now);
         let mut members = (*self.members).clone();
         if !self.has_ledger() {
-            members.insert(own);
+            members.insert(own_id);
             epoch = Epoch::of_list(&members);
         }
         let Machines {
             ledger,
             data,
-            live,
+            broadcast,
             heads,
             commands,
-            neighbours,
+            overlay,
             ..
         } = &mut self.machines;
         if let Some(data) = data {
@@ -76,22 +80,24 @@ impl Node {
                     let current = Members::new(ledger.state().members().map(|(key, _)| *key));
                     ledger
                         .former_members()
-                        .fold(current, |all, (who, until)| all.with_former(who, until))
+                        .fold(current, |all, (principal, until)| {
+                            all.with_former(principal, until)
+                        })
                 }
                 None => Members::new(members.iter().copied()),
             };
             data.set_members(clocks, all);
         }
-        live.set_members(self.members.clone());
+        broadcast.set_members(self.members.clone());
         commands.set_members(clocks, members.iter().copied());
         heads.set_members(clocks, epoch, members.iter().copied().collect());
-        neighbours
+        overlay
             .iter_mut()
-            .for_each(|neighbours| neighbours.set_members(now, Arc::new(members.clone())));
+            .for_each(|overlay| overlay.set_members(now, Arc::new(members.clone())));
     }
 
     /// Closes links with whoever is no member, and forgets what concerns them.
-    pub(super) fn leave_others(&mut self, now: Instant) {
+    pub(super) fn disconnect_non_members(&mut self, now: Instant) {
         let inviter = self
             .machines
             .applicant
@@ -107,19 +113,25 @@ impl Node {
         let is_members = |entry: &LinkEntry| entry.applicant.is_none() && entry.link().is_some();
         for id in self
             .links
-            .filter(|entry| is_members(entry) && entry.peer().as_ref().is_some_and(goes))
+            .ids_where(|entry| is_members(entry) && entry.peer().as_ref().is_some_and(goes))
         {
-            self.close_link(now, id, Code::UnknownMember);
+            self.close_link(now, id, CloseCode::UnknownMember);
         }
         let members = &self.members;
-        self.peer_strings.retain(|peer, _| members.contains(peer));
-        self.links.gone.retain(|peer, _| members.contains(peer));
+        self.received_challenges
+            .retain(|peer, _| members.contains(peer));
+        self.links.departed.retain(|peer, _| members.contains(peer));
     }
 
     // ---- joining ----
 
     /// A link between an applicant and a member is open; the peer says that it stands at this height.
-    pub(in crate::node) fn tell_applying(&mut self, now: Now, link: &OpenLink, height: u32) {
+    pub(in crate::node) fn notify_applicant_link_up(
+        &mut self,
+        now: Now,
+        link: &OpenLink,
+        height: u32,
+    ) {
         let Machines {
             ledger, applicant, ..
         } = &mut self.machines;
@@ -128,15 +140,15 @@ impl Node {
             .for_each(|ledger| ledger.handle_link_up(now.wall, link.id, link.peer));
         if let Some(applicant) = applicant
             .as_mut()
-            .filter(|it| link.is_own && link.peer == it.inviter())
+            .filter(|it| link.is_outbound && link.peer == it.inviter())
         {
             applicant.handle_link_up(link.id, height, ledger.as_deref());
         }
-        self.work.is_joining_news |= link.is_own;
+        self.work.join_state_changed |= link.is_outbound;
     }
 
     /// What an applicant, and a member that lets others apply, make of the ledger now.
-    pub(in crate::node) fn follow_joining(&mut self) {
+    pub(in crate::node) fn propagate_join_state(&mut self) {
         let Machines {
             ledger,
             applicant,
@@ -149,35 +161,35 @@ impl Node {
         ledger.iter().for_each(|ledger| admissions.follow(ledger));
     }
 
-    pub(super) fn ask_to_admit(
+    pub(super) fn propose_admission(
         &mut self,
         now: Instant,
         application: Application,
-        words: Bytes,
+        reason: Bytes,
     ) -> Result<StatementId, WishError> {
-        let wall = self.wall.at(now);
+        let wall = self.wall_clock.at(now);
         let Machines {
             ledger, admissions, ..
         } = &mut self.machines;
         let ledger = ledger.as_mut().ok_or(WishError::NoLedger)?;
         let applicant = application.key;
-        let asked = ledger.propose(wall, Ask::Admit(application), words.clone());
-        admissions.handle_asked(applicant, words, asked, ledger);
-        asked
+        let result = ledger.propose(wall, Ask::Admit(application), reason.clone());
+        admissions.handle_asked(applicant, reason, result, ledger);
+        result
     }
 
     /// Takes this bot's question back; an applicant for whom it was asked hears of it.
-    pub(super) fn withdraw_question(&mut self, now: Instant) -> Result<(), WishError> {
-        let (own, wall) = (self.id(), self.wall.at(now));
+    pub(super) fn withdraw_own_proposal(&mut self, now: Instant) -> Result<(), WishError> {
+        let (own_id, wall) = (self.id(), self.wall_clock.at(now));
         let ledger = self.machines.ledger.as_mut().ok_or(WishError::NoLedger)?;
         let open = ledger
             .questions()
             .into_iter()
-            .find(|open| open.author == own);
+            .find(|open| open.author == own_id);
         ledger.withdraw(wall)?;
         if let Some(open) = open {
             self.machines.admissions.handle_withdrawn(open.id);
-            self.work.is_joining_news = true;
+            self.work.join_state_changed = true;
         }
         Ok(())
     }
@@ -185,13 +197,13 @@ impl Node {
     // ---- HEADs and cards ----
 
     /// When this bot started, by its HEADs.
-    pub(super) fn boot(&self) -> u64 {
-        self.machines.heads.version().boot
+    pub(super) fn incarnation(&self) -> u64 {
+        self.machines.heads.version().incarnation
     }
 
     /// Where the shared data stand, for the next HEAD: the beginning of their root, by which bots see that they have the same, and whether
     /// this bot has all; zeros without data.
-    pub(in crate::node) fn tell_data(&mut self, now: Instant) {
+    pub(in crate::node) fn propagate_data_root(&mut self, now: Instant) {
         let clocks = self.clocks(now);
         let Machines { heads, data, .. } = &mut self.machines;
         let status = data.as_mut().map(|data| data.status());
@@ -203,19 +215,22 @@ impl Node {
         heads.set_data(clocks, root, is_synchronised);
     }
 
-    pub(in crate::node) fn count_free_slots(&mut self, now: Instant) {
+    pub(in crate::node) fn update_free_slots(&mut self, now: Instant) {
         let clocks = self.clocks(now);
-        let free = match &self.machines.neighbours {
+        let free = match &self.machines.overlay {
             _ if self
-                .setup
-                .facts()
+                .handshake_config
+                .params()
                 .capabilities
-                .has(Capabilities::CLIENT_ONLY) =>
+                .contains(Capabilities::CLIENT_ONLY) =>
             {
                 0
             }
-            Some(neighbours) => neighbours.free().into(),
-            None => self.limits.children.saturating_sub(self.links.children()),
+            Some(overlay) => overlay.free_slots().into(),
+            None => self
+                .limits
+                .max_inbound_links
+                .saturating_sub(self.links.inbound_links()),
         };
         self.machines
             .heads
@@ -223,73 +238,73 @@ impl Node {
     }
 
     /// The host's card with what this bot offers.
-    pub(super) fn whole_card(&self) -> Card {
-        let offers = self.machines.commands.offers();
-        let offers = offers.map(|(name, help)| Offer {
+    pub(super) fn info_with_commands(&self) -> BotInfo {
+        let offers = self.machines.commands.registered_commands();
+        let offers = offers.map(|(name, help)| CommandInfo {
             name: name.as_str().into(),
             help: help.as_str().into(),
         });
-        Card {
-            offers: offers.collect(),
-            ..self.card.clone()
+        BotInfo {
+            commands: offers.collect(),
+            ..self.info.clone()
         }
     }
 
     /// Tells everybody; without room for the offers the host's own card is shown.
-    pub(in crate::node) fn show_card(&mut self, now: Instant) {
+    pub(in crate::node) fn publish_info(&mut self, now: Instant) {
         let clocks = self.clocks(now);
-        if let Ok(card) = self
-            .whole_card()
+        if let Ok(info) = self
+            .info_with_commands()
             .to_bytes()
-            .or_else(|_| self.card.to_bytes())
+            .or_else(|_| self.info.to_bytes())
         {
-            self.machines.heads.set_card_bytes(clocks, card);
+            self.machines.heads.set_info_bytes(clocks, info);
         }
     }
 
     /// A member's card is another one: it says where it takes links, and what it offers.
-    pub(super) fn read_card(&mut self, now: Instant, member: &BotId) {
+    pub(super) fn propagate_member_info(&mut self, now: Instant, member: &BotId) {
         let contact = self.contact(member);
         let Machines {
             heads,
-            neighbours,
+            overlay,
             commands,
             ..
         } = &mut self.machines;
-        if let (Some(contact), Some(neighbours)) = (contact, neighbours) {
-            neighbours.learn(now, contact);
+        if let (Some(contact), Some(overlay)) = (contact, overlay) {
+            overlay.add_contact(now, contact);
         }
-        let card = heads.card(member).unwrap_or_default();
-        let names = card
-            .offers
+        let info = heads.info(member).unwrap_or_default();
+        let names = info
+            .commands
             .iter()
             .filter_map(|offer| CommandName::new(&offer.name).ok());
-        commands.set_offers_of(*member, names);
+        commands.set_remote_commands(*member, names);
     }
 
     /// Where a member takes links, by its card.
     fn contact(&self, member: &BotId) -> Option<Contact> {
         let heads = &self.machines.heads;
-        let (card, seen) = (heads.card(member)?, heads.get(member)?);
-        let address = card
+        let (info, entry) = (heads.info(member)?, heads.get(member)?);
+        let address = info
             .endpoints
             .into_iter()
-            .find(|address| (1..=MAX_ADDRESS).contains(&address.len()))?;
+            .find(|address| (1..=MAX_ADDRESS_LEN).contains(&address.len()))?;
         Some(Contact {
             id: *member,
             address,
-            free: seen.head.state().free_slots,
+            free_slots: entry.head.state().free_slots,
         })
     }
 
-    pub(super) fn dial_silent(&mut self, now: Instant, turn: usize) {
-        let is_silent = |seen: &Seen| seen.freshness() == Freshness::Silent;
+    pub(super) fn dial_silent_member(&mut self, now: Instant, turn: usize) {
+        let is_silent = |entry: &HeadEntry| entry.freshness() == Freshness::Silent;
         let silent: Vec<BotId> = self
             .machines
             .heads
             .iter()
             .filter(is_silent)
-            .map(|seen| seen.head.origin())
+            .map(|entry| entry.head.author())
             .collect();
         let Some(member) = silent.get(turn % silent.len().max(1)) else {
             return;
@@ -307,17 +322,21 @@ impl Node {
             .links
             .iter()
             .any(|(_, entry)| entry.is_open() && entry.peer() == Some(*member));
-        let gone_for = self.links.gone.get(member).map(|at| self.now.since(*at));
-        let is_there = |seen: &Seen| {
+        let gone_for = self
+            .links
+            .departed
+            .get(member)
+            .map(|at| self.now.since(*at));
+        let is_there = |seen: &HeadEntry| {
             seen.freshness() == Freshness::Fresh && gone_for.is_none_or(|gone| seen.age < gone)
         };
         if *member != self.id() && !is_linked && !seen.as_ref().is_some_and(is_there) {
             return Presence::Away;
         }
-        let own = self.wall.at(self.now).0 / 1000;
+        let own_id = self.wall_clock.at(self.now).0 / 1000;
         let theirs = seen.map(|seen| seen.head.time().0 / 1000 + seen.age.as_secs());
         Presence::There {
-            ahead_secs: theirs.map_or(0, |theirs| theirs.cast_signed() - own.cast_signed()),
+            ahead_secs: theirs.map_or(0, |theirs| theirs.cast_signed() - own_id.cast_signed()),
         }
     }
 }

@@ -2,19 +2,19 @@
 
 use alloc::boxed::Box;
 
-use crate::node::start::Start;
+use crate::node::start::StartContext;
 use crate::node::{Input, Node};
 use crate::protocol::commands::{
-    CallError, CallId, CommandName, Commands, FinishError, Outcome, Request, RunId, Which, Who,
-    Words,
+    CallError, CallId, CallRequest, CommandName, CommandScope, Commands, HandlerResult,
+    InvocationId, Principal, RespondError, ShortText,
 };
-use crate::protocol::heads::{CardError, Offer};
+use crate::protocol::heads::{BotInfoError, CommandInfo};
 use crate::time::Instant;
 
-pub(super) fn begin(start: &mut Start<'_>) -> Box<Commands> {
-    let (seed, records) = (start.seed("commands"), start.records.take(b"command/"));
-    let (commands, damaged) = Commands::restore(start.identity.id(), seed, start.now, records);
-    start.damaged.extend(damaged);
+pub(super) fn init(start: &mut StartContext<'_>) -> Box<Commands> {
+    let (seed, items) = (start.seed("commands"), start.stored.take(b"command/"));
+    let (commands, damaged) = Commands::restore(start.identity.id(), seed, start.now, items);
+    start.corrupted_keys.extend(damaged);
     Box::new(commands)
 }
 
@@ -22,71 +22,81 @@ impl Node {
     /// Offers a command to the other members, with a line of help. Nobody may run it until that is [allowed](Self::allow).
     ///
     /// # Errors
-    /// [`CardError`] when the others cannot hear of it, or their card has no room for it; then it is not offered.
-    pub fn offer(&mut self, now: Instant, name: CommandName, help: &str) -> Result<(), CardError> {
-        let now = self.enter(now, |_| Input::Offer(name.clone(), help.into()));
-        let done = self.try_offer(now, name, help);
-        self.end(now, done)
+    /// [`BotInfoError`] when the others cannot hear of it, or their card has no room for it; then it is not offered.
+    pub fn register_command(
+        &mut self,
+        now: Instant,
+        name: CommandName,
+        help: &str,
+    ) -> Result<(), BotInfoError> {
+        let now = self.begin_input(now, |_| Input::RegisterCommand(name.clone(), help.into()));
+        let result = self.try_register_command(now, name, help);
+        self.finish_input(now, result)
     }
 
-    fn try_offer(&mut self, now: Instant, name: CommandName, help: &str) -> Result<(), CardError> {
-        let mut card = self.whole_card();
-        card.offers.retain(|offer| offer.name != name.as_str());
-        card.offers.push(Offer {
+    fn try_register_command(
+        &mut self,
+        now: Instant,
+        name: CommandName,
+        help: &str,
+    ) -> Result<(), BotInfoError> {
+        let mut info = self.info_with_commands();
+        info.commands.retain(|offer| offer.name != name.as_str());
+        info.commands.push(CommandInfo {
             name: name.as_str().into(),
-            help: Words::new(help).as_str().into(),
+            help: ShortText::new(help).as_str().into(),
         });
-        card.to_bytes()?;
-        self.machines.commands.offer(name, help);
-        self.show_card(now);
+        info.to_bytes()?;
+        self.machines.commands.register_command(name, help);
+        self.publish_info(now);
         Ok(())
     }
 
     /// Offers a command no longer.
-    pub fn withdraw_offer(&mut self, now: Instant, name: &str) {
-        let now = self.enter(now, |_| Input::WithdrawOffer(name.into()));
-        self.machines.commands.withdraw(name);
-        self.show_card(now);
+    pub fn unregister_command(&mut self, now: Instant, name: &str) {
+        let now = self.begin_input(now, |_| Input::UnregisterCommand(name.into()));
+        self.machines.commands.unregister_command(name);
+        self.publish_info(now);
         self.settle(now);
     }
 
     /// Lets others run commands. At each start nobody may run any.
-    pub fn allow(&mut self, now: Instant, who: Who, which: Which) {
-        self.enter(now, |_| Input::Allow(who, which.clone()));
-        self.machines.commands.allow(who, which);
+    pub fn grant(&mut self, now: Instant, principal: Principal, scope: CommandScope) {
+        self.begin_input(now, |_| Input::Grant(principal, scope.clone()));
+        self.machines.commands.grant(principal, scope);
     }
 
     /// Revokes a right that the same arguments gave.
-    pub fn forbid(&mut self, now: Instant, who: Who, which: Which) {
-        self.enter(now, |_| Input::Forbid(who, which.clone()));
-        self.machines.commands.forbid(who, which);
+    pub fn revoke(&mut self, now: Instant, principal: Principal, scope: CommandScope) {
+        self.begin_input(now, |_| Input::Revoke(principal, scope.clone()));
+        self.machines.commands.revoke(principal, scope);
     }
 
     /// Has others run a command; the answers come as [`CommandEvent`](crate::protocol::commands::CommandEvent)s.
     ///
     /// # Errors
     /// [`CallError`]; nothing is changed.
-    pub fn call(&mut self, now: Instant, request: Request) -> Result<CallId, CallError> {
-        let now = self.enter(now, |_| Input::Call(request.clone()));
+    pub fn call(&mut self, now: Instant, request: CallRequest) -> Result<CallId, CallError> {
+        let now = self.begin_input(now, |_| Input::Call(request.clone()));
         let clocks = self.clocks(now);
-        let done = self.machines.commands.call(clocks, request);
-        self.end(now, done)
+        let result = self.machines.commands.call(clocks, request);
+        self.finish_input(now, result)
     }
 
     /// Ends a run that [`CommandEvent::Run`](crate::protocol::commands::CommandEvent::Run) began; the caller hears of it once it is durable.
     ///
     /// # Errors
-    /// [`FinishError`]; nothing is changed.
-    pub fn finish(
+    /// [`RespondError`]; nothing is changed.
+    pub fn respond(
         &mut self,
         now: Instant,
-        run: &RunId,
-        outcome: Outcome,
-    ) -> Result<(), FinishError> {
-        let now = self.enter(now, |_| Input::Finish(*run, outcome.clone()));
+        invocation: &InvocationId,
+        outcome: HandlerResult,
+    ) -> Result<(), RespondError> {
+        let now = self.begin_input(now, |_| Input::Respond(*invocation, outcome.clone()));
         let clocks = self.clocks(now);
-        let done = self.machines.commands.finish(clocks, run, outcome);
-        self.end(now, done)
+        let result = self.machines.commands.respond(clocks, invocation, outcome);
+        self.finish_input(now, result)
     }
 
     /// Commands, to be read: what this bot offers, and what others do.

@@ -5,17 +5,17 @@ use alloc::boxed::Box;
 use bytes::Bytes;
 
 use crate::identity::BotId;
-use crate::node::start::Start;
+use crate::node::start::StartContext;
 use crate::node::{Config, Input, Node};
 use crate::protocol::data::replica::DataStatus;
 use crate::protocol::data::store::WriteError;
-use crate::protocol::data::{Mode, Replica, Store, ValueHash};
+use crate::protocol::data::{EntryStore, LocalPolicy, Replica, ValueHash};
 use crate::time::{Instant, Now, UnixMillis};
 
-pub(super) fn begin(config: &mut Config, start: &mut Start<'_>) -> Option<Box<Replica>> {
-    let (namespaces, community) = (config.data.take()?, config.community);
-    let (seed, records) = (start.seed("data"), start.records.take(b"data/"));
-    let crypto = start.crypto.rest.clone();
+pub(super) fn init(config: &mut Config, start: &mut StartContext<'_>) -> Option<Box<Replica>> {
+    let (namespaces, community) = (config.namespaces.take()?, config.community);
+    let (seed, items) = (start.seed("data"), start.stored.take(b"data/"));
+    let crypto = start.crypto.other.clone();
     let (data, damaged) = Replica::restore(
         crypto,
         start.identity,
@@ -23,9 +23,9 @@ pub(super) fn begin(config: &mut Config, start: &mut Start<'_>) -> Option<Box<Re
         namespaces,
         seed,
         start.now,
-        records,
+        items,
     );
-    start.damaged.extend(damaged);
+    start.corrupted_keys.extend(damaged);
     Some(Box::new(data))
 }
 
@@ -44,13 +44,13 @@ impl Node {
         expiry: Option<UnixMillis>,
     ) -> Result<(), WriteError> {
         let value = value.into();
-        let now = self.enter(now, |_| {
+        let now = self.begin_input(now, |_| {
             Input::Put(namespace.into(), key.into(), value.clone(), expiry)
         });
-        let done = self.in_data(now, |replica, now| {
+        let result = self.with_replica(now, |replica, now| {
             replica.put(now, namespace, key, value, expiry)
         });
-        self.end(now, done.unwrap_or(Err(WriteError::Namespace)))
+        self.finish_input(now, result.unwrap_or(Err(WriteError::UnknownNamespace)))
     }
 
     /// Takes away what is under a key, everywhere.
@@ -58,46 +58,50 @@ impl Node {
     /// # Errors
     /// [`WriteError`]; nothing is changed.
     pub fn delete(&mut self, now: Instant, namespace: &str, key: &str) -> Result<(), WriteError> {
-        let now = self.enter(now, |_| Input::Delete(namespace.into(), key.into()));
-        let done = self.in_data(now, |replica, now| replica.delete(now, namespace, key));
-        self.end(now, done.unwrap_or(Err(WriteError::Namespace)))
+        let now = self.begin_input(now, |_| Input::Delete(namespace.into(), key.into()));
+        let result = self.with_replica(now, |replica, now| replica.delete(now, namespace, key));
+        self.finish_input(now, result.unwrap_or(Err(WriteError::UnknownNamespace)))
     }
 
     /// Says what this bot makes of a namespace; the others do not hear of it. It holds until the bot stops.
-    pub fn set_mode(&mut self, now: Instant, namespace: &str, mode: Mode) {
-        let now = self.enter(now, |_| Input::SetMode(namespace.into(), mode));
-        self.in_data(now, |replica, now| replica.set_mode(now, namespace, mode));
+    pub fn set_local_policy(&mut self, now: Instant, namespace: &str, policy: LocalPolicy) {
+        let now = self.begin_input(now, |_| Input::SetLocalPolicy(namespace.into(), policy));
+        self.with_replica(now, |replica, now| {
+            replica.set_local_policy(now, namespace, policy)
+        });
         self.settle(now);
     }
 
     /// How many long values this bot has put within the last 30 s and no neighbour has fetched yet, as long as there is one who might: before
     /// [`Node::shut_down`], give them some seconds, or the others read them only when this bot is back.
     #[must_use]
-    pub fn unsent_values(&self) -> usize {
+    pub fn pending_blobs(&self) -> usize {
         self.machines
             .data
             .as_ref()
-            .map_or(0, |data| data.ungiven_values())
+            .map_or(0, |data| data.pending_blobs())
     }
 
     /// Checks now, and not in some minutes, whether data is missing.
     pub fn synchronise(&mut self, now: Instant) {
-        let now = self.enter(now, |_| Input::Synchronise);
-        self.in_data(now, |replica, now| replica.sync(now));
+        let now = self.begin_input(now, |_| Input::Synchronise);
+        self.with_replica(now, |replica, now| replica.sync(now));
         self.settle(now);
     }
 
     /// Asks for a value that is not inside its entry; it comes as [`DataEvent::Value`](crate::DataEvent::Value).
-    pub fn load(&mut self, now: Instant, value: ValueHash) {
-        let now = self.enter(now, |_| Input::Load(value));
-        self.in_data(now, |replica, now| replica.load(now, value));
+    pub fn load_blob(&mut self, now: Instant, value: ValueHash) {
+        let now = self.begin_input(now, |_| Input::LoadBlob(value));
+        self.with_replica(now, |replica, now| replica.load_blob(now, value));
         self.settle(now);
     }
 
     /// Hands over the record that an [`Action::Load`](crate::Action::Load) asked for; nothing when there is none.
     pub fn handle_loaded(&mut self, now: Instant, key: &Bytes, value: Option<Bytes>) {
-        let now = self.enter(now, |_| Input::Loaded(key.clone(), value.clone()));
-        self.in_data(now, |replica, now| replica.handle_value(now, key, value));
+        let now = self.begin_input(now, |_| Input::Loaded(key.clone(), value.clone()));
+        self.with_replica(now, |replica, now| {
+            replica.handle_blob_loaded(now, key, value)
+        });
         self.settle(now);
     }
 
@@ -110,17 +114,17 @@ impl Node {
         &mut self,
         now: Instant,
         namespace: &str,
-        owner: Option<BotId>,
+        author: Option<BotId>,
         key: &str,
         value: Option<Bytes>,
     ) -> Result<(), WriteError> {
-        let now = self.enter(now, |_| {
-            Input::SetOverride(namespace.into(), owner, key.into(), value.clone())
+        let now = self.begin_input(now, |_| {
+            Input::SetOverride(namespace.into(), author, key.into(), value.clone())
         });
-        let done = self.in_data(now, |replica, now| {
-            replica.set_override(now, namespace, owner.as_ref(), key, value)
+        let result = self.with_replica(now, |replica, now| {
+            replica.set_override(now, namespace, author.as_ref(), key, value)
         });
-        self.end(now, done.unwrap_or(Err(WriteError::Namespace)))
+        self.finish_input(now, result.unwrap_or(Err(WriteError::UnknownNamespace)))
     }
 
     /// Takes the owner's value away again.
@@ -128,21 +132,21 @@ impl Node {
         &mut self,
         now: Instant,
         namespace: &str,
-        owner: Option<BotId>,
+        author: Option<BotId>,
         key: &str,
     ) {
-        let now = self.enter(now, |_| {
-            Input::ClearOverride(namespace.into(), owner, key.into())
+        let now = self.begin_input(now, |_| {
+            Input::ClearOverride(namespace.into(), author, key.into())
         });
-        self.in_data(now, |replica, now| {
-            replica.clear_override(now, namespace, owner.as_ref(), key)
+        self.with_replica(now, |replica, now| {
+            replica.clear_override(now, namespace, author.as_ref(), key)
         });
         self.settle(now);
     }
 
     /// The shared data, to be read; nothing in a bot that shares none.
     #[must_use]
-    pub fn data(&self) -> Option<&Store> {
+    pub fn data(&self) -> Option<&EntryStore> {
         Some(self.machines.data.as_ref()?.store())
     }
 
@@ -153,7 +157,7 @@ impl Node {
     }
 
     /// Gives the shared data an input.
-    fn in_data<R>(
+    fn with_replica<R>(
         &mut self,
         now: Instant,
         input: impl FnOnce(&mut Replica, Now) -> R,

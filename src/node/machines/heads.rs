@@ -2,17 +2,17 @@
 
 use alloc::boxed::Box;
 
-use crate::node::start::Start;
+use crate::node::start::StartContext;
 use crate::node::{Config, Input, Node};
-use crate::protocol::heads::{Card, CardError, Heads};
+use crate::protocol::heads::{BotInfo, BotInfoError, Heads};
 use crate::time::Instant;
 
-pub(super) fn begin(config: &Config, start: &mut Start<'_>) -> Box<Heads> {
+pub(super) fn init(config: &Config, start: &mut StartContext<'_>) -> Box<Heads> {
     // A damaged one is as good as none.
-    let records = start.records.take(Heads::RECORD);
-    let (crypto, record) = (
-        start.crypto.rest.clone(),
-        records.first().map(|(_, value)| value),
+    let items = start.stored.take(Heads::STORAGE_KEY);
+    let (crypto, item) = (
+        start.crypto.other.clone(),
+        items.first().map(|(_, value)| value),
     );
     Box::new(Heads::new(
         crypto,
@@ -20,7 +20,7 @@ pub(super) fn begin(config: &Config, start: &mut Start<'_>) -> Box<Heads> {
         config.community,
         start.seed("heads"),
         start.now,
-        record,
+        item,
     ))
 }
 
@@ -34,23 +34,27 @@ impl Node {
     /// Tells everybody something else about this bot.
     ///
     /// # Errors
-    /// [`CardError`]; the old card stays.
-    pub fn set_card(&mut self, now: Instant, card: &Card) -> Result<(), CardError> {
-        let now = self.enter(now, |_| Input::SetCard(card.clone()));
-        let done = card.to_bytes().map(|_| {
-            self.card = card.clone();
-            self.show_card(now);
+    /// [`BotInfoError`]; the old card stays.
+    pub fn set_info(&mut self, now: Instant, info: &BotInfo) -> Result<(), BotInfoError> {
+        let now = self.begin_input(now, |_| Input::SetInfo(info.clone()));
+        let result = info.to_bytes().map(|_| {
+            self.info = info.clone();
+            self.publish_info(now);
         });
-        self.end(now, done)
+        self.finish_input(now, result)
     }
 
     /// At the start: what this bot can do, and that it has room.
-    pub(in crate::node) fn say_capabilities(&mut self, now: Instant) {
+    pub(in crate::node) fn publish_capabilities(&mut self, now: Instant) {
         let (clocks, [.., capabilities]) = (
             self.clocks(now),
-            self.setup.facts().capabilities.bits().to_be_bytes(),
+            self.handshake_config
+                .params()
+                .capabilities
+                .bits()
+                .to_be_bytes(),
         );
         self.machines.heads.set_capabilities(clocks, capabilities);
-        self.count_free_slots(now);
+        self.update_free_slots(now);
     }
 }

@@ -16,7 +16,9 @@ impl Node {
     #[must_use]
     pub fn ledger(&self) -> Option<&Ledger> {
         // What is read there, and what that takes of crypto, is no part of a recording.
-        self.monitors.iter().for_each(|monitor| monitor.look());
+        self.monitors
+            .iter()
+            .for_each(|monitor| monitor.on_inspect());
         self.machines.ledger.as_deref()
     }
 
@@ -33,23 +35,23 @@ impl Node {
     pub fn propose(
         &mut self,
         now: Instant,
-        ask: Ask,
-        words: impl Into<Bytes>,
+        kind: Ask,
+        reason: impl Into<Bytes>,
     ) -> Result<StatementId, WishError> {
-        let words = words.into();
-        let now = self.enter(now, |_| Input::Propose(ask.clone(), words.clone()));
-        let asked = self.in_ledger(now, |ledger, now| ledger.propose(now, ask, words));
-        self.end(now, asked)
+        let reason = reason.into();
+        let now = self.begin_input(now, |_| Input::Propose(kind.clone(), reason.clone()));
+        let result = self.with_ledger(now, |ledger, now| ledger.propose(now, kind, reason));
+        self.finish_input(now, result)
     }
 
     /// Takes this bot's question back.
     ///
     /// # Errors
     /// [`WishError`].
-    pub fn withdraw(&mut self, now: Instant) -> Result<(), WishError> {
-        let now = self.enter(now, |_| Input::Withdraw);
-        let done = self.withdraw_question(now);
-        self.end(now, done)
+    pub fn withdraw_proposal(&mut self, now: Instant) -> Result<(), WishError> {
+        let now = self.begin_input(now, |_| Input::WithdrawProposal);
+        let result = self.withdraw_own_proposal(now);
+        self.finish_input(now, result)
     }
 
     /// Answers a question; the last answer before it is decided counts.
@@ -59,21 +61,21 @@ impl Node {
     pub fn vote(
         &mut self,
         now: Instant,
-        question: StatementId,
-        answer: Vote,
+        proposal: StatementId,
+        vote: Vote,
     ) -> Result<(), WishError> {
-        let now = self.enter(now, |_| Input::Vote(question, answer));
-        let done = self.in_ledger(now, |ledger, now| ledger.vote(now, &question, answer));
-        self.end(now, done)
+        let now = self.begin_input(now, |_| Input::Vote(proposal, vote));
+        let result = self.with_ledger(now, |ledger, now| ledger.vote(now, &proposal, vote));
+        self.finish_input(now, result)
     }
 
-    fn in_ledger<R>(
+    fn with_ledger<R>(
         &mut self,
         now: Instant,
-        wish: impl FnOnce(&mut Ledger, UnixMillis) -> Result<R, WishError>,
+        request: impl FnOnce(&mut Ledger, UnixMillis) -> Result<R, WishError>,
     ) -> Result<R, WishError> {
-        let wall = self.wall.at(now);
-        wish(
+        let wall = self.wall_clock.at(now);
+        request(
             self.machines.ledger.as_mut().ok_or(WishError::NoLedger)?,
             wall,
         )
@@ -83,10 +85,10 @@ impl Node {
     /// votes, they decide, and nothing changes.
     pub fn set_members(&mut self, now: Instant, members: impl IntoIterator<Item = BotId>) {
         let members: BTreeSet<BotId> = members.into_iter().collect();
-        let now = self.enter(now, |_| Input::SetMembers(members.clone()));
+        let now = self.begin_input(now, |_| Input::SetMembers(members.clone()));
         if !self.has_ledger() {
             self.members = Arc::new(members);
-            self.work.are_members_new = true;
+            self.work.members_changed = true;
         }
         self.settle(now);
     }

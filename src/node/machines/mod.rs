@@ -3,48 +3,48 @@
 mod admissions;
 mod applicant;
 mod between;
+mod broadcast;
 mod commands;
 mod data;
 mod heads;
 mod ledger;
-mod live;
-mod neighbours;
+mod overlay;
 
 use alloc::boxed::Box;
 
 use bytes::{Bytes, BytesMut};
 
-use super::start::Start;
+use super::start::StartContext;
 use super::{Action, Config, Event, Node};
 use crate::ids::LinkId;
-use crate::protocol::Machine;
+use crate::protocol::StateMachine;
+use crate::protocol::broadcast::{
+    Broadcast, BroadcastAction, Envelope, PlumtreeAction, PlumtreeMessage, Post, PostVerdict,
+};
 use crate::protocol::commands::{CommandAction, CommandMessage, Commands};
-use crate::protocol::data::replica::DataRefusal;
+use crate::protocol::data::replica::DataMessageError;
 use crate::protocol::data::{DataAction, DataEvent, DataMessage, Replica};
 use crate::protocol::heads::{HeadAction, HeadEvent, HeadMessage, Heads};
 use crate::protocol::join::{AdmissionAction, Admissions, Applicant, ApplicantAction, JoinMessage};
 use crate::protocol::ledger::{
     Ledger, LedgerAction, LedgerEvent, LedgerMessage, Refusal, RestoreError,
 };
-use crate::protocol::link::{Code, Fault};
-use crate::protocol::live::{
-    Letter, Live, LiveAction, Post, PostVerdict, SpreadAction, SpreadMessage,
-};
-use crate::protocol::neighbours::{NeighbourAction, NeighbourMessage, Neighbours, Parting};
+use crate::protocol::link::{CloseCode, PeerError};
+use crate::protocol::overlay::{DisconnectReason, Overlay, OverlayAction, OverlayMessage};
 use crate::time::Now;
 use crate::wire::MessageKind;
 
 // A link's budget (`Limits::posts`) is counted in posts. Each message costs one, and these cost more.
 /// Bytes of a message about the ledger that cost one post: a statement and its signature have some 200.
-const LEDGER_BYTES_A_POST: usize = 200;
+const LEDGER_BYTES_PER_TOKEN: usize = 200;
 /// Bytes of HEADs that cost one post: a signature to check.
-const HEAD_BYTES_A_POST: usize = 140;
+const HEAD_BYTES_PER_TOKEN: usize = 140;
 /// Bytes of a message about data that cost one post.
-const DATA_BYTES_A_POST: usize = 1024;
+const DATA_BYTES_PER_TOKEN: usize = 1024;
 /// A question that makes this bot look through all that it holds: it has few bytes, and is seldom asked in good faith.
-const POSTS_A_SEARCH: usize = 50;
+const SCAN_REQUEST_TOKENS: usize = 50;
 /// A message about neighbours: some hundred a second are far more than an honest one has to say.
-const POSTS_A_NEIGHBOUR: usize = 20;
+const OVERLAY_MESSAGE_TOKENS: usize = 20;
 
 /// Names a machine.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -52,9 +52,9 @@ pub(super) enum MachineId {
     Ledger,
     Applicant,
     Admissions,
-    Live,
+    Broadcast,
     Heads,
-    Neighbours,
+    Overlay,
     Commands,
     Data,
 }
@@ -65,9 +65,9 @@ impl MachineId {
         Self::Ledger,
         Self::Applicant,
         Self::Admissions,
-        Self::Live,
+        Self::Broadcast,
         Self::Heads,
-        Self::Neighbours,
+        Self::Overlay,
         Self::Commands,
         Self::Data,
     ];
@@ -80,17 +80,20 @@ pub(super) struct Machines {
     /// This bot's way into the community; nothing for a member.
     pub(super) applicant: Option<Box<Applicant>>,
     pub(super) admissions: Box<Admissions>,
-    pub(super) live: Box<Live>,
+    pub(super) broadcast: Box<Broadcast>,
     pub(super) heads: Box<Heads>,
     /// Nothing in a bot that dials only whom it is told to.
-    pub(super) neighbours: Option<Box<Neighbours>>,
+    pub(super) overlay: Option<Box<Overlay>>,
     pub(super) commands: Box<Commands>,
     /// Nothing in a bot that shares no data.
     pub(super) data: Option<Box<Replica>>,
 }
 
 impl Machines {
-    pub(super) fn begin(config: &mut Config, start: &mut Start<'_>) -> Result<Self, RestoreError> {
+    pub(super) fn init(
+        config: &mut Config,
+        start: &mut StartContext<'_>,
+    ) -> Result<Self, RestoreError> {
         let (ledger, applicant) = match config.ledger.take() {
             Some(origin) => {
                 let (community, seed, wall) =
@@ -101,45 +104,45 @@ impl Machines {
                     &start.crypto,
                     seed,
                     wall,
-                    &mut start.records,
+                    &mut start.stored,
                 )?
             }
             None => (None, None),
         };
-        let admissions = admissions::begin(start)?;
-        let heads = heads::begin(config, start);
-        let live = live::begin(config, start, heads.version().boot)?;
-        let commands = commands::begin(start);
-        let neighbours = neighbours::begin(config, start);
-        let data = data::begin(config, start);
+        let admissions = admissions::init(start)?;
+        let heads = heads::init(config, start);
+        let broadcast = broadcast::init(config, start, heads.version().incarnation)?;
+        let commands = commands::init(start);
+        let overlay = overlay::init(config, start);
+        let data = data::init(config, start);
         Ok(Self {
             ledger,
             applicant,
             admissions,
-            live,
+            broadcast,
             heads,
-            neighbours,
+            overlay,
             commands,
             data,
         })
     }
 
     /// Tells all that this bot has.
-    pub(super) fn for_each(&mut self, mut tell: impl FnMut(&mut dyn Machine)) {
+    pub(super) fn for_each(&mut self, mut notify: impl FnMut(&mut dyn StateMachine)) {
         MachineId::ALL
             .iter()
-            .for_each(|id| self.get(*id).into_iter().for_each(&mut tell));
+            .for_each(|id| self.get(*id).into_iter().for_each(&mut notify));
     }
 
     /// A machine, if this bot has it.
-    pub(super) fn get(&mut self, id: MachineId) -> Option<&mut dyn Machine> {
+    pub(super) fn get(&mut self, id: MachineId) -> Option<&mut dyn StateMachine> {
         Some(match id {
             MachineId::Ledger => self.ledger.as_deref_mut()?,
             MachineId::Applicant => self.applicant.as_deref_mut()?,
             MachineId::Admissions => &mut *self.admissions,
-            MachineId::Live => &mut *self.live,
+            MachineId::Broadcast => &mut *self.broadcast,
             MachineId::Heads => &mut *self.heads,
-            MachineId::Neighbours => self.neighbours.as_deref_mut()?,
+            MachineId::Overlay => self.overlay.as_deref_mut()?,
             MachineId::Commands => &mut *self.commands,
             MachineId::Data => self.data.as_deref_mut()?,
         })
@@ -149,35 +152,39 @@ impl Machines {
 impl Node {
     /// Decodes a member's message, and hands it to its machine. Says how many posts it costs besides the first, or why the link is to be
     /// closed.
-    pub(super) fn hear(
+    pub(super) fn dispatch_message(
         &mut self,
         now: Now,
         link: LinkId,
         kind: MessageKind,
         bytes: &Bytes,
-    ) -> Result<usize, Fault> {
+    ) -> Result<usize, PeerError> {
         let Machines {
             ledger,
             applicant,
             admissions,
-            live,
+            broadcast,
             heads,
-            neighbours,
+            overlay,
             data,
             ..
         } = &mut self.machines;
         match kind {
             MessageKind::Post => {
-                match live.handle_post(now.instant, link, decoded(Post::decode(bytes))?) {
-                    PostVerdict::Forged => Err(Fault::BadSignature),
-                    PostVerdict::New | PostVerdict::Duplicate | PostVerdict::Stranger => Ok(0),
+                match broadcast.handle_post(now.instant, link, decoded(Post::decode(bytes))?) {
+                    PostVerdict::Forged => Err(PeerError::BadSignature),
+                    PostVerdict::New | PostVerdict::Duplicate | PostVerdict::NonMember => Ok(0),
                 }
             }
-            MessageKind::Letter => live
-                .handle_letter(now.instant, link, &decoded(Letter::decode(bytes))?, heads)
+            MessageKind::Letter => broadcast
+                .handle_envelope(now.instant, link, &decoded(Envelope::decode(bytes))?, heads)
                 .map(|()| 0),
             MessageKind::Spread => {
-                live.handle_message(now.instant, link, decoded(SpreadMessage::decode(bytes))?);
+                broadcast.handle_message(
+                    now.instant,
+                    link,
+                    decoded(PlumtreeMessage::decode(bytes))?,
+                );
                 Ok(0)
             }
             MessageKind::Ledger => {
@@ -188,26 +195,27 @@ impl Node {
                 );
                 match (ledger, applicant) {
                     (Some(ledger), _) => match ledger.handle_message(now.wall, link, message) {
-                        Err(Refusal::Forged) => return Err(Fault::BadSignature),
-                        Err(Refusal::Layout) => return Err(Fault::BadMessage),
+                        Err(Refusal::Forged) => return Err(PeerError::BadSignature),
+                        Err(Refusal::Layout) => return Err(PeerError::BadMessage),
                         // What counts for another place, or comes late, is nobody's fault.
                         Ok(()) | Err(_) => {}
                     },
                     // Heights that come behind the genesis are asked for again.
                     (None, Some(applicant)) => applicant.handle_message(&message),
-                    (None, None) => return Err(Fault::BadMessage),
+                    (None, None) => return Err(PeerError::BadMessage),
                 }
-                Ok(bytes.len() / LEDGER_BYTES_A_POST + if is_search { POSTS_A_SEARCH } else { 0 })
+                Ok(bytes.len() / LEDGER_BYTES_PER_TOKEN
+                    + if is_search { SCAN_REQUEST_TOKENS } else { 0 })
             }
             MessageKind::Apply => {
-                let ledger = ledger.as_deref().ok_or(Fault::BadMessage)?;
+                let ledger = ledger.as_deref().ok_or(PeerError::BadMessage)?;
                 admissions
                     .handle_message(now, link, decoded(JoinMessage::decode(bytes))?, ledger)
                     .map(|()| 0)
             }
             MessageKind::Receipt => {
                 let JoinMessage::Receipt(receipt) = decoded(JoinMessage::decode(bytes))? else {
-                    return Err(Fault::BadMessage);
+                    return Err(PeerError::BadMessage);
                 };
                 applicant
                     .iter_mut()
@@ -217,28 +225,28 @@ impl Node {
             MessageKind::Head => {
                 let message = decoded(HeadMessage::decode(bytes))?;
                 let more = match &message {
-                    HeadMessage::Compare { .. }
-                    | HeadMessage::Parts { .. }
-                    | HeadMessage::Have { .. } => POSTS_A_SEARCH,
-                    HeadMessage::Ask(names) => names.len(),
-                    HeadMessage::AskCards(cards) => 2 * cards.len(),
+                    HeadMessage::Digest { .. }
+                    | HeadMessage::Buckets { .. }
+                    | HeadMessage::Summaries { .. } => SCAN_REQUEST_TOKENS,
+                    HeadMessage::GetHeads(names) => names.len(),
+                    HeadMessage::GetInfo(cards) => 2 * cards.len(),
                     _ => 0,
                 };
                 heads
                     .handle_message(now, link, message)
-                    .map_err(|_| Fault::BadSignature)?;
-                Ok(bytes.len() / HEAD_BYTES_A_POST + more)
+                    .map_err(|_| PeerError::BadSignature)?;
+                Ok(bytes.len() / HEAD_BYTES_PER_TOKEN + more)
             }
             MessageKind::Neighbour => {
-                let message = decoded(NeighbourMessage::decode(bytes))?;
+                let message = decoded(OverlayMessage::decode(bytes))?;
                 // A bot that dials only whom it is told to has no use for it.
-                if let Some(neighbours) = neighbours {
-                    if !neighbours.is_genuine(&message) {
-                        return Err(Fault::BadSignature);
+                if let Some(overlay) = overlay {
+                    if !overlay.verify(&message) {
+                        return Err(PeerError::BadSignature);
                     }
-                    neighbours.handle_message(now.instant, link, message);
+                    overlay.handle_message(now.instant, link, message);
                 }
-                Ok(POSTS_A_NEIGHBOUR)
+                Ok(OVERLAY_MESSAGE_TOKENS)
             }
             MessageKind::Data => {
                 let message = decoded(DataMessage::decode(bytes))?;
@@ -246,91 +254,94 @@ impl Node {
                     .as_mut()
                     .map(|data| data.handle_message(now, link, message))
                 {
-                    Some(Err(DataRefusal::Forged)) => Err(Fault::BadSignature),
-                    Some(Err(DataRefusal::Layout)) => Err(Fault::BadMessage),
+                    Some(Err(DataMessageError::InvalidSignature)) => Err(PeerError::BadSignature),
+                    Some(Err(DataMessageError::Malformed)) => Err(PeerError::BadMessage),
                     // What counts for nobody, is too much at once, or comes to a bot that shares no data, closes nothing.
-                    Some(Ok(()) | Err(_)) | None => Ok(bytes.len() / DATA_BYTES_A_POST),
+                    Some(Ok(()) | Err(_)) | None => Ok(bytes.len() / DATA_BYTES_PER_TOKEN),
                 }
             }
             // Commands come inside letters, and clusters have links of their own.
-            MessageKind::Command | MessageKind::Cluster => Err(Fault::BadMessage),
+            MessageKind::Command | MessageKind::Cluster => Err(PeerError::BadMessage),
         }
     }
 
     /// Tells a machine the time, and first what it is to know of the others by then.
-    pub(super) fn tick(&mut self, now: Now, id: MachineId) {
-        self.work.ticks[id as usize] = now.instant;
+    pub(super) fn dispatch_timeout(&mut self, now: Now, id: MachineId) {
+        self.work.last_timeouts[id as usize] = now.instant;
         match id {
             // A former member keeps its link only while the ledger waits for the later height that it claims.
-            MachineId::Ledger => self.leave_others(now.instant),
+            MachineId::Ledger => self.disconnect_non_members(now.instant),
             // The next HEAD says where the data stand.
-            MachineId::Heads => self.tell_data(now.instant),
+            MachineId::Heads => self.propagate_data_root(now.instant),
             _ => {}
         }
         self.machines
             .get(id)
             .into_iter()
-            .for_each(|machine| machine.handle_tick(now));
+            .for_each(|machine| machine.handle_timeout(now));
     }
 
     /// Carries out the next thing that a machine asks for; whether there was one.
-    pub(super) fn act(&mut self, now: Now, id: MachineId) -> bool {
+    pub(super) fn poll_machine(&mut self, now: Now, id: MachineId) -> bool {
         let Machines {
             ledger,
             applicant,
             admissions,
-            live,
+            broadcast,
             heads,
-            neighbours,
+            overlay,
             commands,
             data,
             ..
         } = &mut self.machines;
-        let done = match id {
+        let result = match id {
             MachineId::Ledger => ledger
                 .as_mut()
                 .and_then(|it| it.poll())
-                .map(|action| self.act_for_ledger(action)),
+                .map(|action| self.on_ledger_action(action)),
             MachineId::Applicant => applicant
                 .as_mut()
                 .and_then(|it| it.poll())
-                .map(|action| self.act_for_applicant(now, action)),
+                .map(|action| self.on_applicant_action(now, action)),
             MachineId::Admissions => admissions
                 .poll()
-                .map(|action| self.act_for_admissions(now, action)),
-            MachineId::Live => live.poll().map(|action| self.act_for_live(now, action)),
-            MachineId::Heads => heads.poll().map(|action| self.act_for_heads(now, action)),
-            MachineId::Neighbours => neighbours
+                .map(|action| self.on_admission_action(now, action)),
+            MachineId::Broadcast => broadcast
+                .poll()
+                .map(|action| self.on_broadcast_action(now, action)),
+            MachineId::Heads => heads.poll().map(|action| self.on_head_action(now, action)),
+            MachineId::Overlay => overlay
                 .as_mut()
                 .and_then(|it| it.poll())
-                .map(|action| self.act_for_neighbours(now, action)),
+                .map(|action| self.on_overlay_action(now, action)),
             MachineId::Commands => commands
                 .poll()
-                .map(|action| self.act_for_commands(now, action)),
+                .map(|action| self.on_command_action(now, action)),
             // Data may have thousands of records to delete at once. They leave half of the outbox to the others, unless the node shuts down.
             MachineId::Data
-                if self.outbox.len() >= self.limits.outbox / 2 && !self.work.is_ending =>
+                if self.outbox.len() >= self.limits.max_queued_outputs / 2
+                    && !self.work.is_shutting_down =>
             {
-                self.work.waits_for_room = true;
+                self.work.is_deferred = true;
                 None
             }
             MachineId::Data => data
                 .as_mut()
                 .and_then(|it| it.poll())
-                .map(|action| self.act_for_data(action)),
+                .map(|action| self.on_data_action(action)),
         };
-        done.is_some()
+        result.is_some()
     }
 
-    fn act_for_ledger(&mut self, action: LedgerAction) {
+    fn on_ledger_action(&mut self, action: LedgerAction) {
         match action {
             LedgerAction::HasMessages(link) => drop(self.work.links.insert(link)),
             LedgerAction::Persist { write, key, value } => {
-                self.write(MachineId::Ledger, write, key, value)
+                self.persist_tracked(MachineId::Ledger, write, key, value)
             }
             LedgerAction::Notify(event) => {
                 if let LedgerEvent::Height(header) = &event {
-                    self.work.are_members_new = true;
+                    self.work.members_changed = true;
                     self.machines
                         .applicant
                         .iter_mut()
@@ -342,7 +353,7 @@ impl Node {
         }
     }
 
-    fn act_for_applicant(&mut self, Now { instant: now, wall }: Now, action: ApplicantAction) {
+    fn on_applicant_action(&mut self, Now { instant: now, wall }: Now, action: ApplicantAction) {
         let Some(applicant) = &mut self.machines.applicant else {
             return;
         };
@@ -354,104 +365,114 @@ impl Node {
                 let mut seed = [0; 32];
                 self.random.fill(&mut seed);
                 self.machines.ledger = Some(Box::new(applicant.begin_ledger(&genesis, seed, wall)));
-                self.work.are_members_new = true;
-                let links = self.links.filter(|entry| entry.is_applying_to(inviter));
+                self.work.members_changed = true;
+                let links = self.links.ids_where(|entry| entry.is_applying_to(inviter));
                 links
                     .into_iter()
-                    .for_each(|link| self.tell_link_up(now, link));
+                    .for_each(|link| self.notify_link_up(now, link));
             }
-            ApplicantAction::Notify(state) => self.outbox.notify(Event::Joining(state)),
+            ApplicantAction::Notify(state) => self.outbox.notify(Event::JoinProgress(state)),
             ApplicantAction::Leave => {
                 self.links.targets.remove(&inviter);
-                self.stop_applying(now, inviter);
+                self.close_applicant_links(now, inviter);
             }
             ApplicantAction::End { has_joined } => {
                 self.machines.applicant = None;
                 if has_joined {
-                    self.work.are_members_new = true;
-                    self.come_as_oneself(now);
+                    self.work.members_changed = true;
+                    self.redial_as_member(now);
                 }
             }
         }
     }
 
-    fn act_for_admissions(&mut self, Now { instant: now, .. }: Now, action: AdmissionAction) {
+    fn on_admission_action(&mut self, Now { instant: now, .. }: Now, action: AdmissionAction) {
         match action {
             AdmissionAction::Send { link, message } => {
                 self.send_encoded(now, link, |out| message.encode(out))
             }
             AdmissionAction::Persist { key, value } => drop(self.persist(key, value)),
-            AdmissionAction::Ask { application, words } => {
-                let _ = self.ask_to_admit(now, application, words);
+            AdmissionAction::Ask {
+                application,
+                words: reason,
+            } => {
+                let _ = self.propose_admission(now, application, reason);
             }
-            AdmissionAction::Applied { applicant, words } => {
-                self.outbox.notify(Event::Applied { applicant, words })
-            }
+            AdmissionAction::Applied {
+                applicant,
+                words: reason,
+            } => self
+                .outbox
+                .notify(Event::JoinRequested { applicant, reason }),
         }
     }
 
-    fn act_for_live(&mut self, clocks: Now, action: LiveAction) {
+    fn on_broadcast_action(&mut self, clocks: Now, action: BroadcastAction) {
         let (
             now,
             Machines {
                 heads,
-                neighbours,
+                overlay,
                 commands,
                 ..
             },
         ) = (clocks.instant, &mut self.machines);
-        let neighbours = neighbours.iter_mut();
+        let overlay = overlay.iter_mut();
         match action {
-            LiveAction::HasMessages(link) => drop(self.work.links.insert(link)),
-            LiveAction::Persist { write, key, value } => {
-                self.write(MachineId::Live, write, key, value)
+            BroadcastAction::HasMessages(link) => drop(self.work.links.insert(link)),
+            BroadcastAction::Persist { write, key, value } => {
+                self.persist_tracked(MachineId::Broadcast, write, key, value)
             }
-            LiveAction::Published(id) => self.outbox.notify(Event::Published { id }),
-            LiveAction::Post(post, link) => self.outbox.notify(Event::Post { post, link }),
+            BroadcastAction::Published(id) => self.outbox.notify(Event::Published { id }),
+            BroadcastAction::Post(post, link) => self.outbox.notify(Event::Post { post, link }),
             // It can only be about commands; its author wrote it, and not the neighbour that brought it.
-            LiveAction::Letter { from, body } => {
+            BroadcastAction::Envelope { from, body } => {
                 CommandMessage::decode(&body)
                     .into_iter()
                     .for_each(|it| commands.handle_message(clocks, from, it));
             }
-            LiveAction::News { is_own } => neighbours.for_each(|it| it.note_live(now, is_own)),
-            LiveAction::Spread(action) => match action {
-                SpreadAction::Pass { link, bytes } => self.send(now, link, bytes),
-                SpreadAction::Send { link, message } => {
+            BroadcastAction::Activity { is_local: is_own } => {
+                overlay.for_each(|it| it.handle_broadcast(now, is_own))
+            }
+            BroadcastAction::Plumtree(action) => match action {
+                PlumtreeAction::Forward { link, bytes } => self.send(now, link, bytes),
+                PlumtreeAction::Send { link, message } => {
                     self.send_encoded(now, link, |out| message.encode(out))
                 }
-                SpreadAction::Eager { link, is_eager } => {
+                PlumtreeAction::ModeChanged { link, is_eager } => {
                     heads.set_eager(clocks, link, is_eager);
-                    neighbours.for_each(|it| it.note_eager(link, is_eager));
+                    overlay.for_each(|it| it.handle_mode_changed(link, is_eager));
                 }
-                SpreadAction::Compared { link, has_news } => {
-                    neighbours.for_each(|it| it.handle_compared(now, link, has_news))
+                PlumtreeAction::BacklogAnnounced {
+                    link,
+                    has_missing: has_news,
+                } => overlay.for_each(|it| it.handle_backlog_announced(now, link, has_news)),
+                PlumtreeAction::SoleSource { link } => {
+                    overlay.for_each(|it| it.handle_sole_source(now, link))
                 }
-                SpreadAction::Informed { link } => {
-                    neighbours.for_each(|it| it.handle_informed(now, link))
-                }
-                SpreadAction::Unreliable { link, times } => {
-                    neighbours.for_each(|it| it.handle_unreliable(now, link, times))
-                }
+                PlumtreeAction::Withholding {
+                    link,
+                    offences: times,
+                } => overlay.for_each(|it| it.handle_withholding(now, link, times)),
             },
         }
     }
 
-    fn act_for_heads(&mut self, Now { instant: now, .. }: Now, action: HeadAction) {
+    fn on_head_action(&mut self, Now { instant: now, .. }: Now, action: HeadAction) {
         match action {
             HeadAction::HasMessages(link) => drop(self.work.links.insert(link)),
-            HeadAction::Differs(link) => self
+            HeadAction::DigestMismatch(link) => self
                 .machines
-                .neighbours
+                .overlay
                 .iter_mut()
-                .for_each(|it| it.handle_compared(now, link, true)),
+                .for_each(|it| it.handle_backlog_announced(now, link, true)),
             HeadAction::Persist { write, key, value } => {
-                self.write(MachineId::Heads, write, key, value)
+                self.persist_tracked(MachineId::Heads, write, key, value)
             }
             HeadAction::Notify(event) => {
                 match &event {
-                    HeadEvent::Card { member } => self.read_card(now, member),
-                    HeadEvent::OldRecords { .. } => self.machines.live.forget_past(now),
+                    HeadEvent::InfoAvailable { member } => self.propagate_member_info(now, member),
+                    HeadEvent::RollbackDetected { .. } => self.machines.broadcast.skip_backlog(now),
                     _ => {}
                 }
                 self.outbox.notify(Event::Head(Box::new(event)));
@@ -459,62 +480,65 @@ impl Node {
         }
     }
 
-    fn act_for_neighbours(&mut self, Now { instant: now, .. }: Now, action: NeighbourAction) {
+    fn on_overlay_action(&mut self, Now { instant: now, .. }: Now, action: OverlayAction) {
         match action {
-            NeighbourAction::Dial { peer, address } => self.dial_once(now, peer, address),
-            NeighbourAction::DialSilent { turn } => self.dial_silent(now, turn),
-            NeighbourAction::Close {
+            OverlayAction::Dial { peer, address } => self.dial_once(now, peer, address),
+            OverlayAction::DialSilent { rotation: turn } => self.dial_silent_member(now, turn),
+            OverlayAction::Close {
                 link,
-                why: Parting::Unreliable,
+                reason: DisconnectReason::Withholding,
             } => {
-                self.close_entry(now, link, Fault::Unreliable.into(), true);
+                self.remove_link(now, link, PeerError::Withholding.into(), true);
             }
-            NeighbourAction::Close { link, why } => {
+            OverlayAction::Close {
+                link,
+                reason: error,
+            } => {
                 self.close_link(
                     now,
                     link,
-                    if why == Parting::Full {
-                        Code::Full
+                    if error == DisconnectReason::Full {
+                        CloseCode::Full
                     } else {
-                        Code::OtherBranch
+                        CloseCode::OtherBranch
                     },
                 );
             }
-            NeighbourAction::Send { link, message } => {
+            OverlayAction::Send { link, message } => {
                 self.send_encoded(now, link, |out| message.encode(out))
             }
-            NeighbourAction::SetEager { link, is_eager } => {
-                self.machines.live.set_eager(now, link, is_eager)
+            OverlayAction::SetEager { link, is_eager } => {
+                self.machines.broadcast.set_eager(now, link, is_eager)
             }
-            NeighbourAction::Persist { key, value } => drop(self.persist(key, value)),
+            OverlayAction::Persist { key, value } => drop(self.persist(key, value)),
         }
     }
 
-    fn act_for_commands(&mut self, now: Now, action: CommandAction) {
+    fn on_command_action(&mut self, now: Now, action: CommandAction) {
         match action {
             CommandAction::Send { to, message } => {
                 let mut body = BytesMut::new();
                 message.encode(&mut body);
                 self.machines
-                    .live
-                    .write_letter(now.instant, to, &body, &self.machines.heads);
+                    .broadcast
+                    .send_envelope(now.instant, to, &body, &self.machines.heads);
             }
             CommandAction::Persist { write, key, value } => {
-                self.write(MachineId::Commands, write, key, value)
+                self.persist_tracked(MachineId::Commands, write, key, value)
             }
             CommandAction::Notify(event) => self.outbox.notify(Event::Command(Box::new(event))),
         }
     }
 
-    fn act_for_data(&mut self, action: DataAction) {
+    fn on_data_action(&mut self, action: DataAction) {
         match action {
             DataAction::HasMessages(link) => drop(self.work.links.insert(link)),
             DataAction::Persist { write, key, value } => {
-                self.write(MachineId::Data, write, key, value)
+                self.persist_tracked(MachineId::Data, write, key, value)
             }
-            DataAction::LoadValue { key } => self.outbox.push(Action::Load { key }),
+            DataAction::LoadBlob { key } => self.outbox.push(Action::Load { key }),
             DataAction::Notify(event) => {
-                self.work.is_other_data |= matches!(event, DataEvent::State(_));
+                self.work.sync_state_changed |= matches!(event, DataEvent::State(_));
                 self.outbox.notify(Event::Data(Box::new(event)));
             }
         }
@@ -522,6 +546,6 @@ impl Node {
 }
 
 /// What cannot be decoded closes its link.
-fn decoded<M, E>(message: Result<M, E>) -> Result<M, Fault> {
-    message.map_err(|_| Fault::BadMessage)
+fn decoded<M, E>(message: Result<M, E>) -> Result<M, PeerError> {
+    message.map_err(|_| PeerError::BadMessage)
 }

@@ -5,8 +5,8 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
-use super::message::{Answer, CallId, CommandMessage};
-use super::text::{CommandName, Words};
+use super::message::{CallId, CallStatus, CommandMessage};
+use super::text::{CommandName, ShortText};
 use crate::identity::BotId;
 use crate::time::Instant;
 
@@ -40,22 +40,22 @@ pub enum CommandAction {
 #[non_exhaustive]
 pub enum CommandEvent {
     /// Run this, then call [`Commands::finish`](super::Commands::finish). It is said once for each call, ever.
-    Run(Run),
+    Invocation(Invocation),
     /// A bot said something new about a call of this bot.
-    Answer {
+    Status {
         /// The call.
         call: CallId,
         /// The bot.
         from: BotId,
         /// What it said.
-        answer: Answer,
+        status: CallStatus,
     },
     /// Nothing more will be heard of a call of this bot: everybody answered, or its time is over.
     Ended {
         /// The call.
         call: CallId,
         /// Those whose last answer is missing, and what they said before. It may have run there, or may still.
-        missing: Vec<(BotId, Option<Answer>)>,
+        unfinished: Vec<(BotId, Option<CallStatus>)>,
     },
 }
 
@@ -64,8 +64,8 @@ impl CommandEvent {
     #[must_use]
     pub const fn name(&self) -> &'static str {
         match self {
-            Self::Run(_) => "run",
-            Self::Answer { .. } => "answer",
+            Self::Invocation(_) => "run",
+            Self::Status { .. } => "answer",
             Self::Ended { .. } => "ended",
         }
     }
@@ -74,8 +74,8 @@ impl CommandEvent {
     #[must_use]
     pub const fn peer(&self) -> Option<BotId> {
         match self {
-            Self::Run(run) => Some(run.id.caller),
-            Self::Answer { from, .. } => Some(*from),
+            Self::Invocation(run) => Some(run.id.caller),
+            Self::Status { from, .. } => Some(*from),
             Self::Ended { .. } => None,
         }
     }
@@ -84,7 +84,7 @@ impl CommandEvent {
 /// Names a call among those of everybody.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-pub struct RunId {
+pub struct InvocationId {
     /// Who made it.
     pub caller: BotId,
     /// Its name there.
@@ -95,46 +95,46 @@ pub struct RunId {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
-pub struct Run {
+pub struct Invocation {
     /// Names it.
-    pub id: RunId,
+    pub id: InvocationId,
     /// The command.
     pub name: CommandName,
     /// Its arguments, as the caller wrote them.
     pub arguments: Bytes,
     /// Until when the caller waits, as far as can be told. Then the run's place is free for another one, and what it brings is not
     /// heard any more: stop it.
-    pub until: Instant,
+    pub deadline: Instant,
 }
 
 /// How a run ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-pub enum Outcome {
+pub enum HandlerResult {
     /// With a result of at most [`MAX_VALUE`](super::MAX_VALUE) bytes.
     Done(Bytes),
     /// In vain.
-    Failed(Words),
+    Failed(ShortText),
     /// The host did not even begin.
-    Refused(Words),
+    Refused(ShortText),
 }
 
 /// Why a run was not finished; nothing is changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-pub enum FinishError {
+pub enum RespondError {
     /// It was finished already, its time is over, or it never began.
     #[error("no such run, or it has ended")]
     NotRunning,
     /// Finish it with a smaller result, or with words.
     #[error("a result has at most 16 KiB")]
-    Result,
+    ResultTooLarge,
 }
 
 /// Who is to run a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-pub enum Target {
+pub enum CallTarget {
     /// This bot.
     One(BotId),
     /// Every other member.
@@ -146,26 +146,26 @@ pub enum Target {
 /// A call that is to be made.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-pub struct Request {
+pub struct CallRequest {
     /// Who is to run it.
-    pub target: Target,
+    pub target: CallTarget,
     /// The command.
     pub name: CommandName,
     /// At most [`MAX_VALUE`](super::MAX_VALUE) bytes.
     pub arguments: Bytes,
     /// How long answers are waited for: a day at most.
-    pub within: Duration,
+    pub timeout: Duration,
 }
 
-impl Request {
+impl CallRequest {
     /// A call for half a minute.
-    pub fn new(target: Target, name: CommandName, arguments: impl Into<Bytes>) -> Self {
-        let within = Duration::from_secs(30);
+    pub fn new(target: CallTarget, name: CommandName, arguments: impl Into<Bytes>) -> Self {
+        let timeout = Duration::from_secs(30);
         Self {
             target,
             name,
             arguments: arguments.into(),
-            within,
+            timeout,
         }
     }
 }
@@ -176,34 +176,34 @@ impl Request {
 pub enum CallError {
     /// The arguments are too long.
     #[error("arguments have at most 16 KiB")]
-    Arguments,
+    ArgumentsTooLarge,
     /// No time at all, or more than a day.
     #[error("a call takes between a millisecond and a day")]
-    Span,
+    InvalidTimeout,
     /// The bot is no other member, there is no other, or none offers the command.
     #[error("there is nobody to call: name another member, or wait until one offers the command")]
-    Nobody,
+    NoTarget,
     /// As many as can be are waited for.
     #[error("too many calls wait for answers")]
-    TooMany,
+    TooManyCalls,
 }
 
 /// Whom a right is given to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-pub enum Who {
+pub enum Principal {
     /// Every member.
-    Everybody,
+    AnyMember,
     /// This one.
-    One(BotId),
+    Member(BotId),
 }
 
 /// Which commands a right is for.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-pub enum Which {
+pub enum CommandScope {
     /// All that are offered.
     All,
     /// This one.
-    One(CommandName),
+    Named(CommandName),
 }

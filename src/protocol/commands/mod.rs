@@ -4,12 +4,12 @@
 //! disordered it comes, whoever restarts, and whatever the clocks say; of those who could run it ([`Target::Any`]) one does.
 //! The host signs and carries messages, tells who signed what it hands in, stores records, and tells the time.
 
-mod calls;
+mod client;
+mod dedup;
 mod events;
-mod memory;
 mod message;
-mod records;
-mod runs;
+mod persist;
+mod server;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -22,32 +22,33 @@ use core::time::Duration;
 use bytes::Bytes;
 use zeroize::Zeroizing;
 
-pub use calls::MAX_CALLS;
-use calls::OpenCall;
+pub use client::MAX_CALLS;
+use client::OpenCall;
+use dedup::DedupTable;
 pub use events::{
-    CallError, CommandAction, CommandEvent, FinishError, Outcome, Request, Run, RunId, Target,
-    Which, Who,
+    CallError, CallRequest, CallTarget, CommandAction, CommandEvent, CommandScope, HandlerResult,
+    Invocation, InvocationId, Principal, RespondError,
 };
-use memory::Memory;
 pub use message::{
-    Answer, Call, CallId, CommandMessage, MAX_COMMAND_MESSAGE, MAX_SPAN_MS, MAX_VALUE, Pass,
+    Call, CallId, CallStatus, CommandMessage, Cookie, MAX_CALL_TIMEOUT_MS, MAX_COMMAND_MESSAGE,
+    MAX_PAYLOAD,
 };
-use runs::Allowance;
-pub use text::{CommandName, MAX_NAME, MAX_WORDS, NameError, Words};
+use server::RateLimits;
+pub use text::{CommandName, InvalidCommandName, MAX_NAME, MAX_SHORT_TEXT, ShortText};
 
 use crate::crypto::Random;
 use crate::identity::BotId;
 use crate::macros::brief_debug;
-use crate::protocol::Machine;
+use crate::protocol::StateMachine;
 use crate::time::{Instant, Now};
 
 /// Most commands that are known of another member.
-pub const MAX_OFFERS: usize = 256;
+pub const MAX_COMMANDS_PER_MEMBER: usize = 256;
 
 /// How often is looked what can be forgotten.
-const SWEEP: Duration = Duration::from_secs(3_600);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(3_600);
 /// How long after its end a call is remembered for a caller that makes no others: its clock may be as far off.
-const KEEP_MS: u64 = 24 * 60 * 60 * 1000;
+const RETENTION_MS: u64 = 24 * 60 * 60 * 1000;
 
 /// One bot's part in the commands of its community.
 ///
@@ -62,7 +63,7 @@ const KEEP_MS: u64 = 24 * 60 * 60 * 1000;
 ///
 /// let uptime = CommandName::new("uptime")?;
 /// bots[1].offer(uptime.clone(), "how long the bot has been running");
-/// bots[1].allow(Who::Everybody, Which::One(uptime.clone()));
+/// bots[1].allow(Who::Everybody, CommandScope::One(uptime.clone()));
 /// let nothing = &[0xf6][..]; // null, in CBOR
 /// let call = bots[0].call(now, Request::new(Target::One(bob), uptime, nothing))?;
 ///
@@ -71,7 +72,7 @@ const KEEP_MS: u64 = 24 * 60 * 60 * 1000;
 ///     for me in 0..2 {
 ///         while let Some(action) = bots[me].poll() {
 ///             match action {
-///                 // Signed, sent, and checked over there.
+///                 // SignedMessage, sent, and checked over there.
 ///                 CommandAction::Send { message, .. } => bots[1 - me].handle_message(now, [ann, bob][me], message),
 ///                 CommandAction::Persist { write, .. } => bots[me].persisted(now, write), // once it is stored
 ///                 CommandAction::Notify(CommandEvent::Run(run)) => {
@@ -87,53 +88,53 @@ const KEEP_MS: u64 = 24 * 60 * 60 * 1000;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 pub struct Commands {
-    own: BotId,
+    local_id: BotId,
     random: Random,
     /// Makes passes. A new one at each start.
-    secret: Zeroizing<[u8; 32]>,
+    cookie_secret: Zeroizing<[u8; 32]>,
     now: Now,
     members: BTreeSet<BotId>,
     /// What others offer.
-    offered: BTreeMap<BotId, BTreeSet<CommandName>>,
+    remote_commands: BTreeMap<BotId, BTreeSet<CommandName>>,
     /// What this bot offers, with a line of help each.
-    offers: BTreeMap<CommandName, Words>,
+    registered: BTreeMap<CommandName, ShortText>,
     /// Who may run what here.
-    rights: BTreeSet<(Who, Which)>,
-    memory: Memory,
-    callers: BTreeMap<BotId, Allowance>,
+    grants: BTreeSet<(Principal, CommandScope)>,
+    dedup: DedupTable,
+    rate_limits: BTreeMap<BotId, RateLimits>,
     calls: BTreeMap<CallId, OpenCall>,
     /// What is done once that write is durable, and all before it.
-    held: VecDeque<(u64, CommandAction)>,
+    awaiting_durability: VecDeque<(u64, CommandAction)>,
     /// What the host runs, and until when.
-    running: BTreeMap<RunId, Instant>,
+    running: BTreeMap<InvocationId, Instant>,
     sweep_at: Instant,
-    writes: u64,
-    durable: u64,
+    last_write: u64,
+    durable_write: u64,
     outbox: VecDeque<CommandAction>,
 }
 
 impl Commands {
     /// Begins without records. `seed` is 32 random bytes, new ones at each start.
     #[must_use]
-    pub fn new(own: BotId, seed: [u8; 32], now: Now) -> Self {
-        let mut random = Random::child(&seed, "command");
+    pub fn new(local_id: BotId, seed: [u8; 32], now: Now) -> Self {
+        let mut random = Random::derive(&seed, "command");
         Self {
-            own,
-            secret: random.secret(),
+            local_id,
+            cookie_secret: random.secret(),
             random,
             now,
             members: BTreeSet::new(),
-            offered: BTreeMap::new(),
-            offers: BTreeMap::new(),
-            rights: BTreeSet::new(),
-            memory: Memory::default(),
-            callers: BTreeMap::new(),
+            remote_commands: BTreeMap::new(),
+            registered: BTreeMap::new(),
+            grants: BTreeSet::new(),
+            dedup: DedupTable::default(),
+            rate_limits: BTreeMap::new(),
             calls: BTreeMap::new(),
-            held: VecDeque::new(),
+            awaiting_durability: VecDeque::new(),
             running: BTreeMap::new(),
-            sweep_at: now.instant + SWEEP,
-            writes: 0,
-            durable: 0,
+            sweep_at: now.instant + SWEEP_INTERVAL,
+            last_write: 0,
+            durable_write: 0,
             outbox: VecDeque::new(),
         }
     }
@@ -143,64 +144,71 @@ impl Commands {
     /// Returns besides the names of records that are damaged: a call that stood in one may run a second time.
     #[must_use]
     pub fn restore(
-        own: BotId,
+        local_id: BotId,
         seed: [u8; 32],
         now: Now,
-        records: impl IntoIterator<Item = (Bytes, Bytes)>,
+        items: impl IntoIterator<Item = (Bytes, Bytes)>,
     ) -> (Self, Vec<String>) {
-        let (mut commands, mut damaged) = (Self::new(own, seed, now), Vec::new());
-        for (key, value) in records {
-            let is_ours = records::is_ours(&key) && !value.is_empty();
-            if is_ours && commands.restore_record(&key, &value).is_err() {
-                damaged.push(String::from_utf8_lossy(&key).into_owned());
+        let (mut commands, mut corrupted) = (Self::new(local_id, seed, now), Vec::new());
+        for (key, value) in items {
+            let is_ours = persist::is_command_key(&key) && !value.is_empty();
+            if is_ours && commands.restore_item(&key, &value).is_err() {
+                corrupted.push(String::from_utf8_lossy(&key).into_owned());
             }
         }
-        (commands, damaged)
+        (commands, corrupted)
     }
 
     // ---- what happened ----
 
     /// Takes a message that `from` signed for this community, however it came here.
     pub fn handle_message(&mut self, now: Now, from: BotId, message: CommandMessage) {
-        self.tell_time(now);
-        if self.admit(from) {
+        self.update_clock(now);
+        if self.admit_message(from) {
             match message {
-                CommandMessage::Call(call) => self.take_call(from, call),
-                CommandMessage::Ready { call, pass } => self.take_ready(from, call, pass),
-                CommandMessage::Answer { call, answer } => self.take_answer(from, call, answer),
-                CommandMessage::Ask(call) => self.take_ask(from, call),
+                CommandMessage::Call(call) => self.handle_call(from, call),
+                CommandMessage::Ready { call, cookie } => self.handle_ready(from, call, cookie),
+                CommandMessage::Status { call, status } => self.handle_status(from, call, status),
+                CommandMessage::Query(call) => self.handle_query(from, call),
             }
         }
-        self.settle();
+        self.process_due();
     }
 
     /// Tells the time. Early and repeated calls do no harm.
-    pub fn handle_tick(&mut self, now: Now) {
-        self.tell_time(now);
-        self.settle();
+    pub fn handle_timeout(&mut self, now: Now) {
+        self.update_clock(now);
+        self.process_due();
     }
 
     /// Tells that this write, and all before it, are durable: what waited for it goes on.
-    pub fn persisted(&mut self, now: Now, write: u64) {
-        self.tell_time(now);
-        self.durable = self.durable.max(write);
-        self.settle();
+    pub fn handle_persisted(&mut self, now: Now, write: u64) {
+        self.update_clock(now);
+        self.durable_write = self.durable_write.max(write);
+        self.process_due();
     }
 
     /// Tells who is a member now.
     pub fn set_members(&mut self, now: Now, members: impl IntoIterator<Item = BotId>) {
-        self.tell_time(now);
+        self.update_clock(now);
         self.members = members.into_iter().collect();
-        self.offered.retain(|who, _| self.members.contains(who));
-        self.callers.retain(|who, _| self.members.contains(who));
-        self.settle();
+        self.remote_commands
+            .retain(|who, _| self.members.contains(who));
+        self.rate_limits.retain(|who, _| self.members.contains(who));
+        self.process_due();
     }
 
-    /// Tells what a member offers, by its own word; of more than [`MAX_OFFERS`] commands the rest is left out.
-    pub fn set_offers_of(&mut self, member: BotId, names: impl IntoIterator<Item = CommandName>) {
+    /// Tells what a member offers, by its own word; of more than [`MAX_COMMANDS_PER_MEMBER`] commands the rest is left out.
+    pub fn set_remote_commands(
+        &mut self,
+        member: BotId,
+        names: impl IntoIterator<Item = CommandName>,
+    ) {
         if self.members.contains(&member) {
-            self.offered
-                .insert(member, names.into_iter().take(MAX_OFFERS).collect());
+            self.remote_commands.insert(
+                member,
+                names.into_iter().take(MAX_COMMANDS_PER_MEMBER).collect(),
+            );
         }
     }
 
@@ -223,62 +231,67 @@ impl Commands {
     ///
     /// # Errors
     /// [`CallError`]; nothing is changed.
-    pub fn call(&mut self, now: Now, request: Request) -> Result<CallId, CallError> {
-        self.tell_time(now);
+    pub fn call(&mut self, now: Now, request: CallRequest) -> Result<CallId, CallError> {
+        self.update_clock(now);
         let id = self.open_call(request)?;
-        self.settle();
+        self.process_due();
         Ok(id)
     }
 
     /// Ends a run; the caller hears of it once it is durable.
     ///
     /// # Errors
-    /// [`FinishError`]; nothing is changed.
-    pub fn finish(&mut self, now: Now, run: &RunId, outcome: Outcome) -> Result<(), FinishError> {
-        self.tell_time(now);
-        self.end_run(run, outcome)?;
-        self.settle();
+    /// [`RespondError`]; nothing is changed.
+    pub fn respond(
+        &mut self,
+        now: Now,
+        invocation: &InvocationId,
+        result: HandlerResult,
+    ) -> Result<(), RespondError> {
+        self.update_clock(now);
+        self.complete_invocation(invocation, result)?;
+        self.process_due();
         Ok(())
     }
 
     /// Offers a command, with a line of help. Nobody may run it until that is [allowed](Self::allow).
-    pub fn offer(&mut self, name: CommandName, help: &str) {
-        self.offers.insert(name, Words::new(help));
+    pub fn register_command(&mut self, name: CommandName, help: &str) {
+        self.registered.insert(name, ShortText::new(help));
     }
 
     /// Offers a command no longer.
-    pub fn withdraw(&mut self, name: &str) {
-        self.offers.remove(name);
+    pub fn unregister_command(&mut self, name: &str) {
+        self.registered.remove(name);
     }
 
     /// Gives a right. At the start nobody has any; they are not written down.
-    pub fn allow(&mut self, who: Who, which: Which) {
-        self.rights.insert((who, which));
+    pub fn grant(&mut self, principal: Principal, scope: CommandScope) {
+        self.grants.insert((principal, scope));
     }
 
     /// Revokes a right that the same arguments gave: what everybody may, one still may.
-    pub fn forbid(&mut self, who: Who, which: Which) {
-        self.rights.remove(&(who, which));
+    pub fn revoke(&mut self, principal: Principal, scope: CommandScope) {
+        self.grants.remove(&(principal, scope));
     }
 
     // ---- what it knows ----
 
     /// What this bot offers, with the help: tell it to the others.
-    pub fn offers(&self) -> impl Iterator<Item = (&CommandName, &Words)> {
-        self.offers.iter()
+    pub fn registered_commands(&self) -> impl Iterator<Item = (&CommandName, &ShortText)> {
+        self.registered.iter()
     }
 
     /// Whether another member offers a command, as far as is known.
     #[must_use]
-    pub fn does_offer(&self, member: &BotId, name: &str) -> bool {
-        self.offered
+    pub fn has_remote_command(&self, member: &BotId, name: &str) -> bool {
+        self.remote_commands
             .get(member)
             .is_some_and(|names| names.contains(name))
     }
 
     // ---- inside ----
 
-    fn tell_time(&mut self, now: Now) {
+    fn update_clock(&mut self, now: Now) {
         self.now = Now {
             instant: now.instant.max(self.now.instant),
             wall: now.wall,
@@ -286,75 +299,81 @@ impl Commands {
     }
 
     fn notify(&mut self, event: CommandEvent) {
-        self.hold(CommandAction::Notify(event));
+        self.enqueue_after_writes(CommandAction::Notify(event));
     }
 
     fn send(&mut self, to: Option<BotId>, message: CommandMessage) {
-        self.hold(CommandAction::Send { to, message });
+        self.enqueue_after_writes(CommandAction::Send { to, message });
     }
 
     /// Does something once all that was written by now is durable; what is to be said already, once.
-    fn hold(&mut self, action: CommandAction) {
-        let is_said = matches!(action, CommandAction::Send { .. });
-        if !is_said || self.held.iter().all(|(_, held)| *held != action) {
-            self.held.push_back((self.writes, action));
+    fn enqueue_after_writes(&mut self, action: CommandAction) {
+        let is_send = matches!(action, CommandAction::Send { .. });
+        if !is_send
+            || self
+                .awaiting_durability
+                .iter()
+                .all(|(_, held)| *held != action)
+        {
+            self.awaiting_durability
+                .push_back((self.last_write, action));
         }
     }
 
     /// Whether it speaks of a run that is over: the last word on that one comes behind.
     fn is_stale(&self, action: &CommandAction) -> bool {
-        let run = match action {
-            CommandAction::Notify(CommandEvent::Run(run)) => run.id,
+        let invocation = match action {
+            CommandAction::Notify(CommandEvent::Invocation(invocation)) => invocation.id,
             CommandAction::Send {
                 to: Some(to),
                 message:
-                    CommandMessage::Answer {
+                    CommandMessage::Status {
                         call,
-                        answer: Answer::Accepted,
+                        status: CallStatus::Accepted,
                     },
-            } => RunId {
+            } => InvocationId {
                 caller: *to,
                 call: *call,
             },
             _ => return false,
         };
-        !self.running.contains_key(&run)
+        !self.running.contains_key(&invocation)
     }
 
     fn persist(&mut self, key: Bytes, value: Bytes) {
-        self.writes += 1;
+        self.last_write += 1;
         self.outbox.push_back(CommandAction::Persist {
-            write: self.writes,
+            write: self.last_write,
             key,
             value,
         });
     }
 
     /// Does what is due.
-    fn settle(&mut self) {
+    fn process_due(&mut self) {
         let now = self.now.instant;
-        while let Some(run) = self
+        while let Some(invocation) = self
             .running
             .iter()
             .find(|(_, until)| **until <= now)
-            .map(|(run, _)| *run)
+            .map(|(invocation, _)| *invocation)
         {
-            self.running.remove(&run);
-            self.end_late(run);
+            self.running.remove(&invocation);
+            self.expire_invocation(invocation);
         }
         if self.sweep_at <= now {
-            self.sweep_at = now + SWEEP;
-            let by = crate::time::UnixMillis(self.now.wall.0.saturating_sub(KEEP_MS));
-            let forgotten = self.memory.sweep(by);
-            self.write_forgotten(forgotten);
+            self.sweep_at = now + SWEEP_INTERVAL;
+            let by = crate::time::UnixMillis(self.now.wall.0.saturating_sub(RETENTION_MS));
+            let forgotten = self.dedup.sweep(by);
+            self.persist_evictions(forgotten);
         }
-        self.tick_calls();
+        self.process_due_calls();
         while self
-            .held
+            .awaiting_durability
             .front()
-            .is_some_and(|(write, _)| *write <= self.durable)
+            .is_some_and(|(write, _)| *write <= self.durable_write)
         {
-            match self.held.pop_front() {
+            match self.awaiting_durability.pop_front() {
                 Some((_, CommandAction::Persist { key, value, .. })) => self.persist(key, value),
                 // Its time was over before the disk was ready.
                 Some((_, action)) if self.is_stale(&action) => {}
@@ -365,18 +384,18 @@ impl Commands {
 }
 
 /// Commands travel in letters, and know of no links.
-impl Machine for Commands {
+impl StateMachine for Commands {
     fn wake_at(&self, _: Now) -> Option<Instant> {
         Some(self.wake_at())
     }
 
-    fn handle_tick(&mut self, now: Now) {
-        self.handle_tick(now);
+    fn handle_timeout(&mut self, now: Now) {
+        self.handle_timeout(now);
     }
 
-    fn persisted(&mut self, now: Now, write: u64) {
-        self.persisted(now, write);
+    fn handle_persisted(&mut self, now: Now, write: u64) {
+        self.handle_persisted(now, write);
     }
 }
 
-brief_debug!(Commands: own);
+brief_debug!(Commands: local_id);

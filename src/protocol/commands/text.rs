@@ -7,7 +7,7 @@ use core::fmt;
 /// Most bytes of a command's name: it is typed.
 pub const MAX_NAME: usize = 32;
 /// Most bytes of words: they fit on a line of IRC with what stands before them.
-pub const MAX_WORDS: usize = 400;
+pub const MAX_SHORT_TEXT: usize = 400;
 
 /// The name of a command: a lower-case letter, then at most 31 of `a` … `z`, `0` … `9`, `.` and `-`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -20,21 +20,21 @@ pub struct CommandName(String);
 #[error(
     "a command's name is a lower-case letter, then at most 31 lower-case letters, digits, dots and hyphens"
 )]
-pub struct NameError;
+pub struct InvalidCommandName;
 
 impl CommandName {
     /// Checks a name.
     ///
     /// # Errors
-    /// [`NameError`].
-    pub fn new(name: &str) -> Result<Self, NameError> {
+    /// [`InvalidCommandName`].
+    pub fn new(name: &str) -> Result<Self, InvalidCommandName> {
         let is_good = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'-');
         let begins_well = name.as_bytes().first().is_some_and(u8::is_ascii_lowercase);
         let is_name = begins_well && name.len() <= MAX_NAME && name.bytes().all(is_good);
         if is_name {
             Ok(Self(name.into()))
         } else {
-            Err(NameError)
+            Err(InvalidCommandName)
         }
     }
 
@@ -46,9 +46,9 @@ impl CommandName {
 }
 
 impl TryFrom<String> for CommandName {
-    type Error = NameError;
+    type Error = InvalidCommandName;
 
-    fn try_from(name: String) -> Result<Self, NameError> {
+    fn try_from(name: String) -> Result<Self, InvalidCommandName> {
         Self::new(&name)
     }
 }
@@ -70,30 +70,33 @@ impl fmt::Display for CommandName {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(from = "String"))]
-pub struct Words(String);
+pub struct ShortText(String);
 
-impl Words {
+impl ShortText {
     /// Makes one of any text: control characters become spaces, and what is too long is cut off.
     #[must_use]
     pub fn new(text: &str) -> Self {
-        let mut words = String::new();
-        for letter in text
-            .chars()
-            .map(|letter| if letter.is_control() { ' ' } else { letter })
-        {
-            if words.len() + letter.len_utf8() > MAX_WORDS {
+        let mut sanitized = String::new();
+        for character in text.chars().map(|character| {
+            if character.is_control() {
+                ' '
+            } else {
+                character
+            }
+        }) {
+            if sanitized.len() + character.len_utf8() > MAX_SHORT_TEXT {
                 break;
             }
-            words.push(letter);
+            sanitized.push(character);
         }
-        Self(words)
+        Self(sanitized)
     }
 
     /// Takes what is such a line already.
-    pub(super) fn read(bytes: &[u8]) -> Option<Self> {
+    pub(super) fn parse(bytes: &[u8]) -> Option<Self> {
         let text = core::str::from_utf8(bytes)
             .ok()
-            .filter(|text| text.len() <= MAX_WORDS)?;
+            .filter(|text| text.len() <= MAX_SHORT_TEXT)?;
         (!text.chars().any(char::is_control)).then(|| Self(text.into()))
     }
 
@@ -104,13 +107,13 @@ impl Words {
     }
 }
 
-impl From<String> for Words {
+impl From<String> for ShortText {
     fn from(text: String) -> Self {
         Self::new(&text)
     }
 }
 
-impl fmt::Display for Words {
+impl fmt::Display for ShortText {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }

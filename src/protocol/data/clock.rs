@@ -8,7 +8,7 @@ use crate::time::UnixMillis;
 pub const MAX_AHEAD_MS: u64 = 10 * 60 * 1000;
 
 /// Versions from here on are of no time that comes: the highest bit stays free.
-pub(super) const NEVER: EntryVersion = EntryVersion(1 << 63);
+pub(super) const VERSION_LIMIT: EntryVersion = EntryVersion(1 << 63);
 
 /// The version of a new entry, above those that were seen. What is ahead of time is not followed: a clock that was wrong once would
 /// be wrong for ever.
@@ -16,13 +16,16 @@ pub(super) fn next_version(
     now: UnixMillis,
     seen: impl IntoIterator<Item = EntryVersion>,
 ) -> EntryVersion {
-    let near = seen.into_iter().filter(|version| !is_ahead(now, *version));
-    let last = near.max().unwrap_or_default().max(EntryVersion::at(now));
-    EntryVersion((last.0 + 1).min(NEVER.0 - 1))
+    let plausible = seen.into_iter().filter(|version| !is_future(now, *version));
+    let last = plausible
+        .max()
+        .unwrap_or_default()
+        .max(EntryVersion::at(now));
+    EntryVersion((last.0 + 1).min(VERSION_LIMIT.0 - 1))
 }
 
 /// Whether a version is of a time that has not come yet, whatever the clocks of honest bots say.
-pub(super) const fn is_ahead(now: UnixMillis, version: EntryVersion) -> bool {
+pub(super) const fn is_future(now: UnixMillis, version: EntryVersion) -> bool {
     version.time().0 > now.0.saturating_add(MAX_AHEAD_MS)
 }
 
@@ -33,7 +36,7 @@ mod tests {
     const NOW: UnixMillis = UnixMillis(1_000_000_000);
 
     #[test]
-    fn own_versions_grow_within_a_millisecond_and_behind_faster_clocks() {
+    fn next_version_exceeds_clock_and_observed_versions() {
         let none = EntryVersion::default();
         let first = next_version(NOW, [none; 3]);
         assert_eq!(first, EntryVersion(EntryVersion::at(NOW).0 + 1));
@@ -53,21 +56,21 @@ mod tests {
     }
 
     #[test]
-    fn what_is_ahead_of_time_is_not_followed() {
+    fn next_version_ignores_future_versions() {
         let tomorrow = EntryVersion::at(UnixMillis(NOW.0 + MAX_AHEAD_MS + 1));
         assert_eq!(
             next_version(NOW, [tomorrow; 3]),
             EntryVersion(EntryVersion::at(NOW).0 + 1)
         );
         // What else was seen counts all the same.
-        let near = EntryVersion(EntryVersion::at(NOW).0 + 7);
+        let plausible = EntryVersion(EntryVersion::at(NOW).0 + 7);
         assert_eq!(
-            next_version(NOW, [near, tomorrow, EntryVersion::default()]),
-            EntryVersion(near.0 + 1)
+            next_version(NOW, [plausible, tomorrow, EntryVersion::default()]),
+            EntryVersion(plausible.0 + 1)
         );
         assert_eq!(
             next_version(UnixMillis(u64::MAX >> 16), [EntryVersion::default(); 3]).0,
-            NEVER.0 - 1
+            VERSION_LIMIT.0 - 1
         );
     }
 }

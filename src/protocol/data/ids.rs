@@ -8,11 +8,11 @@ use crate::time::UnixMillis;
 hash_name! {
     /// An entry's place among all: a keyed hash of its namespace, its owner and its key, so that nobody chooses where in the tree
     /// it stands.
-    KeyId
+    TreeKey
 }
 hash_name! {
     /// The hash of what an entry's author signed.
-    HeaderHash
+    EntryHash
 }
 hash_name! {
     /// BLAKE3 of a value.

@@ -2,7 +2,7 @@
 //! are equal.
 
 mod clock;
-mod header;
+mod entry;
 mod ids;
 mod namespace;
 pub mod replica;
@@ -11,11 +11,14 @@ pub mod sync;
 pub mod tree;
 
 pub use clock::MAX_AHEAD_MS;
-pub use header::{
-    EntryHeader, MAX_HEADER, MAX_INSIDE, MAX_KEY, MAX_NAMESPACE, MAX_VALUE, Places, Value, is_key,
+pub use entry::{
+    MAX_ENTRY_LEN, MAX_INLINE_LEN, MAX_KEY_LEN, MAX_NAMESPACE_LEN, MAX_VALUE_LEN, SignedEntry,
+    TreeKeyHasher, Value, is_valid_key,
 };
-pub use ids::{EntryVersion, HeaderHash, KeyId, ValueHash};
-pub use namespace::{MemberStanding, Members, Mode, NamespaceError, Namespaces, Quota, Rule};
+pub use ids::{EntryHash, EntryVersion, TreeKey, ValueHash};
+pub use namespace::{
+    AuthorStatus, LocalPolicy, Members, MergePolicy, NamespaceError, Namespaces, Quota,
+};
 pub use replica::{DataAction, DataEvent, DataMessage, Replica};
-pub use store::Store;
+pub use store::EntryStore;
 pub use tree::{Insertion, Prefix, Root, Tree, TreeChange, TreeEntry};

@@ -3,18 +3,18 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::header::is_namespace;
+use super::entry::is_valid_namespace;
 use crate::identity::BotId;
 use crate::time::UnixMillis;
 
 /// Whose word holds in a namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-pub enum Rule {
+pub enum MergePolicy {
     /// Each member has keys of its own, which the others read.
-    Own,
+    PerAuthor,
     /// All members share the keys; the newest word holds.
-    Shared,
+    LastWriterWins,
     /// A value is in effect once so many current members have said it; of several the one that most said.
     Threshold(u32),
 }
@@ -47,7 +47,7 @@ impl Default for Quota {
 /// What this bot makes of a namespace; the others need not know.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-pub enum Mode {
+pub enum LocalPolicy {
     /// What holds in the community holds here.
     #[default]
     Apply,
@@ -63,26 +63,26 @@ pub enum Mode {
 pub enum NamespaceError {
     /// Its name is not a name.
     #[error("a namespace's name has 1 to 32 lower-case letters, digits and `-`")]
-    Name,
+    InvalidName,
     /// The name is the store's own, or declared already.
     #[error("this namespace is there already")]
-    Taken,
+    AlreadyDeclared,
     /// More than 200.
     #[error("a community has at most 200 namespaces")]
     TooMany,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Declared {
+pub(super) struct NamespaceConfig {
     pub(super) name: String,
-    pub(super) rule: Rule,
-    pub(super) budget: Quota,
-    pub(super) mode: Mode,
+    pub(super) merge_policy: MergePolicy,
+    pub(super) quota: Quota,
+    pub(super) local_policy: LocalPolicy,
 }
 
 /// A declared namespace, by its place in the list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Space(pub(super) u8);
+pub(super) struct NamespaceId(pub(super) u8);
 
 /// What a community shares: the same list in every bot, except for the modes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -90,54 +90,54 @@ pub(super) struct Space(pub(super) u8);
 #[cfg_attr(
     feature = "serde",
     serde(
-        try_from = "Vec<(String, Rule, Quota)>",
-        into = "Vec<(String, Rule, Quota)>"
+        try_from = "Vec<(String, MergePolicy, Quota)>",
+        into = "Vec<(String, MergePolicy, Quota)>"
     )
 )]
-pub struct Namespaces(Vec<Declared>);
+pub struct Namespaces(Vec<NamespaceConfig>);
 
 /// Where members say what they have forgotten, under the names of namespaces: the store's own one.
-pub(super) const FLOOR: &str = "floor";
+pub(super) const FLOOR_NAMESPACE: &str = "floor";
 
 /// More would be a sign that keys are meant; they are numbered with a byte.
 const MAX_NAMESPACES: usize = 200;
 
 impl Default for Namespaces {
     fn default() -> Self {
-        let budget = Quota {
+        let quota = Quota {
             entries: MAX_NAMESPACES as u32,
             bytes: 0,
             writes_per_hour: 0,
         };
         Self(
-            [Declared {
-                name: FLOOR.into(),
-                rule: Rule::Own,
-                budget,
-                mode: Mode::Ignore,
+            [NamespaceConfig {
+                name: FLOOR_NAMESPACE.into(),
+                merge_policy: MergePolicy::PerAuthor,
+                quota,
+                local_policy: LocalPolicy::Ignore,
             }]
             .into(),
         )
     }
 }
 
-impl From<Namespaces> for Vec<(String, Rule, Quota)> {
+impl From<Namespaces> for Vec<(String, MergePolicy, Quota)> {
     fn from(declared: Namespaces) -> Self {
         declared
             .iter()
-            .map(|(name, rule, budget)| (name.into(), rule, budget))
+            .map(|(name, merge_policy, quota)| (name.into(), merge_policy, quota))
             .collect()
     }
 }
 
-impl TryFrom<Vec<(String, Rule, Quota)>> for Namespaces {
+impl TryFrom<Vec<(String, MergePolicy, Quota)>> for Namespaces {
     type Error = NamespaceError;
 
-    fn try_from(declared: Vec<(String, Rule, Quota)>) -> Result<Self, NamespaceError> {
+    fn try_from(declared: Vec<(String, MergePolicy, Quota)>) -> Result<Self, NamespaceError> {
         declared
             .into_iter()
-            .try_fold(Self::default(), |all, (name, rule, budget)| {
-                all.declare(&name, rule, budget)
+            .try_fold(Self::default(), |all, (name, merge_policy, quota)| {
+                all.declare(&name, merge_policy, quota)
             })
     }
 }
@@ -150,79 +150,79 @@ impl Namespaces {
     pub fn declare(
         mut self,
         name: &str,
-        rule: Rule,
-        budget: Quota,
+        merge_policy: MergePolicy,
+        quota: Quota,
     ) -> Result<Self, NamespaceError> {
-        if !is_namespace(name.as_bytes()) {
-            return Err(NamespaceError::Name);
+        if !is_valid_namespace(name.as_bytes()) {
+            return Err(NamespaceError::InvalidName);
         }
-        let Err(at) = self.place(name) else {
-            return Err(NamespaceError::Taken);
+        let Err(index) = self.search(name) else {
+            return Err(NamespaceError::AlreadyDeclared);
         };
         if self.0.len() > MAX_NAMESPACES {
             return Err(NamespaceError::TooMany);
         }
         self.0.insert(
-            at,
-            Declared {
+            index,
+            NamespaceConfig {
                 name: name.into(),
-                rule,
-                budget,
-                mode: Mode::Apply,
+                merge_policy,
+                quota,
+                local_policy: LocalPolicy::Apply,
             },
         );
         Ok(self)
     }
 
     /// What was declared, by name.
-    pub fn iter(&self) -> impl Iterator<Item = (&str, Rule, Quota)> {
-        let declared = self.spaces().map(|space| self.declared(space));
-        declared.map(|declared| (&declared.name[..], declared.rule, declared.budget))
+    pub fn iter(&self) -> impl Iterator<Item = (&str, MergePolicy, Quota)> {
+        let config = self.ids().map(|ns| self.config(ns));
+        config.map(|config| (&config.name[..], config.merge_policy, config.quota))
     }
 
     /// All but the store's own.
-    pub(super) fn spaces(&self) -> impl Iterator<Item = Space> {
+    pub(super) fn ids(&self) -> impl Iterator<Item = NamespaceId> {
         (0..)
-            .map(Space)
+            .map(NamespaceId)
             .zip(&self.0)
-            .filter(|(_, declared)| declared.name != FLOOR)
-            .map(|(space, _)| space)
+            .filter(|(_, config)| config.name != FLOOR_NAMESPACE)
+            .map(|(ns, _)| ns)
     }
 
-    pub(super) fn set_mode(&mut self, name: &str, mode: Mode) {
-        if let Ok(at) = self.place(name) {
-            self.0[at].mode = mode;
+    pub(super) fn set_local_policy(&mut self, name: &str, policy: LocalPolicy) {
+        if let Ok(index) = self.search(name) {
+            self.0[index].local_policy = policy;
         }
     }
 
-    pub(super) fn find(&self, name: &str) -> Option<Space> {
-        Some(Space(
-            u8::try_from(self.place(name).ok()?).expect("there are few"),
+    pub(super) fn find(&self, name: &str) -> Option<NamespaceId> {
+        Some(NamespaceId(
+            u8::try_from(self.search(name).ok()?).expect("there are few"),
         ))
     }
 
-    pub(super) fn name(&self, space: Space) -> &str {
-        &self.declared(space).name
+    pub(super) fn name(&self, ns: NamespaceId) -> &str {
+        &self.config(ns).name
     }
 
-    pub(super) fn declared(&self, space: Space) -> &Declared {
-        &self.0[usize::from(space.0)]
+    pub(super) fn config(&self, ns: NamespaceId) -> &NamespaceConfig {
+        &self.0[usize::from(ns.0)]
     }
 
     /// Most entries of one author that others keep.
-    pub(super) fn most(&self, space: Space) -> u32 {
-        self.declared(space).budget.entries.saturating_mul(2)
+    pub(super) fn max_entries(&self, ns: NamespaceId) -> u32 {
+        self.config(ns).quota.entries.saturating_mul(2)
     }
 
-    fn place(&self, name: &str) -> Result<usize, usize> {
+    fn search(&self, name: &str) -> Result<usize, usize> {
         self.0
-            .binary_search_by(|declared| declared.name.as_str().cmp(name))
+            .binary_search_by(|config| config.name.as_str().cmp(name))
     }
 }
 
 /// What somebody's word counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MemberStanding {
+pub enum AuthorStatus {
     /// A member of now.
     Member,
     /// It was one, and what it wrote up to this time counts.
@@ -236,7 +236,7 @@ pub enum MemberStanding {
 
 /// Who may write, and who could.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Members(BTreeMap<BotId, MemberStanding>);
+pub struct Members(BTreeMap<BotId, AuthorStatus>);
 
 impl Members {
     /// The members of now.
@@ -244,31 +244,29 @@ impl Members {
         Self(
             current
                 .into_iter()
-                .map(|who| (who, MemberStanding::Member))
+                .map(|bot| (bot, AuthorStatus::Member))
                 .collect(),
         )
     }
 
     /// Adds one that was a member, unless it is one again.
     #[must_use]
-    pub fn with_former(mut self, who: BotId, until: UnixMillis) -> Self {
-        self.0
-            .entry(who)
-            .or_insert(MemberStanding::Former { until });
+    pub fn with_former(mut self, bot: BotId, until: UnixMillis) -> Self {
+        self.0.entry(bot).or_insert(AuthorStatus::Former { until });
         self
     }
 
     /// What somebody's word counts.
     #[must_use]
-    pub fn standing(&self, who: &BotId) -> MemberStanding {
-        self.0.get(who).copied().unwrap_or(MemberStanding::Unknown)
+    pub fn status(&self, bot: &BotId) -> AuthorStatus {
+        self.0.get(bot).copied().unwrap_or(AuthorStatus::Unknown)
     }
 
     /// The members of now.
     pub fn current(&self) -> impl Iterator<Item = &BotId> {
         self.0
             .iter()
-            .filter(|(_, standing)| **standing == MemberStanding::Member)
-            .map(|(who, _)| who)
+            .filter(|(_, status)| **status == AuthorStatus::Member)
+            .map(|(bot, _)| bot)
     }
 }

@@ -15,7 +15,7 @@ pub enum HeadAction {
     /// Ask for this peer's messages with [`Heads::next_message`](super::Heads::next_message) as long as its link has room.
     HasMessages(LinkId),
     /// The peer holds other HEADs than this bot: they are about to be exchanged.
-    Differs(LinkId),
+    DigestMismatch(LinkId),
     /// Store the value in place of an older one with its key, then call [`Heads::persisted`](super::Heads::persisted).
     Persist {
         /// Names this write.
@@ -45,12 +45,12 @@ pub enum HeadEvent {
         hops: u8,
     },
     /// A member's card is there; read it with [`Heads::card`](super::Heads::card).
-    Card {
+    InfoAvailable {
         /// Whose.
         member: BotId,
     },
     /// A member has another list of members than this bot, at the same height: the two were told different things.
-    OtherMembers {
+    MembershipMismatch {
         /// Who.
         member: BotId,
         /// What it takes for the epoch.
@@ -66,19 +66,19 @@ pub enum HeadEvent {
     },
     /// This bot said this in an earlier life, and its records know nothing of it: they are an older copy, or were lost. What others
     /// know of it holds; what it heard itself since that copy is unknown.
-    OldRecords {
+    RollbackDetected {
         /// What it said.
         head: Box<Head>,
     },
     /// Another bot that runs now signs with this bot's key: stop one of the two, or give it a key of its own. Others hear only
     /// the one that was started last, and this one again once that one was silent for ten minutes.
-    SecondLife {
+    DuplicateIdentity {
         /// What the other one said.
         head: Box<Head>,
     },
     /// This bot's clock and that of most others differ by more than ten minutes. If this one is wrong, set it: until then others
     /// take what it writes too late, and refuse its calls. Told once, and again after a time in which they agreed.
-    ClockDiffers {
+    ClockSkew {
         /// This bot.
         member: BotId,
         /// By how many seconds this bot's clock is ahead; less than 0 when it is behind.
@@ -92,12 +92,12 @@ impl HeadEvent {
     pub const fn name(&self) -> &'static str {
         match self {
             Self::Appeared { .. } => "appeared",
-            Self::Card { .. } => "card",
-            Self::OtherMembers { .. } => "other_members",
+            Self::InfoAvailable { .. } => "card",
+            Self::MembershipMismatch { .. } => "other_members",
             Self::Equivocation { .. } => "equivocation",
-            Self::OldRecords { .. } => "old_records",
-            Self::SecondLife { .. } => "second_life",
-            Self::ClockDiffers { .. } => "clock_differs",
+            Self::RollbackDetected { .. } => "old_records",
+            Self::DuplicateIdentity { .. } => "second_life",
+            Self::ClockSkew { .. } => "clock_differs",
         }
     }
 
@@ -106,11 +106,11 @@ impl HeadEvent {
     pub const fn member(&self) -> BotId {
         match self {
             Self::Appeared { member, .. }
-            | Self::Card { member }
-            | Self::OtherMembers { member, .. }
-            | Self::ClockDiffers { member, .. }
+            | Self::InfoAvailable { member }
+            | Self::MembershipMismatch { member, .. }
+            | Self::ClockSkew { member, .. }
             | Self::Equivocation { member, .. } => *member,
-            Self::OldRecords { head } | Self::SecondLife { head } => head.origin(),
+            Self::RollbackDetected { head } | Self::DuplicateIdentity { head } => head.author(),
         }
     }
 }
@@ -129,7 +129,7 @@ pub enum Freshness {
 /// A member as its newest HEAD shows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Seen {
+pub struct HeadEntry {
     /// The HEAD.
     pub head: Head,
     /// How old it is.
@@ -140,7 +140,7 @@ pub struct Seen {
     pub via: Option<BotId>,
 }
 
-impl Seen {
+impl HeadEntry {
     /// How the member does.
     #[must_use]
     pub fn freshness(&self) -> Freshness {
@@ -154,7 +154,7 @@ impl Seen {
 
 /// What a peer's message was worth, for who cares about the shape of the network.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Heard {
+pub struct ReceiveStats {
     /// HEADs that were new.
     pub new: usize,
     /// HEADs that were there already, in the same version.

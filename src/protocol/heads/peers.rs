@@ -2,17 +2,17 @@
 
 use alloc::collections::{BTreeSet, VecDeque};
 
-use super::card::CardHash;
-use super::cards::Cards;
-use super::message::{HeadMessage, MAX_TOLD};
-use super::table::{MemberIndex, Table};
+use super::info::BotInfoHash;
+use super::info_cache::InfoCache;
+use super::message::{HeadMessage, MAX_HEADS_PER_MESSAGE};
+use super::table::{HeadTable, MemberIndex};
 use crate::identity::BotId;
 use crate::time::Instant;
 
 /// Most messages besides HEADs and cards that wait: answers, of which a peer that reads needs one or two.
-const MAX_WAITING: usize = 32;
+const MAX_QUEUED_MESSAGES: usize = 32;
 /// Most cards that wait.
-const MAX_CARDS: usize = 1_024;
+const MAX_QUEUED_INFO: usize = 1_024;
 
 pub(super) struct HeadPeer {
     pub(super) id: BotId,
@@ -20,72 +20,72 @@ pub(super) struct HeadPeer {
     /// Members whose newest HEAD is to go there; what it is, is looked up when the link has room.
     pub(super) due: BTreeSet<MemberIndex>,
     /// The same, once their window is over.
-    pub(super) fresh: BTreeSet<MemberIndex>,
+    pub(super) delayed: BTreeSet<MemberIndex>,
     /// Whether this bot dialled: then it is the one who asks, again and again, whether both have the same.
-    pub(super) asks: bool,
+    pub(super) is_initiator: bool,
     /// When it asks next.
-    pub(super) compare_at: Option<Instant>,
+    pub(super) digest_at: Option<Instant>,
     /// Whether it never asked.
-    pub(super) is_new: bool,
+    pub(super) is_first_round: bool,
     /// Questions in a row that found a difference: the next one follows soon, but ever later, as some differences last.
-    pub(super) differences: u32,
-    pub(super) differs: bool,
-    waiting: VecDeque<HeadMessage>,
-    cards: VecDeque<CardHash>,
+    pub(super) mismatch_streak: u32,
+    pub(super) had_mismatch: bool,
+    messages: VecDeque<HeadMessage>,
+    info_queue: VecDeque<BotInfoHash>,
 }
 
 impl HeadPeer {
-    pub(super) fn new(id: BotId, asks: bool, now: Instant) -> Self {
+    pub(super) fn new(id: BotId, is_initiator: bool, now: Instant) -> Self {
         Self {
             id,
             is_eager: true,
             due: BTreeSet::new(),
-            fresh: BTreeSet::new(),
-            asks,
-            compare_at: Some(now),
-            is_new: true,
-            differences: 0,
-            differs: false,
-            waiting: VecDeque::new(),
-            cards: VecDeque::new(),
+            delayed: BTreeSet::new(),
+            is_initiator,
+            digest_at: Some(now),
+            is_first_round: true,
+            mismatch_streak: 0,
+            had_mismatch: false,
+            messages: VecDeque::new(),
+            info_queue: VecDeque::new(),
         }
     }
 
     /// What is said to a peer that does not read is lost; the next comparison brings it up again.
-    pub(super) fn say(&mut self, message: HeadMessage) {
-        if self.waiting.len() < MAX_WAITING {
-            self.waiting.push_back(message);
+    pub(super) fn queue_message(&mut self, message: HeadMessage) {
+        if self.messages.len() < MAX_QUEUED_MESSAGES {
+            self.messages.push_back(message);
         }
     }
 
-    pub(super) fn give_card(&mut self, card: CardHash) {
-        if self.cards.len() < MAX_CARDS && !self.cards.contains(&card) {
-            self.cards.push_back(card);
+    pub(super) fn queue_info(&mut self, hash: BotInfoHash) {
+        if self.info_queue.len() < MAX_QUEUED_INFO && !self.info_queue.contains(&hash) {
+            self.info_queue.push_back(hash);
         }
     }
 
-    pub(super) fn next(
+    pub(super) fn next_message(
         &mut self,
         now: Instant,
-        table: &Table,
-        cards: &Cards,
+        table: &HeadTable,
+        info_cache: &InfoCache,
     ) -> Option<HeadMessage> {
-        let mut told = alloc::vec::Vec::new();
-        while told.len() < MAX_TOLD
-            && let Some(place) = self.due.pop_first()
+        let mut relayed = alloc::vec::Vec::new();
+        while relayed.len() < MAX_HEADS_PER_MESSAGE
+            && let Some(index) = self.due.pop_first()
         {
-            told.extend(table.get(place).map(|entry| entry.told(now)));
+            relayed.extend(table.get(index).map(|entry| entry.to_relayed(now)));
         }
-        if !told.is_empty() {
-            return Some(HeadMessage::Heads(told));
+        if !relayed.is_empty() {
+            return Some(HeadMessage::Heads(relayed));
         }
-        if let Some(message) = self.waiting.pop_front() {
+        if let Some(message) = self.messages.pop_front() {
             return Some(message);
         }
         loop {
-            let card = self.cards.pop_front()?;
-            if let Some(card) = cards.get(&card) {
-                return Some(HeadMessage::Card(card.clone()));
+            let hash = self.info_queue.pop_front()?;
+            if let Some(hash) = info_cache.get(&hash) {
+                return Some(HeadMessage::Info(hash.clone()));
             }
         }
     }

@@ -4,20 +4,20 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::fmt;
 
-use super::card::CardHash;
-use crate::crypto::{Crypto, Signer, sha256};
+use super::info::BotInfoHash;
+use crate::crypto::{CryptoProvider, Signer, sha256};
 use crate::identity::{BotId, CommunityId};
 use crate::time::UnixMillis;
-use crate::wire::{FixedReader, LayoutError};
+use crate::wire::{DecodeError, FixedReader};
 
 /// Bytes of a HEAD as it travels.
 pub const HEAD_LEN: usize = 138;
 /// First bytes of an id that say whose HEAD it is: nobody makes a key that has twelve bytes of another's.
-pub(super) const NAME_LEN: usize = 12;
+pub(super) const PREFIX_LEN: usize = 12;
 /// The bytes before the signature.
 const BODY_LEN: usize = HEAD_LEN - 64;
 /// The bit beside the capabilities.
-const SYNCHRONISED: u8 = 0x80;
+const SYNCHRONISED_FLAG: u8 = 0x80;
 const DOMAIN: &[u8] = b"interbot head 1\0";
 
 /// How new a HEAD is: of two the one with the later start of its author counts, then the one with the higher number. Nothing
@@ -25,7 +25,7 @@ const DOMAIN: &[u8] = b"interbot head 1\0";
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct HeadVersion {
     /// When the author started, in seconds since 1970; one more than before where its clock went back.
-    pub boot: u64,
+    pub incarnation: u64,
     /// Counts the HEADs since then, from 1.
     pub seq: u32,
 }
@@ -52,7 +52,7 @@ impl Epoch {
         members.insert(0, b"interbot members\0");
         Self {
             height: 0,
-            id: first(&sha256(&members)),
+            id: truncate_hash(&sha256(&members)),
         }
     }
 }
@@ -63,9 +63,9 @@ pub struct HeadState {
     /// Who the members are.
     pub epoch: Epoch,
     /// First bytes of the root of its shared data: equal where the data are. Zeros in a bot that shares none.
-    pub data: [u8; 16],
+    pub data_root: [u8; 16],
     /// Its card; all zeros for none.
-    pub card: CardHash,
+    pub info_hash: BotInfoHash,
     /// Its capabilities, as in the handshake: seven bits.
     pub capabilities: u8,
     /// Whether it has all shared data, as others confirmed.
@@ -78,14 +78,14 @@ pub struct HeadState {
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Head {
-    origin: BotId,
+    author: BotId,
     #[cfg_attr(feature = "serde", serde(with = "crate::ids::as_bytes"))]
     bytes: [u8; HEAD_LEN],
 }
 
 impl Head {
     pub(super) fn sign(
-        origin: BotId,
+        author: BotId,
         version: HeadVersion,
         state: &HeadState,
         time: UnixMillis,
@@ -93,50 +93,50 @@ impl Head {
         signer: &dyn Signer,
     ) -> Self {
         let mut body = Vec::with_capacity(HEAD_LEN);
-        body.extend_from_slice(&origin.as_bytes()[..NAME_LEN]);
-        body.extend_from_slice(&version.boot.to_be_bytes());
+        body.extend_from_slice(&author.as_bytes()[..PREFIX_LEN]);
+        body.extend_from_slice(&version.incarnation.to_be_bytes());
         body.extend_from_slice(&version.seq.to_be_bytes());
         body.extend_from_slice(&state.epoch.height.to_be_bytes());
         body.extend_from_slice(&state.epoch.id);
-        body.extend_from_slice(&state.data);
-        body.extend_from_slice(&state.card.0);
+        body.extend_from_slice(&state.data_root);
+        body.extend_from_slice(&state.info_hash.0);
         body.extend_from_slice(
             &u32::try_from(time.0 / 1000)
                 .unwrap_or(u32::MAX)
                 .to_be_bytes(),
         );
-        let flags = state.capabilities & !SYNCHRONISED
+        let flags = state.capabilities & !SYNCHRONISED_FLAG
             | if state.is_synchronised {
-                SYNCHRONISED
+                SYNCHRONISED_FLAG
             } else {
                 0
             };
         body.extend_from_slice(&[flags, state.free_slots]);
-        let signature = signer.sign(&signed(community, &origin, &body));
+        let signature = signer.sign(&signed_bytes(community, &author, &body));
         body.extend_from_slice(&signature);
         Self {
-            origin,
+            author,
             bytes: body.try_into().expect("the layout has this length"),
         }
     }
 
     /// Whether the signature is its author's.
-    pub(super) fn is_genuine(&self, community: &CommunityId, crypto: &dyn Crypto) -> bool {
+    pub(super) fn verify(&self, community: &CommunityId, crypto: &dyn CryptoProvider) -> bool {
         let (body, signature) = self
             .bytes
             .split_last_chunk::<64>()
             .expect("a HEAD is longer than its signature");
         crypto.verify(
-            self.origin.as_bytes(),
-            &signed(community, &self.origin, body),
+            self.author.as_bytes(),
+            &signed_bytes(community, &self.author, body),
             signature,
         )
     }
 
     /// Whose it is.
     #[must_use]
-    pub const fn origin(&self) -> BotId {
-        self.origin
+    pub const fn author(&self) -> BotId {
+        self.author
     }
 
     /// How new it is.
@@ -148,7 +148,7 @@ impl Head {
     /// What it says.
     #[must_use]
     pub fn state(&self) -> HeadState {
-        self.read()
+        self.decode_body()
             .expect("every filling of the layout says something")
             .0
     }
@@ -156,7 +156,7 @@ impl Head {
     /// When it was signed, by its author's clock, to the second.
     #[must_use]
     pub fn time(&self) -> UnixMillis {
-        self.read()
+        self.decode_body()
             .expect("every filling of the layout says something")
             .1
     }
@@ -172,20 +172,21 @@ impl Head {
         &self.bytes[..BODY_LEN]
     }
 
-    fn read(&self) -> Result<(HeadState, UnixMillis), LayoutError> {
-        let mut r = FixedReader::new(&self.bytes[NAME_LEN + 12..BODY_LEN]);
+    fn decode_body(&self) -> Result<(HeadState, UnixMillis), DecodeError> {
+        let mut r = FixedReader::new(&self.bytes[PREFIX_LEN + 12..BODY_LEN]);
         let epoch = Epoch {
             height: r.u32()?,
             id: *r.array()?,
         };
-        let (data, card) = (*r.array()?, CardHash(*r.array()?));
+        let (data_root, info_hash) = (*r.array()?, BotInfoHash(*r.array()?));
         let time = UnixMillis(u64::from(r.u32()?) * 1000);
         let (flags, free_slots) = (r.u8()?, r.u8()?);
-        let (capabilities, is_synchronised) = (flags & !SYNCHRONISED, flags & SYNCHRONISED != 0);
+        let (capabilities, is_synchronised) =
+            (flags & !SYNCHRONISED_FLAG, flags & SYNCHRONISED_FLAG != 0);
         let state = HeadState {
             epoch,
-            data,
-            card,
+            data_root,
+            info_hash,
             capabilities,
             is_synchronised,
             free_slots,
@@ -197,25 +198,25 @@ impl Head {
 
 impl fmt::Debug for Head {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let HeadVersion { boot, seq } = self.version();
-        write!(f, "Head({} {boot}/{seq})", self.origin.short())
+        let HeadVersion { incarnation, seq } = self.version();
+        write!(f, "Head({} {incarnation}/{seq})", self.author.short())
     }
 }
 
 /// The bytes under the signature.
-fn signed(community: &CommunityId, origin: &BotId, body: &[u8]) -> Box<[u8]> {
+fn signed_bytes(community: &CommunityId, author: &BotId, body: &[u8]) -> Box<[u8]> {
     [
         DOMAIN,
         community.as_bytes(),
-        origin.as_bytes(),
-        &body[NAME_LEN..],
+        author.as_bytes(),
+        &body[PREFIX_LEN..],
     ]
     .concat()
     .into()
 }
 
-fn first<const N: usize>(hash: &[u8; 32]) -> [u8; N] {
-    core::array::from_fn(|at| hash[at])
+fn truncate_hash<const N: usize>(hash: &[u8; 32]) -> [u8; N] {
+    core::array::from_fn(|offset| hash[offset])
 }
 
 /// A HEAD that arrived: nobody has looked yet whose it is.
@@ -226,24 +227,25 @@ impl RawHead {
     /// How new it is.
     #[must_use]
     pub fn version(&self) -> HeadVersion {
-        let word = |at: usize| core::array::from_fn::<u8, 4, _>(|byte| self.0[at + byte]);
-        let boot = u64::from(u32::from_be_bytes(word(NAME_LEN))) << 32
-            | u64::from(u32::from_be_bytes(word(NAME_LEN + 4)));
+        let bytes_at =
+            |offset: usize| core::array::from_fn::<u8, 4, _>(|byte| self.0[offset + byte]);
+        let incarnation = u64::from(u32::from_be_bytes(bytes_at(PREFIX_LEN))) << 32
+            | u64::from(u32::from_be_bytes(bytes_at(PREFIX_LEN + 4)));
         HeadVersion {
-            boot,
-            seq: u32::from_be_bytes(word(NAME_LEN + 8)),
+            incarnation,
+            seq: u32::from_be_bytes(bytes_at(PREFIX_LEN + 8)),
         }
     }
 
     /// The first bytes of its author's id.
-    pub(super) fn name(&self) -> [u8; NAME_LEN] {
-        core::array::from_fn(|at| self.0[at])
+    pub(super) fn prefix(&self) -> [u8; PREFIX_LEN] {
+        core::array::from_fn(|offset| self.0[offset])
     }
 
     /// The HEAD of the member whose id begins so.
-    pub(super) const fn of(self, origin: BotId) -> Head {
+    pub(super) const fn with_author(self, author: BotId) -> Head {
         Head {
-            origin,
+            author,
             bytes: self.0,
         }
     }
@@ -251,8 +253,8 @@ impl RawHead {
 
 impl fmt::Debug for RawHead {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let HeadVersion { boot, seq } = self.version();
-        let name = u32::from_be_bytes([self.0[0], self.0[1], self.0[2], self.0[3]]);
-        write!(f, "RawHead({name:08x}… {boot}/{seq})")
+        let HeadVersion { incarnation, seq } = self.version();
+        let prefix = u32::from_be_bytes([self.0[0], self.0[1], self.0[2], self.0[3]]);
+        write!(f, "RawHead({prefix:08x}… {incarnation}/{seq})")
     }
 }

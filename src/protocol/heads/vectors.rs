@@ -5,9 +5,9 @@ use alloc::collections::BTreeMap;
 use bytes::BytesMut;
 use serde_json::{Value, json};
 
-use super::table::{HeardHead, Table, part};
+use super::table::{HeadTable, TableEntry, bucket_of};
 use super::*;
-use crate::crypto::Pure;
+use crate::crypto::RustCrypto;
 use crate::time::UnixMillis;
 use interbot_testkit::vectors::{array, check, committed, hex, unhex};
 
@@ -29,22 +29,22 @@ fn head(seed: u8, version: HeadVersion, state: &HeadState, time: u64) -> Head {
         state,
         UnixMillis(time * 1000),
         &community(),
-        &*identity.signer(&Pure),
+        &*identity.signer(&RustCrypto),
     )
 }
 
-fn card() -> Card {
-    let offer = |name: &str, help: &str| Offer {
+fn bot_info() -> BotInfo {
+    let command = |name: &str, help: &str| CommandInfo {
         name: name.into(),
         help: help.into(),
     };
-    Card {
+    BotInfo {
         software: "gull 1.2".into(),
         endpoints: ["gull.example:7000".into(), "[2001:db8::7]:7000".into()].into(),
         features: ["irc".into()].into(),
-        offers: [
-            offer("weather", "what the sky looks like"),
-            offer("ping", ""),
+        commands: [
+            command("weather", "what the sky looks like"),
+            command("ping", ""),
         ]
         .into(),
     }
@@ -52,14 +52,14 @@ fn card() -> Card {
 
 fn states() -> [(&'static str, HeadState); 3] {
     let list = Epoch::of_list([1, 2, 3].map(|seed| identity(seed).id()).iter());
-    let card = CardHash::of(&card().to_bytes().expect("short"));
+    let info = BotInfoHash::of(&bot_info().to_bytes().expect("short"));
     let full = HeadState {
         epoch: Epoch {
             height: 70_000,
             id: [9; 8],
         },
-        data: [0xda; 16],
-        card,
+        data_root: [0xda; 16],
+        info_hash: info,
         capabilities: 2,
         is_synchronised: true,
         free_slots: 255,
@@ -84,17 +84,17 @@ fn states() -> [(&'static str, HeadState); 3] {
 }
 
 fn heads() -> Vec<Value> {
-    let one = |(at, (name, state)): (u8, (&str, HeadState))| {
+    let one = |(index, (name, state)): (u8, (&str, HeadState))| {
         let version = HeadVersion {
-            boot: TIME + u64::from(at),
-            seq: u32::from(at) + 1,
+            incarnation: TIME + u64::from(index),
+            seq: u32::from(index) + 1,
         };
-        let head = head(at + 1, version, &state, TIME + 60);
-        assert!(head.is_genuine(&community(), &Pure));
+        let head = head(index + 1, version, &state, TIME + 60);
+        assert!(head.verify(&community(), &RustCrypto));
         json!({
-            "name": name, "seed": at + 1, "id": hex(head.origin().as_bytes()),
-            "boot": version.boot, "seq": version.seq, "height": state.epoch.height, "epoch": hex(&state.epoch.id),
-            "data": hex(&state.data), "card": hex(&state.card.0), "time": TIME + 60,
+            "name": name, "seed": index + 1, "id": hex(head.author().as_bytes()),
+            "boot": version.incarnation, "seq": version.seq, "height": state.epoch.height, "epoch": hex(&state.epoch.id),
+            "data": hex(&state.data_root), "card": hex(&state.info_hash.0), "time": TIME + 60,
             "capabilities": state.capabilities, "synchronised": state.is_synchronised, "free_slots": state.free_slots, "head": hex(head.as_bytes()),
         })
     };
@@ -113,24 +113,27 @@ fn message(name: &str, message: &HeadMessage) -> Value {
 
 fn messages() -> Vec<Value> {
     let [(_, plain), (_, full), _] = states();
-    let version = HeadVersion { boot: TIME, seq: 4 };
+    let version = HeadVersion {
+        incarnation: TIME,
+        seq: 4,
+    };
     let raw = |head: Head| RawHead(*head.as_bytes());
     let (one, other) = (
         head(1, version, &plain, TIME),
         head(1, version, &full, TIME),
     );
-    let cut = Cut {
+    let params = DigestParams {
         salt: 7,
-        until: TIME as u32,
+        cutoff: TIME as u32,
     };
-    let held = |head: Head| HeardHead::new(head, Instant::ZERO, (0, 0), None).held();
-    let card = card().to_bytes().expect("short");
+    let summary = |head: Head| TableEntry::new(head, Instant::ZERO, (0, 0), None).summary();
+    let info = bot_info().to_bytes().expect("short");
     [
         (
             "HEADS: one from its author",
             HeadMessage::Heads(
-                [Told {
-                    step: 0,
+                [RelayedHead {
+                    hops: 0,
                     age: 0,
                     head: raw(one),
                 }]
@@ -141,13 +144,13 @@ fn messages() -> Vec<Value> {
             "HEADS: two from afar",
             HeadMessage::Heads(
                 [
-                    Told {
-                        step: 3,
+                    RelayedHead {
+                        hops: 3,
                         age: 24,
                         head: raw(one),
                     },
-                    Told {
-                        step: 255,
+                    RelayedHead {
+                        hops: 255,
                         age: u32::MAX,
                         head: raw(other),
                     },
@@ -155,51 +158,57 @@ fn messages() -> Vec<Value> {
                 .into(),
             ),
         ),
-        ("COMPARE", HeadMessage::Compare { cut, sum: u64::MAX }),
+        (
+            "COMPARE",
+            HeadMessage::Digest {
+                params,
+                digest: u64::MAX,
+            },
+        ),
         (
             "PARTS: one",
-            HeadMessage::Parts {
-                cut,
-                sums: [9].into(),
+            HeadMessage::Buckets {
+                params,
+                digests: [9].into(),
             },
         ),
         (
             "PARTS: four",
-            HeadMessage::Parts {
-                cut,
-                sums: [1, 2, 3, u32::MAX].into(),
+            HeadMessage::Buckets {
+                params,
+                digests: [1, 2, 3, u32::MAX].into(),
             },
         ),
         (
             "HAVE: nothing",
-            HeadMessage::Have {
+            HeadMessage::Summaries {
                 bits: 0,
-                parts: [0].into(),
-                held: Vec::new(),
+                buckets: [0].into(),
+                summaries: Vec::new(),
             },
         ),
         (
             "HAVE: one",
-            HeadMessage::Have {
+            HeadMessage::Summaries {
                 bits: 10,
-                parts: [3, 1023].into(),
-                held: [held(one)].into(),
+                buckets: [3, 1023].into(),
+                summaries: [summary(one)].into(),
             },
         ),
-        ("ASK", HeadMessage::Ask([raw(one).name()].into())),
+        ("ASK", HeadMessage::GetHeads([raw(one).prefix()].into())),
         ("PROOF", HeadMessage::Proof([raw(one), raw(other)].into())),
         (
             "ASK CARDS",
-            HeadMessage::AskCards([CardHash::of(&card)].into()),
+            HeadMessage::GetInfo([BotInfoHash::of(&info)].into()),
         ),
-        ("CARD", HeadMessage::Card(card)),
+        ("CARD", HeadMessage::Info(info)),
     ]
     .iter()
-    .map(|(name, it)| message(name, it))
+    .map(|(name, value)| message(name, value))
     .collect()
 }
 
-fn refused() -> Vec<Value> {
+fn rejected() -> Vec<Value> {
     let array = |items: u64, number: u64, rest: &dyn Fn(&mut crate::wire::CborWriter<'_>)| {
         let mut out = BytesMut::new();
         let mut w = crate::wire::CborWriter(&mut out);
@@ -325,67 +334,70 @@ fn refused() -> Vec<Value> {
 }
 
 /// Twenty members, of which each third spoke a second time after the first cut.
-fn comparison() -> Value {
+fn digest_vectors() -> Value {
     let mut ids: Vec<(BotId, u8)> = (1..=20).map(|seed| (identity(seed).id(), seed)).collect();
     ids.sort_unstable();
-    let mut table = Table::default();
+    let mut table = HeadTable::default();
     let _ = table.set_members(ids.iter().map(|(id, _)| *id).collect());
-    let mut said = BTreeMap::new();
+    let mut signed = BTreeMap::new();
     for round in 0..2_u64 {
-        for (place, (_, seed)) in (0..)
+        for (index, (_, seed)) in (0..)
             .zip(&ids)
             .filter(|(_, (_, seed))| round == 0 || seed % 3 == 0)
         {
             let version = HeadVersion {
-                boot: TIME,
+                incarnation: TIME,
                 seq: 1 + round as u32,
             };
             let head = head(*seed, version, &states()[0].1, TIME + 10 * round);
-            table.set(place, HeardHead::new(head, Instant::ZERO, (0, 0), None));
-            said.entry((round, *seed)).or_insert(hex(head.as_bytes()));
+            table.set(index, TableEntry::new(head, Instant::ZERO, (0, 0), None));
+            signed.entry((round, *seed)).or_insert(hex(head.as_bytes()));
         }
     }
-    let cuts = [TIME - 1, TIME, TIME + 9, TIME + 10, TIME - 51, TIME - 61].map(|until| {
-        let cut = Cut { salt: 0x0102_0304, until: until as u32 };
-        let sums = |bits| table.sums(cut, bits).iter().map(|sum| hex(&(*sum as u32).to_be_bytes())).collect::<Vec<_>>();
-        json!({ "salt": cut.salt, "until": cut.until, "sum": hex(&table.sum(cut).to_be_bytes()), "parts": sums(2) })
+    let cases = [TIME - 1, TIME, TIME + 9, TIME + 10, TIME - 51, TIME - 61].map(|cutoff| {
+        let params = DigestParams { salt: 0x0102_0304, cutoff: cutoff as u32 };
+        let digests = |bits| table.bucket_digests(params, bits).iter().map(|digest| hex(&(*digest as u32).to_be_bytes())).collect::<Vec<_>>();
+        json!({ "salt": params.salt, "until": params.cutoff, "sum": hex(&table.digest(params).to_be_bytes()), "parts": digests(2) })
     });
-    let parts: Vec<u16> = ids.iter().map(|(id, _)| part(id, 2)).collect();
-    json!({ "heads": said.into_values().collect::<Vec<_>>(), "ids": ids.iter().map(|(id, _)| hex(id.as_bytes())).collect::<Vec<_>>(), "parts_of_four": parts, "cuts": cuts })
+    let buckets: Vec<u16> = ids.iter().map(|(id, _)| bucket_of(id, 2)).collect();
+    json!({ "heads": signed.into_values().collect::<Vec<_>>(), "ids": ids.iter().map(|(id, _)| hex(id.as_bytes())).collect::<Vec<_>>(), "parts_of_four": buckets, "cuts": cases })
 }
 
-fn cards() -> Value {
-    let bytes = card().to_bytes().expect("short");
+fn info_vectors() -> Value {
+    let bytes = bot_info().to_bytes().expect("short");
     let later = [&bytes[..], b"more"].concat();
-    assert_eq!(Card::from_bytes(&later), Ok(card()));
+    assert_eq!(BotInfo::from_bytes(&later), Ok(bot_info()));
     let unreadable = ["", "05616263", "0021", "00000001", "02ff"].map(|hex| {
-        assert!(Card::from_bytes(&unhex(hex)).is_err(), "{hex}");
+        assert!(BotInfo::from_bytes(&unhex(hex)).is_err(), "{hex}");
         hex
     });
     json!({ "readable": [
-        { "name": "a card", "card": hex(&bytes), "hash": hex(&CardHash::of(&bytes).0) },
-        { "name": "the same with more behind it", "card": hex(&later), "hash": hex(&CardHash::of(&later).0) },
+        { "name": "a card", "card": hex(&bytes), "hash": hex(&BotInfoHash::of(&bytes).0) },
+        { "name": "the same with more behind it", "card": hex(&later), "hash": hex(&BotInfoHash::of(&later).0) },
     ], "unreadable": unreadable })
 }
 
 #[test]
-fn vectors_of_heads() {
+fn heads_match_test_vectors() {
     let epochs = [[1_u8, 2, 3], [3, 2, 1]].map(|seeds| {
         let ids = seeds.map(|seed| identity(seed).id());
         json!({ "ids": ids.map(|id| hex(id.as_bytes())), "epoch": hex(&Epoch::of_list(ids.iter()).id) })
     });
     let value = json!({
-        "heads": heads(), "epochs": epochs, "cards": cards(), "messages": messages(), "refused": refused(),
-        "comparison": comparison(),
+        "heads": heads(), "epochs": epochs, "cards": info_vectors(), "messages": messages(), "refused": rejected(),
+        "comparison": digest_vectors(),
     });
     check("heads.json", &value);
     for case in committed("heads.json")["heads"].as_array().expect("a list") {
         let seed = u8::try_from(case["seed"].as_u64().expect("a number")).expect("small");
         let raw = RawHead(array(case["head"].as_str().expect("a text")));
-        assert!(raw.of(identity(seed).id()).is_genuine(&community(), &Pure));
         assert!(
-            !raw.of(identity(seed + 1).id())
-                .is_genuine(&community(), &Pure)
+            raw.with_author(identity(seed).id())
+                .verify(&community(), &RustCrypto)
+        );
+        assert!(
+            !raw.with_author(identity(seed + 1).id())
+                .verify(&community(), &RustCrypto)
         );
     }
 }

@@ -10,16 +10,16 @@ use bytes::Bytes;
 use super::invitation::{Invitation, InviteError};
 use super::message::{JoinMessage, Receipt};
 use super::tokens::{Invitations, Token, TokenName};
-use crate::crypto::Crypto;
+use crate::crypto::CryptoProvider;
 use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::macros::brief_debug;
-use crate::protocol::Machine;
+use crate::protocol::StateMachine;
 use crate::protocol::ledger::{Application, Ask, Header, Ledger, Misfit, StatementId, WishError};
-use crate::protocol::link::{Code, Fault};
-use crate::storage::{self, Unreadable};
+use crate::protocol::link::{CloseCode, PeerError};
+use crate::storage::{self, ItemError};
 use crate::time::{Instant, Now, UnixMillis};
-use crate::wire::LayoutError;
+use crate::wire::DecodeError;
 
 /// Applications without an invitation that wait for this bot's owner: as many as may be linked at a time.
 const MAX_WAITING: usize = 8;
@@ -128,7 +128,7 @@ struct ApplicantPeer {
 /// Whom a member lets apply, and for whom it speaks.
 pub struct Admissions {
     own: BotId,
-    crypto: Arc<dyn Crypto>,
+    crypto: Arc<dyn CryptoProvider>,
     invitations: Invitations,
     cases: BTreeMap<BotId, Case>,
     /// Whom the owner does not speak for, the newest last.
@@ -142,7 +142,7 @@ pub struct Admissions {
 impl Admissions {
     /// Begins without open invitations.
     #[must_use]
-    pub fn new(own: BotId, crypto: Arc<dyn Crypto>) -> Self {
+    pub fn new(own: BotId, crypto: Arc<dyn CryptoProvider>) -> Self {
         Self {
             own,
             crypto,
@@ -159,11 +159,11 @@ impl Admissions {
     ///
     /// # Errors
     /// The record is damaged, or another bot's.
-    pub(crate) fn restore(&mut self, key: &[u8], value: &Bytes) -> Result<(), Unreadable> {
+    pub(crate) fn restore(&mut self, key: &[u8], value: &Bytes) -> Result<(), ItemError> {
         if key == INVITATIONS {
-            let body = storage::open(&self.own, key, value)?;
+            let body = storage::decode_item(&self.own, key, value)?;
             self.invitations =
-                Invitations::from_bytes(&body).map_err(|LayoutError| Unreadable::Damaged)?;
+                Invitations::from_bytes(&body).map_err(|DecodeError| ItemError::Corrupted)?;
         }
         Ok(())
     }
@@ -179,12 +179,13 @@ impl Admissions {
         peer: BotId,
         credentials: &[u8],
         most: usize,
-    ) -> Option<Vec<(LinkId, Code)>> {
+    ) -> Option<Vec<(LinkId, CloseCode)>> {
         let same = self
             .linked
             .iter()
             .filter(|(_, applicant)| applicant.peer == peer);
-        let mut goes: Vec<(LinkId, Code)> = same.map(|(link, _)| (*link, Code::Replaced)).collect();
+        let mut goes: Vec<(LinkId, CloseCode)> =
+            same.map(|(link, _)| (*link, CloseCode::Replaced)).collect();
         let is_invited = self.is_invited(now.wall, peer, credentials);
         if self.linked.len() - goes.len() >= most {
             let idle = |(link, applicant): &(&LinkId, &ApplicantPeer)| {
@@ -196,7 +197,7 @@ impl Admissions {
                     && goes.iter().all(|(other, _)| other != *link)
             };
             let idlest = self.linked.iter().find(idle).map(|(link, _)| *link)?;
-            goes.push((idlest, Code::LowerPriority));
+            goes.push((idlest, CloseCode::LowerPriority));
         }
         self.linked.insert(
             link,
@@ -218,29 +219,29 @@ impl Admissions {
     /// Takes an applicant's message.
     ///
     /// # Errors
-    /// [`Fault`]: close the link.
+    /// [`PeerError`]: close the link.
     pub fn handle_message(
         &mut self,
         now: Now,
         link: LinkId,
         message: JoinMessage,
         ledger: &Ledger,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), PeerError> {
         let JoinMessage::Apply { application, token } = message else {
-            return Err(Fault::BadMessage);
+            return Err(PeerError::BadMessage);
         };
         let Some(applicant) = self.linked.get_mut(&link) else {
-            return Err(Fault::BadMessage);
+            return Err(PeerError::BadMessage);
         };
         let peer = applicant.peer;
         if application.key != peer || application.by != self.own {
-            return Err(Fault::BadMessage);
+            return Err(PeerError::BadMessage);
         }
         // Each Apply is answered, also when nothing changed.
         applicant.told = None;
         let token = self.name_of(&token);
         if !application.is_genuine(ledger.state().community(), ledger.crypto()) {
-            return Err(Fault::BadSignature);
+            return Err(PeerError::BadSignature);
         }
         // Whoever shows one that is not good is as welcome as without any.
         let token = Some(token).filter(|token| self.invitations.lets_in(now.wall, *token, &peer));
@@ -422,12 +423,12 @@ impl Admissions {
     /// What of a token is in a recording.
     fn name_of(&self, token: &Token) -> TokenName {
         let mut name = token.name();
-        self.crypto.drawn(&mut name.0);
+        self.crypto.observe_random(&mut name.0);
         name
     }
 
     fn write(&mut self) {
-        let value = storage::close(&self.own, INVITATIONS, &self.invitations.to_bytes());
+        let value = storage::encode_item(&self.own, INVITATIONS, &self.invitations.to_bytes());
         self.outbox.push_back(AdmissionAction::Persist {
             key: Bytes::from_static(INVITATIONS),
             value,
@@ -515,7 +516,7 @@ impl Admissions {
     }
 }
 
-impl Machine for Admissions {
+impl StateMachine for Admissions {
     fn handle_link_down(&mut self, _: Now, link: LinkId) {
         self.handle_link_down(link);
     }

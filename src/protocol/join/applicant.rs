@@ -11,18 +11,18 @@ use bytes::{Bytes, BytesMut};
 
 use super::invitation::Invitation;
 use super::message::{JoinMessage, Receipt};
-use crate::crypto::Crypto;
+use crate::crypto::CryptoProvider;
 use crate::identity::{BotId, Identity};
 use crate::ids::LinkId;
 use crate::macros::brief_debug;
-use crate::protocol::Machine;
+use crate::protocol::StateMachine;
 use crate::protocol::ledger::{
     Application, Assembly, Genesis, Header, Journal, Ledger, LedgerMessage, MAX_TEXT, StatementId,
     Whole,
 };
-use crate::storage::{self, Unreadable};
+use crate::storage::{self, ItemError};
 use crate::time::UnixMillis;
-use crate::wire::{FixedReader, LayoutError};
+use crate::wire::{DecodeError, FixedReader};
 
 /// It comes again this part of a unit later.
 const POLLS_A_UNIT: u64 = 8;
@@ -156,7 +156,7 @@ pub struct Applicant {
     invitation: Invitation,
     words: Bytes,
     identity: Identity,
-    crypto: Arc<dyn Crypto>,
+    crypto: Arc<dyn CryptoProvider>,
     /// Which of the addresses is tried now.
     address: usize,
     genesis: Assembly,
@@ -177,7 +177,7 @@ impl Applicant {
         invitation: Invitation,
         words: Bytes,
         identity: &Identity,
-        crypto: Arc<dyn Crypto>,
+        crypto: Arc<dyn CryptoProvider>,
     ) -> Self {
         let mut applicant = Self::silent(invitation, words, identity, crypto);
         applicant.write();
@@ -188,7 +188,7 @@ impl Applicant {
         invitation: Invitation,
         words: Bytes,
         identity: &Identity,
-        crypto: Arc<dyn Crypto>,
+        crypto: Arc<dyn CryptoProvider>,
     ) -> Self {
         // An application with anything else in it is not taken.
         let words = words.slice(..words.len().min(MAX_TEXT));
@@ -196,7 +196,7 @@ impl Applicant {
         Self {
             invitation,
             words: words.slice(..end),
-            identity: identity.again(),
+            identity: identity.duplicate(),
             crypto,
             address: 0,
             genesis: Assembly::default(),
@@ -470,7 +470,7 @@ impl Applicant {
 
     fn write(&mut self) {
         let body = put(self.fate, &self.invitation, &self.words);
-        let value = storage::close(&self.identity.id(), JOINING, &body);
+        let value = storage::encode_item(&self.identity.id(), JOINING, &body);
         self.outbox.push_back(ApplicantAction::Persist {
             key: Bytes::from_static(JOINING),
             value,
@@ -485,13 +485,13 @@ impl Applicant {
         key: &[u8],
         value: &Bytes,
         identity: &Identity,
-        crypto: &Arc<dyn Crypto>,
-    ) -> Result<Option<Self>, Unreadable> {
+        crypto: &Arc<dyn CryptoProvider>,
+    ) -> Result<Option<Self>, ItemError> {
         if key != JOINING {
             return Ok(None);
         }
-        let body = storage::open(&identity.id(), key, value)?;
-        let (fate, invitation, words) = read(&body).map_err(|LayoutError| Unreadable::Damaged)?;
+        let body = storage::decode_item(&identity.id(), key, value)?;
+        let (fate, invitation, words) = read(&body).map_err(|DecodeError| ItemError::Corrupted)?;
         Ok(Some(Self {
             fate,
             ..Self::silent(invitation, words, identity, crypto.clone())
@@ -504,10 +504,10 @@ impl Applicant {
         if key != JOINING {
             return value.clone();
         }
-        let hidden = storage::owner(value).and_then(|owner| {
+        let hidden = storage::item_bot_id(value).and_then(|owner| {
             let (fate, invitation, words) =
-                read(&storage::open(&owner, JOINING, value).ok()?).ok()?;
-            Some(storage::close(
+                read(&storage::decode_item(&owner, JOINING, value).ok()?).ok()?;
+            Some(storage::encode_item(
                 &owner,
                 JOINING,
                 &put(fate, &invitation.without_token(), &words),
@@ -538,25 +538,25 @@ fn put(fate: Prospect, invitation: &Invitation, words: &[u8]) -> Vec<u8> {
     .concat()
 }
 
-fn read(body: &Bytes) -> Result<(Prospect, Invitation, Bytes), LayoutError> {
+fn read(body: &Bytes) -> Result<(Prospect, Invitation, Bytes), DecodeError> {
     let mut r = FixedReader::new(body);
     let fate = match (r.u8()?, StatementId(*r.array()?)) {
         (0, _) => Prospect::Unknown,
         (1, question) => Prospect::Asked(question),
         (2, _) => Prospect::Refused,
         (3, _) => Prospect::Over,
-        _ => return Err(LayoutError),
+        _ => return Err(DecodeError),
     };
     let len = usize::from(r.u16()?);
-    let line = core::str::from_utf8(r.bytes(len)?).map_err(|_| LayoutError)?;
+    let line = core::str::from_utf8(r.bytes(len)?).map_err(|_| DecodeError)?;
     Ok((
         fate,
-        line.parse().map_err(|_| LayoutError)?,
+        line.parse().map_err(|_| DecodeError)?,
         body.slice_ref(r.rest()),
     ))
 }
 
 /// It has no timers, and hears only of the link with its inviter.
-impl Machine for Applicant {}
+impl StateMachine for Applicant {}
 
 brief_debug!(Applicant: inviter(), fate);

@@ -15,7 +15,7 @@ use super::tokens::Token;
 use crate::identity::{BotId, CommunityId, IdError};
 use crate::protocol::ledger::{HeaderId, Height, Place};
 use crate::time::UnixMillis;
-use crate::wire::{FixedReader, LayoutError};
+use crate::wire::{DecodeError, FixedReader};
 
 const PREFIX: Hrp = Hrp::parse_unchecked("ibot");
 /// Most characters of all addresses: with them a line has 344 at most, which a chat shows uncut.
@@ -86,7 +86,7 @@ pub enum InvitationError {
     Inviter(IdError),
     /// The checksum is right, the contents are not in their one encoding.
     #[error("the invitation was made by a faulty program: ask for another one")]
-    Malformed(#[from] LayoutError),
+    Malformed(#[from] DecodeError),
 }
 
 /// An invitation whose time is over.
@@ -202,12 +202,12 @@ impl Invitation {
             height: Height(r.u64()?),
             header: HeaderId(*r.array()?),
         };
-        let addresses = core::str::from_utf8(r.rest()).map_err(|_| LayoutError)?;
+        let addresses = core::str::from_utf8(r.rest()).map_err(|_| DecodeError)?;
         let addresses: Vec<&str> = addresses.split(' ').collect();
         Ok(Self::new(
             community, inviter, &addresses, token, expires_at, checkpoint,
         )
-        .map_err(|InviteError| LayoutError)?)
+        .map_err(|InviteError| DecodeError)?)
     }
 }
 
@@ -253,7 +253,7 @@ impl FromStr for Invitation {
         if read.to_string() == line {
             Ok(read)
         } else {
-            Err(LayoutError.into())
+            Err(DecodeError.into())
         }
     }
 }

@@ -52,7 +52,7 @@ impl JoinMessage {
         let message = match (kind, items) {
             (APPLY, 3) => {
                 let application =
-                    Application::from_bytes(r.bytes()?).map_err(|_| CborError::Range)?;
+                    Application::from_bytes(r.bytes()?).map_err(|_| CborError::OutOfRange)?;
                 Self::Apply {
                     application,
                     token: Token::from_bytes(*r.byte_array()?),
@@ -62,17 +62,19 @@ impl JoinMessage {
                 let (state, question) = (r.uint()?, r.bytes()?);
                 let question = match question {
                     [] => None,
-                    bytes => Some(StatementId(bytes.try_into().map_err(|_| CborError::Range)?)),
+                    bytes => Some(StatementId(
+                        bytes.try_into().map_err(|_| CborError::OutOfRange)?,
+                    )),
                 };
                 Self::Receipt(match (state, question) {
                     (WAITING, None) => Receipt::Waiting,
                     (ASKED, Some(question)) => Receipt::Asked(question),
                     (DECLINED, None) => Receipt::Declined,
                     (LATER, None) => Receipt::Later,
-                    _ => return Err(CborError::Range),
+                    _ => return Err(CborError::OutOfRange),
                 })
             }
-            _ => return Err(CborError::Range),
+            _ => return Err(CborError::OutOfRange),
         };
         r.end()?;
         Ok(message)
@@ -107,7 +109,7 @@ impl JoinMessage {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::crypto::{Crypto, Pure};
+    use crate::crypto::{CryptoProvider, RustCrypto};
     use crate::identity::{CommunityId, Identity};
     use crate::wire::MessageKind;
 
@@ -121,7 +123,7 @@ mod tests {
             ann.id(),
             bob.id(),
             words,
-            &*Pure.signer(ann.seed()),
+            &*RustCrypto.signer(ann.seed()),
         );
         let question = StatementId([4; 32]);
         let messages = [
@@ -164,7 +166,7 @@ mod tests {
                 .bytes(question);
             assert_eq!(
                 JoinMessage::decode(&out.freeze()),
-                Err(CborError::Range),
+                Err(CborError::OutOfRange),
                 "state {state}"
             );
         }

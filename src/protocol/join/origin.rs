@@ -5,10 +5,10 @@ use alloc::boxed::Box;
 use bytes::Bytes;
 
 use super::{Applicant, Invitation};
-use crate::crypto::Providers;
+use crate::crypto::CryptoProviders;
 use crate::identity::{CommunityId, Identity};
 use crate::protocol::ledger::{Genesis, Journal, Ledger, RestoreError};
-use crate::storage::Records;
+use crate::storage::StoredState;
 use crate::time::UnixMillis;
 
 /// What a bot knows of its community before it has records. Records of the same community that it is started with go before it.
@@ -63,10 +63,10 @@ impl Origin {
         self,
         community: CommunityId,
         identity: &Identity,
-        Providers { links, rest }: &Providers,
+        CryptoProviders { links, other: rest }: &CryptoProviders,
         seed: [u8; 32],
         wall: UnixMillis,
-        records: &mut Records,
+        records: &mut StoredState,
     ) -> Result<LedgerAndApplicant, RestoreError> {
         let kept = records.take(b"ledger/");
         let has_ledger = kept
@@ -114,7 +114,9 @@ impl Origin {
                     .is_some_and(|ledger| ledger.state().get(&identity.id()).is_some());
                 // A new one is followed, whatever the records say: the members may have removed this bot while it was off.
                 let known = applicant.as_ref().or(used.as_ref().filter(|_| is_member));
-                if !known.is_some_and(|known| links.compared(*known.invitation() == *invitation)) {
+                if !known.is_some_and(|known| {
+                    links.observe_comparison(*known.invitation() == *invitation)
+                }) {
                     applicant = Some(Applicant::new(*invitation, words, identity, rest.clone()));
                 }
             }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use super::Origin;
-use crate::crypto::{Aead, Crypto, Ephemeral, Pure, Signer, Suite};
+use crate::crypto::{Aead, CipherSuite, CryptoProvider, Ephemeral, RustCrypto, Signer};
 use crate::identity::CommunityId;
 use crate::protocol::ledger::{Genesis, Journal};
 
@@ -58,20 +58,20 @@ impl TryFrom<SavedOrigin> for Origin {
 #[derive(Debug)]
 pub(crate) struct Trusting;
 
-impl Crypto for Trusting {
+impl CryptoProvider for Trusting {
     fn ephemeral(&self, secret: Zeroizing<[u8; 32]>) -> Box<dyn Ephemeral> {
-        Pure.ephemeral(secret)
+        RustCrypto.ephemeral(secret)
     }
 
     fn signer(&self, seed: &[u8; 32]) -> Box<dyn Signer> {
-        Pure.signer(seed)
+        RustCrypto.signer(seed)
     }
 
     fn verify(&self, _: &[u8; 32], _: &[u8], _: &[u8; 64]) -> bool {
         true
     }
 
-    fn aead(&self, suite: Suite, key: &[u8; 32]) -> Box<dyn Aead> {
-        Pure.aead(suite, key)
+    fn aead(&self, suite: CipherSuite, key: &[u8; 32]) -> Box<dyn Aead> {
+        RustCrypto.aead(suite, key)
     }
 }

@@ -10,7 +10,7 @@ use super::admissions::InviteWishError;
 use crate::crypto::sha256;
 use crate::identity::BotId;
 use crate::time::UnixMillis;
-use crate::wire::{FixedReader, LayoutError};
+use crate::wire::{DecodeError, FixedReader};
 
 /// What makes an invitation good for one newcomer: 16 bytes that the inviter draws at random for it.
 ///
@@ -74,12 +74,12 @@ impl Invitations {
     pub(super) const MAX: usize = 256;
 
     /// Reads what this bot wrote.
-    pub(super) fn from_bytes(bytes: &[u8]) -> Result<Self, LayoutError> {
+    pub(super) fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeError> {
         let (mut r, mut all) = (FixedReader::new(bytes), BTreeMap::new());
         while !r.rest().is_empty() {
             let (name, expires_at) = (TokenName(*r.array()?), UnixMillis(r.u64()?));
             let holder = if r.bool()? {
-                Some(BotId::proved(*r.array()?))
+                Some(BotId::from_bytes_unchecked(*r.array()?))
             } else {
                 None
             };

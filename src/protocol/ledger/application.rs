@@ -5,10 +5,10 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::layout::{put_text, read_key, read_known_key, read_text};
-use crate::crypto::{Crypto, Signer};
+use crate::crypto::{CryptoProvider, Signer};
 use crate::identity::{BotId, CommunityId};
 use crate::macros::brief_debug;
-use crate::wire::{FixedReader, LayoutError};
+use crate::wire::{DecodeError, FixedReader};
 
 /// An applicant's own words under its key: proof that it holds the key, and wants this member to ask for it.
 #[derive(Clone, PartialEq, Eq)]
@@ -48,7 +48,7 @@ impl Application {
 
     /// Whether the key signed it for this community.
     #[must_use]
-    pub fn is_genuine(&self, community: &CommunityId, crypto: &dyn Crypto) -> bool {
+    pub fn is_genuine(&self, community: &CommunityId, crypto: &dyn CryptoProvider) -> bool {
         crypto.verify(
             self.key.as_bytes(),
             &self.signed(community),
@@ -81,15 +81,15 @@ impl Application {
     /// Reads the one encoding; the signature is not checked yet, see [`Application::is_genuine`].
     ///
     /// # Errors
-    /// [`LayoutError`] for any other bytes, and for a key that no member may have.
-    pub fn from_bytes(bytes: &[u8]) -> Result<Self, LayoutError> {
+    /// [`DecodeError`] for any other bytes, and for a key that no member may have.
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut r = FixedReader::new(bytes);
         let application = Self::read(&mut r)?;
         r.end()?;
         Ok(application)
     }
 
-    pub(super) fn read(r: &mut FixedReader<'_>) -> Result<Self, LayoutError> {
+    pub(super) fn read(r: &mut FixedReader<'_>) -> Result<Self, DecodeError> {
         Ok(Self {
             key: read_key(r)?,
             by: read_known_key(r)?,

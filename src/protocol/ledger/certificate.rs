@@ -12,10 +12,10 @@ use super::layout::{MAX_TEXT, is_text, put_list, put_text, read_key, read_list, 
 use super::rules::{Rules, RulesError};
 use super::state::LedgerState;
 use super::statement::{Body, signed_by};
-use crate::crypto::{Crypto, Signer, sha256};
+use crate::crypto::{CryptoProvider, Signer, sha256};
 use crate::identity::{BotId, CommunityId};
 use crate::ids::serde_as_encoded;
-use crate::wire::{FixedReader, LayoutError};
+use crate::wire::{DecodeError, FixedReader};
 
 /// Most founders: more are admitted by the first votes.
 pub const MAX_FOUNDERS: usize = 100;
@@ -79,7 +79,7 @@ impl Founding {
 pub enum GenesisError {
     /// The bytes are no genesis.
     #[error(transparent)]
-    Layout(#[from] LayoutError),
+    Layout(#[from] DecodeError),
     /// Its rules are out of range.
     #[error(transparent)]
     Rules(#[from] RulesError),
@@ -105,7 +105,7 @@ pub struct Genesis {
 }
 
 serde_as_encoded!(Genesis, Self::to_bytes, |bytes: bytes::Bytes| {
-    Self::from_bytes(&bytes, &crate::crypto::Pure)
+    Self::from_bytes(&bytes, &crate::crypto::RustCrypto)
 });
 
 impl Genesis {
@@ -116,7 +116,7 @@ impl Genesis {
     pub fn new(
         founding: Founding,
         signatures: &[(BotId, [u8; 64])],
-        crypto: &dyn Crypto,
+        crypto: &dyn CryptoProvider,
     ) -> Result<Self, GenesisError> {
         let founders = founding.sorted();
         let signature = |founder: &BotId| {
@@ -138,7 +138,7 @@ impl Genesis {
         Ok(genesis)
     }
 
-    fn check(&self, crypto: &dyn Crypto) -> Result<(), GenesisError> {
+    fn check(&self, crypto: &dyn CryptoProvider) -> Result<(), GenesisError> {
         self.founding.rules.check()?;
         let founders = &self.founding.founders;
         if founders.is_empty() || founders.len() > MAX_FOUNDERS {
@@ -189,7 +189,7 @@ impl Genesis {
     ///
     /// # Errors
     /// [`GenesisError`].
-    pub fn from_bytes(bytes: &[u8], crypto: &dyn Crypto) -> Result<Self, GenesisError> {
+    pub fn from_bytes(bytes: &[u8], crypto: &dyn CryptoProvider) -> Result<Self, GenesisError> {
         let mut r = FixedReader::new(bytes);
         let rules = Rules::from_bytes(r.bytes(Rules::LEN)?)?;
         let (nonce, text, count) = (*r.array()?, read_text(&mut r)?, usize::from(r.u8()?));
@@ -201,7 +201,7 @@ impl Genesis {
             .collect::<Result<_, _>>()?;
         r.end()?;
         if !founders.is_sorted_by(|a, b| a < b) {
-            return Err(LayoutError.into());
+            return Err(DecodeError.into());
         }
         let genesis = Self {
             founding: Founding {
@@ -285,10 +285,10 @@ impl Certificate {
     /// Reads the one encoding; nothing is checked yet, see [`LedgerState::follow`].
     ///
     /// # Errors
-    /// [`LayoutError`] for any other bytes.
-    pub fn from_bytes(bytes: &[u8]) -> Result<Self, LayoutError> {
+    /// [`DecodeError`] for any other bytes.
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeError> {
         if bytes.len() > MAX_CERTIFICATE {
-            return Err(LayoutError);
+            return Err(DecodeError);
         }
         let mut r = FixedReader::new(bytes);
         let (header, view) = (Header::read(&mut r)?, View(r.u32()?));
@@ -302,7 +302,7 @@ impl Certificate {
                 signatures,
             })
         } else {
-            Err(LayoutError)
+            Err(DecodeError)
         }
     }
 }
@@ -345,7 +345,7 @@ impl LedgerState {
     pub fn follow(
         &self,
         certificate: &Certificate,
-        crypto: &dyn Crypto,
+        crypto: &dyn CryptoProvider,
     ) -> Result<Self, ChainError> {
         let Certificate {
             header,

@@ -8,7 +8,7 @@ use super::rules::Rules;
 use crate::crypto::sha256;
 use crate::identity::{BotId, CommunityId};
 use crate::time::UnixMillis;
-use crate::wire::{FixedReader, LayoutError};
+use crate::wire::{DecodeError, FixedReader};
 
 /// Most bytes of a header: one in which 1,000 members have a question each stays below.
 pub const MAX_HEADER: usize = 256 * 1024;
@@ -136,7 +136,7 @@ impl Header {
     }
 
     /// Reads a header from the front of something longer.
-    pub(super) fn read(r: &mut FixedReader<'_>) -> Result<Self, LayoutError> {
+    pub(super) fn read(r: &mut FixedReader<'_>) -> Result<Self, DecodeError> {
         let before = r.rest().len();
         let header = Self {
             height: Height(r.u64()?),
@@ -150,7 +150,7 @@ impl Header {
                     1 => Some(Change::Admitted(read_key(r)?)),
                     2 => Some(Change::Removed(read_known_key(r)?)),
                     3 => Some(Change::Amended(Rules::from_bytes(r.bytes(Rules::LEN)?)?)),
-                    _ => return Err(LayoutError),
+                    _ => return Err(DecodeError),
                 };
                 Ok(Decision {
                     question,
@@ -166,7 +166,7 @@ impl Header {
         if is_sorted && before - r.rest().len() <= MAX_HEADER {
             Ok(header)
         } else {
-            Err(LayoutError)
+            Err(DecodeError)
         }
     }
 }

@@ -9,7 +9,7 @@ use super::state::LedgerState;
 use crate::crypto::sha256;
 use crate::identity::CommunityId;
 use crate::time::UnixMillis;
-use crate::wire::{FixedReader, LayoutError};
+use crate::wire::{DecodeError, FixedReader};
 
 /// Most bytes of a listing.
 pub const MAX_LISTING: usize = 256 * 1024;
@@ -65,8 +65,8 @@ impl Listing {
     /// Reads the one encoding.
     ///
     /// # Errors
-    /// [`LayoutError`] for any other bytes.
-    pub fn from_bytes(bytes: &[u8]) -> Result<Self, LayoutError> {
+    /// [`DecodeError`] for any other bytes.
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut r = FixedReader::new(bytes);
         let date = UnixMillis(r.u64()?);
         let mut list = || read_list(&mut r, |r| Ok(StatementId(*r.array()?)));
@@ -76,7 +76,7 @@ impl Listing {
             .iter()
             .all(|list| list.is_sorted_by(|a, b| a < b));
         if !is_sorted || bytes.len() > MAX_LISTING {
-            return Err(LayoutError);
+            return Err(DecodeError);
         }
         Ok(Self {
             date,

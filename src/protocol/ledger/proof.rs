@@ -15,10 +15,10 @@ use super::next::Tally;
 use super::rules::Numbers;
 use super::state::LedgerState;
 use super::statement::{Ask, Body, Statement, Vote};
-use crate::crypto::Crypto;
+use crate::crypto::CryptoProvider;
 use crate::identity::{BotId, CommunityId};
 use crate::time::UnixMillis;
-use crate::wire::{FixedReader, LayoutError};
+use crate::wire::{DecodeError, FixedReader};
 
 /// Most bytes of a proof: a height of 1,000 members, with a ballot and a question of the greatest size each.
 pub const MAX_PROOF: usize = 16 * 1024 * 1024;
@@ -121,7 +121,7 @@ impl Proof {
     pub fn verify(
         &self,
         before: &LedgerState,
-        crypto: &dyn Crypto,
+        crypto: &dyn CryptoProvider,
     ) -> Result<Explanation, ProofError> {
         if self.community != *before.community() {
             return Err(ProofError::LedgerState);
@@ -192,7 +192,7 @@ impl Proof {
         &self,
         genesis: &Genesis,
         certificates: impl IntoIterator<Item = &'a Certificate>,
-        crypto: &dyn Crypto,
+        crypto: &dyn CryptoProvider,
     ) -> Result<Explanation, ProofError> {
         let mut state = genesis.state();
         let mut history: Vec<HeaderId> = [state.place().header].into();
@@ -243,10 +243,10 @@ impl Proof {
     /// Reads the one encoding; nothing is verified yet.
     ///
     /// # Errors
-    /// [`LayoutError`] for any other bytes, and for more than [`MAX_PROOF`].
-    pub fn from_bytes(bytes: &Bytes) -> Result<Self, LayoutError> {
+    /// [`DecodeError`] for any other bytes, and for more than [`MAX_PROOF`].
+    pub fn from_bytes(bytes: &Bytes) -> Result<Self, DecodeError> {
         if bytes.len() > MAX_PROOF {
-            return Err(LayoutError);
+            return Err(DecodeError);
         }
         let mut r = FixedReader::new(bytes);
         let (community, question) = (
@@ -265,7 +265,7 @@ impl Proof {
                 .last_key_value()
                 .is_some_and(|(last, _)| *last >= statement.id())
             {
-                return Err(LayoutError);
+                return Err(DecodeError);
             }
             statements.insert(statement.id(), statement);
         }

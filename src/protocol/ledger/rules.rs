@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::wire::{FixedReader, LayoutError};
+use crate::wire::{DecodeError, FixedReader};
 
 /// How many traitors a quorum bears.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -175,8 +175,8 @@ impl Rules {
     /// Reads the one encoding; nothing is said here of ranges, see [`Rules::check`].
     ///
     /// # Errors
-    /// [`LayoutError`] for any other bytes.
-    pub fn from_bytes(bytes: &[u8]) -> Result<Self, LayoutError> {
+    /// [`DecodeError`] for any other bytes.
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut r = FixedReader::new(bytes);
         let rules = Self {
             vote_window_ms: r.u64()?,
@@ -235,11 +235,11 @@ mod tests {
             assert_eq!(rules.check(), Ok(()));
             let bytes = rules.to_bytes();
             assert_eq!(Rules::from_bytes(&bytes), Ok(rules));
-            assert_eq!(Rules::from_bytes(&bytes[1..]), Err(LayoutError));
+            assert_eq!(Rules::from_bytes(&bytes[1..]), Err(DecodeError));
             for at in [8, 9] {
                 let mut odd = bytes;
                 odd[at] = 2;
-                assert_eq!(Rules::from_bytes(&odd), Err(LayoutError), "byte {at}");
+                assert_eq!(Rules::from_bytes(&odd), Err(DecodeError), "byte {at}");
             }
         }
     }

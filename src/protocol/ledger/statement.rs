@@ -9,10 +9,10 @@ use super::ids::{HeaderId, Place, StatementId, View};
 use super::layout::{put_place, put_text, read_known_key, read_place, read_text};
 use super::listing::Listing;
 use super::rules::Rules;
-use crate::crypto::{Crypto, Signer, sha256};
+use crate::crypto::{CryptoProvider, Signer, sha256};
 use crate::identity::{BotId, CommunityId};
 use crate::macros::brief_debug;
-use crate::wire::{FixedReader, LayoutError};
+use crate::wire::{DecodeError, FixedReader};
 
 /// Most bytes of a statement with its signature; in a PrePrepare there is a listing besides.
 pub const MAX_STATEMENT: usize = 8 * 1024;
@@ -67,21 +67,21 @@ impl Ask {
     /// Reads the one encoding.
     ///
     /// # Errors
-    /// [`LayoutError`] for any other bytes.
-    pub fn from_bytes(bytes: &[u8]) -> Result<Self, LayoutError> {
+    /// [`DecodeError`] for any other bytes.
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut r = FixedReader::new(bytes);
-        let ask = Self::read(&mut r)?.ok_or(LayoutError)?;
+        let ask = Self::read(&mut r)?.ok_or(DecodeError)?;
         r.end()?;
         Ok(ask)
     }
 
-    fn read(r: &mut FixedReader<'_>) -> Result<Option<Self>, LayoutError> {
+    fn read(r: &mut FixedReader<'_>) -> Result<Option<Self>, DecodeError> {
         Ok(match r.u8()? {
             0 => None,
             1 => Some(Self::Admit(Application::read(r)?)),
             2 => Some(Self::Remove(read_known_key(r)?)),
             3 => Some(Self::Amend(Rules::from_bytes(r.bytes(Rules::LEN)?)?)),
-            _ => return Err(LayoutError),
+            _ => return Err(DecodeError),
         })
     }
 }
@@ -93,9 +93,9 @@ impl From<Ask> for Bytes {
 }
 
 impl TryFrom<Bytes> for Ask {
-    type Error = LayoutError;
+    type Error = DecodeError;
 
-    fn try_from(bytes: Bytes) -> Result<Self, LayoutError> {
+    fn try_from(bytes: Bytes) -> Result<Self, DecodeError> {
         Self::from_bytes(&bytes)
     }
 }
@@ -287,7 +287,7 @@ impl Body {
         }
     }
 
-    fn read(kind: u8, r: &mut FixedReader<'_>) -> Result<Self, LayoutError> {
+    fn read(kind: u8, r: &mut FixedReader<'_>) -> Result<Self, DecodeError> {
         let promise = |r: &mut FixedReader<'_>| Ok((View(r.u32()?), HeaderId(*r.array()?)));
         Ok(match kind {
             1 => Self::Question {
@@ -300,14 +300,14 @@ impl Body {
                 let answer = |r: &mut FixedReader<'_>| {
                     Ok((
                         StatementId(*r.array()?),
-                        Vote::from_number(r.u8()?).ok_or(LayoutError)?,
+                        Vote::from_number(r.u8()?).ok_or(DecodeError)?,
                     ))
                 };
                 let answers = (0..count.min(MAX_ANSWERS + 1))
                     .map(|_| answer(r))
                     .collect::<Result<Vec<_>, _>>()?;
                 if count > MAX_ANSWERS || !answers.is_sorted_by(|(a, _), (b, _)| a < b) {
-                    return Err(LayoutError);
+                    return Err(DecodeError);
                 }
                 Self::Ballot(Ballot { number, answers })
             }
@@ -329,11 +329,11 @@ impl Body {
                 let view = View(r.u32()?);
                 let locked = r.bool()?.then(|| promise(r)).transpose()?;
                 if locked.is_some_and(|(locked, _)| locked >= view) {
-                    return Err(LayoutError);
+                    return Err(DecodeError);
                 }
                 Self::ViewChange { view, locked }
             }
-            _ => return Err(LayoutError),
+            _ => return Err(DecodeError),
         })
     }
 }
@@ -352,14 +352,14 @@ impl Statement {
     /// Signs a statement.
     ///
     /// # Errors
-    /// [`LayoutError`] when it would be longer than [`MAX_STATEMENT`], or its answers are not in their one order.
+    /// [`DecodeError`] when it would be longer than [`MAX_STATEMENT`], or its answers are not in their one order.
     pub fn new(
         community: &CommunityId,
         author: BotId,
         place: Place,
         body: Body,
         signer: &dyn Signer,
-    ) -> Result<Self, LayoutError> {
+    ) -> Result<Self, DecodeError> {
         let mut bytes = unsigned(&author, &place, &body);
         let signature = signer.sign(&signed(community, &bytes));
         bytes.extend(signature);
@@ -370,12 +370,12 @@ impl Statement {
     /// Reads a statement in its one encoding; the signature is not checked yet, see [`Statement::is_genuine`].
     ///
     /// # Errors
-    /// [`LayoutError`] for any other bytes.
-    pub fn read(community: &CommunityId, bytes: Bytes) -> Result<Self, LayoutError> {
+    /// [`DecodeError`] for any other bytes.
+    pub fn read(community: &CommunityId, bytes: Bytes) -> Result<Self, DecodeError> {
         if bytes.len() > MAX_STATEMENT && bytes[0] != StatementKind::PrePrepare as u8 {
-            return Err(LayoutError);
+            return Err(DecodeError);
         }
-        let (unsigned, _) = bytes.split_last_chunk::<SIGNATURE>().ok_or(LayoutError)?;
+        let (unsigned, _) = bytes.split_last_chunk::<SIGNATURE>().ok_or(DecodeError)?;
         let mut r = FixedReader::new(unsigned);
         let kind = r.u8()?;
         let (author, place) = (read_known_key(&mut r)?, read_place(&mut r)?);
@@ -393,7 +393,7 @@ impl Statement {
 
     /// Whether its author signed it, for this community, and an applicant its application.
     #[must_use]
-    pub fn is_genuine(&self, community: &CommunityId, crypto: &dyn Crypto) -> bool {
+    pub fn is_genuine(&self, community: &CommunityId, crypto: &dyn CryptoProvider) -> bool {
         let Some((unsigned, signature)) = self.bytes.split_last_chunk::<SIGNATURE>() else {
             return false;
         };

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::crypto::{Crypto, Pure, Signer, sha256};
+use crate::crypto::{CryptoProvider, RustCrypto, Signer, sha256};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::time::UnixMillis;
 use interbot_testkit::vectors::{changed, check, hex, with};
@@ -24,7 +24,7 @@ fn key(number: u8) -> BotId {
 }
 
 fn signer(number: u8) -> alloc::boxed::Box<dyn Signer> {
-    Pure.signer(&[number; 32])
+    RustCrypto.signer(&[number; 32])
 }
 
 fn key_hex(key: &BotId) -> String {
@@ -87,7 +87,7 @@ impl VoterTown {
         let signed: Vec<_> = (1..=founders)
             .map(|number| (key(number), founding.sign(&*signer(number))))
             .collect();
-        let genesis = Genesis::new(founding, &signed, &Pure).expect("all signed");
+        let genesis = Genesis::new(founding, &signed, &RustCrypto).expect("all signed");
         Self {
             states: vec![genesis.state()],
             genesis,
@@ -142,7 +142,7 @@ impl VoterTown {
         let certificate = self.certify(self.round(put).next().expect("it counts").0, view);
         self.states.push(
             self.state()
-                .follow(&certificate, &Pure)
+                .follow(&certificate, &RustCrypto)
                 .expect("a good one"),
         );
         self.certificates.push(certificate);
@@ -335,7 +335,7 @@ fn geneses() -> Vec<Value> {
         .map(|(name, founders)| {
             let town = VoterTown::found(village.clone(), founders);
             let (bytes, state) = (town.genesis.to_bytes(), town.state());
-            assert_eq!(Genesis::from_bytes(&bytes, &Pure).as_ref(), Ok(&town.genesis));
+            assert_eq!(Genesis::from_bytes(&bytes, &RustCrypto).as_ref(), Ok(&town.genesis));
             let turns: Vec<String> = state.voters().iter().take(5).map(key_hex).collect();
             json!({ "name": name, "bytes": hex(&bytes), "com": hex(state.community().as_bytes()), "turns": turns })
         })
@@ -415,7 +415,7 @@ fn refused_geneses() -> Vec<Value> {
     ]
     .into_iter()
     .map(|(name, bytes)| {
-        let reason = match Genesis::from_bytes(&bytes, &Pure) {
+        let reason = match Genesis::from_bytes(&bytes, &RustCrypto) {
             Err(GenesisError::Layout(_) | GenesisError::Text(_)) => "layout",
             Err(GenesisError::Rules(_)) => "range",
             Err(GenesisError::Founders(_)) => "founders",

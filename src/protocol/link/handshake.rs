@@ -10,16 +10,17 @@ use bytes::{BufMut, BytesMut};
 use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
 
-use super::code::{CloseReason, Code, Fault};
-use super::keys::{
-    self, ApplicationKeys, Binding, HandshakeKeys, Prologue, client_signs, next_hash, server_signs,
+use super::close::{CloseCode, CloseReason, PeerError};
+use super::key_schedule::{
+    self, ApplicationKeys, ChannelBinding, HandshakeKeys, Prologue, client_signature_payload,
+    extend_transcript, server_signature_payload,
 };
 use super::message::{
-    self, Facts, Head1, Head2, KeyProof, LinkKind, MAX_CREDENTIALS, TAG_LEN, VERSION, choose_suite,
-    reverse,
+    self, ConnectAckHeader, ConnectHeader, IdentityProof, LinkKind, MAX_CREDENTIALS_LEN,
+    PeerParams, TAG_LEN, VERSION, choose_suite, reverse,
 };
 use super::records::{Opener, Plaintext, Sealer};
-use crate::crypto::{Crypto, Ephemeral, Random, Signer, Suite, may_be_key};
+use crate::crypto::{CipherSuite, CryptoProvider, Ephemeral, Random, Signer, is_wire_key};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::macros::brief_debug;
 use crate::time::Instant;
@@ -27,26 +28,26 @@ use crate::wire::{FrameKind, HEADER_LEN, put_header};
 
 /// What all links of one bot share.
 #[derive(Clone)]
-pub struct Setup {
-    pub(super) crypto: Arc<dyn Crypto>,
+pub struct HandshakeConfig {
+    pub(super) crypto: Arc<dyn CryptoProvider>,
     signer: Arc<dyn Signer>,
     id: BotId,
     community: CommunityId,
     tag_key: Zeroizing<[u8; 32]>,
-    suites: Vec<Suite>,
-    facts: Facts,
-    facts_bytes: Vec<u8>,
+    suites: Vec<CipherSuite>,
+    params: PeerParams,
+    params_bytes: Vec<u8>,
     /// Takes its own key for another's, as a forger does.
     #[cfg(test)]
-    blind: bool,
+    skip_self_check: bool,
 }
 
 /// Credentials that are too long for a handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("credentials have at most {MAX_CREDENTIALS} bytes, these have {0}")]
+#[error("credentials have at most {MAX_CREDENTIALS_LEN} bytes, these have {0}")]
 pub struct CredentialsTooLong(pub usize);
 
-impl Setup {
+impl HandshakeConfig {
     /// Prepares a bot's side of its handshakes.
     ///
     /// `aes` tells that this machine has AES instructions: AES-256-GCM is then the first choice. Nothing is detected here,
@@ -55,42 +56,42 @@ impl Setup {
     /// # Errors
     /// [`CredentialsTooLong`].
     pub fn new(
-        crypto: Arc<dyn Crypto>,
+        crypto: Arc<dyn CryptoProvider>,
         identity: &Identity,
         community: CommunityId,
-        aes: bool,
-        facts: Facts,
+        prefer_aes: bool,
+        params: PeerParams,
     ) -> Result<Self, CredentialsTooLong> {
-        let mut suites = [Suite::Aes256Gcm, Suite::ChaCha20Poly1305].to_vec();
-        if !aes {
+        let mut suites = [CipherSuite::Aes256Gcm, CipherSuite::ChaCha20Poly1305].to_vec();
+        if !prefer_aes {
             suites.reverse();
         }
-        let setup = Self {
+        let config = Self {
             signer: crypto.signer(identity.seed()).into(),
             crypto,
             id: identity.id(),
-            tag_key: keys::tag_key(&community),
+            tag_key: key_schedule::tag_key(&community),
             community,
             suites,
-            facts_bytes: Vec::new(),
-            facts: Facts::default(),
+            params_bytes: Vec::new(),
+            params: PeerParams::default(),
             #[cfg(test)]
-            blind: false,
+            skip_self_check: false,
         };
-        setup.saying(facts)
+        config.with_params(params)
     }
 
     /// The same bot, which says something else about itself from now on.
     ///
     /// # Errors
     /// [`CredentialsTooLong`].
-    pub fn saying(&self, facts: Facts) -> Result<Self, CredentialsTooLong> {
-        if facts.credentials.len() > MAX_CREDENTIALS {
-            return Err(CredentialsTooLong(facts.credentials.len()));
+    pub fn with_params(&self, params: PeerParams) -> Result<Self, CredentialsTooLong> {
+        if params.credentials.len() > MAX_CREDENTIALS_LEN {
+            return Err(CredentialsTooLong(params.credentials.len()));
         }
         Ok(Self {
-            facts_bytes: facts.encode(),
-            facts,
+            params_bytes: params.encode(),
+            params,
             ..self.clone()
         })
     }
@@ -108,8 +109,8 @@ impl Setup {
         }
         let signer = self.signer.clone();
         self.signer = Arc::new(Spoiled(signer, spoil));
-        self.id = BotId::proved(id);
-        self.blind = true;
+        self.id = BotId::from_bytes_unchecked(id);
+        self.skip_self_check = true;
     }
 
     /// The bot's own id.
@@ -120,12 +121,12 @@ impl Setup {
 
     /// What the bot says about itself.
     #[must_use]
-    pub const fn facts(&self) -> &Facts {
-        &self.facts
+    pub const fn params(&self) -> &PeerParams {
+        &self.params
     }
 }
 
-brief_debug!(Setup: id, suites);
+brief_debug!(HandshakeConfig: id, suites);
 
 /// Which side of a link this is. Exhaustive: there is no third.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -141,7 +142,7 @@ pub enum Side {
 ///
 /// Only a handshake makes one; functions that need a checked peer ask for it.
 #[non_exhaustive]
-pub struct Authenticated {
+pub struct AuthenticatedPeer {
     /// Whose key it is.
     pub peer: BotId,
     /// Our side.
@@ -149,40 +150,40 @@ pub struct Authenticated {
     /// What the client asked to be; covered by both signatures.
     pub kind: LinkKind,
     /// The cipher.
-    pub suite: Suite,
+    pub suite: CipherSuite,
     /// Whether the link is bound to a TLS session below it.
-    pub bound: bool,
+    pub channel_bound: bool,
     /// What the peer says about itself.
-    pub facts: Facts,
+    pub params: PeerParams,
     /// The transcript's hash: equal at both ends, different for every link.
     pub transcript: [u8; 32],
 }
 
-brief_debug!(Authenticated: peer, side, kind, suite, bound);
+brief_debug!(AuthenticatedPeer: peer, side, kind, suite, channel_bound);
 
 /// An open link's two directions.
-pub(super) struct Directions {
+pub(super) struct RecordLayer {
     pub(super) sealer: Sealer,
     pub(super) opener: Opener,
 }
 
 /// Writes a frame whose body ends with the sealed proof of `setup`'s bot.
-fn put_proof(
-    setup: &Setup,
-    suite: Suite,
+fn write_proof(
+    config: &HandshakeConfig,
+    suite: CipherSuite,
     key: &[u8; 32],
     (kind, head): (FrameKind, &[u8]),
     signature: &[u8; 64],
     out: &mut BytesMut,
 ) {
-    let sealed_len = 32 + setup.facts_bytes.len() + 64 + crate::crypto::TAG_LEN;
+    let sealed_len = 32 + config.params_bytes.len() + 64 + crate::crypto::TAG_LEN;
     let header = put_header(out, kind, head.len() + sealed_len);
     out.put_slice(head);
     let start = out.len();
-    out.put_slice(setup.id.as_bytes());
-    out.put_slice(&setup.facts_bytes);
+    out.put_slice(config.id.as_bytes());
+    out.put_slice(&config.params_bytes);
     out.put_slice(signature);
-    let tag = setup
+    let tag = config
         .crypto
         .aead(suite, key)
         .seal(0, &header, &mut out[start..]);
@@ -191,160 +192,165 @@ fn put_proof(
 
 /// Opens a proof; its signature is not checked yet.
 fn open_proof<'a>(
-    setup: &Setup,
-    suite: Suite,
+    config: &HandshakeConfig,
+    suite: CipherSuite,
     key: &[u8; 32],
     header: &[u8; HEADER_LEN],
     sealed: &'a mut [u8],
-) -> Result<(KeyProof, &'a [u8]), Fault> {
-    let text = setup
+) -> Result<(IdentityProof, &'a [u8]), PeerError> {
+    let text = config
         .crypto
         .aead(suite, key)
         .open(0, header, sealed)
-        .ok_or(Fault::BadBox)?;
-    let (proof, facts) = KeyProof::decode(text)?;
-    if !may_be_key(&proof.id) {
-        return Err(Fault::BadSignature);
+        .ok_or(PeerError::DecryptFailed)?;
+    let (proof, params) = IdentityProof::decode(text)?;
+    if !is_wire_key(&proof.id) {
+        return Err(PeerError::BadSignature);
     }
-    let own = proof.id == *setup.id.as_bytes();
+    let own = proof.id == *config.id.as_bytes();
     #[cfg(test)]
-    let own = own && !setup.blind;
+    let own = own && !config.skip_self_check;
     if own {
-        return Err(Fault::OurOwnKey);
+        return Err(PeerError::SelfConnection);
     }
-    Ok((proof, facts))
+    Ok((proof, params))
 }
 
 /// Client, after CONNECT.
-pub(super) struct WaitAccept {
+pub(super) struct WaitConnectAck {
     prologue: Prologue,
-    bound: bool,
+    channel_bound: bool,
     kind: LinkKind,
     ephemeral: Box<dyn Ephemeral>,
-    body1: Vec<u8>,
+    connect_body: Vec<u8>,
     peer: BotId,
-    string: String,
+    challenge_string: String,
 }
 
-impl WaitAccept {
+impl WaitConnectAck {
     pub(super) fn start(
-        setup: &Setup,
-        binding: &Binding,
+        config: &HandshakeConfig,
+        binding: &ChannelBinding,
         kind: LinkKind,
         peer: BotId,
         string: String,
         random: &mut Random,
         out: &mut BytesMut,
     ) -> Self {
-        let prologue = Prologue::new(binding, &setup.community);
-        let ephemeral = setup.crypto.ephemeral(random.secret());
+        let prologue = Prologue::new(binding, &config.community);
+        let ephemeral = config.crypto.ephemeral(random.secret());
         let mut challenge = [0; 32];
         random.fill(&mut challenge);
-        let suites: Vec<u8> = setup.suites.iter().map(|s| s.to_wire()).collect();
-        let head1 = Head1 {
+        let suites: Vec<u8> = config.suites.iter().map(|s| s.to_wire()).collect();
+        let head1 = ConnectHeader {
             versions: (VERSION, VERSION),
             kind,
             suites,
-            e: ephemeral.public(),
+            ephemeral_key: ephemeral.public(),
             challenge,
         };
         let mut body1 = BytesMut::with_capacity(96);
         head1.encode(&mut body1);
-        let tag = prologue.tag(&setup.tag_key, &body1);
+        let tag = prologue.tag(&config.tag_key, &body1);
         body1.put_slice(&tag);
         put_header(out, FrameKind::Connect, body1.len());
         out.put_slice(&body1);
         Self {
             prologue,
-            bound: *binding != Binding::None,
+            channel_bound: *binding != ChannelBinding::None,
             kind,
             ephemeral,
-            body1: body1.into(),
+            connect_body: body1.into(),
             peer,
-            string,
+            challenge_string: string,
         }
     }
 
     /// Takes CONNECT+ACK: everything is checked before a byte about this side is sent.
-    pub(super) fn accept(
+    pub(super) fn handle_connect_ack(
         self,
-        setup: &Setup,
+        config: &HandshakeConfig,
         now: Instant,
         header: &[u8; HEADER_LEN],
         body: &mut [u8],
         out: &mut BytesMut,
-    ) -> Result<WaitOk, Fault> {
-        let (head2, head2_bytes, sealed) = Head2::split(body)?;
-        let suite = Suite::from_wire(head2.suite).filter(|suite| self.may_be_chosen(setup, *suite));
+    ) -> Result<WaitVerdict, PeerError> {
+        let (head2, head2_bytes, sealed) = ConnectAckHeader::split(body)?;
+        let suite = CipherSuite::from_wire(head2.suite)
+            .filter(|suite| self.is_suite_allowed(config, *suite));
         let (Some(suite), VERSION) = (suite, head2.version) else {
-            return Err(Fault::BadOffer);
+            return Err(PeerError::BadOffer);
         };
-        let th2 = self.prologue.th2(&self.body1, &head2_bytes);
-        let ee = self.ephemeral.agree(&head2.e).ok_or(Fault::LowOrder)?;
+        let th2 = self.prologue.th2(&self.connect_body, &head2_bytes);
+        let ee = self
+            .ephemeral
+            .agree(&head2.ephemeral_key)
+            .ok_or(PeerError::LowOrderPoint)?;
         let keys = HandshakeKeys::new(&th2, &ee, suite);
         drop(ee);
-        let (proof, facts_bytes) = open_proof(setup, suite, &keys.server, header, sealed)?;
+        let (proof, params_bytes) = open_proof(config, suite, &keys.server, header, sealed)?;
         if proof.id != *self.peer.as_bytes() {
-            return Err(Fault::WrongPeer);
+            return Err(PeerError::WrongPeer);
         }
-        if !setup.crypto.verify(
+        if !config.crypto.verify(
             &proof.id,
-            &server_signs(&th2, &proof.id, facts_bytes),
+            &server_signature_payload(&th2, &proof.id, params_bytes),
             &proof.signature,
         ) {
-            return Err(Fault::BadSignature);
+            return Err(PeerError::BadSignature);
         }
-        let th3 = next_hash(&th2, &proof.id, facts_bytes, &proof.signature);
-        let signature =
-            setup
-                .signer
-                .sign(&client_signs(&th3, setup.id.as_bytes(), &setup.facts_bytes));
-        let th4 = next_hash(&th3, setup.id.as_bytes(), &setup.facts_bytes, &signature);
-        put_proof(
-            setup,
+        let th3 = extend_transcript(&th2, &proof.id, params_bytes, &proof.signature);
+        let signature = config.signer.sign(&client_signature_payload(
+            &th3,
+            config.id.as_bytes(),
+            &config.params_bytes,
+        ));
+        let th4 = extend_transcript(&th3, config.id.as_bytes(), &config.params_bytes, &signature);
+        write_proof(
+            config,
             suite,
             &keys.client,
             (FrameKind::Ack, &[]),
             &signature,
             out,
         );
-        let ApplicationKeys { client, server } = keys.application(setup.crypto.clone(), &th4);
+        let ApplicationKeys { client, server } = keys.application(config.crypto.clone(), &th4);
         let mut sealer = Sealer::new(client, now);
-        sealer.seal(now, out, Plaintext::Challenge(&self.string));
-        let records = Directions {
+        sealer.seal(now, out, Plaintext::Challenge(&self.challenge_string));
+        let records = RecordLayer {
             sealer,
             opener: Opener::new(server),
         };
-        let authenticated = Authenticated {
+        let authenticated = AuthenticatedPeer {
             peer: self.peer,
             side: Side::Client,
             kind: self.kind,
             suite,
-            bound: self.bound,
-            facts: proof.facts,
+            channel_bound: self.channel_bound,
+            params: proof.params,
             transcript: th4,
         };
-        Ok(WaitOk {
+        Ok(WaitVerdict {
             authenticated,
             records,
-            string: self.string,
+            challenge_string: self.challenge_string,
         })
     }
 
     /// AES can only have been chosen where this side put it first.
-    fn may_be_chosen(&self, setup: &Setup, suite: Suite) -> bool {
-        suite == Suite::ChaCha20Poly1305 || setup.suites.first() == Some(&suite)
+    fn is_suite_allowed(&self, config: &HandshakeConfig, suite: CipherSuite) -> bool {
+        suite == CipherSuite::ChaCha20Poly1305 || config.suites.first() == Some(&suite)
     }
 }
 
 /// Client, after ACK and its string.
-pub(super) struct WaitOk {
-    authenticated: Authenticated,
-    records: Directions,
-    string: String,
+pub(super) struct WaitVerdict {
+    authenticated: AuthenticatedPeer,
+    records: RecordLayer,
+    challenge_string: String,
 }
 
-impl WaitOk {
+impl WaitVerdict {
     /// Seals a first record of any content, as a hostile client would.
     #[cfg(test)]
     pub(super) fn reseal_first(
@@ -353,101 +359,108 @@ impl WaitOk {
         out: &mut BytesMut,
         write: impl FnOnce(&mut BytesMut),
     ) {
-        self.records.sealer.restart();
+        self.records.sealer.reset_counter();
         self.records.sealer.seal_with(now, out, write);
     }
 
     /// Takes the verdict.
-    pub(super) fn verdict(
+    pub(super) fn handle_verdict(
         mut self,
         header: &[u8; HEADER_LEN],
         body: &mut [u8],
-    ) -> Result<(Authenticated, Directions), CloseReason> {
+    ) -> Result<(AuthenticatedPeer, RecordLayer), CloseReason> {
         let text = self.records.opener.open(header, body)?;
         match Plaintext::decode(text)? {
             Plaintext::Ok(back) => {
-                let same = reverse(&self.string).as_bytes().ct_eq(back.as_bytes());
+                let same = reverse(&self.challenge_string)
+                    .as_bytes()
+                    .ct_eq(back.as_bytes());
                 if !bool::from(same) {
-                    return Err(Fault::BadChallenge.into());
+                    return Err(PeerError::BadChallenge.into());
                 }
                 Ok((self.authenticated, self.records))
             }
-            Plaintext::Ko(code, after) => Err(CloseReason::Peer {
+            Plaintext::Ko(code, retry_after_secs) => Err(CloseReason::Peer {
                 code,
-                retry_after: super::retry_after(after),
+                retry_after: super::retry_after(retry_after_secs),
             }),
-            _ => Err(Fault::BadFrame.into()),
+            _ => Err(PeerError::BadFrame.into()),
         }
     }
 }
 
 /// Server, after a CONNECT of its community.
-pub(super) struct Hello {
+pub(super) struct ConnectReceived {
     prologue: Prologue,
-    bound: bool,
+    channel_bound: bool,
     pub(super) kind: LinkKind,
-    suite: Suite,
-    client_e: [u8; 32],
-    body1: Vec<u8>,
+    suite: CipherSuite,
+    client_ephemeral: [u8; 32],
+    connect_body: Vec<u8>,
 }
 
-impl Hello {
+impl ConnectReceived {
     /// Takes CONNECT. Nothing dear is computed before the tag is known to be good, and nothing is answered if it is not.
     ///
     /// The inner result is the code to refuse a known community's bot with.
-    pub(super) fn read(
-        setup: &Setup,
-        binding: &Binding,
+    pub(super) fn handle_connect(
+        config: &HandshakeConfig,
+        binding: &ChannelBinding,
         body: &[u8],
-    ) -> Result<Result<Self, Code>, Fault> {
-        let (head1_bytes, tag) = body.split_last_chunk::<TAG_LEN>().ok_or(Fault::BadFrame)?;
-        let head1 = Head1::decode(head1_bytes)?;
-        let prologue = Prologue::new(binding, &setup.community);
-        let is_good = bool::from(prologue.tag(&setup.tag_key, head1_bytes).ct_eq(tag));
-        if !setup.crypto.compared(is_good) {
-            return Err(Fault::BadTag);
+    ) -> Result<Result<Self, CloseCode>, PeerError> {
+        let (head1_bytes, tag) = body
+            .split_last_chunk::<TAG_LEN>()
+            .ok_or(PeerError::BadFrame)?;
+        let head1 = ConnectHeader::decode(head1_bytes)?;
+        let prologue = Prologue::new(binding, &config.community);
+        let is_good = bool::from(prologue.tag(&config.tag_key, head1_bytes).ct_eq(tag));
+        if !config.crypto.observe_comparison(is_good) {
+            return Err(PeerError::BadTag);
         }
         if !(head1.versions.0..=head1.versions.1).contains(&VERSION) {
-            return Ok(Err(Code::Version));
+            return Ok(Err(CloseCode::Version));
         }
-        let suite = choose_suite(&setup.suites, &head1.suites).ok_or(Fault::BadOffer)?;
+        let suite = choose_suite(&config.suites, &head1.suites).ok_or(PeerError::BadOffer)?;
         Ok(Ok(Self {
             prologue,
-            bound: *binding != Binding::None,
+            channel_bound: *binding != ChannelBinding::None,
             kind: head1.kind,
             suite,
-            client_e: head1.e,
-            body1: body.to_vec(),
+            client_ephemeral: head1.ephemeral_key,
+            connect_body: body.to_vec(),
         }))
     }
 
     /// Sends CONNECT+ACK: one exchange and one signature.
-    pub(super) fn answer(
+    pub(super) fn send_connect_ack(
         self,
-        setup: &Setup,
+        config: &HandshakeConfig,
         random: &mut Random,
         out: &mut BytesMut,
-    ) -> Result<WaitAck, Fault> {
-        let ephemeral = setup.crypto.ephemeral(random.secret());
+    ) -> Result<WaitAck, PeerError> {
+        let ephemeral = config.crypto.ephemeral(random.secret());
         let mut challenge = [0; 32];
         random.fill(&mut challenge);
-        let head2 = Head2 {
+        let head2 = ConnectAckHeader {
             version: VERSION,
             suite: self.suite.to_wire(),
-            e: ephemeral.public(),
+            ephemeral_key: ephemeral.public(),
             challenge,
         }
         .encode();
-        let th2 = self.prologue.th2(&self.body1, &head2);
-        let ee = ephemeral.agree(&self.client_e).ok_or(Fault::LowOrder)?;
+        let th2 = self.prologue.th2(&self.connect_body, &head2);
+        let ee = ephemeral
+            .agree(&self.client_ephemeral)
+            .ok_or(PeerError::LowOrderPoint)?;
         let keys = HandshakeKeys::new(&th2, &ee, self.suite);
-        let signature =
-            setup
-                .signer
-                .sign(&server_signs(&th2, setup.id.as_bytes(), &setup.facts_bytes));
-        let th3 = next_hash(&th2, setup.id.as_bytes(), &setup.facts_bytes, &signature);
-        put_proof(
-            setup,
+        let signature = config.signer.sign(&server_signature_payload(
+            &th2,
+            config.id.as_bytes(),
+            &config.params_bytes,
+        ));
+        let th3 = extend_transcript(&th2, config.id.as_bytes(), &config.params_bytes, &signature);
+        write_proof(
+            config,
             self.suite,
             &keys.server,
             (FrameKind::ConnectAck, &head2),
@@ -455,7 +468,7 @@ impl Hello {
             out,
         );
         Ok(WaitAck {
-            bound: self.bound,
+            channel_bound: self.channel_bound,
             kind: self.kind,
             suite: self.suite,
             keys,
@@ -465,65 +478,70 @@ impl Hello {
 }
 
 /// Writes a refusal in clear.
-pub(super) fn clear_ko(code: Code, retry_after: u32, out: &mut BytesMut) {
-    put_header(out, FrameKind::ClearKo, 5);
+pub(super) fn write_cleartext_ko(code: CloseCode, retry_after: u32, out: &mut BytesMut) {
+    put_header(out, FrameKind::CleartextKo, 5);
     out.put_u8(code.to_wire());
     out.put_u32(retry_after);
 }
 
 /// Reads a refusal in clear. Before keys exist only two codes make sense; any other is no KO.
-pub(super) fn read_clear_ko(body: &[u8]) -> Result<(Code, Duration), Fault> {
-    let &[code, ref after @ ..] = body else {
-        return Err(Fault::BadFrame);
+pub(super) fn read_cleartext_ko(body: &[u8]) -> Result<(CloseCode, Duration), PeerError> {
+    let &[code, ref retry_after_secs @ ..] = body else {
+        return Err(PeerError::BadFrame);
     };
-    let seconds = u32::from_be_bytes(after.try_into().map_err(|_| Fault::BadFrame)?);
-    match Code::from_wire(code) {
-        code @ (Code::Full | Code::Version) => Ok((
+    let seconds = u32::from_be_bytes(
+        retry_after_secs
+            .try_into()
+            .map_err(|_| PeerError::BadFrame)?,
+    );
+    match CloseCode::from_wire(code) {
+        code @ (CloseCode::Full | CloseCode::Version) => Ok((
             code,
-            Duration::from_secs(u64::from(seconds)).min(super::MAX_CLEAR_RETRY_AFTER),
+            Duration::from_secs(u64::from(seconds)).min(super::MAX_UNAUTHENTICATED_RETRY_AFTER),
         )),
-        _ => Err(Fault::BadFrame),
+        _ => Err(PeerError::BadFrame),
     }
 }
 
 /// Server, after CONNECT+ACK.
 pub(super) struct WaitAck {
-    bound: bool,
+    channel_bound: bool,
     kind: LinkKind,
-    suite: Suite,
+    suite: CipherSuite,
     keys: HandshakeKeys,
     th3: [u8; 32],
 }
 
 impl WaitAck {
     /// Takes ACK.
-    pub(super) fn ack(
+    pub(super) fn handle_ack(
         self,
-        setup: &Setup,
+        config: &HandshakeConfig,
         now: Instant,
         header: &[u8; HEADER_LEN],
         body: &mut [u8],
-    ) -> Result<WaitChallenge, Fault> {
-        let (proof, facts_bytes) = open_proof(setup, self.suite, &self.keys.client, header, body)?;
-        if !setup.crypto.verify(
+    ) -> Result<WaitChallenge, PeerError> {
+        let (proof, params_bytes) =
+            open_proof(config, self.suite, &self.keys.client, header, body)?;
+        if !config.crypto.verify(
             &proof.id,
-            &client_signs(&self.th3, &proof.id, facts_bytes),
+            &client_signature_payload(&self.th3, &proof.id, params_bytes),
             &proof.signature,
         ) {
-            return Err(Fault::BadSignature);
+            return Err(PeerError::BadSignature);
         }
-        let th4 = next_hash(&self.th3, &proof.id, facts_bytes, &proof.signature);
-        let ApplicationKeys { client, server } = self.keys.application(setup.crypto.clone(), &th4);
-        let authenticated = Authenticated {
-            peer: BotId::proved(proof.id),
+        let th4 = extend_transcript(&self.th3, &proof.id, params_bytes, &proof.signature);
+        let ApplicationKeys { client, server } = self.keys.application(config.crypto.clone(), &th4);
+        let authenticated = AuthenticatedPeer {
+            peer: BotId::from_bytes_unchecked(proof.id),
             side: Side::Server,
             kind: self.kind,
             suite: self.suite,
-            bound: self.bound,
-            facts: proof.facts,
+            channel_bound: self.channel_bound,
+            params: proof.params,
             transcript: th4,
         };
-        let records = Directions {
+        let records = RecordLayer {
             sealer: Sealer::new(server, now),
             opener: Opener::new(client),
         };
@@ -536,26 +554,26 @@ impl WaitAck {
 
 /// Server, after ACK.
 pub(super) struct WaitChallenge {
-    authenticated: Authenticated,
-    records: Directions,
+    authenticated: AuthenticatedPeer,
+    records: RecordLayer,
 }
 
 impl WaitChallenge {
     /// Takes the string; what is wrong with it in itself closes the link.
-    pub(super) fn challenge(
+    pub(super) fn handle_challenge(
         mut self,
         header: &[u8; HEADER_LEN],
         body: &mut [u8],
-    ) -> Result<Proved, Fault> {
+    ) -> Result<PeerAuthenticated, PeerError> {
         let text = self.records.opener.open(header, body)?;
         let Plaintext::Challenge(string) = Plaintext::decode(text)? else {
-            return Err(Fault::BadFrame);
+            return Err(PeerError::BadFrame);
         };
         let reversed = reverse(string);
         if string == reversed {
-            return Err(Fault::BadChallenge);
+            return Err(PeerError::BadChallenge);
         }
-        Ok(Proved {
+        Ok(PeerAuthenticated {
             authenticated: self.authenticated,
             records: self.records,
             reversed,
@@ -564,21 +582,31 @@ impl WaitChallenge {
 }
 
 /// Server, after everything the client had to show; only the verdict is missing.
-pub(super) struct Proved {
-    pub(super) authenticated: Authenticated,
-    records: Directions,
+pub(super) struct PeerAuthenticated {
+    pub(super) authenticated: AuthenticatedPeer,
+    records: RecordLayer,
     pub(super) reversed: String,
 }
 
-impl Proved {
-    pub(super) fn admit(mut self, now: Instant, out: &mut BytesMut) -> (Authenticated, Directions) {
+impl PeerAuthenticated {
+    pub(super) fn admit(
+        mut self,
+        now: Instant,
+        out: &mut BytesMut,
+    ) -> (AuthenticatedPeer, RecordLayer) {
         self.records
             .sealer
             .seal(now, out, Plaintext::Ok(&self.reversed));
         (self.authenticated, self.records)
     }
 
-    pub(super) fn refuse(mut self, now: Instant, code: Code, retry_after: u32, out: &mut BytesMut) {
+    pub(super) fn refuse(
+        mut self,
+        now: Instant,
+        code: CloseCode,
+        retry_after: u32,
+        out: &mut BytesMut,
+    ) {
         self.records
             .sealer
             .seal(now, out, Plaintext::Ko(code, retry_after));
@@ -586,12 +614,12 @@ impl Proved {
 }
 
 /// Draws the client's string: 32 letters and digits, no palindrome.
-pub(super) fn draw_string(random: &mut Random) -> String {
-    no_palindrome(|| letters_and_digits(random))
+pub(super) fn generate_challenge_string(random: &mut Random) -> String {
+    reject_palindromes(|| random_alphanumeric(random))
 }
 
 /// Draws again as long as a string is its own reverse.
-pub(super) fn no_palindrome(mut draw: impl FnMut() -> String) -> String {
+pub(super) fn reject_palindromes(mut draw: impl FnMut() -> String) -> String {
     loop {
         let string = draw();
         if message::reverse(&string) != string {
@@ -600,7 +628,7 @@ pub(super) fn no_palindrome(mut draw: impl FnMut() -> String) -> String {
     }
 }
 
-fn letters_and_digits(random: &mut Random) -> String {
+fn random_alphanumeric(random: &mut Random) -> String {
     const ALPHABET: &[u8; 62] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
     let mut string = String::with_capacity(32);
     while string.len() < 32 {

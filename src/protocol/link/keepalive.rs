@@ -3,48 +3,48 @@
 use alloc::collections::VecDeque;
 use core::time::Duration;
 
-use super::code::Fault;
+use super::close::PeerError;
 use super::handshake::Side;
 use crate::time::{Instant, Span};
 
 /// When a quiet link is asked for a sign of life, and when it is given up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-pub struct KeepaliveTimes {
+pub struct KeepaliveConfig {
     /// Quiet time, in either direction, after which the server asks: 10 s.
-    pub idle: Duration,
+    pub interval: Duration,
     /// How long an answer may take: 5 s.
-    pub answer: Duration,
+    pub timeout: Duration,
     /// Unanswered questions in a row that end the link: 3.
-    pub misses: u8,
+    pub max_missed: u8,
     /// Quiet time after which the client gives up: 35 s.
-    pub client_silence: Duration,
+    pub client_idle_timeout: Duration,
     /// How long an answer may take when the host or a second link asks: 10 s.
-    pub probe: Duration,
+    pub probe_timeout: Duration,
 }
 
-impl Default for KeepaliveTimes {
+impl Default for KeepaliveConfig {
     fn default() -> Self {
         Self {
-            idle: Duration::from_secs(10),
-            answer: Duration::from_secs(5),
-            misses: 3,
-            client_silence: Duration::from_secs(35),
-            probe: Duration::from_secs(10),
+            interval: Duration::from_secs(10),
+            timeout: Duration::from_secs(5),
+            max_missed: 3,
+            client_idle_timeout: Duration::from_secs(35),
+            probe_timeout: Duration::from_secs(10),
         }
     }
 }
 
-impl KeepaliveTimes {
+impl KeepaliveConfig {
     /// Times for a link with a mobile bot at one end: three times as long between questions.
-    pub(super) fn mobile(self) -> Self {
+    pub(super) fn for_mobile(self) -> Self {
         let (idle, client_silence) = (
-            self.idle.saturating_mul(3),
-            self.client_silence.saturating_mul(3),
+            self.interval.saturating_mul(3),
+            self.client_idle_timeout.saturating_mul(3),
         );
         Self {
-            idle,
-            client_silence,
+            interval: idle,
+            client_idle_timeout: client_silence,
             ..self
         }
     }
@@ -52,10 +52,10 @@ impl KeepaliveTimes {
 
 /// Questions that may be open at once; a peer that sends data but never answers reaches it. More than five minutes of them:
 /// nobody honest is that far behind.
-const MAX_OPEN: usize = 32;
+const MAX_OUTSTANDING_PINGS: usize = 32;
 /// A timer that fires later than this says that this side was away, and proves nothing about the peer; busy machines are late
 /// by less.
-const LATE: Duration = Duration::from_secs(1);
+const LATE_TIMER_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// The times as one end needs them.
 #[derive(Debug)]
@@ -71,80 +71,80 @@ struct Spans {
 pub(super) struct Keepalive {
     spans: Spans,
     side: Side,
-    heard: Instant,
+    last_received: Instant,
     /// When this side last sealed something: a client that only sends must hear something too.
-    sent: Instant,
-    asked: Option<Instant>,
-    misses: u8,
-    open: VecDeque<[u8; 16]>,
-    probe_until: Option<Instant>,
+    last_sent: Instant,
+    ping_sent_at: Option<Instant>,
+    missed: u8,
+    outstanding: VecDeque<[u8; 16]>,
+    probe_deadline: Option<Instant>,
     /// While the host does not read, or much waits to be written, silence proves nothing.
     paused: bool,
     /// Whether a late timer was forgiven since the last sign of life: once is an accident, always is a host that ticks slowly.
-    forgiven: bool,
+    late_timer_ignored: bool,
 }
 
 impl Keepalive {
-    pub(super) fn new(times: KeepaliveTimes, side: Side, now: Instant) -> Self {
+    pub(super) fn new(timeouts: KeepaliveConfig, side: Side, now: Instant) -> Self {
         let quiet = if side == Side::Client {
-            times.client_silence
+            timeouts.client_idle_timeout
         } else {
-            times.idle
+            timeouts.interval
         };
         Self {
             spans: Spans {
                 quiet: quiet.into(),
-                answer: times.answer.into(),
-                probe: times.probe.into(),
-                misses: times.misses,
+                answer: timeouts.timeout.into(),
+                probe: timeouts.probe_timeout.into(),
+                misses: timeouts.max_missed,
             },
             side,
-            heard: now,
-            sent: now,
-            asked: None,
-            misses: 0,
-            open: VecDeque::new(),
-            probe_until: None,
+            last_received: now,
+            last_sent: now,
+            ping_sent_at: None,
+            missed: 0,
+            outstanding: VecDeque::new(),
+            probe_deadline: None,
             paused: false,
-            forgiven: false,
+            late_timer_ignored: false,
         }
     }
 
-    pub(super) fn heard(&mut self, now: Instant) {
-        self.heard = now;
-        self.asked = None;
-        self.misses = 0;
-        self.forgiven = false;
-        self.probe_until = None;
+    pub(super) fn handle_received(&mut self, now: Instant) {
+        self.last_received = now;
+        self.ping_sent_at = None;
+        self.missed = 0;
+        self.late_timer_ignored = false;
+        self.probe_deadline = None;
     }
 
-    pub(super) const fn sent(&mut self, now: Instant) {
-        self.sent = now;
+    pub(super) const fn handle_sent(&mut self, now: Instant) {
+        self.last_sent = now;
     }
 
-    pub(super) fn asked(&mut self, now: Instant, nonce: [u8; 16]) {
-        self.asked = Some(now);
-        self.open.push_back(nonce);
+    pub(super) fn handle_ping_sent(&mut self, now: Instant, nonce: [u8; 16]) {
+        self.ping_sent_at = Some(now);
+        self.outstanding.push_back(nonce);
     }
 
     /// Begins a probe; false when one is under way.
-    pub(super) fn probe(&mut self, now: Instant) -> bool {
-        let idle = self.probe_until.is_none();
-        self.probe_until.get_or_insert(now + self.spans.probe);
+    pub(super) fn start_probe(&mut self, now: Instant) -> bool {
+        let idle = self.probe_deadline.is_none();
+        self.probe_deadline.get_or_insert(now + self.spans.probe);
         idle
     }
 
-    pub(super) fn echo(&mut self, nonce: &[u8; 16]) -> Result<(), Fault> {
-        if self.open.pop_front() == Some(*nonce) {
+    pub(super) fn handle_echo(&mut self, nonce: &[u8; 16]) -> Result<(), PeerError> {
+        if self.outstanding.pop_front() == Some(*nonce) {
             Ok(())
         } else {
-            Err(Fault::BadEcho)
+            Err(PeerError::BadEcho)
         }
     }
 
     pub(super) fn set_paused(&mut self, now: Instant, paused: bool) {
         if self.paused && !paused {
-            self.forgive(now);
+            self.restart_timers(now);
         }
         self.paused = paused;
     }
@@ -152,43 +152,50 @@ impl Keepalive {
     pub(super) fn wake_at(&self) -> Option<Instant> {
         if self.paused {
             // The other side is to hear something all the same.
-            let asks = self.side == Side::Server && self.open.len() < MAX_OPEN;
-            return asks.then(|| self.sent + self.spans.quiet);
+            let asks = self.side == Side::Server && self.outstanding.len() < MAX_OUTSTANDING_PINGS;
+            return asks.then(|| self.last_sent + self.spans.quiet);
         }
-        let regular = match (self.side, self.asked) {
-            (Side::Client, _) => self.heard + self.spans.quiet,
-            (Side::Server, None) => self.heard.min(self.sent) + self.spans.quiet,
+        let regular = match (self.side, self.ping_sent_at) {
+            (Side::Client, _) => self.last_received + self.spans.quiet,
+            (Side::Server, None) => self.last_received.min(self.last_sent) + self.spans.quiet,
             (Side::Server, Some(asked)) => asked + self.spans.answer,
         };
-        Some(self.probe_until.map_or(regular, |probe| probe.min(regular)))
+        Some(
+            self.probe_deadline
+                .map_or(regular, |probe| probe.min(regular)),
+        )
     }
 
     /// Acts on the time: whether to ask for a sign of life.
-    pub(super) fn timeout(&mut self, now: Instant) -> Result<bool, Fault> {
+    pub(super) fn handle_timeout(&mut self, now: Instant) -> Result<bool, PeerError> {
         let Some(due) = self.wake_at().filter(|due| *due <= now) else {
             return Ok(false);
         };
         if self.paused {
             return Ok(true);
         }
-        if now.since(due) > LATE
-            && !self.forgiven
-            && (self.asked.is_some() || self.side == Side::Client || self.probe_until.is_some())
+        if now.since(due) > LATE_TIMER_THRESHOLD
+            && !self.late_timer_ignored
+            && (self.ping_sent_at.is_some()
+                || self.side == Side::Client
+                || self.probe_deadline.is_some())
         {
-            self.forgiven = true;
-            self.forgive(now);
+            self.late_timer_ignored = true;
+            self.restart_timers(now);
             return Ok(false);
         }
-        if self.probe_until.is_some_and(|probe| probe <= now) || self.open.len() >= MAX_OPEN {
-            return Err(Fault::Silence);
+        if self.probe_deadline.is_some_and(|probe| probe <= now)
+            || self.outstanding.len() >= MAX_OUTSTANDING_PINGS
+        {
+            return Err(PeerError::IdleTimeout);
         }
-        match (self.side, self.asked) {
-            (Side::Client, _) => Err(Fault::Silence),
+        match (self.side, self.ping_sent_at) {
+            (Side::Client, _) => Err(PeerError::IdleTimeout),
             (Side::Server, None) => Ok(true),
             (Side::Server, Some(_)) => {
-                self.misses += 1;
-                if self.misses >= self.spans.misses {
-                    Err(Fault::Silence)
+                self.missed += 1;
+                if self.missed >= self.spans.misses {
+                    Err(PeerError::IdleTimeout)
                 } else {
                     Ok(true)
                 }
@@ -197,11 +204,11 @@ impl Keepalive {
     }
 
     /// Starts all waiting anew: this side was the one that was away.
-    fn forgive(&mut self, now: Instant) {
-        self.heard = now;
-        self.sent = now;
-        self.asked = self.asked.map(|_| now);
-        self.probe_until = self.probe_until.map(|_| now + self.spans.probe);
+    fn restart_timers(&mut self, now: Instant) {
+        self.last_received = now;
+        self.last_sent = now;
+        self.ping_sent_at = self.ping_sent_at.map(|_| now);
+        self.probe_deadline = self.probe_deadline.map(|_| now + self.spans.probe);
     }
 }
 
@@ -210,35 +217,35 @@ mod tests {
     use super::*;
 
     #[test]
-    fn l49_a_probe_whose_timer_fires_late_is_forgiven_once() {
-        let mut keepalive = Keepalive::new(KeepaliveTimes::default(), Side::Server, Instant::ZERO);
-        assert!(keepalive.probe(Instant::ZERO));
+    fn late_probe_timer_is_ignored_once() {
+        let mut keepalive = Keepalive::new(KeepaliveConfig::default(), Side::Server, Instant::ZERO);
+        assert!(keepalive.start_probe(Instant::ZERO));
         let late = Instant::from_millis(11_001);
-        assert!(matches!(keepalive.timeout(late), Ok(false)));
+        assert!(matches!(keepalive.handle_timeout(late), Ok(false)));
         let again = late + Duration::from_secs(10);
         assert_eq!(keepalive.wake_at(), Some(again));
         assert!(matches!(
-            keepalive.timeout(again + Duration::from_secs(2)),
-            Err(Fault::Silence)
+            keepalive.handle_timeout(again + Duration::from_secs(2)),
+            Err(PeerError::IdleTimeout)
         ));
     }
 
     #[test]
-    fn a_timer_that_fires_a_second_late_still_judges_and_a_later_one_does_not() {
-        let client = || Keepalive::new(KeepaliveTimes::default(), Side::Client, Instant::ZERO);
+    fn timer_is_ignored_only_if_over_one_second_late() {
+        let client = || Keepalive::new(KeepaliveConfig::default(), Side::Client, Instant::ZERO);
         assert!(matches!(
-            client().timeout(Instant::from_millis(36_000)),
-            Err(Fault::Silence)
+            client().handle_timeout(Instant::from_millis(36_000)),
+            Err(PeerError::IdleTimeout)
         ));
         assert!(matches!(
-            client().timeout(Instant::from_millis(36_001)),
+            client().handle_timeout(Instant::from_millis(36_001)),
             Ok(false)
         ));
     }
 
     #[test]
-    fn only_the_end_of_a_pause_starts_the_waiting_anew() {
-        let mut keepalive = Keepalive::new(KeepaliveTimes::default(), Side::Server, Instant::ZERO);
+    fn timers_restart_only_when_pause_ends() {
+        let mut keepalive = Keepalive::new(KeepaliveConfig::default(), Side::Server, Instant::ZERO);
         for (second, paused, wake_at) in [
             (5, false, 10),
             (6, true, 10),

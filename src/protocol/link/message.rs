@@ -4,22 +4,22 @@ use alloc::vec::Vec;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::code::Fault;
-use crate::crypto::Suite;
+use super::close::PeerError;
+use crate::crypto::CipherSuite;
 use crate::macros::brief_debug;
-use crate::wire::{FixedReader, LayoutError};
+use crate::wire::{DecodeError, FixedReader};
 
 /// The protocol's version; it appears in offers and in every key.
 pub const VERSION: u8 = 1;
 
 /// Most bytes of credentials.
-pub const MAX_CREDENTIALS: usize = 1024;
+pub const MAX_CREDENTIALS_LEN: usize = 1024;
 
 /// Most bytes of a challenge string.
-pub const MAX_STRING: usize = 256;
+pub const MAX_CHALLENGE_LEN: usize = 256;
 
 pub(super) const TAG_LEN: usize = 16;
-const HEAD2_LEN: usize = 66;
+const CONNECT_ACK_HEADER_LEN: usize = 66;
 
 /// What the client asks to be on this link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -47,11 +47,11 @@ impl Capabilities {
     pub const MOBILE: Self = Self(2);
 
     /// Bits that have a name.
-    const NAMED: Self = Self::CLIENT_ONLY.with(Self::MOBILE);
+    const KNOWN: Self = Self::CLIENT_ONLY.with(Self::MOBILE);
 
     /// Those that have a name: a node sends others as 0, and a test may send them all the same.
-    pub(crate) const fn named(self) -> Self {
-        Self(self.0 & Self::NAMED.0)
+    pub(crate) const fn known(self) -> Self {
+        Self(self.0 & Self::KNOWN.0)
     }
 
     /// Keeps all bits.
@@ -74,7 +74,7 @@ impl Capabilities {
 
     /// Whether all bits of `other` are set.
     #[must_use]
-    pub const fn has(self, other: Self) -> bool {
+    pub const fn contains(self, other: Self) -> bool {
         self.0 & other.0 == other.0
     }
 }
@@ -82,20 +82,20 @@ impl Capabilities {
 /// What each side says about itself, under its signature.
 #[derive(Clone, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-pub struct Facts {
+pub struct PeerParams {
     /// What the bot can do.
     pub capabilities: Capabilities,
     /// Height of the newest epoch the bot knows; 0 without a ledger.
     pub epoch_height: u32,
     /// Id of that epoch; zeros without a ledger.
     pub epoch_id: [u8; 32],
-    /// Proof of membership or an invitation; at most [`MAX_CREDENTIALS`] bytes, empty without a ledger.
+    /// Proof of membership or an invitation; at most [`MAX_CREDENTIALS_LEN`] bytes, empty without a ledger.
     pub credentials: Bytes,
 }
 
-brief_debug!(Facts: capabilities, epoch_height);
+brief_debug!(PeerParams: capabilities, epoch_height);
 
-impl Facts {
+impl PeerParams {
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(42 + self.credentials.len());
         out.put_u32(self.capabilities.0);
@@ -109,12 +109,12 @@ impl Facts {
         out
     }
 
-    fn decode(r: &mut FixedReader<'_>) -> Result<Self, LayoutError> {
+    fn decode(r: &mut FixedReader<'_>) -> Result<Self, DecodeError> {
         let (capabilities, epoch_height, epoch_id) =
             (Capabilities(r.u32()?), r.u32()?, *r.array()?);
         let len = usize::from(r.u16()?);
-        if len > MAX_CREDENTIALS {
-            return Err(LayoutError);
+        if len > MAX_CREDENTIALS_LEN {
+            return Err(DecodeError);
         }
         let credentials = Bytes::copy_from_slice(r.bytes(len)?);
         Ok(Self {
@@ -128,25 +128,25 @@ impl Facts {
 
 /// CONNECT without its tag.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Head1 {
+pub(super) struct ConnectHeader {
     pub(super) versions: (u8, u8),
     pub(super) kind: LinkKind,
     /// Numbers, because later versions may offer suites that this one does not know.
     pub(super) suites: Vec<u8>,
-    pub(super) e: [u8; 32],
+    pub(super) ephemeral_key: [u8; 32],
     pub(super) challenge: [u8; 32],
 }
 
-impl Head1 {
+impl ConnectHeader {
     pub(super) fn encode(&self, out: &mut BytesMut) {
         out.put_slice(&[self.versions.0, self.versions.1, self.kind as u8]);
         out.put_u8(u8::try_from(self.suites.len()).expect("at most four suites are offered"));
         out.put_slice(&self.suites);
-        out.put_slice(&self.e);
+        out.put_slice(&self.ephemeral_key);
         out.put_slice(&self.challenge);
     }
 
-    pub(super) fn decode(bytes: &[u8]) -> Result<Self, Fault> {
+    pub(super) fn decode(bytes: &[u8]) -> Result<Self, PeerError> {
         let parse = |mut r: FixedReader<'_>| {
             let versions = (r.u8()?, r.u8()?);
             let kind = if r.bool()? {
@@ -156,95 +156,97 @@ impl Head1 {
             };
             let count = usize::from(r.u8()?);
             let suites = r.bytes(count)?.to_vec();
-            let twice = (1..count).any(|at| suites[..at].contains(&suites[at]));
-            if versions.0 > versions.1 || !(1..=4).contains(&count) || twice {
-                return Err(LayoutError);
+            let has_duplicate = (1..count).any(|index| suites[..index].contains(&suites[index]));
+            if versions.0 > versions.1 || !(1..=4).contains(&count) || has_duplicate {
+                return Err(DecodeError);
             }
             let head = Self {
                 versions,
                 kind,
                 suites,
-                e: *r.array()?,
+                ephemeral_key: *r.array()?,
                 challenge: *r.array()?,
             };
             r.end().map(|()| head)
         };
-        parse(FixedReader::new(bytes)).map_err(|LayoutError| Fault::BadFrame)
+        parse(FixedReader::new(bytes)).map_err(|DecodeError| PeerError::BadFrame)
     }
 }
 
 /// CONNECT+ACK without its box.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Head2 {
+pub(super) struct ConnectAckHeader {
     pub(super) version: u8,
     pub(super) suite: u8,
-    pub(super) e: [u8; 32],
+    pub(super) ephemeral_key: [u8; 32],
     pub(super) challenge: [u8; 32],
 }
 
-impl Head2 {
-    pub(super) fn encode(&self) -> [u8; HEAD2_LEN] {
-        let mut out = [0; HEAD2_LEN];
+impl ConnectAckHeader {
+    pub(super) fn encode(&self) -> [u8; CONNECT_ACK_HEADER_LEN] {
+        let mut out = [0; CONNECT_ACK_HEADER_LEN];
         out[0] = self.version;
         out[1] = self.suite;
-        out[2..34].copy_from_slice(&self.e);
+        out[2..34].copy_from_slice(&self.ephemeral_key);
         out[34..].copy_from_slice(&self.challenge);
         out
     }
 
     /// Splits a body into the head and the box behind it.
-    pub(super) fn split(body: &mut [u8]) -> Result<(Self, [u8; HEAD2_LEN], &mut [u8]), Fault> {
+    pub(super) fn split(
+        body: &mut [u8],
+    ) -> Result<(Self, [u8; CONNECT_ACK_HEADER_LEN], &mut [u8]), PeerError> {
         let (head, sealed) = body
-            .split_first_chunk_mut::<HEAD2_LEN>()
-            .ok_or(Fault::BadFrame)?;
+            .split_first_chunk_mut::<CONNECT_ACK_HEADER_LEN>()
+            .ok_or(PeerError::BadFrame)?;
         let parse = |mut r: FixedReader<'_>| {
-            Ok::<_, LayoutError>(Self {
+            Ok::<_, DecodeError>(Self {
                 version: r.u8()?,
                 suite: r.u8()?,
-                e: *r.array()?,
+                ephemeral_key: *r.array()?,
                 challenge: *r.array()?,
             })
         };
-        let parsed = parse(FixedReader::new(head)).map_err(|LayoutError| Fault::BadFrame)?;
+        let parsed = parse(FixedReader::new(head)).map_err(|DecodeError| PeerError::BadFrame)?;
         Ok((parsed, *head, sealed))
     }
 }
 
 /// The inside of both sides' boxes.
-pub(super) struct KeyProof {
+pub(super) struct IdentityProof {
     pub(super) id: [u8; 32],
-    pub(super) facts: Facts,
+    pub(super) params: PeerParams,
     pub(super) signature: [u8; 64],
 }
 
-impl KeyProof {
+impl IdentityProof {
     /// Returns the proof and the bytes of its facts.
-    pub(super) fn decode(bytes: &[u8]) -> Result<(Self, &[u8]), Fault> {
-        Self::parse(FixedReader::new(bytes)).map_err(|LayoutError| Fault::BadFrame)
+    pub(super) fn decode(bytes: &[u8]) -> Result<(Self, &[u8]), PeerError> {
+        Self::parse(FixedReader::new(bytes)).map_err(|DecodeError| PeerError::BadFrame)
     }
 
-    fn parse(mut r: FixedReader<'_>) -> Result<(Self, &[u8]), LayoutError> {
+    fn parse(mut r: FixedReader<'_>) -> Result<(Self, &[u8]), DecodeError> {
         let id = *r.array()?;
         let before = r.rest();
-        let facts = Facts::decode(&mut r)?;
-        let facts_bytes = &before[..before.len() - r.rest().len()];
+        let params = PeerParams::decode(&mut r)?;
+        let params_bytes = &before[..before.len() - r.rest().len()];
         let proof = Self {
             id,
-            facts,
+            params,
             signature: *r.array()?,
         };
         r.end()?;
-        Ok((proof, facts_bytes))
+        Ok((proof, params_bytes))
     }
 }
 
 /// The suite that both preferences lead to: AES only where both put it first, else ChaCha20 where it is offered.
-pub(super) fn choose_suite(ours: &[Suite], offered: &[u8]) -> Option<Suite> {
-    let aes = Suite::Aes256Gcm;
-    if ours.first() == Some(&aes) && offered.first() == Some(&aes.to_wire()) {
-        return Some(aes);
+pub(super) fn choose_suite(preferences: &[CipherSuite], offered: &[u8]) -> Option<CipherSuite> {
+    let prefer_aes = CipherSuite::Aes256Gcm;
+    if preferences.first() == Some(&prefer_aes) && offered.first() == Some(&prefer_aes.to_wire()) {
+        return Some(prefer_aes);
     }
-    let chacha = Suite::ChaCha20Poly1305;
+    let chacha = CipherSuite::ChaCha20Poly1305;
     offered.contains(&chacha.to_wire()).then_some(chacha)
 }
 
@@ -258,67 +260,80 @@ mod tests {
     use super::*;
 
     #[test]
-    fn i23_strings_are_reversed_by_scalar_value() {
-        for (text, back) in [
+    fn reverse_operates_on_unicode_scalar_values() {
+        for (text, reversed) in [
             ("test123", "321tset"),
             ("ab", "ba"),
             ("été", "été"),
             ("e\u{301}te", "et\u{301}e"),
             ("", ""),
         ] {
-            assert_eq!(reverse(text), back);
+            assert_eq!(reverse(text), reversed);
         }
     }
 
     #[test]
-    fn i22_aes_is_taken_only_when_both_put_it_first() {
-        let (aes, chacha) = (Suite::Aes256Gcm, Suite::ChaCha20Poly1305);
-        assert_eq!(choose_suite(&[aes, chacha], &[1, 2]), Some(aes));
-        assert_eq!(choose_suite(&[aes, chacha], &[1]), Some(aes));
-        assert_eq!(choose_suite(&[chacha, aes], &[1, 2]), Some(chacha));
-        assert_eq!(choose_suite(&[aes, chacha], &[2, 1]), Some(chacha));
-        assert_eq!(choose_suite(&[aes, chacha], &[9, 1, 2]), Some(chacha));
-        assert_eq!(choose_suite(&[chacha, aes], &[1]), None);
-        assert_eq!(choose_suite(&[aes, chacha], &[7]), None);
+    fn choose_suite_picks_aes_only_if_both_sides_prefer_it() {
+        let (prefer_aes, chacha) = (CipherSuite::Aes256Gcm, CipherSuite::ChaCha20Poly1305);
+        assert_eq!(
+            choose_suite(&[prefer_aes, chacha], &[1, 2]),
+            Some(prefer_aes)
+        );
+        assert_eq!(choose_suite(&[prefer_aes, chacha], &[1]), Some(prefer_aes));
+        assert_eq!(choose_suite(&[chacha, prefer_aes], &[1, 2]), Some(chacha));
+        assert_eq!(choose_suite(&[prefer_aes, chacha], &[2, 1]), Some(chacha));
+        assert_eq!(
+            choose_suite(&[prefer_aes, chacha], &[9, 1, 2]),
+            Some(chacha)
+        );
+        assert_eq!(choose_suite(&[chacha, prefer_aes], &[1]), None);
+        assert_eq!(choose_suite(&[prefer_aes, chacha], &[7]), None);
     }
 
     #[test]
-    fn capabilities_are_bits_and_those_without_a_name_are_kept() {
+    fn capabilities_preserve_unknown_bits() {
         let (mobile, both) = (
             Capabilities::MOBILE,
             Capabilities::CLIENT_ONLY.with(Capabilities::MOBILE),
         );
         assert_eq!((both.bits(), both.with(mobile)), (3, both));
-        assert!(both.has(mobile) && both.has(both) && both.has(Capabilities::NONE));
-        assert!(!mobile.has(both) && !mobile.has(Capabilities::CLIENT_ONLY));
+        assert!(both.contains(mobile) && both.contains(both) && both.contains(Capabilities::NONE));
+        assert!(!mobile.contains(both) && !mobile.contains(Capabilities::CLIENT_ONLY));
         let all = Capabilities::from_bits(u32::MAX);
-        assert_eq!((all.bits(), all.named().bits()), (u32::MAX, 3));
+        assert_eq!((all.bits(), all.known().bits()), (u32::MAX, 3));
     }
 
     #[test]
-    fn heads_refuse_every_truncation_trailing_bytes_and_bad_offers() {
-        let head = Head1 {
+    fn connect_header_rejects_malformed_input() {
+        let head = ConnectHeader {
             versions: (1, 1),
             kind: LinkKind::Applicant,
             suites: [1, 2].into(),
-            e: [3; 32],
+            ephemeral_key: [3; 32],
             challenge: [4; 32],
         };
         let mut bytes = BytesMut::new();
         head.encode(&mut bytes);
-        assert_eq!(Head1::decode(&bytes), Ok(head));
-        for cut in 0..bytes.len() {
-            assert_eq!(Head1::decode(&bytes[..cut]), Err(Fault::BadFrame));
+        assert_eq!(ConnectHeader::decode(&bytes), Ok(head));
+        for len in 0..bytes.len() {
+            assert_eq!(
+                ConnectHeader::decode(&bytes[..len]),
+                Err(PeerError::BadFrame)
+            );
         }
-        let with = |at: usize, value: u8| {
+        let with = |index: usize, value: u8| {
             let mut changed = bytes.clone();
-            changed[at] = value;
-            Head1::decode(&changed)
+            changed[index] = value;
+            ConnectHeader::decode(&changed)
         };
-        for (at, value) in [(0, 2), (2, 2), (3, 0), (3, 5), (3, 1), (5, 1)] {
-            assert_eq!(with(at, value), Err(Fault::BadFrame), "byte {at} = {value}");
+        for (index, value) in [(0, 2), (2, 2), (3, 0), (3, 5), (3, 1), (5, 1)] {
+            assert_eq!(
+                with(index, value),
+                Err(PeerError::BadFrame),
+                "byte {index} = {value}"
+            );
         }
         bytes.put_u8(0);
-        assert_eq!(Head1::decode(&bytes), Err(Fault::BadFrame));
+        assert_eq!(ConnectHeader::decode(&bytes), Err(PeerError::BadFrame));
     }
 }

@@ -7,18 +7,18 @@
 //!
 //! ```
 //! use std::sync::Arc;
-//! use interbot::crypto::Pure;
-//! use interbot::protocol::link::{LinkKind, Link, Setup, LinkStep, Strings, Times};
-//! use interbot::{Binding, CommunityId, Identity, Instant};
+//! use interbot::crypto::RustCrypto;
+//! use interbot::protocol::link::{LinkKind, Link, HandshakeConfig, LinkStep, ChallengeCache, Times};
+//! use interbot::{ChannelBinding, CommunityId, Identity, Instant};
 //!
 //! let community = CommunityId::from_name("example");
-//! let setup = |seed| Setup::new(Arc::new(Pure), &Identity::from_seed([seed; 32]), community, true, Default::default());
+//! let setup = |seed| HandshakeConfig::new(Arc::new(RustCrypto), &Identity::from_seed([seed; 32]), community, true, Default::default());
 //! let (ann, bob) = (Arc::new(setup(1)?), Arc::new(setup(2)?));
 //! let now = Instant::ZERO;
-//! let mut strings = Strings::default();
+//! let mut strings = ChallengeCache::default();
 //! let mut client = Link::dial(
-//!     ann, now, [3; 32], Binding::None, LinkKind::Member, bob.id(), &mut strings, Times::default());
-//! let mut server = Link::accept(bob, now, [4; 32], Binding::None, Times::default());
+//!     ann, now, [3; 32], ChannelBinding::None, LinkKind::Member, bob.id(), &mut strings, Times::default());
+//! let mut server = Link::accept(bob, now, [4; 32], ChannelBinding::None, Times::default());
 //! for _ in 0..2 {
 //!     let bytes = client.take_output();
 //!     let mut input = &bytes[..];
@@ -26,7 +26,7 @@
 //!         match server.step(now, &mut input) {
 //!             LinkStep::NeedMore => break,
 //!             LinkStep::Hello => server.answer()?,
-//!             LinkStep::Proved => server.admit(now),
+//!             LinkStep::PeerAuthenticated => server.admit(now),
 //!             other => panic!("{other:?}"),
 //!         }
 //!     }
@@ -38,13 +38,13 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
-mod code;
+mod challenge_cache;
+mod close;
 mod handshake;
 mod keepalive;
-mod keys;
+mod key_schedule;
 mod message;
 mod records;
-mod strings;
 #[cfg(test)]
 mod tests;
 #[cfg(all(test, feature = "std"))]
@@ -58,19 +58,21 @@ use core::time::Duration;
 use bytes::{Buf, Bytes, BytesMut};
 use zeroize::Zeroizing;
 
-pub use code::{CloseReason, Code, Fault};
-pub use handshake::{Authenticated, CredentialsTooLong, Setup, Side};
+pub use challenge_cache::ChallengeCache;
+pub use close::{CloseCode, CloseReason, PeerError};
+pub use handshake::{AuthenticatedPeer, CredentialsTooLong, HandshakeConfig, Side};
 use handshake::{
-    Directions, Hello, Proved, WaitAccept, WaitAck, WaitChallenge, WaitOk, clear_ko, draw_string,
-    read_clear_ko,
+    ConnectReceived, PeerAuthenticated, RecordLayer, WaitAck, WaitChallenge, WaitConnectAck,
+    WaitVerdict, generate_challenge_string, read_cleartext_ko, write_cleartext_ko,
 };
 use keepalive::Keepalive;
-pub use keepalive::KeepaliveTimes;
-pub use keys::Binding;
-pub use message::{Capabilities, Facts, LinkKind, MAX_CREDENTIALS, MAX_STRING, VERSION};
+pub use keepalive::KeepaliveConfig;
+pub use key_schedule::ChannelBinding;
+pub use message::{
+    Capabilities, LinkKind, MAX_CHALLENGE_LEN, MAX_CREDENTIALS_LEN, PeerParams, VERSION,
+};
 pub use records::{KEY_LIFETIME, RECORDS_PER_KEY};
 use records::{MAX_FIRST_RECORD, Plaintext};
-pub use strings::Strings;
 
 use crate::crypto::Random;
 use crate::identity::BotId;
@@ -78,13 +80,13 @@ use crate::time::Instant;
 use crate::wire::{FrameKind, FrameReader, HEADER_LEN, MAX_PLAINTEXT};
 
 /// Most bytes of a message: a record's plaintext less the byte that says what it is.
-pub const MAX_MESSAGE: usize = MAX_PLAINTEXT - 1;
+pub const MAX_MESSAGE_LEN: usize = MAX_PLAINTEXT - 1;
 
 /// Longest time that a peer's retry-after is obeyed.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(3600);
 
 /// The same for one in clear, which anybody on the path can forge.
-const MAX_CLEAR_RETRY_AFTER: Duration = Duration::from_secs(60);
+const MAX_UNAUTHENTICATED_RETRY_AFTER: Duration = Duration::from_secs(60);
 
 fn retry_after(seconds: u32) -> Duration {
     Duration::from_secs(u64::from(seconds)).min(MAX_RETRY_AFTER)
@@ -93,21 +95,21 @@ fn retry_after(seconds: u32) -> Duration {
 /// How long a link waits for what.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-pub struct Times {
+pub struct LinkTimeouts {
     /// From the stream's opening to a whole CONNECT, at the server: 5 s.
     pub connect: Duration,
     /// From the stream's opening to an open link, at both ends; never extended by bytes received: 15 s.
     pub handshake: Duration,
     /// On an open link.
-    pub keepalive: KeepaliveTimes,
+    pub keepalive: KeepaliveConfig,
 }
 
-impl Default for Times {
+impl Default for LinkTimeouts {
     fn default() -> Self {
         Self {
             connect: Duration::from_secs(5),
             handshake: Duration::from_secs(15),
-            keepalive: KeepaliveTimes::default(),
+            keepalive: KeepaliveConfig::default(),
         }
     }
 }
@@ -119,9 +121,9 @@ pub enum LinkStep {
     /// All input was taken.
     NeedMore,
     /// Server: a bot that knows the community knocks. Call [`Link::answer`], which costs a signature, or [`Link::refuse`].
-    Hello,
+    ConnectReceived,
     /// Server: the peer proved its key and sent its string. Call [`Link::admit`] or [`Link::refuse`].
-    Proved,
+    PeerAuthenticated,
     /// The link is open, and [`Link::peer`] is known for good.
     Open,
     /// A message arrived.
@@ -131,13 +133,13 @@ pub enum LinkStep {
 }
 
 enum State {
-    WaitAccept(Box<WaitAccept>),
-    WaitOk(Box<WaitOk>),
-    WaitConnect(Binding),
-    Hello(Box<Hello>),
+    WaitConnectAck(Box<WaitConnectAck>),
+    WaitVerdict(Box<WaitVerdict>),
+    WaitConnect(ChannelBinding),
+    ConnectReceived(Box<ConnectReceived>),
     WaitAck(Box<WaitAck>),
     WaitChallenge(Box<WaitChallenge>),
-    Proved(Box<Proved>),
+    PeerAuthenticated(Box<PeerAuthenticated>),
     /// In place: it is what nearly all links are, and every record needs it.
     Open(OpenState),
     Closed,
@@ -146,8 +148,8 @@ enum State {
 /// An open link: its records, its keepalive, and what the peer said about itself.
 struct OpenState {
     /// Apart, because no record needs it.
-    authenticated: Box<Authenticated>,
-    records: Directions,
+    authenticated: Box<AuthenticatedPeer>,
+    records: RecordLayer,
     keepalive: Keepalive,
 }
 
@@ -156,16 +158,16 @@ pub struct Link {
     reader: FrameReader,
     out: BytesMut,
     state: State,
-    setup: Arc<Setup>,
-    rest: Box<SeldomNeeded>,
+    config: Arc<HandshakeConfig>,
+    cold: Box<ColdState>,
 }
 
 /// What an open link seldom needs; apart, because thousands of links are to stay in the cache.
-struct SeldomNeeded {
-    times: Times,
-    opened_at: Instant,
+struct ColdState {
+    timeouts: LinkTimeouts,
+    started_at: Instant,
     /// When the peer was last sent something that it answers at once.
-    asked_at: Instant,
+    flight_sent_at: Instant,
     round_trip: Duration,
     random: Random,
 }
@@ -180,60 +182,65 @@ impl Link {
     )]
     #[must_use]
     pub fn dial(
-        setup: Arc<Setup>,
+        config: Arc<HandshakeConfig>,
         now: Instant,
         seed: [u8; 32],
-        binding: Binding,
+        binding: ChannelBinding,
         kind: LinkKind,
         peer: BotId,
-        strings: &mut Strings,
-        times: Times,
+        challenges: &mut ChallengeCache,
+        timeouts: LinkTimeouts,
     ) -> Self {
-        let mut link = Self::new(setup, now, seed, times);
+        let mut link = Self::new(config, now, seed, timeouts);
         let string = loop {
-            let string = draw_string(&mut link.rest.random);
-            if strings.take(link.setup.id().as_bytes(), &string) {
+            let string = generate_challenge_string(&mut link.cold.random);
+            if challenges.insert(link.config.id().as_bytes(), &string) {
                 break string;
             }
         };
-        let wait = WaitAccept::start(
-            &link.setup,
+        let wait = WaitConnectAck::start(
+            &link.config,
             &binding,
             kind,
             peer,
             string,
-            &mut link.rest.random,
+            &mut link.cold.random,
             &mut link.out,
         );
-        link.state = State::WaitAccept(Box::new(wait));
+        link.state = State::WaitConnectAck(Box::new(wait));
         link
     }
 
     /// Starts the server's end on a stream that just opened.
     #[must_use]
     pub fn accept(
-        setup: Arc<Setup>,
+        config: Arc<HandshakeConfig>,
         now: Instant,
         seed: [u8; 32],
-        binding: Binding,
-        times: Times,
+        binding: ChannelBinding,
+        timeouts: LinkTimeouts,
     ) -> Self {
-        let mut link = Self::new(setup, now, seed, times);
+        let mut link = Self::new(config, now, seed, timeouts);
         link.state = State::WaitConnect(binding);
         link
     }
 
-    fn new(setup: Arc<Setup>, now: Instant, seed: [u8; 32], times: Times) -> Self {
-        let random = Random::from_seed(&Zeroizing::new(seed)).shown_to(&setup.crypto);
+    fn new(
+        config: Arc<HandshakeConfig>,
+        now: Instant,
+        seed: [u8; 32],
+        timeouts: LinkTimeouts,
+    ) -> Self {
+        let random = Random::from_seed(&Zeroizing::new(seed)).observed_by(&config.crypto);
         Self {
             reader: FrameReader::default(),
             out: BytesMut::new(),
             state: State::Closed,
-            setup,
-            rest: Box::new(SeldomNeeded {
-                times,
-                opened_at: now,
-                asked_at: now,
+            config,
+            cold: Box::new(ColdState {
+                timeouts,
+                started_at: now,
+                flight_sent_at: now,
                 round_trip: Duration::ZERO,
                 random,
             }),
@@ -254,8 +261,8 @@ impl Link {
     fn try_step(&mut self, now: Instant, input: &mut &[u8]) -> Result<LinkStep, CloseReason> {
         loop {
             match &self.state {
-                State::Hello(_) => return Ok(LinkStep::Hello),
-                State::Proved(_) => return Ok(LinkStep::Proved),
+                State::ConnectReceived(_) => return Ok(LinkStep::ConnectReceived),
+                State::PeerAuthenticated(_) => return Ok(LinkStep::PeerAuthenticated),
                 State::Closed => {
                     *input = &[];
                     return Ok(LinkStep::NeedMore);
@@ -265,65 +272,72 @@ impl Link {
             let state = &self.state;
             let frame = self
                 .reader
-                .next(input, |kind| state.limit(kind))
-                .map_err(|_| Fault::BadFrame)?;
+                .next(input, |kind| state.max_body(kind))
+                .map_err(|_| PeerError::BadFrame)?;
             let Some(frame) = frame else {
                 return Ok(LinkStep::NeedMore);
             };
             if let State::Open(open) = &mut self.state {
                 if let Some(message) =
-                    open.take_record(now, frame.header, frame.body, &mut self.out)?
+                    open.handle_record(now, frame.header, frame.body, &mut self.out)?
                 {
                     return Ok(LinkStep::Message(message));
                 }
                 continue;
             }
-            let setup = &*self.setup;
+            let config = &*self.config;
             let (header, body) = (frame.header, &mut frame.body[..]);
             // A step that fails leaves the link closed: its state was consumed.
             match core::mem::replace(&mut self.state, State::Closed) {
-                State::WaitAccept(_) if frame.kind == FrameKind::ClearKo => {
-                    let (code, after) = read_clear_ko(body)?;
-                    return Err(CloseReason::ClearKo {
+                State::WaitConnectAck(_) if frame.kind == FrameKind::CleartextKo => {
+                    let (code, retry_after_secs) = read_cleartext_ko(body)?;
+                    return Err(CloseReason::UnauthenticatedReject {
                         code,
-                        retry_after: after,
+                        retry_after: retry_after_secs,
                     });
                 }
-                State::WaitAccept(wait) => {
-                    self.rest.round_trip = now.since(self.rest.asked_at);
-                    self.state = State::WaitOk(Box::new(wait.accept(
-                        setup,
+                State::WaitConnectAck(wait) => {
+                    self.cold.round_trip = now.since(self.cold.flight_sent_at);
+                    self.state = State::WaitVerdict(Box::new(wait.handle_connect_ack(
+                        config,
                         now,
                         &header,
                         body,
                         &mut self.out,
                     )?));
                 }
-                State::WaitOk(wait) => {
-                    let (authenticated, records) = wait.verdict(&header, body)?;
+                State::WaitVerdict(wait) => {
+                    let (authenticated, records) = wait.handle_verdict(&header, body)?;
                     self.open(now, authenticated, records);
                     return Ok(LinkStep::Open);
                 }
-                State::WaitConnect(binding) => match Hello::read(setup, &binding, body)? {
-                    Ok(hello) => {
-                        self.rest.asked_at = now;
-                        self.state = State::Hello(Box::new(hello));
+                State::WaitConnect(binding) => {
+                    match ConnectReceived::handle_connect(config, &binding, body)? {
+                        Ok(hello) => {
+                            self.cold.flight_sent_at = now;
+                            self.state = State::ConnectReceived(Box::new(hello));
+                        }
+                        Err(code) => {
+                            write_cleartext_ko(code, 0, &mut self.out);
+                            return Err(CloseReason::Local(code));
+                        }
                     }
-                    Err(code) => {
-                        clear_ko(code, 0, &mut self.out);
-                        return Err(CloseReason::Here(code));
-                    }
-                },
+                }
                 State::WaitAck(wait) => {
-                    self.rest.round_trip = now.since(self.rest.asked_at);
-                    self.state =
-                        State::WaitChallenge(Box::new(wait.ack(setup, now, &header, body)?));
+                    self.cold.round_trip = now.since(self.cold.flight_sent_at);
+                    self.state = State::WaitChallenge(Box::new(
+                        wait.handle_ack(config, now, &header, body)?,
+                    ));
                 }
                 State::WaitChallenge(wait) => {
-                    self.state = State::Proved(Box::new(wait.challenge(&header, body)?));
+                    self.state =
+                        State::PeerAuthenticated(Box::new(wait.handle_challenge(&header, body)?));
                 }
-                State::Hello(_) | State::Proved(_) | State::Open(_) | State::Closed => {
-                    return Err(Fault::BadFrame.into());
+                State::ConnectReceived(_)
+                | State::PeerAuthenticated(_)
+                | State::Open(_)
+                | State::Closed => {
+                    return Err(PeerError::BadFrame.into());
                 }
             }
         }
@@ -332,11 +346,12 @@ impl Link {
     /// Server, after [`LinkStep::Hello`]: sends CONNECT+ACK.
     ///
     /// # Errors
-    /// [`Fault::LowOrder`], and the link is closed.
-    pub fn answer(&mut self) -> Result<(), Fault> {
+    /// [`PeerError::LowOrderPoint`], and the link is closed.
+    pub fn send_connect_ack(&mut self) -> Result<(), PeerError> {
         match core::mem::replace(&mut self.state, State::Closed) {
-            State::Hello(hello) => {
-                let wait = hello.answer(&self.setup, &mut self.rest.random, &mut self.out)?;
+            State::ConnectReceived(hello) => {
+                let wait =
+                    hello.send_connect_ack(&self.config, &mut self.cold.random, &mut self.out)?;
                 self.state = State::WaitAck(Box::new(wait));
             }
             other => self.state = other,
@@ -344,10 +359,10 @@ impl Link {
         Ok(())
     }
 
-    /// Server, after [`LinkStep::Proved`]: sends OK, and the link is open.
+    /// Server, after [`LinkStep::PeerAuthenticated`]: sends OK, and the link is open.
     pub fn admit(&mut self, now: Instant) {
         match core::mem::replace(&mut self.state, State::Closed) {
-            State::Proved(proved) => {
+            State::PeerAuthenticated(proved) => {
                 let (authenticated, records) = proved.admit(now, &mut self.out);
                 self.open(now, authenticated, records);
             }
@@ -355,18 +370,18 @@ impl Link {
         }
     }
 
-    /// Server, after [`LinkStep::Hello`] or [`LinkStep::Proved`]: refuses, in clear or sealed, and the link is closed.
-    pub fn refuse(&mut self, now: Instant, code: Code, retry_after: Duration) {
+    /// Server, after [`LinkStep::Hello`] or [`LinkStep::PeerAuthenticated`]: refuses, in clear or sealed, and the link is closed.
+    pub fn refuse(&mut self, now: Instant, code: CloseCode, retry_after: Duration) {
         let seconds = u32::try_from(retry_after.as_secs()).unwrap_or(u32::MAX);
         match core::mem::replace(&mut self.state, State::Closed) {
-            State::Hello(_) => clear_ko(code, seconds, &mut self.out),
-            State::Proved(proved) => proved.refuse(now, code, seconds, &mut self.out),
+            State::ConnectReceived(_) => write_cleartext_ko(code, seconds, &mut self.out),
+            State::PeerAuthenticated(proved) => proved.refuse(now, code, seconds, &mut self.out),
             other => self.state = other,
         }
     }
 
     /// Closes the link from this side; an open one tells the peer why.
-    pub fn close(&mut self, now: Instant, code: Code, retry_after: Duration) {
+    pub fn close(&mut self, now: Instant, code: CloseCode, retry_after: Duration) {
         if let State::Open(open) = &mut self.state {
             let seconds = u32::try_from(retry_after.as_secs()).unwrap_or(u32::MAX);
             open.records
@@ -380,11 +395,11 @@ impl Link {
     #[must_use = "a message that was not taken is lost"]
     pub fn send(&mut self, now: Instant, message: &[u8]) -> bool {
         match &mut self.state {
-            State::Open(open) if message.len() <= MAX_MESSAGE => {
+            State::Open(open) if message.len() <= MAX_MESSAGE_LEN => {
                 open.records
                     .sealer
                     .seal_message(now, &mut self.out, message);
-                open.keepalive.sent(now);
+                open.keepalive.handle_sent(now);
                 true
             }
             _ => false,
@@ -405,12 +420,12 @@ impl Link {
         }
     }
 
-    /// Asks an open link for a sign of life; without one it closes after [`KeepaliveTimes::probe`].
+    /// Asks an open link for a sign of life; without one it closes after [`KeepaliveConfig::probe`].
     pub fn probe(&mut self, now: Instant) {
         if let State::Open(open) = &mut self.state
-            && open.keepalive.probe(now)
+            && open.keepalive.start_probe(now)
         {
-            open.ask(now, &mut self.rest.random, &mut self.out);
+            open.send_ping(now, &mut self.cold.random, &mut self.out);
         }
     }
 
@@ -426,19 +441,19 @@ impl Link {
         if self.wake_at().is_none_or(|due| now < due) {
             return None;
         }
-        let fault = match &mut self.state {
-            State::Open(open) => match open.keepalive.timeout(now) {
+        let error = match &mut self.state {
+            State::Open(open) => match open.keepalive.handle_timeout(now) {
                 Ok(false) => return None,
                 Ok(true) => {
-                    open.ask(now, &mut self.rest.random, &mut self.out);
+                    open.send_ping(now, &mut self.cold.random, &mut self.out);
                     return None;
                 }
-                Err(fault) => fault,
+                Err(error) => error,
             },
-            _ => Fault::HandshakeTimeout,
+            _ => PeerError::HandshakeTimeout,
         };
         self.state = State::Closed;
-        Some(fault.into())
+        Some(error.into())
     }
 
     /// Takes the sealed bytes that are to be written to the stream; empty when there are none.
@@ -461,40 +476,40 @@ impl Link {
         match &self.state {
             State::Closed => None,
             State::Open(open) => open.keepalive.wake_at(),
-            State::WaitConnect(_) => Some(self.rest.opened_at + self.rest.times.connect),
-            _ => Some(self.rest.opened_at + self.rest.times.handshake),
+            State::WaitConnect(_) => Some(self.cold.started_at + self.cold.timeouts.connect),
+            _ => Some(self.cold.started_at + self.cold.timeouts.handshake),
         }
     }
 
     /// Whose end it is.
-    pub(crate) fn own(&self) -> BotId {
-        self.setup.id()
+    pub(crate) fn local_id(&self) -> BotId {
+        self.config.id()
     }
 
-    /// The peer, once it proved its key: after [`LinkStep::Proved`] or [`LinkStep::Open`].
+    /// The peer, once it proved its key: after [`LinkStep::PeerAuthenticated`] or [`LinkStep::Open`].
     #[must_use]
-    pub fn peer(&self) -> Option<&Authenticated> {
+    pub fn peer(&self) -> Option<&AuthenticatedPeer> {
         match &self.state {
-            State::Proved(proved) => Some(&proved.authenticated),
+            State::PeerAuthenticated(proved) => Some(&proved.authenticated),
             State::Open(open) => Some(&open.authenticated),
             _ => None,
         }
     }
 
-    /// Whether the peer's string, at [`LinkStep::Proved`], is new among `strings`; remembers it.
+    /// Whether the peer's string, at [`LinkStep::PeerAuthenticated`], is new among `strings`; remembers it.
     #[must_use]
-    pub fn take_string(&self, key: &[u8; 32], strings: &mut Strings) -> bool {
+    pub fn check_challenge(&self, key: &[u8; 32], challenges: &mut ChallengeCache) -> bool {
         match &self.state {
-            State::Proved(proved) => strings.take(key, &proved.reversed),
+            State::PeerAuthenticated(proved) => challenges.insert(key, &proved.reversed),
             _ => true,
         }
     }
 
     /// As what the peer knocks, at [`LinkStep::Hello`]; nothing is proved yet.
     #[must_use]
-    pub fn knocks_as(&self) -> Option<LinkKind> {
+    pub fn claimed_kind(&self) -> Option<LinkKind> {
         match &self.state {
-            State::Hello(hello) => Some(hello.kind),
+            State::ConnectReceived(hello) => Some(hello.kind),
             _ => None,
         }
     }
@@ -502,7 +517,7 @@ impl Link {
     /// How long the peer took to answer in the handshake.
     #[must_use]
     pub const fn round_trip(&self) -> Duration {
-        self.rest.round_trip
+        self.cold.round_trip
     }
 
     /// Whether messages can be sent.
@@ -519,20 +534,20 @@ impl Link {
 
     /// Whether the server's end still waits for CONNECT.
     #[must_use]
-    pub const fn waits_for_connect(&self) -> bool {
+    pub const fn is_waiting_for_connect(&self) -> bool {
         matches!(self.state, State::WaitConnect(_))
     }
 
-    fn open(&mut self, now: Instant, authenticated: Authenticated, records: Directions) {
-        let mobile = [&authenticated.facts, self.setup.facts()]
+    fn open(&mut self, now: Instant, authenticated: AuthenticatedPeer, records: RecordLayer) {
+        let mobile = [&authenticated.params, self.config.params()]
             .iter()
-            .any(|facts| facts.capabilities.has(Capabilities::MOBILE));
-        let times = if mobile {
-            self.rest.times.keepalive.mobile()
+            .any(|params| params.capabilities.contains(Capabilities::MOBILE));
+        let timeouts = if mobile {
+            self.cold.timeouts.keepalive.for_mobile()
         } else {
-            self.rest.times.keepalive
+            self.cold.timeouts.keepalive
         };
-        let keepalive = Keepalive::new(times, authenticated.side, now);
+        let keepalive = Keepalive::new(timeouts, authenticated.side, now);
         self.state = State::Open(OpenState {
             authenticated: Box::new(authenticated),
             records,
@@ -543,17 +558,17 @@ impl Link {
 
 impl State {
     /// The longest body of this kind that may come now.
-    fn limit(&self, kind: FrameKind) -> Option<usize> {
+    fn max_body(&self, kind: FrameKind) -> Option<usize> {
         let (expected, limit) = match self {
-            Self::WaitAccept(_) if kind == FrameKind::ClearKo => {
-                (FrameKind::ClearKo, kind.max_body())
+            Self::WaitConnectAck(_) if kind == FrameKind::CleartextKo => {
+                (FrameKind::CleartextKo, kind.max_body())
             }
-            Self::WaitAccept(_) => (FrameKind::ConnectAck, kind.max_body()),
+            Self::WaitConnectAck(_) => (FrameKind::ConnectAck, kind.max_body()),
             Self::WaitConnect(_) => (FrameKind::Connect, kind.max_body()),
             Self::WaitAck(_) => (FrameKind::Ack, kind.max_body()),
-            Self::WaitOk(_) | Self::WaitChallenge(_) => (FrameKind::Record, MAX_FIRST_RECORD),
+            Self::WaitVerdict(_) | Self::WaitChallenge(_) => (FrameKind::Record, MAX_FIRST_RECORD),
             Self::Open(_) => (FrameKind::Record, kind.max_body()),
-            Self::Hello(_) | Self::Proved(_) | Self::Closed => return None,
+            Self::ConnectReceived(_) | Self::PeerAuthenticated(_) | Self::Closed => return None,
         };
         (kind == expected).then_some(limit)
     }
@@ -561,7 +576,7 @@ impl State {
 
 impl OpenState {
     /// Opens a record and acts on it; a message is returned, sharing the reader's memory.
-    fn take_record(
+    fn handle_record(
         &mut self,
         now: Instant,
         header: [u8; HEADER_LEN],
@@ -570,7 +585,7 @@ impl OpenState {
     ) -> Result<Option<Bytes>, CloseReason> {
         let text = self.records.opener.open(&header, &mut body[..])?;
         let parsed = Plaintext::decode(text)?;
-        self.keepalive.heard(now);
+        self.keepalive.handle_received(now);
         match parsed {
             Plaintext::Message(message) => {
                 let len = message.len();
@@ -581,28 +596,28 @@ impl OpenState {
             Plaintext::Ping(nonce) => {
                 let nonce = *nonce;
                 self.records.sealer.seal(now, out, Plaintext::Echo(&nonce));
-                self.keepalive.sent(now);
+                self.keepalive.handle_sent(now);
             }
-            Plaintext::Echo(nonce) => self.keepalive.echo(nonce)?,
+            Plaintext::Echo(nonce) => self.keepalive.handle_echo(nonce)?,
             Plaintext::Rekey => self.records.opener.ratchet(),
-            Plaintext::Close(code, after) => {
+            Plaintext::Close(code, retry_after_secs) => {
                 return Err(CloseReason::Peer {
                     code,
-                    retry_after: retry_after(after),
+                    retry_after: retry_after(retry_after_secs),
                 });
             }
             Plaintext::Challenge(_) | Plaintext::Ok(_) | Plaintext::Ko(..) => {
-                return Err(Fault::BadFrame.into());
+                return Err(PeerError::BadFrame.into());
             }
         }
         Ok(None)
     }
 
-    fn ask(&mut self, now: Instant, random: &mut Random, out: &mut BytesMut) {
+    fn send_ping(&mut self, now: Instant, random: &mut Random, out: &mut BytesMut) {
         let mut nonce = [0; 16];
         random.fill(&mut nonce);
-        self.keepalive.asked(now, nonce);
-        self.keepalive.sent(now);
+        self.keepalive.handle_ping_sent(now, nonce);
+        self.keepalive.handle_sent(now);
         self.records.sealer.seal(now, out, Plaintext::Ping(&nonce));
     }
 }
@@ -610,13 +625,13 @@ impl OpenState {
 impl fmt::Debug for Link {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let state = match &self.state {
-            State::WaitAccept(_) => "WaitAccept",
-            State::WaitOk(_) => "WaitOk",
+            State::WaitConnectAck(_) => "WaitAccept",
+            State::WaitVerdict(_) => "WaitOk",
             State::WaitConnect(_) => "WaitConnect",
-            State::Hello(_) => "Hello",
+            State::ConnectReceived(_) => "Hello",
             State::WaitAck(_) => "WaitAck",
             State::WaitChallenge(_) => "WaitChallenge",
-            State::Proved(_) => "Proved",
+            State::PeerAuthenticated(_) => "Proved",
             State::Open(_) => "Open",
             State::Closed => "Closed",
         };

@@ -8,12 +8,12 @@ use core::time::Duration;
 use bytes::{BufMut, BytesMut};
 use zeroize::Zeroizing;
 
-use super::code::{Code, Fault};
-use super::keys::ratchet;
-use super::message::MAX_STRING;
-use crate::crypto::{Aead, Crypto, Suite, TAG_LEN};
+use super::close::{CloseCode, PeerError};
+use super::key_schedule::ratchet;
+use super::message::MAX_CHALLENGE_LEN;
+use crate::crypto::{Aead, CipherSuite, CryptoProvider, TAG_LEN};
 use crate::time::Instant;
-use crate::wire::{FixedReader, FrameKind, HEADER_LEN, LayoutError, MAX_PLAINTEXT, put_header};
+use crate::wire::{DecodeError, FixedReader, FrameKind, HEADER_LEN, MAX_PLAINTEXT, put_header};
 
 /// Records that one key may seal, the REKEY that ends it included: far below the bounds of AES-GCM (RFC 9001, appendix B.1).
 pub const RECORDS_PER_KEY: u64 = 1 << 20;
@@ -25,28 +25,32 @@ pub const KEY_LIFETIME: Duration = Duration::from_secs(3600);
 pub(super) struct RecordKey {
     aead: Box<dyn Aead>,
     counter: u64,
-    source: Box<Source>,
+    material: Box<KeyMaterial>,
 }
 
 /// What the next key is made from; apart, because it is looked at once in an hour.
-struct Source {
-    crypto: Arc<dyn Crypto>,
-    suite: Suite,
+struct KeyMaterial {
+    crypto: Arc<dyn CryptoProvider>,
+    suite: CipherSuite,
     key: Zeroizing<[u8; 32]>,
 }
 
 impl RecordKey {
-    pub(super) fn new(crypto: Arc<dyn Crypto>, suite: Suite, key: Zeroizing<[u8; 32]>) -> Self {
+    pub(super) fn new(
+        crypto: Arc<dyn CryptoProvider>,
+        suite: CipherSuite,
+        key: Zeroizing<[u8; 32]>,
+    ) -> Self {
         let aead = crypto.aead(suite, &key);
         Self {
             aead,
             counter: 0,
-            source: Box::new(Source { crypto, suite, key }),
+            material: Box::new(KeyMaterial { crypto, suite, key }),
         }
     }
 
     fn ratchet(&mut self) {
-        let Source { crypto, suite, key } = &mut *self.source;
+        let KeyMaterial { crypto, suite, key } = &mut *self.material;
         *key = ratchet(key, *suite);
         self.aead = crypto.aead(*suite, key);
         self.counter = 0;
@@ -55,7 +59,7 @@ impl RecordKey {
 
 impl fmt::Debug for RecordKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let suite = self.source.suite;
+        let suite = self.material.suite;
         f.debug_struct("RecordKey")
             .field("suite", &suite)
             .field("counter", &self.counter)
@@ -67,12 +71,15 @@ impl fmt::Debug for RecordKey {
 #[derive(Debug)]
 pub(super) struct Sealer {
     key: RecordKey,
-    since: Instant,
+    key_created_at: Instant,
 }
 
 impl Sealer {
     pub(super) fn new(key: RecordKey, now: Instant) -> Self {
-        Self { key, since: now }
+        Self {
+            key,
+            key_created_at: now,
+        }
     }
 
     /// Seals what the closure writes; the record is at the end of `out` when this returns.
@@ -82,10 +89,11 @@ impl Sealer {
         out: &mut BytesMut,
         write: impl FnOnce(&mut BytesMut),
     ) {
-        if self.key.counter + 1 >= RECORDS_PER_KEY || now.since(self.since) >= KEY_LIFETIME {
+        if self.key.counter + 1 >= RECORDS_PER_KEY || now.since(self.key_created_at) >= KEY_LIFETIME
+        {
             self.seal_one(out, |out| Plaintext::Rekey.encode(out));
             self.key.ratchet();
-            self.since = now;
+            self.key_created_at = now;
         }
         self.seal_one(out, write);
     }
@@ -103,7 +111,7 @@ impl Sealer {
     }
 
     #[cfg(test)]
-    pub(super) fn restart(&mut self) {
+    pub(super) fn reset_counter(&mut self) {
         self.key.counter = 0;
     }
 
@@ -139,15 +147,15 @@ impl Opener {
         &mut self,
         header: &[u8; HEADER_LEN],
         sealed: &'a mut [u8],
-    ) -> Result<&'a [u8], Fault> {
+    ) -> Result<&'a [u8], PeerError> {
         if self.0.counter >= RECORDS_PER_KEY {
-            return Err(Fault::KeyOverused);
+            return Err(PeerError::KeyLimitExceeded);
         }
         let text = self
             .0
             .aead
             .open(self.0.counter, header, sealed)
-            .ok_or(Fault::BadBox)?;
+            .ok_or(PeerError::DecryptFailed)?;
         self.0.counter += 1;
         Ok(text)
     }
@@ -159,7 +167,7 @@ impl Opener {
 }
 
 /// Length of every verdict, so that an observer cannot tell an OK from a KO.
-const VERDICT_LEN: usize = 2 + MAX_STRING;
+const VERDICT_LEN: usize = 2 + MAX_CHALLENGE_LEN;
 
 /// Longest body of the first record in either direction: a verdict; a string is shorter.
 pub(super) const MAX_FIRST_RECORD: usize = 1 + VERDICT_LEN + TAG_LEN;
@@ -172,7 +180,7 @@ pub(super) enum Plaintext<'a> {
     /// Server's verdict: the string reversed.
     Ok(&'a str),
     /// Server's verdict: refused.
-    Ko(Code, u32),
+    Ko(CloseCode, u32),
     /// Keepalive, to be sent back.
     Ping(&'a [u8; 16]),
     /// Keepalive, sent back.
@@ -180,7 +188,7 @@ pub(super) enum Plaintext<'a> {
     /// The last record of a key.
     Rekey,
     /// The sender closes the link.
-    Close(Code, u32),
+    Close(CloseCode, u32),
     /// A message of the machines above: one CBOR array.
     Message(&'a [u8]),
 }
@@ -198,30 +206,30 @@ pub(super) mod inner {
 }
 
 impl<'a> Plaintext<'a> {
-    pub(super) fn decode(bytes: &'a [u8]) -> Result<Self, Fault> {
-        let (&kind, body) = bytes.split_first().ok_or(Fault::BadFrame)?;
+    pub(super) fn decode(bytes: &'a [u8]) -> Result<Self, PeerError> {
+        let (&kind, body) = bytes.split_first().ok_or(PeerError::BadFrame)?;
         let mut r = FixedReader::new(body);
         let parsed = match kind {
             inner::MESSAGE => return Ok(Self::Message(body)),
             inner::CHALLENGE => {
-                if body.is_empty() || body.len() > MAX_STRING {
-                    return Err(Fault::BadChallenge);
+                if body.is_empty() || body.len() > MAX_CHALLENGE_LEN {
+                    return Err(PeerError::BadChallenge);
                 }
                 return core::str::from_utf8(body)
                     .map(Self::Challenge)
-                    .map_err(|_| Fault::BadChallenge);
+                    .map_err(|_| PeerError::BadChallenge);
             }
             inner::OK => (|| {
                 let len = usize::from(r.u16()?);
-                let pad = MAX_STRING.checked_sub(len).ok_or(LayoutError)?;
-                let text = core::str::from_utf8(r.bytes(len)?).map_err(|_| LayoutError)?;
-                padding(r, pad)?;
+                let pad = MAX_CHALLENGE_LEN.checked_sub(len).ok_or(DecodeError)?;
+                let text = core::str::from_utf8(r.bytes(len)?).map_err(|_| DecodeError)?;
+                check_padding(r, pad)?;
                 Ok(Self::Ok(text))
             })(),
             inner::KO => (|| {
-                let (code, after) = (Code::from_wire(r.u8()?), r.u32()?);
-                padding(r, VERDICT_LEN - 5)?;
-                Ok(Self::Ko(code, after))
+                let (code, retry_after_secs) = (CloseCode::from_wire(r.u8()?), r.u32()?);
+                check_padding(r, VERDICT_LEN - 5)?;
+                Ok(Self::Ko(code, retry_after_secs))
             })(),
             inner::PING => r
                 .array()
@@ -231,12 +239,12 @@ impl<'a> Plaintext<'a> {
                 .and_then(|nonce| r.end().map(|()| Self::Echo(nonce))),
             inner::REKEY => r.end().map(|()| Self::Rekey),
             inner::CLOSE => (|| {
-                let (code, after) = (Code::from_wire(r.u8()?), r.u32()?);
-                r.end().map(|()| Self::Close(code, after))
+                let (code, retry_after_secs) = (CloseCode::from_wire(r.u8()?), r.u32()?);
+                r.end().map(|()| Self::Close(code, retry_after_secs))
             })(),
-            _ => Err(LayoutError),
+            _ => Err(DecodeError),
         };
-        parsed.map_err(|LayoutError| Fault::BadFrame)
+        parsed.map_err(|DecodeError| PeerError::BadFrame)
     }
 
     pub(super) fn encode(&self, out: &mut BytesMut) {
@@ -252,9 +260,9 @@ impl<'a> Plaintext<'a> {
                 out.put_slice(text.as_bytes());
                 out.resize(start + 1 + VERDICT_LEN, 0);
             }
-            Self::Ko(code, after) => {
+            Self::Ko(code, retry_after_secs) => {
                 out.put_slice(&[inner::KO, code.to_wire()]);
-                out.put_u32(*after);
+                out.put_u32(*retry_after_secs);
                 out.resize(start + 1 + VERDICT_LEN, 0);
             }
             Self::Ping(nonce) => {
@@ -266,9 +274,9 @@ impl<'a> Plaintext<'a> {
                 out.put_slice(&nonce[..]);
             }
             Self::Rekey => out.put_u8(inner::REKEY),
-            Self::Close(code, after) => {
+            Self::Close(code, retry_after_secs) => {
                 out.put_slice(&[inner::CLOSE, code.to_wire()]);
-                out.put_u32(*after);
+                out.put_u32(*retry_after_secs);
             }
             Self::Message(body) => {
                 out.put_u8(inner::MESSAGE);
@@ -278,28 +286,34 @@ impl<'a> Plaintext<'a> {
     }
 }
 
-fn padding(r: FixedReader<'_>, len: usize) -> Result<(), LayoutError> {
+fn check_padding(r: FixedReader<'_>, len: usize) -> Result<(), DecodeError> {
     let rest = r.rest();
     if rest.len() == len && rest.iter().all(|b| *b == 0) {
         Ok(())
     } else {
-        Err(LayoutError)
+        Err(DecodeError)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::crypto::Pure;
+    use crate::crypto::RustCrypto;
     use alloc::vec::Vec;
     use proptest::prelude::*;
 
     fn pair() -> (Sealer, Opener) {
-        let key = || RecordKey::new(Arc::new(Pure), Suite::Aes256Gcm, Zeroizing::new([5; 32]));
+        let key = || {
+            RecordKey::new(
+                Arc::new(RustCrypto),
+                CipherSuite::Aes256Gcm,
+                Zeroizing::new([5; 32]),
+            )
+        };
         (Sealer::new(key(), Instant::ZERO), Opener::new(key()))
     }
 
-    fn open(opener: &mut Opener, wire: &[u8]) -> Result<Vec<u8>, Fault> {
+    fn open(opener: &mut Opener, wire: &[u8]) -> Result<Vec<u8>, PeerError> {
         let mut body = wire[HEADER_LEN..].to_vec();
         opener
             .open(wire[..HEADER_LEN].try_into().expect("a header"), &mut body)
@@ -313,22 +327,32 @@ mod tests {
     }
 
     #[test]
-    fn replayed_reordered_and_altered_records_do_not_open() {
+    fn opener_rejects_replayed_reordered_and_modified_records() {
         let (mut sealer, mut opener) = pair();
         let records: Vec<_> = (0..3).map(|_| sealed(&mut sealer, Instant::ZERO)).collect();
-        assert_eq!(open(&mut opener, &records[1]), Err(Fault::BadBox));
+        assert_eq!(
+            open(&mut opener, &records[1]),
+            Err(PeerError::DecryptFailed)
+        );
         assert!(open(&mut opener, &records[0]).is_ok());
-        assert_eq!(open(&mut opener, &records[0]), Err(Fault::BadBox));
+        assert_eq!(
+            open(&mut opener, &records[0]),
+            Err(PeerError::DecryptFailed)
+        );
         for bit in 0..records[1].len() * 8 {
             let mut changed = records[1].clone();
             changed[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(open(&mut opener, &changed), Err(Fault::BadBox), "bit {bit}");
+            assert_eq!(
+                open(&mut opener, &changed),
+                Err(PeerError::DecryptFailed),
+                "bit {bit}"
+            );
         }
         assert!(open(&mut opener, &records[1]).is_ok());
     }
 
     #[test]
-    fn the_last_record_of_a_key_is_a_rekey_and_both_sides_go_on() {
+    fn sealer_rekeys_at_record_limit() {
         let (mut sealer, mut opener) = pair();
         sealer.key.counter = RECORDS_PER_KEY - 2;
         opener.0.counter = RECORDS_PER_KEY - 2;
@@ -352,17 +376,17 @@ mod tests {
     }
 
     #[test]
-    fn a_record_beyond_the_last_of_a_key_is_refused() {
+    fn opener_rejects_record_beyond_key_limit() {
         let (mut sealer, mut opener) = pair();
         opener.0.counter = RECORDS_PER_KEY;
         assert_eq!(
             open(&mut opener, &sealed(&mut sealer, Instant::ZERO)),
-            Err(Fault::KeyOverused)
+            Err(PeerError::KeyLimitExceeded)
         );
     }
 
     #[test]
-    fn no_key_is_shown_by_debug() {
+    fn record_key_debug_omits_key() {
         let key = pair().1.0;
         assert_eq!(
             alloc::format!("{key:?}"),
@@ -371,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_replaced_after_an_hour() {
+    fn sealer_rekeys_after_one_hour() {
         let (mut sealer, _) = pair();
         let plain = sealed(&mut sealer, Instant::ZERO).len();
         let hour = Instant::ZERO + KEY_LIFETIME;
@@ -383,27 +407,27 @@ mod tests {
     }
 
     #[test]
-    fn both_verdicts_have_one_length_and_one_padding() {
+    fn ok_and_ko_have_equal_length_and_strict_padding() {
         let mut ok = BytesMut::new();
         Plaintext::Ok("x").encode(&mut ok);
         let mut ko = BytesMut::new();
-        Plaintext::Ko(Code::Banned, 7).encode(&mut ko);
+        Plaintext::Ko(CloseCode::Banned, 7).encode(&mut ko);
         assert_eq!((ok.len(), ko.len()), (1 + VERDICT_LEN, 1 + VERDICT_LEN));
         let mut long = BytesMut::from(&[inner::OK, 1, 1][..]);
         long.resize(3 + 257, b'x');
-        assert_eq!(Plaintext::decode(&long), Err(Fault::BadFrame));
+        assert_eq!(Plaintext::decode(&long), Err(PeerError::BadFrame));
         for mut bytes in [ok, ko] {
             assert!(Plaintext::decode(&bytes).is_ok());
             let last = bytes.len() - 1;
-            assert_eq!(Plaintext::decode(&bytes[..last]), Err(Fault::BadFrame));
+            assert_eq!(Plaintext::decode(&bytes[..last]), Err(PeerError::BadFrame));
             bytes[last] = 1;
-            assert_eq!(Plaintext::decode(&bytes), Err(Fault::BadFrame));
+            assert_eq!(Plaintext::decode(&bytes), Err(PeerError::BadFrame));
         }
     }
 
     proptest! {
         #[test]
-        fn a_record_that_decodes_encodes_to_the_same_bytes(mut bytes in proptest::collection::vec(any::<u8>(), 0..40), kind in 0u8..20) {
+        fn plaintext_encoding_is_canonical(mut bytes in proptest::collection::vec(any::<u8>(), 0..40), kind in 0u8..20) {
             if let Some(first) = bytes.first_mut() { *first = kind; }
             if let Ok(inner) = Plaintext::decode(&bytes) {
                 let mut again = BytesMut::new();

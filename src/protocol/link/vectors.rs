@@ -5,46 +5,49 @@ use alloc::vec::Vec;
 
 use serde_json::{Value, json};
 
-use super::keys::{
-    HandshakeKeys, Prologue, client_signs, next_hash, ratchet, server_signs, tag_key,
+use super::key_schedule::{
+    HandshakeKeys, Prologue, client_signature_payload, extend_transcript, ratchet,
+    server_signature_payload, tag_key,
 };
-use super::message::{Head1, Head2, KeyProof, choose_suite, reverse};
+use super::message::{ConnectAckHeader, ConnectHeader, IdentityProof, choose_suite, reverse};
 use super::records::{Opener, RecordKey, Sealer};
 use super::*;
-use crate::crypto::{Crypto, Pure, Suite, TAG_LEN, expand, extract, may_be_key};
+use crate::crypto::{
+    CipherSuite, CryptoProvider, RustCrypto, TAG_LEN, expand, extract, is_wire_key,
+};
 use crate::identity::{BotId, CommunityId, IdError, Identity};
 use crate::wire::{CborError, CborReader, FrameError, HEADER_LEN, put_header};
 use interbot_testkit::vectors::{array, check, committed, hex, unhex};
 
 const T0: Instant = Instant::ZERO;
 
-fn plain_setup(seed: u8) -> Arc<Setup> {
+fn default_config(seed: u8) -> Arc<HandshakeConfig> {
     let (identity, community) = (
         Identity::from_seed([seed; 32]),
         CommunityId::from_name("vectors"),
     );
-    let setup = Setup::new(
-        Arc::new(Pure),
+    let config = HandshakeConfig::new(
+        Arc::new(RustCrypto),
         &identity,
         community,
         false,
-        Facts::default(),
+        PeerParams::default(),
     );
-    Arc::new(setup.expect("no credentials"))
+    Arc::new(config.expect("no credentials"))
 }
 
-fn plain_client() -> Link {
-    let expect = plain_setup(2).id();
-    let mut strings = Strings::default();
+fn default_client() -> Link {
+    let server_id = default_config(2).id();
+    let mut challenges = ChallengeCache::default();
     Link::dial(
-        plain_setup(1),
+        default_config(1),
         T0,
         [3; 32],
-        Binding::None,
+        ChannelBinding::None,
         LinkKind::Member,
-        expect,
-        &mut strings,
-        Times::default(),
+        server_id,
+        &mut challenges,
+        LinkTimeouts::default(),
     )
 }
 
@@ -66,37 +69,37 @@ fn split(frame: &[u8]) -> ([u8; HEADER_LEN], Vec<u8>) {
 struct HandshakeCase {
     name: &'static str,
     community: CommunityId,
-    binding: Binding,
+    binding: ChannelBinding,
     kind: LinkKind,
     aes: [bool; 2],
-    facts: [Facts; 2],
+    params: [PeerParams; 2],
 }
 
 fn cases() -> Vec<HandshakeCase> {
-    let bound = Binding::TlsExporter(core::array::from_fn(|at| 0xa0 + at as u8));
-    let facts = |bits, height, id: u8, credentials: &'static [u8]| Facts {
+    let bound = ChannelBinding::TlsExporter(core::array::from_fn(|index| 0xa0 + index as u8));
+    let params = |bits, height, id: u8, credentials: &'static [u8]| PeerParams {
         capabilities: Capabilities::from_bits(bits),
         epoch_height: height,
         epoch_id: [id; 32],
         credentials: Bytes::from_static(credentials),
     };
-    let plain = Facts::default;
+    let plain = PeerParams::default;
     [
         HandshakeCase {
             name: "AES-256-GCM on a bare stream, members",
             community: CommunityId::from_name("vectors"),
-            binding: Binding::None,
+            binding: ChannelBinding::None,
             kind: LinkKind::Member,
             aes: [true, true],
-            facts: [plain(), plain()],
+            params: [plain(), plain()],
         },
         HandshakeCase {
             name: "ChaCha20-Poly1305 on a bare stream: the client has no AES",
             community: CommunityId::from_name("vectors"),
-            binding: Binding::None,
+            binding: ChannelBinding::None,
             kind: LinkKind::Member,
             aes: [false, true],
-            facts: [plain(), facts(2, 0, 0, b"")],
+            params: [plain(), params(2, 0, 0, b"")],
         },
         HandshakeCase {
             name: "AES-256-GCM bound to TLS, credentials on both sides, an unknown capability",
@@ -104,9 +107,9 @@ fn cases() -> Vec<HandshakeCase> {
             binding: bound,
             kind: LinkKind::Member,
             aes: [true, true],
-            facts: [
-                facts(5, 7, 0x77, b"the client's path"),
-                facts(0x8000_0002, 0x0102_0304, 0x78, &[0x5a; 1024]),
+            params: [
+                params(5, 7, 0x77, b"the client's path"),
+                params(0x8000_0002, 0x0102_0304, 0x78, &[0x5a; 1024]),
             ],
         },
         HandshakeCase {
@@ -115,7 +118,7 @@ fn cases() -> Vec<HandshakeCase> {
             binding: bound,
             kind: LinkKind::Applicant,
             aes: [false, false],
-            facts: [facts(1, 0, 0, b"an invitation"), plain()],
+            params: [params(1, 0, 0, b"an invitation"), plain()],
         },
         HandshakeCase {
             name: "ChaCha20-Poly1305 bound to TLS: the server has no AES",
@@ -123,37 +126,37 @@ fn cases() -> Vec<HandshakeCase> {
             binding: bound,
             kind: LinkKind::Member,
             aes: [true, false],
-            facts: [plain(), plain()],
+            params: [plain(), plain()],
         },
     ]
     .into()
 }
 
 /// Runs one handshake through the real steps and writes down everything between them.
-fn handshake(at: u8, case: HandshakeCase) -> Value {
+fn handshake(index: u8, case: HandshakeCase) -> Value {
     let HandshakeCase {
         name,
         community,
         binding,
         kind,
-        aes,
-        facts,
+        aes: prefer_aes,
+        params,
     } = case;
-    let identities = [0x10 + at, 0x20 + at].map(|seed| Identity::from_seed([seed; 32]));
+    let identities = [0x10 + index, 0x20 + index].map(|seed| Identity::from_seed([seed; 32]));
     let [client_setup, server_setup] = [0, 1].map(|side| {
-        Setup::new(
-            Arc::new(Pure),
+        HandshakeConfig::new(
+            Arc::new(RustCrypto),
             &identities[side],
             community,
-            aes[side],
-            facts[side].clone(),
+            prefer_aes[side],
+            params[side].clone(),
         )
         .expect("short credentials")
     });
-    let seeds = [[0x30 + at; 32], [0x40 + at; 32]];
+    let seeds = [[0x30 + index; 32], [0x40 + index; 32]];
     // What each side is going to draw: the string (client only), the ephemeral secret, the challenge.
     let mut draws = seeds.map(|seed| Random::from_seed(&seed));
-    let string = draw_string(&mut draws[0]);
+    let string = generate_challenge_string(&mut draws[0]);
     let secrets: [[u8; 32]; 2] = draws.each_mut().map(|random| *random.secret());
     let challenges = draws.each_mut().map(|random| {
         let mut challenge = [0; 32];
@@ -161,47 +164,53 @@ fn handshake(at: u8, case: HandshakeCase) -> Value {
         challenge
     });
     let [client_secret, server_secret] = secrets;
-    let publics = secrets.map(|secret| Pure.ephemeral(Zeroizing::new(secret)).public());
+    let publics = secrets.map(|secret| RustCrypto.ephemeral(Zeroizing::new(secret)).public());
     let [id_c, id_s] = identities
         .each_ref()
         .map(|identity| *identity.id().as_bytes());
-    let [facts_c, facts_s] = facts.each_ref().map(Facts::encode);
+    let [params_c, params_s] = params.each_ref().map(PeerParams::encode);
 
     // The real thing, at whole links; the server answers twice, so that there is an OK and a KO.
     let (client_setup, server_setup) = (Arc::new(client_setup), Arc::new(server_setup));
-    let expect = identities[1].id();
-    let times = Times::default();
-    let mut strings = Strings::default();
+    let server_id = identities[1].id();
+    let timeouts = LinkTimeouts::default();
+    let mut strings = ChallengeCache::default();
     let mut client = Link::dial(
         client_setup.clone(),
         T0,
         seeds[0],
         binding,
         kind,
-        expect,
+        server_id,
         &mut strings,
-        times,
+        timeouts,
     );
     let mut servers =
-        [(); 2].map(|()| Link::accept(server_setup.clone(), T0, seeds[1], binding, times));
+        [(); 2].map(|()| Link::accept(server_setup.clone(), T0, seeds[1], binding, timeouts));
     let connect = client.take_output();
     let answers = servers.each_mut().map(|server| {
-        assert_eq!(server.step(T0, &mut &connect[..]), LinkStep::Hello);
-        server.answer().expect("a good key");
+        assert_eq!(
+            server.step(T0, &mut &connect[..]),
+            LinkStep::ConnectReceived
+        );
+        server.send_connect_ack().expect("a good key");
         server.take_output()
     });
     assert_eq!(answers[0], answers[1]);
     let connect_ack = &answers[0];
     assert_eq!(client.step(T0, &mut &connect_ack[..]), LinkStep::NeedMore);
     let third = client.take_output();
-    let ack_len = HEADER_LEN + 32 + facts_c.len() + 64 + TAG_LEN;
+    let ack_len = HEADER_LEN + 32 + params_c.len() + 64 + TAG_LEN;
     let (ack, challenge_record) = third.split_at(ack_len);
     for server in &mut servers {
-        assert_eq!(server.step(T0, &mut &third[..]), LinkStep::Proved);
+        assert_eq!(
+            server.step(T0, &mut &third[..]),
+            LinkStep::PeerAuthenticated
+        );
     }
     let [admitting, refusing] = &mut servers;
     admitting.admit(T0);
-    refusing.refuse(T0, Code::UnknownMember, Duration::from_secs(60));
+    refusing.refuse(T0, CloseCode::UnknownMember, Duration::from_secs(60));
     let (ok, ko) = (admitting.take_output(), refusing.take_output());
     assert_eq!(client.step(T0, &mut &ok[..]), LinkStep::Open);
     let peer = client.peer().expect("open");
@@ -210,8 +219,8 @@ fn handshake(at: u8, case: HandshakeCase) -> Value {
     // The values between, by the same functions.
     let prologue = Prologue::new(&binding, &community);
     let mut t0 = Vec::from(b"interbot link 1\0");
-    t0.push(u8::from(binding != Binding::None));
-    t0.extend(if let Binding::TlsExporter(bytes) = &binding {
+    t0.push(u8::from(binding != ChannelBinding::None));
+    t0.extend(if let ChannelBinding::TlsExporter(bytes) = &binding {
         *bytes
     } else {
         [0; 32]
@@ -222,41 +231,41 @@ fn handshake(at: u8, case: HandshakeCase) -> Value {
     let (head1, tag) = body1.split_last_chunk::<TAG_LEN>().expect("a tag");
     assert_eq!(&prologue.tag(&tag_key, head1), tag);
     let (header2, mut body2) = split(connect_ack);
-    let (_, head2, box2) = Head2::split(&mut body2).expect("a head");
+    let (_, head2, box2) = ConnectAckHeader::split(&mut body2).expect("a head");
     let th2 = prologue.th2(&body1, &head2);
-    let ee = Pure
+    let ee = RustCrypto
         .ephemeral(Zeroizing::new(client_secret))
         .agree(&publics[1])
         .expect("a good key");
-    let same = Pure
+    let same = RustCrypto
         .ephemeral(Zeroizing::new(server_secret))
         .agree(&publics[0])
         .expect("a good key");
     assert_eq!(ee, same);
     let keys = HandshakeKeys::new(&th2, &ee, suite);
-    let proof_s = Pure
+    let proof_s = RustCrypto
         .aead(suite, &keys.server)
         .open(0, &header2, box2)
         .expect("box2 opens")
         .to_vec();
-    let (proof, facts_bytes) = KeyProof::decode(&proof_s).expect("a good proof");
-    assert_eq!((proof.id, facts_bytes), (id_s, &facts_s[..]));
+    let (proof, params_bytes) = IdentityProof::decode(&proof_s).expect("a good proof");
+    assert_eq!((proof.id, params_bytes), (id_s, &params_s[..]));
     let sig_s = proof.signature;
-    let server_signs = server_signs(&th2, &id_s, &facts_s);
-    assert!(Pure.verify(&id_s, &server_signs, &sig_s));
-    let th3 = next_hash(&th2, &id_s, &facts_s, &sig_s);
+    let server_signs = server_signature_payload(&th2, &id_s, &params_s);
+    assert!(RustCrypto.verify(&id_s, &server_signs, &sig_s));
+    let th3 = extend_transcript(&th2, &id_s, &params_s, &sig_s);
     let (header3, mut body3) = split(ack);
-    let proof_c = Pure
+    let proof_c = RustCrypto
         .aead(suite, &keys.client)
         .open(0, &header3, &mut body3)
         .expect("box3 opens")
         .to_vec();
-    let (proof, facts_bytes) = KeyProof::decode(&proof_c).expect("a good proof");
-    assert_eq!((proof.id, facts_bytes), (id_c, &facts_c[..]));
+    let (proof, params_bytes) = IdentityProof::decode(&proof_c).expect("a good proof");
+    assert_eq!((proof.id, params_bytes), (id_c, &params_c[..]));
     let sig_c = proof.signature;
-    let client_signs = client_signs(&th3, &id_c, &facts_c);
-    assert!(Pure.verify(&id_c, &client_signs, &sig_c));
-    let th4 = next_hash(&th3, &id_c, &facts_c, &sig_c);
+    let client_signs = client_signature_payload(&th3, &id_c, &params_c);
+    assert!(RustCrypto.verify(&id_c, &client_signs, &sig_c));
+    let th4 = extend_transcript(&th3, &id_c, &params_c, &sig_c);
     assert_eq!(peer.transcript, th4);
 
     // Keys that the code shows to nobody, derived again and proved by what they open.
@@ -284,7 +293,7 @@ fn handshake(at: u8, case: HandshakeCase) -> Value {
         (k_app_s, &ko[..], records::inner::KO),
     ] {
         let (header, mut body) = split(record);
-        let text = Pure
+        let text = RustCrypto
             .aead(suite, &key)
             .open(0, &header, &mut body)
             .expect("the record opens");
@@ -293,24 +302,24 @@ fn handshake(at: u8, case: HandshakeCase) -> Value {
 
     let side = |side: usize, preference: &[u8]| {
         json!({
-            "seed": hex(&[0x10 * (side as u8 + 1) + at; 32]),
+            "seed": hex(&[0x10 * (side as u8 + 1) + index; 32]),
             "id": hex(identities[side].id().as_bytes()),
             "id_text": identities[side].id().to_string(),
             "suites": preference,
-            "facts": hex(if side == 0 { &facts_c } else { &facts_s }),
+            "facts": hex(if side == 0 { &params_c } else { &params_s }),
             "ephemeral_secret": hex(&secrets[side]),
             "ephemeral_public": hex(&publics[side]),
             "challenge": hex(&challenges[side]),
         })
     };
-    let preference = |aes| if aes { [1, 2] } else { [2, 1] };
+    let preference = |prefer_aes| if prefer_aes { [1, 2] } else { [2, 1] };
     json!({
         "name": name,
         "community": hex(community.as_bytes()),
         "binding": hex(&t0[16..49]),
         "kind": kind as u8,
-        "client": side(0, &preference(aes[0])),
-        "server": side(1, &preference(aes[1])),
+        "client": side(0, &preference(prefer_aes[0])),
+        "server": side(1, &preference(prefer_aes[1])),
         "string": string,
         "suite": suite.to_wire(),
         "t0": hex(&t0),
@@ -345,26 +354,26 @@ fn handshake(at: u8, case: HandshakeCase) -> Value {
 }
 
 #[test]
-fn handshakes_are_those_of_the_vectors() {
+fn handshakes_match_vectors() {
     let cases: Vec<Value> = cases()
         .into_iter()
         .zip(0..)
-        .map(|(case, at)| handshake(at, case))
+        .map(|(case, index)| handshake(index, case))
         .collect();
     check("handshake.json", &json!({ "cases": cases }));
 }
 
 // ---- records.json ----
 
-fn run(suite: Suite) -> Value {
-    let first_key = core::array::from_fn(|at| at as u8 ^ (suite.to_wire() << 6));
+fn record_run(suite: CipherSuite) -> Value {
+    let first_key = core::array::from_fn(|index| index as u8 ^ (suite.to_wire() << 6));
     let next_key = ratchet(&first_key, suite);
-    let record_key = |key| RecordKey::new(Arc::new(Pure), suite, Zeroizing::new(key));
+    let record_key = |key| RecordKey::new(Arc::new(RustCrypto), suite, Zeroizing::new(key));
     let (mut sealer, mut opener) = (
         Sealer::new(record_key(first_key), T0),
         Opener::new(record_key(first_key)),
     );
-    let nonce = core::array::from_fn(|at| 0xf0 + at as u8);
+    let nonce = core::array::from_fn(|index| 0xf0 + index as u8);
     let hour = T0 + KEY_LIFETIME;
     let mut key = first_key;
     let mut counter = 0u64;
@@ -382,7 +391,7 @@ fn run(suite: Suite) -> Value {
         (
             "CLOSE, going away, retry after an hour",
             hour,
-            Plaintext::Close(Code::GoingAway, 3600),
+            Plaintext::Close(CloseCode::GoingAway, 3600),
         ),
     ] {
         let mut wire = BytesMut::new();
@@ -392,8 +401,8 @@ fn run(suite: Suite) -> Value {
             let len =
                 4 + usize::try_from(u32::from_be_bytes(*rest.first_chunk().expect("a header")))
                     .expect("short");
-            let (one, after) = rest.split_at(len);
-            rest = after;
+            let (one, retry_after_secs) = rest.split_at(len);
+            rest = retry_after_secs;
             let (header, mut body) = split(one);
             let text = opener
                 .open(&header, &mut body)
@@ -419,8 +428,8 @@ fn run(suite: Suite) -> Value {
 }
 
 #[test]
-fn records_are_those_of_the_vectors() {
-    let runs = [Suite::Aes256Gcm, Suite::ChaCha20Poly1305].map(run);
+fn records_match_vectors() {
+    let runs = [CipherSuite::Aes256Gcm, CipherSuite::ChaCha20Poly1305].map(record_run);
     check("records.json", &json!({ "runs": runs }));
 }
 
@@ -428,17 +437,23 @@ fn records_are_those_of_the_vectors() {
 
 /// What a server says to a client that sends this as its first record.
 fn server_on_first_record(plaintext: &[u8]) -> LinkStep {
-    let mut client = plain_client();
-    let mut server = Link::accept(plain_setup(2), T0, [4; 32], Binding::None, Times::default());
+    let mut client = default_client();
+    let mut server = Link::accept(
+        default_config(2),
+        T0,
+        [4; 32],
+        ChannelBinding::None,
+        LinkTimeouts::default(),
+    );
     let one = client.take_output();
-    assert_eq!(server.step(T0, &mut &one[..]), LinkStep::Hello);
-    server.answer().expect("a good key");
+    assert_eq!(server.step(T0, &mut &one[..]), LinkStep::ConnectReceived);
+    server.send_connect_ack().expect("a good key");
     let two = server.take_output();
     assert_eq!(client.step(T0, &mut &two[..]), LinkStep::NeedMore);
     let three = client.take_output();
     let ack_len = three.len() - (HEADER_LEN + 1 + 32 + TAG_LEN);
     assert_eq!(server.step(T0, &mut &three[..ack_len]), LinkStep::NeedMore);
-    let State::WaitOk(wait) = &mut client.state else {
+    let State::WaitVerdict(wait) = &mut client.state else {
         panic!("{client:?}")
     };
     let mut record = BytesMut::new();
@@ -447,7 +462,7 @@ fn server_on_first_record(plaintext: &[u8]) -> LinkStep {
 }
 
 #[test]
-fn i23_strings_are_those_of_the_vectors() {
+fn challenge_strings_match_vectors() {
     let mut longest = String::from("b");
     longest.extend(core::iter::repeat_n('a', 255));
     let mut reversed = Vec::new();
@@ -466,7 +481,7 @@ fn i23_strings_are_those_of_the_vectors() {
         let first = [&[records::inner::CHALLENGE], string.as_bytes()].concat();
         assert_eq!(
             server_on_first_record(&first),
-            LinkStep::Proved,
+            LinkStep::PeerAuthenticated,
             "{string:?}"
         );
         reversed.push(json!({ "string": string, "reversed": reverse(string) }));
@@ -491,7 +506,7 @@ fn i23_strings_are_those_of_the_vectors() {
         let first = [&[records::inner::CHALLENGE], bytes].concat();
         assert_eq!(
             server_on_first_record(&first),
-            LinkStep::Closed(Fault::BadChallenge.into()),
+            LinkStep::Closed(PeerError::BadChallenge.into()),
             "{bytes:x?}"
         );
         refused.push(json!({ "bytes": hex(bytes), "reason": reason }));
@@ -504,14 +519,14 @@ fn i23_strings_are_those_of_the_vectors() {
 
 // ---- ids.json ----
 
-fn word(error: IdError) -> &'static str {
+fn reason_label(error: IdError) -> &'static str {
     match error {
-        IdError::Length { .. } => "length",
-        IdError::Prefix { .. } => "prefix",
-        IdError::Checksum { .. } => "checksum",
+        IdError::InvalidLength { .. } => "length",
+        IdError::InvalidPrefix { .. } => "prefix",
+        IdError::InvalidChecksum { .. } => "checksum",
         IdError::NotCanonical => "not canonical",
-        IdError::NotAKey => "not a key",
-        IdError::Weak => "weak",
+        IdError::NotOnCurve => "not a key",
+        IdError::WeakKey => "weak",
     }
 }
 
@@ -536,7 +551,7 @@ fn signatures() -> Vec<Value> {
         // A key that came before is checked another way.
         for _ in 0..3 {
             assert_eq!(
-                Some(Pure.verify(&key, &message, &signature)),
+                Some(RustCrypto.verify(&key, &message, &signature)),
                 one["valid"].as_bool(),
                 "{one}"
             );
@@ -546,8 +561,8 @@ fn signatures() -> Vec<Value> {
 }
 
 #[test]
-fn ids_texts_and_signatures_are_those_of_the_vectors() {
-    let counting = core::array::from_fn(|at| at as u8);
+fn ids_and_signatures_match_vectors() {
+    let counting = core::array::from_fn(|index| index as u8);
     let ids: Vec<Value> = [[0; 32], [1; 32], [2; 32], [0xff; 32], counting]
         .map(|seed| {
             let identity = Identity::from_seed(seed);
@@ -624,7 +639,7 @@ fn ids_texts_and_signatures_are_those_of_the_vectors() {
     .into_iter()
     .map(|text| {
         let error = text.parse::<BotId>().expect_err("refused");
-        json!({ "text": text, "reason": word(error) })
+        json!({ "text": text, "reason": reason_label(error) })
     })
     .collect();
 
@@ -648,7 +663,7 @@ fn ids_texts_and_signatures_are_those_of_the_vectors() {
     .map(|digits| {
         let key = array(&digits);
         let error = BotId::from_bytes(key).expect_err("refused");
-        json!({ "key": hex(&key), "reason": word(error), "on_the_wire": may_be_key(&key) })
+        json!({ "key": hex(&key), "reason": reason_label(error), "on_the_wire": is_wire_key(&key) })
     })
     .into();
 
@@ -683,7 +698,7 @@ fn padded_text(id: &[u8; 32]) -> String {
 fn state_limit(state: &str, kind: FrameKind) -> Option<usize> {
     let accepted = match state {
         "WaitConnect" => kind == FrameKind::Connect,
-        "WaitAccept" => matches!(kind, FrameKind::ConnectAck | FrameKind::ClearKo),
+        "WaitAccept" => matches!(kind, FrameKind::ConnectAck | FrameKind::CleartextKo),
         "WaitAck" => kind == FrameKind::Ack,
         "WaitOk" | "WaitChallenge" => {
             return (kind == FrameKind::Record).then_some(MAX_FIRST_RECORD);
@@ -703,13 +718,13 @@ fn refused_frames() -> Vec<Value> {
             .next(&mut &bytes[..], |kind| state_limit(state, kind))
             .expect_err("refused");
         assert_eq!(
-            reader.held_bytes(),
+            reader.buffered_bytes(),
             HEADER_LEN,
             "nothing beyond the header was taken"
         );
         let reason = match error {
-            FrameError::Length { .. } => "length",
-            FrameError::Kind(_) => "kind",
+            FrameError::InvalidLength { .. } => "length",
+            FrameError::UnexpectedKind(_) => "kind",
         };
         out.push(json!({ "name": name, "state": state, "bytes": hex(&bytes), "reason": reason }));
     };
@@ -748,7 +763,7 @@ fn refused_frames() -> Vec<Value> {
     out
 }
 
-fn refused_heads() -> Vec<Value> {
+fn refused_connect_headers() -> Vec<Value> {
     let head = |versions: (u8, u8), kind: u8, count: u8, suites: &[u8]| {
         [
             &[versions.0, versions.1, kind, count],
@@ -764,7 +779,7 @@ fn refused_heads() -> Vec<Value> {
         head((0, 255), 1, 4, &[9, 8, 7, 2]),
         head((1, 1), 0, 1, &[2]),
     ] {
-        assert!(Head1::decode(&good).is_ok());
+        assert!(ConnectHeader::decode(&good).is_ok());
     }
     [
         ("empty", Vec::new()),
@@ -785,20 +800,24 @@ fn refused_heads() -> Vec<Value> {
     ]
     .into_iter()
     .map(|(name, bytes)| {
-        assert_eq!(Head1::decode(&bytes), Err(Fault::BadFrame), "{name}");
+        assert_eq!(
+            ConnectHeader::decode(&bytes),
+            Err(PeerError::BadFrame),
+            "{name}"
+        );
         json!({ "name": name, "bytes": hex(&bytes), "reason": "bad frame" })
     })
     .collect()
 }
 
 fn offers() -> Vec<Value> {
-    let (aes, chacha) = (Suite::Aes256Gcm, Suite::ChaCha20Poly1305);
+    let (prefer_aes, chacha) = (CipherSuite::Aes256Gcm, CipherSuite::ChaCha20Poly1305);
     let mut out = Vec::new();
-    for prefers in [aes, chacha] {
-        let ours = if prefers == aes {
-            [aes, chacha]
+    for prefers in [prefer_aes, chacha] {
+        let ours = if prefers == prefer_aes {
+            [prefer_aes, chacha]
         } else {
-            [chacha, aes]
+            [chacha, prefer_aes]
         };
         for suites in [
             &[1u8, 2][..],
@@ -810,7 +829,7 @@ fn offers() -> Vec<Value> {
             &[9, 1],
             &[9, 8],
         ] {
-            let chosen = choose_suite(&ours, suites).map(Suite::to_wire);
+            let chosen = choose_suite(&ours, suites).map(CipherSuite::to_wire);
             out.push(json!({
                 "name": alloc::format!("offered {suites:?} to a server that prefers {}", prefers.to_wire()),
                 "suites": suites,
@@ -823,17 +842,17 @@ fn offers() -> Vec<Value> {
 }
 
 fn refused_proofs() -> Vec<Value> {
-    let proof = |len: u16, credentials: usize, after: &[u8]| {
-        let facts = [
+    let proof = |len: u16, credentials: usize, retry_after_secs: &[u8]| {
+        let params = [
             &[0; 40][..],
             &len.to_be_bytes(),
             &alloc::vec![7; credentials],
         ]
         .concat();
-        [&[1; 32][..], &facts, &[2; 64], after].concat()
+        [&[1; 32][..], &params, &[2; 64], retry_after_secs].concat()
     };
     for good in [proof(0, 0, b""), proof(1024, 1024, b"")] {
-        assert!(KeyProof::decode(&good).is_ok());
+        assert!(IdentityProof::decode(&good).is_ok());
     }
     let good = proof(3, 3, b"");
     [
@@ -851,8 +870,8 @@ fn refused_proofs() -> Vec<Value> {
     .into_iter()
     .map(|(name, bytes)| {
         assert_eq!(
-            KeyProof::decode(&bytes).map(|_| ()).err(),
-            Some(Fault::BadFrame),
+            IdentityProof::decode(&bytes).map(|_| ()).err(),
+            Some(PeerError::BadFrame),
             "{name}"
         );
         json!({ "name": name, "bytes": hex(&bytes), "reason": "bad frame" })
@@ -920,8 +939,8 @@ fn refused_records() -> Vec<Value> {
     .into_iter()
     .map(|(name, bytes)| {
         let reason = match Plaintext::decode(&bytes) {
-            Err(Fault::BadFrame) => "bad frame",
-            Err(Fault::BadChallenge) => "bad challenge",
+            Err(PeerError::BadFrame) => "bad frame",
+            Err(PeerError::BadChallenge) => "bad challenge",
             other => panic!("{name}: {other:?}"),
         };
         json!({ "name": name, "bytes": hex(&bytes), "reason": reason })
@@ -982,10 +1001,10 @@ fn refused_cbor() -> Vec<Value> {
     .into_iter()
     .map(|(name, expected, bytes)| {
         let reason = match read(expected, bytes) {
-            Err(CborError::Short) => "short",
-            Err(CborError::Type) => "type",
-            Err(CborError::NotShortest) => "not shortest",
-            Err(CborError::Trailing) => "trailing",
+            Err(CborError::UnexpectedEnd) => "short",
+            Err(CborError::TypeMismatch) => "type",
+            Err(CborError::NonCanonical) => "not shortest",
+            Err(CborError::TrailingBytes) => "trailing",
             other => panic!("{name}: {other:?}"),
         };
         json!({ "name": name, "expected": expected, "bytes": hex(bytes), "reason": reason })
@@ -993,7 +1012,7 @@ fn refused_cbor() -> Vec<Value> {
     .collect()
 }
 
-fn refused_clear_kos() -> Vec<Value> {
+fn refused_cleartext_kos() -> Vec<Value> {
     [
         ("one byte", &[2][..]),
         ("four bytes", &[2, 0, 0, 0]),
@@ -1002,12 +1021,12 @@ fn refused_clear_kos() -> Vec<Value> {
     ]
     .into_iter()
     .map(|(name, body)| {
-        assert_eq!(read_clear_ko(body), Err(Fault::BadFrame), "{name}");
-        let mut client = plain_client();
-        let wire = frame(FrameKind::ClearKo, body);
+        assert_eq!(read_cleartext_ko(body), Err(PeerError::BadFrame), "{name}");
+        let mut client = default_client();
+        let wire = frame(FrameKind::CleartextKo, body);
         assert_eq!(
             client.step(T0, &mut &wire[..]),
-            LinkStep::Closed(Fault::BadFrame.into())
+            LinkStep::Closed(PeerError::BadFrame.into())
         );
         json!({ "name": name, "bytes": hex(body), "reason": "bad frame" })
     })
@@ -1015,15 +1034,15 @@ fn refused_clear_kos() -> Vec<Value> {
 }
 
 #[test]
-fn what_the_vectors_say_is_refused_is_refused() {
+fn rejected_inputs_match_vectors() {
     check(
         "refused.json",
         &json!({
             "frames": refused_frames(),
-            "heads": refused_heads(),
+            "heads": refused_connect_headers(),
             "offers": offers(),
             "proofs": refused_proofs(),
-            "clear_kos": refused_clear_kos(),
+            "clear_kos": refused_cleartext_kos(),
             "records": refused_records(),
             "cbor": refused_cbor(),
         }),

@@ -1,10 +1,10 @@
 //! The table of a bot's links: their send queues, their rate limits, and when a peer is dialled again.
 
-mod ends;
 mod entry;
-mod flow;
+mod lifecycle;
 mod limits;
 mod penalties;
+mod send_queue;
 mod targets;
 #[cfg(test)]
 mod tests;
@@ -14,11 +14,11 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-pub use ends::{AcceptError, DialError, Undrained};
-pub(crate) use entry::{ApplicantLink, LinkEntry, Stage};
+pub(crate) use entry::{ApplicantLink, LinkEntry, LinkStage};
+pub use lifecycle::{AcceptError, DialError, OutputQueueFull};
 pub use limits::Limits;
 use penalties::Penalties;
-pub(crate) use targets::{DialState, LinkTarget};
+pub(crate) use targets::{DialState, DialTarget};
 
 use crate::identity::BotId;
 use crate::ids::LinkId;
@@ -56,37 +56,37 @@ enum Touched {
 
 /// All links and targets. A node looks after its links once an input is worked off, but only after those that it touched.
 #[derive(Default)]
-pub(crate) struct Links {
+pub(crate) struct LinkTable {
     /// By id, which is the order in which they were made.
     slots: Vec<(LinkId, Box<LinkEntry>)>,
     deadlines: Deadlines<LinkId>,
     touched: Touched,
     /// How many entries are congested, as far as they were settled.
     congested: usize,
-    disk_is_behind: bool,
+    storage_backlogged: bool,
     /// Whom this bot wants to be linked to.
-    pub(crate) targets: BTreeMap<BotId, LinkTarget>,
+    pub(crate) targets: BTreeMap<BotId, DialTarget>,
     /// Members whose links broke, or that said good-bye, and when.
-    pub(crate) gone: BTreeMap<BotId, Instant>,
+    pub(crate) departed: BTreeMap<BotId, Instant>,
     pub(crate) penalties: Penalties,
     /// Sealed bytes that were taken to be sent.
     pub(crate) sent_bytes: u64,
-    next: u64,
+    last_id: u64,
 }
 
-impl Links {
+impl LinkTable {
     pub(crate) fn insert(&mut self, entry: LinkEntry) -> LinkId {
-        self.next += 1;
-        let id = LinkId(self.next);
+        self.last_id += 1;
+        let id = LinkId(self.last_id);
         self.slots.push((id, Box::new(entry)));
-        self.set_deadline(self.slots.len() - 1);
+        self.update_deadline(self.slots.len() - 1);
         id
     }
 
     pub(crate) fn remove(&mut self, id: LinkId) -> Option<LinkEntry> {
-        let (_, entry) = self.slots.remove(self.find(id)?);
+        let (_, entry) = self.slots.remove(self.index_of(id)?);
         self.deadlines.set(id, None);
-        if entry.flow.counts_congested {
+        if entry.send_queue.counted_as_congested {
             self.congested -= 1;
             self.touched = Touched::All;
         }
@@ -94,29 +94,29 @@ impl Links {
     }
 
     pub(crate) fn get(&self, id: LinkId) -> Option<&LinkEntry> {
-        Some(&self.slots[self.find(id)?].1)
+        Some(&self.slots[self.index_of(id)?].1)
     }
 
     /// To be changed; settling looks at it.
     pub(crate) fn touch(&mut self, id: LinkId) -> Option<&mut LinkEntry> {
-        let place = self.find(id)?;
+        let index = self.index_of(id)?;
         self.touched = match self.touched {
             Touched::None => Touched::One(id),
             Touched::One(other) if other == id => Touched::One(id),
             _ => Touched::All,
         };
-        Some(&mut self.slots[place].1)
+        Some(&mut self.slots[index].1)
     }
 
     /// For changes that settling need not see.
     pub(crate) fn get_mut(&mut self, id: LinkId) -> Option<&mut LinkEntry> {
-        let place = self.find(id)?;
-        Some(&mut self.slots[place].1)
+        let index = self.index_of(id)?;
+        Some(&mut self.slots[index].1)
     }
 
     /// The entry at this place of the list.
-    pub(crate) fn at(&mut self, place: usize) -> (LinkId, &mut LinkEntry) {
-        let (id, entry) = &mut self.slots[place];
+    pub(crate) fn entry_at(&mut self, index: usize) -> (LinkId, &mut LinkEntry) {
+        let (id, entry) = &mut self.slots[index];
         (*id, entry)
     }
 
@@ -125,7 +125,7 @@ impl Links {
     }
 
     /// The links whose entries are like this, to be changed one by one.
-    pub(crate) fn filter(&self, is: impl Fn(&LinkEntry) -> bool) -> Vec<LinkId> {
+    pub(crate) fn ids_where(&self, is: impl Fn(&LinkEntry) -> bool) -> Vec<LinkId> {
         self.iter()
             .filter(|(_, entry)| is(entry))
             .map(|(id, _)| id)
@@ -138,22 +138,22 @@ impl Links {
 
     /// The places of what was touched since the last call, and how many links are congested. Whether any is, and whether the disk
     /// is behind, decides what all may read: where that changed, all are named.
-    pub(crate) fn take_touched(&mut self, disk_is_behind: bool) -> (Range<usize>, usize) {
+    pub(crate) fn take_touched(&mut self, storage_backlogged: bool) -> (Range<usize>, usize) {
         let all = 0..self.slots.len();
         let touched = match core::mem::take(&mut self.touched) {
             Touched::None => 0..0,
-            Touched::One(id) => self.find(id).map_or(0..0, |place| place..place + 1),
+            Touched::One(id) => self.index_of(id).map_or(0..0, |index| index..index + 1),
             Touched::All => all.clone(),
         };
         let before = self.congested;
         for (_, entry) in &mut self.slots[touched.clone()] {
-            let flow = &mut entry.flow;
-            self.congested =
-                self.congested + usize::from(flow.congested) - usize::from(flow.counts_congested);
-            flow.counts_congested = flow.congested;
+            let send_queue = &mut entry.send_queue;
+            self.congested = self.congested + usize::from(send_queue.congested)
+                - usize::from(send_queue.counted_as_congested);
+            send_queue.counted_as_congested = send_queue.congested;
         }
-        let is_same =
-            core::mem::replace(&mut self.disk_is_behind, disk_is_behind) == disk_is_behind;
+        let is_same = core::mem::replace(&mut self.storage_backlogged, storage_backlogged)
+            == storage_backlogged;
         (
             if self.congested == before && is_same {
                 touched
@@ -165,8 +165,8 @@ impl Links {
     }
 
     /// Brings the deadline of an entry that is settled up to date.
-    pub(crate) fn set_deadline(&mut self, place: usize) {
-        let (id, entry) = &self.slots[place];
+    pub(crate) fn update_deadline(&mut self, index: usize) {
+        let (id, entry) = &self.slots[index];
         self.deadlines.set(*id, entry.wake_at());
     }
 
@@ -175,13 +175,13 @@ impl Links {
         self.deadlines
             .earliest()
             .into_iter()
-            .chain(self.targets.values().filter_map(LinkTarget::dial_at))
+            .chain(self.targets.values().filter_map(DialTarget::dial_at))
             .min()
     }
 
     /// The peers that are to be dialled now.
     pub(crate) fn due_dials(&self, now: Instant) -> impl Iterator<Item = BotId> {
-        let is_due = move |target: &LinkTarget| target.dial_at().is_some_and(|at| at <= now);
+        let is_due = move |target: &DialTarget| target.dial_at().is_some_and(|at| at <= now);
         self.targets
             .iter()
             .filter(move |(_, target)| is_due(target))
@@ -197,22 +197,22 @@ impl Links {
         self.congested > 0
     }
 
-    pub(crate) fn half_open(&self) -> usize {
+    pub(crate) fn pending_handshakes(&self) -> usize {
         self.slots
             .iter()
-            .filter(|(_, entry)| entry.is_half_open())
+            .filter(|(_, entry)| entry.is_pending_handshake())
             .count()
     }
 
     /// Applicants that were answered and have proved nothing yet, the oldest first.
-    pub(crate) fn applicants_knocking(&self) -> impl Iterator<Item = LinkId> {
-        let knocks = |entry: &LinkEntry| entry.applicant.is_some() && entry.is_half_open();
+    pub(crate) fn pending_applicants(&self) -> impl Iterator<Item = LinkId> {
+        let knocks = |entry: &LinkEntry| entry.applicant.is_some() && entry.is_pending_handshake();
         self.iter()
             .filter(move |(_, entry)| knocks(entry))
             .map(|(id, _)| id)
     }
 
-    pub(crate) fn children(&self) -> usize {
+    pub(crate) fn inbound_links(&self) -> usize {
         let is_child = |entry: &LinkEntry| {
             entry.dialled.is_none() && entry.applicant.is_none() && entry.is_open()
         };
@@ -224,16 +224,16 @@ impl Links {
 
     /// The accepted stream that makes room for another: the oldest that has not sent its CONNECT, else the oldest that is no
     /// open link yet.
-    pub(crate) fn oldest_half_open(&self) -> Option<LinkId> {
-        let waits = |entry: &LinkEntry| entry.link().is_some_and(Link::waits_for_connect);
+    pub(crate) fn oldest_pending_handshake(&self) -> Option<LinkId> {
+        let waits = |entry: &LinkEntry| entry.link().is_some_and(Link::is_waiting_for_connect);
         let first = |is: &dyn Fn(&LinkEntry) -> bool| {
             self.iter().find(|(_, entry)| is(entry)).map(|(id, _)| id)
         };
-        first(&waits).or_else(|| first(&LinkEntry::is_half_open))
+        first(&waits).or_else(|| first(&LinkEntry::is_pending_handshake))
     }
 
     /// Another link with this peer whose stream is up: an accepted one that is open before one that this bot dialled.
-    pub(crate) fn rival(&self, of: LinkId, peer: BotId) -> Option<(LinkId, Side)> {
+    pub(crate) fn find_duplicate(&self, of: LinkId, peer: BotId) -> Option<(LinkId, Side)> {
         let is_rival = |entry: &LinkEntry| entry.applicant.is_none() && entry.peer() == Some(peer);
         let others = || {
             self.iter()
@@ -250,14 +250,14 @@ impl Links {
     /// A dial to this peer whose stream is not up yet.
     pub(crate) fn dialling(&self, peer: BotId) -> Option<LinkId> {
         let waits = |entry: &LinkEntry| {
-            entry.dialled == Some(peer) && matches!(entry.stage, Stage::Dialling { .. })
+            entry.dialled == Some(peer) && matches!(entry.stage, LinkStage::Dialling { .. })
         };
         self.iter()
             .find(|(_, entry)| waits(entry))
             .map(|(id, _)| id)
     }
 
-    fn find(&self, id: LinkId) -> Option<usize> {
+    fn index_of(&self, id: LinkId) -> Option<usize> {
         self.slots.binary_search_by_key(&id, |(id, _)| *id).ok()
     }
 }

@@ -11,7 +11,7 @@ use crate::time::Instant;
 use crate::util::backoff;
 
 /// A peer that this bot wants to be linked to.
-pub(crate) struct LinkTarget {
+pub(crate) struct DialTarget {
     pub(crate) address: String,
     pub(crate) state: DialState,
     pub(crate) failures: u32,
@@ -24,7 +24,7 @@ pub(crate) enum DialState {
     Linked(LinkId),
 }
 
-impl LinkTarget {
+impl DialTarget {
     pub(crate) fn dial_at(&self) -> Option<Instant> {
         match self.state {
             DialState::Waiting(at) => Some(at),
@@ -33,7 +33,7 @@ impl LinkTarget {
     }
 
     /// Sets the next dial after a link of this target ended, and says when.
-    pub(crate) fn retry(
+    pub(crate) fn schedule_retry(
         &mut self,
         now: Instant,
         open_for: Option<Duration>,
@@ -41,15 +41,19 @@ impl LinkTarget {
         limits: &Limits,
         random: &mut Random,
     ) -> Instant {
-        if open_for.is_some_and(|open_for| open_for >= limits.retry_forget) {
+        if open_for.is_some_and(|open_for| open_for >= limits.backoff_reset_after) {
             self.failures = 0;
         }
-        let wait = backoff::wait(limits.retry_min, limits.retry_max, self.failures, random);
+        let wait = backoff::delay(
+            limits.backoff_min,
+            limits.backoff_max,
+            self.failures,
+            random,
+        );
         self.failures = self.failures.saturating_add(1);
         let asked = match reason {
-            CloseReason::Peer { retry_after, .. } | CloseReason::ClearKo { retry_after, .. } => {
-                *retry_after
-            }
+            CloseReason::Peer { retry_after, .. }
+            | CloseReason::UnauthenticatedReject { retry_after, .. } => *retry_after,
             _ => Duration::ZERO,
         };
         let at = now + wait.max(asked);

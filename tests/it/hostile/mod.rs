@@ -1,24 +1,25 @@
 //! Hostile peers against a whole node: each ends in a typed reason or a refused command, and nobody else notices.
 
 mod dials;
+mod flow_control;
 mod hosts;
-mod newcomers;
-mod slow;
+mod inbound;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use interbot::crypto::Pure;
-use interbot::node::{AcceptError, DialError, PublishError, RestoreError, Undrained};
+use interbot::crypto::RustCrypto;
+use interbot::node::{AcceptError, DialError, OutputQueueFull, PublishError, RestoreError};
+use interbot::protocol::broadcast::{DeliveryCursors, MAX_POST_BODY, PostCounter, PostSequencer};
 use interbot::protocol::link::{
-    Capabilities, Facts, Fault, Link, LinkKind, LinkStep, Setup, Strings, Times,
+    Capabilities, ChallengeCache, HandshakeConfig, Link, LinkKind, LinkStep, LinkTimeouts,
+    PeerError, PeerParams,
 };
-use interbot::protocol::live::{Counter, Feeds, MAX_POST_BODY, Marks};
 use interbot::util::token_bucket::Rate;
 use interbot::{
-    Action, Binding, BotId, CloseReason, Code, CommunityId, Config, Event, Identity, Instant,
-    LinkId, Node, Output, Post, Record,
+    Action, BotId, ChannelBinding, CloseCode, CloseReason, CommunityId, Config, Event, Identity,
+    Instant, LinkId, Node, Output, Post, StorageItem,
 };
 
 const T0: Instant = Instant::from_millis(1_000);
@@ -62,7 +63,7 @@ fn node() -> Node {
 
 /// What a node did since the last look.
 #[derive(Debug, Default)]
-struct Done {
+struct Drained {
     sent: BTreeMap<LinkId, Vec<u8>>,
     closed: Vec<LinkId>,
     events: Vec<Event>,
@@ -70,170 +71,184 @@ struct Done {
     resumed: Vec<LinkId>,
 }
 
-impl Done {
+impl Drained {
     fn reasons(&self) -> Vec<CloseReason> {
         let reasons = self.events.iter().filter_map(|event| match event {
-            Event::Closed { reason, .. } => Some(*reason),
+            Event::LinkDown { reason, .. } => Some(*reason),
             _ => None,
         });
         reasons.collect()
     }
 }
 
-fn drain(node: &mut Node, now: Instant) -> Done {
-    let mut done = Done::default();
+fn drain(node: &mut Node, now: Instant) -> Drained {
+    let mut drained = Drained::default();
     while let Output::Do(action) = node.poll() {
         match action {
             Action::Send { link, bytes } => {
-                assert!(!done.closed.contains(&link), "nothing follows a close");
+                assert!(!drained.closed.contains(&link), "nothing follows a close");
                 node.handle_written(now, link, bytes.len());
-                done.sent.entry(link).or_default().extend_from_slice(&bytes);
+                drained
+                    .sent
+                    .entry(link)
+                    .or_default()
+                    .extend_from_slice(&bytes);
             }
-            Action::CloseLink { link } => done.closed.push(link),
-            Action::PauseReading { link } => done.paused.push(link),
-            Action::ResumeReading { link } => done.resumed.push(link),
-            Action::Persist { id, .. } => node.persisted(now, id),
+            Action::CloseLink { link } => drained.closed.push(link),
+            Action::PauseReading { link } => drained.paused.push(link),
+            Action::ResumeReading { link } => drained.resumed.push(link),
+            Action::Persist { id, .. } => node.handle_persisted(now, id),
             // They have tests of their own.
             Action::Notify(Event::Head(_)) => {}
-            Action::Notify(event) => done.events.push(event),
+            Action::Notify(event) => drained.events.push(event),
             Action::Dial { .. } | Action::Load { .. } => {}
         }
     }
-    done
+    drained
 }
 
 /// A peer with a real key that speaks the link's own words, and then whatever the test wants.
-struct Puppet {
+struct ScriptedPeer {
     link: Link,
-    at: LinkId,
+    id: LinkId,
 }
 
-fn setup(seed: u8) -> Arc<Setup> {
+fn handshake_config(seed: u8) -> Arc<HandshakeConfig> {
     let community = CommunityId::from_name("test");
     Arc::new(
-        Setup::new(
-            Arc::new(Pure),
+        HandshakeConfig::new(
+            Arc::new(RustCrypto),
             &identity(seed),
             community,
             false,
-            Facts::default(),
+            PeerParams::default(),
         )
         .expect("no credentials"),
     )
 }
 
 fn dial_as(seed: u8, kind: LinkKind, link_seed: u8) -> Link {
-    let (expect, strings) = (id(1), &mut Strings::default());
+    let (expect, challenges) = (id(1), &mut ChallengeCache::default());
     Link::dial(
-        setup(seed),
+        handshake_config(seed),
         T0,
         [link_seed; 32],
-        Binding::None,
+        ChannelBinding::None,
         kind,
         expect,
-        strings,
-        Times::default(),
+        challenges,
+        LinkTimeouts::default(),
     )
 }
 
 /// Passes bytes between a puppet and the node until both are quiet.
-fn talk(node: &mut Node, puppet: &mut Puppet, now: Instant) -> (Done, Vec<LinkStep>) {
-    let (mut all, mut steps) = (Done::default(), Vec::new());
+fn exchange(
+    node: &mut Node,
+    scripted: &mut ScriptedPeer,
+    now: Instant,
+) -> (Drained, Vec<LinkStep>) {
+    let (mut all, mut steps) = (Drained::default(), Vec::new());
     loop {
-        let bytes = puppet.link.take_output();
-        node.handle_bytes(now, puppet.at, &bytes).expect("drained");
-        let mut done = drain(node, now);
-        let back = done.sent.remove(&puppet.at).unwrap_or_default();
-        all.events.append(&mut done.events);
-        all.closed.append(&mut done.closed);
-        all.paused.append(&mut done.paused);
-        for (link, bytes) in done.sent {
+        let bytes = scripted.link.take_output();
+        node.handle_bytes(now, scripted.id, &bytes)
+            .expect("drained");
+        let mut drained = drain(node, now);
+        let back = drained.sent.remove(&scripted.id).unwrap_or_default();
+        all.events.append(&mut drained.events);
+        all.closed.append(&mut drained.closed);
+        all.paused.append(&mut drained.paused);
+        for (link, bytes) in drained.sent {
             all.sent.entry(link).or_default().extend(bytes);
         }
         let mut input = &back[..];
         loop {
-            match puppet.link.step(now, &mut input) {
+            match scripted.link.step(now, &mut input) {
                 LinkStep::NeedMore => break,
                 step => steps.push(step),
             }
         }
-        if puppet.link.output_len() == 0 {
+        if scripted.link.output_len() == 0 {
             return (all, steps);
         }
     }
 }
 
-fn linked_at(
+fn connect_at(
     node: &mut Node,
     seed: u8,
     link_seed: u8,
     now: Instant,
-) -> (Puppet, Done, Vec<LinkStep>) {
-    let at = node.handle_accepted(now, Binding::None).expect("a slot");
-    let mut puppet = Puppet {
+) -> (ScriptedPeer, Drained, Vec<LinkStep>) {
+    let at = node
+        .handle_accepted(now, ChannelBinding::None)
+        .expect("a slot");
+    let mut scripted = ScriptedPeer {
         link: dial_as(seed, LinkKind::Member, link_seed),
-        at,
+        id: at,
     };
-    let (done, steps) = talk(node, &mut puppet, now);
-    (puppet, done, steps)
+    let (drained, steps) = exchange(node, &mut scripted, now);
+    (scripted, drained, steps)
 }
 
-fn linked(node: &mut Node, seed: u8) -> Puppet {
-    let (puppet, _, steps) = linked_at(node, seed, seed, T0);
-    assert!(opens(&steps));
-    puppet
+fn connect(node: &mut Node, seed: u8) -> ScriptedPeer {
+    let (scripted, _, steps) = connect_at(node, seed, seed, T0);
+    assert!(has_opened(&steps));
+    scripted
 }
 
 /// Whether a link opened; what the node has to say comes behind it.
-fn opens(steps: &[LinkStep]) -> bool {
+fn has_opened(steps: &[LinkStep]) -> bool {
     steps.first() == Some(&LinkStep::Open)
         && steps[1..]
             .iter()
             .all(|step| matches!(step, LinkStep::Message(_)))
 }
 
-fn author(seed: u8, next: u64) -> Feeds {
-    author_of_stream(7, seed, next)
+fn author(seed: u8, next: u64) -> PostSequencer {
+    author_in_incarnation(7, seed, next)
 }
 
-fn author_of_stream(stream: u64, seed: u8, next: u64) -> Feeds {
-    let counter = Counter { boot: stream, next };
+fn author_in_incarnation(incarnation: u64, seed: u8, next: u64) -> PostSequencer {
+    let counter = PostCounter {
+        incarnation,
+        next_seq: next,
+    };
     let (community, members) = (CommunityId::from_name("test"), Arc::default());
-    Feeds::new(
-        Arc::new(Pure),
+    PostSequencer::new(
+        Arc::new(RustCrypto),
         &identity(seed),
         community,
         members,
         counter,
-        Marks::default(),
+        DeliveryCursors::default(),
     )
 }
 
-fn wire(post: &Post) -> Vec<u8> {
+fn encoded(post: &Post) -> Vec<u8> {
     post.message().to_vec()
 }
 
 /// A node that dialled bot 2, and the stream's other end; the node's CONNECT is answered.
-fn dialled(node: &mut Node, now: Instant, link_seed: u8) -> Puppet {
+fn answer_dial(node: &mut Node, now: Instant, link_seed: u8) -> ScriptedPeer {
     let Output::Do(Action::Dial { link: at, .. }) = node.poll() else {
         panic!("a dial")
     };
-    node.handle_dialled(now, at, Binding::None);
+    node.handle_dialled(now, at, ChannelBinding::None);
     let mut link = Link::accept(
-        setup(2),
+        handshake_config(2),
         now,
         [link_seed; 32],
-        Binding::None,
-        Times::default(),
+        ChannelBinding::None,
+        LinkTimeouts::default(),
     );
     for _ in 0..2 {
         let sent = drain(node, now).sent.remove(&at).expect("the node's turn");
         match link.step(now, &mut &sent[..]) {
-            LinkStep::Hello => link.answer().expect("a good point"),
-            step => assert_eq!(step, LinkStep::Proved),
+            LinkStep::ConnectReceived => link.send_connect_ack().expect("a good point"),
+            step => assert_eq!(step, LinkStep::PeerAuthenticated),
         }
         let bytes = link.take_output();
         node.handle_bytes(now, at, &bytes).expect("drained");
     }
-    Puppet { link, at }
+    ScriptedPeer { link, id: at }
 }

@@ -10,7 +10,7 @@ use cddl_cat::validate_cbor;
 use ciborium::Value;
 use serde_json::Value as Json;
 
-const LETTER_BODY: &str = "command-message";
+const ENVELOPE_BODY: &str = "command-message";
 const MESSAGE: &str = "message";
 
 /// Where messages are, those that must be refused among them, and the rule that they follow.
@@ -27,12 +27,12 @@ const VECTORS: [(&str, &str, &str, &str); 9] = [
         "refused_join_messages",
         MESSAGE,
     ),
-    ("command-messages", "messages", "refused", LETTER_BODY),
+    ("command-messages", "messages", "refused", ENVELOPE_BODY),
     ("cluster", "messages", "refused", "cluster-message"),
 ];
 
 /// What only the comments in the file forbid, or a layout inside a byte string.
-const BEYOND: [&str; 20] = [
+const NOT_EXPRESSIBLE_IN_CDDL: [&str; 20] = [
     "TOLD of a name cut short",
     "CONTACTS whose address is no text",
     "PARTS that are three",
@@ -56,7 +56,7 @@ const BEYOND: [&str; 20] = [
 ];
 
 /// Numbers that may have any value, by message and place.
-const ANY_NUMBER: [(u64, usize); 5] = [(16, 1), (17, 1), (18, 1), (52, 2), (70, 3)];
+const UNBOUNDED_INTEGERS: [(u64, usize); 5] = [(16, 1), (17, 1), (18, 1), (52, 2), (70, 3)];
 
 pub(crate) fn manual() -> PathBuf {
     [crate::ROOT, "src/manual"].iter().collect()
@@ -67,26 +67,26 @@ fn cddl() -> String {
 }
 
 /// The rules, ready to check with.
-struct Rules(BasicContext);
+struct Schema(BasicContext);
 
-impl Rules {
+impl Schema {
     fn read() -> Self {
         Self(BasicContext::new(
             flatten_from_str(&cddl()).expect("good CDDL"),
         ))
     }
 
-    fn allow(&self, rule: &str, message: &Value) -> Result<(), String> {
+    fn validate(&self, rule: &str, message: &Value) -> Result<(), String> {
         validate_cbor(&self.0.rules[rule], message, &self.0).map_err(|error| error.to_string())
     }
 
     /// The same of bytes, which are to be in the one encoding of P-1.
-    fn allow_bytes(&self, rule: &str, bytes: &[u8]) -> Result<(), String> {
+    fn validate_bytes(&self, rule: &str, bytes: &[u8]) -> Result<(), String> {
         let message: Value = ciborium::from_reader(bytes).map_err(|error| error.to_string())?;
         let mut again = Vec::new();
         ciborium::into_writer(&message, &mut again).expect("a vector takes it");
         if again == bytes {
-            self.allow(rule, &message)
+            self.validate(rule, &message)
         } else {
             Err("another encoding".into())
         }
@@ -113,7 +113,7 @@ fn vectors(file: &str, list: &str) -> Vec<(String, Vec<u8>)> {
             .or(vector.get("bytes"))
             .and_then(Json::as_str)
             .expect("hex");
-        let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).expect("hex");
+        let byte = |index| u8::from_str_radix(&hex[index..index + 2], 16).expect("hex");
         let bytes = (0..hex.len()).step_by(2).map(byte).collect();
         is_message.then(|| (vector["name"].as_str().expect("a name").to_owned(), bytes))
     };
@@ -125,7 +125,7 @@ fn vectors(file: &str, list: &str) -> Vec<(String, Vec<u8>)> {
         .collect()
 }
 
-fn good() -> impl Iterator<Item = (&'static str, String, Vec<u8>)> {
+fn valid_messages() -> impl Iterator<Item = (&'static str, String, Vec<u8>)> {
     let of = |(file, list, _, rule)| {
         vectors(file, list)
             .into_iter()
@@ -142,10 +142,10 @@ fn number(items: &[Value]) -> u64 {
 }
 
 #[test]
-fn every_message_of_the_vectors_is_valid_and_each_kind_has_one() {
-    let (rules, mut numbers) = (Rules::read(), BTreeSet::new());
-    for (rule, name, bytes) in good() {
-        assert_eq!(rules.allow_bytes(rule, &bytes), Ok(()), "{name}");
+fn vectors_match_cddl_and_cover_every_message() {
+    let (schema, mut numbers) = (Schema::read(), BTreeSet::new());
+    for (rule, name, bytes) in valid_messages() {
+        assert_eq!(schema.validate_bytes(rule, &bytes), Ok(()), "{name}");
         let message: Value = ciborium::from_reader(&bytes[..]).expect("it was read");
         numbers.insert(number(message.as_array().expect("it is one")));
     }
@@ -154,16 +154,16 @@ fn every_message_of_the_vectors_is_valid_and_each_kind_has_one() {
 }
 
 #[test]
-fn altered_messages_are_refused() {
-    let rules = Rules::read();
-    for (rule, name, bytes) in good() {
+fn cddl_rejects_modified_messages() {
+    let schema = Schema::read();
+    for (rule, name, bytes) in valid_messages() {
         let message: Value = ciborium::from_reader(&bytes[..]).expect("a good message");
         let items = message.into_array().expect("an array");
         let kind = number(&items);
         let refused = |what: &str, change: &dyn Fn(&mut Vec<Value>)| {
             let mut altered = items.clone();
             change(&mut altered);
-            let verdict = rules.allow(rule, &Value::Array(altered));
+            let verdict = schema.validate(rule, &Value::Array(altered));
             assert!(verdict.is_err(), "{name}: {what}");
         };
         refused("an item too many", &|items| items.push(0.into()));
@@ -172,23 +172,25 @@ fn altered_messages_are_refused() {
             refused("an item too few", &|items| drop(items.pop()));
         }
         refused("a number that there is not", &|items| items[0] = 59.into());
-        for at in 1..items.len() {
-            refused("a text", &|items| items[at] = Value::Text("text".into()));
-            if items[at].is_bytes() {
-                refused("a number in place of bytes", &|items| items[at] = 0.into());
+        for index in 1..items.len() {
+            refused("a text", &|items| items[index] = Value::Text("text".into()));
+            if items[index].is_bytes() {
+                refused("a number in place of bytes", &|items| {
+                    items[index] = 0.into()
+                });
                 if kind != 20 {
                     refused("too many bytes", &|items| {
-                        items[at] = Value::Bytes(vec![0; 65_536])
+                        items[index] = Value::Bytes(vec![0; 65_536])
                     });
                 }
             } else {
                 refused("bytes in place of a number", &|items| {
-                    items[at] = Value::Bytes(vec![0])
+                    items[index] = Value::Bytes(vec![0])
                 });
-                refused("a number below 0", &|items| items[at] = (-1).into());
-                if !ANY_NUMBER.contains(&(kind, at)) {
+                refused("a number below 0", &|items| items[index] = (-1).into());
+                if !UNBOUNDED_INTEGERS.contains(&(kind, index)) {
                     refused("too great a number", &|items| {
-                        items[at] = (1_u64 << 32).into()
+                        items[index] = (1_u64 << 32).into()
                     });
                 }
             }
@@ -197,19 +199,22 @@ fn altered_messages_are_refused() {
 }
 
 #[test]
-fn what_the_vectors_refuse_is_refused() {
-    let rules = Rules::read();
+fn cddl_rejects_invalid_vectors() {
+    let schema = Schema::read();
     let refused = VECTORS.into_iter().flat_map(|(file, _, list, rule)| {
         vectors(file, list)
             .into_iter()
             .map(move |(name, bytes)| (rule, name, bytes))
     });
-    let allowed = refused.filter(|(rule, _, bytes)| rules.allow_bytes(rule, bytes).is_ok());
-    assert_eq!(allowed.map(|(_, name, _)| name).collect::<Vec<_>>(), BEYOND);
+    let allowed = refused.filter(|(rule, _, bytes)| schema.validate_bytes(rule, bytes).is_ok());
+    assert_eq!(
+        allowed.map(|(_, name, _)| name).collect::<Vec<_>>(),
+        NOT_EXPRESSIBLE_IN_CDDL
+    );
 }
 
 #[test]
-fn cddl_in_the_manuals_pages_is_that_of_the_file() {
+fn cddl_excerpts_in_manual_match_file() {
     let (file, mut seen) = (cddl(), 0);
     for page in fs::read_dir(manual())
         .expect("the manual")

@@ -4,8 +4,8 @@ use std::fs;
 use std::path::Path;
 
 /// All Rust code below a folder.
-fn code(folder: &Path) -> String {
-    let paths = fs::read_dir(folder)
+fn code(directory: &Path) -> String {
+    let paths = fs::read_dir(directory)
         .expect("a folder")
         .map(|entry| entry.expect("an entry").path());
     let text = |path: std::path::PathBuf| match path.extension() {
@@ -17,7 +17,7 @@ fn code(folder: &Path) -> String {
 }
 
 #[test]
-fn every_test_that_the_threat_model_cites_is_there() {
+fn tests_cited_in_threat_model_exist() {
     let root = Path::new(crate::ROOT);
     let page = fs::read_to_string(root.join("src/manual/threats.md")).expect("it is there");
     let code = code(&root.join("src")) + &code(&root.join("tests")) + &code(&root.join("crates"));

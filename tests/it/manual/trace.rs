@@ -6,15 +6,17 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use interbot::crypto::{Aead, Crypto, Ephemeral, Pure, Signer, Suite};
-use interbot::protocol::link::{Code, Facts, Link, LinkKind, LinkStep, Setup, Strings, Times};
-use interbot::protocol::live::{Counter, Feeds, Marks};
-use interbot::{Binding, CommunityId, Identity, Instant};
+use interbot::crypto::{Aead, CipherSuite, CryptoProvider, Ephemeral, RustCrypto, Signer};
+use interbot::protocol::broadcast::{DeliveryCursors, PostCounter, PostSequencer};
+use interbot::protocol::link::{
+    ChallengeCache, CloseCode, HandshakeConfig, Link, LinkKind, LinkStep, LinkTimeouts, PeerParams,
+};
+use interbot::{ChannelBinding, CommunityId, Identity, Instant};
 use zeroize::Zeroizing;
 
 /// What one side did that does not show on the wire.
 #[derive(Debug, Default)]
-struct Notes {
+struct Captured {
     ephemeral_secret: Vec<u8>,
     /// What was signed last.
     signed: Vec<u8>,
@@ -24,58 +26,59 @@ struct Notes {
 
 /// The usual provider, which notes what goes through it.
 #[derive(Clone, Debug, Default)]
-struct Noting(Arc<Mutex<Notes>>);
+struct CapturingCrypto(Arc<Mutex<Captured>>);
 
-impl Noting {
-    fn note(&self, change: impl FnOnce(&mut Notes)) {
+impl CapturingCrypto {
+    fn capture(&self, change: impl FnOnce(&mut Captured)) {
         change(&mut self.0.lock().expect("one thread"));
     }
 }
 
-impl Crypto for Noting {
+impl CryptoProvider for CapturingCrypto {
     fn ephemeral(&self, secret: Zeroizing<[u8; 32]>) -> Box<dyn Ephemeral> {
-        self.note(|notes| notes.ephemeral_secret = secret.to_vec());
-        Pure.ephemeral(secret)
+        self.capture(|captured| captured.ephemeral_secret = secret.to_vec());
+        RustCrypto.ephemeral(secret)
     }
 
     fn signer(&self, seed: &[u8; 32]) -> Box<dyn Signer> {
-        Box::new(Noted {
-            inner: Pure.signer(seed),
+        Box::new(CapturingKey {
+            inner: RustCrypto.signer(seed),
             key: *seed,
-            notes: self.clone(),
+            captured: self.clone(),
         })
     }
 
     fn verify(&self, key: &[u8; 32], message: &[u8], signature: &[u8; 64]) -> bool {
-        Pure.verify(key, message, signature)
+        RustCrypto.verify(key, message, signature)
     }
 
-    fn aead(&self, suite: Suite, key: &[u8; 32]) -> Box<dyn Aead> {
-        Box::new(Noted {
-            inner: Pure.aead(suite, key),
+    fn aead(&self, suite: CipherSuite, key: &[u8; 32]) -> Box<dyn Aead> {
+        Box::new(CapturingKey {
+            inner: RustCrypto.aead(suite, key),
             key: *key,
-            notes: self.clone(),
+            captured: self.clone(),
         })
     }
 }
 
-struct Noted<T: ?Sized> {
-    notes: Noting,
+struct CapturingKey<T: ?Sized> {
+    captured: CapturingCrypto,
     key: [u8; 32],
     inner: Box<T>,
 }
 
-impl Signer for Noted<dyn Signer> {
+impl Signer for CapturingKey<dyn Signer> {
     fn sign(&self, message: &[u8]) -> [u8; 64] {
-        self.notes.note(|notes| notes.signed = message.to_vec());
+        self.captured
+            .capture(|captured| captured.signed = message.to_vec());
         self.inner.sign(message)
     }
 }
 
-impl Aead for Noted<dyn Aead> {
+impl Aead for CapturingKey<dyn Aead> {
     fn seal(&self, counter: u64, associated: &[u8], text: &mut [u8]) -> [u8; 16] {
-        self.notes
-            .note(|notes| notes.sealed.push((self.key, counter, text.to_vec())));
+        self.captured
+            .capture(|captured| captured.sealed.push((self.key, counter, text.to_vec())));
         self.inner.seal(counter, associated, text)
     }
 
@@ -106,7 +109,7 @@ const PROOF: [Field; 6] = [
 struct Page(String);
 
 impl Page {
-    fn say(&mut self, text: &str) {
+    fn line(&mut self, text: &str) {
         self.0 += text;
         self.0 += "\n";
     }
@@ -114,7 +117,7 @@ impl Page {
     /// Bytes from the first to the last, each field on lines of its own.
     fn fields(&mut self, bytes: &[u8], fields: &[Field]) {
         let mut rest = bytes;
-        self.say("```text");
+        self.line("```text");
         for (len, what) in fields {
             let (field, after) = rest.split_at(*len);
             rest = after;
@@ -123,35 +126,42 @@ impl Page {
                     .expect("a string takes it");
                 continue;
             }
-            for (at, line) in field.chunks(32).enumerate() {
-                let line = format!("{:64}  {}", hex(line), if at == 0 { what } else { "" });
-                self.say(line.trim_end());
+            for (index, line) in field.chunks(32).enumerate() {
+                let line = format!("{:64}  {}", hex(line), if index == 0 { what } else { "" });
+                self.line(line.trim_end());
             }
         }
-        self.say("```\n");
+        self.line("```\n");
         assert!(rest.is_empty(), "{} bytes without a name", rest.len());
     }
 
     /// A frame that is sealed as a whole or behind some fields, and what is inside.
-    fn sealed(&mut self, frame: &[u8], clear: &[Field], key: &str, by: &Noting, inside: &[Field]) {
+    fn sealed(
+        &mut self,
+        frame: &[u8],
+        clear: &[Field],
+        key: &str,
+        by: &CapturingCrypto,
+        inside: &[Field],
+    ) {
         let (secret, counter, text) = by.0.lock().expect("one thread").sealed.remove(0);
         let sealed = [(text.len(), "sealed"), (16, "its AEAD tag")];
         self.fields(frame, &[&HEADER, clear, &sealed].concat());
         let secret = hex(&secret);
-        self.say(&format!(
+        self.line(&format!(
             "Sealed with counter {counter} under `{key}`, which is `{secret}`:\n"
         ));
         self.fields(&text, inside);
     }
 
     /// What the last signature of a side is over.
-    fn signed(&mut self, by: &Noting, text: &str) {
+    fn signed(&mut self, by: &CapturingCrypto, text: &str) {
         let signed = by.0.lock().expect("one thread").signed.clone();
         let hash = signed
             .strip_prefix(text.as_bytes())
             .and_then(|rest| rest.strip_prefix(&[0]))
             .expect("its text");
-        self.say(&format!(
+        self.line(&format!(
             "The signature is over `\"{text}\" ‖ 0x00 ‖ {}`.\n",
             hex(hash)
         ));
@@ -175,60 +185,68 @@ fn step(link: &mut Link, now: Instant, bytes: &Bytes) -> LinkStep {
 fn page() -> String {
     let community = CommunityId::from_name("example");
     let [ann, bob] = [1, 2].map(|seed| Identity::from_seed([seed; 32]));
-    let [anns, bobs] = [(); 2].map(|()| Noting::default());
-    let setup = |notes: &Noting, identity| {
-        let setup = Setup::new(
-            Arc::new(notes.clone()),
+    let [anns, bobs] = [(); 2].map(|()| CapturingCrypto::default());
+    let setup = |captured: &CapturingCrypto, identity| {
+        let setup = HandshakeConfig::new(
+            Arc::new(captured.clone()),
             identity,
             community,
             true,
-            Facts::default(),
+            PeerParams::default(),
         );
         Arc::new(setup.expect("no credentials"))
     };
-    let (now, expect, mut strings) = (Instant::ZERO, bob.id(), Strings::default());
-    let (kind, times) = (LinkKind::Member, Times::default());
+    let (now, expect, mut strings) = (Instant::ZERO, bob.id(), ChallengeCache::default());
+    let (kind, times) = (LinkKind::Member, LinkTimeouts::default());
     let mut client = Link::dial(
         setup(&anns, &ann),
         now,
         [3; 32],
-        Binding::None,
+        ChannelBinding::None,
         kind,
         expect,
         &mut strings,
         times,
     );
-    let mut server = Link::accept(setup(&bobs, &bob), now, [4; 32], Binding::None, times);
+    let mut server = Link::accept(
+        setup(&bobs, &bob),
+        now,
+        [4; 32],
+        ChannelBinding::None,
+        times,
+    );
 
     let connect = client.take_output();
-    assert_eq!(step(&mut server, now, &connect), LinkStep::Hello);
-    server.answer().expect("a good key");
+    assert_eq!(step(&mut server, now, &connect), LinkStep::ConnectReceived);
+    server.send_connect_ack().expect("a good key");
     let connect_ack = server.take_output();
     assert_eq!(step(&mut client, now, &connect_ack), LinkStep::NeedMore);
 
-    let secrets =
-        [&anns, &bobs].map(|notes| hex(&notes.0.lock().expect("one thread").ephemeral_secret));
+    let secrets = [&anns, &bobs]
+        .map(|captured| hex(&captured.0.lock().expect("one thread").ephemeral_secret));
     let mut page = Page(String::new());
-    page.say("# A link, byte by byte\n");
-    page.say(
+    page.line("# A link, byte by byte\n");
+    page.line(
         "One link from the first byte to the last, with a post on it, as [the wire protocol][protocol] has it. A test",
     );
-    page.say("runs the link and writes this page. Whoever starts from the same values gets the same bytes.\n");
-    page.say("| | client | server |\n| --- | --- | --- |");
-    page.say("| seed of its key | 32 times 0x01 | 32 times 0x02 |");
-    page.say(&format!(
+    page.line("runs the link and writes this page. Whoever starts from the same values gets the same bytes.\n");
+    page.line("| | client | server |\n| --- | --- | --- |");
+    page.line("| seed of its key | 32 times 0x01 | 32 times 0x02 |");
+    page.line(&format!(
         "| ephemeral secret | `{}` | `{}` |",
         secrets[0], secrets[1]
     ));
-    page.say("| prefers | AES-256-GCM | AES-256-GCM |\n");
-    page.say(&format!(
+    page.line("| prefers | AES-256-GCM | AES-256-GCM |\n");
+    page.line(&format!(
         "The community is `example`, so `com` is `{}`.",
         hex(community.as_bytes())
     ));
-    page.say("The stream is bare: the binding is 33 zeros. What else is drawn by chance shows below: two challenges, the string, and the bytes of");
-    page.say("the PING. `tests/vectors/handshake.json` has all values between, for other links.\n");
+    page.line("The stream is bare: the binding is 33 zeros. What else is drawn by chance shows below: two challenges, the string, and the bytes of");
+    page.line(
+        "the PING. `tests/vectors/handshake.json` has all values between, for other links.\n",
+    );
 
-    page.say("## 1. CONNECT, from the client\n");
+    page.line("## 1. CONNECT, from the client\n");
     let clear = [
         (1, "lowest version"),
         (1, "highest version"),
@@ -242,7 +260,7 @@ fn page() -> String {
     ];
     page.fields(&connect, &[&HEADER[..], &clear].concat());
 
-    page.say("## 2. CONNECT+ACK, from the server\n");
+    page.line("## 2. CONNECT+ACK, from the server\n");
     let clear = [
         (1, "version"),
         (1, "suite: AES-256-GCM"),
@@ -252,12 +270,12 @@ fn page() -> String {
     page.sealed(&connect_ack, &clear, "k_hs_s", &bobs, &PROOF);
     page.signed(&bobs, "interbot link 1 server");
 
-    page.say("## 3. ACK, from the client\n");
+    page.line("## 3. ACK, from the client\n");
     let third = client.take_output();
     let (ack, challenge) = third.split_at(5 + 138 + 16);
     page.sealed(ack, &[], "k_hs_c", &anns, &PROOF);
     page.signed(&anns, "interbot link 1 client");
-    page.say("And in the same write a RECORD:\n");
+    page.line("And in the same write a RECORD:\n");
     page.sealed(
         challenge,
         &[],
@@ -266,8 +284,8 @@ fn page() -> String {
         &[(1, "CHALLENGE"), (32, "string")],
     );
 
-    page.say("## 4. OK, from the server\n");
-    assert_eq!(step(&mut server, now, &third), LinkStep::Proved);
+    page.line("## 4. OK, from the server\n");
+    assert_eq!(step(&mut server, now, &third), LinkStep::PeerAuthenticated);
     server.admit(now);
     let ok = server.take_output();
     let inside = [
@@ -280,22 +298,22 @@ fn page() -> String {
     assert_eq!(step(&mut client, now, &ok), LinkStep::Open);
     let transcript = client.peer().expect("open").transcript;
     assert_eq!(Some(transcript), server.peer().map(|peer| peer.transcript));
-    page.say(&format!(
+    page.line(&format!(
         "The link is open at both ends, and its name, `th4`, is `{}`.\n",
         hex(&transcript)
     ));
 
-    page.say("## 5. A post, from the client\n");
-    page.say("Bots that do more than posts say other things first ([13.3][protocol]).\n");
+    page.line("## 5. A post, from the client\n");
+    page.line("Bots that do more than posts say other things first ([13.3][protocol]).\n");
     let members = Arc::new(BTreeSet::from([ann.id(), bob.id()]));
-    let counter = Counter::begin(None, 1_800_000_000);
-    let mut hub = Feeds::new(
-        Arc::new(Pure),
+    let counter = PostCounter::resume(None, 1_800_000_000);
+    let mut hub = PostSequencer::new(
+        Arc::new(RustCrypto),
         &ann,
         community,
         members,
         counter,
-        Marks::default(),
+        DeliveryCursors::default(),
     );
     let post = hub.publish(b"hello");
     assert!(client.send(now, post.message()));
@@ -318,7 +336,7 @@ fn page() -> String {
         LinkStep::Message(post.message().clone())
     );
 
-    page.say("## 6. Ten seconds later: PING, from the server\n");
+    page.line("## 6. Ten seconds later: PING, from the server\n");
     let now = now + Duration::from_secs(10);
     assert_eq!(server.handle_timeout(now), None);
     let ping = server.take_output();
@@ -330,7 +348,7 @@ fn page() -> String {
         &[(1, "PING"), (16, "drawn by chance")],
     );
 
-    page.say("## 7. ECHO, from the client\n");
+    page.line("## 7. ECHO, from the client\n");
     assert_eq!(step(&mut client, now, &ping), LinkStep::NeedMore);
     let echo = client.take_output();
     page.sealed(
@@ -342,8 +360,8 @@ fn page() -> String {
     );
     assert_eq!(step(&mut server, now, &echo), LinkStep::NeedMore);
 
-    page.say("## 8. CLOSE, from the client\n");
-    client.close(now, Code::GoingAway, Duration::ZERO);
+    page.line("## 8. CLOSE, from the client\n");
+    client.close(now, CloseCode::GoingAway, Duration::ZERO);
     let close = client.take_output();
     page.sealed(
         &close,
@@ -360,12 +378,12 @@ fn page() -> String {
         step(&mut server, now, &close),
         LinkStep::Closed(_)
     ));
-    page.say("Both ends close the stream.\n\n[protocol]: protocol.md");
+    page.line("Both ends close the stream.\n\n[protocol]: protocol.md");
     page.0
 }
 
 #[test]
-fn the_manuals_trace_is_what_a_link_does() {
+fn trace_page_matches_real_link() {
     let (path, page) = (super::cddl::manual().join("trace.md"), page());
     if std::env::var_os("INTERBOT_WRITE_GOLDEN").is_some() {
         std::fs::write(&path, &page).expect("the manual can be written");

@@ -4,14 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use interbot::crypto::Pure;
+use interbot::crypto::RustCrypto;
 use interbot::protocol::join::{JoinMessage, Receipt, Token};
 use interbot::protocol::ledger::{
     Application, Ask, HeaderId, Height, Journal, LedgerMessage, Place, StatementId, Vote, Whole,
 };
-use interbot::protocol::link::{Facts, Fault, Link, LinkKind, LinkStep, Setup, Strings, Times};
+use interbot::protocol::link::{
+    ChallengeCache, HandshakeConfig, Link, LinkKind, LinkStep, LinkTimeouts, PeerError, PeerParams,
+};
 use interbot::{
-    Binding, CloseReason, Code, Config, Event, Invitation, JoinState, LinkId, UnixMillis,
+    ChannelBinding, CloseCode, CloseReason, Config, Event, Invitation, JoinState, LinkId,
+    UnixMillis,
 };
 
 use crate::membership::{DAWN, Town, address, id, identity, rules};
@@ -27,10 +30,10 @@ struct Played {
     closed: Option<CloseReason>,
 }
 
-fn setup(town: &Town, who: usize, facts: Facts) -> Arc<Setup> {
+fn setup(town: &Town, who: usize, facts: PeerParams) -> Arc<HandshakeConfig> {
     Arc::new(
-        Setup::new(
-            Arc::new(Pure),
+        HandshakeConfig::new(
+            Arc::new(RustCrypto),
             &identity(who),
             town.community(),
             false,
@@ -43,37 +46,43 @@ fn setup(town: &Town, who: usize, facts: Facts) -> Arc<Setup> {
 impl Played {
     /// Dials a bot.
     fn knock(town: &mut Town, who: usize, at: usize, kind: LinkKind) -> Self {
-        Self::knock_saying(town, who, at, kind, Facts::default())
+        Self::knock_saying(town, who, at, kind, PeerParams::default())
     }
 
-    fn knock_saying(town: &mut Town, who: usize, at: usize, kind: LinkKind, facts: Facts) -> Self {
+    fn knock_saying(
+        town: &mut Town,
+        who: usize,
+        at: usize,
+        kind: LinkKind,
+        facts: PeerParams,
+    ) -> Self {
         let mut played = Self::begin(town, who, at, kind, facts);
         played.talk(town);
         played
     }
 
     /// Dials and says nothing yet.
-    fn begin(town: &mut Town, who: usize, at: usize, kind: LinkKind, facts: Facts) -> Self {
+    fn begin(town: &mut Town, who: usize, at: usize, kind: LinkKind, facts: PeerParams) -> Self {
         let now = town.instant();
         let link_id = town
             .node(at)
-            .handle_accepted(now, Binding::None)
+            .handle_accepted(now, ChannelBinding::None)
             .expect("a slot");
         town.outside.insert((at, link_id), Default::default());
         let mut seed = [who as u8; 32];
         seed[..8].copy_from_slice(&link_id.0.to_be_bytes());
         seed[8..16].copy_from_slice(&town.now.to_be_bytes());
-        let (setup, strings) = (setup(town, who, facts), &mut Strings::default());
+        let (setup, strings) = (setup(town, who, facts), &mut ChallengeCache::default());
         let expect = id(at);
         let link = Link::dial(
             setup,
             now,
             seed,
-            Binding::None,
+            ChannelBinding::None,
             kind,
             expect,
             strings,
-            Times::default(),
+            LinkTimeouts::default(),
         );
         Self {
             link,
@@ -85,7 +94,7 @@ impl Played {
     }
 
     /// Takes the stream that a bot just opened to it.
-    fn answer(town: &mut Town, who: usize, facts: Facts) -> Self {
+    fn answer(town: &mut Town, who: usize, facts: PeerParams) -> Self {
         let at = town.calls.pop_front().expect("a bot dialled");
         let now = town.instant();
         let mut seed = [who as u8; 32];
@@ -95,8 +104,8 @@ impl Played {
             setup(town, who, facts),
             now,
             seed,
-            Binding::None,
-            Times::default(),
+            ChannelBinding::None,
+            LinkTimeouts::default(),
         );
         let mut played = Self {
             link,
@@ -129,8 +138,10 @@ impl Played {
             loop {
                 match self.link.step(now, &mut input) {
                     LinkStep::NeedMore => break,
-                    LinkStep::Hello => self.link.answer().expect("a good point"),
-                    LinkStep::Proved => {
+                    LinkStep::ConnectReceived => {
+                        self.link.send_connect_ack().expect("a good point")
+                    }
+                    LinkStep::PeerAuthenticated => {
                         self.link.admit(now);
                         self.is_open = true;
                     }
@@ -142,7 +153,7 @@ impl Played {
                 }
             }
             if is_closed {
-                self.closed.get_or_insert(CloseReason::Ended);
+                self.closed.get_or_insert(CloseReason::Disconnected);
             }
             if self.link.output_len() == 0 {
                 return;
@@ -197,7 +208,7 @@ impl Played {
             .events
             .iter()
             .filter_map(|event| match event {
-                Event::Closed { link, reason, .. } if *link == self.at.1 => Some(*reason),
+                Event::LinkDown { link, reason, .. } if *link == self.at.1 => Some(*reason),
                 _ => None,
             })
             .collect();
@@ -213,7 +224,7 @@ fn application(town: &Town, who: usize, by: usize) -> Application {
         id(who),
         id(by),
         words,
-        &*identity(who).signer(&Pure),
+        &*identity(who).signer(&RustCrypto),
     )
 }
 
@@ -244,7 +255,7 @@ fn i3_inv32_a_stranger_may_do_nothing_but_apply_and_follow() {
     let refused = Played::knock(&mut town, stranger, 0, LinkKind::Member);
     assert_eq!(
         refused.reason(&town),
-        Some(CloseReason::Here(Code::UnknownMember))
+        Some(CloseReason::Local(CloseCode::UnknownMember))
     );
     let place = town.node(0).ledger().expect("a ledger").state().place();
     let question = town.node(0).ledger().expect("a ledger").questions()[0].id;
@@ -305,7 +316,10 @@ fn i3_inv32_a_stranger_may_do_nothing_but_apply_and_follow() {
         played.say(&mut town, &LedgerMessage::AskCertificates { after: None });
         town.run(1);
     }
-    assert_eq!(played.reason(&town), Some(CloseReason::Here(Code::Timeout)));
+    assert_eq!(
+        played.reason(&town),
+        Some(CloseReason::Local(CloseCode::Timeout))
+    );
 }
 
 #[test]
@@ -317,14 +331,14 @@ fn applications_that_are_not_the_applicants_own_close_the_link() {
         (
             "for another sponsor",
             application(&town, 100, 1),
-            Fault::BadMessage,
+            PeerError::BadMessage,
         ),
         (
             "of somebody else",
             application(&town, 101, 0),
-            Fault::BadMessage,
+            PeerError::BadMessage,
         ),
-        ("with a wrong signature", forged, Fault::BadSignature),
+        ("with a wrong signature", forged, PeerError::BadSignature),
     ];
     for (name, application, fault) in cases {
         let mut played = Played::knock(&mut town, 100, 0, LinkKind::Applicant);
@@ -344,7 +358,7 @@ fn each_application_is_answered_and_tokens_of_nobody_ask_nobody() {
     stranger.apply(&mut town, &application, Some(foreign.token()));
     stranger.apply(&mut town, &application, None);
     stranger.apply(&mut town, &application, None);
-    town.do_at(0, |node, now| node.dismiss(now, id(100)));
+    town.do_at(0, |node, now| node.decline_applicant(now, id(100)));
     stranger.talk(&mut town);
     stranger.apply(&mut town, &application, None);
     let (waits, declined) = (Receipt::Waiting, Receipt::Declined);
@@ -352,7 +366,7 @@ fn each_application_is_answered_and_tokens_of_nobody_ask_nobody() {
         stranger.receipts(),
         [waits, waits, waits, waits, declined, declined]
     );
-    let shown = |event: &&Event| matches!(event, Event::Applied { .. });
+    let shown = |event: &&Event| matches!(event, Event::JoinRequested { .. });
     assert_eq!(town.bots[0].events.iter().filter(shown).count(), 1);
     assert!(town.questions(0).is_empty());
 }
@@ -435,7 +449,13 @@ fn handshakes_that_do_not_go_on_keep_no_newcomer_out() {
     let invitation = town.invite(0);
     for who in 100..140 {
         // CONNECT, and silence.
-        let mut played = Played::begin(&mut town, who, 0, LinkKind::Applicant, Facts::default());
+        let mut played = Played::begin(
+            &mut town,
+            who,
+            0,
+            LinkKind::Applicant,
+            PeerParams::default(),
+        );
         let (now, bytes) = (town.instant(), played.link.take_output());
         town.node(0)
             .handle_bytes(now, played.at.1, &bytes)
@@ -486,7 +506,10 @@ fn an_applicants_link_takes_64_kb_of_whatever_it_is() {
         town.now += 10_000_000;
     }
     assert!((30_000..70_000).contains(&sent), "{sent}");
-    assert_eq!(played.reason(&town), Some(Fault::OverBudget.into()));
+    assert_eq!(
+        played.reason(&town),
+        Some(PeerError::RateLimitExceeded.into())
+    );
 }
 
 /// What a host starts a bot with, each time.
@@ -545,7 +568,7 @@ fn comes_in_all_the_same(founders: usize, dies: usize, after: u64) -> bool {
     for _ in 0..founders {
         let genesis = genesis.clone();
         starts.push(Box::new(move |wall| {
-            Config::founded(genesis.clone(), Journal::New, wall)
+            Config::from_genesis(genesis.clone(), Journal::New, wall)
         }));
     }
     let newcomer = founders;
@@ -564,7 +587,7 @@ fn comes_in_all_the_same(founders: usize, dies: usize, after: u64) -> bool {
     };
     let line = invitation.clone();
     starts.push(Box::new(move |wall| {
-        Config::invited(line.clone(), &b"let me in"[..], wall)
+        Config::from_invitation(line.clone(), &b"let me in"[..], wall)
     }));
     town.invited(&invitation);
     let is_in = |town: &mut Town| {
@@ -584,12 +607,12 @@ fn comes_in_all_the_same(founders: usize, dies: usize, after: u64) -> bool {
     if !is_in(&mut town) {
         let state = (
             town.states(newcomer),
-            town.node(newcomer).is_uninvited(),
+            town.node(newcomer).is_invitation_rejected(),
             town.height(0),
         );
         panic!("bot {dies} of {founders} and one died after {after} writes: {state:?}");
     }
-    assert!(!town.node(newcomer).is_uninvited());
+    assert!(!town.node(newcomer).is_invitation_rejected());
     no_liar_was_seen(&town);
     for _ in 0..3 {
         town.run(3);
@@ -650,7 +673,7 @@ fn a_founder_that_dies_while_it_begins_begins_again() {
         town.bots[0].writes_left = Some(after);
         for _ in 0..2 {
             let (genesis, wall) = (town.genesis.clone(), town.wall());
-            let begun = town.try_restart(0, Config::founded(genesis, Journal::New, wall));
+            let begun = town.try_restart(0, Config::from_genesis(genesis, Journal::New, wall));
             assert_eq!(begun, Ok(()), "after {after} writes");
             if town.bots[0].node.is_some() {
                 break;
@@ -765,7 +788,7 @@ fn one_that_lost_its_records_is_not_kept_waiting_by_who_promises_heights() {
     town.crash(3);
     town.bots[3].disk.clear();
     let (genesis, wall) = (town.genesis.clone(), town.wall());
-    town.restart_with(3, Config::founded(genesis, Journal::Lost, wall));
+    town.restart_with(3, Config::from_genesis(genesis, Journal::Lost, wall));
     town.crash(2);
     let mut liar = Played::knock(&mut town, 2, 3, LinkKind::Member);
     let lie = LedgerMessage::Here {
@@ -782,7 +805,7 @@ fn one_that_lost_its_records_is_not_kept_waiting_by_who_promises_heights() {
         town.run_millis(100);
     }
     town.node(3)
-        .close(interbot::Instant::ZERO, liar.at.1, Code::GoingAway);
+        .close(interbot::Instant::ZERO, liar.at.1, CloseCode::GoingAway);
     let asked = |event: &Event| match event {
         Event::Ledger(event) => matches!(**event, interbot::protocol::ledger::LedgerEvent::Lost),
         _ => false,
@@ -805,7 +828,7 @@ fn led_astray(town: &mut Town, second: Option<&str>) -> (usize, Played) {
     let line =
         Invitation::new(town.community(), id(0), &addresses, token, end, founding).expect("a line");
     let newcomer = town.invited(&line);
-    let sponsor = Played::answer(town, 0, Facts::default());
+    let sponsor = Played::answer(town, 0, PeerParams::default());
     assert!(sponsor.is_open);
     (newcomer, sponsor)
 }
@@ -899,14 +922,14 @@ fn a_sponsor_that_tells_nothing_is_left_for_its_other_address() {
         );
         let line = line.expect("a line");
         let newcomer = town.invited(&line);
-        let mut sponsor = Played::answer(&mut town, 0, Facts::default());
+        let mut sponsor = Played::answer(&mut town, 0, PeerParams::default());
         let is_in_town =
             |town: &Town| matches!(town.states(newcomer).last(), Some(JoinState::Member));
         for _ in 0..60 {
             plan(&mut town, &mut sponsor);
             town.run(5);
             if !town.calls.is_empty() {
-                sponsor = Played::answer(&mut town, 0, Facts::default());
+                sponsor = Played::answer(&mut town, 0, PeerParams::default());
             }
             if is_in_town(&town) {
                 break;
@@ -927,7 +950,10 @@ fn a_member_that_lost_its_records_comes_back_by_an_invitation() {
     town.crash(3);
     town.bots[3].disk.clear();
     let (invitation, wall) = (town.invite(1), town.wall());
-    town.restart_with(3, Config::invited(invitation, &b"it is me"[..], wall));
+    town.restart_with(
+        3,
+        Config::from_invitation(invitation, &b"it is me"[..], wall),
+    );
     town.run(5);
     assert_eq!(town.states(3).last(), Some(&JoinState::Member));
     assert_eq!(
@@ -956,7 +982,7 @@ fn a_member_loses_nothing_by_a_false_invitation() {
     assert!(town.run_until(ROUND, |town| (0..4).all(|at| town.height(at) == 1)));
     town.crash(3);
     let wall = town.wall();
-    town.restart_with(3, Config::invited(other, &b""[..], wall));
+    town.restart_with(3, Config::from_invitation(other, &b""[..], wall));
     town.dial(3, 1);
     town.run(10);
     assert_eq!(town.states(3).last(), Some(&JoinState::OtherHistory));

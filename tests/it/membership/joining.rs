@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use interbot::node::{InviteWishError, RestoreError};
 use interbot::protocol::ledger::{Ask, Journal, Vote, WishError};
-use interbot::{CloseReason, Code, Config, Event, Invitation, JoinState, Node, Record};
+use interbot::{CloseCode, CloseReason, Config, Event, Invitation, JoinState, Node, StorageItem};
 
 use crate::membership::{Town, id, identity};
 
@@ -91,7 +91,7 @@ fn words_that_cannot_be_read_are_left_out_and_keep_nobody_out() {
     ] {
         let mut town = Town::found(4);
         let (invitation, wall) = (town.invite(0), town.wall());
-        let newcomer = town.start(Config::invited(invitation, words.clone(), wall));
+        let newcomer = town.start(Config::from_invitation(invitation, words.clone(), wall));
         town.run(5);
         let ledger = town.node(1).ledger().expect("a ledger");
         let Ask::Admit(application) = ledger.questions()[0].ask.clone() else {
@@ -122,7 +122,7 @@ fn an_invitation_is_good_once_and_who_comes_second_is_shown_to_the_owner() {
         town.states(second).last(),
         Some(&JoinState::WaitsForSponsor)
     );
-    let words = |event: &Event| matches!(event, Event::Applied { applicant, words } if *applicant == id(second) && **words == *b"let me in");
+    let words = |event: &Event| matches!(event, Event::JoinRequested { applicant, reason: words } if *applicant == id(second) && **words == *b"let me in");
     assert_eq!(
         town.bots[1]
             .events
@@ -157,7 +157,10 @@ fn whoever_comes_back_with_a_fresh_line_is_not_told_that_it_waits() {
     let (fresh, wall) = (town.invite(1), town.wall());
     town.crash(second);
     town.bots[second].events.clear();
-    town.restart_with(second, Config::invited(fresh, &b"let me in"[..], wall));
+    town.restart_with(
+        second,
+        Config::from_invitation(fresh, &b"let me in"[..], wall),
+    );
     joins(&mut town, second);
     assert!(
         !town.states(second).contains(&JoinState::WaitsForSponsor),
@@ -180,7 +183,7 @@ fn whoever_waits_behind_its_inviters_question_is_asked_for_once_that_is_withdraw
         town.states(newcomer).last(),
         Some(&JoinState::WaitsForSponsor)
     );
-    town.do_at(0, |node, now| node.withdraw(now))
+    town.do_at(0, |node, now| node.withdraw_proposal(now))
         .expect("it is open");
     town.run(5);
     assert!(
@@ -198,11 +201,11 @@ fn whom_the_owner_declines_hears_it_and_is_not_shown_again() {
     town.invited(&invitation);
     let second = town.invited(&invitation);
     town.run(3);
-    town.do_at(1, |node, now| node.dismiss(now, id(second)));
+    town.do_at(1, |node, now| node.decline_applicant(now, id(second)));
     town.run(30);
     assert_eq!(town.states(second).last(), Some(&JoinState::Declined));
     assert_eq!(town.node(second).links().count(), 0, "it gave up");
-    let shown = |event: &Event| matches!(event, Event::Applied { applicant, .. } if *applicant == id(second));
+    let shown = |event: &Event| matches!(event, Event::JoinRequested { applicant, .. } if *applicant == id(second));
     assert_eq!(
         town.bots[1]
             .events
@@ -213,7 +216,10 @@ fn whom_the_owner_declines_hears_it_and_is_not_shown_again() {
     );
     // The owner thinks again, and invites it.
     let (invitation, wall) = (town.invite(1), town.wall());
-    town.restart_with(second, Config::invited(invitation, &b"let me in"[..], wall));
+    town.restart_with(
+        second,
+        Config::from_invitation(invitation, &b"let me in"[..], wall),
+    );
     joins(&mut town, second);
 }
 
@@ -224,7 +230,7 @@ fn those_who_applied_and_left_keep_no_later_one_from_the_owner() {
     town.invited(&invitation);
     town.run(3);
     let shown = |town: &Town, who| {
-        let is_told = |event: &&Event| matches!(event, Event::Applied { applicant, .. } if *applicant == id(who));
+        let is_told = |event: &&Event| matches!(event, Event::JoinRequested { applicant, .. } if *applicant == id(who));
         town.bots[1].events.iter().filter(is_told).count()
     };
     for _ in 0..8 {
@@ -275,7 +281,7 @@ fn a_bot_that_the_members_refuse_is_told_the_outcome_and_may_be_invited_again() 
     town.everybody_says(Vote::Yes);
     town.restart_with(
         newcomer,
-        Config::invited(again, &b"I am nicer now"[..], wall),
+        Config::from_invitation(again, &b"I am nicer now"[..], wall),
     );
     joins(&mut town, newcomer);
 }
@@ -293,7 +299,7 @@ fn an_invitation_brings_back_whom_the_members_removed_while_it_was_off() {
     let (invitation, wall) = (town.invite(0), town.wall());
     town.restart_with(
         3,
-        Config::invited(invitation.clone(), &b"I am back"[..], wall),
+        Config::from_invitation(invitation.clone(), &b"I am back"[..], wall),
     );
     joins(&mut town, 3);
     // The same one again is nothing new; another one is followed, and finds a member.
@@ -305,7 +311,7 @@ fn an_invitation_brings_back_whom_the_members_removed_while_it_was_off() {
         town.crash(3);
         town.bots[3].events.clear();
         let wall = town.wall();
-        town.restart_with(3, Config::invited(invitation, &b""[..], wall));
+        town.restart_with(3, Config::from_invitation(invitation, &b""[..], wall));
         town.run(5);
         let names: Vec<&str> = town.states(3).iter().map(JoinState::name).collect();
         assert_eq!(names, states);
@@ -393,9 +399,9 @@ fn a_bot_without_a_ledger_takes_no_applicant() {
     let refused = |event: &Event| {
         matches!(
             event,
-            Event::Closed {
+            Event::LinkDown {
                 reason: CloseReason::Peer {
-                    code: Code::UnknownMember,
+                    code: CloseCode::UnknownMember,
                     ..
                 },
                 ..
@@ -413,21 +419,21 @@ fn records_of_another_community_and_none_at_all_are_refused() {
     let wall = town.wall();
     let other = interbot::CommunityId::from_name("another");
     assert_eq!(
-        town.try_restart(0, Config::remembered(other, wall)),
+        town.try_restart(0, Config::from_storage(other, wall)),
         Err(RestoreError::OtherCommunity)
     );
     town.bots[0].disk.clear();
     let community = town.community();
     assert_eq!(
-        town.try_restart(0, Config::remembered(community, wall)),
+        town.try_restart(0, Config::from_storage(community, wall)),
         Err(RestoreError::NoLedger)
     );
     // Who starts it as one that never had records gets a bot without anybody.
-    let nobody = town.start(Config::remembered(community, wall));
+    let nobody = town.start(Config::from_storage(community, wall));
     assert!(town.node(nobody).ledger().is_none());
     let genesis = town.genesis.clone();
     assert_eq!(
-        town.try_restart(0, Config::founded(genesis, Journal::Lost, wall)),
+        town.try_restart(0, Config::from_genesis(genesis, Journal::Lost, wall)),
         Ok(())
     );
     assert_eq!(town.height(0), 0);
@@ -452,11 +458,11 @@ fn an_altered_record_of_any_kind_is_named() {
         town.crash(at);
         let (now, wall, community) = (town.instant(), town.wall(), town.community());
         let restore = |disk: &BTreeMap<Bytes, Bytes>| {
-            let records = disk.iter().map(|(key, value)| Record {
+            let records = disk.iter().map(|(key, value)| StorageItem {
                 key: key.clone(),
                 value: value.clone(),
             });
-            let config = Config::remembered(community, wall);
+            let config = Config::from_storage(community, wall);
             Node::restore(
                 config,
                 &identity(at),

@@ -1,9 +1,9 @@
 //! Members of a town: votes, removals, leaving, silence, records.
 
-use interbot::crypto::Pure;
+use interbot::crypto::RustCrypto;
 use interbot::node::DialError;
 use interbot::protocol::ledger::{Ask, Change, Journal, Proof, Standing, Vote};
-use interbot::{CloseReason, Code, Config, Event, LedgerEvent};
+use interbot::{CloseCode, CloseReason, Config, Event, LedgerEvent};
 
 use crate::membership::{Town, id};
 
@@ -32,10 +32,10 @@ fn a_removed_member_loses_its_links_and_nobody_hears_it_any_more() {
     let reason = |event: &Event| {
         matches!(
             event,
-            Event::Closed {
-                reason: CloseReason::Here(Code::UnknownMember)
+            Event::LinkDown {
+                reason: CloseReason::Local(CloseCode::UnknownMember)
                     | CloseReason::Peer {
-                        code: Code::UnknownMember,
+                        code: CloseCode::UnknownMember,
                         ..
                     },
                 ..
@@ -109,7 +109,7 @@ fn who_was_away_reads_on_from_one_that_was_removed_and_is_back() {
             town.crash(3);
         }
         let (line, wall) = (town.invite(0), town.wall());
-        town.restart_with(1, Config::invited(line, &b""[..], wall));
+        town.restart_with(1, Config::from_invitation(line, &b""[..], wall));
         assert!(town.run_until(ROUND, |town| town.is_member(0, 1)
             && town.node(1).join_state().is_none()));
         let height = town.height(1);
@@ -202,7 +202,7 @@ fn a_founder_that_lost_its_records_comes_back_with_the_genesis_and_signs_again_a
     town.crash(3);
     town.bots[3].disk.clear();
     let (genesis, wall) = (town.genesis.clone(), town.wall());
-    town.restart_with(3, Config::founded(genesis, Journal::Lost, wall));
+    town.restart_with(3, Config::from_genesis(genesis, Journal::Lost, wall));
     town.dial(3, 0);
     town.run(5);
     assert_eq!(town.height(3), 1);
@@ -267,7 +267,7 @@ fn every_decision_explains_itself_and_its_proof_holds_offline() {
     ));
     let read = Proof::from_bytes(&proof.to_bytes().into()).expect("its own bytes");
     assert_eq!(
-        read.verify_from_genesis(&town.genesis, [], &Pure),
+        read.verify_from_genesis(&town.genesis, [], &RustCrypto),
         Ok(explanation)
     );
     // It is kept.

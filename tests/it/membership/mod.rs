@@ -14,12 +14,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use interbot::crypto::Pure;
+use interbot::crypto::RustCrypto;
 use interbot::node::{PersistId, RestoreError};
 use interbot::protocol::ledger::{Ask, Founding, Journal, Preset, Rules, StatementId, Vote};
 use interbot::{
-    Action, Binding, BotId, CommunityId, Config, Event, Genesis, Identity, Instant, Invitation,
-    JoinState, LedgerEvent, LinkId, Node, Output, Record, UnixMillis,
+    Action, BotId, ChannelBinding, CommunityId, Config, Event, Genesis, Identity, Instant,
+    Invitation, JoinState, LedgerEvent, LinkId, Node, Output, StorageItem, UnixMillis,
 };
 
 /// When every town is founded.
@@ -34,7 +34,7 @@ pub(crate) struct Bot {
     pub(crate) habit: Option<Vote>,
     /// Records that are kept back, when its disk is slow.
     pub(crate) slow_disk: bool,
-    pub(crate) unsynced: VecDeque<(PersistId, Record)>,
+    pub(crate) unsynced: VecDeque<(PersistId, StorageItem)>,
     /// Writes until its power fails, if it does.
     pub(crate) writes_left: Option<u64>,
     /// How often reading of a link was paused.
@@ -109,9 +109,10 @@ impl Town {
             nonce: [7; 16],
             text: Bytes::from_static(b"a town"),
         };
-        let sign = |at| (id(at), founding.sign(&*identity(at).signer(&Pure)));
+        let sign = |at| (id(at), founding.sign(&*identity(at).signer(&RustCrypto)));
         let signatures: Vec<_> = (0..founders).map(sign).collect();
-        let genesis = Genesis::new(founding, &signatures, &Pure).expect("all founders signed");
+        let genesis =
+            Genesis::new(founding, &signatures, &RustCrypto).expect("all founders signed");
         let (streams, away) = (BTreeMap::new(), BTreeSet::new());
         let (outside, stuck, calls) = (BTreeMap::new(), BTreeSet::new(), VecDeque::new());
         let mut town = Self {
@@ -128,7 +129,7 @@ impl Town {
             configure,
         };
         for _ in 0..founders {
-            let config = Config::founded(town.genesis.clone(), Journal::New, town.wall());
+            let config = Config::from_genesis(town.genesis.clone(), Journal::New, town.wall());
             town.start(config);
         }
         for at in 1..founders {
@@ -153,7 +154,7 @@ impl Town {
     /// A bot that nobody knows yet, with what it is started from.
     pub(crate) fn start(&mut self, mut config: Config) -> usize {
         let at = self.bots.len();
-        config.crypto = Arc::new(Pure);
+        config.crypto = Arc::new(RustCrypto);
         (self.configure)(at, &mut config);
         let node = Node::new(config, &identity(at), [at as u8 ^ 0x5a; 32], self.instant());
         self.bots.push(Bot {
@@ -179,7 +180,7 @@ impl Town {
             .parse()
             .expect("a line is read as it was written");
         let wall = self.wall();
-        self.start(Config::invited(line, &b"let me in"[..], wall))
+        self.start(Config::from_invitation(line, &b"let me in"[..], wall))
     }
 
     pub(crate) fn invite(&mut self, at: usize) -> Invitation {
@@ -216,7 +217,7 @@ impl Town {
 
     pub(crate) fn restart(&mut self, at: usize) {
         let wall = self.wall();
-        let config = Config::remembered(self.community(), wall);
+        let config = Config::from_storage(self.community(), wall);
         self.restart_with(at, config);
     }
 
@@ -229,12 +230,12 @@ impl Town {
         at: usize,
         mut config: Config,
     ) -> Result<(), RestoreError> {
-        config.crypto = Arc::new(Pure);
+        config.crypto = Arc::new(RustCrypto);
         (self.configure)(at, &mut config);
         let now = self.instant();
         let bot = &mut self.bots[at];
         bot.starts += 1;
-        let records = bot.disk.iter().map(|(key, value)| Record {
+        let records = bot.disk.iter().map(|(key, value)| StorageItem {
             key: key.clone(),
             value: value.clone(),
         });
@@ -275,7 +276,7 @@ impl Town {
         if let Some(other) = self.streams.remove(&end) {
             self.streams.remove(&other);
             if let Some(node) = &mut self.bots[other.0].node {
-                node.handle_ended(now, other.1);
+                node.handle_disconnected(now, other.1);
             }
         }
     }
@@ -287,7 +288,7 @@ impl Town {
             let now = self.instant();
             self.cut(end);
             if let Some(node) = &mut self.bots[end.0].node {
-                node.handle_ended(now, end.1);
+                node.handle_disconnected(now, end.1);
             }
             self.pump();
         }
@@ -298,7 +299,7 @@ impl Town {
         let now = self.instant();
         while let Some((id, record)) = self.bots[at].unsynced.pop_front() {
             store(&mut self.bots[at].disk, &record);
-            self.node(at).persisted(now, id);
+            self.node(at).handle_persisted(now, id);
         }
         self.pump();
     }
@@ -344,14 +345,15 @@ impl Town {
                 if let Some(other) = self.streams.remove(&(at, link)) {
                     self.streams.remove(&other);
                     if let Some(node) = &mut self.bots[other.0].node {
-                        node.handle_ended(now, other.1);
+                        node.handle_disconnected(now, other.1);
                     }
                 }
             }
             Action::Dial { link, address, .. } if address.starts_with("played") => {
                 self.outside.insert((at, link), Outside::default());
                 self.calls.push_back((at, link));
-                self.node(at).handle_dialled(now, link, Binding::None);
+                self.node(at)
+                    .handle_dialled(now, link, ChannelBinding::None);
             }
             Action::Dial {
                 link,
@@ -365,7 +367,7 @@ impl Town {
                     let link = self.bots[other]
                         .node
                         .as_mut()?
-                        .handle_accepted(now, Binding::None)
+                        .handle_accepted(now, ChannelBinding::None)
                         .ok()?;
                     Some((other, link))
                 });
@@ -373,12 +375,13 @@ impl Town {
                     Some(other) => {
                         self.streams.insert((at, link), other);
                         self.streams.insert(other, (at, link));
-                        self.node(at).handle_dialled(now, link, Binding::None);
+                        self.node(at)
+                            .handle_dialled(now, link, ChannelBinding::None);
                     }
-                    None => self.node(at).handle_ended(now, link),
+                    None => self.node(at).handle_disconnected(now, link),
                 }
             }
-            Action::Persist { id, record } => {
+            Action::Persist { id, item: record } => {
                 if self.bots[at].writes_left == Some(0) {
                     return self.lose_power(at);
                 }
@@ -389,7 +392,7 @@ impl Town {
                     store(&mut bot.disk, &record);
                     bot.writes += 1;
                     bot.writes_left = bot.writes_left.map(|left| left - 1);
-                    self.node(at).persisted(now, id);
+                    self.node(at).handle_persisted(now, id);
                 }
             }
             Action::PauseReading { .. } => self.bots[at].paused += 1,
@@ -503,7 +506,7 @@ impl Town {
 
     pub(crate) fn states(&self, at: usize) -> Vec<JoinState> {
         let states = self.bots[at].events.iter().filter_map(|event| match event {
-            Event::Joining(state) => Some(state.clone()),
+            Event::JoinProgress(state) => Some(state.clone()),
             _ => None,
         });
         states.collect()
@@ -549,7 +552,7 @@ impl Town {
     }
 }
 
-fn store(disk: &mut BTreeMap<Bytes, Bytes>, record: &Record) {
+fn store(disk: &mut BTreeMap<Bytes, Bytes>, record: &StorageItem) {
     if record.value.is_empty() {
         disk.remove(&record.key);
     } else {

@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
-use interbot::protocol::commands::{Answer, Outcome, Run, Target, Which, Who};
+use interbot::protocol::commands::{
+    CallStatus, CallTarget, CommandScope, HandlerResult, Invocation, Principal,
+};
 use interbot::protocol::heads::Freshness;
-use interbot::protocol::neighbours::Topology;
+use interbot::protocol::overlay::Topology;
 use interbot::{
-    BotId, Card, CommandEvent, CommandName, Event, HeadEvent, NeighbourConfig, Node, Request,
+    BotId, BotInfo, CallRequest, CommandEvent, CommandName, Event, HeadEvent, Node, OverlayConfig,
 };
 
 use crate::membership::{Town, address, id, rules};
@@ -15,11 +17,11 @@ fn name(text: &str) -> CommandName {
     CommandName::new(text).expect("a good name")
 }
 
-fn card(bot: usize) -> Card {
-    Card {
+fn card(bot: usize) -> BotInfo {
+    BotInfo {
         software: "town".into(),
         endpoints: vec![address(bot)],
-        ..Card::default()
+        ..BotInfo::default()
     }
 }
 
@@ -29,7 +31,7 @@ fn talkative(members: usize) -> Town {
         rules(),
         members,
         Box::new(|bot, config| {
-            *config = config.clone().announcing(&card(bot)).expect("a short card");
+            *config = config.clone().with_info(&card(bot)).expect("a short card");
         }),
     );
     for bot in 0..members {
@@ -41,9 +43,9 @@ fn talkative(members: usize) -> Town {
 
 fn offer(town: &mut Town, bot: usize) {
     town.do_at(bot, |node, now| {
-        node.offer(now, name("ping"), "answers its argument")
+        node.register_command(now, name("ping"), "answers its argument")
             .expect("there is room");
-        node.allow(now, Who::Everybody, Which::All);
+        node.grant(now, Principal::AnyMember, CommandScope::All);
     });
 }
 
@@ -51,15 +53,15 @@ fn offer(town: &mut Town, bot: usize) {
 fn work(town: &mut Town) -> Vec<usize> {
     let mut ran = Vec::new();
     loop {
-        let runs: Vec<(usize, Run)> = (0..town.bots.len())
+        let runs: Vec<(usize, Invocation)> = (0..town.bots.len())
             .flat_map(|bot| {
                 let runs = town.bots[bot].events.extract_if(
                     ..,
-                    |event| matches!(event, Event::Command(event) if matches!(**event, CommandEvent::Run(_))),
+                    |event| matches!(event, Event::Command(event) if matches!(**event, CommandEvent::Invocation(_))),
                 );
                 runs.map(move |event| match event {
                     Event::Command(event) => match *event {
-                        CommandEvent::Run(run) => (bot, run),
+                        CommandEvent::Invocation(run) => (bot, run),
                         _ => unreachable!(),
                     },
                     _ => unreachable!(),
@@ -72,20 +74,24 @@ fn work(town: &mut Town) -> Vec<usize> {
         }
         for (bot, run) in runs {
             ran.push(bot);
-            let result = Outcome::Done(run.arguments.clone());
-            town.do_at(bot, |node, now| node.finish(now, &run.id, result))
+            let result = HandlerResult::Done(run.arguments.clone());
+            town.do_at(bot, |node, now| node.respond(now, &run.id, result))
                 .expect("it runs");
         }
     }
 }
 
 /// Who answered a call with what, the last words only.
-fn answers(town: &mut Town, bot: usize) -> Vec<(BotId, Answer)> {
+fn answers(town: &mut Town, bot: usize) -> Vec<(BotId, CallStatus)> {
     let mut answers = Vec::new();
     for event in town.bots[bot].events.drain(..) {
         if let Event::Command(event) = event
-            && let CommandEvent::Answer { from, answer, .. } = *event
-            && answer.is_last()
+            && let CommandEvent::Status {
+                from,
+                status: answer,
+                ..
+            } = *event
+            && answer.is_final()
         {
             answers.push((from, answer));
         }
@@ -94,8 +100,8 @@ fn answers(town: &mut Town, bot: usize) -> Vec<(BotId, Answer)> {
     answers
 }
 
-fn call(node: &mut Node, now: interbot::Instant, target: Target) {
-    node.call(now, Request::new(target, name("ping"), &[0x18, 42][..]))
+fn call(node: &mut Node, now: interbot::Instant, target: CallTarget) {
+    node.call(now, CallRequest::new(target, name("ping"), &[0x18, 42][..]))
         .expect("a good call");
 }
 
@@ -108,9 +114,9 @@ fn every_bot_knows_how_every_other_is() {
         for other in 0..6 {
             let seen = heads.get(&id(other)).expect("it was heard");
             assert_eq!(seen.freshness(), Freshness::Fresh);
-            let shown = heads.card(&id(other)).expect("it has a card");
+            let shown = heads.info(&id(other)).expect("it has a card");
             assert_eq!(
-                (shown.endpoints, shown.offers.len()),
+                (shown.endpoints, shown.commands.len()),
                 (vec![address(other)], 1)
             );
         }
@@ -136,7 +142,7 @@ fn every_bot_knows_how_every_other_is() {
 #[test]
 fn a_command_for_all_runs_once_at_each_and_every_answer_comes_back() {
     let mut town = talkative(7);
-    town.do_at(4, |node, now| call(node, now, Target::All));
+    town.do_at(4, |node, now| call(node, now, CallTarget::All));
     let mut ran = work(&mut town);
     ran.sort_unstable();
     assert_eq!(ran, [0, 1, 2, 3, 5, 6]);
@@ -146,7 +152,7 @@ fn a_command_for_all_runs_once_at_each_and_every_answer_comes_back() {
     assert!(
         answers
             .iter()
-            .all(|(_, answer)| *answer == Answer::Done([0x18, 42][..].into())),
+            .all(|(_, answer)| *answer == CallStatus::Done([0x18, 42][..].into())),
         "{answers:?}"
     );
     assert_eq!(work(&mut town), [0_usize; 0]);
@@ -155,14 +161,14 @@ fn a_command_for_all_runs_once_at_each_and_every_answer_comes_back() {
 #[test]
 fn a_command_for_one_runs_there_and_one_for_whoever_offers_it_runs_at_one() {
     let mut town = talkative(7);
-    town.do_at(4, |node, now| call(node, now, Target::One(id(5))));
+    town.do_at(4, |node, now| call(node, now, CallTarget::One(id(5))));
     assert_eq!(work(&mut town), [5]);
     town.run(1);
     assert_eq!(
         answers(&mut town, 4),
-        [(id(5), Answer::Done([0x18, 42][..].into()))]
+        [(id(5), CallStatus::Done([0x18, 42][..].into()))]
     );
-    town.do_at(5, |node, now| call(node, now, Target::Any));
+    town.do_at(5, |node, now| call(node, now, CallTarget::Any));
     let mut ran = work(&mut town);
     for _ in 0..40 {
         town.run(1);
@@ -175,10 +181,10 @@ fn a_command_for_one_runs_there_and_one_for_whoever_offers_it_runs_at_one() {
 fn answers_find_their_way_when_the_one_that_a_head_came_by_is_gone() {
     let mut town = talkative(5);
     // 4 leaves the hub for 3, which has heard of it by the hub only.
-    town.do_at(4, |node, now| node.forget(now, id(0)));
+    town.do_at(4, |node, now| node.disconnect(now, id(0)));
     town.dial(4, 3);
     town.run(2);
-    town.do_at(1, |node, now| call(node, now, Target::One(id(4))));
+    town.do_at(1, |node, now| call(node, now, CallTarget::One(id(4))));
     let mut ran = work(&mut town);
     for _ in 0..30 {
         town.run(1);
@@ -217,7 +223,7 @@ fn a_ring_of_links_carries_each_post_and_each_head_once_after_a_while() {
     }
     let duplicates = |town: &mut Town| {
         (0..6)
-            .map(|bot| town.node(bot).stats().live.duplicates)
+            .map(|bot| town.node(bot).stats().broadcast.duplicates)
             .sum::<u64>()
     };
     let before = duplicates(&mut town);
@@ -235,7 +241,7 @@ fn a_ring_of_links_carries_each_post_and_each_head_once_after_a_while() {
 #[test]
 fn a_call_that_a_crash_interrupts_is_not_run_again() {
     let mut town = talkative(4);
-    town.do_at(1, |node, now| call(node, now, Target::One(id(2))));
+    town.do_at(1, |node, now| call(node, now, CallTarget::One(id(2))));
     let began = town.bots[2]
         .events
         .iter()
@@ -253,7 +259,7 @@ fn a_call_that_a_crash_interrupts_is_not_run_again() {
         ran.extend(work(&mut town));
     }
     assert_eq!(ran, [0_usize; 0]);
-    assert_eq!(answers(&mut town, 1), [(id(2), Answer::Interrupted)]);
+    assert_eq!(answers(&mut town, 1), [(id(2), CallStatus::Interrupted)]);
     town.run(Duration::from_secs(1).as_secs());
 }
 
@@ -264,22 +270,22 @@ fn self_made(members: usize, topology: Topology) -> Town {
         members,
         Box::new(move |bot, config| {
             let address = Some(address(bot));
-            let wanted = NeighbourConfig {
+            let wanted = OverlayConfig {
                 topology,
                 address,
                 children: 3,
-                ..NeighbourConfig::default()
+                ..OverlayConfig::default()
             };
             *config = config
                 .clone()
-                .announcing(&card(bot))
+                .with_info(&card(bot))
                 .expect("a short card")
-                .finding_neighbours(wanted);
+                .with_overlay(wanted);
         }),
     );
     town.run(60);
     for bot in 1..members {
-        town.do_at(bot, |node, now| node.forget(now, id(0)));
+        town.do_at(bot, |node, now| node.disconnect(now, id(0)));
     }
     town.run(240);
     town
@@ -333,8 +339,8 @@ fn members_find_neighbours_and_go_on_when_a_third_of_them_dies() {
 #[test]
 fn a_call_for_which_there_was_no_time_runs_when_there_is() {
     let mut town = talkative(3);
-    (0..9).for_each(|_| town.do_at(1, |node, now| call(node, now, Target::One(id(2)))));
-    let busy = |event: &Event| matches!(event, Event::Command(event) if matches!(**event, CommandEvent::Answer { answer: Answer::Busy, .. }));
+    (0..9).for_each(|_| town.do_at(1, |node, now| call(node, now, CallTarget::One(id(2)))));
+    let busy = |event: &Event| matches!(event, Event::Command(event) if matches!(**event, CommandEvent::Status { status: CallStatus::Busy, .. }));
     assert_eq!(
         town.bots[1]
             .events

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use interbot::protocol::ledger::{Ask, HeaderId, Height, Journal, Rules, Vote};
-use interbot::{Binding, Code, Config, Event, Instant, LedgerEvent, LinkId, UnixMillis};
+use interbot::{
+    ChannelBinding, CloseCode, Config, Event, Instant, LedgerEvent, LinkId, UnixMillis,
+};
 
 use crate::membership::{Town, address, id};
 
@@ -56,7 +58,7 @@ impl Chaos {
         let genesis = town.genesis.clone();
         let start = |_| {
             let genesis = genesis.clone();
-            Box::new(move |wall| Config::founded(genesis.clone(), Journal::New, wall)) as Start
+            Box::new(move |wall| Config::from_genesis(genesis.clone(), Journal::New, wall)) as Start
         };
         let starts = (0..4).map(start).collect();
         let dice = Dice(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
@@ -114,13 +116,13 @@ impl Chaos {
                 let wall = self.town.wall();
                 let again = line.clone();
                 self.starts.push(Box::new(move |wall| {
-                    Config::invited(again.clone(), words, wall)
+                    Config::from_invitation(again.clone(), words, wall)
                 }));
                 self.looked_at.push(0);
                 if self.dice.below(3) == 0 {
                     self.town.first_writes = Some(self.dice.below(20) as u64);
                 }
-                self.town.start(Config::invited(line, words, wall));
+                self.town.start(Config::from_invitation(line, words, wall));
                 "invitation"
             }
             1 => {
@@ -196,7 +198,7 @@ impl Chaos {
                 let Some(at) = self.somebody() else {
                     return "nobody withdraws";
                 };
-                let _ = self.town.do_at(at, |node, now| node.withdraw(now));
+                let _ = self.town.do_at(at, |node, now| node.withdraw_proposal(now));
                 "withdraw"
             }
             13 => {
@@ -230,7 +232,11 @@ impl Chaos {
                 let Some(at) = self.somebody() else {
                     return "no stranger";
                 };
-                if let Ok(link) = self.town.node(at).handle_accepted(now, Binding::None) {
+                if let Ok(link) = self
+                    .town
+                    .node(at)
+                    .handle_accepted(now, ChannelBinding::None)
+                {
                     self.strangers.push((at, link));
                 }
                 "stranger"
@@ -261,7 +267,7 @@ impl Chaos {
                         .town
                         .do_at(at, |node, now| node.sponsor(now, id(who), words).map(drop)),
                     _ => self.town.do_at(at, |node, now| {
-                        node.dismiss(now, id(who));
+                        node.decline_applicant(now, id(who));
                         Ok(())
                     }),
                 };
@@ -371,7 +377,7 @@ impl Chaos {
                 .events
                 .iter()
                 .rev()
-                .filter(|event| matches!(event, Event::Closed { .. }));
+                .filter(|event| matches!(event, Event::LinkDown { .. }));
             let closed: Vec<_> = closed.take(3).collect();
             format!(
                 "{at}: {members:?} links {links:?} {:?}, last {closed:?}",
@@ -449,7 +455,7 @@ fn anything_happens(seed: u64, steps: usize) -> u64 {
     chaos.look();
     for (at, link) in std::mem::take(&mut chaos.strangers) {
         if let Some(node) = &mut chaos.town.bots[at].node {
-            node.close(Instant::ZERO, link, Code::GoingAway);
+            node.close(Instant::ZERO, link, CloseCode::GoingAway);
         }
     }
     chaos.history.len() as u64

@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex};
 
 use interbot::node::Monitor;
 use interbot::{
-    Action, CommandName, Config, Event, Genesis, Namespaces, Output, Post, Quota, Request, Rule,
-    Target, Vote, Which, Who,
+    Action, CallRequest, CallTarget, CommandName, CommandScope, Config, Event, Genesis,
+    MergePolicy, Namespaces, Output, Post, Principal, Quota, Vote,
 };
 
 use crate::membership::{Town, id, rules};
@@ -15,7 +15,7 @@ use crate::membership::{Town, id, rules};
 struct Outputs(Mutex<Vec<Output>>);
 
 impl Monitor for Outputs {
-    fn output(&self, output: &Output) {
+    fn on_output(&self, output: &Output) {
         self.0.lock().expect("nobody panics").push(output.clone());
     }
 }
@@ -25,9 +25,9 @@ fn outputs() -> (Genesis, Vec<Output>) {
     let outputs = Arc::new(Outputs::default());
     let monitor = outputs.clone();
     let configure = move |_, config: &mut Config| {
-        config.data = Some(
+        config.namespaces = Some(
             Namespaces::default()
-                .declare("facts", Rule::Shared, Quota::default())
+                .declare("facts", MergePolicy::LastWriterWins, Quota::default())
                 .expect("a good name"),
         );
         config.monitors.push(monitor.clone());
@@ -41,16 +41,16 @@ fn outputs() -> (Genesis, Vec<Output>) {
     }));
     let ping = CommandName::new("ping").expect("a good name");
     town.do_at(0, |node, now| {
-        node.offer(now, ping.clone(), "answers")
+        node.register_command(now, ping.clone(), "answers")
             .expect("there is room");
-        node.allow(now, Who::Everybody, Which::All);
+        node.grant(now, Principal::AnyMember, CommandScope::All);
     });
     town.run(30);
     town.do_at(newcomer, |node, now| {
         node.publish(now, b"hello").expect("not busy");
         node.put(now, "facts", "tea", "hot", None)
             .expect("there is room");
-        node.call(now, Request::new(Target::One(id(0)), ping, ""))
+        node.call(now, CallRequest::new(CallTarget::One(id(0)), ping, ""))
             .expect("a member");
     });
     town.crash(1);

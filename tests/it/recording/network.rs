@@ -4,88 +4,101 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use interbot::lab::replay::{Replay, ReplayOutcome};
-use interbot::protocol::commands::{Outcome as Ended, Target, Which, Who, Words};
-use interbot::tape::{Recorder, Recording};
-use interbot::{Card, CommandEvent, CommandName, Config, Event, NeighbourConfig, Request};
+use interbot::protocol::commands::{
+    CallTarget, CommandScope, HandlerResult as Ended, Principal, ShortText,
+};
+use interbot::recording::{Recorder, Recording};
+use interbot::sim::replay::{Replay, ReplayOutcome};
+use interbot::{BotInfo, CallRequest, CommandEvent, CommandName, Config, Event, OverlayConfig};
 
-use super::stage::File;
+use super::harness::MemoryFile;
 use crate::membership::{Town, address, id, rules};
 
 #[test]
-fn neighbours_heads_and_commands_replay_to_the_same() {
-    let files = Rc::<RefCell<Vec<File>>>::default();
+fn overlay_heads_and_commands_replay_identically() {
+    let files = Rc::<RefCell<Vec<MemoryFile>>>::default();
     let keep = files.clone();
     let configure = move |bot, config: &mut Config| {
-        let wanted = NeighbourConfig {
+        let overlay = OverlayConfig {
             address: Some(address(bot)),
             children: 2,
-            ..NeighbourConfig::default()
+            ..OverlayConfig::default()
         };
-        *config = config.clone().finding_neighbours(wanted);
-        let file = File::default();
+        *config = config.clone().with_overlay(overlay);
+        let file = MemoryFile::default();
         config.monitors.push(Arc::new(Recorder::new(file.clone())));
         keep.borrow_mut().push(file);
     };
-    let mut town = Town::found_configured(rules(), 6, Box::new(configure));
+    let mut network = Town::found_configured(rules(), 6, Box::new(configure));
     let name = |text| CommandName::new(text).expect("a good name");
     for bot in 0..6 {
-        town.do_at(bot, |node, now| {
-            node.offer(now, name("ping"), "answers")
+        network.do_at(bot, |node, now| {
+            node.register_command(now, name("ping"), "answers")
                 .expect("there is room");
-            node.offer(now, name("pong"), "is taken back")
+            node.register_command(now, name("pong"), "is taken back")
                 .expect("there is room");
-            node.withdraw_offer(now, "pong");
-            node.allow(now, Who::Everybody, Which::All);
-            node.allow(now, Who::One(id(0)), Which::One(name("ping")));
-            node.forbid(now, Who::One(id(0)), Which::One(name("ping")));
-            let card = Card {
+            node.unregister_command(now, "pong");
+            node.grant(now, Principal::AnyMember, CommandScope::All);
+            node.grant(
+                now,
+                Principal::Member(id(0)),
+                CommandScope::Named(name("ping")),
+            );
+            node.revoke(
+                now,
+                Principal::Member(id(0)),
+                CommandScope::Named(name("ping")),
+            );
+            let info = BotInfo {
                 software: "recorded".into(),
-                ..Card::default()
+                ..BotInfo::default()
             };
-            node.set_card(now, &card).expect("short");
+            node.set_info(now, &info).expect("short");
         });
     }
-    town.run(30);
+    network.run(30);
     // More come than a link is eager for: they are told of, asked for by name, and come twice.
     for round in 0..20 {
         for bot in 0..6 {
-            town.do_at(bot, |node, now| node.publish(now, &[round]))
+            network
+                .do_at(bot, |node, now| node.publish(now, &[round]))
                 .expect("nothing is busy");
         }
-        town.run(1);
+        network.run(1);
     }
-    (1..6).for_each(|bot| town.do_at(bot, |node, now| node.forget(now, id(0))));
-    for target in [Target::All, Target::Any, Target::One(id(3))] {
-        let request = Request::new(target, name("ping"), &[0xf6][..]);
-        town.do_at(1, |node, now| node.call(now, request))
+    (1..6).for_each(|bot| network.do_at(bot, |node, now| node.disconnect(now, id(0))));
+    for target in [CallTarget::All, CallTarget::Any, CallTarget::One(id(3))] {
+        let request = CallRequest::new(target, name("ping"), &[0xf6][..]);
+        network
+            .do_at(1, |node, now| node.call(now, request))
             .expect("a good call");
-        town.run(1);
+        network.run(1);
         for bot in 0..6 {
-            for event in std::mem::take(&mut town.bots[bot].events) {
+            for event in std::mem::take(&mut network.bots[bot].events) {
                 if let Event::Command(event) = event
-                    && let CommandEvent::Run(run) = *event
+                    && let CommandEvent::Invocation(run) = *event
                 {
                     let outcome = if bot == 2 {
-                        Ended::Failed(Words::new("no"))
+                        Ended::Failed(ShortText::new("no"))
                     } else {
                         Ended::Done(run.arguments)
                     };
-                    town.do_at(bot, |node, now| node.finish(now, &run.id, outcome))
+                    network
+                        .do_at(bot, |node, now| node.respond(now, &run.id, outcome))
                         .expect("it runs");
                 }
             }
         }
     }
-    town.crash(4);
-    town.restart(4);
-    town.run(90);
-    drop(town);
+    network.crash(4);
+    network.restart(4);
+    network.run(90);
+    drop(network);
     let files = files.borrow();
     assert_eq!(files.len(), 7);
     for (life, file) in files.iter().enumerate() {
         match Replay::new(Recording::read(&file.bytes()).expect("whole")).run() {
-            ReplayOutcome::Same { inputs, outputs } => {
+            ReplayOutcome::Identical { inputs, outputs } => {
                 assert!(inputs > 50 && outputs > inputs, "life {life}")
             }
             diverged => panic!("life {life}: {diverged}"),

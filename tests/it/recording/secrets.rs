@@ -2,11 +2,11 @@
 
 use std::sync::{Arc, Mutex};
 
-use interbot::crypto::{Aead, Crypto, Ephemeral, Pure, Signer, Suite};
-use interbot::{Binding, CommunityId, Instant, Node};
+use interbot::crypto::{Aead, CipherSuite, CryptoProvider, Ephemeral, RustCrypto, Signer};
+use interbot::{ChannelBinding, CommunityId, Instant, Node};
 use zeroize::Zeroizing;
 
-use super::stage::{COMMUNITY, Stage, TLS, author, config, id, identity, message, seed};
+use super::harness::{COMMUNITY, Harness, TLS, author, config, id, identity, message, seed};
 
 const BODIES: [&str; 2] = [
     "what a child says to everybody",
@@ -23,24 +23,24 @@ impl Spy {
     }
 }
 
-impl Crypto for Spy {
+impl CryptoProvider for Spy {
     fn ephemeral(&self, secret: Zeroizing<[u8; 32]>) -> Box<dyn Ephemeral> {
         self.keep(&secret);
-        Box::new(SpyEphemeral(Pure.ephemeral(secret), self.clone()))
+        Box::new(SpyEphemeral(RustCrypto.ephemeral(secret), self.clone()))
     }
 
     fn signer(&self, seed: &[u8; 32]) -> Box<dyn Signer> {
         self.keep(seed);
-        Pure.signer(seed)
+        RustCrypto.signer(seed)
     }
 
     fn verify(&self, key: &[u8; 32], message: &[u8], signature: &[u8; 64]) -> bool {
-        Pure.verify(key, message, signature)
+        RustCrypto.verify(key, message, signature)
     }
 
-    fn aead(&self, suite: Suite, key: &[u8; 32]) -> Box<dyn Aead> {
+    fn aead(&self, suite: CipherSuite, key: &[u8; 32]) -> Box<dyn Aead> {
         self.keep(key);
-        Pure.aead(suite, key)
+        RustCrypto.aead(suite, key)
     }
 }
 
@@ -59,58 +59,61 @@ impl Ephemeral for SpyEphemeral {
 }
 
 /// A run with a link in each direction, and everything of it that is secret.
-fn run(binding: Binding) -> (Vec<u8>, Vec<[u8; 32]>) {
+fn run(binding: ChannelBinding) -> (Vec<u8>, Vec<[u8; 32]>) {
     let (spy, (mut config, file, _)) = (Spy::default(), config());
     config.crypto = Arc::new(spy.clone());
     let now = Instant::from_millis(1_000);
-    let mut stage = Stage::new(Node::new(config, &identity(1), seed("node"), now), now);
-    stage.binding = binding;
-    stage.visit(2);
-    stage.node.dial(now, id(3), "somewhere").expect("a member");
-    stage.talk(4096);
+    let mut harness = Harness::new(Node::new(config, &identity(1), seed("node"), now), now);
+    harness.binding = binding;
+    harness.connect_from(2);
+    harness
+        .node
+        .dial(now, id(3), "somewhere")
+        .expect("a member");
+    harness.exchange(4096);
     assert_eq!(
-        stage
+        harness
             .node
             .links()
             .filter(|link| link.open_since.is_some())
             .count(),
         2
     );
-    stage.send(&message(&author(2, 1).publish(BODIES[0].as_bytes())));
-    stage
+    harness.send(&message(&author(2, 1).publish(BODIES[0].as_bytes())));
+    harness
         .node
         .publish(now, BODIES[1].as_bytes())
         .expect("not busy");
-    stage.talk(100);
-    assert_eq!(stage.node.stats().live.posts, 1);
+    harness.exchange(100);
+    assert_eq!(harness.node.stats().broadcast.posts, 1);
     // Keys are replaced after an hour.
-    stage.wait(3_600_000);
-    stage
+    harness.wait(3_600_000);
+    harness
         .node
-        .publish(stage.now, BODIES[1].as_bytes())
+        .publish(harness.now, BODIES[1].as_bytes())
         .expect("not busy");
-    stage.talk(100);
-    drop(stage);
+    harness.exchange(100);
+    drop(harness);
     spy.keep(&seed("node"));
     spy.keep(CommunityId::from_name(COMMUNITY).as_bytes());
-    if let Binding::TlsExporter(bytes) = binding {
+    if let ChannelBinding::TlsExporter(bytes) = binding {
         spy.keep(&bytes);
     }
     (file.bytes(), spy.0.lock().expect("no panic").clone())
 }
 
-fn holds(file: &[u8], part: &[u8]) -> bool {
-    file.windows(part.len()).any(|window| window == part)
+fn contains(file: &[u8], needle: &[u8]) -> bool {
+    file.windows(needle.len()).any(|window| window == needle)
 }
 
 #[test]
-fn no_recording_holds_a_key_a_seed_or_a_secret() {
-    for binding in [Binding::None, TLS] {
+fn recording_contains_no_key_seed_or_secret() {
+    for binding in [ChannelBinding::None, TLS] {
         let (file, secrets) = run(binding);
         assert!(secrets.len() > 15, "{}", secrets.len());
         for secret in &secrets {
             assert!(
-                !holds(&file, &secret[..12]) && !holds(&file, &secret[20..]),
+                !contains(&file, &secret[..12]) && !contains(&file, &secret[20..]),
                 "{secret:02x?}"
             );
         }
@@ -118,18 +121,18 @@ fn no_recording_holds_a_key_a_seed_or_a_secret() {
 }
 
 #[test]
-fn no_recording_holds_a_post_or_a_signature_of_one() {
+fn recording_contains_no_post_body_or_signature() {
     let signature = *author(2, 1).publish(BODIES[0].as_bytes()).signature();
-    let (file, _) = run(Binding::None);
-    assert!(holds(&file, &signature[..8]));
+    let (file, _) = run(ChannelBinding::None);
+    assert!(contains(&file, &signature[..8]));
     // Its first eight bytes are the post's name.
-    for part in [
+    for needle in [
         BODIES[0].as_bytes(),
         BODIES[1].as_bytes(),
         &signature,
         &signature[8..32],
         &signature[32..],
     ] {
-        assert!(!holds(&file, part));
+        assert!(!contains(&file, needle));
     }
 }

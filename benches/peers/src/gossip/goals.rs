@@ -1,6 +1,6 @@
 //! The goals that were set for our machines, beside those of others.
 
-use interbot::protocol::neighbours::Topology::{self, Hub, PeerToPeer};
+use interbot::protocol::overlay::Topology::{self, Hub, PeerToPeer};
 
 use super::ours::{self, Trouble};
 use super::scenario::{Scenario, Seen, islands};

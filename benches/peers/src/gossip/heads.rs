@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use bytes::BytesMut;
-use interbot::crypto::{Aead, Crypto, Ephemeral, Signer, Suite};
-use interbot::lab::{Network, ToyCrypto};
+use interbot::crypto::{Aead, CipherSuite, CryptoProvider, Ephemeral, Signer};
 use interbot::protocol::heads::{Epoch, HeadAction, HeadMessage, Heads};
+use interbot::sim::{InsecureCrypto, Network};
 use interbot::{BotId, CommunityId, Instant, LinkId, Now, UnixMillis};
 
 use super::sim::{Latency, Queue, SECOND};
@@ -22,19 +22,19 @@ const START: u64 = 1_800_000_000_000;
 #[derive(Debug, Default)]
 struct Counting(AtomicU64);
 
-impl Crypto for Counting {
+impl CryptoProvider for Counting {
     fn ephemeral(&self, secret: zeroize::Zeroizing<[u8; 32]>) -> Box<dyn Ephemeral> {
-        ToyCrypto.ephemeral(secret)
+        InsecureCrypto.ephemeral(secret)
     }
     fn signer(&self, seed: &[u8; 32]) -> Box<dyn Signer> {
-        ToyCrypto.signer(seed)
+        InsecureCrypto.signer(seed)
     }
     fn verify(&self, key: &[u8; 32], message: &[u8], signature: &[u8; 64]) -> bool {
         self.0.fetch_add(1, Relaxed);
-        ToyCrypto.verify(key, message, signature)
+        InsecureCrypto.verify(key, message, signature)
     }
-    fn aead(&self, suite: Suite, key: &[u8; 32]) -> Box<dyn Aead> {
-        ToyCrypto.aead(suite, key)
+    fn aead(&self, suite: CipherSuite, key: &[u8; 32]) -> Box<dyn Aead> {
+        InsecureCrypto.aead(suite, key)
     }
 }
 
@@ -79,8 +79,10 @@ impl Net {
         let mut out = BytesMut::new();
         while let Some(action) = self.heads[node].poll() {
             match action {
-                HeadAction::Persist { write, .. } => self.heads[node].persisted(now(at), write),
-                HeadAction::Notify(_) | HeadAction::Differs(_) => {}
+                HeadAction::Persist { write, .. } => {
+                    self.heads[node].handle_persisted(now(at), write)
+                }
+                HeadAction::Notify(_) | HeadAction::DigestMismatch(_) => {}
                 HeadAction::HasMessages(id) => {
                     while let Some(message) = self.heads[node].next_message(id) {
                         message.encode(&mut out);
@@ -119,7 +121,7 @@ impl Net {
                     self.drain(to);
                 }
                 Event::Wake { node } if self.wakes[node] == self.queue.now => {
-                    self.heads[node].handle_tick(at);
+                    self.heads[node].handle_timeout(at);
                     self.drain(node);
                 }
                 Event::Wake { .. } => {}

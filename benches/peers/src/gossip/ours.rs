@@ -5,15 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use interbot::lab::ToyCrypto;
-use interbot::protocol::live::{
-    Counter, Feeds, LiveName, Marks, Post, Spread, SpreadAction, SpreadMessage,
+use interbot::protocol::broadcast::{
+    DeliveryCursors, MessageId, Plumtree, PlumtreeAction, PlumtreeMessage, Post, PostCounter,
+    PostSequencer,
 };
-use interbot::protocol::neighbours::{
-    Contact, NeighbourAction, NeighbourMessage, Neighbours, Topology,
-};
-use interbot::util::replay_window::SeenWindow;
-use interbot::{BotId, CommunityId, Identity, Instant, LinkId, NeighbourConfig};
+use interbot::protocol::overlay::{Contact, Overlay, OverlayAction, OverlayMessage, Topology};
+use interbot::sim::InsecureCrypto;
+use interbot::util::replay_window::ReplayWindow;
+use interbot::{BotId, CommunityId, Identity, Instant, LinkId, OverlayConfig};
 
 use super::PAYLOAD_BYTES;
 use super::sim::{Latency, MS, NOTICED, Overlay, Progress, Queue, Random, SECOND, Traffic};
@@ -28,9 +27,9 @@ const RESENT: u64 = 200 * MS;
 
 enum What {
     Live(Bytes),
-    Spread(SpreadMessage),
+    Spread(PlumtreeMessage),
     /// Rare and big.
-    Neighbour(Box<NeighbourMessage>),
+    Neighbour(Box<OverlayMessage>),
     /// The stream is ready and the handshake done, at both ends.
     Opened,
     Closed,
@@ -47,16 +46,16 @@ struct Event {
 }
 
 struct Node {
-    spread: Spread,
+    spread: Plumtree,
     /// What came of each author. A bot puts it in order besides; here it counts how late it is.
-    seen: BTreeMap<BotId, SeenWindow>,
+    seen: BTreeMap<BotId, ReplayWindow>,
     /// When the next ticks are due.
     spread_at: Option<u64>,
     neighbours_at: Option<u64>,
     is_alive: bool,
     /// Says nothing of live messages any more.
     is_traitor: bool,
-    neighbours: Neighbours,
+    neighbours: Overlay,
 }
 
 struct Link {
@@ -109,15 +108,15 @@ impl Net {
             draw[..8].copy_from_slice(&seed.to_be_bytes());
             draw[8..16].copy_from_slice(&(at as u64).to_be_bytes());
             let address = Some(at.to_string());
-            let config = NeighbourConfig {
+            let config = OverlayConfig {
                 topology,
                 address,
                 children: 8,
                 preferred: BTreeSet::new(),
             };
-            let mut neighbours = Neighbours::new(ids[at], config, draw, Instant::ZERO);
+            let mut neighbours = Overlay::new(ids[at], config, draw, Instant::ZERO);
             neighbours.set_members(Instant::ZERO, members.clone());
-            let (spread, seen) = (Spread::default(), BTreeMap::new());
+            let (spread, seen) = (Plumtree::default(), BTreeMap::new());
             Node {
                 spread,
                 seen,
@@ -204,12 +203,12 @@ impl Net {
         match what {
             What::SpreadTick if node.spread_at == Some(micros) => {
                 node.spread_at = None;
-                node.spread.handle_tick(now);
+                node.spread.handle_timeout(now);
                 self.drain_spread(at);
             }
             What::NeighbourTick if node.neighbours_at == Some(micros) => {
                 node.neighbours_at = None;
-                node.neighbours.handle_tick(now);
+                node.neighbours.handle_timeout(now);
                 self.drain_neighbours(at);
             }
             // Something became due earlier.
@@ -242,22 +241,22 @@ impl Net {
         let (now, node) = (instant(self.queue.now), &mut self.nodes[at]);
         let post = Post::decode(bytes).expect("a post");
         let id = LinkId(id.into());
-        let name = LiveName::of(post.signature());
+        let name = MessageId::from_signature(post.signature());
         if node
             .seen
-            .entry(post.id().origin)
+            .entry(post.id().author)
             .or_default()
-            .take(post.id().seq)
+            .insert(post.id().seq)
         {
             let number = u64::from_be_bytes(*post.body().first_chunk().expect("a number"));
             if !node.is_traitor {
                 self.progress.deliver(self.queue.now, number, from, at);
             }
-            node.spread.accept(now, Some(id), name, post.message());
-            node.neighbours.note_live(now, false);
+            node.spread.broadcast(now, Some(id), name, post.message());
+            node.neighbours.handle_broadcast(now, false);
             self.wake_neighbours(at);
         } else {
-            node.spread.note_duplicate(now, id, name);
+            node.spread.handle_duplicate(now, id, name);
         }
         self.drain_spread(at);
     }
@@ -352,41 +351,49 @@ impl Net {
     fn drain_spread(&mut self, at: usize) {
         while let Some(action) = self.nodes[at].spread.poll() {
             match action {
-                SpreadAction::Pass { .. }
-                | SpreadAction::Send {
-                    message: SpreadMessage::Told { .. },
+                PlumtreeAction::Forward { .. }
+                | PlumtreeAction::Send {
+                    message: PlumtreeMessage::IHave { .. },
                     ..
                 } if self.nodes[at].is_traitor => {}
-                SpreadAction::Pass { link: id, bytes } => {
+                PlumtreeAction::Forward { link: id, bytes } => {
                     self.traffic.payloads += 1;
                     self.traffic.bytes += bytes.len() as u64;
                     self.send(at, id, What::Live(bytes));
                 }
-                SpreadAction::Send { link: id, message } => {
+                PlumtreeAction::Send { link: id, message } => {
                     self.count(|out| message.encode(out));
                     self.send(at, id, What::Spread(message));
                 }
-                SpreadAction::Eager { link: id, is_eager } => {
-                    self.nodes[at].neighbours.note_eager(id, is_eager);
+                PlumtreeAction::ModeChanged { link: id, is_eager } => {
+                    self.nodes[at].neighbours.handle_mode_changed(id, is_eager);
                     self.drain_neighbours(at);
                 }
-                SpreadAction::Compared { link: id, has_news } => {
-                    self.nodes[at].neighbours.handle_compared(
+                PlumtreeAction::BacklogAnnounced {
+                    link: id,
+                    has_missing: has_news,
+                } => {
+                    self.nodes[at].neighbours.handle_backlog_announced(
                         instant(self.queue.now),
                         id,
                         has_news,
                     );
                 }
-                SpreadAction::Informed { link: id } => {
+                PlumtreeAction::SoleSource { link: id } => {
                     self.nodes[at]
                         .neighbours
-                        .handle_informed(instant(self.queue.now), id);
+                        .handle_sole_source(instant(self.queue.now), id);
                     self.drain_neighbours(at);
                 }
-                SpreadAction::Unreliable { link: id, times } => {
-                    self.nodes[at]
-                        .neighbours
-                        .handle_unreliable(instant(self.queue.now), id, times);
+                PlumtreeAction::Withholding {
+                    link: id,
+                    offences: times,
+                } => {
+                    self.nodes[at].neighbours.handle_withholding(
+                        instant(self.queue.now),
+                        id,
+                        times,
+                    );
                     self.drain_neighbours(at);
                 }
             }
@@ -436,17 +443,17 @@ impl Net {
     fn drain_neighbours(&mut self, at: usize) {
         while let Some(action) = self.nodes[at].neighbours.poll() {
             match action {
-                NeighbourAction::Dial { address, .. } => {
+                OverlayAction::Dial { address, .. } => {
                     self.dial(at, address.parse().expect("a place"))
                 }
-                NeighbourAction::DialSilent { turn } => {
+                OverlayAction::DialSilent { rotation: turn } => {
                     // Everybody has everybody's card, and hears of whom it is connected with.
                     let peer = turn % self.nodes.len();
                     if self.nodes[peer].neighbours.root() != self.nodes[at].neighbours.root() {
                         self.dial(at, peer);
                     }
                 }
-                NeighbourAction::Close { link: id, .. } => {
+                OverlayAction::Close { link: id, .. } => {
                     self.send(at, id, What::Closed);
                     let id = u32::try_from(id.0).expect("few links");
                     self.queue.after(
@@ -458,17 +465,17 @@ impl Net {
                         },
                     );
                 }
-                NeighbourAction::Send { link: id, message } => {
+                OverlayAction::Send { link: id, message } => {
                     self.count(|out| message.encode(out));
                     self.send(at, id, What::Neighbour(Box::new(message)));
                 }
-                NeighbourAction::SetEager { link: id, is_eager } => {
+                OverlayAction::SetEager { link: id, is_eager } => {
                     self.nodes[at]
                         .spread
                         .set_eager(instant(self.queue.now), id, is_eager);
                     self.drain_spread(at);
                 }
-                NeighbourAction::Persist { .. } => {}
+                OverlayAction::Persist { .. } => {}
             }
         }
         self.wake_neighbours(at);
@@ -516,11 +523,11 @@ impl Overlay for Net {
         let contact = Contact {
             id: self.ids[contact],
             address: contact.to_string(),
-            free: 1,
+            free_slots: 1,
         };
         self.nodes[node]
             .neighbours
-            .learn(instant(self.queue.now), contact);
+            .add_contact(instant(self.queue.now), contact);
         self.drain_neighbours(node);
     }
 
@@ -529,10 +536,13 @@ impl Overlay for Net {
         let mut body = vec![7; PAYLOAD_BYTES];
         body[..8].copy_from_slice(&id.to_be_bytes());
         // Its posts are numbered by the scenario.
-        let counter = Counter { boot: 1, next: id };
-        let (community, marks) = (CommunityId::from_name("gossip"), Marks::default());
-        let post = Feeds::new(
-            Arc::new(ToyCrypto),
+        let counter = PostCounter {
+            incarnation: 1,
+            next_seq: id,
+        };
+        let (community, marks) = (CommunityId::from_name("gossip"), DeliveryCursors::default());
+        let post = PostSequencer::new(
+            Arc::new(InsecureCrypto),
             &identity(from),
             community,
             Arc::default(),
@@ -540,12 +550,12 @@ impl Overlay for Net {
             marks,
         )
         .publish(&body);
-        let (name, taken) = (LiveName::of(post.signature()), post.id());
+        let (name, taken) = (MessageId::from_signature(post.signature()), post.id());
         let node = &mut self.nodes[from];
-        node.seen.entry(taken.origin).or_default().take(taken.seq);
+        node.seen.entry(taken.author).or_default().insert(taken.seq);
         let now = instant(self.queue.now);
-        node.spread.accept(now, None, name, post.message());
-        node.neighbours.note_live(now, true);
+        node.spread.broadcast(now, None, name, post.message());
+        node.neighbours.handle_broadcast(now, true);
         self.drain_spread(from);
     }
 

@@ -1,7 +1,7 @@
 //! Members who behave for a while, and then all at once pass on nothing more: the covert flash of GossipSub's evaluation
 //! (Vyzovitis and others, 2020).
 
-use interbot::protocol::neighbours::Topology;
+use interbot::protocol::overlay::Topology;
 
 use super::ours::Net;
 use super::scenario::Scenario;

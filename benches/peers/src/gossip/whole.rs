@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use interbot::lab::{BotRef, Line, Network, ToyCrypto};
+use interbot::sim::{BotRef, InsecureCrypto, Network, PathConfig};
 use interbot::{CommunityId, Config, Event, Instant};
 
 use super::sim::{Latency, splitmix};
@@ -14,16 +14,19 @@ const BROADCASTS: usize = 100;
 /// CPU per node and broadcast, in microseconds.
 pub(super) fn measure(seed: u64) -> f64 {
     let mut net = tree(seed);
-    net.keep_no_events();
+    net.disable_event_history();
     let mut delivered = 0;
     let start = cpu_us();
     for n in 0..BROADCASTS as u64 {
         let from = usize::try_from(splitmix(seed << 32 | n) % NODES as u64).expect("a place");
-        net.publish(BotRef::at(from), &[7; PAYLOAD_BYTES])
+        net.publish(BotRef::from_index(from), &[7; PAYLOAD_BYTES])
             .expect("nothing is busy");
         net.run_for(Duration::from_secs(4));
         delivered += NODES as u64 - 1;
-        let reached: u64 = net.bots().map(|bot| net.node(bot).stats().live.posts).sum();
+        let reached: u64 = net
+            .bots()
+            .map(|bot| net.node(bot).stats().broadcast.posts)
+            .sum();
         assert_eq!(
             reached, delivered,
             "every node is reached, or the times cannot be compared"
@@ -46,7 +49,7 @@ pub(super) fn measure_silence(seed: u64) -> f64 {
     net.run_for(Duration::from_secs(300));
     let noticed = |&(bot, peer, cut): &(BotRef, BotRef, Instant)| {
         let peer = net.id(peer);
-        let is_it = |event: &Event| matches!(event, Event::Closed { peer: Some(closed), .. } if *closed == peer);
+        let is_it = |event: &Event| matches!(event, Event::LinkDown { peer: Some(closed), .. } if *closed == peer);
         let closed = net
             .events(bot)
             .iter()
@@ -58,25 +61,28 @@ pub(super) fn measure_silence(seed: u64) -> f64 {
 
 /// A bot and its parent.
 fn link(at: usize) -> Option<(BotRef, BotRef)> {
-    Some((BotRef::at(at), BotRef::at(at.checked_sub(1)? / 4)))
+    Some((
+        BotRef::from_index(at),
+        BotRef::from_index(at.checked_sub(1)? / 4),
+    ))
 }
 
 fn tree(seed: u64) -> Network {
     let mut net = Network::new(seed);
-    net.run_fast();
-    net.set_crypto(ToyCrypto);
+    net.enable_fast_mode();
+    net.set_crypto(InsecureCrypto);
     let ids = (0..NODES).map(|at| Network::identity_of(at).id());
-    let config = Config::new(CommunityId::from_name("gossip"), ids, Network::DATE);
+    let config = Config::new(CommunityId::from_name("gossip"), ids, Network::START_TIME);
     for at in 0..NODES {
-        net.add(config.clone());
+        net.add_bot(config.clone());
         let Some((bot, parent)) = link(at) else {
             continue;
         };
-        let line = Line::fixed(Duration::from_micros(
-            Latency::Wan.between(bot.place(), parent.place()),
+        let line = PathConfig::fixed(Duration::from_micros(
+            Latency::Wan.between(bot.index(), parent.index()),
         ));
-        net.set_line_between(bot, parent, line);
-        net.set_line_between(parent, bot, line);
+        net.set_path(bot, parent, line);
+        net.set_path(parent, bot, line);
         net.dial(bot, parent);
     }
     net.run_for(Duration::from_secs(60));

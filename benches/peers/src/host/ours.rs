@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use interbot_host::{Community, CommunityEvent, Quota, Rule};
+use interbot_host::{Community, CommunityEvent, MergePolicy, Quota};
 use tokio::sync::mpsc;
 
 use super::{BODY, Folder, Heard, OTHERS, PATIENCE, Side};
@@ -16,7 +16,8 @@ pub(super) async fn put_many() -> f64 {
         bytes: 1 << 30,
         writes_per_hour: ENTRIES,
     };
-    let open = Community::open(records.path()).share_by("facts", Rule::Shared, quota);
+    let open =
+        Community::open(records.path()).share_by("facts", MergePolicy::LastWriterWins, quota);
     let bot = open.found().start().await.expect("a new folder");
     let start = Instant::now();
     let entries = (0..ENTRIES).map(|at| (format!("key{at}"), vec![b'v'; BODY]));

@@ -4,11 +4,11 @@ use std::collections::HashMap;
 use std::io::{Read, Write};
 use std::time::Duration;
 
-use interbot::crypto::{Crypto, Pure};
-use interbot::protocol::data::{Quota, Rule};
+use interbot::crypto::{CryptoProvider, RustCrypto};
+use interbot::protocol::data::{MergePolicy, Quota};
 use interbot::{
-    Action, Binding, Card, CommunityId, Config, Event, Identity, Instant, LinkId, Namespaces, Node,
-    Output, Record, UnixMillis,
+    Action, BotInfo, ChannelBinding, CommunityId, Config, Event, Identity, Instant, LinkId,
+    Namespaces, Node, Output, StorageItem, UnixMillis,
 };
 use interbot_host::{RecordFile, RecordStore};
 use rustls::crypto::ring;
@@ -81,12 +81,16 @@ fn thread_micros(mut run: impl FnMut()) -> f64 {
 
 fn checks() -> Work {
     let (identity, mut number) = (Identity::from_seed([1; 32]), 0_u64);
-    let signer = identity.signer(&Pure);
+    let signer = identity.signer(&RustCrypto);
     Box::new(move || {
         number += 1;
         let text = [&number.to_be_bytes()[..], &[b'p'; BODY + 80]].concat();
         let signature = signer.sign(&text);
-        assert!((0..OTHERS).all(|_| Pure.verify(identity.id().as_bytes(), &text, &signature)));
+        assert!((0..OTHERS).all(|_| RustCrypto.verify(
+            identity.id().as_bytes(),
+            &text,
+            &signature
+        )));
     })
 }
 
@@ -107,7 +111,7 @@ impl Star {
             .map(|at| Identity::from_seed([at + 1; 32]))
             .collect();
         let facts = Namespaces::default()
-            .declare("facts", Rule::Shared, Quota::default())
+            .declare("facts", MergePolicy::LastWriterWins, Quota::default())
             .expect("a good name");
         let ids = identities.iter().map(Identity::id);
         let mut config = Config::new(
@@ -115,9 +119,9 @@ impl Star {
             ids,
             UnixMillis(1_800_000_000_000),
         )
-        .sharing(facts);
-        config.aes = true;
-        let config = config.announcing(&Card::default()).expect("a short card");
+        .with_namespaces(facts);
+        config.prefer_aes = true;
+        let config = config.with_info(&BotInfo::default()).expect("a short card");
         let now = Instant::from_millis(1);
         let start =
             |(at, own): (usize, &Identity)| Node::new(config.clone(), own, [at as u8; 32], now);
@@ -177,11 +181,11 @@ impl Star {
         match action {
             Action::Dial { link, .. } => {
                 let there = self.nodes[0]
-                    .handle_accepted(now, Binding::None)
+                    .handle_accepted(now, ChannelBinding::None)
                     .expect("it takes links");
                 self.ends
                     .extend([((me, link), (0, there)), ((0, there), (me, link))]);
-                self.nodes[me].handle_dialled(now, link, Binding::None);
+                self.nodes[me].handle_dialled(now, link, ChannelBinding::None);
             }
             Action::Send { link, bytes } => {
                 let (other, there) = self.ends[&(me, link)];
@@ -191,7 +195,7 @@ impl Star {
                 self.nodes[me].handle_written(now, link, bytes.len());
                 self.frame = bytes.len();
             }
-            Action::Persist { id, .. } => self.nodes[me].persisted(now, id),
+            Action::Persist { id, .. } => self.nodes[me].handle_persisted(now, id),
             Action::Notify(Event::Post { .. }) => self.heard += 1,
             Action::CloseLink { .. } => panic!("all links stay open"),
             _ => {}
@@ -284,7 +288,7 @@ fn records() -> Work {
         for _ in 0..=OTHERS {
             number += 1;
             let value = [&number.to_be_bytes()[..], &[7; 80]].concat();
-            let record = Record {
+            let record = StorageItem {
                 key: b"posts/counter".to_vec().into(),
                 value: value.into(),
             };

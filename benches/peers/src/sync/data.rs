@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use bytes::Bytes;
 use interbot::UnixMillis;
-use interbot::protocol::data::{EntryVersion, HeaderHash, KeyId, TreeEntry};
+use interbot::protocol::data::{EntryHash, EntryVersion, TreeEntry, TreeKey};
 use sha2::{Digest, Sha256};
 
 use crate::gossip::splitmix;
@@ -209,9 +209,9 @@ pub(crate) fn entry_of(header: &[u8; HEADER_BYTES]) -> TreeEntry {
     named[..32].copy_from_slice(&header[1..33]);
     named[32..].copy_from_slice(&header[49..72]);
     TreeEntry {
-        key: KeyId(*blake3::keyed_hash(&[7; 32], &named).as_bytes()),
+        key: TreeKey(*blake3::keyed_hash(&[7; 32], &named).as_bytes()),
         version: EntryVersion(version),
-        header: HeaderHash(Sha256::digest(header).into()),
+        hash: EntryHash(Sha256::digest(header).into()),
     }
 }
 

@@ -1,7 +1,7 @@
 //! What the sessions and the tree were to reach.
 
 use interbot::protocol::data::TreeEntry;
-use interbot::protocol::data::sync::MAX_SYNC;
+use interbot::protocol::data::sync::MAX_SYNC_MESSAGE_LEN;
 
 use super::attacks::Attacks;
 use super::data::Kind;
@@ -196,7 +196,12 @@ pub(crate) fn of_sessions(report: &mut Report, sessions: &[Sessions], attacks: &
         .iter()
         .map(|sessions| sessions.longest_answer)
         .fold(attacks.longest_answer, usize::max);
-    goal("longest answer", longest as f64, MAX_SYNC as f64, NONE);
+    goal(
+        "longest answer",
+        longest as f64,
+        MAX_SYNC_MESSAGE_LEN as f64,
+        NONE,
+    );
 
     let time = |d| row(Kind::Miss, d).ratio(How::First, "negentropy", cpu);
     goal("CPU time, 1 missing, to negentropy", time(1), 0.02, 0.005);

@@ -20,7 +20,7 @@ pub(crate) struct Value(u64, [u8; 32]);
 pub(crate) type Tree = MerkleSearchTree<Key, Value>;
 
 pub(crate) fn insert(tree: &mut Tree, entry: &TreeEntry) {
-    tree.upsert(entry.key.0, &Value(entry.version.0, entry.header.0));
+    tree.upsert(entry.key.0, &Value(entry.version.0, entry.hash.0));
 }
 
 pub(crate) struct Mst<'a> {

@@ -1,7 +1,9 @@
 //! interbot: its own questions and answers, from the first question until both trees have one root.
 
 use bytes::Bytes;
-use interbot::protocol::data::sync::{Asker, End, Found, SyncSide, answer};
+use interbot::protocol::data::sync::{
+    ReceivedEntry, SyncInitiator, SyncOutcome, SyncStore, respond,
+};
 use interbot::protocol::data::{Tree, TreeEntry};
 
 use super::data::{Data, Difference, entry_of};
@@ -49,19 +51,19 @@ struct Store<'a> {
 }
 
 impl Store<'_> {
-    fn merge(&mut self, found: &[Found]) {
+    fn merge(&mut self, found: &[ReceivedEntry]) {
         for found in found {
             self.tree.insert(found.entry);
         }
     }
 }
 
-impl SyncSide for Store<'_> {
+impl SyncStore for Store<'_> {
     fn tree(&mut self) -> &mut Tree {
         &mut self.tree
     }
 
-    fn header(&self, entry: &TreeEntry) -> Option<Bytes> {
+    fn encode_entry(&self, entry: &TreeEntry) -> Option<Bytes> {
         Some(if self.signed {
             self.data.header(entry.version)
         } else {
@@ -69,10 +71,10 @@ impl SyncSide for Store<'_> {
         })
     }
 
-    fn read_first(&self, headers: &[u8]) -> Option<Found> {
-        let found = |entry, header: &[u8]| Found {
+    fn decode_entry(&self, headers: &[u8]) -> Option<ReceivedEntry> {
+        let found = |entry, header: &[u8]| ReceivedEntry {
             entry,
-            header: Bytes::copy_from_slice(header),
+            payload: Bytes::copy_from_slice(header),
         };
         if self.signed {
             headers
@@ -196,16 +198,17 @@ impl<'a> Ours<'a> {
         answers: &[Bytes],
     ) -> Vec<TreeEntry> {
         self.differ(difference);
-        let mut machine = Asker::default();
+        let mut machine = SyncInitiator::default();
         let (mut questions, mut taken) = (Vec::new(), Vec::new());
         machine.start(&mut self.asker, differing, &mut questions);
         for answer in answers {
             // A refused answer is none: the asker goes on with the next.
-            let Ok(progress) = machine.handle(&mut self.asker, answer, &mut questions) else {
+            let Ok(progress) = machine.handle_response(&mut self.asker, answer, &mut questions)
+            else {
                 continue;
             };
-            self.asker.merge(&progress.found);
-            taken.extend(progress.found.iter().map(|found| found.entry));
+            self.asker.merge(&progress.received);
+            taken.extend(progress.received.iter().map(|found| found.entry));
         }
         taken
     }
@@ -225,7 +228,7 @@ impl<'a> Ours<'a> {
 
     /// A round trip is a burst of questions and all that is sent in reply.
     fn session(&mut self, differing: u32) -> Session {
-        let mut machine = Asker::default();
+        let mut machine = SyncInitiator::default();
         let (mut questions, mut answers) = (Vec::new(), Vec::new());
         let mut session = Session {
             bytes: 0,
@@ -241,21 +244,25 @@ impl<'a> Ours<'a> {
                 session.bytes += question.len();
                 self.longest = self.longest.max(question.len());
                 let given =
-                    answer(&mut self.holder, &question, &mut answers).expect("an honest question");
+                    respond(&mut self.holder, &question, &mut answers).expect("an honest question");
                 self.holder.merge(&given);
             }
             for answer in answers.drain(..) {
                 session.bytes += answer.len();
                 self.longest = self.longest.max(answer.len());
                 let progress = machine
-                    .handle(&mut self.asker, &answer, &mut questions)
+                    .handle_response(&mut self.asker, &answer, &mut questions)
                     .expect("an honest answer");
-                self.asker.merge(&progress.found);
-                end = end.or(progress.end);
+                self.asker.merge(&progress.received);
+                end = end.or(progress.outcome);
                 session.answers.push(answer);
             }
         }
-        assert_eq!(end, Some(End::Equal), "the asker knows that it has all");
+        assert_eq!(
+            end,
+            Some(SyncOutcome::Converged),
+            "the asker knows that it has all"
+        );
         session
     }
 

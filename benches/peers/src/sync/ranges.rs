@@ -65,7 +65,7 @@ fn storage(entries: &[TreeEntry]) -> NegentropyStorageVector {
         // Its times are seconds, and short on the wire because of that.
         let seconds = entry.version.time().0 / 1000;
         storage
-            .insert(seconds, Id::from_byte_array(entry.header.0))
+            .insert(seconds, Id::from_byte_array(entry.hash.0))
             .expect("not sealed yet");
     }
     storage.seal().expect("not sealed yet");

@@ -31,7 +31,7 @@ impl<const LEN: usize> Symbol for Bytes<LEN> {
 
 impl Item for Bytes<32> {
     fn of(entry: &TreeEntry) -> Self {
-        Self(entry.header.0)
+        Self(entry.hash.0)
     }
 }
 

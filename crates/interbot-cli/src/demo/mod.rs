@@ -11,9 +11,11 @@ use std::time::Duration;
 
 use clap::Args;
 use interbot::node::PublishError;
+use interbot::protocol::broadcast::MAX_POST_BODY;
 use interbot::protocol::link::Capabilities;
-use interbot::protocol::live::MAX_POST_BODY;
-use interbot::{BotId, CloseReason, Code, CommunityId, Config, Event, Identity, Instant, Node};
+use interbot::{
+    BotId, CloseCode, CloseReason, CommunityId, Config, Event, Identity, Instant, Node,
+};
 use interbot_host::{self as host, Host, HostClock, MemoryStore, Then, Tls};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
@@ -143,7 +145,7 @@ async fn community(
             ids.clone(),
             host::wall_clock(),
         );
-        config.aes = host::has_aes();
+        config.prefer_aes = host::has_aes();
         if tree.is_client_only(at) {
             config.capabilities = Capabilities::CLIENT_ONLY;
         }
@@ -168,13 +170,13 @@ async fn community(
             let on_event = |node: &mut Node, now: Instant, event: Event, _| {
                 match event {
                     Event::LinkUp { .. } => board.links(at, node),
-                    Event::Closed { peer, reason, .. } => {
+                    Event::LinkDown { peer, reason, .. } => {
                         board.links(at, node);
-                        let expected = reason == CloseReason::Here(Code::GoingAway)
+                        let expected = reason == CloseReason::Local(CloseCode::GoingAway)
                             || matches!(
                                 reason,
                                 CloseReason::Peer {
-                                    code: Code::GoingAway,
+                                    code: CloseCode::GoingAway,
                                     ..
                                 }
                             );
@@ -185,10 +187,10 @@ async fn community(
                     Event::Post { post, .. } => {
                         let id = post.id();
                         let genuine =
-                            id.origin == author && lock(feed).line(id.seq) == &post.body()[..];
+                            id.author == author && lock(feed).line(id.seq) == &post.body()[..];
                         board.delivered(at, id.seq, now, genuine);
                     }
-                    Event::Ready => lock(feed).publish(node, now, &board),
+                    Event::PublishReady => lock(feed).publish(node, now, &board),
                     _ => {}
                 }
                 Then::GoOn

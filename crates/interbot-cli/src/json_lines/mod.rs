@@ -157,7 +157,7 @@ async fn live(
     let village = builder.start().await?;
     let card = network::card(village.address().map(str::to_string));
     let shown = village
-        .with(move |node, now| node.set_card(now, &card))
+        .with(move |node, now| node.set_info(now, &card))
         .await;
     shown.map_err(stopped)?.expect("a short card");
     // The bot's records are locked by now, so that the socket is this one's.

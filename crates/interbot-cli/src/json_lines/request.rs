@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use interbot::protocol::data::{Rule, Value as Said};
+use interbot::protocol::data::{MergePolicy, Value as Said};
 use interbot::protocol::ledger::{Ask, Question, Standing, Vote};
 use interbot::{BotId, Instant, Node};
 use interbot_host::{
@@ -280,7 +280,7 @@ impl JsonSession {
             JsonRequest::Dismiss { bot } => {
                 let dismiss = move |node: &mut Node, now| {
                     let applicant = owner::find_bot(node, &bot)?;
-                    node.dismiss(now, applicant);
+                    node.decline_applicant(now, applicant);
                     Ok(done)
                 };
                 self.ask(dismiss).await?
@@ -316,7 +316,7 @@ impl JsonSession {
                     .await?
             }
             JsonRequest::Withdraw {} => {
-                self.ask(|node, now| node.withdraw(now).map_err(owner::told))
+                self.ask(|node, now| node.withdraw_proposal(now).map_err(owner::told))
                     .await?;
                 done
             }
@@ -364,7 +364,7 @@ impl JsonSession {
                 key,
                 bot,
             } => {
-                let is_own = data::rule(&namespace)? == Rule::Own;
+                let is_own = data::rule(&namespace)? == MergePolicy::PerAuthor;
                 let found = match bot {
                     Some(bot) => {
                         let member = self.ask(move |node, _| owner::find_bot(node, &bot)).await?;
@@ -389,7 +389,7 @@ impl JsonSession {
             }
             JsonRequest::Unoffer { command } => {
                 village
-                    .with(move |node, now| node.withdraw_offer(now, &command))
+                    .with(move |node, now| node.unregister_command(now, &command))
                     .await?;
                 done
             }
@@ -596,9 +596,9 @@ fn members(node: &Node) -> Value {
                     _ => "voter",
                 });
         fields.extend(standing.map(|standing| ("standing", json!(standing))));
-        let card = node.heads().card(&member).unwrap_or_default();
+        let card = node.heads().info(&member).unwrap_or_default();
         let offers: Vec<&str> = card
-            .offers
+            .commands
             .iter()
             .map(|offer| offer.name.as_str())
             .collect();
@@ -655,9 +655,9 @@ fn list(node: &Node, namespace: &str, after: Option<&str>) -> Result<Value, Stri
         let mut fields: Fields = [("key", json!(key))].into();
         fields.extend(owner.map(|owner| ("bot", name(owner))));
         fields.push(match &reading.value {
-            Said::Inside(value) => bytes(value),
+            Said::Inline(value) => bytes(value),
             // `get` has it.
-            Said::Outside { length, .. } => ("bytes", json!(length)),
+            Said::Blob { length, .. } => ("bytes", json!(length)),
         });
         entries.push(object(fields));
     }

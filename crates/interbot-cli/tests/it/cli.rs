@@ -1841,7 +1841,7 @@ fn a_bot_whose_community_cannot_be_says_why_and_what_to_do() {
     .unwrap();
     let mut damaged = RecordFile::open(&place.path.join("damaged.records")).unwrap();
     damaged
-        .put(&[interbot::Record {
+        .put(&[interbot::StorageItem {
             key: "ledger/genesis".into(),
             value: "?".into(),
         }])

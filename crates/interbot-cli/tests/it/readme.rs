@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use interbot::Instant;
-use interbot::lab::Scenario;
+use interbot::sim::Scenario;
 
 use crate::ROOT;
 
@@ -58,17 +58,19 @@ fn the_picture_is_that_of_the_planted_defect() {
     let text = read("examples/simulator/scenarios/planted.json");
     let scenario: Scenario = serde_json::from_str(&text).expect("a scenario");
     let seed = (1..100)
-        .find(|seed| !scenario.run(*seed).expect("good").failures.is_empty())
+        .find(|seed| !scenario.run(*seed).expect("good").violations.is_empty())
         .expect("it is found");
-    let shortest = scenario.shrink(seed, &scenario.draw(seed)).expect("good");
-    let run = scenario
-        .run_schedule(seed, &shortest, |net| net.keep_log())
+    let shortest = scenario
+        .shrink(seed, &scenario.generate_schedule(seed))
         .expect("good");
-    let failure = &run.failures[0];
+    let run = scenario
+        .run_schedule(seed, &shortest, |net| net.enable_log())
+        .expect("good");
+    let failure = &run.violations[0];
     let back = Instant::from_nanos(failure.at.as_nanos() - 1_200_000_000);
     let picture = run
         .net
-        .story(&failure.to_string())
+        .timeline(&failure.to_string())
         .between(back, failure.at)
         .mermaid();
     assert_eq!(picture.trim(), shown("```mermaid\n"), "{picture}");

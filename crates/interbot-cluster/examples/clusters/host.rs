@@ -7,10 +7,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use bytes::{Bytes, BytesMut};
-use interbot::crypto::Pure;
-use interbot::protocol::link::{Facts, Link, LinkKind, LinkStep, Setup, Strings, Times};
-use interbot::{Binding, BotId, CloseReason, Code, CommunityId, Identity, Instant, LinkId, Now};
-use interbot_cluster::{Cluster, ClusterAction, ClusterConfig, ClusterEvent, Directory, Knock};
+use interbot::crypto::RustCrypto;
+use interbot::protocol::link::{
+    ChallengeCache, HandshakeConfig, Link, LinkKind, LinkStep, LinkTimeouts, PeerParams,
+};
+use interbot::{
+    BotId, ChannelBinding, CloseCode, CloseReason, CommunityId, Identity, Instant, LinkId, Now,
+};
+use interbot_cluster::{Cluster, ClusterAction, ClusterConfig, ClusterEvent, Directory, Incoming};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -18,45 +22,45 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::{hosts, liar};
+use crate::{byzantine, namespaces};
 
 /// What a story does with a bot.
-type Order = Box<dyn FnOnce(&mut Cluster, Now) + Send>;
+type Command = Box<dyn FnOnce(&mut Cluster, Now) + Send>;
 
 /// Bots whose last challenges are remembered: strangers have as many keys as they like.
 const MAX_KEYS: usize = 4_096;
 
 /// How long a stream may take what is written, and stay open after its link is over: whoever does not hang up keeps no socket.
-const PATIENCE: Duration = Duration::from_secs(5);
+const STREAM_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Names a stream.
-type Wire = u64;
+type StreamId = u64;
 
 enum Input {
     Accepted(TcpStream, IpAddr),
     Dialled(LinkId, Option<TcpStream>),
-    Bytes(Wire, BytesMut),
-    Ended(Wire),
-    Order(Order),
+    Bytes(StreamId, BytesMut),
+    Disconnected(StreamId),
+    Command(Command),
     Stop,
 }
 
 /// What the story sees of a bot.
 #[derive(Default)]
-pub(crate) struct View {
+pub(crate) struct Snapshot {
     pub(crate) events: Vec<ClusterEvent>,
     pub(crate) directory: Option<Directory>,
     /// Whether it leads its cluster.
-    pub(crate) acts: bool,
+    pub(crate) can_act: bool,
 }
 
 pub(crate) struct Bot {
     pub(crate) id: BotId,
     pub(crate) address: SocketAddr,
     /// Whether it alters what it hands out: see [`crate::liar`].
-    pub(crate) lies: Arc<AtomicBool>,
+    pub(crate) is_byzantine: Arc<AtomicBool>,
     inputs: UnboundedSender<Input>,
-    view: Arc<Mutex<View>>,
+    snapshot: Arc<Mutex<Snapshot>>,
 }
 
 impl Bot {
@@ -64,18 +68,20 @@ impl Bot {
     pub(crate) async fn start(
         identity: Identity,
         ip: IpAddr,
-        door: Option<String>,
+        namespace_path: Option<String>,
         config: ClusterConfig,
     ) -> std::io::Result<Self> {
-        let (id, (inputs, queue), (ready, listens)) =
+        let (id, (inputs, queue), (ready, bound_address)) =
             (identity.id(), unbounded_channel(), oneshot::channel());
-        let (view, lies) = (
-            Arc::new(Mutex::new(View::default())),
+        let (snapshot, is_byzantine) = (
+            Arc::new(Mutex::new(Snapshot::default())),
             Arc::new(AtomicBool::new(false)),
         );
-        let (own_inputs, own_view, own_lies) = (inputs.clone(), view.clone(), lies.clone());
+        let (own_inputs, own_snapshot, own_is_byzantine) =
+            (inputs.clone(), snapshot.clone(), is_byzantine.clone());
         std::thread::spawn(move || {
-            let runtime = door.map_or(Ok(()), |door| hosts::enter(&door));
+            let runtime =
+                namespace_path.map_or(Ok(()), |namespace_path| namespaces::enter(&namespace_path));
             let runtime = runtime.and_then(|()| {
                 tokio::runtime::Builder::new_current_thread()
                     .enable_all()
@@ -95,29 +101,35 @@ impl Bot {
                 let port = listener.local_addr().map_or(0, |address| address.port());
                 let config = ClusterConfig { port, ..config };
                 Host::new(
-                    identity, ip, listener, config, own_inputs, own_view, own_lies,
+                    identity,
+                    ip,
+                    listener,
+                    config,
+                    own_inputs,
+                    own_snapshot,
+                    own_is_byzantine,
                 )
                 .run(queue)
                 .await;
             });
         });
-        let address = listens.await.map_err(std::io::Error::other)??;
+        let address = bound_address.await.map_err(std::io::Error::other)??;
         Ok(Self {
             id,
             address,
-            lies,
+            is_byzantine,
             inputs,
-            view,
+            snapshot,
         })
     }
 
     /// Does something with the machine.
-    pub(crate) fn tell(&self, order: impl FnOnce(&mut Cluster, Now) + Send + 'static) {
-        let _ = self.inputs.send(Input::Order(Box::new(order)));
+    pub(crate) fn execute(&self, command: impl FnOnce(&mut Cluster, Now) + Send + 'static) {
+        let _ = self.inputs.send(Input::Command(Box::new(command)));
     }
 
-    pub(crate) fn view(&self) -> MutexGuard<'_, View> {
-        self.view.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn snapshot(&self) -> MutexGuard<'_, Snapshot> {
+        self.snapshot.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Ends it as a power cut would.
@@ -142,38 +154,38 @@ fn random() -> [u8; 32] {
 
 /// How far a link is that has a name.
 #[derive(Clone)]
-enum Way {
+enum LinkRoute {
     /// Whom it is to lead to, and what its handshake is to show.
     Dialling(BotId, Bytes),
-    Open(Wire),
+    Open(StreamId),
 }
 
 /// A link on its stream; it has no name as long as its dialler proved nothing.
-struct Line {
+struct Connection {
     link: Link,
-    name: Option<LinkId>,
+    link_id: Option<LinkId>,
     ip: IpAddr,
-    out: UnboundedSender<Bytes>,
+    outgoing: UnboundedSender<Bytes>,
 }
 
 struct Host {
     cluster: Cluster,
-    setup: Setup,
+    setup: HandshakeConfig,
     identity: Identity,
     network: CommunityId,
     ip: IpAddr,
     start: std::time::Instant,
-    lies: Arc<AtomicBool>,
+    is_byzantine: Arc<AtomicBool>,
     inputs: UnboundedSender<Input>,
-    links: HashMap<Wire, Line>,
-    wires: HashMap<LinkId, Way>,
-    last_wire: Wire,
-    own_strings: Strings,
-    peer_strings: HashMap<BotId, Strings>,
-    strings_key: [u8; 32],
+    connections: HashMap<StreamId, Connection>,
+    routes: HashMap<LinkId, LinkRoute>,
+    last_stream_id: StreamId,
+    own_challenges: ChallengeCache,
+    peer_challenges: HashMap<BotId, ChallengeCache>,
+    challenge_key: [u8; 32],
     /// They end with the bot.
     tasks: JoinSet<()>,
-    view: Arc<Mutex<View>>,
+    snapshot: Arc<Mutex<Snapshot>>,
 }
 
 impl Host {
@@ -183,8 +195,8 @@ impl Host {
         listener: TcpListener,
         config: ClusterConfig,
         inputs: UnboundedSender<Input>,
-        view: Arc<Mutex<View>>,
-        lies: Arc<AtomicBool>,
+        snapshot: Arc<Mutex<Snapshot>>,
+        is_byzantine: Arc<AtomicBool>,
     ) -> Self {
         let (start, network, mut tasks) =
             (std::time::Instant::now(), config.network, JoinSet::new());
@@ -199,64 +211,80 @@ impl Host {
             }
         });
         Self {
-            setup: Setup::new(Arc::new(Pure), &identity, network, false, Facts::default())
-                .expect("no credentials"),
-            cluster: Cluster::new(config, Arc::new(Pure), &identity, random(), now(start), []),
+            setup: HandshakeConfig::new(
+                Arc::new(RustCrypto),
+                &identity,
+                network,
+                false,
+                PeerParams::default(),
+            )
+            .expect("no credentials"),
+            cluster: Cluster::new(
+                config,
+                Arc::new(RustCrypto),
+                &identity,
+                random(),
+                now(start),
+                [],
+            ),
             identity,
             network,
             ip,
             start,
-            lies,
+            is_byzantine,
             inputs,
-            links: HashMap::new(),
-            wires: HashMap::new(),
-            last_wire: 0,
-            own_strings: Strings::default(),
-            peer_strings: HashMap::new(),
-            strings_key: random(),
+            connections: HashMap::new(),
+            routes: HashMap::new(),
+            last_stream_id: 0,
+            own_challenges: ChallengeCache::default(),
+            peer_challenges: HashMap::new(),
+            challenge_key: random(),
             tasks,
-            view,
+            snapshot,
         }
     }
 
     async fn run(mut self, mut queue: UnboundedReceiver<Input>) {
         loop {
-            self.act();
+            self.drain_actions();
             while self.tasks.try_join_next().is_some() {}
             let now = self.now();
-            let links = self.links.values().filter_map(|line| line.link.wake_at());
+            let links = self
+                .connections
+                .values()
+                .filter_map(|connection| connection.link.wake_at());
             let wake_at = links.chain(self.cluster.wake_at()).min();
             let wait = wake_at.map_or(Duration::from_secs(60), |at| at.since(now.instant));
             match timeout(wait, queue.recv()).await {
                 Ok(None | Some(Input::Stop)) => break,
-                Ok(Some(input)) => self.take(input),
-                Err(_) => self.tick(),
+                Ok(Some(input)) => self.handle_input(input),
+                Err(_) => self.handle_timeout(),
             }
         }
-        *self.view.lock().unwrap_or_else(PoisonError::into_inner) = View::default();
+        *self.snapshot.lock().unwrap_or_else(PoisonError::into_inner) = Snapshot::default();
     }
 
     fn now(&self) -> Now {
         now(self.start)
     }
 
-    fn tick(&mut self) {
+    fn handle_timeout(&mut self) {
         let now = self.now();
-        let wires: Vec<Wire> = self.links.keys().copied().collect();
-        for wire in wires {
-            let Some(line) = self.links.get_mut(&wire) else {
+        let stream_ids: Vec<StreamId> = self.connections.keys().copied().collect();
+        for stream_id in stream_ids {
+            let Some(connection) = self.connections.get_mut(&stream_id) else {
                 continue;
             };
-            let reason = line.link.handle_timeout(now.instant);
-            self.flush(wire);
+            let reason = connection.link.handle_timeout(now.instant);
+            self.flush(stream_id);
             if reason.is_some() {
-                self.end(wire, None);
+                self.disconnect(stream_id, None);
             }
         }
-        self.cluster.handle_tick(now);
+        self.cluster.handle_timeout(now);
     }
 
-    fn take(&mut self, input: Input) {
+    fn handle_input(&mut self, input: Input) {
         let now = self.now();
         match input {
             Input::Accepted(stream, ip) => {
@@ -265,52 +293,59 @@ impl Host {
                     setup,
                     now.instant,
                     random(),
-                    Binding::None,
-                    Times::default(),
+                    ChannelBinding::None,
+                    LinkTimeouts::default(),
                 );
                 self.connect(stream, link, None, ip);
             }
-            Input::Dialled(name, stream) => {
-                let Some(Way::Dialling(peer, credentials)) = self.wires.remove(&name) else {
+            Input::Dialled(link_id, stream) => {
+                let Some(LinkRoute::Dialling(peer, credentials)) = self.routes.remove(&link_id)
+                else {
                     return;
                 };
                 let Some(stream) = stream else {
-                    return self.cluster.handle_link_down(now, name, None);
+                    return self.cluster.handle_link_down(now, link_id, None);
                 };
-                let facts = Facts {
+                let facts = PeerParams {
                     credentials,
-                    ..Facts::default()
+                    ..PeerParams::default()
                 };
-                let setup = Arc::new(self.setup.saying(facts).expect("they are short"));
-                let (expect, strings) = (peer, &mut self.own_strings);
-                let (kind, times) = (LinkKind::Member, Times::default());
+                let setup = Arc::new(self.setup.with_params(facts).expect("they are short"));
+                let (expect, strings) = (peer, &mut self.own_challenges);
+                let (kind, times) = (LinkKind::Member, LinkTimeouts::default());
                 let link = Link::dial(
                     setup,
                     now.instant,
                     random(),
-                    Binding::None,
+                    ChannelBinding::None,
                     kind,
                     expect,
                     strings,
                     times,
                 );
                 let ip = stream.peer_addr().map_or(self.ip, |address| address.ip());
-                let wire = self.connect(stream, link, Some(name), ip);
-                self.wires.insert(name, Way::Open(wire));
-                self.flush(wire);
+                let stream_id = self.connect(stream, link, Some(link_id), ip);
+                self.routes.insert(link_id, LinkRoute::Open(stream_id));
+                self.flush(stream_id);
             }
-            Input::Bytes(wire, bytes) => self.read(wire, &bytes),
-            Input::Ended(wire) => self.end(wire, None),
-            Input::Order(order) => order(&mut self.cluster, now),
+            Input::Bytes(stream_id, bytes) => self.read(stream_id, &bytes),
+            Input::Disconnected(stream_id) => self.disconnect(stream_id, None),
+            Input::Command(command) => command(&mut self.cluster, now),
             Input::Stop => {}
         }
     }
 
     /// Reads a stream in one task, and writes it in another.
-    fn connect(&mut self, stream: TcpStream, link: Link, name: Option<LinkId>, ip: IpAddr) -> Wire {
-        self.last_wire += 1;
-        let (wire, inputs, (out, mut written)) = (
-            self.last_wire,
+    fn connect(
+        &mut self,
+        stream: TcpStream,
+        link: Link,
+        link_id: Option<LinkId>,
+        ip: IpAddr,
+    ) -> StreamId {
+        self.last_stream_id += 1;
+        let (stream_id, inputs, (out, mut written)) = (
+            self.last_stream_id,
             self.inputs.clone(),
             unbounded_channel::<Bytes>(),
         );
@@ -319,151 +354,164 @@ impl Host {
         let reading = self.tasks.spawn(async move {
             loop {
                 let mut bytes = BytesMut::with_capacity(16 * 1024);
-                let is_over = !matches!(read.read_buf(&mut bytes).await, Ok(1..));
-                let input = if is_over {
-                    Input::Ended(wire)
+                let is_closed = !matches!(read.read_buf(&mut bytes).await, Ok(1..));
+                let input = if is_closed {
+                    Input::Disconnected(stream_id)
                 } else {
-                    Input::Bytes(wire, bytes)
+                    Input::Bytes(stream_id, bytes)
                 };
-                if inputs.send(input).is_err() || is_over {
+                if inputs.send(input).is_err() || is_closed {
                     return;
                 }
             }
         });
-        let over = self.inputs.clone();
+        let close_notifier = self.inputs.clone();
         self.tasks.spawn(async move {
             while let Some(bytes) = written.recv().await {
-                if !matches!(timeout(PATIENCE, write.write_all(&bytes)).await, Ok(Ok(()))) {
+                if !matches!(
+                    timeout(STREAM_TIMEOUT, write.write_all(&bytes)).await,
+                    Ok(Ok(()))
+                ) {
                     break;
                 }
             }
             let _ = write.shutdown().await;
-            tokio::time::sleep(PATIENCE).await;
+            tokio::time::sleep(STREAM_TIMEOUT).await;
             reading.abort();
-            let _ = over.send(Input::Ended(wire));
+            let _ = close_notifier.send(Input::Disconnected(stream_id));
         });
-        self.links.insert(
-            wire,
-            Line {
+        self.connections.insert(
+            stream_id,
+            Connection {
                 link,
-                name,
+                link_id,
                 ip,
-                out,
+                outgoing: out,
             },
         );
-        wire
+        stream_id
     }
 
-    fn read(&mut self, wire: Wire, mut input: &[u8]) {
+    fn read(&mut self, stream_id: StreamId, mut input: &[u8]) {
         let now = self.now();
-        while let Some(line) = self.links.get_mut(&wire) {
-            let step = line.link.step(now.instant, &mut input);
+        while let Some(connection) = self.connections.get_mut(&stream_id) {
+            let step = connection.link.step(now.instant, &mut input);
             match step {
                 LinkStep::NeedMore => break,
-                LinkStep::Hello => drop(line.link.answer()),
-                LinkStep::Proved => self.knock(now, wire),
+                LinkStep::ConnectReceived => drop(connection.link.send_connect_ack()),
+                LinkStep::PeerAuthenticated => self.authorize(now, stream_id),
                 LinkStep::Open => {
-                    let (name, round_trip) = (line.name, line.link.round_trip());
-                    name.into_iter()
-                        .for_each(|name| self.cluster.handle_link_up(now, name, round_trip));
+                    let (link_id, round_trip) = (connection.link_id, connection.link.round_trip());
+                    link_id
+                        .into_iter()
+                        .for_each(|link_id| self.cluster.handle_link_up(now, link_id, round_trip));
                 }
                 LinkStep::Message(bytes) => {
-                    let done = line
-                        .name
-                        .map(|name| self.cluster.handle_message(now, name, &bytes));
-                    if let Some(Err(fault)) = done {
-                        eprintln!("{:?} breaks a rule: {fault}", self.links[&wire].link.peer());
-                        self.end(wire, None);
+                    let result = connection
+                        .link_id
+                        .map(|link_id| self.cluster.handle_message(now, link_id, &bytes));
+                    if let Some(Err(fault)) = result {
+                        eprintln!(
+                            "{:?} breaks a rule: {fault}",
+                            self.connections[&stream_id].link.peer()
+                        );
+                        self.disconnect(stream_id, None);
                     }
                 }
-                LinkStep::Closed(CloseReason::Peer { code, .. }) => self.end(wire, Some(code)),
-                LinkStep::Closed(_) => self.end(wire, None),
+                LinkStep::Closed(CloseReason::Peer { code, .. }) => {
+                    self.disconnect(stream_id, Some(code))
+                }
+                LinkStep::Closed(_) => self.disconnect(stream_id, None),
             }
-            self.act();
+            self.drain_actions();
         }
-        self.flush(wire);
+        self.flush(stream_id);
     }
 
     /// Somebody proved its key: the machine decides whether it comes in.
-    fn knock(&mut self, now: Now, wire: Wire) {
-        let Some(line) = self.links.get_mut(&wire) else {
+    fn authorize(&mut self, now: Now, stream_id: StreamId) {
+        let Some(connection) = self.connections.get_mut(&stream_id) else {
             return;
         };
-        let Some(proof) = line.link.peer() else {
+        let Some(proof) = connection.link.peer() else {
             return;
         };
-        let (key, credentials) = (proof.peer, proof.facts.credentials.clone());
-        if self.peer_strings.len() >= MAX_KEYS {
-            self.peer_strings.clear();
+        let (key, credentials) = (proof.peer, proof.params.credentials.clone());
+        if self.peer_challenges.len() >= MAX_KEYS {
+            self.peer_challenges.clear();
         }
-        let is_new = line
-            .link
-            .take_string(&self.strings_key, self.peer_strings.entry(key).or_default());
-        let knock = Knock {
+        let is_new = connection.link.check_challenge(
+            &self.challenge_key,
+            self.peer_challenges.entry(key).or_default(),
+        );
+        let incoming = Incoming {
             key,
-            ip: line.ip,
+            ip: connection.ip,
             credentials,
-            round_trip: line.link.round_trip(),
+            round_trip: connection.link.round_trip(),
         };
         let verdict = if is_new {
-            self.cluster.handle_knock(now, &knock)
+            self.cluster.handle_incoming(now, &incoming)
         } else {
-            Err(Code::UnknownMember)
+            Err(CloseCode::UnknownMember)
         };
         match verdict {
-            Ok(name) => {
-                line.name = Some(name);
-                line.link.admit(now.instant);
-                self.wires.insert(name, Way::Open(wire));
+            Ok(link_id) => {
+                connection.link_id = Some(link_id);
+                connection.link.admit(now.instant);
+                self.routes.insert(link_id, LinkRoute::Open(stream_id));
             }
             Err(code) => {
-                line.link.refuse(now.instant, code, Duration::ZERO);
-                self.flush(wire);
-                self.links.remove(&wire);
+                connection.link.refuse(now.instant, code, Duration::ZERO);
+                self.flush(stream_id);
+                self.connections.remove(&stream_id);
             }
         }
     }
 
     /// A link is over, and the machine hears of it.
-    fn end(&mut self, wire: Wire, refused: Option<Code>) {
-        self.flush(wire);
-        let name = self.links.remove(&wire).and_then(|line| line.name);
-        if let Some(name) = name.filter(|name| self.wires.remove(name).is_some()) {
-            self.cluster.handle_link_down(self.now(), name, refused);
+    fn disconnect(&mut self, stream_id: StreamId, refused: Option<CloseCode>) {
+        self.flush(stream_id);
+        let link_id = self
+            .connections
+            .remove(&stream_id)
+            .and_then(|connection| connection.link_id);
+        if let Some(link_id) = link_id.filter(|link_id| self.routes.remove(link_id).is_some()) {
+            self.cluster.handle_link_down(self.now(), link_id, refused);
         }
     }
 
-    fn flush(&mut self, wire: Wire) {
-        if let Some(line) = self
-            .links
-            .get_mut(&wire)
-            .filter(|line| line.link.output_len() > 0)
+    fn flush(&mut self, stream_id: StreamId) {
+        if let Some(connection) = self
+            .connections
+            .get_mut(&stream_id)
+            .filter(|connection| connection.link.output_len() > 0)
         {
-            let _ = line.out.send(line.link.take_output());
+            let _ = connection.outgoing.send(connection.link.take_output());
         }
     }
 
     /// Does what the machine asks for.
-    fn act(&mut self) {
+    fn drain_actions(&mut self) {
         while let Some(action) = self.cluster.poll() {
             let now = self.now();
             match action {
                 ClusterAction::Send { link, bytes } => {
-                    let Some(Way::Open(wire)) = self.wires.get(&link).cloned() else {
+                    let Some(LinkRoute::Open(stream_id)) = self.routes.get(&link).cloned() else {
                         continue;
                     };
-                    if let Some(line) = self.links.get_mut(&wire) {
-                        let lies = self.lies.load(Ordering::Relaxed);
-                        let bytes = if lies {
-                            liar::alter(&self.identity, &self.network, &bytes)
+                    if let Some(connection) = self.connections.get_mut(&stream_id) {
+                        let is_byzantine = self.is_byzantine.load(Ordering::Relaxed);
+                        let bytes = if is_byzantine {
+                            byzantine::alter(&self.identity, &self.network, &bytes)
                         } else {
                             bytes
                         };
                         assert!(
-                            line.link.send(now.instant, &bytes),
+                            connection.link.send(now.instant, &bytes),
                             "it is open, and the message short"
                         );
-                        self.flush(wire);
+                        self.flush(stream_id);
                     }
                 }
                 ClusterAction::Dial {
@@ -472,7 +520,8 @@ impl Host {
                     address,
                     credentials,
                 } => {
-                    self.wires.insert(link, Way::Dialling(peer, credentials));
+                    self.routes
+                        .insert(link, LinkRoute::Dialling(peer, credentials));
                     let (inputs, ip) = (self.inputs.clone(), self.ip);
                     self.tasks.spawn(async move {
                         let stream = timeout(Duration::from_secs(5), dial(ip, address)).await;
@@ -480,19 +529,19 @@ impl Host {
                     });
                 }
                 ClusterAction::Close { link, code } => {
-                    let Some(Way::Open(wire)) = self.wires.remove(&link) else {
+                    let Some(LinkRoute::Open(stream_id)) = self.routes.remove(&link) else {
                         continue;
                     };
-                    if let Some(line) = self.links.get_mut(&wire) {
-                        line.link.close(now.instant, code, Duration::ZERO);
-                        self.flush(wire);
-                        self.links.remove(&wire);
+                    if let Some(connection) = self.connections.get_mut(&stream_id) {
+                        connection.link.close(now.instant, code, Duration::ZERO);
+                        self.flush(stream_id);
+                        self.connections.remove(&stream_id);
                     }
                 }
                 // Its memory is its disk: whoever is killed here does not come back.
-                ClusterAction::Persist { write, .. } => self.cluster.persisted(now, write),
+                ClusterAction::Persist { write, .. } => self.cluster.handle_persisted(now, write),
                 ClusterAction::Notify(event) => {
-                    self.view
+                    self.snapshot
                         .lock()
                         .unwrap_or_else(PoisonError::into_inner)
                         .events
@@ -500,10 +549,10 @@ impl Host {
                 }
             }
         }
-        let mut view = self.view.lock().unwrap_or_else(PoisonError::into_inner);
-        view.acts = self.cluster.may_act();
-        if view.directory.as_ref() != self.cluster.directory() {
-            view.directory = self.cluster.directory().cloned();
+        let mut snapshot = self.snapshot.lock().unwrap_or_else(PoisonError::into_inner);
+        snapshot.can_act = self.cluster.can_act();
+        if snapshot.directory.as_ref() != self.cluster.directory() {
+            snapshot.directory = self.cluster.directory().cloned();
         }
     }
 }

@@ -4,9 +4,9 @@
 //! 127.0.0.0/8, all of which lead to this machine on Linux. With `--hosts` each has a machine of its own (a network namespace), and the
 //! controller does not die: somebody pulls its cable out.
 
+mod byzantine;
 mod host;
-mod hosts;
-mod liar;
+mod namespaces;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -14,59 +14,59 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};
 
 use host::Bot;
-use hosts::Hosts;
 use interbot::{BotId, CommunityId, Identity};
 use interbot_cluster::{ClusterConfig, ClusterEvent, ClusterId};
+use namespaces::Namespaces;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
-type Done<T = ()> = Result<T, Box<dyn Error>>;
+type Fallible<T = ()> = Result<T, Box<dyn Error>>;
 
 const BOTS: usize = 60;
 /// Most members of a cluster: four are full with 56 bots.
-const FULL: usize = 14;
+const CLUSTER_SIZE: usize = 14;
 const LEASE: Duration = Duration::from_secs(2);
 const NAMES: [&str; 10] = [
     "ann", "ben", "cleo", "dan", "eve", "finn", "gus", "hana", "ivo", "jo",
 ];
 
-struct Story {
+struct Scenario {
     start: Instant,
     relay: Bot,
     bots: Vec<Bot>,
     /// The machines in which they run, the relay's first; nothing when all run in this one.
-    hosts: Option<Hosts>,
+    namespaces: Option<Namespaces>,
 }
 
-impl Story {
-    fn tell(&self, text: &str) {
+impl Scenario {
+    fn report(&self, text: &str) {
         println!("{:6.2} s  {text}", self.start.elapsed().as_secs_f64());
     }
 
     /// Waits until something is so. How long it took.
-    async fn until(
+    async fn wait_until(
         &self,
-        what: &str,
-        most: Duration,
-        is_so: impl Fn(&Self) -> bool,
-    ) -> Done<Duration> {
+        description: &str,
+        max: Duration,
+        condition: impl Fn(&Self) -> bool,
+    ) -> Fallible<Duration> {
         let start = Instant::now();
-        while !is_so(self) {
-            if start.elapsed() > most {
-                return Err(format!("not so after {most:?}: {what}").into());
+        while !condition(self) {
+            if start.elapsed() > max {
+                return Err(format!("not so after {max:?}: {description}").into());
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         Ok(start.elapsed())
     }
 
-    fn has_heard(&self, bot: usize, event: &ClusterEvent) -> bool {
-        self.bots[bot].view().events.contains(event)
+    fn has_event(&self, bot: usize, event: &ClusterEvent) -> bool {
+        self.bots[bot].snapshot().events.contains(event)
     }
 
     fn cluster(&self, bot: usize) -> Option<ClusterId> {
         self.bots[bot]
-            .view()
+            .snapshot()
             .directory
             .as_ref()
             .map(|directory| directory.cluster)
@@ -76,7 +76,7 @@ impl Story {
     fn sizes(&self) -> BTreeMap<ClusterId, BTreeSet<usize>> {
         let mut sizes: BTreeMap<_, BTreeSet<usize>> = BTreeMap::new();
         for bot in &self.bots {
-            if let Some(directory) = &bot.view().directory {
+            if let Some(directory) = &bot.snapshot().directory {
                 sizes
                     .entry(directory.cluster)
                     .or_default()
@@ -86,7 +86,7 @@ impl Story {
         sizes
     }
 
-    fn who(&self, key: &BotId) -> usize {
+    fn index_of(&self, key: &BotId) -> usize {
         self.bots
             .iter()
             .position(|bot| bot.id == *key)
@@ -94,22 +94,22 @@ impl Story {
     }
 
     /// The controller of a bot's cluster, and the other members.
-    fn members(&self, of: usize) -> (usize, Vec<usize>) {
-        let view = self.bots[of].view();
-        let directory = view.directory.as_ref().expect("it is in a cluster");
-        let (controller, keys) = (self.who(&directory.controller), directory.keys());
+    fn members(&self, subject: usize) -> (usize, Vec<usize>) {
+        let snapshot = self.bots[subject].snapshot();
+        let directory = snapshot.directory.as_ref().expect("it is in a cluster");
+        let (controller, keys) = (self.index_of(&directory.controller), directory.keys());
         (
             controller,
             keys.iter()
-                .map(|key| self.who(key))
+                .map(|key| self.index_of(key))
                 .filter(|bot| *bot != controller)
                 .collect(),
         )
     }
 
     fn handle(&self, bot: usize) -> String {
-        let view = self.bots[bot].view();
-        let directory = view.directory.as_ref().expect("it is in a cluster");
+        let snapshot = self.bots[bot].snapshot();
+        let directory = snapshot.directory.as_ref().expect("it is in a cluster");
         directory
             .get(&self.bots[bot].id)
             .expect("a member of it")
@@ -117,43 +117,52 @@ impl Story {
     }
 
     /// A bot asks for another one's key, and what it hears.
-    async fn ask(&self, asker: usize, of: usize) -> Done<(Option<BotId>, (usize, usize))> {
-        let handle = self.handle(of);
+    async fn look_up(
+        &self,
+        requester: usize,
+        subject: usize,
+    ) -> Fallible<(Option<BotId>, (usize, usize))> {
+        let handle = self.handle(subject);
         let asked = handle.clone();
-        self.bots[asker]
-            .tell(move |cluster, now| cluster.ask_key(now, &asked).expect("it has a controller"));
-        let answer = |story: &Self| {
-            let view = story.bots[asker].view();
-            view.events.iter().find_map(|event| match event {
-                ClusterEvent::Key {
-                    handle: of,
+        self.bots[requester].execute(move |cluster, now| {
+            cluster
+                .look_up_key(now, &asked)
+                .expect("it has a controller")
+        });
+        let answer = |scenario: &Self| {
+            let snapshot = scenario.bots[requester].snapshot();
+            snapshot.events.iter().find_map(|event| match event {
+                ClusterEvent::KeyLookupFinished {
+                    handle: subject,
                     key,
                     votes,
-                } if *of == handle => Some((*key, *votes)),
+                } if *subject == handle => Some((*key, *votes)),
                 _ => None,
             })
         };
-        self.until("there is an answer", Duration::from_secs(15), |story| {
-            answer(story).is_some()
+        self.wait_until("there is an answer", Duration::from_secs(15), |scenario| {
+            answer(scenario).is_some()
         })
         .await?;
         Ok(answer(self).expect("it was there"))
     }
 
-    async fn join(&self, bot: usize) -> Done<bool> {
-        self.bots[bot].tell(|cluster, now| cluster.join(now));
-        let refused = |story: &Self| story.has_heard(bot, &ClusterEvent::NoRoom);
-        self.until("it is in, or refused", Duration::from_secs(10), |story| {
-            story.cluster(bot).is_some() || refused(story)
-        })
+    async fn join(&self, bot: usize) -> Fallible<bool> {
+        self.bots[bot].execute(|cluster, now| cluster.join(now));
+        let refused = |scenario: &Self| scenario.has_event(bot, &ClusterEvent::NoCapacity);
+        self.wait_until(
+            "it is in, or refused",
+            Duration::from_secs(10),
+            |scenario| scenario.cluster(bot).is_some() || refused(scenario),
+        )
         .await?;
         Ok(!refused(self))
     }
 
-    async fn found(&self, bot: usize) -> Done {
-        self.bots[bot].tell(|cluster, now| _ = cluster.found(now));
-        self.until("it leads a cluster", LEASE, |story| {
-            story.bots[bot].view().acts
+    async fn create_cluster(&self, bot: usize) -> Fallible {
+        self.bots[bot].execute(|cluster, now| _ = cluster.create(now));
+        self.wait_until("it leads a cluster", LEASE, |scenario| {
+            scenario.bots[bot].snapshot().can_act
         })
         .await?;
         // The relay is to know it.
@@ -171,16 +180,16 @@ fn name(bot: usize) -> String {
     }
 }
 
-fn check(is_so: bool, what: &str) -> Done {
-    if is_so {
+fn check(condition: bool, description: &str) -> Fallible {
+    if condition {
         Ok(())
     } else {
-        Err(format!("not so: {what}").into())
+        Err(format!("not so: {description}").into())
     }
 }
 
 /// A relay and bots without a cluster, each with a key and an address.
-async fn begin(hosts: Option<Hosts>) -> Done<Story> {
+async fn start_bots(namespaces: Option<Namespaces>) -> Fallible<Scenario> {
     let network = CommunityId::from_name("the story of clusters");
     // Two stories at a time are in each other's way nowhere.
     let [one, other, ..] = std::process::id().to_le_bytes();
@@ -193,14 +202,18 @@ async fn begin(hosts: Option<Hosts>) -> Done<Story> {
         ))
     };
     let ip = |number: usize| {
-        if hosts.is_some() {
-            Hosts::ip(number)
+        if namespaces.is_some() {
+            Namespaces::ip(number)
         } else {
             loopback(number)
         }
     };
-    let door = |number| hosts.as_ref().map(|hosts| hosts.door(number));
-    let key = || -> Done<Identity> {
+    let namespace_path = |number| {
+        namespaces
+            .as_ref()
+            .map(|namespaces| namespaces.namespace_path(number))
+    };
+    let key = || -> Fallible<Identity> {
         let mut seed = [0; 32];
         getrandom::fill(&mut seed)?;
         Ok(Identity::from_seed(seed))
@@ -209,7 +222,7 @@ async fn begin(hosts: Option<Hosts>) -> Done<Story> {
     let relay = Bot::start(
         key()?,
         ip(0),
-        door(0),
+        namespace_path(0),
         ClusterConfig::new(network, None, "relay", 0),
     )
     .await?;
@@ -217,230 +230,248 @@ async fn begin(hosts: Option<Hosts>) -> Done<Story> {
     for number in 0..BOTS {
         let mut config =
             ClusterConfig::new(network, Some((relay.id, relay.address)), &name(number), 0);
-        (config.lease, config.most_members) = (LEASE, FULL);
-        bots.push(Bot::start(key()?, ip(number + 1), door(number + 1), config).await?);
+        (config.lease, config.max_members) = (LEASE, CLUSTER_SIZE);
+        bots.push(Bot::start(key()?, ip(number + 1), namespace_path(number + 1), config).await?);
     }
-    Ok(Story {
+    Ok(Scenario {
         start,
         relay,
         bots,
-        hosts,
+        namespaces,
     })
 }
 
-async fn run(hosts: Option<Hosts>) -> Done {
-    let story = begin(hosts).await?;
-    story.tell(&format!(
+async fn run(namespaces: Option<Namespaces>) -> Fallible {
+    let scenario = start_bots(namespaces).await?;
+    scenario.report(&format!(
         "a relay and {BOTS} bots, each with an address of its own and no cluster"
     ));
-    let stranger = if story.hosts.is_none() {
-        Some(TcpStream::connect(story.bots[BOTS - 1].address).await?)
+    let idle_connection = if scenario.namespaces.is_none() {
+        Some(TcpStream::connect(scenario.bots[BOTS - 1].address).await?)
     } else {
         None
     };
 
     for founder in 0..4 {
-        check(!story.join(founder).await?, "there is no cluster yet")?;
+        check(!scenario.join(founder).await?, "there is no cluster yet")?;
     }
     for founder in 0..4 {
-        story.found(founder).await?;
+        scenario.create_cluster(founder).await?;
     }
-    story.tell("four asked the relay at once, found no cluster, and opened one each");
+    scenario.report("four asked the relay at once, found no cluster, and opened one each");
 
-    for bot in 4..4 * FULL {
-        story.bots[bot].tell(|cluster, now| cluster.join(now));
+    for bot in 4..4 * CLUSTER_SIZE {
+        scenario.bots[bot].execute(|cluster, now| cluster.join(now));
     }
-    let are_full = |story: &Story| {
-        let sizes = story.sizes();
-        (4..4 * FULL).all(|bot| story.cluster(bot).is_some())
-            && sizes.values().all(|sizes| *sizes == [FULL].into())
+    let are_full = |scenario: &Scenario| {
+        let sizes = scenario.sizes();
+        (4..4 * CLUSTER_SIZE).all(|bot| scenario.cluster(bot).is_some())
+            && sizes.values().all(|sizes| *sizes == [CLUSTER_SIZE].into())
     };
-    let took = story
-        .until("all four are full", Duration::from_secs(20), are_full)
+    let elapsed = scenario
+        .wait_until("all four are full", Duration::from_secs(20), are_full)
         .await?;
-    story.tell(&format!(
-        "52 more came at once: after {took:.1?} all four have {FULL} members, and each knows all of its own"
+    scenario.report(&format!(
+        "52 more came at once: after {elapsed:.1?} all four have {CLUSTER_SIZE} members, and each knows all of its own"
     ));
 
-    let late = 4 * FULL;
-    check(!story.join(late).await?, "all are full")?;
-    story.found(late).await?;
+    let late = 4 * CLUSTER_SIZE;
+    check(!scenario.join(late).await?, "all are full")?;
+    scenario.create_cluster(late).await?;
     for bot in late + 1..BOTS {
-        check(story.join(bot).await?, "there is room in the fifth")?;
+        check(scenario.join(bot).await?, "there is room in the fifth")?;
     }
-    check(story.sizes().len() == 5, "there are five clusters")?;
-    story.tell("one more was refused and opened the fifth cluster, where the last three went");
+    check(scenario.sizes().len() == 5, "there are five clusters")?;
+    scenario.report("one more was refused and opened the fifth cluster, where the last three went");
 
-    let (old, members) = story.members(0);
-    match &story.hosts {
-        Some(hosts) => hosts.unplug(old + 1)?,
-        None => story.bots[old].kill(),
+    let (old, members) = scenario.members(0);
+    match &scenario.namespaces {
+        Some(namespaces) => namespaces.isolate(old + 1)?,
+        None => scenario.bots[old].kill(),
     }
-    let leads = |story: &Story| {
+    let lease_holder = |scenario: &Scenario| {
         members
             .iter()
             .copied()
-            .find(|bot| story.bots[*bot].view().acts)
+            .find(|bot| scenario.bots[*bot].snapshot().can_act)
     };
-    let took = story
-        .until("another leads", 2 * LEASE, |story| leads(story).is_some())
+    let elapsed = scenario
+        .wait_until("another leads", 2 * LEASE, |scenario| {
+            lease_holder(scenario).is_some()
+        })
         .await?;
-    let new = leads(&story).expect("it was so");
-    let is_known = |story: &Story| members.iter().all(|bot| story.members(*bot).0 == new);
-    story.until("all know", LEASE, is_known).await?;
-    let what = if story.hosts.is_some() {
+    let new = lease_holder(&scenario).expect("it was so");
+    let is_known = |scenario: &Scenario| members.iter().all(|bot| scenario.members(*bot).0 == new);
+    scenario.wait_until("all know", LEASE, is_known).await?;
+    let description = if scenario.namespaces.is_some() {
         "was cut off"
     } else {
         "died"
     };
-    story.tell(&format!(
-        "{} {what}, which led the first cluster; its backup leads after {took:.1?}",
+    scenario.report(&format!(
+        "{} {description}, which led the first cluster; its backup leads after {elapsed:.1?}",
         name(old)
     ));
-    if let Some(hosts) = &story.hosts {
-        check(!story.bots[old].view().acts, "it stopped by itself")?;
-        hosts.plug(old + 1)?;
-        story
-            .until("it is a member again", 4 * LEASE, |story| {
-                story.members(old).0 == new
+    if let Some(namespaces) = &scenario.namespaces {
+        check(
+            !scenario.bots[old].snapshot().can_act,
+            "it stopped by itself",
+        )?;
+        namespaces.reconnect(old + 1)?;
+        scenario
+            .wait_until("it is a member again", 4 * LEASE, |scenario| {
+                scenario.members(old).0 == new
             })
             .await?;
-        story.tell(&format!("{} is back, and a member like others", name(old)));
+        scenario.report(&format!("{} is back, and a member like others", name(old)));
     }
 
     // Two who neither lead nor are the backup, in clusters of their own.
     let ann = members[members.len() - 1];
-    let ben = *story
+    let ben = *scenario
         .members(1)
         .1
         .last()
         .ok_or("the second cluster has members")?;
     check(
-        story.cluster(ann) != story.cluster(ben),
+        scenario.cluster(ann) != scenario.cluster(ben),
         "they are in two clusters",
     )?;
-    let (to_ann, to_ben) = tokio::join!(story.ask(ben, ann), story.ask(ann, ben));
+    let (to_ann, to_ben) = tokio::join!(scenario.look_up(ben, ann), scenario.look_up(ann, ben));
     let ((to_ann, votes), (to_ben, _)) = (to_ann?, to_ben?);
     check(
-        to_ann == Some(story.bots[ann].id) && to_ben == Some(story.bots[ben].id),
+        to_ann == Some(scenario.bots[ann].id) && to_ben == Some(scenario.bots[ben].id),
         "each has the other's key",
     )?;
-    let names = [ann, ben].map(|bot| story.handle(bot));
-    story.tell(&format!(
+    let names = [ann, ben].map(|bot| scenario.handle(bot));
+    scenario.report(&format!(
         "{} and {} learned each other's key, by {} of {} members",
         names[0], names[1], votes.0, votes.1
     ));
-    for (bot, friend) in [(ann, story.bots[ben].id), (ben, story.bots[ann].id)] {
-        story.bots[bot]
-            .tell(move |cluster, now| cluster.befriend(now, friend).expect("there is room"));
+    for (bot, friend) in [(ann, scenario.bots[ben].id), (ben, scenario.bots[ann].id)] {
+        scenario.bots[bot]
+            .execute(move |cluster, now| cluster.add_friend(now, friend).expect("there is room"));
     }
-    let friend = story.bots[ben].id;
-    story.bots[ann].tell(move |cluster, now| cluster.call(now, friend).expect("a friend"));
-    let linked = ClusterEvent::Reached {
+    let friend = scenario.bots[ben].id;
+    scenario.bots[ann].execute(move |cluster, now| cluster.call(now, friend).expect("a friend"));
+    let linked = ClusterEvent::FriendConnected {
         friend,
         is_direct: true,
     };
-    let took = story
-        .until("they are linked", LEASE, |story| {
-            story.has_heard(ann, &linked)
+    let elapsed = scenario
+        .wait_until("they are linked", LEASE, |scenario| {
+            scenario.has_event(ann, &linked)
         })
         .await?;
-    story.bots[ann]
-        .tell(move |cluster, now| cluster.say(now, &friend, b"hello").expect("it is linked"));
-    let said = |text: &'static [u8]| ClusterEvent::Text {
-        friend: story.bots[ann].id,
+    scenario.bots[ann].execute(move |cluster, now| {
+        cluster
+            .send_text(now, &friend, b"hello")
+            .expect("it is linked")
+    });
+    let text_event = |text: &'static [u8]| ClusterEvent::Text {
+        friend: scenario.bots[ann].id,
         text: text.into(),
     };
-    story
-        .until("it is heard", LEASE, |story| {
-            story.has_heard(ben, &said(b"hello"))
+    scenario
+        .wait_until("it is heard", LEASE, |scenario| {
+            scenario.has_event(ben, &text_event(b"hello"))
         })
         .await?;
-    story.tell(&format!(
-        "they are friends, and talk over a link of their own {took:.1?} after the call"
+    scenario.report(&format!(
+        "they are friends, and talk over a link of their own {elapsed:.1?} after the call"
     ));
 
-    let (controller, others) = story.members(2);
-    story.bots[controller]
-        .lies
+    let (controller, others) = scenario.members(2);
+    scenario.bots[controller]
+        .is_byzantine
         .store(true, std::sync::atomic::Ordering::Relaxed);
     // The next controller hears of the question from its neighbours, and hands it out as it is.
-    let (key, _) = story.ask(ann, others[3]).await?;
+    let (key, _) = scenario.look_up(ann, others[3]).await?;
     check(
-        key == Some(story.bots[others[3]].id),
+        key == Some(scenario.bots[others[3]].id),
         "the answers come to the asker in the end",
     )?;
-    let caught = ClusterEvent::Liar(story.bots[controller].id);
+    let conviction = ClusterEvent::ControllerMisbehaved(scenario.bots[controller].id);
     check(
-        others.iter().all(|bot| story.has_heard(*bot, &caught)),
+        others
+            .iter()
+            .all(|bot| scenario.has_event(*bot, &conviction)),
         "all members have the proof",
     )?;
-    let is_out = |story: &Story| {
-        let view = story.bots[others[0]].view();
-        view.directory
+    let is_out = |scenario: &Scenario| {
+        let snapshot = scenario.bots[others[0]].snapshot();
+        snapshot
+            .directory
             .as_ref()
-            .is_some_and(|directory| directory.get(&story.bots[controller].id).is_none())
+            .is_some_and(|directory| directory.get(&scenario.bots[controller].id).is_none())
     };
-    story.until("it is put out", 3 * LEASE, is_out).await?;
-    story.tell("a controller handed out a false address: its members proved that to each other, and put it out; the next one was honest");
+    scenario
+        .wait_until("it is put out", 3 * LEASE, is_out)
+        .await?;
+    scenario.report("a controller handed out a false address: its members proved that to each other, and put it out; the next one was honest");
 
-    if let Some(mut stranger) = stranger {
+    if let Some(mut idle_connection) = idle_connection {
         // Whoever writes to a closed socket is told so, and cannot write again.
         let is_closed = async {
-            while stranger.write_all(b"?").await.is_ok() {
+            while idle_connection.write_all(b"?").await.is_ok() {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
         tokio::time::timeout(LEASE, is_closed)
             .await
             .map_err(|_| "a silent stranger keeps a socket")?;
-        story.tell("a stranger that came at the beginning, said nothing and did not hang up, keeps no socket");
+        scenario.report("a stranger that came at the beginning, said nothing and did not hang up, keeps no socket");
     }
 
-    story.relay.kill();
-    let before: Vec<usize> = story
+    scenario.relay.kill();
+    let before: Vec<usize> = scenario
         .bots
         .iter()
-        .map(|bot| bot.view().events.len())
+        .map(|bot| bot.snapshot().events.len())
         .collect();
     tokio::time::sleep(3 * LEASE).await;
-    let notice = |(bot, before): (&Bot, &usize)| bot.view().events.len() > *before;
+    let notice = |(bot, before): (&Bot, &usize)| bot.snapshot().events.len() > *before;
     // Who was put out looks for a place, and finds no relay.
-    let noticed = story
+    let noticed = scenario
         .bots
         .iter()
         .zip(&before)
         .enumerate()
-        .filter(|(bot, it)| *bot != controller && notice(*it))
+        .filter(|(bot, item)| *bot != controller && notice(*item))
         .count();
     check(noticed == 0, "nothing happens")?;
     check(
-        story.bots.iter().filter(|bot| bot.view().acts).count() == 5,
+        scenario
+            .bots
+            .iter()
+            .filter(|bot| bot.snapshot().can_act)
+            .count()
+            == 5,
         "five controllers lead",
     )?;
-    story.bots[ann].tell(move |cluster, now| {
+    scenario.bots[ann].execute(move |cluster, now| {
         cluster
-            .say(now, &friend, b"still there?")
+            .send_text(now, &friend, b"still there?")
             .expect("it is linked")
     });
-    story
-        .until("it is heard", LEASE, |story| {
-            story.has_heard(ben, &said(b"still there?"))
+    scenario
+        .wait_until("it is heard", LEASE, |scenario| {
+            scenario.has_event(ben, &text_event(b"still there?"))
         })
         .await?;
-    story.tell("the relay died, and nobody inside noticed");
+    scenario.report("the relay died, and nobody inside noticed");
     Ok(())
 }
 
 #[tokio::main]
-async fn main() -> Done {
-    let hosts = match std::env::args().nth(1).as_deref() {
+async fn main() -> Fallible {
+    let namespaces = match std::env::args().nth(1).as_deref() {
         None => None,
-        Some("--hosts") => Some(Hosts::new(1 + BOTS)?),
+        Some("--hosts") => Some(Namespaces::new(1 + BOTS)?),
         Some(other) => return Err(format!("there is only --hosts, not {other}").into()),
     };
     tokio::select! {
-        done = run(hosts) => done,
+        result = run(namespaces) => result,
         _ = tokio::signal::ctrl_c() => Err("interrupted".into()),
     }
 }

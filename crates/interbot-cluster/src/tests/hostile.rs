@@ -6,19 +6,19 @@ use alloc::string::ToString;
 use alloc::vec::Vec;
 
 use super::SECOND;
-use super::world::{ClusterWorld, RELAY};
-use crate::directory::{ClusterMember, Edition, SignedDirectory, signed};
-use crate::links::LinkErrand;
-use crate::message::{ClusterMessage, Inquiry, Newcomer};
+use super::world::{ClusterNetwork, RELAY};
+use crate::directory::{ClusterMember, DirectoryVersion, SignedDirectory, signing_input};
+use crate::links::LinkPurpose;
+use crate::message::{Applicant, ClusterMessage, KeyLookup};
 use crate::{ClusterEvent, Term};
-use interbot::crypto::{Crypto, Pure};
-use interbot::protocol::link::{Code, Fault};
+use interbot::crypto::{CryptoProvider, RustCrypto};
+use interbot::protocol::link::{CloseCode, PeerError};
 use interbot::{BotId, Identity};
 
-const ROOM: u8 = 81;
+const AVAILABILITY: u8 = 81;
 const EXPECT: u8 = 83;
 
-fn stranger(number: u32) -> (BotId, IpAddr) {
+fn outsider(number: u32) -> (BotId, IpAddr) {
     let mut seed = [9; 32];
     seed[..4].copy_from_slice(&number.to_be_bytes());
     (
@@ -28,65 +28,63 @@ fn stranger(number: u32) -> (BotId, IpAddr) {
 }
 
 /// A relay's question about somebody.
-fn room(key: BotId, ip: IpAddr) -> bytes::Bytes {
+fn availability(key: BotId, ip: IpAddr) -> bytes::Bytes {
     let entry = ClusterMember {
         key,
         address: SocketAddr::new(ip, 1),
         name: "x".into(),
     };
-    ClusterMessage::Room(Newcomer {
-        entry,
+    ClusterMessage::Availability(Applicant {
+        member: entry,
         nonce: [3; 16],
     })
     .encode()
 }
 
 #[test]
-fn join_requests_without_end_cost_the_relay_little() {
-    let mut world = ClusterWorld::new(30 * SECOND);
-    let all = world.village(3);
+fn join_request_flood_is_bounded_at_relay() {
+    let mut net = ClusterNetwork::new(30 * SECOND);
+    let members = net.add_members(3);
     // From one address.
-    let (_, ip) = stranger(0);
-    let taken = (0..50)
-        .filter(|number| world.knock_at(RELAY, stranger(*number).0, ip, &[]).is_ok())
+    let (_, ip) = outsider(0);
+    let accepted = (0..50)
+        .filter(|number| net.connect_as(RELAY, outsider(*number).0, ip, &[]).is_ok())
         .count();
-    assert_eq!(taken, 8);
+    assert_eq!(accepted, 8);
     // From many.
-    world.traffic.clear();
+    net.traffic.clear();
     for number in 0..1_000 {
-        let (key, ip) = stranger(number);
-        if let Ok(link) = world.knock_at(RELAY, key, ip, &[]) {
+        let (key, ip) = outsider(number);
+        if let Ok(link) = net.connect_as(RELAY, key, ip, &[]) {
             let join = ClusterMessage::Join {
                 port: 1,
                 name: "x".into(),
                 nonce: [3; 16],
             }
             .encode();
-            world
-                .with(RELAY, |cluster, now| {
-                    cluster.handle_message(now, link, &join)
-                })
-                .expect("a good message");
+            net.with(RELAY, |cluster, now| {
+                cluster.handle_message(now, link, &join)
+            })
+            .expect("a good message");
         }
     }
-    let relay = world.bots[RELAY].cluster.as_ref().expect("it runs");
+    let relay = net.bots[RELAY].cluster.as_ref().expect("it runs");
     // Seven keys came twice, and have one link.
-    assert_eq!(relay.links_of(LinkErrand::Applicant).len(), 512 - 7);
-    world.run(SECOND);
+    assert_eq!(relay.links_of(LinkPurpose::JoinRequest).len(), 512 - 7);
+    net.run_for(SECOND);
     // The first eight did not say that they want to join.
-    assert_eq!(world.traffic[&ROOM].0, 504);
-    let seat = world.bots[all[0]]
+    assert_eq!(net.traffic[&AVAILABILITY].0, 504);
+    let membership = net.bots[members[0]]
         .cluster
         .as_ref()
-        .and_then(|cluster| cluster.seat.as_ref())
+        .and_then(|cluster| cluster.membership.as_ref())
         .expect("a cluster");
-    assert_eq!(seat.expected.len(), 64);
+    assert_eq!(membership.expected.len(), 64);
     // Whoever asks and does not come keeps nobody out for longer than the relay is busy.
-    world.run(16 * SECOND);
-    let newcomer = world.settle();
+    net.run_for(16 * SECOND);
+    let applicant = net.add_member();
     assert_eq!(
-        world
-            .directory(newcomer)
+        net.directory(applicant)
             .expect("there is room")
             .members
             .len(),
@@ -95,13 +93,13 @@ fn join_requests_without_end_cost_the_relay_little() {
 }
 
 #[test]
-fn a_few_addresses_keep_no_newcomer_out() {
-    let mut world = ClusterWorld::new(30 * SECOND);
-    world.village(3);
-    world.traffic.clear();
-    let newcomer = world.add();
-    world.join(newcomer);
-    world.run(SECOND / 200);
+fn join_flood_from_few_addresses_does_not_block_applicant() {
+    let mut net = ClusterNetwork::new(30 * SECOND);
+    net.add_members(3);
+    net.traffic.clear();
+    let applicant = net.add();
+    net.join(applicant);
+    net.run_for(SECOND / 200);
     let join = ClusterMessage::Join {
         port: 1,
         name: "x".into(),
@@ -112,147 +110,149 @@ fn a_few_addresses_keep_no_newcomer_out() {
     let mut links = [None; 64];
     for _ in 0..100 {
         for (number, link) in (0..).zip(&mut links) {
-            let knock = world.knock_at(RELAY, stranger(number).0, stranger(number % 16).1, &[]);
-            *link = knock.ok().or(*link);
+            let attempt = net.connect_as(RELAY, outsider(number).0, outsider(number % 16).1, &[]);
+            *link = attempt.ok().or(*link);
             if let Some(link) = *link {
-                world
-                    .with(RELAY, |cluster, now| {
-                        cluster.handle_message(now, link, &join)
-                    })
-                    .expect("a good message");
+                net.with(RELAY, |cluster, now| {
+                    cluster.handle_message(now, link, &join)
+                })
+                .expect("a good message");
             }
         }
-        world.run(SECOND / 100);
+        net.run_for(SECOND / 100);
     }
-    assert!(world.directory(newcomer).is_some());
+    assert!(net.directory(applicant).is_some());
     assert!(
-        world.traffic[&ROOM].0 <= 16 * 8 + 1,
+        net.traffic[&AVAILABILITY].0 <= 16 * 8 + 1,
         "{:?}",
-        world.traffic[&ROOM]
+        net.traffic[&AVAILABILITY]
     );
 }
 
 #[test]
-fn c8_and_c16_a_relay_that_lies_fills_nobodys_memory_and_admits_nobody() {
-    let mut world = ClusterWorld::new(30 * SECOND);
-    let all = world.village(5);
-    let (relay, controller) = (world.id(RELAY), world.controller(all[0]));
-    let link = world.bots[controller]
+fn byzantine_relay_cannot_exhaust_memory_or_admit_members() {
+    let mut net = ClusterNetwork::new(30 * SECOND);
+    let members = net.add_members(5);
+    let (relay, controller) = (net.id(RELAY), net.controller(members[0]));
+    let link = net.bots[controller]
         .cluster
         .as_ref()
-        .and_then(|cluster| cluster.link_with(&relay, LinkErrand::Relay));
-    world.traffic.clear();
+        .and_then(|cluster| cluster.link_with(&relay, LinkPurpose::Relay));
+    net.traffic.clear();
     for number in 0..3_000 {
-        let (key, ip) = stranger(number);
-        let room = room(key, ip);
-        world
-            .with(controller, |cluster, now| {
-                cluster.handle_message(now, link.expect("a link"), &room)
-            })
-            .expect("good");
+        let (key, ip) = outsider(number);
+        let request = availability(key, ip);
+        net.with(controller, |cluster, now| {
+            cluster.handle_message(now, link.expect("a link"), &request)
+        })
+        .expect("good");
     }
-    world.run(SECOND);
-    for bot in &all {
-        let seat = world.bots[*bot]
+    net.run_for(SECOND);
+    for bot in &members {
+        let membership = net.bots[*bot]
             .cluster
             .as_ref()
-            .and_then(|cluster| cluster.seat.as_ref())
+            .and_then(|cluster| cluster.membership.as_ref())
             .expect("a cluster");
-        assert!(seat.expected.len() <= 64 && seat.list.directory.members.len() == 5);
+        assert!(membership.expected.len() <= 64 && membership.signed.directory.members.len() == 5);
     }
     assert_eq!(
-        world.traffic[&EXPECT].0,
+        net.traffic[&EXPECT].0,
         4 * 2_000,
         "it is heard so often, and told to four members"
     );
 }
 
 #[test]
-fn a_controller_of_others_lets_nobody_in() {
-    let mut world = ClusterWorld::new(30 * SECOND);
-    let all = world.village(5);
-    let (relay, controller) = (world.id(RELAY), world.controller(all[0]));
-    let newcomer = Identity::from_seed([3; 32]);
+fn foreign_controller_cannot_admit_applicant() {
+    let mut net = ClusterNetwork::new(30 * SECOND);
+    let members = net.add_members(5);
+    let (relay, controller) = (net.id(RELAY), net.controller(members[0]));
+    let applicant = Identity::from_seed([3; 32]);
     let (key, to, network) = (
-        newcomer.id(),
-        world.id(controller),
-        world.bots[controller].config.network,
+        applicant.id(),
+        net.id(controller),
+        net.bots[controller].config.network,
     );
     // The relay lies, and works together with somebody who says that it leads.
-    let link = world.bots[controller]
+    let link = net.bots[controller]
         .cluster
         .as_ref()
-        .and_then(|cluster| cluster.link_with(&relay, LinkErrand::Relay));
-    let room = room(key, stranger(2).1);
-    world
-        .with(controller, |cluster, now| {
-            cluster.handle_message(now, link.expect("a link"), &room)
-        })
-        .expect("good");
-    let arrival = signed(
+        .and_then(|cluster| cluster.link_with(&relay, LinkPurpose::Relay));
+    let request = availability(key, outsider(2).1);
+    net.with(controller, |cluster, now| {
+        cluster.handle_message(now, link.expect("a link"), &request)
+    })
+    .expect("good");
+    let arrival = signing_input(
         "arrival",
         &network,
         &[&[3; 16][..], to.as_bytes(), key.as_bytes()].concat(),
     );
-    let signature = Some(Pure.signer(newcomer.seed()).sign(&arrival));
-    let (other, ip) = stranger(1);
-    let link = world
-        .knock_at(controller, other, ip, &[0, 1])
+    let signature = Some(RustCrypto.signer(applicant.seed()).sign(&arrival));
+    let (other, ip) = outsider(1);
+    let link = net
+        .connect_as(controller, other, ip, &[0, 1])
         .expect("there is room");
-    let status = ClusterMessage::Status {
-        newcomer: key,
+    let status = ClusterMessage::JoinStatus {
+        applicant: key,
         controller: to,
         signature,
     }
     .encode();
-    world
-        .with(controller, |cluster, now| {
-            cluster.handle_message(now, link, &status)
-        })
-        .expect("it is signed");
-    world.run(SECOND);
-    assert_eq!(world.directory(all[1]).expect("a cluster").members.len(), 5);
+    net.with(controller, |cluster, now| {
+        cluster.handle_message(now, link, &status)
+    })
+    .expect("it is signed");
+    net.run_for(SECOND);
+    assert_eq!(
+        net.directory(members[1]).expect("a cluster").members.len(),
+        5
+    );
 }
 
 #[test]
-fn one_address_gets_four_places_in_a_cluster() {
-    let mut world = ClusterWorld::new(30 * SECOND);
-    let all = world.village(3);
+fn cluster_admits_four_members_per_address() {
+    let mut net = ClusterNetwork::new(30 * SECOND);
+    let members = net.add_members(3);
     for port in 1..=6 {
-        let bot = world.add();
-        (world.bots[bot].ip, world.bots[bot].config.port) = (stranger(1).1, port);
-        world.start(bot);
-        world.join(bot);
-        world.run(2 * SECOND);
+        let bot = net.add();
+        (net.bots[bot].ip, net.bots[bot].config.port) = (outsider(1).1, port);
+        net.start(bot);
+        net.join(bot);
+        net.run_for(2 * SECOND);
     }
     assert_eq!(
-        world.directory(all[0]).expect("a cluster").members.len(),
+        net.directory(members[0]).expect("a cluster").members.len(),
         3 + 4
     );
 }
 
 #[test]
-fn one_address_does_not_lead_all_clusters_nor_keep_a_controller_from_the_others() {
-    let mut world = ClusterWorld::new(30 * SECOND);
-    let all = world.village(3);
-    let controller = world.controller(all[0]);
-    let (key, ip) = stranger(0);
-    for (at, most) in [(RELAY, 16), (controller, 4)] {
-        let taken = (1..30)
-            .filter(|number| world.knock_at(at, stranger(*number).0, ip, &[0, 1]).is_ok())
+fn controller_links_are_limited_per_address() {
+    let mut net = ClusterNetwork::new(30 * SECOND);
+    let members = net.add_members(3);
+    let controller = net.controller(members[0]);
+    let (key, ip) = outsider(0);
+    for (index, max) in [(RELAY, 16), (controller, 4)] {
+        let accepted = (1..30)
+            .filter(|number| {
+                net.connect_as(index, outsider(*number).0, ip, &[0, 1])
+                    .is_ok()
+            })
             .count();
-        assert_eq!(taken, most);
+        assert_eq!(accepted, max);
     }
     let other = ClusterMember {
         key,
         address: SocketAddr::new(ip, 1),
         name: "x".into(),
     };
-    world.with(controller, |cluster, now| {
-        cluster.learn_controllers([other].into());
-        cluster.handle_tick(now);
+    net.with(controller, |cluster, now| {
+        cluster.handle_controllers([other].into());
+        cluster.handle_timeout(now);
     });
-    let links = &world.bots[controller]
+    let links = &net.bots[controller]
         .cluster
         .as_ref()
         .expect("it runs")
@@ -260,304 +260,315 @@ fn one_address_does_not_lead_all_clusters_nor_keep_a_controller_from_the_others(
     assert!(
         links
             .values()
-            .any(|bond| bond.peer == key && bond.is_dialled)
+            .any(|link_state| link_state.peer == key && link_state.is_dialled)
     );
 }
 
 #[test]
-fn nobody_lets_a_newcomer_into_a_list_of_strangers() {
-    let mut world = ClusterWorld::new(30 * SECOND);
-    let all = world.village(5);
-    let newcomer = world.add();
-    world.join(newcomer);
-    let entrance = |world: &ClusterWorld| {
-        let cluster = world.bots[newcomer].cluster.as_ref()?;
+fn applicant_ignores_directory_signed_by_entry_point() {
+    let mut net = ClusterNetwork::new(30 * SECOND);
+    let members = net.add_members(5);
+    let applicant = net.add();
+    net.join(applicant);
+    let entry_point = |net: &ClusterNetwork| {
+        let cluster = net.bots[applicant].cluster.as_ref()?;
         cluster
             .links
             .iter()
-            .find(|(_, bond)| bond.errand == LinkErrand::Entrance && bond.is_open)
+            .find(|(_, link_state)| {
+                link_state.purpose == LinkPurpose::EntryPoint && link_state.is_open
+            })
             .map(|(link, _)| *link)
     };
-    world
-        .until(5 * SECOND, |world| entrance(world).is_some())
+    net.run_until(5 * SECOND, |net| entry_point(net).is_some())
         .expect("somebody lets it in");
-    let link = entrance(&world).expect("it is open");
+    let link = entry_point(&net).expect("it is open");
     // Whoever lets it in has a list of its own.
-    let liar = &world.bots[all[4]];
-    let mut list = world.directory(all[4]).cloned().expect("a cluster");
-    let (own, network) = (liar.identity.id(), liar.config.network);
-    list.members = [own, world.id(newcomer)]
+    let byzantine = &net.bots[members[4]];
+    let mut signed_directory = net.directory(members[4]).cloned().expect("a cluster");
+    let (own_id, network) = (byzantine.identity.id(), byzantine.config.network);
+    signed_directory.members = [own_id, net.id(applicant)]
         .map(|key| {
-            list.get(&key).cloned().unwrap_or(ClusterMember {
-                key,
-                ..list.members[0].clone()
-            })
+            signed_directory
+                .get(&key)
+                .cloned()
+                .unwrap_or(ClusterMember {
+                    key,
+                    ..signed_directory.members[0].clone()
+                })
         })
         .into();
-    (list.controller, list.backup) = (own, None);
-    let signer = Pure.signer(liar.identity.seed());
-    let list = SignedDirectory::new(list, Vec::new(), |bytes| {
-        signer.sign(&signed("directory", &network, bytes))
+    (signed_directory.controller, signed_directory.backup) = (own_id, None);
+    let signer = RustCrypto.signer(byzantine.identity.seed());
+    let signed_directory = SignedDirectory::new(signed_directory, Vec::new(), |bytes| {
+        signer.sign(&signing_input("directory", &network, bytes))
     });
-    let message = ClusterMessage::Directory(list.into()).encode();
-    world
-        .with(newcomer, |cluster, now| {
-            cluster.handle_message(now, link, &message)
-        })
-        .expect("it is signed");
-    assert!(world.directory(newcomer).is_none());
-    world.run(SECOND);
-    assert_eq!(
-        world.directory(newcomer).expect("it is in").members.len(),
-        6
-    );
+    let message = ClusterMessage::Directory(signed_directory.into()).encode();
+    net.with(applicant, |cluster, now| {
+        cluster.handle_message(now, link, &message)
+    })
+    .expect("it is signed");
+    assert!(net.directory(applicant).is_none());
+    net.run_for(SECOND);
+    assert_eq!(net.directory(applicant).expect("it is in").members.len(), 6);
 }
 
 /// The controller of a cluster of five, which signs what the test wants.
-fn liar(world: &mut ClusterWorld) -> (Vec<usize>, usize) {
-    let all = world.village(5);
-    let controller = world.controller(all[0]);
-    (all, controller)
+fn cluster_of_five(net: &mut ClusterNetwork) -> (Vec<usize>, usize) {
+    let members = net.add_members(5);
+    let controller = net.controller(members[0]);
+    (members, controller)
 }
 
-fn is_convicted(world: &ClusterWorld, all: &[usize], controller: usize) -> bool {
-    let event = ClusterEvent::Liar(world.id(controller));
-    all.iter()
+fn is_convicted(net: &ClusterNetwork, members: &[usize], controller: usize) -> bool {
+    let event = ClusterEvent::ControllerMisbehaved(net.id(controller));
+    members
+        .iter()
         .filter(|bot| **bot != controller)
-        .all(|bot| world.bots[*bot].events.contains(&event))
+        .all(|bot| net.bots[*bot].events.contains(&event))
 }
 
 #[test]
-fn c28_a_controller_that_hands_out_another_address_is_found_out_and_replaced() {
-    let mut world = ClusterWorld::new(2 * SECOND);
-    let (all, controller) = liar(&mut world);
-    let asker = world.settle();
-    let handle = world.directory(controller).expect("a cluster").members[2].handle();
-    let it = &world.bots[asker];
+fn controller_that_alters_lookup_is_convicted_and_removed() {
+    let mut net = ClusterNetwork::new(2 * SECOND);
+    let (members, controller) = cluster_of_five(&mut net);
+    let requester = net.add_member();
+    let handle = net.directory(controller).expect("a cluster").members[2].handle();
+    let it = &net.bots[requester];
     let (address, seed) = (SocketAddr::new(it.ip, 7700), it.identity.seed());
-    let mut inquiry = Inquiry::new(it.identity.id(), address, [5; 16], &handle).expect("a handle");
-    inquiry.signature =
-        Pure.signer(seed)
-            .sign(&signed("inquiry", &it.config.network, &inquiry.to_bytes()));
-    inquiry.address.set_port(1);
+    let mut lookup = KeyLookup::new(it.identity.id(), address, [5; 16], &handle).expect("a handle");
+    lookup.signature = RustCrypto.signer(seed).sign(&signing_input(
+        "inquiry",
+        &it.config.network,
+        &lookup.to_bytes(),
+    ));
+    lookup.address.set_port(1);
     // One member is told the wrong address, and shows it to all.
-    let victim = world.id(all
+    let victim = net.id(members
         .iter()
         .copied()
         .find(|bot| *bot != controller)
         .expect("several"));
-    world.with(controller, |cluster, _| {
-        let signature = cluster.sign("poll", &inquiry.handed_out());
+    net.with(controller, |cluster, _| {
+        let signature = cluster.sign("poll", &lookup.poll_bytes());
         let link = cluster
-            .link_with(&victim, LinkErrand::Member)
+            .link_with(&victim, LinkPurpose::Member)
             .expect("a link");
-        cluster.send(link, &ClusterMessage::Poll(inquiry, signature));
+        cluster.send(link, &ClusterMessage::Poll(lookup, signature));
     });
-    world.run(SECOND);
-    assert!(is_convicted(&world, &all, controller));
-    world.run(10 * SECOND);
-    assert_ne!(world.acting(), [controller]);
-    assert_eq!(world.acting().len(), 1);
-    let new = world.acting()[0];
+    net.run_for(SECOND);
+    assert!(is_convicted(&net, &members, controller));
+    net.run_for(10 * SECOND);
+    assert_ne!(net.lease_holders(), [controller]);
+    assert_eq!(net.lease_holders().len(), 1);
+    let new = net.lease_holders()[0];
     assert!(
-        world
-            .directory(new)
+        net.directory(new)
             .expect("a cluster")
-            .get(&world.id(controller))
+            .get(&net.id(controller))
             .is_none(),
         "it is put out"
     );
 }
 
 #[test]
-fn c4_a_controller_that_shows_two_lists_is_found_out() {
-    let mut world = ClusterWorld::new(2 * SECOND);
-    let (all, controller) = liar(&mut world);
-    let backup = world.backup(controller);
-    let victim = all
+fn equivocating_controller_is_convicted() {
+    let mut net = ClusterNetwork::new(2 * SECOND);
+    let (members, controller) = cluster_of_five(&mut net);
+    let backup = net.backup(controller);
+    let victim = members
         .iter()
         .copied()
         .find(|bot| *bot != controller && *bot != backup)
         .expect("several");
-    let key = world.id(victim);
-    let mut list = world.directory(controller).cloned().expect("a cluster");
-    list.edition.index += 1;
-    world.with(controller, |cluster, _| {
-        let sign = |cluster: &super::super::Cluster, list| {
-            let list =
-                SignedDirectory::new(list, Vec::new(), |bytes| cluster.sign("directory", bytes));
-            ClusterMessage::Directory(list.into())
+    let key = net.id(victim);
+    let mut signed_directory = net.directory(controller).cloned().expect("a cluster");
+    signed_directory.version.index += 1;
+    net.with(controller, |cluster, _| {
+        let sign = |cluster: &super::super::Cluster, signed_directory| {
+            let signed_directory = SignedDirectory::new(signed_directory, Vec::new(), |bytes| {
+                cluster.sign("directory", bytes)
+            });
+            ClusterMessage::Directory(signed_directory.into())
         };
-        let mut other = list.clone();
+        let mut other = signed_directory.clone();
         other.members[1].address.set_port(1);
-        let (one, other) = (sign(cluster, list), sign(cluster, other));
-        for (link, peer) in cluster.links_of(LinkErrand::Member) {
+        let (one, other) = (sign(cluster, signed_directory), sign(cluster, other));
+        for (link, peer) in cluster.links_of(LinkPurpose::Member) {
             cluster.send(link, if peer == key { &one } else { &other });
         }
     });
-    world.run(SECOND);
-    assert!(is_convicted(&world, &all, controller));
+    net.run_for(SECOND);
+    assert!(is_convicted(&net, &members, controller));
 }
 
 #[test]
-fn an_honest_controller_is_convicted_by_nothing() {
-    let mut world = ClusterWorld::new(2 * SECOND);
-    let (all, controller) = liar(&mut world);
-    let list = world.bots[all[1]]
+fn invalid_equivocation_proof_is_ignored() {
+    let mut net = ClusterNetwork::new(2 * SECOND);
+    let (members, controller) = cluster_of_five(&mut net);
+    let signed_directory = net.bots[members[1]]
         .cluster
         .as_ref()
-        .and_then(|cluster| cluster.seat.as_ref())
+        .and_then(|cluster| cluster.membership.as_ref())
         .expect("a cluster")
-        .list
+        .signed
         .clone();
-    let mut forged = list.clone();
+    let mut forged = signed_directory.clone();
     forged.directory.members.pop();
-    let signer = Pure.signer(world.bots[all[1]].identity.seed());
+    let signer = RustCrypto.signer(net.bots[members[1]].identity.seed());
     let forged = SignedDirectory::new(forged.directory, Vec::new(), |bytes| signer.sign(bytes));
-    for lie in [[list.clone(), list.clone()], [list, forged]] {
-        let lie = ClusterMessage::Lie(lie.into());
-        world.with(all[1], |cluster, _| cluster.tell_members(&lie));
+    for proof in [
+        [signed_directory.clone(), signed_directory.clone()],
+        [signed_directory, forged],
+    ] {
+        let proof = ClusterMessage::Equivocation(proof.into());
+        net.with(members[1], |cluster, _| cluster.send_to_members(&proof));
     }
-    world.run(20 * SECOND);
-    assert!(!is_convicted(&world, &all[2..3], controller));
-    assert_eq!(world.acting(), [controller]);
+    net.run_for(20 * SECOND);
+    assert!(!is_convicted(&net, &members[2..3], controller));
+    assert_eq!(net.lease_holders(), [controller]);
 }
 
 #[test]
-fn an_inquiry_that_its_sender_did_not_sign_is_not_handed_out() {
-    let mut world = ClusterWorld::new(2 * SECOND);
-    let (all, controller) = liar(&mut world);
-    let handle = world.directory(controller).expect("a cluster").members[2].handle();
+fn lookup_not_signed_by_sender_closes_link() {
+    let mut net = ClusterNetwork::new(2 * SECOND);
+    let (members, controller) = cluster_of_five(&mut net);
+    let handle = net.directory(controller).expect("a cluster").members[2].handle();
     // One with a wrong signature, and one in the name of another.
-    for (asker, flaw) in [(all[3], 1), (all[4], 0)] {
-        let it = &world.bots[asker];
-        let address = SocketAddr::new(it.ip, 7700);
-        let mut inquiry =
-            Inquiry::new(it.identity.id(), address, [5; 16], &handle).expect("a handle");
-        let text = signed("inquiry", &it.config.network, &inquiry.to_bytes());
-        inquiry.signature = Pure.signer(it.identity.seed()).sign(&text);
-        inquiry.signature[0] ^= flaw;
-        let note = ClusterMessage::Inquiry(inquiry);
-        world.with(all[3], |cluster, _| cluster.tell_members(&note));
-        world.run(2 * SECOND);
+    for (requester, flaw) in [(members[3], 1), (members[4], 0)] {
+        let bot = &net.bots[requester];
+        let address = SocketAddr::new(bot.ip, 7700);
+        let mut lookup =
+            KeyLookup::new(bot.identity.id(), address, [5; 16], &handle).expect("a handle");
+        let text = signing_input("inquiry", &bot.config.network, &lookup.to_bytes());
+        lookup.signature = RustCrypto.signer(bot.identity.seed()).sign(&text);
+        lookup.signature[0] ^= flaw;
+        let message = ClusterMessage::Lookup(lookup);
+        net.with(members[3], |cluster, _| cluster.send_to_members(&message));
+        net.run_for(2 * SECOND);
     }
-    assert_eq!(world.bots[controller].faults, [Fault::BadSignature; 2]);
-    assert!(!is_convicted(&world, &all[2..3], controller));
-    assert_eq!(world.acting(), [controller]);
+    assert_eq!(net.bots[controller].faults, [PeerError::BadSignature; 2]);
+    assert!(!is_convicted(&net, &members[2..3], controller));
+    assert_eq!(net.lease_holders(), [controller]);
 }
 
 #[test]
-fn a_member_that_claims_a_newer_list_keeps_nobody_out() {
-    let mut world = ClusterWorld::new(2 * SECOND);
-    let all = world.village(5);
-    world.with(all[4], |cluster, _| {
-        cluster.seat.as_mut().expect("a cluster").stored.0.index = u32::MAX
+fn ack_of_future_directory_does_not_block_admission() {
+    let mut net = ClusterNetwork::new(2 * SECOND);
+    let members = net.add_members(5);
+    net.with(members[4], |cluster, _| {
+        cluster
+            .membership
+            .as_mut()
+            .expect("a cluster")
+            .stored
+            .0
+            .index = u32::MAX
     });
-    world.run(2 * SECOND);
-    let newcomer = world.settle();
-    assert_eq!(
-        world.directory(newcomer).expect("it is in").members.len(),
-        6
-    );
+    net.run_for(2 * SECOND);
+    let applicant = net.add_member();
+    assert_eq!(net.directory(applicant).expect("it is in").members.len(), 6);
 }
 
 #[test]
-fn what_is_no_message_or_not_for_this_link_closes_it() {
-    let mut world = ClusterWorld::new(30 * SECOND);
-    let all = world.village(3);
-    let (key, ip) = stranger(1);
-    let link = world.knock_at(RELAY, key, ip, &[]).expect("there is room");
+fn malformed_or_forged_message_closes_link() {
+    let mut net = ClusterNetwork::new(30 * SECOND);
+    let members = net.add_members(3);
+    let (key, ip) = outsider(1);
+    let link = net.connect_as(RELAY, key, ip, &[]).expect("there is room");
     for bytes in [&b""[..], b"\x80", b"\x82\x18\x50\x00", b"\x82\x18\x60\x41x"] {
         let bytes = bytes::Bytes::copy_from_slice(bytes);
-        let done = world.with(RELAY, |cluster, now| {
+        let result = net.with(RELAY, |cluster, now| {
             cluster.handle_message(now, link, &bytes)
         });
-        assert_eq!(done, Err(Fault::BadMessage), "{bytes:?}");
+        assert_eq!(result, Err(PeerError::BadMessage), "{bytes:?}");
     }
     // A member may say anything at any time, and a forged word closes its link.
-    let controller = world.controller(all[0]);
-    let mut list = world.bots[all[2]]
+    let controller = net.controller(members[0]);
+    let mut signed_directory = net.bots[members[2]]
         .cluster
         .as_ref()
-        .and_then(|it| it.seat.as_ref())
+        .and_then(|bot| bot.membership.as_ref())
         .expect("a cluster")
-        .list
+        .signed
         .clone();
-    list.signature[0] ^= 1;
-    world.with(all[2], |cluster, _| {
-        cluster.tell_members(&ClusterMessage::Directory(list.into()))
+    signed_directory.signature[0] ^= 1;
+    net.with(members[2], |cluster, _| {
+        cluster.send_to_members(&ClusterMessage::Directory(signed_directory.into()))
     });
-    world.run(SECOND);
-    assert_eq!(world.bots[controller].faults, [Fault::BadSignature]);
+    net.run_for(SECOND);
+    assert_eq!(net.bots[controller].faults, [PeerError::BadSignature]);
 }
 
 #[test]
-fn a_term_far_ahead_is_not_followed() {
-    let mut world = ClusterWorld::new(2 * SECOND);
-    let all = world.village(5);
-    let controller = world.controller(all[0]);
-    let before = world.directory(controller).expect("a cluster").edition;
+fn term_far_ahead_is_ignored() {
+    let mut net = ClusterNetwork::new(2 * SECOND);
+    let members = net.add_members(5);
+    let controller = net.controller(members[0]);
+    let before = net.directory(controller).expect("a cluster").version;
     for term in [u64::MAX, before.term.0 + (1 << 20)].repeat(10) {
-        let later = ClusterMessage::Later { term: Term(term) };
-        let stand = ClusterMessage::Stand {
+        let stale_term = ClusterMessage::StaleTerm { term: Term(term) };
+        let request_vote = ClusterMessage::RequestVote {
             term: Term(u64::MAX),
-            edition: Edition {
+            version: DirectoryVersion {
                 term: Term(u64::MAX),
                 index: 0,
             },
         };
-        world.with(all[3], |cluster, _| {
-            [later, stand]
+        net.with(members[3], |cluster, _| {
+            [stale_term, request_vote]
                 .iter()
-                .for_each(|message| cluster.tell_members(message))
+                .for_each(|message| cluster.send_to_members(message))
         });
-        world.run(SECOND);
+        net.run_for(SECOND);
     }
-    world.run(5 * SECOND);
-    assert_eq!(world.acting(), [controller]);
+    net.run_for(5 * SECOND);
+    assert_eq!(net.lease_holders(), [controller]);
     assert_eq!(
-        world.directory(controller).expect("a cluster").edition,
+        net.directory(controller).expect("a cluster").version,
         before
     );
 }
 
 #[test]
-fn one_member_makes_a_controller_stand_again_once_in_a_promise_at_most() {
-    let mut world = ClusterWorld::new(2 * SECOND);
-    let all = world.village(5);
-    let term = |world: &ClusterWorld| world.directory(all[0]).expect("a cluster").edition.term.0;
-    let before = term(&world);
+fn stale_term_flood_triggers_one_election_per_lease_grant() {
+    let mut net = ClusterNetwork::new(2 * SECOND);
+    let members = net.add_members(5);
+    let term = |net: &ClusterNetwork| net.directory(members[0]).expect("a cluster").version.term.0;
+    let before = term(&net);
     for _ in 0..100 {
-        let later = ClusterMessage::Later {
-            term: Term(term(&world)),
+        let stale_term = ClusterMessage::StaleTerm {
+            term: Term(term(&net)),
         };
-        world.with(all[3], |cluster, _| cluster.tell_members(&later));
-        world.run(SECOND / 5);
+        net.with(members[3], |cluster, _| {
+            cluster.send_to_members(&stale_term)
+        });
+        net.run_for(SECOND / 5);
     }
-    assert!(term(&world) - before <= 10, "{}", term(&world));
+    assert!(term(&net) - before <= 10, "{}", term(&net));
 }
 
 #[test]
-fn c12_a_place_is_worth_nothing_to_others_and_a_used_one_to_nobody() {
-    let mut world = ClusterWorld::new(30 * SECOND);
-    let all = world.village(4);
-    let (newcomer, ip, controller) = (
-        world.id(all[3]),
-        world.bots[all[3]].ip,
-        world.id(world.controller(all[0])),
+fn removed_member_cannot_reuse_arrival_signature() {
+    let mut net = ClusterNetwork::new(30 * SECOND);
+    let members = net.add_members(4);
+    let (applicant, ip, controller) = (
+        net.id(members[3]),
+        net.bots[members[3]].ip,
+        net.id(net.controller(members[0])),
     );
-    let arrival = world.with(all[3], |cluster, _| cluster.arrival(&controller));
+    let arrival = net.with(members[3], |cluster, _| cluster.sign_arrival(&controller));
     // It is put out, and its old place does not let it in again.
-    world.kill(all[3]);
-    world.run(200 * SECOND);
-    let left = world.directory(all[0]).expect("a cluster");
+    net.kill(members[3]);
+    net.run_for(200 * SECOND);
+    let left = net.directory(members[0]).expect("a cluster");
     assert!(
-        left.get(&newcomer).is_none(),
+        left.get(&applicant).is_none(),
         "{}",
         left.members.len().to_string()
     );
     assert_eq!(
-        world.knock_at(all[1], newcomer, ip, &arrival),
-        Err(Code::UnknownMember)
+        net.connect_as(members[1], applicant, ip, &arrival),
+        Err(CloseCode::UnknownMember)
     );
 }

@@ -4,98 +4,93 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use super::SECOND;
-use super::world::{ClusterWorld, RELAY};
-use crate::joining::PlaceSearch;
-use crate::links::LinkErrand;
+use super::world::{ClusterNetwork, RELAY};
+use crate::joining::JoinState;
+use crate::links::LinkPurpose;
 use crate::message::ClusterMessage;
-use crate::{ClusterError, ClusterEvent, MAX_CLUSTER};
+use crate::{ClusterError, ClusterEvent, MAX_CLUSTER_SIZE};
 use interbot::BotId;
-use interbot::protocol::link::Code;
+use interbot::protocol::link::CloseCode;
 
-const ROOM: u8 = 81;
+const AVAILABILITY: u8 = 81;
 const EXPECT: u8 = 83;
-const STATUS: u8 = 84;
+const JOIN_STATUS: u8 = 84;
 
-fn world() -> ClusterWorld {
-    ClusterWorld::new(30 * SECOND)
+fn new_network() -> ClusterNetwork {
+    ClusterNetwork::new(30 * SECOND)
 }
 
 /// A world with two clusters of two, which now have room for more.
-fn two_clusters() -> (ClusterWorld, Vec<usize>) {
-    let mut world = world();
-    world.most_members = 2;
-    let all = world.village(4);
-    for bot in &all {
-        world.with(*bot, |cluster, _| cluster.config.most_members = 8);
+fn two_clusters() -> (ClusterNetwork, Vec<usize>) {
+    let mut net = new_network();
+    net.max_members = 2;
+    let members = net.add_members(4);
+    for bot in &members {
+        net.with(*bot, |cluster, _| cluster.config.max_members = 8);
     }
-    assert_ne!(world.controller(all[0]), world.controller(all[3]));
-    (world, all)
+    assert_ne!(net.controller(members[0]), net.controller(members[3]));
+    (net, members)
 }
 
-fn is_expected(world: &ClusterWorld, at: usize, newcomer: usize) -> bool {
-    let seat = world.bots[at]
+fn is_expected(net: &ClusterNetwork, index: usize, applicant: usize) -> bool {
+    let membership = net.bots[index]
         .cluster
         .as_ref()
-        .and_then(|cluster| cluster.seat.as_ref());
-    seat.is_some_and(|seat| seat.expected.contains_key(&world.id(newcomer)))
+        .and_then(|cluster| cluster.membership.as_ref());
+    membership.is_some_and(|membership| membership.expected.contains_key(&net.id(applicant)))
 }
 
 /// A newcomer on its way to its first entrance, and who that is.
-fn on_its_way(world: &mut ClusterWorld) -> (usize, usize) {
-    let newcomer = world.add();
-    world.join(newcomer);
-    let dials = |world: &ClusterWorld| {
-        let links = &world.bots[newcomer].cluster.as_ref()?.links;
+fn start_joining(net: &mut ClusterNetwork) -> (usize, usize) {
+    let applicant = net.add();
+    net.join(applicant);
+    let dials = |net: &ClusterNetwork| {
+        let links = &net.bots[applicant].cluster.as_ref()?.links;
         links
             .values()
-            .find(|bond| bond.errand == LinkErrand::Entrance)
-            .map(|bond| bond.peer)
+            .find(|link_state| link_state.purpose == LinkPurpose::EntryPoint)
+            .map(|link_state| link_state.peer)
     };
-    world
-        .until(5 * SECOND, |world| dials(world).is_some())
+    net.run_until(5 * SECOND, |net| dials(net).is_some())
         .expect("somebody lets it in");
-    let entrance = dials(world).expect("it is dialled");
-    (newcomer, world.who(&entrance))
+    let entry_point = dials(net).expect("it is dialled");
+    (applicant, net.index_of(&entry_point))
 }
 
 /// What a newcomer shows to a bot that is to let it in.
-fn arrival(world: &mut ClusterWorld, newcomer: usize, entrance: usize) -> [u8; 64] {
-    let controller = world.id(world.controller(entrance));
-    world.with(newcomer, |cluster, _| cluster.arrival(&controller))
+fn arrival(net: &mut ClusterNetwork, applicant: usize, entry_point: usize) -> [u8; 64] {
+    let controller = net.id(net.controller(entry_point));
+    net.with(applicant, |cluster, _| cluster.sign_arrival(&controller))
 }
 
 #[test]
-fn c1_a_newcomer_needs_to_know_the_relay_alone() {
-    let mut world = world();
-    world.village(3);
-    let newcomer = world.add();
-    world.join(newcomer);
-    world.run(2 * SECOND);
-    assert_eq!(
-        world.directory(newcomer).expect("it is in").members.len(),
-        4
-    );
+fn applicant_joins_knowing_only_the_relay() {
+    let mut net = new_network();
+    net.add_members(3);
+    let applicant = net.add();
+    net.join(applicant);
+    net.run_for(2 * SECOND);
+    assert_eq!(net.directory(applicant).expect("it is in").members.len(), 4);
 }
 
 #[test]
-fn c2_each_cluster_has_one_controller_and_one_backup() {
-    let (world, all) = two_clusters();
-    for bot in all {
-        assert_ne!(world.controller(bot), world.backup(bot));
-        assert_eq!(world.directory(world.controller(bot)), world.directory(bot));
+fn each_cluster_has_one_controller_and_one_backup() {
+    let (net, members) = two_clusters();
+    for bot in members {
+        assert_ne!(net.controller(bot), net.backup(bot));
+        assert_eq!(net.directory(net.controller(bot)), net.directory(bot));
     }
-    assert_eq!(world.acting().len(), 2);
+    assert_eq!(net.lease_holders().len(), 2);
 }
 
 #[test]
-fn c4_every_member_knows_all_members() {
-    let mut world = world();
-    let all = world.village(8);
-    let keys: BTreeSet<BotId> = all.iter().map(|bot| world.id(*bot)).collect();
-    for bot in all {
+fn every_member_has_the_full_directory() {
+    let mut net = new_network();
+    let members = net.add_members(8);
+    let keys: BTreeSet<BotId> = members.iter().map(|bot| net.id(*bot)).collect();
+    for bot in members {
         assert_eq!(
-            world
-                .directory(bot)
+            net.directory(bot)
                 .expect("a cluster")
                 .keys()
                 .into_iter()
@@ -106,308 +101,323 @@ fn c4_every_member_knows_all_members() {
 }
 
 #[test]
-fn c5_every_controller_is_linked_with_the_relay_and_nobody_else_is() {
-    let (world, all) = two_clusters();
-    let relay = world.bots[RELAY].cluster.as_ref().expect("it runs");
-    let linked: BTreeSet<BotId> = relay.links.values().map(|bond| bond.peer).collect();
+fn only_controllers_stay_linked_to_the_relay() {
+    let (net, members) = two_clusters();
+    let relay = net.bots[RELAY].cluster.as_ref().expect("it runs");
+    let linked: BTreeSet<BotId> = relay
+        .links
+        .values()
+        .map(|link_state| link_state.peer)
+        .collect();
     assert_eq!(
         linked,
-        all.iter()
-            .map(|bot| world.directory(*bot).expect("a cluster").controller)
+        members
+            .iter()
+            .map(|bot| net.directory(*bot).expect("a cluster").controller)
             .collect()
     );
 }
 
 #[test]
-fn c6_no_cluster_grows_beyond_its_limit_when_many_come_at_once() {
-    let mut world = world();
-    world.most_members = 4;
-    let first = world.settle();
-    let crowd: Vec<usize> = (0..12).map(|_| world.add()).collect();
-    crowd.iter().for_each(|bot| world.join(*bot));
-    world.run(10 * SECOND);
-    assert_eq!(world.directory(first).expect("a cluster").members.len(), 4);
-    let refused = crowd
+fn concurrent_joins_do_not_exceed_cluster_size() {
+    let mut net = new_network();
+    net.max_members = 4;
+    let first = net.add_member();
+    let applicants: Vec<usize> = (0..12).map(|_| net.add()).collect();
+    applicants.iter().for_each(|bot| net.join(*bot));
+    net.run_for(10 * SECOND);
+    assert_eq!(net.directory(first).expect("a cluster").members.len(), 4);
+    let refused = applicants
         .iter()
-        .filter(|bot| world.bots[**bot].events.contains(&ClusterEvent::NoRoom))
+        .filter(|bot| net.bots[**bot].events.contains(&ClusterEvent::NoCapacity))
         .count();
     assert_eq!(refused, 9);
 }
 
 #[test]
-fn c7_a_newcomer_proves_its_key_and_names_itself_and_its_port() {
-    let mut world = world();
-    let first = world.settle();
-    let newcomer = world.settle();
-    let directory = world.directory(first).expect("a cluster");
+fn directory_lists_applicant_key_name_and_port() {
+    let mut net = new_network();
+    let first = net.add_member();
+    let applicant = net.add_member();
+    let directory = net.directory(first).expect("a cluster");
     let entry = directory
-        .get(&world.id(newcomer))
+        .get(&net.id(applicant))
         .expect("under the key that its links proved");
     assert_eq!((entry.name.as_str(), entry.address.port()), ("bot2", 7700));
 }
 
 #[test]
-fn c8_the_relay_asks_all_controllers() {
-    let (mut world, _) = two_clusters();
-    world.traffic.clear();
-    world.settle();
-    assert_eq!(world.traffic[&ROOM].0, 2);
+fn relay_queries_all_controllers() {
+    let (mut net, _) = two_clusters();
+    net.traffic.clear();
+    net.add_member();
+    assert_eq!(net.traffic[&AVAILABILITY].0, 2);
 }
 
 #[test]
-fn c9_a_newcomer_is_let_in_by_others_than_the_controller_unless_that_is_alone() {
-    let mut world = world();
-    let founder = world.settle();
-    assert_eq!(on_its_way(&mut world).1, founder);
-    world.run(SECOND);
+fn controller_is_entry_point_only_when_alone() {
+    let mut net = new_network();
+    let founder = net.add_member();
+    assert_eq!(start_joining(&mut net).1, founder);
+    net.run_for(SECOND);
     for others in 1..7 {
-        let (newcomer, entrance) = on_its_way(&mut world);
-        assert_ne!(entrance, founder);
+        let (applicant, entry_point) = start_joining(&mut net);
+        assert_ne!(entry_point, founder);
         // It knows some more, for the case that this one is gone.
-        let PlaceSearch::Entering { entrances, .. } = &world.bots[newcomer]
+        let JoinState::Entering { entry_points, .. } = &net.bots[applicant]
             .cluster
             .as_ref()
             .expect("it runs")
-            .search
+            .join_state
         else {
             panic!("it is on its way")
         };
-        assert_eq!(1 + entrances.len(), others.min(3));
+        assert_eq!(1 + entry_points.len(), others.min(3));
         assert!(
-            entrances
+            entry_points
                 .iter()
-                .all(|it| it.key != world.id(founder) && it.key != world.id(entrance))
+                .all(|candidate| candidate.key != net.id(founder)
+                    && candidate.key != net.id(entry_point))
         );
-        world.run(SECOND);
-        assert!(world.directory(newcomer).is_some());
+        net.run_for(SECOND);
+        assert!(net.directory(applicant).is_some());
     }
 }
 
 #[test]
-fn c10_members_expect_a_newcomer_from_its_address_only() {
-    let (mut world, all) = two_clusters();
-    world.traffic.clear();
-    let (newcomer, _) = on_its_way(&mut world);
-    world.run(SECOND / 20);
-    assert!(all.iter().all(|bot| is_expected(&world, *bot, newcomer)));
+fn members_expect_applicant_only_from_its_address() {
+    let (mut net, members) = two_clusters();
+    net.traffic.clear();
+    let (applicant, _) = start_joining(&mut net);
+    net.run_for(SECOND / 20);
+    assert!(members.iter().all(|bot| is_expected(&net, *bot, applicant)));
     assert_eq!(
-        world.traffic[&EXPECT].0, 2,
+        net.traffic[&EXPECT].0, 2,
         "each controller tells its other member"
     );
-    let (key, ip) = (world.id(newcomer), world.bots[newcomer].ip);
-    let (elsewhere, arrival) = (world.bots[RELAY].ip, arrival(&mut world, newcomer, all[0]));
+    let (key, ip) = (net.id(applicant), net.bots[applicant].ip);
+    let (elsewhere, arrival) = (net.bots[RELAY].ip, arrival(&mut net, applicant, members[0]));
     assert_eq!(
-        world.knock_at(all[0], key, elsewhere, &arrival),
-        Err(Code::UnknownMember)
+        net.connect_as(members[0], key, elsewhere, &arrival),
+        Err(CloseCode::UnknownMember)
     );
-    assert!(world.knock_at(all[0], key, ip, &arrival).is_ok());
+    assert!(net.connect_as(members[0], key, ip, &arrival).is_ok());
 }
 
 #[test]
-fn c11_a_newcomer_goes_to_the_next_member_when_one_is_gone() {
-    let mut world = world();
-    world.village(5);
-    let (newcomer, entrance) = on_its_way(&mut world);
-    world.kill(entrance);
-    world.run(3 * SECOND);
-    assert_eq!(
-        world.directory(newcomer).expect("it is in").members.len(),
-        6
-    );
+fn applicant_falls_back_to_next_entry_point() {
+    let mut net = new_network();
+    net.add_members(5);
+    let (applicant, entry_point) = start_joining(&mut net);
+    net.kill(entry_point);
+    net.run_for(3 * SECOND);
+    assert_eq!(net.directory(applicant).expect("it is in").members.len(), 6);
 }
 
 #[test]
-fn c11_each_cluster_with_room_gets_some_of_the_newcomers() {
-    let (mut world, all) = two_clusters();
-    (0..8).for_each(|_| _ = world.settle());
+fn relay_spreads_applicants_over_clusters() {
+    let (mut net, members) = two_clusters();
+    (0..8).for_each(|_| _ = net.add_member());
     assert!(
-        all.iter()
-            .all(|bot| world.directory(*bot).expect("a cluster").members.len() > 2)
+        members
+            .iter()
+            .all(|bot| net.directory(*bot).expect("a cluster").members.len() > 2)
     );
 }
 
 #[test]
-fn c12_whoever_comes_from_elsewhere_gets_in_nowhere_and_nobody_hears_of_it() {
-    let (mut world, all) = two_clusters();
-    let (newcomer, _) = on_its_way(&mut world);
-    let shown: Vec<_> = all
+fn applicant_with_wrong_address_key_or_signature_is_refused() {
+    let (mut net, members) = two_clusters();
+    let (applicant, _) = start_joining(&mut net);
+    let presented: Vec<_> = members
         .iter()
-        .map(|bot| arrival(&mut world, newcomer, *bot))
+        .map(|bot| arrival(&mut net, applicant, *bot))
         .collect();
-    world.kill(newcomer);
-    world.run(SECOND);
-    world.traffic.clear();
-    let thief = world.add();
-    let (key, ip) = (world.id(newcomer), world.bots[newcomer].ip);
-    let (other_key, other_ip) = (world.id(thief), world.bots[thief].ip);
-    for (bot, arrival) in all.into_iter().zip(shown) {
+    net.kill(applicant);
+    net.run_for(SECOND);
+    net.traffic.clear();
+    let thief = net.add();
+    let (key, ip) = (net.id(applicant), net.bots[applicant].ip);
+    let (other_key, other_ip) = (net.id(thief), net.bots[thief].ip);
+    for (bot, arrival) in members.into_iter().zip(presented) {
         // The right key from the wrong place, the right place with the wrong key, and both without what the newcomer signed.
-        for (key, ip, shown) in [
+        for (key, ip, presented) in [
             (key, other_ip, &arrival[..]),
             (other_key, ip, &arrival),
             (key, ip, &[]),
             (key, ip, &[1; 64]),
         ] {
             assert_eq!(
-                world.knock_at(bot, key, ip, shown),
-                Err(Code::UnknownMember)
+                net.connect_as(bot, key, ip, presented),
+                Err(CloseCode::UnknownMember)
             );
         }
     }
-    world.run(SECOND);
-    assert!(world.traffic.is_empty());
+    net.run_for(SECOND);
+    assert!(net.traffic.is_empty());
 }
 
 #[test]
-fn c13_the_directory_has_the_address_that_others_saw() {
-    let mut world = world();
-    let all = world.village(4);
-    for bot in &all {
-        for other in &all {
-            let entry = world
+fn directory_lists_observed_addresses() {
+    let mut net = new_network();
+    let members = net.add_members(4);
+    for bot in &members {
+        for other in &members {
+            let entry = net
                 .directory(*bot)
-                .and_then(|it| it.get(&world.id(*other)))
+                .and_then(|candidate| candidate.get(&net.id(*other)))
                 .expect("a member");
-            assert_eq!(entry.address.ip(), world.bots[*other].ip);
+            assert_eq!(entry.address.ip(), net.bots[*other].ip);
         }
     }
 }
 
 #[test]
-fn c13_a_member_that_lies_adds_nobody() {
-    let mut world = world();
-    let all = world.village(4);
-    let (newcomer, _) = on_its_way(&mut world);
-    world.kill(newcomer);
-    let (liar, controller) = (all[3], world.id(world.controller(all[0])));
+fn forged_join_status_admits_no_member() {
+    let mut net = new_network();
+    let members = net.add_members(4);
+    let (applicant, _) = start_joining(&mut net);
+    net.kill(applicant);
+    let (byzantine, controller) = (members[3], net.id(net.controller(members[0])));
     // Neither whoever is expected and has signed nothing, nor a bot of its own that nobody expects.
-    let signature = Some(arrival(&mut world, liar, liar));
-    for key in [world.id(newcomer), world.id(RELAY)] {
-        let status = ClusterMessage::Status {
-            newcomer: key,
+    let signature = Some(arrival(&mut net, byzantine, byzantine));
+    for key in [net.id(applicant), net.id(RELAY)] {
+        let status = ClusterMessage::JoinStatus {
+            applicant: key,
             controller,
             signature,
         };
-        world.with(liar, |cluster, _| cluster.tell_members(&status));
+        net.with(byzantine, |cluster, _| cluster.send_to_members(&status));
     }
-    world.run(2 * SECOND);
-    assert_eq!(world.directory(all[0]).expect("a cluster").members.len(), 4);
-}
-
-#[test]
-fn c14_a_newcomer_gets_the_whole_directory_that_its_controller_signed() {
-    let mut world = world();
-    world.village(6);
-    let (newcomer, entrance) = on_its_way(&mut world);
-    world
-        .until(SECOND, |world| world.directory(newcomer).is_some())
-        .expect("it is in");
-    assert_eq!(world.directory(newcomer), world.directory(entrance));
+    net.run_for(2 * SECOND);
     assert_eq!(
-        world.directory(newcomer).expect("it is in").members.len(),
-        7
+        net.directory(members[0]).expect("a cluster").members.len(),
+        4
     );
 }
 
 #[test]
-fn c15_other_clusters_forget_a_newcomer_that_is_in() {
-    let (mut world, all) = two_clusters();
-    let (newcomer, _) = on_its_way(&mut world);
-    world.run(2 * SECOND);
-    assert!(world.directory(newcomer).is_some());
-    assert!(all.iter().all(|bot| !is_expected(&world, *bot, newcomer)));
+fn applicant_receives_the_full_directory() {
+    let mut net = new_network();
+    net.add_members(6);
+    let (applicant, entry_point) = start_joining(&mut net);
+    net.run_until(SECOND, |net| net.directory(applicant).is_some())
+        .expect("it is in");
+    assert_eq!(net.directory(applicant), net.directory(entry_point));
+    assert_eq!(net.directory(applicant).expect("it is in").members.len(), 7);
 }
 
 #[test]
-fn c15_an_old_arrival_that_somebody_sends_again_keeps_no_newcomer_out() {
-    let (mut world, all) = two_clusters();
-    let newcomer = world.settle();
-    let first = world.controller(newcomer);
-    let (key, controller) = (world.id(newcomer), world.id(first));
-    let signature = Some(arrival(&mut world, newcomer, first));
-    let old = ClusterMessage::Status {
-        newcomer: key,
+fn other_clusters_forget_admitted_applicant() {
+    let (mut net, members) = two_clusters();
+    let (applicant, _) = start_joining(&mut net);
+    net.run_for(2 * SECOND);
+    assert!(net.directory(applicant).is_some());
+    assert!(
+        members
+            .iter()
+            .all(|bot| !is_expected(&net, *bot, applicant))
+    );
+}
+
+#[test]
+fn replayed_arrival_does_not_block_applicant() {
+    let (mut net, members) = two_clusters();
+    let applicant = net.add_member();
+    let first = net.controller(applicant);
+    let (key, controller) = (net.id(applicant), net.id(first));
+    let signature = Some(arrival(&mut net, applicant, first));
+    let old = ClusterMessage::JoinStatus {
+        applicant: key,
         controller,
         signature,
     };
     // It is put out, and comes again, to the other cluster.
-    world.kill(newcomer);
-    world.run(200 * SECOND);
-    world.bots[newcomer].records.clear();
-    world.start(newcomer);
-    world.with(first, |cluster, _| cluster.config.most_members = 1);
-    world.join(newcomer);
-    let is_awaited = |world: &ClusterWorld| {
-        all.iter()
-            .all(|bot| is_expected(world, *bot, newcomer) || world.controller(*bot) == first)
+    net.kill(applicant);
+    net.run_for(200 * SECOND);
+    net.bots[applicant].stored_items.clear();
+    net.start(applicant);
+    net.with(first, |cluster, _| cluster.config.max_members = 1);
+    net.join(applicant);
+    let is_awaited = |net: &ClusterNetwork| {
+        members
+            .iter()
+            .all(|bot| is_expected(net, *bot, applicant) || net.controller(*bot) == first)
     };
-    world
-        .until(SECOND, is_awaited)
+    net.run_until(SECOND, is_awaited)
         .expect("the other cluster has room");
-    world.with(first, |cluster, now| {
-        cluster.note(&old);
-        cluster.handle_tick(now);
+    net.with(first, |cluster, now| {
+        cluster.broadcast(&old);
+        cluster.handle_timeout(now);
     });
-    world.run(SECOND / 10);
-    assert!(is_awaited(&world));
-    world.run(2 * SECOND);
-    assert_ne!(world.controller(newcomer), first);
+    net.run_for(SECOND / 10);
+    assert!(is_awaited(&net));
+    net.run_for(2 * SECOND);
+    assert_ne!(net.controller(applicant), first);
 }
 
 #[test]
-fn c16_and_c17_a_newcomer_that_does_not_come_is_forgotten_after_a_minute() {
-    let (mut world, all) = two_clusters();
-    let (newcomer, _) = on_its_way(&mut world);
-    world.kill(newcomer);
-    world.run(58 * SECOND);
-    assert!(all.iter().all(|bot| is_expected(&world, *bot, newcomer)));
-    world.traffic.clear();
-    world.run(3 * SECOND);
-    assert!(all.iter().all(|bot| !is_expected(&world, *bot, newcomer)));
+fn absent_applicant_expires_after_one_minute() {
+    let (mut net, members) = two_clusters();
+    let (applicant, _) = start_joining(&mut net);
+    net.kill(applicant);
+    net.run_for(58 * SECOND);
+    assert!(members.iter().all(|bot| is_expected(&net, *bot, applicant)));
+    net.traffic.clear();
+    net.run_for(3 * SECOND);
+    assert!(
+        members
+            .iter()
+            .all(|bot| !is_expected(&net, *bot, applicant))
+    );
     assert_eq!(
-        world.traffic[&STATUS].0, 2,
+        net.traffic[&JOIN_STATUS].0, 2,
         "each controller tells its other member"
     );
 }
 
 #[test]
-fn only_whoever_was_refused_founds_a_cluster() {
-    let mut world = world();
-    let newcomer = world.add();
+fn create_requires_no_capacity_response() {
+    let mut net = new_network();
+    let applicant = net.add();
     assert_eq!(
-        world.with(newcomer, |cluster, now| cluster.found(now)),
-        Err(ClusterError::NotRefused)
+        net.with(applicant, |cluster, now| cluster.create(now)),
+        Err(ClusterError::CreateNotAllowed)
     );
-    let founder = world.settle();
+    let founder = net.add_member();
     assert_eq!(
-        world.with(founder, |cluster, now| cluster.found(now)),
-        Err(ClusterError::NotRefused)
+        net.with(founder, |cluster, now| cluster.create(now)),
+        Err(ClusterError::CreateNotAllowed)
     );
 }
 
 #[test]
-fn a_member_without_its_records_gets_its_place_again() {
-    let mut world = world();
-    let all = world.village(5);
-    for poor in [all[4], world.backup(all[0])] {
-        world.kill(poor);
-        world.bots[poor].records.clear();
-        world.start(poor);
-        world.join(poor);
-        world.run(5 * SECOND);
-        assert_eq!(world.directory(poor), world.directory(all[0]));
-        assert_eq!(world.directory(poor).expect("a cluster").members.len(), 5);
+fn member_rejoins_after_state_loss() {
+    let mut net = new_network();
+    let members = net.add_members(5);
+    for wiped in [members[4], net.backup(members[0])] {
+        net.kill(wiped);
+        net.bots[wiped].stored_items.clear();
+        net.start(wiped);
+        net.join(wiped);
+        net.run_for(5 * SECOND);
+        assert_eq!(net.directory(wiped), net.directory(members[0]));
+        assert_eq!(net.directory(wiped).expect("a cluster").members.len(), 5);
     }
 }
 
 #[test]
-fn a_cluster_of_the_greatest_size_fits_in_every_message() {
-    let mut world = world();
-    world.most_members = 1_000;
-    let all = world.village(MAX_CLUSTER);
-    let refused = world.settle();
-    let cluster = |bot| world.directory(bot).expect("a cluster");
-    assert_eq!(cluster(all[0]).members.len(), MAX_CLUSTER);
-    assert!(all.iter().all(|bot| cluster(*bot) == cluster(all[0])));
-    assert_ne!(cluster(refused).cluster, cluster(all[0]).cluster);
+fn cluster_grows_to_maximum_size_and_no_further() {
+    let mut net = new_network();
+    net.max_members = 1_000;
+    let members = net.add_members(MAX_CLUSTER_SIZE);
+    let refused = net.add_member();
+    let cluster = |bot| net.directory(bot).expect("a cluster");
+    assert_eq!(cluster(members[0]).members.len(), MAX_CLUSTER_SIZE);
+    assert!(
+        members
+            .iter()
+            .all(|bot| cluster(*bot) == cluster(members[0]))
+    );
+    assert_ne!(cluster(refused).cluster, cluster(members[0]).cluster);
 }

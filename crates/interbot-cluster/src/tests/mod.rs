@@ -1,11 +1,11 @@
 //! The requirements of the source, by their numbers, and what hostile bots try; all in virtual time.
 
-mod figures;
+mod election;
+mod friends;
 mod hostile;
 mod joining;
 mod model;
-mod succession;
-mod talking;
+mod scale;
 mod world;
 
 use core::time::Duration;

@@ -9,7 +9,7 @@ use core::time::Duration;
 
 use stateright::{Checker, Model, Property};
 
-use crate::{Lease, Succession, Term};
+use crate::{Election, Lease, Term};
 use interbot::Instant;
 use interbot::{BotId, Identity};
 
@@ -24,70 +24,70 @@ const WITNESS: usize = 2;
 
 /// A safeguard that is taken away, to see that its loss is found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum LeaseWeakness {
+enum InjectedFault {
     None,
     /// The backup counts itself alone.
     NoMajority,
     /// Whoever starts again gives its vote at once.
-    ForgottenPromise,
+    ForgottenGrant,
 }
 
 struct LeaseModel {
     lease: Lease,
     /// How far clocks may be apart.
-    distance: u64,
+    max_skew: u64,
     /// When the model ends.
     end: u64,
     crashes: u8,
-    weakness: LeaseWeakness,
+    fault: InjectedFault,
     ids: [BotId; 3],
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct LeaseState {
     clocks: [u64; 3],
-    members: [Succession; 3],
+    members: [Election; 3],
     rounds: u8,
     /// From the first controller to each member, and back.
-    questions: [Option<u32>; 3],
-    answers: [Option<u32>; 3],
+    renewals: [Option<u32>; 3],
+    acks: [Option<u32>; 3],
     crashes: u8,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LeaseStep {
     Tick(usize),
-    Ask,
-    Hear(usize),
-    Answer(usize),
+    StartRound,
+    DeliverRenewal(usize),
+    DeliverAck(usize),
     /// The backup stands, gets a vote, and is confirmed by a member.
-    Stand,
+    Campaign,
     Vote(usize),
     Confirm(usize),
     Crash(usize),
 }
 
 impl LeaseModel {
-    fn new(promise: u64, distance: u64, end: u64, weakness: LeaseWeakness) -> Self {
+    fn new(grant: u64, max_skew: u64, end: u64, fault: InjectedFault) -> Self {
         let lease = Lease {
-            lasts: Duration::from_nanos(LEASE),
-            promise: Duration::from_nanos(promise),
+            duration: Duration::from_nanos(LEASE),
+            grant: Duration::from_nanos(grant),
         };
         let ids = [1, 2, 3].map(|seed| Identity::from_seed([seed; 32]).id());
-        let crashes = u8::from(weakness == LeaseWeakness::ForgottenPromise);
+        let crashes = u8::from(fault == InjectedFault::ForgottenGrant);
         Self {
             lease,
-            distance,
+            max_skew,
             end,
             crashes,
-            weakness,
+            fault,
             ids,
         }
     }
 
     /// Whom a bot takes for the cluster.
-    fn electorate(&self, of: usize) -> &[BotId] {
-        let is_alone = self.weakness == LeaseWeakness::NoMajority && of == BACKUP;
+    fn electorate(&self, member: usize) -> &[BotId] {
+        let is_alone = self.fault == InjectedFault::NoMajority && member == BACKUP;
         if is_alone {
             &self.ids[BACKUP..=BACKUP]
         } else {
@@ -106,22 +106,22 @@ impl Model for LeaseModel {
 
     fn init_states(&self) -> Vec<LeaseState> {
         let first = Some(self.ids[FIRST]);
-        let member = |at: usize| {
-            Succession::new(
-                self.ids[at],
+        let member = |index: usize| {
+            Election::new(
+                self.ids[index],
                 self.lease,
                 Instant::ZERO,
                 Term(1),
                 first,
-                at == FIRST,
+                index == FIRST,
             )
         };
         vec![LeaseState {
             clocks: [0; 3],
             members: [FIRST, BACKUP, WITNESS].map(member),
             rounds: 0,
-            questions: [None; 3],
-            answers: [None; 3],
+            renewals: [None; 3],
+            acks: [None; 3],
             crashes: 0,
         }]
     }
@@ -132,88 +132,95 @@ impl Model for LeaseModel {
             return steps.extend(
                 [BACKUP, WITNESS]
                     .into_iter()
-                    .filter(|at| state.answers[*at].is_some())
-                    .map(LeaseStep::Answer),
+                    .filter(|index| state.acks[*index].is_some())
+                    .map(LeaseStep::DeliverAck),
             );
         }
-        let last = state.clocks.iter().min().expect("three clocks") + self.distance;
-        for at in [FIRST, BACKUP, WITNESS] {
-            if state.clocks[at] < last.min(self.end) {
-                steps.push(LeaseStep::Tick(at));
+        let last = state.clocks.iter().min().expect("three clocks") + self.max_skew;
+        for index in [FIRST, BACKUP, WITNESS] {
+            if state.clocks[index] < last.min(self.end) {
+                steps.push(LeaseStep::Tick(index));
             }
-            steps.extend(state.questions[at].map(|_| LeaseStep::Hear(at)));
-            steps.extend(state.answers[at].map(|_| LeaseStep::Answer(at)));
+            steps.extend(state.renewals[index].map(|_| LeaseStep::DeliverRenewal(index)));
+            steps.extend(state.acks[index].map(|_| LeaseStep::DeliverAck(index)));
             if state.crashes < self.crashes {
-                steps.push(LeaseStep::Crash(at));
+                steps.push(LeaseStep::Crash(index));
             }
         }
         if state.rounds < ROUNDS && state.members[FIRST].is_controller() {
-            steps.push(LeaseStep::Ask);
+            steps.push(LeaseStep::StartRound);
         }
         let backup = &state.members[BACKUP];
         if backup.is_controller() {
             steps.extend([FIRST, WITNESS].map(LeaseStep::Confirm));
         } else if backup.is_candidate() {
             steps.extend([FIRST, BACKUP, WITNESS].map(LeaseStep::Vote));
-        } else if backup.stands_at(0) <= Instant::from_nanos(state.clocks[BACKUP]) {
-            steps.push(LeaseStep::Stand);
+        } else if backup.campaign_at(0) <= Instant::from_nanos(state.clocks[BACKUP]) {
+            steps.push(LeaseStep::Campaign);
         }
     }
 
     fn next_state(&self, state: &LeaseState, step: LeaseStep) -> Option<LeaseState> {
         let mut next = state.clone();
-        let now = |at: usize| Instant::from_nanos(state.clocks[at]);
+        let now = |index: usize| Instant::from_nanos(state.clocks[index]);
         let (first, backup) = (self.ids[FIRST], self.ids[BACKUP]);
         match step {
-            LeaseStep::Tick(at) => next.clocks[at] += 1,
-            LeaseStep::Ask => {
+            LeaseStep::Tick(index) => next.clocks[index] += 1,
+            LeaseStep::StartRound => {
                 next.rounds += 1;
-                let round = next.members[FIRST].renew(now(FIRST), self.electorate(FIRST))?;
-                (next.questions, next.answers) = ([None, Some(round), Some(round)], [None; 3]);
+                let round = next.members[FIRST].start_round(now(FIRST), self.electorate(FIRST))?;
+                (next.renewals, next.acks) = ([None, Some(round), Some(round)], [None; 3]);
             }
-            LeaseStep::Hear(at) => {
-                let round = next.questions[at].take()?;
-                next.answers[at] = next.members[at]
-                    .keep_to(now(at), first, Term(1))
+            LeaseStep::DeliverRenewal(index) => {
+                let round = next.renewals[index].take()?;
+                next.acks[index] = next.members[index]
+                    .grant_lease(now(index), first, Term(1))
                     .then_some(round);
             }
-            LeaseStep::Answer(at) => {
-                let round = next.answers[at].take()?;
-                next.members[FIRST].hear_answer(self.ids[at], round, self.electorate(FIRST));
+            LeaseStep::DeliverAck(index) => {
+                let round = next.acks[index].take()?;
+                next.members[FIRST].handle_ack(self.ids[index], round, self.electorate(FIRST));
             }
-            LeaseStep::Stand => drop(next.members[BACKUP].stand(now(BACKUP))?),
-            LeaseStep::Vote(at) => {
-                let term = next.members[BACKUP].vote().0;
-                if at != BACKUP {
-                    next.members[at].give_vote(now(at), backup, term).ok()?;
+            LeaseStep::Campaign => drop(next.members[BACKUP].campaign(now(BACKUP))?),
+            LeaseStep::Vote(index) => {
+                let term = next.members[BACKUP].term_and_vote().0;
+                if index != BACKUP {
+                    next.members[index]
+                        .grant_vote(now(index), backup, term)
+                        .ok()?;
                 }
-                next.members[BACKUP].hear_vote(
+                next.members[BACKUP].handle_vote(
                     now(BACKUP),
-                    self.ids[at],
+                    self.ids[index],
                     term,
                     self.electorate(BACKUP),
                 );
             }
-            LeaseStep::Confirm(at) => {
-                let term = next.members[BACKUP].vote().0;
-                let round = next.members[BACKUP].renew(now(BACKUP), self.electorate(BACKUP))?;
+            LeaseStep::Confirm(index) => {
+                let term = next.members[BACKUP].term_and_vote().0;
+                let round =
+                    next.members[BACKUP].start_round(now(BACKUP), self.electorate(BACKUP))?;
                 // Its first directory, which shows that it was elected, comes with the question.
-                next.members[at].follow(now(at), backup, term);
-                if next.members[at].keep_to(now(at), backup, term) {
-                    next.members[BACKUP].hear_answer(self.ids[at], round, self.electorate(BACKUP));
+                next.members[index].follow(now(index), backup, term);
+                if next.members[index].grant_lease(now(index), backup, term) {
+                    next.members[BACKUP].handle_ack(
+                        self.ids[index],
+                        round,
+                        self.electorate(BACKUP),
+                    );
                 }
             }
-            LeaseStep::Crash(at) => {
+            LeaseStep::Crash(index) => {
                 next.crashes += 1;
-                let (member, mut lease) = (&state.members[at], self.lease);
-                let (term, vote) = member.vote();
-                if self.weakness == LeaseWeakness::ForgottenPromise {
-                    lease.promise = Duration::ZERO;
+                let (member, mut lease) = (&state.members[index], self.lease);
+                let (term, vote) = member.term_and_vote();
+                if self.fault == InjectedFault::ForgottenGrant {
+                    lease.grant = Duration::ZERO;
                 }
-                next.members[at] = Succession::new(
-                    self.ids[at],
+                next.members[index] = Election::new(
+                    self.ids[index],
                     lease,
-                    now(at),
+                    now(index),
                     term,
                     vote,
                     member.is_controller(),
@@ -224,49 +231,49 @@ impl Model for LeaseModel {
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        fn leads(state: &LeaseState, at: usize) -> bool {
-            state.members[at].has_lease(Instant::from_nanos(state.clocks[at]))
+        fn holds_lease(state: &LeaseState, index: usize) -> bool {
+            state.members[index].has_lease(Instant::from_nanos(state.clocks[index]))
         }
         vec![
             Property::always("one leads at a time", |_: &Self, state: &LeaseState| {
-                !(leads(state, FIRST) && leads(state, BACKUP))
+                !(holds_lease(state, FIRST) && holds_lease(state, BACKUP))
             }),
             Property::sometimes("the backup leads", |_: &Self, state: &LeaseState| {
-                leads(state, BACKUP)
+                holds_lease(state, BACKUP)
             }),
         ]
     }
 }
 
 #[test]
-fn no_schedule_lets_two_lead() {
+fn leases_never_overlap_in_model() {
     // A promise is the lease and twice the distance of the clocks.
-    LeaseModel::new(LEASE + 2, 1, 7, LeaseWeakness::None)
+    LeaseModel::new(LEASE + 2, 1, 7, InjectedFault::None)
         .check()
         .assert_properties();
-    LeaseModel::new(LEASE + 4, 2, 9, LeaseWeakness::None)
+    LeaseModel::new(LEASE + 4, 2, 9, InjectedFault::None)
         .check()
         .assert_properties();
 }
 
 #[test]
-fn a_promise_that_is_too_short_lets_two_lead() {
-    for (promise, distance) in [(LEASE, 1), (LEASE + 1, 1), (LEASE + 2, 2), (LEASE + 3, 2)] {
-        let checker = LeaseModel::new(promise, distance, 9, LeaseWeakness::None).check();
+fn model_finds_overlap_if_grant_is_too_short() {
+    for (grant, max_skew) in [(LEASE, 1), (LEASE + 1, 1), (LEASE + 2, 2), (LEASE + 3, 2)] {
+        let checker = LeaseModel::new(grant, max_skew, 9, InjectedFault::None).check();
         assert!(
             checker.discovery("one leads at a time").is_some(),
-            "promise {promise}, distance {distance}"
+            "promise {grant}, distance {max_skew}"
         );
     }
 }
 
 #[test]
-fn without_a_majority_or_with_a_promise_forgotten_two_lead() {
-    for weakness in [LeaseWeakness::NoMajority, LeaseWeakness::ForgottenPromise] {
-        let checker = LeaseModel::new(LEASE + 2, 1, 7, weakness).check();
+fn model_finds_overlap_without_majority_or_restart_delay() {
+    for fault in [InjectedFault::NoMajority, InjectedFault::ForgottenGrant] {
+        let checker = LeaseModel::new(LEASE + 2, 1, 7, fault).check();
         assert!(
             checker.discovery("one leads at a time").is_some(),
-            "{weakness:?}"
+            "{fault:?}"
         );
     }
 }

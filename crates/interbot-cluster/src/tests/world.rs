@@ -10,10 +10,10 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
-use crate::{Cluster, ClusterAction, ClusterConfig, ClusterEvent, Directory, Knock};
+use crate::{Cluster, ClusterAction, ClusterConfig, ClusterEvent, Directory, Incoming};
 use interbot::LinkId;
-use interbot::crypto::Pure;
-use interbot::protocol::link::{Code, Fault};
+use interbot::crypto::RustCrypto;
+use interbot::protocol::link::{CloseCode, PeerError};
 use interbot::{BotId, CommunityId, Identity};
 use interbot::{Instant, Now, UnixMillis};
 
@@ -25,14 +25,14 @@ pub(super) const LATENCY: Duration = Duration::from_millis(40);
 const DISK: Duration = Duration::from_millis(5);
 
 enum WorldStep {
-    Knock {
+    Incoming {
         from: usize,
         link: LinkId,
         peer: BotId,
         credentials: Bytes,
     },
     Open(LinkId),
-    Refused(LinkId, Option<Code>),
+    Refused(LinkId, Option<CloseCode>),
     Message(LinkId, Bytes),
     End(LinkId),
     Persisted(u64),
@@ -48,27 +48,27 @@ pub(super) struct ClusterBot {
     /// What its clock showed when this world began, in milliseconds since 1970.
     pub(super) epoch: u64,
     /// Nobody can dial it.
-    pub(super) is_hidden: bool,
+    pub(super) is_behind_nat: bool,
     /// Nothing while it is down.
     pub(super) cluster: Option<Cluster>,
     pub(super) events: Vec<ClusterEvent>,
-    pub(super) faults: Vec<Fault>,
-    pub(super) records: BTreeMap<Bytes, Bytes>,
+    pub(super) faults: Vec<PeerError>,
+    pub(super) stored_items: BTreeMap<Bytes, Bytes>,
     /// The other end of each link.
     links: BTreeMap<LinkId, (usize, LinkId)>,
     written: BTreeMap<u64, (Bytes, Bytes)>,
     /// How far its clock is behind, as it stood still, and until when it does.
     slept: Duration,
     wakes_at: Instant,
-    life: u64,
+    incarnation: u64,
     tick_at: Option<Instant>,
 }
 
-pub(super) struct ClusterWorld {
+pub(super) struct ClusterNetwork {
     pub(super) now: Instant,
     pub(super) bots: Vec<ClusterBot>,
     pub(super) lease: Duration,
-    pub(super) most_members: usize,
+    pub(super) max_members: usize,
     queue: BTreeMap<(Instant, u64), (usize, u64, WorldStep)>,
     steps: u64,
     cut: BTreeSet<(usize, usize)>,
@@ -79,62 +79,62 @@ pub(super) struct ClusterWorld {
 }
 
 /// The number with which a message begins.
-pub(super) fn number(bytes: &[u8]) -> u8 {
+pub(super) fn message_number(bytes: &[u8]) -> u8 {
     if bytes[1] == 0x18 { bytes[2] } else { bytes[1] }
 }
 
-impl ClusterWorld {
+impl ClusterNetwork {
     /// A relay alone.
     pub(super) fn new(lease: Duration) -> Self {
-        let mut world = Self {
+        let mut net = Self {
             now: Instant::ZERO,
             bots: Vec::new(),
             lease,
-            most_members: 8,
+            max_members: 8,
             queue: BTreeMap::new(),
             steps: 0,
             cut: BTreeSet::new(),
             traffic: BTreeMap::new(),
             is_checked: true,
         };
-        world.add();
-        world
+        net.add();
+        net
     }
 
     /// One more bot, which does nothing yet.
     pub(super) fn add(&mut self) -> usize {
-        let at = self.bots.len();
+        let index = self.bots.len();
         let mut seed = [7; 32];
-        seed[..8].copy_from_slice(&(at as u64).to_be_bytes());
+        seed[..8].copy_from_slice(&(index as u64).to_be_bytes());
         let identity = Identity::from_seed(seed);
-        let ip = IpAddr::V4(Ipv4Addr::from(FIRST_IP + at as u32));
+        let ip = IpAddr::V4(Ipv4Addr::from(FIRST_IP + index as u32));
         let relay = self
             .bots
             .first()
             .map(|relay| (relay.identity.id(), SocketAddr::new(relay.ip, PORT)));
-        let name = ["bot", &at.to_string()].concat();
+        let name = ["bot", &index.to_string()].concat();
         let mut config = ClusterConfig::new(CommunityId::from_name("world"), relay, &name, PORT);
-        (config.lease, config.most_members) = (self.lease, self.most_members);
+        (config.lease, config.max_members) = (self.lease, self.max_members);
         self.bots.push(ClusterBot {
             identity,
             config,
             ip,
             seen_from: None,
             epoch: 1_700_000_000_000,
-            is_hidden: false,
+            is_behind_nat: false,
             cluster: None,
             events: Vec::new(),
             faults: Vec::new(),
-            records: BTreeMap::new(),
+            stored_items: BTreeMap::new(),
             links: BTreeMap::new(),
             written: BTreeMap::new(),
             slept: Duration::ZERO,
             wakes_at: Instant::ZERO,
-            life: 0,
+            incarnation: 0,
             tick_at: None,
         });
-        self.start(at);
-        at
+        self.start(index);
+        index
     }
 
     pub(super) fn id(&self, bot: usize) -> BotId {
@@ -142,7 +142,7 @@ impl ClusterWorld {
     }
 
     /// The bot with this key.
-    pub(super) fn who(&self, key: &BotId) -> usize {
+    pub(super) fn index_of(&self, key: &BotId) -> usize {
         self.bots
             .iter()
             .position(|bot| bot.identity.id() == *key)
@@ -161,29 +161,29 @@ impl ClusterWorld {
     /// Starts a bot with what it wrote down.
     pub(super) fn start(&mut self, bot: usize) {
         let now = self.clock(bot);
-        let it = &mut self.bots[bot];
-        let mut seed = [it.life as u8; 32];
+        let item = &mut self.bots[bot];
+        let mut seed = [item.incarnation as u8; 32];
         seed[1..9].copy_from_slice(&(bot as u64).to_be_bytes());
-        let records = it.records.clone();
-        it.cluster = Some(Cluster::new(
-            it.config.clone(),
-            Arc::new(Pure),
-            &it.identity,
+        let stored_items = item.stored_items.clone();
+        item.cluster = Some(Cluster::new(
+            item.config.clone(),
+            Arc::new(RustCrypto),
+            &item.identity,
             seed,
             now,
-            records,
+            stored_items,
         ));
         self.drain(bot);
     }
 
     /// Stops a bot; what it did not write down is lost.
     pub(super) fn kill(&mut self, bot: usize) {
-        let it = &mut self.bots[bot];
-        it.cluster = None;
-        it.life += 1;
-        it.tick_at = None;
-        it.written.clear();
-        for (_, (other, link)) in core::mem::take(&mut it.links) {
+        let item = &mut self.bots[bot];
+        item.cluster = None;
+        item.incarnation += 1;
+        item.tick_at = None;
+        item.written.clear();
+        for (_, (other, link)) in core::mem::take(&mut item.links) {
             self.push(LATENCY, other, WorldStep::End(link));
         }
     }
@@ -208,20 +208,21 @@ impl ClusterWorld {
     }
 
     /// Stops a bot's machine with its clock; the other bots wait for it on open links.
-    pub(super) fn suspend(&mut self, bot: usize, span: Duration) {
-        self.bots[bot].slept += span;
-        self.bots[bot].wakes_at = self.now + span;
+    pub(super) fn suspend(&mut self, bot: usize, duration: Duration) {
+        self.bots[bot].slept += duration;
+        self.bots[bot].wakes_at = self.now + duration;
     }
 
     /// Whether a bot has a lease now, or would have one if it looked at its clock.
-    fn has_lease(&self, at: usize) -> bool {
-        let bot = &self.bots[at];
-        let seat = bot
+    fn has_lease(&self, index: usize) -> bool {
+        let bot = &self.bots[index];
+        let membership = bot
             .cluster
             .as_ref()
-            .and_then(|cluster| cluster.seat.as_ref());
+            .and_then(|cluster| cluster.membership.as_ref());
         bot.wakes_at <= self.now
-            && seat.is_some_and(|seat| seat.succession.has_lease(self.clock(at).instant))
+            && membership
+                .is_some_and(|membership| membership.election.has_lease(self.clock(index).instant))
     }
 
     /// Two never lead one cluster at a time.
@@ -230,31 +231,31 @@ impl ClusterWorld {
             return;
         }
         let mut led = BTreeMap::new();
-        for at in (1..self.bots.len()).filter(|at| self.has_lease(*at)) {
-            let cluster = self.directory(at).expect("it leads").cluster;
-            let other = led.insert(cluster, at);
-            assert_eq!(other, None, "{at} leads, too, at {:?}", self.now);
+        for index in (1..self.bots.len()).filter(|index| self.has_lease(*index)) {
+            let cluster = self.directory(index).expect("it leads").cluster;
+            let other = led.insert(cluster, index);
+            assert_eq!(other, None, "{index} leads, too, at {:?}", self.now);
         }
     }
 
     fn push(&mut self, after: Duration, bot: usize, step: WorldStep) {
         self.steps += 1;
-        let life = self.bots[bot].life;
+        let life = self.bots[bot].incarnation;
         self.queue
             .insert((self.now + after, self.steps), (bot, life, step));
     }
 
     /// Runs for so long.
-    pub(super) fn run(&mut self, span: Duration) {
-        let end = self.now + span;
-        self.until(span, |_| false);
+    pub(super) fn run_for(&mut self, duration: Duration) {
+        let end = self.now + duration;
+        self.run_until(duration, |_| false);
         self.now = end;
     }
 
     /// Runs until something is so; after this time at the latest. How long it took.
-    pub(super) fn until(
+    pub(super) fn run_until(
         &mut self,
-        most: Duration,
+        max: Duration,
         is_done: impl Fn(&Self) -> bool,
     ) -> Option<Duration> {
         let start = self.now;
@@ -262,12 +263,14 @@ impl ClusterWorld {
             let entry = self
                 .queue
                 .first_entry()
-                .filter(|entry| entry.key().0 <= start + most)?;
-            let ((at, _), (bot, life, step)) = entry.remove_entry();
-            self.now = at;
-            if at < self.bots[bot].wakes_at {
-                self.push(self.bots[bot].wakes_at.since(at), bot, step);
-            } else if self.bots[bot].life == life || matches!(step, WorldStep::Knock { .. }) {
+                .filter(|entry| entry.key().0 <= start + max)?;
+            let ((index, _), (bot, life, step)) = entry.remove_entry();
+            self.now = index;
+            if index < self.bots[bot].wakes_at {
+                self.push(self.bots[bot].wakes_at.since(index), bot, step);
+            } else if self.bots[bot].incarnation == life
+                || matches!(step, WorldStep::Incoming { .. })
+            {
                 self.take(bot, step);
                 self.check_controllers();
             }
@@ -278,20 +281,20 @@ impl ClusterWorld {
     /// Does something with a bot, and what it asks for.
     pub(super) fn with<T>(&mut self, bot: usize, change: impl FnOnce(&mut Cluster, Now) -> T) -> T {
         let now = self.clock(bot);
-        let done = change(self.bots[bot].cluster.as_mut().expect("it runs"), now);
+        let result = change(self.bots[bot].cluster.as_mut().expect("it runs"), now);
         self.drain(bot);
-        done
+        result
     }
 
     fn take(&mut self, bot: usize, step: WorldStep) {
         if self.bots[bot].cluster.is_none() {
-            if let WorldStep::Knock { from, link, .. } = step {
+            if let WorldStep::Incoming { from, link, .. } = step {
                 self.push(LATENCY, from, WorldStep::Refused(link, None));
             }
             return;
         }
         match step {
-            WorldStep::Knock {
+            WorldStep::Incoming {
                 from,
                 link,
                 peer,
@@ -317,7 +320,7 @@ impl ClusterWorld {
                 if !self.bots[bot].links.contains_key(&link) {
                     return;
                 }
-                let count = self.traffic.entry(number(&bytes)).or_default();
+                let count = self.traffic.entry(message_number(&bytes)).or_default();
                 *count = (count.0 + 1, count.1 + bytes.len());
                 if let Err(fault) = self.with(bot, |cluster, now| {
                     cluster.handle_message(now, link, &bytes)
@@ -330,20 +333,20 @@ impl ClusterWorld {
                 }
             }
             WorldStep::Persisted(write) => {
-                let it = &mut self.bots[bot];
-                while let Some(entry) = it
+                let item = &mut self.bots[bot];
+                while let Some(entry) = item
                     .written
                     .first_entry()
                     .filter(|entry| *entry.key() <= write)
                 {
                     let (key, value) = entry.remove();
-                    it.records.insert(key, value);
+                    item.stored_items.insert(key, value);
                 }
-                self.with(bot, |cluster, now| cluster.persisted(now, write));
+                self.with(bot, |cluster, now| cluster.handle_persisted(now, write));
             }
             WorldStep::Tick => {
                 self.bots[bot].tick_at = None;
-                self.with(bot, |cluster, now| cluster.handle_tick(now));
+                self.with(bot, |cluster, now| cluster.handle_timeout(now));
             }
         }
     }
@@ -354,7 +357,7 @@ impl ClusterWorld {
             return self.push(LATENCY, from, WorldStep::Refused(link, None));
         }
         let ip = self.bots[from].seen_from.unwrap_or(self.bots[from].ip);
-        let caller = Knock {
+        let caller = Incoming {
             key: self.id(from),
             ip,
             credentials,
@@ -365,11 +368,11 @@ impl ClusterWorld {
             .cluster
             .as_mut()
             .expect("it runs")
-            .handle_knock(now, &caller)
+            .handle_incoming(now, &caller)
         {
-            Ok(own) => {
-                self.bots[bot].links.insert(own, (from, link));
-                self.bots[from].links.insert(link, (bot, own));
+            Ok(own_id) => {
+                self.bots[bot].links.insert(own_id, (from, link));
+                self.bots[from].links.insert(link, (bot, own_id));
                 self.push(LATENCY, from, WorldStep::Open(link));
             }
             Err(code) => self.push(LATENCY, from, WorldStep::Refused(link, Some(code))),
@@ -399,7 +402,7 @@ impl ClusterWorld {
                 } => {
                     let is_there = |other: &ClusterBot| {
                         other.ip == address.ip()
-                            && !other.is_hidden
+                            && !other.is_behind_nat
                             && other.config.port == address.port()
                     };
                     // Most have the address with which they began.
@@ -407,13 +410,14 @@ impl ClusterWorld {
                         unreachable!("there is no other")
                     };
                     let usual = u32::from(ip).wrapping_sub(FIRST_IP) as usize;
-                    let usual = Some(usual).filter(|at| self.bots.get(*at).is_some_and(is_there));
+                    let usual =
+                        Some(usual).filter(|index| self.bots.get(*index).is_some_and(is_there));
                     let to = usual.or_else(|| self.bots.iter().position(is_there));
                     match to.filter(|to| !self.cut.contains(&(bot, *to))) {
                         Some(to) => self.push(
                             3 * LATENCY,
                             to,
-                            WorldStep::Knock {
+                            WorldStep::Incoming {
                                 from: bot,
                                 link,
                                 peer,
@@ -434,13 +438,15 @@ impl ClusterWorld {
             }
         }
         let wake_at = self.bots[bot].cluster.as_ref().and_then(Cluster::wake_at);
-        let wake_at =
-            wake_at.map(|at| (at + self.bots[bot].slept).max(self.now + Duration::from_nanos(1)));
-        if let Some(at) =
-            wake_at.filter(|at| self.bots[bot].tick_at.is_none_or(|tick_at| *at < tick_at))
-        {
-            self.bots[bot].tick_at = Some(at);
-            self.push(at.since(self.now), bot, WorldStep::Tick);
+        let wake_at = wake_at
+            .map(|index| (index + self.bots[bot].slept).max(self.now + Duration::from_nanos(1)));
+        if let Some(index) = wake_at.filter(|index| {
+            self.bots[bot]
+                .tick_at
+                .is_none_or(|tick_at| *index < tick_at)
+        }) {
+            self.bots[bot].tick_at = Some(index);
+            self.push(index.since(self.now), bot, WorldStep::Tick);
         }
     }
 
@@ -452,27 +458,27 @@ impl ClusterWorld {
     }
 
     /// A new bot that has a cluster in the end, its own if there is no room.
-    pub(super) fn settle(&mut self) -> usize {
+    pub(super) fn add_member(&mut self) -> usize {
         let bot = self.add();
         self.join(bot);
-        let is_refused = |world: &Self| world.bots[bot].events.contains(&ClusterEvent::NoRoom);
-        self.until(Duration::from_secs(60), |world| {
-            world.directory(bot).is_some() || is_refused(world)
+        let is_refused = |net: &Self| net.bots[bot].events.contains(&ClusterEvent::NoCapacity);
+        self.run_until(Duration::from_secs(60), |net| {
+            net.directory(bot).is_some() || is_refused(net)
         })
         .expect("an answer");
         if is_refused(self) {
-            self.with(bot, |cluster, now| cluster.found(now))
+            self.with(bot, |cluster, now| cluster.create(now))
                 .expect("it was refused");
         }
-        self.run(Duration::from_secs(1));
+        self.run_for(Duration::from_secs(1));
         bot
     }
 
     /// So many bots in clusters.
-    pub(super) fn village(&mut self, bots: usize) -> Vec<usize> {
-        let all = (0..bots).map(|_| self.settle()).collect();
-        self.run(self.lease);
-        all
+    pub(super) fn add_members(&mut self, bots: usize) -> Vec<usize> {
+        let members = (0..bots).map(|_| self.add_member()).collect();
+        self.run_for(self.lease);
+        members
     }
 
     pub(super) fn directory(&self, bot: usize) -> Option<&Directory> {
@@ -480,40 +486,40 @@ impl ClusterWorld {
     }
 
     /// Bots that lead their clusters now.
-    pub(super) fn acting(&self) -> Vec<usize> {
+    pub(super) fn lease_holders(&self) -> Vec<usize> {
         (1..self.bots.len())
-            .filter(|at| self.has_lease(*at))
+            .filter(|index| self.has_lease(*index))
             .collect()
     }
 
     pub(super) fn controller(&self, of: usize) -> usize {
-        self.who(&self.directory(of).expect("a cluster").controller)
+        self.index_of(&self.directory(of).expect("a cluster").controller)
     }
 
     pub(super) fn backup(&self, of: usize) -> usize {
-        self.who(
+        self.index_of(
             &self
                 .directory(of)
-                .and_then(|it| it.backup)
+                .and_then(|item| item.backup)
                 .expect("a backup"),
         )
     }
 
     /// Another handshake than a bot of this world makes; what the other end says.
-    pub(super) fn knock_at(
+    pub(super) fn connect_as(
         &mut self,
         bot: usize,
         key: BotId,
         ip: IpAddr,
         credentials: &[u8],
-    ) -> Result<LinkId, Code> {
+    ) -> Result<LinkId, CloseCode> {
         let credentials = Bytes::copy_from_slice(credentials);
-        let caller = Knock {
+        let caller = Incoming {
             key,
             ip,
             credentials,
             round_trip: LATENCY,
         };
-        self.with(bot, |cluster, now| cluster.handle_knock(now, &caller))
+        self.with(bot, |cluster, now| cluster.handle_incoming(now, &caller))
     }
 }

@@ -464,8 +464,8 @@ impl ChatCommands {
             let key = key.clone();
             self.with(move |node| {
                 let now = wall_clock();
-                let why = node.data()?.why(now, FACTS, None, &key)?;
-                let newest = why.said.first()?;
+                let why = node.data()?.provenance(now, FACTS, None, &key)?;
+                let newest = why.entries.first()?;
                 let did = if newest.value().is_some() {
                     "said what it is"
                 } else {
@@ -668,7 +668,7 @@ fn joining(node: &Node) -> Option<String> {
 }
 
 fn way_in(node: &Node, state: &JoinState) -> &'static str {
-    if *state == JoinState::WaitsForSponsor && node.is_uninvited() {
+    if *state == JoinState::WaitsForSponsor && node.is_invitation_rejected() {
         return "the invitation is used, or over: ask for a new line, and `join` again with that";
     }
     state.words()
@@ -731,8 +731,8 @@ pub(super) fn name(node: &Node, member: &BotId) -> Option<String> {
         .get(wall_clock(), OWN, Some(member), "name")?
         .value
     {
-        Value::Inside(name) => Some(String::from_utf8_lossy(&name).replace(char::is_control, " ")),
-        Value::Outside { .. } => None,
+        Value::Inline(name) => Some(String::from_utf8_lossy(&name).replace(char::is_control, " ")),
+        Value::Blob { .. } => None,
     }
 }
 

@@ -17,15 +17,15 @@ impl TestFolder {
     }
 
     /// What is in the file when it has these bytes.
-    fn read(&self, bytes: &[u8]) -> Result<Vec<Record>, RecordFileError> {
+    fn read(&self, bytes: &[u8]) -> Result<Vec<StorageItem>, RecordFileError> {
         std::fs::write(self.file(), bytes).expect("there is room");
         RecordFile::open(&self.file()).map(|file| sorted(&file))
     }
 
     /// The file's bytes after each of these batches.
-    fn write(&self, batches: &[&[Record]]) -> Vec<Vec<u8>> {
+    fn write(&self, batches: &[&[StorageItem]]) -> Vec<Vec<u8>> {
         let mut file = RecordFile::open(&self.file()).expect("it is new");
-        let bytes = |records: &&[Record]| {
+        let bytes = |records: &&[StorageItem]| {
             file.put(records).expect("there is room");
             std::fs::read(self.file()).expect("it is there")
         };
@@ -39,14 +39,14 @@ impl Drop for TestFolder {
     }
 }
 
-fn record(key: &str, value: &str) -> Record {
-    Record {
+fn record(key: &str, value: &str) -> StorageItem {
+    StorageItem {
         key: key.as_bytes().to_vec().into(),
         value: value.as_bytes().to_vec().into(),
     }
 }
 
-fn sorted(file: &RecordFile) -> Vec<Record> {
+fn sorted(file: &RecordFile) -> Vec<StorageItem> {
     let mut records = file.records().expect("it is open");
     records.sort_by(|one, other| one.key.cmp(&other.key));
     records
@@ -197,7 +197,7 @@ fn after_a_write_that_failed_nothing_more_is_written() {
 }
 
 /// Writes until the file would be written anew, and returns what is in it last.
-fn write_much(file: &mut RecordFile) -> Record {
+fn write_much(file: &mut RecordFile) -> StorageItem {
     let long = "long".repeat(100_000);
     let all = [0, 1, 2, 3, 4, 5, 6].map(|n| record("a", &format!("{n}{long}")));
     all.iter().for_each(|record| {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
-use interbot::Record;
+use interbot::StorageItem;
 use interbot_host::{RecordFile, RecordStore, StoreError};
 use tokio::runtime::Runtime;
 
@@ -188,7 +188,7 @@ async fn records_of_a_newer_version_are_left_alone() {
     }
     let mut store = MemoryStore::default();
     store
-        .put(&[Record {
+        .put(&[StorageItem {
             key: "host/edition".into(),
             value: vec![200].into(),
         }])
@@ -319,7 +319,7 @@ async fn fill(place: Place) {
 struct BusyDisk(MemoryStore, Arc<AtomicBool>);
 
 impl RecordStore for BusyDisk {
-    fn read_all(&mut self) -> Result<Vec<Record>, StoreError> {
+    fn read_all(&mut self) -> Result<Vec<StorageItem>, StoreError> {
         self.0.read_all()
     }
 
@@ -327,7 +327,7 @@ impl RecordStore for BusyDisk {
         self.0.get(key)
     }
 
-    fn put(&mut self, records: &[Record]) -> Result<(), StoreError> {
+    fn put(&mut self, records: &[StorageItem]) -> Result<(), StoreError> {
         while self.1.load(Ordering::Relaxed) {
             std::thread::sleep(Duration::from_millis(1));
         }

@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use interbot::{BotId, Identity, JoinState, Node};
 use interbot_host::{
-    Community, CommunityBuilder, CommunityError, CommunityEvent, MemoryStore, Quota,
-    RecordFileError, Rule, StartError, Vote, random_seed,
+    Community, CommunityBuilder, CommunityError, CommunityEvent, MemoryStore, MergePolicy, Quota,
+    RecordFileError, StartError, Vote, random_seed,
 };
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -185,7 +185,7 @@ async fn a_command_that_only_this_bot_offers_runs_here() {
             .await
             .is_err_and(|error| error.to_string().contains("too many calls"))
     );
-    ann.with(|node, now| node.withdraw_offer(now, "who"))
+    ann.with(|node, now| node.unregister_command(now, "who"))
         .await
         .expect("it runs");
     assert!(matches!(
@@ -316,7 +316,7 @@ async fn much_moves_in_at_once_and_a_full_quota_says_which_number_to_raise() {
     let place = Place::new();
     let ann = place.bot("ann").share_by(
         "old",
-        Rule::Shared,
+        MergePolicy::LastWriterWins,
         Quota {
             entries: 3_000,
             ..Quota::default()

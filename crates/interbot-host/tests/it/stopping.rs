@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::thread;
 
 use bytes::Bytes;
-use interbot::{CommunityId, Config, Event, Record};
+use interbot::{CommunityId, Config, Event, StorageItem};
 use interbot_host::{Host, HostClock, RecordStore, StoreError, Then, listen, wall_clock};
 use tokio::sync::mpsc;
 
@@ -14,7 +14,7 @@ use super::*;
 struct SlowStore(MemoryStore);
 
 impl RecordStore for SlowStore {
-    fn read_all(&mut self) -> Result<Vec<Record>, StoreError> {
+    fn read_all(&mut self) -> Result<Vec<StorageItem>, StoreError> {
         self.0.read_all()
     }
 
@@ -22,7 +22,7 @@ impl RecordStore for SlowStore {
         self.0.get(key)
     }
 
-    fn put(&mut self, records: &[Record]) -> Result<(), StoreError> {
+    fn put(&mut self, records: &[StorageItem]) -> Result<(), StoreError> {
         thread::sleep(Duration::from_millis(50));
         self.0.put(records)
     }
@@ -60,7 +60,7 @@ async fn a_post_that_waits_for_a_slow_disk_leaves_before_the_bot_stops() {
             .run(None, orders, on_event, on_order)
             .await
             .expect("its records are in memory");
-        (is_heard, bob.close().await.unsent())
+        (is_heard, bob.close().await.pending_posts())
     });
     let (_keeps_ann, no_orders) = mpsc::channel::<()>(1);
     let mut heard = Vec::new();
@@ -69,7 +69,7 @@ async fn a_post_that_waits_for_a_slow_disk_leaves_before_the_bot_stops() {
             heard.push(post.body());
             Then::GoOn
         }
-        Event::Closed { .. } => Then::Stop,
+        Event::LinkDown { .. } => Then::Stop,
         _ => Then::GoOn,
     };
     let run = ann.run(Some(listener), no_orders, on_event, |_, _, ()| Then::GoOn);

@@ -1,6 +1,6 @@
 //! Questions to people, and what they read.
 
-use interbot::crypto::Pure;
+use interbot::crypto::RustCrypto;
 use interbot::node::Origin;
 use interbot::protocol::ledger::{Founding, Genesis, Journal, Rules};
 use interbot_host::{Ask, ChatCommands, Preset};
@@ -22,8 +22,8 @@ pub(super) async fn three() -> [Community; 3] {
     };
     let signatures = identities
         .each_ref()
-        .map(|one| (one.id(), founding.sign(&*one.signer(&Pure))));
-    let genesis = Genesis::new(founding, &signatures, &Pure).expect("all signed");
+        .map(|one| (one.id(), founding.sign(&*one.signer(&RustCrypto))));
+    let genesis = Genesis::new(founding, &signatures, &RustCrypto).expect("all signed");
     let mut bots = Vec::new();
     for identity in identities {
         let genesis = Box::new(genesis.clone());

@@ -1,6 +1,6 @@
 //! What the machine says and does, against the datagrams of a real network where there are some.
 
-mod steps;
+mod peer;
 mod trees;
 mod wire;
 

@@ -46,9 +46,9 @@ fn read(
     loop {
         loop {
             match reader.next() {
-                Ok(Some((passed, record))) => {
-                    walk.records.push(record);
-                    if let Visited::Post(hash, post) = passed {
+                Ok(Some((visited, item))) => {
+                    walk.records.push(item);
+                    if let Visited::Post(hash, post) = visited {
                         assert!(nodes.contains_key(&hash));
                         walk.texts.push(post.text);
                     }
@@ -64,23 +64,23 @@ fn read(
             walk.end = Some(Ok(()));
             return walk;
         }
-        let mut wanted = reader.wanted(window);
+        let mut wanted = reader.next_requests(window);
         if is_reversed {
             wanted.reverse();
         }
         assert!(!wanted.is_empty(), "it waits for nothing");
-        let mut is_torn = false;
+        let mut has_missing_node = false;
         for hash in wanted {
             walk.fetched += 1;
             match nodes.get(&hash) {
-                Some(value) => reader.take(hash, value),
+                Some(value) => reader.insert(hash, value),
                 None => {
-                    reader.give_up(&hash);
-                    is_torn = true;
+                    reader.cancel(&hash);
+                    has_missing_node = true;
                 }
             }
         }
-        if is_torn {
+        if has_missing_node {
             return walk;
         }
     }
@@ -111,7 +111,7 @@ fn own(count: u32) -> (OwnTree, Nodes) {
 }
 
 #[test]
-fn messages_are_those_of_the_vectors() {
+fn posts_match_vectors() {
     let nodes = committed("nodes.json");
     for vector in nodes["posts"].as_array().unwrap() {
         let text = vector["text"].as_str().unwrap();
@@ -128,8 +128,8 @@ fn messages_are_those_of_the_vectors() {
             .for_each(|expected| assert_eq!(node, unhex(expected), "{vector}"));
         assert_eq!(BlogPost::decode(&node), Some(post));
     }
-    let date = |at: usize| BlogPost {
-        date: nodes["posts"][at]["date"].as_u64().unwrap() as u32,
+    let date = |index: usize| BlogPost {
+        date: nodes["posts"][index]["date"].as_u64().unwrap() as u32,
         reply_to: None,
         text: String::new(),
     };
@@ -148,7 +148,7 @@ fn messages_are_those_of_the_vectors() {
 }
 
 #[test]
-fn own_trees_have_the_roots_of_the_vectors() {
+fn own_tree_roots_match_vectors() {
     for vector in committed("nodes.json")["trees"].as_array().unwrap() {
         let number = |field: &str| vector[field].as_u64().unwrap() as usize;
         let (tree, nodes) = own(number("messages") as u32);
@@ -163,7 +163,7 @@ fn own_trees_have_the_roots_of_the_vectors() {
 }
 
 #[test]
-fn messages_with_wrong_lengths_are_none() {
+fn post_with_invalid_length_is_rejected() {
     let good = numbered(7);
     for end in 0..good.len() {
         assert_eq!(BlogPost::decode(&good[..end]), None, "{end} bytes");
@@ -174,9 +174,9 @@ fn messages_with_wrong_lengths_are_none() {
         "m7",
         "some programs pad"
     );
-    let odd = [&good[..good.len() - 1], &[0xff]].concat();
+    let unusual = [&good[..good.len() - 1], &[0xff]].concat();
     assert_eq!(
-        BlogPost::decode(&odd).unwrap().text,
+        BlogPost::decode(&unusual).unwrap().text,
         "m\u{fffd}",
         "text that is no UTF-8 is shown as far as it can be"
     );
@@ -190,7 +190,7 @@ fn messages_with_wrong_lengths_are_none() {
 }
 
 #[test]
-fn inner_nodes_with_wrong_lengths_are_none() {
+fn inner_node_with_invalid_length_is_rejected() {
     assert_eq!(children(&[1; 33]).map(<[_]>::len), Some(1));
     assert_eq!(children(&[1; 1 + 32 * 32]).map(<[_]>::len), Some(32));
     for length in [0, 2, 32, 34, 1 + 32 * 33] {
@@ -230,7 +230,7 @@ fn chain(nodes: &mut Nodes, count: u32) -> BlogHash {
 }
 
 #[test]
-fn trees_of_every_shape_are_read_from_left_to_right() {
+fn trees_of_any_shape_are_read_left_to_right() {
     let (tree, nodes) = own(2_000);
     let mut shapes = vec![(tree.root(), nodes)];
     for build in [full_groups, chain] {
@@ -258,17 +258,14 @@ fn trees_of_every_shape_are_read_from_left_to_right() {
 }
 
 #[test]
-fn one_message_more_costs_the_nodes_above_it() {
+fn incremental_sync_fetches_only_changed_path() {
     let (mut tree, nodes) = own(10_000);
     let mut reader = TreeReader::default();
     let first = read(&mut reader, tree.root(), &nodes, 32, false);
     assert_eq!(first.fetched, nodes.len());
     // What was kept is as good as what was read.
     let mut restored = TreeReader::default();
-    first
-        .records
-        .iter()
-        .for_each(|record| restored.restore(record));
+    first.records.iter().for_each(|item| restored.restore(item));
     tree.push(numbered(10_001));
     let nodes: Nodes = own(10_001).1;
     for mut reader in [reader, restored] {
@@ -282,7 +279,7 @@ fn one_message_more_costs_the_nodes_above_it() {
 }
 
 #[test]
-fn a_node_that_was_replaced_is_served_for_a_while() {
+fn replaced_root_is_served_for_a_while() {
     let mut tree = OwnTree::default();
     let mut roots = Vec::new();
     for number in 1..=2_000 {
@@ -299,7 +296,7 @@ fn a_node_that_was_replaced_is_served_for_a_while() {
 }
 
 #[test]
-fn a_node_in_use_is_never_dropped() {
+fn reachable_node_is_never_evicted() {
     // Right after 1,024 and 32,768 messages the last one stands alone on several levels.
     for (count, groups) in [(1_200, 38 + 2 + 1), (33_000, 1_032 + 33 + 1 + 1)] {
         assert_eq!(own(count).1.len(), count as usize + groups);
@@ -307,7 +304,7 @@ fn a_node_in_use_is_never_dropped() {
 }
 
 #[test]
-fn a_subtree_that_is_repeated_is_read_once() {
+fn repeated_subtree_is_read_once() {
     // 32 to the 50th messages, of which two differ.
     let mut nodes = Nodes::new();
     let mut node = put(&mut nodes, numbered(1).to_vec());
@@ -323,7 +320,7 @@ fn a_subtree_that_is_repeated_is_read_once() {
 }
 
 #[test]
-fn a_message_that_stands_twice_is_told_where_it_stands_first() {
+fn duplicate_post_is_delivered_at_first_position() {
     let mut nodes = Nodes::new();
     let [a, b, c] = [1, 2, 3].map(|number| put(&mut nodes, numbered(number).to_vec()));
     let left = inner(&mut nodes, &[a, b]);
@@ -335,10 +332,10 @@ fn a_message_that_stands_twice_is_told_where_it_stands_first() {
 }
 
 #[test]
-fn nodes_of_other_kinds_are_passed_by() {
+fn unknown_nodes_are_skipped() {
     let mut nodes = Nodes::new();
     let message = put(&mut nodes, numbered(1).to_vec());
-    let odd = [
+    let unusual = [
         vec![],
         vec![7; 40],
         vec![0; 38],
@@ -346,23 +343,23 @@ fn nodes_of_other_kinds_are_passed_by() {
         vec![1; 1 + 33 * 32],
         vec![1],
     ]
-    .map(|it| put(&mut nodes, it));
-    let root = inner(&mut nodes, &[&odd[..], &[message]].concat());
+    .map(|entry| put(&mut nodes, entry));
+    let root = inner(&mut nodes, &[&unusual[..], &[message]].concat());
     let walk = read(&mut TreeReader::default(), root, &nodes, 32, false);
     assert_eq!((walk.texts, walk.end), (texts(1..=1), Some(Ok(()))));
 }
 
 #[test]
-fn a_tree_without_end_is_given_up() {
+fn oversized_tree_is_abandoned() {
     // Deeper and deeper, each level with 31 branches that are not looked at yet.
     let mut reader = TreeReader::default();
     let mut nodes = Nodes::new();
     let mut root = BlogHash([9; 32]);
     for number in 0..MAX_NODES as u32 / 31 + 10 {
         let mut group = [[0; 32]; 32].map(BlogHash);
-        for (at, child) in group.iter_mut().enumerate() {
+        for (index, child) in group.iter_mut().enumerate() {
             child.0[..4].copy_from_slice(&number.to_be_bytes());
-            child.0[5] = at as u8 + 1;
+            child.0[5] = index as u8 + 1;
         }
         group[0] = root;
         root = inner(&mut nodes, &group);
@@ -372,12 +369,12 @@ fn a_tree_without_end_is_given_up() {
     loop {
         match reader.next() {
             Err(TooLarge) => break,
-            passed => assert_eq!(passed, Ok(None)),
+            visited => assert_eq!(visited, Ok(None)),
         }
-        let wanted = reader.wanted(1);
+        let wanted = reader.next_requests(1);
         for hash in wanted {
             fetched += 1;
-            reader.take(hash, &nodes[&hash]);
+            reader.insert(hash, &nodes[&hash]);
         }
     }
     assert!(fetched <= MAX_NODES / 31 + 10, "{fetched}");
@@ -385,7 +382,7 @@ fn a_tree_without_end_is_given_up() {
 }
 
 #[test]
-fn nodes_that_come_early_are_held_up_to_a_bound() {
+fn out_of_order_node_buffer_is_bounded() {
     // Each level brings a huge message whose turn is at the very end.
     let mut nodes = Nodes::new();
     let mut root = put(&mut nodes, numbered(1).to_vec());
@@ -397,24 +394,24 @@ fn nodes_that_come_early_are_held_up_to_a_bound() {
     }
     let mut reader = TreeReader::default();
     reader.start(root);
-    let (mut most, mut texts, mut fetched) = (0, 0, BTreeSet::new());
+    let (mut max, mut texts, mut fetched) = (0, 0, BTreeSet::new());
     while !reader.is_done() {
-        while let Some((passed, _)) = reader.next().unwrap() {
-            texts += usize::from(matches!(passed, Visited::Post(..)));
+        while let Some((visited, _)) = reader.next().unwrap() {
+            texts += usize::from(matches!(visited, Visited::Post(..)));
         }
-        for hash in reader.wanted(32) {
+        for hash in reader.next_requests(32) {
             assert!(fetched.insert(hash), "no node is fetched twice");
-            reader.take(hash, &nodes[&hash]);
+            reader.insert(hash, &nodes[&hash]);
         }
-        most = most.max(reader.held_bytes);
+        max = max.max(reader.buffered_bytes);
     }
     assert_eq!(texts, 999);
-    assert!((8 << 20..10 << 20).contains(&most), "{most}");
+    assert!((8 << 20..10 << 20).contains(&max), "{max}");
 }
 
 #[test]
-fn a_tree_that_changes_while_it_is_read_is_begun_again_and_nothing_is_lost() {
-    let (mut count, mut reader, mut heard, mut fetched) =
+fn tree_changing_during_sync_loses_no_posts() {
+    let (mut count, mut reader, mut delivered, mut fetched) =
         (1_000, TreeReader::default(), Vec::new(), 0);
     loop {
         let (tree, mut nodes) = own(count);
@@ -425,7 +422,7 @@ fn a_tree_that_changes_while_it_is_read_is_begun_again_and_nothing_is_lost() {
             nodes.remove(&BlogHash::of(&numbered(count)));
         }
         let walk = read(&mut reader, tree.root(), &nodes, 32, false);
-        heard.extend(walk.texts);
+        delivered.extend(walk.texts);
         fetched += walk.fetched;
         if walk.end.is_some() {
             break;
@@ -433,9 +430,9 @@ fn a_tree_that_changes_while_it_is_read_is_begun_again_and_nothing_is_lost() {
         count += 40;
     }
     assert!(
-        heard == texts(1..=count),
+        delivered == texts(1..=count),
         "{} messages of {count}",
-        heard.len()
+        delivered.len()
     );
     assert!(fetched < 2_300, "{fetched}");
 }

@@ -16,7 +16,7 @@ fn bytes(value: &Value) -> Vec<u8> {
 }
 
 #[test]
-fn datagrams_are_those_of_the_vectors() {
+fn datagrams_match_vectors() {
     let (vectors, key) = vectors();
     let nodes = committed("nodes.json");
     let (post, inner) = (&nodes["posts"][1], &nodes["inner"]);
@@ -24,7 +24,7 @@ fn datagrams_are_those_of_the_vectors() {
         .map(|node| unhex(node["node"].as_str().unwrap()))
         .into();
     let (post_hash, inner_hash) = (hash(&post["hash"]), hash(&inner["hash"]));
-    let [alice, bob, nobody]: [&[u8]; 3] = [b"alice", b"bob", b""];
+    let [alice, bob, empty]: [&[u8]; 3] = [b"alice", b"bob", b""];
     let datum = BlogMessage::Datum {
         hash: post_hash,
         value: &post_node,
@@ -55,7 +55,7 @@ fn datagrams_are_those_of_the_vectors() {
             1,
             BlogMessage::HelloReply {
                 flags: 0,
-                name: nobody,
+                name: empty,
             },
         ),
         (
@@ -111,7 +111,7 @@ fn datagrams_are_those_of_the_vectors() {
 }
 
 #[test]
-fn keys_are_written_as_servers_list_them() {
+fn key_encoding_matches_vectors() {
     let (vectors, key) = vectors();
     let text = vectors["text"].as_str().unwrap();
     assert_eq!(alloc::format!("{}", key.public()), text);
@@ -146,7 +146,7 @@ fn keys_are_written_as_servers_list_them() {
 }
 
 #[test]
-fn the_datagrams_of_the_real_network_are_signed_by_those_who_sent_them() {
+fn recorded_datagrams_have_valid_signatures() {
     let session = committed("session.json");
     for vector in session["datagrams"].as_array().unwrap() {
         let from = vector["from"].as_str().unwrap();
@@ -160,18 +160,18 @@ fn the_datagrams_of_the_real_network_are_signed_by_those_who_sent_them() {
             assert_eq!(BlogHash::of(value), hash);
         }
         let end = bytes.len() - 64;
-        for at in [0, 3, 4, end, end + 32, bytes.len() - 1] {
-            let forged = changed(&bytes, at, bytes[at] ^ 1);
+        for index in [0, 3, 4, end, end + 32, bytes.len() - 1] {
+            let forged = changed(&bytes, index, bytes[index] ^ 1);
             assert!(
-                !BlogDatagram::decode(&forged).is_ok_and(|it| it.is_signed_by(&key)),
-                "byte {at} of {vector}"
+                !BlogDatagram::decode(&forged).is_ok_and(|entry| entry.is_signed_by(&key)),
+                "byte {index} of {vector}"
             );
         }
     }
 }
 
 #[test]
-fn whatever_follows_the_body_is_a_signature_or_nothing() {
+fn trailing_bytes_are_signature_or_padding() {
     let (_, key) = vectors();
     let (message, public) = (BlogMessage::RootRequest, key.public());
     let (plain, signed) = (message.encode(9, None), message.encode(9, Some(&key)));
@@ -198,23 +198,23 @@ fn whatever_follows_the_body_is_a_signature_or_nothing() {
 }
 
 #[test]
-fn datagrams_that_lie_are_refused() {
+fn malformed_datagrams_are_rejected() {
     let refused = |text: &str| {
         BlogDatagram::decode(&unhex(text))
-            .map(|it| alloc::format!("{it:?}"))
+            .map(|entry| alloc::format!("{entry:?}"))
             .unwrap_err()
     };
     for length in 0..7 {
         assert_eq!(
             refused(&"00".repeat(length)),
-            BlogDatagramError::Short(length)
+            BlogDatagramError::TooShort(length)
         );
     }
     assert_eq!(
         refused("0000000102ffff00"),
-        BlogDatagramError::Length {
-            said: 65_535,
-            left: 1
+        BlogDatagramError::TruncatedBody {
+            declared: 65_535,
+            available: 1
         }
     );
     for (kind, body) in [
@@ -234,14 +234,14 @@ fn datagrams_that_lie_are_refused() {
         let datagram = alloc::format!("00000001{kind:02x}{:04x}{body}", body.len() / 2);
         assert_eq!(
             refused(&datagram),
-            BlogDatagramError::Body(kind),
+            BlogDatagramError::InvalidBody(kind),
             "{datagram}"
         );
     }
 }
 
 #[test]
-fn an_ipv4_address_may_come_in_the_longer_form() {
+fn ipv4_mapped_address_is_accepted() {
     let datagram = unhex(
         "00000000840012 00000000000000000000ffff c0000201 1234"
             .replace(' ', "")
@@ -255,7 +255,7 @@ fn an_ipv4_address_may_come_in_the_longer_form() {
 }
 
 #[test]
-fn what_no_datagram_holds_is_cut() {
+fn oversized_fields_are_truncated_on_encode() {
     let long = vec![b'x'; 70_000];
     let error = BlogMessage::Error(&long).encode(1, Some(&key(1)));
     assert_eq!(error.len(), 65_507);

@@ -2,17 +2,17 @@
 
 use serde_json::Value;
 
-use super::super::channels::{MAX_MEMBERS, about};
+use super::super::channels::{MAX_MEMBERS, associated_data};
 use super::super::*;
-use super::net::{ChatNet, address};
+use super::net::{TestNetwork, address};
 
-const BOTH: [ChatTransport; 2] = [ChatTransport::Udp, ChatTransport::Tcp];
+const TRANSPORTS: [ChatTransport; 2] = [ChatTransport::Udp, ChatTransport::Tcp];
 
 /// Three, the second of whom knows both others; all are in a channel.
-fn three(transport: ChatTransport, is_closed: bool, seed: u8) -> ChatNet {
-    let mut net = ChatNet::line(3, transport, seed, 0);
-    for who in 0..3 {
-        net.tell(who, |node, now| node.join(now, "tea", is_closed))
+fn three_members(transport: ChatTransport, is_closed: bool, seed: u8) -> TestNetwork {
+    let mut net = TestNetwork::line(3, transport, seed, 0);
+    for index in 0..3 {
+        net.with_node(index, |node, now| node.join(now, "tea", is_closed))
             .unwrap();
     }
     net.run_and_admit(10_000);
@@ -20,43 +20,49 @@ fn three(transport: ChatTransport, is_closed: bool, seed: u8) -> ChatNet {
         [0, 1, 2].map(|it| net.members(it, "tea")),
         [[0, 1, 2]; 3],
         "{transport:?} {seed} {:#?}",
-        net.heard
+        net.events
     );
     net
 }
 
 #[test]
-fn all_who_join_at_once_find_each_other() {
-    for transport in BOTH {
+fn concurrent_joins_converge() {
+    for transport in TRANSPORTS {
         for seed in 0..20 {
-            three(transport, false, seed);
-            three(transport, true, seed);
+            three_members(transport, false, seed);
+            three_members(transport, true, seed);
         }
     }
 }
 
 /// The last text that a node sealed for another, and what belongs to it.
-fn sealed(net: &ChatNet, from: usize, to: usize) -> (Vec<u8>, Vec<u8>) {
-    let [from_node, to] = [from, to].map(|it| net.nodes[it].own().clone());
-    let read = |(who, bytes): &(usize, Vec<u8>)| {
+fn last_ciphertext(net: &TestNetwork, from: usize, to: usize) -> (Vec<u8>, Vec<u8>) {
+    let [from_node, to] = [from, to].map(|it| net.nodes[it].local_node().clone());
+    let read = |(index, bytes): &(usize, Vec<u8>)| {
         let message = Message::decode(bytes.get(4..)?, &to).ok()?;
-        (*who == from && message.verb == "MESSAGE" && message.to.as_ref() == Some(&to))
+        (*index == from && message.verb == "MESSAGE" && message.to.as_ref() == Some(&to))
             .then_some(message)
     };
     let message = net.sent.iter().rev().find_map(read).expect("it was sent");
-    let id = message.get("channel_id", message::guid).unwrap();
-    let time = message.get("timestamp", message::words).unwrap();
+    let id = message
+        .required_field("channel_id", message::parse_guid)
+        .unwrap();
+    let time = message
+        .required_field("timestamp", message::parse_short_string)
+        .unwrap();
     (
-        message.get("message", message::base64).unwrap(),
-        about(id, &from_node, &time),
+        message
+            .required_field("message", message::parse_base64)
+            .unwrap(),
+        associated_data(id, &from_node, &time),
     )
 }
 
 #[test]
-fn who_leaves_a_closed_channel_has_no_key_for_what_is_said_then() {
-    let mut net = three(ChatTransport::Tcp, true, 1);
-    let ann = net.nodes[0].own().clone();
-    let keys = |net: &mut ChatNet| {
+fn leave_rotates_keys_of_closed_channel() {
+    let mut net = three_members(ChatTransport::Tcp, true, 1);
+    let ann = net.nodes[0].local_node().clone();
+    let keys = |net: &mut TestNetwork| {
         let created = net.nodes[0].channels["tea"].key.created;
         let member = net.nodes[1]
             .channels
@@ -70,71 +76,72 @@ fn who_leaves_a_closed_channel_has_no_key_for_what_is_said_then() {
             .find(|key| key.created == created)
     };
     let mut old = keys(&mut net).expect("it was sent");
-    net.tell(0, |node, now| node.say(now, "tea", "before"))
+    net.with_node(0, |node, now| node.send_text(now, "tea", "before"))
         .unwrap();
-    let (text, about) = sealed(&net, 0, 1);
-    assert_eq!(old.open(&text, &about).unwrap(), b"before");
-    assert_eq!(old.open(&text, &about), None, "only once");
+    let (text, aad) = last_ciphertext(&net, 0, 1);
+    assert_eq!(old.open(&text, &aad).unwrap(), b"before");
+    assert_eq!(old.open(&text, &aad), None, "only once");
 
-    net.tell(1, |node, now| node.leave(now, "tea")).unwrap();
+    net.with_node(1, |node, now| node.leave(now, "tea"))
+        .unwrap();
     net.run(2_000);
     assert_eq!([0, 2].map(|it| net.members(it, "tea")), [[0, 2]; 2]);
-    net.tell(0, |node, now| node.say(now, "tea", "after"))
+    net.with_node(0, |node, now| node.send_text(now, "tea", "after"))
         .unwrap();
     net.run(2_000);
-    assert_eq!(net.said(2).last().unwrap(), "node1: after");
-    let (text, about) = sealed(&net, 0, 2);
-    assert_eq!(old.open(&text, &about), None);
+    assert_eq!(net.received_texts(2).last().unwrap(), "node1: after");
+    let (text, aad) = last_ciphertext(&net, 0, 2);
+    assert_eq!(old.open(&text, &aad), None);
 }
 
 #[test]
-fn nobody_reads_a_closed_channel_whom_no_member_let_in() {
-    let mut net = ChatNet::line(3, ChatTransport::Tcp, 1, 0);
-    for who in 0..2 {
-        net.tell(who, |node, now| node.join(now, "tea", true))
+fn closed_channel_is_unreadable_until_admitted() {
+    let mut net = TestNetwork::line(3, ChatTransport::Tcp, 1, 0);
+    for index in 0..2 {
+        net.with_node(index, |node, now| node.join(now, "tea", true))
             .unwrap();
     }
     net.run_and_admit(5_000);
-    net.tell(2, |node, now| node.join(now, "tea", true))
+    net.with_node(2, |node, now| node.join(now, "tea", true))
         .unwrap();
     net.run(70_000);
-    let asks = PtpchatEvent::Asks("tea".into(), net.nodes[2].own().clone());
-    assert!(net.heard[0].contains(&asks) && net.heard[1].contains(&asks));
-    net.tell(0, |node, now| node.say(now, "tea", "secret"))
+    let join_request = PtpchatEvent::JoinRequested("tea".into(), net.nodes[2].local_node().clone());
+    assert!(net.events[0].contains(&join_request) && net.events[1].contains(&join_request));
+    net.with_node(0, |node, now| node.send_text(now, "tea", "secret"))
         .unwrap();
     net.run(5_000);
     assert_eq!(
-        (net.said(1), net.said(2)),
+        (net.received_texts(1), net.received_texts(2)),
         (vec!["node1: secret".into()], vec![])
     );
     assert_eq!([0, 1].map(|it| net.members(it, "tea")), [[0, 1]; 2]);
 
-    let newcomer = net.nodes[2].own().clone();
-    net.tell(0, |node, now| node.admit(now, "tea", &newcomer))
+    let applicant = net.nodes[2].local_node().clone();
+    net.with_node(0, |node, now| node.admit(now, "tea", &applicant))
         .unwrap();
     net.run(5_000);
-    net.tell(1, |node, now| node.say(now, "tea", "welcome"))
+    net.with_node(1, |node, now| node.send_text(now, "tea", "welcome"))
         .unwrap();
     net.run(5_000);
     assert_eq!(
-        net.said(2),
+        net.received_texts(2),
         ["node2: welcome"],
         "whom one member lets in, the others do, too"
     );
 }
 
 #[test]
-fn two_channels_of_one_name_become_one_when_they_meet() {
-    for transport in BOTH {
-        let mut net = ChatNet::line(4, transport, 1, 0);
-        net.cut.extend([(1, 2), (2, 1)]);
+fn channels_with_same_name_merge_after_partition() {
+    for transport in TRANSPORTS {
+        let mut net = TestNetwork::line(4, transport, 1, 0);
+        net.blocked.extend([(1, 2), (2, 1)]);
         net.run(20_000);
-        for who in 0..4 {
-            net.tell(who, |node, now| node.join(now, "tea", false))
+        for index in 0..4 {
+            net.with_node(index, |node, now| node.join(now, "tea", false))
                 .unwrap();
         }
         net.run(5_000);
-        let ids = |net: &ChatNet| {
+        let ids = |net: &TestNetwork| {
             net.nodes
                 .iter()
                 .map(|node| node.channels["tea"].id)
@@ -146,7 +153,7 @@ fn two_channels_of_one_name_become_one_when_they_meet() {
             (net.members(0, "tea"), net.members(3, "tea")),
             (vec![0, 1], vec![2, 3])
         );
-        net.cut.retain(|pair| !matches!(pair, (1, 2) | (2, 1)));
+        net.blocked.retain(|pair| !matches!(pair, (1, 2) | (2, 1)));
         net.run(20_000);
         assert_eq!(ids(&net), [before[0].min(before[2]); 4], "{transport:?}");
         assert!((0..4).all(|it| net.members(it, "tea") == [0, 1, 2, 3]));
@@ -154,45 +161,47 @@ fn two_channels_of_one_name_become_one_when_they_meet() {
 }
 
 #[test]
-fn a_silent_member_is_away_and_comes_back_by_itself() {
+fn unreachable_member_is_skipped_until_route_returns() {
     for is_closed in [false, true] {
-        let mut net = three(ChatTransport::Udp, is_closed, 1);
+        let mut net = three_members(ChatTransport::Udp, is_closed, 1);
         net.run(40_000);
-        net.cut.extend([(1, 2), (2, 1)]);
+        net.blocked.extend([(1, 2), (2, 1)]);
         net.run(30_000);
         assert_eq!(
             [0, 1, 2].map(|it| net.members(it, "tea")),
             [vec![0, 1], vec![0, 1], vec![2]]
         );
         let copies = net
-            .tell(0, |node, now| node.say(now, "tea", "to whom is there"))
+            .with_node(0, |node, now| {
+                node.send_text(now, "tea", "to whom is there")
+            })
             .unwrap();
         assert_eq!(copies.len(), 1);
-        net.cut.retain(|pair| !matches!(pair, (1, 2) | (2, 1)));
+        net.blocked.retain(|pair| !matches!(pair, (1, 2) | (2, 1)));
         net.run(10_000);
         assert_eq!([0, 1, 2].map(|it| net.members(it, "tea")), [[0, 1, 2]; 3]);
-        net.tell(0, |node, now| node.say(now, "tea", "to all"))
+        net.with_node(0, |node, now| node.send_text(now, "tea", "to all"))
             .unwrap();
         net.run(2_000);
         assert_eq!(
-            (net.said(1).len(), net.said(2)),
+            (net.received_texts(1).len(), net.received_texts(2)),
             (2, vec!["node1: to all".into()])
         );
     }
 }
 
 #[test]
-fn who_was_killed_and_has_its_key_is_in_again_unasked() {
-    for transport in BOTH {
+fn restarted_member_rejoins_without_admission() {
+    for transport in TRANSPORTS {
         for pause in [0, 60_000] {
-            let mut net = three(transport, true, 1);
+            let mut net = three_members(transport, true, 1);
             net.restart(2);
             // Nobody sends for it meanwhile.
-            net.cut.extend([(1, 2), (2, 1)]);
+            net.blocked.extend([(1, 2), (2, 1)]);
             net.run(pause);
-            net.cut.retain(|pair| !matches!(pair, (1, 2) | (2, 1)));
-            net.tell(2, |node, now| node.dial(now, address(1)));
-            net.tell(2, |node, now| node.join(now, "tea", true))
+            net.blocked.retain(|pair| !matches!(pair, (1, 2) | (2, 1)));
+            net.with_node(2, |node, now| node.dial(now, address(1)));
+            net.with_node(2, |node, now| node.join(now, "tea", true))
                 .unwrap();
             // In datagrams nobody noticed, so ROUTING takes its time.
             net.run(12_000);
@@ -201,13 +210,13 @@ fn who_was_killed_and_has_its_key_is_in_again_unasked() {
                 [[0, 1, 2]; 3],
                 "{transport:?} {pause}"
             );
-            net.tell(0, |node, now| node.say(now, "tea", "welcome back"))
+            net.with_node(0, |node, now| node.send_text(now, "tea", "welcome back"))
                 .unwrap();
-            net.tell(2, |node, now| node.say(now, "tea", "thanks"))
+            net.with_node(2, |node, now| node.send_text(now, "tea", "thanks"))
                 .unwrap();
             net.run(5_000);
             assert_eq!(
-                (net.said(0), net.said(2)),
+                (net.received_texts(0), net.received_texts(2)),
                 (
                     vec!["node3: thanks".into()],
                     vec!["node1: welcome back".into()]
@@ -218,35 +227,38 @@ fn who_was_killed_and_has_its_key_is_in_again_unasked() {
 }
 
 #[test]
-fn who_is_away_makes_room_in_a_full_channel() {
-    let mut net = ChatNet::new(1, ChatTransport::Udp, 1, 0);
-    let stranger = |n: usize| ChatNode::parse(&format!("00000000-0000-4000-8000-{n:012}")).unwrap();
-    net.tell(0, |node, now| node.join(now, "tea", true))
+fn full_channel_evicts_unreachable_member() {
+    let mut net = TestNetwork::new(1, ChatTransport::Udp, 1, 0);
+    let unknown_node =
+        |n: usize| ChatNode::parse(&format!("00000000-0000-4000-8000-{n:012}")).unwrap();
+    net.with_node(0, |node, now| node.join(now, "tea", true))
         .unwrap();
     for n in 1..=MAX_MEMBERS {
-        net.tell(0, |node, now| node.admit(now, "tea", &stranger(n)))
+        net.with_node(0, |node, now| node.admit(now, "tea", &unknown_node(n)))
             .unwrap();
     }
-    let others = |net: &ChatNet| net.nodes[0].channels["tea"].others(net.nodes[0].own());
+    let others = |net: &TestNetwork| {
+        net.nodes[0].channels["tea"].reachable_members(net.nodes[0].local_node())
+    };
     assert_eq!(
         (
             others(&net).len(),
-            others(&net).contains(&stranger(MAX_MEMBERS))
+            others(&net).contains(&unknown_node(MAX_MEMBERS))
         ),
         (MAX_MEMBERS - 1, false)
     );
     net.run(100_000);
     assert_eq!(others(&net), []);
-    net.tell(0, |node, now| {
-        node.admit(now, "tea", &stranger(MAX_MEMBERS))
+    net.with_node(0, |node, now| {
+        node.admit(now, "tea", &unknown_node(MAX_MEMBERS))
     })
     .unwrap();
-    assert_eq!(others(&net), [stranger(MAX_MEMBERS)]);
+    assert_eq!(others(&net), [unknown_node(MAX_MEMBERS)]);
 }
 
 #[test]
-fn a_quiet_channel_is_announced_once_a_minute() {
-    let mut net = three(ChatTransport::Udp, false, 1);
+fn idle_channel_is_announced_once_a_minute() {
+    let mut net = three_members(ChatTransport::Udp, false, 1);
     net.run(60_000);
     net.sent.clear();
     net.run(600_000);
@@ -258,35 +270,35 @@ fn a_quiet_channel_is_announced_once_a_minute() {
 }
 
 #[test]
-fn wishes_that_make_no_sense_change_nothing() {
-    let mut net = ChatNet::new(1, ChatTransport::Udp, 1, 0);
-    let stranger = ChatNode::parse("11111111-1111-4111-8111-111111111111").unwrap();
-    net.tell(0, |node, now| {
+fn invalid_host_requests_fail_without_effect() {
+    let mut net = TestNetwork::new(1, ChatTransport::Udp, 1, 0);
+    let unknown_node = ChatNode::parse("11111111-1111-4111-8111-111111111111").unwrap();
+    net.with_node(0, |node, now| {
         node.join(now, "tea", false).unwrap();
-        assert_eq!(node.join(now, "tea", true), Err(ChatError::Joined));
-        assert_eq!(node.join(now, " ", true), Err(ChatError::Length));
+        assert_eq!(node.join(now, "tea", true), Err(ChatError::AlreadyJoined));
+        assert_eq!(node.join(now, " ", true), Err(ChatError::InvalidLength));
         assert_eq!(
             node.join(now, &"x".repeat(65), true),
-            Err(ChatError::Length)
+            Err(ChatError::InvalidLength)
         );
         assert_eq!(node.leave(now, "milk"), Err(ChatError::NotJoined));
-        assert_eq!(node.say(now, "milk", "hi"), Err(ChatError::NotJoined));
+        assert_eq!(node.send_text(now, "milk", "hi"), Err(ChatError::NotJoined));
         assert_eq!(
-            node.say(now, "tea", &"x".repeat(MAX_TEXT + 1)),
-            Err(ChatError::Length)
+            node.send_text(now, "tea", &"x".repeat(MAX_TEXT_LEN + 1)),
+            Err(ChatError::InvalidLength)
         );
-        assert_eq!(node.say(now, "tea", "nobody is here"), Ok(vec![]));
+        assert_eq!(node.send_text(now, "tea", "nobody is here"), Ok(vec![]));
         assert_eq!(
-            node.admit(now, "tea", &stranger),
+            node.admit(now, "tea", &unknown_node),
             Err(ChatError::NotJoined),
             "it is open"
         );
     });
     assert_eq!(
-        net.heard[0],
-        [PtpchatEvent::Channel(
+        net.events[0],
+        [PtpchatEvent::MembersChanged(
             "tea".into(),
-            vec![net.nodes[0].own().clone()]
+            vec![net.nodes[0].local_node().clone()]
         )]
     );
 }

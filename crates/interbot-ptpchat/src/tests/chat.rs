@@ -1,17 +1,17 @@
 //! Nodes that find each other and talk.
 
 use super::super::*;
-use super::net::{ChatNet, address};
+use super::net::{TestNetwork, address};
 
-const BOTH: [ChatTransport; 2] = [ChatTransport::Udp, ChatTransport::Tcp];
+const TRANSPORTS: [ChatTransport; 2] = [ChatTransport::Udp, ChatTransport::Tcp];
 
 #[test]
-fn two_nodes_meet_and_chat_in_an_open_channel() {
-    for transport in BOTH {
-        let mut net = ChatNet::new(2, transport, 1, 0);
-        net.tell(1, |node, now| node.dial(now, address(0)));
-        for who in 0..2 {
-            net.tell(who, |node, now| node.join(now, "tea", false))
+fn open_channel_delivers_and_acknowledges_text() {
+    for transport in TRANSPORTS {
+        let mut net = TestNetwork::new(2, transport, 1, 0);
+        net.with_node(1, |node, now| node.dial(now, address(0)));
+        for index in 0..2 {
+            net.with_node(index, |node, now| node.join(now, "tea", false))
                 .unwrap();
         }
         net.run(3_000);
@@ -21,30 +21,30 @@ fn two_nodes_meet_and_chat_in_an_open_channel() {
             "{transport:?}"
         );
         let copies = net
-            .tell(0, |node, now| node.say(now, "tea", "hot, é and 🍵"))
+            .with_node(0, |node, now| node.send_text(now, "tea", "hot, é and 🍵"))
             .unwrap();
         net.run(2_000);
         assert_eq!(
-            net.said(1),
+            net.received_texts(1),
             ["node1: hot, é and 🍵"],
             "{transport:?} {:#?}",
-            net.heard
+            net.events
         );
-        assert_eq!(net.said(0), [""; 0]);
+        assert_eq!(net.received_texts(0), [""; 0]);
         let [(to, id)] = &copies[..] else {
             panic!("{copies:?}")
         };
-        assert!(net.heard[0].contains(&PtpchatEvent::Acked(to.clone(), *id)));
+        assert!(net.events[0].contains(&PtpchatEvent::Acked(to.clone(), *id)));
     }
 }
 
 #[test]
-fn the_ends_of_a_line_of_five_talk_in_a_closed_channel_over_bad_wires() {
+fn closed_channel_delivers_over_four_lossy_hops() {
     for seed in 0..20 {
-        let mut net = ChatNet::line(5, ChatTransport::Udp, seed, 20);
+        let mut net = TestNetwork::line(5, ChatTransport::Udp, seed, 20);
         net.run(15_000);
-        for who in [0, 4] {
-            net.tell(who, |node, now| node.join(now, "tea", true))
+        for index in [0, 4] {
+            net.with_node(index, |node, now| node.join(now, "tea", true))
                 .unwrap();
         }
         net.run_and_admit(20_000);
@@ -54,32 +54,32 @@ fn the_ends_of_a_line_of_five_talk_in_a_closed_channel_over_bad_wires() {
             "seed {seed}"
         );
         for n in 0..5 {
-            net.tell(0, |node, now| node.say(now, "tea", &format!("{n}")))
+            net.with_node(0, |node, now| node.send_text(now, "tea", &format!("{n}")))
                 .unwrap();
-            net.tell(4, |node, now| node.say(now, "tea", &format!("{n}")))
+            net.with_node(4, |node, now| node.send_text(now, "tea", &format!("{n}")))
                 .unwrap();
             net.run(1_000);
         }
         net.run(32_000);
-        for (who, other) in [(0, "node5"), (4, "node1")] {
-            let mut said = net.said(who);
-            said.sort();
+        for (index, other) in [(0, "node5"), (4, "node1")] {
+            let mut texts = net.received_texts(index);
+            texts.sort();
             assert_eq!(
-                said,
+                texts,
                 [0, 1, 2, 3, 4].map(|n| format!("{other}: {n}")),
                 "seed {seed}"
             );
         }
-        assert!((1..4).all(|it| net.said(it).is_empty()));
+        assert!((1..4).all(|it| net.received_texts(it).is_empty()));
     }
 }
 
 #[test]
-fn who_leaves_a_closed_channel_reads_no_more() {
-    for transport in BOTH {
-        let mut net = ChatNet::line(3, transport, 1, 0);
-        for who in 0..3 {
-            net.tell(who, |node, now| node.join(now, "tea", true))
+fn former_member_receives_no_texts() {
+    for transport in TRANSPORTS {
+        let mut net = TestNetwork::line(3, transport, 1, 0);
+        for index in 0..3 {
+            net.with_node(index, |node, now| node.join(now, "tea", true))
                 .unwrap();
         }
         net.run_and_admit(10_000);
@@ -87,20 +87,21 @@ fn who_leaves_a_closed_channel_reads_no_more() {
             [0, 1, 2].map(|it| net.members(it, "tea")),
             [[0, 1, 2]; 3],
             "{transport:?} {:#?}",
-            net.heard
+            net.events
         );
-        net.tell(0, |node, now| node.say(now, "tea", "all"))
+        net.with_node(0, |node, now| node.send_text(now, "tea", "all"))
             .unwrap();
         net.run(1_000);
-        assert_eq!([1, 2].map(|it| net.said(it)), [["node1: all"]; 2]);
-        net.tell(1, |node, now| node.leave(now, "tea")).unwrap();
+        assert_eq!([1, 2].map(|it| net.received_texts(it)), [["node1: all"]; 2]);
+        net.with_node(1, |node, now| node.leave(now, "tea"))
+            .unwrap();
         net.run(2_000);
         assert_eq!([0, 2].map(|it| net.members(it, "tea")), [[0, 2]; 2]);
-        net.tell(0, |node, now| node.say(now, "tea", "two"))
+        net.with_node(0, |node, now| node.send_text(now, "tea", "two"))
             .unwrap();
         net.run(2_000);
         assert_eq!(
-            (net.said(1).len(), net.said(2).len()),
+            (net.received_texts(1).len(), net.received_texts(2).len()),
             (1, 2),
             "{transport:?}"
         );
@@ -108,26 +109,26 @@ fn who_leaves_a_closed_channel_reads_no_more() {
 }
 
 #[test]
-fn two_behind_nats_meet_through_one_who_sees_both() {
-    for transport in BOTH {
+fn connect_links_two_nodes_behind_nats() {
+    for transport in TRANSPORTS {
         for (first, second) in [(1, 2), (2, 1)] {
-            let mut net = ChatNet::new(3, transport, 1, 0);
+            let mut net = TestNetwork::new(3, transport, 1, 0);
             (net.nats[1], net.nats[2]) = (Some(Default::default()), Some(Default::default()));
-            net.nodes[first].config.neighbours = 2;
+            net.nodes[first].config.target_neighbours = 2;
             for it in [1, 2] {
-                net.tell(it, |node, now| node.dial(now, address(0)));
+                net.with_node(it, |node, now| node.dial(now, address(0)));
             }
             net.run(30_000);
-            let met = |it: usize, other: usize| {
-                let node = net.nodes[other].own();
-                net.heard[it]
+            let is_neighbour = |it: usize, other: usize| {
+                let node = net.nodes[other].local_node();
+                net.events[it]
                     .iter()
-                    .any(|event| matches!(event, PtpchatEvent::Node(it, _) if it == node))
+                    .any(|event| matches!(event, PtpchatEvent::NeighbourUp(it, _) if it == node))
             };
             assert!(
-                met(first, second) && met(second, first),
+                is_neighbour(first, second) && is_neighbour(second, first),
                 "{transport:?} {first} {:#?}",
-                net.heard
+                net.events
             );
         }
     }

@@ -3,50 +3,50 @@
 use serde_json::{Value, json};
 
 use super::super::*;
-use super::net::{ChatNet, actions, address, at, events, node};
+use super::net::{TestNetwork, actions, address, at, events, node};
 
 const PEER: &str = "11111111-1111-4111-8111-111111111111";
 
 /// A message that somebody signs, whatever it says.
 fn signed(by: &mut Ptpchat, verb: &'static str, to: &ChatNode, data: Value) -> Vec<u8> {
-    let mut message = by.message(verb, Some(to.clone()), 32, message::object(data));
+    let mut message = by.new_message(verb, Some(to.clone()), 32, message::object(data));
     by.keys.sign(&mut message);
     message.encode(ChatTransport::Udp)
 }
 
 /// Ann and Bob are in a closed channel; Mallory knows Ann, and is in none. Returns the channel's id, too.
-fn scene() -> (ChatNet, [ChatNode; 3], String) {
-    let mut net = ChatNet::new(3, ChatTransport::Udp, 1, 0);
-    for who in [1, 2] {
-        net.tell(who, |node, now| node.dial(now, address(0)));
+fn closed_channel_setup() -> (TestNetwork, [ChatNode; 3], String) {
+    let mut net = TestNetwork::new(3, ChatTransport::Udp, 1, 0);
+    for index in [1, 2] {
+        net.with_node(index, |node, now| node.dial(now, address(0)));
     }
-    for who in [0, 1] {
-        net.tell(who, |node, now| node.join(now, "tea", true))
+    for index in [0, 1] {
+        net.with_node(index, |node, now| node.join(now, "tea", true))
             .unwrap();
     }
     net.run_and_admit(10_000);
     assert_eq!(net.members(0, "tea"), [0, 1]);
-    net.heard[0].clear();
+    net.events[0].clear();
     let (nodes, id) = (
-        [0, 1, 2].map(|it| net.nodes[it].own().clone()),
+        [0, 1, 2].map(|it| net.nodes[it].local_node().clone()),
         net.nodes[0].channels["tea"].id.to_string(),
     );
     (net, nodes, id)
 }
 
-fn refused(net: &mut ChatNet, bytes: &[u8]) -> Vec<PtpchatEvent> {
-    net.tell(0, |node, now| node.handle_datagram(now, address(2), bytes));
-    core::mem::take(&mut net.heard[0])
+fn inject(net: &mut TestNetwork, bytes: &[u8]) -> Vec<PtpchatEvent> {
+    net.with_node(0, |node, now| node.handle_datagram(now, address(2), bytes));
+    core::mem::take(&mut net.events[0])
 }
 
 #[test]
-fn a_forged_list_of_members_lets_nobody_in() {
-    let (mut net, [ann, bob, mallory], id) = scene();
+fn forged_member_list_admits_no_node() {
+    let (mut net, [ann, bob, mallory], id) = closed_channel_setup();
     let members = json!([{"node_id": PEER}, {"node_id": mallory.id.to_string()}, {"node_id": ann.id.to_string()}]);
     let list = json!({"channel": "tea", "channel_id": id, "closed": true, "members": members});
-    let forged = PtpchatEvent::Refused(address(2), ChatRefusal::Forged);
+    let rejected = PtpchatEvent::MessageRejected(address(2), MessageError::AuthenticationFailed);
     // In Bob's name, without a signature and with Mallory's.
-    let mut message = net.nodes[2].message(
+    let mut message = net.nodes[2].new_message(
         "CHANNEL",
         Some(ann.clone()),
         32,
@@ -54,33 +54,33 @@ fn a_forged_list_of_members_lets_nobody_in() {
     );
     message.from = Some(bob.clone());
     assert_eq!(
-        refused(&mut net, &message.encode(ChatTransport::Udp)),
-        std::slice::from_ref(&forged)
+        inject(&mut net, &message.encode(ChatTransport::Udp)),
+        std::slice::from_ref(&rejected)
     );
     net.nodes[2].keys.sign(&mut message);
     assert_eq!(
-        refused(&mut net, &message.encode(ChatTransport::Udp)),
-        [forged]
+        inject(&mut net, &message.encode(ChatTransport::Udp)),
+        [rejected]
     );
     // In her own name she only asks.
     let mut own = list;
     own["certificate"] = message::to_base64(&net.nodes[2].keys.certificate.bytes).into();
     let own = signed(&mut net.nodes[2], "CHANNEL", &ann, own);
     assert_eq!(
-        refused(&mut net, &own),
-        [PtpchatEvent::Asks("tea".into(), mallory)]
+        inject(&mut net, &own),
+        [PtpchatEvent::JoinRequested("tea".into(), mallory)]
     );
     net.run(5_000);
-    assert_eq!(net.nodes[0].channels["tea"].others(&ann), [bob]);
+    assert_eq!(net.nodes[0].channels["tea"].reachable_members(&ann), [bob]);
 }
 
 #[test]
-fn a_key_from_somebody_without_certificate_is_not_taken_nor_one_for_an_old_cipher() {
-    let (mut net, [ann, bob, mallory], id) = scene();
+fn key_from_non_member_or_with_legacy_cipher_is_rejected() {
+    let (mut net, [ann, bob, mallory], id) = closed_channel_setup();
     let key = |cipher| json!({"channel": "tea", "channel_id": id, "closed": true, "cipher": cipher, "key": "AAAA"});
     let bytes = signed(&mut net.nodes[2], "KEY", &ann, key("XCHACHA20-POLY1305"));
     net.sent.clear();
-    assert_eq!(refused(&mut net, &bytes), []);
+    assert_eq!(inject(&mut net, &bytes), []);
     let verbs: Vec<Value> = net
         .sent
         .iter()
@@ -92,43 +92,50 @@ fn a_key_from_somebody_without_certificate_is_not_taken_nor_one_for_an_old_ciphe
         "it is not acknowledged before its sender is known"
     );
     net.run(1_000);
-    net.heard[0].clear();
+    net.events[0].clear();
     // Now that she is known she still is no member, so the message may come again and again.
-    assert_eq!(refused(&mut net, &bytes), []);
-    assert!(!net.nodes[0].channels["tea"].others(&ann).contains(&mallory));
+    assert_eq!(inject(&mut net, &bytes), []);
+    assert!(
+        !net.nodes[0].channels["tea"]
+            .reachable_members(&ann)
+            .contains(&mallory)
+    );
     // A member's key that is none.
     let bytes = signed(&mut net.nodes[1], "KEY", &ann, key("XCHACHA20-POLY1305"));
     assert_eq!(
-        refused(&mut net, &bytes),
-        [PtpchatEvent::Refused(address(2), ChatRefusal::Forged)]
+        inject(&mut net, &bytes),
+        [PtpchatEvent::MessageRejected(
+            address(2),
+            MessageError::AuthenticationFailed
+        )]
     );
     for cipher in ["DES-CBC", "NONE", "RSA", "aes"] {
         let bytes = signed(&mut net.nodes[1], "KEY", &ann, key(cipher));
-        let events = refused(&mut net, &bytes);
+        let events = inject(&mut net, &bytes);
         assert_eq!(
             events,
-            [PtpchatEvent::Refused(
+            [PtpchatEvent::MessageRejected(
                 address(2),
-                ChatRefusal::Cipher(cipher.into())
+                MessageError::UnsupportedCipher(cipher.into())
             )]
         );
     }
-    let why = ChatRefusal::Cipher("DES-CBC".into()).to_string();
+    let error = MessageError::UnsupportedCipher("DES-CBC".into()).to_string();
     assert_eq!(
-        why,
+        error,
         "DES-CBC is refused: XCHACHA20-POLY1305 is the only cipher"
     );
-    assert_eq!(net.nodes[0].channels["tea"].others(&ann), [bob]);
+    assert_eq!(net.nodes[0].channels["tea"].reachable_members(&ann), [bob]);
 }
 
 #[test]
-fn what_a_member_signed_for_another_or_before_is_not_taken_again() {
-    let (mut net, ..) = scene();
+fn replayed_or_altered_message_is_not_delivered() {
+    let (mut net, ..) = closed_channel_setup();
     net.sent.clear();
-    net.tell(1, |node, now| node.say(now, "tea", "once"))
+    net.with_node(1, |node, now| node.send_text(now, "tea", "once"))
         .unwrap();
     net.run(1_000);
-    assert_eq!(net.said(0), ["node2: once"]);
+    assert_eq!(net.received_texts(0), ["node2: once"]);
     let is_text =
         |bytes: &[u8]| serde_json::from_slice::<Value>(bytes).unwrap()["msg_type"] == "MESSAGE";
     let text = net
@@ -138,27 +145,27 @@ fn what_a_member_signed_for_another_or_before_is_not_taken_again() {
         .unwrap()
         .1
         .clone();
-    net.heard[0].clear();
-    assert_eq!(refused(&mut net, &text), [], "it is known by its id");
+    net.events[0].clear();
+    assert_eq!(inject(&mut net, &text), [], "it is known by its id");
     // Long afterwards the id is forgotten.
     net.nodes[0].seen.clear();
-    assert_eq!(refused(&mut net, &text), []);
+    assert_eq!(inject(&mut net, &text), []);
     // For somebody else it is only passed on.
-    let mut message = Message::decode(&text, net.nodes[0].own()).unwrap();
-    message.to = Some(net.nodes[2].own().clone());
-    assert_eq!(refused(&mut net, &message.encode(ChatTransport::Udp)), []);
+    let mut message = Message::decode(&text, net.nodes[0].local_node()).unwrap();
+    message.to = Some(net.nodes[2].local_node().clone());
+    assert_eq!(inject(&mut net, &message.encode(ChatTransport::Udp)), []);
     // With a word changed it is forged.
-    message.to = Some(net.nodes[0].own().clone());
+    message.to = Some(net.nodes[0].local_node().clone());
     message.id = Some(Guid::from_random([7; 16]));
-    let forged = PtpchatEvent::Refused(address(2), ChatRefusal::Forged);
+    let rejected = PtpchatEvent::MessageRejected(address(2), MessageError::AuthenticationFailed);
     assert_eq!(
-        refused(&mut net, &message.encode(ChatTransport::Udp)),
-        [forged]
+        inject(&mut net, &message.encode(ChatTransport::Udp)),
+        [rejected]
     );
 }
 
 /// Somebody who follows the document of March 2016, and knows a node that is in an open channel.
-fn open() -> (Ptpchat, impl Fn(&str, &str, u64, Value) -> Vec<u8>) {
+fn open_channel_setup() -> (Ptpchat, impl Fn(&str, &str, u64, Value) -> Vec<u8>) {
     let mut node = node(1, ChatTransport::Udp, at(0));
     node.join(at(0), "tea", false).unwrap();
     node.handle_datagram(
@@ -169,10 +176,10 @@ fn open() -> (Ptpchat, impl Fn(&str, &str, u64, Value) -> Vec<u8>) {
             .as_bytes(),
     );
     events(&mut node);
-    let write = |verb: &str, from: &str, id: u64, more: Value| {
+    let write = |verb: &str, from: &str, id: u64, extra: Value| {
         let id = format!("00000000-0000-4000-8000-{id:012}");
         let mut data = json!({"msg_id": id, "node_id": from, "channel": "tea", "channel_id": PEER});
-        data.as_object_mut().unwrap().extend(message::object(more));
+        data.as_object_mut().unwrap().extend(message::object(extra));
         json!({"msg_type": verb, "msg_data": data})
             .to_string()
             .into_bytes()
@@ -181,31 +188,31 @@ fn open() -> (Ptpchat, impl Fn(&str, &str, u64, Value) -> Vec<u8>) {
 }
 
 #[test]
-fn only_members_write_in_an_open_channel() {
-    let (mut node, write) = open();
+fn open_channel_ignores_texts_from_non_members() {
+    let (mut node, write) = open_channel_setup();
     let text = json!({"message": "hi", "recipient": []});
     node.handle_datagram(at(0), address(1), &write("MESSAGE", PEER, 1, text.clone()));
     assert_eq!(events(&mut node), []);
     node.handle_datagram(at(0), address(1), &write("JOIN", PEER, 2, Value::Null));
     assert!(
-        matches!(&events(&mut node)[..], [PtpchatEvent::Channel(_, members)] if members.len() == 2)
+        matches!(&events(&mut node)[..], [PtpchatEvent::MembersChanged(_, members)] if members.len() == 2)
     );
     for _ in 0..2 {
         node.handle_datagram(at(0), address(1), &write("MESSAGE", PEER, 1, text.clone()));
     }
     assert!(
-        matches!(&events(&mut node)[..], [PtpchatEvent::Said { text, .. }] if text == "hi"),
+        matches!(&events(&mut node)[..], [PtpchatEvent::Message { text, .. }] if text == "hi"),
         "once"
     );
     node.handle_datagram(at(0), address(1), &write("LEAVE", PEER, 3, Value::Null));
     assert!(
-        matches!(&events(&mut node)[..], [PtpchatEvent::Channel(_, members)] if members.len() == 1)
+        matches!(&events(&mut node)[..], [PtpchatEvent::MembersChanged(_, members)] if members.len() == 1)
     );
 }
 
 #[test]
-fn a_field_that_is_missing_or_of_another_type_is_named() {
-    let (mut node, write) = open();
+fn missing_or_mistyped_field_is_named_in_error() {
+    let (mut node, write) = open_channel_setup();
     node.handle_datagram(at(0), address(1), &write("JOIN", PEER, 1, Value::Null));
     events(&mut node);
     let ends = json!({"src_node_id": PEER, "dst_node_id": PEER, "src": 7});
@@ -249,53 +256,61 @@ fn a_field_that_is_missing_or_of_another_type_is_named() {
         ("NACK", json!({}), "recipient_id"),
         ("RELAY", json!({"message": "hi"}), "message"),
     ];
-    for ((verb, more, field), id) in cases.into_iter().zip(100..) {
-        node.handle_datagram(at(0), address(1), &write(verb, PEER, id, more.clone()));
-        let refused = PtpchatEvent::Refused(address(1), ChatRefusal::Field(field));
-        assert_eq!(events(&mut node), [refused], "{verb} {more}");
+    for ((verb, extra, field), id) in cases.into_iter().zip(100..) {
+        node.handle_datagram(at(0), address(1), &write(verb, PEER, id, extra.clone()));
+        let rejected = PtpchatEvent::MessageRejected(address(1), MessageError::InvalidField(field));
+        assert_eq!(events(&mut node), [rejected], "{verb} {extra}");
     }
 }
 
 #[test]
-fn lists_of_strangers_fill_a_channel_and_no_more() {
-    let (mut node, write) = open();
-    let most = channels::MAX_MEMBERS;
-    let stranger = |n: usize| json!({"node_id": format!("00000000-0000-4000-8000-{n:012}"), "name": "x".repeat(32)});
+fn member_list_flood_is_bounded() {
+    let (mut node, write) = open_channel_setup();
+    let max = channels::MAX_MEMBERS;
+    let unknown_node = |n: usize| json!({"node_id": format!("00000000-0000-4000-8000-{n:012}"), "name": "x".repeat(32)});
     for (round, ms) in (0..20).zip((0..).step_by(500)) {
-        let members: Vec<Value> = (0..most).map(|n| stranger(round * most + n + 1)).collect();
+        let members: Vec<Value> = (0..max)
+            .map(|n| unknown_node(round * max + n + 1))
+            .collect();
         let list = write("CHANNEL", PEER, 10 + ms, json!({"members": members}));
         node.handle_datagram(at(ms), address(1), &list);
-        assert_eq!(node.channels["tea"].others(node.own()).len(), most - 1);
+        assert_eq!(
+            node.channels["tea"]
+                .reachable_members(node.local_node())
+                .len(),
+            max - 1
+        );
     }
-    let members: Vec<Value> = (0..=most).map(|_| json!(PEER)).collect();
+    let members: Vec<Value> = (0..=max).map(|_| json!(PEER)).collect();
     events(&mut node);
     node.handle_datagram(
         at(10_000),
         address(1),
         &write("CHANNEL", PEER, 99_999, json!({"members": members})),
     );
-    let refused = PtpchatEvent::Refused(address(1), ChatRefusal::Field("members"));
-    assert!(events(&mut node).contains(&refused));
+    let rejected = PtpchatEvent::MessageRejected(address(1), MessageError::InvalidField("members"));
+    assert!(events(&mut node).contains(&rejected));
 }
 
 #[test]
-fn the_longest_messages_fit_what_others_read() {
+fn largest_messages_fit_8192_bytes() {
     for transport in [ChatTransport::Udp, ChatTransport::Tcp] {
         let (mut node, channel) = (super::net::node(1, transport, at(0)), "x".repeat(64));
         node.join(at(0), &channel, true).unwrap();
         for n in 1..channels::MAX_MEMBERS {
-            let stranger = format!("{}@00000000-0000-4000-8000-{n:012}", "x".repeat(32));
-            node.admit(at(0), &channel, &ChatNode::parse(&stranger).unwrap())
+            let unknown_node = format!("{}@00000000-0000-4000-8000-{n:012}", "x".repeat(32));
+            node.admit(at(0), &channel, &ChatNode::parse(&unknown_node).unwrap())
                 .unwrap();
         }
-        node.say(at(0), &channel, &"x".repeat(MAX_TEXT)).unwrap();
-        node.handle_tick(at(1_500));
-        let lengths = node.held.iter().map(|held| {
-            let mut message = held.whole();
+        node.send_text(at(0), &channel, &"x".repeat(MAX_TEXT_LEN))
+            .unwrap();
+        node.handle_timeout(at(1_500));
+        let lengths = node.in_flight.iter().map(|held| {
+            let mut message = held.to_message();
             if transport == ChatTransport::Udp {
                 // As within a RELAY.
                 message.data =
-                    message::object(json!({"message": message.write(transport), "delay": 32}));
+                    message::object(json!({"message": message.to_json(transport), "delay": 32}));
             }
             (message.verb, message.encode(transport).len())
         });
@@ -312,7 +327,7 @@ fn the_longest_messages_fit_what_others_read() {
 }
 
 #[test]
-fn a_crowd_of_strangers_finds_64_places_and_who_was_dialled_another() {
+fn neighbours_are_limited_to_64_plus_dialled() {
     let mut node = node(1, ChatTransport::Udp, at(0));
     node.dial(at(0), address(200));
     let hello = |n: usize| json!({"msg_type": "HELLO", "msg_data": {"node_id": format!("00000000-0000-4000-8000-{n:012}")}});
@@ -336,14 +351,14 @@ fn a_crowd_of_strangers_finds_64_places_and_who_was_dialled_another() {
 }
 
 #[test]
-fn a_neighbour_has_only_so_many_messages_carried() {
-    let (mut node, write) = open();
+fn forwarded_messages_are_limited_per_neighbour() {
+    let (mut node, write) = open_channel_setup();
     for n in 0..1_000 {
         let text = json!({"target_id": "33333333-3333-4333-8333-333333333333", "message": "x".repeat(4_000)});
         node.handle_datagram(at(0), address(1), &write("MESSAGE", PEER, n + 1, text));
     }
     assert_eq!(
-        node.held
+        node.in_flight
             .iter()
             .filter(|held| held.due_at > at(0).instant)
             .count(),
@@ -369,21 +384,21 @@ fn a_neighbour_has_only_so_many_messages_carried() {
 }
 
 #[test]
-fn a_way_that_leads_in_a_circle_ends_and_the_sender_is_told() {
+fn routing_loop_ends_with_one_undelivered_event() {
     for transport in [ChatTransport::Udp, ChatTransport::Tcp] {
-        let mut net = ChatNet::new(4, transport, 1, 0);
-        net.cut.extend([(1, 3), (3, 1), (2, 3), (3, 2)]);
-        for (who, other) in [(1, 0), (2, 0), (2, 1), (3, 0)] {
-            net.tell(who, |node, now| node.dial(now, address(other)));
+        let mut net = TestNetwork::new(4, transport, 1, 0);
+        net.blocked.extend([(1, 3), (3, 1), (2, 3), (3, 2)]);
+        for (index, other) in [(1, 0), (2, 0), (2, 1), (3, 0)] {
+            net.with_node(index, |node, now| node.dial(now, address(other)));
         }
-        for who in [1, 3] {
-            net.tell(who, |node, now| node.join(now, "tea", false))
+        for index in [1, 3] {
+            net.with_node(index, |node, now| node.join(now, "tea", false))
                 .unwrap();
         }
         net.run(15_000);
-        net.cut.extend([(0, 3), (3, 0)]);
+        net.blocked.extend([(0, 3), (3, 0)]);
         let copies = net
-            .tell(1, |node, now| node.say(now, "tea", "are you there?"))
+            .with_node(1, |node, now| node.send_text(now, "tea", "are you there?"))
             .unwrap();
         let [(to, id)] = &copies[..] else {
             panic!("{copies:?}")
@@ -391,11 +406,11 @@ fn a_way_that_leads_in_a_circle_ends_and_the_sender_is_told() {
         net.sent.clear();
         net.run(70_000);
         let undelivered = PtpchatEvent::Undelivered(to.clone(), *id);
-        let told = net.heard[1]
+        let reported = net.events[1]
             .iter()
             .filter(|event| **event == undelivered)
             .count();
-        assert_eq!(told, 1, "{transport:?} {:#?}", net.heard);
+        assert_eq!(reported, 1, "{transport:?} {:#?}", net.events);
         let count = net
             .sent
             .iter()
@@ -406,8 +421,8 @@ fn a_way_that_leads_in_a_circle_ends_and_the_sender_is_told() {
 }
 
 #[test]
-fn a_datagram_too_long_or_deep_is_refused_and_so_is_a_frame_with_its_stream() {
-    let (mut node, write) = open();
+fn oversized_or_malformed_input_is_rejected() {
+    let (mut node, write) = open_channel_setup();
     for bad in [
         write("JOIN", PEER, 1, json!({"x": "x".repeat(8_192)})),
         b"[".repeat(60_000),
@@ -417,7 +432,10 @@ fn a_datagram_too_long_or_deep_is_refused_and_so_is_a_frame_with_its_stream() {
         node.handle_datagram(at(0), address(1), &bad);
         assert_eq!(
             events(&mut node),
-            [PtpchatEvent::Refused(address(1), ChatRefusal::Json)]
+            [PtpchatEvent::MessageRejected(
+                address(1),
+                MessageError::Malformed
+            )]
         );
     }
     let mut node = super::net::node(1, ChatTransport::Tcp, at(0));
@@ -431,29 +449,32 @@ fn a_datagram_too_long_or_deep_is_refused_and_so_is_a_frame_with_its_stream() {
     );
     assert_eq!(
         actions(&mut node),
-        [PtpchatAction::Notify(PtpchatEvent::Refused(
+        [PtpchatAction::Notify(PtpchatEvent::MessageRejected(
             address(1),
-            ChatRefusal::Json
+            MessageError::Malformed
         ))]
     );
     node.handle_bytes(at(0), address(1), &100_000_u32.to_be_bytes());
-    let refused = PtpchatAction::Notify(PtpchatEvent::Refused(address(1), ChatRefusal::Json));
+    let rejected = PtpchatAction::Notify(PtpchatEvent::MessageRejected(
+        address(1),
+        MessageError::Malformed,
+    ));
     assert_eq!(
         actions(&mut node),
-        [refused, PtpchatAction::Disconnect(address(1))]
+        [rejected, PtpchatAction::Disconnect(address(1))]
     );
     node.handle_bytes(at(0), address(1), &[0; 64]);
     assert_eq!(actions(&mut node), [], "nothing is read after the end");
 }
 
 #[test]
-fn nobody_is_sent_to_greet_the_whole_world() {
+fn connect_flood_causes_bounded_hellos() {
     let mut node = node(1, ChatTransport::Udp, at(0));
     let hello =
         json!({"msg_type": "HELLO", "msg_data": {"node_id": PEER, "attributes": {"relay": "yes"}}});
     node.handle_datagram(at(0), address(1), hello.to_string().as_bytes());
     actions(&mut node);
-    let own = node.own().id.to_string();
+    let own = node.local_node().id.to_string();
     for n in 0..100 {
         let ip = [
             "0.0.0.0",
@@ -491,7 +512,7 @@ fn nobody_is_sent_to_greet_the_whole_world() {
     let (mut total, mut ms) = (0, 0);
     while ms < 60_000 {
         ms += 500;
-        node.handle_tick(at(ms));
+        node.handle_timeout(at(ms));
         let is_far = |action: &PtpchatAction| matches!(action, PtpchatAction::Send(to, _) if *to != address(1));
         total += actions(&mut node)
             .iter()

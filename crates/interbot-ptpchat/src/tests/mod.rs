@@ -2,8 +2,8 @@
 
 mod channels;
 mod chat;
+mod fields;
 mod hostile;
 mod net;
-mod originals;
+mod reference_server;
 mod vectors;
-mod words;

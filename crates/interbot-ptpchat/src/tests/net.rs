@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::super::*;
 use interbot::UnixMillis;
-use interbot::crypto::Pure;
+use interbot::crypto::RustCrypto;
 
 pub(super) const WALL: u64 = 1_800_000_000_000;
 
@@ -20,10 +20,10 @@ pub(super) fn node(seed: u8, transport: ChatTransport, now: Now) -> Ptpchat {
     let config = PtpchatConfig {
         transport,
         name: format!("node{seed}"),
-        neighbours: 0,
+        target_neighbours: 0,
     };
     Ptpchat::new(
-        Arc::new(Pure),
+        Arc::new(RustCrypto),
         &Identity::from_seed([seed; 32]),
         config,
         [seed; 32],
@@ -48,22 +48,25 @@ pub(super) fn events(node: &mut Ptpchat) -> Vec<PtpchatEvent> {
 }
 
 /// Where others see a node.
-pub(super) fn address(of: usize) -> SocketAddr {
-    SocketAddr::from(([10, 0, 0, u8::try_from(of).expect("few nodes") + 1], 9_001))
+pub(super) fn address(index: usize) -> SocketAddr {
+    SocketAddr::from((
+        [10, 0, 0, u8::try_from(index).expect("few nodes") + 1],
+        9_001,
+    ))
 }
 
-pub(super) struct ChatNet {
+pub(super) struct TestNetwork {
     pub(super) ms: u64,
     pub(super) nodes: Vec<Ptpchat>,
-    pub(super) heard: Vec<Vec<PtpchatEvent>>,
+    pub(super) events: Vec<Vec<PtpchatEvent>>,
     transport: ChatTransport,
     /// How many of a hundred datagrams get lost; one in twenty comes twice.
     loss: u64,
     random: Random,
     /// What is under way, by when it arrives: from whom, to whom.
-    wires: BTreeMap<(u64, usize), (usize, usize, Vec<u8>)>,
+    in_transit: BTreeMap<(u64, usize), (usize, usize, Vec<u8>)>,
     /// Who cannot send to whom.
-    pub(super) cut: BTreeSet<(usize, usize)>,
+    pub(super) blocked: BTreeSet<(usize, usize)>,
     /// To whom those sent who are behind a NAT: only these get in.
     pub(super) nats: Vec<Option<BTreeSet<SocketAddr>>>,
     /// All messages so far, and who sent them.
@@ -71,19 +74,19 @@ pub(super) struct ChatNet {
     streams: BTreeSet<(usize, usize)>,
 }
 
-impl ChatNet {
+impl TestNetwork {
     pub(super) fn new(count: usize, transport: ChatTransport, seed: u8, loss: u64) -> Self {
         Self {
             ms: 0,
             nodes: (1..=count)
                 .map(|it| node(u8::try_from(it).expect("few nodes"), transport, at(0)))
                 .collect(),
-            heard: vec![Vec::new(); count],
+            events: vec![Vec::new(); count],
             transport,
             loss,
             random: Random::from_seed(&[seed; 32]),
-            wires: BTreeMap::new(),
-            cut: BTreeSet::new(),
+            in_transit: BTreeMap::new(),
+            blocked: BTreeSet::new(),
             nats: vec![None; count],
             sent: Vec::new(),
             streams: BTreeSet::new(),
@@ -93,44 +96,48 @@ impl ChatNet {
     /// Each dials the one before it, and reaches nobody but its two neighbours.
     pub(super) fn line(count: usize, transport: ChatTransport, seed: u8, loss: u64) -> Self {
         let mut net = Self::new(count, transport, seed, loss);
-        net.cut = (0..count)
+        net.blocked = (0..count)
             .flat_map(|a| (0..count).map(move |b| (a, b)))
             .filter(|(a, b)| a.abs_diff(*b) != 1)
             .collect();
-        (1..count).for_each(|it| net.tell(it, |node, now| node.dial(now, address(it - 1))));
+        (1..count).for_each(|it| net.with_node(it, |node, now| node.dial(now, address(it - 1))));
         net
     }
 
-    pub(super) fn tell<T>(&mut self, who: usize, wish: impl FnOnce(&mut Ptpchat, Now) -> T) -> T {
-        let result = wish(&mut self.nodes[who], at(self.ms));
-        for action in actions(&mut self.nodes[who]) {
-            self.act(who, action);
+    pub(super) fn with_node<T>(
+        &mut self,
+        index: usize,
+        call: impl FnOnce(&mut Ptpchat, Now) -> T,
+    ) -> T {
+        let result = call(&mut self.nodes[index], at(self.ms));
+        for action in actions(&mut self.nodes[index]) {
+            self.execute(index, action);
         }
         result
     }
 
-    fn act(&mut self, who: usize, action: PtpchatAction) {
-        let place = |of| {
+    fn execute(&mut self, who: usize, action: PtpchatAction) {
+        let index_of = |index| {
             (0..self.nodes.len())
-                .find(|it| address(*it) == of)
+                .find(|it| address(*it) == index)
                 .expect("nobody sends to strangers")
         };
         match action {
-            PtpchatAction::Notify(event) => self.heard[who].push(event),
+            PtpchatAction::Notify(event) => self.events[who].push(event),
             PtpchatAction::Send(to, bytes) => {
                 self.sent.push((who, bytes.clone()));
                 self.nats[who].iter_mut().for_each(|nat| nat.extend([to]));
-                let (to, is_udp) = (place(to), self.transport == ChatTransport::Udp);
+                let (to, is_udp) = (index_of(to), self.transport == ChatTransport::Udp);
                 let copies = 1 + usize::from(is_udp && self.random.below(20) == 0);
                 for copy in 0..copies {
-                    if !self.cut.contains(&(who, to)) && self.random.below(100) >= self.loss {
-                        let late = if is_udp {
+                    if !self.blocked.contains(&(who, to)) && self.random.below(100) >= self.loss {
+                        let latency = if is_udp {
                             10 + self.random.below(70)
                         } else {
                             20
                         };
-                        self.wires.insert(
-                            (self.ms + late, 2 * self.sent.len() + copy),
+                        self.in_transit.insert(
+                            (self.ms + latency, 2 * self.sent.len() + copy),
                             (who, to, bytes.clone()),
                         );
                     }
@@ -138,23 +145,23 @@ impl ChatNet {
             }
             PtpchatAction::Connect(to) => {
                 self.nats[who].iter_mut().for_each(|nat| nat.extend([to]));
-                let other = place(to);
+                let other = index_of(to);
                 let is_let_in = self.nats[other]
                     .as_ref()
                     .is_none_or(|nat| nat.contains(&address(who)));
-                if self.cut.contains(&(who, other)) || !is_let_in {
-                    self.tell(who, |node, now| node.handle_disconnected(now, to));
+                if self.blocked.contains(&(who, other)) || !is_let_in {
+                    self.with_node(who, |node, now| node.handle_disconnected(now, to));
                 } else if self.streams.insert((who, other)) {
                     self.streams.insert((other, who));
-                    self.tell(who, |node, now| node.handle_connected(now, to));
-                    self.tell(other, |node, now| node.handle_connected(now, address(who)));
+                    self.with_node(who, |node, now| node.handle_connected(now, to));
+                    self.with_node(other, |node, now| node.handle_connected(now, address(who)));
                 }
             }
             PtpchatAction::Disconnect(to) => {
-                let other = place(to);
+                let other = index_of(to);
                 self.streams.remove(&(who, other));
                 if self.streams.remove(&(other, who)) {
-                    self.tell(other, |node, now| {
+                    self.with_node(other, |node, now| {
                         node.handle_disconnected(now, address(who))
                     });
                 }
@@ -163,33 +170,33 @@ impl ChatNet {
     }
 
     /// Starts a node again that was killed: it has its key, and nothing else.
-    pub(super) fn restart(&mut self, who: usize) {
+    pub(super) fn restart(&mut self, index: usize) {
         let peers: Vec<usize> = self
             .streams
             .iter()
-            .filter(|(from, _)| *from == who)
+            .filter(|(from, _)| *from == index)
             .map(|(_, to)| *to)
             .collect();
         for peer in peers {
-            self.streams.remove(&(who, peer));
-            self.streams.remove(&(peer, who));
-            self.tell(peer, |node, now| {
-                node.handle_disconnected(now, address(who))
+            self.streams.remove(&(index, peer));
+            self.streams.remove(&(peer, index));
+            self.with_node(peer, |node, now| {
+                node.handle_disconnected(now, address(index))
             });
         }
-        let seed = u8::try_from(who + 1).expect("few nodes");
+        let seed = u8::try_from(index + 1).expect("few nodes");
         let (config, identity) = (
-            self.nodes[who].config.clone(),
+            self.nodes[index].config.clone(),
             Identity::from_seed([seed; 32]),
         );
-        self.nodes[who] = Ptpchat::new(
-            Arc::new(Pure),
+        self.nodes[index] = Ptpchat::new(
+            Arc::new(RustCrypto),
             &identity,
             config,
             [100 + seed; 32],
             at(self.ms),
         );
-        self.heard[who].clear();
+        self.events[index].clear();
     }
 
     /// Lets some time pass.
@@ -201,7 +208,7 @@ impl ChatNet {
                 .iter()
                 .map(|node| node.wake_at().as_nanos().div_ceil(1_000_000));
             let next = ticks
-                .chain(self.wires.keys().map(|(ms, _)| *ms))
+                .chain(self.in_transit.keys().map(|(ms, _)| *ms))
                 .min()
                 .expect("there are nodes")
                 .max(self.ms);
@@ -210,25 +217,25 @@ impl ChatNet {
             }
             self.ms = next;
             while let Some(first) = self
-                .wires
+                .in_transit
                 .first_entry()
                 .filter(|first| first.key().0 <= next)
             {
                 let (from, to, bytes) = first.remove();
                 let from = address(from);
                 if self.nats[to].as_ref().is_none_or(|nat| nat.contains(&from)) {
-                    self.tell(to, |node, now| match node.config.transport {
+                    self.with_node(to, |node, now| match node.config.transport {
                         ChatTransport::Udp => node.handle_datagram(now, from, &bytes),
                         ChatTransport::Tcp => node.handle_bytes(now, from, &bytes),
                     });
                 }
             }
-            for who in 0..self.nodes.len() {
-                if self.nodes[who].wake_at() <= at(next).instant {
-                    self.tell(who, Ptpchat::handle_tick);
+            for index in 0..self.nodes.len() {
+                if self.nodes[index].wake_at() <= at(next).instant {
+                    self.with_node(index, Ptpchat::handle_timeout);
                     assert!(
-                        self.nodes[who].wake_at() > at(next).instant,
-                        "{who} makes its host spin"
+                        self.nodes[index].wake_at() > at(next).instant,
+                        "{index} makes its host spin"
                     );
                 }
             }
@@ -237,22 +244,28 @@ impl ChatNet {
     }
 
     /// What somebody heard others say, by their names.
-    pub(super) fn said(&self, who: usize) -> Vec<String> {
-        let said = |event: &PtpchatEvent| match event {
-            PtpchatEvent::Said { from, text, .. } => Some(format!("{}: {text}", from.name)),
+    pub(super) fn received_texts(&self, index: usize) -> Vec<String> {
+        let format_message = |event: &PtpchatEvent| match event {
+            PtpchatEvent::Message { from, text, .. } => Some(format!("{}: {text}", from.name)),
             _ => None,
         };
-        self.heard[who].iter().filter_map(said).collect()
+        self.events[index]
+            .iter()
+            .filter_map(format_message)
+            .collect()
     }
 
     /// Who is in a channel, as somebody heard last.
-    pub(super) fn members(&self, who: usize, name: &str) -> Vec<usize> {
-        let all = self.heard[who].iter().rev().find_map(|event| match event {
-            PtpchatEvent::Channel(channel, members) if channel == name => Some(members),
-            _ => None,
-        });
+    pub(super) fn members(&self, index: usize, name: &str) -> Vec<usize> {
+        let all = self.events[index]
+            .iter()
+            .rev()
+            .find_map(|event| match event {
+                PtpchatEvent::MembersChanged(channel, members) if channel == name => Some(members),
+                _ => None,
+            });
         (0..self.nodes.len())
-            .filter(|it| all.is_some_and(|all| all.contains(self.nodes[*it].own())))
+            .filter(|it| all.is_some_and(|all| all.contains(self.nodes[*it].local_node())))
             .collect()
     }
 
@@ -260,15 +273,17 @@ impl ChatNet {
     pub(super) fn run_and_admit(&mut self, ms: u64) {
         for _ in 0..ms / 100 {
             self.run(100);
-            for who in 0..self.nodes.len() {
-                let asks = |event: &PtpchatEvent| match event {
-                    PtpchatEvent::Asks(channel, node) => Some((channel.clone(), node.clone())),
+            for index in 0..self.nodes.len() {
+                let join_request = |event: &PtpchatEvent| match event {
+                    PtpchatEvent::JoinRequested(channel, node) => {
+                        Some((channel.clone(), node.clone()))
+                    }
                     _ => None,
                 };
-                let all: Vec<_> = self.heard[who].iter().filter_map(asks).collect();
-                self.heard[who].retain(|event| asks(event).is_none());
+                let all: Vec<_> = self.events[index].iter().filter_map(join_request).collect();
+                self.events[index].retain(|event| join_request(event).is_none());
                 for (channel, node) in all {
-                    self.tell(who, |it, now| it.admit(now, &channel, &node))
+                    self.with_node(index, |it, now| it.admit(now, &channel, &node))
                         .expect("it is in there");
                 }
             }

@@ -4,14 +4,14 @@ use serde_json::{Map, Value, json};
 
 use super::super::message::VERBS;
 use super::super::*;
-use super::net::ChatNet;
+use super::net::TestNetwork;
 use interbot_testkit::vectors::{check, committed};
 
 /// Who reads.
 const OWN: &str = "ann@22222222-2222-4222-8222-222222222222";
 
 #[test]
-fn literals_of_the_sources_and_their_defects_are_read_as_committed() {
+fn message_decoding_matches_vectors() {
     let own = ChatNode::parse(OWN).unwrap();
     let node = |node: Option<ChatNode>| node.map(|node| node.to_string());
     let read = |case: &Value| {
@@ -28,7 +28,7 @@ fn literals_of_the_sources_and_their_defects_are_read_as_committed() {
                 let id = id.map(|id| id.to_string());
                 json!({"verb": verb, "id": id, "from": node(from), "to": node(to), "ttl": ttl, "data": data})
             }
-            Err(why) => json!({"refused": why.to_string()}),
+            Err(error) => json!({"refused": error.to_string()}),
         };
         json!({"what": case["what"], "json": text, "read": read})
     };
@@ -40,14 +40,14 @@ fn literals_of_the_sources_and_their_defects_are_read_as_committed() {
 }
 
 #[test]
-fn each_verb_is_written_as_committed() {
+fn encoding_of_each_verb_matches_vectors() {
     let mut all = Map::new();
     for (name, transport) in [("udp", ChatTransport::Udp), ("tcp", ChatTransport::Tcp)] {
-        let mut net = ChatNet::line(3, transport, 1, 0);
-        net.nodes[0].config.neighbours = 2;
+        let mut net = TestNetwork::line(3, transport, 1, 0);
+        net.nodes[0].config.target_neighbours = 2;
         net.run(2_000);
-        for who in 0..3 {
-            net.tell(who, |node, now| node.join(now, "tea", true))
+        for index in 0..3 {
+            net.with_node(index, |node, now| node.join(now, "tea", true))
                 .unwrap();
         }
         net.run_and_admit(10_000);
@@ -60,20 +60,21 @@ fn each_verb_is_written_as_committed() {
             .members
             .values_mut()
             .for_each(|member| member.keys.clear());
-        net.tell(1, |node, now| node.say(now, "tea", "hot, é and 🍵"))
+        net.with_node(1, |node, now| node.send_text(now, "tea", "hot, é and 🍵"))
             .unwrap();
         net.run(5_000);
-        assert_eq!(net.said(0), ["node2: hot, é and 🍵"]);
-        net.tell(1, |node, now| node.leave(now, "tea")).unwrap();
+        assert_eq!(net.received_texts(0), ["node2: hot, é and 🍵"]);
+        net.with_node(1, |node, now| node.leave(now, "tea"))
+            .unwrap();
         net.run(1_000);
-        net.cut.extend([(1, 2), (2, 1)]);
-        net.tell(0, |node, now| node.say(now, "tea", "are you there?"))
+        net.blocked.extend([(1, 2), (2, 1)]);
+        net.with_node(0, |node, now| node.send_text(now, "tea", "are you there?"))
             .unwrap();
         net.run(40_000);
         assert!(
-            matches!(net.heard[0].last(), Some(PtpchatEvent::Undelivered(..))),
+            matches!(net.events[0].last(), Some(PtpchatEvent::Undelivered(..))),
             "{:?}",
-            net.heard[0]
+            net.events[0]
         );
         let verb = |bytes: &[u8]| {
             let json = bytes

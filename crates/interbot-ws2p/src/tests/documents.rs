@@ -1,7 +1,7 @@
 use super::*;
 
 /// An identity, as its owner pushes it.
-fn identity(peer: &Ws2pPuppet, uid: &str) -> String {
+fn identity(peer: &ScriptedPeer, uid: &str) -> String {
     let (key, stamp) = (peer.key(), stamp(5));
     let text = format!(
         "Version: 10\nType: Identity\nCurrency: g1\nIssuer: {key}\nUniqueID: {uid}\nTimestamp: {stamp}\n"
@@ -11,23 +11,23 @@ fn identity(peer: &Ws2pPuppet, uid: &str) -> String {
 }
 
 fn documents(node: &mut Ws2p) -> Vec<Document> {
-    let only = |event| {
+    let select = |event| {
         if let Ws2pEvent::Document { document, .. } = event {
             Some(document)
         } else {
             None
         }
     };
-    events(node).into_iter().filter_map(only).collect()
+    events(node).into_iter().filter_map(select).collect()
 }
 
 #[test]
-fn a_document_is_told_once_and_goes_to_everybody_who_does_not_have_it() {
-    let mut node = machine("1", config(1));
-    let peers = ["2", "3", "4"].map(Ws2pPuppet::new);
+fn document_is_reported_once_and_relayed_to_peers_that_lack_it() {
+    let mut node = new_node("1", config(1));
+    let peers = ["2", "3", "4"].map(ScriptedPeer::new);
     let links = peers
         .each_ref()
-        .map(|peer| peer.come(&mut node, secs(0), "CONNECT"));
+        .map(|peer| peer.handshake(&mut node, secs(0), "CONNECT"));
     actions(&mut node);
     let text = identity(&peers[0], "toc");
     node.handle_text(secs(1), links[0], &text);
@@ -46,7 +46,7 @@ fn a_document_is_told_once_and_goes_to_everybody_who_does_not_have_it() {
     let [
         Ws2pAction::Send {
             link,
-            text: passed_on,
+            text: relayed,
         },
     ] = &all[..]
     else {
@@ -54,11 +54,11 @@ fn a_document_is_told_once_and_goes_to_everybody_who_does_not_have_it() {
     };
     assert_eq!(*link, links[2]);
     assert_eq!(
-        serde_json::from_str::<Value>(passed_on).unwrap(),
+        serde_json::from_str::<Value>(relayed).unwrap(),
         serde_json::from_str::<Value>(&text).unwrap()
     );
     // What is sent back to where it came from does no harm.
-    (0..10).for_each(|_| node.handle_text(secs(3), links[2], passed_on));
+    (0..10).for_each(|_| node.handle_text(secs(3), links[2], relayed));
     assert_eq!(actions(&mut node), []);
     // After a minute nobody remembers.
     node.publish(secs(62), document);
@@ -66,24 +66,24 @@ fn a_document_is_told_once_and_goes_to_everybody_who_does_not_have_it() {
 }
 
 #[test]
-fn a_document_that_the_chain_forbids_counts_against_who_sends_it() {
-    let (mut node, peer) = (machine("1", config(1)), Ws2pPuppet::new("2"));
-    let link = peer.come(&mut node, secs(0), "CONNECT");
-    let text = identity(&Ws2pPuppet::new("3"), "toc");
+fn document_rejected_by_host_five_times_bans_sender() {
+    let (mut node, peer) = (new_node("1", config(1)), ScriptedPeer::new("2"));
+    let link = peer.handshake(&mut node, secs(0), "CONNECT");
+    let text = identity(&ScriptedPeer::new("3"), "toc");
     actions(&mut node);
-    for at in 1..=5 {
-        node.handle_text(secs(at), link, &text);
+    for second in 1..=5 {
+        node.handle_text(secs(second), link, &text);
         let documents = documents(&mut node);
         assert_eq!(documents.len(), 1, "it is asked about again");
-        node.refuse(secs(at), link, &documents[0]);
+        node.reject_document(secs(second), link, &documents[0]);
     }
-    assert_eq!(ended(&mut node), [LinkEnd::Banned]);
+    assert_eq!(disconnect_reasons(&mut node), [DisconnectReason::Banned]);
 }
 
 #[test]
-fn the_first_field_counts_and_not_the_name() {
-    let (mut node, peer) = (machine("1", config(1)), Ws2pPuppet::new("2"));
-    let link = peer.come(&mut node, secs(0), "CONNECT");
+fn document_kind_is_taken_from_json_key_not_name() {
+    let (mut node, peer) = (new_node("1", config(1)), ScriptedPeer::new("2"));
+    let link = peer.handshake(&mut node, secs(0), "CONNECT");
     actions(&mut node);
     node.handle_text(
         secs(1),
@@ -94,45 +94,51 @@ fn the_first_field_counts_and_not_the_name() {
 }
 
 #[test]
-fn a_line_of_its_own_cannot_be_put_into_a_field() {
-    let (mut node, peer) = (machine("1", config(1)), Ws2pPuppet::new("2"));
-    let link = peer.come(&mut node, secs(0), "CONNECT");
+fn document_with_newline_in_field_is_rejected() {
+    let (mut node, peer) = (new_node("1", config(1)), ScriptedPeer::new("2"));
+    let link = peer.handshake(&mut node, secs(0), "CONNECT");
     actions(&mut node);
     node.handle_text(secs(1), link, &identity(&peer, "toc\nTimestamp: x"));
     assert_eq!(documents(&mut node), []);
 }
 
 #[test]
-fn peer_documents_are_taken_if_they_are_newer_and_not_too_old() {
-    let (mut node, peer) = (machine("1", config(1)), Ws2pPuppet::new("2"));
-    let link = peer.come(&mut node, secs(0), "CONNECT");
+fn peer_document_is_accepted_only_if_newer_and_not_expired() {
+    let (mut node, peer) = (new_node("1", config(1)), ScriptedPeer::new("2"));
+    let link = peer.handshake(&mut node, secs(0), "CONNECT");
     node.set_current(secs(0), stamp(1_000));
     actions(&mut node);
-    let signer = who("3").signer(&Pure);
+    let signer = test_identity("3").signer(&RustCrypto);
     let mut push = |number| {
         let lines = [
             "WS2P 00000003 n3.example 80".into(),
             "BMAS n3.example 443".into(),
         ];
         let stamp = if number == 0 {
-            Blockstamp::none()
+            Blockstamp::before_genesis()
         } else {
             stamp(number)
         };
-        let document = Document::peer("g1", PubKey::of(&who("3")), &*signer, stamp, &lines);
+        let document = Document::sign_peer(
+            "g1",
+            PubKey::from_identity(&test_identity("3")),
+            &*signer,
+            stamp,
+            &lines,
+        );
         node.handle_text(
             secs(number / 100),
             link,
             &frame::push("PEER", "peer", document.json()),
         );
         let all = actions(&mut node);
-        let told = all
+        let notified = all
             .iter()
-            .any(|it| matches!(it, Ws2pAction::Notify(Ws2pEvent::Document { .. })));
-        let dialled = all
-            .iter()
-            .any(|it| matches!(it, Ws2pAction::Dial { url, .. } if url == "ws://n3.example:80"));
-        (told, dialled)
+            .any(|item| matches!(item, Ws2pAction::Notify(Ws2pEvent::Document { .. })));
+        let dialled = all.iter().any(
+            |item| matches!(item, Ws2pAction::Dial { url, .. } if url == "ws://n3.example:80"),
+        );
+        (notified, dialled)
     };
     assert_eq!(push(799), (false, false), "it is too old");
     assert_eq!(push(800), (true, true), "it is dialled at once");
@@ -141,13 +147,13 @@ fn peer_documents_are_taken_if_they_are_newer_and_not_too_old() {
 }
 
 #[test]
-fn a_document_is_passed_on_with_the_numbers_that_came() {
-    let signer = who("3").signer(&Pure);
-    let document = Document::peer(
+fn document_json_numbers_survive_round_trip() {
+    let signer = test_identity("3").signer(&RustCrypto);
+    let document = Document::sign_peer(
         "g1",
-        PubKey::of(&who("3")),
+        PubKey::from_identity(&test_identity("3")),
         &*signer,
-        Blockstamp::none(),
+        Blockstamp::before_genesis(),
         &[],
     );
     for number in [
@@ -158,7 +164,8 @@ fn a_document_is_passed_on_with_the_numbers_that_came() {
         let json = document
             .json()
             .replacen('{', &format!(r#"{{"more":{number},"#), 1);
-        let read = |json: &str| Document::from_json(DocumentKind::Peer, json, "g1", &Pure).unwrap();
+        let read =
+            |json: &str| Document::from_json(DocumentKind::Peer, json, "g1", &RustCrypto).unwrap();
         assert_eq!(read(read(&json).json()), read(&json), "{number}");
     }
 }

@@ -1,14 +1,14 @@
-use super::net::Ws2pNet;
+use super::net::TestNetwork;
 use super::*;
 
-fn pair() -> Ws2pNet {
-    Ws2pNet::new(vec![machine("1", config(1)), machine("2", config(2))])
+fn pair() -> TestNetwork {
+    TestNetwork::new(vec![new_node("1", config(1)), new_node("2", config(2))])
 }
 
 #[test]
-fn two_nodes_connect_and_know_each_other() {
+fn handshake_authenticates_both_nodes() {
     let mut net = pair();
-    net.nodes[0].dial(Instant::ZERO, &Ws2pNet::url(1));
+    net.nodes[0].dial(Instant::ZERO, &TestNetwork::url(1));
     net.settle();
     let keys = [0, 1].map(|node| net.nodes[node].key());
     let connected = |node: usize, is_dialled| {
@@ -30,44 +30,44 @@ fn two_nodes_connect_and_know_each_other() {
 }
 
 #[test]
-fn a_lost_address_is_dialled_again_soon_and_then_twice_a_minute() {
-    let mut node = machine("1", config(1));
+fn unreachable_address_is_redialled_with_backoff() {
+    let mut node = new_node("1", config(1));
     node.dial(Instant::ZERO, "ws://nowhere:80");
     let (mut now, mut dials) = (Instant::ZERO, Vec::new());
     while now < secs(600) {
         for action in actions(&mut node) {
             if let Ws2pAction::Dial { link, .. } = action {
                 dials.push(now);
-                node.handle_closed(now, link);
+                node.handle_disconnected(now, link);
             }
         }
         now = node.wake_at();
-        node.handle_tick(now);
+        node.handle_timeout(now);
     }
-    let waits: Vec<u64> = dials
+    let delays: Vec<u64> = dials
         .windows(2)
-        .map(|two| two[1].since(two[0]).as_secs())
+        .map(|pair| pair[1].since(pair[0]).as_secs())
         .collect();
-    assert!((18..40).contains(&dials.len()), "{waits:?}");
+    assert!((18..40).contains(&dials.len()), "{delays:?}");
     assert!(
-        waits[0] < 2 && waits.iter().all(|wait| *wait <= 45) && *waits.last().unwrap() >= 15,
-        "{waits:?}"
+        delays[0] < 2 && delays.iter().all(|delay| *delay <= 45) && *delays.last().unwrap() >= 15,
+        "{delays:?}"
     );
 }
 
 #[test]
-fn who_says_nothing_is_closed_after_fifteen_seconds() {
-    let mut node = machine("1", config(1));
+fn silent_handshake_times_out_after_15_seconds() {
+    let mut node = new_node("1", config(1));
     let link = node.handle_accepted(Instant::ZERO).unwrap();
     assert_eq!(sent(&mut node).len(), 1, "it says who it is at once");
     assert_eq!(node.wake_at(), secs(15));
-    node.handle_tick(Instant::from_millis(14_999));
+    node.handle_timeout(Instant::from_millis(14_999));
     assert_eq!(actions(&mut node), []);
-    node.handle_tick(secs(15));
-    let why = Ws2pEvent::Disconnected {
+    node.handle_timeout(secs(15));
+    let disconnected = Ws2pEvent::Disconnected {
         link,
         key: None,
-        why: LinkEnd::Timeout,
+        reason: DisconnectReason::Timeout,
     };
     assert_eq!(
         actions(&mut node),
@@ -76,52 +76,52 @@ fn who_says_nothing_is_closed_after_fifteen_seconds() {
                 link,
                 is_abrupt: false
             },
-            Ws2pAction::Notify(why)
+            Ws2pAction::Notify(disconnected)
         ]
     );
 }
 
 #[test]
-fn through_tor_there_is_twice_the_time() {
-    let mut node = machine("1", config(1));
+fn handshake_timeout_is_doubled_over_tor() {
+    let mut node = new_node("1", config(1));
     let link = node.dial_for_sync(Instant::ZERO, "ws://3k2zqwertyuiop22.onion:80");
     node.handle_dialled(secs(5), link);
     assert_eq!(node.wake_at(), secs(35));
 }
 
 #[test]
-fn a_refused_key_hears_nothing_or_is_closed_at_once() {
-    for closes_refused in [false, true] {
-        let mut node = machine(
+fn rejected_peer_is_ignored_or_closed_as_configured() {
+    for close_rejected in [false, true] {
+        let mut node = new_node(
             "1",
             Ws2pConfig {
-                closes_refused,
+                close_rejected,
                 ..config(1)
             },
         );
-        let peer = Ws2pPuppet::new("2");
+        let peer = ScriptedPeer::new("2");
         let link = node.handle_accepted(Instant::ZERO).unwrap();
         actions(&mut node);
         let other = peer
             .connect("CONNECT", "mine")
             .replace('}', r#","currency":"g1-test"}"#);
         node.handle_text(secs(1), link, &other);
-        if !closes_refused {
+        if !close_rejected {
             assert_eq!(actions(&mut node), []);
             // The other side may go first.
-            node.handle_closed(secs(14), link);
+            node.handle_disconnected(secs(14), link);
         }
         assert_eq!(
-            ended(&mut node),
-            [LinkEnd::Refused(Rejection::OtherCurrency)]
+            disconnect_reasons(&mut node),
+            [DisconnectReason::Rejected(RejectReason::CurrencyMismatch)]
         );
     }
 }
 
 #[test]
-fn a_wrong_proof_ends_the_link_at_once() {
-    let mut node = machine("1", config(1));
-    let peer = Ws2pPuppet::new("2");
+fn bad_ack_or_ok_signature_closes_link() {
+    let mut node = new_node("1", config(1));
+    let peer = ScriptedPeer::new("2");
     for (wrong_ack, wrong_ok) in [(true, false), (false, true)] {
         let link = node.handle_accepted(Instant::ZERO).unwrap();
         let challenge = String::from(sent(&mut node)[0]["challenge"].as_str().unwrap());
@@ -131,7 +131,7 @@ fn a_wrong_proof_ends_the_link_at_once() {
             link,
             &peer.ack(if wrong_ack { "another" } else { &challenge }),
         );
-        assert_eq!(node.ties.contains_key(&link), !wrong_ack);
+        assert_eq!(node.links.contains_key(&link), !wrong_ack);
         // The challenge of an OK is that of its sender.
         node.handle_text(
             secs(1),
@@ -143,41 +143,44 @@ fn a_wrong_proof_ends_the_link_at_once() {
             link,
             is_abrupt: false
         }));
-        let why = Ws2pEvent::Disconnected {
+        let disconnected = Ws2pEvent::Disconnected {
             link,
             key: None,
-            why: LinkEnd::Forged,
+            reason: DisconnectReason::AuthenticationFailed,
         };
-        assert_eq!(all.last(), Some(&Ws2pAction::Notify(why)));
+        assert_eq!(all.last(), Some(&Ws2pAction::Notify(disconnected)));
     }
 }
 
 #[test]
-fn a_dialled_peer_has_the_key_that_was_expected() {
-    let mut node = machine("1", config(1));
-    let expected = Ws2pPuppet::new("2").key();
-    let link = node.add_tie(
+fn dialled_peer_with_unexpected_key_is_rejected() {
+    let mut node = new_node("1", config(1));
+    let expected = ScriptedPeer::new("2").key();
+    let link = node.add_link(
         Some("ws://somewhere:80".into()),
         Some(expected),
         None,
-        Speech::V1 { is_sync: false },
+        LinkMode::V1 { is_sync: false },
     );
     node.handle_dialled(secs(0), link);
     actions(&mut node);
     node.handle_text(
         secs(1),
         link,
-        &Ws2pPuppet::new("3").connect("CONNECT", "mine"),
+        &ScriptedPeer::new("3").connect("CONNECT", "mine"),
     );
     assert_eq!(actions(&mut node), []);
-    node.handle_tick(secs(15));
-    assert_eq!(ended(&mut node), [LinkEnd::Refused(Rejection::OtherKey)]);
+    node.handle_timeout(secs(15));
+    assert_eq!(
+        disconnect_reasons(&mut node),
+        [DisconnectReason::Rejected(RejectReason::KeyMismatch)]
+    );
 }
 
 #[test]
-fn an_ok_before_anything_else_means_nothing_and_words_that_come_twice_are_errors() {
-    let mut node = machine("1", config(1));
-    let peer = Ws2pPuppet::new("2");
+fn early_ok_is_ignored_and_repeated_auth_messages_are_errors() {
+    let mut node = new_node("1", config(1));
+    let peer = ScriptedPeer::new("2");
     let link = node.handle_accepted(Instant::ZERO).unwrap();
     let challenge = String::from(sent(&mut node)[0]["challenge"].as_str().unwrap());
     node.handle_text(secs(1), link, &peer.ok("mine"));
@@ -201,9 +204,9 @@ fn an_ok_before_anything_else_means_nothing_and_words_that_come_twice_are_errors
 }
 
 #[test]
-fn who_fetches_the_chain_may_come_again_for_twenty_minutes_and_then_not_for_as_long() {
-    let (mut node, peer) = (machine("1", config(1)), Ws2pPuppet::new("2"));
-    let link = peer.come(&mut node, secs(0), "SYNC");
+fn sync_client_may_reconnect_for_20_minutes_then_waits_20_minutes() {
+    let (mut node, peer) = (new_node("1", config(1)), ScriptedPeer::new("2"));
+    let link = peer.handshake(&mut node, secs(0), "SYNC");
     assert_eq!(node.connected().count(), 1);
     node.handle_text(
         secs(1),
@@ -213,34 +216,34 @@ fn who_fetches_the_chain_may_come_again_for_twenty_minutes_and_then_not_for_as_l
     assert!(
         actions(&mut node)
             .iter()
-            .any(|action| matches!(action, Ws2pAction::Answer { .. }))
+            .any(|action| matches!(action, Ws2pAction::HandleRequest { .. }))
     );
     // Its time is over.
-    node.handle_tick(secs(1_200));
-    assert_eq!(ended(&mut node), [LinkEnd::SyncOver]);
-    for (at, is_accepted) in [(1_199, true), (1_200, false), (2_399, false), (2_400, true)] {
-        let mut node = machine("1", config(1));
-        let first = peer.come(&mut node, secs(0), "SYNC");
+    node.handle_timeout(secs(1_200));
+    assert_eq!(disconnect_reasons(&mut node), [DisconnectReason::SyncEnded]);
+    for (second, is_accepted) in [(1_199, true), (1_200, false), (2_399, false), (2_400, true)] {
+        let mut node = new_node("1", config(1));
+        let first = peer.handshake(&mut node, secs(0), "SYNC");
         node.close(secs(1), first);
-        peer.come(&mut node, secs(at), "SYNC");
+        peer.handshake(&mut node, secs(second), "SYNC");
         assert_eq!(
             node.connected().count(),
             usize::from(is_accepted),
-            "after {at} s"
+            "after {second} s"
         );
     }
     // Fifteen at once.
-    let mut node = machine("1", config(1));
+    let mut node = new_node("1", config(1));
     for name in 10..26 {
-        Ws2pPuppet::new(&name.to_string()).come(&mut node, secs(0), "SYNC");
+        ScriptedPeer::new(&name.to_string()).handshake(&mut node, secs(0), "SYNC");
     }
     assert_eq!(node.connected().count(), 15);
 }
 
 #[test]
-fn a_link_for_fetching_the_chain_carries_requests_and_heads_alone() {
+fn sync_link_carries_only_requests_and_server_heads() {
     let mut net = pair();
-    let link = net.nodes[0].dial_for_sync(Instant::ZERO, &Ws2pNet::url(1));
+    let link = net.nodes[0].dial_for_sync(Instant::ZERO, &TestNetwork::url(1));
     net.settle();
     assert_eq!((net.links(0), net.links(1)), (1, 1));
     for node in 0..2 {
@@ -257,7 +260,11 @@ fn a_link_for_fetching_the_chain_carries_requests_and_heads_alone() {
         1,
         "the one who fetches does not: its link would end"
     );
-    assert!(net.nodes[0].ask(secs(3), link, Query::Current).is_some());
+    assert!(
+        net.nodes[0]
+            .send_request(secs(3), link, Query::Current)
+            .is_some()
+    );
     net.settle();
     let answered = |(_, event): &(usize, Ws2pEvent)| {
         matches!(
@@ -269,12 +276,15 @@ fn a_link_for_fetching_the_chain_carries_requests_and_heads_alone() {
         )
     };
     assert!(net.events.iter().any(answered));
-    let peer = Ws2pPuppet::new("3");
-    let link = peer.come(&mut net.nodes[1], secs(3), "SYNC");
+    let peer = ScriptedPeer::new("3");
+    let link = peer.handshake(&mut net.nodes[1], secs(3), "SYNC");
     net.nodes[1].handle_text(
         secs(3),
         link,
-        &bundle(&[peer.head(&stamp(7).to_string(), 1)]),
+        &heads_frame(&[peer.head(&stamp(7).to_string(), 1)]),
     );
-    assert_eq!(ended(&mut net.nodes[1]), [LinkEnd::SyncOver]);
+    assert_eq!(
+        disconnect_reasons(&mut net.nodes[1]),
+        [DisconnectReason::SyncEnded]
+    );
 }

@@ -1,8 +1,8 @@
-use super::net::Ws2pNet;
+use super::net::TestNetwork;
 use super::*;
 
 fn heads(node: &mut Ws2p) -> Vec<(u64, Option<u32>)> {
-    let only = |event| {
+    let select = |event| {
         if let Ws2pEvent::Head { head, .. } = event {
             Some(head)
         } else {
@@ -11,21 +11,21 @@ fn heads(node: &mut Ws2p) -> Vec<(u64, Option<u32>)> {
     };
     events(node)
         .into_iter()
-        .filter_map(only)
+        .filter_map(select)
         .map(|head| (head.line().stamp.number, head.step()))
         .collect()
 }
 
 #[test]
-fn a_head_counts_if_it_is_newer_or_came_a_shorter_way() {
-    let (mut node, peer) = (machine("1", config(1)), Ws2pPuppet::new("2"));
-    let link = peer.come(&mut node, secs(0), "CONNECT");
+fn head_is_accepted_if_newer_or_fewer_hops() {
+    let (mut node, peer) = (new_node("1", config(1)), ScriptedPeer::new("2"));
+    let link = peer.handshake(&mut node, secs(0), "CONNECT");
     actions(&mut node);
     let fork = Blockstamp {
         hash: [7; 32],
         ..stamp(5)
     };
-    for (stamp, step, counts) in [
+    for (stamp, step, is_accepted) in [
         (stamp(5), 3, true),
         (stamp(5), 3, false),
         (stamp(5), 4, false),
@@ -37,9 +37,9 @@ fn a_head_counts_if_it_is_newer_or_came_a_shorter_way() {
         node.handle_text(
             secs(1),
             link,
-            &bundle(&[peer.head(&stamp.to_string(), step)]),
+            &heads_frame(&[peer.head(&stamp.to_string(), step)]),
         );
-        let expected = if counts {
+        let expected = if is_accepted {
             vec![(stamp.number, Some(step))]
         } else {
             vec![]
@@ -48,34 +48,34 @@ fn a_head_counts_if_it_is_newer_or_came_a_shorter_way() {
     }
     let line = node.heads().next().unwrap().line();
     assert_eq!(
-        (line.software, line.free, line.node),
+        (line.software, line.free_slots, line.node),
         (["duniter", "1.8.7"], Some([20, 19]), Ws2pId(0xabcd))
     );
 }
 
 #[test]
-fn the_wait_for_others_does_not_begin_anew() {
+fn relay_delay_is_not_reset_by_further_heads() {
     let peers = [
-        Ws2pPuppet::new("2"),
-        Ws2pPuppet::new("3"),
-        Ws2pPuppet::new("4"),
+        ScriptedPeer::new("2"),
+        ScriptedPeer::new("3"),
+        ScriptedPeer::new("4"),
     ];
-    let mut node = machine("1", config(1));
+    let mut node = new_node("1", config(1));
     let links = peers
         .each_ref()
-        .map(|peer| peer.come(&mut node, secs(0), "CONNECT"));
+        .map(|peer| peer.handshake(&mut node, secs(0), "CONNECT"));
     actions(&mut node);
-    for (at, peer) in peers.iter().enumerate() {
-        let now = Instant::from_millis(1_000 + 40 * at as u64);
+    for (index, peer) in peers.iter().enumerate() {
+        let now = Instant::from_millis(1_000 + 40 * index as u64);
         node.handle_text(
             now,
-            links[at],
-            &bundle(&[peer.head(&stamp(5).to_string(), 1)]),
+            links[index],
+            &heads_frame(&[peer.head(&stamp(5).to_string(), 1)]),
         );
     }
     actions(&mut node);
     assert_eq!(node.wake_at(), Instant::from_millis(1_100));
-    node.handle_tick(Instant::from_millis(1_100));
+    node.handle_timeout(Instant::from_millis(1_100));
     // Each hears of all three, one step further.
     let all = actions(&mut node);
     assert_eq!(all.len(), 3);
@@ -96,19 +96,19 @@ fn the_wait_for_others_does_not_begin_anew() {
 }
 
 #[test]
-fn a_node_says_its_own_head_at_once_and_again_with_the_next_bundle() {
+fn own_head_is_sent_immediately_and_with_next_batch() {
     let endpoint = "WS2P 00000001 n0.example 80".parse().unwrap();
     let (mut node, peer) = (
-        machine(
+        new_node(
             "1",
             Ws2pConfig {
                 endpoints: vec![endpoint],
                 ..config(1)
             },
         ),
-        Ws2pPuppet::new("2"),
+        ScriptedPeer::new("2"),
     );
-    peer.come(&mut node, secs(0), "CONNECT");
+    peer.handshake(&mut node, secs(0), "CONNECT");
     actions(&mut node);
     node.set_current(secs(1), stamp(5));
     node.set_current(secs(1), stamp(5));
@@ -119,45 +119,45 @@ fn a_node_says_its_own_head_at_once_and_again_with_the_next_bundle() {
             .collect::<Vec<_>>(),
         ["HEAD", "PEER"]
     );
-    node.handle_tick(Instant::from_millis(1_100));
+    node.handle_timeout(Instant::from_millis(1_100));
     assert_eq!(sent(&mut node), [now.remove(0)]);
     let head = node.heads().next().unwrap();
     let line = head.line();
     // One stranger is linked: it would make room for a member.
     assert_eq!(
-        (line.api, line.free, line.stamp),
+        (line.api, line.free_slots, line.stamp),
         ("WS2POCAIC", Some([20, 19]), stamp(5))
     );
     // Others take it for good.
-    let mut other = machine("3", config(3));
+    let mut other = new_node("3", config(3));
     let mut text = String::new();
-    head.write(&mut text);
-    let link = Ws2pPuppet::new("2").come(&mut other, secs(0), "CONNECT");
+    head.write_json(&mut text);
+    let link = ScriptedPeer::new("2").handshake(&mut other, secs(0), "CONNECT");
     other.handle_text(
         secs(2),
         link,
-        &bundle(&[serde_json::from_str(&text).unwrap()]),
+        &heads_frame(&[serde_json::from_str(&text).unwrap()]),
     );
     assert_eq!(heads(&mut other), [(5, Some(1))]);
 }
 
 #[test]
-fn a_head_that_overtook_its_block_counts_when_the_block_is_there() {
-    for rules in [HeadRules::Strict, HeadRules::Lax] {
+fn head_for_unknown_block_is_accepted_when_block_arrives() {
+    for validation in [HeadValidation::Strict, HeadValidation::Lax] {
         let (mut node, peer) = (
-            machine(
+            new_node(
                 "1",
                 Ws2pConfig {
-                    heads: rules,
+                    head_validation: validation,
                     ..config(1)
                 },
             ),
-            Ws2pPuppet::new("2"),
+            ScriptedPeer::new("2"),
         );
         node.add_block(secs(0), stamp(4));
-        let link = peer.come(&mut node, secs(0), "CONNECT");
+        let link = peer.handshake(&mut node, secs(0), "CONNECT");
         actions(&mut node);
-        let text = bundle(&[peer.head(&stamp(5).to_string(), 1)]);
+        let text = heads_frame(&[peer.head(&stamp(5).to_string(), 1)]);
         node.handle_text(secs(1), link, &text);
         assert_eq!(
             events(&mut node),
@@ -169,37 +169,38 @@ fn a_head_that_overtook_its_block_counts_when_the_block_is_there() {
         node.handle_text(secs(1), link, &text);
         assert_eq!(
             heads(&mut node).len(),
-            usize::from(rules == HeadRules::Lax),
+            usize::from(validation == HeadValidation::Lax),
             "the reference takes the second one"
         );
         node.add_block(secs(2), stamp(5));
         assert_eq!(
             heads(&mut node).len(),
-            usize::from(rules == HeadRules::Strict)
+            usize::from(validation == HeadValidation::Strict)
         );
     }
 }
 
 #[test]
-fn heads_count_of_members_of_whoever_is_linked_and_of_own_nodes() {
-    let (mut node, peer) = (machine("1", config(1)), Ws2pPuppet::new("2"));
-    let link = peer.come(&mut node, secs(0), "CONNECT");
-    let all = ["1", "2", "3", "4"].map(|name| Ws2pPuppet::new(name).head(&stamp(5).to_string(), 1));
-    node.set_members(secs(0), [Ws2pPuppet::new("3").key()].into());
+fn heads_are_accepted_from_members_linked_peers_and_own_key() {
+    let (mut node, peer) = (new_node("1", config(1)), ScriptedPeer::new("2"));
+    let link = peer.handshake(&mut node, secs(0), "CONNECT");
+    let all =
+        ["1", "2", "3", "4"].map(|name| ScriptedPeer::new(name).head(&stamp(5).to_string(), 1));
+    node.set_members(secs(0), [ScriptedPeer::new("3").key()].into());
     actions(&mut node);
-    node.handle_text(secs(1), link, &bundle(&all));
+    node.handle_text(secs(1), link, &heads_frame(&all));
     assert_eq!(heads(&mut node).len(), 3);
     assert_eq!(node.heads().count(), 3);
     // Until it is known who is a member, everybody's count.
-    let mut node = machine("1", config(1));
-    let link = peer.come(&mut node, secs(0), "CONNECT");
-    node.handle_text(secs(1), link, &bundle(&all));
+    let mut node = new_node("1", config(1));
+    let link = peer.handshake(&mut node, secs(0), "CONNECT");
+    node.handle_text(secs(1), link, &heads_frame(&all));
     assert_eq!(node.heads().count(), 4);
 }
 
 #[test]
-fn strict_rules_want_both_signatures_and_one_meaning() {
-    let peer = Ws2pPuppet::new("2");
+fn strict_validation_requires_both_signatures_and_matching_lines() {
+    let peer = ScriptedPeer::new("2");
     let good = peer.head(&stamp(5).to_string(), 1);
     let other = peer.head(&stamp(6).to_string(), 1);
     let with = |name: &str, value: Value| {
@@ -264,53 +265,56 @@ fn strict_rules_want_both_signatures_and_one_meaning() {
         ),
         ("no text", with("message", 7.into()), false, false),
     ] {
-        for (rules, counts) in [(HeadRules::Strict, is_strict), (HeadRules::Lax, is_lax)] {
-            let mut node = machine(
+        for (validation, is_accepted) in [
+            (HeadValidation::Strict, is_strict),
+            (HeadValidation::Lax, is_lax),
+        ] {
+            let mut node = new_node(
                 "1",
                 Ws2pConfig {
-                    heads: rules,
+                    head_validation: validation,
                     ..config(1)
                 },
             );
-            let link = peer.come(&mut node, secs(0), "CONNECT");
+            let link = peer.handshake(&mut node, secs(0), "CONNECT");
             // The others of the bundle count all the same.
-            let third = Ws2pPuppet::new("3").head(&stamp(5).to_string(), 1);
-            node.handle_text(secs(1), link, &bundle(&[head.clone(), third]));
+            let third = ScriptedPeer::new("3").head(&stamp(5).to_string(), 1);
+            node.handle_text(secs(1), link, &heads_frame(&[head.clone(), third]));
             assert_eq!(
                 node.heads().count(),
-                1 + usize::from(counts),
-                "{name}, {rules:?}"
+                1 + usize::from(is_accepted),
+                "{name}, {validation:?}"
             );
         }
     }
 }
 
 #[test]
-fn heads_spread_over_nodes_in_a_row_and_end() {
-    let mut net = Ws2pNet::new(
+fn head_gossip_crosses_line_topology_and_terminates() {
+    let mut net = TestNetwork::new(
         (0..5)
-            .map(|at| machine(&(at + 1).to_string(), config(at)))
+            .map(|index| new_node(&(index + 1).to_string(), config(index)))
             .collect(),
     );
-    for at in 0..4 {
-        net.nodes[at].dial(Instant::ZERO, &Ws2pNet::url(at + 1));
+    for index in 0..4 {
+        net.nodes[index].dial(Instant::ZERO, &TestNetwork::url(index + 1));
     }
     net.settle();
     net.nodes[0].set_current(secs(1), stamp(9));
     net.run_until(secs(2));
-    for (at, node) in net.nodes.iter().enumerate() {
+    for (index, node) in net.nodes.iter().enumerate() {
         let head = node.heads().next().unwrap();
         assert_eq!(
             (head.line().stamp, head.step()),
-            (stamp(9), Some(at as u32))
+            (stamp(9), Some(index as u32))
         );
     }
-    let told = net
+    let notified = net
         .events
         .iter()
         .filter(|(_, event)| matches!(event, Ws2pEvent::Head { .. }))
         .count();
-    assert_eq!(told, 4);
+    assert_eq!(notified, 4);
     assert!(
         net.nodes.iter().all(|node| node.wake_at() >= secs(600)),
         "nobody has anything more to say"

@@ -1,27 +1,27 @@
 //! What strangers and peers may send: nothing of it does harm, and all of it is bounded.
 
 use super::*;
-use crate::text::read_signature;
+use crate::text::parse_signature;
 
 /// A node, and a peer that is connected.
-fn linked() -> (Ws2p, Ws2pPuppet, LinkId) {
-    let (mut node, peer) = (machine("1", config(1)), Ws2pPuppet::new("2"));
-    let link = peer.come(&mut node, secs(0), "CONNECT");
+fn connected_node() -> (Ws2p, ScriptedPeer, LinkId) {
+    let (mut node, peer) = (new_node("1", config(1)), ScriptedPeer::new("2"));
+    let link = peer.handshake(&mut node, secs(0), "CONNECT");
     actions(&mut node);
     (node, peer, link)
 }
 
 #[test]
-fn five_errors_cut_a_link_and_what_is_no_json_is_none() {
+fn fifth_protocol_error_closes_link_but_invalid_json_is_ignored() {
     let error = |text: &str, is_known: bool| {
-        let (mut node, _, mut link) = linked();
+        let (mut node, _, mut link) = connected_node();
         if !is_known {
             link = node.handle_accepted(secs(0)).unwrap();
             actions(&mut node);
         }
         for _ in 0..4 {
             node.handle_text(secs(1), link, text);
-            assert_eq!(ended(&mut node), [], "{text}");
+            assert_eq!(disconnect_reasons(&mut node), [], "{text}");
         }
         node.handle_text(secs(1), link, text);
         let all = actions(&mut node);
@@ -36,7 +36,7 @@ fn five_errors_cut_a_link_and_what_is_no_json_is_none() {
         );
         all.iter().find_map(|action| match action {
             Ws2pAction::Notify(Ws2pEvent::Disconnected {
-                why: LinkEnd::Errors(error),
+                reason: DisconnectReason::Protocol(error),
                 ..
             }) => Some(*error),
             _ => None,
@@ -65,21 +65,21 @@ fn five_errors_cut_a_link_and_what_is_no_json_is_none() {
         ("null", NotAnObject),
         (r#"{"auth":"connect"}"#, UnknownAuth),
         (r#"{"auth":7}"#, UnknownAuth),
-        (r#"{"auth":"CONNECT"}"#, ConnectFields),
+        (r#"{"auth":"CONNECT"}"#, MalformedConnect),
         (
             r#"{"auth":"SYNC","pub":"a","sig":"b","challenge":""}"#,
-            ConnectFields,
+            MalformedConnect,
         ),
         (
             r#"{"auth":"CONNECT","pub":"a","sig":"b","challenge":7}"#,
-            ConnectFields,
+            MalformedConnect,
         ),
         (
             r#"{"auth":"CONNECT","pub":"a","sig":"b","challenge":"c","currency":7}"#,
-            ConnectFields,
+            MalformedConnect,
         ),
-        (r#"{"auth":"ACK","pub":"a"}"#, AckFields),
-        (r#"{"auth":"OK","sig":{}}"#, OkFields),
+        (r#"{"auth":"ACK","pub":"a"}"#, MalformedAck),
+        (r#"{"auth":"OK","sig":{}}"#, MalformedOk),
         (
             r#"{"reqId":"a","body":{"name":"CURRENT","params":{}}}"#,
             NotAuthenticated,
@@ -97,34 +97,43 @@ fn five_errors_cut_a_link_and_what_is_no_json_is_none() {
         r#"{{"auth":"CONNECT","pub":"a","sig":"b","challenge":"{}"}}"#,
         "c".repeat(257)
     );
-    assert_eq!(error(&long, false), Some(ConnectFields));
+    assert_eq!(error(&long, false), Some(MalformedConnect));
 }
 
 #[test]
-fn frames_over_the_limit_cut_the_link() {
-    let (mut node, _, link) = linked();
-    let stranger = node.handle_accepted(secs(0)).unwrap();
+fn oversized_frame_closes_link() {
+    let (mut node, _, link) = connected_node();
+    let unauthenticated = node.handle_accepted(secs(0)).unwrap();
     actions(&mut node);
     let frame = |length: usize| String::from("{}") + &" ".repeat(length - 2);
-    for (link, most) in [(stranger, MAX_HELLO), (link, MAX_FRAME)] {
-        node.handle_text(secs(1), link, &frame(most));
-        assert_eq!(ended(&mut node), []);
-        node.handle_text(secs(1), link, &frame(most + 1));
-        assert_eq!(ended(&mut node), [LinkEnd::TooLong]);
+    for (link, max) in [
+        (unauthenticated, MAX_HANDSHAKE_FRAME_LEN),
+        (link, MAX_FRAME_LEN),
+    ] {
+        node.handle_text(secs(1), link, &frame(max));
+        assert_eq!(disconnect_reasons(&mut node), []);
+        node.handle_text(secs(1), link, &frame(max + 1));
+        assert_eq!(
+            disconnect_reasons(&mut node),
+            [DisconnectReason::FrameTooLarge]
+        );
     }
     // Whoever was asked may say more.
-    let (mut node, _, link) = linked();
-    node.ask(secs(1), link, Query::Current).unwrap();
-    node.handle_text(secs(1), link, &frame(MAX_ANSWER));
-    assert_eq!(ended(&mut node), []);
-    node.handle_text(secs(1), link, &frame(MAX_ANSWER + 1));
-    assert_eq!(ended(&mut node), [LinkEnd::TooLong]);
+    let (mut node, _, link) = connected_node();
+    node.send_request(secs(1), link, Query::Current).unwrap();
+    node.handle_text(secs(1), link, &frame(MAX_RESPONSE_LEN));
+    assert_eq!(disconnect_reasons(&mut node), []);
+    node.handle_text(secs(1), link, &frame(MAX_RESPONSE_LEN + 1));
+    assert_eq!(
+        disconnect_reasons(&mut node),
+        [DisconnectReason::FrameTooLarge]
+    );
 }
 
 #[test]
-fn a_challenge_of_a_megabyte_cuts_the_link_and_a_signature_in_hex_is_none() {
-    let (mut node, ..) = linked();
-    let peer = Ws2pPuppet::new("3");
+fn connect_with_huge_challenge_or_non_base64_signature_is_rejected() {
+    let (mut node, ..) = connected_node();
+    let peer = ScriptedPeer::new("3");
     let link = node.handle_accepted(secs(0)).unwrap();
     actions(&mut node);
     node.handle_text(
@@ -132,12 +141,15 @@ fn a_challenge_of_a_megabyte_cuts_the_link_and_a_signature_in_hex_is_none() {
         link,
         &peer.connect("CONNECT", &"c".repeat(1 << 20)),
     );
-    assert_eq!(ended(&mut node), [LinkEnd::TooLong]);
+    assert_eq!(
+        disconnect_reasons(&mut node),
+        [DisconnectReason::FrameTooLarge]
+    );
     let link = node.handle_accepted(secs(2)).unwrap();
     actions(&mut node);
     let good = peer.connect("CONNECT", "mine");
     let signature = peer.sign(&format!("WS2P:CONNECT:g1:{}:mine", peer.key()));
-    let hex: String = read_signature(&signature)
+    let hex: String = parse_signature(&signature)
         .unwrap()
         .iter()
         .map(|byte| format!("{byte:02x}"))
@@ -150,18 +162,18 @@ fn a_challenge_of_a_megabyte_cuts_the_link_and_a_signature_in_hex_is_none() {
         node.handle_text(secs(2), link, &good.replace(&signature, other));
         assert_eq!(actions(&mut node), [], "{other}");
     }
-    node.handle_tick(secs(17));
+    node.handle_timeout(secs(17));
     assert_eq!(
-        ended(&mut node),
-        [LinkEnd::Refused(Rejection::BadSignature)]
+        disconnect_reasons(&mut node),
+        [DisconnectReason::Rejected(RejectReason::BadSignature)]
     );
 }
 
 #[test]
-fn a_head_that_does_not_fit_the_usual_form_is_read_all_the_same() {
+fn head_with_unusual_json_formatting_is_accepted() {
     for change in ["", "spaces", "escapes", "more"] {
-        let (mut node, peer, link) = linked();
-        let text = bundle(&[peer.head(&stamp(5).to_string(), 1)]);
+        let (mut node, peer, link) = connected_node();
+        let text = heads_frame(&[peer.head(&stamp(5).to_string(), 1)]);
         let text = match change {
             "spaces" => text.replace(',', " , "),
             "escapes" => text.replace("WS2POCA", r"\u0057S2POCA").replace('/', r"\/"),
@@ -176,112 +188,119 @@ fn a_head_that_does_not_fit_the_usual_form_is_read_all_the_same() {
 }
 
 #[test]
-fn strangers_that_only_open_sockets_are_few() {
-    let (mut node, peer, _) = linked();
+fn pending_inbound_handshakes_are_limited() {
+    let (mut node, peer, _) = connected_node();
     let accepted = (0..1_000)
         .filter(|_| node.handle_accepted(secs(0)).is_some())
         .count();
-    assert_eq!(accepted, MAX_STRANGERS);
-    node.handle_tick(secs(15));
+    assert_eq!(accepted, MAX_PENDING_HANDSHAKES);
+    node.handle_timeout(secs(15));
     actions(&mut node);
-    assert_eq!(node.ties.len(), 1);
+    assert_eq!(node.links.len(), 1);
     assert!(node.connected().any(|(_, key, _)| key == peer.key()));
 }
 
 #[test]
-fn the_same_wrong_document_five_times_is_a_ban_for_two_minutes() {
-    let (mut node, peer, link) = linked();
-    let wrong = r#"{"body":{"name":"IDENTITY","identity":{"uid":"toc"}}}"#;
-    for at in 0..4 {
-        node.handle_text(secs(at), link, wrong);
-        node.handle_text(secs(at), link, &wrong.replace("toc", &format!("{at}")));
+fn same_invalid_document_five_times_bans_for_two_minutes() {
+    let (mut node, peer, link) = connected_node();
+    let invalid = r#"{"body":{"name":"IDENTITY","identity":{"uid":"toc"}}}"#;
+    for second in 0..4 {
+        node.handle_text(secs(second), link, invalid);
+        node.handle_text(
+            secs(second),
+            link,
+            &invalid.replace("toc", &format!("{second}")),
+        );
     }
     assert_eq!(actions(&mut node), [], "different ones are counted apart");
-    node.handle_text(secs(5), link, wrong);
-    assert_eq!(ended(&mut node), [LinkEnd::Banned]);
-    peer.come(&mut node, secs(124), "CONNECT");
+    node.handle_text(secs(5), link, invalid);
+    assert_eq!(disconnect_reasons(&mut node), [DisconnectReason::Banned]);
+    peer.handshake(&mut node, secs(124), "CONNECT");
     assert_eq!(node.connected().count(), 0);
-    peer.come(&mut node, secs(125), "CONNECT");
+    peer.handshake(&mut node, secs(125), "CONNECT");
     assert_eq!(node.connected().count(), 1);
     // Empty bundles are wrong documents, too; and after a minute the count begins anew.
     let link = node.connected().next().unwrap().0;
-    for at in [130, 131, 132, 133, 191, 192] {
-        node.handle_text(secs(at), link, &bundle(&[]));
+    for second in [130, 131, 132, 133, 191, 192] {
+        node.handle_text(secs(second), link, &heads_frame(&[]));
     }
     assert_eq!(node.connected().count(), 1);
-    (0..3).for_each(|_| node.handle_text(secs(193), link, &bundle(&[])));
+    (0..3).for_each(|_| node.handle_text(secs(193), link, &heads_frame(&[])));
     assert_eq!(node.connected().count(), 0);
 }
 
 #[test]
-fn ten_thousand_heads_are_checked_up_to_a_budget_and_kept_up_to_a_number() {
-    let (mut node, peer, link) = linked();
-    let one = peer.head(&stamp(5).to_string(), 1);
+fn head_flood_is_limited_by_verification_rate() {
+    let (mut node, peer, link) = connected_node();
+    let item = peer.head(&stamp(5).to_string(), 1);
     // Each claims another node of the key, so that nothing is known; the signatures do not fit.
     let heads: Vec<Value> = (0..10_000_u32)
-        .map(|at| {
-            let mut head = one.clone();
-            let line = one["messageV2"]
+        .map(|index| {
+            let mut head = item.clone();
+            let line = item["messageV2"]
                 .as_str()
                 .unwrap()
-                .replace("0000abcd", &Ws2pId(at).to_string());
+                .replace("0000abcd", &Ws2pId(index).to_string());
             head["messageV2"] = line.into();
             head
         })
         .collect();
     // All in one array are more than a peer may send that was asked nothing.
-    let (mut other, _, other_link) = linked();
-    other.handle_text(secs(1), other_link, &bundle(&heads));
-    assert_eq!(ended(&mut other), [LinkEnd::TooLong]);
-    node.ask(secs(1), link, Query::Current).unwrap();
-    node.handle_text(secs(1), link, &bundle(&heads));
+    let (mut other, _, other_link) = connected_node();
+    other.handle_text(secs(1), other_link, &heads_frame(&heads));
+    assert_eq!(
+        disconnect_reasons(&mut other),
+        [DisconnectReason::FrameTooLarge]
+    );
+    node.send_request(secs(1), link, Query::Current).unwrap();
+    node.handle_text(secs(1), link, &heads_frame(&heads));
     assert_eq!((node.heads().count(), node.connected().count()), (0, 1));
     // What it may make others check is used up, and comes back.
-    node.handle_text(secs(1), link, &bundle(core::slice::from_ref(&one)));
+    node.handle_text(secs(1), link, &heads_frame(core::slice::from_ref(&item)));
     assert_eq!(node.heads().count(), 0);
-    node.handle_text(secs(2), link, &bundle(&[one]));
+    node.handle_text(secs(2), link, &heads_frame(&[item]));
     assert_eq!(node.heads().count(), 1);
 }
 
 #[test]
-fn heads_of_blocks_far_ahead_wait_in_bounded_number() {
-    let (mut node, _, link) = linked();
+fn pending_heads_for_unknown_blocks_are_bounded() {
+    let (mut node, _, link) = connected_node();
     node.add_block(secs(0), stamp(4));
     for name in 3..=250_u8 {
         for node_id in 0..2 {
-            let peer = Ws2pPuppet::new(&name.to_string());
+            let peer = ScriptedPeer::new(&name.to_string());
             let line = format!(
                 "WS2P:HEAD:1:{}:{}:{node_id:08x}:duniter:1.8.7:1",
                 peer.key(),
                 stamp(u64::MAX / 2)
             );
             let head = serde_json::json!({ "message": line, "sig": peer.sign(&line) });
-            node.handle_text(secs(u64::from(name)), link, &bundle(&[head]));
+            node.handle_text(secs(u64::from(name)), link, &heads_frame(&[head]));
         }
     }
     assert_eq!(node.heads().count(), 0);
     assert_eq!(
-        (events(&mut node).len(), node.heads.waiting.len()),
+        (events(&mut node).len(), node.heads.pending.len()),
         (1, 256)
     );
 }
 
 #[test]
-fn more_requests_than_a_budget_are_refused() {
-    let (mut node, _, link) = linked();
-    for at in 0..300 {
+fn requests_over_rate_limit_get_error() {
+    let (mut node, _, link) = connected_node();
+    for index in 0..300 {
         node.handle_text(
             secs(1),
             link,
-            &format!(r#"{{"reqId":"{at}","body":{{"name":"CURRENT","params":{{}}}}}}"#),
+            &format!(r#"{{"reqId":"{index}","body":{{"name":"CURRENT","params":{{}}}}}}"#),
         );
     }
     let all = actions(&mut node);
-    let asked = all
+    let dispatched = all
         .iter()
-        .filter(|action| matches!(action, Ws2pAction::Answer { .. }))
+        .filter(|action| matches!(action, Ws2pAction::HandleRequest { .. }))
         .count();
-    assert_eq!((asked, all.len()), (200, 300));
+    assert_eq!((dispatched, all.len()), (200, 300));
     let Some(Ws2pAction::Send { text, .. }) = all.last() else {
         panic!("the last one is refused")
     };
@@ -290,35 +309,36 @@ fn more_requests_than_a_budget_are_refused() {
 
 /// Whoever fetched the chain may come again, and not without end.
 #[test]
-fn links_for_fetching_the_chain_are_few() {
-    let mut node = machine(
+fn sync_links_are_limited_per_key_and_in_total() {
+    let mut node = new_node(
         "1",
         Ws2pConfig {
-            closes_refused: true,
+            close_rejected: true,
             ..config(1)
         },
     );
-    let come =
-        |node: &mut Ws2p, name: u8| Ws2pPuppet::new(&name.to_string()).come(node, secs(0), "SYNC");
-    (0..6).for_each(|_| _ = come(&mut node, 2));
+    let handshake = |node: &mut Ws2p, name: u8| {
+        ScriptedPeer::new(&name.to_string()).handshake(node, secs(0), "SYNC")
+    };
+    (0..6).for_each(|_| _ = handshake(&mut node, 2));
     assert_eq!(node.connected().count(), 4, "of one key");
     for name in 3..30 {
-        let link = come(&mut node, name);
+        let link = handshake(&mut node, name);
         node.close(secs(0), link);
     }
-    (3..30).for_each(|name| (0..4).for_each(|_| _ = come(&mut node, name)));
+    (3..30).for_each(|name| (0..4).for_each(|_| _ = handshake(&mut node, name)));
     assert_eq!(node.connected().count(), 60, "of all");
 }
 
 #[test]
-fn long_answers_count_as_many_requests() {
-    let (mut node, peer) = (machine("1", config(1)), Ws2pPuppet::new("2"));
-    let link = peer.come(&mut node, secs(0), "CONNECT");
+fn large_responses_consume_request_rate_limit() {
+    let (mut node, peer) = (new_node("1", config(1)), ScriptedPeer::new("2"));
+    let link = peer.handshake(&mut node, secs(0), "CONNECT");
     actions(&mut node);
-    let store = super::queries::Blocks(vec![" ".repeat(100_000); 100]);
+    let store = super::queries::MemoryChain(vec![" ".repeat(100_000); 100]);
     let mut bytes = 0;
     for _ in 0..200 {
-        node.answer(
+        node.reply_from_store(
             secs(1),
             link,
             "1",
@@ -329,7 +349,7 @@ fn long_answers_count_as_many_requests() {
             &store,
         );
         while let Some(Ws2pAction::Send { text, .. }) = node.poll() {
-            assert!(text.len() < MAX_ANSWER);
+            assert!(text.len() < MAX_RESPONSE_LEN);
             bytes += text.len();
         }
     }

@@ -1,10 +1,10 @@
+mod access;
 mod documents;
 mod handshakes;
 mod heads;
 mod hostile;
 pub(super) mod net;
 pub(super) mod queries;
-mod rooms;
 mod vectors;
 
 use alloc::boxed::Box;
@@ -16,13 +16,13 @@ use alloc::vec::Vec;
 
 use serde_json::Value;
 
-use super::handshake::Signatory;
+use super::handshake::SigningContext;
 use super::*;
-use interbot::crypto::Pure;
+use interbot::crypto::RustCrypto;
 use interbot_testkit::vectors::{array, committed};
 
 /// Somebody with a key, by the name that Duniter's own tests give it, or by a number.
-pub(super) fn who(name: &str) -> Identity {
+pub(super) fn test_identity(name: &str) -> Identity {
     let keys = committed("signatures.json")["keys"].clone();
     let known = keys
         .as_array()
@@ -44,9 +44,15 @@ pub(super) fn config(node: u32) -> Ws2pConfig {
     Ws2pConfig::new("g1", Ws2pId(node))
 }
 
-pub(super) fn machine(name: &str, config: Ws2pConfig) -> Ws2p {
+pub(super) fn new_node(name: &str, config: Ws2pConfig) -> Ws2p {
     let seed = [name.bytes().fold(7, u8::wrapping_add); 32];
-    Ws2p::new(Arc::new(Pure), &who(name), config, seed, Instant::ZERO)
+    Ws2p::new(
+        Arc::new(RustCrypto),
+        &test_identity(name),
+        config,
+        seed,
+        Instant::ZERO,
+    )
 }
 
 pub(super) fn actions(node: &mut Ws2p) -> Vec<Ws2pAction> {
@@ -54,18 +60,18 @@ pub(super) fn actions(node: &mut Ws2p) -> Vec<Ws2pAction> {
 }
 
 pub(super) fn events(node: &mut Ws2p) -> Vec<Ws2pEvent> {
-    let only = |action| {
+    let select = |action| {
         if let Ws2pAction::Notify(event) = action {
             Some(event)
         } else {
             None
         }
     };
-    actions(node).into_iter().filter_map(only).collect()
+    actions(node).into_iter().filter_map(select).collect()
 }
 
 pub(super) fn sent(node: &mut Ws2p) -> Vec<Value> {
-    let only = |action| {
+    let select = |action| {
         if let Ws2pAction::Send { text, .. } = action {
             Some(text)
         } else {
@@ -74,48 +80,48 @@ pub(super) fn sent(node: &mut Ws2p) -> Vec<Value> {
     };
     actions(node)
         .into_iter()
-        .filter_map(only)
+        .filter_map(select)
         .map(|text| serde_json::from_str(&text).unwrap())
         .collect()
 }
 
 /// A peer that says by hand what it says.
-pub(super) struct Ws2pPuppet {
+pub(super) struct ScriptedPeer {
     pub(super) identity: Identity,
     signer: Box<dyn Signer>,
 }
 
-impl Ws2pPuppet {
+impl ScriptedPeer {
     pub(super) fn new(name: &str) -> Self {
-        let identity = who(name);
+        let identity = test_identity(name);
         Self {
-            signer: identity.signer(&Pure),
+            signer: identity.signer(&RustCrypto),
             identity,
         }
     }
 
     pub(super) fn key(&self) -> PubKey {
-        PubKey::of(&self.identity)
+        PubKey::from_identity(&self.identity)
     }
 
     pub(super) fn sign(&self, text: &str) -> String {
-        super::text::signature_text(&self.signer.sign(text.as_bytes()))
+        super::text::encode_signature(&self.signer.sign(text.as_bytes()))
     }
 
-    pub(super) fn me(&self) -> Signatory<'_> {
-        Signatory {
+    pub(super) fn signing_context(&self) -> SigningContext<'_> {
+        SigningContext {
             currency: "g1",
             key: self.key(),
             signer: &*self.signer,
-            crypto: &Pure,
+            crypto: &RustCrypto,
         }
     }
 
-    pub(super) fn connect(&self, word: &str, challenge: &str) -> String {
+    pub(super) fn connect(&self, keyword: &str, challenge: &str) -> String {
         let key = self.key();
-        let signature = self.sign(&format!("WS2P:{word}:g1:{key}:{challenge}"));
+        let signature = self.sign(&format!("WS2P:{keyword}:g1:{key}:{challenge}"));
         format!(
-            r#"{{"auth":"{word}","pub":"{key}","challenge":"{challenge}","sig":"{signature}"}}"#
+            r#"{{"auth":"{keyword}","pub":"{key}","challenge":"{challenge}","sig":"{signature}"}}"#
         )
     }
 
@@ -134,10 +140,10 @@ impl Ws2pPuppet {
     }
 
     /// Comes and shakes hands; the link is connected unless it is refused.
-    pub(super) fn come(&self, node: &mut Ws2p, now: Instant, word: &str) -> LinkId {
+    pub(super) fn handshake(&self, node: &mut Ws2p, now: Instant, keyword: &str) -> LinkId {
         let link = node.handle_accepted(now).unwrap();
         let hello = sent(node).pop().unwrap();
-        node.handle_text(now, link, &self.connect(word, "mine"));
+        node.handle_text(now, link, &self.connect(keyword, "mine"));
         node.handle_text(now, link, &self.ack(hello["challenge"].as_str().unwrap()));
         node.handle_text(now, link, &self.ok("mine"));
         link
@@ -149,14 +155,14 @@ impl Ws2pPuppet {
             "WS2POCA:HEAD:1:{}:{stamp}:0000abcd:duniter:1.8.7:1",
             self.key()
         );
-        let newer = format!("{}:20:19", line.replace("HEAD:1", "HEAD:2"));
+        let line_v2 = format!("{}:20:19", line.replace("HEAD:1", "HEAD:2"));
         serde_json::json!({
-            "message": line, "sig": self.sign(&line), "messageV2": newer, "sigV2": self.sign(&newer), "step": step,
+            "message": line, "sig": self.sign(&line), "messageV2": line_v2, "sigV2": self.sign(&line_v2), "step": step,
         })
     }
 }
 
-pub(super) fn bundle(heads: &[Value]) -> String {
+pub(super) fn heads_frame(heads: &[Value]) -> String {
     format!(
         r#"{{"body":{{"name":"HEAD","heads":{}}}}}"#,
         Value::from(heads)
@@ -171,13 +177,13 @@ pub(super) fn stamp(number: u64) -> Blockstamp {
     }
 }
 
-pub(super) fn ended(node: &mut Ws2p) -> Vec<LinkEnd> {
-    let only = |event| {
-        if let Ws2pEvent::Disconnected { why, .. } = event {
-            Some(why)
+pub(super) fn disconnect_reasons(node: &mut Ws2p) -> Vec<DisconnectReason> {
+    let select = |event| {
+        if let Ws2pEvent::Disconnected { reason, .. } = event {
+            Some(reason)
         } else {
             None
         }
     };
-    events(node).into_iter().filter_map(only).collect()
+    events(node).into_iter().filter_map(select).collect()
 }

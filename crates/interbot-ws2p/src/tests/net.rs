@@ -2,27 +2,27 @@
 
 use alloc::collections::BTreeMap;
 
-use super::queries::Blocks;
+use super::queries::MemoryChain;
 use super::*;
 
-pub(crate) struct Ws2pNet {
+pub(crate) struct TestNetwork {
     pub(crate) now: Instant,
     pub(crate) nodes: Vec<Ws2p>,
     /// The other end of each link.
-    ends: BTreeMap<(usize, LinkId), (usize, LinkId)>,
+    peers: BTreeMap<(usize, LinkId), (usize, LinkId)>,
     pub(crate) events: Vec<(usize, Ws2pEvent)>,
     /// What each node has of the chain.
-    pub(crate) stores: Vec<Blocks>,
+    pub(crate) stores: Vec<MemoryChain>,
 }
 
-impl Ws2pNet {
+impl TestNetwork {
     /// Node `n` listens at `ws://n.example:80`.
     pub(crate) fn new(nodes: Vec<Ws2p>) -> Self {
-        let stores = nodes.iter().map(|_| Blocks(vec![])).collect();
+        let stores = nodes.iter().map(|_| MemoryChain(vec![])).collect();
         Self {
             now: Instant::ZERO,
             nodes,
-            ends: BTreeMap::new(),
+            peers: BTreeMap::new(),
             events: Vec::new(),
             stores,
         }
@@ -37,16 +37,16 @@ impl Ws2pNet {
         let mut is_busy = true;
         while is_busy {
             is_busy = false;
-            for at in 0..self.nodes.len() {
-                while let Some(action) = self.nodes[at].poll() {
+            for index in 0..self.nodes.len() {
+                while let Some(action) = self.nodes[index].poll() {
                     is_busy = true;
-                    self.act(at, action);
+                    self.execute(index, action);
                 }
             }
         }
     }
 
-    fn act(&mut self, at: usize, action: Ws2pAction) {
+    fn execute(&mut self, index: usize, action: Ws2pAction) {
         match action {
             Ws2pAction::Dial { link, url } => {
                 let (host, is_v2) = url
@@ -61,38 +61,44 @@ impl Ws2pNet {
                 let accepted = other
                     .and_then(|other| Some((other, accept(&mut self.nodes[other], self.now)?)));
                 if let Some(end) = accepted {
-                    self.ends.insert((at, link), end);
-                    self.ends.insert(end, (at, link));
-                    self.nodes[at].handle_dialled(self.now, link);
+                    self.peers.insert((index, link), end);
+                    self.peers.insert(end, (index, link));
+                    self.nodes[index].handle_dialled(self.now, link);
                 } else {
-                    self.nodes[at].handle_closed(self.now, link);
+                    self.nodes[index].handle_disconnected(self.now, link);
                 }
             }
             Ws2pAction::Send { link, text } => {
-                if let Some((other, link)) = self.ends.get(&(at, link)).copied() {
+                if let Some((other, link)) = self.peers.get(&(index, link)).copied() {
                     self.nodes[other].handle_text(self.now, link, &text);
                 }
             }
             Ws2pAction::SendBinary { link, bytes } => {
-                if let Some((other, link)) = self.ends.get(&(at, link)).copied() {
+                if let Some((other, link)) = self.peers.get(&(index, link)).copied() {
                     self.nodes[other].handle_binary(self.now, link, &bytes);
                 }
             }
             Ws2pAction::Close { link, .. } => {
-                if let Some(end) = self.ends.remove(&(at, link)) {
-                    self.ends.remove(&end);
-                    self.nodes[end.0].handle_closed(self.now, end.1);
+                if let Some(end) = self.peers.remove(&(index, link)) {
+                    self.peers.remove(&end);
+                    self.nodes[end.0].handle_disconnected(self.now, end.1);
                 }
             }
-            Ws2pAction::Answer {
+            Ws2pAction::HandleRequest {
                 link,
                 request,
                 query,
                 ..
             } => {
-                self.nodes[at].answer(self.now, link, &request, query, &self.stores[at]);
+                self.nodes[index].reply_from_store(
+                    self.now,
+                    link,
+                    &request,
+                    query,
+                    &self.stores[index],
+                );
             }
-            Ws2pAction::Notify(event) => self.events.push((at, event)),
+            Ws2pAction::Notify(event) => self.events.push((index, event)),
         }
     }
 
@@ -114,7 +120,9 @@ impl Ws2pNet {
             );
             self.now = self.now.max(next);
             let now = self.now;
-            self.nodes.iter_mut().for_each(|node| node.handle_tick(now));
+            self.nodes
+                .iter_mut()
+                .for_each(|node| node.handle_timeout(now));
             self.settle();
         }
         self.now = end;

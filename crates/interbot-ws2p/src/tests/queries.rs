@@ -2,9 +2,9 @@ use super::*;
 use crate::frame;
 
 /// A chain of made-up blocks, by number.
-pub(crate) struct Blocks(pub(crate) Vec<String>);
+pub(crate) struct MemoryChain(pub(crate) Vec<String>);
 
-impl Blocks {
+impl MemoryChain {
     fn new(count: u64) -> Self {
         Self(
             (0..count)
@@ -14,7 +14,7 @@ impl Blocks {
     }
 }
 
-impl BlockSource for Blocks {
+impl BlockSource for MemoryChain {
     fn current(&self) -> Option<u64> {
         (self.0.len() as u64).checked_sub(1)
     }
@@ -27,9 +27,9 @@ impl BlockSource for Blocks {
 }
 
 /// What a node with so many blocks answers to a request's body.
-fn answer(count: u64, body: &str) -> String {
-    let (mut node, peer) = (machine("1", config(1)), Ws2pPuppet::new("2"));
-    let link = peer.come(&mut node, secs(0), "CONNECT");
+fn response_to(count: u64, body: &str) -> String {
+    let (mut node, peer) = (new_node("1", config(1)), ScriptedPeer::new("2"));
+    let link = peer.handshake(&mut node, secs(0), "CONNECT");
     actions(&mut node);
     node.handle_text(
         secs(1),
@@ -37,14 +37,14 @@ fn answer(count: u64, body: &str) -> String {
         &format!(r#"{{"reqId":"q\"1","body":{body}}}"#),
     );
     let mut all = actions(&mut node);
-    if let Some(Ws2pAction::Answer {
+    if let Some(Ws2pAction::HandleRequest {
         link,
         request,
         query,
         ..
     }) = all.first().cloned()
     {
-        node.answer(secs(1), link, &request, query, &Blocks::new(count));
+        node.reply_from_store(secs(1), link, &request, query, &MemoryChain::new(count));
         all = actions(&mut node);
     }
     let [Ws2pAction::Send { text, .. }] = &all[..] else {
@@ -64,7 +64,7 @@ fn answer(count: u64, body: &str) -> String {
 }
 
 #[test]
-fn answers_and_errors_are_those_of_the_reference() {
+fn responses_and_errors_match_duniter() {
     let list = |numbers: &[u64]| {
         let all: Vec<String> = numbers
             .iter()
@@ -141,27 +141,30 @@ fn answers_and_errors_are_those_of_the_reference() {
                 .into(),
         ),
     ] {
-        assert_eq!(answer(6, body), expected, "{body}");
+        assert_eq!(response_to(6, body), expected, "{body}");
     }
-    assert_eq!(answer(0, r#"{"name":"CURRENT","params":{}}"#), "body null");
+    assert_eq!(
+        response_to(0, r#"{"name":"CURRENT","params":{}}"#),
+        "body null"
+    );
 }
 
 #[test]
-fn milestones_are_every_250th_block_as_far_as_no_fork_reaches() {
+fn milestones_are_every_250th_block_outside_fork_window() {
     let body = r#"{"name":"MILESTONES_PAGE","params":{}}"#;
     let sizes =
         |pages| format!(r#"body {{"chunkSize":250,"milestonesPerPage":50,"totalPages":{pages}}}"#);
     assert_eq!(
-        (answer(12_600, body), answer(12_601, body)),
+        (response_to(12_600, body), response_to(12_601, body)),
         (sizes(0), sizes(1))
     );
-    let page = answer(12_601, r#"{"name":"MILESTONES","params":{"page":1}}"#);
+    let page = response_to(12_601, r#"{"name":"MILESTONES","params":{"page":1}}"#);
     let page: Value = serde_json::from_str(page.strip_prefix("body ").unwrap()).unwrap();
     let numbers: Vec<u64> = page["blocks"]
         .as_array()
         .unwrap()
         .iter()
-        .map(|it| it["number"].as_u64().unwrap())
+        .map(|item| item["number"].as_u64().unwrap())
         .collect();
     assert_eq!(
         (numbers.len(), numbers[0], numbers[49], &page["currentPage"]),
@@ -170,7 +173,7 @@ fn milestones_are_every_250th_block_as_far_as_no_fork_reaches() {
 }
 
 #[test]
-fn every_request_is_read_as_it_was_written() {
+fn v1_requests_round_trip() {
     for query in [
         Query::KnownPeers,
         Query::PeerDocument,
@@ -182,19 +185,19 @@ fn every_request_is_read_as_it_was_written() {
         Query::Milestones { page: 2 },
     ] {
         assert_eq!(
-            Query::read(&serde_json::from_str(&query.to_body().unwrap()).unwrap()),
+            Query::decode(&serde_json::from_str(&query.to_body().unwrap()).unwrap()),
             Ok(query)
         );
     }
 }
 
 #[test]
-fn a_request_is_answered_refused_or_given_up_after_fifteen_seconds() {
-    let (mut node, peer) = (machine("1", config(1)), Ws2pPuppet::new("2"));
-    let link = peer.come(&mut node, secs(0), "CONNECT");
-    let ask = |node: &mut Ws2p| {
+fn request_ends_with_response_error_or_timeout() {
+    let (mut node, peer) = (new_node("1", config(1)), ScriptedPeer::new("2"));
+    let link = peer.handshake(&mut node, secs(0), "CONNECT");
+    let send_request = |node: &mut Ws2p| {
         actions(node);
-        let query = node.ask(secs(1), link, Query::Current).unwrap();
+        let query = node.send_request(secs(1), link, Query::Current).unwrap();
         let frame = sent(node).remove(0);
         assert_eq!(
             frame["body"],
@@ -208,7 +211,7 @@ fn a_request_is_answered_refused_or_given_up_after_fifteen_seconds() {
         );
         (query, id)
     };
-    let told = |node: &mut Ws2p, query| {
+    let response_for = |node: &mut Ws2p, query| {
         let all = events(node);
         let [
             Ws2pEvent::Response {
@@ -223,57 +226,57 @@ fn a_request_is_answered_refused_or_given_up_after_fifteen_seconds() {
         assert_eq!(*answered, query);
         response.clone()
     };
-    let (query, id) = ask(&mut node);
+    let (query, id) = send_request(&mut node);
     node.handle_text(
         secs(2),
         link,
         &frame::response(&id, &Reply::Body("null".into())),
     );
-    assert_eq!(told(&mut node, query), Response::Block(None));
-    let (query, id) = ask(&mut node);
+    assert_eq!(response_for(&mut node, query), Response::Block(None));
+    let (query, id) = send_request(&mut node);
     node.handle_text(
         secs(2),
         link,
         &frame::response(&id, &Reply::Error(r#"{"any":"thing"}"#.into())),
     );
     assert_eq!(
-        told(&mut node, query),
+        response_for(&mut node, query),
         Response::Error(r#"{"any":"thing"}"#.into())
     );
-    let (query, id) = ask(&mut node);
+    let (query, id) = send_request(&mut node);
     node.handle_text(
         secs(2),
         link,
         &frame::response(&id, &Reply::Body(r#"{"number":7}"#.into())),
     );
-    assert_eq!(told(&mut node, query), Response::Invalid);
-    let (query, _) = ask(&mut node);
+    assert_eq!(response_for(&mut node, query), Response::Invalid);
+    let (query, _) = send_request(&mut node);
     assert_eq!(node.wake_at(), secs(17), "the time does not go back");
-    node.handle_tick(secs(17));
-    assert_eq!(told(&mut node, query), Response::Missing);
+    node.handle_timeout(secs(17));
+    assert_eq!(response_for(&mut node, query), Response::NoResponse);
     // Whoever leaves answers nothing more.
-    let (query, _) = ask(&mut node);
-    node.handle_closed(secs(17), link);
+    let (query, _) = send_request(&mut node);
+    node.handle_disconnected(secs(17), link);
     let missing = Ws2pEvent::Response {
         link,
         query,
-        response: Response::Missing,
+        response: Response::NoResponse,
     };
     let gone = Ws2pEvent::Disconnected {
         link,
         key: Some(peer.key()),
-        why: LinkEnd::Gone,
+        reason: DisconnectReason::ConnectionLost,
     };
     assert_eq!(events(&mut node), [missing, gone]);
-    assert_eq!(node.ask(secs(18), link, Query::Current), None);
+    assert_eq!(node.send_request(secs(18), link, Query::Current), None);
 }
 
 #[test]
-fn a_peer_has_at_most_64_requests_open() {
-    let (mut node, peer) = (machine("1", config(1)), Ws2pPuppet::new("2"));
-    let link = peer.come(&mut node, secs(0), "CONNECT");
+fn pending_requests_per_link_are_limited_to_64() {
+    let (mut node, peer) = (new_node("1", config(1)), ScriptedPeer::new("2"));
+    let link = peer.handshake(&mut node, secs(0), "CONNECT");
     let open = (0..100)
-        .filter(|_| node.ask(secs(1), link, Query::Current).is_some())
+        .filter(|_| node.send_request(secs(1), link, Query::Current).is_some())
         .count();
     assert_eq!(open, 64);
 }

@@ -6,8 +6,8 @@ use super::*;
 use crate::document::DocumentKind;
 use crate::frame::{self, V1Message};
 use crate::handshake::{Handshake, HandshakeStep};
-use crate::head::RawWs2pHead;
-use crate::text::read_signature;
+use crate::head::RawHead;
+use crate::text::parse_signature;
 use interbot::crypto::sha256;
 
 fn text(value: &Value) -> &str {
@@ -16,39 +16,39 @@ fn text(value: &Value) -> &str {
 
 fn verifies(key: &str, signed: &str, signature: &str) -> bool {
     let key: PubKey = key.parse().unwrap();
-    Pure.verify(
+    RustCrypto.verify(
         key.as_bytes(),
         signed.as_bytes(),
-        &read_signature(signature).unwrap(),
+        &parse_signature(signature).unwrap(),
     )
 }
 
 #[test]
-fn keys_are_read_from_duniters_own_files() {
+fn pubsec_key_files_are_parsed() {
     for key in committed("signatures.json")["keys"].as_array().unwrap() {
         let (public, secret) = (text(&key["public"]), text(&key["secret"]));
         let file = format!("Type: PubSec\nVersion: 1\npub: {public}\nsec: {secret}\n");
-        let identity = read_pubsec(&file).unwrap();
-        assert_eq!(format!("{}", PubKey::of(&identity)), public);
+        let identity = parse_pubsec(&file).unwrap();
+        assert_eq!(format!("{}", PubKey::from_identity(&identity)), public);
         assert_eq!(array::<32>(text(&key["seed"])), *identity.seed());
         let cut = &file[..file.len() - 5];
         assert_eq!(
-            read_pubsec(cut).err(),
-            Some(Malformed("the secret of a PubSec file"))
+            parse_pubsec(cut).err(),
+            Some(ParseError("the secret of a PubSec file"))
         );
         let other = file.replace(public, "D9D2zaJoWYWveii1JRYLVK3J4Z7ZH3QczoKrnQeiM6mx");
         assert_eq!(
-            read_pubsec(&other).err(),
-            Some(Malformed("a PubSec file of one key"))
+            parse_pubsec(&other).err(),
+            Some(ParseError("a PubSec file of one key"))
         );
     }
 }
 
 #[test]
-fn signatures_are_those_of_duniter_byte_for_byte() {
+fn signatures_match_duniter_vectors() {
     let vectors = committed("signatures.json");
     for vector in vectors["deterministic"].as_array().unwrap() {
-        let signer = Ws2pPuppet::new(text(&vector["signer"]));
+        let signer = ScriptedPeer::new(text(&vector["signer"]));
         assert_eq!(
             signer.sign(text(&vector["text"])),
             text(&vector["signature"])
@@ -70,16 +70,16 @@ fn signatures_are_those_of_duniter_byte_for_byte() {
 }
 
 #[test]
-fn heads_verify_or_not_as_they_did_elsewhere() {
+fn head_verification_matches_vectors() {
     let vectors = committed("heads.json");
     for vector in vectors["signed"].as_array().unwrap() {
         let line = HeadLine::parse(text(&vector["line"])).unwrap();
-        let is_good = verifies(
+        let is_valid = verifies(
             line.pubkey,
             text(&vector["line"]),
             text(&vector["signature"]),
         );
-        assert_eq!(is_good, vector["verifies"].as_bool().unwrap(), "{line:?}");
+        assert_eq!(is_valid, vector["verifies"].as_bool().unwrap(), "{line:?}");
     }
     // Neighbours in the list that differ only in their version are one HEAD.
     let pairs = vectors["signed"]
@@ -91,15 +91,15 @@ fn heads_verify_or_not_as_they_did_elsewhere() {
                 "message": pair[0]["line"], "sig": pair[0]["signature"],
                 "messageV2": pair[1]["line"], "sigV2": pair[1]["signature"], "step": 2,
             });
-            let raw = RawWs2pHead::deserialize(&value).ok()?;
+            let raw = RawHead::deserialize(&value).ok()?;
             Some(raw.verify(
                 &raw.parse()?.pubkey.parse().ok()?,
                 &raw.parse()?,
-                HeadRules::Strict,
-                &Pure,
+                HeadValidation::Strict,
+                &RustCrypto,
             ))
         });
-    assert_eq!(pairs.filter(|is_good| *is_good).count(), 6);
+    assert_eq!(pairs.filter(|is_valid| *is_valid).count(), 6);
     for line in vectors["lines"]["good"].as_array().unwrap() {
         assert!(HeadLine::parse(text(line)).is_some(), "{line}");
     }
@@ -109,7 +109,7 @@ fn heads_verify_or_not_as_they_did_elsewhere() {
 }
 
 #[test]
-fn endpoints_are_read_and_written_as_duniter_does() {
+fn endpoint_parsing_and_formatting_match_vectors() {
     let vectors = committed("endpoints.json");
     for vector in vectors["urls"].as_array().unwrap() {
         let [host, path] = ["host", "path"].map(|name| String::from(text(&vector[name])));
@@ -133,17 +133,18 @@ fn endpoints_are_read_and_written_as_duniter_does() {
     for line in vectors["bad"].as_array().unwrap() {
         assert_eq!(
             text(line).parse::<Endpoint>(),
-            Err(Malformed("a WS2P endpoint")),
+            Err(ParseError("a WS2P endpoint")),
             "{line}"
         );
     }
 }
 
 #[test]
-fn peer_documents_and_blocks_verify_or_not_as_they_did_elsewhere() {
+fn peer_document_and_block_verification_match_vectors() {
     for vector in committed("documents.json")["peers"].as_array().unwrap() {
         let (peer, currency) = (&vector["peer"], text(&vector["peer"]["currency"]));
-        let read = Document::from_json(DocumentKind::Peer, &peer.to_string(), currency, &Pure);
+        let read =
+            Document::from_json(DocumentKind::Peer, &peer.to_string(), currency, &RustCrypto);
         assert_eq!(
             read.is_ok(),
             vector["verifies"].as_bool().unwrap(),
@@ -156,7 +157,7 @@ fn peer_documents_and_blocks_verify_or_not_as_they_did_elsewhere() {
                 .iter()
                 .map(text)
                 .collect();
-            assert_eq!(document.lines().collect::<Vec<_>>(), endpoints);
+            assert_eq!(document.endpoint_lines().collect::<Vec<_>>(), endpoints);
         }
     }
     for vector in committed("signatures.json")["blocks"].as_array().unwrap() {
@@ -176,10 +177,10 @@ fn peer_documents_and_blocks_verify_or_not_as_they_did_elsewhere() {
             "number": 0, "hash": hash, "issuer": vector["key"], "inner_hash": vector["inner_hash"],
             "nonce": vector["nonce"], "signature": vector["signature"],
         });
-        let read = Document::from_json(DocumentKind::Block, &block.to_string(), "g1", &Pure);
+        let read = Document::from_json(DocumentKind::Block, &block.to_string(), "g1", &RustCrypto);
         assert_eq!(read.is_ok(), vector["verifies"].as_bool().unwrap());
         assert!(
-            read.is_ok_and(|block| block.signed_text() == signed && !block.is_whole())
+            read.is_ok_and(|block| block.signed_text() == signed && !block.is_content_verified())
                 || vector["verifies"] == false
         );
     }
@@ -187,18 +188,18 @@ fn peer_documents_and_blocks_verify_or_not_as_they_did_elsewhere() {
 
 /// Both sides of a handshake with Duniter 1.8.6: each half of this machine says what the other side said then, to the letter.
 #[test]
-fn a_recorded_handshake_is_repeated_to_the_letter_on_both_sides() {
+fn handshake_reproduces_duniter_transcript_in_both_roles() {
     let transcript = committed("transcript.json");
     let frames = transcript["frames"].as_array().unwrap();
     for side in ["client", "server"] {
-        let (me, key) = (
-            Ws2pPuppet::new(text(&transcript[side])),
-            PubKey::of(&who(text(&transcript[side]))),
+        let (local, key) = (
+            ScriptedPeer::new(text(&transcript[side])),
+            PubKey::from_identity(&test_identity(text(&transcript[side]))),
         );
-        let me = Signatory {
+        let local = SigningContext {
             currency: text(&transcript["currency"]),
             key,
-            ..me.me()
+            ..local.signing_context()
         };
         let mut own = frames[..6]
             .iter()
@@ -207,16 +208,16 @@ fn a_recorded_handshake_is_repeated_to_the_letter_on_both_sides() {
         let hello: Value = serde_json::from_str(own.next().unwrap()).unwrap();
         let mut handshake = Handshake::new(text(&hello["challenge"]).into(), None, false);
         assert_eq!(
-            serde_json::from_str::<Value>(&handshake.hello(&me)).unwrap(),
+            serde_json::from_str::<Value>(&handshake.connect_message(&local)).unwrap(),
             hello
         );
         for frame in frames[..6].iter().filter(|frame| frame["from"] != side) {
-            let Ok(V1Message::Auth(message)) = frame::read(text(&frame["text"])) else {
+            let Ok(V1Message::Auth(message)) = frame::decode(text(&frame["text"])) else {
                 panic!("{frame}")
             };
-            match handshake.handle(&me, &message, |_, _| Ok(())) {
+            match handshake.handle(&local, &message, |_, _| Ok(())) {
                 HandshakeStep::Reply(reply) => assert_eq!(reply, own.next().unwrap()),
-                other => assert_eq!(other, HandshakeStep::Nothing),
+                other => assert_eq!(other, HandshakeStep::Continue),
             }
         }
         assert!(handshake.is_done() && own.next().is_none());
@@ -224,7 +225,7 @@ fn a_recorded_handshake_is_repeated_to_the_letter_on_both_sides() {
 }
 
 #[test]
-fn every_recorded_document_is_good_and_no_altered_one_is() {
+fn recorded_documents_verify_and_altered_ones_do_not() {
     let transcript = committed("transcript.json");
     let currency = text(&transcript["currency"]);
     let mut kinds = Vec::new();
@@ -235,19 +236,19 @@ fn every_recorded_document_is_good_and_no_altered_one_is() {
             .into_iter()
             .find(|kind| kind.name() == body["name"])
         else {
-            let raw = RawWs2pHead::deserialize(&body["heads"][0]).unwrap();
+            let raw = RawHead::deserialize(&body["heads"][0]).unwrap();
             let line = raw.parse().unwrap();
             assert!(raw.verify(
                 &line.pubkey.parse().unwrap(),
                 &line,
-                HeadRules::Strict,
-                &Pure
+                HeadValidation::Strict,
+                &RustCrypto
             ));
             continue;
         };
-        let value = &body[kind.key()];
-        let document = Document::read(kind, value, currency, &Pure).unwrap();
-        assert!(document.is_whole());
+        let value = &body[kind.json_key()];
+        let document = Document::from_value(kind, value, currency, &RustCrypto).unwrap();
+        assert!(document.is_content_verified());
         if kind == DocumentKind::Block || kind == DocumentKind::Transaction {
             assert!(
                 document.stamp().to_string().contains(text(&value["hash"]))
@@ -265,11 +266,14 @@ fn every_recorded_document_is_good_and_no_altered_one_is() {
         // Identities do not name their currency, but it is signed.
         let says_currency = value.get("currency").is_some();
         let error = if says_currency {
-            DocumentError::Currency
+            DocumentError::CurrencyMismatch
         } else {
-            DocumentError::Signature
+            DocumentError::BadSignature
         };
-        assert_eq!(Document::read(kind, value, "g1", &Pure), Err(error));
+        assert_eq!(
+            Document::from_value(kind, value, "g1", &RustCrypto),
+            Err(error)
+        );
         for (name, field) in value.as_object().unwrap() {
             let mut altered = value.clone();
             altered[name] = match field {
@@ -279,7 +283,7 @@ fn every_recorded_document_is_good_and_no_altered_one_is() {
                 Value::Array(list) if !list.is_empty() => list[1..].to_vec().into(),
                 _ => continue,
             };
-            let read = Document::read(kind, &altered, currency, &Pure);
+            let read = Document::from_value(kind, &altered, currency, &RustCrypto);
             let is_signed = document
                 .signed_text()
                 .contains(&field.as_str().map_or(field.to_string(), Into::into))
@@ -291,7 +295,11 @@ fn every_recorded_document_is_good_and_no_altered_one_is() {
                 _ if altered == *value => {}
                 // The signature covers the content through a hash, but for what follows from the chain.
                 Ok(block) if kind == DocumentKind::Block => {
-                    assert_eq!(block.is_whole(), name == "monetaryMass", "{name}")
+                    assert_eq!(
+                        block.is_content_verified(),
+                        name == "monetaryMass",
+                        "{name}"
+                    )
                 }
                 read => assert!(read.is_err() || !is_signed, "{kind:?} {name} {altered}"),
             }

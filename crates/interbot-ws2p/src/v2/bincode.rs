@@ -8,7 +8,7 @@ use serde::de::{self, Deserialize, DeserializeSeed, IntoDeserializer as _, Visit
 use serde::ser::{self, Impossible, Serialize};
 
 /// Its keys end with a byte that counts something of their text, and is 0.
-const KEY: &str = "PubKey";
+const PUBKEY_STRUCT: &str = "PubKey";
 
 /// These bytes are no message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -136,7 +136,10 @@ impl<'a> ser::Serializer for BincodeWriter<'a> {
     }
 
     fn serialize_struct(self, name: &str, _: usize) -> Result<CompoundWriter<'a>, BincodeError> {
-        Ok(CompoundWriter(self.0, if name == KEY { &[0] } else { &[] }))
+        Ok(CompoundWriter(
+            self.0,
+            if name == PUBKEY_STRUCT { &[0] } else { &[] },
+        ))
     }
 
     fn serialize_struct_variant(
@@ -247,16 +250,22 @@ impl<'de> de::Deserializer<'de> for &mut BincodeReader<'de> {
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, BincodeError> {
-        let left = self.length()?;
-        visitor.visit_seq(Items { reader: self, left })
+        let remaining = self.length()?;
+        visitor.visit_seq(SeqReader {
+            reader: self,
+            remaining,
+        })
     }
 
     fn deserialize_tuple<V: Visitor<'de>>(
         self,
-        left: usize,
+        remaining: usize,
         visitor: V,
     ) -> Result<V::Value, BincodeError> {
-        visitor.visit_seq(Items { reader: self, left })
+        visitor.visit_seq(SeqReader {
+            reader: self,
+            remaining,
+        })
     }
 
     fn deserialize_struct<V: Visitor<'de>>(
@@ -265,11 +274,11 @@ impl<'de> de::Deserializer<'de> for &mut BincodeReader<'de> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, BincodeError> {
-        let value = visitor.visit_seq(Items {
+        let value = visitor.visit_seq(SeqReader {
             reader: self,
-            left: fields.len(),
+            remaining: fields.len(),
         })?;
-        if name == KEY {
+        if name == PUBKEY_STRUCT {
             self.array::<1>()?;
         }
         Ok(value)
@@ -293,22 +302,22 @@ impl<'de> de::Deserializer<'de> for &mut BincodeReader<'de> {
     }
 }
 
-struct Items<'a, 'de> {
+struct SeqReader<'a, 'de> {
     reader: &'a mut BincodeReader<'de>,
-    left: usize,
+    remaining: usize,
 }
 
-impl<'de> de::SeqAccess<'de> for Items<'_, 'de> {
+impl<'de> de::SeqAccess<'de> for SeqReader<'_, 'de> {
     type Error = BincodeError;
 
     fn next_element_seed<T: DeserializeSeed<'de>>(
         &mut self,
         seed: T,
     ) -> Result<Option<T::Value>, BincodeError> {
-        let Some(left) = self.left.checked_sub(1) else {
+        let Some(remaining) = self.remaining.checked_sub(1) else {
             return Ok(None);
         };
-        self.left = left;
+        self.remaining = remaining;
         seed.deserialize(&mut *self.reader).map(Some)
     }
 }
@@ -342,10 +351,13 @@ impl<'de> de::VariantAccess<'de> for &mut BincodeReader<'de> {
 
     fn tuple_variant<V: Visitor<'de>>(
         self,
-        left: usize,
+        remaining: usize,
         visitor: V,
     ) -> Result<V::Value, BincodeError> {
-        visitor.visit_seq(Items { reader: self, left })
+        visitor.visit_seq(SeqReader {
+            reader: self,
+            remaining,
+        })
     }
 
     fn struct_variant<V: Visitor<'de>>(
@@ -353,9 +365,9 @@ impl<'de> de::VariantAccess<'de> for &mut BincodeReader<'de> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, BincodeError> {
-        visitor.visit_seq(Items {
+        visitor.visit_seq(SeqReader {
             reader: self,
-            left: fields.len(),
+            remaining: fields.len(),
         })
     }
 }

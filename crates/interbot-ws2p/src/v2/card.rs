@@ -8,18 +8,18 @@ use core::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use super::super::endpoint::Reach;
+use super::super::endpoint::Reachability;
 use super::super::peers::MAX_ENDPOINTS;
 use super::super::text::{
-    Blockstamp, Malformed, PubKey, Ws2pId, is_one_line, read_signature, signature_text,
+    Blockstamp, ParseError, PubKey, Ws2pId, encode_signature, is_single_line, parse_signature,
 };
 use super::endpoint::EndpointV2;
 use super::message::{Sig, WireKey};
 use interbot::Identity;
-use interbot::crypto::{Crypto, Signer};
+use interbot::crypto::{CryptoProvider, Signer};
 
 /// Longest text of a card, in bytes: it has to fit into a CONNECT.
-const MAX_CARD: usize = 2_048;
+const MAX_CARD_LEN: usize = 2_048;
 
 /// Somebody's signature of a node's key and a block: whoever has it vouches for the node.
 ///
@@ -36,7 +36,7 @@ impl Certifier {
     /// Vouches for a node by its key. `stamp` is the newest block of now, as a date.
     #[must_use]
     pub fn sign(
-        crypto: &dyn Crypto,
+        crypto: &dyn CryptoProvider,
         identity: &Identity,
         currency: &str,
         node: PubKey,
@@ -44,9 +44,9 @@ impl Certifier {
     ) -> Self {
         let signature = identity
             .signer(crypto)
-            .sign(Self::text(currency, node, stamp).as_bytes());
+            .sign(Self::signed_text(currency, node, stamp).as_bytes());
         Self {
-            key: PubKey::of(identity),
+            key: PubKey::from_identity(identity),
             stamp,
             signature,
         }
@@ -58,15 +58,15 @@ impl Certifier {
         self.key
     }
 
-    fn text(currency: &str, node: PubKey, stamp: Blockstamp) -> String {
+    fn signed_text(currency: &str, node: PubKey, stamp: Blockstamp) -> String {
         format!("CERTIFIER:{currency}:{node}:{stamp}\n")
     }
 }
 
 impl FromStr for Certifier {
-    type Err = Malformed;
+    type Err = ParseError;
 
-    fn from_str(line: &str) -> Result<Self, Malformed> {
+    fn from_str(line: &str) -> Result<Self, ParseError> {
         let read = || {
             let [key, stamp, signature]: [&str; 3] = line
                 .strip_prefix("CERTIFIER ")?
@@ -77,10 +77,10 @@ impl FromStr for Certifier {
             Some(Self {
                 key: key.parse().ok()?,
                 stamp: stamp.parse().ok()?,
-                signature: read_signature(signature)?,
+                signature: parse_signature(signature)?,
             })
         };
-        read().ok_or(Malformed("a certifier"))
+        read().ok_or(ParseError("a certifier"))
     }
 }
 
@@ -91,7 +91,7 @@ impl fmt::Display for Certifier {
             "CERTIFIER {} {} {}",
             self.key,
             self.stamp,
-            signature_text(&self.signature)
+            encode_signature(&self.signature)
         )
     }
 }
@@ -128,8 +128,8 @@ impl PeerCard {
             signature: None,
         };
         // Who vouches is left out rather than the whole card refused.
-        while card.text().len() > MAX_CARD && card.endpoints_str.pop().is_some() {}
-        card.signature = Some(signer.sign(card.text().as_bytes()).into());
+        while card.signed_text().len() > MAX_CARD_LEN && card.endpoints_str.pop().is_some() {}
+        card.signature = Some(signer.sign(card.signed_text().as_bytes()).into());
         card
     }
 
@@ -160,7 +160,7 @@ impl PeerCard {
 
     /// The signed text.
     #[must_use]
-    pub fn text(&self) -> String {
+    pub fn signed_text(&self) -> String {
         let (
             Self {
                 currency_name,
@@ -180,8 +180,8 @@ impl PeerCard {
     }
 
     /// The card as its signed text has it: whoever passes one on could put other fields behind the same text.
-    pub(super) fn restored(mut self) -> Self {
-        let text = self.text();
+    pub(super) fn canonicalize(mut self) -> Self {
+        let text = self.signed_text();
         let lines = text.lines().skip(1);
         self.endpoints = lines
             .clone()
@@ -193,37 +193,37 @@ impl PeerCard {
     }
 
     /// Whether its node signed it, and everybody who is said to vouch for it does.
-    pub(super) fn is_genuine(&self, currency: &str, crypto: &dyn Crypto) -> bool {
-        let (text, (key, _)) = (self.text(), self.node());
+    pub(super) fn verify(&self, currency: &str, crypto: &dyn CryptoProvider) -> bool {
+        let (text, (key, _)) = (self.signed_text(), self.node());
         let is_endpoint =
             |endpoint: &EndpointV2| endpoint.to_string().parse::<EndpointV2>().is_ok();
-        let is_vouched = |line: &String| {
-            let vouches = |it: Certifier| {
-                let text = Certifier::text(currency, key, it.stamp);
-                crypto.verify(it.key.as_bytes(), text.as_bytes(), &it.signature)
+        let is_valid_certifier = |line: &String| {
+            let verifies = |item: Certifier| {
+                let text = Certifier::signed_text(currency, key, item.stamp);
+                crypto.verify(item.key.as_bytes(), text.as_bytes(), &item.signature)
             };
-            !line.starts_with("CERTIFIER") || line.parse().is_ok_and(vouches)
+            !line.starts_with("CERTIFIER") || line.parse().is_ok_and(verifies)
         };
         self.currency_name == currency
-            && text.len() <= MAX_CARD
+            && text.len() <= MAX_CARD_LEN
             && self.endpoints.len() <= MAX_ENDPOINTS
             && self.endpoints.iter().all(is_endpoint)
-            && self.endpoints_str.iter().all(|line| is_one_line(line))
+            && self.endpoints_str.iter().all(|line| is_single_line(line))
             && self
                 .signature
                 .is_some_and(|sig| crypto.verify(key.as_bytes(), text.as_bytes(), &sig.content))
-            && self.endpoints_str.iter().all(is_vouched)
+            && self.endpoints_str.iter().all(is_valid_certifier)
     }
 
     /// What to dial, and whether that is Tor's.
-    pub(crate) fn address(&self, reach: Reach) -> Option<(String, bool)> {
+    pub(crate) fn address(&self, reachability: Reachability) -> Option<(String, bool)> {
         let is_tor = |endpoint: &EndpointV2| endpoint.network() & EndpointV2::TOR != 0;
-        let usable = |wanted| {
+        let usable = |via_tor| {
             self.endpoints
                 .iter()
-                .find(move |it| it.speaks_v2() && is_tor(it) == wanted)
+                .find(move |item| item.is_supported() && is_tor(item) == via_tor)
         };
-        let endpoint = reach.prefer(usable)?;
+        let endpoint = reachability.select(usable)?;
         Some((endpoint.url()?, is_tor(endpoint)))
     }
 }

@@ -8,8 +8,8 @@ use core::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use super::super::endpoint::{MAX_LINE, url};
-use super::super::text::Malformed;
+use super::super::endpoint::{MAX_ENDPOINT_LEN, url};
+use super::super::text::ParseError;
 
 /// One endpoint of a [`PeerCard`](super::PeerCard).
 ///
@@ -54,11 +54,11 @@ impl EndpointV2 {
     /// Its WebSockets compress: a bit of [`api_features`](Self::api_features), as the next two.
     pub const DEFLATE: u8 = 1;
     /// It spares slow lines.
-    pub const SLOW_LINES: u8 = 2;
+    pub const LOW_BANDWIDTH: u8 = 2;
     /// It reads messages as bincode, too.
     pub const BINCODE: u8 = 4;
 
-    const WORDS: [(u8, &str); 4] = [
+    const NETWORK_KEYWORDS: [(u8, &str); 4] = [
         (Self::HTTP, "HTTP"),
         (Self::WEBSOCKET, "WS"),
         (Self::TLS, "S"),
@@ -88,83 +88,86 @@ impl EndpointV2 {
     }
 
     /// Whether this node could speak there. An endpoint with unknown ways to reach it needs one of them.
-    pub(super) fn speaks_v2(&self) -> bool {
-        let known = Self::WORDS.iter().fold(0, |all, (bit, _)| all | bit);
-        let has_others = self.network_features.iter().skip(1).any(|byte| *byte != 0)
+    pub(super) fn is_supported(&self) -> bool {
+        let known = Self::NETWORK_KEYWORDS
+            .iter()
+            .fold(0, |all, (bit, _)| all | bit);
+        let has_unknown_features = self.network_features.iter().skip(1).any(|byte| *byte != 0)
             || self.network() & !known != 0;
-        self.api == "WS2P" && self.version == 2 && !has_others
+        self.api == "WS2P" && self.version == 2 && !has_unknown_features
     }
 
-    fn read(line: &str) -> Option<Self> {
-        let has_only = |word: &str, others: &str| {
-            !word.is_empty()
-                && word
+    fn parse(line: &str) -> Option<Self> {
+        let has_only = |token: &str, others: &str| {
+            !token.is_empty()
+                && token
                     .chars()
-                    .all(|letter| letter.is_ascii_alphanumeric() || others.contains(letter))
+                    .all(|c| c.is_ascii_alphanumeric() || others.contains(c))
         };
-        let mut words = line.split(' ').peekable();
-        let api = words.next().filter(|api| {
-            has_only(api, "_") && !api.contains(|it: char| it.is_ascii_lowercase())
+        let mut tokens = line.split(' ').peekable();
+        let api = tokens.next().filter(|api| {
+            has_only(api, "_") && !api.contains(|item: char| item.is_ascii_lowercase())
         })?;
         let mut endpoint = Self {
             api: api.into(),
             ..Self::default()
         };
-        if let Some(version) = words
+        if let Some(version) = tokens
             .peek()
-            .and_then(|word| word.strip_prefix('V')?.parse().ok())
+            .and_then(|token| token.strip_prefix('V')?.parse().ok())
         {
-            (endpoint.version, _) = (version, words.next());
+            (endpoint.version, _) = (version, tokens.next());
         }
-        let network = Self::WORDS
+        let network = Self::NETWORK_KEYWORDS
             .iter()
-            .filter(|(_, word)| words.next_if_eq(word).is_some());
+            .filter(|(_, token)| tokens.next_if_eq(token).is_some());
         let network = network.fold(0, |all, (bit, _)| all | bit);
         endpoint
             .network_features
             .extend((network > 0).then_some(network));
-        if let Some(digits) = words.next_if(|word| word.starts_with("0x")) {
+        if let Some(digits) = tokens.next_if(|token| token.starts_with("0x")) {
             // One digit stands for a byte, too.
             let digits: Vec<u8> = digits[2..]
                 .chars()
-                .map(|digit| digit.to_digit(16).map(|it| it as u8))
+                .map(|digit| digit.to_digit(16).map(|item| item as u8))
                 .collect::<Option<_>>()?;
             endpoint.api_features = digits
                 .rchunks(2)
                 .rev()
-                .map(|two| two.iter().fold(0, |all, it| all << 4 | it))
+                .map(|pair| pair.iter().fold(0, |all, item| all << 4 | item))
                 .collect();
         }
-        if let Some(ip) = words.peek().and_then(|word| word.parse().ok()) {
-            (endpoint.ip_v4, _) = (Some(ip), words.next());
+        if let Some(ip) = tokens.peek().and_then(|token| token.parse().ok()) {
+            (endpoint.ip_v4, _) = (Some(ip), tokens.next());
         }
-        if let Some(ip) = words
+        if let Some(ip) = tokens
             .peek()
-            .and_then(|word| word.strip_prefix('[')?.strip_suffix(']')?.parse().ok())
+            .and_then(|token| token.strip_prefix('[')?.strip_suffix(']')?.parse().ok())
         {
-            (endpoint.ip_v6, _) = (Some(ip), words.next());
+            (endpoint.ip_v6, _) = (Some(ip), tokens.next());
         }
-        let is_number = |word: &&str| word.bytes().all(|digit| digit.is_ascii_digit());
-        endpoint.domain = words
-            .next_if(|word| !is_number(word) && has_only(word, "-_."))
+        let is_number = |token: &&str| token.bytes().all(|digit| digit.is_ascii_digit());
+        endpoint.domain = tokens
+            .next_if(|token| !is_number(token) && has_only(token, "-_."))
             .map(Into::into);
-        endpoint.port = words.next()?.parse().ok()?;
-        endpoint.path = words.next().map(Into::into);
-        let is_whole = endpoint
+        endpoint.port = tokens.next()?.parse().ok()?;
+        endpoint.path = tokens.next().map(Into::into);
+        let is_valid = endpoint
             .path
             .as_ref()
             .is_none_or(|path| has_only(path, "-_."))
-            && words.next().is_none();
+            && tokens.next().is_none();
         // There is one text for each.
-        (is_whole && line.len() <= MAX_LINE && endpoint.to_string() == line).then_some(endpoint)
+        (is_valid && line.len() <= MAX_ENDPOINT_LEN && endpoint.to_string() == line)
+            .then_some(endpoint)
     }
 }
 
 impl FromStr for EndpointV2 {
-    type Err = Malformed;
+    type Err = ParseError;
 
-    fn from_str(line: &str) -> Result<Self, Malformed> {
-        Self::read(line).ok_or(Malformed("an endpoint of version 2"))
+    fn from_str(line: &str) -> Result<Self, ParseError> {
+        Self::parse(line).ok_or(ParseError("an endpoint of version 2"))
     }
 }
 
@@ -174,11 +177,11 @@ impl fmt::Display for EndpointV2 {
         if self.version > 0 {
             write!(f, " V{}", self.version)?;
         }
-        for (_, word) in Self::WORDS
+        for (_, token) in Self::NETWORK_KEYWORDS
             .iter()
             .filter(|(bit, _)| self.network() & bit != 0)
         {
-            write!(f, " {word}")?;
+            write!(f, " {token}")?;
         }
         match &self.api_features[..] {
             features if features.iter().all(|byte| *byte == 0) => {}

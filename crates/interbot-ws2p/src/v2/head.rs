@@ -6,7 +6,7 @@ use alloc::string::{String, ToString};
 use serde::{Deserialize, Serialize};
 
 use super::super::head::{HeadLine, SignedHead};
-use super::super::text::{PubKey, Ws2pId, read_signature, signature_text};
+use super::super::text::{PubKey, Ws2pId, encode_signature, parse_signature};
 use super::message::{Sig, WireKey, WireStamp};
 
 /// A HEAD of version 3. Its signature covers its [`line`](Self::line) and the end of it.
@@ -29,7 +29,7 @@ pub(crate) struct HeadV3 {
 impl HeadV3 {
     pub(super) fn new(head: &SignedHead) -> Option<Self> {
         let line = head.line();
-        let ([out, inn], [members, others]) = (line.conf?, line.free?);
+        let ([out, inn], [members, others]) = (line.api_conf?, line.free_slots?);
         let byte = |number: u64| u8::try_from(number).unwrap_or(u8::MAX);
         Some(Self {
             currency_name: line.api.into(),
@@ -42,7 +42,7 @@ impl HeadV3 {
             blockstamp: line.stamp.into(),
             software: line.software[0].into(),
             soft_version: line.software[1].into(),
-            signature: read_signature(&head.signature).map(Into::into),
+            signature: parse_signature(&head.signature).map(Into::into),
             step: byte(head.step()?.into()).saturating_add(1),
         })
     }
@@ -72,11 +72,11 @@ impl HeadV3 {
     }
 
     pub(super) fn to_head(&self) -> Option<SignedHead> {
-        let signature = signature_text(&self.signature?.content).into();
+        let signature = encode_signature(&self.signature?.content).into();
         Some(SignedHead {
             line: self.line().into(),
             signature,
-            newer: None,
+            v2: None,
             step: Some(self.step.into()),
         })
     }
@@ -120,7 +120,7 @@ impl HeadFields {
             node,
             software: [software, soft_version],
             pow_prefix,
-            free,
+            free_slots: free,
             ..
         } = HeadLine::parse(text)?;
         let line = Self {
@@ -169,24 +169,24 @@ impl core::fmt::Display for HeadFields {
 
 impl HeadV2 {
     pub(super) fn new(head: &SignedHead) -> Option<Self> {
-        let [newer, newer_sig] = head.newer.as_ref()?;
+        let [newer, newer_sig] = head.v2.as_ref()?;
         Some(Self {
             message: HeadFields::new(&head.line)?,
-            sig: read_signature(&head.signature)?.into(),
+            sig: parse_signature(&head.signature)?.into(),
             message_v2: HeadFields::new(newer)?,
-            sig_v2: read_signature(newer_sig)?.into(),
+            sig_v2: parse_signature(newer_sig)?.into(),
             step: head.step()?.saturating_add(1),
             uid: None,
         })
     }
 
     pub(super) fn to_head(&self) -> SignedHead {
-        let sig = |sig: &Sig| signature_text(&sig.content).into();
+        let sig = |sig: &Sig| encode_signature(&sig.content).into();
         let newer = Some([self.message_v2.to_string().into(), sig(&self.sig_v2)]);
         SignedHead {
             line: self.message.to_string().into(),
             signature: sig(&self.sig),
-            newer,
+            v2: newer,
             step: Some(self.step),
         }
     }

@@ -6,40 +6,40 @@ use alloc::vec::Vec;
 
 use serde_json::Value;
 
-use super::super::access::{Holder, Rejection};
+use super::super::access::{LinkPeer, RejectReason};
 use super::super::document::{Document, DocumentKind};
 use super::super::frame::ProtocolError;
-use super::super::handshake::Signatory;
+use super::super::handshake::SigningContext;
 use super::super::head::SignedHead;
-use super::super::links::{Conversation, admit};
-use super::super::peers::{MAX_AGE, MAX_NODES, NewerCard};
+use super::super::links::{LinkProtocol, check_link_access};
+use super::super::peers::{MAX_NODES_PER_KEY, MAX_PEER_AGE, V2Peer};
 use super::super::query::{BlockSource, Query, Reply};
 use super::super::text::{PubKey, Ws2pId};
-use super::super::{LinkEnd, Ws2p, Ws2pAction, Ws2pEvent, Ws2pTimer};
-use super::IDLE;
+use super::super::{DisconnectReason, Ws2p, Ws2pAction, Ws2pEvent, Ws2pTimer};
+use super::IDLE_TIMEOUT;
 use super::card::PeerCard;
 use super::head::{HeadV2, HeadV3};
-use super::message::{Accepted, Envelope, Payload, SecretFlags, VERSION};
-use super::negotiation::{ConnectKind, KoReason, Next};
+use super::message::{Envelope, OkMessage, Payload, SecretFlags, VERSION};
+use super::negotiation::{ConnectKind, KoReason, NegotiationStep};
 use super::request::{ChainRequest, ReqRes, ReqResBody, RequestBody, SyncTarget};
-use super::session::{Opened, SessionV2};
+use super::session::{DecodedFrame, SessionV2};
 use interbot::LinkId;
 use interbot::crypto::sha256;
 
 /// Cards or HEADs in one message: no frame comes near its limit.
-const AT_ONCE: usize = 100;
+const MAX_ITEMS_PER_MESSAGE: usize = 100;
 
 impl Ws2p {
     // ---- what version 1 calls ----
 
     /// What this node dials for: whoever cannot be dialled says so.
-    pub(crate) fn kind(&self) -> ConnectKind {
-        let is_served = self
+    pub(crate) fn connect_kind(&self) -> ConnectKind {
+        let is_listening = self
             .config
             .v2
             .as_ref()
             .is_some_and(|v2| !v2.endpoints.is_empty());
-        if is_served {
+        if is_listening {
             ConnectKind::Server
         } else {
             ConnectKind::Client
@@ -49,37 +49,37 @@ impl Ws2p {
     pub(crate) fn new_session(&mut self, key: Option<PubKey>, kind: ConnectKind) -> SessionV2 {
         let mut challenge = [0; 32];
         self.random.fill(&mut challenge);
-        let is_clear = self.config.v2.as_ref().and_then(|v2| match kind {
+        let is_plaintext = self.config.v2.as_ref().and_then(|v2| match kind {
             // Whoever dials chooses.
-            ConnectKind::Incoming if v2.takes_clear => None,
+            ConnectKind::Incoming if v2.accept_plaintext => None,
             ConnectKind::Incoming => Some(false),
-            _ => Some(v2.dials_in_clear),
+            _ => Some(v2.dial_plaintext),
         });
         SessionV2::new(
             &*self.crypto,
             (self.random.secret(), challenge),
             (key, kind),
-            is_clear,
+            is_plaintext,
             self.now,
         )
     }
 
     /// Whoever dials speaks first.
     pub(crate) fn open_session(&mut self, link: LinkId) {
-        let Some((me, session)) = self.session(link) else {
+        let Some((local, session)) = self.session(link) else {
             return;
         };
-        match session.hello(&me) {
+        match session.pkstl_connect(&local) {
             Some(hello) => self.send_binary(link, hello),
-            None if session.is_open() => self.say_connect(link),
+            None if session.is_open() => self.send_connect(link),
             None => {}
         }
     }
 
     /// Tells a peer why its link ends, if there is a number for that.
-    pub(crate) fn say_why(&mut self, link: LinkId, why: LinkEnd) {
-        if let Some(number) = KoReason::of(why) {
-            self.say(link, Payload::Ko(number));
+    pub(crate) fn send_ko(&mut self, link: LinkId, reason: DisconnectReason) {
+        if let Some(number) = KoReason::code_for(reason) {
+            self.send_payload(link, Payload::Ko(number));
         }
     }
 
@@ -89,12 +89,12 @@ impl Ws2p {
         let Some((_, session)) = self.session(link) else {
             return;
         };
-        if session.heard + IDLE <= now {
-            return self.cut(link, LinkEnd::Timeout, false);
+        if session.last_received + IDLE_TIMEOUT <= now {
+            return self.close_link(link, DisconnectReason::Timeout, false);
         }
         self.deadlines
-            .set(Ws2pTimer::Link(link), Some(now + IDLE / 2));
-        self.say(
+            .set(Ws2pTimer::Link(link), Some(now + IDLE_TIMEOUT / 2));
+        self.send_payload(
             link,
             Payload::Request(ChainRequest {
                 id: 0,
@@ -104,96 +104,108 @@ impl Ws2p {
     }
 
     /// Both sides know each other: tells where nodes are, and what they said last.
-    pub(crate) fn share(&mut self, link: LinkId) {
+    pub(crate) fn send_initial_state(&mut self, link: LinkId) {
         let Some((_, session)) = self.session(link) else {
             return;
         };
         let (card, kind) = (session.negotiation.card.take(), session.negotiation.kind);
-        self.take_cards(link, card.into_iter().collect());
-        if self.ties.get(&link).is_some_and(|tie| tie.takes_heads()) {
+        self.handle_cards(link, card.into_iter().collect());
+        if self
+            .links
+            .get(&link)
+            .is_some_and(|state| state.wants_heads())
+        {
             let cards: Vec<PeerCard> = self
                 .peers
-                .newer
+                .v2
                 .values()
                 .map(|known| known.card.clone())
                 .collect();
-            self.say_cards(Vec::from([link]), &cards);
+            self.send_cards(Vec::from([link]), &cards);
             let heads = self
                 .heads
-                .kept
+                .entries
                 .values()
-                .map(|kept| kept.head.clone())
+                .map(|entry| entry.head.clone())
                 .collect();
-            self.say_heads(Vec::from([link]), heads);
+            self.send_heads(Vec::from([link]), heads);
         }
         if let ConnectKind::Chunk(last) = kind {
             self.send_query(link, Query::Chunk { last });
         }
     }
 
-    pub(crate) fn say_heads(&mut self, links: Vec<LinkId>, heads: Vec<Arc<SignedHead>>) {
-        for heads in heads.chunks(AT_ONCE) {
-            let newer: Vec<HeadV3> = heads.iter().filter_map(|head| HeadV3::new(head)).collect();
-            let older: Vec<HeadV2> = heads.iter().filter_map(|head| HeadV2::new(head)).collect();
-            if !newer.is_empty() {
-                self.say_all(links.clone(), Payload::HeadsV3(newer));
+    pub(crate) fn send_heads(&mut self, links: Vec<LinkId>, heads: Vec<Arc<SignedHead>>) {
+        for heads in heads.chunks(MAX_ITEMS_PER_MESSAGE) {
+            let heads_v3: Vec<HeadV3> = heads.iter().filter_map(|head| HeadV3::new(head)).collect();
+            let heads_v2: Vec<HeadV2> = heads.iter().filter_map(|head| HeadV2::new(head)).collect();
+            if !heads_v3.is_empty() {
+                self.send_payload_to(links.clone(), Payload::HeadsV3(heads_v3));
             }
-            if !older.is_empty() {
-                self.say_all(links.clone(), Payload::HeadsV2(older));
+            if !heads_v2.is_empty() {
+                self.send_payload_to(links.clone(), Payload::HeadsV2(heads_v2));
             }
         }
     }
 
     // ---- frames ----
 
-    pub(crate) fn take_binary(&mut self, link: LinkId, bytes: &[u8]) {
-        let Some(tie) = self.ties.get_mut(&link).filter(|tie| tie.is_v2()) else {
+    pub(crate) fn dispatch_binary(&mut self, link: LinkId, bytes: &[u8]) {
+        let Some(state) = self.links.get_mut(&link).filter(|state| state.is_v2()) else {
             return;
         };
-        if bytes.len() > tie.max_frame() {
-            return self.cut(link, LinkEnd::TooLong, true);
+        if bytes.len() > state.max_frame_len() {
+            return self.close_link(link, DisconnectReason::FrameTooLarge, true);
         }
-        let (now, is_dialled) = (self.now, tie.is_dialled());
+        let (now, is_dialled) = (self.now, state.is_dialled());
         // Each frame has something to check.
-        if !tie.checks.try_take(now) {
+        if !state.verification_limiter.try_consume(now) {
             return;
         }
-        let Some((me, session)) = self.session(link) else {
+        let Some((local, session)) = self.session(link) else {
             return;
         };
-        session.heard = now;
+        session.last_received = now;
         let was_open = session.is_open();
-        match session.read(&me, bytes) {
-            Ok(Opened::Layer(replies)) => {
-                let begins = is_dialled && !was_open && session.is_open();
+        match session.decode(&local, bytes) {
+            Ok(DecodedFrame::Handshake(replies)) => {
+                let has_opened = is_dialled && !was_open && session.is_open();
                 replies
                     .into_iter()
                     .for_each(|reply| self.send_binary(link, reply));
-                if begins {
-                    self.say_connect(link);
+                if has_opened {
+                    self.send_connect(link);
                 }
             }
-            Ok(Opened::Message(message)) => self.take_message(link, *message),
-            Ok(Opened::Unreadable) => self.count(link, ProtocolError::Unreadable),
-            Err(why) => self.cut(link, why, false),
+            Ok(DecodedFrame::Message(message)) => self.handle_envelope(link, *message),
+            Ok(DecodedFrame::Malformed) => self.record_error(link, ProtocolError::Malformed),
+            Err(reason) => self.close_link(link, reason, false),
         }
     }
 
-    fn take_message(&mut self, link: LinkId, message: Envelope) {
-        let Some(tie) = self.ties.get(&link) else {
+    fn handle_envelope(&mut self, link: LinkId, message: Envelope) {
+        let Some(state) = self.links.get(&link) else {
             return;
         };
         let key = PubKey::from(message.issuer_pubkey);
         if message.version != VERSION {
-            return self.cut(link, LinkEnd::Downgrade, false);
+            return self.close_link(link, DisconnectReason::Downgrade, false);
         }
         if message.currency_name != self.config.currency {
-            return self.cut(link, LinkEnd::Refused(Rejection::OtherCurrency), false);
+            return self.close_link(
+                link,
+                DisconnectReason::Rejected(RejectReason::CurrencyMismatch),
+                false,
+            );
         }
-        if tie.expected().is_some_and(|expected| expected != key) {
-            return self.cut(link, LinkEnd::Refused(Rejection::OtherKey), false);
+        if state.claimed_key().is_some_and(|expected| expected != key) {
+            return self.close_link(
+                link,
+                DisconnectReason::Rejected(RejectReason::KeyMismatch),
+                false,
+            );
         }
-        let (is_connected, is_peer_sync) = (tie.is_connected, tie.party().is_peer_sync);
+        let (is_connected, is_peer_sync) = (state.is_connected, state.status().is_peer_sync);
         match message.payload {
             payload @ (Payload::Connect(_)
             | Payload::Ack(_)
@@ -202,48 +214,50 @@ impl Ws2p {
             | Payload::Ko(_)) => {
                 self.negotiate(link, (key, Ws2pId(message.issuer_node_id)), payload)
             }
-            _ if !is_connected => self.cut(
+            _ if !is_connected => self.close_link(
                 link,
-                LinkEnd::Errors(ProtocolError::NotAuthenticated),
+                DisconnectReason::Protocol(ProtocolError::NotAuthenticated),
                 false,
             ),
-            Payload::Request(request) => self.take_ask(link, key, request),
-            Payload::ReqRes(response) => self.take_answer(link, response),
+            Payload::Request(request) => self.handle_v2_request(link, key, request),
+            Payload::ReqRes(response) => self.handle_v2_response(link, response),
             // Whoever fetches the chain tells nothing.
-            _ if is_peer_sync => self.cut(link, LinkEnd::SyncOver, false),
-            Payload::Peers(cards) => self.take_cards(link, cards),
+            _ if is_peer_sync => self.close_link(link, DisconnectReason::SyncEnded, false),
+            Payload::Peers(cards) => self.handle_cards(link, cards),
             Payload::HeadsV2(heads) => {
-                self.take_told_heads(link, heads.iter().map(HeadV2::to_head))
+                self.handle_v2_heads(link, heads.iter().map(HeadV2::to_head))
             }
             Payload::HeadsV3(heads) => {
                 let currency = self.config.currency.clone();
                 let heads = heads.iter().filter(|head| head.currency_name == currency);
-                self.take_told_heads(link, heads.filter_map(HeadV3::to_head));
+                self.handle_v2_heads(link, heads.filter_map(HeadV3::to_head));
             }
-            Payload::Blocks(texts) => self.take_texts(link, DocumentKind::Block, &texts),
+            Payload::Blocks(texts) => self.handle_v2_documents(link, DocumentKind::Block, &texts),
             Payload::PendingIdentities(texts) => {
-                self.take_texts(link, DocumentKind::Identity, &texts)
+                self.handle_v2_documents(link, DocumentKind::Identity, &texts)
             }
             Payload::PendingMemberships(texts) => {
-                self.take_texts(link, DocumentKind::Membership, &texts)
+                self.handle_v2_documents(link, DocumentKind::Membership, &texts)
             }
             Payload::PendingCerts(texts) => {
-                self.take_texts(link, DocumentKind::Certification, &texts)
+                self.handle_v2_documents(link, DocumentKind::Certification, &texts)
             }
-            Payload::PendingTxs(texts) => self.take_texts(link, DocumentKind::Transaction, &texts),
+            Payload::PendingTxs(texts) => {
+                self.handle_v2_documents(link, DocumentKind::Transaction, &texts)
+            }
             // As in version 1, they come with the identities that are asked for.
             Payload::PendingRevocations(_) => {}
         }
     }
 
-    fn take_told_heads(&mut self, link: LinkId, heads: impl Iterator<Item = SignedHead>) {
+    fn handle_v2_heads(&mut self, link: LinkId, heads: impl Iterator<Item = SignedHead>) {
         let heads: Vec<SignedHead> = heads.collect();
-        self.take_heads(link, heads.iter().map(SignedHead::as_raw));
+        self.handle_heads(link, heads.iter().map(SignedHead::as_raw));
     }
 
-    fn take_texts(&mut self, link: LinkId, kind: DocumentKind, texts: &[String]) {
+    fn handle_v2_documents(&mut self, link: LinkId, kind: DocumentKind, texts: &[String]) {
         for text in texts {
-            self.take_document(
+            self.handle_document(
                 link,
                 kind,
                 &serde_json::from_str(text).unwrap_or(Value::Null),
@@ -255,83 +269,98 @@ impl Ws2p {
 
     fn negotiate(&mut self, link: LinkId, (key, node): (PubKey, Ws2pId), payload: Payload) {
         let features = self.features();
-        let Some(mut tie) = self.ties.remove(&link) else {
+        let Some(mut state) = self.links.remove(&link) else {
             return;
         };
-        let is_dialled = tie.is_dialled();
-        let is_expected = !is_dialled || tie.node.is_none_or(|expected| expected == node);
-        let (access, ties, now) = ((&mut self.access, &self.config), &self.ties, self.now);
-        let admits = |is_sync| {
-            let wanted = Holder {
+        let is_dialled = state.is_dialled();
+        let is_expected = !is_dialled || state.node.is_none_or(|expected| expected == node);
+        let (access, links, now) = ((&mut self.access, &self.config), &self.links, self.now);
+        let check_access = |is_sync| {
+            let candidate = LinkPeer {
                 key,
                 node: Some(node),
                 is_dialled,
             };
             if is_expected {
-                admit(access, ties, now, wanted, is_sync)
+                check_link_access(access, links, now, candidate, is_sync)
             } else {
-                Err(Rejection::OtherKey)
+                Err(RejectReason::KeyMismatch)
             }
         };
-        let next = match &mut tie.talk {
-            Conversation::V2(session) => {
-                session.negotiation.handle((key, features), payload, admits)
+        let next = match &mut state.protocol {
+            LinkProtocol::V2(session) => {
+                session
+                    .negotiation
+                    .handle((key, features), payload, check_access)
             }
-            Conversation::V1(_) => Err(LinkEnd::Downgrade),
+            LinkProtocol::V1(_) => Err(DisconnectReason::Downgrade),
         };
-        tie.node = Some(node);
-        self.ties.insert(link, tie);
+        state.node = Some(node);
+        self.links.insert(link, state);
         match next {
-            Ok(Next::Acknowledge(challenge)) => {
+            Ok(NegotiationStep::SendAck(challenge)) => {
                 if !is_dialled {
-                    self.say_connect(link);
+                    self.send_connect(link);
                 }
-                self.say(link, Payload::Ack(challenge));
+                self.send_payload(link, Payload::Ack(challenge));
             }
-            Ok(Next::Agree) => self.agree(link, None),
+            Ok(NegotiationStep::SendOk) => self.send_ok(link, None),
             // The host knows the chain.
-            Ok(Next::Serve(last)) => {
+            Ok(NegotiationStep::SendSyncTarget(last)) => {
                 let query = Query::SyncTarget { last };
-                self.outbox.push_back(Ws2pAction::Answer {
+                self.outbox.push_back(Ws2pAction::HandleRequest {
                     link,
                     key,
                     request: String::new(),
                     query,
                 });
             }
-            Ok(Next::Agreed) => self.connect(link),
-            Ok(Next::Fetch(target)) => {
-                self.connect(link);
-                if self.ties.get(&link).is_none_or(|tie| !tie.is_connected) {
-                    return self.cut(link, LinkEnd::Errors(ProtocolError::OutOfTurn), false);
+            Ok(NegotiationStep::Confirmed) => self.try_establish(link),
+            Ok(NegotiationStep::ConfirmedWithTarget(target)) => {
+                self.try_establish(link);
+                if self
+                    .links
+                    .get(&link)
+                    .is_none_or(|state| !state.is_connected)
+                {
+                    return self.close_link(
+                        link,
+                        DisconnectReason::Protocol(ProtocolError::UnexpectedMessage),
+                        false,
+                    );
                 }
-                let target = target.unwrap_or_else(SyncTarget::none);
+                let target = target.unwrap_or_else(SyncTarget::empty);
                 self.notify(Ws2pEvent::SyncTarget { link, target });
             }
-            Err(why) => self.cut(link, why, false),
+            Err(reason) => self.close_link(link, reason, false),
         }
     }
 
-    fn say_connect(&mut self, link: LinkId) {
+    fn send_connect(&mut self, link: LinkId) {
         let (features, card) = (self.features(), self.own_card());
         let Some((_, session)) = self.session(link) else {
             return;
         };
         let connect = session.negotiation.connect(features, card);
-        self.say(link, connect);
+        self.send_payload(link, connect);
     }
 
     /// Says OK. Whoever has a slow line says SECRET_FLAGS before: Dunitrust waits for both.
-    fn agree(&mut self, link: LinkId, target: Option<SyncTarget>) {
+    fn send_ok(&mut self, link: LinkId, target: Option<SyncTarget>) {
         let Some((_, session)) = self.session(link) else {
             return;
         };
-        if core::mem::replace(&mut session.negotiation.has_agreed, true) {
+        if core::mem::replace(&mut session.negotiation.ok_sent, true) {
             return;
         }
-        if self.config.v2.as_ref().is_some_and(|v2| v2.is_slow) {
+        if self
+            .config
+            .v2
+            .as_ref()
+            .is_some_and(|v2| v2.is_low_bandwidth)
+        {
             let flags = Vec::from([SecretFlags::LOW_FLOW_DEMAND]);
-            self.say(
+            self.send_payload(
                 link,
                 Payload::SecretFlags(SecretFlags {
                     flags,
@@ -339,30 +368,35 @@ impl Ws2p {
                 }),
             );
         }
-        self.say(
+        self.send_payload(
             link,
-            Payload::Ok(Accepted {
+            Payload::Ok(OkMessage {
                 prefix: None,
                 sync_target: target,
             }),
         );
-        self.connect(link);
+        self.try_establish(link);
     }
 
     // ---- requests ----
 
-    fn take_ask(&mut self, link: LinkId, key: PubKey, ChainRequest { id, body }: ChainRequest) {
-        let has_budget = self
-            .ties
+    fn handle_v2_request(
+        &mut self,
+        link: LinkId,
+        key: PubKey,
+        ChainRequest { id, body }: ChainRequest,
+    ) {
+        let is_within_limit = self
+            .links
             .get_mut(&link)
-            .is_some_and(|tie| tie.requests.try_take(self.now));
+            .is_some_and(|state| state.request_limiter.try_consume(self.now));
         match body.to_query() {
-            _ if !has_budget => {
-                self.say_answer(link, id, ReqResBody::BadRequest("Too many requests".into()))
+            _ if !is_within_limit => {
+                self.send_v2_response(link, id, ReqResBody::BadRequest("Too many requests".into()))
             }
-            None => self.say_answer(link, id, ReqResBody::EmptyResponse),
+            None => self.send_v2_response(link, id, ReqResBody::EmptyResponse),
             Some(query) => {
-                self.outbox.push_back(Ws2pAction::Answer {
+                self.outbox.push_back(Ws2pAction::HandleRequest {
                     link,
                     key,
                     request: id.to_string(),
@@ -372,11 +406,11 @@ impl Ws2p {
         }
     }
 
-    fn say_answer(&mut self, link: LinkId, id: u32, body: ReqResBody) {
-        self.say(link, Payload::ReqRes(ReqRes { id, body }));
+    fn send_v2_response(&mut self, link: LinkId, id: u32, body: ReqResBody) {
+        self.send_payload(link, Payload::ReqRes(ReqRes { id, body }));
     }
 
-    pub(crate) fn answer_v2(
+    pub(crate) fn reply_from_store_v2(
         &mut self,
         link: LinkId,
         request: &str,
@@ -384,102 +418,109 @@ impl Ws2p {
         store: &impl BlockSource,
     ) {
         if let Ok(id) = request.parse() {
-            let answer = ReqResBody::new(query, store);
-            let bytes = match &answer {
+            let response = ReqResBody::from_store(query, store);
+            let bytes = match &response {
                 ReqResBody::Chunk(blocks) => blocks.iter().map(String::len).sum::<usize>(),
                 // A store may read a whole block for each.
                 ReqResBody::BlocksHashs(hashes) => hashes.len() << 12,
                 ReqResBody::WotPool { folders, .. } => folders.len() << 10,
                 _ => 0,
             };
-            self.charge(link, bytes);
-            return self.say_answer(link, id, answer);
+            self.charge_response(link, bytes);
+            return self.send_v2_response(link, id, response);
         }
         let peer = self
             .session(link)
-            .and_then(|(_, session)| session.negotiation.peer);
-        match peer.map(|kind| SyncTarget::of(store, kind)) {
-            Some(Some(target)) => self.agree(link, Some(target)),
-            Some(None) => self.cut(link, LinkEnd::OtherBranch, false),
+            .and_then(|(_, session)| session.negotiation.peer_kind);
+        match peer.map(|kind| SyncTarget::from_store(store, kind)) {
+            Some(Some(target)) => self.send_ok(link, Some(target)),
+            Some(None) => self.close_link(link, DisconnectReason::OtherBranch, false),
             None => {}
         }
     }
 
     pub(crate) fn reply_v2(&mut self, link: LinkId, request: &str, reply: &Reply) {
         match request.parse() {
-            Ok(id) => self.say_answer(link, id, ReqResBody::of(reply)),
-            Err(_) => self.agree(link, None),
+            Ok(id) => self.send_v2_response(link, id, ReqResBody::from_reply(reply)),
+            Err(_) => self.send_ok(link, None),
         }
     }
 
-    fn take_answer(&mut self, link: LinkId, ReqRes { id, body }: ReqRes) {
+    fn handle_v2_response(&mut self, link: LinkId, ReqRes { id, body }: ReqRes) {
         // It only said that it is there.
         if id == 0 {
             return;
         }
-        let Some((query, asked)) = self.close_query(link, |asked| asked.0 == id.into()) else {
+        let Some((query, request)) = self.complete_request(link, |request| request.0 == id.into())
+        else {
             return;
         };
         let (currency, crypto) = (&self.config.currency, &*self.crypto);
         let read =
             |text: &str| Document::from_json(DocumentKind::Block, text, currency, crypto).ok();
-        let response = body.response(asked, read);
-        self.respond(link, query, response);
+        let response = body.into_response(request, read);
+        self.deliver_response(link, query, response);
     }
 
     // ---- peer cards ----
 
     /// Keeps cards that say something new, passes them on, and dials whom they name.
-    fn take_cards(&mut self, link: LinkId, cards: Vec<PeerCard>) {
-        let (mut new, now, me) = (Vec::new(), self.now, (self.key, self.config.node));
-        let last_date = self
-            .heads
-            .current
-            .map_or(u64::MAX, |newest| newest.number.saturating_add(MAX_AGE));
-        for card in cards.into_iter().filter(|card| card.node() != me) {
-            let (node, date) = (card.node(), u64::from(card.created_on()));
-            let held = self
+    fn handle_cards(&mut self, link: LinkId, cards: Vec<PeerCard>) {
+        let (mut new, now, local) = (Vec::new(), self.now, (self.key, self.config.node));
+        let max_created_on = self.heads.current.map_or(u64::MAX, |newest| {
+            newest.number.saturating_add(MAX_PEER_AGE)
+        });
+        for card in cards.into_iter().filter(|card| card.node() != local) {
+            let (node, created_on) = (card.node(), u64::from(card.created_on()));
+            let stored = self
                 .peers
-                .newer
+                .v2
                 .get(&node)
-                .map(|known| (u64::from(known.card.created_on()), known.tried));
+                .map(|known| (u64::from(known.card.created_on()), known.last_dial_round));
             // What is dated ahead of the chain replaces nothing: one key would have news without end.
-            let is_known = held.is_some_and(|(held, _)| held >= date || date > last_date);
-            if is_known || self.is_too_old(date) {
+            let is_known = stored
+                .is_some_and(|(stored, _)| stored >= created_on || created_on > max_created_on);
+            if is_known || self.is_too_old(created_on) {
                 continue;
             }
             // Its own signature, and those of who vouches.
             let signatures = 1 + card.certifiers().count() as u32;
-            if self
-                .ties
-                .get_mut(&link)
-                .is_none_or(|tie| tie.checks.spend(now, signatures).is_some())
-            {
+            if self.links.get_mut(&link).is_none_or(|state| {
+                state
+                    .verification_limiter
+                    .consume(now, signatures)
+                    .is_some()
+            }) {
                 break;
             }
-            let counts = self.counts(&node.0)
-                || card.certifiers().any(|it| self.access.is_member(&it.key()));
-            let has_room = held.is_some()
-                || self.peers.newer_of(node.0).count() < MAX_NODES
-                    && self.has_room(self.peers.newer.keys().map(|(key, _)| key), counts);
-            if !has_room {
+            let is_member = self.is_treated_as_member(&node.0)
+                || card
+                    .certifiers()
+                    .any(|item| self.access.is_member(&item.key()));
+            let has_capacity = stored.is_some()
+                || self.peers.v2_nodes(node.0).count() < MAX_NODES_PER_KEY
+                    && self.has_peer_capacity(self.peers.v2.keys().map(|(key, _)| key), is_member);
+            if !has_capacity {
                 continue;
             }
-            if card.is_genuine(&self.config.currency, &*self.crypto) {
-                let (card, tried) = (card.restored(), held.map_or(0, |(_, tried)| tried));
-                self.peers.newer.insert(
+            if card.verify(&self.config.currency, &*self.crypto) {
+                let (card, last_dial_round) = (
+                    card.canonicalize(),
+                    stored.map_or(0, |(_, last_dial_round)| last_dial_round),
+                );
+                self.peers.v2.insert(
                     node,
-                    NewerCard {
+                    V2Peer {
                         card: card.clone(),
-                        tried,
+                        last_dial_round,
                     },
                 );
                 new.push(card);
             } else {
-                self.note_wrong(link, sha256(&[card.text().as_bytes()]));
+                self.record_invalid_document(link, sha256(&[card.signed_text().as_bytes()]));
             }
         }
-        self.say_cards(self.neighbours(Some(link)), &new);
+        self.send_cards(self.card_recipients(Some(link)), &new);
         new.iter()
             .for_each(|card| self.dial_peers(Some(card.node().0)));
     }
@@ -489,7 +530,7 @@ impl Ws2p {
             && self
                 .heads
                 .current
-                .is_some_and(|current| number + MAX_AGE < current.number)
+                .is_some_and(|current| number + MAX_PEER_AGE < current.number)
     }
 
     /// Where this node is, signed anew before others find it too old.
@@ -500,21 +541,21 @@ impl Ws2p {
             .as_ref()
             .filter(|v2| !v2.endpoints.is_empty())?;
         let newest = self.heads.current.map_or(0, |current| current.number);
-        let is_good = |card: &PeerCard| {
-            let said = u64::from(card.created_on());
-            said == newest || said > 0 && said + MAX_AGE / 2 > newest
+        let is_fresh = |card: &PeerCard| {
+            let created_on = u64::from(card.created_on());
+            created_on == newest || created_on > 0 && created_on + MAX_PEER_AGE / 2 > newest
         };
         let card = self
             .peers
             .own_card
             .take()
-            .filter(is_good)
+            .filter(is_fresh)
             .unwrap_or_else(|| {
-                let (currency, me) = (&self.config.currency, (self.key, self.config.node));
+                let (currency, local) = (&self.config.currency, (self.key, self.config.node));
                 PeerCard::sign(
                     &*self.signer,
                     currency,
-                    me,
+                    local,
                     newest,
                     &v2.endpoints,
                     &v2.certifiers,
@@ -528,23 +569,22 @@ impl Ws2p {
         let before = self.peers.own_card.clone();
         let own = self.own_card();
         if own != before {
-            self.say_cards(self.neighbours(None), own.as_slice());
+            self.send_cards(self.card_recipients(None), own.as_slice());
         }
     }
 
     /// Links of version 2 to tell news, but for who told it.
-    fn neighbours(&self, but: Option<LinkId>) -> Vec<LinkId> {
-        let all = self
-            .ties
-            .iter()
-            .filter(|(link, tie)| tie.is_v2() && tie.takes_documents() && Some(**link) != but);
+    fn card_recipients(&self, except: Option<LinkId>) -> Vec<LinkId> {
+        let all = self.links.iter().filter(|(link, state)| {
+            state.is_v2() && state.wants_documents() && Some(**link) != except
+        });
         all.map(|(link, _)| *link).collect()
     }
 
-    fn say_cards(&mut self, links: Vec<LinkId>, cards: &[PeerCard]) {
+    fn send_cards(&mut self, links: Vec<LinkId>, cards: &[PeerCard]) {
         cards
-            .chunks(AT_ONCE)
-            .for_each(|cards| self.say_all(links.clone(), Payload::Peers(cards.into())));
+            .chunks(MAX_ITEMS_PER_MESSAGE)
+            .for_each(|cards| self.send_payload_to(links.clone(), Payload::Peers(cards.into())));
     }
 
     // ---- saying something ----
@@ -553,25 +593,25 @@ impl Ws2p {
         self.config.v2.as_ref().map_or(0, |v2| v2.features)
     }
 
-    fn session(&mut self, link: LinkId) -> Option<(Signatory<'_>, &mut SessionV2)> {
+    fn session(&mut self, link: LinkId) -> Option<(SigningContext<'_>, &mut SessionV2)> {
         let (currency, key) = (self.config.currency.as_str(), self.key);
-        let me = Signatory {
+        let local = SigningContext {
             currency,
             key,
             signer: &*self.signer,
             crypto: &*self.crypto,
         };
-        match &mut self.ties.get_mut(&link)?.talk {
-            Conversation::V2(session) => Some((me, session)),
-            Conversation::V1(_) => None,
+        match &mut self.links.get_mut(&link)?.protocol {
+            LinkProtocol::V2(session) => Some((local, session)),
+            LinkProtocol::V1(_) => None,
         }
     }
 
-    pub(crate) fn say(&mut self, link: LinkId, payload: Payload) {
-        self.say_all(Vec::from([link]), payload);
+    pub(crate) fn send_payload(&mut self, link: LinkId, payload: Payload) {
+        self.send_payload_to(Vec::from([link]), payload);
     }
 
-    pub(crate) fn say_all(&mut self, links: Vec<LinkId>, payload: Payload) {
+    pub(crate) fn send_payload_to(&mut self, links: Vec<LinkId>, payload: Payload) {
         let message = Envelope {
             version: VERSION,
             currency_name: self.config.currency.clone(),
@@ -582,7 +622,7 @@ impl Ws2p {
         for link in links {
             if let Some(bytes) = self
                 .session(link)
-                .and_then(|(me, session)| session.write(&me, &message))
+                .and_then(|(local, session)| session.encode(&local, &message))
             {
                 self.send_binary(link, bytes);
             }

@@ -18,7 +18,7 @@ use super::bincode::{self, BincodeError, BincodeReader};
 use super::card::PeerCard;
 use super::head::{HeadV2, HeadV3};
 use super::request::{ChainRequest, ReqRes, SyncTarget};
-use interbot::crypto::{Crypto, Signer, sha256};
+use interbot::crypto::{CryptoProvider, Signer, sha256};
 
 pub(super) type Hash = [u8; 32];
 
@@ -90,12 +90,12 @@ fn read_64<'de, D: Deserializer<'de>>(deserializer: D) -> Result<[u8; 64], D::Er
             f.write_str("64 bytes")
         }
 
-        fn visit_seq<A: SeqAccess<'de>>(self, mut all: A) -> Result<[u8; 64], A::Error> {
+        fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<[u8; 64], A::Error> {
             let mut bytes = [0; 64];
-            for (at, byte) in bytes.iter_mut().enumerate() {
-                *byte = all
+            for (index, byte) in bytes.iter_mut().enumerate() {
+                *byte = seq
                     .next_element()?
-                    .ok_or_else(|| A::Error::invalid_length(at, &self))?;
+                    .ok_or_else(|| A::Error::invalid_length(index, &self))?;
             }
             Ok(bytes)
         }
@@ -156,7 +156,7 @@ impl SecretFlags {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Accepted {
+pub(crate) struct OkMessage {
     /// The first digits of the sender's nonces, if it tells them.
     pub(super) prefix: Option<u16>,
     pub(super) sync_target: Option<SyncTarget>,
@@ -169,7 +169,7 @@ pub(crate) enum Payload {
     Connect(Connect),
     Ack(Hash),
     SecretFlags(SecretFlags),
-    Ok(Accepted),
+    Ok(OkMessage),
     Ko(u16),
     Request(ChainRequest),
     ReqRes(ReqRes),
@@ -186,8 +186,8 @@ pub(crate) enum Payload {
 
 impl Payload {
     /// What carries a document. Of where nodes are, peer cards tell.
-    pub(crate) fn of(document: &Document) -> Option<Self> {
-        let carry = match document.kind() {
+    pub(crate) fn from_document(document: &Document) -> Option<Self> {
+        let variant = match document.kind() {
             DocumentKind::Block => Self::Blocks,
             DocumentKind::Identity => Self::PendingIdentities,
             DocumentKind::Membership => Self::PendingMemberships,
@@ -195,7 +195,7 @@ impl Payload {
             DocumentKind::Transaction => Self::PendingTxs,
             DocumentKind::Peer => return None,
         };
-        Some(carry(vec![document.json().to_string()]))
+        Some(variant(vec![document.json().to_string()]))
     }
 }
 
@@ -209,14 +209,14 @@ pub(super) enum Encoding {
 
 /// Why a message was not read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Flaw {
-    Unreadable,
-    Forged,
+pub(super) enum EnvelopeError {
+    Malformed,
+    BadSignature,
 }
 
-impl From<BincodeError> for Flaw {
+impl From<BincodeError> for EnvelopeError {
     fn from(_: BincodeError) -> Self {
-        Self::Unreadable
+        Self::Malformed
     }
 }
 
@@ -231,7 +231,7 @@ pub(super) struct Envelope {
 
 impl Envelope {
     /// Writes it as it travels in the secure layer, without a signature.
-    pub(super) fn to_bytes(&self, encoding: Encoding) -> Vec<u8> {
+    pub(super) fn encode(&self, encoding: Encoding) -> Vec<u8> {
         let mut bytes = Vec::new();
         match encoding {
             Encoding::Cbor => {
@@ -243,7 +243,7 @@ impl Envelope {
     }
 
     /// Reads what came in the secure layer.
-    pub(super) fn read(bytes: &[u8]) -> Result<Self, Flaw> {
+    pub(super) fn decode(bytes: &[u8]) -> Result<Self, EnvelopeError> {
         // A map in CBOR begins with another byte than the version in bincode.
         if bytes.first() == Some(&VERSION.to_le_bytes()[0]) {
             let mut reader = BincodeReader(bytes);
@@ -251,27 +251,30 @@ impl Envelope {
             return if reader.0.is_empty() {
                 Ok(envelope)
             } else {
-                Err(Flaw::Unreadable)
+                Err(EnvelopeError::Malformed)
             };
         }
         let mut rest = bytes;
-        let envelope = ciborium::from_reader(&mut rest).map_err(|_| Flaw::Unreadable)?;
+        let envelope = ciborium::from_reader(&mut rest).map_err(|_| EnvelopeError::Malformed)?;
         if rest.is_empty() {
             Ok(envelope)
         } else {
-            Err(Flaw::Unreadable)
+            Err(EnvelopeError::Malformed)
         }
     }
 
     /// Writes and signs it as it travels in clear: always as bincode.
-    pub(super) fn to_signed(&self, signer: &dyn Signer) -> Vec<u8> {
+    pub(super) fn encode_signed(&self, signer: &dyn Signer) -> Vec<u8> {
         let mut bytes = bincode::to_vec(&(self, None::<Hash>));
         bytes.extend(bincode::to_vec(&Some(Sig::from(signer.sign(&bytes)))));
         bytes
     }
 
     /// Reads what came in clear, and checks its signature, and its hash if it has one.
-    pub(super) fn read_signed(bytes: &[u8], crypto: &dyn Crypto) -> Result<Self, Flaw> {
+    pub(super) fn decode_signed(
+        bytes: &[u8],
+        crypto: &dyn CryptoProvider,
+    ) -> Result<Self, EnvelopeError> {
         let mut reader = BincodeReader(bytes);
         let envelope: Self = reader.next()?;
         let hashed = &bytes[..bytes.len() - reader.0.len()];
@@ -279,16 +282,16 @@ impl Envelope {
         let signed = &bytes[..bytes.len() - reader.0.len()];
         let signature: Option<Sig> = reader.next()?;
         if !reader.0.is_empty() {
-            return Err(Flaw::Unreadable);
+            return Err(EnvelopeError::Malformed);
         }
         let is_signed =
             |sig: Sig| crypto.verify(&envelope.issuer_pubkey.content, signed, &sig.content);
-        let is_good =
+        let is_valid =
             hash.is_none_or(|hash| hash == sha256(&[hashed])) && signature.is_some_and(is_signed);
-        if is_good {
+        if is_valid {
             Ok(envelope)
         } else {
-            Err(Flaw::Forged)
+            Err(EnvelopeError::BadSignature)
         }
     }
 }

@@ -28,7 +28,7 @@ pub use request::SyncTarget;
 pub(super) use session::SessionV2;
 
 /// A link on which a peer said nothing for so long is closed, by Dunitrust.
-pub(super) const IDLE: Duration = Duration::from_secs(120);
+pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// What a node says of itself in version 2.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,30 +40,30 @@ pub struct V2Config {
     /// What it supports, as bits: [`EndpointV2::DEFLATE`] only if the host's WebSockets compress.
     pub features: u8,
     /// Whether its line is slow: its peers then send it HEADs and answers, and no documents.
-    pub is_slow: bool,
+    pub is_low_bandwidth: bool,
     /// Whether it dials without the secure layer, as Dunitrust's nodes expect it.
-    pub dials_in_clear: bool,
+    pub dial_plaintext: bool,
     /// Whether others may dial it so. Then somebody who stands between two nodes can take the place of one at the other.
-    pub takes_clear: bool,
+    pub accept_plaintext: bool,
 }
 
 impl Default for V2Config {
     fn default() -> Self {
-        let features = EndpointV2::SLOW_LINES | EndpointV2::BINCODE;
+        let features = EndpointV2::LOW_BANDWIDTH | EndpointV2::BINCODE;
         Self {
             endpoints: Vec::new(),
             certifiers: Vec::new(),
             features,
-            is_slow: false,
-            dials_in_clear: false,
-            takes_clear: false,
+            is_low_bandwidth: false,
+            dial_plaintext: false,
+            accept_plaintext: false,
         }
     }
 }
 
 impl V2Config {
     /// Which links it makes and accepts, for its HEADs: bits as in an endpoint. The drafts leave their meaning open.
-    pub(super) fn conf(&self, dials: bool) -> [u8; 2] {
+    pub(super) fn api_conf(&self, dials: bool) -> [u8; 2] {
         let accepts = self
             .endpoints
             .iter()

@@ -1,10 +1,10 @@
 //! How hands are shaken in version 2. Who dials sends CONNECT; who is called answers with its own and with ACK, which repeats the
 //! other's challenge; the first answers with ACK, too, and after a good ACK each says OK, or SECRET_FLAGS.
 
-use super::super::LinkEnd;
-use super::super::access::Rejection;
+use super::super::DisconnectReason;
+use super::super::access::RejectReason;
 use super::super::frame::ProtocolError;
-use super::super::handshake::Party;
+use super::super::handshake::HandshakeStatus;
 use super::super::text::{Blockstamp, PubKey};
 use super::card::PeerCard;
 use super::endpoint::EndpointV2;
@@ -50,7 +50,7 @@ impl ConnectKind {
     }
 
     /// The last block that is wanted.
-    pub(super) const fn last(self) -> Option<Blockstamp> {
+    pub(super) const fn last_block(self) -> Option<Blockstamp> {
         match self {
             Self::Sync(last) => last,
             Self::Chunk(last) => Some(last),
@@ -59,7 +59,7 @@ impl ConnectKind {
     }
 
     /// Reads what a CONNECT says. Unknown flags ask for nothing.
-    pub(super) fn read(connect: &Connect) -> Self {
+    pub(super) fn from_connect(connect: &Connect) -> Self {
         let flags = connect.flags_queries.first().copied().unwrap_or_default();
         match (flags & SYNC != 0, connect.chunkstamp.map(Blockstamp::from)) {
             (false, _) if flags & CLIENT != 0 => Self::Client,
@@ -103,20 +103,22 @@ impl From<u16> for KoReason {
 
 impl KoReason {
     /// What a peer is told when this node ends a link; most ends have no number.
-    pub(super) const fn of(why: LinkEnd) -> Option<u16> {
-        match why {
-            LinkEnd::Timeout | LinkEnd::SyncOver => Some(0),
-            LinkEnd::Refused(Rejection::Full | Rejection::SyncTooOften) => Some(1),
-            LinkEnd::NoRoom => Some(2),
-            LinkEnd::OtherBranch => Some(3),
+    pub(super) const fn code_for(reason: DisconnectReason) -> Option<u16> {
+        match reason {
+            DisconnectReason::Timeout | DisconnectReason::SyncEnded => Some(0),
+            DisconnectReason::Rejected(RejectReason::Full | RejectReason::SyncLimitReached) => {
+                Some(1)
+            }
+            DisconnectReason::Evicted => Some(2),
+            DisconnectReason::OtherBranch => Some(3),
             _ => None,
         }
     }
 }
 
 /// The features that both sides have; nothing when the other one needs what this one lacks.
-pub(super) const fn merge(own: u8, other: u8) -> Option<u8> {
-    if other & !own & EndpointV2::SLOW_LINES != 0 {
+pub(super) const fn negotiate_features(own: u8, other: u8) -> Option<u8> {
+    if other & !own & EndpointV2::LOW_BANDWIDTH != 0 {
         None
     } else {
         Some(own & other)
@@ -125,53 +127,53 @@ pub(super) const fn merge(own: u8, other: u8) -> Option<u8> {
 
 /// What follows from a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Next {
+pub(super) enum NegotiationStep {
     /// Say ACK to this challenge; whoever was called says CONNECT before.
-    Acknowledge(Hash),
+    SendAck(Hash),
     /// Say OK, or SECRET_FLAGS.
-    Agree,
+    SendOk,
     /// The same, with what there is of the chain.
-    Serve(Option<Blockstamp>),
+    SendSyncTarget(Option<Blockstamp>),
     /// The peer agrees.
-    Agreed,
+    Confirmed,
     /// The peer agrees, and has this.
-    Fetch(Option<SyncTarget>),
+    ConfirmedWithTarget(Option<SyncTarget>),
 }
 
 /// One link's way to an understanding.
 #[derive(Debug)]
 pub(super) struct Negotiation {
-    pub(super) party: Party,
+    pub(super) status: HandshakeStatus,
     pub(super) kind: ConnectKind,
     /// Chosen by this side.
     pub(super) challenge: Hash,
     /// What the peer comes for, by its CONNECT.
-    pub(super) peer: Option<ConnectKind>,
+    pub(super) peer_kind: Option<ConnectKind>,
     /// Whether this side said OK.
-    pub(super) has_agreed: bool,
+    pub(super) ok_sent: bool,
     /// Whether the peer said OK; SECRET_FLAGS count as much, and some say OK after them.
-    has_ok: bool,
+    ok_received: bool,
     /// What both sides support.
     pub(super) features: u8,
-    pub(super) is_slow: bool,
+    pub(super) is_low_bandwidth: bool,
     pub(super) card: Option<PeerCard>,
 }
 
 impl Negotiation {
     pub(super) fn new(challenge: Hash, key: Option<PubKey>, kind: ConnectKind) -> Self {
         Self {
-            party: Party {
+            status: HandshakeStatus {
                 key,
-                is_sync: kind.is_sync(),
-                ..Party::default()
+                is_local_sync: kind.is_sync(),
+                ..HandshakeStatus::default()
             },
             kind,
             challenge,
-            peer: None,
-            has_agreed: false,
-            has_ok: false,
+            peer_kind: None,
+            ok_sent: false,
+            ok_received: false,
             features: 0,
-            is_slow: false,
+            is_low_bandwidth: false,
             card: None,
         }
     }
@@ -184,7 +186,7 @@ impl Negotiation {
             api_features: [features, 0, 0, 0],
             flags_queries: (flags != 0).then_some(flags).into_iter().collect(),
             peer_card,
-            chunkstamp: self.kind.last().map(Into::into),
+            chunkstamp: self.kind.last_block().map(Into::into),
         })
     }
 
@@ -193,53 +195,62 @@ impl Negotiation {
         &mut self,
         (key, own_features): (PubKey, u8),
         message: Payload,
-        admits: impl FnOnce(bool) -> Result<(), Rejection>,
-    ) -> Result<Next, LinkEnd> {
+        check_access: impl FnOnce(bool) -> Result<(), RejectReason>,
+    ) -> Result<NegotiationStep, DisconnectReason> {
         match message {
-            Payload::Ko(number) => Err(LinkEnd::Told(number.into())),
-            Payload::Connect(connect) if self.peer.is_none() => {
-                let kind = ConnectKind::read(&connect);
+            Payload::Ko(number) => Err(DisconnectReason::PeerKo(number.into())),
+            Payload::Connect(connect) if self.peer_kind.is_none() => {
+                let kind = ConnectKind::from_connect(&connect);
                 // Only who dials comes for the chain: whoever is called would escape all rules for links.
                 if kind.is_sync() && self.kind != ConnectKind::Incoming {
-                    return Err(LinkEnd::Errors(ProtocolError::OutOfTurn));
+                    return Err(DisconnectReason::Protocol(ProtocolError::UnexpectedMessage));
                 }
-                let features = merge(own_features, connect.api_features[0]);
-                self.features = features.ok_or(LinkEnd::Refused(Rejection::SlowLine))?;
-                admits(kind.is_sync() || self.kind.is_sync()).map_err(LinkEnd::Refused)?;
-                (self.party.key, self.party.is_peer_sync) = (Some(key), kind.is_sync());
-                (self.peer, self.card) = (Some(kind), connect.peer_card);
-                Ok(Next::Acknowledge(connect.challenge))
+                let features = negotiate_features(own_features, connect.api_features[0]);
+                self.features = features.ok_or(DisconnectReason::Rejected(
+                    RejectReason::LowBandwidthUnsupported,
+                ))?;
+                check_access(kind.is_sync() || self.kind.is_sync())
+                    .map_err(DisconnectReason::Rejected)?;
+                (self.status.key, self.status.is_peer_sync) = (Some(key), kind.is_sync());
+                (self.peer_kind, self.card) = (Some(kind), connect.peer_card);
+                Ok(NegotiationStep::SendAck(connect.challenge))
             }
-            Payload::Ack(challenge) if self.peer.is_some() && !self.party.is_authenticated => {
+            Payload::Ack(challenge)
+                if self.peer_kind.is_some() && !self.status.is_authenticated =>
+            {
                 if challenge != self.challenge {
-                    return Err(LinkEnd::Forged);
+                    return Err(DisconnectReason::AuthenticationFailed);
                 }
-                self.party.is_authenticated = true;
-                let fetches = self.peer.filter(|kind| kind.is_sync());
-                Ok(fetches.map_or(Next::Agree, |kind| Next::Serve(kind.last())))
+                self.status.is_authenticated = true;
+                let fetches = self.peer_kind.filter(|kind| kind.is_sync());
+                Ok(fetches.map_or(NegotiationStep::SendOk, |kind| {
+                    NegotiationStep::SendSyncTarget(kind.last_block())
+                }))
             }
-            Payload::Ok(accepted) if self.peer.is_some() && !self.has_ok => {
-                (self.has_ok, self.party.is_confirmed) = (true, true);
+            Payload::Ok(accepted) if self.peer_kind.is_some() && !self.ok_received => {
+                (self.ok_received, self.status.is_confirmed) = (true, true);
                 let fetches = matches!(self.kind, ConnectKind::Sync(_));
                 Ok(if fetches {
-                    Next::Fetch(accepted.sync_target)
+                    NegotiationStep::ConfirmedWithTarget(accepted.sync_target)
                 } else {
-                    Next::Agreed
+                    NegotiationStep::Confirmed
                 })
             }
-            Payload::SecretFlags(secret) if self.peer.is_some() && !self.party.is_confirmed => {
-                self.is_slow = secret
+            Payload::SecretFlags(secret)
+                if self.peer_kind.is_some() && !self.status.is_confirmed =>
+            {
+                self.is_low_bandwidth = secret
                     .flags
                     .first()
                     .is_some_and(|flags| flags & SecretFlags::LOW_FLOW_DEMAND != 0);
-                self.party.is_confirmed = true;
-                Ok(Next::Agreed)
+                self.status.is_confirmed = true;
+                Ok(NegotiationStep::Confirmed)
             }
-            _ => Err(LinkEnd::Errors(ProtocolError::OutOfTurn)),
+            _ => Err(DisconnectReason::Protocol(ProtocolError::UnexpectedMessage)),
         }
     }
 
     pub(super) const fn is_done(&self) -> bool {
-        self.party.is_authenticated && self.party.is_confirmed && self.has_agreed
+        self.status.is_authenticated && self.status.is_confirmed && self.ok_sent
     }
 }

@@ -19,9 +19,9 @@ use hmac::{Hmac, Mac};
 use sha2::Sha384;
 use zeroize::Zeroizing;
 
-use super::super::handshake::Signatory;
+use super::super::handshake::SigningContext;
 use super::super::text::PubKey;
-use interbot::crypto::{Crypto, sha256};
+use interbot::crypto::{CryptoProvider, sha256};
 
 const MAGIC: [u8; 4] = [0xe2, 0xc2, 0xe2, 0xd2];
 const VERSION: [u8; 4] = 1_u32.to_be_bytes();
@@ -30,16 +30,16 @@ const CONNECT: u16 = 1;
 const ACK: u16 = 2;
 const ED25519: [u8; 4] = 0_u32.to_be_bytes();
 /// How far the number of a message may be ahead.
-const AHEAD: u64 = 10_000;
+const MAX_SEQUENCE_GAP: u64 = 10_000;
 
 /// Whether a frame belongs to the layer. A sealed one begins with other bytes.
-pub(super) fn is_in_clear(frame: &[u8]) -> bool {
+pub(super) fn has_magic(frame: &[u8]) -> bool {
     frame.starts_with(&MAGIC)
 }
 
 /// The peer does not follow the protocol, or somebody changed what it said: the link is worth nothing any more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Broken;
+pub(super) struct PkstlError;
 
 /// What came of a frame.
 #[derive(Debug, PartialEq, Eq)]
@@ -55,30 +55,30 @@ pub(super) struct Pkstl {
     secret: Zeroizing<[u8; 32]>,
     /// This side's key for the exchange.
     public: [u8; 32],
-    has_greeted: bool,
+    connect_sent: bool,
     /// Who is there, and what follows from the exchange: a key, a nonce and associated data.
     peer: Option<(PubKey, Zeroizing<[u8; 48]>)>,
     /// An ACK that came before the CONNECT.
-    early: Option<Vec<u8>>,
+    early_ack: Option<Vec<u8>>,
     /// Whether the peer said ACK.
     is_open: bool,
     /// The numbers of the next messages.
-    next: u64,
-    awaited: u64,
+    send_seq: u64,
+    recv_seq: u64,
 }
 
 impl Pkstl {
-    pub(super) fn new(crypto: &dyn Crypto, secret: Zeroizing<[u8; 32]>) -> Self {
+    pub(super) fn new(crypto: &dyn CryptoProvider, secret: Zeroizing<[u8; 32]>) -> Self {
         let public = crypto.ephemeral(secret.clone()).public();
         Self {
             secret,
             public,
-            has_greeted: false,
+            connect_sent: false,
             peer: None,
-            early: None,
+            early_ack: None,
             is_open: false,
-            next: 0,
-            awaited: 0,
+            send_seq: 0,
+            recv_seq: 0,
         }
     }
 
@@ -91,74 +91,78 @@ impl Pkstl {
     }
 
     /// What to say first.
-    pub(super) fn hello(&mut self, me: &Signatory<'_>) -> Vec<u8> {
-        self.has_greeted = true;
-        signed(me, CONNECT, &[&self.public, &ED25519, me.key.as_bytes()])
+    pub(super) fn connect_message(&mut self, local: &SigningContext<'_>) -> Vec<u8> {
+        self.connect_sent = true;
+        signed_message(
+            local,
+            CONNECT,
+            &[&self.public, &ED25519, local.key.as_bytes()],
+        )
     }
 
     pub(super) fn handle(
         &mut self,
-        me: &Signatory<'_>,
+        local: &SigningContext<'_>,
         frame: &[u8],
-    ) -> Result<PkstlOutput, Broken> {
-        if !is_in_clear(frame) {
-            return self.open(frame).map(PkstlOutput::Message).ok_or(Broken);
+    ) -> Result<PkstlOutput, PkstlError> {
+        if !has_magic(frame) {
+            return self.open(frame).map(PkstlOutput::Message).ok_or(PkstlError);
         }
-        let (message, signature) = frame.split_last_chunk().ok_or(Broken)?;
-        let (kind, content) = parse(message).ok_or(Broken)?;
-        let (first, rest) = content.split_first_chunk::<32>().ok_or(Broken)?;
+        let (message, signature) = frame.split_last_chunk().ok_or(PkstlError)?;
+        let (kind, content) = parse(message).ok_or(PkstlError)?;
+        let (first, rest) = content.split_first_chunk::<32>().ok_or(PkstlError)?;
         match (kind, &self.peer) {
             (CONNECT, None) => {
                 let key = rest
                     .strip_prefix(&ED25519)
                     .and_then(<[u8]>::first_chunk)
-                    .ok_or(Broken)?;
-                if !me.crypto.verify(key, message, signature) {
-                    return Err(Broken);
+                    .ok_or(PkstlError)?;
+                if !local.crypto.verify(key, message, signature) {
+                    return Err(PkstlError);
                 }
-                let shared = me
+                let shared = local
                     .crypto
                     .ephemeral(self.secret.clone())
                     .agree(first)
-                    .ok_or(Broken)?;
+                    .ok_or(PkstlError)?;
                 self.peer = Some((
                     PubKey::from_bytes(*key),
-                    derive(&shared, &self.public.max(*first)),
+                    derive_keys(&shared, &self.public.max(*first)),
                 ));
-                let mut replies = if self.has_greeted {
+                let mut replies = if self.connect_sent {
                     Vec::new()
                 } else {
-                    vec![self.hello(me)]
+                    vec![self.connect_message(local)]
                 };
-                replies.push(signed(me, ACK, &[&sha256(&[first])]));
-                if let Some(early) = self.early.take() {
-                    self.handle(me, &early)?;
+                replies.push(signed_message(local, ACK, &[&sha256(&[first])]));
+                if let Some(early_ack) = self.early_ack.take() {
+                    self.handle(local, &early_ack)?;
                 }
                 Ok(PkstlOutput::Handshake(replies))
             }
-            (ACK, None) if self.early.is_none() => {
-                self.early = Some(frame.into());
+            (ACK, None) if self.early_ack.is_none() => {
+                self.early_ack = Some(frame.into());
                 Ok(PkstlOutput::Handshake(Vec::new()))
             }
             (ACK, Some((key, _))) if !self.is_open => {
-                let is_good = *first == sha256(&[&self.public])
-                    && me.crypto.verify(key.as_bytes(), message, signature);
-                self.is_open = is_good;
-                if is_good {
+                let is_valid = *first == sha256(&[&self.public])
+                    && local.crypto.verify(key.as_bytes(), message, signature);
+                self.is_open = is_valid;
+                if is_valid {
                     Ok(PkstlOutput::Handshake(Vec::new()))
                 } else {
-                    Err(Broken)
+                    Err(PkstlError)
                 }
             }
-            _ => Err(Broken),
+            _ => Err(PkstlError),
         }
     }
 
     /// Seals what is said; nothing before the layer is open.
     pub(super) fn seal(&mut self, text: &[u8]) -> Option<Vec<u8>> {
         let (_, keys) = self.peer.as_ref().filter(|_| self.is_open)?;
-        let mut message = message(USER, &[&self.next.to_be_bytes(), text]);
-        self.next += 1;
+        let mut message = message(USER, &[&self.send_seq.to_be_bytes(), text]);
+        self.send_seq += 1;
         message.extend(sha256(&[&message]));
         Some(seal(keys, &message))
     }
@@ -166,7 +170,7 @@ impl Pkstl {
     /// WebSockets keep the order of their frames, so that a number which is not ahead is an old message again.
     fn open(&mut self, frame: &[u8]) -> Option<Vec<u8>> {
         let (_, keys) = self.peer.as_ref().filter(|_| self.is_open)?;
-        let (key, nonce, associated) = split(keys);
+        let (key, nonce, associated) = split_keys(keys);
         let message = ChaCha20Poly1305::new(key.into())
             .decrypt(
                 nonce.into(),
@@ -180,10 +184,10 @@ impl Pkstl {
         let (kind, content) = parse(message).filter(|_| *hash == sha256(&[message]))?;
         let (number, text) = content.split_first_chunk()?;
         let number = u64::from_be_bytes(*number);
-        let is_good =
-            kind == USER && (self.awaited..self.awaited.saturating_add(AHEAD)).contains(&number);
-        self.awaited = if is_good { number + 1 } else { self.awaited };
-        is_good.then(|| text.into())
+        let is_valid = kind == USER
+            && (self.recv_seq..self.recv_seq.saturating_add(MAX_SEQUENCE_GAP)).contains(&number);
+        self.recv_seq = if is_valid { number + 1 } else { self.recv_seq };
+        is_valid.then(|| text.into())
     }
 }
 
@@ -200,14 +204,14 @@ fn parse(bytes: &[u8]) -> Option<(u16, &[u8])> {
     (bytes == message(kind, &[content])).then_some((kind, content))
 }
 
-fn signed(me: &Signatory<'_>, kind: u16, content: &[&[u8]]) -> Vec<u8> {
+fn signed_message(local: &SigningContext<'_>, kind: u16, content: &[&[u8]]) -> Vec<u8> {
     let mut message = message(kind, content);
-    message.extend(me.signer.sign(&message));
+    message.extend(local.signer.sign(&message));
     message
 }
 
 /// PBKDF2 (RFC 8018) with HMAC-SHA-384 and three rounds: one block, which is 48 bytes.
-pub(super) fn derive(shared: &[u8; 32], salt: &[u8; 32]) -> Zeroizing<[u8; 48]> {
+pub(super) fn derive_keys(shared: &[u8; 32], salt: &[u8; 32]) -> Zeroizing<[u8; 48]> {
     let round = |input: &[&[u8]]| {
         let mut mac = <Hmac<Sha384> as hmac::KeyInit>::new_from_slice(shared)
             .expect("HMAC takes keys of any length");
@@ -226,14 +230,14 @@ pub(super) fn derive(shared: &[u8; 32], salt: &[u8; 32]) -> Zeroizing<[u8; 48]> 
 }
 
 /// The key, the nonce and the associated data.
-fn split(keys: &[u8; 48]) -> (&[u8; 32], &[u8; 12], &[u8]) {
+fn split_keys(keys: &[u8; 48]) -> (&[u8; 32], &[u8; 12], &[u8]) {
     let (key, rest) = keys.split_first_chunk().expect("48 bytes have 32");
     let (nonce, associated) = rest.split_first_chunk().expect("16 bytes have 12");
     (key, nonce, associated)
 }
 
 pub(super) fn seal(keys: &[u8; 48], text: &[u8]) -> Vec<u8> {
-    let (key, nonce, associated) = split(keys);
+    let (key, nonce, associated) = split_keys(keys);
     let cipher = ChaCha20Poly1305::new(key.into());
     cipher
         .encrypt(

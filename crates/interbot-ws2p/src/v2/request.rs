@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 
 use super::super::document::Document;
 use super::super::frame::quoted;
-use super::super::query::{BlockSource, MAX_BLOCKS, MILESTONE, Query, Reply, blocks_that_fit};
-use super::super::text::{Blockstamp, PubKey, read_signature, signature_text};
+use super::super::query::{BlockSource, CHUNK_SIZE, MAX_BLOCKS, Query, Reply, blocks_that_fit};
+use super::super::text::{Blockstamp, PubKey, encode_signature, parse_signature};
 use super::super::{QueryId, Response};
 use super::message::{Hash, Sig, WireKey, WireStamp};
 use super::negotiation::ConnectKind;
@@ -63,7 +63,7 @@ pub(super) enum ReqResBody {
     Chunk(Vec<String>),
     WotPool {
         certifications: Vec<CompactCert>,
-        folders: Vec<Folder>,
+        folders: Vec<WotFolder>,
     },
 }
 
@@ -77,7 +77,7 @@ pub(super) struct CompactCert {
 
 /// Somebody who wants to be a member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Folder {
+pub(super) struct WotFolder {
     username: String,
     blockstamp: WireStamp,
     pubkey: WireKey,
@@ -105,33 +105,33 @@ impl SyncTarget {
     pub fn chunks(&self) -> impl Iterator<Item = Blockstamp> {
         let last = self.last();
         let ends = (1..)
-            .map(|chunk| chunk * MILESTONE - 1)
+            .map(|chunk| chunk * CHUNK_SIZE - 1)
             .zip(&self.chunks_hash);
         let ends = ends.map(|(number, hash)| Blockstamp {
             number,
             hash: *hash,
         });
         let ends = ends.filter(move |end| end.hash != [0; 32] && end.number < last.number);
-        ends.chain((last != Blockstamp::none()).then_some(last))
+        ends.chain((last != Blockstamp::before_genesis()).then_some(last))
     }
 
     /// That of somebody without a chain.
-    pub(super) fn none() -> Self {
+    pub(super) fn empty() -> Self {
         Self {
-            target_blockstamp: Blockstamp::none().into(),
+            target_blockstamp: Blockstamp::before_genesis().into(),
             chunks_hash: Vec::new(),
         }
     }
 
     /// What a store has for a peer; nothing if that names a block which is not in it.
-    pub(super) fn of(store: &impl BlockSource, peer: ConnectKind) -> Option<Self> {
+    pub(super) fn from_store(store: &impl BlockSource, peer: ConnectKind) -> Option<Self> {
         let newest = store
             .current()
             .and_then(|number| store.stamp(number))
-            .unwrap_or(Blockstamp::none());
-        let last = peer.last().unwrap_or(newest);
+            .unwrap_or(Blockstamp::before_genesis());
+        let last = peer.last_block().unwrap_or(newest);
         if peer
-            .last()
+            .last_block()
             .is_some_and(|last| store.stamp(last.number) != Some(last))
         {
             return None;
@@ -139,12 +139,12 @@ impl SyncTarget {
         let chunks = if let ConnectKind::Chunk(_) = peer {
             0
         } else {
-            last.number.saturating_add(1) / MILESTONE
+            last.number.saturating_add(1) / CHUNK_SIZE
         };
         // Whoever forgets old blocks has the end of a chunk longer than its beginning.
-        let end = |first| store.stamp(first).and(store.stamp(first + MILESTONE - 1));
+        let end = |first| store.stamp(first).and(store.stamp(first + CHUNK_SIZE - 1));
         let hash = |first| end(first).map_or([0; 32], |stamp| stamp.hash);
-        let chunks_hash = (0..chunks).map(|chunk| hash(chunk * MILESTONE)).collect();
+        let chunks_hash = (0..chunks).map(|chunk| hash(chunk * CHUNK_SIZE)).collect();
         Some(Self {
             target_blockstamp: last.into(),
             chunks_hash,
@@ -182,15 +182,15 @@ impl ChainRequest {
                 blocks_count: 1,
             },
             Query::Chunk { last } => RequestBody::ChunkByHash(last.into()),
-            Query::PendingRequirements { min_cert } | Query::Folders { min_cert, .. } => {
-                let most = if let Query::Folders { most, .. } = query {
-                    most
+            Query::PendingRequirements { min_cert } | Query::WotPool { min_cert, .. } => {
+                let max_count = if let Query::WotPool { max_count, .. } = query {
+                    max_count
                 } else {
                     u64::MAX
                 };
                 let min_cert = u8::try_from(min_cert).unwrap_or(u8::MAX);
                 RequestBody::WotPool {
-                    folders_count: u16::try_from(most).unwrap_or(u16::MAX),
+                    folders_count: u16::try_from(max_count).unwrap_or(u16::MAX),
                     min_cert,
                 }
             }
@@ -227,8 +227,8 @@ impl RequestBody {
             Self::WotPool {
                 folders_count,
                 min_cert,
-            } => Query::Folders {
-                most: folders_count.into(),
+            } => Query::WotPool {
+                max_count: folders_count.into(),
                 min_cert: min_cert.into(),
             },
         })
@@ -237,7 +237,7 @@ impl RequestBody {
 
 impl ReqResBody {
     /// The answer from a store.
-    pub(super) fn new(query: Query, store: &impl BlockSource) -> Self {
+    pub(super) fn from_store(query: Query, store: &impl BlockSource) -> Self {
         let chunk = |blocks: Vec<&str>| match &blocks[..] {
             [] => Self::EmptyResponse,
             blocks => Self::Chunk(blocks.iter().copied().map(Into::into).collect()),
@@ -264,8 +264,8 @@ impl ReqResBody {
             }
             Query::Chunk { last } if store.stamp(last.number) == Some(last) => {
                 let blocks =
-                    blocks_that_fit(store, last.number / MILESTONE * MILESTONE..=last.number);
-                if blocks.len() as u64 == last.number % MILESTONE + 1 {
+                    blocks_that_fit(store, last.number / CHUNK_SIZE * CHUNK_SIZE..=last.number);
+                if blocks.len() as u64 == last.number % CHUNK_SIZE + 1 {
                     chunk(blocks)
                 } else {
                     Self::BadRequest(
@@ -274,13 +274,16 @@ impl ReqResBody {
                     )
                 }
             }
-            Query::Folders { most, min_cert } => Self::pool(&store.pending(min_cert), most),
+            Query::WotPool {
+                max_count,
+                min_cert,
+            } => Self::from_pending(&store.pending(min_cert), max_count),
             _ => Self::EmptyResponse,
         }
     }
 
     /// What a host says by itself.
-    pub(super) fn of(reply: &Reply) -> Self {
+    pub(super) fn from_reply(reply: &Reply) -> Self {
         match reply {
             Reply::Body(_) => Self::EmptyResponse,
             Reply::Error(error) => {
@@ -290,15 +293,15 @@ impl ReqResBody {
     }
 
     /// Identities as version 1 has them. Whoever did not ask to be a member is left out.
-    fn pool(pending: &str, most: u64) -> Self {
+    fn from_pending(pending: &str, max_count: u64) -> Self {
         let pending: Value = serde_json::from_str(pending).unwrap_or_default();
         let folders = pending["identities"]
             .as_array()
             .into_iter()
             .flatten()
-            .filter_map(Folder::new);
+            .filter_map(WotFolder::new);
         let folders = folders
-            .take(usize::try_from(most).unwrap_or(usize::MAX))
+            .take(usize::try_from(max_count).unwrap_or(usize::MAX))
             .collect();
         Self::WotPool {
             certifications: Vec::new(),
@@ -307,19 +310,19 @@ impl ReqResBody {
     }
 
     /// What came of a request.
-    pub(super) fn response(
+    pub(super) fn into_response(
         self,
         query: Query,
         read: impl Fn(&str) -> Option<Document>,
     ) -> Response {
         // A block's number, and the hash of the one before, are signed only as part of its content.
-        let follow = |blocks: &[Document]| {
-            let follows = |two: &[Document]| {
-                let [one, next] = [two[0].stamp(), two[1].stamp()];
-                one.number.checked_add(1) == Some(next.number)
-                    && two[1].previous() == Some(one.hash)
+        let is_chain = |blocks: &[Document]| {
+            let follows = |pair: &[Document]| {
+                let [previous, next] = [pair[0].stamp(), pair[1].stamp()];
+                previous.number.checked_add(1) == Some(next.number)
+                    && pair[1].previous_hash() == Some(previous.hash)
             };
-            blocks.iter().all(Document::is_whole) && blocks.windows(2).all(follows)
+            blocks.iter().all(Document::is_content_verified) && blocks.windows(2).all(follows)
         };
         let documents = |texts: &[String]| {
             texts
@@ -328,9 +331,11 @@ impl ReqResBody {
                 .collect::<Option<Vec<Document>>>()
         };
         match (query, self) {
-            (_, Self::EmptyResponse) => Response::Nothing,
+            (_, Self::EmptyResponse) => Response::Empty,
             (_, Self::BadRequest(reason)) => Response::Error(quoted(&reason)),
-            (Query::Current, Self::CurrentBlockstamp(newest)) => Response::Newest(newest.into()),
+            (Query::Current, Self::CurrentBlockstamp(newest)) => {
+                Response::CurrentBlockstamp(newest.into())
+            }
             (Query::Hashes { count, .. }, Self::BlocksHashs(hashes))
                 if hashes.len() as u64 <= count =>
             {
@@ -340,11 +345,11 @@ impl ReqResBody {
                 Query::Block { .. } | Query::Blocks { .. } | Query::Chunk { .. },
                 Self::Chunk(texts),
             ) => {
-                let Some(blocks) = documents(&texts).filter(|blocks| follow(blocks)) else {
+                let Some(blocks) = documents(&texts).filter(|blocks| is_chain(blocks)) else {
                     return Response::Invalid;
                 };
                 let (Some(first), Some(last)) = (blocks.first(), blocks.last()) else {
-                    return Response::Nothing;
+                    return Response::Empty;
                 };
                 let first = first.stamp().number;
                 match query {
@@ -356,9 +361,9 @@ impl ReqResBody {
                     {
                         Response::Documents(blocks)
                     }
-                    Query::Chunk { last: wanted }
-                        if last.stamp() == wanted
-                            && first == wanted.number / MILESTONE * MILESTONE =>
+                    Query::Chunk { last: requested }
+                        if last.stamp() == requested
+                            && first == requested.number / CHUNK_SIZE * CHUNK_SIZE =>
                     {
                         Response::Documents(blocks)
                     }
@@ -366,10 +371,10 @@ impl ReqResBody {
                 }
             }
             (
-                Query::PendingRequirements { .. } | Query::Folders { .. },
+                Query::PendingRequirements { .. } | Query::WotPool { .. },
                 Self::WotPool { folders, .. },
             ) => {
-                let identities: Vec<Value> = folders.iter().map(Folder::to_json).collect();
+                let identities: Vec<Value> = folders.iter().map(WotFolder::to_json).collect();
                 Response::Json(json!({ "identities": identities }).to_string())
             }
             _ => Response::Invalid,
@@ -377,20 +382,20 @@ impl ReqResBody {
     }
 }
 
-impl Folder {
+impl WotFolder {
     fn new(identity: &Value) -> Option<Self> {
         let key = |value: &Value| Some(WireKey::from(value.as_str()?.parse::<PubKey>().ok()?));
-        let sig = |value: &Value| Some(Sig::from(read_signature(value.as_str()?)?));
+        let sig = |value: &Value| Some(Sig::from(parse_signature(value.as_str()?)?));
         let stamp = |value: &Value| value.as_str()?.parse::<Blockstamp>().ok();
         let pubkey = key(&identity["pubkey"])?;
         let membership = identity["pendingMemberships"].get(0)?;
-        let certification = |one: &Value| {
-            let block_number = WireStamp::from(stamp(&one["blockstamp"])?).number;
+        let certification = |item: &Value| {
+            let block_number = WireStamp::from(stamp(&item["blockstamp"])?).number;
             Some(CompactCert {
-                issuer: key(&one["from"])?,
+                issuer: key(&item["from"])?,
                 target: pubkey,
                 block_number,
-                signature: sig(&one["sig"])?,
+                signature: sig(&item["sig"])?,
             })
         };
         Some(Self {
@@ -411,10 +416,10 @@ impl Folder {
     }
 
     fn to_json(&self) -> Value {
-        let sig = |sig: &Sig| signature_text(&sig.content);
+        let sig = |sig: &Sig| encode_signature(&sig.content);
         let key = |key: WireKey| PubKey::from(key).to_string();
         let stamp = |stamp: WireStamp| Blockstamp::from(stamp).to_string();
-        let certification = |one: &CompactCert| json!({ "from": key(one.issuer), "to": key(one.target), "block_number": one.block_number, "sig": sig(&one.signature) });
+        let certification = |item: &CompactCert| json!({ "from": key(item.issuer), "to": key(item.target), "block_number": item.block_number, "sig": sig(&item.signature) });
         json!({
             "pubkey": key(self.pubkey), "uid": self.username, "sig": sig(&self.signature),
             "meta": { "timestamp": stamp(self.blockstamp) },

@@ -5,74 +5,78 @@ use alloc::vec::Vec;
 
 use zeroize::Zeroizing;
 
-use super::super::LinkEnd;
-use super::super::handshake::{Party, Signatory};
+use super::super::DisconnectReason;
+use super::super::handshake::{HandshakeStatus, SigningContext};
 use super::super::text::PubKey;
-use super::message::{Encoding, Envelope, Flaw, Hash};
+use super::message::{Encoding, Envelope, EnvelopeError, Hash};
 use super::negotiation::{ConnectKind, Negotiation};
 use super::pkstl::{self, Pkstl, PkstlOutput};
 use interbot::Instant;
-use interbot::crypto::Crypto;
+use interbot::crypto::CryptoProvider;
 
 /// What came of a frame.
-pub(super) enum Opened {
+pub(super) enum DecodedFrame {
     /// Send these; the layer may be open now.
-    Layer(Vec<Vec<u8>>),
+    Handshake(Vec<Vec<u8>>),
     Message(Box<Envelope>),
-    Unreadable,
+    Malformed,
 }
 
 pub(crate) struct SessionV2 {
     pub(super) negotiation: Negotiation,
     /// Whether the secure layer is left out; not known before the first frame of somebody who dials.
-    pub(super) is_clear: Option<bool>,
+    pub(super) is_plaintext: Option<bool>,
     pkstl: Pkstl,
     /// When the peer said something.
-    pub(super) heard: Instant,
+    pub(super) last_received: Instant,
 }
 
 impl SessionV2 {
     pub(super) fn new(
-        crypto: &dyn Crypto,
+        crypto: &dyn CryptoProvider,
         (secret, challenge): (Zeroizing<[u8; 32]>, Hash),
         (key, kind): (Option<PubKey>, ConnectKind),
-        is_clear: Option<bool>,
-        heard: Instant,
+        is_plaintext: Option<bool>,
+        now: Instant,
     ) -> Self {
         Self {
             negotiation: Negotiation::new(challenge, key, kind),
-            is_clear,
+            is_plaintext,
             pkstl: Pkstl::new(crypto, secret),
-            heard,
+            last_received: now,
         }
     }
 
-    pub(crate) const fn party(&self) -> &Party {
-        &self.negotiation.party
+    pub(crate) const fn status(&self) -> &HandshakeStatus {
+        &self.negotiation.status
     }
 
     pub(crate) const fn is_done(&self) -> bool {
         self.negotiation.is_done()
     }
 
-    pub(crate) const fn is_slow(&self) -> bool {
-        self.negotiation.is_slow
+    pub(crate) const fn is_low_bandwidth(&self) -> bool {
+        self.negotiation.is_low_bandwidth
     }
 
     /// Whether messages can be sent.
     pub(super) fn is_open(&self) -> bool {
-        self.is_clear == Some(true) || self.pkstl.peer().is_some()
+        self.is_plaintext == Some(true) || self.pkstl.peer().is_some()
     }
 
     /// The first frame of the secure layer, if there is one.
-    pub(super) fn hello(&mut self, me: &Signatory<'_>) -> Option<Vec<u8>> {
-        (self.is_clear == Some(false)).then(|| self.pkstl.hello(me))
+    pub(super) fn pkstl_connect(&mut self, local: &SigningContext<'_>) -> Option<Vec<u8>> {
+        (self.is_plaintext == Some(false)).then(|| self.pkstl.connect_message(local))
     }
 
     /// Writes a message as it travels here; nothing before that is possible.
-    pub(super) fn write(&mut self, me: &Signatory<'_>, message: &Envelope) -> Option<Vec<u8>> {
-        if self.is_clear == Some(true) {
-            return Some(message.to_signed(me.signer));
+    pub(super) fn encode(
+        &mut self,
+        local: &SigningContext<'_>,
+        message: &Envelope,
+    ) -> Option<Vec<u8>> {
+        if self.is_plaintext == Some(true) {
+            return Some(message.encode_signed(local.signer));
         }
         let has_bincode = self.negotiation.features & super::EndpointV2::BINCODE != 0;
         let encoding = if has_bincode {
@@ -80,40 +84,44 @@ impl SessionV2 {
         } else {
             Encoding::Cbor
         };
-        self.pkstl.seal(&message.to_bytes(encoding))
+        self.pkstl.seal(&message.encode(encoding))
     }
 
     /// Reads a frame. In clear its signature proves who wrote it.
-    pub(super) fn read(&mut self, me: &Signatory<'_>, frame: &[u8]) -> Result<Opened, LinkEnd> {
-        let is_clear = *self.is_clear.get_or_insert(!pkstl::is_in_clear(frame));
-        let message = if is_clear {
-            Envelope::read_signed(frame, me.crypto)
+    pub(super) fn decode(
+        &mut self,
+        local: &SigningContext<'_>,
+        frame: &[u8],
+    ) -> Result<DecodedFrame, DisconnectReason> {
+        let is_plaintext = *self.is_plaintext.get_or_insert(!pkstl::has_magic(frame));
+        let message = if is_plaintext {
+            Envelope::decode_signed(frame, local.crypto)
         } else {
             // Whoever was asked for the secure layer cannot do without.
-            if !self.is_open() && !pkstl::is_in_clear(frame) {
-                return Err(LinkEnd::Downgrade);
+            if !self.is_open() && !pkstl::has_magic(frame) {
+                return Err(DisconnectReason::Downgrade);
             }
-            match self.pkstl.handle(me, frame) {
-                Ok(PkstlOutput::Handshake(replies)) => return Ok(Opened::Layer(replies)),
+            match self.pkstl.handle(local, frame) {
+                Ok(PkstlOutput::Handshake(replies)) => return Ok(DecodedFrame::Handshake(replies)),
                 Ok(PkstlOutput::Message(message)) => {
-                    let is_own = |message: &Envelope| {
+                    let is_from_peer = |message: &Envelope| {
                         self.pkstl.peer() == Some(message.issuer_pubkey.into())
                     };
-                    Envelope::read(&message).and_then(|it| {
-                        if is_own(&it) {
-                            Ok(it)
+                    Envelope::decode(&message).and_then(|item| {
+                        if is_from_peer(&item) {
+                            Ok(item)
                         } else {
-                            Err(Flaw::Forged)
+                            Err(EnvelopeError::BadSignature)
                         }
                     })
                 }
-                Err(_) => return Err(LinkEnd::Forged),
+                Err(_) => return Err(DisconnectReason::AuthenticationFailed),
             }
         };
         match message {
-            Ok(message) => Ok(Opened::Message(Box::new(message))),
-            Err(Flaw::Unreadable) => Ok(Opened::Unreadable),
-            Err(Flaw::Forged) => Err(LinkEnd::Forged),
+            Ok(message) => Ok(DecodedFrame::Message(Box::new(message))),
+            Err(EnvelopeError::Malformed) => Ok(DecodedFrame::Malformed),
+            Err(EnvelopeError::BadSignature) => Err(DisconnectReason::AuthenticationFailed),
         }
     }
 }

@@ -1,9 +1,9 @@
 //! One bot, exact lists of actions; then a town.
 
-mod calls;
-mod runs;
+mod client;
+mod network;
+mod server;
 mod steps;
-mod town;
 mod wire;
 
 use super::*;
@@ -18,10 +18,10 @@ fn id(seed: u8) -> BotId {
     Identity::numbered(seed + 1).id()
 }
 
-fn now(ms: u64, off_ms: i64) -> Now {
+fn now(ms: u64, clock_offset_ms: i64) -> Now {
     Now {
         instant: Instant::from_millis(ms),
-        wall: UnixMillis((WALL + ms).saturating_add_signed(off_ms)),
+        wall: UnixMillis((WALL + ms).saturating_add_signed(clock_offset_ms)),
     }
 }
 
@@ -35,15 +35,15 @@ fn bot(seed: u8) -> Commands {
     bot.set_members(now(0, 0), (0..4).map(id));
     (0..4)
         .filter(|other| *other != seed)
-        .for_each(|other| bot.set_offers_of(id(other), [name("say")]));
+        .for_each(|other| bot.set_remote_commands(id(other), [name("say")]));
     bot
 }
 
 /// A bot that everybody may ask to `say` something.
 fn server() -> Commands {
     let mut bot = bot(0);
-    bot.offer(name("say"), "says it");
-    bot.allow(Who::Everybody, Which::One(name("say")));
+    bot.register_command(name("say"), "says it");
+    bot.grant(Principal::AnyMember, CommandScope::Named(name("say")));
     bot
 }
 
@@ -52,26 +52,26 @@ fn drain(bot: &mut Commands) -> Vec<CommandAction> {
 }
 
 /// Makes all writes durable, and leaves them out.
-fn work(bot: &mut Commands, now: Now) -> Vec<CommandAction> {
+fn drain_and_persist(bot: &mut Commands, now: Now) -> Vec<CommandAction> {
     let mut rest = Vec::new();
     while let Some(action) = bot.poll() {
         match action {
-            CommandAction::Persist { write, .. } => bot.persisted(now, write),
+            CommandAction::Persist { write, .. } => bot.handle_persisted(now, write),
             other => rest.push(other),
         }
     }
     rest
 }
 
-fn to(who: u8, message: CommandMessage) -> CommandAction {
+fn send_to(member: u8, message: CommandMessage) -> CommandAction {
     CommandAction::Send {
-        to: Some(id(who)),
+        to: Some(id(member)),
         message,
     }
 }
 
-fn answer(call: CallId, answer: Answer) -> CommandMessage {
-    CommandMessage::Answer { call, answer }
+fn status_message(call: CallId, status: CallStatus) -> CommandMessage {
+    CommandMessage::Status { call, status }
 }
 
 /// A call of now, for everybody.
@@ -81,11 +81,11 @@ fn call(number: u64) -> Call {
     Call {
         id: CallId(id),
         to: None,
-        made_at: UnixMillis(WALL),
-        span_ms: 30_000,
-        needs_pass: false,
+        created_at: UnixMillis(WALL),
+        timeout_ms: 30_000,
+        needs_cookie: false,
         name: name("say"),
         arguments: NULL.into(),
-        pass: None,
+        cookie: None,
     }
 }

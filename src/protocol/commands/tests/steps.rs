@@ -2,8 +2,8 @@
 
 use proptest::prelude::*;
 
-use super::MAX_SPAN_MS;
-use super::town::BOTS;
+use super::MAX_CALL_TIMEOUT_MS;
+use super::network::BOTS;
 
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 
@@ -13,7 +13,7 @@ pub(super) enum CommandStep {
         who: usize,
         target: u8,
         name: u8,
-        span_ms: u64,
+        timeout_ms: u64,
     },
     /// Does that many of a bot's actions.
     Work {
@@ -58,24 +58,24 @@ pub(super) enum CommandStep {
 }
 
 pub(super) fn step() -> impl Strategy<Value = CommandStep> {
-    let (who, name) = (0..BOTS, 0_u8..2);
-    let span = prop_oneof![Just(1), 1_u64..60_000, Just(MAX_SPAN_MS)];
+    let (member, name) = (0..BOTS, 0_u8..2);
+    let span = prop_oneof![Just(1), 1_u64..60_000, Just(MAX_CALL_TIMEOUT_MS)];
     let jump = prop_oneof![-120_000..120_000_i64, -3 * DAY_MS..3 * DAY_MS];
     prop_oneof![
-        4 => (who.clone(), 0_u8..8, name.clone(), span)
-            .prop_map(|(who, target, name, span_ms)| CommandStep::Call { who, target, name, span_ms }),
-        12 => (who.clone(), 1_u8..6).prop_map(|(who, most)| CommandStep::Work { who, most }),
+        4 => (member.clone(), 0_u8..8, name.clone(), span)
+            .prop_map(|(member, target, name, timeout_ms)| CommandStep::Call { who: member, target, name, timeout_ms }),
+        12 => (member.clone(), 1_u8..6).prop_map(|(member, most)| CommandStep::Work { who: member, most }),
         12 => any::<prop::sample::Index>().prop_map(CommandStep::Deliver),
         2 => any::<prop::sample::Index>().prop_map(CommandStep::Lose),
-        6 => (any::<prop::sample::Index>(), who.clone()).prop_map(|(letter, to)| CommandStep::Replay(letter, to)),
-        6 => who.clone().prop_map(CommandStep::Sync),
-        4 => (who.clone(), 0_u8..3).prop_map(|(who, how)| CommandStep::Finish { who, how }),
+        6 => (any::<prop::sample::Index>(), member.clone()).prop_map(|(letter, to)| CommandStep::Replay(letter, to)),
+        6 => member.clone().prop_map(CommandStep::Sync),
+        4 => (member.clone(), 0_u8..3).prop_map(|(member, how)| CommandStep::Finish { who: member, how }),
         4 => prop_oneof![0_u64..5_000, 0_u64..200_000_000].prop_map(|ms| CommandStep::Wait { ms }),
-        1 => (who.clone(), jump).prop_map(|(who, by_ms)| CommandStep::Clock { who, by_ms }),
-        2 => (who.clone(), prop_oneof![Just(0), any::<u64>()]).prop_map(|(who, survivors)| CommandStep::Restart { who, survivors }),
-        1 => (who.clone(), name.clone(), any::<bool>())
-            .prop_map(|(who, name, is_allowed)| CommandStep::Allow { who, name, is_allowed }),
-        1 => (who, name, any::<bool>()).prop_map(|(who, name, is_offered)| CommandStep::Offer { who, name, is_offered }),
+        1 => (member.clone(), jump).prop_map(|(member, by_ms)| CommandStep::Clock { who: member, by_ms }),
+        2 => (member.clone(), prop_oneof![Just(0), any::<u64>()]).prop_map(|(member, survivors)| CommandStep::Restart { who: member, survivors }),
+        1 => (member.clone(), name.clone(), any::<bool>())
+            .prop_map(|(member, name, is_allowed)| CommandStep::Allow { who: member, name, is_allowed }),
+        1 => (member, name, any::<bool>()).prop_map(|(member, name, is_offered)| CommandStep::Offer { who: member, name, is_offered }),
         8 => Just(CommandStep::Round),
     ]
 }

@@ -18,9 +18,9 @@ fn examples() -> Vec<(&'static str, CommandMessage)> {
     let one = call(1);
     let to_one = Call {
         to: Some(id(1)),
-        needs_pass: true,
+        needs_cookie: true,
         arguments: [0x82, 1, 0x62, b'h', b'i'][..].into(),
-        pass: Some(Pass([7; 24])),
+        cookie: Some(Cookie([7; 24])),
         ..one.clone()
     };
     let mut all = [
@@ -30,26 +30,26 @@ fn examples() -> Vec<(&'static str, CommandMessage)> {
             "ready",
             CommandMessage::Ready {
                 call: one.id,
-                pass: Pass([7; 24]),
+                cookie: Cookie([7; 24]),
             },
         ),
-        ("ask", CommandMessage::Ask(one.id)),
+        ("ask", CommandMessage::Query(one.id)),
     ]
     .to_vec();
     all.extend(
         [
-            ("accepted", Answer::Accepted),
-            ("busy", Answer::Busy),
-            ("clocks apart", Answer::ClocksApart),
-            ("done", Answer::Done(NULL.into())),
-            ("failed", Answer::Failed(Words::new("no"))),
-            ("interrupted", Answer::Interrupted),
-            ("not offered", Answer::NotOffered),
-            ("not allowed", Answer::NotAllowed),
-            ("refused", Answer::Refused(Words::new("not today"))),
-            ("late", Answer::Late),
+            ("accepted", CallStatus::Accepted),
+            ("busy", CallStatus::Busy),
+            ("clocks apart", CallStatus::ClockSkew),
+            ("done", CallStatus::Done(NULL.into())),
+            ("failed", CallStatus::Failed(ShortText::new("no"))),
+            ("interrupted", CallStatus::Interrupted),
+            ("not offered", CallStatus::UnknownCommand),
+            ("not allowed", CallStatus::NotAllowed),
+            ("refused", CallStatus::Refused(ShortText::new("not today"))),
+            ("late", CallStatus::Expired),
         ]
-        .map(|(what, said)| (what, answer(one.id, said))),
+        .map(|(what, said)| (what, status_message(one.id, said))),
     );
     all
 }
@@ -61,21 +61,21 @@ fn refused() -> Vec<(&'static str, Bytes)> {
         (
             "CALL without time",
             Call {
-                span_ms: 0,
+                timeout_ms: 0,
                 ..good.clone()
             },
         ),
         (
             "CALL of more than a day",
             Call {
-                span_ms: MAX_SPAN_MS + 1,
+                timeout_ms: MAX_CALL_TIMEOUT_MS + 1,
                 ..good.clone()
             },
         ),
         (
             "CALL with too long arguments",
             Call {
-                arguments: [0; MAX_VALUE + 1][..].into(),
+                arguments: [0; MAX_PAYLOAD + 1][..].into(),
                 ..good.clone()
             },
         ),
@@ -116,7 +116,7 @@ fn refused() -> Vec<(&'static str, Bytes)> {
 }
 
 #[test]
-fn command_messages_have_the_bytes_of_the_vectors() {
+fn command_messages_match_vectors() {
     let listed = |(name, message): (&str, Bytes)| json!({"name": name, "message": hex(&message)});
     let messages: Vec<_> = examples()
         .iter()
@@ -133,14 +133,14 @@ fn command_messages_have_the_bytes_of_the_vectors() {
 }
 
 #[test]
-fn the_longest_message_fits() {
+fn largest_call_round_trips() {
     let longest = Call {
         to: Some(id(1)),
-        made_at: UnixMillis(u64::MAX),
-        span_ms: MAX_SPAN_MS,
+        created_at: UnixMillis(u64::MAX),
+        timeout_ms: MAX_CALL_TIMEOUT_MS,
         name: name(&"a".repeat(MAX_NAME)),
-        arguments: [0; MAX_VALUE][..].into(),
-        pass: Some(Pass([0; 24])),
+        arguments: [0; MAX_PAYLOAD][..].into(),
+        cookie: Some(Cookie([0; 24])),
         ..call(1)
     };
     let message = CommandMessage::Call(longest);
@@ -148,7 +148,7 @@ fn the_longest_message_fits() {
 }
 
 #[test]
-fn names_are_short_words_and_words_are_one_line() {
+fn command_name_is_validated_and_short_text_is_sanitized() {
     for good in ["a", "say", "mod.kick-all2", &"a".repeat(32)] {
         assert!(CommandName::new(good).is_ok(), "{good}");
     }
@@ -163,14 +163,14 @@ fn names_are_short_words_and_words_are_one_line() {
         "a_b",
         &"a".repeat(33),
     ] {
-        assert_eq!(CommandName::new(bad), Err(NameError), "{bad}");
+        assert_eq!(CommandName::new(bad), Err(InvalidCommandName), "{bad}");
     }
-    assert_eq!(Words::new("a\r\nQUIT\u{85}").as_str(), "a  QUIT ");
-    assert_eq!(Words::new(&"é".repeat(300)).as_str().len(), 400);
+    assert_eq!(ShortText::new("a\r\nQUIT\u{85}").as_str(), "a  QUIT ");
+    assert_eq!(ShortText::new(&"é".repeat(300)).as_str().len(), 400);
 }
 
 #[test]
-fn every_message_is_one_value_to_another_library() {
+fn command_messages_parse_as_one_value_with_ciborium() {
     for (name, message) in examples() {
         let bytes = encode(&message);
         let mut rest = &bytes[..];
@@ -183,7 +183,7 @@ fn every_message_is_one_value_to_another_library() {
 
 proptest! {
     #[test]
-    fn a_message_has_one_encoding(
+    fn command_message_encoding_is_canonical(
         which in 0_usize..14,
         edits in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..3),
         more in prop::collection::vec(any::<u8>(), 0..2),

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::protocol::data::store::StoreEvent;
-use crate::protocol::data::{KeyId, Root, ValueHash};
+use crate::protocol::data::{Root, TreeKey, ValueHash};
 
 /// What to do. Exhaustive on purpose: each is an obligation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,8 +25,8 @@ pub enum DataAction {
         value: Bytes,
     },
     /// Read the record with this key, as it was stored last, and hand its value to
-    /// [`Replica::handle_value`](super::Replica::handle_value); nothing when there is none.
-    LoadValue {
+    /// [`Replica::handle_blob_loaded`](super::Replica::handle_blob_loaded); nothing when there is none.
+    LoadBlob {
         /// The key.
         key: Bytes,
     },
@@ -53,7 +53,7 @@ pub enum DataEvent {
     /// Data that others had and this bot had not were merged, by comparing and not live: after a partition, a start, a gap.
     Merged(MergeReport),
     /// A value that [`Replica::load`](super::Replica::load) asked for.
-    Value {
+    Blob {
         /// Its name.
         hash: ValueHash,
         /// The value; nothing when nobody who is linked has it.
@@ -61,7 +61,7 @@ pub enum DataEvent {
     },
     /// A neighbour's data stay different from this bot's, though the two compared them and found nothing to take: one of them
     /// is broken, or lies.
-    Diverged(Box<Disagreement>),
+    Diverged(Box<Divergence>),
 }
 
 impl DataEvent {
@@ -73,7 +73,7 @@ impl DataEvent {
             Self::State(_) => "state",
             Self::Progress { .. } => "progress",
             Self::Merged(_) => "merged",
-            Self::Value { .. } => "value",
+            Self::Blob { .. } => "value",
             Self::Diverged(_) => "diverged",
         }
     }
@@ -85,9 +85,9 @@ impl DataEvent {
 #[non_exhaustive]
 pub enum SyncState {
     /// Nobody is linked that shares data.
-    Alone,
+    NoPeers,
     /// It has asked everybody where their data stand, and waits for answers.
-    Polling,
+    Querying,
     /// It compares its data with a neighbour's and takes what it lacks.
     Fetching {
         /// The neighbour.
@@ -99,7 +99,7 @@ pub enum SyncState {
     Synchronised {
         /// How many others said that they have the same; with one, the neighbour that it compared with is the only witness,
         /// with none there is no other member.
-        witnesses: u32,
+        confirmations: u32,
     },
 }
 
@@ -108,8 +108,8 @@ impl SyncState {
     #[must_use]
     pub const fn name(&self) -> &'static str {
         match self {
-            Self::Alone => "alone",
-            Self::Polling => "polling",
+            Self::NoPeers => "alone",
+            Self::Querying => "polling",
             Self::Fetching { .. } => "fetching",
             Self::Confirming => "confirming",
             Self::Synchronised { .. } => "synchronised",
@@ -123,28 +123,28 @@ impl SyncState {
 #[non_exhaustive]
 pub struct MergeReport {
     /// Entries that were not here.
-    pub taken: u64,
+    pub added: u64,
     /// Entries that took an older one's place.
-    pub overridden: u64,
+    pub replaced: u64,
     /// Entries that are dated too far in the future, and wait.
-    pub parked: u64,
+    pub deferred: u64,
     /// Entries that no rule allows.
-    pub refused: u64,
+    pub rejected: u64,
 }
 
 /// Two neighbours that cannot agree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
-pub struct Disagreement {
+pub struct Divergence {
     /// The neighbour.
     pub peer: BotId,
     /// The hash of this bot's data.
-    pub ours: Root,
+    pub local_root: Root,
     /// The hash of the neighbour's.
-    pub theirs: Root,
+    pub remote_root: Root,
     /// The first entry that it has and that was not taken, if there is one.
-    pub entry: Option<KeyId>,
+    pub first_rejected: Option<TreeKey>,
 }
 
 /// How things stand.
@@ -159,7 +159,7 @@ pub struct DataStatus {
     /// How many there are.
     pub entries: u64,
     /// Values that are still to be fetched.
-    pub missing_values: u64,
+    pub missing_blobs: u64,
     /// Members that had something else when this bot asked last, and nothing to show when it compared.
-    pub dissent: u32,
+    pub mismatches: u32,
 }

@@ -4,18 +4,18 @@
 //! stand, takes what it lacks from a neighbour, and is *synchronised* once the others confirm that it has what they have (p2p
 //! mode). The host stores records and values, tells the time, and carries messages.
 
-mod compare;
+mod announce;
+mod blobs;
 mod events;
-mod heads;
-mod live;
 mod message;
 mod peers;
-mod poll;
-mod relay;
+mod push;
+mod query_routing;
+mod root_query;
 mod round;
+mod session;
 #[cfg(test)]
 mod tests;
-mod values;
 mod watermark;
 
 use alloc::boxed::Box;
@@ -27,26 +27,26 @@ use core::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 
-use compare::Session;
-pub use events::{DataAction, DataEvent, DataStatus, Disagreement, MergeReport, SyncState};
-use live::{Outgoing, Updates};
-pub use message::{DataMessage, MAX_DATA_MESSAGE};
+use blobs::BlobIndex;
+pub use events::{DataAction, DataEvent, DataStatus, Divergence, MergeReport, SyncState};
+pub use message::{DataMessage, MAX_DATA_MESSAGE_LEN};
 use peers::DataPeer;
-pub use poll::{Claim, DataHead, Poll, PollId};
-use relay::Relay;
+use push::{Outgoing, PushQueue};
+use query_routing::QueryRouter;
+pub use root_query::{RootQuery, RootQueryId, RootReport, RootSummary};
 use round::SyncRound;
-use values::ValueStock;
+use session::SyncSession;
 use watermark::Watermark;
 
-use super::store::{Store, StoreAction, StoreEvent, Verdict, WriteError};
-use super::{EntryHeader, MemberStanding, Members, Mode, Namespaces, Value, ValueHash};
-use crate::crypto::{Crypto, Random, Signer};
+use super::store::{EntryStore, MergeOutcome, StoreAction, StoreEvent, WriteError};
+use super::{AuthorStatus, LocalPolicy, Members, Namespaces, SignedEntry, Value, ValueHash};
+use crate::crypto::{CryptoProvider, Random, Signer};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::ids::LinkId;
 use crate::macros::brief_debug;
-use crate::protocol::{Machine, OpenLink};
+use crate::protocol::{OpenLink, StateMachine};
 use crate::time::{Instant, Now, UnixMillis};
-use crate::util::token_bucket::{Budget, Rate};
+use crate::util::token_bucket::{Rate, TokenBucket};
 
 /// The host is not woken more often.
 const MIN_SLEEP: Duration = Duration::from_millis(5);
@@ -56,52 +56,52 @@ const MAX_SLEEP: Duration = Duration::from_secs(3_600);
 /// Why a peer's message was not taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-pub enum DataRefusal {
+pub enum DataMessageError {
     /// A signature does not verify: no honest bot passes such a thing on. Close the link.
     #[error("a signature does not verify")]
-    Forged,
+    InvalidSignature,
     /// Bytes that are nothing in its one encoding. Close the link.
     #[error("the bytes are no entry")]
-    Layout,
+    Malformed,
     /// Nobody's fault: its author is no member here, it is too old, or too much at once.
     #[error("it does not count here")]
-    Unwanted,
+    Dropped,
 }
 
 /// One bot's part in the shared data.
 pub struct Replica {
-    own: BotId,
+    local_id: BotId,
     community: CommunityId,
-    crypto: Arc<dyn Crypto>,
+    crypto: Arc<dyn CryptoProvider>,
     signer: Box<dyn Signer>,
     random: Random,
     now: Now,
-    store: Store,
+    store: EntryStore,
     members: Members,
     peers: BTreeMap<LinkId, DataPeer>,
     /// New entries on their way.
-    live: Updates,
+    push_queue: PushQueue,
     /// How much an author may change live, and how much of it is left to each.
-    live_rate: Rate,
-    authors: BTreeMap<BotId, Budget>,
-    relay: Relay,
+    author_rate: Rate,
+    author_buckets: BTreeMap<BotId, TokenBucket>,
+    query_router: QueryRouter,
     round: SyncRound,
-    session: Option<Session>,
+    session: Option<SyncSession>,
     watermark: Watermark,
-    values: ValueStock,
+    blobs: BlobIndex,
     /// Entries that came by a comparison and may go on live.
-    late: Budget,
+    synced_push_bucket: TokenBucket,
     /// When the neighbours are told where the data stand.
-    tell_at: Instant,
+    next_status_at: Instant,
     report: MergeReport,
     /// The state that the owner knows.
-    told: SyncState,
+    reported_state: SyncState,
     /// A value that was put and its entry not announced yet.
-    fresh: Option<(ValueHash, Bytes)>,
-    writes: u64,
+    new_blob: Option<(ValueHash, Bytes)>,
+    last_write: u64,
     durable: u64,
     /// The write of the newest own entry: what is said from then on waits for it.
-    own_write: u64,
+    last_own_write: u64,
     outbox: VecDeque<DataAction>,
 }
 
@@ -111,126 +111,128 @@ impl Replica {
     /// bytes, new ones at each start.
     #[must_use]
     pub fn restore(
-        crypto: Arc<dyn Crypto>,
+        crypto: Arc<dyn CryptoProvider>,
         identity: &Identity,
         community: CommunityId,
         namespaces: Namespaces,
         seed: [u8; 32],
         now: Now,
-        records: impl IntoIterator<Item = (Bytes, Bytes)>,
+        items: impl IntoIterator<Item = (Bytes, Bytes)>,
     ) -> (Self, Vec<String>) {
-        let live_rate = live_rate(&namespaces);
-        let mut values = ValueStock::default();
+        let rate = author_rate(&namespaces);
+        let mut blobs = BlobIndex::default();
         // Values stay with the host: only their names are noted, one after the other.
-        let others = records
+        let others = items
             .into_iter()
-            .filter(|(key, value)| !values.restore(key, value));
-        let (store, damaged) =
-            Store::restore(crypto.clone(), identity, community, namespaces, others);
+            .filter(|(key, value)| !blobs.restore(key, value));
+        let (store, corrupted) =
+            EntryStore::restore(crypto.clone(), identity, community, namespaces, others);
         let mut replica = Self {
-            own: identity.id(),
+            local_id: identity.id(),
             community,
             signer: identity.signer(&*crypto),
             crypto,
-            random: Random::child(&seed, "data"),
+            random: Random::derive(&seed, "data"),
             now,
             watermark: Watermark::new(store.newest(), now.instant),
             store,
             members: Members::default(),
             peers: BTreeMap::new(),
-            live: Updates::default(),
-            live_rate,
-            authors: BTreeMap::new(),
-            relay: Relay::default(),
+            push_queue: PushQueue::default(),
+            author_rate: rate,
+            author_buckets: BTreeMap::new(),
+            query_router: QueryRouter::default(),
             round: SyncRound::new(now.instant),
             session: None,
-            values,
-            late: Budget::new(heads::LATE, now.instant),
-            tell_at: now.instant,
+            blobs,
+            synced_push_bucket: TokenBucket::new(announce::SYNCED_PUSH_RATE, now.instant),
+            next_status_at: now.instant,
             report: MergeReport::default(),
-            told: SyncState::Alone,
-            fresh: None,
-            writes: 0,
+            reported_state: SyncState::NoPeers,
+            new_blob: None,
+            last_write: 0,
             durable: 0,
-            own_write: 0,
+            last_own_write: 0,
             outbox: VecDeque::new(),
         };
-        replica.sweep();
-        replica.settle();
-        (replica, damaged)
+        replica.sweep_blobs();
+        replica.drive();
+        (replica, corrupted)
     }
 
     // ---- what happened ----
 
     /// Tells that a link to a member is open.
     pub fn handle_link_up(&mut self, now: Now, link: LinkId, peer: BotId) {
-        self.tell_time(now);
-        self.peers
-            .insert(link, DataPeer::new(peer, self.live.end(), now.instant));
-        self.say_here(link);
-        self.ask_newcomer(link);
-        self.ask_for_values_again();
-        self.settle();
+        self.update_time(now);
+        self.peers.insert(
+            link,
+            DataPeer::new(peer, self.push_queue.end(), now.instant),
+        );
+        self.send_status(link);
+        self.send_open_query(link);
+        self.retry_missing_blobs();
+        self.drive();
     }
 
     /// Tells that a link is closed.
     pub fn handle_link_down(&mut self, now: Now, link: LinkId) {
-        self.tell_time(now);
+        self.update_time(now);
         if let Some(peer) = self.peers.remove(&link) {
-            self.lose_session(link);
-            self.lose_parcels(peer.parcels);
+            self.drop_session(link);
+            self.reassign_requests(peer.transfers);
         }
-        self.settle();
+        self.drive();
     }
 
     /// Takes a peer's message.
     ///
     /// # Errors
-    /// [`DataRefusal`] says whether the peer is to blame.
+    /// [`DataMessageError`] says whether the peer is to blame.
     pub fn handle_message(
         &mut self,
         now: Now,
         link: LinkId,
         message: DataMessage,
-    ) -> Result<(), DataRefusal> {
-        self.tell_time(now);
-        let result = self.take_message(link, message);
-        self.settle();
+    ) -> Result<(), DataMessageError> {
+        self.update_time(now);
+        let result = self.dispatch_message(link, message);
+        self.drive();
         result
     }
 
     /// Tells the time. Early and repeated calls do no harm.
-    pub fn handle_tick(&mut self, now: Now) {
-        self.tell_time(now);
-        self.settle();
+    pub fn handle_timeout(&mut self, now: Now) {
+        self.update_time(now);
+        self.drive();
     }
 
     /// Tells that this write, and all before it, are durable: what waited for it leaves.
-    pub fn persisted(&mut self, now: Now, write: u64) {
-        self.tell_time(now);
+    pub fn handle_persisted(&mut self, now: Now, write: u64) {
+        self.update_time(now);
         self.durable = self.durable.max(write);
-        self.settle();
+        self.drive();
     }
 
-    /// Hands over the value of a record that [`DataAction::LoadValue`] asked for; nothing when there is none.
-    pub fn handle_value(&mut self, now: Now, key: &Bytes, value: Option<Bytes>) {
-        self.tell_time(now);
-        self.take_record(key, value);
-        self.settle();
+    /// Hands over the value of a record that [`DataAction::LoadBlob`] asked for; nothing when there is none.
+    pub fn handle_blob_loaded(&mut self, now: Now, key: &Bytes, value: Option<Bytes>) {
+        self.update_time(now);
+        self.accept_loaded_blob(key, value);
+        self.drive();
     }
 
     /// Tells who is a member now, and who was one.
     pub fn set_members(&mut self, now: Now, members: Members) {
-        self.tell_time(now);
+        self.update_time(now);
         self.store.set_members(members.clone());
-        let is_member = |who: &BotId| members.standing(who) == MemberStanding::Member;
-        self.relay.keep(is_member);
-        self.authors.retain(|who, _| is_member(who));
+        let is_member = |bot: &BotId| members.status(bot) == AuthorStatus::Member;
+        self.query_router.retain_members(is_member);
+        self.author_buckets.retain(|bot, _| is_member(bot));
         self.members = members;
-        if self.round.witnesses == Some(0) {
-            self.look_for_company();
+        if self.round.confirmations == Some(0) {
+            self.start_round_if_unconfirmed();
         }
-        self.settle();
+        self.drive();
     }
 
     /// What to do next; nothing when all is done.
@@ -241,19 +243,19 @@ impl Replica {
     /// The next message for a peer whose link has room.
     pub fn next_message(&mut self, now: Instant, link: LinkId) -> Option<DataMessage> {
         loop {
-            self.answer_next(now, link);
+            self.respond_to_next_request(now, link);
             match self
                 .peers
                 .get_mut(&link)?
-                .next(link, &self.live, self.durable)
+                .next(link, &self.push_queue, self.durable)
             {
                 Outgoing::Message(message) => {
-                    self.note_sent(now, link, &message);
-                    self.note_given(&message);
+                    self.on_message_sent(now, link, &message);
+                    self.update_pending_blobs(&message);
                     return Some(message);
                 }
-                Outgoing::Nothing => return None,
-                Outgoing::Missed => self.say_here(link),
+                Outgoing::Idle => return None,
+                Outgoing::Lagged => self.send_status(link),
             }
         }
     }
@@ -261,22 +263,22 @@ impl Replica {
     /// When to tell the time again.
     #[must_use]
     pub fn wake_at(&self) -> Instant {
-        let tell_at = if self.session.is_none() {
-            Some(self.tell_at)
+        let status_at = if self.session.is_none() {
+            Some(self.next_status_at)
         } else {
             None
         };
-        let may_repair = self.session.is_none() && self.is_resting();
-        let compare_at = self
+        let may_sync = self.session.is_none() && self.is_idle();
+        let sync_at = self
             .peers
             .values()
-            .filter_map(|peer| peer.compare_at)
-            .filter(|_| may_repair);
-        let parcels = self
+            .filter_map(|peer| peer.sync_at)
+            .filter(|_| may_sync);
+        let transfers = self
             .peers
             .values()
-            .filter_map(|peer| peer.parcels.wake_at());
-        let questions = self.peers.values().filter_map(DataPeer::answers_at);
+            .filter_map(|peer| peer.transfers.wake_at());
+        let requests = self.peers.values().filter_map(DataPeer::unthrottle_at);
         let store = self.store.wake_at().map(|wall| {
             self.now.instant + Duration::from_millis(wall.0.saturating_sub(self.now.wall.0))
         });
@@ -286,11 +288,11 @@ impl Replica {
                     .as_ref()
                     .map(|session| session.wake_at(self.now.instant)),
             )
-            .chain(tell_at)
-            .chain(compare_at)
-            .chain(parcels)
-            .chain(questions)
-            .chain(self.values.wake_at())
+            .chain(status_at)
+            .chain(sync_at)
+            .chain(transfers)
+            .chain(requests)
+            .chain(self.blobs.wake_at())
             .chain(store)
             .min();
         // Whatever is due was done at the last input, or waits for something else.
@@ -313,20 +315,22 @@ impl Replica {
         value: Bytes,
         expiry: Option<UnixMillis>,
     ) -> Result<(), WriteError> {
-        self.tell_time(now);
-        let said = Value::of(&value).ok_or(WriteError::Value)?;
+        self.update_time(now);
+        let stored_value = Value::from_bytes(&value).ok_or(WriteError::ValueTooLarge)?;
         let before = self.store.len();
-        let header = self.store.write(now.wall, namespace, key, said, expiry)?;
-        if let Some((hash, length)) = values::outside(&header) {
+        let signed = self
+            .store
+            .write(now.wall, namespace, key, stored_value, expiry)?;
+        if let Some((hash, length)) = blobs::blob_ref(&signed) {
             // The value's record goes before its header's: after a crash there is none without the other.
-            self.keep_value(hash, &value);
-            self.values.is_to_give(self.now.instant, (hash, length));
-            self.fresh = Some((hash, value));
+            self.store_blob(hash, &value);
+            self.blobs.add_pending(self.now.instant, (hash, length));
+            self.new_blob = Some((hash, value));
         }
         // A new key leaves no value behind.
-        self.loosen(usize::from(self.store.len() <= before));
-        self.settle();
-        self.fresh = None;
+        self.note_orphan_candidates(usize::from(self.store.len() <= before));
+        self.drive();
+        self.new_blob = None;
         Ok(())
     }
 
@@ -335,19 +339,19 @@ impl Replica {
     /// # Errors
     /// [`WriteError`]; nothing is changed.
     pub fn delete(&mut self, now: Now, namespace: &str, key: &str) -> Result<(), WriteError> {
-        self.tell_time(now);
+        self.update_time(now);
         self.store.delete(now.wall, namespace, key)?;
-        self.loosen(1);
-        self.settle();
+        self.note_orphan_candidates(1);
+        self.drive();
         Ok(())
     }
 
     /// Says what this bot makes of a namespace.
-    pub fn set_mode(&mut self, now: Now, namespace: &str, mode: Mode) {
-        self.tell_time(now);
-        self.store.set_mode(namespace, mode);
-        self.sweep();
-        self.settle();
+    pub fn set_local_policy(&mut self, now: Now, namespace: &str, policy: LocalPolicy) {
+        self.update_time(now);
+        self.store.set_local_policy(namespace, policy);
+        self.sweep_blobs();
+        self.drive();
     }
 
     /// Puts a value of the owner's over whatever the community has under a key, here alone; with nothing the key is hidden.
@@ -358,60 +362,61 @@ impl Replica {
         &mut self,
         now: Now,
         namespace: &str,
-        owner: Option<&BotId>,
+        author: Option<&BotId>,
         key: &str,
         value: Option<Bytes>,
     ) -> Result<(), WriteError> {
-        self.tell_time(now);
-        let said = value
+        self.update_time(now);
+        let stored_value = value
             .as_ref()
-            .map(|value| Value::of(value).ok_or(WriteError::Value))
+            .map(|value| Value::from_bytes(value).ok_or(WriteError::ValueTooLarge))
             .transpose()?;
-        let outside = said.as_ref().and_then(values::outside_of);
-        self.store.set_override(namespace, owner, key, said)?;
-        if let (Some((hash, _)), Some(value)) = (outside, value) {
-            self.keep_value(hash, &value);
+        let blob = stored_value.as_ref().and_then(blobs::blob_ref_of);
+        self.store
+            .set_override(namespace, author, key, stored_value)?;
+        if let (Some((hash, _)), Some(value)) = (blob, value) {
+            self.store_blob(hash, &value);
         }
-        self.loosen(1);
-        self.settle();
+        self.note_orphan_candidates(1);
+        self.drive();
         Ok(())
     }
 
     /// Takes the owner's value away again.
-    pub fn clear_override(&mut self, now: Now, namespace: &str, owner: Option<&BotId>, key: &str) {
-        self.tell_time(now);
-        self.store.clear_override(namespace, owner, key);
-        self.loosen(1);
-        self.settle();
+    pub fn clear_override(&mut self, now: Now, namespace: &str, author: Option<&BotId>, key: &str) {
+        self.update_time(now);
+        self.store.clear_override(namespace, author, key);
+        self.note_orphan_candidates(1);
+        self.drive();
     }
 
     /// Checks now whether data is missing.
     pub fn sync(&mut self, now: Now) {
-        self.tell_time(now);
-        self.look_within(Duration::ZERO);
-        self.settle();
+        self.update_time(now);
+        self.schedule_round(Duration::ZERO);
+        self.drive();
     }
 
     /// Asks for a value that stands outside of its header; it comes as [`DataEvent::Value`].
-    pub fn load(&mut self, now: Now, value: ValueHash) {
-        self.tell_time(now);
-        self.load_for_owner(value);
-        self.settle();
+    pub fn load_blob(&mut self, now: Now, hash: ValueHash) {
+        self.update_time(now);
+        self.load_for_application(hash);
+        self.drive();
     }
 
     // ---- what it knows ----
 
     /// All entries, for reading: what is in effect, and why.
     #[must_use]
-    pub const fn store(&self) -> &Store {
+    pub const fn store(&self) -> &EntryStore {
         &self.store
     }
 
     /// How many long values this bot put just now and no neighbour has fetched yet, as long as there is one who might.
     #[must_use]
-    pub fn ungiven_values(&self) -> usize {
-        if self.has_neighbour() {
-            self.values.ungiven(self.now.instant)
+    pub fn pending_blobs(&self) -> usize {
+        if self.has_data_peer() {
+            self.blobs.pending_count(self.now.instant)
         } else {
             0
         }
@@ -423,120 +428,137 @@ impl Replica {
             state: self.state(),
             root: self.store.root(),
             entries: self.store.len() as u64,
-            missing_values: self.values.missing() as u64,
-            dissent: self.round.dissent,
+            missing_blobs: self.blobs.missing() as u64,
+            mismatches: self.round.mismatches,
         }
     }
 
     // ---- inside ----
 
-    fn tell_time(&mut self, now: Now) {
+    fn update_time(&mut self, now: Now) {
         let instant = now.instant.max(self.now.instant);
         self.now = Now {
             instant,
             wall: now.wall,
         };
-        self.watermark.follow(instant, self.store.newest());
+        self.watermark.advance(instant, self.store.newest());
     }
 
-    fn take_message(&mut self, link: LinkId, message: DataMessage) -> Result<(), DataRefusal> {
+    fn dispatch_message(
+        &mut self,
+        link: LinkId,
+        message: DataMessage,
+    ) -> Result<(), DataMessageError> {
         let Some(peer) = self.peers.get_mut(&link) else {
             return Ok(());
         };
         let cost = match &message {
             // It was asked for, waits for its turn, or is paid by the entry.
-            DataMessage::Answer(_) | DataMessage::Value { .. } | DataMessage::Ask(_) => 0,
-            DataMessage::Entry { .. } | DataMessage::Claim(_) | DataMessage::Want { .. } => 1,
-            DataMessage::Here(_) => 4,
-            DataMessage::Poll(_) => 10,
+            DataMessage::SyncResponse(_)
+            | DataMessage::BlobFragment { .. }
+            | DataMessage::SyncRequest(_) => 0,
+            DataMessage::Entry { .. }
+            | DataMessage::RootReport(_)
+            | DataMessage::BlobRequest { .. } => 1,
+            DataMessage::Status(_) => 4,
+            DataMessage::RootQuery(_) => 10,
         };
-        if cost > 0 && peer.budget.spend(self.now.instant, 0).is_some() {
-            return Err(DataRefusal::Unwanted);
+        if cost > 0 && peer.work_bucket.consume(self.now.instant, 0).is_some() {
+            return Err(DataMessageError::Dropped);
         }
-        peer.budget.spend(self.now.instant, cost);
+        peer.work_bucket.consume(self.now.instant, cost);
         match message {
-            DataMessage::Here(head) => self.take_here(link, head),
-            DataMessage::Entry { header, value } => return self.take_entry(link, header, &value),
-            DataMessage::Poll(poll) => return self.take_poll(link, &poll),
-            DataMessage::Claim(claim) => return self.take_claim(link, &claim),
-            DataMessage::Ask(question) => return self.take_ask(link, question),
-            DataMessage::Answer(answer) => return self.take_answer(link, &answer),
-            DataMessage::Want { entry, value } => self.take_want(link, entry, value),
-            DataMessage::Value { value, at, bytes } => {
-                return self.take_part(link, value, at, &bytes);
+            DataMessage::Status(summary) => self.handle_status(link, summary),
+            DataMessage::Entry { signed, value } => return self.handle_entry(link, signed, &value),
+            DataMessage::RootQuery(query) => return self.handle_root_query(link, &query),
+            DataMessage::RootReport(report) => return self.handle_root_report(link, &report),
+            DataMessage::SyncRequest(request) => return self.handle_sync_request(link, request),
+            DataMessage::SyncResponse(response) => {
+                return self.handle_sync_response(link, &response);
+            }
+            DataMessage::BlobRequest { entry, value } => {
+                self.handle_blob_request(link, entry, value)
+            }
+            DataMessage::BlobFragment {
+                value,
+                offset,
+                bytes,
+            } => {
+                return self.handle_blob_fragment(link, value, offset, &bytes);
             }
         }
         Ok(())
     }
 
     /// A new entry, live.
-    fn take_entry(
+    fn handle_entry(
         &mut self,
         link: LinkId,
-        header: Bytes,
+        signed: Bytes,
         value: &Bytes,
-    ) -> Result<(), DataRefusal> {
-        let header = EntryHeader::read(header).map_err(|_| DataRefusal::Layout)?;
+    ) -> Result<(), DataMessageError> {
+        let signed = SignedEntry::decode(signed).map_err(|_| DataMessageError::Malformed)?;
         if !value.is_empty() {
-            let is_its_value = values::outside(&header).is_some_and(|(hash, length)| {
+            let matches_entry = blobs::blob_ref(&signed).is_some_and(|(hash, length)| {
                 value.len() == length as usize && *blake3::hash(value).as_bytes() == hash.0
             });
-            if !is_its_value {
-                return Err(DataRefusal::Layout);
+            if !matches_entry {
+                return Err(DataMessageError::Malformed);
             }
         }
-        let (author, now) = (header.author(), self.now.instant);
-        if self.members.standing(&author) == MemberStanding::Unknown {
-            return Err(DataRefusal::Unwanted);
+        let (author, now) = (signed.author(), self.now.instant);
+        if self.members.status(&author) == AuthorStatus::Unknown {
+            return Err(DataMessageError::Dropped);
         }
-        if !self.may_change(author) {
+        if !self.is_within_author_rate(author) {
             // It comes with the next comparison: so one that writes without end changes everybody's data seldom.
-            return Err(DataRefusal::Unwanted);
+            return Err(DataMessageError::Dropped);
         }
-        match self.store.merge(self.now.wall, &header) {
-            verdict @ (Verdict::New | Verdict::Replaced) => {
-                self.author(author).spend(now, 1);
-                self.loosen(usize::from(verdict == Verdict::Replaced));
-                self.take_value_of(&header, value, Some(link));
-                self.live.push(header, value, Some(link), self.own_write);
+        match self.store.merge(self.now.wall, &signed) {
+            outcome @ (MergeOutcome::New | MergeOutcome::Replaced) => {
+                self.author_bucket(author).consume(now, 1);
+                self.note_orphan_candidates(usize::from(outcome == MergeOutcome::Replaced));
+                self.store_or_fetch_blob(&signed, value, Some(link));
+                self.push_queue
+                    .push(signed, value, Some(link), self.last_own_write);
                 Ok(())
             }
-            Verdict::Known | Verdict::Older => Ok(()),
-            Verdict::Forged => Err(DataRefusal::Forged),
-            Verdict::Parked | Verdict::Refused => Err(DataRefusal::Unwanted),
+            MergeOutcome::Duplicate | MergeOutcome::Superseded => Ok(()),
+            MergeOutcome::InvalidSignature => Err(DataMessageError::InvalidSignature),
+            MergeOutcome::Deferred | MergeOutcome::Rejected => Err(DataMessageError::Dropped),
         }
     }
 
-    fn may_change(&mut self, author: BotId) -> bool {
+    fn is_within_author_rate(&mut self, author: BotId) -> bool {
         let now = self.now.instant;
-        self.author(author).spend(now, 0).is_none()
+        self.author_bucket(author).consume(now, 0).is_none()
     }
 
-    fn author(&mut self, author: BotId) -> &mut Budget {
-        let (rate, now) = (self.live_rate, self.now.instant);
-        self.authors
+    fn author_bucket(&mut self, author: BotId) -> &mut TokenBucket {
+        let (rate, now) = (self.author_rate, self.now.instant);
+        self.author_buckets
             .entry(author)
-            .or_insert_with(|| Budget::new(rate, now))
+            .or_insert_with(|| TokenBucket::new(rate, now))
     }
 
-    fn is_member(&self, who: &BotId) -> bool {
-        self.members.standing(who) == MemberStanding::Member
+    fn is_member(&self, bot: &BotId) -> bool {
+        self.members.status(bot) == AuthorStatus::Member
     }
 
     /// Queues a message behind the entries that are on their way.
-    fn say(&mut self, link: LinkId, message: DataMessage) {
+    fn send(&mut self, link: LinkId, message: DataMessage) {
         if let Some(peer) = self.peers.get_mut(&link) {
-            peer.say(message, self.live.end(), self.own_write);
+            peer.enqueue(message, self.push_queue.end(), self.last_own_write);
         }
     }
 
-    fn say_to_all(&mut self, message: &DataMessage, but: Option<LinkId>) {
+    fn send_to_all(&mut self, message: &DataMessage, except: Option<LinkId>) {
         for (_, peer) in self
             .peers
             .iter_mut()
-            .filter(|(link, _)| Some(**link) != but)
+            .filter(|(link, _)| Some(**link) != except)
         {
-            peer.say(message.clone(), self.live.end(), self.own_write);
+            peer.enqueue(message.clone(), self.push_queue.end(), self.last_own_write);
         }
     }
 
@@ -545,61 +567,65 @@ impl Replica {
     }
 
     fn persist(&mut self, key: Bytes, value: Bytes) {
-        self.writes += 1;
+        self.last_write += 1;
         self.outbox.push_back(DataAction::Persist {
-            write: self.writes,
+            write: self.last_write,
             key,
             value,
         });
     }
 
     /// Does what is due, and tells the host.
-    fn settle(&mut self) {
-        self.store.handle_tick(self.now.wall);
-        self.settle_store();
-        self.tick_session();
-        self.tick_heads();
-        self.go_on();
-        self.repair();
-        self.tick_values();
-        self.ask_for_values();
-        self.load_for_others();
-        self.settle_store();
+    fn drive(&mut self) {
+        self.store.handle_timeout(self.now.wall);
+        self.drain_store();
+        self.check_session_timeout();
+        self.handle_status_timers();
+        self.advance_round();
+        self.start_due_session();
+        self.handle_blob_timeouts();
+        self.request_missing_blobs();
+        self.load_requested_blobs();
+        self.drain_store();
         let state = self.state();
-        if state != self.told {
-            self.told = state;
+        if state != self.reported_state {
+            self.reported_state = state;
             self.notify(DataEvent::State(state));
         }
-        let slowest = self.peers.values().map(|peer| peer.place).min();
-        self.live
-            .forget_before(slowest.unwrap_or_else(|| self.live.end()));
+        let slowest = self.peers.values().map(|peer| peer.cursor).min();
+        self.push_queue
+            .truncate_before(slowest.unwrap_or_else(|| self.push_queue.end()));
         for (link, peer) in &mut self.peers {
-            if peer.is_to_be_called(*link, &self.live, self.durable, self.now.instant) {
+            if peer.should_notify_host(*link, &self.push_queue, self.durable, self.now.instant) {
                 self.outbox.push_back(DataAction::HasMessages(*link));
             }
         }
     }
 
     /// Hands on what the store asks.
-    fn settle_store(&mut self) {
+    fn drain_store(&mut self) {
         while let Some(action) = self.store.poll() {
             match action {
                 StoreAction::Persist { key, value } => self.persist(key, value),
-                StoreAction::Announce(header) => {
-                    self.own_write = self.writes;
-                    let value = values::outside(&header).and_then(|(hash, _)| {
-                        self.fresh
+                StoreAction::Announce(signed) => {
+                    self.last_own_write = self.last_write;
+                    let value = blobs::blob_ref(&signed).and_then(|(hash, _)| {
+                        self.new_blob
                             .as_ref()
-                            .filter(|(fresh, _)| *fresh == hash)
+                            .filter(|(new_hash, _)| *new_hash == hash)
                             .map(|(_, value)| value.clone())
                     });
-                    self.live
-                        .push(header, &value.unwrap_or_default(), None, self.own_write);
+                    self.push_queue.push(
+                        signed,
+                        &value.unwrap_or_default(),
+                        None,
+                        self.last_own_write,
+                    );
                 }
                 StoreAction::Notify(event) => {
-                    if let StoreEvent::Released(header) = &event {
+                    if let StoreEvent::Released(signed) = &event {
                         // What came with it was not kept as long as it waited.
-                        self.take_value_of(header, &Bytes::new(), None);
+                        self.store_or_fetch_blob(signed, &Bytes::new(), None);
                     }
                     self.notify(DataEvent::Store(event));
                 }
@@ -609,10 +635,8 @@ impl Replica {
 }
 
 /// Twice what an author may write, as its own bot counts a little differently.
-fn live_rate(namespaces: &Namespaces) -> Rate {
-    let writes = namespaces
-        .iter()
-        .map(|(_, _, budget)| budget.writes_per_hour);
+fn author_rate(namespaces: &Namespaces) -> Rate {
+    let writes = namespaces.iter().map(|(_, _, quota)| quota.writes_per_hour);
     let burst = writes.fold(0, u32::saturating_add).saturating_mul(2);
     Rate {
         per_second: burst / 3_600 + 1,
@@ -620,7 +644,7 @@ fn live_rate(namespaces: &Namespaces) -> Rate {
     }
 }
 
-impl Machine for Replica {
+impl StateMachine for Replica {
     fn handle_link_up(&mut self, now: Now, link: &OpenLink) {
         self.handle_link_up(now, link.id, link.peer);
     }
@@ -639,13 +663,13 @@ impl Machine for Replica {
         Some(self.wake_at())
     }
 
-    fn handle_tick(&mut self, now: Now) {
-        self.handle_tick(now);
+    fn handle_timeout(&mut self, now: Now) {
+        self.handle_timeout(now);
     }
 
-    fn persisted(&mut self, now: Now, write: u64) {
-        self.persisted(now, write);
+    fn handle_persisted(&mut self, now: Now, write: u64) {
+        self.handle_persisted(now, write);
     }
 }
 
-brief_debug!(Replica: own);
+brief_debug!(Replica: local_id);

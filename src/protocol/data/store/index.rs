@@ -5,258 +5,280 @@ use alloc::vec::Vec;
 use core::cmp::Ordering;
 use core::ops::Bound;
 
-use super::order::{Gap, Sorted};
+use super::sorted_chunks::{Position, SortedChunks};
 use crate::identity::BotId;
-use crate::protocol::data::header::{EntryHeader, Places};
-use crate::protocol::data::ids::{EntryVersion, KeyId};
-use crate::protocol::data::namespace::{Namespaces, Space};
+use crate::protocol::data::entry::{SignedEntry, TreeKeyHasher};
+use crate::protocol::data::ids::{EntryVersion, TreeKey};
+use crate::protocol::data::namespace::{NamespaceId, Namespaces};
 use crate::time::UnixMillis;
 
 /// Where a header lies, as long as it lies there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct HeaderSlot(u32);
+pub(super) struct EntrySlot(u32);
 
 /// What an author has in a namespace.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Share {
+pub(super) struct AuthorUsage {
     /// Entries, deleted ones among them.
     pub(super) entries: u32,
     /// Those that say that something is deleted.
-    pub(super) deleted: u32,
+    pub(super) tombstones: u32,
     /// Bytes of all values.
     pub(super) bytes: u64,
     /// No place of this author's is above it.
-    bound: [u8; 32],
+    max_key_bound: [u8; 32],
 }
 
 pub(super) struct EntryIndex {
-    pub(super) places: Places,
+    pub(super) hasher: TreeKeyHasher,
     pub(super) namespaces: Namespaces,
-    slots: Vec<Option<EntryHeader>>,
-    free: Vec<HeaderSlot>,
+    slots: Vec<Option<SignedEntry>>,
+    free: Vec<EntrySlot>,
     /// With the first bytes of the place, which nearly always decide.
-    by_place: Sorted<(u32, HeaderSlot)>,
+    by_tree_key: SortedChunks<(u32, EntrySlot)>,
     /// By namespace, key and author.
-    by_name: Sorted<HeaderSlot>,
+    by_name: SortedChunks<EntrySlot>,
     /// By namespace, author and version.
-    by_age: Sorted<HeaderSlot>,
+    by_version: SortedChunks<EntrySlot>,
     /// What has an end, be it over or to come.
-    by_end: BTreeSet<(UnixMillis, HeaderSlot)>,
-    shares: BTreeMap<(Space, BotId), Share>,
+    by_expiry: BTreeSet<(UnixMillis, EntrySlot)>,
+    usage: BTreeMap<(NamespaceId, BotId), AuthorUsage>,
 }
 
 impl EntryIndex {
-    pub(super) fn new(places: Places, namespaces: Namespaces) -> Self {
+    pub(super) fn new(hasher: TreeKeyHasher, namespaces: Namespaces) -> Self {
         Self {
-            places,
+            hasher,
             namespaces,
             slots: Vec::new(),
             free: Vec::new(),
-            by_place: Sorted::default(),
-            by_name: Sorted::default(),
-            by_age: Sorted::default(),
-            by_end: BTreeSet::new(),
-            shares: BTreeMap::new(),
+            by_tree_key: SortedChunks::default(),
+            by_name: SortedChunks::default(),
+            by_version: SortedChunks::default(),
+            by_expiry: BTreeSet::new(),
+            usage: BTreeMap::new(),
         }
     }
 
-    fn at(&self, slot: HeaderSlot) -> &EntryHeader {
+    fn get(&self, slot: EntrySlot) -> &SignedEntry {
         self.slots[slot.0 as usize]
             .as_ref()
             .expect("a slot is named as long as it is in use")
     }
 
-    pub(super) fn find(&self, place: &KeyId) -> Option<&EntryHeader> {
-        self.slot(place).map(|slot| self.at(slot))
+    pub(super) fn find(&self, tree_key: &TreeKey) -> Option<&SignedEntry> {
+        self.slot(tree_key).map(|slot| self.get(slot))
     }
 
-    fn slot(&self, place: &KeyId) -> Option<HeaderSlot> {
-        let (first, slot) = self.by_place.behind(self.place_gap(place)).next()?;
-        (first == prefix(place) && self.places.of(self.at(slot)) == *place).then_some(slot)
+    fn slot(&self, tree_key: &TreeKey) -> Option<EntrySlot> {
+        let (first, slot) = self
+            .by_tree_key
+            .iter_from(self.tree_key_position(tree_key))
+            .next()?;
+        (first == key_prefix(tree_key) && self.hasher.tree_key_of(self.get(slot)) == *tree_key)
+            .then_some(slot)
     }
 
     /// Puts a copy of a header on its place, and takes away what was there.
-    pub(super) fn put(&mut self, place: &KeyId, space: Space, header: &EntryHeader) {
-        self.take(place);
+    pub(super) fn insert(&mut self, tree_key: &TreeKey, ns: NamespaceId, signed: &SignedEntry) {
+        self.remove(tree_key);
         let slot = self.free.pop().unwrap_or_else(|| {
             self.slots.push(None);
-            HeaderSlot(
+            EntrySlot(
                 u32::try_from(self.slots.len() - 1).expect("memory ends before the numbers do"),
             )
         });
-        self.slots[slot.0 as usize] = Some(header.copied());
-        let author = header.author();
-        let gap = self.place_gap(place);
-        self.by_place.insert(gap, (prefix(place), slot));
-        let gap = self.name_gap(space, header.key(), Some(&author));
-        self.by_name.insert(gap, slot);
-        let gap = self.age_gap(space, &author, (header.version(), slot));
-        self.by_age.insert(gap, slot);
-        if let Some(end) = header.expiry() {
-            self.by_end.insert((end, slot));
+        self.slots[slot.0 as usize] = Some(signed.deep_clone());
+        let author = signed.author();
+        let position = self.tree_key_position(tree_key);
+        self.by_tree_key
+            .insert(position, (key_prefix(tree_key), slot));
+        let position = self.name_position(ns, signed.key(), Some(&author));
+        self.by_name.insert(position, slot);
+        let position = self.version_position(ns, &author, (signed.version(), slot));
+        self.by_version.insert(position, slot);
+        if let Some(expiry) = signed.expiry() {
+            self.by_expiry.insert((expiry, slot));
         }
-        let share = self.shares.entry((space, author)).or_default();
-        share.entries += 1;
-        share.deleted += u32::from(header.is_deleted());
-        share.bytes += header.value_length();
-        share.bound = share.bound.max(place.0);
+        let usage = self.usage.entry((ns, author)).or_default();
+        usage.entries += 1;
+        usage.tombstones += u32::from(signed.is_tombstone());
+        usage.bytes += signed.value_length();
+        usage.max_key_bound = usage.max_key_bound.max(tree_key.0);
     }
 
     /// Takes away what is on a place.
-    pub(super) fn take(&mut self, place: &KeyId) -> Option<()> {
-        let slot = self.slot(place)?;
-        let header = self.at(slot);
-        let (space, author) = (self.namespaces.find(header.namespace())?, header.author());
-        let by_name = self.name_gap(space, header.key(), Some(&author));
-        let by_age = self.age_gap(space, &author, (header.version(), slot));
-        let by_place = self.place_gap(place);
+    pub(super) fn remove(&mut self, tree_key: &TreeKey) -> Option<()> {
+        let slot = self.slot(tree_key)?;
+        let signed = self.get(slot);
+        let (ns, author) = (self.namespaces.find(signed.namespace())?, signed.author());
+        let by_name = self.name_position(ns, signed.key(), Some(&author));
+        let by_version = self.version_position(ns, &author, (signed.version(), slot));
+        let by_tree_key = self.tree_key_position(tree_key);
         self.by_name.remove(by_name);
-        self.by_age.remove(by_age);
-        self.by_place.remove(by_place);
-        let header = self.slots[slot.0 as usize].take()?;
+        self.by_version.remove(by_version);
+        self.by_tree_key.remove(by_tree_key);
+        let signed = self.slots[slot.0 as usize].take()?;
         self.free.push(slot);
-        if let Some(end) = header.expiry() {
-            self.by_end.remove(&(end, slot));
+        if let Some(expiry) = signed.expiry() {
+            self.by_expiry.remove(&(expiry, slot));
         }
-        let share = self.shares.get_mut(&(space, author))?;
-        share.entries -= 1;
-        share.deleted -= u32::from(header.is_deleted());
-        share.bytes -= header.value_length();
-        if share.entries == 0 {
-            self.shares.remove(&(space, author));
+        let usage = self.usage.get_mut(&(ns, author))?;
+        usage.entries -= 1;
+        usage.tombstones -= u32::from(signed.is_tombstone());
+        usage.bytes -= signed.value_length();
+        if usage.entries == 0 {
+            self.usage.remove(&(ns, author));
         }
         Some(())
     }
 
     /// Everything, in the order of places.
-    pub(super) fn iter(&self) -> impl Iterator<Item = &EntryHeader> {
-        self.by_place.iter().map(|(_, slot)| self.at(slot))
+    pub(super) fn iter(&self) -> impl Iterator<Item = &SignedEntry> {
+        self.by_tree_key.iter().map(|(_, slot)| self.get(slot))
     }
 
     /// What is in a namespace, by key and author.
-    pub(super) fn in_space(&self, space: Space) -> impl Iterator<Item = &EntryHeader> {
-        let name = self.namespaces.name(space);
-        let headers = self
+    pub(super) fn in_namespace(&self, ns: NamespaceId) -> impl Iterator<Item = &SignedEntry> {
+        let name = self.namespaces.name(ns);
+        let signed_entries = self
             .by_name
-            .behind(self.name_gap(space, "", None))
-            .map(|slot| self.at(slot));
-        headers.take_while(move |header| header.namespace() == name)
+            .iter_from(self.name_position(ns, "", None))
+            .map(|slot| self.get(slot));
+        signed_entries.take_while(move |signed| signed.namespace() == name)
     }
 
     /// What all authors say about a key.
-    pub(super) fn about(&self, space: Space, key: &str) -> impl Iterator<Item = &EntryHeader> {
-        let name = self.namespaces.name(space);
-        let headers = self
+    pub(super) fn by_key(&self, ns: NamespaceId, key: &str) -> impl Iterator<Item = &SignedEntry> {
+        let name = self.namespaces.name(ns);
+        let signed_entries = self
             .by_name
-            .behind(self.name_gap(space, key, None))
-            .map(|slot| self.at(slot));
-        headers.take_while(move |header| header.namespace() == name && header.key() == key)
+            .iter_from(self.name_position(ns, key, None))
+            .map(|slot| self.get(slot));
+        signed_entries.take_while(move |signed| signed.namespace() == name && signed.key() == key)
     }
 
     /// What an author says in a namespace, the oldest first.
-    pub(super) fn of(&self, space: Space, author: &BotId) -> impl Iterator<Item = &EntryHeader> {
-        let (name, author) = (self.namespaces.name(space), *author);
-        let first = self.age_gap(space, &author, (EntryVersion(0), HeaderSlot(0)));
-        let headers = self.by_age.behind(first).map(|slot| self.at(slot));
-        headers.take_while(move |header| header.namespace() == name && header.author() == author)
+    pub(super) fn by_author(
+        &self,
+        ns: NamespaceId,
+        author: &BotId,
+    ) -> impl Iterator<Item = &SignedEntry> {
+        let (name, author) = (self.namespaces.name(ns), *author);
+        let first = self.version_position(ns, &author, (EntryVersion(0), EntrySlot(0)));
+        let signed_entries = self.by_version.iter_from(first).map(|slot| self.get(slot));
+        signed_entries
+            .take_while(move |signed| signed.namespace() == name && signed.author() == author)
     }
 
     /// The newest version of what an author says in a namespace.
-    pub(super) fn newest_of(&self, space: Space, author: &BotId) -> EntryVersion {
-        let end = self.age_gap(
-            space,
-            author,
-            (EntryVersion(u64::MAX), HeaderSlot(u32::MAX)),
-        );
-        let last = self.by_age.before(end).map(|slot| self.at(slot)).next();
-        let is_its = |header: &&EntryHeader| self.is_of(header, space, author);
-        last.filter(is_its)
-            .map_or(EntryVersion(0), EntryHeader::version)
+    pub(super) fn newest_version(&self, ns: NamespaceId, author: &BotId) -> EntryVersion {
+        let end = self.version_position(ns, author, (EntryVersion(u64::MAX), EntrySlot(u32::MAX)));
+        let last = self
+            .by_version
+            .iter_before(end)
+            .map(|slot| self.get(slot))
+            .next();
+        let is_match = |signed: &&SignedEntry| self.belongs_to(signed, ns, author);
+        last.filter(is_match)
+            .map_or(EntryVersion(0), SignedEntry::version)
     }
 
-    fn is_of(&self, header: &EntryHeader, space: Space, author: &BotId) -> bool {
-        header.namespace() == self.namespaces.name(space) && header.author() == *author
+    fn belongs_to(&self, signed: &SignedEntry, ns: NamespaceId, author: &BotId) -> bool {
+        signed.namespace() == self.namespaces.name(ns) && signed.author() == *author
     }
 
     /// What ended behind one time and up to another, and when the next one does.
-    pub(super) fn ended_between(
+    pub(super) fn expired_between(
         &self,
         after: UnixMillis,
         until: UnixMillis,
-    ) -> impl Iterator<Item = &EntryHeader> {
+    ) -> impl Iterator<Item = &SignedEntry> {
         let times = (
-            Bound::Excluded((after, HeaderSlot(u32::MAX))),
-            Bound::Included((until.max(after), HeaderSlot(u32::MAX))),
+            Bound::Excluded((after, EntrySlot(u32::MAX))),
+            Bound::Included((until.max(after), EntrySlot(u32::MAX))),
         );
-        self.by_end.range(times).map(|(_, slot)| self.at(*slot))
+        self.by_expiry.range(times).map(|(_, slot)| self.get(*slot))
     }
 
-    pub(super) fn next_end(&self, after: UnixMillis) -> Option<UnixMillis> {
+    pub(super) fn next_expiry(&self, after: UnixMillis) -> Option<UnixMillis> {
         let later = (
-            Bound::Excluded((after, HeaderSlot(u32::MAX))),
+            Bound::Excluded((after, EntrySlot(u32::MAX))),
             Bound::Unbounded,
         );
-        self.by_end.range(later).next().map(|(end, _)| *end)
+        self.by_expiry
+            .range(later)
+            .next()
+            .map(|(expiry, _)| *expiry)
     }
 
-    pub(super) fn share(&self, space: Space, author: &BotId) -> Share {
-        self.shares
-            .get(&(space, *author))
-            .copied()
-            .unwrap_or_default()
+    pub(super) fn usage(&self, ns: NamespaceId, author: &BotId) -> AuthorUsage {
+        self.usage.get(&(ns, *author)).copied().unwrap_or_default()
     }
 
     /// Who has something in which namespace.
-    pub(super) fn sharers(&self) -> Vec<(Space, BotId)> {
-        self.shares.keys().copied().collect()
+    pub(super) fn authors(&self) -> Vec<(NamespaceId, BotId)> {
+        self.usage.keys().copied().collect()
     }
 
     /// The last place that an author has in a namespace. Looking for it again costs nothing until it is taken: who floods pays
     /// the whole way down once.
-    pub(super) fn last_place(&mut self, space: Space, author: &BotId) -> Option<KeyId> {
-        let bound = KeyId(self.shares.get(&(space, *author))?.bound);
-        let is_its = |header: &&EntryHeader| self.is_of(header, space, author);
-        let on_bound = self.find(&bound).filter(is_its).map(|_| bound);
+    pub(super) fn last_tree_key(&mut self, ns: NamespaceId, author: &BotId) -> Option<TreeKey> {
+        let bound = TreeKey(self.usage.get(&(ns, *author))?.max_key_bound);
+        let is_match = |signed: &&SignedEntry| self.belongs_to(signed, ns, author);
+        let on_bound = self.find(&bound).filter(is_match).map(|_| bound);
         let last = on_bound.or_else(|| {
             let mut before = self
-                .by_place
-                .before(self.place_gap(&bound))
-                .map(|(_, slot)| self.at(slot));
-            before.find(is_its).map(|header| self.places.of(header))
+                .by_tree_key
+                .iter_before(self.tree_key_position(&bound))
+                .map(|(_, slot)| self.get(slot));
+            before
+                .find(is_match)
+                .map(|signed| self.hasher.tree_key_of(signed))
         })?;
-        if let Some(share) = self.shares.get_mut(&(space, *author)) {
-            share.bound = last.0;
+        if let Some(usage) = self.usage.get_mut(&(ns, *author)) {
+            usage.max_key_bound = last.0;
         }
         Some(last)
     }
 
-    fn place_gap(&self, place: &KeyId) -> Gap {
-        let first = prefix(place);
-        self.by_place.gap(|(other, slot)| match other.cmp(&first) {
-            Ordering::Equal => self.places.of(self.at(slot)) < *place,
-            order => order.is_lt(),
+    fn tree_key_position(&self, tree_key: &TreeKey) -> Position {
+        let first = key_prefix(tree_key);
+        self.by_tree_key
+            .partition_point(|(other, slot)| match other.cmp(&first) {
+                Ordering::Equal => self.hasher.tree_key_of(self.get(slot)) < *tree_key,
+                order => order.is_lt(),
+            })
+    }
+
+    fn version_position(
+        &self,
+        ns: NamespaceId,
+        author: &BotId,
+        age: (EntryVersion, EntrySlot),
+    ) -> Position {
+        let name = self.namespaces.name(ns);
+        self.by_version.partition_point(|slot| {
+            let signed = self.get(slot);
+            (
+                signed.namespace_and_key().0,
+                signed.author(),
+                (signed.version(), slot),
+            ) < (name.as_bytes(), *author, age)
         })
     }
 
-    fn age_gap(&self, space: Space, author: &BotId, age: (EntryVersion, HeaderSlot)) -> Gap {
-        let name = self.namespaces.name(space);
-        self.by_age.gap(|slot| {
-            let header = self.at(slot);
-            (header.names().0, header.author(), (header.version(), slot))
-                < (name.as_bytes(), *author, age)
-        })
-    }
-
-    fn name_gap(&self, space: Space, key: &str, author: Option<&BotId>) -> Gap {
-        let name = self.namespaces.name(space);
-        self.by_name.gap(|slot| {
-            let header = self.at(slot);
+    fn name_position(&self, ns: NamespaceId, key: &str, author: Option<&BotId>) -> Position {
+        let name = self.namespaces.name(ns);
+        self.by_name.partition_point(|slot| {
+            let signed = self.get(slot);
             // Without an author, what is in front of all of them.
-            (header.names(), Some(&header.author())) < ((name.as_bytes(), key.as_bytes()), author)
+            (signed.namespace_and_key(), Some(&signed.author()))
+                < ((name.as_bytes(), key.as_bytes()), author)
         })
     }
 }
 
-fn prefix(place: &KeyId) -> u32 {
-    u32::from_be_bytes([place.0[0], place.0[1], place.0[2], place.0[3]])
+fn key_prefix(tree_key: &TreeKey) -> u32 {
+    u32::from_be_bytes([tree_key.0[0], tree_key.0[1], tree_key.0[2], tree_key.0[3]])
 }

@@ -4,17 +4,17 @@
 //! author and namespace what is above its floor, and of that at most twice its budget, those with the smallest places. Only its author's
 //! word ends an entry.
 
+mod deferred;
 mod events;
-mod floor;
+mod gc;
 mod index;
-mod log;
-mod order;
+mod persist;
 mod read;
-mod records;
-mod side;
+mod sorted_chunks;
+mod sync_store;
 #[cfg(test)]
 mod tests;
-mod waiting;
+mod undo_log;
 mod write;
 
 use alloc::boxed::Box;
@@ -22,78 +22,82 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-pub use events::{By, Reading, StoreAction, StoreEvent, Verdict, Why, WriteError};
-pub use waiting::MAX_WAITING;
+pub use deferred::MAX_DEFERRED_PER_AUTHOR;
+pub use events::{
+    MergeOutcome, Provenance, ResolvedValue, StoreAction, StoreEvent, ValueSource, WriteError,
+};
 
+use self::deferred::{DeferredEntries, DeferredEntry, deferred_id};
 use self::index::EntryIndex;
-use self::log::ChangeLog;
-use self::waiting::{Parked, ParkedEntries, ticket};
-use super::clock::{NEVER, is_ahead};
-use super::header::{EntryHeader, Places, Value};
-use super::ids::{EntryVersion, KeyId};
-use super::namespace::{FLOOR, MemberStanding, Members, Mode, Namespaces, Space};
+use self::undo_log::UndoLog;
+use super::clock::{VERSION_LIMIT, is_future};
+use super::entry::{SignedEntry, TreeKeyHasher, Value};
+use super::ids::{EntryVersion, TreeKey};
+use super::namespace::{
+    AuthorStatus, FLOOR_NAMESPACE, LocalPolicy, Members, NamespaceId, Namespaces,
+};
 use super::tree::{Insertion, Root, Tree, TreeEntry};
-use crate::crypto::{Crypto, Signer};
+use crate::crypto::{CryptoProvider, Signer};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::macros::brief_debug;
 use crate::time::UnixMillis;
 
 /// How long after its time a former member's entries count: as long as it takes until everybody knows that it left. It could give
 /// them an earlier time anyway.
-pub const MAX_LEAVING_MS: u64 = 24 * 60 * 60 * 1000;
+pub const FORMER_MEMBER_GRACE_MS: u64 = 24 * 60 * 60 * 1000;
 
 /// One bot's copy of what its community shares.
 ///
 /// Everything that a call brings about comes out of [`Store::poll`], in order.
-pub struct Store {
-    own: BotId,
+pub struct EntryStore {
+    local_id: BotId,
     community: CommunityId,
-    crypto: Arc<dyn Crypto>,
+    crypto: Arc<dyn CryptoProvider>,
     signer: Box<dyn Signer>,
     members: Members,
     index: EntryIndex,
     tree: Tree,
-    log: ChangeLog,
+    log: UndoLog,
     /// The newest versions: this bot's own, and the others'.
     newest: [EntryVersion; 2],
     /// The last version that this bot gave: the newest may be one of a clock that was wrong.
-    issued: EntryVersion,
-    parked: ParkedEntries,
-    overrides: BTreeMap<records::OverrideName, Option<Value>>,
+    last_issued: EntryVersion,
+    deferred: DeferredEntries,
+    overrides: BTreeMap<persist::OverrideKey, Option<Value>>,
     /// Own writes: since when they are counted, and how many.
-    writes: BTreeMap<Space, (UnixMillis, u32)>,
+    write_windows: BTreeMap<NamespaceId, (UnixMillis, u32)>,
     /// When this bot last forgot what is over.
-    tidied: UnixMillis,
+    last_gc: UnixMillis,
     /// What ended up to this time was told.
-    expired_to: UnixMillis,
+    expired_until: UnixMillis,
     outbox: VecDeque<StoreAction>,
 }
 
-impl Store {
+impl EntryStore {
     /// An empty store.
     #[must_use]
     pub fn new(
-        crypto: Arc<dyn Crypto>,
+        crypto: Arc<dyn CryptoProvider>,
         identity: &Identity,
         community: CommunityId,
         namespaces: Namespaces,
     ) -> Self {
         Self {
-            own: identity.id(),
+            local_id: identity.id(),
             community,
             signer: identity.signer(&*crypto),
             crypto,
             members: Members::default(),
-            index: EntryIndex::new(Places::new(&community), namespaces),
+            index: EntryIndex::new(TreeKeyHasher::new(&community), namespaces),
             tree: Tree::new(sketch_seed(&community)),
-            log: ChangeLog::default(),
+            log: UndoLog::default(),
             newest: [EntryVersion::default(); 2],
-            issued: EntryVersion::default(),
-            parked: ParkedEntries::default(),
+            last_issued: EntryVersion::default(),
+            deferred: DeferredEntries::default(),
             overrides: BTreeMap::new(),
-            writes: BTreeMap::new(),
-            tidied: UnixMillis(0),
-            expired_to: UnixMillis(0),
+            write_windows: BTreeMap::new(),
+            last_gc: UnixMillis(0),
+            expired_until: UnixMillis(0),
             outbox: VecDeque::new(),
         }
     }
@@ -101,83 +105,82 @@ impl Store {
     /// Says who may write from now on. What no longer counts leaves the store.
     pub fn set_members(&mut self, members: Members) {
         self.members = members;
-        let mut lapsed: BTreeMap<BotId, u32> = BTreeMap::new();
-        let places: Vec<KeyId> = (self.index.iter())
-            .filter(|kept| !self.counts(&kept.author(), kept.version()))
-            .map(|kept| {
-                *lapsed.entry(kept.author()).or_default() += 1;
-                self.index.places.of(kept)
+        let mut purged: BTreeMap<BotId, u32> = BTreeMap::new();
+        let tree_keys: Vec<TreeKey> = (self.index.iter())
+            .filter(|stored| !self.is_authorized(&stored.author(), stored.version()))
+            .map(|stored| {
+                *purged.entry(stored.author()).or_default() += 1;
+                self.index.hasher.tree_key_of(stored)
             })
             .collect();
-        for place in places {
+        for tree_key in tree_keys {
             // The record stays: a list may be wrong for a day, and a member that was put out may come back.
-            if self.tree.remove(&place).is_some() {
-                self.index.take(&place);
+            if self.tree.remove(&tree_key).is_some() {
+                self.index.remove(&tree_key);
             }
         }
-        for (author, entries) in lapsed {
-            self.notify(StoreEvent::Lapsed { author, entries });
+        for (author, entries) in purged {
+            self.notify(StoreEvent::Purged { author, entries });
         }
     }
 
     /// Says what this bot makes of a namespace.
-    pub fn set_mode(&mut self, namespace: &str, mode: Mode) {
-        self.index.namespaces.set_mode(namespace, mode);
+    pub fn set_local_policy(&mut self, namespace: &str, policy: LocalPolicy) {
+        self.index.namespaces.set_local_policy(namespace, policy);
     }
 
     /// Takes an entry that somebody sent.
-    pub fn merge(&mut self, now: UnixMillis, header: &EntryHeader) -> Verdict {
-        let Some(space) = self.judge(header) else {
-            return Verdict::Refused;
+    pub fn merge(&mut self, now: UnixMillis, signed: &SignedEntry) -> MergeOutcome {
+        let Some(ns) = self.validate(signed) else {
+            return MergeOutcome::Rejected;
         };
-        let entry = self.entry_of(header);
+        let entry = self.tree_entry(signed);
         let old = self.tree.get(&entry.key);
         if old == Some(entry) {
-            return Verdict::Known;
+            return MergeOutcome::Duplicate;
         }
-        let is_older =
-            old.is_some_and(|old| (old.version, old.header) > (entry.version, entry.header));
-        if is_older || self.is_below(space, &header.author(), entry.version) {
-            return Verdict::Older;
+        let is_older = old.is_some_and(|old| (old.version, old.hash) > (entry.version, entry.hash));
+        if is_older || self.is_below_floor(ns, &signed.author(), entry.version) {
+            return MergeOutcome::Superseded;
         }
-        if header.author() == self.own && self.is_void(header) {
+        if signed.author() == self.local_id && self.is_superseded(signed) {
             // The others may take it, or have taken it: this bot says again what holds, once that is newer.
-            if !is_ahead(now, entry.version) && self.is_genuine(header) {
-                self.say_again(now, header);
+            if !is_future(now, entry.version) && self.verify(signed) {
+                self.supersede(now, signed);
             }
-            return Verdict::Older;
+            return MergeOutcome::Superseded;
         }
-        if is_ahead(now, entry.version) {
-            return self.make_wait(header, &entry);
+        if is_future(now, entry.version) {
+            return self.defer(signed, &entry);
         }
-        if old.is_none() && !self.has_room(space, &entry.key, &header.author()) {
-            return Verdict::Refused;
+        if old.is_none() && !self.fits_quota(ns, &entry.key, &signed.author()) {
+            return MergeOutcome::Rejected;
         }
-        if !self.is_genuine(header) {
-            return Verdict::Forged;
+        if !self.verify(signed) {
+            return MergeOutcome::InvalidSignature;
         }
-        self.put(space, header, entry);
-        if self.index.namespaces.declared(space).mode != Mode::Ignore {
-            self.notify(StoreEvent::Changed(header.clone()));
+        self.insert(ns, signed, entry);
+        if self.index.namespaces.config(ns).local_policy != LocalPolicy::Ignore {
+            self.notify(StoreEvent::Changed(signed.clone()));
         }
         if old.is_some() {
-            Verdict::Replaced
+            MergeOutcome::Replaced
         } else {
-            Verdict::New
+            MergeOutcome::New
         }
     }
 
     /// Does what is due: entries that waited for their time are taken, others expire.
-    pub fn handle_tick(&mut self, now: UnixMillis) {
-        self.follow_clock(now);
-        let due: Vec<_> = (self.parked.iter())
-            .filter(|((_, version, _), _)| !is_ahead(now, *version))
+    pub fn handle_timeout(&mut self, now: UnixMillis) {
+        self.repair_future_writes(now);
+        let due: Vec<_> = (self.deferred.iter())
+            .filter(|((_, version, _), _)| !is_future(now, *version))
             .collect();
-        let mut due: Vec<_> = due.into_iter().map(|(ticket, _)| *ticket).collect();
+        let mut due: Vec<_> = due.into_iter().map(|(id, _)| *id).collect();
         due.sort_unstable_by_key(|(_, version, hash)| (*version, *hash));
-        for ticket in due {
-            if let Some(parked) = self.unpark(&ticket) {
-                self.release(now, &parked);
+        for id in due {
+            if let Some(deferred) = self.remove_deferred(&id) {
+                self.release(now, &deferred);
             }
         }
         self.expire(now);
@@ -187,10 +190,10 @@ impl Store {
     #[must_use]
     pub fn wake_at(&self) -> Option<UnixMillis> {
         let due = self
-            .parked
+            .deferred
             .iter()
             .map(|((_, version, _), _)| UnixMillis(version.time().0 - super::clock::MAX_AHEAD_MS));
-        due.chain(self.index.next_end(self.expired_to)).min()
+        due.chain(self.index.next_expiry(self.expired_until)).min()
     }
 
     /// The next thing to do, in order.
@@ -216,12 +219,12 @@ impl Store {
     }
 
     /// What the root was with nothing newer than `cut`; nothing when that is too many changes ago.
-    pub fn root_at(&mut self, cut: EntryVersion) -> Option<Root> {
-        let undo = self.log.undo(cut)?;
+    pub fn root_at(&mut self, cutoff: EntryVersion) -> Option<Root> {
+        let undo = self.log.undo(cutoff)?;
         Some(if undo.is_empty() {
             self.tree.root()
         } else {
-            self.tree.root_if(&undo)
+            self.tree.root_after(&undo)
         })
     }
 
@@ -233,101 +236,107 @@ impl Store {
 
     /// What the tree has for a header.
     #[must_use]
-    pub fn entry_of(&self, header: &EntryHeader) -> TreeEntry {
+    pub fn tree_entry(&self, signed: &SignedEntry) -> TreeEntry {
         TreeEntry {
-            key: self.index.places.of(header),
-            version: header.version(),
-            header: header.hash(&self.community),
+            key: self.index.hasher.tree_key_of(signed),
+            version: signed.version(),
+            hash: signed.hash(&self.community),
         }
     }
 
     /// The header that lies on a place.
     #[must_use]
-    pub fn header(&self, place: &KeyId) -> Option<EntryHeader> {
-        self.index.find(place).map(EntryHeader::copied)
+    pub fn signed_entry(&self, tree_key: &TreeKey) -> Option<SignedEntry> {
+        self.index.find(tree_key).map(SignedEntry::deep_clone)
     }
 
     // ---- what may be here ----
 
     /// The cheapest tests, which need nothing but the header and who is a member.
-    fn judge(&self, header: &EntryHeader) -> Option<Space> {
-        let space = self.index.namespaces.find(header.namespace())?;
-        let is_known =
-            || self.index.namespaces.find(header.key()).is_some() && header.key() != FLOOR;
-        let is_floor = || floor::floor(header).is_some() && is_known();
-        let may_be = header.version() < NEVER
-            && self.counts(&header.author(), header.version())
-            && (header.namespace() != FLOOR || is_floor());
-        may_be.then_some(space)
+    fn validate(&self, signed: &SignedEntry) -> Option<NamespaceId> {
+        let ns = self.index.namespaces.find(signed.namespace())?;
+        let names_declared_namespace = || {
+            self.index.namespaces.find(signed.key()).is_some() && signed.key() != FLOOR_NAMESPACE
+        };
+        let is_floor = || gc::validate_floor(signed).is_some() && names_declared_namespace();
+        let is_valid = signed.version() < VERSION_LIMIT
+            && self.is_authorized(&signed.author(), signed.version())
+            && (signed.namespace() != FLOOR_NAMESPACE || is_floor());
+        is_valid.then_some(ns)
     }
 
-    fn counts(&self, author: &BotId, version: EntryVersion) -> bool {
-        match self.members.standing(author) {
-            MemberStanding::Member => true,
-            MemberStanding::Former { until } => {
-                version.time().0 <= until.0.saturating_add(MAX_LEAVING_MS)
+    fn is_authorized(&self, author: &BotId, version: EntryVersion) -> bool {
+        match self.members.status(author) {
+            AuthorStatus::Member => true,
+            AuthorStatus::Former { until } => {
+                version.time().0 <= until.0.saturating_add(FORMER_MEMBER_GRACE_MS)
             }
-            MemberStanding::Unknown => false,
+            AuthorStatus::Unknown => false,
         }
     }
 
-    fn is_genuine(&self, header: &EntryHeader) -> bool {
-        header.is_genuine(&self.community, &*self.crypto)
+    fn verify(&self, signed: &SignedEntry) -> bool {
+        signed.verify(&self.community, &*self.crypto)
     }
 
     /// Whether a new place of this author may be taken: the smallest ones may, so that all bots agree.
-    fn has_room(&mut self, space: Space, place: &KeyId, author: &BotId) -> bool {
-        self.index.share(space, author).entries < self.index.namespaces.most(space)
+    fn fits_quota(&mut self, ns: NamespaceId, tree_key: &TreeKey, author: &BotId) -> bool {
+        self.index.usage(ns, author).entries < self.index.namespaces.max_entries(ns)
             || self
                 .index
-                .last_place(space, author)
-                .is_some_and(|last| *place < last)
+                .last_tree_key(ns, author)
+                .is_some_and(|last| *tree_key < last)
     }
 
     // ---- changes ----
 
     /// Takes an entry whose signature was checked, and lets go what its arrival makes superfluous.
-    fn put(&mut self, space: Space, header: &EntryHeader, entry: TreeEntry) {
+    fn insert(&mut self, ns: NamespaceId, signed: &SignedEntry, entry: TreeEntry) {
         let old = match self.tree.insert(entry) {
             Insertion::New => None,
             Insertion::Replaced(old) => Some(old),
             // What is there is ahead of time: for the others it never was.
-            Insertion::Kept => {
+            Insertion::Unchanged => {
                 self.tree.remove(&entry.key);
                 self.tree.insert(entry);
                 None
             }
         };
-        self.log.note(entry.version, entry.key, old);
-        self.index.put(&entry.key, space, header);
-        self.write_entry(&entry.key, header);
-        let newest = &mut self.newest[usize::from(header.author() != self.own)];
+        self.log.append(entry.version, entry.key, old);
+        self.index.insert(&entry.key, ns, signed);
+        self.persist_entry(&entry.key, signed);
+        let newest = &mut self.newest[usize::from(signed.author() != self.local_id)];
         *newest = (*newest).max(entry.version);
-        self.cut_share(space, &header.author(), Some(entry.version));
-        if header.namespace() == FLOOR
-            && let Some(space) = self.index.namespaces.find(header.key())
+        self.enforce_entry_limit(ns, &signed.author(), Some(entry.version));
+        if signed.namespace() == FLOOR_NAMESPACE
+            && let Some(ns) = self.index.namespaces.find(signed.key())
         {
-            self.clear_below(space, &header.author(), Some(entry.version));
+            self.remove_below_floor(ns, &signed.author(), Some(entry.version));
         }
     }
 
     /// Takes away what an author has in a namespace beyond twice its budget.
-    fn cut_share(&mut self, space: Space, author: &BotId, cause: Option<EntryVersion>) {
-        while self.index.share(space, author).entries > self.index.namespaces.most(space)
-            && let Some(last) = self.index.last_place(space, author)
+    fn enforce_entry_limit(
+        &mut self,
+        ns: NamespaceId,
+        author: &BotId,
+        cause: Option<EntryVersion>,
+    ) {
+        while self.index.usage(ns, author).entries > self.index.namespaces.max_entries(ns)
+            && let Some(last) = self.index.last_tree_key(ns, author)
         {
             self.remove(&last, cause);
         }
     }
 
     /// Takes an entry away because of a newer one, or for a reason that has no version.
-    fn remove(&mut self, place: &KeyId, cause: Option<EntryVersion>) {
-        if let Some(old) = self.tree.remove(place) {
+    fn remove(&mut self, tree_key: &TreeKey, cause: Option<EntryVersion>) {
+        if let Some(old) = self.tree.remove(tree_key) {
             if let Some(version) = cause {
-                self.log.note(version, old.key, Some(old));
+                self.log.append(version, old.key, Some(old));
             }
-            self.index.take(place);
-            self.forget_entry(place);
+            self.index.remove(tree_key);
+            self.unpersist_entry(tree_key);
         }
     }
 
@@ -337,57 +346,57 @@ impl Store {
 
     // ---- what waits ----
 
-    fn make_wait(&mut self, header: &EntryHeader, entry: &TreeEntry) -> Verdict {
-        if header.namespace() == FLOOR {
-            return Verdict::Refused;
+    fn defer(&mut self, signed: &SignedEntry, entry: &TreeEntry) -> MergeOutcome {
+        if signed.namespace() == FLOOR_NAMESPACE {
+            return MergeOutcome::Rejected;
         }
-        let ticket = ticket(header, entry.header);
-        if self.parked.has(&ticket) || !self.parked.has_room(&ticket) {
-            return Verdict::Parked;
+        let id = deferred_id(signed, entry.hash);
+        if self.deferred.contains(&id) || !self.deferred.has_room(&id) {
+            return MergeOutcome::Deferred;
         }
-        if !self.is_genuine(header) {
-            return Verdict::Forged;
+        if !self.verify(signed) {
+            return MergeOutcome::InvalidSignature;
         }
-        self.park(
-            ticket,
-            Parked {
-                header: header.clone(),
-                is_void: false,
+        self.insert_deferred(
+            id,
+            DeferredEntry {
+                signed: signed.clone(),
+                is_superseded: false,
             },
         );
-        self.notify(StoreEvent::Parked(header.clone()));
-        Verdict::Parked
+        self.notify(StoreEvent::Deferred(signed.clone()));
+        MergeOutcome::Deferred
     }
 
     /// An entry's time has come.
-    fn release(&mut self, now: UnixMillis, parked: &Parked) {
-        if parked.is_void {
-            return self.say_again(now, &parked.header);
+    fn release(&mut self, now: UnixMillis, deferred: &DeferredEntry) {
+        if deferred.is_superseded {
+            return self.supersede(now, &deferred.signed);
         }
         if matches!(
-            self.merge(now, &parked.header),
-            Verdict::New | Verdict::Replaced
+            self.merge(now, &deferred.signed),
+            MergeOutcome::New | MergeOutcome::Replaced
         ) {
-            self.notify(StoreEvent::Released(parked.header.clone()));
+            self.notify(StoreEvent::Released(deferred.signed.clone()));
         }
     }
 
     fn expire(&mut self, now: UnixMillis) {
         // What ended before the start was never in effect in this run.
-        let since = if self.expired_to == UnixMillis(0) {
+        let since = if self.expired_until == UnixMillis(0) {
             now
         } else {
-            self.expired_to
+            self.expired_until
         };
-        let expired: Vec<EntryHeader> = self
+        let expired: Vec<SignedEntry> = self
             .index
-            .ended_between(since, now)
-            .map(EntryHeader::copied)
+            .expired_between(since, now)
+            .map(SignedEntry::deep_clone)
             .collect();
-        self.expired_to = now.max(since);
+        self.expired_until = now.max(since);
         expired
             .into_iter()
-            .for_each(|header| self.notify(StoreEvent::Expired(header)));
+            .for_each(|signed| self.notify(StoreEvent::Expired(signed)));
     }
 }
 
@@ -396,4 +405,4 @@ fn sketch_seed(community: &CommunityId) -> [u8; 32] {
     blake3::derive_key("interbot data sketch 1", community.as_bytes())
 }
 
-brief_debug!(Store: own, len());
+brief_debug!(EntryStore: local_id, len());

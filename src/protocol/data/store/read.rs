@@ -4,13 +4,13 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::write::check_value;
-use super::{By, Reading, Store, Why, WriteError};
+use super::{EntryStore, Provenance, ResolvedValue, ValueSource, WriteError};
 use crate::identity::BotId;
-use crate::protocol::data::header::{EntryHeader, Value, is_key};
-use crate::protocol::data::namespace::{MemberStanding, Mode, Rule, Space};
+use crate::protocol::data::entry::{SignedEntry, Value, is_valid_key};
+use crate::protocol::data::namespace::{AuthorStatus, LocalPolicy, MergePolicy, NamespaceId};
 use crate::time::UnixMillis;
 
-impl Store {
+impl EntryStore {
     /// What is in effect under a key. Where each member has keys of its own, `owner` says whose; elsewhere it asks what this member
     /// says, which alone has no effect.
     #[must_use]
@@ -18,10 +18,10 @@ impl Store {
         &self,
         now: UnixMillis,
         namespace: &str,
-        owner: Option<&BotId>,
+        author: Option<&BotId>,
         key: &str,
-    ) -> Option<Reading> {
-        self.in_effect(now, self.index.namespaces.find(namespace)?, owner, key)
+    ) -> Option<ResolvedValue> {
+        self.resolve(now, self.index.namespaces.find(namespace)?, author, key)
     }
 
     /// Everything that is in effect in a namespace, by key: the owner where each member has keys of its own, the key, and what is
@@ -30,81 +30,87 @@ impl Store {
         &self,
         now: UnixMillis,
         namespace: &str,
-    ) -> impl Iterator<Item = (Option<BotId>, &str, Reading)> {
-        let space = self.index.namespaces.find(namespace);
-        let mut all = space
+    ) -> impl Iterator<Item = (Option<BotId>, &str, ResolvedValue)> {
+        let ns = self.index.namespaces.find(namespace);
+        let mut all = ns
             .into_iter()
-            .flat_map(|space| self.index.in_space(space))
+            .flat_map(|ns| self.index.in_namespace(ns))
             .peekable();
-        let is_own =
-            space.is_some_and(|space| self.index.namespaces.declared(space).rule == Rule::Own);
+        let is_per_author = ns.is_some_and(|ns| {
+            self.index.namespaces.config(ns).merge_policy == MergePolicy::PerAuthor
+        });
         let by_key = core::iter::from_fn(move || {
             let first = all.next()?;
-            let mut said = Vec::from([first]);
-            while let Some(next) = all.next_if(|next| !is_own && next.key() == first.key()) {
-                said.push(next);
+            let mut entries = Vec::from([first]);
+            while let Some(next) = all.next_if(|next| !is_per_author && next.key() == first.key()) {
+                entries.push(next);
             }
-            Some((is_own.then(|| first.author()), first, said))
+            Some((is_per_author.then(|| first.author()), first, entries))
         });
-        let by_key = by_key.filter_map(move |(owner, first, said)| {
-            let place = (space?, String::from(first.key()), owner);
-            let reading = match self.overrides.get(&place) {
-                Some(value) => by_owner(value.as_ref()),
-                None => self.judge_said(now, place.0, owner.as_ref(), &said),
+        let by_key = by_key.filter_map(move |(author, first, entries)| {
+            let override_key = (ns?, String::from(first.key()), author);
+            let resolved = match self.overrides.get(&override_key) {
+                Some(value) => from_override(value.as_ref()),
+                None => self.apply_merge_policy(now, override_key.0, author.as_ref(), &entries),
             };
-            Some((owner, first.key(), reading?))
+            Some((author, first.key(), resolved?))
         });
-        let set = space
+        let overrides = ns
             .into_iter()
-            .flat_map(|space| self.overrides.range((space, String::new(), None)..));
-        let set = set.take_while(move |((other, ..), _)| Some(*other) == space);
-        let alone = set
-            .filter(|((space, key, owner), _)| self.said(*space, owner.as_ref(), key).is_empty());
-        by_key.chain(alone.filter_map(|((_, key, owner), value)| {
-            Some((*owner, key.as_str(), by_owner(value.as_ref())?))
+            .flat_map(|ns| self.overrides.range((ns, String::new(), None)..));
+        let overrides = overrides.take_while(move |((other, ..), _)| Some(*other) == ns);
+        let override_only = overrides.filter(|((ns, key, author), _)| {
+            self.entries_for(*ns, author.as_ref(), key).is_empty()
+        });
+        by_key.chain(override_only.filter_map(|((_, key, author), value)| {
+            Some((*author, key.as_str(), from_override(value.as_ref())?))
         }))
     }
 
     /// Every key of a namespace about which somebody has said something, whether or not it has an effect.
     pub fn keys(&self, namespace: &str) -> impl Iterator<Item = &str> {
-        let space = self.index.namespaces.find(namespace);
+        let ns = self.index.namespaces.find(namespace);
         let mut last = None;
-        let keys = space
+        let keys = ns
             .into_iter()
-            .flat_map(|space| self.index.in_space(space))
-            .map(EntryHeader::key);
+            .flat_map(|ns| self.index.in_namespace(ns))
+            .map(SignedEntry::key);
         keys.filter(move |key| last.replace(*key) != Some(*key))
     }
 
     /// Who said what about a key, and what came of it; nothing when nobody said anything.
     #[must_use]
-    pub fn why(
+    pub fn provenance(
         &self,
         now: UnixMillis,
         namespace: &str,
-        owner: Option<&BotId>,
+        author: Option<&BotId>,
         key: &str,
-    ) -> Option<Why> {
-        let space = self.index.namespaces.find(namespace)?;
-        let mut said = self.said(space, owner, key);
-        said.sort_unstable_by_key(|kept| core::cmp::Reverse(kept.rank()));
-        let is_here = |header: &EntryHeader| {
-            header.namespace() == namespace
-                && header.key() == key
-                && owner.is_none_or(|owner| *owner == header.author())
+    ) -> Option<Provenance> {
+        let ns = self.index.namespaces.find(namespace)?;
+        let mut entries = self.entries_for(ns, author, key);
+        entries.sort_unstable_by_key(|stored| core::cmp::Reverse(stored.lww_order()));
+        let is_match = |signed: &SignedEntry| {
+            signed.namespace() == namespace
+                && signed.key() == key
+                && author.is_none_or(|author| *author == signed.author())
         };
-        let waiting = self.parked();
-        let why = Why {
-            rule: self.index.namespaces.declared(space).rule,
-            holds: self.in_effect(now, space, owner, key),
-            community: self.judge_said(now, space, owner, &said),
-            said: said.iter().map(|kept| kept.copied()).collect(),
-            waiting: waiting.filter(|header| is_here(header)).cloned().collect(),
+        let deferred = self.deferred();
+        let provenance = Provenance {
+            merge_policy: self.index.namespaces.config(ns).merge_policy,
+            effective: self.resolve(now, ns, author, key),
+            replicated: self.apply_merge_policy(now, ns, author, &entries),
+            entries: entries.iter().map(|stored| stored.deep_clone()).collect(),
+            deferred: deferred
+                .filter(|signed| is_match(signed))
+                .cloned()
+                .collect(),
         };
-        let is_set = self
+        let has_override = self
             .overrides
-            .contains_key(&(space, key.into(), owner.copied()));
-        (is_set || !why.said.is_empty() || !why.waiting.is_empty()).then_some(why)
+            .contains_key(&(ns, key.into(), author.copied()));
+        (has_override || !provenance.entries.is_empty() || !provenance.deferred.is_empty())
+            .then_some(provenance)
     }
 
     /// Puts a value of the owner's over whatever the community has under a key, or nothing; here alone, and until it is cleared.
@@ -114,120 +120,127 @@ impl Store {
     pub fn set_override(
         &mut self,
         namespace: &str,
-        owner: Option<&BotId>,
+        author: Option<&BotId>,
         key: &str,
         value: Option<Value>,
     ) -> Result<(), WriteError> {
-        let space = self
+        let ns = self
             .index
             .namespaces
             .find(namespace)
-            .ok_or(WriteError::Namespace)?;
-        if !is_key(key) {
-            return Err(WriteError::Key);
+            .ok_or(WriteError::UnknownNamespace)?;
+        if !is_valid_key(key) {
+            return Err(WriteError::InvalidKey);
         }
         value.as_ref().map_or(Ok(()), check_value)?;
-        let place = (space, key.into(), owner.copied());
-        self.write_override(&place, Some(&value));
-        self.overrides.insert(place, value);
+        let override_key = (ns, key.into(), author.copied());
+        self.persist_override(&override_key, Some(&value));
+        self.overrides.insert(override_key, value);
         Ok(())
     }
 
     /// Takes the owner's value away again.
-    pub fn clear_override(&mut self, namespace: &str, owner: Option<&BotId>, key: &str) {
-        let Some(space) = self.index.namespaces.find(namespace) else {
+    pub fn clear_override(&mut self, namespace: &str, author: Option<&BotId>, key: &str) {
+        let Some(ns) = self.index.namespaces.find(namespace) else {
             return;
         };
-        let place = (space, key.into(), owner.copied());
-        if self.overrides.remove(&place).is_some() {
-            self.write_override(&place, None);
+        let override_key = (ns, key.into(), author.copied());
+        if self.overrides.remove(&override_key).is_some() {
+            self.persist_override(&override_key, None);
         }
     }
 
     /// Whether this bot is to have the value of an entry, which stands outside of it: not what it ignores, and nothing of a member that
     /// declares more than twice the bytes that it may.
     #[must_use]
-    pub fn wants_value(&self, header: &EntryHeader) -> bool {
-        let Some(space) = self.index.namespaces.find(header.namespace()) else {
+    pub fn wants_blob(&self, signed: &SignedEntry) -> bool {
+        let Some(ns) = self.index.namespaces.find(signed.namespace()) else {
             return false;
         };
-        let declared = self.index.namespaces.declared(space);
-        let is_within = self.index.share(space, &header.author()).bytes
-            <= declared.budget.bytes.saturating_mul(2);
-        matches!(header.value(), Some(Value::Outside { .. }))
-            && declared.mode != Mode::Ignore
-            && is_within
+        let config = self.index.namespaces.config(ns);
+        let within_quota =
+            self.index.usage(ns, &signed.author()).bytes <= config.quota.bytes.saturating_mul(2);
+        matches!(signed.value(), Some(Value::Blob { .. }))
+            && config.local_policy != LocalPolicy::Ignore
+            && within_quota
     }
 
     /// Entries of a time that has not come.
-    pub fn parked(&self) -> impl Iterator<Item = &EntryHeader> {
-        self.parked.iter().map(|(_, parked)| &parked.header)
+    pub fn deferred(&self) -> impl Iterator<Item = &SignedEntry> {
+        self.deferred.iter().map(|(_, deferred)| &deferred.signed)
     }
 
-    pub(super) fn in_effect(
+    pub(super) fn resolve(
         &self,
         now: UnixMillis,
-        space: Space,
-        owner: Option<&BotId>,
+        ns: NamespaceId,
+        author: Option<&BotId>,
         key: &str,
-    ) -> Option<Reading> {
-        if let Some(value) = self.overrides.get(&(space, key.into(), owner.copied())) {
-            return by_owner(value.as_ref());
+    ) -> Option<ResolvedValue> {
+        if let Some(value) = self.overrides.get(&(ns, key.into(), author.copied())) {
+            return from_override(value.as_ref());
         }
-        self.judge_said(now, space, owner, &self.said(space, owner, key))
+        self.apply_merge_policy(now, ns, author, &self.entries_for(ns, author, key))
     }
 
     /// What one member says about a key, or all of them.
-    fn said(&self, space: Space, owner: Option<&BotId>, key: &str) -> Vec<&EntryHeader> {
-        let Some(owner) = owner else {
-            return self.index.about(space, key).collect();
+    fn entries_for(&self, ns: NamespaceId, author: Option<&BotId>, key: &str) -> Vec<&SignedEntry> {
+        let Some(author) = author else {
+            return self.index.by_key(ns, key).collect();
         };
-        let place = self
+        let tree_key = self
             .index
-            .places
-            .key_id(self.index.namespaces.name(space), owner, key);
-        self.index.find(&place).into_iter().collect()
+            .hasher
+            .tree_key(self.index.namespaces.name(ns), author, key);
+        self.index.find(&tree_key).into_iter().collect()
     }
 
-    fn judge_said(
+    fn apply_merge_policy(
         &self,
         now: UnixMillis,
-        space: Space,
-        owner: Option<&BotId>,
-        said: &[&EntryHeader],
-    ) -> Option<Reading> {
-        let declared = self.index.namespaces.declared(space);
-        let applies = declared.mode == Mode::Apply;
-        let (one, applies) = match (declared.rule, owner) {
-            (rule, Some(_)) => (said.first(), applies && rule == Rule::Own),
-            (Rule::Own, None) => return None,
-            (Rule::Shared, None) => (said.iter().max_by_key(|kept| kept.rank()), applies),
-            (Rule::Threshold(least), None) => {
-                let (value, members) = self.tally(now, said)?;
-                return (members >= least).then_some(Reading {
+        ns: NamespaceId,
+        author: Option<&BotId>,
+        entries: &[&SignedEntry],
+    ) -> Option<ResolvedValue> {
+        let config = self.index.namespaces.config(ns);
+        let applies = config.local_policy == LocalPolicy::Apply;
+        let (winner, applies) = match (config.merge_policy, author) {
+            (merge_policy, Some(_)) => (
+                entries.first(),
+                applies && merge_policy == MergePolicy::PerAuthor,
+            ),
+            (MergePolicy::PerAuthor, None) => return None,
+            (MergePolicy::LastWriterWins, None) => (
+                entries.iter().max_by_key(|stored| stored.lww_order()),
+                applies,
+            ),
+            (MergePolicy::Threshold(threshold), None) => {
+                let (value, members) = self.tally(now, entries)?;
+                return (members >= threshold).then_some(ResolvedValue {
                     value,
-                    by: By::Members(members),
+                    source: ValueSource::Members(members),
                     applies,
                 });
             }
         };
-        let one = one.filter(|kept| !kept.is_over(now))?;
-        Some(Reading {
-            value: one.value()?,
-            by: By::Member(one.author(), one.since()),
+        let winner = winner.filter(|stored| !stored.is_deleted_at(now))?;
+        Some(ResolvedValue {
+            value: winner.value()?,
+            source: ValueSource::Member(winner.author(), winner.since()),
             applies,
         })
     }
 
     /// What most members of now say, and how many; of several the value with the smallest hash.
-    fn tally(&self, now: UnixMillis, said: &[&EntryHeader]) -> Option<(Value, u32)> {
-        let is_counted = |kept: &&&EntryHeader| {
-            self.members.standing(&kept.author()) == MemberStanding::Member && !kept.is_over(now)
+    fn tally(&self, now: UnixMillis, entries: &[&SignedEntry]) -> Option<(Value, u32)> {
+        let is_counted = |stored: &&&SignedEntry| {
+            self.members.status(&stored.author()) == AuthorStatus::Member
+                && !stored.is_deleted_at(now)
         };
-        let mut values: Vec<Value> = said
+        let mut values: Vec<Value> = entries
             .iter()
             .filter(is_counted)
-            .filter_map(|kept| kept.value())
+            .filter_map(|stored| stored.value())
             .collect();
         values.sort_unstable();
         let groups = values.chunk_by(|a, b| a == b);
@@ -238,10 +251,10 @@ impl Store {
     }
 }
 
-fn by_owner(value: Option<&Value>) -> Option<Reading> {
-    Some(Reading {
+fn from_override(value: Option<&Value>) -> Option<ResolvedValue> {
+    Some(ResolvedValue {
         value: value?.clone(),
-        by: By::Owner,
+        source: ValueSource::LocalOverride,
         applies: true,
     })
 }

@@ -2,18 +2,20 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use super::waiting::{Parked, Ticket, ticket};
-use super::{Store, StoreAction, WriteError};
+use super::deferred::{DeferredEntry, DeferredId, deferred_id};
+use super::{EntryStore, StoreAction, WriteError};
 use crate::identity::BotId;
-use crate::protocol::data::clock::{is_ahead, next_version};
-use crate::protocol::data::header::{Draft, EntryHeader, MAX_INSIDE, MAX_VALUE, Value, is_key};
+use crate::protocol::data::clock::{is_future, next_version};
+use crate::protocol::data::entry::{
+    MAX_INLINE_LEN, MAX_VALUE_LEN, SignedEntry, UnsignedEntry, Value, is_valid_key,
+};
 use crate::protocol::data::ids::EntryVersion;
-use crate::protocol::data::namespace::{FLOOR, MemberStanding, Rule, Space};
+use crate::protocol::data::namespace::{AuthorStatus, FLOOR_NAMESPACE, MergePolicy, NamespaceId};
 use crate::time::UnixMillis;
 
 const HOUR_MS: u64 = 60 * 60 * 1000;
 
-impl Store {
+impl EntryStore {
     /// Writes a value under one of this bot's keys. The entry comes out as [`StoreAction::Announce`] behind its record.
     ///
     /// # Errors
@@ -25,34 +27,34 @@ impl Store {
         key: &str,
         value: Value,
         expiry: Option<UnixMillis>,
-    ) -> Result<EntryHeader, WriteError> {
-        let space = self.may_write(now, namespace, key)?;
+    ) -> Result<SignedEntry, WriteError> {
+        let ns = self.check_writable(now, namespace, key)?;
         check_value(&value)?;
         if expiry.is_some_and(|end| end <= now) {
-            return Err(WriteError::Expired);
+            return Err(WriteError::AlreadyExpired);
         }
-        let budget = self.index.namespaces.declared(space).budget;
-        let share = self.index.share(space, &self.own);
-        let old = self.own_header(space, key);
-        let is_there = old.as_ref().is_some_and(|old| old.value().is_some());
-        let live = share.entries - share.deleted + u32::from(!is_there);
+        let quota = self.index.namespaces.config(ns).quota;
+        let usage = self.index.usage(ns, &self.local_id);
+        let old = self.own_entry(ns, key);
+        let exists = old.as_ref().is_some_and(|old| old.value().is_some());
+        let live = usage.entries - usage.tombstones + u32::from(!exists);
         let bytes =
-            share.bytes - old.as_ref().map_or(0, EntryHeader::value_length) + value.length() as u64;
-        let (all, most) = (
-            share.entries + u32::from(old.is_none()),
-            self.index.namespaces.most(space),
+            usage.bytes - old.as_ref().map_or(0, SignedEntry::value_length) + value.length() as u64;
+        let (total, max) = (
+            usage.entries + u32::from(old.is_none()),
+            self.index.namespaces.max_entries(ns),
         );
-        if live > budget.entries {
-            return Err(WriteError::Entries(budget.entries));
+        if live > quota.entries {
+            return Err(WriteError::EntryQuotaExceeded(quota.entries));
         }
-        if bytes > budget.bytes {
-            return Err(WriteError::Bytes(budget.bytes));
+        if bytes > quota.bytes {
+            return Err(WriteError::ByteQuotaExceeded(quota.bytes));
         }
-        if all > most {
-            return Err(WriteError::Deleted(most));
+        if total > max {
+            return Err(WriteError::TombstoneQuotaExceeded(max));
         }
-        self.count_write(now, space, budget.writes_per_hour)?;
-        Ok(self.say(now, space, key, Some(&value), expiry, None))
+        self.count_write(now, ns, quota.writes_per_hour)?;
+        Ok(self.sign_and_insert(now, ns, key, Some(&value), expiry, None))
     }
 
     /// Takes away what is under a key.
@@ -64,48 +66,51 @@ impl Store {
         now: UnixMillis,
         namespace: &str,
         key: &str,
-    ) -> Result<EntryHeader, WriteError> {
-        let space = self.may_write(now, namespace, key)?;
-        let old = self.own_header(space, key);
-        let is_there = match &old {
+    ) -> Result<SignedEntry, WriteError> {
+        let ns = self.check_writable(now, namespace, key)?;
+        let old = self.own_entry(ns, key);
+        let exists = match &old {
             Some(old) if old.value().is_some() => true,
-            _ => self.in_effect(now, space, None, key).is_some(),
+            _ => self.resolve(now, ns, None, key).is_some(),
         };
-        if !is_there {
-            return Err(WriteError::Nothing);
+        if !exists {
+            return Err(WriteError::NotFound);
         }
-        let most = self.index.namespaces.most(space);
-        if old.is_none() && self.index.share(space, &self.own).entries >= most {
-            return Err(WriteError::Deleted(most));
+        let max = self.index.namespaces.max_entries(ns);
+        if old.is_none() && self.index.usage(ns, &self.local_id).entries >= max {
+            return Err(WriteError::TombstoneQuotaExceeded(max));
         }
         // The others take twice as many: who has written too much can still take it back.
-        let most = self.index.namespaces.declared(space).budget.writes_per_hour;
-        self.count_write(now, space, most.saturating_mul(2))?;
-        Ok(self.say(now, space, key, None, None, None))
+        let max = self.index.namespaces.config(ns).quota.writes_per_hour;
+        self.count_write(now, ns, max.saturating_mul(2))?;
+        Ok(self.sign_and_insert(now, ns, key, None, None, None))
     }
 
     /// Signs something and takes it. Nothing is asked any more. What was said before, and only holds on, has the version of then.
-    pub(super) fn say(
+    pub(super) fn sign_and_insert(
         &mut self,
         now: UnixMillis,
-        space: Space,
+        ns: NamespaceId,
         key: &str,
         value: Option<&Value>,
         expiry: Option<UnixMillis>,
         since: Option<EntryVersion>,
-    ) -> EntryHeader {
-        let old = self.own_header(space, key);
-        if let Some(old) = old.as_ref().filter(|old| is_ahead(now, old.version())) {
-            self.park_own(old);
+    ) -> SignedEntry {
+        let old = self.own_entry(ns, key);
+        if let Some(old) = old.as_ref().filter(|old| is_future(now, old.version())) {
+            self.defer_superseded(old);
         }
-        self.void(space, key);
+        self.supersede_deferred(ns, key);
         let last = old.map_or(EntryVersion::default(), |old| old.version());
-        let version = next_version(now, [self.newest[0], self.newest[1], self.issued, last]);
-        self.issued = version;
-        let namespace = self.index.namespaces.name(space);
+        let version = next_version(
+            now,
+            [self.newest[0], self.newest[1], self.last_issued, last],
+        );
+        self.last_issued = version;
+        let namespace = self.index.namespaces.name(ns);
         let since = since.unwrap_or(version).min(version);
-        let draft = Draft {
-            author: self.own,
+        let unsigned = UnsignedEntry {
+            author: self.local_id,
             version,
             since,
             expiry,
@@ -113,176 +118,197 @@ impl Store {
             key,
             value,
         };
-        let header = draft.sign(&self.community, &*self.signer);
-        let entry = self.entry_of(&header);
-        self.put(space, &header, entry);
-        self.outbox.push_back(StoreAction::Announce(header.clone()));
-        header
+        let signed = unsigned.sign(&self.community, &*self.signer);
+        let entry = self.tree_entry(&signed);
+        self.insert(ns, &signed, entry);
+        self.outbox.push_back(StoreAction::Announce(signed.clone()));
+        signed
     }
 
     /// The time of an entry has come that this bot has written over since: the others take it now, so this bot says again what
     /// holds.
-    pub(super) fn say_again(&mut self, now: UnixMillis, late: &EntryHeader) {
-        let Some(space) = self.index.namespaces.find(late.namespace()) else {
+    pub(super) fn supersede(&mut self, now: UnixMillis, future: &SignedEntry) {
+        let Some(ns) = self.index.namespaces.find(future.namespace()) else {
             return;
         };
-        if self.members.standing(&self.own) != MemberStanding::Member {
+        if self.members.status(&self.local_id) != AuthorStatus::Member {
             return;
         }
-        self.newest[0] = self.newest[0].max(late.version());
-        let current = self.own_header(space, late.key());
+        self.newest[0] = self.newest[0].max(future.version());
+        let current = self.own_entry(ns, future.key());
         // What is deleted now hides the late one, and nobody else's.
-        let (value, expiry, since) = current.map_or((None, None, EntryVersion(0)), |header| {
-            (header.value(), header.expiry(), header.since())
+        let (value, expiry, since) = current.map_or((None, None, EntryVersion(0)), |signed| {
+            (signed.value(), signed.expiry(), signed.since())
         });
-        self.say(now, space, late.key(), value.as_ref(), expiry, Some(since));
+        self.sign_and_insert(now, ns, future.key(), value.as_ref(), expiry, Some(since));
     }
 
     /// Writes everything again that a clock of this bot dated into the future, once the clock is right.
-    pub(super) fn follow_clock(&mut self, now: UnixMillis) {
-        if !is_ahead(now, self.newest[0]) || self.is_behind(now) {
+    pub(super) fn repair_future_writes(&mut self, now: UnixMillis) {
+        if !is_future(now, self.newest[0]) || self.is_clock_behind(now) {
             return;
         }
-        let own = self.index.iter().filter(|kept| kept.author() == self.own);
-        let (ahead, right): (Vec<&EntryHeader>, Vec<&EntryHeader>) = own.partition(|header| {
-            let space = self.index.namespaces.find(header.namespace());
-            is_ahead(now, header.version())
-                && space.is_none_or(|space| !self.is_mute(now, space, header.key()))
-        });
-        self.newest[0] = right
+        let own = self
+            .index
             .iter()
-            .map(|kept| kept.version())
+            .filter(|stored| stored.author() == self.local_id);
+        let (future, current): (Vec<&SignedEntry>, Vec<&SignedEntry>) = own.partition(|signed| {
+            let ns = self.index.namespaces.find(signed.namespace());
+            is_future(now, signed.version())
+                && ns.is_none_or(|ns| !self.has_future_write(now, ns, signed.key()))
+        });
+        self.newest[0] = current
+            .iter()
+            .map(|stored| stored.version())
             .max()
             .unwrap_or_default();
-        let ahead: Vec<EntryHeader> = ahead.into_iter().map(EntryHeader::copied).collect();
-        for header in ahead {
-            match self.index.namespaces.find(header.namespace()) {
-                Some(space) if header.namespace() != FLOOR => {
-                    self.say(
+        let future: Vec<SignedEntry> = future.into_iter().map(SignedEntry::deep_clone).collect();
+        for signed in future {
+            match self.index.namespaces.find(signed.namespace()) {
+                Some(ns) if signed.namespace() != FLOOR_NAMESPACE => {
+                    self.sign_and_insert(
                         now,
-                        space,
-                        header.key(),
-                        header.value().as_ref(),
-                        header.expiry(),
-                        Some(header.since()),
+                        ns,
+                        signed.key(),
+                        signed.value().as_ref(),
+                        signed.expiry(),
+                        Some(signed.since()),
                     );
                 }
                 // Nobody else has taken it.
-                _ => self.remove(&self.index.places.of(&header), None),
+                _ => self.remove(&self.index.hasher.tree_key_of(&signed), None),
             }
         }
     }
 
     /// Whether this clock is behind, and not only another one ahead: most of the others have written something that is ahead of it.
-    fn is_behind(&self, now: UnixMillis) -> bool {
-        if !is_ahead(now, self.newest[1]) {
+    fn is_clock_behind(&self, now: UnixMillis) -> bool {
+        if !is_future(now, self.newest[1]) {
             return false;
         }
         let mut others: BTreeMap<BotId, bool> = BTreeMap::new();
-        for (space, author) in self
+        for (ns, author) in self
             .index
-            .sharers()
+            .authors()
             .into_iter()
-            .filter(|(_, author)| *author != self.own)
+            .filter(|(_, author)| *author != self.local_id)
         {
             *others.entry(author).or_default() |=
-                is_ahead(now, self.index.newest_of(space, &author));
+                is_future(now, self.index.newest_version(ns, &author));
         }
         2 * others.values().filter(|is_ahead| **is_ahead).count() > others.len()
     }
 
     /// What others have received from a clock that was ahead waits there, and must not come back.
-    fn park_own(&mut self, header: &EntryHeader) {
-        let parked = Parked {
-            header: header.clone(),
-            is_void: true,
+    fn defer_superseded(&mut self, signed: &SignedEntry) {
+        let deferred = DeferredEntry {
+            signed: signed.clone(),
+            is_superseded: true,
         };
-        self.park(ticket(header, header.hash(&self.community)), parked);
+        self.insert_deferred(deferred_id(signed, signed.hash(&self.community)), deferred);
     }
 
     /// Lets an entry wait for its time, with a record.
-    pub(super) fn park(&mut self, ticket: Ticket, parked: Parked) {
-        self.write_parked(&ticket, &parked);
-        if let Some(beyond) = self.parked.put(ticket, parked) {
-            self.forget_parked(&beyond);
+    pub(super) fn insert_deferred(&mut self, id: DeferredId, deferred: DeferredEntry) {
+        self.persist_deferred(&id, &deferred);
+        if let Some(evicted) = self.deferred.insert(id, deferred) {
+            self.unpersist_deferred(&evicted);
         }
     }
 
-    pub(super) fn unpark(&mut self, ticket: &Ticket) -> Option<Parked> {
-        let parked = self.parked.take(ticket)?;
-        self.forget_parked(ticket);
-        Some(parked)
+    pub(super) fn remove_deferred(&mut self, id: &DeferredId) -> Option<DeferredEntry> {
+        let deferred = self.deferred.remove(id)?;
+        self.unpersist_deferred(id);
+        Some(deferred)
     }
 
     /// What waits of this bot's own under a key is over.
-    fn void(&mut self, space: Space, key: &str) {
-        let namespace = self.index.namespaces.name(space);
-        let of_key = self.parked.of_mut(&self.own);
-        let of_key = of_key.filter(|(_, parked)| {
-            parked.header.key() == key && parked.header.namespace() == namespace
+    fn supersede_deferred(&mut self, ns: NamespaceId, key: &str) {
+        let namespace = self.index.namespaces.name(ns);
+        let of_key = self.deferred.by_author_mut(&self.local_id);
+        let of_key = of_key.filter(|(_, deferred)| {
+            deferred.signed.key() == key && deferred.signed.namespace() == namespace
         });
         let mut changed = Vec::new();
-        for (ticket, parked) in of_key.filter(|(_, parked)| !parked.is_void) {
-            parked.is_void = true;
-            changed.push((*ticket, parked.clone()));
+        for (id, deferred) in of_key.filter(|(_, deferred)| !deferred.is_superseded) {
+            deferred.is_superseded = true;
+            changed.push((*id, deferred.clone()));
         }
         changed
             .iter()
-            .for_each(|(ticket, parked)| self.write_parked(ticket, parked));
+            .for_each(|(id, deferred)| self.persist_deferred(id, deferred));
     }
 
     /// Whether this bot said this with a clock that was wrong then or is wrong now, and has written over it since: what waits to be
     /// said again under the same key is newer.
-    pub(super) fn is_void(&self, header: &EntryHeader) -> bool {
-        self.parked.iter().any(|((author, version, _), parked)| {
-            let is_same = parked.header.key() == header.key()
-                && parked.header.namespace() == header.namespace();
-            parked.is_void && *author == header.author() && *version >= header.version() && is_same
-        })
+    pub(super) fn is_superseded(&self, signed: &SignedEntry) -> bool {
+        self.deferred
+            .iter()
+            .any(|((author, version, _), deferred)| {
+                let is_same = deferred.signed.key() == signed.key()
+                    && deferred.signed.namespace() == signed.namespace();
+                deferred.is_superseded
+                    && *author == signed.author()
+                    && *version >= signed.version()
+                    && is_same
+            })
     }
 
-    fn own_header(&self, space: Space, key: &str) -> Option<EntryHeader> {
-        self.header(
-            &self
-                .index
-                .places
-                .key_id(self.index.namespaces.name(space), &self.own, key),
-        )
+    fn own_entry(&self, ns: NamespaceId, key: &str) -> Option<SignedEntry> {
+        self.signed_entry(&self.index.hasher.tree_key(
+            self.index.namespaces.name(ns),
+            &self.local_id,
+            key,
+        ))
     }
 
-    fn may_write(&self, now: UnixMillis, namespace: &str, key: &str) -> Result<Space, WriteError> {
-        let space = self
+    fn check_writable(
+        &self,
+        now: UnixMillis,
+        namespace: &str,
+        key: &str,
+    ) -> Result<NamespaceId, WriteError> {
+        let ns = self
             .index
             .namespaces
             .find(namespace)
-            .filter(|_| namespace != FLOOR)
-            .ok_or(WriteError::Namespace)?;
-        if !is_key(key) {
-            return Err(WriteError::Key);
+            .filter(|_| namespace != FLOOR_NAMESPACE)
+            .ok_or(WriteError::UnknownNamespace)?;
+        if !is_valid_key(key) {
+            return Err(WriteError::InvalidKey);
         }
-        if self.members.standing(&self.own) != MemberStanding::Member {
+        if self.members.status(&self.local_id) != AuthorStatus::Member {
             return Err(WriteError::NotAMember);
         }
-        if self.is_below(space, &self.own, EntryVersion::at(now)) || self.is_mute(now, space, key) {
-            return Err(WriteError::Clock);
+        if self.is_below_floor(ns, &self.local_id, EntryVersion::at(now))
+            || self.has_future_write(now, ns, key)
+        {
+            return Err(WriteError::ClockBehind);
         }
-        Ok(space)
+        Ok(ns)
     }
 
     /// Of a shared key the newest word holds: over one that is ahead of this clock nothing could be said.
-    fn is_mute(&self, now: UnixMillis, space: Space, key: &str) -> bool {
-        let is_over = |kept: &EntryHeader| kept.author() != self.own && is_ahead(now, kept.since());
-        self.index.namespaces.declared(space).rule == Rule::Shared
-            && self.index.about(space, key).any(is_over)
+    fn has_future_write(&self, now: UnixMillis, ns: NamespaceId, key: &str) -> bool {
+        let is_future_write = |stored: &SignedEntry| {
+            stored.author() != self.local_id && is_future(now, stored.since())
+        };
+        self.index.namespaces.config(ns).merge_policy == MergePolicy::LastWriterWins
+            && self.index.by_key(ns, key).any(is_future_write)
     }
 
-    fn count_write(&mut self, now: UnixMillis, space: Space, most: u32) -> Result<(), WriteError> {
-        let (since, count) = self.writes.entry(space).or_insert((now, 0));
+    fn count_write(
+        &mut self,
+        now: UnixMillis,
+        ns: NamespaceId,
+        max: u32,
+    ) -> Result<(), WriteError> {
+        let (since, count) = self.write_windows.entry(ns).or_insert((now, 0));
         if !(since.0..since.0.saturating_add(HOUR_MS)).contains(&now.0) {
             (*since, *count) = (now, 0);
         }
-        if *count >= most {
-            return Err(WriteError::Often(most));
+        if *count >= max {
+            return Err(WriteError::WriteRateExceeded(max));
         }
         *count += 1;
         Ok(())
@@ -290,13 +316,15 @@ impl Store {
 }
 
 pub(super) fn check_value(value: &Value) -> Result<(), WriteError> {
-    let is_good = match value {
-        Value::Inside(bytes) => bytes.len() <= MAX_INSIDE,
-        Value::Outside { length, .. } => (MAX_INSIDE + 1..=MAX_VALUE).contains(&(*length as usize)),
+    let is_valid = match value {
+        Value::Inline(bytes) => bytes.len() <= MAX_INLINE_LEN,
+        Value::Blob { length, .. } => {
+            (MAX_INLINE_LEN + 1..=MAX_VALUE_LEN).contains(&(*length as usize))
+        }
     };
-    if is_good {
+    if is_valid {
         Ok(())
     } else {
-        Err(WriteError::Value)
+        Err(WriteError::ValueTooLarge)
     }
 }

@@ -4,17 +4,17 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::{Found, MAX_SYNC, Overview, SyncSide};
+use super::{DiffEstimator, MAX_SYNC_MESSAGE_LEN, ReceivedEntry, SyncStore};
 use crate::crypto::sha256;
-use crate::protocol::data::KeyId;
-use crate::protocol::data::tree::{Label, Prefix, SketchShape, Spot, TreeEntry};
-use crate::wire::{FixedReader, LayoutError};
+use crate::protocol::data::TreeKey;
+use crate::protocol::data::tree::{KeyFingerprint, Prefix, SketchShape, SubtreeHash, TreeEntry};
+use crate::wire::{DecodeError, FixedReader};
 
 /// What an answer names its question by.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Tag(pub(super) [u8; 4]);
+pub(super) struct RequestTag(pub(super) [u8; 4]);
 
-impl Tag {
+impl RequestTag {
     pub(super) fn of(bytes: &[u8]) -> Self {
         let [a, b, c, d, ..] = sha256(&[bytes]);
         Self([a, b, c, d])
@@ -22,142 +22,161 @@ impl Tag {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum SyncQuestion {
+pub(super) enum SyncRequest {
     /// This is a sketch of a part with so many entries: what differs? Without cells: what is in it?
     Compare {
-        part: Prefix,
+        prefix: Prefix,
         count: u32,
         cells: Vec<u64>,
     },
     /// Not a question: entries for the holder, as [`pack`] writes them.
-    Give(Bytes),
+    Upload(Bytes),
 }
 
 const COMPARE: u8 = 1;
-const GIVE: u8 = 2;
+const UPLOAD: u8 = 2;
 
-impl SyncQuestion {
+impl SyncRequest {
     pub(super) fn encode(&self) -> Bytes {
         let mut out = Vec::new();
         match self {
-            Self::Compare { part, count, cells } => {
-                out.extend([COMPARE, part.bits() as u8]);
-                out.extend(&part.first().0[..usize::from(part.bits().div_ceil(8))]);
+            Self::Compare {
+                prefix,
+                count,
+                cells,
+            } => {
+                out.extend([COMPARE, prefix.bits() as u8]);
+                out.extend(&prefix.first().0[..usize::from(prefix.bits().div_ceil(8))]);
                 out.extend(count.to_be_bytes());
                 out.extend(cells.iter().flat_map(|cell| cell.to_be_bytes()));
             }
-            Self::Give(entries) => {
-                out.push(GIVE);
+            Self::Upload(entries) => {
+                out.push(UPLOAD);
                 out.extend(entries);
             }
         }
         out.into()
     }
 
-    pub(super) fn decode(bytes: &[u8]) -> Result<Self, LayoutError> {
+    pub(super) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut r = FixedReader::new(bytes);
         Ok(match r.u8()? {
             COMPARE => {
-                let (part, count, cells) = (part(&mut r)?, r.u32()?, cells(r)?);
+                let (prefix, count, cells) = (decode_prefix(&mut r)?, r.u32()?, decode_cells(r)?);
                 // All of a smaller part is one spot.
-                if part.bits() >= 32 && !cells.is_empty() {
-                    return Err(LayoutError);
+                if prefix.bits() >= 32 && !cells.is_empty() {
+                    return Err(DecodeError);
                 }
-                Self::Compare { part, count, cells }
+                Self::Compare {
+                    prefix,
+                    count,
+                    cells,
+                }
             }
-            GIVE => Self::Give(Bytes::copy_from_slice(r.rest())),
-            _ => return Err(LayoutError),
+            UPLOAD => Self::Upload(Bytes::copy_from_slice(r.rest())),
+            _ => return Err(DecodeError),
         })
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum SyncAnswer {
+pub(super) enum SyncResponse {
     /// It differs too much to be told; this is how many entries there are.
-    Many { count: u32 },
+    TooManyDifferences { count: u32 },
     /// The same about everything, with what tells how much differs.
-    Overview { label: Label, overview: Overview },
+    Estimate {
+        hash: SubtreeHash,
+        estimator: DiffEstimator,
+    },
     /// What makes the asker's part into one with this label: without the first, with the others, as [`pack`] writes them.
     Difference {
-        label: Label,
-        lacking: Vec<Spot>,
+        hash: SubtreeHash,
+        absent: Vec<KeyFingerprint>,
         entries: Bytes,
     },
 }
 
-const MANY: u8 = 1;
-const OVERVIEW: u8 = 2;
+const TOO_MANY_DIFFERENCES: u8 = 1;
+const ESTIMATE: u8 = 2;
 const DIFFERENCE: u8 = 3;
 
-impl SyncAnswer {
+impl SyncResponse {
     /// Writes the answer to the question with this tag.
-    pub(super) fn encode(&self, question: Tag) -> Bytes {
-        let mut out = question.0.to_vec();
+    pub(super) fn encode(&self, tag: RequestTag) -> Bytes {
+        let mut out = tag.0.to_vec();
         match self {
-            Self::Many { count } => {
-                out.push(MANY);
+            Self::TooManyDifferences { count } => {
+                out.push(TOO_MANY_DIFFERENCES);
                 out.extend(count.to_be_bytes());
             }
-            Self::Overview { label, overview } => {
-                out.push(OVERVIEW);
-                out.extend(label.0);
-                out.extend(overview);
+            Self::Estimate { hash, estimator } => {
+                out.push(ESTIMATE);
+                out.extend(hash.0);
+                out.extend(estimator);
             }
             Self::Difference {
-                label,
-                lacking,
+                hash,
+                absent,
                 entries,
             } => {
                 out.push(DIFFERENCE);
-                out.extend(label.0);
-                out.push(lacking.len() as u8);
-                out.extend(lacking.iter().flat_map(|spot| spot.0.to_be_bytes()));
+                out.extend(hash.0);
+                out.push(absent.len() as u8);
+                out.extend(
+                    absent
+                        .iter()
+                        .flat_map(|fingerprint| fingerprint.0.to_be_bytes()),
+                );
                 out.extend(entries);
             }
         }
         out.into()
     }
 
-    pub(super) fn decode(bytes: &[u8]) -> Result<(Tag, Self), LayoutError> {
+    pub(super) fn decode(bytes: &[u8]) -> Result<(RequestTag, Self), DecodeError> {
         let mut r = FixedReader::new(bytes);
-        let question = Tag(*r.array()?);
-        let answer = match r.u8()? {
-            MANY => Self::Many { count: r.u32()? },
-            OVERVIEW => Self::Overview {
-                label: Label(*r.array()?),
-                overview: *r.array()?,
+        let tag = RequestTag(*r.array()?);
+        let response = match r.u8()? {
+            TOO_MANY_DIFFERENCES => Self::TooManyDifferences { count: r.u32()? },
+            ESTIMATE => Self::Estimate {
+                hash: SubtreeHash(*r.array()?),
+                estimator: *r.array()?,
             },
             DIFFERENCE => {
-                let (label, count) = (Label(*r.array()?), r.u8()?);
-                let lacking = (0..count)
-                    .map(|_| r.u32().map(Spot))
+                let (hash, count) = (SubtreeHash(*r.array()?), r.u8()?);
+                let absent = (0..count)
+                    .map(|_| r.u32().map(KeyFingerprint))
                     .collect::<Result<Vec<_>, _>>()?;
-                if !lacking.is_sorted_by(|a, b| a < b) {
-                    return Err(LayoutError);
+                if !absent.is_sorted_by(|a, b| a < b) {
+                    return Err(DecodeError);
                 }
                 let entries = Bytes::copy_from_slice(r.rest());
                 return Ok((
-                    question,
+                    tag,
                     Self::Difference {
-                        label,
-                        lacking,
+                        hash,
+                        absent,
                         entries,
                     },
                 ));
             }
-            _ => return Err(LayoutError),
+            _ => return Err(DecodeError),
         };
         r.end()?;
-        Ok((question, answer))
+        Ok((tag, response))
     }
 }
 
 /// Writes the signed headers of entries one after the other, at most so many bytes; nothing when they are more.
-pub(super) fn pack(side: &impl SyncSide, entries: &[TreeEntry], most: usize) -> Option<Bytes> {
+pub(super) fn encode_entries(
+    store: &impl SyncStore,
+    entries: &[TreeEntry],
+    max_len: usize,
+) -> Option<Bytes> {
     let mut bytes = Vec::new();
-    for header in entries.iter().filter_map(|entry| side.header(entry)) {
-        bytes.extend(header);
-        if bytes.len() > most {
+    for payload in entries.iter().filter_map(|entry| store.encode_entry(entry)) {
+        bytes.extend(payload);
+        if bytes.len() > max_len {
             return None;
         }
     }
@@ -165,47 +184,50 @@ pub(super) fn pack(side: &impl SyncSide, entries: &[TreeEntry], most: usize) -> 
 }
 
 /// Reads them.
-pub(super) fn unpack(side: &impl SyncSide, mut headers: &[u8]) -> Result<Vec<Found>, LayoutError> {
-    let mut found = Vec::new();
-    while !headers.is_empty() {
-        let first = side.read_first(headers).ok_or(LayoutError)?;
-        headers = &headers[first.header.len()..];
-        found.push(first);
+pub(super) fn decode_entries(
+    store: &impl SyncStore,
+    mut payloads: &[u8],
+) -> Result<Vec<ReceivedEntry>, DecodeError> {
+    let mut received = Vec::new();
+    while !payloads.is_empty() {
+        let first = store.decode_entry(payloads).ok_or(DecodeError)?;
+        payloads = &payloads[first.payload.len()..];
+        received.push(first);
     }
-    Ok(found)
+    Ok(received)
 }
 
 /// Gives entries, as many as possible at once.
-pub(super) fn give(side: &impl SyncSide, entries: &[TreeEntry], out: &mut Vec<Bytes>) {
-    let mut headers = Vec::new();
-    for header in entries.iter().filter_map(|entry| side.header(entry)) {
-        if 1 + headers.len() + header.len() > MAX_SYNC {
-            out.push(SyncQuestion::Give(core::mem::take(&mut headers).into()).encode());
+pub(super) fn upload(store: &impl SyncStore, entries: &[TreeEntry], out: &mut Vec<Bytes>) {
+    let mut payloads = Vec::new();
+    for payload in entries.iter().filter_map(|entry| store.encode_entry(entry)) {
+        if 1 + payloads.len() + payload.len() > MAX_SYNC_MESSAGE_LEN {
+            out.push(SyncRequest::Upload(core::mem::take(&mut payloads).into()).encode());
         }
-        headers.extend(header);
+        payloads.extend(payload);
     }
-    if !headers.is_empty() {
-        out.push(SyncQuestion::Give(headers.into()).encode());
+    if !payloads.is_empty() {
+        out.push(SyncRequest::Upload(payloads.into()).encode());
     }
 }
 
-fn part(r: &mut FixedReader<'_>) -> Result<Prefix, LayoutError> {
+fn decode_prefix(r: &mut FixedReader<'_>) -> Result<Prefix, DecodeError> {
     let bits = u16::from(r.u8()?);
-    let mut first = KeyId([0; 32]);
+    let mut first = TreeKey([0; 32]);
     let length = usize::from(bits.div_ceil(8));
     first.0[..length].copy_from_slice(r.bytes(length)?);
-    let part = Prefix::new(&first, bits);
-    if *part.first() == first {
-        Ok(part)
+    let prefix = Prefix::new(&first, bits);
+    if *prefix.first() == first {
+        Ok(prefix)
     } else {
-        Err(LayoutError)
+        Err(DecodeError)
     }
 }
 
-fn cells(r: FixedReader<'_>) -> Result<Vec<u64>, LayoutError> {
+fn decode_cells(r: FixedReader<'_>) -> Result<Vec<u64>, DecodeError> {
     let (cells, rest) = r.rest().as_chunks();
-    if !rest.is_empty() || (!cells.is_empty() && SketchShape::with(cells.len()).is_none()) {
-        return Err(LayoutError);
+    if !rest.is_empty() || (!cells.is_empty() && SketchShape::with_cells(cells.len()).is_none()) {
+        return Err(DecodeError);
     }
     Ok(cells.iter().map(|cell| u64::from_be_bytes(*cell)).collect())
 }

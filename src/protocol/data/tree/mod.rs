@@ -3,20 +3,22 @@
 //! A binary trie over keys that are hashes, with buckets at its ends, after Merkle (1987). Its shape follows from the entries alone;
 //! [the manual](crate::manual) has the bytes, so that the same roots can be made elsewhere.
 
+mod compact_vec;
 mod entry;
-mod label;
-mod rows;
+mod hash;
 mod sketch;
-mod trial;
+mod speculative;
 mod trie;
 
 use alloc::vec::Vec;
 
 pub use entry::{Insertion, Prefix, TreeChange, TreeEntry};
-pub use label::{BUCKET, Label, Root};
-pub(crate) use sketch::{CELLS, Sketch, SketchMarks, SketchShape, Spot, Symbols};
+pub use hash::{MAX_BUCKET_LEN, Root, SubtreeHash};
+pub(crate) use sketch::{
+    EstimatorCells, KeyFingerprint, MAX_CELLS, SketchCache, SketchCodec, SketchShape,
+};
 
-use super::KeyId;
+use super::TreeKey;
 use crate::macros::brief_debug;
 use trie::Trie;
 
@@ -28,9 +30,9 @@ use trie::Trie;
 /// most of them. An entry takes about 85 bytes of memory.
 ///
 /// ```
-/// use interbot::protocol::data::{TreeChange, HeaderHash, Insertion, KeyId, Tree, TreeEntry, EntryVersion};
+/// use interbot::protocol::data::{TreeChange, EntryHash, Insertion, TreeKey, Tree, TreeEntry, EntryVersion};
 ///
-/// let entry = |key, version| TreeEntry { key: KeyId([key; 32]), version: EntryVersion(version), header: HeaderHash([0; 32]) };
+/// let entry = |key, version| TreeEntry { key: TreeKey([key; 32]), version: EntryVersion(version), header: EntryHash([0; 32]) };
 ///
 /// let mut ours = Tree::new([7; 32]);
 /// assert_eq!(ours.insert(entry(1, 10)), Insertion::New);
@@ -40,9 +42,9 @@ use trie::Trie;
 /// let mut theirs = Tree::build([7; 32], vec![entry(2, 10), entry(1, 12)]);
 /// assert_ne!(ours.root(), theirs.root());
 /// // What would it be with their other entry?
-/// assert_eq!(ours.root_if(&[TreeChange::Put(entry(2, 10))]), theirs.root());
+/// assert_eq!(ours.root_after(&[TreeChange::Put(entry(2, 10))]), theirs.root());
 ///
-/// theirs.remove(&KeyId([2; 32]));
+/// theirs.remove(&TreeKey([2; 32]));
 /// assert_eq!(ours.root(), theirs.root());
 /// ```
 ///
@@ -52,7 +54,7 @@ use trie::Trie;
 #[derive(Clone)]
 pub struct Tree {
     trie: Trie,
-    sketch: Sketch,
+    sketch: SketchCache,
 }
 
 impl Tree {
@@ -68,8 +70,8 @@ impl Tree {
     #[must_use]
     pub fn build(seed: [u8; 32], mut entries: Vec<TreeEntry>) -> Self {
         entries.sort_unstable();
-        keep_last(&mut entries, |entry| entry.key);
-        let mut sketch = Sketch::new(&seed);
+        dedup_keep_last(&mut entries, |entry| entry.key);
+        let mut sketch = SketchCache::new(&seed);
         sketch.rebuild(entries.iter(), entries.len());
         Self {
             trie: Trie::build(entries),
@@ -81,48 +83,52 @@ impl Tree {
     pub fn insert(&mut self, entry: TreeEntry) -> Insertion {
         let insertion = self.trie.insert(entry);
         match &insertion {
-            Insertion::New => self.sketched(None, Some(&entry)),
-            Insertion::Replaced(old) => self.sketched(Some(old), Some(&entry)),
-            Insertion::Kept => {}
+            Insertion::New => self.update_sketch(None, Some(&entry)),
+            Insertion::Replaced(old) => self.update_sketch(Some(old), Some(&entry)),
+            Insertion::Unchanged => {}
         }
         insertion
     }
 
     /// Takes a key's entry out.
-    pub fn remove(&mut self, key: &KeyId) -> Option<TreeEntry> {
+    pub fn remove(&mut self, key: &TreeKey) -> Option<TreeEntry> {
         let old = self.trie.remove(key)?;
-        self.sketched(Some(&old), None);
+        self.update_sketch(Some(&old), None);
         Some(old)
     }
 
     /// The hash of all entries.
     pub fn root(&mut self) -> Root {
-        self.label(&Prefix::ALL).root()
+        self.subtree_hash(&Prefix::ALL).root()
     }
 
     /// What the root would be after these changes, in their order; the tree stays as it is.
     ///
     /// Costs what the changes would.
-    pub fn root_if(&mut self, changes: &[TreeChange]) -> Root {
-        self.label_if(&Prefix::ALL, changes).root()
+    pub fn root_after(&mut self, changes: &[TreeChange]) -> Root {
+        self.subtree_hash_after(&Prefix::ALL, changes).root()
     }
 
     /// What commits to the entries whose keys begin so: where it is equal to another tree's, they have the same there.
-    pub fn label(&mut self, part: &Prefix) -> Label {
+    pub fn subtree_hash(&mut self, prefix: &Prefix) -> SubtreeHash {
         self.trie.refresh();
-        self.trie.label_under(part)
+        self.trie.subtree_hash(prefix)
     }
 
     /// What a part's label would be after these changes, which are all in it, in their order.
-    pub(crate) fn label_if(&mut self, part: &Prefix, changes: &[TreeChange]) -> Label {
+    pub(crate) fn subtree_hash_after(
+        &mut self,
+        prefix: &Prefix,
+        changes: &[TreeChange],
+    ) -> SubtreeHash {
         if changes.is_empty() {
-            return self.label(part);
+            return self.subtree_hash(prefix);
         }
         let mut changes = changes.to_vec();
         changes.sort_by_key(|change| *change.key());
-        keep_last(&mut changes, |change| *change.key());
+        dedup_keep_last(&mut changes, |change| *change.key());
         self.trie.refresh();
-        self.trie.label_if(part, &changes)
+        self.trie.subtree_hash_after(prefix, &changes)
     }
 
     /// How many entries there are.
@@ -139,46 +145,47 @@ impl Tree {
 
     /// A key's entry.
     #[must_use]
-    pub fn get(&self, key: &KeyId) -> Option<TreeEntry> {
+    pub fn get(&self, key: &TreeKey) -> Option<TreeEntry> {
         self.trie.get(key).copied()
     }
 
     /// All entries, in the order of keys.
     pub fn iter(&self) -> impl Iterator<Item = TreeEntry> + use<'_> {
-        self.iter_under(&Prefix::ALL)
+        self.iter_prefix(&Prefix::ALL)
     }
 
     /// The entries whose keys begin so, in the order of keys.
-    pub fn iter_under(&self, part: &Prefix) -> impl Iterator<Item = TreeEntry> + use<'_> {
-        self.trie.under(part).copied()
+    pub fn iter_prefix(&self, prefix: &Prefix) -> impl Iterator<Item = TreeEntry> + use<'_> {
+        self.trie.iter_prefix(prefix).copied()
     }
 
     /// A part's sketch.
-    pub(crate) fn cells(&self, part: &Prefix, shape: SketchShape) -> Vec<u64> {
-        self.sketch
-            .kept(part, shape)
-            .unwrap_or_else(|| self.symbols(part).sketch(self.iter_under(part), shape))
+    pub(crate) fn sketch_cells(&self, prefix: &Prefix, shape: SketchShape) -> Vec<u64> {
+        self.sketch.get(prefix, shape).unwrap_or_else(|| {
+            self.sketch_codec(prefix)
+                .encode(self.iter_prefix(prefix), shape)
+        })
     }
 
     /// Whether a part's sketch is kept; otherwise it takes a look at each of its entries.
-    pub(crate) fn keeps(&self, part: &Prefix) -> bool {
-        self.sketch.has(part)
+    pub(crate) fn has_cached_sketch(&self, prefix: &Prefix) -> bool {
+        self.sketch.is_cached(prefix)
     }
 
     /// What tells how much differs, and where.
-    pub(crate) fn marks(&self) -> &SketchMarks {
-        &self.sketch.marks
+    pub(crate) fn estimator_cells(&self) -> &EstimatorCells {
+        &self.sketch.estimator_cells
     }
 
     /// What a part's sketch adds up.
-    pub(crate) fn symbols(&self, part: &Prefix) -> Symbols {
-        self.sketch.symbols.under(part)
+    pub(crate) fn sketch_codec(&self, prefix: &Prefix) -> SketchCodec {
+        self.sketch.codec.for_subtree(prefix)
     }
 
-    fn sketched(&mut self, old: Option<&TreeEntry>, new: Option<&TreeEntry>) {
-        if self.sketch.change(old, new, self.trie.len()) {
+    fn update_sketch(&mut self, old: Option<&TreeEntry>, new: Option<&TreeEntry>) {
+        if self.sketch.update(old, new, self.trie.len()) {
             self.sketch
-                .rebuild(self.trie.under(&Prefix::ALL), self.trie.len());
+                .rebuild(self.trie.iter_prefix(&Prefix::ALL), self.trie.len());
         }
     }
 }
@@ -186,8 +193,8 @@ impl Tree {
 brief_debug!(Tree: len());
 
 /// Keeps the last of each run of things with one key.
-fn keep_last<T: Copy>(things: &mut Vec<T>, key: impl Fn(&T) -> KeyId) {
-    things.dedup_by(|later, kept| {
+fn dedup_keep_last<T: Copy>(items: &mut Vec<T>, key: impl Fn(&T) -> TreeKey) {
+    items.dedup_by(|later, kept| {
         let is_same = key(later) == key(kept);
         if is_same {
             *kept = *later;

@@ -9,26 +9,26 @@ use alloc::vec::Vec;
 use super::entry::{Prefix, TreeEntry};
 
 /// Cells of the longest sketch: about as many differences as it tells, an answer has room for.
-pub(crate) const CELLS: usize = 2 * ROW;
+pub(crate) const MAX_CELLS: usize = 2 * MAX_ROW_LEN;
 
 /// Cells of each of the two rows of the longest sketch.
-const ROW: usize = 72;
+const MAX_ROW_LEN: usize = 72;
 
 /// A larger tree keeps a sketch for each of its parts of so many bits, and so has one for every larger part.
-const KEPT_BITS: u16 = 6;
+const CACHED_PREFIX_BITS: u16 = 6;
 /// Entries from which on it does, chosen so that they cost few bytes each.
-const LARGE: usize = 4_096;
+const LARGE_TREE_LEN: usize = 4_096;
 
-/// The single cells of the parts of [`MARK_BITS`] bits: where two trees differ, most likely so do these.
-pub(crate) type SketchMarks = [u64; 1 << MARK_BITS];
-const MARK_BITS: u32 = 9;
+/// The single cells of the parts of [`ESTIMATOR_BITS`] bits: where two trees differ, most likely so do these.
+pub(crate) type EstimatorCells = [u64; 1 << ESTIMATOR_BITS];
+const ESTIMATOR_BITS: u32 = 9;
 
 /// How long a sketch is: two rows, in each of which every entry is in two cells; or a single cell with everything.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SketchShape {
     rows: [usize; 2],
     /// Differences that it tells 993 times in 1,000: measured.
-    differences: u32,
+    capacity: u32,
 }
 
 impl SketchShape {
@@ -51,25 +51,25 @@ impl SketchShape {
     /// A single cell.
     pub(crate) const SHORTEST: Self = Self::ALL[0];
     /// [`CELLS`] cells.
-    pub(crate) const LONGEST: Self = Self::new(ROW, ROW, 92);
+    pub(crate) const LONGEST: Self = Self::new(MAX_ROW_LEN, MAX_ROW_LEN, 92);
 
-    const fn new(first: usize, second: usize, differences: u32) -> Self {
+    const fn new(first: usize, second: usize, capacity: u32) -> Self {
         Self {
             rows: [first, second],
-            differences,
+            capacity,
         }
     }
 
     /// The one with so many cells.
-    pub(crate) fn with(cells: usize) -> Option<Self> {
+    pub(crate) fn with_cells(cells: usize) -> Option<Self> {
         Self::ALL.into_iter().find(|shape| shape.cells() == cells)
     }
 
     /// The shortest that tells so many differences, if one does.
-    pub(crate) fn telling(differences: u32) -> Option<Self> {
+    pub(crate) fn for_differences(differences: u32) -> Option<Self> {
         Self::ALL
             .into_iter()
-            .find(|shape| shape.differences >= differences)
+            .find(|shape| shape.capacity >= differences)
     }
 
     /// How many cells it has.
@@ -78,16 +78,20 @@ impl SketchShape {
     }
 
     /// How many differences it tells almost always.
-    pub(crate) fn differences(self) -> u32 {
-        self.differences
+    pub(crate) fn capacity(self) -> u32 {
+        self.capacity
     }
 
     /// The cells that a spot is in, none twice.
-    fn places(self, symbols: Symbols, spot: Spot) -> impl Iterator<Item = usize> {
-        let [[a, b], [c, d]] = symbols.places(spot);
+    fn cell_indices(
+        self,
+        codec: SketchCodec,
+        fingerprint: KeyFingerprint,
+    ) -> impl Iterator<Item = usize> {
+        let [[a, b], [c, d]] = codec.full_row_indices(fingerprint);
         let [first, second] = self.rows.map(|row| row.max(1));
-        let places = [a % first, b % first, first + c % second, first + d % second];
-        places
+        let indices = [a % first, b % first, first + c % second, first + d % second];
+        indices
             .into_iter()
             .take(if self == Self::SHORTEST { 1 } else { 4 })
     }
@@ -95,7 +99,7 @@ impl SketchShape {
     /// Adds the longest sketch of some entries to one of this shape.
     fn fold(self, longest: &[u64], sum: &mut [u64]) {
         let (first, second) = sum.split_at_mut(self.rows[0]);
-        for (row, sum) in longest.chunks_exact(ROW).zip([first, second]) {
+        for (row, sum) in longest.chunks_exact(MAX_ROW_LEN).zip([first, second]) {
             for cells in row.chunks_exact(sum.len()) {
                 for (sum, cell) in sum.iter_mut().zip(cells) {
                     *sum = sum.wrapping_add(*cell);
@@ -107,9 +111,9 @@ impl SketchShape {
 
 /// The place of an entry, as sketches know it: the first 32 bits of its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct Spot(pub(crate) u32);
+pub(crate) struct KeyFingerprint(pub(crate) u32);
 
-impl Spot {
+impl KeyFingerprint {
     pub(crate) fn of(entry: &TreeEntry) -> Self {
         let [a, b, c, d, ..] = entry.key.0;
         Self(u32::from_be_bytes([a, b, c, d]))
@@ -119,49 +123,49 @@ impl Spot {
     pub(crate) fn prefix(self) -> Prefix {
         let mut key = [0; 32];
         key[..4].copy_from_slice(&self.0.to_be_bytes());
-        Prefix::new(&super::KeyId(key), 32)
+        Prefix::new(&super::TreeKey(key), 32)
     }
 }
 
 /// What the entries of a sketch are added up as.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Symbols {
+pub(crate) struct SketchCodec {
     /// The same at both sides of a comparison.
     key: u64,
     /// Which 8 bytes of a header's hash count.
-    word: usize,
+    hash_word: usize,
 }
 
-impl Symbols {
+impl SketchCodec {
     /// Those of a part. Where both versions of an entry weigh the same, a sketch of a smaller part tells them apart.
-    pub(crate) fn under(self, part: &Prefix) -> Self {
+    pub(crate) fn for_subtree(self, prefix: &Prefix) -> Self {
         Self {
-            word: usize::from(part.bits() / 8) % 4,
+            hash_word: usize::from(prefix.bits() / 8) % 4,
             ..self
         }
     }
 
     /// 15 bits that depend on an entry's version and header, never 0.
     pub(crate) fn weight(self, entry: &TreeEntry) -> i16 {
-        let word = u64::from_be_bytes(entry.header.0.as_chunks().0[self.word]);
-        (word.wrapping_add(entry.version.0.wrapping_mul(STEP)) >> 49).max(1) as i16
+        let word = u64::from_be_bytes(entry.hash.0.as_chunks().0[self.hash_word]);
+        (word.wrapping_add(entry.version.0.wrapping_mul(GOLDEN_GAMMA)) >> 49).max(1) as i16
     }
 
     /// The sketch of these entries.
-    pub(crate) fn sketch(
+    pub(crate) fn encode(
         self,
         entries: impl Iterator<Item = TreeEntry>,
         shape: SketchShape,
     ) -> Vec<u64> {
         let mut cells = alloc::vec![0; shape.cells()];
         for entry in entries {
-            self.change(&mut cells, shape, None, Some(&entry));
+            self.update(&mut cells, shape, None, Some(&entry));
         }
         cells
     }
 
     /// Changes a sketch as if a key's entry were another one.
-    pub(crate) fn change(
+    pub(crate) fn update(
         self,
         cells: &mut [u64],
         shape: SketchShape,
@@ -170,22 +174,27 @@ impl Symbols {
     ) {
         if let Some(entry) = old.or(new) {
             let weight = |entry: Option<&TreeEntry>| entry.map_or(0, |entry| self.weight(entry));
-            let spot = Spot::of(entry);
-            self.add(cells, shape, spot, symbol(spot, weight(new) - weight(old)));
+            let fingerprint = KeyFingerprint::of(entry);
+            self.add(
+                cells,
+                shape,
+                fingerprint,
+                symbol(fingerprint, weight(new) - weight(old)),
+            );
         }
     }
 
     /// Changes the marks in the same way.
-    pub(crate) fn mark(
+    pub(crate) fn update_estimator(
         self,
-        marks: &mut SketchMarks,
+        estimator_cells: &mut EstimatorCells,
         old: Option<&TreeEntry>,
         new: Option<&TreeEntry>,
     ) {
         if let Some(entry) = old.or(new) {
-            let at = Spot::of(entry).0 >> (u32::BITS - MARK_BITS);
-            self.change(
-                &mut marks[at as usize..][..1],
+            let index = KeyFingerprint::of(entry).0 >> (u32::BITS - ESTIMATOR_BITS);
+            self.update(
+                &mut estimator_cells[index as usize..][..1],
                 SketchShape::SHORTEST,
                 old,
                 new,
@@ -197,106 +206,122 @@ impl Symbols {
     /// they were made up. A few keys that share their cells may be left out. The work is bounded by the number of cells.
     pub(crate) fn decode(
         self,
-        part: &Prefix,
+        prefix: &Prefix,
         shape: SketchShape,
         mut cells: Vec<u64>,
-    ) -> Option<Vec<Spot>> {
-        let mut found = Vec::new();
-        let mut todo: Vec<usize> = (0..cells.len()).collect();
-        while let Some(at) = todo.pop() {
-            let Some((spot, weight)) = divide(cells[at]) else {
+    ) -> Option<Vec<KeyFingerprint>> {
+        let mut decoded = Vec::new();
+        let mut stack: Vec<usize> = (0..cells.len()).collect();
+        while let Some(index) = stack.pop() {
+            let Some((fingerprint, weight)) = decode_pure_cell(cells[index]) else {
                 continue;
             };
-            if !part.contains(spot.prefix().first())
-                || !shape.places(self, spot).any(|place| place == at)
+            if !prefix.contains(fingerprint.prefix().first())
+                || !shape
+                    .cell_indices(self, fingerprint)
+                    .any(|place| place == index)
             {
                 continue;
             }
             // A sum of several keys can look like another one. Its other cells put that back at once, and then it would come again.
-            if found.iter().filter(|other| **other == spot).count() == 2 {
+            if decoded
+                .iter()
+                .filter(|other| **other == fingerprint)
+                .count()
+                == 2
+            {
                 continue;
             }
             // Each key empties a cell for good, unless the cells were made up.
-            if found.len() == cells.len() {
+            if decoded.len() == cells.len() {
                 return None;
             }
-            found.push(spot);
-            self.add(&mut cells, shape, spot, symbol(spot, weight).wrapping_neg());
-            todo.extend(shape.places(self, spot));
+            decoded.push(fingerprint);
+            self.add(
+                &mut cells,
+                shape,
+                fingerprint,
+                symbol(fingerprint, weight).wrapping_neg(),
+            );
+            stack.extend(shape.cell_indices(self, fingerprint));
         }
-        found.sort_unstable();
-        found.dedup();
-        let left = cells.iter().filter(|cell| **cell != 0).count();
-        let few = if shape == SketchShape::SHORTEST {
+        decoded.sort_unstable();
+        decoded.dedup();
+        let residual = cells.iter().filter(|cell| **cell != 0).count();
+        let max_residual = if shape == SketchShape::SHORTEST {
             0
         } else {
             4.max(cells.len() / 8)
         };
-        (left <= few).then_some(found)
+        (residual <= max_residual).then_some(decoded)
     }
 
     /// Adds a [`symbol`] to the cells that its spot is in.
-    fn add(self, cells: &mut [u64], shape: SketchShape, spot: Spot, value: u64) {
-        for at in shape.places(self, spot) {
-            cells[at] = cells[at].wrapping_add(value);
+    fn add(self, cells: &mut [u64], shape: SketchShape, fingerprint: KeyFingerprint, value: u64) {
+        for index in shape.cell_indices(self, fingerprint) {
+            cells[index] = cells[index].wrapping_add(value);
         }
     }
 
     /// Two places in each row. Those in one row have another remainder by 6, and so by the length of each shorter row.
-    fn places(self, spot: Spot) -> [[usize; 2]; 2] {
+    fn full_row_indices(self, fingerprint: KeyFingerprint) -> [[usize; 2]; 2] {
         // SplitMix64.
-        let mut mixed = (self.key ^ u64::from(spot.0)).wrapping_add(STEP);
+        let mut mixed = (self.key ^ u64::from(fingerprint.0)).wrapping_add(GOLDEN_GAMMA);
         mixed = (mixed ^ mixed >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
         mixed ^= mixed >> 31;
-        let below = |limit: usize, shift: u32| (limit * usize::from((mixed >> shift) as u16)) >> 16;
+        let scale = |limit: usize, shift: u32| (limit * usize::from((mixed >> shift) as u16)) >> 16;
         [48, 16].map(|shift| {
-            let (first, step) = (below(ROW, shift), below(ROW / 6 * 5, shift - 16));
-            [first, (first + step + step / 5 + 1) % ROW]
+            let (first, step) = (
+                scale(MAX_ROW_LEN, shift),
+                scale(MAX_ROW_LEN / 6 * 5, shift - 16),
+            );
+            [first, (first + step + step / 5 + 1) % MAX_ROW_LEN]
         })
     }
 }
 
-const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
+const GOLDEN_GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// `weight` × (2^48 + spot): a cell with a single differing key can be divided again.
-fn symbol(spot: Spot, weight: i16) -> u64 {
-    (i64::from(weight) as u64).wrapping_mul(1 << 48 | u64::from(spot.0))
+fn symbol(fingerprint: KeyFingerprint, weight: i16) -> u64 {
+    (i64::from(weight) as u64).wrapping_mul(1 << 48 | u64::from(fingerprint.0))
 }
 
 /// The only key that a cell is the sum of, if it is of one, and by how much its weights differ.
-fn divide(cell: u64) -> Option<(Spot, i16)> {
+fn decode_pure_cell(cell: u64) -> Option<(KeyFingerprint, i16)> {
     let product = (cell << 16) as i64 >> 16;
     let weight = (cell.wrapping_sub(product as u64) >> 48) as i16;
-    let spot = u32::try_from(product.checked_div(weight.into())?).ok()?;
-    (i64::from(weight) * i64::from(spot) == product).then_some((Spot(spot), weight))
+    let fingerprint = u32::try_from(product.checked_div(weight.into())?).ok()?;
+    (i64::from(weight) * i64::from(fingerprint) == product)
+        .then_some((KeyFingerprint(fingerprint), weight))
 }
 
 /// The sketch that a tree keeps up to date.
 #[derive(Clone)]
-pub(crate) struct Sketch {
-    pub(crate) symbols: Symbols,
-    /// [`CELLS`] for all entries, or for each part of [`KEPT_BITS`] bits.
+pub(crate) struct SketchCache {
+    pub(crate) codec: SketchCodec,
+    /// [`CELLS`] for all entries, or for each part of [`CACHED_PREFIX_BITS`] bits.
     cells: Vec<u64>,
-    pub(crate) marks: Box<SketchMarks>,
+    pub(crate) estimator_cells: Box<EstimatorCells>,
 }
 
-impl Sketch {
+impl SketchCache {
     /// That of no entries.
     pub(crate) fn new(seed: &[u8; 32]) -> Self {
         let [a, b, c, d, e, f, g, h, ..] = *seed;
         let key = u64::from_be_bytes([a, b, c, d, e, f, g, h]);
         Self {
-            symbols: Symbols { key, word: 0 },
-            cells: alloc::vec![0; CELLS],
-            marks: Box::new([0; _]),
+            codec: SketchCodec { key, hash_word: 0 },
+            cells: alloc::vec![0; MAX_CELLS],
+            estimator_cells: Box::new([0; _]),
         }
     }
 
     /// Takes up that a key's entry is another one now, and then says whether the sketch has the wrong size for a tree of `len`
     /// entries: [`rebuild`](Self::rebuild) it.
     #[must_use]
-    pub(crate) fn change(
+    pub(crate) fn update(
         &mut self,
         old: Option<&TreeEntry>,
         new: Option<&TreeEntry>,
@@ -304,9 +329,9 @@ impl Sketch {
     ) -> bool {
         self.add(old, new);
         if self.is_large() {
-            len < LARGE / 2
+            len < LARGE_TREE_LEN / 2
         } else {
-            len >= LARGE
+            len >= LARGE_TREE_LEN
         }
     }
 
@@ -314,97 +339,102 @@ impl Sketch {
     pub(crate) fn rebuild<'a>(&mut self, entries: impl Iterator<Item = &'a TreeEntry>, len: usize) {
         self.cells.clear();
         self.cells.resize(
-            if len >= LARGE {
-                CELLS << KEPT_BITS
+            if len >= LARGE_TREE_LEN {
+                MAX_CELLS << CACHED_PREFIX_BITS
             } else {
-                CELLS
+                MAX_CELLS
             },
             0,
         );
-        self.marks.fill(0);
+        self.estimator_cells.fill(0);
         for entry in entries {
             self.add(None, Some(entry));
         }
     }
 
     /// Whether a part's cells are kept; otherwise they take a look at each of its entries.
-    pub(crate) fn has(&self, part: &Prefix) -> bool {
-        part.bits() <= self.bits()
+    pub(crate) fn is_cached(&self, prefix: &Prefix) -> bool {
+        prefix.bits() <= self.cached_bits()
     }
 
-    /// The sketch of a part, if it is kept; otherwise [`Symbols::sketch`] makes it.
-    pub(crate) fn kept(&self, part: &Prefix, shape: SketchShape) -> Option<Vec<u64>> {
-        let bits = self.bits();
-        let below = bits.checked_sub(part.bits())?;
-        let first = usize::from(part.first().0[0]) >> (8 - bits);
+    /// The sketch of a part, if it is kept; otherwise [`SketchCodec::sketch`] makes it.
+    pub(crate) fn get(&self, prefix: &Prefix, shape: SketchShape) -> Option<Vec<u64>> {
+        let bits = self.cached_bits();
+        let extra_bits = bits.checked_sub(prefix.bits())?;
+        let first = usize::from(prefix.first().0[0]) >> (8 - bits);
         if shape == SketchShape::SHORTEST {
-            let marks = self
-                .marks
-                .chunks_exact(self.marks.len() >> bits)
+            let estimator_cells = self
+                .estimator_cells
+                .chunks_exact(self.estimator_cells.len() >> bits)
                 .skip(first)
-                .take(1 << below)
+                .take(1 << extra_bits)
                 .flatten();
             return Some(alloc::vec![
-                marks.fold(0, |sum, mark| sum.wrapping_add(*mark))
+                estimator_cells.fold(0, |sum, cell| sum.wrapping_add(*cell))
             ]);
         }
         let mut sum = alloc::vec![0; shape.cells()];
         self.cells
-            .chunks_exact(CELLS)
+            .chunks_exact(MAX_CELLS)
             .skip(first)
-            .take(1 << below)
+            .take(1 << extra_bits)
             .for_each(|cells| shape.fold(cells, &mut sum));
         Some(sum)
     }
 
     fn is_large(&self) -> bool {
-        self.cells.len() > CELLS
+        self.cells.len() > MAX_CELLS
     }
 
     /// Of which parts there are sketches.
-    fn bits(&self) -> u16 {
-        if self.is_large() { KEPT_BITS } else { 0 }
+    fn cached_bits(&self) -> u16 {
+        if self.is_large() {
+            CACHED_PREFIX_BITS
+        } else {
+            0
+        }
     }
 
     fn add(&mut self, old: Option<&TreeEntry>, new: Option<&TreeEntry>) {
         let first = old.or(new).map_or(0, |entry| usize::from(entry.key.0[0]));
-        let part = if self.is_large() {
-            first >> (8 - KEPT_BITS)
+        let subtree = if self.is_large() {
+            first >> (8 - CACHED_PREFIX_BITS)
         } else {
             0
         };
-        self.symbols.change(
-            &mut self.cells[part * CELLS..][..CELLS],
+        self.codec.update(
+            &mut self.cells[subtree * MAX_CELLS..][..MAX_CELLS],
             SketchShape::LONGEST,
             old,
             new,
         );
-        self.symbols.mark(&mut self.marks, old, new);
+        self.codec
+            .update_estimator(&mut self.estimator_cells, old, new);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::data::{EntryVersion, HeaderHash, KeyId};
+    use crate::protocol::data::{EntryHash, EntryVersion, TreeKey};
 
     fn entry(seed: u64, version: u64) -> TreeEntry {
         let hash = |n: u64| crate::crypto::sha256(&[&n.to_be_bytes()]);
         TreeEntry {
-            key: KeyId(hash(seed)),
+            key: TreeKey(hash(seed)),
             version: EntryVersion(version),
-            header: HeaderHash(hash(seed ^ version << 32)),
+            hash: EntryHash(hash(seed ^ version << 32)),
         }
     }
 
     #[test]
-    fn each_sketch_names_as_many_differences_as_it_is_said_to() {
-        let symbols = Sketch::new(&[7; 32]).symbols;
+    fn sketch_decodes_rated_capacity() {
+        let codec = SketchCache::new(&[7; 32]).codec;
         for shape in SketchShape::ALL {
             let mut decoded = 0;
             for run in 0..200 {
                 let mut sum = alloc::vec![0; shape.cells()];
-                for seed in 0..u64::from(shape.differences) {
+                for seed in 0..u64::from(shape.capacity) {
                     let (old, new) = (entry(run << 8 | seed, 5), entry(run << 8 | seed, 6));
                     // One only there, one only here, one newer here.
                     let (old, new) = [
@@ -412,40 +442,40 @@ mod tests {
                         (Some(&old), None),
                         (Some(&old), Some(&new)),
                     ][seed as usize % 3];
-                    symbols.change(&mut sum, shape, old, new);
+                    codec.update(&mut sum, shape, old, new);
                 }
-                let found = symbols.decode(&Prefix::ALL, shape, sum);
+                let found = codec.decode(&Prefix::ALL, shape, sum);
                 decoded +=
-                    u32::from(found.is_some_and(|found| found.len() == shape.differences as usize));
+                    u32::from(found.is_some_and(|found| found.len() == shape.capacity as usize));
             }
             assert!(decoded >= 196, "{shape:?}: {decoded} of 200");
         }
     }
 
     #[test]
-    fn two_versions_that_weigh_the_same_do_not_in_a_smaller_part() {
-        let symbols = Sketch::new(&[7; 32]).symbols;
+    fn weight_collision_is_resolved_in_deeper_subtree() {
+        let codec = SketchCache::new(&[7; 32]).codec;
         let old = entry(1, 1);
-        let twin = |new: &TreeEntry| symbols.weight(new) == symbols.weight(&old);
+        let twin = |new: &TreeEntry| codec.weight(new) == codec.weight(&old);
         let new = (2..1 << 20)
             .map(|version| entry(1, version))
             .find(twin)
             .expect("one in 32,768");
-        let below = symbols.under(&Prefix::new(&old.key, 9));
+        let below = codec.for_subtree(&Prefix::new(&old.key, 9));
         assert_ne!(below.weight(&new), below.weight(&old));
     }
 
     #[test]
-    fn a_shorter_sketch_is_the_longest_one_folded() {
-        let symbols = Sketch::new(&[7; 32]).symbols;
+    fn short_sketch_equals_folded_longest_sketch() {
+        let codec = SketchCache::new(&[7; 32]).codec;
         let entries = || (0..1_000).map(|seed| entry(seed, 1));
-        let longest = symbols.sketch(entries(), SketchShape::LONGEST);
+        let longest = codec.encode(entries(), SketchShape::LONGEST);
         for shape in &SketchShape::ALL[1..] {
             let mut folded = alloc::vec![0; shape.cells()];
             shape.fold(&longest, &mut folded);
             assert_eq!(
-                (SketchShape::with(shape.cells()), folded),
-                (Some(*shape), symbols.sketch(entries(), *shape))
+                (SketchShape::with_cells(shape.cells()), folded),
+                (Some(*shape), codec.encode(entries(), *shape))
             );
         }
     }

@@ -7,18 +7,18 @@
 use alloc::vec;
 use alloc::vec::Vec;
 
-use super::super::KeyId;
-use super::entry::{Insertion, Prefix, TreeEntry, side};
-use super::label::{BUCKET, Halves, Label};
-use super::rows::Rows;
+use super::super::TreeKey;
+use super::compact_vec::CompactVec;
+use super::entry::{Insertion, Prefix, TreeEntry, key_bit};
+use super::hash::{BranchHasher, MAX_BUCKET_LEN, SubtreeHash};
 
 /// Where a part of the tree is written down: which half of which branch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct TriePlace(u32);
+pub(super) struct NodeId(u32);
 
-impl TriePlace {
+impl NodeId {
     /// The whole tree, half of a branch that is there for this alone.
-    pub(super) const TOP: Self = Self(0);
+    pub(super) const ROOT: Self = Self(0);
 
     const fn new(branch: u32, right: bool) -> Self {
         Self(branch << 1 | right as u32)
@@ -38,9 +38,9 @@ impl TriePlace {
 /// This is all that the way to a key reads. A million entries have 1.5 MB of it, which stays in the processor's cache, where labels
 /// beside it would not.
 #[derive(Clone, Copy)]
-struct Half {
+struct TrieNode {
     /// The number of a branch or a bucket, and two flags. Zero when there are no entries.
-    link: u32,
+    tagged_index: u32,
     count: u32,
 }
 
@@ -48,54 +48,57 @@ struct Half {
 const STALE: u32 = 1 << 31;
 const BRANCH: u32 = 1 << 30;
 
-impl Half {
-    const EMPTY: Self = Self { link: 0, count: 0 };
+impl TrieNode {
+    const EMPTY: Self = Self {
+        tagged_index: 0,
+        count: 0,
+    };
 
     const fn is_stale(self) -> bool {
-        self.link & STALE != 0
+        self.tagged_index & STALE != 0
     }
 
     const fn branch(self) -> Option<u32> {
-        if self.link & BRANCH == 0 {
+        if self.tagged_index & BRANCH == 0 {
             None
         } else {
-            Some(self.link & !(STALE | BRANCH))
+            Some(self.tagged_index & !(STALE | BRANCH))
         }
     }
 
     const fn bucket(self) -> u32 {
-        self.link & !STALE
+        self.tagged_index & !STALE
     }
 }
 
 /// The labels of a branch's halves, in one line of the cache.
 #[derive(Clone, Copy)]
 #[repr(align(64))]
-struct Labels([Label; 2]);
+struct ChildHashes([SubtreeHash; 2]);
 
 /// The numbers of entries in the order of their keys, as many as the part's count says.
-type Bucket = [u32; BUCKET];
+type Bucket = [u32; MAX_BUCKET_LEN];
 
 /// Where a key's entry is or would be.
-struct TrieSpot {
-    place: TriePlace,
+struct KeyPosition {
+    node: NodeId,
     depth: u16,
     /// How many entries of the bucket have smaller keys.
-    before: usize,
+    bucket_index: usize,
     /// The number of the key's own entry.
     slot: Option<u32>,
 }
 
 #[derive(Clone)]
 pub(super) struct Trie {
-    branches: Rows<[Half; 2]>,
+    branches: CompactVec<[TrieNode; 2]>,
     /// By the same numbers as the branches.
-    labels: Rows<Labels>,
+    hashes: CompactVec<ChildHashes>,
     free_branches: Vec<u32>,
-    buckets: Rows<Bucket>,
+    buckets: CompactVec<Bucket>,
     free_buckets: Vec<u32>,
     /// Without gaps, in any order.
-    entries: Rows<TreeEntry>,
+    entries: CompactVec<TreeEntry>,
 }
 
 impl Trie {
@@ -104,14 +107,14 @@ impl Trie {
         let count =
             u32::try_from(entries.len()).expect("memory ends before four thousand million entries");
         let mut trie = Self {
-            branches: Rows::from(vec![[Half::EMPTY; 2]]),
-            labels: Rows::from(vec![Labels([Label::EMPTY; 2])]),
+            branches: CompactVec::from(vec![[TrieNode::EMPTY; 2]]),
+            hashes: CompactVec::from(vec![ChildHashes([SubtreeHash::EMPTY; 2])]),
             free_branches: Vec::new(),
-            buckets: Rows::new(),
+            buckets: CompactVec::new(),
             free_buckets: Vec::new(),
-            entries: Rows::from(entries),
+            entries: CompactVec::from(entries),
         };
-        trie.plant(TriePlace::TOP, 0, &(0..count).collect::<Vec<_>>());
+        trie.build_subtree(NodeId::ROOT, 0, &(0..count).collect::<Vec<_>>());
         trie
     }
 
@@ -125,68 +128,68 @@ impl Trie {
         self.entries.len()
     }
 
-    pub(super) fn get(&self, key: &KeyId) -> Option<&TreeEntry> {
+    pub(super) fn get(&self, key: &TreeKey) -> Option<&TreeEntry> {
         self.find(key).slot.map(|slot| &self.entries[slot])
     }
 
     pub(super) fn insert(&mut self, entry: TreeEntry) -> Insertion {
-        let TrieSpot {
-            place,
+        let KeyPosition {
+            node: id,
             depth,
-            before,
+            bucket_index,
             slot,
         } = self.find(&entry.key);
         if let Some(slot) = slot {
             let old = self.entries[slot];
             if !entry.is_newer(&old) {
-                return Insertion::Kept;
+                return Insertion::Unchanged;
             }
             self.entries[slot] = entry;
-            self.touch(&entry.key, depth + 1, |count| count);
+            self.invalidate_path(&entry.key, depth + 1, |count| count);
             return Insertion::Replaced(old);
         }
         let slot = self.entries.push(entry);
-        let half = self.half(place);
-        let count = half.count as usize;
-        if count > 0 && count < BUCKET {
-            let bucket = &mut self.buckets[half.bucket()];
-            bucket.copy_within(before..count, before + 1);
-            bucket[before] = slot;
-            self.touch(&entry.key, depth + 1, |count| count + 1);
+        let node = self.node(id);
+        let count = node.count as usize;
+        if count > 0 && count < MAX_BUCKET_LEN {
+            let bucket = &mut self.buckets[node.bucket()];
+            bucket.copy_within(bucket_index..count, bucket_index + 1);
+            bucket[bucket_index] = slot;
+            self.invalidate_path(&entry.key, depth + 1, |count| count + 1);
         } else {
-            let mut slots = Vec::with_capacity(BUCKET + 1);
-            slots.extend(self.slots(half));
-            slots.insert(before, slot);
-            self.replant(place, depth, &slots);
-            self.touch(&entry.key, depth, |count| count + 1);
+            let mut slots = Vec::with_capacity(MAX_BUCKET_LEN + 1);
+            slots.extend(self.slots(node));
+            slots.insert(bucket_index, slot);
+            self.rebuild_subtree(id, depth, &slots);
+            self.invalidate_path(&entry.key, depth, |count| count + 1);
         }
         Insertion::New
     }
 
-    pub(super) fn remove(&mut self, key: &KeyId) -> Option<TreeEntry> {
+    pub(super) fn remove(&mut self, key: &TreeKey) -> Option<TreeEntry> {
         let slot = self.find(key).slot?;
         // The highest part that has few enough without it becomes a bucket.
-        let (mut place, mut depth) = (TriePlace::TOP, 0);
+        let (mut id, mut depth) = (NodeId::ROOT, 0);
         while let Some(branch) = self
-            .half(place)
+            .node(id)
             .branch()
-            .filter(|_| self.half(place).count as usize > BUCKET + 1)
+            .filter(|_| self.node(id).count as usize > MAX_BUCKET_LEN + 1)
         {
-            place = TriePlace::new(branch, side(key, depth));
+            id = NodeId::new(branch, key_bit(key, depth));
             depth += 1;
         }
-        let slots: Vec<u32> = self.walk(place).filter(|other| *other != slot).collect();
-        self.replant(place, depth, &slots);
-        self.touch(key, depth, |count| count - 1);
+        let slots: Vec<u32> = self.walk(id).filter(|other| *other != slot).collect();
+        self.rebuild_subtree(id, depth, &slots);
+        self.invalidate_path(key, depth, |count| count - 1);
 
         // The last entry takes over the number that is free.
         let old = self.entries[slot];
         let last = self.entries.len() as u32 - 1;
         if slot != last {
             let moved = self.entries[last];
-            let spot = self.find(&moved.key);
-            let bucket = self.half(spot.place).bucket();
-            self.buckets[bucket][spot.before] = slot;
+            let position = self.find(&moved.key);
+            let bucket = self.node(position.node).bucket();
+            self.buckets[bucket][position.bucket_index] = slot;
             self.entries[slot] = moved;
         }
         self.entries.pop();
@@ -195,193 +198,199 @@ impl Trie {
 
     /// Brings the labels up to date.
     pub(super) fn refresh(&mut self) {
-        let top = self.half(TriePlace::TOP);
-        if top.is_stale() {
-            self.refresh_half(0, 0, top);
+        let root = self.node(NodeId::ROOT);
+        if root.is_stale() {
+            self.refresh_node(0, 0, root);
         }
     }
 
-    fn refresh_half(&mut self, branch: u32, side: usize, half: Half) -> Label {
-        let label = match half.branch() {
+    fn refresh_node(&mut self, branch: u32, side: usize, node: TrieNode) -> SubtreeHash {
+        let hash = match node.branch() {
             Some(branch) => self.refresh_branch(branch),
-            None => Label::of_bucket(self.slots(half).iter().map(|slot| &self.entries[*slot])),
+            None => {
+                SubtreeHash::from_bucket(self.slots(node).iter().map(|slot| &self.entries[*slot]))
+            }
         };
-        self.branches[branch][side].link &= !STALE;
-        self.labels[branch].0[side] = label;
-        label
+        self.branches[branch][side].tagged_index &= !STALE;
+        self.hashes[branch].0[side] = hash;
+        hash
     }
 
     /// Makes the stale labels below a branch, and its own. At most 256 calls are open at once: a key has no more bits.
-    fn refresh_branch(&mut self, branch: u32) -> Label {
+    fn refresh_branch(&mut self, branch: u32) -> SubtreeHash {
         // Read on the way down, where the processor need not wait for it, and not on the way up.
-        let mut labels = Halves::new(&self.labels[branch].0);
-        for (side, half) in self.branches[branch].into_iter().enumerate() {
-            if half.is_stale() {
-                labels.set(side, &self.refresh_half(branch, side, half));
+        let mut hasher = BranchHasher::new(&self.hashes[branch].0);
+        for (side, node) in self.branches[branch].into_iter().enumerate() {
+            if node.is_stale() {
+                hasher.set(side, &self.refresh_node(branch, side, node));
             }
         }
-        labels.label()
+        hasher.finish()
     }
 
     /// The label of what is in a part; nothing is stale.
-    pub(super) fn label_under(&self, part: &Prefix) -> Label {
-        match self.cover(part) {
-            (place, cover) if cover == *part => self.label(place),
-            _ => Label::of_bucket(self.under(part)),
+    pub(super) fn subtree_hash(&self, prefix: &Prefix) -> SubtreeHash {
+        match self.covering_node(prefix) {
+            (id, cover) if cover == *prefix => self.node_hash(id),
+            _ => SubtreeHash::from_bucket(self.iter_prefix(prefix)),
         }
     }
 
-    pub(super) fn label(&self, place: TriePlace) -> Label {
-        self.labels[place.branch()].0[place.side()]
+    pub(super) fn node_hash(&self, id: NodeId) -> SubtreeHash {
+        self.hashes[id.branch()].0[id.side()]
     }
 
     /// The labels of a branch's halves, nothing being stale.
-    pub(super) fn labels_of(&self, halves: [TriePlace; 2]) -> Halves {
-        Halves::new(&self.labels[halves[0].branch()].0)
+    pub(super) fn branch_hasher(&self, children: [NodeId; 2]) -> BranchHasher {
+        BranchHasher::new(&self.hashes[children[0].branch()].0)
     }
 
-    pub(super) fn halves(&self, place: TriePlace) -> Option<[TriePlace; 2]> {
-        let branch = self.half(place).branch()?;
-        Some([TriePlace::new(branch, false), TriePlace::new(branch, true)])
+    pub(super) fn children(&self, id: NodeId) -> Option<[NodeId; 2]> {
+        let branch = self.node(id).branch()?;
+        Some([NodeId::new(branch, false), NodeId::new(branch, true)])
     }
 
     /// All entries of a part in the order of their keys.
-    pub(super) fn entries(&self, place: TriePlace) -> impl Iterator<Item = &TreeEntry> + use<'_> {
-        self.walk(place).map(|slot| &self.entries[slot])
+    pub(super) fn entries(&self, id: NodeId) -> impl Iterator<Item = &TreeEntry> + use<'_> {
+        self.walk(id).map(|slot| &self.entries[slot])
     }
 
     /// The smallest part that has a label and covers this one.
-    pub(super) fn cover(&self, part: &Prefix) -> (TriePlace, Prefix) {
-        let mut place = TriePlace::TOP;
-        for depth in 0..part.bits() {
-            let Some(branch) = self.half(place).branch() else {
-                return (place, Prefix::new(part.first(), depth));
+    pub(super) fn covering_node(&self, prefix: &Prefix) -> (NodeId, Prefix) {
+        let mut id = NodeId::ROOT;
+        for depth in 0..prefix.bits() {
+            let Some(branch) = self.node(id).branch() else {
+                return (id, Prefix::new(prefix.first(), depth));
             };
-            place = TriePlace::new(branch, side(part.first(), depth));
+            id = NodeId::new(branch, key_bit(prefix.first(), depth));
         }
-        (place, *part)
+        (id, *prefix)
     }
 
     /// All entries whose keys begin so, in the order of keys.
-    pub(super) fn under(&self, part: &Prefix) -> impl Iterator<Item = &TreeEntry> + use<'_> {
-        let part = *part;
-        self.entries(self.cover(&part).0)
-            .filter(move |entry| part.contains(&entry.key))
+    pub(super) fn iter_prefix(
+        &self,
+        prefix: &Prefix,
+    ) -> impl Iterator<Item = &TreeEntry> + use<'_> {
+        let prefix = *prefix;
+        self.entries(self.covering_node(&prefix).0)
+            .filter(move |entry| prefix.contains(&entry.key))
     }
 
-    fn walk(&self, place: TriePlace) -> impl Iterator<Item = u32> + use<'_> {
-        let mut todo = vec![place];
+    fn walk(&self, id: NodeId) -> impl Iterator<Item = u32> + use<'_> {
+        let mut stack = vec![id];
         let buckets = core::iter::from_fn(move || {
-            let mut place = todo.pop()?;
-            while let Some([left, right]) = self.halves(place) {
-                todo.push(right);
-                place = left;
+            let mut id = stack.pop()?;
+            while let Some([left, right]) = self.children(id) {
+                stack.push(right);
+                id = left;
             }
-            Some(self.slots(self.half(place)))
+            Some(self.slots(self.node(id)))
         });
         buckets.flatten().copied()
     }
 
-    fn find(&self, key: &KeyId) -> TrieSpot {
-        let (mut place, mut depth) = (TriePlace::TOP, 0);
-        while let Some(branch) = self.half(place).branch() {
-            place = TriePlace::new(branch, side(key, depth));
+    fn find(&self, key: &TreeKey) -> KeyPosition {
+        let (mut id, mut depth) = (NodeId::ROOT, 0);
+        while let Some(branch) = self.node(id).branch() {
+            id = NodeId::new(branch, key_bit(key, depth));
             depth += 1;
         }
-        let slots = self.slots(self.half(place));
-        let before = slots
+        let slots = self.slots(self.node(id));
+        let bucket_index = slots
             .iter()
             .filter(|slot| self.entries[**slot].key < *key)
             .count();
         let slot = slots
-            .get(before)
+            .get(bucket_index)
             .copied()
             .filter(|slot| self.entries[*slot].key == *key);
-        TrieSpot {
-            place,
+        KeyPosition {
+            node: id,
             depth,
-            before,
+            bucket_index,
             slot,
         }
     }
 
-    fn slots(&self, half: Half) -> &[u32] {
-        match half.count {
+    fn slots(&self, node: TrieNode) -> &[u32] {
+        match node.count {
             0 => &[],
-            count => &self.buckets[half.bucket()][..count as usize],
+            count => &self.buckets[node.bucket()][..count as usize],
         }
     }
 
-    fn half(&self, place: TriePlace) -> Half {
-        self.branches[place.branch()][place.side()]
+    fn node(&self, id: NodeId) -> TrieNode {
+        self.branches[id.branch()][id.side()]
     }
 
-    fn half_mut(&mut self, place: TriePlace) -> &mut Half {
-        &mut self.branches[place.branch()][place.side()]
+    fn node_mut(&mut self, id: NodeId) -> &mut TrieNode {
+        &mut self.branches[id.branch()][id.side()]
     }
 
     /// Marks the labels of the highest parts that a key is in as stale, and changes their counts.
-    fn touch(&mut self, key: &KeyId, parts: u16, change: impl Fn(u32) -> u32) {
-        let mut place = TriePlace::TOP;
-        for depth in 0..parts {
-            let half = self.half_mut(place);
-            half.count = change(half.count);
-            half.link |= STALE;
-            if let Some(branch) = half.branch() {
-                place = TriePlace::new(branch, side(key, depth));
+    fn invalidate_path(&mut self, key: &TreeKey, levels: u16, change: impl Fn(u32) -> u32) {
+        let mut id = NodeId::ROOT;
+        for depth in 0..levels {
+            let node = self.node_mut(id);
+            node.count = change(node.count);
+            node.tagged_index |= STALE;
+            if let Some(branch) = node.branch() {
+                id = NodeId::new(branch, key_bit(key, depth));
             }
         }
     }
 
-    fn replant(&mut self, place: TriePlace, depth: u16, slots: &[u32]) {
-        self.clear(place);
-        self.plant(place, depth, slots);
+    fn rebuild_subtree(&mut self, id: NodeId, depth: u16, slots: &[u32]) {
+        self.free_subtree(id);
+        self.build_subtree(id, depth, slots);
     }
 
     /// Makes a part consist of these entries, given in the order of keys. What it consisted of is forgotten, not freed.
-    fn plant(&mut self, place: TriePlace, depth: u16, slots: &[u32]) {
-        let mut todo = vec![(place, depth, slots)];
-        while let Some((place, depth, slots)) = todo.pop() {
-            let link = if slots.is_empty() {
-                self.labels[place.branch()].0[place.side()] = Label::EMPTY;
+    fn build_subtree(&mut self, id: NodeId, depth: u16, slots: &[u32]) {
+        let mut stack = vec![(id, depth, slots)];
+        while let Some((id, depth, slots)) = stack.pop() {
+            let tagged_index = if slots.is_empty() {
+                self.hashes[id.branch()].0[id.side()] = SubtreeHash::EMPTY;
                 0
-            } else if slots.len() <= BUCKET {
-                let mut bucket = [0; BUCKET];
+            } else if slots.len() <= MAX_BUCKET_LEN {
+                let mut bucket = [0; MAX_BUCKET_LEN];
                 bucket[..slots.len()].copy_from_slice(slots);
-                let number = self
+                let index = self
                     .free_buckets
                     .pop()
                     .unwrap_or_else(|| self.buckets.push(bucket));
-                self.buckets[number] = bucket;
-                STALE | number
+                self.buckets[index] = bucket;
+                STALE | index
             } else {
                 let branch = self.free_branches.pop().unwrap_or_else(|| {
-                    self.labels.push(Labels([Label::EMPTY; 2]));
-                    self.branches.push([Half::EMPTY; 2])
+                    self.hashes.push(ChildHashes([SubtreeHash::EMPTY; 2]));
+                    self.branches.push([TrieNode::EMPTY; 2])
                 });
-                let (left, right) = slots
-                    .split_at(slots.partition_point(|slot| !side(&self.entries[*slot].key, depth)));
-                todo.push((TriePlace::new(branch, true), depth + 1, right));
-                todo.push((TriePlace::new(branch, false), depth + 1, left));
+                let (left, right) = slots.split_at(
+                    slots.partition_point(|slot| !key_bit(&self.entries[*slot].key, depth)),
+                );
+                stack.push((NodeId::new(branch, true), depth + 1, right));
+                stack.push((NodeId::new(branch, false), depth + 1, left));
                 STALE | BRANCH | branch
             };
-            *self.half_mut(place) = Half {
-                link,
+            *self.node_mut(id) = TrieNode {
+                tagged_index,
                 count: slots.len() as u32,
             };
         }
     }
 
     /// Frees what a part consists of.
-    fn clear(&mut self, place: TriePlace) {
-        let mut todo = vec![place];
-        while let Some(place) = todo.pop() {
-            let half = core::mem::replace(self.half_mut(place), Half::EMPTY);
-            if let Some(branch) = half.branch() {
-                todo.extend([TriePlace::new(branch, false), TriePlace::new(branch, true)]);
+    fn free_subtree(&mut self, id: NodeId) {
+        let mut stack = vec![id];
+        while let Some(id) = stack.pop() {
+            let node = core::mem::replace(self.node_mut(id), TrieNode::EMPTY);
+            if let Some(branch) = node.branch() {
+                stack.extend([NodeId::new(branch, false), NodeId::new(branch, true)]);
                 self.free_branches.push(branch);
-            } else if half.count > 0 {
-                self.free_buckets.push(half.bucket());
+            } else if node.count > 0 {
+                self.free_buckets.push(node.bucket());
             }
         }
     }

@@ -6,64 +6,69 @@ use proptest::prelude::*;
 use super::*;
 use crate::wire::MessageKind;
 
-fn cut() -> impl Strategy<Value = Cut> {
-    (any::<u32>(), any::<u32>()).prop_map(|(salt, until)| Cut { salt, until })
+fn any_params() -> impl Strategy<Value = DigestParams> {
+    (any::<u32>(), any::<u32>()).prop_map(|(salt, cutoff)| DigestParams { salt, cutoff })
 }
 
-fn raw() -> impl Strategy<Value = RawHead> {
+fn any_raw_head() -> impl Strategy<Value = RawHead> {
     prop::collection::vec(any::<u8>(), HEAD_LEN)
         .prop_map(|bytes| RawHead(bytes.try_into().expect("as long")))
 }
 
-fn have() -> impl Strategy<Value = HeadMessage> {
-    let held = (any::<[u8; 12]>(), any::<u64>(), any::<u32>(), any::<u32>());
-    let held = held.prop_map(|(name, boot, seq, tag)| HeldHead {
-        name,
-        version: HeadVersion { boot, seq },
+fn any_summaries() -> impl Strategy<Value = HeadMessage> {
+    let summaries = (any::<[u8; 12]>(), any::<u64>(), any::<u32>(), any::<u32>());
+    let summaries = summaries.prop_map(|(prefix, incarnation, seq, tag)| HeadSummary {
+        prefix,
+        version: HeadVersion { incarnation, seq },
         tag,
     });
     (
         0_u8..=10,
         prop::collection::btree_set(any::<u16>(), 1..40),
-        prop::collection::vec(held, 0..40),
+        prop::collection::vec(summaries, 0..40),
     )
-        .prop_map(|(bits, parts, held)| {
-            let parts: BTreeSet<u16> = parts.into_iter().map(|part| part % (1 << bits)).collect();
-            HeadMessage::Have {
+        .prop_map(|(bits, buckets, summaries)| {
+            let buckets: BTreeSet<u16> = buckets
+                .into_iter()
+                .map(|bucket| bucket % (1 << bits))
+                .collect();
+            HeadMessage::Summaries {
                 bits,
-                parts: parts.into_iter().collect(),
-                held,
+                buckets: buckets.into_iter().collect(),
+                summaries,
             }
         })
 }
 
 pub(super) fn any_message() -> impl Strategy<Value = HeadMessage> {
-    let told =
-        (any::<u8>(), any::<u32>(), raw()).prop_map(|(step, age, head)| Told { step, age, head });
+    let relayed = (any::<u8>(), any::<u32>(), any_raw_head())
+        .prop_map(|(hops, age, head)| RelayedHead { hops, age, head });
     prop_oneof![
-        prop::collection::vec(told, 1..5).prop_map(HeadMessage::Heads),
-        (cut(), any::<u64>()).prop_map(|(cut, sum)| HeadMessage::Compare { cut, sum }),
-        (cut(), 0_u32..=10, any::<u32>()).prop_map(|(cut, bits, sum)| {
-            HeadMessage::Parts {
-                cut,
-                sums: (0..1 << bits)
-                    .map(|part: u32| part.wrapping_mul(sum))
+        prop::collection::vec(relayed, 1..5).prop_map(HeadMessage::Heads),
+        (any_params(), any::<u64>())
+            .prop_map(|(params, digest)| HeadMessage::Digest { params, digest }),
+        (any_params(), 0_u32..=10, any::<u32>()).prop_map(|(params, bits, digest)| {
+            HeadMessage::Buckets {
+                params,
+                digests: (0..1 << bits)
+                    .map(|bucket: u32| bucket.wrapping_mul(digest))
                     .collect(),
             }
         }),
-        have(),
-        prop::collection::vec(any::<[u8; 12]>(), 1..=MAX_ASKED).prop_map(HeadMessage::Ask),
-        (raw(), raw()).prop_map(|(one, other)| HeadMessage::Proof([one, other].into())),
-        prop::collection::vec(any::<[u8; 16]>().prop_map(CardHash), 1..=MAX_ASKED)
-            .prop_map(HeadMessage::AskCards),
-        prop::collection::vec(any::<u8>(), 1..300).prop_map(|card| HeadMessage::Card(card.into())),
+        any_summaries(),
+        prop::collection::vec(any::<[u8; 12]>(), 1..=MAX_REQUESTED).prop_map(HeadMessage::GetHeads),
+        (any_raw_head(), any_raw_head())
+            .prop_map(|(one, other)| HeadMessage::Proof([one, other].into())),
+        prop::collection::vec(any::<[u8; 16]>().prop_map(BotInfoHash), 1..=MAX_REQUESTED)
+            .prop_map(HeadMessage::GetInfo),
+        prop::collection::vec(any::<u8>(), 1..300).prop_map(|info| HeadMessage::Info(info.into())),
     ]
 }
 
 proptest! {
     /// INV16: what is written is read, and what is read has no other form.
     #[test]
-    fn every_message_has_one_encoding(message in any_message(), at: prop::sample::Index, change in 1_u8..) {
+    fn message_encoding_is_canonical(message in any_message(), at: prop::sample::Index, change in 1_u8..) {
         let mut out = BytesMut::new();
         message.encode(&mut out);
         prop_assert!(MessageKind::of(&out) == Some(MessageKind::Head));
@@ -81,37 +86,37 @@ proptest! {
     }
 
     #[test]
-    fn a_card_says_after_the_way_what_it_said_before(
+    fn info_round_trips_and_ignores_trailing_bytes(
         software in ".{0,20}",
         endpoints in prop::collection::vec("[a-z.]{1,30}:[0-9]{1,5}", 0..5),
-        offers in prop::collection::vec(("[a-z]{1,9}", ".{0,20}"), 0..9),
+        commands in prop::collection::vec(("[a-z]{1,9}", ".{0,20}"), 0..9),
         more in prop::collection::vec(any::<u8>(), 0..20),
     ) {
-        let offers = offers.into_iter().map(|(name, help)| Offer { name, help }).collect();
-        let card = Card { software, endpoints, features: Vec::new(), offers };
-        let mut bytes = card.to_bytes().expect("short").to_vec();
-        prop_assert_eq!(Card::from_bytes(&bytes), Ok(card.clone()));
+        let commands = commands.into_iter().map(|(name, help)| CommandInfo { name, help }).collect();
+        let info = BotInfo { software, endpoints, features: Vec::new(), commands };
+        let mut bytes = info.to_bytes().expect("short").to_vec();
+        prop_assert_eq!(BotInfo::from_bytes(&bytes), Ok(info.clone()));
         // A later version says more.
         bytes.extend(more);
-        prop_assert_eq!(Card::from_bytes(&bytes), Ok(card));
+        prop_assert_eq!(BotInfo::from_bytes(&bytes), Ok(info));
     }
 }
 
 #[test]
-fn a_card_that_others_would_not_read_is_refused_with_advice() {
-    let long = |texts: usize| Card {
+fn oversized_info_fails_to_encode() {
+    let long = |texts: usize| BotInfo {
         endpoints: (0..texts).map(|_| "x".repeat(200)).collect(),
-        ..Card::default()
+        ..BotInfo::default()
     };
     assert_eq!(
-        Card {
+        BotInfo {
             software: "x".repeat(256),
-            ..Card::default()
+            ..BotInfo::default()
         }
         .to_bytes(),
-        Err(CardError::LongText(256))
+        Err(BotInfoError::TextTooLong(256))
     );
-    assert_eq!(long(33).to_bytes(), Err(CardError::LongList(33)));
-    assert_eq!(long(11).to_bytes(), Err(CardError::Long(2_215)));
+    assert_eq!(long(33).to_bytes(), Err(BotInfoError::ListTooLong(33)));
+    assert_eq!(long(11).to_bytes(), Err(BotInfoError::TooLarge(2_215)));
     assert!(long(10).to_bytes().is_ok());
 }

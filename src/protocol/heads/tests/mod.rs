@@ -1,8 +1,8 @@
 //! Whole villages, single machines, and messages.
 
+mod convergence;
 mod messages;
+mod network;
 mod single;
-mod village;
-mod villages;
 
 use super::*;

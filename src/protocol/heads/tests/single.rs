@@ -2,12 +2,12 @@
 
 use proptest::prelude::*;
 
-use super::village::{START, Village, community, head, id, identity, members, told};
+use super::network::{HeadsSim, START, community, head, id, identity, members, relayed};
 use super::*;
-use crate::crypto::Counting;
+use crate::crypto::CountingCrypto;
 use crate::time::UnixMillis;
 
-const BOOT: u64 = START / 1000;
+const INCARNATION: u64 = START / 1000;
 
 fn now(ms: u64) -> Now {
     Now {
@@ -17,8 +17,8 @@ fn now(ms: u64) -> Now {
 }
 
 /// Bot 0 of eight, with links to bots 1 and 2 by the numbers 1 and 2, all said that is said at first.
-fn bot() -> (Heads, Arc<Counting>) {
-    let crypto = Arc::new(Counting::default());
+fn bot() -> (Heads, Arc<CountingCrypto>) {
+    let crypto = Arc::new(CountingCrypto::default());
     let mut heads = Heads::new(
         crypto.clone(),
         &identity(0),
@@ -28,7 +28,7 @@ fn bot() -> (Heads, Arc<Counting>) {
         None,
     );
     heads.set_members(now(0), Epoch::of_list(members(0..8).iter()), members(0..8));
-    heads.persisted(now(0), 1);
+    heads.handle_persisted(now(0), 1);
     for peer in [1, 2] {
         heads.handle_link_up(now(0), LinkId(peer), id(peer as usize), false);
     }
@@ -38,31 +38,36 @@ fn bot() -> (Heads, Arc<Counting>) {
 
 /// Everything that it says, by link, and what it tells its host.
 fn drain(heads: &mut Heads) -> (Vec<(u64, HeadMessage)>, Vec<HeadEvent>) {
-    let (mut said, mut events) = (Vec::new(), Vec::new());
+    let (mut sent, mut events) = (Vec::new(), Vec::new());
     while let Some(action) = heads.poll() {
         match action {
             HeadAction::HasMessages(link) => {
-                said.extend(
+                sent.extend(
                     core::iter::from_fn(|| heads.next_message(link))
                         .map(|message| (link.0, message)),
                 );
             }
             HeadAction::Notify(event) => events.push(event),
-            HeadAction::Persist { .. } | HeadAction::Differs(_) => {}
+            HeadAction::Persist { .. } | HeadAction::DigestMismatch(_) => {}
         }
     }
-    (said, events)
+    (sent, events)
 }
 
-fn hear(heads: &mut Heads, ms: u64, from: u64, said: &[Head]) -> Result<Heard, ForgedHead> {
+fn receive(
+    heads: &mut Heads,
+    ms: u64,
+    from: u64,
+    sent: &[Head],
+) -> Result<ReceiveStats, ForgedHead> {
     heads.handle_message(
         now(ms),
         LinkId(from),
-        HeadMessage::Heads(said.iter().map(told).collect()),
+        HeadMessage::Heads(sent.iter().map(relayed).collect()),
     )
 }
 
-fn plain() -> HeadState {
+fn default_state() -> HeadState {
     HeadState {
         epoch: Epoch::of_list(members(0..8).iter()),
         ..HeadState::default()
@@ -70,22 +75,22 @@ fn plain() -> HeadState {
 }
 
 #[test]
-fn a_new_head_goes_on_after_the_window_to_all_but_its_bringer_and_its_author() {
+fn new_head_is_relayed_after_delay_except_to_sender_and_author() {
     let (mut heads, _) = bot();
     let (third, first) = (
-        head(3, (BOOT, 1), &plain(), START),
-        head(1, (BOOT, 1), &plain(), START),
+        head(3, (INCARNATION, 1), &default_state(), START),
+        head(1, (INCARNATION, 1), &default_state(), START),
     );
     assert_eq!(
-        hear(&mut heads, 100, 2, &[third]),
-        Ok(Heard {
+        receive(&mut heads, 100, 2, &[third]),
+        Ok(ReceiveStats {
             new: 1,
             duplicates: 0
         })
     );
     assert_eq!(
-        hear(&mut heads, 110, 2, &[first]),
-        Ok(Heard {
+        receive(&mut heads, 110, 2, &[first]),
+        Ok(ReceiveStats {
             new: 1,
             duplicates: 0
         })
@@ -97,101 +102,118 @@ fn a_new_head_goes_on_after_the_window_to_all_but_its_bringer_and_its_author() {
     };
     assert_eq!(drain(&mut heads), (vec![], vec![appeared(3), appeared(1)]));
     assert_eq!(heads.wake_at(), Some(Instant::from_millis(120)));
-    heads.handle_tick(now(120));
-    let passed_on = Told {
-        step: 1,
-        ..told(&third)
+    heads.handle_timeout(now(120));
+    let forwarded = RelayedHead {
+        hops: 1,
+        ..relayed(&third)
     };
     assert_eq!(
         drain(&mut heads),
-        (vec![(1, HeadMessage::Heads(vec![passed_on]))], vec![])
+        (vec![(1, HeadMessage::Heads(vec![forwarded]))], vec![])
     );
-    heads.handle_tick(now(900));
+    heads.handle_timeout(now(900));
     assert_eq!(drain(&mut heads), (vec![], vec![]));
 }
 
 #[test]
-fn a_slow_link_gets_the_newest_head_alone() {
+fn slow_link_receives_only_newest_head() {
     let (mut heads, _) = bot();
-    let [old, new] = [1, 2].map(|seq| head(3, (BOOT, seq), &plain(), START));
+    let [old, new] = [1, 2].map(|seq| head(3, (INCARNATION, seq), &default_state(), START));
     for (ms, head) in [(100, old), (200, new)] {
-        hear(&mut heads, ms, 2, &[head]).expect("genuine");
-        heads.handle_tick(now(ms + 50));
+        receive(&mut heads, ms, 2, &[head]).expect("genuine");
+        heads.handle_timeout(now(ms + 50));
     }
-    let said = core::iter::from_fn(|| heads.next_message(LinkId(1))).collect::<Vec<_>>();
+    let sent = core::iter::from_fn(|| heads.next_message(LinkId(1))).collect::<Vec<_>>();
     assert_eq!(
-        said,
-        [HeadMessage::Heads(vec![Told {
-            step: 1,
-            ..told(&new)
+        sent,
+        [HeadMessage::Heads(vec![RelayedHead {
+            hops: 1,
+            ..relayed(&new)
         }])]
     );
 }
 
 #[test]
-fn a_lazy_link_gets_only_what_this_bot_says_itself() {
+fn lazy_link_receives_only_local_head() {
     let (mut heads, _) = bot();
     heads.set_eager(now(0), LinkId(1), false);
-    hear(&mut heads, 100, 2, &[head(3, (BOOT, 1), &plain(), START)]).expect("genuine");
-    heads.handle_tick(now(900));
+    receive(
+        &mut heads,
+        100,
+        2,
+        &[head(3, (INCARNATION, 1), &default_state(), START)],
+    )
+    .expect("genuine");
+    heads.handle_timeout(now(900));
     assert_eq!(drain(&mut heads).0, []);
     heads.set_capabilities(now(2_000), 2);
-    let (said, _) = drain(&mut heads);
-    assert_eq!(said.iter().map(|(to, _)| *to).collect::<Vec<_>>(), [1, 2]);
+    let (sent, _) = drain(&mut heads);
+    assert_eq!(sent.iter().map(|(to, _)| *to).collect::<Vec<_>>(), [1, 2]);
 }
 
 #[test]
-fn inv6_a_shorter_way_is_noted_and_not_talked_about() {
+fn duplicate_with_fewer_hops_updates_entry_without_relay() {
     let (mut heads, crypto) = bot();
-    let third = head(3, (BOOT, 1), &plain(), START);
-    let from_afar = HeadMessage::Heads(vec![Told {
-        step: 5,
-        ..told(&third)
+    let third = head(3, (INCARNATION, 1), &default_state(), START);
+    let distant = HeadMessage::Heads(vec![RelayedHead {
+        hops: 5,
+        ..relayed(&third)
     }]);
     heads
-        .handle_message(now(0), LinkId(1), from_afar)
+        .handle_message(now(0), LinkId(1), distant)
         .expect("genuine");
-    heads.handle_tick(now(100));
+    heads.handle_timeout(now(100));
     drain(&mut heads);
-    let checks = crypto.checks();
+    let checks = crypto.verifications();
     assert_eq!(
-        hear(&mut heads, 200, 2, &[third]),
-        Ok(Heard {
+        receive(&mut heads, 200, 2, &[third]),
+        Ok(ReceiveStats {
             new: 0,
             duplicates: 1
         })
     );
-    heads.handle_tick(now(900));
+    heads.handle_timeout(now(900));
     assert_eq!(
-        (drain(&mut heads).0, heads.get(&id(3)).map(|seen| seen.hops)),
+        (
+            drain(&mut heads).0,
+            heads.get(&id(3)).map(|entry| entry.hops)
+        ),
         (vec![], Some(0))
     );
-    assert_eq!(crypto.checks(), checks, "INV4: duplicates cost no check");
+    assert_eq!(
+        crypto.verifications(),
+        checks,
+        "INV4: duplicates cost no check"
+    );
 }
 
 #[test]
-fn what_cannot_count_is_dropped_before_its_signature_is_checked() {
+fn stale_or_non_member_head_is_dropped_before_verification() {
     let (mut heads, crypto) = bot();
-    let newest = head(3, (BOOT, 7), &plain(), START);
-    hear(&mut heads, 0, 1, &[newest]).expect("genuine");
-    let useless = [
-        head(9, (BOOT, 1), &plain(), START),
-        head(3, (BOOT, 6), &plain(), START),
-        head(3, (BOOT - 1, 9), &plain(), START),
+    let newest = head(3, (INCARNATION, 7), &default_state(), START);
+    receive(&mut heads, 0, 1, &[newest]).expect("genuine");
+    let stale = [
+        head(9, (INCARNATION, 1), &default_state(), START),
+        head(3, (INCARNATION, 6), &default_state(), START),
+        head(3, (INCARNATION - 1, 9), &default_state(), START),
     ];
-    assert_eq!(hear(&mut heads, 0, 1, &useless), Ok(Heard::default()));
-    assert_eq!(crypto.checks(), 1);
+    assert_eq!(
+        receive(&mut heads, 0, 1, &stale),
+        Ok(ReceiveStats::default())
+    );
+    assert_eq!(crypto.verifications(), 1);
     assert_eq!(heads.iter().count(), 2);
 }
 
 #[test]
-fn inv12b_forged_heads_close_their_link_and_cost_their_alleged_author_nothing() {
+fn forged_head_is_rejected_without_charging_claimed_author() {
     let (mut heads, _) = bot();
     for round in 0..50 {
-        let mut forged = *head(3, (BOOT + 1000, round + 1), &plain(), START).as_bytes();
+        let mut forged =
+            *head(3, (INCARNATION + 1000, round + 1), &default_state(), START).as_bytes();
         forged[100] ^= 1;
-        let forged = HeadMessage::Heads(vec![Told {
-            step: 0,
+        let forged = HeadMessage::Heads(vec![RelayedHead {
+            hops: 0,
             age: 0,
             head: RawHead(forged),
         }]);
@@ -201,8 +223,13 @@ fn inv12b_forged_heads_close_their_link_and_cost_their_alleged_author_nothing() 
         );
     }
     assert_eq!(
-        hear(&mut heads, 0, 2, &[head(3, (BOOT, 1), &plain(), START)]),
-        Ok(Heard {
+        receive(
+            &mut heads,
+            0,
+            2,
+            &[head(3, (INCARNATION, 1), &default_state(), START)]
+        ),
+        Ok(ReceiveStats {
             new: 1,
             duplicates: 0
         })
@@ -210,44 +237,44 @@ fn inv12b_forged_heads_close_their_link_and_cost_their_alleged_author_nothing() 
 }
 
 #[test]
-fn an_author_that_never_stops_talking_is_heard_once_a_second() {
+fn flooding_author_is_limited_to_one_head_per_second() {
     let (mut heads, _) = bot();
-    let mut taken = 0;
+    let mut accepted = 0;
     for number in 0..1000 {
-        let said = head(3, (BOOT, number + 1), &plain(), START);
-        taken += hear(&mut heads, u64::from(number) * 10, 1, &[said])
+        let sent = head(3, (INCARNATION, number + 1), &default_state(), START);
+        accepted += receive(&mut heads, u64::from(number) * 10, 1, &[sent])
             .expect("genuine")
             .new;
     }
-    assert_eq!(taken, 5 + 9, "five at once and one in each second after");
+    assert_eq!(accepted, 5 + 9, "five at once and one in each second after");
 }
 
 #[test]
-fn inv8_two_heads_of_one_version_prove_it_to_everybody_in_any_order() {
-    let one = head(3, (BOOT, 4), &plain(), START);
+fn equivocation_yields_same_proof_in_any_order() {
+    let one = head(3, (INCARNATION, 4), &default_state(), START);
     let other = head(
         3,
-        (BOOT, 4),
+        (INCARNATION, 4),
         &HeadState {
             free_slots: 9,
-            ..plain()
+            ..default_state()
         },
         START,
     );
     let mut proofs = Vec::new();
     for [first, second] in [[one, other], [other, one]] {
         let (mut heads, _) = bot();
-        hear(&mut heads, 0, 1, &[first]).expect("genuine");
-        heads.handle_tick(now(50));
+        receive(&mut heads, 0, 1, &[first]).expect("genuine");
+        heads.handle_timeout(now(50));
         drain(&mut heads);
-        hear(&mut heads, 100, 1, &[second]).expect("genuine");
-        let (said, events) = drain(&mut heads);
+        receive(&mut heads, 100, 1, &[second]).expect("genuine");
+        let (sent, events) = drain(&mut heads);
         let [
             (1, HeadMessage::Proof(shown)),
             (2, HeadMessage::Proof(proof)),
-        ] = &said[..]
+        ] = &sent[..]
         else {
-            panic!("{said:?}")
+            panic!("{sent:?}")
         };
         assert_eq!(proof, shown);
         let [HeadEvent::Equivocation { member, .. }] = &events[..] else {
@@ -259,27 +286,27 @@ fn inv8_two_heads_of_one_version_prove_it_to_everybody_in_any_order() {
         heads
             .handle_message(now(200), LinkId(2), HeadMessage::Proof(proof.clone()))
             .expect("a good proof");
-        hear(
+        receive(
             &mut heads,
             90_000,
             1,
-            &[head(3, (BOOT, 5), &plain(), START)],
+            &[head(3, (INCARNATION, 5), &default_state(), START)],
         )
         .expect("genuine");
-        heads.handle_tick(now(91_000));
+        heads.handle_timeout(now(91_000));
         assert_eq!(
             drain(&mut heads),
             (vec![(1, HeadMessage::Proof(proof.clone()))], vec![]),
             "whoever passes it on is told"
         );
         assert_eq!(
-            heads.get(&id(3)).map(|seen| seen.head.version().seq),
+            heads.get(&id(3)).map(|entry| entry.head.version().seq),
             Some(4)
         );
-        let new_life = head(3, (BOOT + 90, 1), &plain(), START);
+        let next_incarnation = head(3, (INCARNATION + 90, 1), &default_state(), START);
         assert_eq!(
-            hear(&mut heads, 92_000, 1, &[new_life]),
-            Ok(Heard {
+            receive(&mut heads, 92_000, 1, &[next_incarnation]),
+            Ok(ReceiveStats {
                 new: 1,
                 duplicates: 0
             })
@@ -289,15 +316,15 @@ fn inv8_two_heads_of_one_version_prove_it_to_everybody_in_any_order() {
 }
 
 #[test]
-fn a_proof_that_proves_nothing_closes_its_link_or_is_ignored() {
+fn invalid_proof_is_ignored_or_rejected() {
     let (mut heads, _) = bot();
     let raw = |head: Head| RawHead(*head.as_bytes());
-    let [one, next] = [4, 5].map(|seq| raw(head(3, (BOOT, seq), &plain(), START)));
-    let other = raw(head(4, (BOOT, 4), &plain(), START));
+    let [one, next] = [4, 5].map(|seq| raw(head(3, (INCARNATION, seq), &default_state(), START)));
+    let other = raw(head(4, (INCARNATION, 4), &default_state(), START));
     for proof in [[one, one], [one, next], [one, other]] {
         assert_eq!(
             heads.handle_message(now(0), LinkId(1), HeadMessage::Proof(proof.into())),
-            Ok(Heard::default())
+            Ok(ReceiveStats::default())
         );
     }
     let mut forged = one;
@@ -308,9 +335,9 @@ fn a_proof_that_proves_nothing_closes_its_link_or_is_ignored() {
 }
 
 #[test]
-fn nothing_is_said_before_the_start_is_written_down() {
+fn head_is_not_sent_before_incarnation_is_durable() {
     let mut heads = Heads::new(
-        Arc::new(Counting::default()),
+        Arc::new(CountingCrypto::default()),
         &identity(0),
         community(),
         [1; 32],
@@ -319,62 +346,64 @@ fn nothing_is_said_before_the_start_is_written_down() {
     );
     heads.set_members(now(0), Epoch::default(), members(0..8));
     heads.handle_link_up(now(0), LinkId(1), id(1), false);
-    heads.handle_tick(now(60_000));
+    heads.handle_timeout(now(60_000));
     assert!(
-        matches!(&drain(&mut heads).0[..], [(1, HeadMessage::Compare { .. })]),
+        matches!(&drain(&mut heads).0[..], [(1, HeadMessage::Digest { .. })]),
         "nothing of itself"
     );
     assert_eq!(heads.wake_at(), None, "the host is not woken for it");
-    heads.persisted(now(60_001), 1);
-    assert!(matches!(&drain(&mut heads).0[..], [(1, HeadMessage::Heads(told))] if told.len() == 1));
+    heads.handle_persisted(now(60_001), 1);
+    assert!(
+        matches!(&drain(&mut heads).0[..], [(1, HeadMessage::Heads(relayed))] if relayed.len() == 1)
+    );
 }
 
 #[test]
-fn h13_a_bot_with_an_older_copy_of_its_records_is_told_so_by_its_neighbours() {
-    let record = |boot: u64, seq: u32| {
-        crate::storage::close(
+fn own_head_with_unknown_version_reveals_rollback() {
+    let stored = |incarnation: u64, seq: u32| {
+        crate::storage::encode_item(
             &id(0),
-            Heads::RECORD,
-            &[&boot.to_be_bytes()[..], &seq.to_be_bytes()].concat(),
+            Heads::STORAGE_KEY,
+            &[&incarnation.to_be_bytes()[..], &seq.to_be_bytes()].concat(),
         )
     };
-    let known = record(BOOT - 100, 3);
-    for (record, version, is_old) in [
-        (Some(&known), (BOOT - 100, 3), false),
-        (Some(&known), (BOOT - 200, 9), false),
-        (Some(&known), (BOOT - 100, 4), false),
-        (Some(&known), (BOOT - 100, 5), true),
-        (Some(&known), (BOOT - 50, 1), true),
-        (None, (BOOT - 100, 1), true),
+    let known = stored(INCARNATION - 100, 3);
+    for (stored, version, is_rollback) in [
+        (Some(&known), (INCARNATION - 100, 3), false),
+        (Some(&known), (INCARNATION - 200, 9), false),
+        (Some(&known), (INCARNATION - 100, 4), false),
+        (Some(&known), (INCARNATION - 100, 5), true),
+        (Some(&known), (INCARNATION - 50, 1), true),
+        (None, (INCARNATION - 100, 1), true),
     ] {
-        let crypto = Arc::new(Counting::default());
-        let mut heads = Heads::new(crypto, &identity(0), community(), [1; 32], now(0), record);
+        let crypto = Arc::new(CountingCrypto::default());
+        let mut heads = Heads::new(crypto, &identity(0), community(), [1; 32], now(0), stored);
         heads.set_members(now(0), Epoch::of_list(members(0..8).iter()), members(0..8));
-        heads.persisted(now(0), 1);
+        heads.handle_persisted(now(0), 1);
         heads.handle_link_up(now(0), LinkId(1), id(1), true);
         drain(&mut heads);
-        let said = head(0, version, &plain(), START);
-        let told = is_old.then(|| HeadEvent::OldRecords { head: said.into() });
-        hear(&mut heads, 10, 1, &[said]).expect("genuine");
+        let sent = head(0, version, &default_state(), START);
+        let relayed = is_rollback.then(|| HeadEvent::RollbackDetected { head: sent.into() });
+        receive(&mut heads, 10, 1, &[sent]).expect("genuine");
         assert_eq!(
             drain(&mut heads).1,
-            told.into_iter().collect::<Vec<_>>(),
+            relayed.into_iter().collect::<Vec<_>>(),
             "{version:?}"
         );
-        hear(&mut heads, 20, 1, &[said]).expect("genuine");
+        receive(&mut heads, 20, 1, &[sent]).expect("genuine");
         assert_eq!(drain(&mut heads).1, [], "once is enough");
     }
 }
 
 #[test]
-fn h13_a_start_that_reached_nobody_hides_nothing() {
-    let begin = |ms, record: Option<&Bytes>| {
-        let crypto = Arc::new(Counting::default());
-        let mut heads = Heads::new(crypto, &identity(0), community(), [1; 32], now(ms), record);
+fn rollback_is_detected_after_isolated_restart() {
+    let begin = |ms, stored: Option<&Bytes>| {
+        let crypto = Arc::new(CountingCrypto::default());
+        let mut heads = Heads::new(crypto, &identity(0), community(), [1; 32], now(ms), stored);
         heads.set_members(now(ms), Epoch::of_list(members(0..8).iter()), members(0..8));
         heads
     };
-    let record = |heads: &mut Heads| {
+    let stored = |heads: &mut Heads| {
         let written = core::iter::from_fn(|| heads.poll()).filter_map(|action| match action {
             HeadAction::Persist { value, .. } => Some(value),
             _ => None,
@@ -382,101 +411,111 @@ fn h13_a_start_that_reached_nobody_hides_nothing() {
         written.last().expect("it wrote something")
     };
     // Without records, and alone; then again.
-    let alone = record(&mut begin(0, None));
+    let alone = stored(&mut begin(0, None));
     let mut heads = begin(60_000, Some(&alone));
     heads.handle_link_up(now(60_000), LinkId(1), id(1), true);
-    let said = head(0, (BOOT - 100, 1), &plain(), START);
-    hear(&mut heads, 60_010, 1, &[said]).expect("genuine");
+    let sent = head(0, (INCARNATION - 100, 1), &default_state(), START);
+    receive(&mut heads, 60_010, 1, &[sent]).expect("genuine");
     assert_eq!(
         drain(&mut heads).1,
-        [HeadEvent::OldRecords { head: said.into() }]
+        [HeadEvent::RollbackDetected { head: sent.into() }]
     );
     // Once neighbours had time to tell, all is known.
-    hear(&mut heads, 240_000, 1, &[said]).expect("genuine");
-    let known = record(&mut heads);
+    receive(&mut heads, 240_000, 1, &[sent]).expect("genuine");
+    let known = stored(&mut heads);
     let mut heads = begin(300_000, Some(&known));
     heads.handle_link_up(now(300_000), LinkId(1), id(1), true);
-    hear(&mut heads, 300_010, 1, &[said]).expect("genuine");
+    receive(&mut heads, 300_010, 1, &[sent]).expect("genuine");
     assert_eq!(drain(&mut heads).1, []);
 }
 
 #[test]
-fn h4_whoever_opens_a_link_is_told_what_it_said_last() {
+fn new_peer_receives_its_own_latest_head() {
     let (mut heads, _) = bot();
-    let third = head(3, (BOOT, 7), &plain(), START);
-    hear(&mut heads, 0, 1, &[third]).expect("genuine");
+    let third = head(3, (INCARNATION, 7), &default_state(), START);
+    receive(&mut heads, 0, 1, &[third]).expect("genuine");
     drain(&mut heads);
     heads.handle_link_up(now(10), LinkId(3), id(3), false);
-    let (said, _) = drain(&mut heads);
-    let is_it = |told: &Told| told.head == RawHead(*third.as_bytes());
-    assert!(
-        said.iter().any(|(to, said)| *to == 3
-            && matches!(said, HeadMessage::Heads(told) if told.iter().any(is_it)))
-    );
+    let (sent, _) = drain(&mut heads);
+    let is_match = |relayed: &RelayedHead| relayed.head == RawHead(*third.as_bytes());
+    assert!(sent.iter().any(|(to, sent)| *to == 3
+        && matches!(sent, HeadMessage::Heads(relayed) if relayed.iter().any(is_match))));
 }
 
 #[test]
-fn a_card_is_asked_for_once_and_given_to_those_who_asked_meanwhile() {
+fn info_is_requested_once_and_forwarded_to_waiting_peers() {
     let (mut heads, _) = bot();
-    let card = Card {
+    let info = BotInfo {
         software: "heron".into(),
-        ..Card::default()
+        ..BotInfo::default()
     };
-    let bytes = card.to_bytes().expect("short");
+    let bytes = info.to_bytes().expect("short");
     let state = HeadState {
-        card: CardHash::of(&bytes),
-        ..plain()
+        info_hash: BotInfoHash::of(&bytes),
+        ..default_state()
     };
-    hear(&mut heads, 0, 1, &[head(3, (BOOT, 1), &state, START)]).expect("genuine");
-    let question = HeadMessage::AskCards(vec![state.card]);
-    assert_eq!(drain(&mut heads).0, [(1, question.clone())]);
+    receive(
+        &mut heads,
+        0,
+        1,
+        &[head(3, (INCARNATION, 1), &state, START)],
+    )
+    .expect("genuine");
+    let request = HeadMessage::GetInfo(vec![state.info_hash]);
+    assert_eq!(drain(&mut heads).0, [(1, request.clone())]);
     heads
-        .handle_message(now(100), LinkId(2), question.clone())
+        .handle_message(now(100), LinkId(2), request.clone())
         .expect("a question");
-    heads.handle_tick(now(100));
+    heads.handle_timeout(now(100));
     drain(&mut heads);
     heads
-        .handle_message(now(300), LinkId(1), HeadMessage::Card(bytes.clone()))
+        .handle_message(now(300), LinkId(1), HeadMessage::Info(bytes.clone()))
         .expect("a card");
     assert_eq!(
         drain(&mut heads),
         (
-            vec![(2, HeadMessage::Card(bytes.clone()))],
-            vec![HeadEvent::Card { member: id(3) }]
+            vec![(2, HeadMessage::Info(bytes.clone()))],
+            vec![HeadEvent::InfoAvailable { member: id(3) }]
         )
     );
-    assert_eq!(heads.card(&id(3)), Some(card));
+    assert_eq!(heads.info(&id(3)), Some(info));
     // Others that nobody wants are dropped.
     heads
         .handle_message(
             now(300),
             LinkId(1),
-            HeadMessage::Card(Bytes::from_static(b"spam")),
+            HeadMessage::Info(Bytes::from_static(b"spam")),
         )
         .expect("no harm");
     assert_eq!(drain(&mut heads), (vec![], vec![]));
     // A card is large and its name is short: whoever names it again and again gets it once.
-    let question = HeadMessage::AskCards(vec![state.card; MAX_ASKED]);
+    let request = HeadMessage::GetInfo(vec![state.info_hash; MAX_REQUESTED]);
     heads
-        .handle_message(now(300), LinkId(2), question)
+        .handle_message(now(300), LinkId(2), request)
         .expect("a question");
-    assert_eq!(drain(&mut heads).0, [(2, HeadMessage::Card(bytes))]);
+    assert_eq!(drain(&mut heads).0, [(2, HeadMessage::Info(bytes))]);
 }
 
 #[test]
-fn a_neighbour_that_does_not_answer_is_followed_by_another() {
+fn info_request_is_retried_on_other_links_with_backoff() {
     let (mut heads, _) = bot();
     let state = HeadState {
-        card: CardHash([7; 16]),
-        ..plain()
+        info_hash: BotInfoHash([7; 16]),
+        ..default_state()
     };
-    hear(&mut heads, 0, 1, &[head(3, (BOOT, 1), &state, START)]).expect("genuine");
+    receive(
+        &mut heads,
+        0,
+        1,
+        &[head(3, (INCARNATION, 1), &state, START)],
+    )
+    .expect("genuine");
     let mut asked = Vec::new();
     for second in 0..2_000 {
-        heads.handle_tick(now(second * 1000));
-        let said = drain(&mut heads).0.into_iter();
+        heads.handle_timeout(now(second * 1000));
+        let sent = drain(&mut heads).0.into_iter();
         asked.extend(
-            said.filter(|(_, said)| matches!(said, HeadMessage::AskCards(_)))
+            sent.filter(|(_, sent)| matches!(sent, HeadMessage::GetInfo(_)))
                 .map(|(to, _)| (second, to)),
         );
     }
@@ -500,49 +539,49 @@ proptest! {
     /// INV1, INV3, INV4, INV7: in whatever order, however often and over however many steps HEADs come, the same ones stay, and
     /// none that was not checked.
     #[test]
-    fn the_newest_stay_in_any_order(
-        said in prop::collection::vec((1_usize..8, 0_u64..3, 1_u32..4), 1..12),
+    fn table_converges_regardless_of_delivery_order(
+        sent in prop::collection::vec((1_usize..8, 0_u64..3, 1_u32..4), 1..12),
         order in prop::collection::vec((any::<prop::sample::Index>(), 1_u64..3, 0_u8..20), 0..40),
     ) {
-        let heads: Vec<Head> = said.iter().map(|(bot, boot, seq)| head(*bot, (BOOT + boot, *seq), &plain(), START)).collect();
+        let heads: Vec<Head> = sent.iter().map(|(bot, incarnation, seq)| head(*bot, (INCARNATION + incarnation, *seq), &default_state(), START)).collect();
         let tables: Vec<_> = [false, true].map(|is_shuffled| {
             let (mut machine, crypto) = bot();
             let mut ms = 0;
-            let mut taken = 0;
-            let shuffled = order.iter().map(|(which, link, step)| (which.get(&heads), *link, *step));
+            let mut accepted = 0;
+            let shuffled = order.iter().map(|(which, link, hops)| (which.get(&heads), *link, *hops));
             let mut all: Vec<_> = heads.iter().map(|head| (head, 1, 0)).collect();
             if is_shuffled {
                 // So the last one is another one, too.
                 all.reverse();
             }
-            for (head, link, step) in shuffled.filter(|_| is_shuffled).chain(all) {
+            for (head, link, hops) in shuffled.filter(|_| is_shuffled).chain(all) {
                 ms += 5_000;
-                let message = HeadMessage::Heads(vec![Told { step, ..told(head) }]);
-                taken += machine.handle_message(now(ms), LinkId(link), message).expect("genuine").new;
+                let message = HeadMessage::Heads(vec![RelayedHead { hops, ..relayed(head) }]);
+                accepted += machine.handle_message(now(ms), LinkId(link), message).expect("genuine").new;
             }
-            assert_eq!(crypto.checks(), taken as u64);
-            let others = machine.iter().filter(|seen| seen.head.origin() != id(0));
-            others.map(|seen| *seen.head.as_bytes()).collect::<Vec<_>>()
+            assert_eq!(crypto.verifications(), accepted as u64);
+            let others = machine.iter().filter(|entry| entry.head.author() != id(0));
+            others.map(|entry| *entry.head.as_bytes()).collect::<Vec<_>>()
         }).into();
         prop_assert_eq!(&tables[0], &tables[1]);
     }
 
     /// INV11, INV12: whatever a neighbour says, what it gets for it is bounded, and so is what is kept.
     #[test]
-    fn no_message_is_answered_with_much_more(messages in prop::collection::vec(messages::any_message(), 1..40)) {
-        let mut village = Village::new(200, 1);
-        village.link(1, 0);
-        village.run(Duration::from_secs(5));
-        let (mut heads, _) = (village.bots[0].heads.take().expect("it runs"), ());
-        heads.handle_link_up(village.clock(0), LinkId(77), id(2), false);
+    fn response_amplification_is_bounded(messages in prop::collection::vec(messages::any_message(), 1..40)) {
+        let mut network = HeadsSim::new(200, 1);
+        network.link(1, 0);
+        network.run_for(Duration::from_secs(5));
+        let (mut heads, _) = (network.bots[0].heads.take().expect("it runs"), ());
+        heads.handle_link_up(network.clock(0), LinkId(77), id(2), false);
         drain(&mut heads);
         for message in messages {
             let mut bytes = bytes::BytesMut::new();
             message.encode(&mut bytes);
             let asked = bytes.split().len();
-            let _ = heads.handle_message(village.clock(0), LinkId(77), message);
-            for (_, said) in drain(&mut heads).0 {
-                said.encode(&mut bytes);
+            let _ = heads.handle_message(network.clock(0), LinkId(77), message);
+            for (_, sent) in drain(&mut heads).0 {
+                sent.encode(&mut bytes);
             }
             prop_assert!(bytes.len() <= 64 * asked + 40_000, "{} bytes for {asked}", bytes.len());
         }

@@ -12,7 +12,7 @@ use super::super::*;
 use crate::identity::{BotId, CommunityId, IdError, Identity};
 use crate::protocol::ledger::{HeaderId, Height, Place};
 use crate::time::UnixMillis;
-use crate::wire::LayoutError;
+use crate::wire::DecodeError;
 
 const NAME: &str = "bots.some-where.example.org:7700";
 const END: UnixMillis = UnixMillis(29_000_000 * 60_000);
@@ -205,7 +205,7 @@ fn what_chats_do_to_a_line_is_forgiven() {
 fn only_the_one_encoding_of_good_contents_is_read() {
     let good = full().to_bytes();
     assert_eq!(read(&line_of(&good)), Ok(full()));
-    let malformed = Err(InvitationError::Malformed(LayoutError));
+    let malformed = Err(InvitationError::Malformed(DecodeError));
     for len in 0..=128 {
         assert!(read(&line_of(&good[..len])).is_err(), "{len} bytes");
     }
@@ -220,17 +220,17 @@ fn only_the_one_encoding_of_good_contents_is_read() {
     let with_key = |key: [u8; 32]| read(&line_of(&[&good[..32], &key, &good[64..]].concat()));
     assert_eq!(
         with_key([0; 32]),
-        Err(InvitationError::Inviter(IdError::Weak))
+        Err(InvitationError::Inviter(IdError::WeakKey))
     );
     let mut off_curve = [0; 32];
     off_curve[0] = 2;
     assert_eq!(
         with_key(off_curve),
-        Err(InvitationError::Inviter(IdError::NotAKey))
+        Err(InvitationError::Inviter(IdError::NotOnCurve))
     );
     assert_eq!(
         with_key(crate::crypto::tests::mixed_order(key(1).as_bytes())),
-        Err(InvitationError::Inviter(IdError::Weak))
+        Err(InvitationError::Inviter(IdError::WeakKey))
     );
 }
 

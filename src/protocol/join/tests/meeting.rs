@@ -7,7 +7,7 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use super::super::*;
-use crate::crypto::{Crypto, ToyCrypto};
+use crate::crypto::{CryptoProvider, InsecureCrypto};
 use crate::identity::{BotId, Identity};
 use crate::ids::LinkId;
 use crate::protocol::ledger::{
@@ -36,8 +36,8 @@ fn founded(text: &'static str) -> Genesis {
         text: text.into(),
         founders: [id(1)].into(),
     };
-    let signature = founding.sign(&*ToyCrypto.signer(identity(1).seed()));
-    Genesis::new(founding, &[(id(1), signature)], &ToyCrypto).expect("its founder signed")
+    let signature = founding.sign(&*InsecureCrypto.signer(identity(1).seed()));
+    Genesis::new(founding, &[(id(1), signature)], &InsecureCrypto).expect("its founder signed")
 }
 
 /// Ann is a member alone; Bob comes to her.
@@ -58,7 +58,7 @@ struct Meeting {
 impl Meeting {
     fn new() -> Self {
         let (crypto, now) = (
-            Arc::new(ToyCrypto),
+            Arc::new(InsecureCrypto),
             Now {
                 instant: Instant::ZERO,
                 wall: UnixMillis(START),
@@ -103,7 +103,7 @@ impl Meeting {
             invitation,
             Bytes::from_static(b"hello"),
             identity(2),
-            Arc::new(ToyCrypto),
+            Arc::new(InsecureCrypto),
         );
         let credentials = applicant.credentials();
         let goes = self
@@ -301,7 +301,7 @@ fn an_invited_newcomer_reads_the_story_applies_and_is_a_member() {
 }
 
 fn application_of(seed: u8, invitation: &Invitation) -> crate::protocol::ledger::Application {
-    let signer = ToyCrypto.signer(identity(seed).seed());
+    let signer = InsecureCrypto.signer(identity(seed).seed());
     crate::protocol::ledger::Application::new(
         &invitation.community(),
         id(seed),
@@ -317,7 +317,7 @@ fn whoever_has_no_good_invitation_waits_for_the_owner_and_is_told_its_answer() {
         let mut meeting = Meeting::new();
         let line = meeting.invite(7);
         // Ann lost her records: she knows nothing of the line.
-        meeting.admissions = Admissions::new(id(1), Arc::new(ToyCrypto));
+        meeting.admissions = Admissions::new(id(1), Arc::new(InsecureCrypto));
         meeting.arrive(line);
         meeting.run(5);
         assert_eq!(meeting.states.last(), Some(&JoinState::WaitsForSponsor));

@@ -78,7 +78,7 @@ impl LedgerMessage {
     /// [`CborError`].
     pub fn decode(bytes: &Bytes) -> Result<Self, CborError> {
         if bytes.len() > MAX_FRAME {
-            return Err(CborError::Range);
+            return Err(CborError::OutOfRange);
         }
         let mut r = CborReader::new(bytes);
         let (items, kind) = (r.array()?, r.uint()?);
@@ -106,12 +106,12 @@ impl LedgerMessage {
                 let whole = [Whole::Genesis, Whole::Certificate, Whole::Statement]
                     .get(usize::from(r.u8()?))
                     .copied();
-                let whole = whole.ok_or(CborError::Range)?;
-                let mut short = || u16::try_from(r.uint()?).map_err(|_| CborError::Range);
+                let whole = whole.ok_or(CborError::OutOfRange)?;
+                let mut short = || u16::try_from(r.uint()?).map_err(|_| CborError::OutOfRange);
                 let (at, of) = (short()?, short()?);
                 let part = bytes.slice_ref(r.bytes()?);
                 if at >= of || part.is_empty() {
-                    return Err(CborError::Range);
+                    return Err(CborError::OutOfRange);
                 }
                 Self::Part {
                     whole,
@@ -120,7 +120,7 @@ impl LedgerMessage {
                     bytes: part,
                 }
             }
-            _ => return Err(CborError::Range),
+            _ => return Err(CborError::OutOfRange),
         };
         r.end()?;
         Ok(message)
@@ -184,7 +184,7 @@ fn names(bytes: &[u8]) -> Result<Vec<StatementId>, CborError> {
     if is_good {
         Ok(names.iter().copied().map(StatementId).collect())
     } else {
-        Err(CborError::Range)
+        Err(CborError::OutOfRange)
     }
 }
 
@@ -259,7 +259,7 @@ mod tests {
             message.encode(&mut out);
             assert_eq!(
                 LedgerMessage::decode(&out.freeze()),
-                Err(CborError::Range),
+                Err(CborError::OutOfRange),
                 "{message:?}"
             );
         };

@@ -40,13 +40,13 @@ use super::consensus::{Promises, view_time_ms};
 use super::ids::{HeaderId, Height, Place, StatementId, View};
 use super::state::{LedgerState, Standing};
 use super::statement::{Body, Statement, StatementKind, Vote};
-use crate::crypto::{Crypto, Random, Signer};
+use crate::crypto::{CryptoProvider, Random, Signer};
 use crate::identity::{BotId, Identity};
 use crate::ids::LinkId;
 use crate::macros::brief_debug;
-use crate::protocol::{Machine, OpenLink};
+use crate::protocol::{OpenLink, StateMachine};
 use crate::time::{Instant, Now, UnixMillis};
-use crate::util::token_bucket::Budget;
+use crate::util::token_bucket::TokenBucket;
 
 /// Heights whose states are kept: peers may stand there.
 const KEPT_STATES: usize = 8;
@@ -88,7 +88,7 @@ pub(super) enum Weakness {
 /// One bot's part in the ledger. Every input takes the time of the wall clock; afterwards [`Ledger::poll`] says what to do.
 pub struct Ledger {
     own: BotId,
-    crypto: Arc<dyn Crypto>,
+    crypto: Arc<dyn CryptoProvider>,
     signer: Box<dyn Signer>,
     random: Random,
     genesis: Bytes,
@@ -128,7 +128,7 @@ pub struct Ledger {
     /// Whether this bot has just started, and answers all that it missed.
     has_slept: bool,
     /// How much of each author may still be passed on at this height, and what waits for that.
-    hands: BTreeMap<Slot, Budget>,
+    hands: BTreeMap<Slot, TokenBucket>,
     held_back: BTreeSet<Slot>,
     forked: Option<Box<Fork>>,
     proofs: decisions::Proofs,
@@ -149,7 +149,7 @@ impl Ledger {
     /// Begins at the genesis, without records. `seed` is 32 random bytes, new ones at each start.
     #[must_use]
     pub fn new(
-        crypto: Arc<dyn Crypto>,
+        crypto: Arc<dyn CryptoProvider>,
         identity: &Identity,
         genesis: &Genesis,
         journal: Journal,
@@ -165,7 +165,7 @@ impl Ledger {
     }
 
     fn start(
-        crypto: Arc<dyn Crypto>,
+        crypto: Arc<dyn CryptoProvider>,
         identity: &Identity,
         genesis: &Genesis,
         seed: [u8; 32],
@@ -176,7 +176,7 @@ impl Ledger {
             own: identity.id(),
             signer: crypto.signer(identity.seed()),
             crypto,
-            random: Random::child(&seed, "ledger"),
+            random: Random::derive(&seed, "ledger"),
             genesis: genesis.to_bytes().into(),
             headers: alloc::vec![(state.place().header, 0)],
             state,
@@ -329,7 +329,7 @@ impl Ledger {
 
     // ---- what it knows ----
 
-    pub(crate) fn crypto(&self) -> &dyn Crypto {
+    pub(crate) fn crypto(&self) -> &dyn CryptoProvider {
         &*self.crypto
     }
 
@@ -632,7 +632,7 @@ impl Ledger {
     }
 }
 
-impl Machine for Ledger {
+impl StateMachine for Ledger {
     fn handle_link_up(&mut self, now: Now, link: &OpenLink) {
         self.handle_link_up(now.wall, link.id, link.peer);
     }
@@ -651,11 +651,11 @@ impl Machine for Ledger {
         Some(now.instant + Duration::from_millis(self.wake_at().0.saturating_sub(now.wall.0)))
     }
 
-    fn handle_tick(&mut self, now: Now) {
+    fn handle_timeout(&mut self, now: Now) {
         self.handle_tick(now.wall);
     }
 
-    fn persisted(&mut self, _: Now, write: u64) {
+    fn handle_persisted(&mut self, _: Now, write: u64) {
         self.persisted(write);
     }
 }

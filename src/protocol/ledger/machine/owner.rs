@@ -19,7 +19,7 @@ use crate::crypto::sha256;
 use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::time::{Instant, UnixMillis};
-use crate::util::token_bucket::{Budget, Rate};
+use crate::util::token_bucket::{Rate, TokenBucket};
 
 /// Ballots, or questions, of an author that are passed on at once at each height, and then in each span.
 const IN_HAND: Rate = Rate {
@@ -399,8 +399,8 @@ impl Ledger {
         let may = self
             .hands
             .entry(slot)
-            .or_insert_with(|| Budget::new(IN_HAND, now))
-            .try_take(now);
+            .or_insert_with(|| TokenBucket::new(IN_HAND, now))
+            .try_consume(now);
         if may {
             self.held_back.remove(&slot)
         } else {

@@ -20,7 +20,7 @@ pub(super) type Digest = [u8; 16];
 const KEPT_OF_ONE: usize = 8;
 
 /// No author comes before it.
-const FIRST: BotId = BotId::proved([0; 32]);
+const FIRST: BotId = BotId::from_bytes_unchecked([0; 32]);
 
 /// A place for statements of which one or two count.
 pub(super) type Slot = (StatementKind, View, BotId);

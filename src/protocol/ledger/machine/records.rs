@@ -12,11 +12,11 @@ use super::super::layout::{put_list, read_known_key, read_list};
 use super::super::statement::{Statement, Vote};
 use super::pool::number;
 use super::{Ledger, LedgerAction, Lost};
-use crate::crypto::Crypto;
+use crate::crypto::CryptoProvider;
 use crate::identity::{BotId, Identity};
-use crate::storage::{self, Unreadable};
+use crate::storage::{self, ItemError};
 use crate::time::UnixMillis;
-use crate::wire::{FixedReader, LayoutError};
+use crate::wire::{DecodeError, FixedReader};
 
 pub(super) const FORK: &[u8] = b"ledger/fork";
 const CLOCK: &[u8] = b"ledger/clock";
@@ -51,10 +51,10 @@ pub enum RestoreError {
 
 impl RestoreError {
     /// That a machine cannot go on from the record with this key.
-    pub(crate) fn of(key: &[u8], why: Unreadable) -> Self {
+    pub(crate) fn of(key: &[u8], why: ItemError) -> Self {
         match why {
-            Unreadable::Damaged => Self::Damaged(name(key)),
-            Unreadable::OtherBot(bot) => Self::OtherBot(bot),
+            ItemError::Corrupted => Self::Damaged(name(key)),
+            ItemError::WrongIdentity(bot) => Self::OtherBot(bot),
         }
     }
 }
@@ -68,7 +68,7 @@ pub(super) fn height_key(kind: &str, height: Height) -> Bytes {
 }
 
 pub(super) fn statement_key(id: &StatementId) -> Bytes {
-    storage::key(STATEMENT, &id.0[..20])
+    storage::item_key(STATEMENT, &id.0[..20])
 }
 
 impl Ledger {
@@ -78,7 +78,7 @@ impl Ledger {
     /// # Errors
     /// [`RestoreError`] names the record; nothing is changed.
     pub fn restore(
-        crypto: Arc<dyn Crypto>,
+        crypto: Arc<dyn CryptoProvider>,
         identity: &Identity,
         seed: [u8; 32],
         now: UnixMillis,
@@ -87,7 +87,7 @@ impl Ledger {
         let mut ours: BTreeMap<Bytes, Bytes> = BTreeMap::new();
         for (key, value) in records {
             if key.starts_with(b"ledger/") && !value.is_empty() {
-                let body = storage::open(&identity.id(), &key, &value)
+                let body = storage::decode_item(&identity.id(), &key, &value)
                     .map_err(|why| RestoreError::of(&key, why))?;
                 ours.insert(key, body);
             }
@@ -177,7 +177,7 @@ impl Ledger {
         let value = if body.is_empty() {
             body
         } else {
-            storage::close(&self.own, &key, &body)
+            storage::encode_item(&self.own, &key, &body)
         };
         self.writes += 1;
         self.outbox.push_back(LedgerAction::Persist {
@@ -225,7 +225,7 @@ impl Ledger {
         self.persist(SELF.into(), body.into());
     }
 
-    fn restore_self(&mut self, body: &[u8]) -> Result<(), LayoutError> {
+    fn restore_self(&mut self, body: &[u8]) -> Result<(), DecodeError> {
         let mut r = FixedReader::new(body);
         if r.bool()? {
             let (at, heres) = (r.u64()?, read_list(&mut r, |r| r.array().copied())?);
@@ -238,7 +238,7 @@ impl Ledger {
         while !r.rest().is_empty() {
             let (question, answer) = (
                 StatementId(*r.array()?),
-                Vote::from_number(r.u8()?).ok_or(LayoutError)?,
+                Vote::from_number(r.u8()?).ok_or(DecodeError)?,
             );
             self.will.insert(question, answer);
         }

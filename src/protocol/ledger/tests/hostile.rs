@@ -13,7 +13,7 @@ fn village(founders: usize, bots: usize) -> LedgerWorld {
 }
 
 fn signer(bot: usize) -> alloc::boxed::Box<dyn Signer> {
-    ToyCrypto.signer(identity(bot).seed())
+    InsecureCrypto.signer(identity(bot).seed())
 }
 
 fn say(world: &LedgerWorld, author: usize, place: Place, body: Body) -> Bytes {
@@ -180,7 +180,7 @@ fn i16_a_leader_that_hurries_or_hides_votes_finds_nobody_to_sign() {
         .iter()
         .filter(|(key, _)| key.starts_with(b"ledger/statement/"));
     let bodies =
-        records.filter_map(|(key, value)| crate::storage::open(&id(asker), key, value).ok());
+        records.filter_map(|(key, value)| crate::storage::decode_item(&id(asker), key, value).ok());
     let mut held: Vec<Statement> = bodies
         .filter_map(|body| Statement::read(state.community(), body.slice(8..)).ok())
         .collect();

@@ -15,7 +15,7 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use super::*;
-use crate::crypto::{Crypto, ToyCrypto};
+use crate::crypto::{CryptoProvider, InsecureCrypto};
 use crate::identity::{BotId, Identity};
 use crate::time::UnixMillis;
 
@@ -47,15 +47,15 @@ fn found(rules: Rules, founders: usize) -> Genesis {
     let sign = |bot| {
         (
             id(bot),
-            founding.sign(&*ToyCrypto.signer(identity(bot).seed())),
+            founding.sign(&*InsecureCrypto.signer(identity(bot).seed())),
         )
     };
     let signatures: Vec<_> = (0..founders).map(sign).collect();
-    Genesis::new(founding, &signatures, &ToyCrypto).expect("all founders signed")
+    Genesis::new(founding, &signatures, &InsecureCrypto).expect("all founders signed")
 }
 
 fn application(state: &LedgerState, key: usize, by: usize) -> Application {
-    let signer = ToyCrypto.signer(identity(key).seed());
+    let signer = InsecureCrypto.signer(identity(key).seed());
     Application::new(
         state.community(),
         id(key),

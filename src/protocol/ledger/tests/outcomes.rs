@@ -26,7 +26,7 @@ impl HeightByHand {
     }
 
     fn say(&mut self, author: usize, place: Place, body: Body) -> StatementId {
-        let signer = ToyCrypto.signer(identity(author).seed());
+        let signer = InsecureCrypto.signer(identity(author).seed());
         let said = Statement::new(self.state.community(), id(author), place, body, &*signer)
             .expect("in order");
         let name = said.id();

@@ -110,7 +110,7 @@ fn busy_disk() -> BTreeMap<Bytes, Bytes> {
 
 fn restore(bot: usize, disk: &BTreeMap<Bytes, Bytes>) -> Result<Ledger, RestoreError> {
     Ledger::restore(
-        Arc::new(ToyCrypto),
+        Arc::new(InsecureCrypto),
         identity(bot),
         [1; 32],
         UnixMillis(1_700_000_000_000),

@@ -64,20 +64,23 @@ fn every_decision_is_explained_and_proved_to_anybody() {
         assert_eq!(Proof::from_bytes(&bytes).as_ref(), Ok(&proof));
         let genesis = found(rules(Preset::Village), 4);
         assert_eq!(
-            proof.verify_from_genesis(&genesis, [], &ToyCrypto),
+            proof.verify_from_genesis(&genesis, [], &InsecureCrypto),
             Ok(explanation)
         );
         let other = found(rules(Preset::Seed), 4);
         assert_eq!(
-            proof.verify_from_genesis(&other, [], &ToyCrypto),
+            proof.verify_from_genesis(&other, [], &InsecureCrypto),
             Err(ProofError::LedgerState)
         );
         for at in (0..bytes.len()).step_by(7) {
             let mut altered = bytes.to_vec();
             altered[at] ^= 1 << (at % 8);
             let read = Proof::from_bytes(&altered.into());
-            let is_taken =
-                read.is_ok_and(|proof| proof.verify_from_genesis(&genesis, [], &ToyCrypto).is_ok());
+            let is_taken = read.is_ok_and(|proof| {
+                proof
+                    .verify_from_genesis(&genesis, [], &InsecureCrypto)
+                    .is_ok()
+            });
             assert!(!is_taken, "byte {at} of {}", bytes.len());
         }
     }

@@ -58,7 +58,7 @@ impl LedgerWorld {
             bots: Vec::new(),
             newest: genesis.state(),
             genesis,
-            random: Random::child(&crate::crypto::sha256(&[&seed.to_be_bytes()]), "world"),
+            random: Random::derive(&crate::crypto::sha256(&[&seed.to_be_bytes()]), "world"),
             links: BTreeSet::new(),
             mail: VecDeque::new(),
             is_star: false,
@@ -104,7 +104,7 @@ impl LedgerWorld {
     pub(super) fn begin(&mut self, bot: usize, journal: Journal) {
         let (seed, now) = (self.seed(), self.clock(bot));
         let ledger = Ledger::new(
-            Arc::new(ToyCrypto),
+            Arc::new(InsecureCrypto),
             identity(bot),
             &self.genesis,
             journal,
@@ -124,7 +124,7 @@ impl LedgerWorld {
 
     pub(super) fn start(&mut self, bot: usize) {
         let (seed, now, disk) = (self.seed(), self.clock(bot), self.bots[bot].disk.clone());
-        let ledger = Ledger::restore(Arc::new(ToyCrypto), identity(bot), seed, now, disk)
+        let ledger = Ledger::restore(Arc::new(InsecureCrypto), identity(bot), seed, now, disk)
             .expect("good records");
         self.bots[bot].ledger = Some(ledger);
         self.ledger(bot).weakness = self.weakness;
@@ -287,7 +287,7 @@ impl LedgerWorld {
         };
         let (state, signer) = (
             ledger.state().clone(),
-            ToyCrypto.signer(identity(liar).seed()),
+            InsecureCrypto.signer(identity(liar).seed()),
         );
         for offer in statements
             .iter()

@@ -65,7 +65,7 @@ fn refused_certificates(five: &VoterTown) -> Vec<Value> {
     let bytes = by(&three);
     assert!(
         state
-            .follow(&Certificate::from_bytes(&bytes).expect("good"), &Pure)
+            .follow(&Certificate::from_bytes(&bytes).expect("good"), &RustCrypto)
             .is_ok()
     );
     let signed = |place, body: &Body| encoded(good, 0, &three, &sign(place, &three, body));
@@ -228,7 +228,7 @@ fn refused_certificates(five: &VoterTown) -> Vec<Value> {
     .map(|(name, bytes)| {
         let reason = match Certificate::from_bytes(&bytes) {
             Err(_) => "layout",
-            Ok(read) => reason(state.follow(&read, &Pure).expect_err(name)),
+            Ok(read) => reason(state.follow(&read, &RustCrypto).expect_err(name)),
         };
         json!({ "name": name, "after": AFTER, "certificate": hex(&bytes), "reason": reason })
     })
@@ -256,7 +256,7 @@ fn proof(town: &VoterTown, round: &Round, header: Header) -> Proof {
 
 fn explained(name: &str, five: &VoterTown, proof: &Proof) -> Value {
     let explanation = proof
-        .verify_from_genesis(&five.genesis, &five.certificates, &Pure)
+        .verify_from_genesis(&five.genesis, &five.certificates, &RustCrypto)
         .expect("it holds");
     let voted = |answer| {
         explanation
@@ -396,7 +396,7 @@ fn proofs(five: &VoterTown) -> (Vec<Value>, Vec<Value>) {
     let refused = refused.into_iter().map(|(name, bytes)| {
         let read = Proof::from_bytes(&bytes.clone().into());
         let reason = match read
-            .map(|proof| proof.verify_from_genesis(&five.genesis, &five.certificates, &Pure))
+            .map(|proof| proof.verify_from_genesis(&five.genesis, &five.certificates, &RustCrypto))
         {
             Err(_) => "layout",
             Ok(Err(error)) => match error {

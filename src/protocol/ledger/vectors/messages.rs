@@ -291,7 +291,7 @@ fn pool(town: &VoterTown) -> Value {
         town.state().place(),
     );
     let mut member = Ledger::new(
-        alloc::sync::Arc::new(Pure),
+        alloc::sync::Arc::new(RustCrypto),
         &own,
         &town.genesis,
         Journal::New,

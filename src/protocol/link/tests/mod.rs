@@ -1,55 +1,61 @@
 //! The link against itself and against altered bytes; the hostile peers that need keys of their own are here too.
 
-mod handshakes;
+mod handshake;
 mod model;
-mod open_links;
-mod refusals;
+mod open_link;
+mod rejection;
 
 use alloc::vec::Vec;
 
 use super::*;
-use crate::crypto::Pure;
+use crate::crypto::RustCrypto;
 use crate::identity::{BotId, CommunityId, Identity};
 
 const T0: Instant = Instant::ZERO;
 
-fn setup_in(seed: u8, community: &str, aes: bool) -> Arc<Setup> {
+fn config_in(seed: u8, community: &str, prefer_aes: bool) -> Arc<HandshakeConfig> {
     let community = CommunityId::from_name(community);
     Arc::new(
-        Setup::new(
-            Arc::new(Pure),
+        HandshakeConfig::new(
+            Arc::new(RustCrypto),
             &Identity::from_seed([seed; 32]),
             community,
-            aes,
-            Facts::default(),
+            prefer_aes,
+            PeerParams::default(),
         )
         .expect("no credentials"),
     )
 }
 
-fn setup(seed: u8) -> Arc<Setup> {
-    setup_in(seed, "test", true)
+fn config(seed: u8) -> Arc<HandshakeConfig> {
+    config_in(seed, "test", true)
 }
 
-fn client_of(setup: Arc<Setup>, peer: BotId) -> Link {
+fn client_of(config: Arc<HandshakeConfig>, peer: BotId) -> Link {
     Link::dial(
-        setup,
+        config,
         T0,
         [3; 32],
-        Binding::None,
+        ChannelBinding::None,
         LinkKind::Member,
         peer,
-        &mut Strings::default(),
-        Times::default(),
+        &mut ChallengeCache::default(),
+        LinkTimeouts::default(),
     )
 }
 
-fn server_of(setup: Arc<Setup>) -> Link {
-    Link::accept(setup, T0, [4; 32], Binding::None, Times::default())
+fn server_of(config: Arc<HandshakeConfig>) -> Link {
+    Link::accept(
+        config,
+        T0,
+        [4; 32],
+        ChannelBinding::None,
+        LinkTimeouts::default(),
+    )
 }
 
-fn ends() -> (Link, Link) {
-    (client_of(setup(1), setup(2).id()), server_of(setup(2)))
+fn new_pair() -> (Link, Link) {
+    (client_of(config(1), config(2).id()), server_of(config(2)))
 }
 
 /// Steps until nothing more is to be told, saying yes to everything.
@@ -59,13 +65,13 @@ fn feed(link: &mut Link, now: Instant, bytes: &[u8]) -> Vec<LinkStep> {
         let step = link.step(now, &mut input);
         match step {
             LinkStep::NeedMore => return steps,
-            LinkStep::Hello => {
-                if let Err(fault) = link.answer() {
-                    steps.push(LinkStep::Closed(fault.into()));
+            LinkStep::ConnectReceived => {
+                if let Err(error) = link.send_connect_ack() {
+                    steps.push(LinkStep::Closed(error.into()));
                     return steps;
                 }
             }
-            LinkStep::Proved => link.admit(now),
+            LinkStep::PeerAuthenticated => link.admit(now),
             _ => {}
         }
         steps.push(step);
@@ -74,15 +80,15 @@ fn feed(link: &mut Link, now: Instant, bytes: &[u8]) -> Vec<LinkStep> {
 
 /// Runs a handshake up to ACK and the string, which are not delivered yet.
 fn third_flight(client: &mut Link, server: &mut Link) -> Bytes {
-    let one = client.take_output();
-    feed(server, T0, &one);
-    let two = server.take_output();
-    feed(client, T0, &two);
+    let connect = client.take_output();
+    feed(server, T0, &connect);
+    let connect_ack = server.take_output();
+    feed(client, T0, &connect_ack);
     client.take_output()
 }
 
 fn open_pair() -> (Link, Link) {
-    let (mut client, mut server) = ends();
+    let (mut client, mut server) = new_pair();
     for _ in 0..2 {
         let bytes = client.take_output();
         feed(&mut server, T0, &bytes);
@@ -97,7 +103,7 @@ fn open_pair() -> (Link, Link) {
 }
 
 /// Delivers in both directions until both are quiet; what each was told.
-fn settle(a: &mut Link, b: &mut Link, now: Instant) -> (Vec<LinkStep>, Vec<LinkStep>) {
+fn exchange(a: &mut Link, b: &mut Link, now: Instant) -> (Vec<LinkStep>, Vec<LinkStep>) {
     let (mut to_a, mut to_b) = (Vec::new(), Vec::new());
     while a.output_len() + b.output_len() > 0 {
         let bytes = a.take_output();
@@ -109,10 +115,10 @@ fn settle(a: &mut Link, b: &mut Link, now: Instant) -> (Vec<LinkStep>, Vec<LinkS
 }
 
 /// Both ends when flight `which` (0 CONNECT … 3 OK, 4 a message of the client's) is about to be delivered, and its bytes.
-fn before_flight(which: usize) -> (Link, Link, Bytes) {
-    let (mut client, mut server) = ends();
+fn before_flight(flight_index: usize) -> (Link, Link, Bytes) {
+    let (mut client, mut server) = new_pair();
     let mut flight = client.take_output();
-    for number in 0..which {
+    for number in 0..flight_index {
         let (to, from) = if number % 2 == 0 {
             (&mut server, &mut client)
         } else {

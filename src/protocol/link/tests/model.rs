@@ -13,7 +13,7 @@ use std::sync::{LazyLock, Mutex};
 use stateright::{Checker, Model, Property};
 
 use super::*;
-use crate::crypto::ToyCrypto;
+use crate::crypto::InsecureCrypto;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum LinkActor {
@@ -21,18 +21,18 @@ enum LinkActor {
     Ann,
     /// Two streams that Bob accepted.
     Bob,
-    BobToo,
+    SecondBob,
     /// Mallory dials Bob with a key of his own, and answers in Bob's place.
-    MalloryDials,
-    MalloryAnswers,
+    MalloryClient,
+    MalloryServer,
 }
 
-const ALL: [LinkActor; 5] = [
+const ACTORS: [LinkActor; 5] = [
     LinkActor::Ann,
     LinkActor::Bob,
-    LinkActor::BobToo,
-    LinkActor::MalloryDials,
-    LinkActor::MalloryAnswers,
+    LinkActor::SecondBob,
+    LinkActor::MalloryClient,
+    LinkActor::MalloryServer,
 ];
 
 fn identity(name: u8) -> Identity {
@@ -70,12 +70,12 @@ impl Frames {
 
 /// What a link has become by what it took.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Became {
+struct LinkOutcome {
     open: Option<(BotId, [u8; 32])>,
     closed: Option<CloseReason>,
     /// Numbers of the frames that it sent.
     sent: Vec<usize>,
-    heard: Vec<Vec<u8>>,
+    received: Vec<Vec<u8>>,
 }
 
 /// A link by the frames that it took; the last of a closed one is left out, because only the reason counts.
@@ -86,7 +86,7 @@ struct LinkHistory {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct LinkWorld(Vec<LinkHistory>);
+struct ModelState(Vec<LinkHistory>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Deliver {
@@ -96,37 +96,37 @@ struct Deliver {
 
 /// A safeguard that is taken away, to see that its loss is found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum LinkWeakness {
+enum InjectedFault {
     None,
     /// Ann was told another's key.
     WrongKey,
     /// Bob admits whoever proves a key.
-    AnybodyIsAdmitted,
+    NoMembershipCheck,
     /// Ann and Bob draw the same bytes for every link.
     NoFreshness,
 }
 
 struct LinkModel {
-    weakness: LinkWeakness,
+    fault: InjectedFault,
     real_crypto: bool,
     /// Links that may have been closed; a closed one does nothing more, so each only multiplies the states.
-    most_closed: usize,
+    max_closed: usize,
     /// Frames that are there from the start.
-    old: Vec<usize>,
+    initial_frames: Vec<usize>,
     frames: Mutex<Frames>,
     /// What each link became, by the frames that it took.
-    known: [Mutex<HashMap<Vec<usize>, Arc<Became>>>; ALL.len()],
+    cache: [Mutex<HashMap<Vec<usize>, Arc<LinkOutcome>>>; ACTORS.len()],
 }
 
 impl LinkModel {
-    fn new(weakness: LinkWeakness, real_crypto: bool, most_closed: usize) -> Self {
+    fn new(fault: InjectedFault, real_crypto: bool, max_closed: usize) -> Self {
         let mut model = Self {
-            weakness: LinkWeakness::None,
+            fault: InjectedFault::None,
             real_crypto,
-            most_closed,
-            old: Vec::new(),
+            max_closed,
+            initial_frames: Vec::new(),
             frames: Mutex::default(),
-            known: Default::default(),
+            cache: Default::default(),
         };
         // An older session between the two, recorded by whoever is on the path.
         let (mut ann, mut bob) = (
@@ -144,105 +144,118 @@ impl LinkModel {
         }
         assert!(ann.is_open() && ann.send(T0, b"old news"));
         old.extend(split(&ann.take_output()));
-        model.weakness = weakness;
-        let altered = model.became(LinkActor::Ann, &[]).sent[0];
+        model.fault = fault;
+        let altered = model.outcome(LinkActor::Ann, &[]).sent[0];
         let mut frames = model.frames.lock().expect("alone");
-        let mut bent = frames.bytes[altered].clone();
-        bent[40] ^= 1;
-        old.push(bent);
-        model.old = old.iter().map(|frame| frames.number(frame)).collect();
+        let mut corrupted = frames.bytes[altered].clone();
+        corrupted[40] ^= 1;
+        old.push(corrupted);
+        model.initial_frames = old.iter().map(|frame| frames.number(frame)).collect();
         drop(frames);
         model
     }
 
-    fn start(&self, who: LinkActor, seed: u8) -> Link {
-        let name = match who {
+    fn start(&self, actor: LinkActor, seed: u8) -> Link {
+        let name = match actor {
             LinkActor::Ann => ANN,
-            LinkActor::Bob | LinkActor::BobToo => BOB,
-            LinkActor::MalloryDials | LinkActor::MalloryAnswers => MALLORY,
+            LinkActor::Bob | LinkActor::SecondBob => BOB,
+            LinkActor::MalloryClient | LinkActor::MalloryServer => MALLORY,
         };
-        let crypto: Arc<dyn crate::crypto::Crypto> = if self.real_crypto {
-            Arc::new(Pure)
+        let crypto: Arc<dyn crate::crypto::CryptoProvider> = if self.real_crypto {
+            Arc::new(RustCrypto)
         } else {
-            Arc::new(ToyCrypto)
+            Arc::new(InsecureCrypto)
         };
         let community = CommunityId::from_name("model");
-        let setup = Setup::new(crypto, &identity(name), community, true, Facts::default())
-            .expect("no credentials");
-        let (setup, binding, times) = (Arc::new(setup), Binding::None, Times::default());
+        let config = HandshakeConfig::new(
+            crypto,
+            &identity(name),
+            community,
+            true,
+            PeerParams::default(),
+        )
+        .expect("no credentials");
+        let (config, binding, timeouts) = (
+            Arc::new(config),
+            ChannelBinding::None,
+            LinkTimeouts::default(),
+        );
         let seed = [seed; 32];
         if matches!(
-            who,
-            LinkActor::Bob | LinkActor::BobToo | LinkActor::MalloryAnswers
+            actor,
+            LinkActor::Bob | LinkActor::SecondBob | LinkActor::MalloryServer
         ) {
-            return Link::accept(setup, T0, seed, binding, times);
+            return Link::accept(config, T0, seed, binding, timeouts);
         }
-        let peer = if (who, self.weakness) == (LinkActor::Ann, LinkWeakness::WrongKey) {
+        let peer = if (actor, self.fault) == (LinkActor::Ann, InjectedFault::WrongKey) {
             id(MALLORY)
         } else {
             id(BOB)
         };
         Link::dial(
-            setup,
+            config,
             T0,
             seed,
             binding,
             LinkKind::Member,
             peer,
-            &mut Strings::default(),
-            times,
+            &mut ChallengeCache::default(),
+            timeouts,
         )
     }
 
     /// What a link is after these frames, from the real machine; the same frames always make the same link.
-    fn became(&self, who: LinkActor, taken: &[usize]) -> Arc<Became> {
-        let known = &self.known[who as usize];
-        if let Some(known) = known.lock().expect("one at a time").get(taken) {
-            return known.clone();
+    fn outcome(&self, actor: LinkActor, delivered: &[usize]) -> Arc<LinkOutcome> {
+        let cache = &self.cache[actor as usize];
+        if let Some(cache) = cache.lock().expect("one at a time").get(delivered) {
+            return cache.clone();
         }
-        let seed = match (self.weakness, who) {
-            (LinkWeakness::NoFreshness, LinkActor::Ann) => 90,
-            (LinkWeakness::NoFreshness, LinkActor::Bob | LinkActor::BobToo) => 91,
-            _ => 10 + who as u8,
+        let seed = match (self.fault, actor) {
+            (InjectedFault::NoFreshness, LinkActor::Ann) => 90,
+            (InjectedFault::NoFreshness, LinkActor::Bob | LinkActor::SecondBob) => 91,
+            _ => 10 + actor as u8,
         };
-        let mut link = self.start(who, seed);
-        let (mut sent, mut heard, mut closed, mut greeted) = (Vec::new(), Vec::new(), None, false);
+        let mut link = self.start(actor, seed);
+        let (mut sent, mut received, mut closed, mut greeted) =
+            (Vec::new(), Vec::new(), None, false);
         sent.extend(split(&link.take_output()));
         // Mallory is a member for nobody but himself, unless Bob is too kind.
         let admits = |peer: BotId| {
-            self.weakness == LinkWeakness::AnybodyIsAdmitted
-                || who == LinkActor::MalloryAnswers
+            self.fault == InjectedFault::NoMembershipCheck
+                || actor == LinkActor::MalloryServer
                 || peer == id(ANN)
         };
-        for frame in taken {
+        for frame in delivered {
             let bytes = self.frames.lock().expect("one at a time").bytes[*frame].clone();
             let mut input = &bytes[..];
             loop {
                 match link.step(T0, &mut input) {
                     LinkStep::NeedMore => break,
-                    LinkStep::Hello => {
-                        if let Err(fault) = link.answer() {
-                            closed = Some(fault.into());
+                    LinkStep::ConnectReceived => {
+                        if let Err(error) = link.send_connect_ack() {
+                            closed = Some(error.into());
                             break;
                         }
                     }
-                    LinkStep::Proved if link.peer().is_some_and(|peer| admits(peer.peer)) => {
+                    LinkStep::PeerAuthenticated
+                        if link.peer().is_some_and(|peer| admits(peer.peer)) =>
+                    {
                         link.admit(T0)
                     }
-                    LinkStep::Proved => {
-                        link.refuse(T0, Code::UnknownMember, Duration::ZERO);
-                        closed = Some(CloseReason::Here(Code::UnknownMember));
+                    LinkStep::PeerAuthenticated => {
+                        link.refuse(T0, CloseCode::UnknownMember, Duration::ZERO);
+                        closed = Some(CloseReason::Local(CloseCode::UnknownMember));
                         break;
                     }
                     LinkStep::Open => {}
-                    LinkStep::Message(message) => heard.push(message.to_vec()),
+                    LinkStep::Message(message) => received.push(message.to_vec()),
                     LinkStep::Closed(reason) => closed = Some(reason),
                 }
             }
             if link.is_open() && !greeted {
                 greeted = true;
-                assert!(link.send(T0, format!("{who:?} says one").as_bytes()));
-                assert!(link.send(T0, format!("{who:?} says two").as_bytes()));
+                assert!(link.send(T0, format!("{actor:?} says one").as_bytes()));
+                assert!(link.send(T0, format!("{actor:?} says two").as_bytes()));
             }
             sent.extend(split(&link.take_output()));
         }
@@ -253,28 +266,29 @@ impl LinkModel {
         let mut frames = self.frames.lock().expect("one at a time");
         let sent = sent.iter().map(|frame| frames.number(frame)).collect();
         drop(frames);
-        let became = Arc::new(Became {
+        let outcome = Arc::new(LinkOutcome {
             open,
             closed,
             sent,
-            heard,
+            received,
         });
-        known
+        cache
             .lock()
             .expect("one at a time")
-            .insert(taken.to_vec(), became.clone());
-        became
+            .insert(delivered.to_vec(), outcome.clone());
+        outcome
     }
 
-    fn link(&self, world: &LinkWorld, who: LinkActor) -> Arc<Became> {
-        self.became(who, &world.0[who as usize].frames)
+    fn link(&self, state: &ModelState, actor: LinkActor) -> Arc<LinkOutcome> {
+        self.outcome(actor, &state.0[actor as usize].frames)
     }
 
     /// All frames that somebody sent by now.
-    fn on_the_wire(&self, world: &LinkWorld) -> Vec<usize> {
-        let mut frames = self.old.clone();
-        ALL.iter()
-            .for_each(|who| frames.extend(&self.link(world, *who).sent));
+    fn on_the_wire(&self, state: &ModelState) -> Vec<usize> {
+        let mut frames = self.initial_frames.clone();
+        ACTORS
+            .iter()
+            .for_each(|actor| frames.extend(&self.link(state, *actor).sent));
         frames.sort_unstable();
         frames.dedup();
         frames
@@ -290,8 +304,8 @@ fn drive(link: &mut Link, bytes: &[u8], admit: bool) {
     loop {
         match link.step(T0, &mut input) {
             LinkStep::NeedMore => return,
-            LinkStep::Hello => link.answer().expect("a good point"),
-            LinkStep::Proved if admit => link.admit(T0),
+            LinkStep::ConnectReceived => link.send_connect_ack().expect("a good point"),
+            LinkStep::PeerAuthenticated if admit => link.admit(T0),
             _ => {}
         }
     }
@@ -309,207 +323,210 @@ fn split(mut bytes: &[u8]) -> Vec<Vec<u8>> {
 }
 
 impl Model for LinkModel {
-    type State = LinkWorld;
+    type State = ModelState;
     type Action = Deliver;
 
-    fn init_states(&self) -> Vec<LinkWorld> {
-        vec![LinkWorld(vec![LinkHistory::default(); ALL.len()])]
+    fn init_states(&self) -> Vec<ModelState> {
+        vec![ModelState(vec![LinkHistory::default(); ACTORS.len()])]
     }
 
-    fn actions(&self, world: &LinkWorld, actions: &mut Vec<Deliver>) {
-        let frames = self.on_the_wire(world);
-        for to in ALL
+    fn actions(&self, state: &ModelState, actions: &mut Vec<Deliver>) {
+        let frames = self.on_the_wire(state);
+        for to in ACTORS
             .into_iter()
-            .filter(|to| world.0[*to as usize].closed.is_none())
+            .filter(|to| state.0[*to as usize].closed.is_none())
         {
             actions.extend(frames.iter().map(|frame| Deliver { frame: *frame, to }));
         }
     }
 
-    fn next_state(&self, world: &LinkWorld, Deliver { frame, to }: Deliver) -> Option<LinkWorld> {
-        let mut next = world.clone();
-        let taken = &mut next.0[to as usize];
-        taken.frames.push(frame);
-        let became = self.became(to, &taken.frames);
-        if let Some(reason) = became.closed {
+    fn next_state(&self, state: &ModelState, Deliver { frame, to }: Deliver) -> Option<ModelState> {
+        let mut next = state.clone();
+        let delivered = &mut next.0[to as usize];
+        delivered.frames.push(frame);
+        let outcome = self.outcome(to, &delivered.frames);
+        if let Some(reason) = outcome.closed {
             // A refused client was told so: that frame is on the wire, so what was taken stays.
-            if !matches!(reason, CloseReason::Here(_)) {
-                taken.frames.pop();
+            if !matches!(reason, CloseReason::Local(_)) {
+                delivered.frames.pop();
             }
-            taken.closed = Some(reason);
+            delivered.closed = Some(reason);
         }
         Some(next)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        fn bobs(model: &LinkModel, world: &LinkWorld) -> [Arc<Became>; 2] {
-            [LinkActor::Bob, LinkActor::BobToo].map(|who| model.link(world, who))
+        fn bobs(model: &LinkModel, state: &ModelState) -> [Arc<LinkOutcome>; 2] {
+            [LinkActor::Bob, LinkActor::SecondBob].map(|actor| model.link(state, actor))
         }
         vec![
             Property::always(
                 "Ann is open with Bob and nobody else",
-                |model: &LinkModel, world| {
+                |model: &LinkModel, state| {
                     model
-                        .link(world, LinkActor::Ann)
+                        .link(state, LinkActor::Ann)
                         .open
                         .is_none_or(|(peer, _)| peer == id(BOB))
                 },
             ),
             Property::always(
                 "Ann is open only with a Bob who has the same keys",
-                |model: &LinkModel, world: &LinkWorld| {
-                    let Some((_, keys)) = model.link(world, LinkActor::Ann).open else {
+                |model: &LinkModel, state: &ModelState| {
+                    let Some((_, keys)) = model.link(state, LinkActor::Ann).open else {
                         return true;
                     };
-                    model.weakness == LinkWeakness::WrongKey
-                        || bobs(model, world)
+                    model.fault == InjectedFault::WrongKey
+                        || bobs(model, state)
                             .iter()
                             .any(|bob| bob.open == Some((id(ANN), keys)))
                 },
             ),
             Property::always(
                 "Bob is open with members only",
-                |model: &LinkModel, world: &LinkWorld| {
-                    bobs(model, world)
+                |model: &LinkModel, state: &ModelState| {
+                    bobs(model, state)
                         .iter()
                         .all(|bob| bob.open.is_none_or(|(peer, _)| peer == id(ANN)))
                 },
             ),
             Property::always(
                 "Bob is open with Ann only if she sent what he took",
-                |model: &LinkModel, world: &LinkWorld| {
-                    let ann = model.link(world, LinkActor::Ann);
-                    [LinkActor::Bob, LinkActor::BobToo].into_iter().all(|who| {
-                        let is_with_ann = model
-                            .link(world, who)
-                            .open
-                            .is_some_and(|(peer, _)| peer == id(ANN));
-                        let first = &world.0[who as usize].frames;
-                        !is_with_ann || first.iter().take(3).all(|frame| ann.sent.contains(frame))
-                    })
+                |model: &LinkModel, state: &ModelState| {
+                    let ann = model.link(state, LinkActor::Ann);
+                    [LinkActor::Bob, LinkActor::SecondBob]
+                        .into_iter()
+                        .all(|actor| {
+                            let is_with_ann = model
+                                .link(state, actor)
+                                .open
+                                .is_some_and(|(peer, _)| peer == id(ANN));
+                            let first = &state.0[actor as usize].frames;
+                            !is_with_ann
+                                || first.iter().take(3).all(|frame| ann.sent.contains(frame))
+                        })
                 },
             ),
             Property::always(
                 "at most one of Bob's links shares Ann's keys, and no two links of his share any",
-                |model: &LinkModel, world: &LinkWorld| {
-                    let [one, two] = bobs(model, world);
-                    one.open.is_none()
-                        || two.open.is_none()
-                        || one.open.map(|open| open.1) != two.open.map(|open| open.1)
+                |model: &LinkModel, state: &ModelState| {
+                    let [connect, connect_ack] = bobs(model, state);
+                    connect.open.is_none()
+                        || connect_ack.open.is_none()
+                        || connect.open.map(|open| open.1) != connect_ack.open.map(|open| open.1)
                 },
             ),
             Property::always(
                 "what Ann hears is what Bob said, in order and once",
-                |model: &LinkModel, world: &LinkWorld| {
-                    let ann = model.link(world, LinkActor::Ann);
-                    let says = |who: &str| {
+                |model: &LinkModel, state: &ModelState| {
+                    let ann = model.link(state, LinkActor::Ann);
+                    let messages_of = |actor: &str| {
                         [
-                            format!("{who} says one").into_bytes(),
-                            format!("{who} says two").into_bytes(),
+                            format!("{actor} says one").into_bytes(),
+                            format!("{actor} says two").into_bytes(),
                         ]
                     };
-                    [says("Bob"), says("BobToo")]
+                    [messages_of("Bob"), messages_of("BobToo")]
                         .iter()
-                        .any(|said| said.starts_with(&ann.heard))
-                        || model.weakness == LinkWeakness::WrongKey
+                        .any(|expected| expected.starts_with(&ann.received))
+                        || model.fault == InjectedFault::WrongKey
                 },
             ),
             Property::always(
                 "what Bob hears is what Ann said, in order and once",
-                |model: &LinkModel, world: &LinkWorld| {
-                    let said = [b"Ann says one".to_vec(), b"Ann says two".to_vec()];
+                |model: &LinkModel, state: &ModelState| {
+                    let expected = [b"Ann says one".to_vec(), b"Ann says two".to_vec()];
                     let from_ann =
-                        |bob: &Arc<Became>| bob.open.is_some_and(|(peer, _)| peer == id(ANN));
-                    bobs(model, world)
+                        |bob: &Arc<LinkOutcome>| bob.open.is_some_and(|(peer, _)| peer == id(ANN));
+                    bobs(model, state)
                         .iter()
                         .filter(|bob| from_ann(bob))
-                        .all(|bob| said.starts_with(&bob.heard))
+                        .all(|bob| expected.starts_with(&bob.received))
                 },
             ),
             Property::sometimes(
                 "Ann and Bob are linked and have heard everything",
-                |model: &LinkModel, world: &LinkWorld| {
-                    let heard = |link: &Became| link.heard.len() == 2;
-                    heard(&model.link(world, LinkActor::Ann))
-                        && bobs(model, world).iter().any(|bob| heard(bob))
+                |model: &LinkModel, state: &ModelState| {
+                    let received = |link: &LinkOutcome| link.received.len() == 2;
+                    received(&model.link(state, LinkActor::Ann))
+                        && bobs(model, state).iter().any(|bob| received(bob))
                 },
             ),
             Property::sometimes(
                 "an impostor is found out",
-                |_: &LinkModel, world: &LinkWorld| {
-                    world.0[LinkActor::Ann as usize].closed == Some(Fault::WrongPeer.into())
+                |_: &LinkModel, state: &ModelState| {
+                    state.0[LinkActor::Ann as usize].closed == Some(PeerError::WrongPeer.into())
                 },
             ),
             Property::sometimes(
                 "a stranger is refused",
-                |_: &LinkModel, world: &LinkWorld| {
-                    world.0[LinkActor::Bob as usize].closed
-                        == Some(CloseReason::Here(Code::UnknownMember))
+                |_: &LinkModel, state: &ModelState| {
+                    state.0[LinkActor::Bob as usize].closed
+                        == Some(CloseReason::Local(CloseCode::UnknownMember))
                 },
             ),
             Property::sometimes(
                 "an old box does not open",
-                |_: &LinkModel, world: &LinkWorld| {
-                    world.0[LinkActor::Bob as usize].closed == Some(Fault::BadBox.into())
+                |_: &LinkModel, state: &ModelState| {
+                    state.0[LinkActor::Bob as usize].closed == Some(PeerError::DecryptFailed.into())
                 },
             ),
             Property::sometimes(
                 "an altered CONNECT is met with silence",
-                |_: &LinkModel, world: &LinkWorld| {
-                    world.0[LinkActor::Bob as usize].closed == Some(Fault::BadTag.into())
+                |_: &LinkModel, state: &ModelState| {
+                    state.0[LinkActor::Bob as usize].closed == Some(PeerError::BadTag.into())
                 },
             ),
             Property::sometimes(
                 "a replayed record closes an open link",
-                |model: &LinkModel, world: &LinkWorld| {
-                    let bob = &world.0[LinkActor::Bob as usize];
-                    bob.closed == Some(Fault::BadBox.into())
-                        && !model.link(world, LinkActor::Bob).heard.is_empty()
+                |model: &LinkModel, state: &ModelState| {
+                    let bob = &state.0[LinkActor::Bob as usize];
+                    bob.closed == Some(PeerError::DecryptFailed.into())
+                        && !model.link(state, LinkActor::Bob).received.is_empty()
                 },
             ),
         ]
     }
 
-    fn within_boundary(&self, world: &LinkWorld) -> bool {
-        let done = |who: LinkActor| world.0[who as usize].closed.is_some();
-        ALL.into_iter().filter(|who| done(*who)).count() <= self.most_closed
+    fn within_boundary(&self, state: &ModelState) -> bool {
+        let done = |actor: LinkActor| state.0[actor as usize].closed.is_some();
+        ACTORS.into_iter().filter(|actor| done(*actor)).count() <= self.max_closed
     }
 }
 
 #[test]
-fn no_schedule_opens_a_link_with_somebody_else_or_with_two_keys() {
-    let checker = LinkModel::new(LinkWeakness::None, false, 3).check();
+fn model_satisfies_authentication_and_key_agreement() {
+    let checker = LinkModel::new(InjectedFault::None, false, 3).check();
     checker.assert_properties();
     assert!(checker.unique_state_count() > 10_000);
 }
 
 #[test]
-fn the_real_ciphers_and_signatures_hold_as_well() {
-    LinkModel::new(LinkWeakness::None, true, 1)
+fn model_holds_with_real_crypto() {
+    LinkModel::new(InjectedFault::None, true, 1)
         .check()
         .assert_properties();
 }
 
 #[test]
-fn weakened_links_are_found_out() {
-    for (weakness, falls) in [
+fn model_detects_injected_faults() {
+    for (fault, violated) in [
         (
-            LinkWeakness::WrongKey,
+            InjectedFault::WrongKey,
             "Ann is open with Bob and nobody else",
         ),
         (
-            LinkWeakness::AnybodyIsAdmitted,
+            InjectedFault::NoMembershipCheck,
             "Bob is open with members only",
         ),
         (
-            LinkWeakness::NoFreshness,
+            InjectedFault::NoFreshness,
             "Bob is open with Ann only if she sent what he took",
         ),
     ] {
-        let checker = LinkModel::new(weakness, false, 1).check();
+        let checker = LinkModel::new(fault, false, 1).check();
         assert!(
-            checker.discovery(falls).is_some(),
-            "{weakness:?} must be found"
+            checker.discovery(violated).is_some(),
+            "{fault:?} must be found"
         );
     }
 }

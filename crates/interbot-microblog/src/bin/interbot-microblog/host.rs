@@ -15,8 +15,8 @@ use tokio::task::JoinSet;
 
 use crate::https::Https;
 use crate::net::{Clock, Socket};
-use crate::records::Records;
-use crate::timeline::{Timeline, clean};
+use crate::storage::ItemLog;
+use crate::timeline::{Timeline, sanitize};
 use crate::{Failure, Options, random, read_key};
 
 const HELP: &str = "\
@@ -35,10 +35,10 @@ struct Host {
     server: Arc<Https>,
     /// Requests to the server that are under way.
     requests: JoinSet<(BlogRequest, Option<(u16, Vec<u8>)>)>,
-    records: Records,
+    storage: ItemLog,
     blog: Microblog,
     /// Who was read to the end, and was not lost since.
-    read: BTreeSet<BlogName>,
+    synced: BTreeSet<BlogName>,
     /// Nothing when a program reads what this one writes.
     timeline: Option<Timeline>,
 }
@@ -48,10 +48,10 @@ pub(crate) async fn run(options: Options) -> Result<(), Failure> {
         return Err("no name or no server".into());
     };
     let key = read_key(&options.key)?;
-    let mut records = options.key.into_os_string();
-    records.push(".records");
+    let mut storage_path = options.key.into_os_string();
+    storage_path.push(".records");
     let mut config = BlogConfig::new(name.clone());
-    config.every = Duration::from_secs(options.every);
+    config.poll_interval = Duration::from_secs(options.every);
     config.has_unix_dates = options.unix_dates;
     config.accepts_unsigned = options.unsigned;
     let clock = Clock::start();
@@ -63,13 +63,13 @@ pub(crate) async fn run(options: Options) -> Result<(), Failure> {
             .map_err(|error| format!("{}: {error}", options.udp))?,
         server: Arc::new(Https::new(&server, &options.ca)?),
         requests: JoinSet::new(),
-        records: Records::open(records.as_ref())?,
+        storage: ItemLog::open(storage_path.as_ref())?,
         blog: Microblog::new(config, key, random()?, clock.now()),
-        read: BTreeSet::new(),
+        synced: BTreeSet::new(),
         timeline: (!options.json).then(Timeline::default),
     };
-    let own = host.recall(&name)?;
-    host.blog.restore(own);
+    let own_items = host.load(&name)?;
+    host.blog.restore(own_items);
     options
         .follow
         .into_iter()
@@ -77,12 +77,12 @@ pub(crate) async fn run(options: Options) -> Result<(), Failure> {
     for text in &options.post {
         host.blog.publish(clock.now(), text, None)?;
     }
-    host.live(&mut read_lines()).await
+    host.run_loop(&mut read_lines()).await
 }
 
 /// The lines of standard input. A thread of its own, since it cannot be told to stop.
 fn read_lines() -> mpsc::Receiver<String> {
-    let (lines, typed) = mpsc::channel(64);
+    let (lines, input) = mpsc::channel(64);
     std::thread::spawn(move || {
         for line in std::io::stdin().lock().split(b'\n').map_while(Result::ok) {
             if lines
@@ -93,16 +93,16 @@ fn read_lines() -> mpsc::Receiver<String> {
             }
         }
     });
-    typed
+    input
 }
 
 impl Host {
-    async fn live(&mut self, typed: &mut mpsc::Receiver<String>) -> Result<(), Failure> {
+    async fn run_loop(&mut self, input: &mut mpsc::Receiver<String>) -> Result<(), Failure> {
         let mut buffer = vec![0; 65_536];
         // One for the whole loop: a new one each time would miss what is pressed in between.
         let mut interrupt = std::pin::pin!(tokio::signal::ctrl_c());
         loop {
-            self.settle().await?;
+            self.drain_actions().await?;
             let wake_at = self.blog.wake_at();
             tokio::select! {
                 received = self.socket.receive(&mut buffer) => {
@@ -118,20 +118,20 @@ impl Host {
                     let response = response.as_ref().map(|(status, body)| (*status, &body[..]));
                     self.blog.handle_response(self.clock.now(), &request, response);
                 }
-                Some(line) = typed.recv() => {
+                Some(line) = input.recv() => {
                     if line == "/quit" && self.timeline.is_some() {
                         return Ok(());
                     }
-                    self.take_line(&line)?;
+                    self.handle_line(&line)?;
                 }
-                () = self.clock.sleep_until(Some(wake_at)) => self.blog.handle_tick(self.clock.now()),
+                () = self.clock.sleep_until(Some(wake_at)) => self.blog.handle_timeout(self.clock.now()),
                 interrupted = &mut interrupt => return Ok(interrupted?),
             }
         }
     }
 
     /// Does what the machine asks for.
-    async fn settle(&mut self) -> Result<(), Failure> {
+    async fn drain_actions(&mut self) -> Result<(), Failure> {
         loop {
             let mut events = Vec::new();
             while let Some(action) = self.blog.poll() {
@@ -140,15 +140,15 @@ impl Host {
                     BlogAction::Request(request) => {
                         let server = self.server.clone();
                         self.requests.spawn(async move {
-                            let response = server.ask(&request).await.ok();
+                            let response = server.request(&request).await.ok();
                             (request, response)
                         });
                     }
-                    BlogAction::Keep { peer, record } => self.records.add(&peer, &record),
+                    BlogAction::Persist { peer, item } => self.storage.add(&peer, &item),
                     BlogAction::Notify(event) => events.push(event),
                 }
             }
-            self.records.flush()?;
+            self.storage.flush()?;
             if events.is_empty() {
                 return Ok(());
             }
@@ -157,32 +157,32 @@ impl Host {
     }
 
     /// What is kept of a peer, and for people, its messages on their timeline.
-    fn recall(&mut self, peer: &BlogName) -> Result<Vec<bytes::Bytes>, Failure> {
-        let records = self.records.of(peer)?;
+    fn load(&mut self, peer: &BlogName) -> Result<Vec<bytes::Bytes>, Failure> {
+        let items = self.storage.items_of(peer)?;
         if let Some(timeline) = &mut self.timeline {
-            for record in &records {
-                if let Some(post) = BlogPost::decode(record) {
-                    timeline.add(peer.clone(), BlogHash::of(record), post);
+            for item in &items {
+                if let Some(post) = BlogPost::decode(item) {
+                    timeline.add(peer.clone(), BlogHash::of(item), post);
                 }
             }
         }
-        Ok(records)
+        Ok(items)
     }
 
     fn follow(&mut self, peer: BlogName) -> Result<(), Failure> {
-        let records = self.recall(&peer)?;
-        self.blog.follow(self.clock.now(), peer, records);
+        let items = self.load(&peer)?;
+        self.blog.follow(self.clock.now(), peer, items);
         Ok(())
     }
 
-    fn take_line(&mut self, line: &str) -> Result<(), Failure> {
+    fn handle_line(&mut self, line: &str) -> Result<(), Failure> {
         let command = line.strip_prefix('/').filter(|_| self.timeline.is_some());
         let (command, rest) = match command {
             Some(command) => command.split_once(' ').unwrap_or((command, "")),
             None if line.is_empty() => return Ok(()),
             None => ("say", line),
         };
-        let answer = match (command, BlogName::new(rest.trim())) {
+        let response = match (command, BlogName::new(rest.trim())) {
             ("say", _) => self.publish(rest, None),
             ("follow", Ok(peer)) => {
                 self.follow(peer)?;
@@ -213,7 +213,7 @@ impl Host {
             }
             _ => Some(HELP.into()),
         };
-        answer.map_or(Ok(()), |answer| self.say(&answer))
+        response.map_or(Ok(()), |response| self.print(&response))
     }
 
     /// Publishes a message, or returns why not.
@@ -225,26 +225,26 @@ impl Host {
     }
 
     fn show(&mut self, event: BlogEvent) -> Result<(), Failure> {
-        if let BlogEvent::Peer { peer, state } = &event {
-            let is_worth_a_line = match state {
-                BlogPeerState::Reading => false,
-                BlogPeerState::Read => self.read.insert(peer.clone()),
+        if let BlogEvent::PeerStateChanged { peer, state } = &event {
+            let should_print = match state {
+                BlogPeerState::Syncing => false,
+                BlogPeerState::Synced => self.synced.insert(peer.clone()),
                 _ => {
-                    self.read.remove(peer);
+                    self.synced.remove(peer);
                     true
                 }
             };
-            if !is_worth_a_line {
+            if !should_print {
                 return Ok(());
             }
         }
         let line = match (event, &mut self.timeline) {
-            (BlogEvent::Refused { reason }, _) => {
+            (BlogEvent::RegistrationRefused { reason }, _) => {
                 let name = &self.name;
                 let advice = "Take another name, or the key file with which it was registered.";
                 return Err(format!(
                     "the server does not register {name}: {}\n{advice}",
-                    clean(&reason)
+                    sanitize(&reason)
                 )
                 .into());
             }
@@ -270,45 +270,45 @@ impl Host {
                 )
             }
             (event, timeline) => {
-                let words = in_words(&event);
+                let text = describe(&event);
                 if timeline.is_none() {
                     // Standard output is for what programs wait for.
-                    return Ok(writeln!(std::io::stderr(), "{words}")?);
+                    return Ok(writeln!(std::io::stderr(), "{text}")?);
                 }
-                words
+                text
             }
         };
-        self.say(&line)
+        self.print(&line)
     }
 
-    fn say(&self, line: &str) -> Result<(), Failure> {
+    fn print(&self, line: &str) -> Result<(), Failure> {
         Ok(writeln!(std::io::stdout(), "{line}")?)
     }
 }
 
 /// What is going on.
-fn in_words(event: &BlogEvent) -> String {
+fn describe(event: &BlogEvent) -> String {
     match event {
-        BlogEvent::ServerLost => "The server does not answer; it is asked again.".into(),
+        BlogEvent::ServerUnreachable => "The server does not answer; it is asked again.".into(),
         BlogEvent::Peers(names) => {
-            let names: Vec<String> = names.iter().map(|name| clean(name.as_str())).collect();
+            let names: Vec<String> = names.iter().map(|name| sanitize(name.as_str())).collect();
             format!("On the server are: {}", names.join(", "))
         }
-        BlogEvent::Peer { peer, state } => {
+        BlogEvent::PeerStateChanged { peer, state } => {
             let state = match state {
                 BlogPeerState::Unlisted => "is not on the server; it is looked for again",
-                BlogPeerState::Silent => {
+                BlogPeerState::Unreachable => {
                     "does not answer; it is asked again. If it is switched on, your routers let nothing through: \
                      one of you needs --udp with a port that the router forwards"
                 }
                 BlogPeerState::Unsigned => {
                     "does not sign its answers; --unsigned takes them all the same"
                 }
-                BlogPeerState::Read => "is read to the end, and asked for news",
+                BlogPeerState::Synced => "is read to the end, and asked for news",
                 BlogPeerState::TooLarge => "has written more than this program takes of one peer",
                 _ => "is followed",
             };
-            format!("{} {state}.", clean(peer.as_str()))
+            format!("{} {state}.", sanitize(peer.as_str()))
         }
         other => format!("{other:?}"),
     }

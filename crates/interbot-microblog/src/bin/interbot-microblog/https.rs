@@ -17,7 +17,7 @@ use crate::Failure;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Most bytes of an answer: a list of 4,000 peers with the longest names.
-const MAX_ANSWER: u64 = 1 << 20;
+const MAX_RESPONSE_LEN: u64 = 1 << 20;
 
 pub(crate) struct Https {
     uri: Uri,
@@ -28,25 +28,25 @@ pub(crate) struct Https {
 impl Https {
     /// A server at `uri` that shows one of the certificates in `ca`, or one that they vouch for.
     pub(crate) fn new(uri: &str, ca: &Path) -> Result<Self, Failure> {
-        let wrong = || format!("{uri} is no address like https://blog.example.org:8443");
-        let uri: Uri = uri.parse().map_err(|_| wrong())?;
+        let invalid_url = || format!("{uri} is no address like https://blog.example.org:8443");
+        let uri: Uri = uri.parse().map_err(|_| invalid_url())?;
         let host = uri
             .host()
             .filter(|_| uri.scheme_str() == Some("https"))
-            .ok_or_else(wrong)?;
+            .ok_or_else(invalid_url)?;
         let host = host.trim_matches(['[', ']']).to_string();
-        let named = |error: &dyn std::fmt::Display| {
+        let with_context = |error: &dyn std::fmt::Display| {
             format!("the certificates in {}: {error}", ca.display())
         };
         let certificates =
             CertificateDer::pem_file_iter(ca).and_then(Iterator::collect::<Result<Vec<_>, _>>);
         let mut roots = RootCertStore::empty();
         if roots
-            .add_parsable_certificates(certificates.map_err(|error| named(&error))?)
+            .add_parsable_certificates(certificates.map_err(|error| with_context(&error))?)
             .0
             == 0
         {
-            return Err(named(&"there is none").into());
+            return Err(with_context(&"there is none").into());
         }
         let config = ClientConfig::builder()
             .with_root_certificates(roots)
@@ -59,7 +59,7 @@ impl Https {
     }
 
     /// The status and body of the answer.
-    pub(crate) async fn ask(&self, request: &BlogRequest) -> Result<(u16, Vec<u8>), Failure> {
+    pub(crate) async fn request(&self, request: &BlogRequest) -> Result<(u16, Vec<u8>), Failure> {
         tokio::time::timeout(TIMEOUT, self.exchange(request)).await?
     }
 
@@ -88,7 +88,7 @@ impl Https {
         stream.flush().await?;
         let mut answer = Vec::new();
         // Many servers end without the goodbye of TLS. An answer that was cut makes no sense to the machine, which asks again.
-        let _ = stream.take(MAX_ANSWER).read_to_end(&mut answer).await;
+        let _ = stream.take(MAX_RESPONSE_LEN).read_to_end(&mut answer).await;
         let mut headers = [httparse::EMPTY_HEADER; 64];
         let mut response = httparse::Response::new(&mut headers);
         let status = response.parse(&answer)?;

@@ -3,9 +3,9 @@
 mod host;
 mod https;
 mod net;
-mod records;
 mod rendezvous;
 mod serve;
+mod storage;
 mod timeline;
 
 use std::io::{ErrorKind, Write};
@@ -68,11 +68,11 @@ struct Options {
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     let options = Options::parse();
-    let ended = match options.serve.clone() {
+    let result = match options.serve.clone() {
         Some(address) => serve::run(&options, &address).await,
         None => host::run(options).await,
     };
-    match ended {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             let _ = writeln!(std::io::stderr(), "error: {failure}");

@@ -24,9 +24,9 @@ impl Clock {
     }
 
     /// Waits until then; for ever if there is nothing to wait for.
-    pub(crate) async fn sleep_until(&self, at: Option<Instant>) {
-        match at {
-            Some(at) => tokio::time::sleep(at.since(self.now().instant)).await,
+    pub(crate) async fn sleep_until(&self, address: Option<Instant>) {
+        match address {
+            Some(address) => tokio::time::sleep(address.since(self.now().instant)).await,
             None => std::future::pending().await,
         }
     }
@@ -39,10 +39,10 @@ pub(crate) struct Socket {
 }
 
 impl Socket {
-    pub(crate) async fn bind(at: SocketAddr) -> std::io::Result<Self> {
+    pub(crate) async fn bind(address: SocketAddr) -> std::io::Result<Self> {
         Ok(Self {
-            udp: UdpSocket::bind(at).await?,
-            is_ipv6: at.is_ipv6(),
+            udp: UdpSocket::bind(address).await?,
+            is_ipv6: address.is_ipv6(),
         })
     }
 

@@ -6,30 +6,30 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use interbot::Instant;
-use interbot::util::token_bucket::{Budget, Rate};
+use interbot::util::token_bucket::{Rate, TokenBucket};
 use interbot_microblog::{BlogDatagram, BlogHash, BlogKey, BlogMessage, BlogName, BlogPublicKey};
 use serde_json::{Value, json};
 
 /// How long an address is listed after the last `Hello` from it: as long as a session.
-const LISTED: Duration = Duration::from_secs(3_600);
+const LISTING_LIFETIME: Duration = Duration::from_secs(3_600);
 /// How long a name waits for its peer to come back with the same key.
-const RESERVED: Duration = Duration::from_secs(30 * 24 * 3_600);
+const NAME_LIFETIME: Duration = Duration::from_secs(30 * 24 * 3_600);
 /// How long a new name may be without any address.
-const NEW: Duration = Duration::from_secs(600);
+const UNCONFIRMED_NAME_LIFETIME: Duration = Duration::from_secs(600);
 const MAX_NAMES: usize = 10_000;
 /// Of one name. The address that was silent longest makes room.
 const MAX_ADDRESSES: usize = 8;
 /// Most peers that are asked at once whether they are there.
-const MAX_GREETINGS: usize = 4_096;
+const MAX_CHALLENGES: usize = 4_096;
 /// How long an answer to each `Hello` is waited for.
-const WAITS: [Duration; 4] = [
+const CHALLENGE_TIMEOUTS: [Duration; 4] = [
     Duration::from_secs(2),
     Duration::from_secs(4),
     Duration::from_secs(8),
     Duration::from_secs(16),
 ];
 /// Datagrams that are answered; each costs a signature or two, and strangers send what they like.
-const DATAGRAMS: Rate = Rate {
+const DATAGRAM_RATE: Rate = Rate {
     per_second: 1_000,
     burst: 1_000,
 };
@@ -43,13 +43,13 @@ struct Registration {
 }
 
 /// An address that answered.
-struct Place {
+struct Listing {
     name: BlogName,
     until: Instant,
 }
 
 /// A `Hello` of the server: whoever answers it is there, and did not just write a stranger's address on a datagram.
-struct Greeting {
+struct Challenge {
     name: BlogName,
     id: u32,
     sent: usize,
@@ -62,10 +62,10 @@ pub(crate) struct Rendezvous {
     seed: [u8; 32],
     udp: SocketAddr,
     names: BTreeMap<BlogName, Registration>,
-    places: BTreeMap<SocketAddr, Place>,
-    greetings: BTreeMap<SocketAddr, Greeting>,
-    greeted: u64,
-    datagrams: Budget,
+    listings: BTreeMap<SocketAddr, Listing>,
+    challenges: BTreeMap<SocketAddr, Challenge>,
+    challenge_count: u64,
+    datagram_limit: TokenBucket,
 }
 
 impl Rendezvous {
@@ -76,10 +76,10 @@ impl Rendezvous {
             seed,
             udp,
             names: BTreeMap::new(),
-            places: BTreeMap::new(),
-            greetings: BTreeMap::new(),
-            greeted: 0,
-            datagrams: Budget::new(DATAGRAMS, now),
+            listings: BTreeMap::new(),
+            challenges: BTreeMap::new(),
+            challenge_count: 0,
+            datagram_limit: TokenBucket::new(DATAGRAM_RATE, now),
         }
     }
 
@@ -87,12 +87,12 @@ impl Rendezvous {
     pub(crate) fn handle_request(
         &mut self,
         now: Instant,
-        reached: IpAddr,
+        local_ip: IpAddr,
         method: &str,
         path: &str,
         body: &[u8],
     ) -> (u16, Vec<u8>) {
-        self.places.retain(|_, place| now < place.until);
+        self.listings.retain(|_, listing| now < listing.until);
         self.names
             .retain(|_, registration| now < registration.until);
         match (method, path) {
@@ -100,20 +100,23 @@ impl Rendezvous {
             ("GET", "/udp-address") => {
                 // Whoever reached this server by HTTPS reaches it there with datagrams too.
                 let ip = if self.udp.ip().is_unspecified() {
-                    reached
+                    local_ip
                 } else {
                     self.udp.ip()
                 };
                 (
                     200,
-                    json!([address(SocketAddr::new(ip, self.udp.port()))])
+                    json!([address_json(SocketAddr::new(ip, self.udp.port()))])
                         .to_string()
                         .into(),
                 )
             }
             ("GET", "/peers" | "/peers/") => {
-                let names: BTreeSet<&BlogName> =
-                    self.places.values().map(|place| &place.name).collect();
+                let names: BTreeSet<&BlogName> = self
+                    .listings
+                    .values()
+                    .map(|listing| &listing.name)
+                    .collect();
                 (
                     200,
                     names
@@ -149,7 +152,7 @@ impl Rendezvous {
         let Ok(datagram) = BlogDatagram::decode(bytes) else {
             return Vec::new();
         };
-        if !self.datagrams.try_take(now) {
+        if !self.datagram_limit.try_consume(now) {
             return Vec::new();
         }
         match datagram.message {
@@ -165,27 +168,27 @@ impl Rendezvous {
                 let Some(name) = name.filter(|name| self.names.contains_key(name)) else {
                     return vec![(from, reply)];
                 };
-                if !self.is_from(&name, &datagram) {
+                if !self.authenticate(&name, &datagram) {
                     let reason = b"your Hello lacks the signature of this name's key; names without a key need none";
                     return vec![
                         (from, reply),
                         (from, BlogMessage::Error(reason).encode(0, None)),
                     ];
                 }
-                let greeting = if self.refresh(now, from, Some(&name)) {
+                let challenge = if self.refresh(now, from, Some(&name)) {
                     None
                 } else {
-                    self.greet(now, from, name)
+                    self.send_challenge(now, from, name)
                 };
-                [(from, reply)].into_iter().chain(greeting).collect()
+                [(from, reply)].into_iter().chain(challenge).collect()
             }
             BlogMessage::HelloReply { .. } => {
-                let greeting = self
-                    .greetings
+                let challenge = self
+                    .challenges
                     .get(&from)
-                    .filter(|greeting| greeting.id == datagram.id);
-                match greeting.map(|greeting| greeting.name.clone()) {
-                    Some(name) if self.is_from(&name, &datagram) => self.list(now, from, name),
+                    .filter(|challenge| challenge.id == datagram.id);
+                match challenge.map(|challenge| challenge.name.clone()) {
+                    Some(name) if self.authenticate(&name, &datagram) => self.list(now, from, name),
                     // Some programs show with it that they are still there.
                     _ => {
                         self.refresh(now, from, None);
@@ -195,7 +198,7 @@ impl Rendezvous {
             }
             // Only between those who are listed: nobody else can be made to write to an address.
             BlogMessage::NatTraversalClient(to)
-                if self.places.contains_key(&from) && self.places.contains_key(&to) =>
+                if self.listings.contains_key(&from) && self.listings.contains_key(&to) =>
             {
                 vec![(
                     to,
@@ -211,23 +214,24 @@ impl Rendezvous {
     }
 
     /// Says `Hello` again to those who did not answer.
-    pub(crate) fn handle_tick(&mut self, now: Instant) -> Datagrams {
-        self.greetings
-            .retain(|_, greeting| now < greeting.due || greeting.sent < WAITS.len());
+    pub(crate) fn handle_timeout(&mut self, now: Instant) -> Datagrams {
+        self.challenges.retain(|_, challenge| {
+            now < challenge.due || challenge.sent < CHALLENGE_TIMEOUTS.len()
+        });
         let due = self
-            .greetings
+            .challenges
             .iter_mut()
-            .filter(|(_, greeting)| greeting.due <= now);
-        due.map(|(to, greeting)| {
-            greeting.due = now + WAITS[greeting.sent];
-            greeting.sent += 1;
+            .filter(|(_, challenge)| challenge.due <= now);
+        due.map(|(to, challenge)| {
+            challenge.due = now + CHALLENGE_TIMEOUTS[challenge.sent];
+            challenge.sent += 1;
             (
                 *to,
                 BlogMessage::Hello {
                     flags: 0,
                     name: b"",
                 }
-                .encode(greeting.id, Some(&self.key)),
+                .encode(challenge.id, Some(&self.key)),
             )
         })
         .collect()
@@ -235,7 +239,10 @@ impl Rendezvous {
 
     /// When to call [`handle_tick`](Self::handle_tick).
     pub(crate) fn wake_at(&self) -> Option<Instant> {
-        self.greetings.values().map(|greeting| greeting.due).min()
+        self.challenges
+            .values()
+            .map(|challenge| challenge.due)
+            .min()
     }
 
     fn register(&mut self, now: Instant, body: &[u8]) -> (u16, &'static str) {
@@ -255,7 +262,7 @@ impl Rendezvous {
                     name,
                     Registration {
                         key,
-                        until: now + NEW,
+                        until: now + UNCONFIRMED_NAME_LIFETIME,
                     },
                 );
                 (204, "")
@@ -265,8 +272,13 @@ impl Rendezvous {
 
     fn describe(&self, escaped: &str) -> Option<Value> {
         let name = BlogName::new(&unescape(escaped)?).ok()?;
-        let places = self.places.iter().filter(|(_, place)| place.name == name);
-        let addresses: Vec<Value> = places.map(|(at, _)| address(*at)).collect();
+        let listings = self
+            .listings
+            .iter()
+            .filter(|(_, listing)| listing.name == name);
+        let addresses: Vec<Value> = listings
+            .map(|(address, _)| address_json(*address))
+            .collect();
         let key = self
             .names
             .get(&name)?
@@ -277,48 +289,49 @@ impl Rendezvous {
     }
 
     /// Whether a datagram may come from whoever registered this name.
-    fn is_from(&self, name: &BlogName, datagram: &BlogDatagram<'_>) -> bool {
+    fn authenticate(&self, name: &BlogName, datagram: &BlogDatagram<'_>) -> bool {
         let registration = self.names.get(name);
-        registration.is_some_and(|it| it.key.is_none_or(|key| datagram.is_signed_by(&key)))
+        registration.is_some_and(|entry| entry.key.is_none_or(|key| datagram.is_signed_by(&key)))
     }
 
     /// Lists an address for another hour, if it is listed, for this name if there is one.
-    fn refresh(&mut self, now: Instant, at: SocketAddr, name: Option<&BlogName>) -> bool {
-        let Some(place) = self
-            .places
-            .get_mut(&at)
-            .filter(|place| name.is_none_or(|name| place.name == *name))
+    fn refresh(&mut self, now: Instant, address: SocketAddr, name: Option<&BlogName>) -> bool {
+        let Some(listing) = self
+            .listings
+            .get_mut(&address)
+            .filter(|listing| name.is_none_or(|name| listing.name == *name))
         else {
             return false;
         };
-        place.until = now + LISTED;
-        if let Some(registration) = self.names.get_mut(&place.name) {
-            registration.until = now + RESERVED;
+        listing.until = now + LISTING_LIFETIME;
+        if let Some(registration) = self.names.get_mut(&listing.name) {
+            registration.until = now + NAME_LIFETIME;
         }
         true
     }
 
     /// Asks whether somebody is there.
-    fn greet(
+    fn send_challenge(
         &mut self,
         now: Instant,
         to: SocketAddr,
         name: BlogName,
     ) -> Option<(SocketAddr, Bytes)> {
-        if self.greetings.len() >= MAX_GREETINGS || self.greetings.contains_key(&to) {
+        if self.challenges.len() >= MAX_CHALLENGES || self.challenges.contains_key(&to) {
             return None;
         }
-        self.greeted += 1;
-        let [a, b, c, ..] = BlogHash::of(&[&self.seed[..], &self.greeted.to_be_bytes()].concat()).0;
+        self.challenge_count += 1;
+        let [a, b, c, ..] =
+            BlogHash::of(&[&self.seed[..], &self.challenge_count.to_be_bytes()].concat()).0;
         // Some programs repeat only the first three bytes. 0 is the id of what comes unasked.
         let id = u32::from_be_bytes([a, b, c | 1, 0]);
-        self.greetings.insert(
+        self.challenges.insert(
             to,
-            Greeting {
+            Challenge {
                 name,
                 id,
                 sent: 1,
-                due: now + WAITS[0],
+                due: now + CHALLENGE_TIMEOUTS[0],
             },
         );
         Some((
@@ -332,24 +345,26 @@ impl Rendezvous {
     }
 
     /// Lists an address that answered.
-    fn list(&mut self, now: Instant, at: SocketAddr, name: BlogName) {
-        self.greetings.remove(&at);
+    fn list(&mut self, now: Instant, address: SocketAddr, name: BlogName) {
+        self.challenges.remove(&address);
         let others = self
-            .places
+            .listings
             .iter()
-            .filter(|(other, place)| **other != at && place.name == name);
-        let mut others: Vec<_> = others.map(|(other, place)| (place.until, *other)).collect();
+            .filter(|(other, listing)| **other != address && listing.name == name);
+        let mut others: Vec<_> = others
+            .map(|(other, listing)| (listing.until, *other))
+            .collect();
         others.sort_unstable();
         if others.len() >= MAX_ADDRESSES {
-            self.places.remove(&others[0].1);
+            self.listings.remove(&others[0].1);
         }
-        self.places.insert(at, Place { name, until: now });
-        self.refresh(now, at, None);
+        self.listings.insert(address, Listing { name, until: now });
+        self.refresh(now, address, None);
     }
 }
 
-fn address(at: SocketAddr) -> Value {
-    json!({ "ip": at.ip().to_string(), "port": at.port() })
+fn address_json(address: SocketAddr) -> Value {
+    json!({ "ip": address.ip().to_string(), "port": address.port() })
 }
 
 /// A name and its key; peers that sign nothing have none.
@@ -363,8 +378,8 @@ fn read_registration(body: &[u8]) -> Option<(BlogName, Option<BlogPublicKey>)> {
 }
 
 /// What a part of a path says.
-fn unescape(part: &str) -> Option<String> {
-    let (mut bytes, mut rest) = (Vec::new(), part.bytes());
+fn unescape(segment: &str) -> Option<String> {
+    let (mut bytes, mut rest) = (Vec::new(), segment.bytes());
     while let Some(byte) = rest.next() {
         bytes.push(match byte {
             b'%' => {

@@ -23,13 +23,13 @@ const MAX_CONNECTIONS: usize = 256;
 /// How long one may take from its first byte to its last.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Most bytes of a request: a name and a key take some 500.
-const MAX_REQUEST: usize = 8 * 1024;
+const MAX_REQUEST_LEN: usize = 8 * 1024;
 
 type Shared = Arc<Mutex<Rendezvous>>;
 
 pub(crate) async fn run(options: &Options, address: &str) -> Result<(), Failure> {
-    let named = |error: std::io::Error| format!("{address}: {error}");
-    let listener = TcpListener::bind(address).await.map_err(named)?;
+    let with_context = |error: std::io::Error| format!("{address}: {error}");
+    let listener = TcpListener::bind(address).await.map_err(with_context)?;
     let socket = Socket::bind(options.udp)
         .await
         .map_err(|error| format!("{}: {error}", options.udp))?;
@@ -51,38 +51,38 @@ pub(crate) async fn run(options: &Options, address: &str) -> Result<(), Failure>
     };
     writeln!(std::io::stdout(), "{line}")?;
     tokio::select! {
-        ended = take_datagrams(&socket, &server, clock) => ended,
-        ended = take_connections(&listener, &server, &tls, clock) => ended,
+        result = serve_datagrams(&socket, &server, clock) => result,
+        result = serve_connections(&listener, &server, &tls, clock) => result,
         interrupted = tokio::signal::ctrl_c() => Ok(interrupted?),
     }
 }
 
-async fn take_datagrams(socket: &Socket, server: &Shared, clock: Clock) -> Result<(), Failure> {
+async fn serve_datagrams(socket: &Socket, server: &Shared, clock: Clock) -> Result<(), Failure> {
     let mut buffer = vec![0; 65_536];
     loop {
         let wake_at = lock(server).wake_at();
-        let answers = tokio::select! {
+        let replies = tokio::select! {
             received = socket.receive(&mut buffer) => {
                 let (length, from) = received?;
                 lock(server).handle_datagram(clock.now().instant, from, &buffer[..length])
             }
-            () = clock.sleep_until(wake_at) => lock(server).handle_tick(clock.now().instant),
+            () = clock.sleep_until(wake_at) => lock(server).handle_timeout(clock.now().instant),
         };
-        for (to, bytes) in answers {
+        for (to, bytes) in replies {
             socket.send(to, &bytes).await;
         }
     }
 }
 
-async fn take_connections(
+async fn serve_connections(
     listener: &TcpListener,
     server: &Shared,
     tls: &TlsAcceptor,
     clock: Clock,
 ) -> Result<(), Failure> {
-    let places = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+    let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     loop {
-        let place = places.clone().acquire_owned().await?;
+        let permit = permits.clone().acquire_owned().await?;
         let Ok((stream, _)) = listener.accept().await else {
             // Mostly too many open files: some will be closed.
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -91,27 +91,28 @@ async fn take_connections(
         let (server, tls) = (server.clone(), tls.clone());
         tokio::spawn(async move {
             // A client that leaves or sends nonsense concerns nobody else.
-            let _ = tokio::time::timeout(TIMEOUT, answer(stream, &server, &tls, clock)).await;
-            drop(place);
+            let _ =
+                tokio::time::timeout(TIMEOUT, serve_request(stream, &server, &tls, clock)).await;
+            drop(permit);
         });
     }
 }
 
-async fn answer(
+async fn serve_request(
     stream: TcpStream,
     server: &Shared,
     tls: &TlsAcceptor,
     clock: Clock,
 ) -> Result<(), Failure> {
-    let reached = stream.local_addr()?.ip().to_canonical();
+    let local_ip = stream.local_addr()?.ip().to_canonical();
     let mut stream = tls.accept(stream).await?;
     let mut request = Vec::new();
     let (status, body) = loop {
-        if stream.read_buf(&mut request).await? == 0 || request.len() > MAX_REQUEST {
+        if stream.read_buf(&mut request).await? == 0 || request.len() > MAX_REQUEST_LEN {
             return Ok(());
         }
         if let Some((method, path, body)) = read_request(&request)? {
-            break lock(server).handle_request(clock.now().instant, reached, method, path, body);
+            break lock(server).handle_request(clock.now().instant, local_ip, method, path, body);
         }
     };
     let reason = http::StatusCode::from_u16(status)?;
@@ -159,25 +160,25 @@ fn read_request(request: &[u8]) -> Result<Option<(&str, &str, &[u8])>, httparse:
 fn read_certificate(path: &Path, host: &str) -> Result<TlsAcceptor, Failure> {
     let key_path = format!("{}.key", path.display());
     if !path.exists() {
-        let made =
+        let generated =
             rcgen::generate_simple_self_signed(vec![host.to_string(), "localhost".to_string()])?;
         crate::write_secret(
             Path::new(&key_path),
-            made.signing_key.serialize_pem().as_bytes(),
+            generated.signing_key.serialize_pem().as_bytes(),
         )?;
-        std::fs::write(path, made.cert.pem())
+        std::fs::write(path, generated.cert.pem())
             .map_err(|error| format!("{}: {error}", path.display()))?;
     }
-    let named =
+    let with_context =
         |error: &dyn std::fmt::Display| format!("{} with {key_path}: {error}", path.display());
     let chain: Result<Vec<_>, _> = CertificateDer::pem_file_iter(path)
-        .map_err(|error| named(&error))?
+        .map_err(|error| with_context(&error))?
         .collect();
-    let key = PrivateKeyDer::from_pem_file(&key_path).map_err(|error| named(&error))?;
+    let key = PrivateKeyDer::from_pem_file(&key_path).map_err(|error| with_context(&error))?;
     let config = ServerConfig::builder().with_no_client_auth();
     let config = config
-        .with_single_cert(chain.map_err(|error| named(&error))?, key)
-        .map_err(|error| named(&error))?;
+        .with_single_cert(chain.map_err(|error| with_context(&error))?, key)
+        .map_err(|error| with_context(&error))?;
     Ok(Arc::new(config).into())
 }
 

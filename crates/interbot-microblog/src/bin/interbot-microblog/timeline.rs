@@ -40,7 +40,7 @@ impl Timeline {
         let depth = std::iter::successors(self.parent(number), |number| self.parent(*number))
             .take(MAX_DEPTH)
             .count();
-        let answered = match (post.reply_to, self.parent(number)) {
+        let reply_note = match (post.reply_to, self.parent(number)) {
             (Some(_), Some(parent)) => format!("  (answers {parent})"),
             (Some(_), None) => "  (answers somebody you do not follow)".into(),
             (None, _) => String::new(),
@@ -48,24 +48,24 @@ impl Timeline {
         let (date, indent, text) = (
             date[..16].replace('T', " "),
             "  ".repeat(depth),
-            clean(&post.text),
+            sanitize(&post.text),
         );
         format!(
-            "{number:>5}  {date}  {indent}{}: {text}{answered}",
-            clean(peer.as_str())
+            "{number:>5}  {date}  {indent}{}: {text}{reply_note}",
+            sanitize(peer.as_str())
         )
     }
 
     /// All messages, thread by thread.
     pub(crate) fn threads(&self) -> Vec<String> {
-        let mut answers = BTreeMap::<Option<usize>, Vec<usize>>::new();
+        let mut replies = BTreeMap::<Option<usize>, Vec<usize>>::new();
         (1..=self.posts.len())
             .rev()
-            .for_each(|number| answers.entry(self.parent(number)).or_default().push(number));
-        let mut open = answers.remove(&None).unwrap_or_default();
+            .for_each(|number| replies.entry(self.parent(number)).or_default().push(number));
+        let mut open = replies.remove(&None).unwrap_or_default();
         let next = std::iter::from_fn(move || {
             let number = open.pop()?;
-            open.extend(answers.remove(&Some(number)).into_iter().flatten());
+            open.extend(replies.remove(&Some(number)).into_iter().flatten());
             Some(number)
         });
         next.map(|number| self.line(number)).collect()
@@ -79,9 +79,15 @@ impl Timeline {
 }
 
 /// A stranger's text without what would move the cursor or change colours.
-pub(crate) fn clean(text: &str) -> String {
+pub(crate) fn sanitize(text: &str) -> String {
     text.chars()
-        .map(|letter| if letter.is_control() { ' ' } else { letter })
+        .map(|character| {
+            if character.is_control() {
+                ' '
+            } else {
+                character
+            }
+        })
         .collect()
 }
 
@@ -90,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_stand_below_what_they_answer() {
+    fn replies_are_indented_below_their_parent() {
         let mut timeline = Timeline::default();
         let mut add = |name: &str, text: &str, reply_to| {
             let hash = BlogHash::of(text.as_bytes());

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use clap::{Parser, ValueEnum};
-use interbot::crypto::Pure;
+use interbot::crypto::RustCrypto;
 use interbot::{Identity, Now};
 use interbot_ptpchat::{
     ChatNode, ChatTransport, Ptpchat, PtpchatAction as Action, PtpchatConfig, PtpchatEvent as Event,
@@ -22,11 +22,11 @@ use net::{Input, Net};
 use serde_json::{Value, json};
 
 /// Lines that wait for somebody to read them.
-const MAX_WAITING: usize = 100;
+const MAX_PENDING: usize = 100;
 /// With fewer neighbours others are looked for.
-const NEIGHBOURS: usize = 8;
+const TARGET_NEIGHBOURS: usize = 8;
 /// How long the last messages may take.
-const FAREWELL: Duration = Duration::from_secs(1);
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
 
 /// Chats in a channel of ptpchat's: each line on standard input is a message. Ctrl-C leaves.
 #[derive(Parser)]
@@ -72,9 +72,9 @@ struct Chat {
     net: Net,
     start: Instant,
     /// What was typed while nobody else was there.
-    waiting: VecDeque<String>,
+    pending_lines: VecDeque<String>,
     /// Who asked to be let in.
-    asking: Vec<ChatNode>,
+    join_requests: Vec<ChatNode>,
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -89,7 +89,7 @@ async fn main() -> ExitCode {
 }
 
 /// Draws a key, or reads the one that was drawn for this file.
-fn identity(file: Option<&Path>) -> Result<Identity, Box<dyn std::error::Error>> {
+fn load_identity(file: Option<&Path>) -> Result<Identity, Box<dyn std::error::Error>> {
     let mut key = [0; 32];
     getrandom::fill(&mut key)?;
     let new = Identity::from_seed(key);
@@ -116,7 +116,8 @@ fn identity(file: Option<&Path>) -> Result<Identity, Box<dyn std::error::Error>>
 }
 
 async fn run(args: Args) -> Result<(), Box<dyn std::error::Error>> {
-    let (identity, mut seed, start) = (identity(args.key.as_deref())?, [0; 32], Instant::now());
+    let (identity, mut seed, start) =
+        (load_identity(args.key.as_deref())?, [0; 32], Instant::now());
     getrandom::fill(&mut seed)?;
     let transport = match args.transport {
         Transport::Udp => ChatTransport::Udp,
@@ -130,47 +131,47 @@ async fn run(args: Args) -> Result<(), Box<dyn std::error::Error>> {
     let config = PtpchatConfig {
         transport,
         name: args.name.clone(),
-        neighbours: NEIGHBOURS,
+        target_neighbours: TARGET_NEIGHBOURS,
     };
-    let node = Ptpchat::new(Arc::new(Pure), &identity, config, seed, now(start));
+    let node = Ptpchat::new(Arc::new(RustCrypto), &identity, config, seed, now(start));
     let mut chat = Chat {
         args,
         node,
         net,
         start,
-        waiting: VecDeque::new(),
-        asking: Vec::new(),
+        pending_lines: VecDeque::new(),
+        join_requests: Vec::new(),
     };
-    chat.begin()?;
+    chat.start_chat()?;
 
-    let (typed, mut lines) = tokio::sync::mpsc::channel(1);
+    let (line_sender, mut lines) = tokio::sync::mpsc::channel(1);
     std::thread::spawn(move || {
         io::stdin()
             .lock()
             .lines()
             .map_while(Result::ok)
-            .try_for_each(|line| typed.blocking_send(line))
+            .try_for_each(|line| line_sender.blocking_send(line))
     });
     // One for the whole loop: a new one each time would miss what is pressed in between.
     let mut interrupt = std::pin::pin!(tokio::signal::ctrl_c());
     loop {
-        chat.act().await?;
+        chat.execute_actions().await?;
         let wake_at = chat.start + Duration::from_nanos(chat.node.wake_at().as_nanos());
         tokio::select! {
-            input = chat.net.next() => chat.take(input),
-            Some(line) = lines.recv() => chat.read(line)?,
-            () = tokio::time::sleep_until(wake_at.into()) => chat.node.handle_tick(now(start)),
+            input = chat.net.next() => chat.handle_input(input),
+            Some(line) = lines.recv() => chat.handle_line(line)?,
+            () = tokio::time::sleep_until(wake_at.into()) => chat.node.handle_timeout(now(start)),
             _ = &mut interrupt => break,
         }
     }
     chat.node.leave(now(start), &chat.args.join)?;
-    let end = tokio::time::Instant::now() + FAREWELL;
+    let end = tokio::time::Instant::now() + SHUTDOWN_GRACE;
     loop {
-        chat.act().await?;
+        chat.execute_actions().await?;
         let wake_at = chat.start + Duration::from_nanos(chat.node.wake_at().as_nanos());
         tokio::select! {
-            input = chat.net.next() => chat.take(input),
-            () = tokio::time::sleep_until(wake_at.into()) => chat.node.handle_tick(now(start)),
+            input = chat.net.next() => chat.handle_input(input),
+            () = tokio::time::sleep_until(wake_at.into()) => chat.node.handle_timeout(now(start)),
             () = tokio::time::sleep_until(end) => return Ok(()),
         }
     }
@@ -186,13 +187,13 @@ fn now(start: Instant) -> Now {
 }
 
 impl Chat {
-    fn begin(&mut self) -> Result<(), Box<dyn std::error::Error>> {
-        let (own, address) = (self.node.own().clone(), self.net.own()?);
-        let says = format!("you are {} ({}), at {address}", own.name, own.id);
-        self.say(
+    fn start_chat(&mut self) -> Result<(), Box<dyn std::error::Error>> {
+        let (own, address) = (self.node.local_node().clone(), self.net.local_addr()?);
+        let message = format!("you are {} ({}), at {address}", own.name, own.id);
+        self.emit(
             "listening",
             json!({"node_id": own.id.to_string(), "address": address.to_string()}),
-            &says,
+            &message,
         )?;
         for address in self.args.dial.clone() {
             self.node.dial(now(self.start), address);
@@ -202,7 +203,7 @@ impl Chat {
             .join(now(self.start), &self.args.join, self.args.closed)?)
     }
 
-    fn take(&mut self, input: Input) {
+    fn handle_input(&mut self, input: Input) {
         let now = now(self.start);
         match input {
             Input::Datagram(from, bytes) => self.node.handle_datagram(now, from, &bytes),
@@ -213,7 +214,7 @@ impl Chat {
     }
 
     /// Does what the node wants done.
-    async fn act(&mut self) -> io::Result<()> {
+    async fn execute_actions(&mut self) -> io::Result<()> {
         while let Some(action) = self.node.poll() {
             match action {
                 Action::Send(to, bytes) => {
@@ -223,31 +224,32 @@ impl Chat {
                 }
                 Action::Connect(to) => self.net.connect(to),
                 Action::Disconnect(peer) => self.net.disconnect(peer),
-                Action::Notify(event) => self.tell(event)?,
+                Action::Notify(event) => self.handle_event(event)?,
             }
         }
         Ok(())
     }
 
     /// Takes a line that was typed.
-    fn read(&mut self, line: String) -> io::Result<()> {
-        if let Some(who) = line.strip_prefix("/admit ").filter(|_| self.args.ask) {
-            let is_meant =
-                |node: &ChatNode| node.id.to_string() == who.trim() || *node.name == *who.trim();
-            let Some(at) = self.asking.iter().position(is_meant) else {
-                let why = "nobody of that name asked";
-                return self.say("refused", json!({"why": why}), why);
+    fn handle_line(&mut self, line: String) -> io::Result<()> {
+        if let Some(target) = line.strip_prefix("/admit ").filter(|_| self.args.ask) {
+            let is_target = |node: &ChatNode| {
+                node.id.to_string() == target.trim() || *node.name == *target.trim()
             };
-            let node = self.asking.remove(at);
+            let Some(index) = self.join_requests.iter().position(is_target) else {
+                let why = "nobody of that name asked";
+                return self.emit("refused", json!({"why": why}), why);
+            };
+            let node = self.join_requests.remove(index);
             self.admit(node);
         } else if !line.trim().is_empty() {
-            match self.node.say(now(self.start), &self.args.join, &line) {
-                Ok(copies) if copies.is_empty() && self.waiting.len() < MAX_WAITING => {
-                    self.waiting.push_back(line)
+            match self.node.send_text(now(self.start), &self.args.join, &line) {
+                Ok(copies) if copies.is_empty() && self.pending_lines.len() < MAX_PENDING => {
+                    self.pending_lines.push_back(line)
                 }
                 Ok(_) => {}
                 Err(error) => {
-                    return self.say(
+                    return self.emit(
                         "refused",
                         json!({"why": error.to_string()}),
                         &error.to_string(),
@@ -263,92 +265,98 @@ impl Chat {
         let _ = self.node.admit(now(self.start), &self.args.join, &node);
     }
 
-    fn tell(&mut self, event: Event) -> io::Result<()> {
+    fn handle_event(&mut self, event: Event) -> io::Result<()> {
         match event {
-            Event::Node(node, version) => {
-                let says = format!("{} is near ({version})", name(&node));
-                self.say(
+            Event::NeighbourUp(node, version) => {
+                let message = format!("{} is near ({version})", display_name(&node));
+                self.emit(
                     "node",
                     json!({"node_id": node.id.to_string(), "version": version}),
-                    &says,
+                    &message,
                 )
             }
-            Event::Gone(node) => self.say(
+            Event::NeighbourDown(node) => self.emit(
                 "gone",
                 json!({"node_id": node.id.to_string()}),
-                &format!("{} is gone", name(&node)),
+                &format!("{} is gone", display_name(&node)),
             ),
-            Event::Channel(channel, members) => {
+            Event::MembersChanged(channel, members) => {
                 let ids: Vec<String> = members.iter().map(|node| node.id.to_string()).collect();
-                let says = format!(
+                let message = format!(
                     "in {channel}: {}",
-                    members.iter().map(name).collect::<Vec<_>>().join(", ")
+                    members
+                        .iter()
+                        .map(display_name)
+                        .collect::<Vec<_>>()
+                        .join(", ")
                 );
-                self.say(
+                self.emit(
                     "channel",
                     json!({"channel": channel, "members": ids}),
-                    &says,
+                    &message,
                 )?;
                 let lines = if members.len() > 1 {
-                    std::mem::take(&mut self.waiting)
+                    std::mem::take(&mut self.pending_lines)
                 } else {
                     VecDeque::new()
                 };
-                lines.into_iter().try_for_each(|line| self.read(line))
+                lines
+                    .into_iter()
+                    .try_for_each(|line| self.handle_line(line))
             }
-            Event::Asks(channel, node) if self.args.ask => {
-                if self.asking.contains(&node) {
+            Event::JoinRequested(channel, node) if self.args.ask => {
+                if self.join_requests.contains(&node) {
                     return Ok(());
                 }
-                self.asking.push(node.clone());
-                if self.asking.len() > MAX_WAITING {
-                    self.asking.remove(0);
+                self.join_requests.push(node.clone());
+                if self.join_requests.len() > MAX_PENDING {
+                    self.join_requests.remove(0);
                 }
-                let says = format!(
+                let message = format!(
                     "{} wants to be in {channel}: type /admit {}",
-                    name(&node),
+                    display_name(&node),
                     node.id
                 );
-                self.say(
+                self.emit(
                     "asks",
                     json!({"channel": channel, "node_id": node.id.to_string(), "name": &*node.name}),
-                    &says,
+                    &message,
                 )
             }
-            Event::Asks(_, node) => {
+            Event::JoinRequested(_, node) => {
                 self.admit(node);
                 Ok(())
             }
-            Event::Said {
+            Event::Message {
                 channel,
                 from,
                 text,
                 time,
             } => {
-                let says = format!("<{}> {text}", name(&from));
+                let message = format!("<{}> {text}", display_name(&from));
                 let (id, name) = (from.id.to_string(), &*from.name);
-                self.say(
+                self.emit(
                     "message",
                     json!({"channel": channel, "from": id, "name": name, "text": text, "time": time}),
-                    &says,
+                    &message,
                 )
             }
-            Event::Acked(to, id) if self.args.json => self.say(
+            Event::Acked(to, id) if self.args.json => self.emit(
                 "acked",
                 json!({"node_id": to.id.to_string(), "msg_id": id.to_string()}),
                 "",
             ),
             Event::Undelivered(to, id) => {
-                let says = format!("{} did not get a message", name(&to));
-                self.say(
+                let message = format!("{} did not get a message", display_name(&to));
+                self.emit(
                     "undelivered",
                     json!({"node_id": to.id.to_string(), "msg_id": id.to_string()}),
-                    &says,
+                    &message,
                 )
             }
-            Event::Refused(from, why) if self.args.json => self.say(
+            Event::MessageRejected(from, error) if self.args.json => self.emit(
                 "refused",
-                json!({"address": from.to_string(), "why": why.to_string()}),
+                json!({"address": from.to_string(), "why": error.to_string()}),
                 "",
             ),
             _ => Ok(()),
@@ -356,18 +364,18 @@ impl Chat {
     }
 
     /// Writes what happened, for programs or for people. What others wrote cannot move the cursor.
-    fn say(&self, event: &str, mut fields: Value, says: &str) -> io::Result<()> {
+    fn emit(&self, event: &str, mut fields: Value, message: &str) -> io::Result<()> {
         let mut out = io::stdout().lock();
         if self.args.json {
             fields["event"] = event.into();
             return writeln!(out, "{fields}");
         }
-        writeln!(out, "{}", says.replace(char::is_control, "\u{fffd}"))
+        writeln!(out, "{}", message.replace(char::is_control, "\u{fffd}"))
     }
 }
 
 /// How people call a node. Names are not unique, and in datagrams not known at once.
-fn name(node: &ChatNode) -> String {
+fn display_name(node: &ChatNode) -> String {
     if node.name.is_empty() {
         node.id.to_string()[..8].into()
     } else {

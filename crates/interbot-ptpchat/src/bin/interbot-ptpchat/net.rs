@@ -12,9 +12,9 @@ use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
 /// Messages that wait for one peer to read them; with more its stream is closed.
-const QUEUE: usize = 1_024;
+const SEND_QUEUE_CAPACITY: usize = 1_024;
 /// How long a peer may take to accept a stream.
-const PATIENCE: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What happened on the network.
 pub(crate) enum Input {
@@ -25,7 +25,7 @@ pub(crate) enum Input {
 }
 
 /// What tasks tell; a stream has a number, because another may follow to the same peer.
-enum Told {
+enum StreamEvent {
     Dialled(SocketAddr, Option<TcpStream>),
     Bytes(SocketAddr, u64, Vec<u8>),
     Ended(SocketAddr, u64),
@@ -37,24 +37,24 @@ pub(crate) enum Net {
 }
 
 struct Stream {
-    number: u64,
+    id: u64,
     queue: Sender<Vec<u8>>,
     task: AbortHandle,
 }
 
 pub(crate) struct Streams {
     listener: TcpListener,
-    own: SocketAddr,
+    local_addr: SocketAddr,
     open: HashMap<SocketAddr, Stream>,
     dialling: HashSet<SocketAddr>,
-    count: u64,
-    tell: Sender<Told>,
-    told: Receiver<Told>,
+    last_id: u64,
+    event_sender: Sender<StreamEvent>,
+    events: Receiver<StreamEvent>,
 }
 
 /// A socket on an address that others of this process use, too: who connects from where it listens gets through its NAT.
-fn socket_on(own: SocketAddr) -> io::Result<TcpSocket> {
-    let socket = if own.is_ipv4() {
+fn reusable_socket(local_addr: SocketAddr) -> io::Result<TcpSocket> {
+    let socket = if local_addr.is_ipv4() {
         TcpSocket::new_v4()
     } else {
         TcpSocket::new_v6()
@@ -62,12 +62,12 @@ fn socket_on(own: SocketAddr) -> io::Result<TcpSocket> {
     socket.set_reuseaddr(true)?;
     #[cfg(unix)]
     socket.set_reuseport(true)?;
-    socket.bind(own)?;
+    socket.bind(local_addr)?;
     Ok(socket)
 }
 
-async fn connect(own: SocketAddr, to: SocketAddr) -> io::Result<TcpStream> {
-    match socket_on(own)?.connect(to).await {
+async fn connect(local_addr: SocketAddr, to: SocketAddr) -> io::Result<TcpStream> {
+    match reusable_socket(local_addr)?.connect(to).await {
         // The last stream between the two ports ended a moment ago: another port does for now.
         Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => {
             TcpStream::connect(to).await
@@ -77,28 +77,28 @@ async fn connect(own: SocketAddr, to: SocketAddr) -> io::Result<TcpStream> {
 }
 
 impl Net {
-    pub(crate) async fn udp(own: SocketAddr) -> io::Result<Self> {
-        Ok(Self::Udp(UdpSocket::bind(own).await?))
+    pub(crate) async fn udp(local_addr: SocketAddr) -> io::Result<Self> {
+        Ok(Self::Udp(UdpSocket::bind(local_addr).await?))
     }
 
-    pub(crate) async fn tcp(own: SocketAddr) -> io::Result<Self> {
-        let listener = socket_on(own)?.listen(64)?;
-        let ((tell, told), own) = (channel(64), listener.local_addr()?);
+    pub(crate) async fn tcp(local_addr: SocketAddr) -> io::Result<Self> {
+        let listener = reusable_socket(local_addr)?.listen(64)?;
+        let ((event_sender, events), local_addr) = (channel(64), listener.local_addr()?);
         Ok(Self::Tcp(Streams {
             listener,
-            own,
+            local_addr,
             open: HashMap::new(),
             dialling: HashSet::new(),
-            count: 0,
-            tell,
-            told,
+            last_id: 0,
+            event_sender,
+            events,
         }))
     }
 
-    pub(crate) fn own(&self) -> io::Result<SocketAddr> {
+    pub(crate) fn local_addr(&self) -> io::Result<SocketAddr> {
         match self {
             Self::Udp(socket) => socket.local_addr(),
-            Self::Tcp(streams) => Ok(streams.own),
+            Self::Tcp(streams) => Ok(streams.local_addr),
         }
     }
 
@@ -135,7 +135,7 @@ impl Net {
                 if streams
                     .open
                     .get(&to)
-                    .is_none_or(|it| it.queue.try_send(bytes).is_ok()) =>
+                    .is_none_or(|stream| stream.queue.try_send(bytes).is_ok()) =>
             {
                 return true;
             }
@@ -148,14 +148,14 @@ impl Net {
     /// Opens a stream, unless there is one.
     pub(crate) fn connect(&mut self, to: SocketAddr) {
         let Self::Tcp(streams) = self else { return };
-        let (own, tell) = (streams.own, streams.tell.clone());
+        let (local_addr, event_sender) = (streams.local_addr, streams.event_sender.clone());
         if !streams.open.contains_key(&to) && streams.dialling.insert(to) {
             tokio::spawn(async move {
-                let stream = timeout(PATIENCE, connect(own, to))
+                let stream = timeout(CONNECT_TIMEOUT, connect(local_addr, to))
                     .await
                     .ok()
                     .and_then(Result::ok);
-                let _ = tell.send(Told::Dialled(to, stream)).await;
+                let _ = event_sender.send(StreamEvent::Dialled(to, stream)).await;
             });
         }
     }
@@ -173,26 +173,26 @@ impl Net {
 
 impl Streams {
     async fn next(&mut self) -> Option<Input> {
-        let told = tokio::select! {
-            Some(told) = self.told.recv() => told,
+        let event = tokio::select! {
+            Some(event) = self.events.recv() => event,
             Ok((stream, peer)) = self.listener.accept() => return self.open(peer, stream),
         };
-        match told {
-            Told::Dialled(peer, stream) => {
+        match event {
+            StreamEvent::Dialled(peer, stream) => {
                 self.dialling.remove(&peer);
                 match stream {
                     Some(stream) => self.open(peer, stream),
                     None => (!self.open.contains_key(&peer)).then_some(Input::Disconnected(peer)),
                 }
             }
-            Told::Bytes(peer, number, bytes) => self
-                .is_open(peer, number)
-                .then_some(Input::Bytes(peer, bytes)),
-            Told::Ended(peer, number) if self.is_open(peer, number) => {
+            StreamEvent::Bytes(peer, id, bytes) => {
+                self.is_open(peer, id).then_some(Input::Bytes(peer, bytes))
+            }
+            StreamEvent::Ended(peer, id) if self.is_open(peer, id) => {
                 self.open.remove(&peer);
                 Some(Input::Disconnected(peer))
             }
-            Told::Ended(..) => None,
+            StreamEvent::Ended(..) => None,
         }
     }
 
@@ -201,42 +201,39 @@ impl Streams {
         if self.open.contains_key(&peer) {
             return None;
         }
-        self.count += 1;
-        let ((queue, messages), number) = (channel(QUEUE), self.count);
-        let task =
-            tokio::spawn(carry(stream, peer, number, self.tell.clone(), messages)).abort_handle();
-        self.open.insert(
+        self.last_id += 1;
+        let ((queue, messages), id) = (channel(SEND_QUEUE_CAPACITY), self.last_id);
+        let task = tokio::spawn(run_stream(
+            stream,
             peer,
-            Stream {
-                number,
-                queue,
-                task,
-            },
-        );
+            id,
+            self.event_sender.clone(),
+            messages,
+        ))
+        .abort_handle();
+        self.open.insert(peer, Stream { id, queue, task });
         Some(Input::Connected(peer))
     }
 
-    fn is_open(&self, peer: SocketAddr, number: u64) -> bool {
-        self.open
-            .get(&peer)
-            .is_some_and(|open| open.number == number)
+    fn is_open(&self, peer: SocketAddr, id: u64) -> bool {
+        self.open.get(&peer).is_some_and(|open| open.id == id)
     }
 }
 
 /// Reads and writes until one of the two ends.
-async fn carry(
+async fn run_stream(
     stream: TcpStream,
     peer: SocketAddr,
-    number: u64,
-    tell: Sender<Told>,
+    id: u64,
+    event_sender: Sender<StreamEvent>,
     mut messages: Receiver<Vec<u8>>,
 ) {
     let (mut from, mut to) = stream.into_split();
     let reading = async {
         let mut buffer = vec![0; 16_384];
         while let Ok(length @ 1..) = from.read(&mut buffer).await {
-            if tell
-                .send(Told::Bytes(peer, number, buffer[..length].to_vec()))
+            if event_sender
+                .send(StreamEvent::Bytes(peer, id, buffer[..length].to_vec()))
                 .await
                 .is_err()
             {
@@ -255,5 +252,5 @@ async fn carry(
         () = reading => {}
         () = writing => {}
     }
-    let _ = tell.send(Told::Ended(peer, number)).await;
+    let _ = event_sender.send(StreamEvent::Ended(peer, id)).await;
 }

@@ -8,9 +8,9 @@ use interbot_ws2p::{BlockSource, Blockstamp, Document};
 use crate::pool::Pool;
 
 /// Blocks kept: a week of Duniter's main network has two thousand.
-pub(crate) const KEPT: u64 = 1_000;
+pub(crate) const MAX_STORED_BLOCKS: u64 = 1_000;
 /// Another branch is taken when it is so much longer, as Duniter does.
-const AHEAD: u64 = 3;
+const FORK_SWITCH_LEAD: u64 = 3;
 
 #[derive(Default)]
 pub(crate) struct Chain {
@@ -21,15 +21,15 @@ pub(crate) struct Chain {
 
 /// What became of some blocks.
 #[derive(Debug, PartialEq)]
-pub(crate) enum Adopted {
+pub(crate) enum ExtendOutcome {
     /// The chain ends with them now.
-    New(Vec<Document>),
+    Extended(Vec<Document>),
     /// They were there.
-    Known,
+    AlreadyKnown,
     /// They belong to another branch, which is not longer by enough.
-    Branch,
+    ShortFork,
     /// The block before them is not known.
-    Apart,
+    MissingParent,
 }
 
 impl Chain {
@@ -37,7 +37,7 @@ impl Chain {
         self.blocks.last_key_value().map(|(_, block)| block.stamp())
     }
 
-    pub(crate) fn has(&self, stamp: &Blockstamp) -> bool {
+    pub(crate) fn contains(&self, stamp: &Blockstamp) -> bool {
         self.blocks
             .get(&stamp.number)
             .is_some_and(|block| block.stamp() == *stamp)
@@ -45,41 +45,46 @@ impl Chain {
 
     /// Whether a block's content has to be what its issuer signed. On a test network somebody may have made it up; then so it is for
     /// the whole chain.
-    pub(crate) fn wants_whole(&self) -> bool {
-        self.blocks.values().next().is_some_and(Document::is_whole)
+    pub(crate) fn requires_verified_content(&self) -> bool {
+        self.blocks
+            .values()
+            .next()
+            .is_some_and(Document::is_content_verified)
     }
 
     /// Takes blocks in their order, up to the first that does not follow from the one before.
-    pub(crate) fn adopt(&mut self, blocks: Vec<Document>) -> Adopted {
-        let wants_whole = self.wants_whole();
+    pub(crate) fn extend(&mut self, blocks: Vec<Document>) -> ExtendOutcome {
+        let requires_verified_content = self.requires_verified_content();
         let mut new: Vec<Document> = Vec::new();
         for block in blocks
             .into_iter()
-            .skip_while(|block| self.has(&block.stamp()))
+            .skip_while(|block| self.contains(&block.stamp()))
         {
             let follows = new.last().is_none_or(|last| {
                 let (last, next) = (last.stamp(), block.stamp());
                 last.number.checked_add(1) == Some(next.number)
-                    && block.previous() == Some(last.hash)
+                    && block.previous_hash() == Some(last.hash)
             });
-            if !follows || wants_whole && !block.is_whole() {
+            if !follows || requires_verified_content && !block.is_content_verified() {
                 break;
             }
             new.push(block);
         }
         let (Some(first), Some(last)) = (new.first(), new.last()) else {
-            return Adopted::Known;
+            return ExtendOutcome::AlreadyKnown;
         };
         let (first_number, last) = (first.stamp().number, last.stamp().number);
         if let Some(newest) = self.newest() {
             let before = first_number
                 .checked_sub(1)
                 .and_then(|number| self.blocks.get(&number));
-            if before.map(|block| block.stamp().hash) != first.previous() {
-                return Adopted::Apart;
+            if before.map(|block| block.stamp().hash) != first.previous_hash() {
+                return ExtendOutcome::MissingParent;
             }
-            if first_number <= newest.number && last < newest.number.saturating_add(AHEAD) {
-                return Adopted::Branch;
+            if first_number <= newest.number
+                && last < newest.number.saturating_add(FORK_SWITCH_LEAD)
+            {
+                return ExtendOutcome::ShortFork;
             }
         }
         self.blocks.split_off(&first_number);
@@ -87,10 +92,10 @@ impl Chain {
             new.iter()
                 .map(|block| (block.stamp().number, block.clone())),
         );
-        while self.blocks.len() as u64 > KEPT {
+        while self.blocks.len() as u64 > MAX_STORED_BLOCKS {
             self.blocks.pop_first();
         }
-        Adopted::New(new)
+        ExtendOutcome::Extended(new)
     }
 }
 

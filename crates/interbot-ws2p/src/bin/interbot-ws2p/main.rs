@@ -2,10 +2,10 @@
 //! say. The manual's page "talking to Duniter" shows it at work.
 
 mod chain;
-mod follow;
+mod follower;
 mod options;
 mod pool;
-mod say;
+mod report;
 mod sockets;
 
 use std::collections::HashMap;
@@ -13,35 +13,35 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use interbot::crypto::Pure;
+use interbot::crypto::RustCrypto;
 use interbot::{Instant, LinkId};
 use interbot_ws2p::{
-    Endpoint, EndpointV2, LinkEnd, PubKey, V2Config, Ws2p, Ws2pAction, Ws2pConfig, Ws2pEvent,
-    Ws2pId,
+    DisconnectReason, Endpoint, EndpointV2, PubKey, V2Config, Ws2p, Ws2pAction, Ws2pConfig,
+    Ws2pEvent, Ws2pId,
 };
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio_tungstenite::tungstenite::Message;
 
-use follow::Follower;
+use follower::Follower;
 use options::Options;
-use say::Voice;
+use report::Reporter;
 use sockets::{Clock, Input, V2_PATH, Writer};
 
 /// Inputs that wait at most: whoever sends more waits, too.
-const QUEUE: usize = 256;
+const INPUT_QUEUE_CAPACITY: usize = 256;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
-    let options = match Options::read(std::env::args().skip(1)) {
+    let options = match Options::parse(std::env::args().skip(1)) {
         Ok(options) => options,
-        Err(why) => {
-            eprintln!("{why}");
+        Err(reason) => {
+            eprintln!("{reason}");
             std::process::exit(2);
         }
     };
-    if let Err(why) = run(options).await {
-        eprintln!("error: {why}");
+    if let Err(reason) = run(options).await {
+        eprintln!("error: {reason}");
         std::process::exit(1);
     }
 }
@@ -53,15 +53,15 @@ async fn run(options: Options) -> Result<(), String> {
         listen,
         dial,
         dial_v2,
-        speaks_v2,
-        is_clear,
+        enable_v2,
+        plaintext,
         blocks,
         is_json,
     } = options;
     let mut seed = [0; 32];
     getrandom::fill(&mut seed).map_err(|error| format!("no randomness: {error}"))?;
     // One key has one node here, so its id may follow from the key and stays the same.
-    let key = PubKey::of(&identity);
+    let key = PubKey::from_identity(&identity);
     let id = Ws2pId(u32::from_be_bytes(
         *key.as_bytes().first_chunk().expect("a key is longer"),
     ));
@@ -79,10 +79,10 @@ async fn run(options: Options) -> Result<(), String> {
     let mut config = Ws2pConfig::new(&currency, id);
     // Others cannot dial "any address".
     let public = address.filter(|address| !address.ip().is_unspecified());
-    config.v2 = speaks_v2.then(|| V2Config {
+    config.v2 = enable_v2.then(|| V2Config {
         endpoints: public.map(endpoint_v2).into_iter().collect(),
-        dials_in_clear: is_clear,
-        takes_clear: is_clear,
+        dial_plaintext: plaintext,
+        accept_plaintext: plaintext,
         ..V2Config::default()
     });
     config.endpoints.extend(public.map(|address| Endpoint {
@@ -94,15 +94,15 @@ async fn run(options: Options) -> Result<(), String> {
         path: String::new(),
     }));
     // There is room for all that the owner names.
-    config.dialled.most = config.dialled.most.max(dial.len() + dial_v2.len());
+    config.outbound.max_links = config.outbound.max_links.max(dial.len() + dial_v2.len());
     let clock = Clock::start();
-    let (inputs, mut queue) = mpsc::channel(QUEUE);
+    let (inputs, mut queue) = mpsc::channel(INPUT_QUEUE_CAPACITY);
     let mut host = Host {
-        node: Ws2p::new(Arc::new(Pure), &identity, config, seed, clock.now()),
-        voice: Voice::new(is_json),
+        node: Ws2p::new(Arc::new(RustCrypto), &identity, config, seed, clock.now()),
+        reporter: Reporter::new(is_json),
         follower: Follower::default(),
         writers: HashMap::new(),
-        named: dial
+        configured: dial
             .iter()
             .chain(&dial_v2)
             .map(|url| (url.clone(), None))
@@ -112,12 +112,13 @@ async fn run(options: Options) -> Result<(), String> {
         clock,
     };
     if let Some(address) = address {
-        host.voice.listening(&address.to_string(), &key);
+        host.reporter.listening(&address.to_string(), &key);
     }
     if let Some(listener) = listener {
         tokio::spawn(sockets::accept(listener, inputs));
     }
-    host.follower.begin(clock.now(), &mut host.node, blocks);
+    host.follower
+        .load_blocks(clock.now(), &mut host.node, blocks);
     for url in &dial {
         host.node.dial(clock.now(), url);
     }
@@ -125,14 +126,14 @@ async fn run(options: Options) -> Result<(), String> {
         host.follower.fetch_from(clock.now(), &mut host.node, url);
     }
     host.drain();
-    let mut look_again = tokio::time::interval(Duration::from_secs(600));
+    let mut refresh = tokio::time::interval(Duration::from_secs(600));
     // One for the whole loop: a new one each time would miss what is pressed in between.
     let mut interrupt = std::pin::pin!(tokio::signal::ctrl_c());
     loop {
         tokio::select! {
-            Some(input) = queue.recv() => host.take(input),
-            () = clock.sleep_until(host.node.wake_at()) => host.node.handle_tick(clock.now()),
-            _ = look_again.tick() => host.follower.ask_all(clock.now(), &mut host.node),
+            Some(input) = queue.recv() => host.handle_input(input),
+            () = clock.sleep_until(host.node.wake_at()) => host.node.handle_timeout(clock.now()),
+            _ = refresh.tick() => host.follower.request_tips(clock.now(), &mut host.node),
             _ = &mut interrupt => return Ok(()),
         }
         host.drain();
@@ -162,18 +163,18 @@ fn endpoint_v2(address: SocketAddr) -> EndpointV2 {
 /// The machine with its sockets, and what it knows of the chain.
 struct Host {
     node: Ws2p,
-    voice: Voice,
+    reporter: Reporter,
     follower: Follower,
     writers: HashMap<LinkId, Writer>,
     /// The addresses that the owner named, and why each was not reached.
-    named: HashMap<String, Option<LinkEnd>>,
+    configured: HashMap<String, Option<DisconnectReason>>,
     dialled: HashMap<LinkId, String>,
     inputs: mpsc::Sender<Input>,
     clock: Clock,
 }
 
 impl Host {
-    fn take(&mut self, input: Input) {
+    fn handle_input(&mut self, input: Input) {
         let now = self.clock.now();
         match input {
             Input::Accepted(socket, is_v2) => {
@@ -200,7 +201,7 @@ impl Host {
             Input::Binary(link, bytes) => self.node.handle_binary(now, link, &bytes),
             Input::Closed(link) => {
                 self.writers.remove(&link);
-                self.node.handle_closed(now, link);
+                self.node.handle_disconnected(now, link);
             }
         }
     }
@@ -210,7 +211,7 @@ impl Host {
         while let Some(action) = self.node.poll() {
             match action {
                 Ws2pAction::Dial { link, url } => {
-                    if self.named.contains_key(&url) {
+                    if self.configured.contains_key(&url) {
                         self.dialled.insert(link, url.clone());
                     }
                     self.writers
@@ -225,14 +226,14 @@ impl Host {
                         writer.close(is_abrupt);
                     }
                 }
-                Ws2pAction::Answer {
+                Ws2pAction::HandleRequest {
                     link,
                     key,
                     request,
                     query,
                 } => {
-                    self.voice.request(&key, query.name());
-                    self.node.answer(
+                    self.reporter.request(&key, query.name());
+                    self.node.reply_from_store(
                         self.clock.now(),
                         link,
                         &request,
@@ -240,7 +241,7 @@ impl Host {
                         &self.follower.chain,
                     );
                 }
-                Ws2pAction::Notify(event) => self.follow(event),
+                Ws2pAction::Notify(event) => self.handle_event(event),
             }
         }
     }
@@ -253,44 +254,44 @@ impl Host {
         {
             // It reads nothing, and more is not kept for it.
             self.writers.remove(&link);
-            self.node.handle_closed(self.clock.now(), link);
+            self.node.handle_disconnected(self.clock.now(), link);
         }
     }
 
     /// Says why an address is not reached, once for each reason.
-    fn explain(&mut self, url: Option<String>, why: LinkEnd) {
+    fn report_dial_failure(&mut self, url: Option<String>, reason: DisconnectReason) {
         let Some(url) = url else { return };
-        if self.named.insert(url.clone(), Some(why)) != Some(Some(why)) {
-            say::unreached(&url, why);
+        if self.configured.insert(url.clone(), Some(reason)) != Some(Some(reason)) {
+            report::dial_failure(&url, reason);
         }
     }
 
-    fn follow(&mut self, event: Ws2pEvent) {
+    fn handle_event(&mut self, event: Ws2pEvent) {
         match &event {
             Ws2pEvent::Connected {
                 key, is_dialled, ..
-            } => self.voice.connected(key, *is_dialled),
-            Ws2pEvent::Disconnected { link, key, why } => {
+            } => self.reporter.connected(key, *is_dialled),
+            Ws2pEvent::Disconnected { link, key, reason } => {
                 let url = self.dialled.remove(link);
                 match key {
-                    Some(key) => self.voice.closed(key),
-                    None => self.explain(url, *why),
+                    Some(key) => self.reporter.closed(key),
+                    None => self.report_dial_failure(url, *reason),
                 }
             }
-            Ws2pEvent::Head { head, .. } => self.voice.head(head, &self.node),
+            Ws2pEvent::Head { head, .. } => self.reporter.head(head, &self.node),
             _ => {}
         }
-        let (now, voice) = (self.clock.now(), &mut self.voice);
+        let (now, reporter) = (self.clock.now(), &mut self.reporter);
         self.follower
-            .follow(now, &mut self.node, event, |document| {
-                voice.document(document)
+            .handle_event(now, &mut self.node, event, |document| {
+                reporter.document(document)
             });
     }
 }
 
 /// When to wake up.
 impl Clock {
-    async fn sleep_until(self, at: Instant) {
-        tokio::time::sleep_until(self.deadline(at)).await;
+    async fn sleep_until(self, deadline: Instant) {
+        tokio::time::sleep_until(self.deadline(deadline)).await;
     }
 }

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 
 use interbot::Identity;
-use interbot::crypto::Pure;
-use interbot_ws2p::{Document, DocumentKind, read_pubsec};
+use interbot::crypto::RustCrypto;
+use interbot_ws2p::{Document, DocumentKind, parse_pubsec};
 
 const USAGE: &str = "\
 Usage: ws2p_node --key FILE --currency NAME [--listen IP:PORT] [--dial ws://HOST:PORT]… [--v2] [--json]
@@ -25,25 +25,24 @@ pub(crate) struct Options {
     pub(crate) listen: Option<SocketAddr>,
     pub(crate) dial: Vec<String>,
     pub(crate) dial_v2: Vec<String>,
-    pub(crate) speaks_v2: bool,
-    pub(crate) is_clear: bool,
+    pub(crate) enable_v2: bool,
+    pub(crate) plaintext: bool,
     pub(crate) blocks: Vec<Document>,
     pub(crate) is_json: bool,
 }
 
 impl Options {
     /// Reads the words after the program's name; an error says what to do.
-    pub(crate) fn read(mut words: impl Iterator<Item = String>) -> Result<Self, String> {
+    pub(crate) fn parse(mut args: impl Iterator<Item = String>) -> Result<Self, String> {
         let (mut key, mut currency, mut listen, mut blocks) = (None, None, None, None);
         let (mut dial, mut dial_v2) = (Vec::new(), Vec::new());
-        let (mut speaks_v2, mut is_clear, mut is_json) = (false, false, false);
-        while let Some(word) = words.next() {
+        let (mut enable_v2, mut plaintext, mut is_json) = (false, false, false);
+        while let Some(arg) = args.next() {
             let mut value = || {
-                words
-                    .next()
-                    .ok_or_else(|| format!("{word} needs a value\n\n{USAGE}"))
+                args.next()
+                    .ok_or_else(|| format!("{arg} needs a value\n\n{USAGE}"))
             };
-            match word.as_str() {
+            match arg.as_str() {
                 "--key" => key = Some(value()?),
                 "--currency" => currency = Some(value()?),
                 "--listen" => {
@@ -57,24 +56,24 @@ impl Options {
                     let url = value()?;
                     if !url.starts_with("ws://") && !url.starts_with("wss://") {
                         return Err(format!(
-                            "{word} {url}: an address begins with ws:// or wss://"
+                            "{arg} {url}: an address begins with ws:// or wss://"
                         ));
                     }
-                    if word == "--dial" {
+                    if arg == "--dial" {
                         dial.push(url)
                     } else {
                         dial_v2.push(url)
                     }
                 }
-                "--v2" => speaks_v2 = true,
-                "--clear" => is_clear = true,
+                "--v2" => enable_v2 = true,
+                "--clear" => plaintext = true,
                 "--blocks" => blocks = Some(value()?),
                 "--json" => is_json = true,
                 "--help" | "-h" => {
                     println!("{USAGE}");
                     std::process::exit(0);
                 }
-                _ => return Err(format!("{word} is not known\n\n{USAGE}")),
+                _ => return Err(format!("{arg} is not known\n\n{USAGE}")),
             }
         }
         let (Some(key), Some(currency)) = (key, currency) else {
@@ -82,22 +81,22 @@ impl Options {
         };
         let text =
             std::fs::read_to_string(&key).map_err(|error| format!("--key {key}: {error}"))?;
-        let identity = read_pubsec(&text).map_err(|error| format!("--key {key}: {error}"))?;
+        let identity = parse_pubsec(&text).map_err(|error| format!("--key {key}: {error}"))?;
         if listen.is_none() && dial.is_empty() && dial_v2.is_empty() {
             return Err(format!(
                 "without --listen and --dial nobody is there\n\n{USAGE}"
             ));
         }
         let blocks = blocks.map_or_else(|| Ok(Vec::new()), |path| read_blocks(&path, &currency))?;
-        let speaks_v2 = speaks_v2 || !dial_v2.is_empty();
+        let enable_v2 = enable_v2 || !dial_v2.is_empty();
         Ok(Self {
             identity,
             currency,
             listen,
             dial,
             dial_v2,
-            speaks_v2,
-            is_clear,
+            enable_v2,
+            plaintext,
             blocks,
             is_json,
         })
@@ -107,9 +106,9 @@ impl Options {
 fn read_blocks(path: &str, currency: &str) -> Result<Vec<Document>, String> {
     let text =
         std::fs::read_to_string(path).map_err(|error| format!("--blocks {path}: {error}"))?;
-    let read = |(at, line): (usize, &str)| {
-        let block = Document::from_json(DocumentKind::Block, line, currency, &Pure);
-        block.map_err(|error| format!("--blocks {path}, line {}: {error}", at + 1))
+    let read = |(index, line): (usize, &str)| {
+        let block = Document::from_json(DocumentKind::Block, line, currency, &RustCrypto);
+        block.map_err(|error| format!("--blocks {path}, line {}: {error}", index + 1))
     };
     text.lines().enumerate().map(read).collect()
 }

@@ -6,7 +6,7 @@ use interbot_ws2p::{Document, DocumentKind};
 use serde_json::{Value, json};
 
 /// Documents kept of each kind; the oldest make room.
-const KEPT: usize = 1_000;
+const MAX_DOCUMENTS_PER_KIND: usize = 1_000;
 
 /// Documents of one kind, each by its hash, as others are told of them.
 type Documents = VecDeque<([u8; 32], Value)>;
@@ -20,7 +20,7 @@ pub(crate) struct Pool {
 
 impl Pool {
     /// Keeps what others ask for; false when it was there.
-    pub(crate) fn keep(&mut self, document: &Document) -> bool {
+    pub(crate) fn insert(&mut self, document: &Document) -> bool {
         let fields: Value = serde_json::from_str(document.json()).unwrap_or_default();
         // Each field goes by several names.
         let any = |names: &[&str]| {
@@ -32,15 +32,15 @@ impl Pool {
         };
         let (issuer, stamp) = (document.issuer().to_string(), document.stamp().to_string());
         let sig = any(&["sig", "signature"]);
-        let (all, told) = match document.kind() {
+        let (documents, entry) = match document.kind() {
             DocumentKind::Identity => {
                 let meta = json!({ "timestamp": stamp });
-                let told = json!({
+                let entry = json!({
                     "pubkey": issuer, "uid": fields["uid"], "sig": sig, "meta": meta, "revocation_sig": fields["revocation_sig"],
                     "revoked": false, "revoked_on": null, "expired": false, "outdistanced": false, "isSentry": false,
                     "wasMember": false, "certifications": [], "membershipPendingExpiresIn": 0, "membershipExpiresIn": 0,
                 });
-                (&mut self.identities, told)
+                (&mut self.identities, entry)
             }
             DocumentKind::Certification => {
                 let to = any(&["idty_issuer", "to"]);
@@ -50,20 +50,20 @@ impl Pool {
                 )
             }
             DocumentKind::Membership => {
-                let (way, certts) = (any(&["type", "membership"]), any(&["certts"]));
-                let told = json!({
-                    "membership": way, "type": way, "issuer": issuer, "userid": fields["userid"], "certts": certts,
+                let (direction, certts) = (any(&["type", "membership"]), any(&["certts"]));
+                let entry = json!({
+                    "membership": direction, "type": direction, "issuer": issuer, "userid": fields["userid"], "certts": certts,
                     "blockstamp": stamp, "sig": sig,
                 });
-                (&mut self.memberships, told)
+                (&mut self.memberships, entry)
             }
             _ => return true,
         };
-        let is_new = all.iter().all(|(hash, _)| hash != document.hash());
+        let is_new = documents.iter().all(|(hash, _)| hash != document.hash());
         if is_new {
-            all.push_back((*document.hash(), told));
-            if all.len() > KEPT {
-                all.pop_front();
+            documents.push_back((*document.hash(), entry));
+            if documents.len() > MAX_DOCUMENTS_PER_KIND {
+                documents.pop_front();
             }
         }
         is_new
@@ -71,19 +71,20 @@ impl Pool {
 
     /// What others ask for: the identities with at least so many certifications.
     pub(crate) fn to_json(&self, min_cert: u64) -> String {
-        let of = |all: &Documents, field: &str, key: &Value| -> Vec<Value> {
-            all.iter()
-                .filter(|(_, one)| one[field] == *key)
-                .map(|(_, one)| one.clone())
+        let matching = |documents: &Documents, field: &str, key: &Value| -> Vec<Value> {
+            documents
+                .iter()
+                .filter(|(_, item)| item[field] == *key)
+                .map(|(_, item)| item.clone())
                 .collect()
         };
         let identities = self.identities.iter().filter_map(|(_, identity)| {
             let key = &identity["pubkey"];
-            let certifications = of(&self.certifications, "to", key);
+            let certifications = matching(&self.certifications, "to", key);
             (certifications.len() as u64 >= min_cert).then(|| {
                 let mut identity = identity.clone();
                 identity["pendingCerts"] = certifications.into();
-                identity["pendingMemberships"] = of(&self.memberships, "issuer", key).into();
+                identity["pendingMemberships"] = matching(&self.memberships, "issuer", key).into();
                 identity
             })
         });

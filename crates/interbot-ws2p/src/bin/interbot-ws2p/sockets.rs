@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::{SinkExt, StreamExt};
 use interbot::{Instant, LinkId};
-use interbot_ws2p::MAX_ANSWER;
+use interbot_ws2p::MAX_RESPONSE_LEN;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc};
@@ -21,12 +21,12 @@ use tokio_tungstenite::{
 };
 
 /// How long a WebSocket may take to open, and to say goodbye.
-const OPEN: Duration = Duration::from_secs(10);
-const LINGER: Duration = Duration::from_secs(2);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
+const CLOSE_LINGER: Duration = Duration::from_secs(2);
 /// Sockets whose HTTP request is being read.
-const OPENING: usize = 64;
+const MAX_PENDING_UPGRADES: usize = 64;
 /// Bytes that wait for a slow peer at most.
-const UNSENT: usize = 64 << 20;
+const MAX_QUEUED_BYTES: usize = 64 << 20;
 
 /// Where version 2 is spoken.
 pub(crate) const V2_PATH: &str = "/v2";
@@ -56,8 +56,8 @@ impl Clock {
         Instant::from_nanos(u64::try_from(self.0.elapsed().as_nanos()).unwrap_or(u64::MAX))
     }
 
-    pub(crate) fn deadline(self, at: Instant) -> tokio::time::Instant {
-        (self.0 + Duration::from_nanos(at.as_nanos())).into()
+    pub(crate) fn deadline(self, instant: Instant) -> tokio::time::Instant {
+        (self.0 + Duration::from_nanos(instant.as_nanos())).into()
     }
 }
 
@@ -65,23 +65,24 @@ impl Clock {
 pub(crate) struct Writer {
     frames: mpsc::UnboundedSender<Message>,
     /// Bytes that wait.
-    waiting: Arc<AtomicUsize>,
+    queued_bytes: Arc<AtomicUsize>,
     tasks: Vec<AbortHandle>,
 }
 
 impl Writer {
     /// Sends a frame; false when too much waits already.
     pub(crate) fn send(&self, frame: Message) -> bool {
-        let waiting = self.waiting.fetch_add(frame.len(), Ordering::Relaxed) + frame.len();
-        waiting <= UNSENT && self.frames.send(frame).is_ok()
+        let queued_bytes =
+            self.queued_bytes.fetch_add(frame.len(), Ordering::Relaxed) + frame.len();
+        queued_bytes <= MAX_QUEUED_BYTES && self.frames.send(frame).is_ok()
     }
 
     pub(crate) fn close(mut self, is_abrupt: bool) {
-        let goodbye = CloseFrame {
+        let close_frame = CloseFrame {
             code: CloseCode::Normal,
             reason: "".into(),
         };
-        if !is_abrupt && self.frames.send(Message::Close(Some(goodbye))).is_ok() {
+        if !is_abrupt && self.frames.send(Message::Close(Some(close_frame))).is_ok() {
             // The writer ends by itself, and the reader with it.
             self.tasks.clear();
         }
@@ -96,15 +97,15 @@ impl Drop for Writer {
 
 fn config() -> WebSocketConfig {
     WebSocketConfig::default()
-        .max_message_size(Some(MAX_ANSWER + 1))
-        .max_frame_size(Some(MAX_ANSWER + 1))
+        .max_message_size(Some(MAX_RESPONSE_LEN + 1))
+        .max_frame_size(Some(MAX_RESPONSE_LEN + 1))
 }
 
 /// Accepts sockets for ever.
 pub(crate) async fn accept(listener: TcpListener, inputs: mpsc::Sender<Input>) {
-    let places = Arc::new(Semaphore::new(OPENING));
+    let permits = Arc::new(Semaphore::new(MAX_PENDING_UPGRADES));
     loop {
-        let Ok(place) = places.clone().acquire_owned().await else {
+        let Ok(permit) = permits.clone().acquire_owned().await else {
             return;
         };
         let Ok((stream, _)) = listener.accept().await else {
@@ -117,16 +118,19 @@ pub(crate) async fn accept(listener: TcpListener, inputs: mpsc::Sender<Input>) {
             let _ = stream.set_nodelay(true);
             let mut is_v2 = false;
             #[allow(clippy::result_large_err, reason = "the library's own type")]
-            let look = |request: &Request, response: Response| {
+            let inspect_path = |request: &Request, response: Response| {
                 is_v2 = request.uri().path() == V2_PATH;
                 Ok(response)
             };
-            let open =
-                accept_hdr_async_with_config(MaybeTlsStream::Plain(stream), look, Some(config()));
-            if let Ok(Ok(socket)) = timeout(OPEN, open).await {
+            let open = accept_hdr_async_with_config(
+                MaybeTlsStream::Plain(stream),
+                inspect_path,
+                Some(config()),
+            );
+            if let Ok(Ok(socket)) = timeout(OPEN_TIMEOUT, open).await {
                 let _ = inputs.send(Input::Accepted(Box::new(socket), is_v2)).await;
             }
-            drop(place);
+            drop(permit);
         });
     }
 }
@@ -136,7 +140,7 @@ pub(crate) fn dial(link: LinkId, url: String, inputs: mpsc::Sender<Input>) -> Wr
     let (frames, _) = mpsc::unbounded_channel();
     let task = tokio::spawn(async move {
         let open = connect_async_with_config(&url, Some(config()), true);
-        let input = match timeout(OPEN, open).await {
+        let input = match timeout(OPEN_TIMEOUT, open).await {
             Ok(Ok((socket, _))) => Input::Dialled(link, Box::new(socket)),
             _ => Input::Closed(link),
         };
@@ -144,21 +148,22 @@ pub(crate) fn dial(link: LinkId, url: String, inputs: mpsc::Sender<Input>) -> Wr
     });
     Writer {
         frames,
-        waiting: Arc::default(),
+        queued_bytes: Arc::default(),
         tasks: vec![task.abort_handle()],
     }
 }
 
 /// Reads and writes an open socket.
 pub(crate) fn run(link: LinkId, socket: Box<Socket>, inputs: mpsc::Sender<Input>) -> Writer {
-    let (frames, unsent) = mpsc::unbounded_channel();
-    let waiting = Arc::<AtomicUsize>::default();
+    let (frames, queue) = mpsc::unbounded_channel();
+    let queued_bytes = Arc::<AtomicUsize>::default();
     let (sink, stream) = (*socket).split();
     let reader = tokio::spawn(read(link, stream, inputs)).abort_handle();
-    let writer = tokio::spawn(write(sink, unsent, waiting.clone(), reader.clone())).abort_handle();
+    let writer =
+        tokio::spawn(write(sink, queue, queued_bytes.clone(), reader.clone())).abort_handle();
     Writer {
         frames,
-        waiting,
+        queued_bytes,
         tasks: vec![reader, writer],
     }
 }
@@ -186,13 +191,13 @@ async fn read<S>(
 
 async fn write<S>(
     mut sink: futures_util::stream::SplitSink<WebSocketStream<S>, Message>,
-    mut unsent: mpsc::UnboundedReceiver<Message>,
-    waiting: Arc<AtomicUsize>,
+    mut queue: mpsc::UnboundedReceiver<Message>,
+    queued_bytes: Arc<AtomicUsize>,
     reader: AbortHandle,
 ) where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    while let Some(message) = unsent.recv().await {
+    while let Some(message) = queue.recv().await {
         let (is_last, length) = (message.is_close(), message.len());
         if sink.send(message).await.is_err() {
             return;
@@ -200,8 +205,8 @@ async fn write<S>(
         if is_last {
             break;
         }
-        waiting.fetch_sub(length, Ordering::Relaxed);
+        queued_bytes.fetch_sub(length, Ordering::Relaxed);
     }
-    tokio::time::sleep(LINGER).await;
+    tokio::time::sleep(CLOSE_LINGER).await;
     reader.abort();
 }

@@ -1,43 +1,45 @@
 //! What peers may send in version 2: a worse version, another branch, borrowed names, bits without meaning.
 
 use super::super::message::Encoding;
-use super::super::pkstl::{Broken, Pkstl, PkstlOutput};
+use super::super::pkstl::{Pkstl, PkstlError, PkstlOutput};
 use super::super::request::{ReqRes, ReqResBody, RequestBody};
 use super::*;
 
 /// Two ends of the secure layer that know each other.
-fn layers() -> [(Pkstl, Ws2pPuppet); 2] {
-    let [one, other] = ["1", "2"].map(Ws2pPuppet::new);
-    let layer = |byte| Pkstl::new(&Pure, zeroize::Zeroizing::new([byte; 32]));
-    let (mut dials, mut called) = (layer(1), layer(2));
-    let hello = dials.hello(&one.me());
-    let Ok(PkstlOutput::Handshake(replies)) = called.handle(&other.me(), &hello) else {
+fn pkstl_pair() -> [(Pkstl, ScriptedPeer); 2] {
+    let [first, other] = ["1", "2"].map(ScriptedPeer::new);
+    let layer = |byte| Pkstl::new(&RustCrypto, zeroize::Zeroizing::new([byte; 32]));
+    let (mut initiator, mut responder) = (layer(1), layer(2));
+    let hello = initiator.connect_message(&first.signing_context());
+    let Ok(PkstlOutput::Handshake(replies)) = responder.handle(&other.signing_context(), &hello)
+    else {
         panic!("it answers")
     };
     assert_eq!(replies.len(), 2, "CONNECT and ACK");
-    let Ok(PkstlOutput::Handshake(acks)) = dials.handle(&one.me(), &replies[0]) else {
+    let Ok(PkstlOutput::Handshake(acks)) = initiator.handle(&first.signing_context(), &replies[0])
+    else {
         panic!("it acknowledges")
     };
     // An ACK may come before the CONNECT.
     assert_eq!(
-        dials.handle(&one.me(), &replies[1]),
+        initiator.handle(&first.signing_context(), &replies[1]),
         Ok(PkstlOutput::Handshake(vec![]))
     );
     assert_eq!(
-        called.handle(&other.me(), &acks[0]),
+        responder.handle(&other.signing_context(), &acks[0]),
         Ok(PkstlOutput::Handshake(vec![]))
     );
     assert_eq!(
-        (dials.peer(), called.peer()),
-        (Some(other.key()), Some(one.key()))
+        (initiator.peer(), responder.peer()),
+        (Some(other.key()), Some(first.key()))
     );
-    [(dials, one), (called, other)]
+    [(initiator, first), (responder, other)]
 }
 
 #[test]
-fn nobody_is_talked_into_an_older_version_or_out_of_the_secure_layer() {
+fn downgrade_to_v1_or_plaintext_is_rejected() {
     // A text of version 1 where version 2 was asked for.
-    let mut node = machine("1", newer(0));
+    let mut node = new_node("1", v2_config(0));
     let dial = |node: &mut Ws2p| {
         let link = node.dial_v2_for_sync(secs(0), &url(1), None).unwrap();
         node.handle_dialled(secs(0), link);
@@ -48,47 +50,51 @@ fn nobody_is_talked_into_an_older_version_or_out_of_the_secure_layer() {
     node.handle_text(
         secs(1),
         link,
-        &Ws2pPuppet::new("2").connect("CONNECT", "mine"),
+        &ScriptedPeer::new("2").connect("CONNECT", "mine"),
     );
-    assert_eq!(ended(&mut node), [LinkEnd::Downgrade]);
+    assert_eq!(disconnect_reasons(&mut node), [DisconnectReason::Downgrade]);
     // A message in clear where PKSTL was asked for.
     let link = dial(&mut node);
-    Speaker::new("2").say(&mut node, 1, link, Payload::Connect(connect(0)));
-    assert_eq!(ended(&mut node), [LinkEnd::Downgrade]);
+    ScriptedV2Peer::new("2").send(&mut node, 1, link, Payload::Connect(connect(0)));
+    assert_eq!(disconnect_reasons(&mut node), [DisconnectReason::Downgrade]);
     // A version before 2 in the envelope.
-    let (mut node, peer, link) = linked();
+    let (mut node, peer, link) = connected_node();
     let message = Envelope {
         version: 1,
         ..peer.envelope(Payload::Ko(0))
     };
-    node.handle_binary(secs(1), link, &message.to_signed(peer.0.me().signer));
-    assert_eq!(ended(&mut node), [LinkEnd::Downgrade]);
+    node.handle_binary(
+        secs(1),
+        link,
+        &message.encode_signed(peer.0.signing_context().signer),
+    );
+    assert_eq!(disconnect_reasons(&mut node), [DisconnectReason::Downgrade]);
     // Who has a card is dialled in version 2, whatever its older document says.
-    let mut node = machine("1", newer(0));
-    let key = Ws2pPuppet::new("2").key();
-    let place = [newer(1).v2.unwrap().endpoints.remove(0)];
+    let mut node = new_node("1", v2_config(0));
+    let key = ScriptedPeer::new("2").key();
+    let endpoints = [v2_config(1).v2.unwrap().endpoints.remove(0)];
     let card = PeerCard::sign(
-        Ws2pPuppet::new("2").me().signer,
+        ScriptedPeer::new("2").signing_context().signer,
         "g1",
         (key, Ws2pId(1)),
         0,
-        &place,
+        &endpoints,
         &[],
     );
-    let link = Speaker::new("3").come(&mut node, 0, connect(0));
+    let link = ScriptedV2Peer::new("3").handshake(&mut node, 0, connect(0));
     actions(&mut node);
-    Speaker::new("3").say(&mut node, 1, link, Payload::Peers(vec![card]));
-    let signer = Ws2pPuppet::new("2");
-    let old = Document::peer(
+    ScriptedV2Peer::new("3").send(&mut node, 1, link, Payload::Peers(vec![card]));
+    let signer = ScriptedPeer::new("2");
+    let old = Document::sign_peer(
         "g1",
         key,
-        signer.me().signer,
-        Blockstamp::none(),
+        signer.signing_context().signer,
+        Blockstamp::before_genesis(),
         &["WS2P 00000001 n9.example 80".into()],
     );
-    node.learn_peer(&old);
-    let urls = actions(&mut node).into_iter().filter_map(|it| {
-        if let Ws2pAction::Dial { url, .. } = it {
+    node.insert_peer_document(&old);
+    let urls = actions(&mut node).into_iter().filter_map(|item| {
+        if let Ws2pAction::Dial { url, .. } = item {
             Some(url)
         } else {
             None
@@ -98,73 +104,98 @@ fn nobody_is_talked_into_an_older_version_or_out_of_the_secure_layer() {
 }
 
 #[test]
-fn what_the_secure_layer_did_not_seal_for_this_place_ends_the_link() {
-    let [(mut dials, one), (mut called, other)] = layers();
-    let sealed = [b"a", b"b"].map(|text| dials.seal(text).unwrap());
+fn pkstl_rejects_replayed_tampered_and_forged_frames() {
+    let [(mut initiator, first), (mut responder, other)] = pkstl_pair();
+    let sealed = [b"a", b"b"].map(|text| initiator.seal(text).unwrap());
     assert_eq!(
-        called.handle(&other.me(), &sealed[0]),
+        responder.handle(&other.signing_context(), &sealed[0]),
         Ok(PkstlOutput::Message(b"a".into()))
     );
-    assert_eq!(called.handle(&other.me(), &sealed[0]), Err(Broken), "again");
     assert_eq!(
-        called.handle(&other.me(), &sealed[1]),
+        responder.handle(&other.signing_context(), &sealed[0]),
+        Err(PkstlError),
+        "again"
+    );
+    assert_eq!(
+        responder.handle(&other.signing_context(), &sealed[1]),
         Ok(PkstlOutput::Message(b"b".into()))
     );
-    for at in 0..sealed[1].len() {
+    for index in 0..sealed[1].len() {
         let mut other_bytes = sealed[1].clone();
-        other_bytes[at] ^= 1;
-        assert_eq!(dials.handle(&one.me(), &other_bytes), Err(Broken));
+        other_bytes[index] ^= 1;
+        assert_eq!(
+            initiator.handle(&first.signing_context(), &other_bytes),
+            Err(PkstlError)
+        );
     }
     // Nothing that is said in clear is a message, and hands are shaken once.
     let mut clear = super::super::pkstl::message(0, &[&9_u64.to_be_bytes(), b"c"]);
     clear.extend(sha256(&[&clear]));
-    let again = Pkstl::new(&Pure, zeroize::Zeroizing::new([3; 32])).hello(&one.me());
+    let again = Pkstl::new(&RustCrypto, zeroize::Zeroizing::new([3; 32]))
+        .connect_message(&first.signing_context());
     for frame in [&clear, &again, &again[..17].to_vec()] {
-        assert_eq!(called.handle(&other.me(), frame), Err(Broken));
+        assert_eq!(
+            responder.handle(&other.signing_context(), frame),
+            Err(PkstlError)
+        );
     }
     // An exchange that somebody else signed, or with a key that has one result for all.
-    let mut fresh = Pkstl::new(&Pure, zeroize::Zeroizing::new([4; 32]));
+    let mut fresh = Pkstl::new(&RustCrypto, zeroize::Zeroizing::new([4; 32]));
     let mut forged = again.clone();
     forged[20] ^= 1;
-    assert_eq!(fresh.handle(&other.me(), &forged), Err(Broken));
-    let mut zero = super::super::pkstl::message(1, &[&[0; 32], &[0; 4], one.key().as_bytes()]);
-    zero.extend(one.me().signer.sign(&zero));
-    assert_eq!(fresh.handle(&other.me(), &zero), Err(Broken));
+    assert_eq!(
+        fresh.handle(&other.signing_context(), &forged),
+        Err(PkstlError)
+    );
+    let mut zero = super::super::pkstl::message(1, &[&[0; 32], &[0; 4], first.key().as_bytes()]);
+    zero.extend(first.signing_context().signer.sign(&zero));
+    assert_eq!(
+        fresh.handle(&other.signing_context(), &zero),
+        Err(PkstlError)
+    );
 }
 
 /// Nobody says in the layer of one key that it is another.
 #[test]
-fn a_message_in_the_secure_layer_is_of_who_opened_it() {
-    let mut node = machine("2", newer(1));
-    let (link, one) = (
+fn envelope_issuer_must_match_pkstl_peer() {
+    let mut node = new_node("2", v2_config(1));
+    let (link, first) = (
         node.handle_accepted_v2(secs(0)).unwrap(),
-        Ws2pPuppet::new("1"),
+        ScriptedPeer::new("1"),
     );
-    let mut layer = Pkstl::new(&Pure, zeroize::Zeroizing::new([1; 32]));
-    node.handle_binary(secs(0), link, &layer.hello(&one.me()));
+    let mut layer = Pkstl::new(&RustCrypto, zeroize::Zeroizing::new([1; 32]));
+    node.handle_binary(
+        secs(0),
+        link,
+        &layer.connect_message(&first.signing_context()),
+    );
     for action in actions(&mut node) {
         let Ws2pAction::SendBinary { bytes, .. } = action else {
             panic!("{action:?}")
         };
-        let Ok(PkstlOutput::Handshake(replies)) = layer.handle(&one.me(), &bytes) else {
+        let Ok(PkstlOutput::Handshake(replies)) = layer.handle(&first.signing_context(), &bytes)
+        else {
             panic!("it is good")
         };
         replies
             .iter()
             .for_each(|reply| node.handle_binary(secs(0), link, reply));
     }
-    let message = Speaker::new("3")
+    let message = ScriptedV2Peer::new("3")
         .envelope(Payload::Connect(connect(0)))
-        .to_bytes(Encoding::Cbor);
+        .encode(Encoding::Cbor);
     node.handle_binary(secs(0), link, &layer.seal(&message).unwrap());
-    assert_eq!(ended(&mut node), [LinkEnd::Forged]);
+    assert_eq!(
+        disconnect_reasons(&mut node),
+        [DisconnectReason::AuthenticationFailed]
+    );
 }
 
 #[test]
-fn chunks_out_of_order_or_of_another_branch_are_no_answer() {
+fn reordered_forged_or_forked_chunk_is_invalid() {
     let (a, b) = (chain(300, "a"), chain(300, "b"));
     let last = a.stamp(249).unwrap();
-    let blocks = |store: &Blocks, range: core::ops::Range<usize>| store.0[range].to_vec();
+    let blocks = |store: &MemoryChain, range: core::ops::Range<usize>| store.0[range].to_vec();
     let swapped = [
         blocks(&a, 0..100),
         blocks(&a, 101..102),
@@ -178,17 +209,17 @@ fn chunks_out_of_order_or_of_another_branch_are_no_answer() {
     ]
     .concat();
     // The true last block, bent so that it follows from a chain that somebody else made.
-    let [true_one, other] = [&a, &b]
+    let [real_parent, other] = [&a, &b]
         .map(|chain| chain.0[248].parse::<serde_json::Value>().unwrap()["hash"].to_string());
-    let bent = [
+    let relinked = [
         blocks(&b, 0..249),
-        vec![a.0[249].replace(&true_one, &other)],
+        vec![a.0[249].replace(&real_parent, &other)],
     ]
     .concat();
     // Anybody can sign a block with the greatest number.
     let greatest = block(u64::MAX, "a", [0; 32]);
     let range = Query::Blocks { count: 5, from: 10 };
-    for (query, texts, is_good) in [
+    for (query, texts, is_valid) in [
         (Query::Chunk { last }, blocks(&a, 0..250), true),
         (Query::Chunk { last }, swapped, false),
         (Query::Chunk { last }, blocks(&b, 0..250), false),
@@ -200,7 +231,7 @@ fn chunks_out_of_order_or_of_another_branch_are_no_answer() {
         (Query::Chunk { last }, blocks(&a, 0..249), false),
         (Query::Chunk { last }, blocks(&a, 0..251), false),
         (Query::Chunk { last }, forged, false),
-        (Query::Chunk { last }, bent, false),
+        (Query::Chunk { last }, relinked, false),
         (Query::Chunk { last }, blocks(&a, 100..250), false),
         (range, vec![greatest, a.0[11].clone()], false),
         (range, blocks(&a, 10..15), true),
@@ -219,12 +250,12 @@ fn chunks_out_of_order_or_of_another_branch_are_no_answer() {
         ),
         (Query::Block { number: 10 }, blocks(&a, 11..12), false),
     ] {
-        let (mut node, peer, link) = linked();
-        node.ask(secs(1), link, query).unwrap();
-        let Some(Payload::Request(ChainRequest { id, .. })) = said(&mut node).pop() else {
+        let (mut node, peer, link) = connected_node();
+        node.send_request(secs(1), link, query).unwrap();
+        let Some(Payload::Request(ChainRequest { id, .. })) = sent_payloads(&mut node).pop() else {
             panic!("it asks")
         };
-        peer.say(
+        peer.send(
             &mut node,
             1,
             link,
@@ -239,16 +270,16 @@ fn chunks_out_of_order_or_of_another_branch_are_no_answer() {
         };
         assert_eq!(
             matches!(response, Response::Documents(_)),
-            is_good,
+            is_valid,
             "{query:?}"
         );
-        assert!(is_good || *response == Response::Invalid);
+        assert!(is_valid || *response == Response::Invalid);
     }
 }
 
 /// Or what is signed as two lines could be shown as one, and all that follows as something else.
 #[test]
-fn a_line_break_in_a_blocks_content_makes_it_worthless() {
+fn block_with_newline_in_field_has_no_content_hash() {
     let mut block: serde_json::Value = chain(1, "a").0[0].parse().unwrap();
     for (field, good, bad) in [
         (
@@ -267,27 +298,33 @@ fn a_line_break_in_a_blocks_content_makes_it_worthless() {
 }
 
 #[test]
-fn a_card_that_claims_certifiers_it_has_not_is_refused() {
-    let (mut node, peer, link) = linked();
-    let [certifier, owner, thief] = ["11", "12", "13"].map(Ws2pPuppet::new);
-    let vouched = Certifier::sign(&Pure, &certifier.identity, "g1", owner.key(), stamp(5));
-    let card = |who: &Ws2pPuppet, certifiers: &[Certifier]| {
+fn card_with_invalid_certifier_is_rejected() {
+    let (mut node, peer, link) = connected_node();
+    let [certifier, owner, thief] = ["11", "12", "13"].map(ScriptedPeer::new);
+    let certification = Certifier::sign(
+        &RustCrypto,
+        &certifier.identity,
+        "g1",
+        owner.key(),
+        stamp(5),
+    );
+    let card = |author: &ScriptedPeer, certifiers: &[Certifier]| {
         PeerCard::sign(
-            who.me().signer,
+            author.signing_context().signer,
             "g1",
-            (who.key(), Ws2pId(1)),
+            (author.key(), Ws2pId(1)),
             0,
             &[],
             certifiers,
         )
     };
-    let good = card(&owner, core::slice::from_ref(&vouched));
+    let good = card(&owner, core::slice::from_ref(&certification));
     assert_eq!(
-        good.certifiers().map(|it| it.key()).collect::<Vec<_>>(),
+        good.certifiers().map(|item| item.key()).collect::<Vec<_>>(),
         [certifier.key()]
     );
-    let stolen = card(&thief, &[vouched]);
-    peer.say(
+    let stolen = card(&thief, &[certification]);
+    peer.send(
         &mut node,
         1,
         link,
@@ -295,7 +332,7 @@ fn a_card_that_claims_certifiers_it_has_not_is_refused() {
     );
     assert_eq!(
         node.peers
-            .newer
+            .v2
             .keys()
             .map(|(key, _)| *key)
             .collect::<Vec<_>>(),
@@ -305,45 +342,48 @@ fn a_card_that_claims_certifiers_it_has_not_is_refused() {
     let mut value = serde_json::to_value(&good).unwrap();
     value["endpoints_str"] = serde_json::json!(["CERTIFIER nobody"]);
     value["node_id"] = 2.into();
-    let spoilt: PeerCard = serde_json::from_value(value).unwrap();
-    assert!(!spoilt.is_genuine("g1", &Pure) && !card(&thief, &[]).is_genuine("g1-test", &Pure));
+    let tampered: PeerCard = serde_json::from_value(value).unwrap();
+    assert!(
+        !tampered.verify("g1", &RustCrypto) && !card(&thief, &[]).verify("g1-test", &RustCrypto)
+    );
     // Whoever goes on is banned as for any wrong document.
-    (0..4).for_each(|_| peer.say(&mut node, 2, link, Payload::Peers(vec![stolen.clone()])));
-    assert_eq!(ended(&mut node), [LinkEnd::Banned]);
+    (0..4).for_each(|_| peer.send(&mut node, 2, link, Payload::Peers(vec![stolen.clone()])));
+    assert_eq!(disconnect_reasons(&mut node), [DisconnectReason::Banned]);
 }
 
 #[test]
-fn who_passes_a_card_on_cannot_spoil_it() {
-    let owner = Ws2pPuppet::new("11");
-    let place = newer(5).v2.unwrap().endpoints;
+fn relayed_card_is_canonicalized_from_signed_text() {
+    let owner = ScriptedPeer::new("11");
+    let endpoints = v2_config(5).v2.unwrap().endpoints;
     let card = PeerCard::sign(
-        owner.me().signer,
+        owner.signing_context().signer,
         "g1",
         (owner.key(), Ws2pId(1)),
         0,
-        &place,
+        &endpoints,
         &[],
     );
-    let spoil = |field: &str, value: serde_json::Value| {
+    let tamper = |field: &str, value: serde_json::Value| {
         let mut card = serde_json::to_value(&card).unwrap();
         *card.pointer_mut(field).unwrap() = value;
         card
     };
-    let mut moved = spoil("/endpoints", serde_json::json!([]));
-    moved["endpoints_str"] = serde_json::json!([place[0].to_string()]);
-    for spoilt in [
+    let mut moved = tamper("/endpoints", serde_json::json!([]));
+    moved["endpoints_str"] = serde_json::json!([endpoints[0].to_string()]);
+    for tampered in [
         moved,
-        spoil("/endpoints/0/network_features", serde_json::json!([2, 1])),
+        tamper("/endpoints/0/network_features", serde_json::json!([2, 1])),
     ] {
-        let (mut node, peer, link) = linked();
-        let spoilt: PeerCard = serde_json::from_value(spoilt).unwrap();
-        assert!(spoilt != card && spoilt.text() == card.text());
-        peer.say(&mut node, 1, link, Payload::Peers(vec![spoilt]));
-        let dialled = |it| matches!(it, Ws2pAction::Dial { url: place, .. } if place == url(5));
+        let (mut node, peer, link) = connected_node();
+        let tampered: PeerCard = serde_json::from_value(tampered).unwrap();
+        assert!(tampered != card && tampered.signed_text() == card.signed_text());
+        peer.send(&mut node, 1, link, Payload::Peers(vec![tampered]));
+        let dialled =
+            |item| matches!(item, Ws2pAction::Dial { url: endpoints, .. } if endpoints == url(5));
         assert!(actions(&mut node).into_iter().any(dialled));
         assert_eq!(
             node.peers
-                .newer
+                .v2
                 .values()
                 .map(|known| &known.card)
                 .collect::<Vec<_>>(),
@@ -353,27 +393,27 @@ fn who_passes_a_card_on_cannot_spoil_it() {
 }
 
 #[test]
-fn one_key_does_not_fill_the_table_of_cards_and_old_cards_make_room() {
-    let (mut node, peer, link) = linked();
+fn cards_are_limited_per_key_and_expire() {
+    let (mut node, peer, link) = connected_node();
     let card = |name: &str, node: u32, date| {
-        let who = Ws2pPuppet::new(name);
+        let author = ScriptedPeer::new(name);
         PeerCard::sign(
-            who.me().signer,
+            author.signing_context().signer,
             "g1",
-            (who.key(), Ws2pId(node)),
+            (author.key(), Ws2pId(node)),
             date,
             &[],
             &[],
         )
     };
-    peer.say(
+    peer.send(
         &mut node,
         1,
         link,
-        Payload::Peers((0..10).map(|at| card("11", at, 1_000)).collect()),
+        Payload::Peers((0..10).map(|index| card("11", index, 1_000)).collect()),
     );
-    assert_eq!(node.peers.newer.len(), 4);
-    peer.say(
+    assert_eq!(node.peers.v2.len(), 4);
+    peer.send(
         &mut node,
         1,
         link,
@@ -383,68 +423,75 @@ fn one_key_does_not_fill_the_table_of_cards_and_old_cards_make_room() {
             card("14", 1, 0),
         ]),
     );
-    assert_eq!(node.peers.newer.len(), 7);
+    assert_eq!(node.peers.v2.len(), 7);
     node.set_current(secs(2), stamp(1_300));
-    node.handle_tick(secs(600));
+    node.handle_timeout(secs(600));
     assert_eq!(
         node.peers
-            .newer
+            .v2
             .keys()
             .map(|(key, _)| *key)
             .collect::<Vec<_>>(),
-        [Ws2pPuppet::new("12").key()]
+        [ScriptedPeer::new("12").key()]
     );
 }
 
 /// A card without a place that can be dialled does not keep a node from being dialled in version 1.
 #[test]
-fn who_has_an_empty_card_is_dialled_in_version_1() {
-    let (mut node, peer, link) = linked();
-    let who = Ws2pPuppet::new("11");
-    let card = PeerCard::sign(who.me().signer, "g1", (who.key(), Ws2pId(1)), 0, &[], &[]);
-    peer.say(&mut node, 1, link, Payload::Peers(vec![card]));
-    let lines = ["WS2P 00000001 n9.example 80".into()];
-    node.learn_peer(&Document::peer(
+fn peer_with_empty_card_is_dialled_with_v1() {
+    let (mut node, peer, link) = connected_node();
+    let author = ScriptedPeer::new("11");
+    let card = PeerCard::sign(
+        author.signing_context().signer,
         "g1",
-        who.key(),
-        who.me().signer,
-        Blockstamp::none(),
+        (author.key(), Ws2pId(1)),
+        0,
+        &[],
+        &[],
+    );
+    peer.send(&mut node, 1, link, Payload::Peers(vec![card]));
+    let lines = ["WS2P 00000001 n9.example 80".into()];
+    node.insert_peer_document(&Document::sign_peer(
+        "g1",
+        author.key(),
+        author.signing_context().signer,
+        Blockstamp::before_genesis(),
         &lines,
     ));
     assert!(
-        actions(&mut node)
-            .iter()
-            .any(|it| matches!(it, Ws2pAction::Dial { url, .. } if *url == Ws2pNet::url(9)))
+        actions(&mut node).iter().any(
+            |item| matches!(item, Ws2pAction::Dial { url, .. } if *url == TestNetwork::url(9))
+        )
     );
 }
 
 #[test]
-fn each_other_node_of_the_own_key_is_dialled_in_the_version_that_it_speaks() {
-    let (mut node, peer, link) = linked();
-    let own = Ws2pPuppet::new("1");
-    let place = newer(5).v2.unwrap().endpoints;
+fn sibling_nodes_are_dialled_with_their_own_version() {
+    let (mut node, peer, link) = connected_node();
+    let own = ScriptedPeer::new("1");
+    let endpoints = v2_config(5).v2.unwrap().endpoints;
     let card = PeerCard::sign(
-        own.me().signer,
+        own.signing_context().signer,
         "g1",
         (own.key(), Ws2pId(5)),
         0,
-        &place,
+        &endpoints,
         &[],
     );
-    peer.say(&mut node, 1, link, Payload::Peers(vec![card]));
+    peer.send(&mut node, 1, link, Payload::Peers(vec![card]));
     let lines = [
         "WS2P 00000005 n8.example 80".into(),
         "WS2P 00000009 n9.example 80".into(),
     ];
-    node.learn_peer(&Document::peer(
+    node.insert_peer_document(&Document::sign_peer(
         "g1",
         own.key(),
-        own.me().signer,
-        Blockstamp::none(),
+        own.signing_context().signer,
+        Blockstamp::before_genesis(),
         &lines,
     ));
-    let dialled = |it| {
-        if let Ws2pAction::Dial { url, .. } = it {
+    let dialled = |item| {
+        if let Ws2pAction::Dial { url, .. } = item {
             Some(url)
         } else {
             None
@@ -452,17 +499,17 @@ fn each_other_node_of_the_own_key_is_dialled_in_the_version_that_it_speaks() {
     };
     let mut dialled: Vec<_> = actions(&mut node).into_iter().filter_map(dialled).collect();
     dialled.sort();
-    assert_eq!(dialled, [url(5), Ws2pNet::url(9)]);
+    assert_eq!(dialled, [url(5), TestNetwork::url(9)]);
 }
 
 #[test]
-fn a_card_with_many_certifiers_keeps_those_that_fit() {
-    let owner = Ws2pPuppet::new("11");
+fn card_drops_certifiers_beyond_size_limit() {
+    let owner = ScriptedPeer::new("11");
     let certifiers: Vec<Certifier> = (20..40_u8)
         .map(|name| {
             Certifier::sign(
-                &Pure,
-                &Ws2pPuppet::new(&name.to_string()).identity,
+                &RustCrypto,
+                &ScriptedPeer::new(&name.to_string()).identity,
                 "g1",
                 owner.key(),
                 stamp(5),
@@ -470,44 +517,44 @@ fn a_card_with_many_certifiers_keeps_those_that_fit() {
         })
         .collect();
     let card = PeerCard::sign(
-        owner.me().signer,
+        owner.signing_context().signer,
         "g1",
         (owner.key(), Ws2pId(1)),
         0,
         &[],
         &certifiers,
     );
-    assert!(card.is_genuine("g1", &Pure) && card.certifiers().count() >= 8);
+    assert!(card.verify("g1", &RustCrypto) && card.certifiers().count() >= 8);
 }
 
 #[test]
-fn who_is_called_does_not_come_for_the_chain() {
-    let mut node = machine("1", newer(0));
-    node.config.v2.as_mut().unwrap().dials_in_clear = true;
+fn sync_connect_from_responder_closes_link() {
+    let mut node = new_node("1", v2_config(0));
+    node.config.v2.as_mut().unwrap().dial_plaintext = true;
     node.dial_v2(secs(0), &url(1));
     node.handle_dialled(secs(0), LinkId(0));
     actions(&mut node);
-    Speaker::new("2").say(&mut node, 0, LinkId(0), Payload::Connect(connect(1)));
+    ScriptedV2Peer::new("2").send(&mut node, 0, LinkId(0), Payload::Connect(connect(1)));
     assert_eq!(
-        ended(&mut node),
-        [LinkEnd::Errors(ProtocolError::OutOfTurn)]
+        disconnect_reasons(&mut node),
+        [DisconnectReason::Protocol(ProtocolError::UnexpectedMessage)]
     );
 }
 
 #[test]
-fn nobody_comes_in_clear_unless_it_is_allowed() {
-    let mut config = newer(0);
-    config.v2.as_mut().unwrap().takes_clear = false;
-    let mut node = machine("1", config);
+fn plaintext_is_rejected_unless_enabled() {
+    let mut config = v2_config(0);
+    config.v2.as_mut().unwrap().accept_plaintext = false;
+    let mut node = new_node("1", config);
     let link = node.handle_accepted_v2(secs(0)).unwrap();
     assert_eq!(actions(&mut node), [], "who is called waits");
-    Speaker::new("2").say(&mut node, 0, link, Payload::Connect(connect(0)));
-    assert_eq!(ended(&mut node), [LinkEnd::Downgrade]);
+    ScriptedV2Peer::new("2").send(&mut node, 0, link, Payload::Connect(connect(0)));
+    assert_eq!(disconnect_reasons(&mut node), [DisconnectReason::Downgrade]);
 }
 
 /// Blocks as long as these do not fit into one frame by the chunk, and neither do answers to whoever asks for all of them at once.
 #[test]
-fn long_blocks_come_by_their_numbers_and_as_many_as_fit() {
+fn oversized_chunk_is_refused_and_block_range_is_truncated() {
     let mut store = chain(250, "a");
     store
         .0
@@ -515,24 +562,27 @@ fn long_blocks_come_by_their_numbers_and_as_many_as_fit() {
         .for_each(|block| block.push_str(&" ".repeat(40_000)));
     let last = store.stamp(249).unwrap();
     assert!(matches!(
-        ReqResBody::new(Query::Chunk { last }, &store),
+        ReqResBody::from_store(Query::Chunk { last }, &store),
         ReqResBody::BadRequest(_)
     ));
     let query = Query::Blocks {
         count: 250,
         from: 0,
     };
-    let answer = ReqResBody::new(query, &store);
-    let bytes = super::super::bincode::to_vec(&answer).len();
-    assert!((MAX_ANSWER / 2..MAX_ANSWER).contains(&bytes), "{bytes}");
-    let read = |text: &str| Document::from_json(DocumentKind::Block, text, "g1", &Pure).ok();
+    let response = ReqResBody::from_store(query, &store);
+    let bytes = super::super::bincode::to_vec(&response).len();
     assert!(
-        matches!(answer.response(query, read), Response::Documents(blocks) if blocks.len() > 100)
+        (MAX_RESPONSE_LEN / 2..MAX_RESPONSE_LEN).contains(&bytes),
+        "{bytes}"
+    );
+    let read = |text: &str| Document::from_json(DocumentKind::Block, text, "g1", &RustCrypto).ok();
+    assert!(
+        matches!(response.into_response(query, read), Response::Documents(blocks) if blocks.len() > 100)
     );
     // A chunk that begins before the store does is not said to be there.
     store = chain(600, "a");
-    let target = |store: &Blocks| {
-        SyncTarget::of(store, ConnectKind::Sync(None))
+    let target = |store: &MemoryChain| {
+        SyncTarget::from_store(store, ConnectKind::Sync(None))
             .unwrap()
             .chunks()
             .count()
@@ -543,35 +593,40 @@ fn long_blocks_come_by_their_numbers_and_as_many_as_fit() {
 }
 
 #[test]
-fn unknown_bits_ask_for_nothing() {
-    let mut node = machine("1", newer(0));
-    let strange = Connect {
+fn unknown_feature_and_flag_bits_are_ignored() {
+    let mut node = new_node("1", v2_config(0));
+    let unknown_bits = Connect {
         api_features: [0xff; 4],
         flags_queries: vec![0xf0, 0xff],
         ..connect(0)
     };
-    Speaker::new("2").come(&mut node, 0, strange);
+    ScriptedV2Peer::new("2").handshake(&mut node, 0, unknown_bits);
     assert_eq!(node.connected().count(), 1);
     // An endpoint behind an unknown network is kept and not dialled.
-    let mut endpoint = newer(1).v2.unwrap().endpoints.remove(0);
+    let mut endpoint = v2_config(1).v2.unwrap().endpoints.remove(0);
     endpoint.network_features = vec![0x12];
-    assert!(!endpoint.speaks_v2());
+    assert!(!endpoint.is_supported());
     endpoint.network_features = vec![2, 1];
-    assert!(!endpoint.speaks_v2());
+    assert!(!endpoint.is_supported());
     // Who needs its line spared finds somebody who can do that.
-    let mut config = newer(0);
+    let mut config = v2_config(0);
     config.v2.as_mut().unwrap().features = 0;
-    let mut node = machine("1", config);
+    let mut node = new_node("1", config);
     let link = node.handle_accepted_v2(secs(0)).unwrap();
-    Speaker::new("2").say(&mut node, 0, link, Payload::Connect(connect(0)));
-    assert_eq!(ended(&mut node), [LinkEnd::Refused(Rejection::SlowLine)]);
+    ScriptedV2Peer::new("2").send(&mut node, 0, link, Payload::Connect(connect(0)));
+    assert_eq!(
+        disconnect_reasons(&mut node),
+        [DisconnectReason::Rejected(
+            RejectReason::LowBandwidthUnsupported
+        )]
+    );
 }
 
 #[test]
-fn garbage_counts_and_what_comes_too_early_or_too_long_ends_the_link() {
-    let (mut node, peer, link) = linked();
+fn malformed_unexpected_or_oversized_v2_frames_close_link() {
+    let (mut node, peer, link) = connected_node();
     let good = peer.envelope(Payload::Blocks(vec![]));
-    let signed = good.to_signed(peer.0.me().signer);
+    let signed = good.encode_signed(peer.0.signing_context().signer);
     for frame in [
         &[][..],
         &[2, 0, 0, 0],
@@ -580,58 +635,66 @@ fn garbage_counts_and_what_comes_too_early_or_too_long_ends_the_link() {
     ] {
         node.handle_binary(secs(1), link, frame);
     }
-    assert_eq!(ended(&mut node), [], "four errors");
+    assert_eq!(disconnect_reasons(&mut node), [], "four errors");
     node.handle_binary(secs(1), link, b"hello");
     assert_eq!(
-        ended(&mut node),
-        [LinkEnd::Errors(ProtocolError::Unreadable)]
+        disconnect_reasons(&mut node),
+        [DisconnectReason::Protocol(ProtocolError::Malformed)]
     );
-    let end = |at: usize, work: &dyn Fn(&mut Ws2p, LinkId)| {
-        let (mut node, _, mut link) = linked();
-        if at == 0 {
+    let end = |index: usize, work: &dyn Fn(&mut Ws2p, LinkId)| {
+        let (mut node, _, mut link) = connected_node();
+        if index == 0 {
             link = node.handle_accepted_v2(secs(1)).unwrap();
         }
         work(&mut node, link);
-        ended(&mut node)
+        disconnect_reasons(&mut node)
     };
-    let say = |payload: Payload| {
-        move |node: &mut Ws2p, link| Speaker::new("2").say(node, 1, link, payload.clone())
+    let send = |payload: Payload| {
+        move |node: &mut Ws2p, link| ScriptedV2Peer::new("2").send(node, 1, link, payload.clone())
     };
-    let ask = || {
+    let request = || {
         Payload::Request(ChainRequest {
             id: 1,
             body: RequestBody::CurrentBlockstamp,
         })
     };
     assert_eq!(
-        end(0, &say(ask())),
-        [LinkEnd::Errors(ProtocolError::NotAuthenticated)]
+        end(0, &send(request())),
+        [DisconnectReason::Protocol(ProtocolError::NotAuthenticated)]
     );
     assert_eq!(
-        end(0, &say(Payload::Ack([0; 32]))),
-        [LinkEnd::Errors(ProtocolError::OutOfTurn)]
+        end(0, &send(Payload::Ack([0; 32]))),
+        [DisconnectReason::Protocol(ProtocolError::UnexpectedMessage)]
     );
     assert_eq!(
-        end(1, &say(Payload::Connect(connect(0)))),
-        [LinkEnd::Errors(ProtocolError::OutOfTurn)]
+        end(1, &send(Payload::Connect(connect(0)))),
+        [DisconnectReason::Protocol(ProtocolError::UnexpectedMessage)]
     );
-    assert_eq!(end(1, &say(ask())), []);
-    let other = |node: &mut Ws2p, link| Speaker::new("3").say(node, 1, link, Payload::Ko(0));
-    assert_eq!(end(1, &other), [LinkEnd::Refused(Rejection::OtherKey)]);
+    assert_eq!(end(1, &send(request())), []);
+    let other =
+        |node: &mut Ws2p, link| ScriptedV2Peer::new("3").send(node, 1, link, Payload::Ko(0));
+    assert_eq!(
+        end(1, &other),
+        [DisconnectReason::Rejected(RejectReason::KeyMismatch)]
+    );
     let mut forged = signed.clone();
     *forged.last_mut().unwrap() ^= 1;
     assert_eq!(
         end(1, &|node, link| node.handle_binary(secs(1), link, &forged)),
-        [LinkEnd::Forged]
+        [DisconnectReason::AuthenticationFailed]
     );
-    for (at, most) in [(0, MAX_HELLO), (1, MAX_FRAME)] {
-        let long = vec![2; most + 1];
+    for (index, max) in [(0, MAX_HANDSHAKE_FRAME_LEN), (1, MAX_FRAME_LEN)] {
+        let long = vec![2; max + 1];
         assert_eq!(
-            end(at, &|node, link| node.handle_binary(secs(1), link, &long)),
-            [LinkEnd::TooLong]
+            end(index, &|node, link| node.handle_binary(
+                secs(1),
+                link,
+                &long
+            )),
+            [DisconnectReason::FrameTooLarge]
         );
         assert_eq!(
-            end(at, &|node, link| node.handle_binary(
+            end(index, &|node, link| node.handle_binary(
                 secs(1),
                 link,
                 &long[1..]
@@ -640,17 +703,17 @@ fn garbage_counts_and_what_comes_too_early_or_too_long_ends_the_link() {
         );
     }
     // In version 1 a binary frame means nothing.
-    let mut node = machine("1", newer(0));
-    let link = Ws2pPuppet::new("2").come(&mut node, secs(0), "CONNECT");
+    let mut node = new_node("1", v2_config(0));
+    let link = ScriptedPeer::new("2").handshake(&mut node, secs(0), "CONNECT");
     node.handle_binary(secs(1), link, &signed);
     assert_eq!(node.connected().count(), 1);
 }
 
 #[test]
-fn more_requests_than_a_budget_are_refused_in_version_2_too() {
-    let (mut node, peer, link) = linked();
+fn v2_requests_over_rate_limit_get_error() {
+    let (mut node, peer, link) = connected_node();
     for id in 1..=201 {
-        peer.say(
+        peer.send(
             &mut node,
             1,
             link,
@@ -664,5 +727,5 @@ fn more_requests_than_a_budget_are_refused_in_version_2_too() {
         id: 201,
         body: ReqResBody::BadRequest("Too many requests".into()),
     };
-    assert_eq!(said(&mut node), [Payload::ReqRes(refused)]);
+    assert_eq!(sent_payloads(&mut node), [Payload::ReqRes(refused)]);
 }

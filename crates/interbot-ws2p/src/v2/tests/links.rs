@@ -1,14 +1,14 @@
 use super::*;
 
-fn responses(net: &Ws2pNet, node: usize) -> Vec<Response> {
-    let only = |(at, event): &(usize, Ws2pEvent)| match event {
-        Ws2pEvent::Response { response, .. } if *at == node => Some(response.clone()),
+fn responses(net: &TestNetwork, node: usize) -> Vec<Response> {
+    let select = |(index, event): &(usize, Ws2pEvent)| match event {
+        Ws2pEvent::Response { response, .. } if *index == node => Some(response.clone()),
         _ => None,
     };
-    net.events.iter().filter_map(only).collect()
+    net.events.iter().filter_map(select).collect()
 }
 
-fn heads(net: &Ws2pNet, node: usize) -> Vec<(PubKey, u8, u64)> {
+fn heads(net: &TestNetwork, node: usize) -> Vec<(PubKey, u8, u64)> {
     let lines = net.nodes[node].heads().map(SignedHead::line);
     lines
         .map(|line| {
@@ -22,13 +22,13 @@ fn heads(net: &Ws2pNet, node: usize) -> Vec<(PubKey, u8, u64)> {
 }
 
 #[test]
-fn two_nodes_connect_with_and_without_the_secure_layer() {
+fn v2_handshake_succeeds_with_and_without_pkstl() {
     // In clear all is bincode; in the secure layer only what both can read.
-    for (dials_in_clear, features) in [(false, 6), (false, EndpointV2::SLOW_LINES), (true, 6)] {
-        let mut configs = vec![newer(0), newer(1)];
+    for (dial_plaintext, features) in [(false, 6), (false, EndpointV2::LOW_BANDWIDTH), (true, 6)] {
+        let mut configs = vec![v2_config(0), v2_config(1)];
         let v2 = configs[0].v2.as_mut().unwrap();
-        (v2.dials_in_clear, v2.features) = (dials_in_clear, features);
-        let mut net = net(configs);
+        (v2.dial_plaintext, v2.features) = (dial_plaintext, features);
+        let mut net = network(configs);
         net.nodes[0].dial_v2(Instant::ZERO, &url(1));
         net.settle();
         for node in 0..2 {
@@ -47,8 +47,8 @@ fn two_nodes_connect_with_and_without_the_secure_layer() {
 }
 
 #[test]
-fn who_cannot_speak_version_2_neither_dials_nor_accepts_it() {
-    let mut node = machine("1", config(1));
+fn v1_only_node_neither_dials_nor_accepts_v2() {
+    let mut node = new_node("1", config(1));
     node.dial_v2(secs(0), &url(1));
     assert_eq!(node.dial_v2_for_sync(secs(0), &url(1), None), None);
     assert_eq!(
@@ -59,10 +59,10 @@ fn who_cannot_speak_version_2_neither_dials_nor_accepts_it() {
 
 /// 0 speaks both versions, 1 and 3 the old one, 2 the new one alone.
 #[test]
-fn peers_of_both_versions_hear_each_other_through_one_node() {
-    let mut net = net(vec![newer(0), config(1), newer(2), config(3)]);
+fn heads_and_documents_are_bridged_between_versions() {
+    let mut net = network(vec![v2_config(0), config(1), v2_config(2), config(3)]);
     for (from, to) in [(1, 0), (3, 0)] {
-        net.nodes[from].dial(Instant::ZERO, &Ws2pNet::url(to));
+        net.nodes[from].dial(Instant::ZERO, &TestNetwork::url(to));
     }
     net.nodes[0].dial_v2(Instant::ZERO, &url(2));
     net.settle();
@@ -72,8 +72,8 @@ fn peers_of_both_versions_hear_each_other_through_one_node() {
         net.nodes[node].set_current(secs(1), stamp(7));
     }
     net.run_until(secs(2));
-    let mut heard = [1, 2].map(|node| heads(&net, node));
-    heard.iter_mut().for_each(|heads| heads.sort_unstable());
+    let mut received = [1, 2].map(|node| heads(&net, node));
+    received.iter_mut().for_each(|heads| heads.sort_unstable());
     let mut expected = [
         // What is said in version 3 alone is not understood there: node 2 says both.
         vec![
@@ -90,23 +90,24 @@ fn peers_of_both_versions_hear_each_other_through_one_node() {
         ],
     ];
     expected.iter_mut().for_each(|heads| heads.sort_unstable());
-    assert_eq!(heard, expected);
+    assert_eq!(received, expected);
     // Documents, too.
-    let block = Document::from_json(DocumentKind::Block, &chain(1, "a").0[0], "g1", &Pure).unwrap();
+    let block =
+        Document::from_json(DocumentKind::Block, &chain(1, "a").0[0], "g1", &RustCrypto).unwrap();
     for (from, to) in [(1, 0), (0, 2)] {
         net.nodes[from].publish(secs(3), &block);
         net.settle();
-        let told = |(at, event): &(usize, Ws2pEvent)| match event {
-            Ws2pEvent::Document { document, .. } => *at == to && *document == block,
+        let notified = |(index, event): &(usize, Ws2pEvent)| match event {
+            Ws2pEvent::Document { document, .. } => *index == to && *document == block,
             _ => false,
         };
-        assert!(net.events.iter().any(told), "{from} {to}");
+        assert!(net.events.iter().any(notified), "{from} {to}");
     }
 }
 
 #[test]
-fn a_chain_comes_in_chunks_from_two_peers() {
-    let mut net = net(vec![newer(0), newer(1), newer(2)]);
+fn chain_syncs_in_chunks_from_two_peers() {
+    let mut net = network(vec![v2_config(0), v2_config(1), v2_config(2)]);
     (net.stores[1], net.stores[2]) = (chain(600, "a"), chain(500, "a"));
     let links = [1, 2].map(|peer| {
         net.nodes[0]
@@ -130,7 +131,7 @@ fn a_chain_comes_in_chunks_from_two_peers() {
         .zip(targets[0].chunks())
     {
         net.nodes[0]
-            .ask(net.now, link, Query::Chunk { last })
+            .send_request(net.now, link, Query::Chunk { last })
             .unwrap();
     }
     net.settle();
@@ -144,17 +145,17 @@ fn a_chain_comes_in_chunks_from_two_peers() {
     blocks.sort_by_key(|block| {
         serde_json::from_str::<serde_json::Value>(block).unwrap()["number"].as_u64()
     });
-    let genuine = net.stores[1].0.iter().map(|text| {
+    let expected = net.stores[1].0.iter().map(|text| {
         serde_json::from_str::<serde_json::Value>(text)
             .unwrap()
             .to_string()
     });
-    assert_eq!(blocks, genuine.collect::<Vec<_>>());
+    assert_eq!(blocks, expected.collect::<Vec<_>>());
 }
 
 #[test]
-fn a_single_chunk_is_asked_for_by_its_last_block_and_another_branch_says_so() {
-    let mut net = net(vec![newer(0), newer(1), newer(2)]);
+fn single_chunk_sync_succeeds_or_reports_other_branch() {
+    let mut net = network(vec![v2_config(0), v2_config(1), v2_config(2)]);
     (net.stores[1], net.stores[2]) = (chain(300, "a"), chain(300, "b"));
     let last = net.stores[1].stamp(249);
     for peer in [1, 2] {
@@ -170,67 +171,70 @@ fn a_single_chunk_is_asked_for_by_its_last_block_and_another_branch_says_so() {
         (blocks.len(), blocks.last().map(Document::stamp)),
         (250, last)
     );
-    let ends = net.events.iter().filter_map(|(at, event)| match event {
-        Ws2pEvent::Disconnected { why, .. } => Some((*at, *why)),
+    let ends = net.events.iter().filter_map(|(index, event)| match event {
+        Ws2pEvent::Disconnected { reason, .. } => Some((*index, *reason)),
         _ => None,
     });
     assert_eq!(
         ends.collect::<Vec<_>>(),
         [
-            (2, LinkEnd::OtherBranch),
-            (0, LinkEnd::Told(KoReason::OtherBranch))
+            (2, DisconnectReason::OtherBranch),
+            (0, DisconnectReason::PeerKo(KoReason::OtherBranch))
         ]
     );
 }
 
 #[test]
-fn requests_are_answered_or_given_up_after_fifteen_seconds() {
-    let mut net = net(vec![newer(0), newer(1)]);
+fn v2_request_ends_with_response_or_timeout() {
+    let mut net = network(vec![v2_config(0), v2_config(1)]);
     net.stores[1] = chain(4, "a");
     net.nodes[0].dial_v2(Instant::ZERO, &url(1));
     net.settle();
     let stamps: Vec<Blockstamp> = (0..4)
         .map(|number| net.stores[1].stamp(number).unwrap())
         .collect();
-    let mut ask = |query| {
-        net.nodes[0].ask(secs(0), LinkId(0), query)?;
+    let mut request = |query| {
+        net.nodes[0].send_request(secs(0), LinkId(0), query)?;
         net.settle();
         responses(&net, 0).pop()
     };
-    assert_eq!(ask(Query::Current), Some(Response::Newest(stamps[3])));
     assert_eq!(
-        ask(Query::Hashes { count: 2, from: 3 }),
+        request(Query::Current),
+        Some(Response::CurrentBlockstamp(stamps[3]))
+    );
+    assert_eq!(
+        request(Query::Hashes { count: 2, from: 3 }),
         Some(Response::Hashes(vec![stamps[3].hash]))
     );
     assert_eq!(
-        ask(Query::Blocks { count: 2, from: 9 }),
-        Some(Response::Nothing)
+        request(Query::Blocks { count: 2, from: 9 }),
+        Some(Response::Empty)
     );
-    let Some(Response::Block(Some(block))) = ask(Query::Block { number: 2 }) else {
+    let Some(Response::Block(Some(block))) = request(Query::Block { number: 2 }) else {
         panic!("there is one")
     };
     assert_eq!(block.stamp(), stamps[2]);
     assert_eq!(
-        (ask(Query::KnownPeers), ask(Query::MilestonesPage)),
+        (request(Query::KnownPeers), request(Query::MilestonesPage)),
         (None, None),
         "only version 1 can say that"
     );
-    let (mut node, _, link) = linked();
-    let query = node.ask(secs(1), link, Query::Current).unwrap();
+    let (mut node, _, link) = connected_node();
+    let query = node.send_request(secs(1), link, Query::Current).unwrap();
     actions(&mut node);
-    node.handle_tick(secs(16));
+    node.handle_timeout(secs(16));
     assert_eq!(
         events(&mut node),
         [Ws2pEvent::Response {
             link,
             query,
-            response: Response::Missing
+            response: Response::NoResponse
         }]
     );
 }
 
 #[test]
-fn who_waits_to_be_a_member_is_told_as_in_version_1() {
+fn wot_pool_response_converts_to_v1_json() {
     struct PendingPool(String);
 
     impl BlockSource for PendingPool {
@@ -248,8 +252,8 @@ fn who_waits_to_be_a_member_is_told_as_in_version_1() {
     }
 
     let (key, sig) = (
-        Ws2pPuppet::new("3").key().to_string(),
-        Ws2pPuppet::new("3").sign("anything"),
+        ScriptedPeer::new("3").key().to_string(),
+        ScriptedPeer::new("3").sign("anything"),
     );
     let date = stamp(5).to_string();
     let membership = serde_json::json!({ "type": "IN", "blockstamp": date, "sig": sig });
@@ -260,27 +264,27 @@ fn who_waits_to_be_a_member_is_told_as_in_version_1() {
     let pool = PendingPool(
         serde_json::json!({ "identities": [identity, { "uid": "nobody" }, identity] }).to_string(),
     );
-    let query = Query::Folders {
-        most: 1,
+    let query = Query::WotPool {
+        max_count: 1,
         min_cert: 0,
     };
-    let answer = super::super::request::ReqResBody::new(query, &pool);
-    let Response::Json(told) = answer.response(query, |_| None) else {
+    let response = super::super::request::ReqResBody::from_store(query, &pool);
+    let Response::Json(json) = response.into_response(query, |_| None) else {
         panic!("it is JSON")
     };
     identity["pendingCerts"][0] =
         serde_json::json!({ "from": key, "to": key, "block_number": 5, "sig": sig });
     assert_eq!(
-        serde_json::from_str::<serde_json::Value>(&told).unwrap(),
+        serde_json::from_str::<serde_json::Value>(&json).unwrap(),
         serde_json::json!({ "identities": [identity] })
     );
 }
 
 #[test]
-fn a_silent_peer_is_given_up_after_two_minutes() {
-    let (mut node, peer, link) = linked();
-    node.handle_tick(secs(60));
-    let [Payload::Request(request)] = &said(&mut node)[..] else {
+fn idle_v2_link_times_out_after_two_minutes() {
+    let (mut node, peer, link) = connected_node();
+    node.handle_timeout(secs(60));
+    let [Payload::Request(request)] = &sent_payloads(&mut node)[..] else {
         panic!("it asks whether anybody is there")
     };
     assert_eq!(
@@ -290,31 +294,34 @@ fn a_silent_peer_is_given_up_after_two_minutes() {
             body: super::super::request::RequestBody::EmptyRequest
         }
     );
-    peer.say(&mut node, 100, link, Payload::Request(request.clone()));
-    assert!(matches!(&said(&mut node)[..], [Payload::ReqRes(_)]));
-    for at in [120, 180] {
-        node.handle_tick(secs(at));
+    peer.send(&mut node, 100, link, Payload::Request(request.clone()));
+    assert!(matches!(
+        &sent_payloads(&mut node)[..],
+        [Payload::ReqRes(_)]
+    ));
+    for second in [120, 180] {
+        node.handle_timeout(secs(second));
     }
-    assert_eq!(said(&mut node).len(), 2);
-    node.handle_tick(secs(240));
-    assert_eq!(said(&mut node), [Payload::Ko(0)]);
+    assert_eq!(sent_payloads(&mut node).len(), 2);
+    node.handle_timeout(secs(240));
+    assert_eq!(sent_payloads(&mut node), [Payload::Ko(0)]);
     assert_eq!(node.connected().count(), 0);
 }
 
 #[test]
-fn peer_cards_reach_everybody_and_are_dialled() {
-    let mut configs: Vec<Ws2pConfig> = (0..4).map(newer).collect();
+fn peer_cards_reach_all_nodes_and_trigger_dials() {
+    let mut configs: Vec<Ws2pConfig> = (0..4).map(v2_config).collect();
     configs
         .iter_mut()
-        .for_each(|config| config.dialled.most = 1);
-    let mut net = net(configs);
+        .for_each(|config| config.outbound.max_links = 1);
+    let mut net = network(configs);
     for node in 1..4 {
         net.nodes[node].dial_v2(Instant::ZERO, &url(node - 1));
         net.settle();
     }
     net.run_until(secs(1_300));
     for node in &net.nodes {
-        assert_eq!(node.peers.newer.len(), 3, "everybody else");
+        assert_eq!(node.peers.v2.len(), 3, "everybody else");
     }
     assert_eq!(
         net.links(0),
@@ -326,7 +333,7 @@ fn peer_cards_reach_everybody_and_are_dialled() {
     net.settle();
     let moved = net.nodes[3]
         .peers
-        .newer
+        .v2
         .iter()
         .find(|((key, _), _)| *key == net.nodes[0].key())
         .unwrap();
@@ -334,43 +341,57 @@ fn peer_cards_reach_everybody_and_are_dialled() {
 }
 
 #[test]
-fn a_slow_line_is_spared() {
-    let mut configs = vec![newer(0), newer(1)];
-    configs[1].v2.as_mut().unwrap().is_slow = true;
-    let mut net = net(configs);
+fn low_bandwidth_peer_gets_heads_but_no_documents() {
+    let mut configs = vec![v2_config(0), v2_config(1)];
+    configs[1].v2.as_mut().unwrap().is_low_bandwidth = true;
+    let mut net = network(configs);
     net.nodes[1].dial_v2(Instant::ZERO, &url(0));
     net.settle();
     assert_eq!(net.links(0), 1);
-    let block = Document::from_json(DocumentKind::Block, &chain(1, "a").0[0], "g1", &Pure).unwrap();
+    let block =
+        Document::from_json(DocumentKind::Block, &chain(1, "a").0[0], "g1", &RustCrypto).unwrap();
     net.nodes[0].publish(secs(1), &block);
     net.nodes[0].set_current(secs(1), stamp(1));
     net.settle();
-    let told =
-        |event: fn(&Ws2pEvent) -> bool| net.events.iter().any(|(at, it)| *at == 1 && event(it));
-    assert!(!told(|event| matches!(event, Ws2pEvent::Document { .. })));
-    assert!(told(|event| matches!(event, Ws2pEvent::Head { .. })));
+    let notified = |event: fn(&Ws2pEvent) -> bool| {
+        net.events
+            .iter()
+            .any(|(index, item)| *index == 1 && event(item))
+    };
+    assert!(!notified(|event| matches!(
+        event,
+        Ws2pEvent::Document { .. }
+    )));
+    assert!(notified(|event| matches!(event, Ws2pEvent::Head { .. })));
 }
 
 #[test]
-fn who_is_refused_or_has_to_go_is_told_why() {
-    let (mut node, ..) = linked();
-    node.config.accepted.most = 1;
-    let other = Speaker::new("3");
+fn rejected_evicted_or_timed_out_peer_receives_ko() {
+    let (mut node, ..) = connected_node();
+    node.config.inbound.max_links = 1;
+    let other = ScriptedV2Peer::new("3");
     let link = node.handle_accepted_v2(secs(1)).unwrap();
-    other.say(&mut node, 1, link, Payload::Connect(connect(0)));
-    assert_eq!(said(&mut node), [Payload::Ko(1)], "full");
+    other.send(&mut node, 1, link, Payload::Connect(connect(0)));
+    assert_eq!(sent_payloads(&mut node), [Payload::Ko(1)], "full");
     node.set_members(secs(1), [other.0.key()].into());
-    other.come(&mut node, 1, connect(0));
+    other.handshake(&mut node, 1, connect(0));
     assert!(
-        said(&mut node).contains(&Payload::Ko(2)),
+        sent_payloads(&mut node).contains(&Payload::Ko(2)),
         "somebody who counts more came"
     );
     let link = node.handle_accepted_v2(secs(2)).unwrap();
-    Speaker::new("4").say(&mut node, 2, link, Payload::Connect(connect(1)));
-    said(&mut node);
-    node.handle_tick(secs(17));
-    assert_eq!(said(&mut node), [Payload::Ko(0)], "the time is over");
-    let (mut node, peer, link) = linked();
-    peer.say(&mut node, 1, link, Payload::Ko(9));
-    assert_eq!(ended(&mut node), [LinkEnd::Told(KoReason::Unknown(9))]);
+    ScriptedV2Peer::new("4").send(&mut node, 2, link, Payload::Connect(connect(1)));
+    sent_payloads(&mut node);
+    node.handle_timeout(secs(17));
+    assert_eq!(
+        sent_payloads(&mut node),
+        [Payload::Ko(0)],
+        "the time is over"
+    );
+    let (mut node, peer, link) = connected_node();
+    peer.send(&mut node, 1, link, Payload::Ko(9));
+    assert_eq!(
+        disconnect_reasons(&mut node),
+        [DisconnectReason::PeerKo(KoReason::Unknown(9))]
+    );
 }

@@ -8,88 +8,90 @@ use alloc::string::{String, ToString};
 use alloc::vec;
 use alloc::vec::Vec;
 
-use super::message::{Accepted, Connect, Envelope, Payload, VERSION};
+use super::message::{Connect, Envelope, OkMessage, Payload, VERSION};
 use super::*;
-use crate::tests::net::Ws2pNet;
-use crate::tests::queries::Blocks;
-use crate::tests::{Ws2pPuppet, actions, config, ended, events, machine, secs, stamp};
+use crate::tests::net::TestNetwork;
+use crate::tests::queries::MemoryChain;
+use crate::tests::{
+    ScriptedPeer, actions, config, disconnect_reasons, events, new_node, secs, stamp,
+};
 use crate::*;
 use interbot::Instant;
 use interbot::LinkId;
-use interbot::crypto::{Pure, sha256};
+use interbot::crypto::{RustCrypto, sha256};
 use interbot_testkit::vectors::{committed, hex, unhex};
 
-/// Node `n` of a [`Ws2pNet`] speaks version 2 at this address.
+/// Node `n` of a [`TestNetwork`] speaks version 2 at this address.
 fn url(node: usize) -> String {
-    Ws2pNet::url(node) + "/v2"
+    TestNetwork::url(node) + "/v2"
 }
 
-/// A node that speaks version 2, as number `n` of a [`Ws2pNet`].
-fn newer(node: usize) -> Ws2pConfig {
+/// A node that speaks version 2, as number `n` of a [`TestNetwork`].
+fn v2_config(node: usize) -> Ws2pConfig {
     let endpoint = format!("WS2P V2 WS 0x6 n{node}.example 80 v2")
         .parse()
         .unwrap();
     Ws2pConfig {
         v2: Some(V2Config {
             endpoints: vec![endpoint],
-            takes_clear: true,
+            accept_plaintext: true,
             ..V2Config::default()
         }),
         ..config(node as u32)
     }
 }
 
-fn net(configs: Vec<Ws2pConfig>) -> Ws2pNet {
-    Ws2pNet::new(
+fn network(configs: Vec<Ws2pConfig>) -> TestNetwork {
+    TestNetwork::new(
         configs
             .into_iter()
             .enumerate()
-            .map(|(at, config)| machine(&(at + 1).to_string(), config))
+            .map(|(index, config)| new_node(&(index + 1).to_string(), config))
             .collect(),
     )
 }
 
 /// Genuine blocks that follow from one another. Branches differ from their first block on.
-fn chain(count: u64, branch: &str) -> Blocks {
+fn chain(count: u64, branch: &str) -> MemoryChain {
     let mut previous = [0; 32];
     let blocks = (0..count).map(|number| {
         let block = block(number, branch, previous);
-        previous = Document::from_json(DocumentKind::Block, &block, "g1", &Pure)
+        previous = Document::from_json(DocumentKind::Block, &block, "g1", &RustCrypto)
             .unwrap()
             .stamp()
             .hash;
         block
     });
-    Blocks(blocks.collect())
+    MemoryChain(blocks.collect())
 }
 
 /// A block with its content, which has a parameter for its branch.
 fn block(number: u64, branch: &str, previous: [u8; 32]) -> String {
-    let (issuer, word) = (Ws2pPuppet::new("9"), |hash| {
+    let (issuer, hex_hash) = (ScriptedPeer::new("9"), |hash| {
         Blockstamp { number: 0, hash }.to_string().split_off(2)
     });
     let key = issuer.key().to_string();
     let mut block = serde_json::json!({
         "version": 10, "currency": "g1", "number": number, "powMin": 1, "time": 1, "medianTime": 1, "dividend": null,
         "unitbase": 0, "issuer": key, "issuersFrame": 1, "issuersFrameVar": 0, "issuersCount": 1,
-        "previousHash": word(previous), "previousIssuer": key, "parameters": branch, "membersCount": 1, "identities": [],
+        "previousHash": hex_hash(previous), "previousIssuer": key, "parameters": branch, "membersCount": 1, "identities": [],
         "joiners": [], "actives": [], "leavers": [], "revoked": [], "excluded": [], "certifications": [],
         "transactions": [], "nonce": 1,
     });
-    let inner = word(crate::block::content_hash(block.as_object().unwrap()).unwrap());
+    let inner = hex_hash(crate::block::content_hash(block.as_object().unwrap()).unwrap());
     let text = format!("InnerHash: {inner}\nNonce: 1\n");
     let signature = issuer.sign(&text);
-    block["hash"] = word(sha256(&[text.as_bytes(), signature.as_bytes(), b"\n"])).into();
+    block["hash"] = hex_hash(sha256(&[text.as_bytes(), signature.as_bytes(), b"\n"])).into();
     (block["inner_hash"], block["signature"]) = (inner.into(), signature.into());
     block.to_string()
 }
 
 /// A peer that says by hand what it says, in clear.
-struct Speaker(Ws2pPuppet);
+struct ScriptedV2Peer(ScriptedPeer);
 
-impl Speaker {
+impl ScriptedV2Peer {
     fn new(name: &str) -> Self {
-        Self(Ws2pPuppet::new(name))
+        Self(ScriptedPeer::new(name))
     }
 
     fn envelope(&self, payload: Payload) -> Envelope {
@@ -103,20 +105,22 @@ impl Speaker {
         }
     }
 
-    fn say(&self, node: &mut Ws2p, at: u64, link: LinkId, payload: Payload) {
-        let bytes = self.envelope(payload).to_signed(self.0.me().signer);
-        node.handle_binary(secs(at), link, &bytes);
+    fn send(&self, node: &mut Ws2p, second: u64, link: LinkId, payload: Payload) {
+        let bytes = self
+            .envelope(payload)
+            .encode_signed(self.0.signing_context().signer);
+        node.handle_binary(secs(second), link, &bytes);
     }
 
     /// Comes and shakes hands; the link is connected unless it is refused.
-    fn come(&self, node: &mut Ws2p, at: u64, connect: Connect) -> LinkId {
-        let link = node.handle_accepted_v2(secs(at)).unwrap();
+    fn handshake(&self, node: &mut Ws2p, second: u64, connect: Connect) -> LinkId {
+        let link = node.handle_accepted_v2(secs(second)).unwrap();
         assert_eq!(actions(node), [], "who is called waits");
-        self.say(node, at, link, Payload::Connect(connect));
-        for payload in said(node) {
+        self.send(node, second, link, Payload::Connect(connect));
+        for payload in sent_payloads(node) {
             if let Payload::Connect(connect) = payload {
-                self.say(node, at, link, Payload::Ack(connect.challenge));
-                self.say(node, at, link, Payload::Ok(Accepted::default()));
+                self.send(node, second, link, Payload::Ack(connect.challenge));
+                self.send(node, second, link, Payload::Ok(OkMessage::default()));
             }
         }
         link
@@ -135,23 +139,27 @@ fn connect(flags: u8) -> Connect {
 }
 
 /// What a node says in clear; nothing else may be left.
-fn said(node: &mut Ws2p) -> Vec<Payload> {
-    let only = |action| {
+fn sent_payloads(node: &mut Ws2p) -> Vec<Payload> {
+    let select = |action| {
         if let Ws2pAction::SendBinary { bytes, .. } = action {
             Some(bytes)
         } else {
             None
         }
     };
-    let all = actions(node).into_iter().filter_map(only);
-    all.map(|bytes| Envelope::read_signed(&bytes, &Pure).unwrap().payload)
-        .collect()
+    let all = actions(node).into_iter().filter_map(select);
+    all.map(|bytes| {
+        Envelope::decode_signed(&bytes, &RustCrypto)
+            .unwrap()
+            .payload
+    })
+    .collect()
 }
 
 /// A node, and a peer that is connected in clear.
-fn linked() -> (Ws2p, Speaker, LinkId) {
-    let (mut node, peer) = (machine("1", newer(0)), Speaker::new("2"));
-    let link = peer.come(&mut node, 0, connect(0));
+fn connected_node() -> (Ws2p, ScriptedV2Peer, LinkId) {
+    let (mut node, peer) = (new_node("1", v2_config(0)), ScriptedV2Peer::new("2"));
+    let link = peer.handshake(&mut node, 0, connect(0));
     assert_eq!(node.connected().count(), 1);
     actions(&mut node);
     (node, peer, link)

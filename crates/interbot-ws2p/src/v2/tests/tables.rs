@@ -3,7 +3,7 @@
 use super::super::bincode;
 use super::super::endpoint::EndpointV2;
 use super::super::message::SecretFlags;
-use super::super::negotiation::{Negotiation, Next, merge};
+use super::super::negotiation::{Negotiation, NegotiationStep, negotiate_features};
 use super::super::request::{ReqResBody, RequestBody};
 use super::*;
 
@@ -12,7 +12,7 @@ fn index(value: &impl serde::Serialize) -> u32 {
 }
 
 #[test]
-fn table_of_payload_types() {
+fn payload_types_have_specified_indices_and_names() {
     let request = ChainRequest {
         id: 1,
         body: RequestBody::EmptyRequest,
@@ -25,7 +25,7 @@ fn table_of_payload_types() {
         (Payload::Connect(connect(0)), "CONNECT"),
         (Payload::Ack([0; 32]), "ACK"),
         (Payload::SecretFlags(SecretFlags::default()), "SECRET_FLAGS"),
-        (Payload::Ok(Accepted::default()), "OK"),
+        (Payload::Ok(OkMessage::default()), "OK"),
         (Payload::Ko(0), "KO"),
         (Payload::Request(request), "REQUEST"),
         (Payload::ReqRes(response), "REQ_RES"),
@@ -51,7 +51,7 @@ fn table_of_payload_types() {
 }
 
 #[test]
-fn table_of_connect_kinds() {
+fn connect_kinds_map_to_specified_flags() {
     let last = stamp(249);
     for (kind, flags, chunkstamp) in [
         (ConnectKind::Server, 0, None),
@@ -61,27 +61,28 @@ fn table_of_connect_kinds() {
         (ConnectKind::Chunk(last), 3, Some(last)),
         (ConnectKind::SendChunks, 5, None),
     ] {
-        let Payload::Connect(said) = Negotiation::new([0; 32], None, kind).connect(7, None) else {
+        let Payload::Connect(message) = Negotiation::new([0; 32], None, kind).connect(7, None)
+        else {
             panic!("{kind:?}")
         };
         let expected = if flags == 0 { vec![] } else { vec![flags] };
         assert_eq!(
-            (&said.flags_queries, said.chunkstamp),
+            (&message.flags_queries, message.chunkstamp),
             (&expected, chunkstamp.map(Into::into)),
             "{kind:?}"
         );
-        assert_eq!(ConnectKind::read(&said), kind);
+        assert_eq!(ConnectKind::from_connect(&message), kind);
     }
     // Who is called comes for nothing, which reads as who comes to stay.
     assert_eq!(ConnectKind::Incoming.flags(), ConnectKind::Server.flags());
 }
 
 #[test]
-fn table_of_api_features() {
+fn api_features_are_negotiated_by_intersection() {
     assert_eq!(
         [
             EndpointV2::DEFLATE,
-            EndpointV2::SLOW_LINES,
+            EndpointV2::LOW_BANDWIDTH,
             EndpointV2::BINCODE
         ],
         [1, 2, 4]
@@ -93,20 +94,20 @@ fn table_of_api_features() {
         (2, 0, Some(0)),
         (6, 0xff, Some(6)),
     ] {
-        assert_eq!(merge(own, other), both, "{own} {other}");
+        assert_eq!(negotiate_features(own, other), both, "{own} {other}");
     }
 }
 
 #[test]
-fn table_of_network_features() {
-    for (bit, word) in [
+fn network_features_map_to_specified_bits() {
+    for (bit, keyword) in [
         (EndpointV2::HTTP, "HTTP"),
         (EndpointV2::WEBSOCKET, "WS"),
         (EndpointV2::TLS, "S"),
         (EndpointV2::TOR, "TOR"),
         (12, "S TOR"),
     ] {
-        let endpoint: EndpointV2 = format!("WS2P V2 {word} host 80").parse().unwrap();
+        let endpoint: EndpointV2 = format!("WS2P V2 {keyword} host 80").parse().unwrap();
         assert_eq!(
             (endpoint.network_features, endpoint.version),
             (vec![bit], 2)
@@ -124,7 +125,7 @@ fn table_of_network_features() {
 }
 
 #[test]
-fn table_of_endpoint_fields() {
+fn v2_endpoint_parser_accepts_only_canonical_text() {
     let endpoint: EndpointV2 = "WS2P V2 WS S 0x0102 1.2.3.4 [::1] a.example 20900 ws2p"
         .parse()
         .unwrap();
@@ -173,14 +174,14 @@ fn table_of_endpoint_fields() {
     ] {
         assert_eq!(
             bad.parse::<EndpointV2>(),
-            Err(Malformed("an endpoint of version 2")),
+            Err(ParseError("an endpoint of version 2")),
             "{bad}"
         );
     }
 }
 
 #[test]
-fn table_of_ko_reasons() {
+fn ko_reasons_map_to_specified_codes() {
     use KoReason::*;
     for (number, reason) in [
         (0, Timeout),
@@ -191,18 +192,21 @@ fn table_of_ko_reasons() {
     ] {
         assert_eq!(KoReason::from(number), reason);
     }
-    let number = |why| KoReason::of(why);
-    assert_eq!(number(LinkEnd::Timeout), Some(0));
-    assert_eq!(number(LinkEnd::Refused(Rejection::Full)), Some(1));
-    assert_eq!(number(LinkEnd::NoRoom), Some(2));
-    assert_eq!(number(LinkEnd::OtherBranch), Some(3));
-    assert_eq!(number(LinkEnd::Forged), None);
+    let number = |why| KoReason::code_for(why);
+    assert_eq!(number(DisconnectReason::Timeout), Some(0));
+    assert_eq!(
+        number(DisconnectReason::Rejected(RejectReason::Full)),
+        Some(1)
+    );
+    assert_eq!(number(DisconnectReason::Evicted), Some(2));
+    assert_eq!(number(DisconnectReason::OtherBranch), Some(3));
+    assert_eq!(number(DisconnectReason::AuthenticationFailed), None);
 }
 
 #[test]
-fn table_of_requests() {
+fn v2_requests_have_specified_indices() {
     let last = stamp(499);
-    for (number, ask, query) in [
+    for (number, request, query) in [
         (0, RequestBody::EmptyRequest, None),
         (1, RequestBody::CurrentBlockstamp, Some(Query::Current)),
         (
@@ -232,17 +236,20 @@ fn table_of_requests() {
                 folders_count: 10,
                 min_cert: 3,
             },
-            Some(Query::Folders {
-                most: 10,
+            Some(Query::WotPool {
+                max_count: 10,
                 min_cert: 3,
             }),
         ),
     ] {
-        assert_eq!((index(&ask), ask.to_query()), (number, query));
+        assert_eq!((index(&request), request.to_query()), (number, query));
         if let Some(query) = query {
             assert_eq!(
                 ChainRequest::new(QueryId(9), query),
-                Some(ChainRequest { id: 9, body: ask })
+                Some(ChainRequest {
+                    id: 9,
+                    body: request
+                })
             );
         }
     }
@@ -251,15 +258,15 @@ fn table_of_requests() {
 }
 
 #[test]
-fn table_of_responses_and_their_status_codes() {
+fn v2_responses_have_specified_status_codes() {
     let (store, read) = (chain(3, "a"), |text: &str| {
-        Document::from_json(DocumentKind::Block, text, "g1", &Pure).ok()
+        Document::from_json(DocumentKind::Block, text, "g1", &RustCrypto).ok()
     });
     let last = store.stamp(2).unwrap();
     let hashes = [0, 1, 2].map(|number| store.stamp(number).unwrap().hash);
     let all = || Query::Blocks { count: 9, from: 0 };
     for (code, query, response) in [
-        (0, Query::Chunk { last: stamp(2) }, Response::Nothing),
+        (0, Query::Chunk { last: stamp(2) }, Response::Empty),
         (
             1,
             Query::Blocks {
@@ -268,7 +275,7 @@ fn table_of_responses_and_their_status_codes() {
             },
             Response::Error("\"Count is too high\"".into()),
         ),
-        (2, Query::Current, Response::Newest(last)),
+        (2, Query::Current, Response::CurrentBlockstamp(last)),
         (
             3,
             Query::Hashes { count: 9, from: 1 },
@@ -281,26 +288,26 @@ fn table_of_responses_and_their_status_codes() {
         ),
         (
             5,
-            Query::Folders {
-                most: 9,
+            Query::WotPool {
+                max_count: 9,
                 min_cert: 0,
             },
             Response::Json(r#"{"identities":[]}"#.into()),
         ),
     ] {
-        let answer = ReqResBody::new(query, &store);
+        let answer = ReqResBody::from_store(query, &store);
         assert_eq!(index(&answer), code, "{query:?}");
-        assert_eq!(answer.response(query, read), response);
+        assert_eq!(answer.into_response(query, read), response);
     }
 }
 
 #[test]
-fn table_of_head_v3_fields() {
-    let key = Ws2pPuppet::new("1").key();
+fn head_v3_fields_are_parsed() {
+    let key = ScriptedPeer::new("1").key();
     let line = format!("3:g1:1:2:3:4:5f:{key}:{}:dunitrust:0.3.0", stamp(50));
     let head = HeadLine::parse(&line).unwrap();
     assert_eq!(
-        (head.version, head.api, head.conf, head.free),
+        (head.version, head.api, head.api_conf, head.free_slots),
         (3, "g1", Some([1, 2]), Some([3, 4]))
     );
     assert_eq!(
@@ -321,27 +328,28 @@ fn table_of_head_v3_fields() {
 
 /// What was heard before decides what may come: every message in every state.
 #[test]
-fn table_of_the_handshakes_states() {
-    let key = Ws2pPuppet::new("2").key();
-    let say = |word: char| match word {
+fn v2_handshake_accepts_only_expected_messages_in_each_state() {
+    let key = ScriptedPeer::new("2").key();
+    let payload = |message_kind: char| match message_kind {
         'C' => Payload::Connect(connect(0)),
         'A' => Payload::Ack([1; 32]),
         'a' => Payload::Ack([2; 32]),
         'S' => Payload::SecretFlags(SecretFlags::default()),
-        'O' => Payload::Ok(Accepted::default()),
+        'O' => Payload::Ok(OkMessage::default()),
         'K' => Payload::Ko(1),
         _ => Payload::Peers(vec![]),
     };
-    let after = |words: &str, last: char| {
+    let after = |history: &str, last: char| {
         let mut negotiation = Negotiation::new([1; 32], None, ConnectKind::Server);
-        let mut hear = |word| negotiation.handle((key, 7), say(word), |_| Ok(()));
-        words
+        let mut receive =
+            |message_kind| negotiation.handle((key, 7), payload(message_kind), |_| Ok(()));
+        history
             .chars()
-            .for_each(|word| assert!(hear(word).is_ok(), "{words}"));
-        hear(last)
+            .for_each(|message_kind| assert!(receive(message_kind).is_ok(), "{history}"));
+        receive(last)
     };
-    let out_of_turn = Err(LinkEnd::Errors(ProtocolError::OutOfTurn));
-    for (heard, good) in [
+    let unexpected = Err(DisconnectReason::Protocol(ProtocolError::UnexpectedMessage));
+    for (received, good) in [
         ("", "C"),
         ("C", "ASO"),
         ("CA", "SO"),
@@ -351,37 +359,48 @@ fn table_of_the_handshakes_states() {
         ("CAO", ""),
         ("CSO", "A"),
     ] {
-        for word in ['C', 'A', 'S', 'O'] {
-            let next = match word {
-                _ if !good.contains(word) => out_of_turn.clone(),
-                'C' => Ok(Next::Acknowledge([5; 32])),
-                'A' => Ok(Next::Agree),
-                _ => Ok(Next::Agreed),
+        for message_kind in ['C', 'A', 'S', 'O'] {
+            let next = match message_kind {
+                _ if !good.contains(message_kind) => unexpected.clone(),
+                'C' => Ok(NegotiationStep::SendAck([5; 32])),
+                'A' => Ok(NegotiationStep::SendOk),
+                _ => Ok(NegotiationStep::Confirmed),
             };
-            assert_eq!(after(heard, word), next, "{word} after {heard:?}");
+            assert_eq!(
+                after(received, message_kind),
+                next,
+                "{message_kind} after {received:?}"
+            );
         }
-        assert_eq!(after(heard, 'K'), Err(LinkEnd::Told(KoReason::Full)));
-        assert_eq!(after(heard, 'P'), out_of_turn);
+        assert_eq!(
+            after(received, 'K'),
+            Err(DisconnectReason::PeerKo(KoReason::Full))
+        );
+        assert_eq!(after(received, 'P'), unexpected);
     }
-    assert_eq!(after("C", 'a'), Err(LinkEnd::Forged), "another challenge");
+    assert_eq!(
+        after("C", 'a'),
+        Err(DisconnectReason::AuthenticationFailed),
+        "another challenge"
+    );
     // A chain is served and fetched, and a link that brings one is as one that fetches.
-    let target = SyncTarget::of(&chain(3, "a"), ConnectKind::Sync(None)).unwrap();
+    let target = SyncTarget::from_store(&chain(3, "a"), ConnectKind::Sync(None)).unwrap();
     let mut fetches = Negotiation::new([1; 32], None, ConnectKind::Sync(None));
-    fetches.handle((key, 7), say('C'), |_| Ok(())).unwrap();
-    let accepted = Payload::Ok(Accepted {
+    fetches.handle((key, 7), payload('C'), |_| Ok(())).unwrap();
+    let accepted = Payload::Ok(OkMessage {
         prefix: None,
         sync_target: Some(target.clone()),
     });
     assert_eq!(
         fetches.handle((key, 7), accepted, |_| Ok(())),
-        Ok(Next::Fetch(Some(target)))
+        Ok(NegotiationStep::ConfirmedWithTarget(Some(target)))
     );
     let mut serves = Negotiation::new([1; 32], None, ConnectKind::Incoming);
     serves
         .handle((key, 7), Payload::Connect(connect(1)), |_| Ok(()))
         .unwrap();
     assert_eq!(
-        serves.handle((key, 7), say('A'), |_| Ok(())),
-        Ok(Next::Serve(None))
+        serves.handle((key, 7), payload('A'), |_| Ok(())),
+        Ok(NegotiationStep::SendSyncTarget(None))
     );
 }

@@ -16,23 +16,26 @@ fn text(value: &Value) -> &str {
 
 /// `message` is what a message says, as JSON, and `cbor` how this project writes it as CBOR: both follow from the bytes.
 #[test]
-fn every_published_message_is_read_and_written_to_the_byte() {
+fn dunitrust_messages_round_trip_byte_for_byte() {
     let mut vectors = committed("v2.json");
     let identity = Identity::from_seed(array(text(&vectors["secret"])));
-    let signer = identity.signer(&Pure);
+    let signer = identity.signer(&RustCrypto);
     for vector in vectors["messages"].as_array_mut().unwrap() {
         let bytes = unhex(text(&vector["bincode"]));
-        let message = Envelope::read_signed(&bytes, &Pure).unwrap();
-        assert_eq!(PubKey::from(message.issuer_pubkey), PubKey::of(&identity));
+        let message = Envelope::decode_signed(&bytes, &RustCrypto).unwrap();
         assert_eq!(
-            hex(&message.to_signed(&*signer)),
+            PubKey::from(message.issuer_pubkey),
+            PubKey::from_identity(&identity)
+        );
+        assert_eq!(
+            hex(&message.encode_signed(&*signer)),
             hex(&bytes),
             "{message:?}"
         );
-        let cbor = message.to_bytes(Encoding::Cbor);
-        assert_eq!(Envelope::read(&cbor).as_ref(), Ok(&message));
+        let cbor = message.encode(Encoding::Cbor);
+        assert_eq!(Envelope::decode(&cbor).as_ref(), Ok(&message));
         assert_eq!(
-            Envelope::read(&message.to_bytes(Encoding::Bincode)).as_ref(),
+            Envelope::decode(&message.encode(Encoding::Bincode)).as_ref(),
             Ok(&message)
         );
         vector["message"] = serde_json::to_value(&message).unwrap();
@@ -53,7 +56,7 @@ fn every_published_message_is_read_and_written_to_the_byte() {
 }
 
 #[test]
-fn endpoints_cards_and_heads_are_written_as_dunitrust_does() {
+fn endpoints_cards_and_heads_match_dunitrust_vectors() {
     let vectors = committed("v2.json");
     for line in vectors["endpoints"].as_array().unwrap() {
         assert_eq!(
@@ -67,14 +70,14 @@ fn endpoints_cards_and_heads_are_written_as_dunitrust_does() {
         .pubkey
         .parse()
         .unwrap();
-    let signature = crate::text::read_signature(text(&head["signature"])).unwrap();
+    let signature = crate::text::parse_signature(text(&head["signature"])).unwrap();
     let [line, end] = [
         text(&head["line"]),
         &(String::from(text(&head["line"])) + "\n"),
     ];
-    assert!(Pure.verify(key.as_bytes(), end.as_bytes(), &signature));
+    assert!(RustCrypto.verify(key.as_bytes(), end.as_bytes(), &signature));
     assert!(
-        !Pure.verify(key.as_bytes(), line.as_bytes(), &signature),
+        !RustCrypto.verify(key.as_bytes(), line.as_bytes(), &signature),
         "the end of the line is signed, too"
     );
     let card = &vectors["card"];
@@ -84,24 +87,34 @@ fn endpoints_cards_and_heads_are_written_as_dunitrust_does() {
         .iter()
         .map(|line| text(line).parse().unwrap())
         .collect();
-    let signer = Ws2pPuppet::new("dunitrust");
-    let me = (signer.key(), Ws2pId(0));
-    let made = card::PeerCard::sign(signer.me().signer, "g1", me, 50, &endpoints, &[]);
+    let signer = ScriptedPeer::new("dunitrust");
+    let local = (signer.key(), Ws2pId(0));
+    let made = card::PeerCard::sign(
+        signer.signing_context().signer,
+        "g1",
+        local,
+        50,
+        &endpoints,
+        &[],
+    );
     assert_eq!(
-        (made.text().as_str(), signer.key().to_string().as_str()),
+        (
+            made.signed_text().as_str(),
+            signer.key().to_string().as_str()
+        ),
         (text(&card["text"]), text(&card["issuer"]))
     );
     assert_eq!(
         serde_json::to_value(&made).unwrap()["signature"]["content"],
         {
-            let signature = crate::text::read_signature(text(&card["signature"])).unwrap();
+            let signature = crate::text::parse_signature(text(&card["signature"])).unwrap();
             json!(signature.to_vec())
         }
     );
-    assert!(made.is_genuine("g1", &Pure) && !made.is_genuine("g1-test", &Pure));
+    assert!(made.verify("g1", &RustCrypto) && !made.verify("g1-test", &RustCrypto));
     // A HEAD goes through its binary form and is the same.
     let signed = serde_json::json!({ "message": line, "sig": head["signature"], "step": 1 });
-    let raw = crate::head::RawWs2pHead::deserialize(&signed).unwrap();
+    let raw = crate::head::RawHead::deserialize(&signed).unwrap();
     let wire = head::HeadV3::new(&raw.to_head()).unwrap();
     assert_eq!((wire.line().as_str(), wire.step), (line, 2));
     assert_eq!(
@@ -111,9 +124,9 @@ fn endpoints_cards_and_heads_are_written_as_dunitrust_does() {
 }
 
 #[test]
-fn the_secure_layer_writes_derives_and_seals_as_pkstl_does() {
+fn pkstl_framing_key_derivation_and_encryption_match_vectors() {
     let vectors = &committed("v2.json")["pkstl"];
-    let key: [u8; 32] = core::array::from_fn(|at| at as u8 % 16);
+    let key: [u8; 32] = core::array::from_fn(|index| index as u8 % 16);
     let data = [5, 4, 4, 5];
     let connect = pkstl::message(1, &[&[0; 32], &[0; 4], &key, &data]);
     let ack = pkstl::message(2, &[&sha256(&[&[0; 32]]), &data]);
@@ -129,7 +142,7 @@ fn the_secure_layer_writes_derives_and_seals_as_pkstl_does() {
     );
     // The two keys of RFC 7748, section 6.1, and what Python makes of them.
     let exchange = &vectors["exchange"];
-    let [one, other] = [0, 1].map(|at| array::<32>(text(&exchange["public"][at])));
-    let derived = pkstl::derive(&array(text(&exchange["shared"])), &one.max(other));
+    let [first, other] = [0, 1].map(|index| array::<32>(text(&exchange["public"][index])));
+    let derived = pkstl::derive_keys(&array(text(&exchange["shared"])), &first.max(other));
     assert_eq!(hex(&derived[..]), text(&exchange["keys"]));
 }

@@ -4,10 +4,10 @@ use bytes::BytesMut;
 use serde_json::{Value as Json, json};
 
 use super::*;
-use crate::crypto::{Pure, sha256};
-use crate::protocol::data::header::Draft;
-use crate::protocol::data::replica::relay::is_drawn;
-use crate::protocol::data::{EntryVersion, Places, Quota as Share, Root, Rule};
+use crate::crypto::{RustCrypto, sha256};
+use crate::protocol::data::entry::UnsignedEntry;
+use crate::protocol::data::replica::query_routing::is_sampled;
+use crate::protocol::data::{EntryVersion, MergePolicy, Quota as Share, Root, TreeKeyHasher};
 use crate::wire::FixedReader;
 use interbot_testkit::vectors::{check, hex};
 
@@ -33,16 +33,16 @@ fn id(seed: u8) -> BotId {
 }
 
 fn bot(seed: u8) -> Replica {
-    let share = Share {
+    let quota = Share {
         entries: 4,
         bytes: 1 << 20,
         writes_per_hour: 1_000,
     };
     let namespaces = Namespaces::default()
-        .declare("notes", Rule::Own, share)
+        .declare("notes", MergePolicy::PerAuthor, quota)
         .expect("a good name");
     let (mut bot, _) = Replica::restore(
-        Arc::new(Pure),
+        Arc::new(RustCrypto),
         identity(seed),
         community(),
         namespaces,
@@ -54,10 +54,10 @@ fn bot(seed: u8) -> Replica {
     bot
 }
 
-fn header(seed: u8, version: u64, key: &str, value: &[u8]) -> EntryHeader {
-    let value = Value::of(value).expect("short");
+fn signed_entry(seed: u8, version: u64, key: &str, value: &[u8]) -> SignedEntry {
+    let value = Value::from_bytes(value).expect("short");
     let version = EntryVersion(version);
-    let draft = Draft {
+    let draft = UnsignedEntry {
         author: id(seed),
         version,
         since: version,
@@ -66,24 +66,24 @@ fn header(seed: u8, version: u64, key: &str, value: &[u8]) -> EntryHeader {
         key,
         value: Some(&value),
     };
-    draft.sign(&community(), &*Pure.signer(&[seed; 32]))
+    draft.sign(&community(), &*RustCrypto.signer(&[seed; 32]))
 }
 
 const VERSION: u64 = WALL << 16 | 1;
 /// Too long for a header.
-const LONG: &[u8] = &[7; 40];
+const BLOB: &[u8] = &[7; 40];
 
-fn inside() -> EntryHeader {
-    header(1, VERSION, "key", b"text")
+fn inline_entry() -> SignedEntry {
+    signed_entry(1, VERSION, "key", b"text")
 }
 
-fn outside() -> EntryHeader {
-    header(1, VERSION, "long", LONG)
+fn blob_entry() -> SignedEntry {
+    signed_entry(1, VERSION, "long", BLOB)
 }
 
-fn poll(seed: u8, at: u64, nonce: u8) -> Poll {
-    let signer = Pure.signer(&[seed; 32]);
-    Poll::new(
+fn root_query(seed: u8, at: u64, nonce: u8) -> RootQuery {
+    let signer = RustCrypto.signer(&[seed; 32]);
+    RootQuery::new(
         &community(),
         &*signer,
         id(seed),
@@ -93,103 +93,106 @@ fn poll(seed: u8, at: u64, nonce: u8) -> Poll {
     )
 }
 
-fn heads() -> [(&'static str, DataHead); 3] {
-    let head = DataHead {
-        cut: EntryVersion(VERSION),
+fn summaries() -> [(&'static str, RootSummary); 3] {
+    let summary = RootSummary {
+        cutoff: EntryVersion(VERSION),
         root: Some(Root(sha256(&[b"a root"]))),
         entries: 1_000,
         newest: EntryVersion(VERSION + 5),
         is_synchronised: true,
-        is_further: false,
+        has_newer_entries: false,
     };
-    let lost = DataHead {
+    let lost = RootSummary {
         root: None,
-        is_further: true,
-        ..head
+        has_newer_entries: true,
+        ..summary
     };
-    let empty = DataHead {
-        cut: EntryVersion(u64::MAX),
+    let empty = RootSummary {
+        cutoff: EntryVersion(u64::MAX),
         root: Some(bot(1).store.root()),
         entries: 0,
         newest: EntryVersion(0),
         is_synchronised: false,
-        is_further: false,
+        has_newer_entries: false,
     };
     [
-        ("who has everything", head),
+        ("who has everything", summary),
         ("who is further, and cannot tell any more what it had", lost),
         ("empty", empty),
     ]
 }
 
-fn claim(seed: u8, poll: PollId, head: DataHead) -> Claim {
-    Claim::new(
+fn root_report(seed: u8, query: RootQueryId, summary: RootSummary) -> RootReport {
+    RootReport::new(
         &community(),
-        &*Pure.signer(&[seed; 32]),
-        poll,
+        &*RustCrypto.signer(&[seed; 32]),
+        query,
         id(seed),
-        head,
+        summary,
     )
 }
 
 /// What gives an entry in a comparison.
-fn gift(header: &EntryHeader) -> Bytes {
+fn push_request(header: &SignedEntry) -> Bytes {
     [&[2][..], header.bytes()].concat().into()
 }
 
 /// What is left of what a bot heard from member 1: its data, what it wants of its host, and what it tells member 2 of others.
-fn left(bot: &mut Replica) -> (Root, Vec<DataAction>, Vec<DataMessage>) {
+fn drain_effects(bot: &mut Replica) -> (Root, Vec<DataAction>, Vec<DataMessage>) {
     let actions = core::iter::from_fn(|| bot.poll());
     let actions = actions
         .filter(|action| !matches!(action, DataAction::HasMessages(_) | DataAction::Notify(_)))
         .collect();
-    bot.persisted(now(), u64::MAX);
-    let said = core::iter::from_fn(|| bot.next_message(now().instant, LinkId(2)));
-    let is_anothers = |said: &DataMessage| {
+    bot.handle_persisted(now(), u64::MAX);
+    let sent = core::iter::from_fn(|| bot.next_message(now().instant, LinkId(2)));
+    let is_forwarded = |sent: &DataMessage| {
         matches!(
-            said,
-            DataMessage::Entry { .. } | DataMessage::Poll(_) | DataMessage::Claim(_)
+            sent,
+            DataMessage::Entry { .. } | DataMessage::RootQuery(_) | DataMessage::RootReport(_)
         )
     };
-    let said = said.filter(is_anothers).collect();
-    (bot.store.root(), actions, said)
+    let sent = sent.filter(is_forwarded).collect();
+    (bot.store.root(), actions, sent)
 }
 
 /// Member 3, who has just begun and has links to the others.
-fn listener() -> Replica {
+fn receiver() -> Replica {
     let mut bot = bot(3);
     for peer in [1, 2] {
         bot.handle_link_up(now(), LinkId(peer.into()), id(peer));
-        hear(&mut bot, peer, DataMessage::Here(heads()[2].1));
+        receive(&mut bot, peer, DataMessage::Status(summaries()[2].1));
     }
-    left(&mut bot);
+    drain_effects(&mut bot);
     bot
 }
 
-fn hear(bot: &mut Replica, peer: u8, message: DataMessage) {
+fn receive(bot: &mut Replica, peer: u8, message: DataMessage) {
     bot.handle_message(now(), LinkId(peer.into()), message)
         .expect("a good message");
-    left(bot);
+    drain_effects(bot);
 }
 
 /// The question of a comparison that a bot has just begun with member 1.
-fn question(bot: &mut Replica) -> Bytes {
-    let said = core::iter::from_fn(|| bot.next_message(now().instant, LinkId(1)));
-    let questions = said.filter_map(|said| {
-        if let DataMessage::Ask(question) = said {
-            Some(question)
+fn sync_request(bot: &mut Replica) -> Bytes {
+    let sent = core::iter::from_fn(|| bot.next_message(now().instant, LinkId(1)));
+    let requests = sent.filter_map(|sent| {
+        if let DataMessage::SyncRequest(request) = sent {
+            Some(request)
         } else {
             None
         }
     });
-    questions.last().expect("it asks")
+    requests.last().expect("it asks")
 }
 
 /// What member 1 answers, who has an entry.
-fn answer(question: &Bytes) -> Bytes {
-    let (mut holder, mut out) = (bot(1), Vec::new());
-    assert_eq!(holder.store.merge(now().wall, &inside()), Verdict::New);
-    crate::protocol::data::sync::answer(&mut holder.store, question, &mut out)
+fn sync_response(request: &Bytes) -> Bytes {
+    let (mut responder, mut out) = (bot(1), Vec::new());
+    assert_eq!(
+        responder.store.merge(now().wall, &inline_entry()),
+        MergeOutcome::New
+    );
+    crate::protocol::data::sync::respond(&mut responder.store, request, &mut out)
         .expect("an honest question");
     out.remove(0)
 }
@@ -197,68 +200,80 @@ fn answer(question: &Bytes) -> Bytes {
 /// A message by its name, as member 1 says it, and what member 3 has heard before.
 type Example = (&'static str, DataMessage, fn(&mut Replica));
 
-fn all() -> Vec<Example> {
-    const NOTHING: fn(&mut Replica) = |_| ();
-    let compares: fn(&mut Replica) = |bot| bot.compare(LinkId(1));
-    let mut asker = listener();
-    compares(&mut asker);
-    let answer = answer(&question(&mut asker));
+fn examples() -> Vec<Example> {
+    const NO_SETUP: fn(&mut Replica) = |_| ();
+    let start_sync: fn(&mut Replica) = |bot| bot.start_session(LinkId(1));
+    let mut initiator = receiver();
+    start_sync(&mut initiator);
+    let response = sync_response(&sync_request(&mut initiator));
     let (hash, length) =
-        crate::protocol::data::replica::values::outside(&outside()).expect("it is long");
-    assert_eq!(length as usize, LONG.len());
-    let entry = |header: &EntryHeader, value| DataMessage::Entry {
-        header: header.bytes().clone(),
+        crate::protocol::data::replica::blobs::blob_ref(&blob_entry()).expect("it is long");
+    assert_eq!(length as usize, BLOB.len());
+    let entry = |header: &SignedEntry, value| DataMessage::Entry {
+        signed: header.bytes().clone(),
         value,
     };
-    let long = Bytes::from_static(LONG);
+    let long = Bytes::from_static(BLOB);
     vec![
-        ("here", DataMessage::Here(heads()[0].1), NOTHING),
-        ("entry", entry(&inside(), Bytes::new()), NOTHING),
+        ("here", DataMessage::Status(summaries()[0].1), NO_SETUP),
+        ("entry", entry(&inline_entry(), Bytes::new()), NO_SETUP),
         (
             "entry with its value",
-            entry(&outside(), long.clone()),
-            NOTHING,
+            entry(&blob_entry(), long.clone()),
+            NO_SETUP,
         ),
-        ("poll", DataMessage::Poll(poll(1, WALL, 1)), NOTHING),
+        (
+            "poll",
+            DataMessage::RootQuery(root_query(1, WALL, 1)),
+            NO_SETUP,
+        ),
         (
             "claim",
-            DataMessage::Claim(claim(1, poll(2, WALL, 2).id(), heads()[0].1)),
+            DataMessage::RootReport(root_report(
+                1,
+                root_query(2, WALL, 2).id(),
+                summaries()[0].1,
+            )),
             |bot| {
-                hear(bot, 2, DataMessage::Poll(poll(2, WALL, 2)));
+                receive(bot, 2, DataMessage::RootQuery(root_query(2, WALL, 2)));
             },
         ),
-        ("ask", DataMessage::Ask(gift(&inside())), NOTHING),
-        ("answer", DataMessage::Answer(answer), compares),
+        (
+            "ask",
+            DataMessage::SyncRequest(push_request(&inline_entry())),
+            NO_SETUP,
+        ),
+        ("answer", DataMessage::SyncResponse(response), start_sync),
         (
             "want",
-            DataMessage::Want {
-                entry: Places::new(&community()).of(&outside()),
+            DataMessage::BlobRequest {
+                entry: TreeKeyHasher::new(&community()).tree_key_of(&blob_entry()),
                 value: hash,
             },
             |bot| {
-                hear(
+                receive(
                     bot,
                     1,
                     DataMessage::Entry {
-                        header: outside().bytes().clone(),
-                        value: Bytes::from_static(LONG),
+                        signed: blob_entry().bytes().clone(),
+                        value: Bytes::from_static(BLOB),
                     },
                 );
             },
         ),
         (
             "value",
-            DataMessage::Value {
+            DataMessage::BlobFragment {
                 value: hash,
-                at: 0,
+                offset: 0,
                 bytes: long,
             },
             |bot| {
-                hear(
+                receive(
                     bot,
                     1,
                     DataMessage::Entry {
-                        header: outside().bytes().clone(),
+                        signed: blob_entry().bytes().clone(),
                         value: Bytes::new(),
                     },
                 );
@@ -274,15 +289,15 @@ fn encoded(message: &DataMessage) -> Bytes {
 }
 
 #[test]
-fn no_message_with_a_bit_changed_leaves_anything_behind() {
-    for (name, message, before) in all() {
+fn data_message_with_flipped_bit_has_no_effect() {
+    for (name, message, before) in examples() {
         let ready = || {
-            let mut bot = listener();
+            let mut bot = receiver();
             before(&mut bot);
-            left(&mut bot);
+            drain_effects(&mut bot);
             bot
         };
-        let nothing = left(&mut ready());
+        let baseline = drain_effects(&mut ready());
         let good = encoded(&message);
         for bit in 0..8 * good.len() {
             let mut changed = good.to_vec();
@@ -290,7 +305,7 @@ fn no_message_with_a_bit_changed_leaves_anything_behind() {
             if let Ok(message) = DataMessage::decode(&changed.into()) {
                 let mut bot = ready();
                 let _ = bot.handle_message(now(), LinkId(1), message);
-                assert_eq!(left(&mut bot), nothing, "{name}, bit {bit}");
+                assert_eq!(drain_effects(&mut bot), baseline, "{name}, bit {bit}");
             }
         }
         let mut bot = ready();
@@ -300,59 +315,63 @@ fn no_message_with_a_bit_changed_leaves_anything_behind() {
             "{name}"
         );
         // A head is only a hint.
-        assert_eq!(left(&mut bot) == nothing, name == "here", "{name}");
+        assert_eq!(
+            drain_effects(&mut bot) == baseline,
+            name == "here",
+            "{name}"
+        );
     }
 }
 
-fn told(head: &DataHead) -> Json {
+fn summary_json(summary: &RootSummary) -> Json {
     json!({
-        "cut": head.cut.0,
-        "root": head.root.map(|root| hex(&root.0)),
-        "entries": head.entries,
-        "newest": head.newest.0,
-        "synchronised": head.is_synchronised,
-        "further": head.is_further,
+        "cut": summary.cutoff.0,
+        "root": summary.root.map(|root| hex(&root.0)),
+        "entries": summary.entries,
+        "newest": summary.newest.0,
+        "synchronised": summary.is_synchronised,
+        "further": summary.has_newer_entries,
     })
 }
 
-fn written_heads() -> Vec<Json> {
-    let heads = heads().map(|(name, head)| {
+fn summary_vectors() -> Vec<Json> {
+    let heads = summaries().map(|(name, summary)| {
         assert_eq!(
-            DataHead::read(&mut FixedReader::new(&head.to_bytes())),
-            Ok(head),
+            RootSummary::decode(&mut FixedReader::new(&summary.to_bytes())),
+            Ok(summary),
             "{name}"
         );
-        json!({ "name": name, "head": hex(&head.to_bytes()), "says": told(&head) })
+        json!({ "name": name, "head": hex(&summary.to_bytes()), "says": summary_json(&summary) })
     });
     heads.into()
 }
 
-fn polls() -> Vec<Json> {
-    let polls = [1, 2].map(|seed| {
-        let poll = poll(seed, WALL, seed);
+fn root_query_vectors() -> Vec<Json> {
+    let queries = [1, 2].map(|seed| {
+        let query = root_query(seed, WALL, seed);
         let drawn = |members: u8| -> Vec<u8> {
             (1..=members)
-                .filter(|seed| is_drawn(&poll.id(), &id(*seed), members.into()))
+                .filter(|seed| is_sampled(&query.id(), &id(*seed), members.into()))
                 .collect()
         };
         assert_eq!(drawn(32).len(), 32);
         let drawn = [33, 100].map(|members| json!({ "members": members, "seeds": drawn(members) }));
         json!({
             "seed": seed,
-            "at": poll.at.0,
-            "cut": poll.cut.0,
-            "nonce": hex(&poll.nonce),
-            "poll": hex(&poll.to_bytes()),
-            "id": hex(&poll.id().0),
+            "at": query.timestamp.0,
+            "cut": query.cutoff.0,
+            "nonce": hex(&query.nonce),
+            "poll": hex(&query.to_bytes()),
+            "id": hex(&query.id().0),
             "drawn": drawn,
         })
     });
-    polls.into()
+    queries.into()
 }
 
 /// Messages that member 3 does not take from member 1, having heard member 2's poll.
-fn refused() -> Vec<Json> {
-    let all = all();
+fn refused_vectors() -> Vec<Json> {
+    let all = examples();
     let of = |name: &str| {
         encoded(
             &all.iter()
@@ -380,9 +399,9 @@ fn refused() -> Vec<Json> {
         *bytes.last_mut().expect("not empty") ^= 1;
         bytes
     };
-    let entry = |header: &EntryHeader| raw(42, &[header.bytes(), &[]]);
+    let entry = |header: &SignedEntry| raw(42, &[header.bytes(), &[]]);
     let (hash, _) =
-        crate::protocol::data::replica::values::outside(&outside()).expect("it is long");
+        crate::protocol::data::replica::blobs::blob_ref(&blob_entry()).expect("it is long");
     let value = |at: u64, bytes: &[u8]| {
         let mut out = BytesMut::new();
         crate::wire::CborWriter(&mut out)
@@ -393,20 +412,20 @@ fn refused() -> Vec<Json> {
             .bytes(bytes);
         out.to_vec()
     };
-    let unknown = claim(1, PollId([9; 16]), heads()[0].1);
-    let strangers = claim(9, poll(2, WALL, 2).id(), heads()[0].1);
-    let mut wrong_gift = gift(&inside()).to_vec();
-    wrong_gift[9] ^= 1;
-    let stranger_asks = poll(9, WALL, 1);
-    let mut ahead = heads()[0].1.to_bytes();
+    let unknown = root_report(1, RootQueryId([9; 16]), summaries()[0].1);
+    let non_member_report = root_report(9, root_query(2, WALL, 2).id(), summaries()[0].1);
+    let mut corrupted_push = push_request(&inline_entry()).to_vec();
+    corrupted_push[9] ^= 1;
+    let non_member_query = root_query(9, WALL, 1);
+    let mut ahead = summaries()[0].1.to_bytes();
     ahead[0] = 8 | 3;
-    let mut rootless = heads()[0].1.to_bytes();
+    let mut rootless = summaries()[0].1.to_bytes();
     rootless[0] = 1;
-    let odd = [
+    let cases = [
         ("an item too few", raw(47, &[&[1; 32]])),
         (
             "an item too many",
-            raw(41, &[&heads()[0].1.to_bytes(), &[]]),
+            raw(41, &[&summaries()[0].1.to_bytes(), &[]]),
         ),
         ("a byte behind it", [of("poll"), vec![0]].concat()),
         (
@@ -433,11 +452,11 @@ fn refused() -> Vec<Json> {
         ("an entry with another value", last("entry with its value")),
         (
             "an entry with a value that is inside",
-            raw(42, &[inside().bytes(), b"text"]),
+            raw(42, &[inline_entry().bytes(), b"text"]),
         ),
-        ("a gift that was changed", raw(45, &[&wrong_gift])),
+        ("a gift that was changed", raw(45, &[&corrupted_push])),
         ("a forged entry", {
-            let mut header = inside().bytes().to_vec();
+            let mut header = inline_entry().bytes().to_vec();
             *header.last_mut().expect("a signature") ^= 1;
             raw(42, &[&header, &[]])
         }),
@@ -445,42 +464,48 @@ fn refused() -> Vec<Json> {
         ("a forged claim", last("claim")),
         (
             "a stranger's entry",
-            entry(&header(9, VERSION, "key", b"text")),
+            entry(&signed_entry(9, VERSION, "key", b"text")),
         ),
         (
             "an entry of version 2^63",
-            entry(&header(1, 1 << 63, "key", b"text")),
+            entry(&signed_entry(1, 1 << 63, "key", b"text")),
         ),
-        ("a stranger's poll", raw(43, &[&stranger_asks.to_bytes()])),
+        (
+            "a stranger's poll",
+            raw(43, &[&non_member_query.to_bytes()]),
+        ),
         (
             "a poll that is older than the last",
-            raw(43, &[&poll(2, WALL - 1, 3).to_bytes()]),
+            raw(43, &[&root_query(2, WALL - 1, 3).to_bytes()]),
         ),
-        ("a stranger's claim", raw(44, &[&strangers.to_bytes()])),
+        (
+            "a stranger's claim",
+            raw(44, &[&non_member_report.to_bytes()]),
+        ),
         ("a claim about no poll", raw(44, &[&unknown.to_bytes()])),
         ("a value that was not asked for", of("value")),
     ];
-    let told = odd.map(|(name, message)| {
-        let mut bot = listener();
-        hear(&mut bot, 2, DataMessage::Poll(poll(2, WALL, 2)));
-        let before = left(&mut bot);
+    let vectors = cases.map(|(name, message)| {
+        let mut bot = receiver();
+        receive(&mut bot, 2, DataMessage::RootQuery(root_query(2, WALL, 2)));
+        let before = drain_effects(&mut bot);
         let result = DataMessage::decode(&message.clone().into())
-            .map_err(|_| DataRefusal::Layout)
+            .map_err(|_| DataMessageError::Malformed)
             .and_then(|message| bot.handle_message(now(), LinkId(1), message));
         let reason = match result {
-            Err(DataRefusal::Layout) => "bad message",
-            Err(DataRefusal::Forged) => "bad signature",
-            Ok(()) | Err(DataRefusal::Unwanted) => "dropped",
+            Err(DataMessageError::Malformed) => "bad message",
+            Err(DataMessageError::InvalidSignature) => "bad signature",
+            Ok(()) | Err(DataMessageError::Dropped) => "dropped",
         };
-        assert_eq!(left(&mut bot), before, "{name}");
+        assert_eq!(drain_effects(&mut bot), before, "{name}");
         json!({ "name": name, "message": hex(&message), "reason": reason })
     });
-    told.into()
+    vectors.into()
 }
 
 #[test]
-fn vectors_of_messages_about_data() {
-    let messages: Vec<Json> = all()
+fn data_messages_match_vectors() {
+    let messages: Vec<Json> = examples()
         .iter()
         .map(|(name, message, _)| {
             let bytes = encoded(message);
@@ -494,9 +519,9 @@ fn vectors_of_messages_about_data() {
             "com": hex(community().as_bytes()),
             "now": WALL,
             "messages": messages,
-            "heads": written_heads(),
-            "polls": polls(),
-            "refused": refused(),
+            "heads": summary_vectors(),
+            "polls": root_query_vectors(),
+            "refused": refused_vectors(),
         }),
     );
 }

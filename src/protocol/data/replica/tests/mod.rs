@@ -1,10 +1,10 @@
 //! Whole towns of replicas, honest and not.
 
-mod liars;
+mod blobs;
+mod byzantine;
+mod convergence;
 mod messages;
-mod seeds;
-mod town;
-mod towns;
-mod values;
+mod network;
+mod randomized;
 
 use super::*;

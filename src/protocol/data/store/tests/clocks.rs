@@ -3,66 +3,69 @@
 use super::*;
 
 /// Hands over what a store has to say, and returns what became of it.
-fn tell(now: UnixMillis, from: &mut Store, to: &mut Store) -> Vec<Verdict> {
-    let headers = announced(from);
-    headers.iter().map(|header| to.merge(now, header)).collect()
+fn transfer(now: UnixMillis, from: &mut EntryStore, to: &mut EntryStore) -> Vec<MergeOutcome> {
+    let signed_entries = announced(from);
+    signed_entries
+        .iter()
+        .map(|signed| to.merge(now, signed))
+        .collect()
 }
 
-fn read(store: &Store, now: UnixMillis, key: &str) -> Option<String> {
+fn read(store: &EntryStore, now: UnixMillis, key: &str) -> Option<String> {
     text(store.get(now, "notes", Some(&id(1)), key))
 }
 
 #[test]
-fn versions_of_no_time_are_refused() {
+fn version_with_top_bit_set_is_rejected() {
     let mut store = store(1);
-    for (version, verdict) in [
-        (EntryVersion(1 << 63), Verdict::Refused),
-        (EntryVersion(u64::MAX), Verdict::Refused),
-        (EntryVersion((1 << 63) - 1), Verdict::Parked),
+    for (version, outcome) in [
+        (EntryVersion(1 << 63), MergeOutcome::Rejected),
+        (EntryVersion(u64::MAX), MergeOutcome::Rejected),
+        (EntryVersion((1 << 63) - 1), MergeOutcome::Deferred),
     ] {
-        let header = said_until(2, version, None, "notes", "key", &is("value"));
-        assert_eq!(store.merge(T0, &header), verdict, "{version:?}");
+        let signed = signed_with_expiry(2, version, None, "notes", "key", &some_inline("value"));
+        assert_eq!(store.merge(T0, &signed), outcome, "{version:?}");
     }
     assert_eq!((store.len(), store.newest()), (0, EntryVersion(0)));
 }
 
 #[test]
-fn an_entry_of_tomorrow_waits_for_its_time() {
+fn future_entry_is_deferred_until_due() {
     let (mut store, tomorrow) = (store(1), after(DAY));
-    let header = said(2, tomorrow, "notes", "key", &is("early"));
-    assert_eq!(store.merge(T0, &header), Verdict::Parked);
-    assert_eq!(store.merge(T0, &header), Verdict::Parked);
+    let signed = signed_at(2, tomorrow, "notes", "key", &some_inline("early"));
+    assert_eq!(store.merge(T0, &signed), MergeOutcome::Deferred);
+    assert_eq!(store.merge(T0, &signed), MergeOutcome::Deferred);
     assert_eq!(
         events(&mut store),
-        [StoreEvent::Parked(header.clone())],
+        [StoreEvent::Deferred(signed.clone())],
         "once"
     );
-    assert!(store.is_empty() && store.parked().eq([&header]));
+    assert!(store.is_empty() && store.deferred().eq([&signed]));
     let due = UnixMillis(tomorrow.0 - crate::protocol::data::MAX_AHEAD_MS);
     assert_eq!(store.wake_at(), Some(due));
-    store.handle_tick(UnixMillis(due.0 - 1));
+    store.handle_timeout(UnixMillis(due.0 - 1));
     assert_eq!(drain(&mut store), []);
-    store.handle_tick(due);
-    assert_eq!(events(&mut store), [StoreEvent::Released(header.clone())]);
+    store.handle_timeout(due);
+    assert_eq!(events(&mut store), [StoreEvent::Released(signed.clone())]);
     assert_eq!(
-        (headers(&store), store.parked().count()),
-        (Vec::from([header]), 0)
+        (stored_entries(&store), store.deferred().count()),
+        (Vec::from([signed]), 0)
     );
-    check(&store);
+    assert_consistent(&store);
 }
 
 #[test]
-fn an_entry_within_ten_minutes_is_taken_at_once() {
+fn entry_within_skew_limit_is_accepted() {
     let mut store = store(1);
     let last = after(crate::protocol::data::MAX_AHEAD_MS);
     assert_eq!(
-        store.merge(T0, &said(2, last, "notes", "a", &is("x"))),
-        Verdict::New
+        store.merge(T0, &signed_at(2, last, "notes", "a", &some_inline("x"))),
+        MergeOutcome::New
     );
-    let too_late = said(2, UnixMillis(last.0 + 1), "notes", "b", &is("x"));
-    assert_eq!(store.merge(T0, &too_late), Verdict::Parked);
+    let too_late = signed_at(2, UnixMillis(last.0 + 1), "notes", "b", &some_inline("x"));
+    assert_eq!(store.merge(T0, &too_late), MergeOutcome::Deferred);
     let own = store
-        .write(T0, "notes", "mine", inside("x"), None)
+        .write(T0, "notes", "mine", inline("x"), None)
         .expect("within its budget");
     assert!(
         own.version() > EntryVersion::at(last),
@@ -71,120 +74,141 @@ fn an_entry_within_ten_minutes_is_taken_at_once() {
 }
 
 #[test]
-fn who_floods_with_the_future_is_the_only_one_who_waits() {
+fn deferred_entries_are_capped_per_author() {
     let mut store = store(1);
     for minute in (0..500).rev() {
-        let header = said(
+        let signed = signed_at(
             2,
             after(DAY + minute * MINUTE),
             "notes",
             &alloc::format!("{minute}"),
-            &is("x"),
+            &some_inline("x"),
         );
-        assert_eq!(store.merge(T0, &header), Verdict::Parked);
+        assert_eq!(store.merge(T0, &signed), MergeOutcome::Deferred);
     }
-    assert_eq!(store.parked().count(), MAX_WAITING);
+    assert_eq!(store.deferred().count(), MAX_DEFERRED_PER_AUTHOR);
     let first: Vec<_> = store
-        .parked()
-        .map(|header| header.version().time())
+        .deferred()
+        .map(|signed| signed.version().time())
         .collect();
     assert_eq!(
         first.first(),
         Some(&after(DAY)),
         "the first ones to be due stay"
     );
-    let honest = said(3, after(DAY), "notes", "key", &is("x"));
-    assert_eq!(store.merge(T0, &honest), Verdict::Parked);
-    assert_eq!(store.parked().count(), MAX_WAITING + 1);
+    let honest = signed_at(3, after(DAY), "notes", "key", &some_inline("x"));
+    assert_eq!(store.merge(T0, &honest), MergeOutcome::Deferred);
+    assert_eq!(store.deferred().count(), MAX_DEFERRED_PER_AUTHOR + 1);
     // Every record that was written and is not needed any more was taken away again.
-    let mut records = alloc::collections::BTreeMap::new();
+    let mut items = alloc::collections::BTreeMap::new();
     for action in drain(&mut store) {
         if let StoreAction::Persist { key, value } = action {
             if value.is_empty() {
-                drop(records.remove(&key))
+                drop(items.remove(&key))
             } else {
-                drop(records.insert(key, value))
+                drop(items.insert(key, value))
             }
         }
     }
-    assert_eq!(records.len(), MAX_WAITING + 1);
+    assert_eq!(items.len(), MAX_DEFERRED_PER_AUTHOR + 1);
 }
 
 #[test]
-fn a_corrected_clock_does_not_lock_its_owner_out() {
-    let (mut owner, mut other) = (store(1), store(2));
+fn corrected_clock_rewrites_future_entries() {
+    let (mut author, mut other) = (store(1), store(2));
     // The owner's clock is a day ahead.
-    let wrong = after(DAY);
-    owner
-        .write(wrong, "notes", "changed", inside("old"), None)
+    let wrong_time = after(DAY);
+    author
+        .write(wrong_time, "notes", "changed", inline("old"), None)
         .expect("within its budget");
-    owner
-        .write(wrong, "notes", "kept", inside("same"), None)
+    author
+        .write(wrong_time, "notes", "kept", inline("same"), None)
         .expect("within its budget");
-    owner
-        .write(wrong, "notes", "deleted", inside("gone"), None)
+    author
+        .write(wrong_time, "notes", "deleted", inline("gone"), None)
         .expect("within its budget");
-    assert_eq!(tell(T0, &mut owner, &mut other), [Verdict::Parked; 3]);
+    assert_eq!(
+        transfer(T0, &mut author, &mut other),
+        [MergeOutcome::Deferred; 3]
+    );
     // It is corrected: everything is said again, at the right time.
     let now = after(MINUTE);
-    owner.handle_tick(now);
-    assert_eq!(tell(now, &mut owner, &mut other), [Verdict::New; 3]);
-    owner
-        .write(now, "notes", "changed", inside("new"), None)
+    author.handle_timeout(now);
+    assert_eq!(
+        transfer(now, &mut author, &mut other),
+        [MergeOutcome::New; 3]
+    );
+    author
+        .write(now, "notes", "changed", inline("new"), None)
         .expect("within its budget");
-    owner.delete(now, "notes", "deleted").expect("it is there");
-    assert_eq!(tell(now, &mut owner, &mut other), [Verdict::Replaced; 2]);
-    assert_eq!(owner.root(), other.root());
+    author.delete(now, "notes", "deleted").expect("it is there");
+    assert_eq!(
+        transfer(now, &mut author, &mut other),
+        [MergeOutcome::Replaced; 2]
+    );
+    assert_eq!(author.root(), other.root());
     let values =
-        |store: &Store, now| ["changed", "kept", "deleted"].map(|key| read(store, now, key));
+        |store: &EntryStore, now| ["changed", "kept", "deleted"].map(|key| read(store, now, key));
     let right = [Some("new".into()), Some("same".into()), None];
     assert_eq!(values(&other, now), right);
     // The next day the old entries' time comes at the others; the owner has the last word.
     let due = after(DAY);
-    other.handle_tick(due);
-    owner.handle_tick(due);
-    assert_eq!(tell(due, &mut owner, &mut other), [Verdict::Replaced; 3]);
+    other.handle_timeout(due);
+    author.handle_timeout(due);
     assert_eq!(
-        (values(&owner, due), values(&other, due)),
+        transfer(due, &mut author, &mut other),
+        [MergeOutcome::Replaced; 3]
+    );
+    assert_eq!(
+        (values(&author, due), values(&other, due)),
         (right.clone(), right)
     );
-    assert_eq!((owner.root(), owner.parked().count()), (other.root(), 0));
-    check(&owner);
-    check(&other);
+    assert_eq!(
+        (author.root(), author.deferred().count()),
+        (other.root(), 0)
+    );
+    assert_consistent(&author);
+    assert_consistent(&other);
 }
 
 #[test]
-fn a_single_key_can_be_written_with_a_corrected_clock_before_anything_else_happens() {
-    let (mut owner, mut other) = (store(1), store(2));
-    owner
-        .write(after(DAY), "notes", "key", inside("old"), None)
+fn write_after_clock_correction_replaces_future_entry() {
+    let (mut author, mut other) = (store(1), store(2));
+    author
+        .write(after(DAY), "notes", "key", inline("old"), None)
         .expect("within its budget");
-    assert_eq!(tell(T0, &mut owner, &mut other), [Verdict::Parked]);
-    owner
-        .write(T0, "notes", "key", inside("new"), None)
-        .expect("within its budget");
-    assert_eq!(tell(T0, &mut owner, &mut other), [Verdict::New]);
     assert_eq!(
-        (read(&owner, T0, "key"), owner.root()),
+        transfer(T0, &mut author, &mut other),
+        [MergeOutcome::Deferred]
+    );
+    author
+        .write(T0, "notes", "key", inline("new"), None)
+        .expect("within its budget");
+    assert_eq!(transfer(T0, &mut author, &mut other), [MergeOutcome::New]);
+    assert_eq!(
+        (read(&author, T0, "key"), author.root()),
         (Some("new".into()), other.root())
     );
 }
 
 #[test]
-fn who_could_not_be_heard_for_its_clock_is_told_so() {
+fn write_that_would_lose_to_future_entry_fails_with_clock_behind() {
     let mut store = store(1);
     assert_eq!(
-        store.merge(T0, &said(2, T0, "topics", "topic", &is("theirs"))),
-        Verdict::New
+        store.merge(
+            T0,
+            &signed_at(2, T0, "topics", "topic", &some_inline("theirs"))
+        ),
+        MergeOutcome::New
     );
     let behind = UnixMillis(T0.0 - 26 * MINUTE);
     assert_eq!(
-        store.write(behind, "topics", "topic", inside("mine"), None),
-        Err(WriteError::Clock)
+        store.write(behind, "topics", "topic", inline("mine"), None),
+        Err(WriteError::ClockBehind)
     );
     assert_eq!(
         store.delete(behind, "topics", "topic"),
-        Err(WriteError::Clock)
+        Err(WriteError::ClockBehind)
     );
     assert!(
         store
@@ -192,7 +216,7 @@ fn who_could_not_be_heard_for_its_clock_is_told_so() {
                 UnixMillis(T0.0 - 9 * MINUTE),
                 "topics",
                 "topic",
-                inside("mine"),
+                inline("mine"),
                 None
             )
             .is_ok()
@@ -204,125 +228,140 @@ fn who_could_not_be_heard_for_its_clock_is_told_so() {
 }
 
 #[test]
-fn a_clock_that_fell_back_to_1970_changes_nothing() {
+fn clock_reset_to_epoch_leaves_store_unchanged() {
     let mut store = store(1);
     assert_eq!(
-        store.merge(T0, &said(2, T0, "notes", "theirs", &is("x"))),
-        Verdict::New
+        store.merge(T0, &signed_at(2, T0, "notes", "theirs", &some_inline("x"))),
+        MergeOutcome::New
     );
     store
-        .write(T0, "notes", "mine", inside("x"), None)
+        .write(T0, "notes", "mine", inline("x"), None)
         .expect("within its budget");
     let (root, _) = (store.root(), drain(&mut store));
-    store.handle_tick(UnixMillis(1000));
+    store.handle_timeout(UnixMillis(1000));
     assert_eq!((store.root(), drain(&mut store)), (root, Vec::new()));
 }
 
 #[test]
-fn what_was_over_before_a_clock_fell_behind_does_not_come_back() {
-    let mut owner = store(1);
-    let first = owner
-        .write(T0, "notes", "key", inside("first"), None)
+fn clock_rollback_does_not_resurrect_deleted_value() {
+    let mut author = store(1);
+    let first = author
+        .write(T0, "notes", "key", inline("first"), None)
         .expect("within its budget");
-    owner
+    author
         .delete(after(DAY), "notes", "key")
         .expect("it is there");
     // The clock falls back by years, and the owner goes on.
-    let wrong = UnixMillis(T0.0 / 2);
-    owner.handle_tick(wrong);
-    owner
-        .write(wrong, "notes", "key", inside("last"), None)
+    let wrong_time = UnixMillis(T0.0 / 2);
+    author.handle_timeout(wrong_time);
+    author
+        .write(wrong_time, "notes", "key", inline("last"), None)
         .expect("within its budget");
     // Somebody still has what was deleted.
-    assert_eq!(owner.merge(wrong, &first), Verdict::Older);
+    assert_eq!(author.merge(wrong_time, &first), MergeOutcome::Superseded);
     let right = after(2 * DAY);
-    owner.handle_tick(right);
-    assert_eq!(read(&owner, right, "key"), Some("last".into()));
-    check(&owner);
+    author.handle_timeout(right);
+    assert_eq!(read(&author, right, "key"), Some("last".into()));
+    assert_consistent(&author);
 }
 
 #[test]
-fn what_was_said_over_another_word_stands_when_a_clock_falls_behind_it() {
+fn lww_tombstone_survives_clock_rollback() {
     let mut owner = store(1);
     for author in [3, 4] {
         // They say nothing new by which the clock could be told to be behind.
-        let old = said(author, UnixMillis(T0.0 - DAY), "notes", "key", &is("old"));
-        assert_eq!(owner.merge(T0, &old), Verdict::New);
+        let old = signed_at(
+            author,
+            UnixMillis(T0.0 - DAY),
+            "notes",
+            "key",
+            &some_inline("old"),
+        );
+        assert_eq!(owner.merge(T0, &old), MergeOutcome::New);
     }
     assert_eq!(
-        owner.merge(T0, &said(2, T0, "topics", "key", &is("theirs"))),
-        Verdict::New
+        owner.merge(
+            T0,
+            &signed_at(2, T0, "topics", "key", &some_inline("theirs"))
+        ),
+        MergeOutcome::New
     );
     owner
         .delete(after(2 * MINUTE), "topics", "key")
         .expect("it is there");
-    owner.handle_tick(UnixMillis(T0.0 - 30 * MINUTE));
+    owner.handle_timeout(UnixMillis(T0.0 - 30 * MINUTE));
     let right = after(DAY);
-    owner.handle_tick(right);
+    owner.handle_timeout(right);
     assert_eq!(text(owner.get(right, "topics", None, "key")), None);
-    check(&owner);
+    assert_consistent(&owner);
 }
 
 /// A clock is ahead while a key is written twice: the first value waits at the others, too, and its time comes first.
 #[test]
-fn all_that_a_clock_dated_into_the_future_is_over_when_its_time_comes() {
-    let (mut owner, mut other) = (store(1), store(2));
+fn every_future_write_is_superseded_when_due() {
+    let (mut author, mut other) = (store(1), store(2));
     for hour in 0..2 {
-        owner
+        author
             .write(
                 after(DAY + hour * 60 * MINUTE),
                 "notes",
                 "key",
-                inside(&alloc::format!("{hour}")),
+                inline(&alloc::format!("{hour}")),
                 None,
             )
             .expect("good");
-        assert_eq!(tell(T0, &mut owner, &mut other), [Verdict::Parked]);
+        assert_eq!(
+            transfer(T0, &mut author, &mut other),
+            [MergeOutcome::Deferred]
+        );
     }
-    owner.handle_tick(T0);
-    owner
-        .write(after(MINUTE), "notes", "key", inside("right"), None)
+    author.handle_timeout(T0);
+    author
+        .write(after(MINUTE), "notes", "key", inline("right"), None)
         .expect("within its budget");
-    tell(after(MINUTE), &mut owner, &mut other);
+    transfer(after(MINUTE), &mut author, &mut other);
     for hour in 0..3 {
         let now = after(DAY + hour * 60 * MINUTE);
-        other.handle_tick(now);
-        owner.handle_tick(now);
-        for header in headers(&other) {
-            let _ = owner.merge(now, &header);
+        other.handle_timeout(now);
+        author.handle_timeout(now);
+        for signed in stored_entries(&other) {
+            let _ = author.merge(now, &signed);
         }
-        tell(now, &mut owner, &mut other);
+        transfer(now, &mut author, &mut other);
         assert_eq!(
-            (read(&owner, now, "key"), read(&other, now, "key")),
+            (read(&author, now, "key"), read(&other, now, "key")),
             (Some("right".into()), Some("right".into()))
         );
-        assert_eq!(owner.root(), other.root());
+        assert_eq!(author.root(), other.root());
     }
-    check(&owner);
-    check(&other);
+    assert_consistent(&author);
+    assert_consistent(&other);
 }
 
 /// Two bots on one machine.
 #[test]
-fn a_clock_that_was_ahead_is_noticed_though_another_one_was_too() {
-    let mut owner = store(1);
-    let right = said(3, T0, "notes", "key", &is("right"));
-    assert_eq!(owner.merge(T0, &right), Verdict::New);
-    let wrong = after(3 * DAY);
-    owner
-        .write(wrong, "notes", "key", inside("mine"), None)
+fn fast_clock_is_repaired_when_one_peer_was_also_fast() {
+    let mut author = store(1);
+    let right = signed_at(3, T0, "notes", "key", &some_inline("right"));
+    assert_eq!(author.merge(T0, &right), MergeOutcome::New);
+    let wrong_time = after(3 * DAY);
+    author
+        .write(wrong_time, "notes", "key", inline("mine"), None)
         .expect("within its budget");
     assert_eq!(
-        owner.merge(wrong, &said(2, wrong, "notes", "key", &is("ahead"))),
-        Verdict::New
+        author.merge(
+            wrong_time,
+            &signed_at(2, wrong_time, "notes", "key", &some_inline("ahead"))
+        ),
+        MergeOutcome::New
     );
-    announced(&mut owner);
-    owner.handle_tick(after(MINUTE));
-    let again = announced(&mut owner);
+    announced(&mut author);
+    author.handle_timeout(after(MINUTE));
+    let again = announced(&mut author);
     assert_eq!(
         again
             .iter()
-            .map(|header| header.version().time())
+            .map(|signed| signed.version().time())
             .collect::<Vec<_>>(),
         [after(MINUTE)]
     );

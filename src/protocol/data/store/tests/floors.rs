@@ -3,22 +3,27 @@
 use super::*;
 
 #[test]
-fn a_year_of_deletions_leaves_a_few_entries_and_all_that_holds() {
-    let budget = Quota {
+fn gc_bounds_tombstones_and_keeps_live_values() {
+    let quota = Quota {
         entries: 100,
         bytes: 10_000,
         writes_per_hour: 1_000,
     };
-    let spaces = Namespaces::default()
-        .declare("notes", Rule::Own, budget)
+    let namespaces = Namespaces::default()
+        .declare("notes", MergePolicy::PerAuthor, quota)
         .expect("a good name");
-    let crypto = Arc::new(ToyCrypto);
+    let crypto = Arc::new(InsecureCrypto);
     let [mut author, mut other] = [1, 2].map(|seed| {
-        let mut store = Store::new(crypto.clone(), identity(seed), community(), spaces.clone());
+        let mut store = EntryStore::new(
+            crypto.clone(),
+            identity(seed),
+            community(),
+            namespaces.clone(),
+        );
         store.set_members(Members::new([id(1), id(2)]));
         store
     });
-    let (mut most, mut first) = (0, None);
+    let (mut max_len, mut first) = (0, None);
     for day in 0..365 {
         let now = after(day * DAY);
         for key in 10 * day..10 * day + 10 {
@@ -33,26 +38,26 @@ fn a_year_of_deletions_leaves_a_few_entries_and_all_that_holds() {
                     now,
                     "notes",
                     &alloc::format!("{}", key + 20),
-                    inside("x"),
+                    inline("x"),
                     None,
                 )
                 .expect("there is room");
         }
         if day == 0 {
             author
-                .write(now, "notes", "first", inside("x"), None)
+                .write(now, "notes", "first", inline("x"), None)
                 .expect("there is room");
         }
-        author.tidy(now);
-        for header in announced(&mut author) {
-            first = first.or(Some(header.clone()));
-            let _ = other.merge(now, &header);
+        author.collect_garbage(now);
+        for signed in announced(&mut author) {
+            first = first.or(Some(signed.clone()));
+            let _ = other.merge(now, &signed);
         }
         assert_eq!(author.root(), other.root(), "{day}");
-        most = most.max(author.len());
+        max_len = max_len.max(author.len());
     }
     let now = after(365 * DAY);
-    assert!(most < 180, "{most}");
+    assert!(max_len < 180, "{max_len}");
     assert_eq!(
         (
             other.list(now, "notes").count(),
@@ -64,18 +69,18 @@ fn a_year_of_deletions_leaves_a_few_entries_and_all_that_holds() {
     let first = first.expect("much was written");
     assert_eq!(
         (other.merge(now, &first), author.merge(now, &first)),
-        (Verdict::Older, Verdict::Older)
+        (MergeOutcome::Superseded, MergeOutcome::Superseded)
     );
-    check(&other);
+    assert_consistent(&other);
 }
 
 #[test]
-fn a_deletion_stays_as_long_as_it_hides_what_another_one_said() {
+fn gc_keeps_tombstone_that_hides_other_authors_value() {
     let mut store = store(1);
-    let old = said(2, T0, "topics", "a", &is("old"));
-    assert_eq!(store.merge(T0, &old), Verdict::New);
+    let old = signed_at(2, T0, "topics", "a", &some_inline("old"));
+    assert_eq!(store.merge(T0, &old), MergeOutcome::New);
     store.delete(after(1), "topics", "a").expect("it is there");
-    store.tidy(after(3 * DAY));
+    store.collect_garbage(after(3 * DAY));
     assert_eq!(
         (store.len(), store.get(after(3 * DAY), "topics", None, "a")),
         (2, None)
@@ -83,60 +88,64 @@ fn a_deletion_stays_as_long_as_it_hides_what_another_one_said() {
     assert_eq!(
         store.merge(
             after(4 * DAY),
-            &said(2, after(4 * DAY), "topics", "a", &None)
+            &signed_at(2, after(4 * DAY), "topics", "a", &None)
         ),
-        Verdict::Replaced
+        MergeOutcome::Replaced
     );
-    store.tidy(after(5 * DAY));
+    store.collect_garbage(after(5 * DAY));
     assert_eq!(store.len(), 2, "the floor, and the other one's deletion");
 }
 
 #[test]
-fn floors_that_cannot_be_are_refused() {
+fn invalid_floor_entries_are_rejected() {
     let mut store = store(1);
     let now = after(9 * DAY);
     let floor = EntryVersion::at(after(7 * DAY));
     let at = EntryVersion::at(now);
-    for header in [
+    for signed in [
         floor_at(2, now, "notes", EntryVersion(floor.0 + (1 << 16))),
         floor_at(2, now, "nowhere", floor),
         floor_at(2, now, "floor", floor),
         floor_at(2, UnixMillis(now.0 + 11 * MINUTE), "notes", floor),
-        said(2, now, "floor", "notes", &is("short")),
-        said(2, now, "floor", "notes", &None),
-        said_until(
+        signed_at(2, now, "floor", "notes", &some_inline("short")),
+        signed_at(2, now, "floor", "notes", &None),
+        signed_with_expiry(
             2,
             at,
             Some(after(99 * DAY)),
             "floor",
             "notes",
-            &Some(number(floor.0)),
+            &Some(u64_value(floor.0)),
         ),
     ] {
-        assert_eq!(store.merge(now, &header), Verdict::Refused, "{header:?}");
+        assert_eq!(
+            store.merge(now, &signed),
+            MergeOutcome::Rejected,
+            "{signed:?}"
+        );
     }
-    assert_eq!((store.len(), store.parked().count()), (0, 0));
+    assert_eq!((store.len(), store.deferred().count()), (0, 0));
     assert_eq!(
         store.merge(now, &floor_at(2, now, "notes", floor)),
-        Verdict::New
+        MergeOutcome::New
     );
 }
 
 #[test]
-fn a_clock_that_is_days_behind_writes_nothing_that_is_over_already() {
+fn write_below_own_floor_fails_with_clock_behind() {
     let mut store = store(1);
     store
-        .write(T0, "notes", "a", inside("x"), None)
+        .write(T0, "notes", "a", inline("x"), None)
         .expect("there is room");
     store.delete(T0, "notes", "a").expect("it is there");
-    store.tidy(after(3 * DAY));
+    store.collect_garbage(after(3 * DAY));
     assert_eq!(
-        store.write(UnixMillis(T0.0 - DAY), "notes", "a", inside("x"), None),
-        Err(WriteError::Clock)
+        store.write(UnixMillis(T0.0 - DAY), "notes", "a", inline("x"), None),
+        Err(WriteError::ClockBehind)
     );
     assert!(
         store
-            .write(after(2 * DAY), "notes", "a", inside("x"), None)
+            .write(after(2 * DAY), "notes", "a", inline("x"), None)
             .is_ok()
     );
 }

@@ -4,7 +4,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::subsequence;
 
-use super::model::{ended, header, tree};
+use super::model::{any_entry, any_floor_entry, expected_tree};
 use super::*;
 
 fn members() -> Members {
@@ -12,96 +12,98 @@ fn members() -> Members {
 }
 
 /// Entries, and the order in which two bots get them: each some, and some twice.
-fn deliveries() -> impl Strategy<Value = (Vec<EntryHeader>, Vec<usize>, Vec<usize>)> {
-    deliveries_of(header())
+fn deliveries() -> impl Strategy<Value = (Vec<SignedEntry>, Vec<usize>, Vec<usize>)> {
+    deliveries_of(any_entry())
 }
 
 fn deliveries_of(
-    header: impl Strategy<Value = EntryHeader>,
-) -> impl Strategy<Value = (Vec<EntryHeader>, Vec<usize>, Vec<usize>)> {
-    vec(header, 1..60).prop_flat_map(|headers| {
-        let all: Vec<usize> = (0..headers.len()).chain(0..headers.len()).collect();
+    strategy: impl Strategy<Value = SignedEntry>,
+) -> impl Strategy<Value = (Vec<SignedEntry>, Vec<usize>, Vec<usize>)> {
+    vec(strategy, 1..60).prop_flat_map(|signed_entries| {
+        let all: Vec<usize> = (0..signed_entries.len())
+            .chain(0..signed_entries.len())
+            .collect();
         let count = all.len();
         let some = subsequence(all.clone(), 0..=count).prop_shuffle();
-        (Just(headers), Just(all).prop_shuffle(), some)
+        (Just(signed_entries), Just(all).prop_shuffle(), some)
     })
 }
 
-fn take(store: &mut Store, headers: &[EntryHeader], order: &[usize]) {
-    for at in order {
+fn merge_in_order(store: &mut EntryStore, signed_entries: &[SignedEntry], order: &[usize]) {
+    for index in order {
         let before = store.root();
-        let verdict = store.merge(T0, &headers[*at]);
-        let is_taken = matches!(verdict, Verdict::New | Verdict::Replaced);
-        assert_eq!(is_taken, store.root() != before, "{verdict:?}");
+        let outcome = store.merge(T0, &signed_entries[*index]);
+        let is_accepted = matches!(outcome, MergeOutcome::New | MergeOutcome::Replaced);
+        assert_eq!(is_accepted, store.root() != before, "{outcome:?}");
     }
-    check(store);
+    assert_consistent(store);
     drain(store);
 }
 
 /// Gives everything that one has to the other.
-fn give(from: &Store, to: &mut Store) -> usize {
-    let taken = headers(from)
+fn merge_all(from: &EntryStore, to: &mut EntryStore) -> usize {
+    let outcomes = stored_entries(from)
         .iter()
-        .map(|header| to.merge(T0, header))
+        .map(|signed| to.merge(T0, signed))
         .collect::<Vec<_>>();
-    taken
+    outcomes
         .iter()
-        .filter(|verdict| matches!(verdict, Verdict::New | Verdict::Replaced))
+        .filter(|outcome| matches!(outcome, MergeOutcome::New | MergeOutcome::Replaced))
         .count()
 }
 
 proptest! {
     #[test]
-    fn a_store_is_the_union_of_what_it_saw((headers, all, some) in deliveries()) {
+    fn merge_is_order_independent_union((signed_entries, all, some) in deliveries()) {
         let mut stores = [store(1), store(2)];
         stores.iter_mut().for_each(|store| store.set_members(members()));
         let [one, other] = &mut stores;
-        take(one, &headers, &all);
-        take(other, &headers, &some);
-        prop_assert!(one.tree.iter().eq(tree(&headers, &members())));
-        let seen: Vec<EntryHeader> = some.iter().map(|at| headers[*at].clone()).collect();
-        prop_assert!(other.tree.iter().eq(tree(&seen, &members())));
+        merge_in_order(one, &signed_entries, &all);
+        merge_in_order(other, &signed_entries, &some);
+        prop_assert!(one.tree.iter().eq(expected_tree(&signed_entries, &members())));
+        let seen: Vec<SignedEntry> = some.iter().map(|index| signed_entries[*index].clone()).collect();
+        prop_assert!(other.tree.iter().eq(expected_tree(&seen, &members())));
         // What one has of the other's is known there.
-        prop_assert_eq!(give(other, one), 0);
-        give(one, other);
+        prop_assert_eq!(merge_all(other, one), 0);
+        merge_all(one, other);
         prop_assert_eq!(one.root(), other.root());
     }
 
     #[test]
-    fn nothing_is_taken_whose_signature_is_not_its_authors((headers, all, _) in deliveries()) {
+    fn forged_entries_are_never_merged((signed_entries, all, _) in deliveries()) {
         let mut store = store(1);
-        for at in all {
+        for index in all {
             let root = store.root();
-            let _ = store.merge(T0, &forged(&headers[at]));
+            let _ = store.merge(T0, &forged(&signed_entries[index]));
             prop_assert_eq!(store.root(), root);
-            let _ = store.merge(T0, &headers[at]);
+            let _ = store.merge(T0, &signed_entries[index]);
         }
     }
 
     #[test]
-    fn who_hears_at_another_time_that_somebody_left_or_ended_something_comes_to_the_same(
-        (headers, all, some) in deliveries_of(prop_oneof![6 => header(), 1 => ended()]),
+    fn stores_converge_whenever_removals_and_floors_arrive(
+        (signed_entries, all, some) in deliveries_of(prop_oneof![6 => any_entry(), 1 => any_floor_entry()]),
         leave in 0..60_usize,
     ) {
         let mut stores = [store(1), store(2)];
         for (store, order) in stores.iter_mut().zip([&all, &some]) {
-            let (before, behind) = order.split_at(leave.min(order.len()));
-            take(store, &headers, before);
+            let (before, rest) = order.split_at(leave.min(order.len()));
+            merge_in_order(store, &signed_entries, before);
             store.set_members(members());
-            take(store, &headers, behind);
+            merge_in_order(store, &signed_entries, rest);
         }
         let [one, other] = &mut stores;
         // What finds no room before a floor is there comes with the next comparison.
         for _ in 0..2 {
-            give(one, other);
-            give(other, one);
+            merge_all(one, other);
+            merge_all(other, one);
         }
         prop_assert_eq!(one.root(), other.root());
         // With everything once more it is what it would have been without the detour.
-        for header in headers.iter().chain(&headers) {
-            let _ = one.merge(T0, header);
+        for signed in signed_entries.iter().chain(&signed_entries) {
+            let _ = one.merge(T0, signed);
         }
-        check(one);
-        prop_assert!(one.tree.iter().eq(tree(&headers, &members())));
+        assert_consistent(one);
+        prop_assert!(one.tree.iter().eq(expected_tree(&signed_entries, &members())));
     }
 }

@@ -1,15 +1,15 @@
 //! A few members, their stores, and what they may come to.
 
-mod budgets;
+mod churn;
 mod clocks;
+mod encoding;
 mod floors;
-mod headers;
-mod life;
 mod merging;
 mod model;
+mod quotas;
 mod reading;
-mod records;
-mod steps;
+mod restore;
+mod scenarios;
 mod vectors;
 
 use alloc::sync::Arc;
@@ -18,9 +18,9 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::*;
-use crate::crypto::{Counting, Pure, ToyCrypto, ToySigner};
-use crate::protocol::data::header::Draft;
-use crate::protocol::data::namespace::{Quota, Rule};
+use crate::crypto::{CountingCrypto, InsecureCrypto, InsecureSigner, RustCrypto};
+use crate::protocol::data::entry::UnsignedEntry;
+use crate::protocol::data::namespace::{MergePolicy, Quota};
 
 pub(super) const DAY: u64 = 24 * 60 * 60 * 1000;
 pub(super) const MINUTE: u64 = 60 * 1000;
@@ -44,53 +44,53 @@ pub(super) fn id(seed: u8) -> BotId {
 }
 
 /// Four keys each, so that limits are near.
-pub(super) const SMALL: Quota = Quota {
+pub(super) const SMALL_QUOTA: Quota = Quota {
     entries: 4,
     bytes: 400,
     writes_per_hour: 1_000,
 };
 
 pub(super) fn namespaces() -> Namespaces {
-    let all = Namespaces::default().declare("notes", Rule::Own, SMALL);
-    let all = all.and_then(|all| all.declare("topics", Rule::Shared, SMALL));
-    let all = all.and_then(|all| all.declare("marks", Rule::Threshold(1), SMALL));
-    all.and_then(|all| all.declare("bans", Rule::Threshold(2), SMALL))
+    let all = Namespaces::default().declare("notes", MergePolicy::PerAuthor, SMALL_QUOTA);
+    let all = all.and_then(|all| all.declare("topics", MergePolicy::LastWriterWins, SMALL_QUOTA));
+    let all = all.and_then(|all| all.declare("marks", MergePolicy::Threshold(1), SMALL_QUOTA));
+    all.and_then(|all| all.declare("bans", MergePolicy::Threshold(2), SMALL_QUOTA))
         .expect("good names")
 }
 
-pub(super) fn store_with(seed: u8, crypto: Arc<dyn Crypto>, members: &[u8]) -> Store {
-    let mut store = Store::new(crypto, identity(seed), community(), namespaces());
+pub(super) fn store_with(seed: u8, crypto: Arc<dyn CryptoProvider>, members: &[u8]) -> EntryStore {
+    let mut store = EntryStore::new(crypto, identity(seed), community(), namespaces());
     store.set_members(Members::new(members.iter().map(|seed| id(*seed))));
     store
 }
 
-pub(super) fn store(seed: u8) -> Store {
-    store_with(seed, Arc::new(ToyCrypto), &[1, 2, 3, 4])
+pub(super) fn store(seed: u8) -> EntryStore {
+    store_with(seed, Arc::new(InsecureCrypto), &[1, 2, 3, 4])
 }
 
-pub(super) fn inside(text: &str) -> Value {
-    Value::Inside(Bytes::copy_from_slice(text.as_bytes()))
+pub(super) fn inline(text: &str) -> Value {
+    Value::Inline(Bytes::copy_from_slice(text.as_bytes()))
 }
 
 /// An entry as its author would sign it at this time, whatever its store thinks.
-pub(super) fn said(
+pub(super) fn signed_at(
     seed: u8,
     at: UnixMillis,
     namespace: &str,
     key: &str,
     value: &Option<Value>,
-) -> EntryHeader {
-    said_until(seed, EntryVersion::at(at), None, namespace, key, value)
+) -> SignedEntry {
+    signed_with_expiry(seed, EntryVersion::at(at), None, namespace, key, value)
 }
 
-pub(super) fn said_until(
+pub(super) fn signed_with_expiry(
     seed: u8,
     version: EntryVersion,
     expiry: Option<UnixMillis>,
     namespace: &str,
     key: &str,
     value: &Option<Value>,
-) -> EntryHeader {
+) -> SignedEntry {
     renewed(seed, [version; 2], expiry, [namespace, key], value)
 }
 
@@ -101,9 +101,9 @@ pub(super) fn renewed(
     expiry: Option<UnixMillis>,
     [namespace, key]: [&str; 2],
     value: &Option<Value>,
-) -> EntryHeader {
-    let signer = ToySigner(*id(seed).as_bytes());
-    let draft = Draft {
+) -> SignedEntry {
+    let signer = InsecureSigner(*id(seed).as_bytes());
+    let unsigned = UnsignedEntry {
         author: id(seed),
         version,
         since,
@@ -112,14 +112,14 @@ pub(super) fn renewed(
         key,
         value: value.as_ref(),
     };
-    draft.sign(&community(), &signer)
+    unsigned.sign(&community(), &signer)
 }
 
 /// The same with another signature.
-pub(super) fn forged(header: &EntryHeader) -> EntryHeader {
-    let mut bytes = header.bytes().to_vec();
+pub(super) fn forged(signed: &SignedEntry) -> SignedEntry {
+    let mut bytes = signed.bytes().to_vec();
     *bytes.last_mut().expect("a signature") ^= 1;
-    EntryHeader::read(bytes.into()).expect("a good layout")
+    SignedEntry::decode(bytes.into()).expect("a good layout")
 }
 
 /// What an author says to have ended in a namespace.
@@ -128,25 +128,25 @@ pub(super) fn floor_at(
     at: UnixMillis,
     namespace: &str,
     floor: EntryVersion,
-) -> EntryHeader {
-    said(seed, at, "floor", namespace, &Some(number(floor.0)))
+) -> SignedEntry {
+    signed_at(seed, at, "floor", namespace, &Some(u64_value(floor.0)))
 }
 
-pub(super) fn number(number: u64) -> Value {
-    Value::Inside(Bytes::copy_from_slice(&number.to_be_bytes()))
+pub(super) fn u64_value(number: u64) -> Value {
+    Value::Inline(Bytes::copy_from_slice(&number.to_be_bytes()))
 }
 
-pub(super) fn is(text: &str) -> Option<Value> {
-    Some(inside(text))
+pub(super) fn some_inline(text: &str) -> Option<Value> {
+    Some(inline(text))
 }
 
 /// Everything that a store has to do, and nothing is left.
-pub(super) fn drain(store: &mut Store) -> Vec<StoreAction> {
+pub(super) fn drain(store: &mut EntryStore) -> Vec<StoreAction> {
     core::iter::from_fn(|| store.poll()).collect()
 }
 
 /// What happened besides what others wrote.
-pub(super) fn events(store: &mut Store) -> Vec<StoreEvent> {
+pub(super) fn events(store: &mut EntryStore) -> Vec<StoreEvent> {
     let events = drain(store).into_iter().filter_map(|action| match action {
         StoreAction::Notify(StoreEvent::Changed(_)) => None,
         StoreAction::Notify(event) => Some(event),
@@ -156,23 +156,23 @@ pub(super) fn events(store: &mut Store) -> Vec<StoreEvent> {
 }
 
 #[test]
-fn what_others_write_is_told_unless_it_is_ignored() {
+fn remote_write_emits_changed_unless_namespace_is_ignored() {
     let mut store = store(1);
-    let told = |store: &mut Store, header: &EntryHeader| {
-        assert_eq!(store.merge(T0, header), super::Verdict::New);
-        drain(store).contains(&StoreAction::Notify(StoreEvent::Changed(header.clone())))
+    let emits_changed = |store: &mut EntryStore, signed: &SignedEntry| {
+        assert_eq!(store.merge(T0, signed), super::MergeOutcome::New);
+        drain(store).contains(&StoreAction::Notify(StoreEvent::Changed(signed.clone())))
     };
-    assert!(told(
+    assert!(emits_changed(
         &mut store,
-        &said(2, T0, "topics", "motd", &is("hello"))
+        &signed_at(2, T0, "topics", "motd", &some_inline("hello"))
     ));
-    store.set_mode("notes", Mode::Ignore);
-    assert!(!told(
+    store.set_local_policy("notes", LocalPolicy::Ignore);
+    assert!(!emits_changed(
         &mut store,
-        &said(2, T0, "notes", "mood", &is("good"))
+        &signed_at(2, T0, "notes", "mood", &some_inline("good"))
     ));
     store
-        .write(T0, "topics", "mine", inside("text"), None)
+        .write(T0, "topics", "mine", inline("text"), None)
         .expect("a good wish");
     assert!(
         !drain(&mut store)
@@ -182,32 +182,32 @@ fn what_others_write_is_told_unless_it_is_ignored() {
 }
 
 /// What a store has to give to the others.
-pub(super) fn announced(store: &mut Store) -> Vec<EntryHeader> {
-    let headers = drain(store).into_iter().filter_map(|action| match action {
-        StoreAction::Announce(header) => Some(header),
+pub(super) fn announced(store: &mut EntryStore) -> Vec<SignedEntry> {
+    let signed_entries = drain(store).into_iter().filter_map(|action| match action {
+        StoreAction::Announce(signed) => Some(signed),
         StoreAction::Persist { .. } | StoreAction::Notify(_) => None,
     });
-    headers.collect()
+    signed_entries.collect()
 }
 
-pub(super) fn headers(store: &Store) -> Vec<EntryHeader> {
-    store.index.iter().map(EntryHeader::copied).collect()
+pub(super) fn stored_entries(store: &EntryStore) -> Vec<SignedEntry> {
+    store.index.iter().map(SignedEntry::deep_clone).collect()
 }
 
 /// The tree and what lies beside it tell the same.
-pub(super) fn check(store: &Store) {
-    let beside: Vec<TreeEntry> = headers(store)
+pub(super) fn assert_consistent(store: &EntryStore) {
+    let indexed: Vec<TreeEntry> = stored_entries(store)
         .iter()
-        .map(|header| store.entry_of(header))
+        .map(|signed| store.tree_entry(signed))
         .collect();
     assert!(
-        store.tree.iter().eq(beside),
+        store.tree.iter().eq(indexed),
         "the tree has what is in the index"
     );
 }
 
-pub(super) fn text(reading: Option<Reading>) -> Option<String> {
-    let Value::Inside(bytes) = reading?.value else {
+pub(super) fn text(resolved: Option<ResolvedValue>) -> Option<String> {
+    let Value::Inline(bytes) = resolved?.value else {
         panic!("a short value")
     };
     Some(String::from_utf8(bytes.to_vec()).expect("text"))

@@ -7,55 +7,57 @@ use proptest::prelude::*;
 use super::*;
 
 /// The entries of a tree, from everything that was seen, the members and nothing else.
-pub(super) fn tree(seen: &[EntryHeader], members: &Members) -> Vec<TreeEntry> {
-    let places = Places::new(&community());
-    let mut newest: BTreeMap<KeyId, &EntryHeader> = BTreeMap::new();
-    for header in seen.iter().filter(|header| counts(header, members)) {
-        let place = newest.entry(places.of(header)).or_insert(header);
-        if (place.version(), place.hash(&community()))
-            < (header.version(), header.hash(&community()))
+pub(super) fn expected_tree(seen: &[SignedEntry], members: &Members) -> Vec<TreeEntry> {
+    let hasher = TreeKeyHasher::new(&community());
+    let mut newest: BTreeMap<TreeKey, &SignedEntry> = BTreeMap::new();
+    for signed in seen.iter().filter(|signed| is_authorized(signed, members)) {
+        let winner = newest.entry(hasher.tree_key_of(signed)).or_insert(signed);
+        if (winner.version(), winner.hash(&community()))
+            < (signed.version(), signed.hash(&community()))
         {
-            *place = header;
+            *winner = signed;
         }
     }
-    let of_floor = |header: &&&EntryHeader| header.namespace() == "floor";
-    let floors = newest.values().filter(of_floor).filter_map(|header| {
+    let of_floor = |signed: &&&SignedEntry| signed.namespace() == "floor";
+    let floors = newest.values().filter(of_floor).filter_map(|signed| {
         Some((
-            (header.author(), String::from(header.key())),
-            floor::floor(header)?,
+            (signed.author(), String::from(signed.key())),
+            gc::validate_floor(signed)?,
         ))
     });
     let floors: BTreeMap<(BotId, String), EntryVersion> = floors.collect();
-    newest.retain(|_, header| {
-        floors.get(&(header.author(), header.namespace().into())) < Some(&header.version())
+    newest.retain(|_, signed| {
+        floors.get(&(signed.author(), signed.namespace().into())) < Some(&signed.version())
     });
-    let mut shares: BTreeMap<(BotId, &str), u32> = BTreeMap::new();
+    let mut counts_by_author: BTreeMap<(BotId, &str), u32> = BTreeMap::new();
     // In the order of places: the first ones stay.
-    newest.retain(|_, header| {
-        let share = shares
-            .entry((header.author(), header.namespace()))
+    newest.retain(|_, signed| {
+        let count = counts_by_author
+            .entry((signed.author(), signed.namespace()))
             .or_default();
-        *share += 1;
-        *share <= 2 * SMALL.entries
+        *count += 1;
+        *count <= 2 * SMALL_QUOTA.entries
     });
-    let entry = |(key, header): (KeyId, &EntryHeader)| TreeEntry {
+    let entry = |(key, signed): (TreeKey, &SignedEntry)| TreeEntry {
         key,
-        version: header.version(),
-        header: header.hash(&community()),
+        version: signed.version(),
+        hash: signed.hash(&community()),
     };
     newest.into_iter().map(entry).collect()
 }
 
-fn counts(header: &EntryHeader, members: &Members) -> bool {
-    match members.standing(&header.author()) {
-        MemberStanding::Member => true,
-        MemberStanding::Former { until } => header.version().time().0 <= until.0 + MAX_LEAVING_MS,
-        MemberStanding::Unknown => false,
+fn is_authorized(signed: &SignedEntry, members: &Members) -> bool {
+    match members.status(&signed.author()) {
+        AuthorStatus::Member => true,
+        AuthorStatus::Former { until } => {
+            signed.version().time().0 <= until.0 + FORMER_MEMBER_GRACE_MS
+        }
+        AuthorStatus::Unknown => false,
     }
 }
 
 /// What somebody has ended, days before it says so.
-pub(super) fn ended() -> impl Strategy<Value = EntryHeader> {
+pub(super) fn any_floor_entry() -> impl Strategy<Value = SignedEntry> {
     let namespace = prop_oneof![Just("notes"), Just("topics"), Just("bans")];
     (1..=4_u8, 0..12_u64, 8..24_u64, namespace).prop_map(|(author, quarters, more, namespace)| {
         let at = |quarters: u64| UnixMillis(T0.0 - quarters * DAY / 4);
@@ -69,27 +71,27 @@ pub(super) fn ended() -> impl Strategy<Value = EntryHeader> {
 }
 
 /// Any entry of members 1 to 4 within a week before [`T0`], under few keys, so that they meet; 5 is a stranger.
-pub(super) fn header() -> impl Strategy<Value = EntryHeader> {
+pub(super) fn any_entry() -> impl Strategy<Value = SignedEntry> {
     let namespace = prop_oneof![Just("notes"), Just("topics"), Just("bans")];
     let value = prop_oneof![
-        4 => (0..3_u8).prop_map(|n| is(&alloc::format!("{n}"))),
+        4 => (0..3_u8).prop_map(|n| some_inline(&alloc::format!("{n}"))),
         2 => Just(None),
     ];
     let version = (0..7 * 4_u64, 0..2_u64).prop_map(|(quarter, count)| {
         EntryVersion(EntryVersion::at(T0).0 + count).0 - ((quarter * DAY / 4) << 16)
     });
-    let ends = prop_oneof![4 => Just(None), 1 => (0..14_u64).prop_map(|days| Some(UnixMillis(T0.0 + days * DAY - 7 * DAY)))];
+    let expiring = prop_oneof![4 => Just(None), 1 => (0..14_u64).prop_map(|days| Some(UnixMillis(T0.0 + days * DAY - 7 * DAY)))];
     (
         1..=5_u8,
         version,
         0..2_u64,
-        ends,
+        expiring,
         namespace,
         0..12_u8,
         value,
     )
-        .prop_map(|(author, version, age, end, namespace, key, value)| {
-            let end = end.filter(|_| value.is_some());
+        .prop_map(|(author, version, age, expiry, namespace, key, value)| {
+            let expiry = expiry.filter(|_| value.is_some());
             let times = [
                 EntryVersion(version),
                 EntryVersion(version - ((age * DAY) << 16)),
@@ -97,7 +99,7 @@ pub(super) fn header() -> impl Strategy<Value = EntryHeader> {
             renewed(
                 author,
                 times,
-                end,
+                expiry,
                 [namespace, &alloc::format!("key {key}")],
                 &value,
             )

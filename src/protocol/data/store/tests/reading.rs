@@ -1,37 +1,58 @@
 //! What holds under a key, whose word it is, and why.
 
 use super::*;
-use crate::protocol::data::sync::{Found, SyncSide};
+use crate::protocol::data::sync::{ReceivedEntry, SyncStore};
 
-fn merge(store: &mut Store, headers: &[EntryHeader]) {
-    for header in headers {
+fn merge(store: &mut EntryStore, signed_entries: &[SignedEntry]) {
+    for signed in signed_entries {
         assert!(
-            matches!(store.merge(T0, header), Verdict::New | Verdict::Replaced),
-            "{header:?}"
+            matches!(
+                store.merge(T0, signed),
+                MergeOutcome::New | MergeOutcome::Replaced
+            ),
+            "{signed:?}"
         );
     }
 }
 
 #[test]
-fn of_a_shared_key_the_newest_word_holds() {
+fn last_writer_wins_by_original_write_time() {
     let mut store = store(1);
-    let read = |store: &Store| text(store.get(T0, "topics", None, "topic"));
+    let read = |store: &EntryStore| text(store.get(T0, "topics", None, "topic"));
     merge(
         &mut store,
-        &[said(2, UnixMillis(1000), "topics", "topic", &is("first"))],
+        &[signed_at(
+            2,
+            UnixMillis(1000),
+            "topics",
+            "topic",
+            &some_inline("first"),
+        )],
     );
     merge(
         &mut store,
-        &[said(3, UnixMillis(3000), "topics", "topic", &is("third"))],
+        &[signed_at(
+            3,
+            UnixMillis(3000),
+            "topics",
+            "topic",
+            &some_inline("third"),
+        )],
     );
     merge(
         &mut store,
-        &[said(4, UnixMillis(2000), "topics", "topic", &is("second"))],
+        &[signed_at(
+            4,
+            UnixMillis(2000),
+            "topics",
+            "topic",
+            &some_inline("second"),
+        )],
     );
     assert_eq!(read(&store), Some("third".into()));
     merge(
         &mut store,
-        &[said(2, UnixMillis(4000), "topics", "topic", &None)],
+        &[signed_at(2, UnixMillis(4000), "topics", "topic", &None)],
     );
     assert_eq!((read(&store), store.list(T0, "topics").count()), (None, 0));
     merge(
@@ -41,7 +62,7 @@ fn of_a_shared_key_the_newest_word_holds() {
             [5000, 3000].map(|ms| EntryVersion::at(UnixMillis(ms))),
             None,
             ["topics", "topic"],
-            &is("third"),
+            &some_inline("third"),
         )],
     );
     assert_eq!(
@@ -49,42 +70,57 @@ fn of_a_shared_key_the_newest_word_holds() {
         None,
         "who signs again what it said before overrules nobody"
     );
-    let why = store
-        .why(T0, "topics", None, "topic")
+    let provenance = store
+        .provenance(T0, "topics", None, "topic")
         .expect("much was said");
-    let said: Vec<_> = why
-        .said
+    let writes: Vec<_> = provenance
+        .entries
         .iter()
-        .map(|header| (header.author(), header.version().time().0))
+        .map(|signed| (signed.author(), signed.version().time().0))
         .collect();
-    assert_eq!(said, [(id(2), 4000), (id(3), 5000), (id(4), 2000)]);
+    assert_eq!(writes, [(id(2), 4000), (id(3), 5000), (id(4), 2000)]);
 }
 
 #[test]
-fn enough_members_have_to_say_the_same() {
+fn threshold_value_needs_enough_current_members() {
     let mut store = store(1);
-    let read = |store: &Store| store.get(T0, "bans", None, "troll");
-    merge(&mut store, &[said(1, T0, "bans", "troll", &is("a week"))]);
+    let read = |store: &EntryStore| store.get(T0, "bans", None, "troll");
+    merge(
+        &mut store,
+        &[signed_at(1, T0, "bans", "troll", &some_inline("a week"))],
+    );
     assert_eq!(read(&store), None);
-    merge(&mut store, &[said(2, T0, "bans", "troll", &is("a day"))]);
+    merge(
+        &mut store,
+        &[signed_at(2, T0, "bans", "troll", &some_inline("a day"))],
+    );
     assert_eq!(read(&store), None, "two say different things");
-    merge(&mut store, &[said(3, T0, "bans", "troll", &is("a week"))]);
-    let week = Reading {
-        value: inside("a week"),
-        by: By::Members(2),
+    merge(
+        &mut store,
+        &[signed_at(3, T0, "bans", "troll", &some_inline("a week"))],
+    );
+    let week = ResolvedValue {
+        value: inline("a week"),
+        source: ValueSource::Members(2),
         applies: true,
     };
     assert_eq!(read(&store), Some(week.clone()));
-    merge(&mut store, &[said(4, T0, "bans", "troll", &is("a day"))]);
-    let smallest = [inside("a day"), inside("a week")]
+    merge(
+        &mut store,
+        &[signed_at(4, T0, "bans", "troll", &some_inline("a day"))],
+    );
+    let smallest = [inline("a day"), inline("a week")]
         .into_iter()
         .min_by_key(Value::hash);
     assert_eq!(
-        read(&store).map(|reading| reading.value),
+        read(&store).map(|resolved| resolved.value),
         smallest,
         "two and two"
     );
-    merge(&mut store, &[said(4, after(1), "bans", "troll", &None)]);
+    merge(
+        &mut store,
+        &[signed_at(4, after(1), "bans", "troll", &None)],
+    );
     assert_eq!(read(&store), Some(week.clone()));
     assert_eq!(
         store.list(T0, "bans").collect::<Vec<_>>(),
@@ -99,81 +135,100 @@ fn enough_members_have_to_say_the_same() {
 }
 
 #[test]
-fn each_member_has_keys_of_its_own() {
+fn per_author_keys_are_independent() {
     let mut store = store(1);
     merge(
         &mut store,
         &[
-            said(2, T0, "notes", "b", &is("two")),
-            said(3, T0, "notes", "b", &is("three")),
+            signed_at(2, T0, "notes", "b", &some_inline("two")),
+            signed_at(3, T0, "notes", "b", &some_inline("three")),
         ],
     );
-    merge(&mut store, &[said(2, T0, "notes", "a", &is("two"))]);
+    merge(
+        &mut store,
+        &[signed_at(2, T0, "notes", "a", &some_inline("two"))],
+    );
     assert_eq!(store.get(T0, "notes", None, "b"), None);
     assert_eq!(
         text(store.get(T0, "notes", Some(&id(3)), "b")),
         Some("three".into())
     );
-    let mut owners = [id(2), id(3)];
-    owners.sort_unstable();
+    let mut authors = [id(2), id(3)];
+    authors.sort_unstable();
     let all: Vec<_> = store
         .list(T0, "notes")
-        .map(|(owner, key, _)| (owner.expect("each has one"), key))
+        .map(|(author, key, _)| (author.expect("each has one"), key))
         .collect();
-    assert_eq!(all, [(id(2), "a"), (owners[0], "b"), (owners[1], "b")]);
+    assert_eq!(all, [(id(2), "a"), (authors[0], "b"), (authors[1], "b")]);
 }
 
 #[test]
-fn a_value_ends_and_is_told_once() {
+fn expired_value_emits_one_event() {
     let mut store = store(1);
-    store.handle_tick(T0);
-    let (end, version) = (after(1000), EntryVersion::at(T0));
-    let header = said_until(2, version, Some(end), "topics", "topic", &is("for now"));
+    store.handle_timeout(T0);
+    let (expiry, version) = (after(1000), EntryVersion::at(T0));
+    let signed = signed_with_expiry(
+        2,
+        version,
+        Some(expiry),
+        "topics",
+        "topic",
+        &some_inline("for now"),
+    );
     merge(
         &mut store,
         &[
-            said(3, UnixMillis(T0.0 - 1), "topics", "topic", &is("before")),
-            header.clone(),
+            signed_at(
+                3,
+                UnixMillis(T0.0 - 1),
+                "topics",
+                "topic",
+                &some_inline("before"),
+            ),
+            signed.clone(),
         ],
     );
     assert!(store.get(after(999), "topics", None, "topic").is_some());
     assert_eq!(
-        store.get(end, "topics", None, "topic"),
+        store.get(expiry, "topics", None, "topic"),
         None,
         "what it has taken the place of does not come back"
     );
-    assert_eq!(store.wake_at(), Some(end));
+    assert_eq!(store.wake_at(), Some(expiry));
     drain(&mut store);
-    store.handle_tick(after(999));
+    store.handle_timeout(after(999));
     assert_eq!(drain(&mut store), []);
-    store.handle_tick(end);
-    store.handle_tick(after(1001));
+    store.handle_timeout(expiry);
+    store.handle_timeout(after(1001));
     assert_eq!(
         drain(&mut store),
-        [StoreAction::Notify(StoreEvent::Expired(header))]
+        [StoreAction::Notify(StoreEvent::Expired(signed))]
     );
     assert_eq!((store.wake_at(), store.len()), (None, 2));
 }
 
 #[test]
-fn the_owner_has_the_last_word_here() {
+fn local_override_hides_replicated_value() {
     let mut store = store(1);
-    merge(&mut store, &[said(2, T0, "topics", "topic", &is("theirs"))]);
+    merge(
+        &mut store,
+        &[signed_at(2, T0, "topics", "topic", &some_inline("theirs"))],
+    );
     let before = store.root();
     store
-        .set_override("topics", None, "topic", Some(inside("mine")))
+        .set_override("topics", None, "topic", Some(inline("mine")))
         .expect("a good name");
     store
-        .set_override("topics", None, "other", Some(inside("alone")))
+        .set_override("topics", None, "other", Some(inline("alone")))
         .expect("a good name");
-    let mine = |value| Reading {
-        value: inside(value),
-        by: By::Owner,
+    let mine = |value| ResolvedValue {
+        value: inline(value),
+        source: ValueSource::LocalOverride,
         applies: true,
     };
-    let theirs = Reading {
-        value: inside("theirs"),
-        by: By::Member(id(2), EntryVersion::at(T0)),
+    let remote = ResolvedValue {
+        value: inline("theirs"),
+        source: ValueSource::Member(id(2), EntryVersion::at(T0)),
         applies: true,
     };
     assert_eq!(store.get(T0, "topics", None, "topic"), Some(mine("mine")));
@@ -185,10 +240,12 @@ fn the_owner_has_the_last_word_here() {
             (None, "other", mine("alone"))
         ]
     );
-    let why = store.why(T0, "topics", None, "topic").expect("it is there");
+    let provenance = store
+        .provenance(T0, "topics", None, "topic")
+        .expect("it is there");
     assert_eq!(
-        (why.holds, why.community),
-        (Some(mine("mine")), Some(theirs.clone()))
+        (provenance.effective, provenance.replicated),
+        (Some(mine("mine")), Some(remote.clone()))
     );
     store
         .set_override("topics", None, "topic", None)
@@ -201,80 +258,91 @@ fn the_owner_has_the_last_word_here() {
         (None, 1)
     );
     store.clear_override("topics", None, "topic");
-    assert_eq!(store.get(T0, "topics", None, "topic"), Some(theirs));
+    assert_eq!(store.get(T0, "topics", None, "topic"), Some(remote));
     assert_eq!(store.root(), before, "nobody else sees it");
     assert_eq!(
         store.set_override("nowhere", None, "topic", None),
-        Err(WriteError::Namespace)
+        Err(WriteError::UnknownNamespace)
     );
     assert_eq!(
         store.set_override("topics", None, "", None),
-        Err(WriteError::Key)
+        Err(WriteError::InvalidKey)
     );
     assert_eq!(
-        store.set_override("topics", None, "x", Some(inside(&"x".repeat(33)))),
-        Err(WriteError::Value)
+        store.set_override("topics", None, "x", Some(inline(&"x".repeat(33)))),
+        Err(WriteError::ValueTooLarge)
     );
 }
 
 #[test]
-fn a_bot_that_decides_by_itself_does_not_apply() {
+fn value_applies_only_under_apply_policy() {
     let mut store = store(1);
-    merge(&mut store, &[said(2, T0, "topics", "topic", &is("theirs"))]);
-    for (mode, applies) in [
-        (Mode::Notify, false),
-        (Mode::Ignore, false),
-        (Mode::Apply, true),
+    merge(
+        &mut store,
+        &[signed_at(2, T0, "topics", "topic", &some_inline("theirs"))],
+    );
+    for (policy, applies) in [
+        (LocalPolicy::Notify, false),
+        (LocalPolicy::Ignore, false),
+        (LocalPolicy::Apply, true),
     ] {
-        store.set_mode("topics", mode);
+        store.set_local_policy("topics", policy);
         assert_eq!(
             store
                 .get(T0, "topics", None, "topic")
-                .map(|reading| reading.applies),
+                .map(|resolved| resolved.applies),
             Some(applies)
         );
     }
     assert_eq!(
         store
             .get(T0, "topics", Some(&id(2)), "topic")
-            .map(|reading| reading.applies),
+            .map(|resolved| resolved.applies),
         Some(false)
     );
 }
 
 #[test]
-fn every_entry_tells_who_said_it_and_proves_it() {
+fn provenance_lists_signed_and_deferred_entries() {
     let mut store = store(1);
     let (old, new) = (
-        said(2, T0, "notes", "key", &is("old")),
-        said(2, after(1), "notes", "key", &is("new")),
+        signed_at(2, T0, "notes", "key", &some_inline("old")),
+        signed_at(2, after(1), "notes", "key", &some_inline("new")),
     );
-    assert_eq!(store.merge(after(5000), &old), Verdict::New);
-    assert_eq!(store.merge(after(9000), &new), Verdict::Replaced);
-    let early = said(2, after(DAY), "notes", "key", &is("early"));
-    assert_eq!(store.merge(T0, &early), Verdict::Parked);
-    let why = store
-        .why(T0, "notes", Some(&id(2)), "key")
+    assert_eq!(store.merge(after(5000), &old), MergeOutcome::New);
+    assert_eq!(store.merge(after(9000), &new), MergeOutcome::Replaced);
+    let early = signed_at(2, after(DAY), "notes", "key", &some_inline("early"));
+    assert_eq!(store.merge(T0, &early), MergeOutcome::Deferred);
+    let provenance = store
+        .provenance(T0, "notes", Some(&id(2)), "key")
         .expect("it is there");
     assert_eq!(
-        (why.rule, why.said, why.waiting),
-        (Rule::Own, Vec::from([new.clone()]), Vec::from([early]))
+        (
+            provenance.merge_policy,
+            provenance.entries,
+            provenance.deferred
+        ),
+        (
+            MergePolicy::PerAuthor,
+            Vec::from([new.clone()]),
+            Vec::from([early])
+        )
     );
-    assert!(new.is_genuine(&community(), &ToyCrypto));
-    assert_eq!(store.why(T0, "notes", Some(&id(3)), "key"), None);
+    assert!(new.verify(&community(), &InsecureCrypto));
+    assert_eq!(store.provenance(T0, "notes", Some(&id(3)), "key"), None);
     let own = store
-        .write(T0, "notes", "mine", inside("x"), None)
+        .write(T0, "notes", "mine", inline("x"), None)
         .expect("within its budget");
-    let why = store
-        .why(T0, "notes", Some(&id(1)), "mine")
+    let provenance = store
+        .provenance(T0, "notes", Some(&id(1)), "mine")
         .expect("it is there");
-    assert_eq!(why.said, [own]);
+    assert_eq!(provenance.entries, [own]);
 }
 
 #[test]
-fn the_root_of_a_moment_ago_is_known() {
-    let at = |ms, key, text| said(2, after(ms), "notes", key, &is(text));
-    let headers = [
+fn root_at_recent_cutoff_matches_past_root() {
+    let at = |ms, key, text| signed_at(2, after(ms), "notes", key, &some_inline(text));
+    let signed_entries = [
         at(1, "a", "one"),
         at(2, "b", "two"),
         at(3, "a", "three"),
@@ -286,10 +354,10 @@ fn the_root_of_a_moment_ago_is_known() {
         let mut later = store(1);
         order
             .iter()
-            .for_each(|at| merge(&mut later, &headers[*at..=*at]));
-        for count in 0..=headers.len() {
+            .for_each(|at| merge(&mut later, &signed_entries[*at..=*at]));
+        for count in 0..=signed_entries.len() {
             let mut store = store(1);
-            merge(&mut store, &headers[..count]);
+            merge(&mut store, &signed_entries[..count]);
             assert_eq!(
                 later.root_at(EntryVersion::at(after(count as u64))),
                 Some(store.root()),
@@ -300,32 +368,38 @@ fn the_root_of_a_moment_ago_is_known() {
 }
 
 #[test]
-fn the_root_of_long_ago_is_not_known() {
-    let mut store = store_with(1, Arc::new(ToyCrypto), &[1, 2]);
-    for ms in 0..=log::KEPT_CHANGES as u64 {
-        merge(&mut store, &[said(2, after(ms), "notes", "key", &is("x"))]);
+fn root_at_cutoff_before_undo_log_is_none() {
+    let mut store = store_with(1, Arc::new(InsecureCrypto), &[1, 2]);
+    for ms in 0..=undo_log::MAX_LOGGED_CHANGES as u64 {
+        merge(
+            &mut store,
+            &[signed_at(2, after(ms), "notes", "key", &some_inline("x"))],
+        );
     }
     assert_eq!(store.root_at(EntryVersion::at(UnixMillis(T0.0 - 1))), None);
     assert!(store.root_at(EntryVersion::at(T0)).is_some());
 }
 
 #[test]
-fn a_comparison_reads_the_headers_that_are_there_now() {
+fn sync_store_encodes_current_entry_for_key() {
     let mut store = store(1);
-    let [old, new] =
-        [(0, "x"), (9, "y")].map(|(ms, value)| said(2, after(ms), "notes", "key", &is(value)));
+    let [old, new] = [(0, "x"), (9, "y")]
+        .map(|(ms, value)| signed_at(2, after(ms), "notes", "key", &some_inline(value)));
     merge(&mut store, &[old.clone(), new.clone()]);
-    let [gone, there] = [&old, &new].map(|header| store.entry_of(header));
+    let [gone, there] = [&old, &new].map(|signed| store.tree_entry(signed));
     // Whoever wanted the old one gets what took its place.
     for entry in [gone, there] {
-        assert_eq!(SyncSide::header(&store, &entry).as_ref(), Some(new.bytes()));
+        assert_eq!(
+            SyncStore::encode_entry(&store, &entry).as_ref(),
+            Some(new.bytes())
+        );
     }
     let two = [&new.bytes()[..], old.bytes()].concat();
     assert_eq!(
-        store.read_first(&two),
-        Some(Found {
+        store.decode_entry(&two),
+        Some(ReceivedEntry {
             entry: there,
-            header: new.bytes().clone()
+            payload: new.bytes().clone()
         })
     );
 }

@@ -1,8 +1,8 @@
 //! Two bots that compare.
 
-mod hostile;
+mod byzantine;
+mod cost;
 mod sessions;
-mod trips;
 mod vectors;
 
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -13,43 +13,43 @@ use bytes::Bytes;
 
 use super::*;
 use crate::crypto::sha256;
-use crate::protocol::data::{EntryVersion, HeaderHash, Insertion, KeyId};
+use crate::protocol::data::{EntryHash, EntryVersion, Insertion, TreeKey};
 
 const SEED: [u8; 32] = [7; 32];
 
-fn hash(what: &[u8], number: u64) -> [u8; 32] {
-    sha256(&[what, &number.to_be_bytes()])
+fn test_hash(domain: &[u8], number: u64) -> [u8; 32] {
+    sha256(&[domain, &number.to_be_bytes()])
 }
 
 /// The entry numbered `number`, in one of its versions.
 fn entry(number: u64, version: u64) -> TreeEntry {
-    let header = HeaderHash(hash(b"header", number << 8 | version));
+    let hash = EntryHash(test_hash(b"header", number << 8 | version));
     TreeEntry {
-        key: KeyId(hash(b"key", number)),
+        key: TreeKey(test_hash(b"key", number)),
         version: EntryVersion(version),
-        header,
+        hash,
     }
 }
 
 /// A store of tree entries alone, whose bytes are their headers.
 #[derive(Clone, Debug)]
-struct SyncBot {
+struct TestStore {
     tree: Tree,
-    refused: BTreeSet<TreeEntry>,
+    rejected: BTreeSet<TreeEntry>,
 }
 
-impl SyncBot {
+impl TestStore {
     fn new(entries: impl IntoIterator<Item = TreeEntry>) -> Self {
         Self {
             tree: Tree::build(SEED, entries.into_iter().collect()),
-            refused: BTreeSet::new(),
+            rejected: BTreeSet::new(),
         }
     }
 
-    fn merge(&mut self, found: Vec<Found>) {
-        for Found { entry, header } in found {
-            assert_eq!(header, entry.to_bytes()[..]);
-            if !self.refused.contains(&entry) {
+    fn merge(&mut self, received: Vec<ReceivedEntry>) {
+        for ReceivedEntry { entry, payload } in received {
+            assert_eq!(payload, entry.to_bytes()[..]);
+            if !self.rejected.contains(&entry) {
                 self.tree.insert(entry);
             }
         }
@@ -60,20 +60,20 @@ impl SyncBot {
     }
 }
 
-impl SyncSide for SyncBot {
+impl SyncStore for TestStore {
     fn tree(&mut self) -> &mut Tree {
         &mut self.tree
     }
 
-    fn header(&self, entry: &TreeEntry) -> Option<Bytes> {
+    fn encode_entry(&self, entry: &TreeEntry) -> Option<Bytes> {
         Some(Bytes::copy_from_slice(&entry.to_bytes()))
     }
 
-    fn read_first(&self, headers: &[u8]) -> Option<Found> {
-        let header = headers.first_chunk()?;
-        Some(Found {
-            entry: TreeEntry::from_bytes(header),
-            header: Bytes::copy_from_slice(header),
+    fn decode_entry(&self, payloads: &[u8]) -> Option<ReceivedEntry> {
+        let payload = payloads.first_chunk()?;
+        Some(ReceivedEntry {
+            entry: TreeEntry::from_bytes(payload),
+            payload: Bytes::copy_from_slice(payload),
         })
     }
 }
@@ -81,54 +81,58 @@ impl SyncSide for SyncBot {
 /// What a comparison took.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Cost {
-    up: usize,
-    down: usize,
-    trips: usize,
-    found: usize,
+    request_bytes: usize,
+    response_bytes: usize,
+    round_trips: usize,
+    received: usize,
 }
 
 /// A comparison in bursts: all that is asked, then all that is answered. So many entries probably differ.
-fn compare(asker: &mut SyncBot, holder: &mut SyncBot, differing: u32) -> (End, Cost) {
-    let mut session = Asker::default();
-    let mut up = Vec::new();
-    session.start(asker, differing, &mut up);
-    finish(&mut session, asker, holder, up)
+fn run_session(
+    initiator: &mut TestStore,
+    responder: &mut TestStore,
+    diff_estimate: u32,
+) -> (SyncOutcome, Cost) {
+    let mut session = SyncInitiator::default();
+    let mut outbound = Vec::new();
+    session.start(initiator, diff_estimate, &mut outbound);
+    finish_session(&mut session, initiator, responder, outbound)
 }
 
 /// The rest of a comparison, from these questions on.
-fn finish(
-    session: &mut Asker,
-    asker: &mut SyncBot,
-    holder: &mut SyncBot,
-    mut up: Vec<Bytes>,
-) -> (End, Cost) {
+fn finish_session(
+    session: &mut SyncInitiator,
+    initiator: &mut TestStore,
+    responder: &mut TestStore,
+    mut outbound: Vec<Bytes>,
+) -> (SyncOutcome, Cost) {
     let mut cost = Cost::default();
     for _ in 0..1_000 {
-        cost.trips += 1;
-        let mut down = Vec::new();
-        for question in up.drain(..) {
+        cost.round_trips += 1;
+        let mut inbound = Vec::new();
+        for request in outbound.drain(..) {
             assert!(
-                question.len()
-                    <= if has_answer(&question) == Ok(true) {
+                request.len()
+                    <= if expects_response(&request) == Ok(true) {
                         1_200
                     } else {
-                        MAX_SYNC
+                        MAX_SYNC_MESSAGE_LEN
                     }
             );
-            cost.up += question.len();
-            let given = answer(holder, &question, &mut down).expect("an honest asker");
-            holder.merge(given);
+            cost.request_bytes += request.len();
+            let uploaded = respond(responder, &request, &mut inbound).expect("an honest asker");
+            responder.merge(uploaded);
         }
-        for answer in down {
-            assert!(answer.len() <= MAX_SYNC);
-            cost.down += answer.len();
+        for response in inbound {
+            assert!(response.len() <= MAX_SYNC_MESSAGE_LEN);
+            cost.response_bytes += response.len();
             let progress = session
-                .handle(asker, &answer, &mut up)
+                .handle_response(initiator, &response, &mut outbound)
                 .expect("an honest holder");
-            cost.found += progress.found.len();
-            asker.merge(progress.found);
-            if let Some(end) = progress.end {
-                return (end, cost);
+            cost.received += progress.received.len();
+            initiator.merge(progress.received);
+            if let Some(outcome) = progress.outcome {
+                return (outcome, cost);
             }
         }
     }

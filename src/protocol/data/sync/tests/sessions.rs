@@ -4,126 +4,148 @@ use proptest::prelude::*;
 
 use super::*;
 
-fn equal(asker: &mut SyncBot, holder: &mut SyncBot, differing: u32) -> Cost {
-    let (end, cost) = compare(asker, holder, differing);
-    assert_eq!((end, asker.entries()), (End::Equal, holder.entries()));
+fn assert_converges(
+    initiator: &mut TestStore,
+    responder: &mut TestStore,
+    diff_estimate: u32,
+) -> Cost {
+    let (outcome, cost) = run_session(initiator, responder, diff_estimate);
+    assert_eq!(
+        (outcome, initiator.entries()),
+        (SyncOutcome::Converged, responder.entries())
+    );
     cost
 }
 
 #[test]
-fn equal_sides_need_one_short_question() {
-    let mut bot = SyncBot::new((0..5_000).map(|number| entry(number, 1)));
-    let cost = equal(&mut bot.clone(), &mut bot, 0);
+fn equal_trees_converge_in_one_small_round_trip() {
+    let mut store = TestStore::new((0..5_000).map(|number| entry(number, 1)));
+    let cost = assert_converges(&mut store.clone(), &mut store, 0);
     assert_eq!(
         cost,
         Cost {
-            up: 14,
-            down: 38,
-            trips: 1,
-            found: 0
+            request_bytes: 14,
+            response_bytes: 38,
+            round_trips: 1,
+            received: 0
         }
     );
-    let empty = SyncBot::new([]);
-    assert_eq!(equal(&mut empty.clone(), &mut empty.clone(), 0).trips, 1);
+    let empty = TestStore::new([]);
+    assert_eq!(
+        assert_converges(&mut empty.clone(), &mut empty.clone(), 0).round_trips,
+        1
+    );
 }
 
 #[test]
-fn one_missing_or_older_entry_comes_with_the_first_answer() {
-    let holder = SyncBot::new((0..5_000).map(|number| entry(number, 2)));
-    let mut lacks = holder.clone();
-    lacks.tree.remove(&entry(77, 2).key);
-    let mut older = lacks.clone();
+fn single_difference_is_resolved_by_first_response() {
+    let responder = TestStore::new((0..5_000).map(|number| entry(number, 2)));
+    let mut missing_one = responder.clone();
+    missing_one.tree.remove(&entry(77, 2).key);
+    let mut older = missing_one.clone();
     older.tree.insert(entry(77, 1));
     assert_eq!(
-        equal(&mut lacks, &mut holder.clone(), 0),
+        assert_converges(&mut missing_one, &mut responder.clone(), 0),
         Cost {
-            up: 14,
-            down: 110,
-            trips: 1,
-            found: 1
+            request_bytes: 14,
+            response_bytes: 110,
+            round_trips: 1,
+            received: 1
         }
     );
     assert_eq!(
-        equal(&mut older, &mut holder.clone(), 0),
+        assert_converges(&mut older, &mut responder.clone(), 0),
         Cost {
-            up: 14,
-            down: 110,
-            trips: 1,
-            found: 1
+            request_bytes: 14,
+            response_bytes: 110,
+            round_trips: 1,
+            received: 1
         }
     );
 }
 
 #[test]
-fn an_empty_side_gets_everything_for_little_more_than_its_bytes() {
-    let holder = SyncBot::new((0..20_000).map(|number| entry(number, 1)));
-    let cost = equal(&mut SyncBot::new([]), &mut holder.clone(), 0);
-    assert_eq!(cost.found, 20_000);
-    assert!(cost.up + cost.down < 20_000 * 72 * 104 / 100, "{cost:?}");
-    // And the other way round.
-    let cost = equal(&mut holder.clone(), &mut SyncBot::new([]), 0);
-    assert!(cost.up + cost.down < 20_000 * 72 * 106 / 100, "{cost:?}");
-}
-
-#[test]
-fn what_one_store_refuses_does_not_keep_the_comparison_going() {
-    let (mut asker, mut holder) = (
-        SyncBot::new((0..100).map(|n| entry(n, 1))),
-        SyncBot::new((10..120).map(|n| entry(n, 1))),
+fn full_transfer_to_empty_tree_has_low_overhead() {
+    let responder = TestStore::new((0..20_000).map(|number| entry(number, 1)));
+    let cost = assert_converges(&mut TestStore::new([]), &mut responder.clone(), 0);
+    assert_eq!(cost.received, 20_000);
+    assert!(
+        cost.request_bytes + cost.response_bytes < 20_000 * 72 * 104 / 100,
+        "{cost:?}"
     );
-    asker.refused.insert(entry(110, 1));
-    assert_eq!(compare(&mut asker, &mut holder, 0).0, End::Equal);
-    assert_eq!(asker.entries().len(), 119);
-    let mut asker = SyncBot::new((0..130).map(|n| entry(n, 1)));
-    holder.refused.insert(entry(125, 1));
-    assert_eq!(compare(&mut asker, &mut holder, 0).0, End::Differs);
-    assert_eq!(holder.entries().len(), 129);
+    // And the other way round.
+    let cost = assert_converges(&mut responder.clone(), &mut TestStore::new([]), 0);
+    assert!(
+        cost.request_bytes + cost.response_bytes < 20_000 * 72 * 106 / 100,
+        "{cost:?}"
+    );
 }
 
 #[test]
-fn a_comparison_broken_off_anywhere_loses_nothing_and_the_next_one_goes_on() {
-    let asker = SyncBot::new((0..2_000).map(|number| entry(number, 1)));
-    let holder =
-        SyncBot::new((150..2_600).map(|number| entry(number, 1 + u64::from(number % 9 == 0))));
-    let mut union = asker.clone();
-    for entry in holder.tree.iter() {
+fn session_ends_when_store_rejects_entries() {
+    let (mut initiator, mut responder) = (
+        TestStore::new((0..100).map(|n| entry(n, 1))),
+        TestStore::new((10..120).map(|n| entry(n, 1))),
+    );
+    initiator.rejected.insert(entry(110, 1));
+    assert_eq!(
+        run_session(&mut initiator, &mut responder, 0).0,
+        SyncOutcome::Converged
+    );
+    assert_eq!(initiator.entries().len(), 119);
+    let mut initiator = TestStore::new((0..130).map(|n| entry(n, 1)));
+    responder.rejected.insert(entry(125, 1));
+    assert_eq!(
+        run_session(&mut initiator, &mut responder, 0).0,
+        SyncOutcome::Diverged
+    );
+    assert_eq!(responder.entries().len(), 129);
+}
+
+#[test]
+fn interrupted_session_is_completed_by_next_session() {
+    let initiator = TestStore::new((0..2_000).map(|number| entry(number, 1)));
+    let responder =
+        TestStore::new((150..2_600).map(|number| entry(number, 1 + u64::from(number % 9 == 0))));
+    let mut union = initiator.clone();
+    for entry in responder.tree.iter() {
         union.tree.insert(entry);
     }
     let mut messages = 0;
     loop {
-        let (mut asker, mut holder) = (asker.clone(), holder.clone());
-        let (mut session, mut up, mut left, mut is_over) =
-            (Asker::default(), Vec::new(), messages, false);
-        session.start(&mut asker, 0, &mut up);
-        'cut: while !up.is_empty() {
-            let mut down = Vec::new();
-            for question in core::mem::take(&mut up) {
-                if left == 0 {
+        let (mut initiator, mut responder) = (initiator.clone(), responder.clone());
+        let (mut session, mut outbound, mut remaining, mut finished) =
+            (SyncInitiator::default(), Vec::new(), messages, false);
+        session.start(&mut initiator, 0, &mut outbound);
+        'cut: while !outbound.is_empty() {
+            let mut inbound = Vec::new();
+            for request in core::mem::take(&mut outbound) {
+                if remaining == 0 {
                     break 'cut;
                 }
-                left -= 1;
-                let given = answer(&mut holder, &question, &mut down).expect("honest");
-                holder.merge(given);
+                remaining -= 1;
+                let uploaded = respond(&mut responder, &request, &mut inbound).expect("honest");
+                responder.merge(uploaded);
             }
-            for answer in down {
-                if left == 0 {
+            for response in inbound {
+                if remaining == 0 {
                     break 'cut;
                 }
-                left -= 1;
+                remaining -= 1;
                 let progress = session
-                    .handle(&mut asker, &answer, &mut up)
+                    .handle_response(&mut initiator, &response, &mut outbound)
                     .expect("honest");
-                asker.merge(progress.found);
-                is_over |= progress.end.is_some();
+                initiator.merge(progress.received);
+                finished |= progress.outcome.is_some();
             }
         }
-        equal(&mut asker, &mut holder, 0);
+        assert_converges(&mut initiator, &mut responder, 0);
         assert_eq!(
-            asker.entries(),
+            initiator.entries(),
             union.entries(),
             "cut after {messages} messages"
         );
-        if is_over {
+        if finished {
             break;
         }
         // Each of the first ones, then every seventh.
@@ -133,71 +155,74 @@ fn a_comparison_broken_off_anywhere_loses_nothing_and_the_next_one_goes_on() {
 }
 
 #[test]
-fn a_long_fetch_that_ended_in_the_middle_goes_on_behind_what_is_there() {
-    let mut holder = SyncBot::new((0..100_000).map(|number| entry(number, 1)));
+fn partial_bulk_transfer_resumes() {
+    let mut responder = TestStore::new((0..100_000).map(|number| entry(number, 1)));
     // Entries come in the order of their places.
-    let mut asker = SyncBot::new(holder.entries().into_iter().take(60_000));
-    equal(&mut asker, &mut holder, 40_000);
+    let mut initiator = TestStore::new(responder.entries().into_iter().take(60_000));
+    assert_converges(&mut initiator, &mut responder, 40_000);
 }
 
 #[test]
-fn a_holder_that_changes_all_the_time_is_caught_up_with() {
-    let mut asker = SyncBot::new((0..3_000).map(|number| entry(number, 1)));
-    let mut holder = SyncBot::new((500..3_500).map(|number| entry(number, 1)));
-    let (mut session, mut up, mut next) = (Asker::default(), Vec::new(), 10_000);
-    session.start(&mut asker, 0, &mut up);
-    let end = 'end: loop {
-        let mut down = Vec::new();
-        for question in core::mem::take(&mut up) {
-            let given = answer(&mut holder, &question, &mut down).expect("honest");
-            holder.merge(given);
+fn session_catches_up_despite_concurrent_writes() {
+    let mut initiator = TestStore::new((0..3_000).map(|number| entry(number, 1)));
+    let mut responder = TestStore::new((500..3_500).map(|number| entry(number, 1)));
+    let (mut session, mut outbound, mut next) = (SyncInitiator::default(), Vec::new(), 10_000);
+    session.start(&mut initiator, 0, &mut outbound);
+    let outcome = 'end: loop {
+        let mut inbound = Vec::new();
+        for request in core::mem::take(&mut outbound) {
+            let uploaded = respond(&mut responder, &request, &mut inbound).expect("honest");
+            responder.merge(uploaded);
             // New entries, and new versions of old ones, on both sides.
             next += 1;
-            holder.tree.insert(entry(next, 1));
-            asker.tree.insert(entry(next % 3_000, next));
+            responder.tree.insert(entry(next, 1));
+            initiator.tree.insert(entry(next % 3_000, next));
         }
-        for answer in down {
+        for response in inbound {
             let progress = session
-                .handle(&mut asker, &answer, &mut up)
+                .handle_response(&mut initiator, &response, &mut outbound)
                 .expect("honest");
-            asker.merge(progress.found);
-            if let Some(end) = progress.end {
-                break 'end end;
+            initiator.merge(progress.received);
+            if let Some(outcome) = progress.outcome {
+                break 'end outcome;
             }
         }
     };
-    assert!(matches!(end, End::Equal | End::Differs), "{end:?}");
     assert!(
-        (0..3_500).all(|number| asker.tree.get(&entry(number, 1).key).is_some()),
+        matches!(outcome, SyncOutcome::Converged | SyncOutcome::Diverged),
+        "{outcome:?}"
+    );
+    assert!(
+        (0..3_500).all(|number| initiator.tree.get(&entry(number, 1).key).is_some()),
         "all that was there at the beginning"
     );
-    equal(&mut asker, &mut holder, 0);
+    assert_converges(&mut initiator, &mut responder, 0);
 }
 
 /// An entry whose key and weight are of few kinds, so that sketches and labels meet all that can be forged.
-fn odd_entry() -> impl Strategy<Value = TreeEntry> {
-    let spot =
+fn colliding_entry() -> impl Strategy<Value = TreeEntry> {
+    let fingerprint =
         prop_oneof![3 => any::<u32>(), 2 => 0..4_u32, 1 => (0..4_u32).prop_map(|top| top << 30)];
-    (spot, 0..6_u8, 0..3_u64, 0..3_u8).prop_map(|(spot, last, version, header)| {
+    (fingerprint, 0..6_u8, 0..3_u64, 0..3_u8).prop_map(|(fingerprint, last, version, hash)| {
         let mut key = [0; 32];
-        key[..4].copy_from_slice(&spot.to_be_bytes());
+        key[..4].copy_from_slice(&fingerprint.to_be_bytes());
         key[31] = last;
         TreeEntry {
-            key: KeyId(key),
+            key: TreeKey(key),
             version: EntryVersion(version << 60),
-            header: HeaderHash([header; 32]),
+            hash: EntryHash([hash; 32]),
         }
     })
 }
 
-fn bots() -> impl Strategy<Value = (SyncBot, SyncBot)> {
-    let side = || prop::collection::vec(odd_entry(), 0..120);
+fn store_pairs() -> impl Strategy<Value = (TestStore, TestStore)> {
+    let extras = || prop::collection::vec(colliding_entry(), 0..120);
     // What both have, and what each has besides.
-    (0..600_u64, side(), side(), side()).prop_map(|(common, both, ours, theirs)| {
+    (0..600_u64, extras(), extras(), extras()).prop_map(|(common, both, local, remote)| {
         let common = (0..common).map(|number| entry(number, 1)).chain(both);
         let common: Vec<TreeEntry> = common.collect();
-        let bot = |more: Vec<TreeEntry>| SyncBot::new(common.iter().copied().chain(more));
-        (bot(ours), bot(theirs))
+        let store = |more: Vec<TreeEntry>| TestStore::new(common.iter().copied().chain(more));
+        (store(local), store(remote))
     })
 }
 
@@ -206,32 +231,32 @@ proptest! {
 
     /// Links break, bots write in between, and afterwards each asks the other: both have the newest of everything.
     #[test]
-    fn both_directions_make_any_two_sides_equal(
-        (mut asker, mut holder) in bots(),
-        differing in 0..200_u32,
-        events in prop::collection::vec((0..8_u8, odd_entry()), 0..40),
+    fn sessions_in_both_directions_converge_any_two_trees(
+        (mut initiator, mut responder) in store_pairs(),
+        diff_estimate in 0..200_u32,
+        events in prop::collection::vec((0..8_u8, colliding_entry()), 0..40),
     ) {
         let mut union = BTreeMap::new();
-        let mut written: Vec<TreeEntry> = asker.entries().into_iter().chain(holder.entries()).collect();
-        let (mut session, mut up, mut events) = (Asker::default(), Vec::new(), events.into_iter());
-        session.start(&mut asker, differing, &mut up);
+        let mut written: Vec<TreeEntry> = initiator.entries().into_iter().chain(responder.entries()).collect();
+        let (mut session, mut outbound, mut events) = (SyncInitiator::default(), Vec::new(), events.into_iter());
+        session.start(&mut initiator, diff_estimate, &mut outbound);
         'over: loop {
-            let mut down = Vec::new();
-            for question in core::mem::take(&mut up) {
+            let mut inbound = Vec::new();
+            for request in core::mem::take(&mut outbound) {
                 match events.next() {
                     // The link breaks.
                     Some((0, _)) => break 'over,
-                    Some((1, entry)) => drop((holder.tree.insert(entry), written.push(entry))),
-                    Some((2, entry)) => drop((asker.tree.insert(entry), written.push(entry))),
+                    Some((1, entry)) => drop((responder.tree.insert(entry), written.push(entry))),
+                    Some((2, entry)) => drop((initiator.tree.insert(entry), written.push(entry))),
                     _ => {}
                 }
-                let given = answer(&mut holder, &question, &mut down).expect("honest");
-                holder.merge(given);
+                let uploaded = respond(&mut responder, &request, &mut inbound).expect("honest");
+                responder.merge(uploaded);
             }
-            for answer in down {
-                let progress = session.handle(&mut asker, &answer, &mut up).expect("honest");
-                asker.merge(progress.found);
-                if progress.end.is_some() {
+            for response in inbound {
+                let progress = session.handle_response(&mut initiator, &response, &mut outbound).expect("honest");
+                initiator.merge(progress.received);
+                if progress.outcome.is_some() {
                     break 'over;
                 }
             }
@@ -240,10 +265,10 @@ proptest! {
             let kept = union.entry(entry.key).or_insert(entry);
             *kept = (*kept).max(entry);
         }
-        compare(&mut asker, &mut holder, differing);
-        compare(&mut holder, &mut asker, differing);
+        run_session(&mut initiator, &mut responder, diff_estimate);
+        run_session(&mut responder, &mut initiator, diff_estimate);
         let union: Vec<TreeEntry> = union.into_values().collect();
-        prop_assert_eq!(asker.entries(), union.clone());
-        prop_assert_eq!(holder.entries(), union);
+        prop_assert_eq!(initiator.entries(), union.clone());
+        prop_assert_eq!(responder.entries(), union);
     }
 }

@@ -2,59 +2,60 @@
 
 use serde_json::{Value, json};
 
-use super::super::encoding::{SyncAnswer, SyncQuestion, Tag, pack};
+use super::super::encoding::{RequestTag, SyncRequest, SyncResponse, encode_entries};
 use super::*;
-use crate::protocol::data::tree::{Label, SketchShape, Spot};
+use crate::protocol::data::tree::{KeyFingerprint, SketchShape, SubtreeHash};
 use interbot_testkit::vectors::{check, hex};
 
 /// The entry with this number in the vectors of the tree.
 fn numbered(number: u64) -> TreeEntry {
-    let (key, header) = (
-        KeyId(hash(b"key", number)),
-        HeaderHash(hash(b"header", number)),
+    let (key, hash) = (
+        TreeKey(test_hash(b"key", number)),
+        EntryHash(test_hash(b"header", number)),
     );
     TreeEntry {
         key,
         version: EntryVersion(number),
-        header,
+        hash,
     }
 }
 
 fn older(number: u64) -> TreeEntry {
     TreeEntry {
         version: EntryVersion(0),
-        header: HeaderHash(hash(b"older", number)),
+        hash: EntryHash(test_hash(b"older", number)),
         ..numbered(number)
     }
 }
 
 /// Holds the entries 0 … 299.
-fn holder() -> SyncBot {
-    SyncBot::new((0..300).map(numbered))
+fn responder_store() -> TestStore {
+    TestStore::new((0..300).map(numbered))
 }
 
 /// A holder's answer to a question of somebody who has this.
-fn exchange(name: &str, holder: &mut SyncBot, question: &SyncQuestion) -> Value {
-    let (bytes, mut answers) = (question.encode(), Vec::new());
-    assert_eq!(SyncQuestion::decode(&bytes).as_ref(), Ok(question));
-    assert_eq!(answer(holder, &bytes, &mut answers), Ok(Vec::new()));
-    json!({ "name": name, "question": hex(&bytes), "answer": hex(&answers[0]) })
+fn exchange(name: &str, responder: &mut TestStore, request: &SyncRequest) -> Value {
+    let (bytes, mut responses) = (request.encode(), Vec::new());
+    assert_eq!(SyncRequest::decode(&bytes).as_ref(), Ok(request));
+    assert_eq!(respond(responder, &bytes, &mut responses), Ok(Vec::new()));
+    json!({ "name": name, "question": hex(&bytes), "answer": hex(&responses[0]) })
 }
 
 fn exchanges() -> Vec<Value> {
-    let part = |bits| Prefix::new(&KeyId([0xa5; 32]), bits);
-    let cells = |bot: &SyncBot, part: &Prefix, count| {
-        SketchShape::with(count).map_or(vec![], |shape| bot.tree.cells(part, shape))
+    let prefix = |bits| Prefix::new(&TreeKey([0xa5; 32]), bits);
+    let cells = |store: &TestStore, prefix: &Prefix, count| {
+        SketchShape::with_cells(count)
+            .map_or(vec![], |shape| store.tree.sketch_cells(prefix, shape))
     };
-    let compare = |bot: &mut SyncBot, part: Prefix, count| SyncQuestion::Compare {
-        part,
-        count: bot.tree.label(&part).count(),
-        cells: cells(bot, &part, count),
+    let compare = |store: &mut TestStore, prefix: Prefix, count| SyncRequest::Compare {
+        prefix,
+        count: store.tree.subtree_hash(&prefix).count(),
+        cells: cells(store, &prefix, count),
     };
     // Lacks 3 and 4, has an older 5 and a newer 6, and 300 and 301 besides.
-    let mut asker = holder();
+    let mut initiator = responder_store();
     for number in [3, 4, 5] {
-        asker.tree.remove(&numbered(number).key);
+        initiator.tree.remove(&numbered(number).key);
     }
     for entry in [
         older(5),
@@ -65,99 +66,103 @@ fn exchanges() -> Vec<Value> {
         numbered(300),
         numbered(301),
     ] {
-        asker.tree.insert(entry);
+        initiator.tree.insert(entry);
     }
-    let mut lacks_one = holder();
-    lacks_one.tree.remove(&numbered(77).key);
-    let mut first = SyncBot::new((0..290).map(numbered));
-    let holder = &mut holder();
+    let mut missing_one = responder_store();
+    missing_one.tree.remove(&numbered(77).key);
+    let mut first = TestStore::new((0..290).map(numbered));
+    let responder = &mut responder_store();
     vec![
         exchange(
             "all the same",
-            holder,
-            &compare(&mut holder.clone(), part(0), 1),
+            responder,
+            &compare(&mut responder.clone(), prefix(0), 1),
         ),
         exchange(
             "one entry is missing",
-            holder,
-            &compare(&mut lacks_one, part(0), 1),
+            responder,
+            &compare(&mut missing_one, prefix(0), 1),
         ),
         exchange(
             "too few cells, and the numbers say why",
-            holder,
-            &compare(&mut first, part(0), 1),
+            responder,
+            &compare(&mut first, prefix(0), 1),
         ),
         exchange(
             "too few cells, and the numbers do not say why",
-            holder,
-            &compare(&mut asker, part(0), 1),
+            responder,
+            &compare(&mut initiator, prefix(0), 1),
         ),
         exchange(
             "too few cells a second time",
-            holder,
-            &compare(&mut first, part(0), 12),
+            responder,
+            &compare(&mut first, prefix(0), 12),
         ),
         exchange(
             "all kinds of differences",
-            holder,
-            &compare(&mut asker, part(0), 24),
+            responder,
+            &compare(&mut initiator, prefix(0), 24),
         ),
         exchange(
             "a part in which nothing differs",
-            holder,
-            &compare(&mut asker, part(2), 12),
+            responder,
+            &compare(&mut initiator, prefix(2), 12),
         ),
         exchange(
             "a part in which something differs",
-            holder,
-            &compare(&mut asker, part(1), 18),
+            responder,
+            &compare(&mut initiator, prefix(1), 18),
         ),
         exchange(
             "a part with too few cells",
-            holder,
-            &compare(&mut SyncBot::new([]), part(2), 12),
+            responder,
+            &compare(&mut TestStore::new([]), prefix(2), 12),
         ),
-        exchange("all of a part", holder, &compare(&mut first, part(2), 0)),
+        exchange(
+            "all of a part",
+            responder,
+            &compare(&mut first, prefix(2), 0),
+        ),
         exchange(
             "too much for a list",
-            &mut SyncBot::new((0..1_000).map(numbered)),
-            &compare(&mut asker, part(0), 0),
+            &mut TestStore::new((0..1_000).map(numbered)),
+            &compare(&mut initiator, prefix(0), 0),
         ),
     ]
 }
 
-fn gift() -> Value {
-    let (entries, mut gifts) = ([numbered(8), numbered(7)], Vec::new());
-    super::super::encoding::give(&holder(), &entries, &mut gifts);
-    let given = answer(&mut holder(), &gifts[0], &mut Vec::new()).expect("good");
+fn upload_vector() -> Value {
+    let (entries, mut uploads) = ([numbered(8), numbered(7)], Vec::new());
+    super::super::encoding::upload(&responder_store(), &entries, &mut uploads);
+    let uploaded = respond(&mut responder_store(), &uploads[0], &mut Vec::new()).expect("good");
     assert_eq!(
-        (given.len(), given[0].entry, given[1].entry),
+        (uploaded.len(), uploaded[0].entry, uploaded[1].entry),
         (2, entries[0], entries[1])
     );
-    json!(hex(&gifts[0]))
+    json!(hex(&uploads[0]))
 }
 
-fn refused_questions() -> Vec<Value> {
+fn invalid_requests() -> Vec<Value> {
     let count = [0, 0, 0, 7];
-    let question = |parts: &[&[u8]]| parts.concat();
+    let request = |prefixes: &[&[u8]]| prefixes.concat();
     [
         ("nothing", vec![]),
-        ("kind 0", question(&[&[0, 0], &count])),
-        ("kind 3", question(&[&[3, 0], &count])),
-        ("a short number", question(&[&[1, 0], &count[1..]])),
-        ("half a cell", question(&[&[1, 0], &count, &[1; 12]])),
-        ("two cells", question(&[&[1, 0], &count, &[1; 8 * 2]])),
+        ("kind 0", request(&[&[0, 0], &count])),
+        ("kind 3", request(&[&[3, 0], &count])),
+        ("a short number", request(&[&[1, 0], &count[1..]])),
+        ("half a cell", request(&[&[1, 0], &count, &[1; 12]])),
+        ("two cells", request(&[&[1, 0], &count, &[1; 8 * 2]])),
         (
             "a prefix with a bit too many",
-            question(&[&[1, 3, 0b1011_0000], &count]),
+            request(&[&[1, 3, 0b1011_0000], &count]),
         ),
-        ("a prefix that is too short", question(&[&[1, 9, 0xff]])),
+        ("a prefix that is too short", request(&[&[1, 9, 0xff]])),
         ("a gift of half an entry", vec![2; 37]),
     ]
     .map(|(name, bytes)| {
         let mut out = Vec::new();
         assert!(
-            answer(&mut holder(), &bytes, &mut out).is_err() && out.is_empty(),
+            respond(&mut responder_store(), &bytes, &mut out).is_err() && out.is_empty(),
             "{name}"
         );
         json!({ "name": name, "question": hex(&bytes) })
@@ -166,35 +171,35 @@ fn refused_questions() -> Vec<Value> {
 }
 
 /// Answers to the question of somebody without entries, by one cell.
-fn refused_answers() -> Vec<Value> {
-    let label = Label([7; 32]);
-    let difference = |lacking, entries: &[TreeEntry]| {
-        let entries = pack(&holder(), entries, 1_000).expect("few");
-        SyncAnswer::Difference {
-            label,
-            lacking,
+fn invalid_responses() -> Vec<Value> {
+    let hash = SubtreeHash([7; 32]);
+    let difference = |absent, entries: &[TreeEntry]| {
+        let entries = encode_entries(&responder_store(), entries, 1_000).expect("few");
+        SyncResponse::Difference {
+            hash,
+            absent,
             entries,
         }
-        .encode(Tag([0; 4]))[4..]
+        .encode(RequestTag([0; 4]))[4..]
             .to_vec()
     };
     let mut two = [numbered(1), numbered(2)];
     two.sort_by(|a, b| b.cmp(a));
-    let (mut asker, mut up) = (SyncBot::new([]), Vec::new());
-    let mut session = Asker::default();
-    session.start(&mut asker, 0, &mut up);
-    let refused = [
+    let (mut initiator, mut outbound) = (TestStore::new([]), Vec::new());
+    let mut session = SyncInitiator::default();
+    session.start(&mut initiator, 0, &mut outbound);
+    let invalid = [
         ("nothing", vec![]),
         ("kind 4", vec![4]),
         ("too much, with a byte behind it", vec![1, 0, 0, 0, 9, 0]),
         ("half an overview", vec![2; 100]),
         (
             "lacking spots out of order",
-            difference(vec![Spot(2), Spot(1)], &[]),
+            difference(vec![KeyFingerprint(2), KeyFingerprint(1)], &[]),
         ),
         (
             "a lacking spot twice",
-            difference(vec![Spot(1), Spot(1)], &[]),
+            difference(vec![KeyFingerprint(1), KeyFingerprint(1)], &[]),
         ),
         ("entries out of order", difference(vec![], &two)),
         ("an entry twice", difference(vec![], &[two[0], two[0]])),
@@ -203,26 +208,29 @@ fn refused_answers() -> Vec<Value> {
             [&difference(vec![], &[])[..], &[1; 36]].concat(),
         ),
     ];
-    let refused = refused.map(|(name, body)| {
-        let (answer, before) = ([&Tag::of(&up[0]).0[..], &body].concat(), up.clone());
+    let invalid = invalid.map(|(name, body)| {
+        let (response, before) = (
+            [&RequestTag::of(&outbound[0]).0[..], &body].concat(),
+            outbound.clone(),
+        );
         assert_eq!(
-            session.handle(&mut asker, &answer, &mut up),
-            Err(LayoutError),
+            session.handle_response(&mut initiator, &response, &mut outbound),
+            Err(DecodeError),
             "{name}"
         );
-        assert_eq!(up, before);
-        json!({ "name": name, "answer": hex(&answer) })
+        assert_eq!(outbound, before);
+        json!({ "name": name, "answer": hex(&response) })
     });
-    vec![json!({ "question": hex(&up[0]), "answers": refused })]
+    vec![json!({ "question": hex(&outbound[0]), "answers": invalid })]
 }
 
 #[test]
-fn vectors_of_comparisons() {
+fn sync_vectors_are_current() {
     let value = json!({
         "exchanges": exchanges(),
-        "gift": gift(),
-        "refused_questions": refused_questions(),
-        "refused_answers": refused_answers(),
+        "gift": upload_vector(),
+        "refused_questions": invalid_requests(),
+        "refused_answers": invalid_responses(),
     });
     check("data-sync.json", &value);
 }

@@ -8,17 +8,17 @@ use core::ops::Range;
 
 use super::*;
 use crate::crypto::sha256;
-use crate::protocol::data::{EntryVersion, HeaderHash};
+use crate::protocol::data::{EntryHash, EntryVersion};
 
 const SEED: [u8; 32] = [7; 32];
 
 /// The entry numbered `number` of a set that everybody can make.
 fn entry(number: u64) -> TreeEntry {
-    let hash = |what: &[u8]| sha256(&[what, &number.to_be_bytes()]);
+    let hash = |domain: &[u8]| sha256(&[domain, &number.to_be_bytes()]);
     TreeEntry {
-        key: KeyId(hash(b"key")),
+        key: TreeKey(hash(b"key")),
         version: EntryVersion(number),
-        header: HeaderHash(hash(b"header")),
+        hash: EntryHash(hash(b"header")),
     }
 }
 

@@ -8,8 +8,8 @@ use proptest::prelude::*;
 use super::*;
 
 /// The label as the manual says it, from scratch.
-fn label(entries: &[TreeEntry], depth: usize) -> [u8; 32] {
-    let mut label = match entries.len() {
+fn reference_hash(entries: &[TreeEntry], depth: usize) -> [u8; 32] {
+    let mut hash = match entries.len() {
         0 => return [0; 32],
         1..=16 => {
             let bytes: Vec<u8> = entries.iter().flat_map(TreeEntry::to_bytes).collect();
@@ -19,23 +19,23 @@ fn label(entries: &[TreeEntry], depth: usize) -> [u8; 32] {
             let is_left = |entry: &&TreeEntry| entry.key.0[depth / 8] >> (7 - depth % 8) & 1 == 0;
             let (left, right): (Vec<&TreeEntry>, Vec<&TreeEntry>) =
                 entries.iter().partition(is_left);
-            let half = |half: Vec<&TreeEntry>| {
-                label(&half.into_iter().copied().collect::<Vec<_>>(), depth + 1)
+            let child = |child: Vec<&TreeEntry>| {
+                reference_hash(&child.into_iter().copied().collect::<Vec<_>>(), depth + 1)
             };
-            sha256(&[b"interbot branch\0", &half(left), &half(right)])
+            sha256(&[b"interbot branch\0", &child(left), &child(right)])
         }
     };
-    label[28..].copy_from_slice(&(entries.len() as u32).to_be_bytes());
-    label
+    hash[28..].copy_from_slice(&(entries.len() as u32).to_be_bytes());
+    hash
 }
 
 #[derive(Clone, Debug, Default)]
-struct Model(BTreeMap<KeyId, TreeEntry>);
+struct Model(BTreeMap<TreeKey, TreeEntry>);
 
 impl Model {
     fn insert(&mut self, entry: TreeEntry) -> Insertion {
         match self.0.get(&entry.key).copied() {
-            Some(old) if old >= entry => Insertion::Kept,
+            Some(old) if old >= entry => Insertion::Unchanged,
             Some(old) => {
                 self.0.insert(entry.key, entry);
                 Insertion::Replaced(old)
@@ -47,10 +47,10 @@ impl Model {
         }
     }
 
-    fn change(&mut self, change: TreeChange) {
+    fn apply(&mut self, change: TreeChange) {
         match change {
             TreeChange::Put(entry) => drop(self.0.insert(entry.key, entry)),
-            TreeChange::Drop(key) => drop(self.0.remove(&key)),
+            TreeChange::Remove(key) => drop(self.0.remove(&key)),
         }
     }
 
@@ -58,58 +58,62 @@ impl Model {
         self.0.values().copied().collect()
     }
 
-    fn under(&self, part: &Prefix) -> Vec<TreeEntry> {
+    fn with_prefix(&self, prefix: &Prefix) -> Vec<TreeEntry> {
         self.0
             .values()
             .copied()
-            .filter(|entry| part.contains(&entry.key))
+            .filter(|entry| prefix.contains(&entry.key))
             .collect()
     }
 
     fn root(&self) -> Root {
-        Root(sha256(&[b"interbot tree 1\0", &label(&self.entries(), 0)]))
+        Root(sha256(&[
+            b"interbot tree 1\0",
+            &reference_hash(&self.entries(), 0),
+        ]))
     }
 }
 
 /// Keys of which many begin with the same bits, so that small sets have deep and lopsided trees.
-fn keys() -> impl Strategy<Value = KeyId> {
+fn keys() -> impl Strategy<Value = TreeKey> {
     (
         prop_oneof![Just(0_u16), Just(3), Just(9), Just(60), Just(250)],
         any::<u8>(),
     )
         .prop_map(|(shared, own)| {
-            let mut key = KeyId([0xa5; 32]);
+            let mut key = TreeKey([0xa5; 32]);
             for bit in 0..6 {
-                let at = usize::from(shared + bit);
-                let mask = 0x80 >> (at % 8);
-                key.0[at / 8] = key.0[at / 8] & !mask | if own >> bit & 1 == 1 { mask } else { 0 };
+                let index = usize::from(shared + bit);
+                let mask = 0x80 >> (index % 8);
+                key.0[index / 8] =
+                    key.0[index / 8] & !mask | if own >> bit & 1 == 1 { mask } else { 0 };
             }
             key
         })
 }
 
 fn any_entry() -> impl Strategy<Value = TreeEntry> {
-    (keys(), 0_u64..3, 0_u8..2).prop_map(|(key, version, header)| TreeEntry {
+    (keys(), 0_u64..3, 0_u8..2).prop_map(|(key, version, hash)| TreeEntry {
         key,
         version: EntryVersion(version),
-        header: HeaderHash([header; 32]),
+        hash: EntryHash([hash; 32]),
     })
 }
 
 fn changes() -> impl Strategy<Value = TreeChange> {
     prop_oneof![
         any_entry().prop_map(TreeChange::Put),
-        keys().prop_map(TreeChange::Drop)
+        keys().prop_map(TreeChange::Remove)
     ]
 }
 
 #[derive(Clone, Debug)]
 enum TreeStep {
     Insert(TreeEntry),
-    Remove(KeyId),
+    Remove(TreeKey),
     Root,
     /// Of the part that has so many bits with the first change in common.
-    LabelIf(u16, Vec<TreeChange>),
+    HashAfter(u16, Vec<TreeChange>),
 }
 
 fn steps() -> impl Strategy<Value = TreeStep> {
@@ -117,7 +121,7 @@ fn steps() -> impl Strategy<Value = TreeStep> {
         8 => any_entry().prop_map(TreeStep::Insert),
         5 => keys().prop_map(TreeStep::Remove),
         1 => Just(TreeStep::Root),
-        2 => (0_u16..256, vec(changes(), 0..40)).prop_map(|(bits, changes)| TreeStep::LabelIf(bits, changes)),
+        2 => (0_u16..256, vec(changes(), 0..40)).prop_map(|(bits, changes)| TreeStep::HashAfter(bits, changes)),
     ]
 }
 
@@ -128,23 +132,29 @@ fn check(tree: &mut Tree, model: &Model) {
     assert_eq!(tree.iter().collect::<Vec<_>>(), all);
     assert_eq!(tree.root(), model.root());
     assert_eq!(
-        tree.cells(&Prefix::ALL, SketchShape::LONGEST),
-        Tree::build(SEED, all.clone()).cells(&Prefix::ALL, SketchShape::LONGEST)
+        tree.sketch_cells(&Prefix::ALL, SketchShape::LONGEST),
+        Tree::build(SEED, all.clone()).sketch_cells(&Prefix::ALL, SketchShape::LONGEST)
     );
-    let mut parts = alloc::vec![Prefix::ALL];
-    while let Some(part) = parts.pop() {
-        let inside = model.under(&part);
-        assert_eq!(tree.iter_under(&part).collect::<Vec<_>>(), inside);
-        let expected = Label(label(&inside, part.bits().into()));
+    let mut prefixes = alloc::vec![Prefix::ALL];
+    while let Some(prefix) = prefixes.pop() {
+        let contained = model.with_prefix(&prefix);
+        assert_eq!(tree.iter_prefix(&prefix).collect::<Vec<_>>(), contained);
+        let expected = SubtreeHash(reference_hash(&contained, prefix.bits().into()));
         assert_eq!(
-            (tree.label(&part), Label::of(&inside, &part)),
+            (
+                tree.subtree_hash(&prefix),
+                SubtreeHash::from_entries(&contained, &prefix)
+            ),
             (expected, Some(expected))
         );
-        let (place, cover) = tree.trie.cover(&part);
-        if cover == part {
+        let (node, cover) = tree.trie.covering_node(&prefix);
+        if cover == prefix {
             // A part is a branch exactly when it has more than a bucket. One level below the buckets is looked at as well.
-            assert_eq!(tree.trie.halves(place).is_some(), inside.len() > BUCKET);
-            parts.extend(part.halves().into_iter().flatten());
+            assert_eq!(
+                tree.trie.children(node).is_some(),
+                contained.len() > MAX_BUCKET_LEN
+            );
+            prefixes.extend(prefix.children().into_iter().flatten());
         }
     }
 }
@@ -153,7 +163,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_tree_is_a_map_with_the_root_of_its_entries(steps in vec(steps(), 0..300)) {
+    fn tree_matches_reference_model(steps in vec(steps(), 0..300)) {
         let (mut tree, mut model) = (Tree::new(SEED), Model::default());
         for step in steps {
             match step {
@@ -163,15 +173,15 @@ proptest! {
                     prop_assert_eq!(tree.remove(&key), model.0.remove(&key));
                 }
                 TreeStep::Root => prop_assert_eq!(tree.root(), model.root()),
-                TreeStep::LabelIf(bits, mut changes) => {
+                TreeStep::HashAfter(bits, mut changes) => {
                     let mut changed = model.clone();
-                    changes.iter().for_each(|change| changed.change(*change));
-                    prop_assert_eq!(tree.root_if(&changes), changed.root());
+                    changes.iter().for_each(|change| changed.apply(*change));
+                    prop_assert_eq!(tree.root_after(&changes), changed.root());
 
-                    let part = changes.first().map_or(Prefix::ALL, |first| Prefix::new(first.key(), bits));
-                    changes.retain(|change| part.contains(change.key()));
-                    let expected = label(&changed.under(&part), bits.min(part.bits()).into());
-                    prop_assert_eq!(tree.label_if(&part, &changes), Label(expected));
+                    let prefix = changes.first().map_or(Prefix::ALL, |first| Prefix::new(first.key(), bits));
+                    changes.retain(|change| prefix.contains(change.key()));
+                    let expected = reference_hash(&changed.with_prefix(&prefix), bits.min(prefix.bits()).into());
+                    prop_assert_eq!(tree.subtree_hash_after(&prefix, &changes), SubtreeHash(expected));
                 }
             }
         }
@@ -179,9 +189,9 @@ proptest! {
     }
 
     #[test]
-    fn the_order_in_which_entries_come_does_not_matter(
+    fn root_is_independent_of_insertion_order(
         entries in vec(any_entry(), 0..200),
-        passing in vec(any_entry(), 0..50),
+        transient in vec(any_entry(), 0..50),
         order in any::<u64>(),
     ) {
         let mut model = Model::default();
@@ -195,7 +205,7 @@ proptest! {
         shuffled.sort_by_key(|entry| sha256(&[&order.to_be_bytes(), &entry.to_bytes()]));
         let mut grown = Tree::new(SEED);
         // What was there for a while leaves no trace.
-        let passing: Vec<KeyId> = passing.iter().filter(|entry| !model.0.contains_key(&entry.key)).map(|entry| {
+        let transient: Vec<TreeKey> = transient.iter().filter(|entry| !model.0.contains_key(&entry.key)).map(|entry| {
             grown.insert(*entry);
             entry.key
         }).collect();
@@ -205,7 +215,7 @@ proptest! {
                 grown.root();
             }
         }
-        for key in &passing {
+        for key in &transient {
             grown.remove(key);
         }
         prop_assert_eq!(grown.root(), built.root());

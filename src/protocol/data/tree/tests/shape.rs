@@ -3,35 +3,37 @@
 use super::*;
 
 /// A key that begins with `shared` bits of `base` and goes on differently.
-fn beside(base: &KeyId, shared: u16) -> KeyId {
+fn flip_bit(base: &TreeKey, shared: u16) -> TreeKey {
     let mut key = *base;
     key.0[usize::from(shared / 8)] ^= 0x80 >> (shared % 8);
     key
 }
 
-fn with_key(key: KeyId) -> TreeEntry {
+fn with_key(key: TreeKey) -> TreeEntry {
     TreeEntry { key, ..entry(0) }
 }
 
 /// How many levels of branches are above the bucket of a key.
-fn depth(tree: &Tree, key: &KeyId) -> u16 {
-    tree.trie.cover(&Prefix::new(key, 256)).1.bits()
+fn depth(tree: &Tree, key: &TreeKey) -> u16 {
+    tree.trie.covering_node(&Prefix::new(key, 256)).1.bits()
 }
 
-fn is_bucket(tree: &Tree, part: &Prefix) -> bool {
-    tree.trie.halves(tree.trie.cover(part).0).is_none()
+fn is_bucket(tree: &Tree, prefix: &Prefix) -> bool {
+    tree.trie
+        .children(tree.trie.covering_node(prefix).0)
+        .is_none()
 }
 
 #[test]
-fn entries_that_are_alike_for_long_stand_deep() {
+fn long_shared_prefix_gives_deep_bucket() {
     // One more than a bucket holds, all alike but for the last five bits.
     let base = entry(1).key;
-    let alike = (0..17).map(|last| {
+    let similar = (0..17).map(|last| {
         let mut key = base;
         key.0[31] = key.0[31] & 0xe0 | last;
         with_key(key)
     });
-    let mut tree = Tree::build(SEED, alike.collect());
+    let mut tree = Tree::build(SEED, similar.collect());
     let mut grown = Tree::new(SEED);
     for entry in tree.iter() {
         grown.insert(entry);
@@ -40,10 +42,10 @@ fn entries_that_are_alike_for_long_stand_deep() {
 }
 
 #[test]
-fn every_level_can_branch_and_the_last_bit_ends_it() {
-    let base = KeyId([0xff; 32]);
+fn tree_can_branch_at_every_depth() {
+    let base = TreeKey([0xff; 32]);
     let comb: Vec<TreeEntry> = (0..256)
-        .map(|shared| with_key(beside(&base, shared)))
+        .map(|shared| with_key(flip_bit(&base, shared)))
         .chain([with_key(base)])
         .collect();
     let mut tree = Tree::build(SEED, comb.clone());
@@ -60,18 +62,18 @@ fn every_level_can_branch_and_the_last_bit_ends_it() {
 }
 
 #[test]
-fn a_flood_of_chosen_keys_takes_bounded_room() {
+fn chosen_key_flood_uses_bounded_memory() {
     // As few entries as make a branch, each time at the end of another way.
     let flood: Vec<TreeEntry> = (0..50)
-        .flat_map(|way| {
+        .flat_map(|path| {
             (0..17).map(move |last| {
-                let mut key = entry(way).key;
+                let mut key = entry(path).key;
                 key.0[31] = last << 3;
                 with_key(key)
             })
         })
         .collect();
-    let most = 256 * flood.len() / 17 + 1;
+    let max = 256 * flood.len() / 17 + 1;
     let mut tree = Tree::build(SEED, entries(1_000..2_000));
     let (root, before) = (tree.root(), tree.trie.branches());
     for _ in 0..3 {
@@ -79,7 +81,7 @@ fn a_flood_of_chosen_keys_takes_bounded_room() {
             tree.insert(*entry);
         }
         assert!(
-            (most * 9 / 10..=most).contains(&(tree.trie.branches() - before)),
+            (max * 9 / 10..=max).contains(&(tree.trie.branches() - before)),
             "{}",
             tree.trie.branches()
         );
@@ -92,10 +94,10 @@ fn a_flood_of_chosen_keys_takes_bounded_room() {
 }
 
 #[test]
-fn the_deepest_tree_needs_a_small_stack() {
+fn deepest_tree_fits_small_stack() {
     let work = || {
         let base = entry(1).key;
-        let comb = (0..256).map(|shared| with_key(beside(&base, shared)));
+        let comb = (0..256).map(|shared| with_key(flip_bit(&base, shared)));
         let deep = (0..32).map(|last| {
             let mut key = base;
             key.0[31] = key.0[31] & 0xe0 | last;
@@ -105,11 +107,14 @@ fn the_deepest_tree_needs_a_small_stack() {
         let root = tree.root();
         let all: Vec<TreeEntry> = tree.iter().collect();
         assert_eq!(
-            (Label::of(&all, &Prefix::ALL), depth(&tree, &base)),
-            (Some(tree.label(&Prefix::ALL)), 252)
+            (
+                SubtreeHash::from_entries(&all, &Prefix::ALL),
+                depth(&tree, &base)
+            ),
+            (Some(tree.subtree_hash(&Prefix::ALL)), 252)
         );
         assert_eq!(
-            tree.root_if(&[TreeChange::Drop(base), TreeChange::Put(with_key(base))]),
+            tree.root_after(&[TreeChange::Remove(base), TreeChange::Put(with_key(base))]),
             root
         );
         all.iter()
@@ -124,19 +129,23 @@ fn the_deepest_tree_needs_a_small_stack() {
 }
 
 #[test]
-fn a_deep_path_moves_nothing_beside_it() {
+fn deep_path_leaves_other_subtrees_unchanged() {
     let mut tree = Tree::build(SEED, entries(0..2_000));
     let base = entry(7).key;
     let first = Prefix::new(&base, 4);
-    let before: Vec<Label> = others(&first).map(|part| tree.label(&part)).collect();
+    let before: Vec<SubtreeHash> = sibling_prefixes(&first)
+        .map(|prefix| tree.subtree_hash(&prefix))
+        .collect();
     let depths: Vec<u16> = (0..2_000)
         .map(|number| depth(&tree, &entry(number).key))
         .collect();
     for shared in 200..256 {
-        tree.insert(with_key(beside(&base, shared)));
+        tree.insert(with_key(flip_bit(&base, shared)));
     }
     assert_eq!(depth(&tree, &base), 241);
-    let after: Vec<Label> = others(&first).map(|part| tree.label(&part)).collect();
+    let after: Vec<SubtreeHash> = sibling_prefixes(&first)
+        .map(|prefix| tree.subtree_hash(&prefix))
+        .collect();
     assert_eq!(after, before);
     let moved = (0..2_000).filter(|number| {
         let key = entry(*number).key;
@@ -152,18 +161,18 @@ fn a_deep_path_moves_nothing_beside_it() {
 }
 
 /// The other parts of the same size.
-fn others(part: &Prefix) -> impl Iterator<Item = Prefix> {
-    let part = *part;
-    let all = (0..=255).step_by(256 >> part.bits()).map(move |first| {
-        let mut key = KeyId([0; 32]);
+fn sibling_prefixes(prefix: &Prefix) -> impl Iterator<Item = Prefix> {
+    let prefix = *prefix;
+    let all = (0..=255).step_by(256 >> prefix.bits()).map(move |first| {
+        let mut key = TreeKey([0; 32]);
         key.0[0] = first;
-        Prefix::new(&key, part.bits())
+        Prefix::new(&key, prefix.bits())
     });
-    all.filter(move |other| *other != part)
+    all.filter(move |other| *other != prefix)
 }
 
 #[test]
-fn parts_that_have_few_entries_left_are_buckets_again() {
+fn shrunken_branch_collapses_to_bucket() {
     let mut tree = Tree::build(SEED, entries(0..400));
     for number in (16..400).rev() {
         assert_eq!(tree.remove(&entry(number).key), Some(entry(number)));
@@ -181,15 +190,15 @@ fn parts_that_have_few_entries_left_are_buckets_again() {
 }
 
 #[test]
-fn the_newest_of_a_key_stays_whatever_the_order() {
+fn newest_entry_wins_in_any_order() {
     let old = entry(1);
     let newer = TreeEntry {
         version: EntryVersion(2),
-        header: HeaderHash([0; 32]),
+        hash: EntryHash([0; 32]),
         ..old
     };
     let larger = TreeEntry {
-        header: HeaderHash([1; 32]),
+        hash: EntryHash([1; 32]),
         ..newer
     };
     let mut tree = Tree::new(SEED);
@@ -197,10 +206,10 @@ fn the_newest_of_a_key_stays_whatever_the_order() {
         [newer, old, newer, larger, newer].map(|entry| tree.insert(entry)),
         [
             Insertion::New,
-            Insertion::Kept,
-            Insertion::Kept,
+            Insertion::Unchanged,
+            Insertion::Unchanged,
             Insertion::Replaced(newer),
-            Insertion::Kept
+            Insertion::Unchanged
         ],
     );
     for order in [
@@ -216,119 +225,128 @@ fn the_newest_of_a_key_stays_whatever_the_order() {
 }
 
 #[test]
-fn a_trial_puts_older_entries_too_and_leaves_the_tree_alone() {
+fn root_after_applies_changes_without_mutating_tree() {
     let mut tree = Tree::build(SEED, entries(0..100));
-    let (root, cells) = (tree.root(), tree.cells(&Prefix::ALL, SketchShape::LONGEST));
+    let (root, cells) = (
+        tree.root(),
+        tree.sketch_cells(&Prefix::ALL, SketchShape::LONGEST),
+    );
     let older = TreeEntry {
         version: EntryVersion(0),
         ..entry(50)
     };
     let changes = [
-        TreeChange::Drop(entry(1).key),
+        TreeChange::Remove(entry(1).key),
         TreeChange::Put(entry(1)),
         TreeChange::Put(entry(50)),
         TreeChange::Put(older),
         TreeChange::Put(entry(100)),
-        TreeChange::Drop(entry(100).key),
-        TreeChange::Drop(entry(101).key),
+        TreeChange::Remove(entry(100).key),
+        TreeChange::Remove(entry(101).key),
     ];
     let expected = entries(0..100)
         .into_iter()
         .map(|entry| if entry.key == older.key { older } else { entry })
         .collect();
-    assert_eq!(tree.root_if(&changes), Tree::build(SEED, expected).root());
     assert_eq!(
-        (tree.root(), tree.cells(&Prefix::ALL, SketchShape::LONGEST)),
+        tree.root_after(&changes),
+        Tree::build(SEED, expected).root()
+    );
+    assert_eq!(
+        (
+            tree.root(),
+            tree.sketch_cells(&Prefix::ALL, SketchShape::LONGEST)
+        ),
         (root, cells)
     );
-    assert_eq!(tree.root_if(&[]), root);
+    assert_eq!(tree.root_after(&[]), root);
 }
 
 #[test]
-fn a_part_says_what_is_in_it() {
-    let key = KeyId([0b1010_1010; 32]);
-    let part = Prefix::new(&key, 3);
-    assert_eq!(alloc::format!("{part:?}"), "Prefix(101)");
+fn prefix_contains_matching_keys_and_splits_into_children() {
+    let key = TreeKey([0b1010_1010; 32]);
+    let prefix = Prefix::new(&key, 3);
+    assert_eq!(alloc::format!("{prefix:?}"), "Prefix(101)");
     assert_eq!(
-        (part.bits(), part.first().0[0], part.first().0[1]),
+        (prefix.bits(), prefix.first().0[0], prefix.first().0[1]),
         (3, 0b1010_0000, 0)
     );
     assert!(
-        part.contains(&key)
-            && part.contains(part.first())
-            && !part.contains(&KeyId([0b1000_1010; 32]))
+        prefix.contains(&key)
+            && prefix.contains(prefix.first())
+            && !prefix.contains(&TreeKey([0b1000_1010; 32]))
     );
     assert_eq!(
-        part.halves(),
+        prefix.children(),
         Some([
             Prefix::new(&key, 4),
-            Prefix::new(&KeyId([0b1011_0000; 32]), 4)
+            Prefix::new(&TreeKey([0b1011_0000; 32]), 4)
         ])
     );
     assert_eq!(
-        (Prefix::new(&key, 256).halves(), Prefix::new(&key, 300)),
+        (Prefix::new(&key, 256).children(), Prefix::new(&key, 300)),
         (None, Prefix::new(&key, 256))
     );
 }
 
 #[test]
-fn a_label_is_made_only_of_entries_that_can_stand_so() {
+fn subtree_hash_rejects_unsorted_duplicate_or_foreign_entries() {
     let all = sorted(entries(0..40));
-    assert!(Label::of(&all, &Prefix::ALL).is_some());
+    assert!(SubtreeHash::from_entries(&all, &Prefix::ALL).is_some());
     let twice = [&all[..1], &all[..]].concat();
     let swapped = [&all[1..2], &all[..1], &all[2..]].concat();
     let outside = Prefix::new(&all[0].key, 1);
     assert_eq!(
         [
-            Label::of(&twice, &Prefix::ALL),
-            Label::of(&swapped, &Prefix::ALL),
-            Label::of(&all, &outside)
+            SubtreeHash::from_entries(&twice, &Prefix::ALL),
+            SubtreeHash::from_entries(&swapped, &Prefix::ALL),
+            SubtreeHash::from_entries(&all, &outside)
         ],
         [None; 3]
     );
 }
 
 #[test]
-fn what_goes_gives_its_memory_back() {
-    let mut rows = super::super::rows::Rows::new();
-    let pushed: Vec<u32> = (0..5_000).map(|thing| rows.push(thing)).collect();
+fn compact_vec_releases_memory_on_pop() {
+    let mut rows = super::super::compact_vec::CompactVec::new();
+    let pushed: Vec<u32> = (0..5_000).map(|item| rows.push(item)).collect();
     assert_eq!(pushed, (0..5_000).collect::<Vec<_>>());
     assert!((0..5_000).all(|number| rows[number] == number));
     rows[4_000] = 7;
     assert_eq!((rows.len(), rows[4_000]), (5_000, 7));
-    assert!(rows.room() < 5_000 * 9 / 8 + 5, "{}", rows.room());
+    assert!(rows.capacity() < 5_000 * 9 / 8 + 5, "{}", rows.capacity());
     let popped: Vec<u32> = core::iter::from_fn(|| rows.pop()).collect();
     assert_eq!((popped.len(), popped[999], rows.len()), (5_000, 7, 0));
-    assert!(rows.room() <= 16, "{}", rows.room());
+    assert!(rows.capacity() <= 16, "{}", rows.capacity());
 }
 
 #[test]
-fn a_branch_is_no_bucket_and_no_count_can_be_changed() {
+fn branch_hash_is_domain_separated_and_commits_to_counts() {
     let all = sorted(entries(0..17));
     let mut tree = Tree::build(SEED, all.clone());
     let [left, right] = Prefix::ALL
-        .halves()
+        .children()
         .expect("it has some")
-        .map(|half| tree.label(&half));
-    let whole = tree.label(&Prefix::ALL);
+        .map(|child| tree.subtree_hash(&child));
+    let root_hash = tree.subtree_hash(&Prefix::ALL);
     let hashed = |kind: &[u8], body: &[u8]| {
         let hash = crate::crypto::sha256(&[kind, &[0], body]);
-        Label(
+        SubtreeHash(
             [&hash[..28], &17_u32.to_be_bytes()]
                 .concat()
                 .try_into()
                 .expect("28 and 4"),
         )
     };
-    let (labels, entries) = (
+    let (hashes, entries) = (
         [left.0, right.0].concat(),
         all.iter().flat_map(TreeEntry::to_bytes).collect::<Vec<_>>(),
     );
-    assert_eq!(whole, hashed(b"interbot branch", &labels));
-    assert_ne!(whole, hashed(b"interbot bucket", &labels));
-    assert_ne!(whole, hashed(b"interbot bucket", &entries));
+    assert_eq!(root_hash, hashed(b"interbot branch", &hashes));
+    assert_ne!(root_hash, hashed(b"interbot bucket", &hashes));
+    assert_ne!(root_hash, hashed(b"interbot bucket", &entries));
     // The numbers below are under the hash.
-    let mut claimed = labels;
-    claimed[31] ^= 1;
-    assert_ne!(whole, hashed(b"interbot branch", &claimed));
+    let mut tampered = hashes;
+    tampered[31] ^= 1;
+    assert_ne!(root_hash, hashed(b"interbot branch", &tampered));
 }

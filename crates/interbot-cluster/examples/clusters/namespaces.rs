@@ -1,0 +1,150 @@
+//! A network of machines in one: each bot in a network namespace of its own, with a cable to one switch. Takes Linux, root, `ip` and `nft`.
+
+use std::error::Error;
+use std::io::Write;
+use std::net::{IpAddr, Ipv4Addr};
+use std::process::{Command, Stdio};
+
+/// All namespaces; they go with this.
+pub(crate) struct Namespaces {
+    name: String,
+    count: usize,
+}
+
+fn run(program: &str, arguments: &[&str], input: &str) -> Result<(), Box<dyn Error>> {
+    let failed = |reason: String| format!("{program} {}: {reason}", arguments.join(" "));
+    let mut child = Command::new(program)
+        .args(arguments)
+        .stdin(Stdio::piped())
+        .spawn();
+    let child = child.as_mut().map_err(|error| failed(error.to_string()))?;
+    child
+        .stdin
+        .take()
+        .expect("it is piped")
+        .write_all(input.as_bytes())?;
+    let status = child.wait()?;
+    if status.success() {
+        Ok(())
+    } else {
+        Err(failed(status.to_string()).into())
+    }
+}
+
+impl Namespaces {
+    /// Makes so many machines.
+    pub(crate) fn new(count: usize) -> Result<Self, Box<dyn Error>> {
+        let namespaces = Self {
+            name: format!("cluster{}", std::process::id()),
+            count,
+        };
+        let switch = namespaces.name.clone();
+        run("ip", &["netns", "add", &switch], "")
+            .map_err(|error| format!("--hosts takes Linux and root: {error}"))?;
+        let all = || (0..count).map(|number| namespaces.namespace(number));
+        run(
+            "ip",
+            &["-batch", "-"],
+            &all()
+                .map(|host| format!("netns add {host}\n"))
+                .collect::<String>(),
+        )?;
+        let veth_pair = |(number, host)| {
+            format!(
+                "link add port{number} type veth peer name cable netns {host}\nlink set port{number} master switch up\n"
+            )
+        };
+        let veth_pairs: String = all().enumerate().map(veth_pair).collect();
+        let batch = format!("link add switch type bridge\nlink set switch up\n{veth_pairs}");
+        run("ip", &["-n", &switch, "-batch", "-"], &batch)?;
+        for number in 0..count {
+            let batch = format!(
+                "addr add {}/16 dev cable\nlink set cable up\nlink set lo up\n",
+                Self::ip(number)
+            );
+            run(
+                "ip",
+                &["-n", &namespaces.namespace(number), "-batch", "-"],
+                &batch,
+            )?;
+        }
+        Ok(namespaces)
+    }
+
+    fn namespace(&self, number: usize) -> String {
+        format!("{}-{number}", self.name)
+    }
+
+    /// A machine's address.
+    pub(crate) fn ip(number: usize) -> IpAddr {
+        IpAddr::V4(Ipv4Addr::new(
+            10,
+            77,
+            0,
+            u8::try_from(number + 1).expect("few machines"),
+        ))
+    }
+
+    /// Where a thread enters a machine: all sockets that it opens from then on are there.
+    pub(crate) fn namespace_path(&self, number: usize) -> String {
+        format!("/run/netns/{}", self.namespace(number))
+    }
+
+    /// Drops all that comes to a machine and leaves it. Nobody is told, as with a cable that is pulled out.
+    pub(crate) fn isolate(&self, number: usize) -> Result<(), Box<dyn Error>> {
+        let rules = "table inet cut {
+            chain in { type filter hook input priority 0; policy drop; }
+            chain out { type filter hook output priority 0; policy drop; }
+        }";
+        run(
+            "ip",
+            &["netns", "exec", &self.namespace(number), "nft", "-f", "-"],
+            rules,
+        )
+    }
+
+    pub(crate) fn reconnect(&self, number: usize) -> Result<(), Box<dyn Error>> {
+        run(
+            "ip",
+            &[
+                "netns",
+                "exec",
+                &self.namespace(number),
+                "nft",
+                "delete",
+                "table",
+                "inet",
+                "cut",
+            ],
+            "",
+        )
+    }
+}
+
+impl Drop for Namespaces {
+    fn drop(&mut self) {
+        let all = (0..self.count)
+            .map(|number| self.namespace(number))
+            .chain([self.name.clone()]);
+        let batch: String = all.map(|host| format!("netns del {host}\n")).collect();
+        let _ = run("ip", &["-force", "-batch", "-"], &batch);
+    }
+}
+
+/// Puts this thread into a machine.
+#[cfg(target_os = "linux")]
+pub(crate) fn enter(namespace_path: &str) -> std::io::Result<()> {
+    use std::os::fd::AsFd;
+
+    use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+    let namespace_path = std::fs::File::open(namespace_path)?;
+    Ok(move_into_link_name_space(
+        namespace_path.as_fd(),
+        Some(LinkNameSpaceType::Network),
+    )?)
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn enter(_: &str) -> std::io::Result<()> {
+    Err(std::io::ErrorKind::Unsupported.into())
+}

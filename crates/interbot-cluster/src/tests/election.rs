@@ -1,0 +1,406 @@
+//! C-31 … C-36: who leads, and messages.
+
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::SECOND;
+use super::world::{ClusterNetwork, RELAY, message_number};
+use crate::directory::{DirectoryVersion, SignedDirectory, signing_input};
+use crate::links::LinkPurpose;
+use crate::message::ClusterMessage;
+use crate::{Cluster, ClusterAction, ClusterEvent, Term};
+use interbot::crypto::{CryptoProvider, Random, RustCrypto};
+
+const DIRECTORY: u8 = 85;
+
+#[test]
+fn backup_takes_over_after_controller_fails() {
+    let mut net = ClusterNetwork::new(30 * SECOND);
+    let members = net.add_members(5);
+    let (old, backup) = (net.controller(members[0]), net.backup(members[0]));
+    net.kill(old);
+    let elapsed = net
+        .run_until(60 * SECOND, |net| !net.lease_holders().is_empty())
+        .expect("somebody leads");
+    assert!(elapsed > 15 * SECOND, "{elapsed:?}");
+    assert_eq!(net.lease_holders(), [backup]);
+}
+
+#[test]
+fn unelected_controller_is_ignored() {
+    let mut net = ClusterNetwork::new(30 * SECOND);
+    let members = net.add_members(5);
+    let (controller, backup) = (net.controller(members[0]), net.backup(members[0]));
+    let before = net.directory(members[0]).cloned();
+    for usurper in [backup, members[4]] {
+        // It says that it leads, with a vote of its own, and asks for votes.
+        let key = net.id(usurper);
+        let mut claim = before.clone().expect("a cluster");
+        (claim.controller, claim.backup, claim.version) = (
+            key,
+            None,
+            DirectoryVersion {
+                term: Term(9),
+                index: 0,
+            },
+        );
+        let signer = RustCrypto.signer(net.bots[usurper].identity.seed());
+        let network = net.bots[usurper].config.network;
+        let vote = super::super::directory::vote_bytes(&claim.cluster, Term(9), &key);
+        let vote = (key, signer.sign(&signing_input("vote", &network, &vote)));
+        let claim = SignedDirectory::new(claim, [vote, vote, vote].into(), |bytes| {
+            signer.sign(&signing_input("directory", &network, bytes))
+        });
+        for message in [
+            ClusterMessage::Directory(claim.into()),
+            ClusterMessage::RequestVote {
+                term: Term(9),
+                version: DirectoryVersion {
+                    term: Term(9),
+                    index: 0,
+                },
+            },
+        ] {
+            net.with(usurper, |cluster, _| cluster.send_to_members(&message));
+        }
+        net.run_for(SECOND);
+        assert_eq!(net.directory(controller), before.as_ref());
+        assert_eq!(net.directory(backup), before.as_ref());
+        assert_eq!(net.lease_holders(), [controller]);
+    }
+}
+
+#[test]
+fn failover_appoints_backup_and_demotes_old_controller() {
+    let mut net = ClusterNetwork::new(2 * SECOND);
+    let members = net.add_members(5);
+    let (first, second) = (net.controller(members[0]), net.backup(members[0]));
+    net.kill(first);
+    net.run_until(5 * SECOND, |net| net.lease_holders() == [second])
+        .expect("the backup leads");
+    let third = net.backup(second);
+    assert!(third != first && third != second);
+    net.start(first);
+    net.run_for(3 * SECOND);
+    assert_eq!(net.directory(first), net.directory(second));
+    assert_eq!(
+        (net.lease_holders(), net.controller(first)),
+        ([second].into(), second)
+    );
+    assert!(
+        net.bots[first]
+            .events
+            .contains(&ClusterEvent::ControllerChanged(net.id(second)))
+    );
+}
+
+#[test]
+fn member_is_elected_if_controller_and_backup_fail() {
+    let mut net = ClusterNetwork::new(2 * SECOND);
+    let members = net.add_members(7);
+    let failed = [net.controller(members[0]), net.backup(members[0])];
+    failed.into_iter().for_each(|bot| net.kill(bot));
+    let remaining: Vec<usize> = members
+        .into_iter()
+        .filter(|bot| !failed.contains(bot))
+        .collect();
+    net.run_until(20 * SECOND, |net| !net.lease_holders().is_empty())
+        .expect("somebody leads");
+    net.run_for(20 * SECOND);
+    // Those who are silent are put out.
+    assert_eq!(
+        net.directory(remaining[0])
+            .expect("a cluster")
+            .members
+            .len(),
+        5
+    );
+    assert!(
+        remaining
+            .iter()
+            .all(|bot| net.directory(*bot) == net.directory(remaining[0]))
+    );
+}
+
+#[test]
+fn new_controller_links_to_relay_and_admits_applicants() {
+    let mut net = ClusterNetwork::new(2 * SECOND);
+    let members = net.add_members(4);
+    let old = net.controller(members[0]);
+    net.kill(old);
+    net.run_for(5 * SECOND);
+    let new = net.lease_holders()[0];
+    let relay = net.bots[RELAY].cluster.as_ref().expect("it runs");
+    let linked: Vec<_> = relay
+        .links_of(LinkPurpose::Controller)
+        .into_iter()
+        .map(|(_, peer)| peer)
+        .collect();
+    assert_eq!(linked, [net.id(new)]);
+    let applicant = net.add_member();
+    assert_eq!(net.controller(applicant), new);
+}
+
+#[test]
+fn join_is_retried_until_relay_returns() {
+    let mut net = ClusterNetwork::new(30 * SECOND);
+    net.add_members(3);
+    let applicant = net.add();
+    net.kill(RELAY);
+    net.join(applicant);
+    net.run_for(20 * SECOND);
+    net.start(RELAY);
+    net.run_for(120 * SECOND);
+    let is_refused = net.bots[applicant]
+        .events
+        .contains(&ClusterEvent::NoCapacity);
+    assert!(is_refused || net.directory(applicant).is_some());
+    // If it came before the controllers, the relay knew of no room.
+    net.join(applicant);
+    net.run_for(2 * SECOND);
+    assert!(net.directory(applicant).is_some());
+}
+
+#[test]
+fn relay_failure_does_not_affect_members() {
+    let mut net = ClusterNetwork::new(2 * SECOND);
+    net.max_members = 3;
+    let members = net.add_members(6);
+    net.kill(RELAY);
+    let old = net.controller(members[0]);
+    net.run_for(60 * SECOND);
+    assert!(net.lease_holders().contains(&old) && net.lease_holders().len() == 2);
+    net.kill(old);
+    net.run_for(10 * SECOND);
+    assert_eq!(net.lease_holders().len(), 2);
+    assert!(members.iter().all(|bot| {
+        net.bots[*bot]
+            .events
+            .iter()
+            .all(|event| *event != ClusterEvent::LeftCluster)
+    }));
+}
+
+#[test]
+fn partitioned_pair_has_no_lease_holder() {
+    let mut net = ClusterNetwork::new(2 * SECOND);
+    let members = net.add_members(2);
+    net.cut(&members[..1], &members[1..], true);
+    net.run_for(10 * SECOND);
+    assert!(net.lease_holders().is_empty());
+    net.cut(&members[..1], &members[1..], false);
+    net.run_for(8 * SECOND);
+    assert_eq!(net.lease_holders().len(), 1);
+}
+
+#[test]
+fn leaderless_member_leaves_and_contacts_relay() {
+    let mut net = ClusterNetwork::new(2 * SECOND);
+    let members = net.add_members(2);
+    net.kill(net.controller(members[0]));
+    net.run_for(40 * SECOND);
+    let remaining = if net.bots[members[0]].cluster.is_some() {
+        members[0]
+    } else {
+        members[1]
+    };
+    assert!(
+        net.bots[remaining]
+            .events
+            .contains(&ClusterEvent::LeftCluster)
+    );
+    assert!(
+        net.bots[remaining]
+            .events
+            .contains(&ClusterEvent::NoCapacity)
+    );
+}
+
+#[test]
+fn left_cluster_is_emitted_once() {
+    let mut net = ClusterNetwork::new(2 * SECOND);
+    let members = net.add_members(3);
+    net.kill(RELAY);
+    net.with(members[2], |cluster, _| cluster.leave_cluster());
+    net.run_for(30 * SECOND);
+    let events = net.bots[members[2]]
+        .events
+        .iter()
+        .filter(|event| **event == ClusterEvent::LeftCluster);
+    assert_eq!(events.count(), 1);
+}
+
+#[test]
+fn directory_follows_member_address_change() {
+    let mut net = ClusterNetwork::new(2 * SECOND);
+    let members = net.add_members(5);
+    let moved = members[3];
+    net.kill(moved);
+    net.bots[moved].ip = [10, 9, 9, 9].into();
+    net.start(moved);
+    net.run_for(5 * SECOND);
+    for bot in members {
+        let entry = net
+            .directory(bot)
+            .and_then(|directory| directory.get(&net.id(moved)))
+            .expect("a member");
+        assert_eq!(entry.address.ip(), net.bots[moved].ip);
+    }
+    let cluster = net.bots[moved].cluster.as_ref().expect("it runs");
+    assert_eq!(
+        cluster.address.map(|directory| directory.ip()),
+        Some(net.bots[moved].ip)
+    );
+}
+
+#[test]
+fn directory_is_not_sent_before_it_is_durable() {
+    let mut net = ClusterNetwork::new(2 * SECOND);
+    let members = net.add_members(3);
+    let (controller, peer) = (net.controller(members[0]), net.id(members[2]));
+    let now = net.clock(controller);
+    let cluster = net.bots[controller].cluster.as_mut().expect("it runs");
+    let link = cluster
+        .link_with(&peer, LinkPurpose::Member)
+        .expect("a link");
+    let mut next = cluster.directory().cloned().expect("a cluster");
+    next.version.index += 1;
+    cluster.publish_directory(next, Vec::new());
+    let ack = ClusterMessage::Ack {
+        version: DirectoryVersion::default(),
+        digest: [0; 8],
+        round: 0,
+    }
+    .encode();
+    let directories_sent = |cluster: &mut Cluster| {
+        cluster
+            .handle_message(now, link, &ack)
+            .expect("a good message");
+        let sent = core::iter::from_fn(|| cluster.poll());
+        sent.filter(|action| matches!(action, ClusterAction::Send { bytes, .. } if message_number(bytes) == DIRECTORY)).count()
+    };
+    assert_eq!(directories_sent(cluster), 0);
+    cluster.handle_persisted(now, u64::MAX);
+    assert!(directories_sent(cluster) > 0);
+}
+
+#[test]
+fn suspended_controller_loses_its_lease() {
+    let mut net = ClusterNetwork::new(2 * SECOND);
+    let members = net.add_members(5);
+    let old = net.controller(members[0]);
+    // Its clock stands still: by that it has its lease when it wakes up.
+    net.suspend(old, 20 * SECOND);
+    net.run_for(30 * SECOND);
+    assert_eq!(net.lease_holders().len(), 1);
+    assert_ne!(net.lease_holders(), [old]);
+    assert_eq!(net.directory(old), net.directory(net.lease_holders()[0]));
+}
+
+#[test]
+fn cluster_recovers_after_all_members_restart() {
+    let mut net = ClusterNetwork::new(2 * SECOND);
+    let members = net.add_members(5);
+    let before = (
+        net.controller(members[0]),
+        net.directory(members[0]).expect("a cluster").keys(),
+    );
+    members.iter().for_each(|bot| net.kill(*bot));
+    net.run_for(30 * SECOND);
+    members.iter().for_each(|bot| net.start(*bot));
+    net.run_for(5 * SECOND);
+    assert_eq!(
+        (
+            net.controller(members[4]),
+            net.directory(members[4]).expect("a cluster").keys()
+        ),
+        before
+    );
+    assert_eq!(net.lease_holders(), [before.0]);
+}
+
+#[test]
+fn controller_restored_from_old_state_catches_up() {
+    let mut net = ClusterNetwork::new(2 * SECOND);
+    let members = net.add_members(4);
+    let controller = net.controller(members[0]);
+    let old = net.bots[controller].stored_items.clone();
+    net.add_members(2);
+    let newest = net.directory(controller).cloned();
+    net.kill(controller);
+    net.bots[controller].stored_items = old;
+    net.start(controller);
+    // Somebody comes at once.
+    let applicant = net.add();
+    net.run_for(SECOND);
+    net.join(applicant);
+    net.run_for(5 * SECOND);
+    assert_eq!(net.directory(applicant).expect("it is in").members.len(), 7);
+    assert!(
+        net.directory(controller)
+            .map(|signed_directory| signed_directory.version)
+            > newest.map(|signed_directory| signed_directory.version)
+    );
+    let conviction = ClusterEvent::ControllerMisbehaved(net.id(controller));
+    assert!(
+        members
+            .iter()
+            .all(|bot| !net.bots[*bot].events.contains(&conviction))
+    );
+}
+
+#[test]
+fn controller_state_loss_does_not_dissolve_cluster() {
+    let mut net = ClusterNetwork::new(2 * SECOND);
+    let members = net.add_members(5);
+    let controller = net.controller(members[0]);
+    net.kill(controller);
+    net.bots[controller].stored_items.clear();
+    net.start(controller);
+    net.join(controller);
+    net.run_for(30 * SECOND);
+    for bot in members.into_iter().filter(|bot| *bot != controller) {
+        assert!(
+            !net.bots[bot].events.contains(&ClusterEvent::LeftCluster),
+            "{bot}"
+        );
+        assert!(
+            net.directory(bot)
+                .is_some_and(|signed_directory| signed_directory.members.len() >= 4),
+            "{bot}"
+        );
+    }
+}
+
+/// Bots crash, sleep and are cut off from each other for minutes. After each step it is checked that no two lead.
+#[test]
+fn leases_never_overlap_under_random_faults() {
+    for seed in 0..8 {
+        let mut random = Random::from_seed(&[seed; 32]);
+        let mut net = ClusterNetwork::new(2 * SECOND);
+        let members = net.add_members(5);
+        let mut draw = |below: usize| random.below(below as u64) as usize;
+        for _ in 0..40 {
+            let (bot_index, split) = (members[draw(5)], draw(5));
+            match draw(6) {
+                0 if net.bots[bot_index].cluster.is_some() => net.kill(bot_index),
+                1 => net.suspend(bot_index, SECOND * (1 + draw(5) as u32)),
+                2 => net.cut(&members[..split], &members[split..], true),
+                3 | 4 => net.cut(&members, &members, false),
+                _ if net.bots[bot_index].cluster.is_none() => net.start(bot_index),
+                _ => {}
+            }
+            net.run_for(Duration::from_millis(200 + 100 * draw(40) as u64));
+        }
+        net.cut(&members, &members, false);
+        for bot in &members {
+            if net.bots[*bot].cluster.is_none() {
+                net.start(*bot);
+            }
+        }
+        net.run_for(90 * SECOND);
+        // All may have left it, as nobody led them for long.
+        let all_left = members.iter().all(|bot| net.directory(*bot).is_none());
+        assert_eq!(net.lease_holders().is_empty(), all_left, "seed {seed}");
+    }
+}

@@ -1,0 +1,793 @@
+//! C-3, C-18 … C-30: friends, and the key of somebody by the word of a majority.
+
+use alloc::vec::Vec;
+use core::net::SocketAddr;
+use core::time::Duration;
+
+use bytes::Bytes;
+
+use super::SECOND;
+use super::world::{ClusterNetwork, RELAY};
+use crate::friends::FriendMessage;
+use crate::links::LinkPurpose;
+use crate::message::ClusterMessage;
+use crate::{ClusterAction, ClusterError, ClusterEvent, MAX_TEXT_LEN};
+use interbot::crypto::{self, Random, RustCrypto};
+use interbot::protocol::link::CloseCode;
+use interbot::{BotId, Identity};
+
+const SEALED: u8 = 92;
+const POLL: u8 = 94;
+const BALLOT: u8 = 95;
+const TEXT: u8 = 96;
+
+/// Three clusters of four, and two bots in two of them that neither lead nor are the backup.
+fn new_network() -> (ClusterNetwork, usize, usize) {
+    let mut net = ClusterNetwork::new(30 * SECOND);
+    net.max_members = 4;
+    let members = net.add_members(12);
+    assert_eq!(net.lease_holders().len(), 3);
+    (net, members[3], members[7])
+}
+
+fn befriend(net: &mut ClusterNetwork, one: usize, other: usize) {
+    for (bot, friend) in [(one, net.id(other)), (other, net.id(one))] {
+        net.with(bot, |cluster, now| cluster.add_friend(now, friend))
+            .expect("there is room");
+    }
+}
+
+fn call(net: &mut ClusterNetwork, from: usize, to: usize) {
+    let friend = net.id(to);
+    net.with(from, |cluster, now| cluster.call(now, friend))
+        .expect("a friend");
+}
+
+fn send_text(net: &mut ClusterNetwork, from: usize, to: usize, text: &[u8]) {
+    let friend = net.id(to);
+    net.with(from, |cluster, now| cluster.send_text(now, &friend, text))
+        .expect("it was reached");
+}
+
+/// What a bot heard from its friends.
+fn received_texts(net: &ClusterNetwork, bot: usize) -> Vec<(BotId, Bytes)> {
+    let text = |event: &ClusterEvent| match event {
+        ClusterEvent::Text { friend, text } => Some((*friend, text.clone())),
+        _ => None,
+    };
+    net.bots[bot].events.iter().filter_map(text).collect()
+}
+
+fn is_connected(net: &ClusterNetwork, bot: usize, friend: usize, is_direct: bool) -> bool {
+    net.bots[bot]
+        .events
+        .contains(&ClusterEvent::FriendConnected {
+            friend: net.id(friend),
+            is_direct,
+        })
+}
+
+/// The password that a friend has to show now.
+fn password(net: &ClusterNetwork, bot: usize, friend: usize) -> [u8; 16] {
+    net.bots[bot].cluster.as_ref().expect("it runs").sessions[&net.id(friend)].password
+}
+
+fn look_up(
+    net: &mut ClusterNetwork,
+    requester: usize,
+    subject: usize,
+) -> (Option<BotId>, (usize, usize)) {
+    let handle = net
+        .directory(subject)
+        .and_then(|item| item.get(&net.id(subject)))
+        .expect("a member")
+        .handle();
+    net.with(requester, |cluster, now| cluster.look_up_key(now, &handle))
+        .expect("nothing else is asked");
+    net.run_for(11 * SECOND);
+    match net.bots[requester].events.last() {
+        Some(ClusterEvent::KeyLookupFinished { key, votes, .. }) => (*key, *votes),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn inter_cluster_messages_pass_through_controllers() {
+    let (mut net, ann, bob) = new_network();
+    befriend(&mut net, ann, bob);
+    net.traffic.clear();
+    call(&mut net, ann, bob);
+    net.run_for(SECOND);
+    assert!(is_connected(&net, ann, bob, true));
+    // To its own controller, once to each of the others, and to the friend.
+    assert_eq!(net.traffic[&SEALED].0, 1 + 2 + 1);
+}
+
+#[test]
+fn identity_and_friends_survive_restart() {
+    let (mut net, ann, bob) = new_network();
+    befriend(&mut net, ann, bob);
+    net.run_for(SECOND);
+    net.kill(ann);
+    net.start(ann);
+    net.run_for(5 * SECOND);
+    let cluster = net.bots[ann].cluster.as_ref().expect("it runs");
+    assert_eq!(
+        cluster.friends().copied().collect::<Vec<_>>(),
+        [net.id(bob)]
+    );
+    net.traffic.clear();
+    call(&mut net, ann, bob);
+    net.run_for(SECOND);
+    assert!(is_connected(&net, ann, bob, true) && !net.traffic.contains_key(&POLL));
+    let other = net.id(ann);
+    net.with(bob, |cluster, now| cluster.remove_friend(now, &other));
+    assert_eq!(
+        net.with(bob, |cluster, now| cluster.call(now, other)),
+        Err(ClusterError::InvalidFriend)
+    );
+}
+
+#[test]
+fn call_from_non_friend_is_reported_and_not_answered() {
+    let (mut net, ann, bob) = new_network();
+    let friend = net.id(bob);
+    net.with(ann, |cluster, now| cluster.add_friend(now, friend))
+        .expect("there is room");
+    call(&mut net, ann, bob);
+    net.run_for(61 * SECOND);
+    assert!(
+        net.bots[bob]
+            .events
+            .contains(&ClusterEvent::UnknownSender(net.id(ann)))
+    );
+    assert!(
+        net.bots[ann]
+            .events
+            .contains(&ClusterEvent::FriendUnreachable(friend))
+    );
+}
+
+/// Gives a bot what another one sealed for it. Whether it did anything.
+fn reacts_to(net: &mut ClusterNetwork, to: usize, text: &[u8]) -> bool {
+    let state = |net: &ClusterNetwork| {
+        (
+            net.bots[to].events.len(),
+            net.bots[to].cluster.as_ref().map(|item| item.last_link),
+        )
+    };
+    let before = state(net);
+    let sealed = crypto::seal(
+        &RustCrypto,
+        &mut Random::from_seed(&[1; 32]),
+        net.id(to).as_bytes(),
+        text,
+    );
+    deliver(net, to, &sealed.expect("a key").into());
+    state(net) != before
+}
+
+#[test]
+fn call_resealed_to_another_bot_is_ignored() {
+    let (mut net, ann, bob) = new_network();
+    let other = net.backup(bob);
+    befriend(&mut net, ann, bob);
+    befriend(&mut net, ann, other);
+    let sealed = intercept_call(&mut net, ann, bob);
+    let text =
+        crypto::open(&RustCrypto, net.bots[bob].identity.seed(), &sealed).expect("it is for bob");
+    assert!(!reacts_to(&mut net, other, &text));
+    assert!(reacts_to(&mut net, bob, &text));
+}
+
+#[test]
+fn controller_cannot_forge_call() {
+    let (mut net, ann, bob) = new_network();
+    befriend(&mut net, ann, bob);
+    let address = SocketAddr::new(net.bots[ann].ip, 7700);
+    let call = FriendMessage::Call {
+        address,
+        password: [1; 16],
+        number: u64::MAX,
+        accepted: 0,
+        reply_to: None,
+    }
+    .to_bytes();
+    let text = [&net.id(ann).as_bytes()[..], &call].concat();
+    let signed = [net.id(bob).as_bytes(), &text[..]].concat();
+    for (signer, is_accepted) in [(net.controller(bob), false), (ann, true)] {
+        let signature = net.with(signer, |cluster, _| cluster.sign("letter", &signed));
+        assert_eq!(
+            reacts_to(&mut net, bob, &[&text[..], &signature].concat()),
+            is_accepted
+        );
+    }
+}
+
+#[test]
+fn friends_exchange_texts_over_direct_link() {
+    let (mut net, ann, bob) = new_network();
+    befriend(&mut net, ann, bob);
+    call(&mut net, ann, bob);
+    let elapsed = net
+        .run_until(SECOND, |net| is_connected(net, ann, bob, true))
+        .expect("it comes");
+    assert!(elapsed < SECOND / 2, "{elapsed:?}");
+    net.run_for(SECOND);
+    assert!(is_connected(&net, bob, ann, true));
+    net.traffic.clear();
+    send_text(&mut net, ann, bob, b"hello");
+    send_text(&mut net, bob, ann, b"hello yourself");
+    net.run_for(SECOND);
+    assert_eq!(
+        received_texts(&net, bob),
+        [(net.id(ann), Bytes::from_static(b"hello"))]
+    );
+    assert_eq!(received_texts(&net, ann).len(), 1);
+    assert!(net.traffic[&TEXT].0 == 2 && !net.traffic.contains_key(&SEALED));
+    let friend = net.id(bob);
+    let long = net.with(ann, |cluster, now| {
+        cluster.send_text(now, &friend, &[0; MAX_TEXT_LEN + 1])
+    });
+    assert_eq!(long, Err(ClusterError::TextTooLong));
+}
+
+#[test]
+fn connection_without_call_is_refused() {
+    let (mut net, ann, bob) = new_network();
+    befriend(&mut net, ann, bob);
+    let (key, ip) = (net.id(bob), net.bots[bob].ip);
+    for credentials in [&[][..], &[0; 16], &[0; 15], &[30, 20]] {
+        assert_eq!(
+            net.connect_as(ann, key, ip, credentials),
+            Err(CloseCode::UnknownMember)
+        );
+    }
+}
+
+#[test]
+fn password_is_valid_for_one_friend_and_one_call() {
+    let (mut net, ann, bob) = new_network();
+    befriend(&mut net, ann, bob);
+    let (key, ip) = (net.id(bob), net.bots[bob].ip);
+    call(&mut net, ann, bob);
+    let old = password(&net, ann, bob);
+    // Somebody else has it.
+    assert_eq!(
+        net.connect_as(ann, net.id(5), ip, &old),
+        Err(CloseCode::UnknownMember)
+    );
+    call(&mut net, ann, bob);
+    let new = password(&net, ann, bob);
+    assert_ne!(old, new);
+    assert_eq!(
+        net.connect_as(ann, key, ip, &old),
+        Err(CloseCode::UnknownMember)
+    );
+    assert!(net.connect_as(ann, key, ip, &new).is_ok());
+    assert_eq!(
+        net.connect_as(ann, key, ip, &new),
+        Err(CloseCode::UnknownMember),
+        "it was used"
+    );
+    // After three wrong ones the right one is worth nothing.
+    let (other, friend) = (net.id(ann), net.bots[ann].ip);
+    net.kill(ann);
+    net.run_for(SECOND);
+    call(&mut net, bob, ann);
+    for _ in 0..3 {
+        assert_eq!(
+            net.connect_as(bob, other, friend, &[1; 16]),
+            Err(CloseCode::UnknownMember)
+        );
+    }
+    let right = password(&net, bob, ann);
+    assert_eq!(
+        net.connect_as(bob, other, friend, &right),
+        Err(CloseCode::UnknownMember)
+    );
+}
+
+#[test]
+fn callee_calls_back_if_caller_is_behind_nat() {
+    let (mut net, ann, bob) = new_network();
+    befriend(&mut net, ann, bob);
+    net.bots[ann].is_behind_nat = true;
+    call(&mut net, ann, bob);
+    net.run_for(3 * SECOND);
+    assert!(is_connected(&net, ann, bob, true) && is_connected(&net, bob, ann, true));
+}
+
+#[test]
+fn texts_are_routed_if_no_direct_link_is_possible() {
+    let (mut net, ann, bob) = new_network();
+    befriend(&mut net, ann, bob);
+    net.cut(&[ann], &[bob], true);
+    call(&mut net, ann, bob);
+    net.run_for(5 * SECOND);
+    assert!(is_connected(&net, ann, bob, false) && is_connected(&net, bob, ann, false));
+    for number in 0..5 {
+        send_text(&mut net, ann, bob, &[number]);
+        send_text(&mut net, bob, ann, &[number]);
+    }
+    net.run_for(SECOND);
+    assert_eq!(
+        (
+            received_texts(&net, ann).len(),
+            received_texts(&net, bob).len()
+        ),
+        (5, 5)
+    );
+    // What is too much is not lost in silence.
+    let friend = net.id(bob);
+    let sent = (0..50)
+        .filter(|_| {
+            net.with(ann, |cluster, now| cluster.send_text(now, &friend, b"x"))
+                .is_ok()
+        })
+        .count();
+    assert_eq!(
+        net.with(ann, |cluster, now| cluster.send_text(now, &friend, b"x")),
+        Err(ClusterError::RateLimited)
+    );
+    net.run_for(SECOND);
+    assert_eq!(received_texts(&net, bob).len(), 5 + sent);
+    send_text(&mut net, ann, bob, b"x");
+}
+
+/// A call that somebody on the way keeps for himself.
+fn intercept_call(net: &mut ClusterNetwork, from: usize, to: usize) -> Bytes {
+    let (friend, now) = (net.id(to), net.clock(from));
+    let cluster = net.bots[from].cluster.as_mut().expect("it runs");
+    cluster.call(now, friend).expect("a friend");
+    let intercepted = core::iter::from_fn(|| cluster.poll()).find_map(|action| match action {
+        ClusterAction::Send { bytes, .. } => ClusterMessage::decode(&bytes).ok(),
+        _ => None,
+    });
+    let Some(ClusterMessage::Sealed { sealed, .. }) = intercepted else {
+        panic!("{intercepted:?}")
+    };
+    sealed
+}
+
+/// Whoever kept a call sends it.
+fn deliver(net: &mut ClusterNetwork, to: usize, call: &Bytes) {
+    net.with(to, |cluster, now| {
+        cluster.handle_timeout(now);
+        cluster.handle_sealed(call);
+    });
+}
+
+#[test]
+fn replayed_call_is_ignored() {
+    for is_routed in [false, true] {
+        let (mut net, ann, bob) = new_network();
+        befriend(&mut net, ann, bob);
+        net.cut(&[ann], &[bob], is_routed);
+        let (caller, old) = (net.id(ann), intercept_call(&mut net, ann, bob));
+        deliver(&mut net, bob, &old);
+        net.run_for(5 * SECOND);
+        assert!(is_connected(&net, bob, ann, !is_routed));
+        // At once, when nothing is said any more, and after a start.
+        for round in 0..3 {
+            match round {
+                0 => {}
+                1 => net.with(bob, |cluster, _| cluster.lose_session(caller)),
+                _ => {
+                    net.kill(bob);
+                    net.start(bob);
+                }
+            }
+            net.run_for(5 * SECOND);
+            net.bots[bob].events.clear();
+            let links = net.bots[bob].cluster.as_ref().expect("it runs").last_link;
+            deliver(&mut net, bob, &old);
+            if round == 0 {
+                send_text(&mut net, ann, bob, b"1");
+                send_text(&mut net, bob, ann, b"2");
+            }
+            net.run_for(70 * SECOND);
+            assert_eq!(
+                net.bots[bob].cluster.as_ref().expect("it runs").last_link,
+                links,
+                "nobody is dialled"
+            );
+            assert_eq!(
+                (net.bots[bob].events.len(), received_texts(&net, ann).len()),
+                (usize::from(round == 0), 1)
+            );
+        }
+    }
+}
+
+#[test]
+fn delayed_call_neither_opens_nor_ends_session() {
+    for is_routed in [false, true] {
+        let (mut net, ann, bob) = new_network();
+        befriend(&mut net, ann, bob);
+        let late = intercept_call(&mut net, ann, bob);
+        net.run_for(3_600 * SECOND);
+        deliver(&mut net, bob, &late);
+        net.run_for(70 * SECOND);
+        let is_connect_event =
+            |event: &&ClusterEvent| matches!(event, ClusterEvent::FriendConnected { .. });
+        assert_eq!(
+            net.bots[bob].events.iter().filter(is_connect_event).count(),
+            0
+        );
+        net.cut(&[ann], &[bob], is_routed);
+        let late = intercept_call(&mut net, ann, bob);
+        // Whoever called before its friend hears of that is as well called by it.
+        for (from, to) in [(ann, bob), (bob, ann)] {
+            call(&mut net, from, to);
+            net.run_for(5 * SECOND);
+            deliver(&mut net, bob, &late);
+            net.run_for(SECOND / 20);
+            send_text(&mut net, bob, ann, b"1");
+            net.run_for(70 * SECOND);
+            send_text(&mut net, ann, bob, b"2");
+            net.run_for(SECOND);
+        }
+        assert_eq!(
+            (
+                received_texts(&net, ann).len(),
+                received_texts(&net, bob).len()
+            ),
+            (2, 2)
+        );
+        assert_eq!(
+            net.bots[bob].events.iter().filter(is_connect_event).count(),
+            1 + usize::from(is_routed)
+        );
+    }
+}
+
+#[test]
+fn friends_connect_despite_wrong_clocks() {
+    const YEAR: u64 = 365 * 86_400_000;
+    let (mut net, ann, bob) = new_network();
+    befriend(&mut net, ann, bob);
+    let friends = [net.id(ann), net.id(bob)];
+    let reach = |net: &mut ClusterNetwork, from: usize, to: usize, should_connect: bool| {
+        call(net, from, to);
+        net.run_for(5 * SECOND);
+        assert_eq!(is_connected(net, from, to, true), should_connect);
+        for bot in [ann, bob] {
+            friends
+                .iter()
+                .for_each(|friend| net.with(bot, |cluster, _| cluster.lose_session(*friend)));
+            net.run_for(SECOND);
+            net.bots[bot].events.clear();
+        }
+    };
+    // One is in 1970 and the other in 2070; then each is set, and the bot starts again.
+    (net.bots[ann].epoch, net.bots[bob].epoch) = (0, 100 * YEAR);
+    for _ in 0..2 {
+        reach(&mut net, ann, bob, true);
+        reach(&mut net, bob, ann, true);
+        (net.bots[ann].epoch, net.bots[bob].epoch) = (50 * YEAR, 50 * YEAR);
+        for bot in [ann, bob] {
+            net.kill(bot);
+            net.start(bot);
+        }
+        net.run_for(5 * SECOND);
+    }
+    let forget = |net: &mut ClusterNetwork, one: usize, other: usize| {
+        let friend = net.id(other);
+        net.with(one, |cluster, now| cluster.remove_friend(now, &friend));
+        net.with(one, |cluster, now| cluster.add_friend(now, friend))
+            .expect("there is room");
+    };
+    // Whoever forgot whom it called is heard; but if its clock was ahead, only once the friend called.
+    forget(&mut net, bob, ann);
+    reach(&mut net, bob, ann, false);
+    reach(&mut net, ann, bob, true);
+    reach(&mut net, bob, ann, true);
+    forget(&mut net, ann, bob);
+    // After a start the numbers are a minute ahead of the clock.
+    net.run_for(70 * SECOND);
+    reach(&mut net, ann, bob, true);
+}
+
+#[test]
+fn delayed_call_does_not_disrupt_next_call() {
+    for (is_partitioned, is_offline, is_swapped) in [
+        (false, false, false),
+        (false, false, true),
+        (true, false, false),
+        (false, true, false),
+    ] {
+        let (mut net, mut ann, mut bob) = new_network();
+        if is_swapped {
+            (ann, bob) = (bob, ann);
+        }
+        befriend(&mut net, ann, bob);
+        let late = intercept_call(&mut net, ann, bob);
+        net.run_for(70 * SECOND);
+        net.cut(&[ann], &[bob], is_partitioned);
+        if is_offline {
+            net.kill(ann);
+        }
+        call(&mut net, bob, ann);
+        deliver(&mut net, bob, &late);
+        net.run_for(10 * SECOND);
+        if is_offline {
+            assert!(!is_connected(&net, bob, ann, true) && !is_connected(&net, bob, ann, false));
+            continue;
+        }
+        send_text(&mut net, bob, ann, b"1");
+        send_text(&mut net, ann, bob, b"2");
+        net.run_for(SECOND);
+        assert_eq!(
+            (
+                received_texts(&net, ann).len(),
+                received_texts(&net, bob).len()
+            ),
+            (1, 1),
+            "{is_partitioned} {is_swapped}"
+        );
+    }
+}
+
+#[test]
+fn call_after_crash_is_not_treated_as_replay() {
+    let (mut net, ann, bob) = new_network();
+    befriend(&mut net, ann, bob);
+    call(&mut net, ann, bob);
+    net.run_for(70 * SECOND);
+    let friend = net.id(bob);
+    net.with(ann, |cluster, _| cluster.lose_session(friend));
+    net.run_for(SECOND);
+    // Its clock does not help, and this call was not written down.
+    net.bots[ann].epoch = 0;
+    let first = intercept_call(&mut net, ann, bob);
+    net.kill(ann);
+    net.start(ann);
+    net.run_for(5 * SECOND);
+    let second = intercept_call(&mut net, ann, bob);
+    for call in [first, second] {
+        let links =
+            |net: &ClusterNetwork| net.bots[bob].cluster.as_ref().expect("it runs").last_link;
+        let before = links(&net);
+        deliver(&mut net, bob, &call);
+        assert!(links(&net) > before, "the friend is dialled");
+    }
+}
+
+#[test]
+fn call_persists_only_the_calling_friend() {
+    let (mut net, ann, bob) = new_network();
+    befriend(&mut net, ann, bob);
+    (1..12)
+        .filter(|other| *other != bob)
+        .for_each(|other| befriend(&mut net, other, bob));
+    net.run_for(SECOND);
+    let (call, now) = (intercept_call(&mut net, ann, bob), net.clock(bob));
+    let cluster = net.bots[bob].cluster.as_mut().expect("it runs");
+    cluster.handle_timeout(now);
+    cluster.handle_sealed(&call);
+    let written = core::iter::from_fn(|| cluster.poll()).filter_map(|action| match action {
+        ClusterAction::Persist { value, .. } => Some(value.len()),
+        _ => None,
+    });
+    assert_eq!(written.collect::<Vec<_>>(), [33 + 32 + 2 * 8 + 8]);
+}
+
+#[test]
+fn new_call_replaces_lost_friend_link() {
+    let (mut net, ann, bob) = new_network();
+    befriend(&mut net, ann, bob);
+    call(&mut net, ann, bob);
+    net.run_for(SECOND);
+    // Bob does not know yet that it is gone.
+    let friend = net.id(bob);
+    net.with(ann, |cluster, _| cluster.lose_session(friend));
+    call(&mut net, ann, bob);
+    net.run_for(5 * SECOND);
+    send_text(&mut net, bob, ann, b"1");
+    send_text(&mut net, ann, bob, b"2");
+    net.run_for(SECOND);
+    assert_eq!(
+        (
+            received_texts(&net, ann).len(),
+            received_texts(&net, bob).len()
+        ),
+        (1, 1)
+    );
+    let links = net.bots[bob]
+        .cluster
+        .as_ref()
+        .expect("it runs")
+        .links_of(LinkPurpose::Friend);
+    assert_eq!(links.len(), 1);
+}
+
+#[test]
+fn flood_with_lookup_password_does_not_block_voters() {
+    let (mut net, ann, bob) = new_network();
+    let handle = net
+        .directory(bob)
+        .and_then(|item| item.get(&net.id(bob)))
+        .expect("a member")
+        .handle();
+    net.with(ann, |cluster, now| cluster.look_up_key(now, &handle))
+        .expect("nothing else is asked");
+    let lookup = net.bots[ann]
+        .cluster
+        .as_ref()
+        .and_then(|cluster| cluster.lookup.as_ref());
+    let (password, ip) = (lookup.expect("it is open").password, net.bots[RELAY].ip);
+    for number in 0..300_u16 {
+        let mut seed = [9; 32];
+        seed[..2].copy_from_slice(&number.to_be_bytes());
+        let key = Identity::from_seed(seed).id();
+        // Each comes twice.
+        (0..2).for_each(|_| _ = net.connect_as(ann, key, ip, &password));
+    }
+    let links = net.bots[ann]
+        .cluster
+        .as_ref()
+        .expect("it runs")
+        .links_of(LinkPurpose::Voter);
+    assert_eq!(links.len(), 4);
+    net.run_for(11 * SECOND);
+    let key = ClusterEvent::KeyLookupFinished {
+        handle,
+        key: Some(net.id(bob)),
+        votes: (4, 4),
+    };
+    assert_eq!(net.bots[ann].events.last(), Some(&key));
+}
+
+#[test]
+fn simultaneous_calls_result_in_one_link() {
+    let (mut net, ann, bob) = new_network();
+    befriend(&mut net, ann, bob);
+    call(&mut net, ann, bob);
+    call(&mut net, bob, ann);
+    net.run_for(10 * SECOND);
+    send_text(&mut net, ann, bob, b"1");
+    send_text(&mut net, bob, ann, b"2");
+    net.run_for(SECOND);
+    assert_eq!(
+        (
+            received_texts(&net, ann).len(),
+            received_texts(&net, bob).len()
+        ),
+        (1, 1)
+    );
+    let links = net.bots[ann]
+        .cluster
+        .as_ref()
+        .expect("it runs")
+        .links_of(LinkPurpose::Friend);
+    assert_eq!(links.len(), 1);
+}
+
+#[test]
+fn key_lookup_requires_majority_of_cluster() {
+    let (mut net, ann, bob) = new_network();
+    net.traffic.clear();
+    assert_eq!(look_up(&mut net, ann, bob), (Some(net.id(bob)), (4, 4)));
+    assert_eq!((net.traffic[&POLL].0, net.traffic[&BALLOT].0), (3, 4));
+    // Half of them is no majority.
+    let controller = net.controller(bob);
+    let voters: Vec<usize> = (1..13)
+        .filter(|index| net.controller(*index) == controller && *index != bob)
+        .collect();
+    net.cut(&voters[..2], &[ann], true);
+    assert_eq!(look_up(&mut net, ann, bob), (None, (2, 4)));
+}
+
+#[test]
+fn key_lookup_of_offline_member_gets_no_ballots() {
+    let (mut net, ann, bob) = new_network();
+    let handle = net
+        .directory(bob)
+        .and_then(|item| item.get(&net.id(bob)))
+        .expect("a member")
+        .handle();
+    net.kill(bob);
+    net.with(ann, |cluster, now| cluster.look_up_key(now, &handle))
+        .expect("nothing else is asked");
+    assert_eq!(
+        net.with(ann, |cluster, now| cluster.look_up_key(now, &handle)),
+        Err(ClusterError::LookupInProgress)
+    );
+    net.run_for(11 * SECOND);
+    let key = ClusterEvent::KeyLookupFinished {
+        handle,
+        key: None,
+        votes: (0, 0),
+    };
+    assert_eq!(net.bots[ann].events.last(), Some(&key));
+}
+
+#[test]
+fn members_behind_one_address_have_one_ballot() {
+    let (mut net, ann, bob) = new_network();
+    let controller = net.controller(bob);
+    let voters: Vec<usize> = (1..13)
+        .filter(|index| net.controller(*index) == controller && *index != bob)
+        .collect();
+    // They are dialled elsewhere, but come from here.
+    let ip = net.bots[voters[0]].ip;
+    voters
+        .iter()
+        .for_each(|voter| net.bots[*voter].seen_from = Some(ip));
+    assert_eq!(look_up(&mut net, ann, bob), (None, (2, 4)));
+}
+
+#[test]
+fn call_to_friend_needs_no_further_key_lookup() {
+    let (mut net, ann, bob) = new_network();
+    for (one, other) in [(ann, bob), (bob, ann)] {
+        let (key, _) = look_up(&mut net, one, other);
+        net.with(one, |cluster, now| {
+            cluster.add_friend(now, key.expect("a majority"))
+        })
+        .expect("there is room");
+    }
+    let code = |bot: usize, friend| {
+        net.bots[bot]
+            .cluster
+            .as_ref()
+            .expect("it runs")
+            .safety_code(&net.id(friend))
+    };
+    assert!(
+        code(ann, bob) == code(bob, ann)
+            && code(ann, bob) != code(ann, 1)
+            && code(ann, bob).len() == 24
+    );
+    net.traffic.clear();
+    call(&mut net, ann, bob);
+    net.run_for(SECOND);
+    assert!(is_connected(&net, bob, ann, true) && !net.traffic.contains_key(&POLL));
+}
+
+#[test]
+fn key_lookup_rejects_invalid_handle() {
+    let (mut net, ann, _) = new_network();
+    for handle in [
+        "",
+        "ann",
+        "ann#",
+        "ann#70tm60g",
+        "ann#70tm60gcc",
+        "an n#70tm60gc",
+        "ann#70tm#0gc",
+    ] {
+        assert_eq!(
+            net.with(ann, |cluster, now| cluster.look_up_key(now, handle)),
+            Err(ClusterError::InvalidHandle)
+        );
+    }
+}
+
+/// How often each controller gets a contact request, and how many names of it, in a network of so many clusters.
+#[test]
+fn call_reaches_each_controller_once() {
+    let mut net = ClusterNetwork::new(30 * SECOND);
+    net.max_members = 3;
+    let members = net.add_members(60);
+    let (ann, bob) = (members[2], members[59]);
+    befriend(&mut net, ann, bob);
+    for _ in 0..3 {
+        // The first ones make the tree.
+        let friend = net.id(bob);
+        net.with(ann, |cluster, now| cluster.call(now, friend))
+            .expect("a friend");
+        net.run_for(5 * SECOND);
+        net.with(ann, |cluster, now| cluster.remove_friend(now, &friend));
+        net.with(ann, |cluster, now| cluster.add_friend(now, friend))
+            .expect("there is room");
+        net.run_for(Duration::from_secs(1));
+    }
+    net.traffic.clear();
+    call(&mut net, ann, bob);
+    net.run_for(5 * SECOND);
+    assert!(is_connected(&net, ann, bob, true));
+    let copies = net.traffic[&SEALED].0 as f64 / 20.0;
+    assert!(copies <= 1.1, "{copies}");
+}

@@ -1,0 +1,191 @@
+//! What is promised of networks in their full size. `cargo test --all-features --lib -- --include-ignored --nocapture cluster::tests::figures`
+//! prints the manual's figures.
+
+use alloc::vec::Vec;
+use core::net::SocketAddr;
+use core::time::Duration;
+use std::println;
+
+use super::SECOND;
+use super::world::{ClusterNetwork, LATENCY};
+use crate::directory::SignedDirectory;
+use crate::{ClusterEvent, ClusterId, ClusterMember, Directory, DirectoryVersion, Term};
+
+const CLUSTER_SIZE: usize = 32;
+const AVAILABILITY: u8 = 81;
+const SEALED: u8 = 92;
+const IHAVE: u8 = 62;
+
+/// So many bots in clusters of 32, of which the last has room for one more. If it is not whole, only the first and the last cluster have their
+/// members, and the others a controller alone: no member of theirs hears of what is measured.
+fn large_network(bots: usize, is_populated: bool) -> ClusterNetwork {
+    let (mut net, clusters) = (
+        ClusterNetwork::new(30 * SECOND),
+        bots.div_ceil(CLUSTER_SIZE),
+    );
+    net.is_checked = false;
+    for number in 0..clusters {
+        let is_populated = is_populated || number == 0 || number + 1 == clusters;
+        net.max_members = if is_populated { CLUSTER_SIZE } else { 1 };
+        let size = net.max_members.min(bots - number * CLUSTER_SIZE);
+        let cluster: Vec<usize> = (0..size).map(|_| net.add()).collect();
+        let member = |index: &usize| {
+            let address = SocketAddr::new(net.bots[*index].ip, 7700);
+            ClusterMember {
+                key: net.id(*index),
+                address,
+                name: "bot".into(),
+            }
+        };
+        let members: Vec<ClusterMember> = cluster.iter().map(member).collect();
+        let (controller, backup) = (members[0].key, members.get(1).map(|member| member.key));
+        let (cluster_id, version) = (
+            ClusterId((number as u128).to_be_bytes()),
+            DirectoryVersion {
+                term: Term(1),
+                index: 1,
+            },
+        );
+        let directory = Directory {
+            cluster: cluster_id,
+            version,
+            controller,
+            backup,
+            members,
+        };
+        let signed_directory = net.with(cluster[0], |bot, _| {
+            SignedDirectory::new(directory, Vec::new(), |bytes| bot.sign("directory", bytes))
+        });
+        for index in &cluster {
+            let address = SocketAddr::new(net.bots[*index].ip, 7700);
+            net.with(*index, |bot, now| {
+                bot.address = Some(address);
+                bot.enter_cluster(signed_directory.clone(), *index == cluster[0]);
+                bot.handle_timeout(now);
+            });
+        }
+    }
+    // All links are open after the first round, and all have a lease after the second.
+    net.run_for(11 * SECOND);
+    assert_eq!(net.lease_holders().len(), clusters);
+    net
+}
+
+/// Messages of one kind that arrived lately.
+fn count(net: &ClusterNetwork, kind: u8) -> usize {
+    net.traffic.get(&kind).map_or(0, |(count, _)| *count)
+}
+
+/// How many round trips a newcomer takes in a network of so many bots, and how many messages a call for each controller.
+fn measure(bots: usize, is_populated: bool) -> (f64, f64) {
+    let (mut net, clusters) = (
+        large_network(bots, is_populated),
+        bots.div_ceil(CLUSTER_SIZE),
+    );
+    let (ann, bob) = (3, net.bots.len() - 1);
+    let applicant = net.add();
+    net.join(applicant);
+    net.traffic.clear();
+    let elapsed = net
+        .run_until(SECOND, |net| net.directory(applicant).is_some())
+        .expect("there is room");
+    // Two handshakes of two round trips are in it.
+    let round_trips = elapsed.as_secs_f64() / (2 * LATENCY).as_secs_f64() - 4.0;
+    println!(
+        "{bots} bots in {clusters} clusters. A newcomer is in after {round_trips:.1} round trips and two handshakes"
+    );
+    assert_eq!(count(&net, AVAILABILITY), clusters);
+
+    let friend = net.id(bob);
+    for (one, other) in [(ann, bob), (bob, ann)] {
+        let friend = net.id(other);
+        net.with(one, |cluster, now| cluster.add_friend(now, friend))
+            .expect("there is room");
+    }
+    let mut copies = 0.0;
+    // The first ones make the tree.
+    for round in 0..4 {
+        net.traffic.clear();
+        net.with(ann, |cluster, now| cluster.call(now, friend))
+            .expect("a friend");
+        let event = ClusterEvent::FriendConnected {
+            friend,
+            is_direct: true,
+        };
+        let elapsed = net
+            .run_until(SECOND, |net| net.bots[ann].events.contains(&event))
+            .expect("it comes");
+        net.run_for(SECOND / 2);
+        let announcements = count(&net, IHAVE) as f64 / clusters as f64;
+        copies = count(&net, SEALED) as f64 / clusters as f64;
+        println!(
+            "  call {round}: {copies:.2} copies and {announcements:.2} lists of names for each controller, {elapsed:?}"
+        );
+        net.with(ann, |cluster, _| cluster.lose_session(friend));
+        net.bots[ann].events.clear();
+        net.run_for(SECOND / 2);
+    }
+    (round_trips, copies)
+}
+
+#[test]
+fn join_and_call_cost_is_bounded_with_ten_thousand_bots() {
+    let (trips, copies) = measure(10_000, false);
+    assert!(
+        trips <= 4.0 && copies <= 1.1,
+        "{trips} round trips, {copies} copies"
+    );
+}
+
+#[test]
+fn idle_member_exchanges_twelve_messages_per_minute() {
+    let mut net = large_network(CLUSTER_SIZE, true);
+    net.traffic.clear();
+    net.run_for(600 * SECOND);
+    let (count, bytes) = net.traffic.values().fold((0, 0), |members, one| {
+        (members.0 + one.0, members.1 + one.1)
+    });
+    // A record takes 22 bytes more than its message.
+    let each = |sum: usize| sum / 10 / (CLUSTER_SIZE - 1);
+    println!(
+        "{} messages and {} bytes a minute for each member",
+        each(count),
+        each(bytes + 22 * count)
+    );
+    assert_eq!(each(count), 12);
+    assert!(each(bytes + 22 * count) < 1_000);
+}
+
+#[test]
+fn failover_time_is_bounded() {
+    for (lease, max) in [(30 * SECOND, 33 * SECOND), (2 * SECOND, 4 * SECOND)] {
+        let mut net = ClusterNetwork::new(lease);
+        net.add_members(5);
+        let take_over = |phase: u32| {
+            // The last one comes back, and the next one dies at another moment between two rounds.
+            net.run_for(2 * lease + lease / 3 * phase / 100);
+            let old = net.lease_holders()[0];
+            net.kill(old);
+            let elapsed = net
+                .run_until(2 * lease, |net| !net.lease_holders().is_empty())
+                .expect("somebody leads");
+            net.start(old);
+            elapsed
+        };
+        let mut times: Vec<Duration> = (0..100).map(take_over).collect();
+        times.sort();
+        println!(
+            "take-over with a lease of {lease:?}: median {:?}, 99 of 100 {:?}",
+            times[49], times[98]
+        );
+        assert!(times[98] <= max);
+    }
+}
+
+#[test]
+#[ignore = "a quarter of a minute: it prints the manual's other figures"]
+fn print_scaling_measurements() {
+    [100, 1_000, 10_000]
+        .into_iter()
+        .for_each(|bots| _ = measure(bots, true));
+}

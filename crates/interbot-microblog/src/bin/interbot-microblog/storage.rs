@@ -1,0 +1,120 @@
+//! What is kept of each peer: one file that only grows.
+//!
+//! An entry is the length of a peer's name (1 byte), the length of a record (2 bytes), the name, and the record.
+
+use std::fs::File;
+use std::io::Write;
+use std::path::Path;
+
+use bytes::Bytes;
+use interbot_microblog::BlogName;
+
+use crate::Failure;
+
+pub(crate) struct ItemLog {
+    file: File,
+    path: Box<Path>,
+    /// Entries that are not written yet.
+    buffered: Vec<u8>,
+}
+
+impl ItemLog {
+    /// Opens the file, or makes it, and cuts off what a crash left unfinished.
+    pub(crate) fn open(path: &Path) -> Result<Self, Failure> {
+        let with_context = |error: std::io::Error| format!("{}: {error}", path.display());
+        let file = File::options()
+            .read(true)
+            .append(true)
+            .create(true)
+            .open(path)
+            .map_err(with_context)?;
+        if file.try_lock().is_err() {
+            return Err(format!("{} is in use: this peer runs already", path.display()).into());
+        }
+        let written = std::fs::read(path).map_err(with_context)?;
+        let valid_len: usize = entries(&written)
+            .map(|(name, item)| 3 + name.len() + item.len())
+            .sum();
+        file.set_len(valid_len as u64).map_err(with_context)?;
+        Ok(Self {
+            file,
+            path: path.into(),
+            buffered: Vec::new(),
+        })
+    }
+
+    /// All records of one peer, in the order in which they were added.
+    pub(crate) fn items_of(&mut self, peer: &BlogName) -> Result<Vec<Bytes>, Failure> {
+        self.flush()?;
+        let written = std::fs::read(&self.path)?;
+        let of_peer = entries(&written).filter(|(name, _)| *name == peer.as_str().as_bytes());
+        Ok(of_peer
+            .map(|(_, item)| Bytes::copy_from_slice(item))
+            .collect())
+    }
+
+    pub(crate) fn add(&mut self, peer: &BlogName, item: &[u8]) {
+        // A name has at most 255 bytes, and a record came in a datagram.
+        let (name, length) = (peer.as_str().as_bytes(), (item.len() as u16).to_be_bytes());
+        self.buffered
+            .extend([&[name.len() as u8][..], &length, name, item].concat());
+    }
+
+    /// Hands over to the system what was added; it outlives this process.
+    pub(crate) fn flush(&mut self) -> Result<(), Failure> {
+        if !self.buffered.is_empty() {
+            self.file
+                .write_all(&self.buffered)
+                .map_err(|error| format!("{}: {error}", self.path.display()))?;
+            self.buffered.clear();
+        }
+        Ok(())
+    }
+}
+
+/// The entries of a file, up to one that is not whole.
+fn entries(mut rest: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+    std::iter::from_fn(move || {
+        let ([name, high, low], after) = rest.split_first_chunk()?;
+        let (name, after) = after.split_at_checked(usize::from(*name))?;
+        let (item, after) =
+            after.split_at_checked(usize::from(u16::from_be_bytes([*high, *low])))?;
+        rest = after;
+        Some((name, item))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn truncated_entry_is_discarded_on_open() -> Result<(), Failure> {
+        let path = std::env::temp_dir().join(format!("microblog-records-{}", std::process::id()));
+        let _ = std::fs::remove_file(&path);
+        let [ann, bob] = ["ann", "bob"].map(|name| BlogName::new(name).expect("a name"));
+        let mut log = ItemLog::open(&path)?;
+        log.add(&ann, b"one");
+        log.add(&bob, b"two");
+        log.add(&ann, b"three");
+        assert_eq!(log.items_of(&ann)?, ["one", "three"]);
+        assert!(
+            ItemLog::open(&path).is_err(),
+            "two processes would mix their entries"
+        );
+        drop(log);
+        let length = std::fs::metadata(&path)?.len();
+        File::options()
+            .write(true)
+            .open(&path)?
+            .set_len(length - 1)?;
+        let mut log = ItemLog::open(&path)?;
+        log.add(&ann, b"four");
+        assert_eq!(
+            (log.items_of(&ann)?, log.items_of(&bob)?),
+            (vec!["one".into(), "four".into()], vec!["two".into()])
+        );
+        std::fs::remove_file(&path)?;
+        Ok(())
+    }
+}

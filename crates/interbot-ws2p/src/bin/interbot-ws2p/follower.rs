@@ -1,0 +1,366 @@
+//! Following the chain: every peer is asked for its newest block, and the one that is furthest for what is missing.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use interbot::{Instant, LinkId};
+use interbot_ws2p::{
+    Blockstamp, Document, DocumentKind, Query, QueryId, Response, Ws2p, Ws2pEvent,
+};
+
+use crate::chain::{Chain, ExtendOutcome, MAX_STORED_BLOCKS};
+
+/// Blocks asked for at once, as Duniter does; and how far back when a peer is on another branch.
+const BLOCKS_PER_REQUEST: u64 = 50;
+const FORK_WINDOW: u64 = 100;
+
+/// What a request was for.
+enum Purpose {
+    Tip,
+    /// What comes next, or also what came before.
+    Chunk {
+        from_fork_point: bool,
+    },
+    ForkBlock,
+    /// A chunk of a peer that was dialled for its chain.
+    SyncChunk,
+}
+
+/// A peer that was dialled for its chain, in version 2.
+struct SyncSource {
+    url: String,
+    /// The last blocks of the chunks to ask for.
+    remaining: VecDeque<Blockstamp>,
+}
+
+#[derive(Default)]
+pub(crate) struct Follower {
+    pub(crate) chain: Chain,
+    /// The newest block of each peer, as far as it has others than this node.
+    peer_tips: BTreeMap<LinkId, Blockstamp>,
+    requests: BTreeMap<QueryId, Purpose>,
+    sources: BTreeMap<LinkId, SyncSource>,
+    /// The last block that each peer sent without what is before it.
+    orphans: BTreeMap<LinkId, Document>,
+    /// Whether it was at the end of the chain: what it misses now, others may miss, too.
+    has_caught_up: bool,
+}
+
+impl Follower {
+    /// Begins with some blocks.
+    pub(crate) fn load_blocks(&mut self, now: Instant, node: &mut Ws2p, blocks: Vec<Document>) {
+        if let ExtendOutcome::Extended(blocks) = self.chain.extend(blocks) {
+            blocks
+                .iter()
+                .for_each(|block| node.add_block(now, block.stamp()));
+            self.announce_tip(now, node);
+        }
+    }
+
+    /// Dials a peer of version 2 for its chain, and then to stay.
+    pub(crate) fn fetch_from(&mut self, now: Instant, node: &mut Ws2p, url: String) {
+        if let Some(link) = node.dial_v2_for_sync(now, &url, None) {
+            self.sources.insert(
+                link,
+                SyncSource {
+                    url,
+                    remaining: VecDeque::new(),
+                },
+            );
+        }
+    }
+
+    /// Does what follows from an event, and shows every document that is new.
+    pub(crate) fn handle_event(
+        &mut self,
+        now: Instant,
+        node: &mut Ws2p,
+        event: Ws2pEvent,
+        mut report: impl FnMut(&Document),
+    ) {
+        match event {
+            Ws2pEvent::Connected { link, .. } if self.sources.contains_key(&link) => {}
+            Ws2pEvent::Connected { link, .. } => {
+                self.request(now, node, link, Query::Current, Purpose::Tip)
+            }
+            Ws2pEvent::SyncTarget { link, target } => {
+                let oldest = (target.last().number + 1).saturating_sub(MAX_STORED_BLOCKS);
+                let newest = self.chain.newest().map(|newest| newest.number);
+                let is_wanted = |end: &Blockstamp| {
+                    end.number >= oldest && newest.is_none_or(|newest| end.number > newest)
+                };
+                if let Some(source) = self.sources.get_mut(&link) {
+                    source.remaining = target.chunks().filter(is_wanted).collect();
+                }
+                self.fetch_chunk(now, node, link);
+            }
+            Ws2pEvent::Disconnected { link, .. } => {
+                if let Some(source) = self.sources.remove(&link) {
+                    node.dial_v2(now, &source.url);
+                }
+                self.peer_tips.remove(&link);
+                self.relay_orphans(now, node, &mut report);
+            }
+            // Its chain comes anyway.
+            Ws2pEvent::UnknownBlock { link, .. } if self.sources.contains_key(&link) => {}
+            Ws2pEvent::UnknownBlock { link, stamp } => {
+                self.handle_peer_block(now, node, link, stamp)
+            }
+            Ws2pEvent::Document { link, document } if document.kind() == DocumentKind::Block => {
+                self.handle_block(now, node, link, document, &mut report);
+            }
+            Ws2pEvent::Document { document, .. } => {
+                let is_new = self.chain.pool.insert(&document);
+                if is_new {
+                    report(&document);
+                    node.publish(now, &document);
+                }
+            }
+            Ws2pEvent::Response {
+                link,
+                query,
+                response,
+            } => {
+                let purpose = self.requests.remove(&query);
+                match (purpose, response) {
+                    (Some(Purpose::Tip), Response::Block(Some(block))) => {
+                        self.handle_peer_block(now, node, link, block.stamp())
+                    }
+                    (Some(Purpose::Tip), Response::CurrentBlockstamp(stamp)) => {
+                        self.handle_peer_block(now, node, link, stamp)
+                    }
+                    (Some(Purpose::SyncChunk), Response::Documents(blocks)) => {
+                        if let ExtendOutcome::Extended(blocks) = self.chain.extend(blocks) {
+                            for block in blocks {
+                                report(&block);
+                                node.add_block(now, block.stamp());
+                            }
+                        }
+                        self.fetch_chunk(now, node, link);
+                    }
+                    // What it said to have does not come: others may have it.
+                    (Some(Purpose::SyncChunk), _) => node.close(now, link),
+                    (Some(Purpose::ForkBlock), Response::Block(Some(block))) => {
+                        self.handle_block(now, node, link, block, &mut report)
+                    }
+                    (Some(Purpose::Chunk { from_fork_point }), response) => {
+                        let blocks = if let Response::Documents(blocks) = response {
+                            blocks
+                        } else {
+                            Vec::new()
+                        };
+                        self.handle_chunk(now, node, link, blocks, from_fork_point, &mut report);
+                    }
+                    _ => {}
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Asks everybody for its newest block.
+    pub(crate) fn request_tips(&mut self, now: Instant, node: &mut Ws2p) {
+        let links: Vec<LinkId> = node.connected().map(|(link, ..)| link).collect();
+        for link in links
+            .into_iter()
+            .filter(|link| !self.sources.contains_key(link))
+            .collect::<Vec<_>>()
+        {
+            self.request(now, node, link, Query::Current, Purpose::Tip);
+        }
+    }
+
+    fn request(
+        &mut self,
+        now: Instant,
+        node: &mut Ws2p,
+        link: LinkId,
+        query: Query,
+        purpose: Purpose,
+    ) {
+        if let Some(id) = node.send_request(now, link, query) {
+            self.requests.insert(id, purpose);
+        }
+    }
+
+    /// Asks for the next chunk; with the last one the link has done its work.
+    fn fetch_chunk(&mut self, now: Instant, node: &mut Ws2p, link: LinkId) {
+        let next = self.sources.get_mut(&link).and_then(|source| {
+            // Others may have brought some meanwhile.
+            source.remaining.retain(|last| !self.chain.contains(last));
+            source.remaining.pop_front()
+        });
+        match next {
+            Some(last) => self.request(now, node, link, Query::Chunk { last }, Purpose::SyncChunk),
+            None => {
+                node.close(now, link);
+                self.announce_tip(now, node);
+            }
+        }
+    }
+
+    /// A peer has a block: fetch it with what is before it, or alone if it is one of another branch.
+    fn handle_peer_block(
+        &mut self,
+        now: Instant,
+        node: &mut Ws2p,
+        link: LinkId,
+        stamp: Blockstamp,
+    ) {
+        if self.chain.contains(&stamp) {
+            return;
+        }
+        if self
+            .chain
+            .newest()
+            .is_none_or(|newest| stamp.number > newest.number)
+        {
+            self.peer_tips.insert(link, stamp);
+            self.fetch(now, node, false);
+        } else {
+            self.request(
+                now,
+                node,
+                link,
+                Query::Block {
+                    number: stamp.number,
+                },
+                Purpose::ForkBlock,
+            );
+        }
+    }
+
+    /// Asks the peer that is furthest, one at a time.
+    fn fetch(&mut self, now: Instant, node: &mut Ws2p, from_fork_point: bool) {
+        let newest = self.chain.newest().map(|newest| newest.number);
+        self.peer_tips
+            .retain(|_, stamp| newest.is_none_or(|newest| stamp.number > newest));
+        let is_busy = self
+            .requests
+            .values()
+            .any(|purpose| matches!(purpose, Purpose::Chunk { .. }));
+        let furthest = self
+            .peer_tips
+            .iter()
+            .max_by_key(|(_, stamp)| stamp.number)
+            .map(|(link, stamp)| (*link, *stamp));
+        let Some((link, stamp)) = furthest.filter(|_| !is_busy) else {
+            return;
+        };
+        let query = match newest {
+            None => Query::Blocks {
+                from: (stamp.number + 1).saturating_sub(MAX_STORED_BLOCKS),
+                count: BLOCKS_PER_REQUEST,
+            },
+            Some(newest) if from_fork_point => Query::Blocks {
+                from: newest.saturating_sub(FORK_WINDOW),
+                count: FORK_WINDOW + BLOCKS_PER_REQUEST,
+            },
+            Some(newest) => Query::Blocks {
+                from: newest + 1,
+                count: BLOCKS_PER_REQUEST,
+            },
+        };
+        self.request(now, node, link, query, Purpose::Chunk { from_fork_point });
+    }
+
+    fn handle_chunk(
+        &mut self,
+        now: Instant,
+        node: &mut Ws2p,
+        link: LinkId,
+        blocks: Vec<Document>,
+        from_fork_point: bool,
+        report: &mut impl FnMut(&Document),
+    ) {
+        let outcome = self.chain.extend(blocks);
+        let is_missing_parent = outcome == ExtendOutcome::MissingParent;
+        if let ExtendOutcome::Extended(blocks) = outcome {
+            let should_relay = self.has_caught_up && (blocks.len() as u64) < BLOCKS_PER_REQUEST;
+            for block in blocks {
+                report(&block);
+                node.add_block(now, block.stamp());
+                if should_relay {
+                    node.publish(now, &block);
+                }
+            }
+        } else if from_fork_point || !is_missing_parent {
+            // It has nothing that helps.
+            self.peer_tips.remove(&link);
+        }
+        self.fetch(now, node, is_missing_parent);
+        self.relay_orphans(now, node, report);
+        self.announce_tip(now, node);
+    }
+
+    /// A block by itself: a new one, or one of another branch.
+    fn handle_block(
+        &mut self,
+        now: Instant,
+        node: &mut Ws2p,
+        link: LinkId,
+        block: Document,
+        report: &mut impl FnMut(&Document),
+    ) {
+        if self.chain.requires_verified_content() && !block.is_content_verified() {
+            return node.reject_document(now, link, &block);
+        }
+        // A chain begins with its first block, or with what a peer has before this one.
+        let lacks_ancestors = self.chain.newest().is_none() && block.stamp().number > 0;
+        let outcome = if lacks_ancestors {
+            ExtendOutcome::MissingParent
+        } else {
+            self.chain.extend(vec![block.clone()])
+        };
+        match outcome {
+            ExtendOutcome::AlreadyKnown => {}
+            ExtendOutcome::MissingParent => {
+                if self
+                    .chain
+                    .newest()
+                    .is_none_or(|newest| block.stamp().number > newest.number)
+                {
+                    self.handle_peer_block(now, node, link, block.stamp());
+                }
+                self.orphans.insert(link, block);
+                self.relay_orphans(now, node, report);
+            }
+            ExtendOutcome::Extended(_) | ExtendOutcome::ShortFork => {
+                report(&block);
+                node.publish(now, &block);
+                node.add_block(now, block.stamp());
+                self.announce_tip(now, node);
+            }
+        }
+    }
+
+    /// Blocks go on, as with Duniter, even when nobody has what is before them: others may. The first one begins the chain.
+    fn relay_orphans(&mut self, now: Instant, node: &mut Ws2p, report: &mut impl FnMut(&Document)) {
+        for (link, block) in std::mem::take(&mut self.orphans) {
+            if self.peer_tips.contains_key(&link) {
+                self.orphans.insert(link, block);
+                continue;
+            }
+            node.publish(now, &block);
+            if !self.chain.contains(&block.stamp()) {
+                report(&block);
+                node.add_block(now, block.stamp());
+            }
+            if self.chain.newest().is_none() {
+                self.chain.extend(vec![block]);
+                self.announce_tip(now, node);
+            }
+        }
+    }
+
+    /// Says which block is the newest, once nothing more is on its way.
+    fn announce_tip(&mut self, now: Instant, node: &mut Ws2p) {
+        let is_busy = self
+            .requests
+            .values()
+            .any(|purpose| matches!(purpose, Purpose::Chunk { .. }));
+        if let Some(newest) = self.chain.newest().filter(|_| !is_busy) {
+            self.has_caught_up = true;
+            node.set_current(now, newest);
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! What happened lately, by name: forgotten after a while, and never more than a number of them.
+
+use alloc::collections::{BTreeMap, VecDeque};
+use core::time::Duration;
+
+use interbot::Instant;
+
+/// Names of the last while, each with when it came first and something noted about it.
+#[derive(Clone, Debug)]
+pub(crate) struct ExpiringMap<K, V> {
+    ttl: Duration,
+    capacity: usize,
+    entries: BTreeMap<K, (Instant, V)>,
+    /// In the order in which they came.
+    order: VecDeque<K>,
+}
+
+impl<K: Copy + Ord, V: Default> ExpiringMap<K, V> {
+    /// Remembers each name for `span`, at most `most` of them: the oldest make room.
+    pub(crate) const fn new(ttl: Duration, capacity: usize) -> Self {
+        Self {
+            ttl,
+            capacity,
+            entries: BTreeMap::new(),
+            order: VecDeque::new(),
+        }
+    }
+
+    /// Notes a name; false when it was there. Its time does not begin anew.
+    pub(crate) fn insert(&mut self, now: Instant, key: K) -> bool {
+        let is_new = self.inserted_at(now, &key).is_none();
+        self.entry(now, key);
+        is_new
+    }
+
+    /// What is noted about a name, which is remembered from now on.
+    pub(crate) fn entry(&mut self, now: Instant, key: K) -> &mut V {
+        self.remove_expired(now);
+        if !self.entries.contains_key(&key) {
+            if self.order.len() >= self.capacity {
+                self.remove_oldest();
+            }
+            self.order.push_back(key);
+        }
+        &mut self
+            .entries
+            .entry(key)
+            .or_insert_with(|| (now, V::default()))
+            .1
+    }
+
+    /// Since when a name is remembered.
+    pub(crate) fn inserted_at(&mut self, now: Instant, key: &K) -> Option<Instant> {
+        self.remove_expired(now);
+        self.entries.get(key).map(|(since, _)| *since)
+    }
+
+    /// Forgets a name at once.
+    pub(crate) fn remove(&mut self, key: &K) {
+        if self.entries.remove(key).is_some() {
+            self.order.retain(|other| other != key);
+        }
+    }
+
+    fn remove_expired(&mut self, now: Instant) {
+        while self
+            .order
+            .front()
+            .and_then(|key| self.entries.get(key))
+            .is_some_and(|(time, _)| *time + self.ttl <= now)
+        {
+            self.remove_oldest();
+        }
+    }
+
+    fn remove_oldest(&mut self) {
+        if let Some(key) = self.order.pop_front() {
+            self.entries.remove(&key);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn entry_is_removed_on_expiry_or_overflow() {
+        let (mut map, time) = (
+            ExpiringMap::<u8, u8>::new(Duration::from_secs(60), 3),
+            Instant::from_millis,
+        );
+        assert!(map.insert(time(0), 1) && !map.insert(time(59_000), 1));
+        *map.entry(time(59_999), 1) += 5;
+        assert_eq!(
+            (
+                *map.entry(time(59_999), 1),
+                map.inserted_at(time(59_999), &1)
+            ),
+            (5, Some(time(0)))
+        );
+        assert_eq!(
+            (
+                map.inserted_at(time(60_000), &1),
+                *map.entry(time(60_000), 1)
+            ),
+            (None, 0)
+        );
+        (2..=4).for_each(|key| assert!(map.insert(time(60_001), key)));
+        assert_eq!(
+            [1, 2, 3, 4].map(|key| map.inserted_at(time(60_002), &key).is_some()),
+            [false, true, true, true]
+        );
+        map.remove(&3);
+        assert!(map.insert(time(60_003), 5) && map.inserted_at(time(60_003), &2).is_some());
+    }
+}

@@ -1,0 +1,209 @@
+//! Who gets a link when there are few.
+
+use super::net::TestNetwork;
+use super::*;
+
+fn keys(names: core::ops::Range<u8>) -> BTreeSet<PubKey> {
+    names
+        .map(|name| ScriptedPeer::new(&name.to_string()).key())
+        .collect()
+}
+
+/// A node that accepts three.
+fn node_with_three_slots() -> Ws2p {
+    let mut config = config(1);
+    config.inbound = LinkPolicy {
+        max_links: 3,
+        preferred: keys(20..30),
+        ..LinkPolicy::default()
+    };
+    let mut node = new_node("1", config);
+    node.set_members(secs(0), keys(15..25));
+    node
+}
+
+fn connect_peer(node: &mut Ws2p, name: u8) {
+    ScriptedPeer::new(&name.to_string()).handshake(node, secs(0), "CONNECT");
+}
+
+fn connected_peers(node: &Ws2p) -> Vec<u8> {
+    let name = |key| {
+        (0..=255)
+            .find(|name| PubKey::from_identity(&Identity::from_seed([*name; 32])) == key)
+            .unwrap()
+    };
+    node.connected().map(|(_, key, _)| name(key)).collect()
+}
+
+#[test]
+fn full_node_evicts_for_higher_priority_peer() {
+    let mut node = node_with_three_slots();
+    (2..7).for_each(|name| connect_peer(&mut node, name));
+    assert_eq!(
+        connected_peers(&node),
+        [2, 3, 4],
+        "equals come first who come first"
+    );
+    connect_peer(&mut node, 15);
+    assert_eq!(connected_peers(&node), [2, 3, 15], "a member");
+    connect_peer(&mut node, 26);
+    assert_eq!(connected_peers(&node), [2, 15, 26], "a preferred key");
+    connect_peer(&mut node, 21);
+    assert_eq!(connected_peers(&node), [15, 26, 21], "a preferred member");
+    connect_peer(&mut node, 16);
+    assert_eq!(
+        connected_peers(&node),
+        [15, 26, 21],
+        "another member counts no more than the last"
+    );
+    // Nodes of the own key need no room, however many there are.
+    connect_peer(&mut node, 1);
+    connect_peer(&mut node, 1);
+    assert_eq!(connected_peers(&node), [15, 26, 21, 1, 1]);
+    // A key that is linked is refused, whoever it is.
+    connect_peer(&mut node, 21);
+    assert_eq!(node.connected().count(), 5);
+}
+
+#[test]
+fn only_preferred_policy_rejects_other_keys() {
+    let mut node = node_with_three_slots();
+    node.config.inbound.only_preferred = true;
+    for name in [2, 15, 26] {
+        connect_peer(&mut node, name);
+    }
+    assert_eq!(connected_peers(&node), [26]);
+}
+
+#[test]
+fn full_node_frees_one_slot_every_ten_minutes() {
+    let mut node = node_with_three_slots();
+    (2..5).for_each(|name| connect_peer(&mut node, name));
+    actions(&mut node);
+    node.handle_timeout(secs(600));
+    assert_eq!(disconnect_reasons(&mut node), [DisconnectReason::Evicted]);
+    assert_eq!(connected_peers(&node), [2, 3]);
+    node.handle_timeout(secs(1_200));
+    assert_eq!(
+        connected_peers(&node),
+        [2, 3],
+        "with room left nobody has to go"
+    );
+}
+
+/// Nodes that all listen, and dial two others each.
+fn listening_network(count: usize) -> TestNetwork {
+    let node = |index: usize| {
+        let endpoint = format!("WS2P {:08x} n{index}.example 80", index + 1)
+            .parse()
+            .unwrap();
+        let mut config = Ws2pConfig {
+            endpoints: vec![endpoint],
+            ..config(index as u32 + 1)
+        };
+        config.outbound.max_links = 2;
+        new_node(&(index + 1).to_string(), config)
+    };
+    TestNetwork::new((0..count).map(node).collect())
+}
+
+#[test]
+fn nodes_discover_each_other_through_peer_documents() {
+    let mut net = listening_network(8);
+    for index in 1..8 {
+        net.nodes[index].dial(Instant::ZERO, &TestNetwork::url(index - 1));
+    }
+    net.settle();
+    // Each tells where it is when it knows a block, and hosts pass documents on.
+    for index in 0..8 {
+        net.nodes[index].set_current(secs(1), stamp(5));
+    }
+    let mut index = 0;
+    while index < net.events.len() || {
+        net.run_until(secs(60));
+        index < net.events.len()
+    } {
+        if let (node, Ws2pEvent::Document { document, .. }) = net.events[index].clone() {
+            net.nodes[node].publish(net.now, &document);
+            net.settle();
+        }
+        index += 1;
+    }
+    for node in 0..8 {
+        let known: Vec<Value> = serde_json::from_str(&net.nodes[node].peers.to_json()).unwrap();
+        assert_eq!(known.len(), 8, "node {node}");
+        let dialled = net.nodes[node]
+            .connected()
+            .filter(|(_, _, is_dialled)| *is_dialled)
+            .count();
+        assert!(
+            (1..=3).contains(&dialled) && net.links(node) >= 2,
+            "node {node} dialled {dialled}"
+        );
+        let mut keys: Vec<PubKey> = net.nodes[node].connected().map(|(_, key, _)| key).collect();
+        keys.sort_unstable();
+        keys.dedup();
+        assert_eq!(keys.len(), net.links(node), "one link for each key");
+    }
+}
+
+#[test]
+fn simultaneous_dial_leaves_one_link() {
+    let mut net = listening_network(2);
+    net.nodes[0].dial(Instant::ZERO, &TestNetwork::url(1));
+    net.nodes[1].dial(Instant::ZERO, &TestNetwork::url(0));
+    net.run_until(secs(700));
+    assert_eq!((net.links(0), net.links(1)), (1, 1));
+}
+
+#[test]
+fn concurrent_handshakes_of_one_key_leave_one_link() {
+    let (mut node, peer) = (new_node("1", config(1)), ScriptedPeer::new("2"));
+    let links = [0; 2].map(|_| node.handle_accepted(secs(0)).unwrap());
+    let hellos = sent(&mut node);
+    for (link, hello) in links.iter().zip(&hellos) {
+        node.handle_text(secs(1), *link, &peer.connect("CONNECT", "mine"));
+        node.handle_text(
+            secs(1),
+            *link,
+            &peer.ack(hello["challenge"].as_str().unwrap()),
+        );
+    }
+    actions(&mut node);
+    links
+        .iter()
+        .for_each(|link| node.handle_text(secs(1), *link, &peer.ok("mine")));
+    let events = events(&mut node);
+    assert_eq!(
+        events,
+        [
+            Ws2pEvent::Connected {
+                link: links[0],
+                key: peer.key(),
+                is_dialled: false
+            },
+            Ws2pEvent::Disconnected {
+                link: links[1],
+                key: None,
+                reason: DisconnectReason::Duplicate
+            },
+        ]
+    );
+}
+
+#[test]
+fn endpoint_choice_follows_reachability() {
+    let lines = [
+        "WS2P 00000001 a.example 1",
+        "WS2P 2 00000001 b.example 2",
+        "WS2PTOR 00000001 c.onion 3",
+    ];
+    let all = lines.map(|line| line.parse().unwrap());
+    let port =
+        |reach: Reachability, all: &[Endpoint]| reach.choose(all).map(|endpoint| endpoint.port);
+    assert_eq!(port(Reachability::Clearnet, &all), Some(2));
+    assert_eq!(port(Reachability::Mixed, &all), Some(3));
+    assert_eq!(port(Reachability::TorOnly, &all[..2]), None);
+    assert_eq!(port(Reachability::AllThroughTor, &all[..2]), Some(2));
+    assert_eq!(port(Reachability::Clearnet, &all[2..]), None);
+}

@@ -1,0 +1,184 @@
+//! What is kept of posts across restarts: this bot's counter, and a mark for each author.
+
+use alloc::string::String;
+
+use bytes::Bytes;
+
+use super::message::PostId;
+use super::sequencer::{DeliveryCursors, PostCounter};
+use crate::identity::BotId;
+use crate::storage::{self, ItemError};
+use crate::wire::{DecodeError, FixedReader};
+
+const COUNTER_KEY: &[u8] = b"posts/counter";
+/// How the keys of marks begin; the first 16 bytes of the author's id follow.
+const CURSOR_PREFIX: &str = "posts/mark/";
+
+/// A record: its key, and its value.
+pub(super) type KeyValue = (Bytes, Bytes);
+
+pub(super) fn counter_item(local_id: &BotId, counter: PostCounter) -> KeyValue {
+    let body = [
+        counter.incarnation.to_be_bytes(),
+        counter.next_seq.to_be_bytes(),
+    ]
+    .concat();
+    (
+        Bytes::from_static(COUNTER_KEY),
+        storage::encode_item(local_id, COUNTER_KEY, &body),
+    )
+}
+
+pub(super) fn cursor_item(local_id: &BotId, last: PostId) -> KeyValue {
+    let author = last.author.as_bytes();
+    let key = storage::item_key(CURSOR_PREFIX, &author[..16]);
+    let body = [
+        author,
+        &last.incarnation.to_be_bytes()[..],
+        &last.seq.to_be_bytes(),
+    ]
+    .concat();
+    let value = storage::encode_item(local_id, &key, &body);
+    (key, value)
+}
+
+/// Why posts cannot go on from their records: the key, and what is wrong with it.
+pub(crate) type BadStorageItem = (String, ItemError);
+
+/// Reads records; those with other keys are ignored.
+pub(super) fn read(
+    local_id: &BotId,
+    items: impl IntoIterator<Item = KeyValue>,
+) -> Result<(Option<PostCounter>, DeliveryCursors), BadStorageItem> {
+    let (mut counter, mut cursors) = (None, DeliveryCursors::default());
+    for (key, value) in items {
+        let bad = |reason| (String::from_utf8_lossy(&key).into_owned(), reason);
+        let damaged = |DecodeError| bad(ItemError::Corrupted);
+        let is_counter = key == COUNTER_KEY;
+        if !is_counter && !key.starts_with(CURSOR_PREFIX.as_bytes()) {
+            continue;
+        }
+        let body = storage::decode_item(local_id, &key, &value).map_err(bad)?;
+        if is_counter {
+            counter = Some(read_counter(&body).map_err(damaged)?);
+        } else {
+            cursors.advance(read_cursor(&body).map_err(damaged)?);
+        }
+    }
+    Ok((counter, cursors))
+}
+
+fn read_counter(body: &[u8]) -> Result<PostCounter, DecodeError> {
+    let mut r = FixedReader::new(body);
+    let (incarnation, next_seq) = (r.u64()?, r.u64()?);
+    r.end()?;
+    // Neither can have been written: numbers start at 1, and no bot writes 2^63 posts.
+    if (1..1 << 63).contains(&next_seq) {
+        Ok(PostCounter {
+            incarnation,
+            next_seq,
+        })
+    } else {
+        Err(DecodeError)
+    }
+}
+
+fn read_cursor(body: &[u8]) -> Result<PostId, DecodeError> {
+    let mut r = FixedReader::new(body);
+    // This bot wrote it down of a member, and the record is whole: looking at the key again takes longer than all the rest.
+    let author = BotId::from_bytes_unchecked(*r.array()?);
+    let last = PostId {
+        author,
+        incarnation: r.u64()?,
+        seq: r.u64()?,
+    };
+    r.end()?;
+    Ok(last)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::identity::Identity;
+
+    fn ids() -> [BotId; 2] {
+        [1, 2].map(|seed| Identity::from_seed([seed; 32]).id())
+    }
+
+    #[test]
+    fn counter_and_cursors_round_trip() {
+        let [local_id, other] = ids();
+        let counter = PostCounter {
+            incarnation: 7,
+            next_seq: 9,
+        };
+        let last = PostId {
+            author: other,
+            incarnation: 3,
+            seq: 70,
+        };
+        let unknown = (
+            Bytes::from_static(b"later/version"),
+            Bytes::from_static(b"?"),
+        );
+        let items = [
+            counter_item(&local_id, counter),
+            unknown,
+            cursor_item(&local_id, last),
+        ];
+        let (restored, cursors) = read(&local_id, items).expect("good records");
+        assert_eq!((restored, cursors.get(&other)), (Some(counter), Some(last)));
+    }
+
+    #[test]
+    fn out_of_range_counter_is_rejected() {
+        let [local_id, _] = ids();
+        for (next_seq, is_accepted) in [
+            (0, false),
+            (1, true),
+            ((1 << 63) - 1, true),
+            (1 << 63, false),
+            (u64::MAX, false),
+        ] {
+            let item = counter_item(
+                &local_id,
+                PostCounter {
+                    incarnation: 7,
+                    next_seq,
+                },
+            );
+            assert_eq!(read(&local_id, [item]).is_ok(), is_accepted, "{next_seq}");
+        }
+    }
+
+    #[test]
+    fn corrupted_or_foreign_item_is_rejected() {
+        let [local_id, other] = ids();
+        let (key, value) = counter_item(
+            &local_id,
+            PostCounter {
+                incarnation: 7,
+                next_seq: 9,
+            },
+        );
+        for offset in 0..value.len() {
+            let damaged = Err(("posts/counter".into(), ItemError::Corrupted));
+            assert_eq!(
+                read(&local_id, [(key.clone(), value.slice(..offset))]),
+                damaged,
+                "cut {offset}"
+            );
+            let mut corrupted = value.to_vec();
+            corrupted[offset] ^= 1;
+            assert_eq!(
+                read(&local_id, [(key.clone(), corrupted.into())]),
+                damaged,
+                "byte {offset}"
+            );
+        }
+        assert_eq!(
+            read(&other, [(key, value)]),
+            Err(("posts/counter".into(), ItemError::WrongIdentity(local_id)))
+        );
+    }
+}

@@ -1,0 +1,25 @@
+//! The machine alone, then many of them.
+
+mod network;
+mod steps;
+mod wire;
+
+use super::*;
+
+/// A message's name and bytes, by its number.
+fn test_message(number: u64) -> (MessageId, Bytes) {
+    let mut signature = [0; 64];
+    signature[..8].copy_from_slice(&number.to_be_bytes());
+    (
+        MessageId::from_signature(&signature),
+        Bytes::copy_from_slice(&number.to_be_bytes()),
+    )
+}
+
+fn message_id(number: u64) -> MessageId {
+    test_message(number).0
+}
+
+const fn ms(millis: u64) -> Instant {
+    Instant::from_millis(millis)
+}

@@ -1,0 +1,518 @@
+//! One machine, and whole lists of what it asks.
+
+use alloc::vec;
+
+use super::*;
+
+const ANN: LinkId = LinkId(1);
+const BOB: LinkId = LinkId(2);
+const EVE: LinkId = LinkId(3);
+const RTT: Duration = Duration::from_millis(40);
+
+/// What is said, and who keeps things back.
+fn actions(plumtree: &mut Plumtree) -> Vec<PlumtreeAction> {
+    let all = core::iter::from_fn(|| plumtree.poll());
+    all.filter(|action| {
+        !matches!(
+            action,
+            PlumtreeAction::ModeChanged { .. } | PlumtreeAction::BacklogAnnounced { .. }
+        )
+    })
+    .collect()
+}
+
+/// Links that became eager or lazy, and which.
+fn mode_changes(plumtree: &mut Plumtree) -> Vec<(LinkId, bool)> {
+    let mode_change = |action| {
+        if let PlumtreeAction::ModeChanged { link, is_eager } = action {
+            Some((link, is_eager))
+        } else {
+            None
+        }
+    };
+    core::iter::from_fn(|| plumtree.poll())
+        .filter_map(mode_change)
+        .collect()
+}
+
+fn forward(link: LinkId, number: u64) -> PlumtreeAction {
+    PlumtreeAction::Forward {
+        link,
+        bytes: test_message(number).1,
+    }
+}
+
+fn send(link: LinkId, message: PlumtreeMessage) -> PlumtreeAction {
+    PlumtreeAction::Send { link, message }
+}
+
+fn ihave(numbers: &[u64]) -> PlumtreeMessage {
+    PlumtreeMessage::IHave {
+        ids: numbers.iter().copied().map(message_id).collect(),
+    }
+}
+
+fn graft(version: u32, numbers: &[u64]) -> PlumtreeMessage {
+    PlumtreeMessage::Graft {
+        version: ModeVersion(version),
+        ids: numbers.iter().copied().map(message_id).collect(),
+    }
+}
+
+fn broadcast(plumtree: &mut Plumtree, at: u64, from: Option<LinkId>, number: u64) {
+    let (id, bytes) = test_message(number);
+    plumtree.broadcast(ms(at), from, id, &bytes);
+}
+
+/// Linked with these, who know all messages.
+fn linked(links: &[LinkId]) -> Plumtree {
+    let mut plumtree = Plumtree::default();
+    for link in links {
+        plumtree.handle_link_up(ms(0), *link, RTT);
+        assert_eq!(actions(&mut plumtree), [send(*link, ihave(&[]))]);
+        plumtree.handle_message(ms(0), *link, ihave(&[]));
+    }
+    plumtree
+}
+
+/// The same, and these links are lazy.
+fn lazy(links: &[LinkId], lazy: &[LinkId]) -> Plumtree {
+    let mut plumtree = linked(links);
+    for link in lazy {
+        plumtree.handle_message(
+            ms(0),
+            *link,
+            PlumtreeMessage::Prune {
+                version: ModeVersion(1),
+                duplicate: None,
+            },
+        );
+    }
+    assert_eq!(actions(&mut plumtree), []);
+    plumtree
+}
+
+#[test]
+fn new_message_is_forwarded_to_all_peers_except_sender() {
+    let mut plumtree = linked(&[ANN, BOB, EVE]);
+    broadcast(&mut plumtree, 1, Some(ANN), 7);
+    assert_eq!(actions(&mut plumtree), [forward(BOB, 7), forward(EVE, 7)]);
+    assert_eq!(
+        plumtree.wake_at(),
+        Some(ms(180_001)),
+        "nobody is to be told of it"
+    );
+}
+
+#[test]
+fn duplicate_prunes_link_once() {
+    let mut plumtree = linked(&[ANN, BOB]);
+    plumtree.handle_duplicate(ms(1), BOB, message_id(2));
+    assert_eq!(
+        actions(&mut plumtree),
+        [],
+        "its author said something else here"
+    );
+    broadcast(&mut plumtree, 1, Some(ANN), 3);
+    plumtree.handle_duplicate(ms(1), BOB, message_id(3));
+    plumtree.handle_duplicate(ms(1), BOB, message_id(3));
+    let prune = PlumtreeMessage::Prune {
+        version: ModeVersion(1),
+        duplicate: Some(message_id(3)),
+    };
+    assert_eq!(actions(&mut plumtree), [forward(BOB, 3), send(BOB, prune)]);
+    assert!(plumtree.is_eager(ANN) && !plumtree.is_eager(BOB));
+    broadcast(&mut plumtree, 2, Some(ANN), 7);
+    assert_eq!(actions(&mut plumtree), [send(BOB, ihave(&[7]))]);
+}
+
+#[test]
+fn burst_is_announced_in_one_ihave() {
+    let mut plumtree = lazy(&[BOB], &[BOB]);
+    broadcast(&mut plumtree, 10, None, 1);
+    assert_eq!(actions(&mut plumtree), [send(BOB, ihave(&[1]))]);
+    broadcast(&mut plumtree, 11, None, 2);
+    broadcast(&mut plumtree, 13, None, 3);
+    assert_eq!(
+        (actions(&mut plumtree), plumtree.wake_at()),
+        (vec![], Some(ms(60)))
+    );
+    plumtree.handle_timeout(ms(60));
+    assert_eq!(actions(&mut plumtree), [send(BOB, ihave(&[2, 3]))]);
+    assert_eq!(
+        plumtree.wake_at(),
+        Some(ms(180_010)),
+        "they are forgotten then"
+    );
+}
+
+#[test]
+fn announcer_receives_neither_message_nor_ihave() {
+    let mut plumtree = lazy(&[ANN, BOB, EVE], &[BOB]);
+    plumtree.handle_message(ms(1), BOB, ihave(&[7]));
+    plumtree.handle_message(ms(1), EVE, ihave(&[7]));
+    broadcast(&mut plumtree, 2, Some(ANN), 7);
+    assert_eq!(actions(&mut plumtree), []);
+}
+
+#[test]
+fn skip_backlog_suppresses_grafts_for_old_messages() {
+    let mut plumtree = linked(&[ANN]);
+    plumtree.handle_message(ms(1), ANN, ihave(&[7]));
+    plumtree.skip_backlog(ms(2));
+    plumtree.handle_message(ms(3), ANN, ihave(&[8]));
+    plumtree.handle_timeout(ms(9_000));
+    assert_eq!(actions(&mut plumtree), []);
+    // Later it is of now, and comes soon.
+    plumtree.handle_message(ms(11_000), ANN, ihave(&[9]));
+    plumtree.handle_timeout(ms(11_200));
+    assert_eq!(actions(&mut plumtree), [send(ANN, graft(0, &[9]))]);
+}
+
+#[test]
+fn missing_message_is_requested_from_each_announcer_in_order() {
+    let mut plumtree = lazy(&[ANN, BOB, EVE], &[BOB, EVE]);
+    plumtree.handle_message(ms(100), BOB, ihave(&[7]));
+    plumtree.handle_message(ms(101), EVE, ihave(&[7]));
+    // Three round trips of 40 ms and four deviations of 20.
+    assert_eq!(
+        (actions(&mut plumtree), plumtree.wake_at()),
+        (vec![], Some(ms(300)))
+    );
+    plumtree.handle_timeout(ms(300));
+    assert_eq!(actions(&mut plumtree), [send(BOB, graft(2, &[7]))]);
+    assert!(plumtree.is_eager(BOB));
+    plumtree.handle_timeout(ms(500));
+    assert_eq!(actions(&mut plumtree), [send(EVE, graft(2, &[7]))]);
+    plumtree.handle_timeout(ms(700));
+    assert_eq!(
+        (actions(&mut plumtree), plumtree.wake_at()),
+        (vec![], None),
+        "nobody else has it"
+    );
+}
+
+#[test]
+fn repeated_graft_is_served_once() {
+    let mut plumtree = lazy(&[BOB], &[BOB]);
+    broadcast(&mut plumtree, 1, None, 7);
+    assert_eq!(actions(&mut plumtree), [send(BOB, ihave(&[7]))]);
+    plumtree.handle_message(ms(2), BOB, graft(2, &[7, 8]));
+    plumtree.handle_message(ms(3), BOB, graft(2, &[7]));
+    assert_eq!(actions(&mut plumtree), [forward(BOB, 7)]);
+    assert!(plumtree.is_eager(BOB));
+}
+
+#[test]
+fn new_link_receives_ihave_for_recent_messages() {
+    let mut plumtree = linked(&[ANN]);
+    (1..=3).for_each(|number| broadcast(&mut plumtree, number * 1_000, Some(ANN), number));
+    broadcast(&mut plumtree, 122_000, Some(ANN), 4);
+    plumtree.handle_link_up(ms(122_000), BOB, RTT);
+    assert_eq!(actions(&mut plumtree), [send(BOB, ihave(&[3, 4]))]);
+
+    (5..700).for_each(|number| broadcast(&mut plumtree, 123_000, Some(ANN), number));
+    actions(&mut plumtree);
+    plumtree.handle_link_up(ms(123_000), EVE, RTT);
+    let newest: Vec<u64> = (188..700).collect();
+    let announced: Vec<PlumtreeAction> = newest
+        .chunks(64)
+        .map(|chunk| send(EVE, ihave(chunk)))
+        .collect();
+    assert_eq!(actions(&mut plumtree), announced);
+}
+
+#[test]
+fn ignored_message_is_neither_requested_nor_announced() {
+    let mut plumtree = lazy(&[ANN, BOB], &[ANN, BOB]);
+    plumtree.handle_message(ms(1), ANN, ihave(&[7]));
+    plumtree.ignore(ms(2), message_id(7));
+    plumtree.handle_message(ms(3), BOB, ihave(&[7]));
+    plumtree.handle_timeout(ms(5_000));
+    plumtree.handle_link_up(ms(5_000), EVE, RTT);
+    assert_eq!(actions(&mut plumtree), [send(EVE, ihave(&[]))]);
+    assert_eq!(plumtree.missed(), 0);
+}
+
+#[test]
+fn unanswered_graft_counts_as_missed() {
+    let mut plumtree = lazy(&[ANN, BOB], &[ANN, BOB]);
+    plumtree.handle_message(ms(1), ANN, ihave(&[7, 8]));
+    (1..10).for_each(|second| plumtree.handle_timeout(ms(second * 1_000)));
+    assert_eq!(actions(&mut plumtree), [send(ANN, graft(2, &[7, 8]))]);
+    assert_eq!(plumtree.missed(), 2);
+}
+
+#[test]
+fn peer_without_lazy_push_stays_eager() {
+    let mut plumtree = linked(&[ANN]);
+    plumtree.handle_link_up(ms(0), BOB, RTT);
+    broadcast(&mut plumtree, 1, Some(ANN), 3);
+    plumtree.handle_duplicate(ms(1), BOB, message_id(3));
+    actions(&mut plumtree);
+    broadcast(&mut plumtree, 2, Some(ANN), 7);
+    assert_eq!(actions(&mut plumtree), [forward(BOB, 7)]);
+}
+
+#[test]
+fn local_or_remote_mode_change_is_reported_once() {
+    let mut plumtree = linked(&[ANN, BOB]);
+    plumtree.set_eager(ms(1), BOB, false);
+    plumtree.set_eager(ms(1), BOB, false);
+    assert_eq!(mode_changes(&mut plumtree), [(BOB, false)]);
+    plumtree.handle_message(
+        ms(2),
+        BOB,
+        PlumtreeMessage::Prune {
+            version: ModeVersion(9),
+            duplicate: None,
+        },
+    );
+    assert_eq!(mode_changes(&mut plumtree), []);
+    plumtree.handle_message(ms(3), BOB, graft(10, &[]));
+    plumtree.handle_message(ms(3), BOB, graft(11, &[]));
+    assert_eq!(mode_changes(&mut plumtree), [(BOB, true)]);
+    for at in [4, 5] {
+        broadcast(&mut plumtree, at, Some(ANN), at);
+        plumtree.handle_duplicate(ms(at), BOB, message_id(at));
+    }
+    assert_eq!(mode_changes(&mut plumtree), [(BOB, false)]);
+}
+
+#[test]
+fn set_eager_grafts_only_lazy_links() {
+    let mut plumtree = lazy(&[ANN, BOB], &[BOB]);
+    plumtree.set_eager(ms(1), BOB, true);
+    plumtree.set_eager(ms(1), ANN, true);
+    assert_eq!(actions(&mut plumtree), [send(BOB, graft(2, &[]))]);
+}
+
+#[test]
+fn graft_response_stops_after_64_kib() {
+    let mut plumtree = lazy(&[BOB], &[BOB]);
+    let big = Bytes::from(vec![0; 30 * 1024]);
+    for number in 0..10 {
+        plumtree.broadcast(ms(number * 5), None, message_id(number), &big);
+    }
+    actions(&mut plumtree);
+    let all: Vec<u64> = (0..10).collect();
+    plumtree.handle_message(ms(60), BOB, graft(2, &all));
+    let sent = PlumtreeAction::Forward {
+        link: BOB,
+        bytes: big,
+    };
+    assert_eq!(
+        actions(&mut plumtree),
+        [
+            sent.clone(),
+            sent.clone(),
+            sent,
+            send(BOB, ihave(&[3, 4, 5, 6, 7, 8, 9]))
+        ]
+    );
+}
+
+#[test]
+fn ihave_flood_leaves_missing_set_bounded() {
+    let mut plumtree = lazy(&[ANN, BOB], &[BOB]);
+    for at in 0..10_000 {
+        let numbers: Vec<u64> = (at * 64..at * 64 + 64).collect();
+        plumtree.handle_message(ms(at), BOB, ihave(&numbers));
+        plumtree.handle_timeout(ms(at));
+        assert!(plumtree.missing.len() <= 512);
+    }
+    let requests = actions(&mut plumtree).len();
+    assert!(requests <= 200, "{requests}: at most 20 a second");
+    plumtree.handle_timeout(ms(20_000));
+    plumtree.handle_timeout(ms(30_000));
+    assert_eq!((plumtree.missing.len(), plumtree.wake_at()), (0, None));
+}
+
+#[test]
+fn message_flood_leaves_cache_bounded() {
+    let mut plumtree = linked(&[ANN, BOB]);
+    let big = Bytes::from(vec![0; 60 * 1024]);
+    for number in 0..20_000 {
+        plumtree.broadcast(ms(number), Some(ANN), message_id(number), &big);
+        actions(&mut plumtree);
+        assert!(
+            plumtree.cache.len() <= 8_192
+                && plumtree.cache.bytes() <= cache::MAX_CACHE_BYTES + big.len()
+        );
+    }
+    plumtree.handle_timeout(ms(140_000));
+    plumtree.handle_timeout(ms(270_000));
+    assert_eq!(
+        (
+            plumtree.cache.len(),
+            plumtree.cache.bytes(),
+            plumtree.wake_at()
+        ),
+        (0, 0, None)
+    );
+}
+
+#[test]
+fn withholding_peer_is_detected_but_slow_peer_is_not() {
+    let mut plumtree = linked(&[ANN, BOB]);
+    let mut run_round = |number: u64, is_late: bool| {
+        let at = number * 10_000;
+        // Ann tells of a message that does not come from Bob.
+        plumtree.handle_message(ms(at), ANN, ihave(&[number]));
+        plumtree.handle_timeout(ms(at + 5_000));
+        broadcast(&mut plumtree, at + 5_100, Some(ANN), number);
+        if is_late {
+            plumtree.handle_duplicate(ms(at + 5_150), BOB, message_id(number));
+        }
+        let duplicate = Some(message_id(number));
+        let version = ModeVersion(100 * u32::try_from(number).unwrap());
+        plumtree.handle_message(
+            ms(at + 5_200),
+            BOB,
+            PlumtreeMessage::Prune { version, duplicate },
+        );
+        plumtree.handle_message(ms(at + 5_300), BOB, graft(version.0 + 50, &[]));
+        actions(&mut plumtree)
+            .into_iter()
+            .find_map(|action| match action {
+                PlumtreeAction::Withholding {
+                    link: BOB,
+                    offences: times,
+                } => Some(times),
+                _ => None,
+            })
+    };
+    let late: Vec<Option<u8>> = (1..10).map(|number| run_round(number, true)).collect();
+    assert_eq!(late, [None; 9]);
+    let withheld: Vec<Option<u8>> = (10..14).map(|number| run_round(number, false)).collect();
+    assert_eq!(withheld, [1, 2, 3, 4].map(Some));
+}
+
+#[test]
+fn sender_of_premature_message_is_not_suspected() {
+    let mut plumtree = linked(&[ANN, BOB]);
+    for number in 1..10 {
+        let at = number * 10_000;
+        plumtree.handle_premature(ms(at), BOB);
+        plumtree.handle_message(ms(at), ANN, ihave(&[number]));
+        plumtree.handle_timeout(ms(at + 5_000));
+        broadcast(&mut plumtree, at + 5_100, Some(ANN), number);
+        let version = 100 * u32::try_from(number).unwrap();
+        let duplicate = Some(message_id(number));
+        plumtree.handle_message(
+            ms(at + 5_200),
+            BOB,
+            PlumtreeMessage::Prune {
+                version: ModeVersion(version),
+                duplicate,
+            },
+        );
+        plumtree.handle_message(ms(at + 5_300), BOB, graft(version + 50, &[]));
+        assert!(
+            !actions(&mut plumtree)
+                .iter()
+                .any(|action| matches!(action, PlumtreeAction::Withholding { .. }))
+        );
+    }
+}
+
+#[test]
+fn prune_cites_duplicate_only_if_sent_on_that_link() {
+    let mut plumtree = linked(&[ANN, BOB]);
+    broadcast(&mut plumtree, 1, Some(ANN), 7);
+    plumtree.handle_duplicate(ms(2), BOB, message_id(7));
+    let prune = |duplicate| {
+        send(
+            BOB,
+            PlumtreeMessage::Prune {
+                version: ModeVersion(1),
+                duplicate,
+            },
+        )
+    };
+    assert_eq!(
+        actions(&mut plumtree),
+        [forward(BOB, 7), prune(Some(message_id(7)))]
+    );
+
+    let mut plumtree = lazy(&[ANN, BOB], &[BOB]);
+    broadcast(&mut plumtree, 1, Some(ANN), 7);
+    plumtree.handle_message(ms(1), BOB, graft(2, &[]));
+    plumtree.handle_duplicate(ms(2), BOB, message_id(7));
+    assert!(actions(&mut plumtree).contains(&send(
+        BOB,
+        PlumtreeMessage::Prune {
+            version: ModeVersion(3),
+            duplicate: None
+        }
+    )));
+}
+
+#[test]
+fn prune_does_not_cite_ignored_message() {
+    let mut bob = linked(&[ANN]);
+    bob.ignore(ms(1), message_id(7));
+    bob.handle_duplicate(ms(2), ANN, message_id(7));
+    assert_eq!(
+        actions(&mut bob),
+        [send(
+            ANN,
+            PlumtreeMessage::Prune {
+                version: ModeVersion(1),
+                duplicate: None
+            }
+        )]
+    );
+}
+
+#[test]
+fn sole_source_is_reported_only_for_new_link() {
+    let is_sole_source = |opened_at: u64, announcers: &[LinkId], from: LinkId| {
+        let mut plumtree = linked(&[ANN, BOB]);
+        plumtree.handle_link_up(ms(opened_at), EVE, Duration::from_millis(100));
+        for link in announcers {
+            plumtree.handle_message(ms(60_000), *link, ihave(&[7]));
+        }
+        plumtree.handle_timeout(ms(65_000));
+        broadcast(&mut plumtree, 65_100, Some(from), 7);
+        actions(&mut plumtree).contains(&PlumtreeAction::SoleSource {
+            link: announcers[0],
+        })
+    };
+    assert!(is_sole_source(59_900, &[EVE], EVE));
+    assert!(
+        !is_sole_source(59_900, &[EVE, BOB], EVE),
+        "a neighbour has it, too"
+    );
+    assert!(
+        !is_sole_source(59_900, &[EVE], ANN),
+        "a neighbour was only slow"
+    );
+    assert!(!is_sole_source(59_900, &[ANN], ANN), "an old link");
+    assert!(!is_sole_source(10_000, &[EVE], EVE));
+}
+
+#[test]
+fn ihave_on_new_link_reports_backlog() {
+    let mut plumtree = linked(&[ANN]);
+    broadcast(&mut plumtree, 1, None, 7);
+    actions(&mut plumtree);
+    plumtree.handle_message(ms(2), ANN, ihave(&[7]));
+    assert_eq!(
+        plumtree.poll(),
+        Some(PlumtreeAction::BacklogAnnounced {
+            link: ANN,
+            has_missing: false
+        })
+    );
+    plumtree.handle_message(ms(3), ANN, ihave(&[8]));
+    assert_eq!(
+        plumtree.poll(),
+        Some(PlumtreeAction::BacklogAnnounced {
+            link: ANN,
+            has_missing: true
+        })
+    );
+    plumtree.handle_message(ms(10_001), ANN, ihave(&[9]));
+    assert_eq!(plumtree.poll(), None, "an old link");
+}

@@ -1,0 +1,518 @@
+//! The feeds alone, and two whole machines.
+
+mod model;
+
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::*;
+use crate::crypto::RustCrypto;
+use crate::wire::CborError;
+
+fn sequencer(seed: u8, members: &[u8]) -> PostSequencer {
+    let identity = |seed| Identity::from_seed([seed; 32]);
+    let members = Arc::new(members.iter().map(|seed| identity(*seed).id()).collect());
+    let counter = PostCounter {
+        incarnation: u64::from(seed),
+        next_seq: 1,
+    };
+    let community = CommunityId::from_name("test");
+    PostSequencer::new(
+        Arc::new(RustCrypto),
+        &identity(seed),
+        community,
+        members,
+        counter,
+        DeliveryCursors::default(),
+    )
+}
+
+/// What a feeds makes of a message's bytes.
+fn classify_bytes(sequencer: &PostSequencer, bytes: &Bytes) -> Result<PostVerdict, CborError> {
+    Post::decode(bytes).map(|post| sequencer.classify(&post))
+}
+
+fn receive(sequencer: &mut PostSequencer, second: u64, post: &Post) {
+    assert_eq!(sequencer.classify(post), PostVerdict::New);
+    sequencer
+        .reorder
+        .insert(at(second), LinkId(7), post.clone());
+}
+
+const fn at(second: u64) -> Instant {
+    Instant::from_millis(second * 1_000)
+}
+
+/// What the application gets once all that is to be written is.
+fn delivered(sequencer: &mut PostSequencer) -> Vec<Bytes> {
+    let mut all = Vec::new();
+    while !sequencer.reorder.begin_write().is_empty() {
+        all.extend(
+            sequencer
+                .reorder
+                .finish_write()
+                .map(|(post, _)| post.body()),
+        );
+    }
+    all
+}
+
+fn publish_many(sequencer: &mut PostSequencer, count: u8) -> Vec<Post> {
+    (1..=count).map(|n| sequencer.publish(&[n])).collect()
+}
+
+/// Does what a machine asks for: the posts that it sends, and those that it shows.
+fn drain(broadcast: &mut Broadcast, now: Instant) -> [Vec<Bytes>; 2] {
+    let (mut sent, mut delivered) = (Vec::new(), Vec::new());
+    while let Some(action) = broadcast.poll().or_else(|| {
+        broadcast
+            .persist_cursors()
+            .then(|| broadcast.poll())
+            .flatten()
+    }) {
+        match action {
+            BroadcastAction::Persist { write, .. } => broadcast.handle_persisted(now, write),
+            BroadcastAction::Plumtree(PlumtreeAction::Forward { bytes, .. }) => sent.push(bytes),
+            BroadcastAction::Post(post, _) => delivered.push(post.body()),
+            _ => {}
+        }
+    }
+    [sent, delivered]
+}
+
+#[test]
+fn published_post_is_delivered_to_peer() {
+    let identities = [1, 2].map(|seed| Identity::from_seed([seed; 32]));
+    let members: Arc<BTreeSet<BotId>> = Arc::new(identities.iter().map(Identity::id).collect());
+    let [mut ann, mut bob] = [0, 1].map(|own| {
+        let mut broadcast = Broadcast::new(
+            Arc::new(RustCrypto),
+            &identities[own],
+            CommunityId::from_name("test"),
+            1,
+            10_000,
+        );
+        broadcast.set_members(members.clone());
+        broadcast.handle_link_up(
+            at(0),
+            LinkId(1),
+            identities[1 - own].id(),
+            Duration::from_millis(10),
+        );
+        broadcast
+    });
+    ann.publish(at(1), b"hello", 1);
+    let [sent, _] = drain(&mut ann, at(1));
+    assert_eq!(sent.len(), 1);
+    for bytes in &sent {
+        assert_eq!(
+            bob.handle_post(at(1), LinkId(1), Post::decode(bytes).expect("a post")),
+            PostVerdict::New
+        );
+    }
+    assert_eq!(
+        drain(&mut bob, at(1)),
+        [Vec::new(), [Bytes::from("hello")].into()]
+    );
+}
+
+#[test]
+fn flush_own_posts_pushes_once_to_lazy_peer() {
+    let [own, other] = [1, 2].map(|seed| Identity::from_seed([seed; 32]));
+    let (mut broadcast, link) = (
+        Broadcast::new(
+            Arc::new(RustCrypto),
+            &own,
+            CommunityId::from_name("test"),
+            1,
+            10_000,
+        ),
+        LinkId(1),
+    );
+    broadcast.handle_link_up(at(0), link, other.id(), Duration::from_millis(10));
+    broadcast.handle_message(
+        at(0),
+        link,
+        PlumtreeMessage::Prune {
+            version: ModeVersion(1),
+            duplicate: None,
+        },
+    );
+    broadcast.publish(at(1), b"bye", 1);
+    let forwarded = [(); 3].map(|()| {
+        let [forwarded, _] = drain(&mut broadcast, at(1));
+        broadcast.flush_own_posts();
+        forwarded.len()
+    });
+    assert_eq!(forwarded, [0, 1, 0]);
+}
+
+#[test]
+fn post_is_accepted_only_once() {
+    let (mut ann, mut bob) = (sequencer(1, &[1, 2]), sequencer(2, &[1, 2]));
+    let post = ann.publish(b"hello");
+    assert_eq!(Post::decode(post.message()), Ok(post.clone()));
+    receive(&mut bob, 0, &post);
+    assert_eq!(
+        [bob.classify(&post), ann.classify(&post)],
+        [PostVerdict::Duplicate; 2]
+    );
+}
+
+#[test]
+fn non_member_or_altered_post_is_not_accepted() {
+    let (mut ann, bob, mut eve) = (
+        sequencer(1, &[1, 2]),
+        sequencer(2, &[1, 2]),
+        sequencer(3, &[1, 2]),
+    );
+    assert_eq!(
+        bob.classify(&eve.publish(b"let me in")),
+        PostVerdict::NonMember
+    );
+    let good = ann.publish(b"hello").message().clone();
+    for byte in 0..good.len() {
+        let mut changed = good.to_vec();
+        changed[byte] ^= 1;
+        // All of it is signed or has one encoding.
+        assert_ne!(
+            classify_bytes(&bob, &changed.into()),
+            Ok(PostVerdict::New),
+            "byte {byte}"
+        );
+    }
+}
+
+#[test]
+fn forged_post_does_not_mark_valid_post_as_seen() {
+    let (mut ann, mut bob) = (sequencer(1, &[1, 2]), sequencer(2, &[1, 2]));
+    let valid = ann.publish(b"hello");
+    let mut forged = valid.message().to_vec();
+    *forged.last_mut().expect("a signature") ^= 1;
+    assert_eq!(
+        classify_bytes(&bob, &forged.into()),
+        Ok(PostVerdict::Forged)
+    );
+    receive(&mut bob, 0, &valid);
+}
+
+#[test]
+fn post_from_other_community_fails_verification() {
+    let mut ann = sequencer(1, &[1, 2]);
+    ann.community = CommunityId::from_name("elsewhere");
+    assert_eq!(
+        sequencer(2, &[1, 2]).classify(&ann.publish(b"hello")),
+        PostVerdict::Forged
+    );
+}
+
+#[test]
+fn flooding_terminates_in_cycle_of_three() {
+    let mut feeds = [
+        sequencer(1, &[1, 2, 3]),
+        sequencer(2, &[1, 2, 3]),
+        sequencer(3, &[1, 2, 3]),
+    ];
+    let post = feeds[0].publish(b"round");
+    let (mut accepted, mut sent) = ([1, 0, 0], 0);
+    let mut in_flight: Vec<_> = [1, 2].map(|to| (0, to)).into();
+    while let Some((from, to)) = in_flight.pop() {
+        sent += 1;
+        if feeds[to].classify(&post) == PostVerdict::New {
+            feeds[to].reorder.insert(at(0), LinkId(0), post.clone());
+            accepted[to] += 1;
+            in_flight.push((to, 3 - from - to));
+        }
+    }
+    assert_eq!((accepted, sent), ([1, 1, 1], 4));
+}
+
+#[test]
+fn delivery_waits_for_batched_cursor_write() {
+    let (mut ann, mut bob) = (sequencer(1, &[1, 2]), sequencer(2, &[1, 2]));
+    let posts = publish_many(&mut ann, 100);
+    receive(&mut bob, 0, &posts[0]);
+    assert_eq!(bob.reorder.begin_write(), [posts[0].id()]);
+    // While the disk works, the rest comes.
+    posts[1..]
+        .iter()
+        .for_each(|post| receive(&mut bob, 0, post));
+    assert_eq!(bob.reorder.begin_write(), []);
+    assert_eq!(
+        bob.reorder.finish_write().collect::<Vec<_>>(),
+        [(posts[0].clone(), LinkId(7))]
+    );
+    assert_eq!(bob.reorder.begin_write(), [posts[99].id()]);
+    assert_eq!(
+        bob.reorder
+            .finish_write()
+            .map(|(post, _)| post)
+            .collect::<Vec<_>>(),
+        posts[1..]
+    );
+    assert_eq!(
+        (
+            bob.reorder.begin_write(),
+            bob.reorder.finish_write().count()
+        ),
+        (Vec::new(), 0)
+    );
+}
+
+#[test]
+fn out_of_order_post_is_buffered_until_reorder_timeout() {
+    let (mut ann, mut bob) = (sequencer(1, &[1, 2]), sequencer(2, &[1, 2]));
+    let posts = publish_many(&mut ann, 9);
+    let body = |numbers: &[u8]| {
+        numbers
+            .iter()
+            .map(|n| Bytes::copy_from_slice(&[*n]))
+            .collect::<Vec<_>>()
+    };
+    for (second, post) in [(0, 0), (0, 5), (1, 3), (2, 2)] {
+        receive(&mut bob, second, &posts[post]);
+        assert_eq!(bob.classify(&posts[post]), PostVerdict::Duplicate);
+    }
+    assert_eq!(delivered(&mut bob), body(&[1]));
+    // As long as some still come, the others have time.
+    bob.reorder.handle_timeout(at(4));
+    assert_eq!(
+        (delivered(&mut bob), bob.reorder.wake_at()),
+        (body(&[]), Some(at(5)))
+    );
+    receive(&mut bob, 4, &posts[1]);
+    assert_eq!(
+        (delivered(&mut bob), bob.reorder.wake_at()),
+        (body(&[2, 3, 4]), Some(at(7)))
+    );
+    bob.reorder.handle_timeout(at(7));
+    assert_eq!(
+        (delivered(&mut bob), bob.reorder.wake_at()),
+        (body(&[6]), None)
+    );
+    assert_eq!(bob.classify(&posts[4]), PostVerdict::Duplicate);
+    receive(&mut bob, 8, &posts[6]);
+    assert_eq!(delivered(&mut bob), body(&[7]));
+}
+
+#[test]
+fn sequence_gaps_delay_only_their_author() {
+    let (mut eve, mut bob) = (sequencer(1, &[1, 2, 3]), sequencer(2, &[1, 2, 3]));
+    for n in 1..=2_000 {
+        eve.counter.next_seq = 2 * n;
+        receive(&mut bob, 0, &eve.publish(b"hole after hole"));
+    }
+    assert_eq!(delivered(&mut bob).len(), 2_000 - 512);
+    receive(&mut bob, 0, &sequencer(3, &[]).publish(b"hello"));
+    assert_eq!(delivered(&mut bob), [&b"hello"[..]]);
+}
+
+#[test]
+fn reorder_buffer_is_full_when_storage_lags() {
+    let (mut ann, mut bob) = (sequencer(1, &[1, 2]), sequencer(2, &[1, 2]));
+    let mut accepted = 0;
+    while !bob.reorder.is_full() {
+        receive(&mut bob, 0, &ann.publish(&[0; MAX_POST_BODY]));
+        accepted += 1;
+    }
+    assert_eq!(
+        (accepted, delivered(&mut bob).len(), bob.reorder.is_full()),
+        (66, 66, false)
+    );
+}
+
+#[test]
+fn post_ids_stay_unique_after_restart_or_rollback() {
+    let counter = |incarnation, next| PostCounter {
+        incarnation,
+        next_seq: next,
+    };
+    assert_eq!(PostCounter::resume(None, 500), counter(500, 1));
+    assert_eq!(
+        PostCounter::resume(Some(counter(500, 8)), 600),
+        counter(600, 8)
+    );
+    assert_eq!(
+        PostCounter::resume(Some(counter(500, 8)), 400),
+        counter(501, 8),
+        "the clock went back"
+    );
+    let (mut ann, mut bob) = (sequencer(1, &[1, 2]), sequencer(2, &[1, 2]));
+    let old = publish_many(&mut ann, 5);
+    old.iter().for_each(|post| receive(&mut bob, 0, post));
+    // A copy that knows of two, and then nothing at all: what comes now is new, and what came before is not.
+    for (last, second) in [(Some(counter(1, 3)), 700), (None, 800)] {
+        ann.counter = PostCounter::resume(last, second);
+        publish_many(&mut ann, 3)
+            .iter()
+            .for_each(|post| receive(&mut bob, 0, post));
+    }
+    // They wait for the numbers between, which were never there.
+    bob.reorder.handle_timeout(at(3));
+    assert_eq!(delivered(&mut bob).len(), 5 + 3 + 3);
+    for post in old {
+        assert_eq!(bob.classify(&post), PostVerdict::Duplicate);
+    }
+}
+
+#[test]
+fn cursors_distinguish_authors_with_common_prefix() {
+    // Nothing but the last byte differs in each half of them, and the place follows from the first sixteen.
+    let author = |n: u8| {
+        BotId::from_bytes_unchecked(core::array::from_fn(
+            |at| if at == 31 { n } else { n / 100 },
+        ))
+    };
+    let id = |n, seq| PostId {
+        author: author(n),
+        incarnation: 1,
+        seq,
+    };
+    let mut cursors = DeliveryCursors::default();
+    for n in 0..200 {
+        assert_eq!(
+            (cursors.get(&author(n)), cursors.advance(id(n, 2))),
+            (None, true),
+            "author {n}"
+        );
+    }
+    let keyed = cursors.clone().with_secret([3, 4]);
+    assert_eq!(keyed, cursors);
+    assert_eq!(cursors.iter().collect::<DeliveryCursors>(), cursors);
+    for n in 0..200 {
+        assert!(
+            !cursors.advance(id(n, 1)) && keyed.get(&author(n)) == Some(id(n, 2)),
+            "author {n}"
+        );
+    }
+    let authors: Vec<BotId> = keyed.iter().map(|last| last.author).collect();
+    assert!(authors.len() == 200 && authors.is_sorted());
+}
+
+#[test]
+fn post_decode_rejects_malformed_input() {
+    let good = sequencer(1, &[1]).publish(&[7; 300]).message().clone();
+    assert!(Post::decode(&good).is_ok());
+    for cut in 0..good.len() {
+        assert!(Post::decode(&good.slice(..cut)).is_err(), "cut {cut}");
+    }
+    let mut longer = good.to_vec();
+    longer.push(0);
+    assert_eq!(Post::decode(&longer.into()), Err(CborError::TrailingBytes));
+    for (at, value) in [(0, 0x82), (0, 0x84), (1, 0), (1, 2), (0, 0xa4)] {
+        let mut changed = good.to_vec();
+        changed[at] = value;
+        assert!(Post::decode(&changed.into()).is_err(), "{at} {value:x}");
+    }
+    assert!(ciborium::from_reader::<ciborium::Value, _>(&good[..]).is_ok());
+}
+
+#[test]
+fn largest_post_fits_in_one_record() {
+    let post = sequencer(1, &[1]).publish(&[0; MAX_POST_BODY]);
+    assert!(post.message().len() < crate::wire::MAX_PLAINTEXT);
+    assert_eq!(Post::decode(post.message()), Ok(post));
+    let post = sequencer(1, &[1]).publish(&[0; MAX_POST_BODY + 1]);
+    assert_eq!(Post::decode(post.message()), Err(CborError::OutOfRange));
+}
+
+/// The messages of `tests/vectors/posts.json`, made from fixed keys.
+#[cfg(feature = "std")]
+fn post_vectors() -> serde_json::Value {
+    use serde_json::json;
+    let hex = |bytes: &[u8]| {
+        bytes
+            .iter()
+            .map(|b| alloc::format!("{b:02x}"))
+            .collect::<alloc::string::String>()
+    };
+    let community = CommunityId::from_name("test");
+    let mut good = Vec::new();
+    for (name, body) in [
+        ("text", &b"hello"[..]),
+        ("empty body", b""),
+        ("a long one", &[0xff; 300]),
+    ] {
+        let mut ann = sequencer(1, &[1, 2]);
+        ann.counter = PostCounter {
+            incarnation: 0x0102_0304_0506_0708,
+            next_seq: 300,
+        };
+        let post = ann.publish(body);
+        let signed = post.signed_bytes(&community);
+        good.push(json!({
+            "name": name, "seed": hex(&[1; 32]), "community": hex(community.as_bytes()),
+            "boot": 0x0102_0304_0506_0708_u64, "seq": 300, "body": hex(body), "signed": hex(&signed),
+            "signature": hex(post.signature()), "message": hex(post.message()),
+        }));
+    }
+    let good_post = sequencer(1, &[1]).publish(b"hello");
+    let edit = |name: &str, reason: &str, change: &dyn Fn(&mut Vec<u8>)| {
+        let mut bytes = good_post.message().to_vec();
+        change(&mut bytes);
+        json!({ "name": name, "reason": reason, "message": hex(&bytes) })
+    };
+    let refused = [
+        edit("four items", "bad message", &|b| b[0] = 0x84),
+        edit("a map", "bad message", &|b| b[0] = 0xa3),
+        edit("unknown number", "bad message", &|b| b[1] = 3),
+        edit("a length in a longer form", "bad message", &|b| {
+            drop(b.splice(2..3, [0x59, 0]))
+        }),
+        edit("indefinite array", "bad message", &|b| {
+            b[0] = 0x9f;
+            b.push(0xff);
+        }),
+        edit("trailing byte", "bad message", &|b| b.push(0)),
+        edit("cut", "bad message", &|b| b.truncate(b.len() - 1)),
+        edit("post of 47 bytes", "bad message", &|b| {
+            b[3] = 47;
+            b.drain(4..4 + 6);
+        }),
+        edit("signature altered", "bad signature", &|b| b[70] ^= 1),
+        edit("body altered", "bad signature", &|b| b[4 + 48] ^= 1),
+        edit("seq 0", "dropped", &|b| b[4 + 47] = 0),
+        edit("stranger", "dropped", &|b| b[4] ^= 1),
+    ];
+    json!({ "posts": good, "refused": refused })
+}
+
+#[test]
+#[cfg(feature = "std")]
+fn posts_match_test_vectors() {
+    let generated = post_vectors();
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/vectors/posts.json");
+    if std::env::var_os("INTERBOT_WRITE_VECTORS").is_some() {
+        let text = alloc::format!(
+            "{}\n",
+            serde_json::to_string_pretty(&generated).expect("JSON")
+        );
+        std::fs::write(path, text).expect("the vectors can be written");
+    }
+    let committed: serde_json::Value =
+        serde_json::from_slice(&std::fs::read(path).expect("vectors")).expect("JSON");
+    assert_eq!(generated, committed);
+    let bytes = |value: &serde_json::Value| -> Bytes {
+        let text = value.as_str().expect("hex");
+        (0..text.len() / 2)
+            .map(|at| u8::from_str_radix(&text[2 * at..2 * at + 2], 16).expect("hex"))
+            .collect()
+    };
+    for case in committed["posts"].as_array().expect("a list") {
+        assert_eq!(
+            classify_bytes(&sequencer(2, &[1, 2]), &bytes(&case["message"])),
+            Ok(PostVerdict::New),
+            "{case}"
+        );
+    }
+    for case in committed["refused"].as_array().expect("a list") {
+        let reason = match classify_bytes(&sequencer(2, &[1, 2]), &bytes(&case["message"])) {
+            Err(_) => "bad message",
+            Ok(PostVerdict::Forged) => "bad signature",
+            Ok(PostVerdict::Duplicate | PostVerdict::NonMember) => "dropped",
+            Ok(PostVerdict::New) => "taken",
+        };
+        assert_eq!(case["reason"], reason, "{case}");
+    }
+}

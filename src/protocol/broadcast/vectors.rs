@@ -1,0 +1,236 @@
+//! The committed vectors of letters and of what neighbours say; what stands in them is said in the manual's page on the network.
+
+use alloc::string::ToString;
+use alloc::vec::Vec;
+
+use bytes::BytesMut;
+use serde_json::{Value, json};
+use smallvec::SmallVec;
+
+use super::*;
+use crate::crypto::RustCrypto;
+use crate::protocol::overlay::{Contact, OverlayMessage, Position, Role, RootHeartbeat, ShortId};
+use crate::wire::CborWriter;
+use interbot_testkit::vectors::{check, hex};
+
+fn id(seed: u8) -> BotId {
+    Identity::from_seed([seed; 32]).id()
+}
+
+fn envelopes() -> Vec<Value> {
+    let (community, signer) = (
+        CommunityId::from_name("test"),
+        Identity::from_seed([1; 32]).signer(&RustCrypto),
+    );
+    let cases = [
+        ("to one", Some(id(2)), &b"hello"[..]),
+        ("to all", None, b""),
+    ];
+    let to_json = |(name, to, body): (&str, Option<BotId>, &[u8])| {
+        let envelope_seq = EnvelopeSeq {
+            incarnation: 1_800_000_000,
+            head_seq: 7,
+            count: 3,
+        };
+        let envelope = Envelope::new(id(1), envelope_seq, to, body, &community, &*signer);
+        let message = envelope.message();
+        assert_eq!(Envelope::decode(message).as_ref(), Ok(&envelope));
+        assert!(is_cbor(message) && envelope.verify(&community, &RustCrypto));
+        json!({
+            "name": name, "seed": 1, "to": to.map_or(Value::Null, |to| hex(to.as_bytes()).into()),
+            "boot": envelope_seq.incarnation, "seq": envelope_seq.head_seq, "count": envelope_seq.count, "body": hex(body), "message": hex(message),
+        })
+    };
+    cases.into_iter().map(to_json).collect()
+}
+
+/// Another library finds one value in it, and nothing behind.
+fn is_cbor(bytes: &[u8]) -> bool {
+    let mut rest = bytes;
+    ciborium::from_reader::<ciborium::Value, _>(&mut rest).is_ok() && rest.is_empty()
+}
+
+fn messages() -> Vec<Value> {
+    let ids = |count: u8| {
+        (0..count)
+            .map(|first| MessageId::from_signature(&[first; 64]))
+            .collect::<Vec<_>>()
+    };
+    let plumtree = [
+        (
+            "GRAFT",
+            PlumtreeMessage::Graft {
+                version: ModeVersion(3),
+                ids: ids(2),
+            },
+        ),
+        (
+            "GRAFT without names",
+            PlumtreeMessage::Graft {
+                version: ModeVersion(u32::MAX),
+                ids: Vec::new(),
+            },
+        ),
+        (
+            "PRUNE",
+            PlumtreeMessage::Prune {
+                version: ModeVersion(0),
+                duplicate: None,
+            },
+        ),
+        (
+            "PRUNE with the message that came twice",
+            PlumtreeMessage::Prune {
+                version: ModeVersion(4),
+                duplicate: Some(ids(1)[0]),
+            },
+        ),
+        (
+            "TOLD of nothing",
+            PlumtreeMessage::IHave {
+                ids: SmallVec::new(),
+            },
+        ),
+        (
+            "TOLD",
+            PlumtreeMessage::IHave {
+                ids: ids(64).into(),
+            },
+        ),
+    ];
+    let contact = |seed: u8, address: &str| Contact {
+        id: id(seed),
+        address: address.to_string(),
+        free_slots: seed,
+    };
+    let path = [1, 2].map(|seed| ShortId::from(&id(seed))).to_vec();
+    let (community, signer) = (
+        CommunityId::from_name("test"),
+        Identity::from_seed([1; 32]).signer(&RustCrypto),
+    );
+    let heartbeat = RootHeartbeat::new(id(1), 9).signed(&community, &*signer);
+    assert!(heartbeat.verify(&community, &RustCrypto));
+    let overlay = [
+        (
+            "PLACE in a tree",
+            OverlayMessage::Position(Position {
+                heartbeat,
+                path,
+                free_slots: 8,
+            }),
+        ),
+        (
+            "PLACE among equals",
+            OverlayMessage::Position(Position {
+                heartbeat: RootHeartbeat::new(id(1), 0),
+                path: Vec::new(),
+                free_slots: 0,
+            }),
+        ),
+        (
+            "ROLE: you are my parent",
+            OverlayMessage::Role(Role::Parent),
+        ),
+        (
+            "ROLE: you are nothing to me",
+            OverlayMessage::Role(Role::Discovery),
+        ),
+        ("REFUSE", OverlayMessage::Refuse),
+        ("CONTACTS: none", OverlayMessage::Contacts(Vec::new())),
+        (
+            "CONTACTS",
+            OverlayMessage::Contacts([contact(1, "a.example:7"), contact(2, "[::1]:7")].into()),
+        ),
+    ];
+    let mut out = BytesMut::new();
+    let mut all = Vec::new();
+    for (name, message) in &plumtree {
+        message.encode(&mut out);
+        let bytes = out.split();
+        assert!(is_cbor(&bytes), "{name}");
+        assert_eq!(PlumtreeMessage::decode(&bytes).as_ref(), Ok(message));
+        all.push(json!({ "name": name, "message": hex(&bytes) }));
+    }
+    for (name, message) in &overlay {
+        message.encode(&mut out);
+        let bytes = out.split();
+        assert!(is_cbor(&bytes), "{name}");
+        assert_eq!(OverlayMessage::decode(&bytes).as_ref(), Ok(message));
+        all.push(json!({ "name": name, "message": hex(&bytes) }));
+    }
+    all
+}
+
+fn rejected() -> Vec<Value> {
+    type Write = fn(&mut CborWriter<'_>);
+    let cases: [(&str, u64, u64, Write); 13] = [
+        ("a LETTER cut short", 3, 2, |w| {
+            w.bytes(&[0; 79]).bytes(&[0; 64]);
+        }),
+        ("a LETTER that is too long", 3, 2, |w| {
+            w.bytes(&[0; 17_489]).bytes(&[0; 64]);
+        }),
+        ("GRAFT with a turn of 2^32", 3, 60, |w| {
+            w.uint(1 << 32).bytes(&[]);
+        }),
+        ("TOLD of a name cut short", 2, 62, |w| {
+            w.bytes(&[0; 7]);
+        }),
+        ("TOLD of 65 names", 2, 62, |w| {
+            w.bytes(&[0; 520]);
+        }),
+        ("PLACE at the end of 33 others", 6, 63, |w| {
+            w.bytes(&[1; 32])
+                .uint(1)
+                .bytes(&[0; 64])
+                .bytes(&[0; 264])
+                .uint(0);
+        }),
+        ("PLACE with 256 free", 6, 63, |w| {
+            w.bytes(&[1; 32])
+                .uint(1)
+                .bytes(&[0; 64])
+                .bytes(&[])
+                .uint(256);
+        }),
+        ("PLACE with beat 1 that nobody signed", 6, 63, |w| {
+            w.bytes(&[1; 32]).uint(1).bytes(&[]).bytes(&[]).uint(0);
+        }),
+        ("PLACE with beat 0 that somebody signed", 6, 63, |w| {
+            w.bytes(&[1; 32]).uint(0).bytes(&[0; 64]).bytes(&[]).uint(0);
+        }),
+        ("ROLE 4", 2, 64, |w| {
+            w.uint(4);
+        }),
+        ("REFUSE with a reason", 2, 65, |w| {
+            w.uint(1);
+        }),
+        ("CONTACTS without an address", 4, 66, |w| {
+            w.bytes(&[1; 32]).bytes(&[]).uint(0);
+        }),
+        ("CONTACTS whose address is no text", 4, 66, |w| {
+            w.bytes(&[1; 32]).bytes(&[0xff]).uint(0);
+        }),
+    ];
+    let mut out = BytesMut::new();
+    let to_json = |(name, items, number, write): (&str, u64, u64, Write)| {
+        let mut w = CborWriter(&mut out);
+        w.array(items).uint(number);
+        write(&mut w);
+        let bytes = out.split().freeze();
+        let is_rejected = Envelope::decode(&bytes).is_err()
+            && PlumtreeMessage::decode(&bytes).is_err()
+            && OverlayMessage::decode(&bytes).is_err();
+        assert!(is_rejected, "{name}");
+        json!({ "name": name, "message": hex(&bytes) })
+    };
+    cases.into_iter().map(to_json).collect()
+}
+
+#[test]
+fn network_messages_match_test_vectors() {
+    check(
+        "network.json",
+        &json!({ "letters": envelopes(), "messages": messages(), "refused": rejected() }),
+    );
+}

@@ -1,0 +1,360 @@
+//! Comparisons of this bot's data with a neighbour's.
+
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use bytes::Bytes;
+
+use super::events::DataEvent;
+use super::message::DataMessage;
+use super::peers::DataPeer;
+use super::{DataMessageError, Replica};
+use crate::identity::BotId;
+use crate::ids::LinkId;
+use crate::protocol::data::SignedEntry;
+use crate::protocol::data::store::MergeOutcome;
+use crate::protocol::data::sync::{self, ReceivedEntry, SyncInitiator, SyncOutcome, SyncProgress};
+use crate::time::Instant;
+
+/// How long a holder may say nothing.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a comparison may take while another neighbour waits for its turn: many round trips on a bad line.
+const CONTENDED_SESSION_TIMEOUT: Duration = Duration::from_secs(10);
+/// And where none waits: a holder that answers drop by drop holds up the next round no longer.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(600);
+/// How fast entries have to come beyond that: 50 a second, 10 kB.
+const TIME_PER_ENTRY: Duration = Duration::from_millis(20);
+/// A long fetch is told of whenever so many more entries are there.
+const PROGRESS_EVENT_INTERVAL: u64 = 1_000;
+
+/// The comparison that this bot leads.
+#[derive(Debug)]
+pub(super) struct SyncSession {
+    pub(super) peer: BotId,
+    link: LinkId,
+    initiator: SyncInitiator,
+    started_at: Instant,
+    last_activity: Instant,
+    /// Entries that were taken.
+    accepted: u64,
+    /// Whether some were not taken: then the two do not have the same, whatever the comparison says.
+    has_rejected: bool,
+    reported_progress: u64,
+}
+
+impl SyncSession {
+    fn deadline(&self, base: Duration) -> Instant {
+        self.started_at
+            + base
+            + TIME_PER_ENTRY.saturating_mul(u32::try_from(self.accepted).unwrap_or(u32::MAX))
+    }
+
+    fn expires_at(&self) -> Instant {
+        self.deadline(SESSION_TIMEOUT)
+            .min(self.last_activity + RESPONSE_TIMEOUT)
+    }
+
+    pub(super) fn wake_at(&self, now: Instant) -> Instant {
+        let contended_deadline = self.deadline(CONTENDED_SESSION_TIMEOUT);
+        if contended_deadline > now {
+            contended_deadline.min(self.expires_at())
+        } else {
+            self.expires_at()
+        }
+    }
+}
+
+/// What was taken of what somebody showed.
+#[derive(Clone, Copy, Debug, Default)]
+struct MergeSummary {
+    accepted: u64,
+    /// Whether something was not taken that nobody else's word has replaced.
+    has_rejected: bool,
+    /// Whether there was something old among it, and not only what would have come live.
+    found_gap: bool,
+}
+
+impl Replica {
+    /// Compares with the best neighbour that was not asked in this round; false when there is none.
+    pub(super) fn sync_with_best_neighbour(&mut self) -> bool {
+        let candidates = self.peers.iter().filter(|(_, peer)| {
+            peer.summary.is_some() && !self.round.outcomes.contains_key(&peer.id)
+        });
+        let best = candidates.min_by_key(|(_, peer)| {
+            let reported = self.round.report_of(&peer.id).or(peer.summary.as_ref());
+            // What most have is most likely true; a claim to have the newest costs nothing.
+            let rank = reported.map(|summary| {
+                (
+                    self.round.support(summary),
+                    summary.is_synchronised,
+                    summary.newest,
+                )
+            });
+            (peer.aborted_sessions, core::cmp::Reverse(rank), peer.id)
+        });
+        let Some(link) = best.map(|(link, _)| *link) else {
+            return false;
+        };
+        self.start_session(link);
+        true
+    }
+
+    /// Begins a comparison with a neighbour.
+    pub(super) fn start_session(&mut self, link: LinkId) {
+        let Some(peer) = self.peers.get_mut(&link) else {
+            return;
+        };
+        let (peer_id, now) = (peer.id, self.now.instant);
+        (peer.sync_at, peer.last_session_at, peer.first_rejected) = (None, Some(now), None);
+        peer.clear_unsent_requests();
+        let diff_estimate = peer.summary.map_or(0, |summary| {
+            summary.entries.abs_diff(self.store.len() as u64)
+        });
+        let (mut initiator, mut out) = (SyncInitiator::default(), Vec::new());
+        initiator.start(
+            &mut self.store,
+            u32::try_from(diff_estimate).unwrap_or(u32::MAX),
+            &mut out,
+        );
+        self.session = Some(SyncSession {
+            peer: peer_id,
+            link,
+            initiator,
+            started_at: now,
+            last_activity: now,
+            accepted: 0,
+            has_rejected: false,
+            reported_progress: 0,
+        });
+        self.send_sync_requests(link, out);
+    }
+
+    /// A holder is not silent while questions for it are still on their way out: a question leaves now, or something that is ahead of one.
+    pub(super) fn on_message_sent(&mut self, now: Instant, link: LinkId, message: &DataMessage) {
+        let Some(session) = self.session.as_mut().filter(|session| session.link == link) else {
+            return;
+        };
+        if matches!(message, DataMessage::SyncRequest(_))
+            || self
+                .peers
+                .get(&link)
+                .is_some_and(DataPeer::has_unsent_requests)
+        {
+            session.last_activity = session.last_activity.max(now);
+        }
+    }
+
+    fn send_sync_requests(&mut self, link: LinkId, requests: Vec<Bytes>) {
+        requests
+            .into_iter()
+            .for_each(|request| self.send(link, DataMessage::SyncRequest(request)));
+    }
+
+    /// A neighbour answers.
+    pub(super) fn handle_sync_response(
+        &mut self,
+        link: LinkId,
+        response: &[u8],
+    ) -> Result<(), DataMessageError> {
+        // Others come too late.
+        let Some(session) = self.session.as_mut().filter(|session| session.link == link) else {
+            return Ok(());
+        };
+        session.last_activity = self.now.instant;
+        let mut out = Vec::new();
+        let Ok(progress) = session
+            .initiator
+            .handle_response(&mut self.store, response, &mut out)
+        else {
+            self.finish_session(SyncOutcome::Aborted);
+            return Err(DataMessageError::Malformed);
+        };
+        self.send_sync_requests(link, out);
+        self.apply_progress(link, progress)
+    }
+
+    fn apply_progress(
+        &mut self,
+        link: LinkId,
+        progress: SyncProgress,
+    ) -> Result<(), DataMessageError> {
+        let result = self.merge_received(link, &progress.received);
+        let Some(session) = &mut self.session else {
+            return Ok(());
+        };
+        let Ok(merged) = result else {
+            self.finish_session(SyncOutcome::Aborted);
+            return Err(DataMessageError::InvalidSignature);
+        };
+        session.accepted += merged.accepted;
+        session.has_rejected |= merged.has_rejected;
+        let has_rejected = session.has_rejected;
+        self.round.data_changed |= merged.accepted > 0;
+        let should_report = progress.outcome.is_none()
+            && progress.done >= session.reported_progress + PROGRESS_EVENT_INTERVAL;
+        if should_report {
+            session.reported_progress = progress.done;
+            self.notify(DataEvent::Progress {
+                done: progress.done,
+                expected: progress.expected,
+            });
+        }
+        if merged.found_gap {
+            self.mark_unsynchronised();
+        }
+        match progress.outcome {
+            Some(SyncOutcome::Converged) if has_rejected => {
+                self.finish_session(SyncOutcome::Diverged)
+            }
+            Some(outcome) => self.finish_session(outcome),
+            None => {}
+        }
+        Ok(())
+    }
+
+    /// Merges what a neighbour showed in a comparison.
+    fn merge_received(
+        &mut self,
+        link: LinkId,
+        received: &[ReceivedEntry],
+    ) -> Result<MergeSummary, DataMessageError> {
+        let mut merged = MergeSummary::default();
+        let settled = self.settled_version();
+        for ReceivedEntry {
+            entry,
+            payload: signed,
+        } in received
+        {
+            let signed =
+                SignedEntry::decode(signed.clone()).map_err(|_| DataMessageError::Malformed)?;
+            let outcome = self.store.merge(self.now.wall, &signed);
+            self.report.count(&outcome);
+            match outcome {
+                MergeOutcome::New | MergeOutcome::Replaced => {
+                    merged.accepted += 1;
+                    merged.found_gap |= signed.version() <= settled;
+                    self.note_orphan_candidates(usize::from(outcome == MergeOutcome::Replaced));
+                    self.store_or_fetch_blob(&signed, &Bytes::new(), Some(link));
+                    self.push_synced_entry(signed, link);
+                }
+                MergeOutcome::InvalidSignature => return Err(DataMessageError::InvalidSignature),
+                MergeOutcome::Duplicate | MergeOutcome::Superseded => {}
+                MergeOutcome::Deferred | MergeOutcome::Rejected => {
+                    merged.has_rejected = true;
+                    if let Some(peer) = self.peers.get_mut(&link) {
+                        peer.first_rejected.get_or_insert(entry.key);
+                    }
+                }
+            }
+        }
+        self.drain_store();
+        Ok(merged)
+    }
+
+    fn finish_session(&mut self, outcome: SyncOutcome) {
+        let Some(SyncSession {
+            peer: peer_id,
+            link,
+            accepted,
+            ..
+        }) = self.session.take()
+        else {
+            return;
+        };
+        self.round.outcomes.insert(peer_id, outcome);
+        if accepted > 0 {
+            // What came this way is old.
+            self.watermark.reset(self.store.newest());
+        }
+        if let Some(peer) = self.peers.get_mut(&link) {
+            let was_unproductive = accepted == 0 && outcome != SyncOutcome::Converged;
+            peer.unproductive_sessions = if was_unproductive {
+                peer.unproductive_sessions.saturating_add(1)
+            } else {
+                0
+            };
+            peer.aborted_sessions = if outcome == SyncOutcome::Aborted {
+                peer.aborted_sessions.saturating_add(1)
+            } else {
+                0
+            };
+        }
+        // Who has the same was told so by its own answer, and another word about it would be compared again.
+        if accepted > 0 || outcome != SyncOutcome::Converged {
+            self.send_status(link);
+        }
+    }
+
+    pub(super) fn drop_session(&mut self, link: LinkId) {
+        self.session.take_if(|session| session.link == link);
+    }
+
+    /// Leaves a silent holder, and a slow one: soon, when there is another neighbour.
+    pub(super) fn check_session_timeout(&mut self) {
+        let now = self.now.instant;
+        if self
+            .session
+            .as_ref()
+            .is_some_and(|session| session.expires_at() <= now)
+        {
+            return self.finish_session(SyncOutcome::Aborted);
+        }
+        let Some(session) = self
+            .session
+            .as_ref()
+            .filter(|session| session.deadline(CONTENDED_SESSION_TIMEOUT) <= now)
+        else {
+            return;
+        };
+        let is_waiting = |peer: &DataPeer| {
+            peer.id != session.peer
+                && peer.summary.is_some()
+                && !self.round.outcomes.contains_key(&peer.id)
+        };
+        if self.peers.values().any(is_waiting) {
+            self.finish_session(SyncOutcome::Aborted);
+        }
+    }
+
+    // ---- what others ask ----
+
+    /// A neighbour compares its data with this bot's. Its questions are answered when its link has room.
+    pub(super) fn handle_sync_request(
+        &mut self,
+        link: LinkId,
+        request: Bytes,
+    ) -> Result<(), DataMessageError> {
+        let Some(peer) = self.peers.get_mut(&link) else {
+            return Ok(());
+        };
+        if sync::expects_response(&request).map_err(|_| DataMessageError::Malformed)? {
+            peer.last_request_at = Some(self.now.instant);
+            return if peer.enqueue_request(request) {
+                Ok(())
+            } else {
+                Err(DataMessageError::Dropped)
+            };
+        }
+        let received = sync::respond(&mut self.store, &request, &mut Vec::new())
+            .map_err(|_| DataMessageError::Malformed)?;
+        if !peer.charge_upload(self.now.instant, received.len()) {
+            return Err(DataMessageError::Dropped);
+        }
+        self.merge_received(link, &received).map(drop)
+    }
+
+    /// Answers a neighbour's next question, unless answers are waiting.
+    pub(super) fn respond_to_next_request(&mut self, now: Instant, link: LinkId) {
+        let Some(peer) = self.peers.get_mut(&link) else {
+            return;
+        };
+        let Some(request) = peer.next_request(now) else {
+            return;
+        };
+        let mut out = Vec::new();
+        if sync::respond(&mut self.store, &request, &mut out).is_ok() {
+            out.into_iter()
+                .for_each(|response| peer.enqueue_response(response, self.last_own_write));
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! Forgetting old entries: their author signs the version up to which they no longer count.
+//!
+//! That is its *floor*, an entry for each namespace. Everybody drops what lies below, and takes nothing from there again, so one number
+//! stands for the deletions of years. What still holds must not lie below: its author signs that again first.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::EntryStore;
+use crate::identity::BotId;
+use crate::protocol::data::entry::{SignedEntry, Value};
+use crate::protocol::data::ids::{EntryVersion, TreeKey};
+use crate::protocol::data::namespace::{AuthorStatus, FLOOR_NAMESPACE, MergePolicy, NamespaceId};
+use crate::time::UnixMillis;
+
+const DAY_MS: u64 = 24 * 60 * 60 * 1000;
+/// How far a floor lies behind its own entry: a clock may be a day ahead when the floor is made, and a day behind when the next entry is
+/// written, and still nothing new lies below.
+const MIN_FLOOR_AGE_MS: u64 = 2 * DAY_MS;
+/// Entries that are over, and not worth signing others again.
+const RENEWAL_THRESHOLD: usize = 32;
+
+/// The floor that an entry sets, if there may be such a one.
+pub(super) fn validate_floor(signed: &SignedEntry) -> Option<EntryVersion> {
+    let floor = decode_floor(signed.value())?;
+    let is_old_enough = floor.time().0 + MIN_FLOOR_AGE_MS <= signed.version().time().0;
+    (is_old_enough && signed.expiry().is_none()).then_some(floor)
+}
+
+fn decode_floor(value: Option<Value>) -> Option<EntryVersion> {
+    let Some(Value::Inline(bytes)) = value else {
+        return None;
+    };
+    Some(EntryVersion(u64::from_be_bytes(bytes[..].try_into().ok()?)))
+}
+
+impl EntryStore {
+    /// Up to which version its author has ended everything.
+    fn floor_of(&self, ns: NamespaceId, author: &BotId) -> Option<EntryVersion> {
+        let tree_key =
+            self.index
+                .hasher
+                .tree_key(FLOOR_NAMESPACE, author, self.index.namespaces.name(ns));
+        decode_floor(self.index.find(&tree_key)?.value())
+    }
+
+    pub(super) fn is_below_floor(
+        &self,
+        ns: NamespaceId,
+        author: &BotId,
+        version: EntryVersion,
+    ) -> bool {
+        self.floor_of(ns, author)
+            .is_some_and(|floor| version <= floor)
+    }
+
+    /// Drops what lies below an author's floor.
+    pub(super) fn remove_below_floor(
+        &mut self,
+        ns: NamespaceId,
+        author: &BotId,
+        cause: Option<EntryVersion>,
+    ) {
+        let Some(floor) = self.floor_of(ns, author) else {
+            return;
+        };
+        let below = self
+            .index
+            .by_author(ns, author)
+            .take_while(|stored| stored.version() <= floor);
+        let below: Vec<TreeKey> = below
+            .map(|signed| self.index.hasher.tree_key_of(signed))
+            .collect();
+        below
+            .iter()
+            .for_each(|tree_key| self.remove(tree_key, cause));
+    }
+
+    /// Forgets, once a day, what this bot wrote and is over. Call it while more than half of the members have the same as this bot: what
+    /// they lack may have been lost here, and would end with the rest.
+    pub fn collect_garbage(&mut self, now: UnixMillis) {
+        if self.last_gc.0.abs_diff(now.0) < DAY_MS
+            || self.members.status(&self.local_id) != AuthorStatus::Member
+        {
+            return;
+        }
+        self.last_gc = now;
+        let namespace_ids: Vec<NamespaceId> = self.index.namespaces.ids().collect();
+        namespace_ids
+            .into_iter()
+            .for_each(|ns| self.collect_namespace(now, ns));
+    }
+
+    fn collect_namespace(&mut self, now: UnixMillis, ns: NamespaceId) {
+        let own = self.index.by_author(ns, &self.local_id);
+        let (needed, garbage): (Vec<&SignedEntry>, Vec<&SignedEntry>) =
+            own.partition(|stored| self.is_needed(now, ns, stored));
+        let until = EntryVersion::at(UnixMillis(now.0.saturating_sub(MIN_FLOOR_AGE_MS)));
+        let until = needed
+            .first()
+            .map_or(until, |first| first.version().min(until));
+        if let Some(floor) = garbage
+            .iter()
+            .map(|stored| stored.version())
+            .take_while(|version| *version < until)
+            .last()
+        {
+            let key = String::from(self.index.namespaces.name(ns));
+            let value = Value::Inline(Bytes::copy_from_slice(&floor.0.to_be_bytes()));
+            if let Some(floors) = self.index.namespaces.find(FLOOR_NAMESPACE) {
+                self.sign_and_insert(now, floors, &key, Some(&value), None, None);
+            }
+        } else if garbage.len() > RENEWAL_THRESHOLD.max(needed.len() / 2) {
+            let max_writes = self.index.namespaces.config(ns).quota.writes_per_hour as usize;
+            let oldest = needed.iter().take((needed.len() / 4 + 1).min(max_writes));
+            for old in oldest.map(|stored| stored.deep_clone()).collect::<Vec<_>>() {
+                self.sign_and_insert(
+                    now,
+                    ns,
+                    old.key(),
+                    old.value().as_ref(),
+                    old.expiry(),
+                    Some(old.since()),
+                );
+            }
+        }
+    }
+
+    /// Whether anything would be read otherwise without an entry.
+    fn is_needed(&self, now: UnixMillis, ns: NamespaceId, stored: &SignedEntry) -> bool {
+        if self.index.namespaces.config(ns).merge_policy != MergePolicy::LastWriterWins {
+            return !stored.is_deleted_at(now);
+        }
+        let writes = || self.index.by_key(ns, stored.key());
+        writes().all(|other| other.lww_order() <= stored.lww_order())
+            && writes().any(|other| !other.is_deleted_at(now))
+    }
+}

@@ -1,0 +1,211 @@
+//! What a store keeps across restarts: a record for each entry, so that each write is small and none depends on another.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::deferred::{DeferredEntry, DeferredId, deferred_id};
+use super::{EntryStore, StoreAction};
+use crate::crypto::{CryptoProvider, sha256};
+use crate::identity::{BotId, CommunityId, Identity};
+use crate::protocol::data::entry::{SignedEntry, Value};
+use crate::protocol::data::ids::{TreeKey, ValueHash};
+use crate::protocol::data::namespace::{NamespaceId, Namespaces};
+use crate::protocol::data::tree::{Tree, TreeEntry};
+use crate::storage;
+use crate::wire::{DecodeError, FixedReader};
+
+const ENTRY_PREFIX: &str = "data/entry/";
+const DEFERRED_PREFIX: &str = "data/parked/";
+const OVERRIDE_PREFIX: &str = "data/override/";
+
+/// An override's key, namespace and owner.
+pub(super) type OverrideKey = (NamespaceId, String, Option<BotId>);
+
+/// 24 bytes of a hash in a record's key: short enough for every host, and no two are ever alike.
+fn storage_key(prefix: &str, hash: &[u8; 32]) -> Bytes {
+    storage::item_key(prefix, &hash[..24])
+}
+
+impl EntryStore {
+    /// Goes on from what [`StoreAction::Persist`] wrote, in any order; records of other machines are ignored. Returns besides the
+    /// keys of those that are damaged, or another bot's: remove them. What was in them comes back from the other members, except
+    /// for the owner's overrides and what had not left yet.
+    #[must_use]
+    pub fn restore(
+        crypto: alloc::sync::Arc<dyn CryptoProvider>,
+        identity: &Identity,
+        community: CommunityId,
+        namespaces: Namespaces,
+        items: impl IntoIterator<Item = (Bytes, Bytes)>,
+    ) -> (Self, Vec<String>) {
+        let mut store = Self::new(crypto, identity, community, namespaces);
+        let (mut entries, mut corrupted) = (Vec::new(), Vec::new());
+        for (key, value) in items {
+            let prefix = [ENTRY_PREFIX, DEFERRED_PREFIX, OVERRIDE_PREFIX]
+                .into_iter()
+                .find(|prefix| key.starts_with(prefix.as_bytes()));
+            let Some(prefix) = prefix.filter(|_| !value.is_empty()) else {
+                continue;
+            };
+            let body = storage::decode_item(&store.local_id, &key, &value).map_err(|_| DecodeError);
+            let result = body.and_then(|body| match prefix {
+                ENTRY_PREFIX => store.restore_entry(FixedReader::new(&body), &mut entries),
+                DEFERRED_PREFIX => store.restore_deferred(FixedReader::new(&body)),
+                _ => store.restore_override(FixedReader::new(&body)),
+            });
+            if result.is_err() {
+                corrupted.push(String::from_utf8_lossy(&key).into_owned());
+            }
+        }
+        store.tree = Tree::build(super::sketch_seed(&community), entries);
+        store.remove_released_deferred();
+        // The budgets may be smaller now, and a crash may have left what lies below a floor.
+        for (ns, author) in store.index.authors() {
+            store.remove_below_floor(ns, &author, None);
+            store.enforce_entry_limit(ns, &author, None);
+        }
+        (store, corrupted)
+    }
+
+    fn restore_entry(
+        &mut self,
+        r: FixedReader<'_>,
+        entries: &mut Vec<TreeEntry>,
+    ) -> Result<(), DecodeError> {
+        let signed = SignedEntry::decode(Bytes::copy_from_slice(r.rest()))?;
+        // Its namespace may be declared again one day.
+        let Some(ns) = self.index.namespaces.find(signed.namespace()) else {
+            return Ok(());
+        };
+        let entry = self.tree_entry(&signed);
+        let newest = &mut self.newest[usize::from(signed.author() != self.local_id)];
+        *newest = (*newest).max(entry.version);
+        self.index.insert(&entry.key, ns, &signed);
+        entries.push(entry);
+        Ok(())
+    }
+
+    fn restore_deferred(&mut self, mut r: FixedReader<'_>) -> Result<(), DecodeError> {
+        let is_superseded = r.bool()?;
+        let signed = SignedEntry::decode(Bytes::copy_from_slice(r.rest()))?;
+        let hash = signed.hash(&self.community);
+        self.deferred.insert(
+            deferred_id(&signed, hash),
+            DeferredEntry {
+                signed,
+                is_superseded,
+            },
+        );
+        Ok(())
+    }
+
+    /// Of an entry whose time has come the crash left both records.
+    fn remove_released_deferred(&mut self) {
+        let ids: Vec<(DeferredId, TreeKey)> = self
+            .deferred
+            .iter()
+            .map(|(id, deferred)| (*id, self.index.hasher.tree_key_of(&deferred.signed)))
+            .collect();
+        for (id, tree_key) in ids {
+            if self
+                .tree
+                .get(&tree_key)
+                .is_some_and(|entry| entry.hash == id.2)
+            {
+                self.remove_deferred(&id);
+            }
+        }
+    }
+
+    fn restore_override(&mut self, mut r: FixedReader<'_>) -> Result<(), DecodeError> {
+        let text = |r: &mut FixedReader<'_>| {
+            let length = r.u8()?.into();
+            core::str::from_utf8(r.bytes(length)?)
+                .map(String::from)
+                .map_err(|_| DecodeError)
+        };
+        let (namespace, key) = (text(&mut r)?, text(&mut r)?);
+        let author = if r.bool()? {
+            Some(BotId::from_bytes_unchecked(*r.array()?))
+        } else {
+            None
+        };
+        let value = match r.u8()? {
+            0 => None,
+            1 => Some(Value::Inline(Bytes::copy_from_slice(r.rest()))),
+            _ => Some(Value::Blob {
+                length: r.u32()?,
+                hash: ValueHash(*r.array()?),
+            }),
+        };
+        if let Some(ns) = self.index.namespaces.find(&namespace) {
+            self.overrides.insert((ns, key, author), value);
+        }
+        Ok(())
+    }
+
+    fn persist(&mut self, key: Bytes, body: &[u8]) {
+        let value = storage::encode_item(&self.local_id, &key, body);
+        self.outbox.push_back(StoreAction::Persist { key, value });
+    }
+
+    fn unpersist(&mut self, key: Bytes) {
+        self.outbox.push_back(StoreAction::Persist {
+            key,
+            value: Bytes::new(),
+        });
+    }
+
+    pub(super) fn persist_entry(&mut self, tree_key: &TreeKey, signed: &SignedEntry) {
+        self.persist(storage_key(ENTRY_PREFIX, &tree_key.0), signed.bytes());
+    }
+
+    pub(super) fn unpersist_entry(&mut self, tree_key: &TreeKey) {
+        self.unpersist(storage_key(ENTRY_PREFIX, &tree_key.0));
+    }
+
+    pub(super) fn persist_deferred(&mut self, (_, _, hash): &DeferredId, deferred: &DeferredEntry) {
+        let body = [
+            &[u8::from(deferred.is_superseded)],
+            &deferred.signed.bytes()[..],
+        ]
+        .concat();
+        self.persist(storage_key(DEFERRED_PREFIX, &hash.0), &body);
+    }
+
+    pub(super) fn unpersist_deferred(&mut self, (_, _, hash): &DeferredId) {
+        self.unpersist(storage_key(DEFERRED_PREFIX, &hash.0));
+    }
+
+    /// Keeps what the owner put over a key, or forgets it.
+    pub(super) fn persist_override(
+        &mut self,
+        (ns, key, author): &OverrideKey,
+        value: Option<&Option<Value>>,
+    ) {
+        let mut body = Vec::new();
+        for text in [self.index.namespaces.name(*ns), key] {
+            body.push(u8::try_from(text.len()).expect("names are short"));
+            body.extend_from_slice(text.as_bytes());
+        }
+        body.push(u8::from(author.is_some()));
+        body.extend(author.iter().flat_map(|author| author.as_bytes()));
+        let item_key = storage_key(OVERRIDE_PREFIX, &sha256(&[&body]));
+        match value {
+            None => return self.unpersist(item_key),
+            Some(None) => body.push(0),
+            Some(Some(Value::Inline(bytes))) => {
+                body.push(1);
+                body.extend_from_slice(bytes);
+            }
+            Some(Some(Value::Blob { length, hash })) => {
+                body.push(2);
+                body.extend(length.to_be_bytes());
+                body.extend(hash.0);
+            }
+        }
+        self.persist(item_key, &body);
+    }
+}

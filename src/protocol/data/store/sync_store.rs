@@ -1,0 +1,26 @@
+//! The store as a comparison with another bot reads it.
+
+use bytes::Bytes;
+
+use super::EntryStore;
+use crate::protocol::data::SignedEntry;
+use crate::protocol::data::sync::{ReceivedEntry, SyncStore};
+use crate::protocol::data::tree::{Tree, TreeEntry};
+
+impl SyncStore for EntryStore {
+    fn tree(&mut self) -> &mut Tree {
+        &mut self.tree
+    }
+
+    fn encode_entry(&self, entry: &TreeEntry) -> Option<Bytes> {
+        Self::signed_entry(self, &entry.key).map(|signed| signed.bytes().clone())
+    }
+
+    fn decode_entry(&self, signed_entries: &[u8]) -> Option<ReceivedEntry> {
+        let signed = SignedEntry::decode_first(signed_entries).ok()?;
+        Some(ReceivedEntry {
+            entry: self.tree_entry(&signed),
+            payload: signed.bytes().clone(),
+        })
+    }
+}

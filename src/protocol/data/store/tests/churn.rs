@@ -1,0 +1,219 @@
+//! Months in a community whose members come and go: what was written last is there for everybody, and what was deleted stays deleted.
+
+use alloc::collections::BTreeMap;
+
+use proptest::collection::vec;
+use proptest::prelude::*;
+
+use super::*;
+
+/// What a member does in a day.
+#[derive(Clone, Debug)]
+enum Operation {
+    Write(u8, &'static str, u8, u8),
+    Delete(u8, &'static str, u8),
+    /// It is a member no more.
+    Leave(u8),
+}
+
+/// How far their clocks are off, in minutes.
+const SKEW: [i64; 4] = [0, 4, -4, 5];
+
+/// Who is there, and what happens.
+type Day = (u8, Vec<Operation>);
+
+fn any_operation() -> impl Strategy<Value = Operation> {
+    let (bot, key) = (0..4_u8, 0..3_u8);
+    let namespace = prop_oneof![Just("notes"), Just("topics")];
+    prop_oneof![
+        5 => (bot.clone(), namespace.clone(), key.clone(), 0..200_u8)
+            .prop_map(|(bot, namespace, key, value)| Operation::Write(bot, namespace, key, value)),
+        4 => (bot.clone(), namespace, key).prop_map(|(bot, namespace, key)| Operation::Delete(bot, namespace, key)),
+        1 => bot.prop_map(Operation::Leave),
+    ]
+}
+
+/// Days on which somebody is there; who is away is so for some time.
+fn days(max: usize) -> impl Strategy<Value = Vec<Day>> {
+    let period = (1..max, 0..16_u8, vec(vec(any_operation(), 0..3), max));
+    vec(period, 1..6).prop_map(|periods| {
+        let periods = periods.into_iter().flat_map(|(days, online, operations)| {
+            operations
+                .into_iter()
+                .take(days)
+                .map(move |operations| (online, operations))
+        });
+        periods.collect()
+    })
+}
+
+/// What somebody's clock says.
+fn clock(now: UnixMillis, bot: usize) -> UnixMillis {
+    UnixMillis(now.0.saturating_add_signed(SKEW[bot] * MINUTE as i64))
+}
+
+struct StoreGroup {
+    stores: Vec<EntryStore>,
+    now: UnixMillis,
+    members: Members,
+    /// Everything that was ever signed.
+    history: Vec<SignedEntry>,
+}
+
+impl StoreGroup {
+    fn new() -> Self {
+        let crypto = Arc::new(InsecureCrypto);
+        let stores = (1..=4)
+            .map(|seed| store_with(seed, crypto.clone(), &[1, 2, 3, 4]))
+            .collect();
+        Self {
+            stores,
+            now: T0,
+            members: Members::new([1, 2, 3, 4].map(id)),
+            history: Vec::new(),
+        }
+    }
+
+    fn apply(&mut self, operation: &Operation) {
+        self.now.0 += MINUTE;
+        let (Operation::Write(bot, ..) | Operation::Delete(bot, ..) | Operation::Leave(bot)) =
+            operation;
+        let bot = usize::from(*bot);
+        let (now, store) = (clock(self.now, bot), &mut self.stores[bot]);
+        let result = match operation {
+            Operation::Write(_, namespace, key, value) => store.write(
+                now,
+                namespace,
+                &alloc::format!("key {key}"),
+                inline(&alloc::format!("{value}")),
+                None,
+            ),
+            Operation::Delete(_, namespace, key) => {
+                store.delete(now, namespace, &alloc::format!("key {key}"))
+            }
+            Operation::Leave(_) => return self.leave(bot),
+        };
+        if let Err(error) = result {
+            assert!(
+                matches!(error, WriteError::NotFound | WriteError::NotAMember),
+                "{error:?}"
+            );
+        }
+        self.history.extend(announced(store));
+    }
+
+    /// One of them may go. It knows at once, the others when they meet again.
+    fn leave(&mut self, bot: usize) {
+        if self.members.current().count() == 4 {
+            let others = (1..=4).filter(|seed| usize::from(*seed) != bot + 1).map(id);
+            self.members = Members::new(others).with_former(id(bot as u8 + 1), self.now);
+            self.stores[bot].set_members(self.members.clone());
+        }
+    }
+
+    /// Everybody who is there gives the others all that it has.
+    fn exchange_all(&mut self, online: u8) {
+        let online: Vec<usize> = (0..4).filter(|bot| online & 1 << bot != 0).collect();
+        online
+            .iter()
+            .for_each(|bot| self.stores[*bot].set_members(self.members.clone()));
+        for _ in 0..2 {
+            for (from, to) in online
+                .iter()
+                .flat_map(|from| online.iter().map(|to| (*from, *to)))
+            {
+                let now = clock(self.now, to);
+                for signed in stored_entries(&self.stores[from]) {
+                    let _ = self.stores[to].merge(now, &signed);
+                }
+            }
+        }
+        assert!(online.windows(2).all(
+            |two| stored_entries(&self.stores[two[0]]) == stored_entries(&self.stores[two[1]])
+        ));
+    }
+
+    fn run(&mut self, days: &[Day]) {
+        for (online, operations) in days {
+            self.now.0 += DAY / 2;
+            // Of shared keys it can be forgotten that they were deleted before one says that it wrote there earlier, where most did not hear
+            // of it: nobody meant that word.
+            let is_online = |bot: &u8| online & 1 << bot != 0;
+            let has_majority = online.count_ones() > 2;
+            let operations = operations.iter().filter(|operation| match operation {
+                Operation::Write(bot, "topics", ..) | Operation::Delete(bot, "topics", _) => {
+                    has_majority && is_online(bot)
+                }
+                _ => true,
+            });
+            operations.for_each(|operation| self.apply(operation));
+            self.now.0 += DAY / 2;
+            self.exchange_all(*online);
+            let is_member =
+                |bot: &usize| self.members.status(&id(*bot as u8 + 1)) == AuthorStatus::Member;
+            let bot: Vec<usize> = (0..4)
+                .filter(|bot| is_online(&(*bot as u8)) && is_member(bot))
+                .collect();
+            if 2 * bot.len() > self.members.current().count() {
+                bot.iter()
+                    .for_each(|bot| self.stores[*bot].collect_garbage(clock(self.now, *bot)));
+            }
+        }
+    }
+
+    /// What everybody ought to read: of each key the newest word.
+    fn expected_values(&self) -> BTreeMap<(Option<BotId>, String), String> {
+        let mut newest: BTreeMap<(Option<BotId>, String), &SignedEntry> = BTreeMap::new();
+        for signed in self
+            .history
+            .iter()
+            .filter(|signed| signed.namespace() != "floor")
+        {
+            let author = (signed.namespace() == "notes").then(|| signed.author());
+            let key = newest
+                .entry((author, signed.key().into()))
+                .or_insert(signed);
+            if (key.since(), key.author()) < (signed.since(), signed.author()) {
+                *key = signed;
+            }
+        }
+        let read = |signed: &SignedEntry| match signed.value()? {
+            Value::Inline(bytes) => Some(String::from_utf8(bytes.to_vec()).expect("text")),
+            Value::Blob { .. } => None,
+        };
+        newest
+            .into_iter()
+            .filter_map(|(key, signed)| Some((key, read(signed)?)))
+            .collect()
+    }
+
+    fn read(&self, bot: usize) -> BTreeMap<(Option<BotId>, String), String> {
+        let of = |namespace| {
+            self.stores[bot]
+                .list(clock(self.now, bot), namespace)
+                .map(|(author, key, resolved)| {
+                    ((author, key.into()), text(Some(resolved)).expect("a value"))
+                })
+        };
+        of("notes").chain(of("topics")).collect()
+    }
+}
+
+proptest! {
+    #[test]
+    fn churn_loses_no_writes_and_resurrects_no_deletions(days in days(12)) {
+        let mut group = StoreGroup::new();
+        group.run(&days);
+        // Everybody comes back, and one brings all that was ever said.
+        group.exchange_all(15);
+        for (signed, store) in group.history.iter().flat_map(|signed| (0..4).map(move |store| (signed, store))) {
+            let _ = group.stores[store].merge(clock(group.now, store), signed);
+        }
+        group.exchange_all(15);
+        let expected = group.expected_values();
+        for bot in 0..4 {
+            prop_assert_eq!(group.read(bot), expected.clone(), "{}", bot);
+            assert_consistent(&group.stores[bot]);
+        }
+    }
+}

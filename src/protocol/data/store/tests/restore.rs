@@ -1,0 +1,233 @@
+//! What is left after a crash.
+
+use alloc::collections::BTreeMap;
+
+use proptest::collection::vec;
+use proptest::prelude::*;
+
+use super::model::any_entry;
+use super::*;
+
+type StoreDisk = BTreeMap<Bytes, Bytes>;
+
+/// Does what a store asks; returns the own entries that may leave now.
+fn apply_actions(
+    disk: &mut StoreDisk,
+    actions: impl IntoIterator<Item = StoreAction>,
+) -> Vec<SignedEntry> {
+    let mut announcements = Vec::new();
+    for action in actions {
+        match action {
+            StoreAction::Persist { key, value } => {
+                assert!(
+                    key.len() <= 64
+                        && key
+                            .iter()
+                            .all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || *c == b'/')
+                );
+                if value.is_empty() {
+                    drop(disk.remove(&key))
+                } else {
+                    drop(disk.insert(key, value))
+                }
+            }
+            StoreAction::Announce(signed) => announcements.push(signed),
+            StoreAction::Notify(_) => {}
+        }
+    }
+    announcements
+}
+
+fn restored(
+    seed: u8,
+    items: impl IntoIterator<Item = (Bytes, Bytes)>,
+) -> (EntryStore, Vec<String>) {
+    let crypto = Arc::new(InsecureCrypto);
+    let (mut store, corrupted) =
+        EntryStore::restore(crypto, identity(seed), community(), namespaces(), items);
+    assert_eq!(
+        drain(&mut store),
+        [],
+        "a restart writes nothing when nothing was cut off"
+    );
+    store.set_members(Members::new([1, 2, 3, 4].map(id)));
+    (store, corrupted)
+}
+
+/// A store with something of everything, and its disk.
+fn populated_store() -> (EntryStore, StoreDisk) {
+    let (mut store, mut disk) = (store(1), StoreDisk::new());
+    for (seed, at, namespace) in [
+        (2, 0, "notes"),
+        (3, 5, "topics"),
+        (2, DAY, "notes"),
+        (4, 7, "bans"),
+    ] {
+        let _ = store.merge(
+            T0,
+            &signed_at(seed, after(at), namespace, "key", &some_inline("x")),
+        );
+    }
+    store
+        .write(T0, "notes", "mine", inline("x"), None)
+        .expect("within its budget");
+    store
+        .write(
+            after(DAY),
+            "notes",
+            "early",
+            inline("x"),
+            Some(after(9 * DAY)),
+        )
+        .expect("within its budget");
+    store
+        .write(T0, "notes", "early", inline("now"), None)
+        .expect("within its budget");
+    store
+        .set_override(
+            "notes",
+            Some(&id(2)),
+            "key",
+            Some(Value::from_bytes(&[7; 40]).expect("short")),
+        )
+        .expect("a good name");
+    store
+        .set_override("topics", None, "key", None)
+        .expect("a good name");
+    store
+        .set_override("topics", None, "own", Some(inline("x")))
+        .expect("a good name");
+    store.handle_timeout(T0);
+    apply_actions(&mut disk, drain(&mut store));
+    (store, disk)
+}
+
+fn snapshot(store: &mut EntryStore) -> impl PartialEq + core::fmt::Debug + use<> {
+    let deferred: Vec<_> = store
+        .deferred
+        .iter()
+        .map(|(ticket, deferred)| (*ticket, deferred.signed.clone(), deferred.is_superseded))
+        .collect();
+    let provenance = ["notes", "topics", "bans"].map(|name| {
+        (
+            store.provenance(T0, name, None, "key"),
+            store.provenance(T0, name, Some(&id(2)), "key"),
+        )
+    });
+    (
+        store.root(),
+        deferred,
+        store.overrides.clone(),
+        store.newest,
+        provenance,
+    )
+}
+
+#[test]
+fn restore_accepts_items_in_any_order() {
+    let (mut store, disk) = populated_store();
+    let expected = snapshot(&mut store);
+    let (mut reloaded, corrupted) = restored(1, disk.clone());
+    assert_eq!((snapshot(&mut reloaded), corrupted), (expected, Vec::new()));
+    assert_consistent(&reloaded);
+    let (mut reloaded, _) = restored(1, disk.into_iter().rev());
+    assert_eq!(reloaded.root(), store.root());
+}
+
+#[test]
+fn restore_reports_corrupted_items_and_keeps_the_rest() {
+    let (store, disk) = populated_store();
+    for (key, value) in &disk {
+        for at in 0..value.len() {
+            let (mut disk, mut bytes) = (disk.clone(), value.to_vec());
+            bytes[at] ^= 0x40;
+            disk.insert(key.clone(), bytes.into());
+            let (reloaded, corrupted) = restored(1, disk);
+            assert_eq!(
+                corrupted,
+                [String::from_utf8(key.to_vec()).expect("text")],
+                "byte {at}"
+            );
+            assert!(reloaded.len() + 1 >= store.len());
+        }
+    }
+}
+
+#[test]
+fn restore_rejects_items_of_another_bot() {
+    let (_, disk) = populated_store();
+    let (store, corrupted) = restored(2, disk.clone());
+    assert_eq!((store.len(), corrupted.len()), (0, disk.len()));
+}
+
+#[test]
+fn restore_enforces_reduced_quota() {
+    let (mut store, mut disk) = (store(1), StoreDisk::new());
+    for key in ["a", "b", "c", "d", "e"] {
+        assert_eq!(
+            store.merge(T0, &signed_at(2, T0, "notes", key, &some_inline("x"))),
+            MergeOutcome::New
+        );
+    }
+    apply_actions(&mut disk, drain(&mut store));
+    let smaller = Namespaces::default()
+        .declare(
+            "notes",
+            MergePolicy::PerAuthor,
+            Quota {
+                entries: 1,
+                ..SMALL_QUOTA
+            },
+        )
+        .expect("a good name");
+    let (crypto, me) = (Arc::new(InsecureCrypto), identity(1));
+    let (mut reloaded, _) = EntryStore::restore(crypto, me, community(), smaller, disk.clone());
+    assert_eq!(
+        (reloaded.len(), stored_entries(&reloaded)),
+        (2, stored_entries(&store)[..2].to_vec())
+    );
+    apply_actions(&mut disk, drain(&mut reloaded));
+    assert_eq!(disk.len(), 2);
+}
+
+#[test]
+fn restore_ignores_unrelated_items() {
+    let items = [
+        ("ledger/genesis", "x"),
+        ("data/value/00", "x"),
+        ("data", "x"),
+        ("data/entry/00", ""),
+    ];
+    let items = items.map(|(key, value)| (Bytes::from(key), Bytes::from(value)));
+    assert_eq!(restored(1, items).1, [""; 0]);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    /// What has left, or was taken from others, is there again after a crash behind any write; the tree is then that of a store that saw
+    /// the same.
+    #[test]
+    fn announced_entries_survive_crash_after_any_write(signed_entries in vec(any_entry(), 1..20), own in vec((0..20_usize, 0..4_u8), 0..6)) {
+        let (mut store, mut disk) = (store(1), StoreDisk::new());
+        let mut announcements: Vec<SignedEntry> = Vec::new();
+        for (at, signed) in signed_entries.iter().enumerate() {
+            let _ = store.merge(T0, signed);
+            for (_, key) in own.iter().filter(|(when, _)| *when == at) {
+                let _ = store.write(T0, "notes", &alloc::format!("own {key}"), inline("x"), None);
+            }
+            for action in drain(&mut store) {
+                announcements.extend(apply_actions(&mut disk, [action]));
+                let (reloaded, corrupted) = restored(1, disk.clone());
+                prop_assert_eq!(corrupted, Vec::<String>::new());
+                for signed in &announcements {
+                    let entry = reloaded.tree_entry(signed);
+                    let found = reloaded.tree.get(&entry.key).expect("it was promised");
+                    prop_assert!(found.version >= entry.version);
+                }
+            }
+            let (mut reloaded, _) = restored(1, disk.clone());
+            prop_assert_eq!(reloaded.root(), store.root());
+        }
+    }
+}

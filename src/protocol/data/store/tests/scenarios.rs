@@ -1,0 +1,450 @@
+//! Vectors of what one bot comes to, step by step.
+
+use serde_json::{Value as Json, json};
+
+use super::vectors::{BASE_MS, sign, sign_renewed};
+use super::*;
+use interbot_testkit::vectors::hex;
+
+/// Bot 1, with the members 1, 2, 3 and the former member 4.
+struct Scenario {
+    name: &'static str,
+    store: EntryStore,
+    steps: Vec<Json>,
+}
+
+fn at(ms: u64) -> UnixMillis {
+    UnixMillis(BASE_MS + ms)
+}
+
+fn scenario(name: &'static str) -> Scenario {
+    let mut store = EntryStore::new(Arc::new(RustCrypto), identity(1), community(), namespaces());
+    store.set_members(Members::new([1, 2, 3].map(id)).with_former(id(4), at(0)));
+    Scenario {
+        name,
+        store,
+        steps: Vec::new(),
+    }
+}
+
+/// An entry of this bot, so long after the beginning.
+fn entry(seed: u8, ms: u64, names: [&str; 2], value: &Option<Value>) -> SignedEntry {
+    sign(seed, EntryVersion::at(at(ms)), None, names, value)
+}
+
+fn outcome_name(outcome: MergeOutcome) -> &'static str {
+    match outcome {
+        MergeOutcome::New | MergeOutcome::Replaced => "taken",
+        MergeOutcome::Duplicate | MergeOutcome::Superseded => "old",
+        MergeOutcome::Deferred => "waits",
+        MergeOutcome::Rejected | MergeOutcome::InvalidSignature => "refused",
+    }
+}
+
+impl Scenario {
+    fn step(mut self, ms: u64, action: &str, fields: Json) -> Self {
+        let mut step = json!({ "now": at(ms).0, "does": action });
+        let all = step.as_object_mut().expect("it is one");
+        all.extend(fields.as_object().expect("it is one").clone());
+        all.insert("entries".into(), self.store.len().into());
+        drain(&mut self.store);
+        self.steps.push(step);
+        self
+    }
+
+    fn merge(mut self, ms: u64, signed: &SignedEntry, outcome: &str) -> Self {
+        assert_eq!(
+            outcome_name(self.store.merge(at(ms), signed)),
+            outcome,
+            "{}: {signed:?}",
+            self.name
+        );
+        self.step(
+            ms,
+            "hear",
+            json!({ "header": hex(signed.bytes()), "verdict": outcome }),
+        )
+    }
+
+    fn read(
+        self,
+        ms: u64,
+        [namespace, key]: [&str; 2],
+        author: Option<u8>,
+        value: Option<&str>,
+    ) -> Self {
+        let found = text(
+            self.store
+                .get(at(ms), namespace, author.map(id).as_ref(), key),
+        );
+        assert_eq!(
+            found.as_deref(),
+            value,
+            "{}: {namespace}/{key} of {author:?}",
+            self.name
+        );
+        self.step(
+            ms,
+            "read",
+            json!({ "namespace": namespace, "key": key, "of": author, "value": value }),
+        )
+    }
+
+    fn write(mut self, ms: u64, version: EntryVersion) -> Self {
+        let signed = self
+            .store
+            .write(at(ms), "notes", "own", inline("x"), None)
+            .expect("within its budget");
+        assert_eq!(signed.version(), version, "{}", self.name);
+        self.step(
+            ms,
+            "write",
+            json!({ "namespace": "notes", "key": "own", "value": "x", "version": version.0 }),
+        )
+    }
+
+    fn wait(mut self, ms: u64) -> Self {
+        self.store.handle_timeout(at(ms));
+        self.step(ms, "wait", json!({}))
+    }
+
+    fn into_json(self) -> Json {
+        assert_consistent(&self.store);
+        json!({ "name": self.name, "steps": self.steps })
+    }
+}
+
+fn per_author() -> Scenario {
+    let key = ["notes", "a"];
+    let expiring = sign(
+        3,
+        EntryVersion::at(at(0)),
+        Some(at(5)),
+        key,
+        &some_inline("three"),
+    );
+    scenario("own")
+        .merge(1, &entry(2, 0, key, &some_inline("two")), "taken")
+        .merge(1, &expiring, "taken")
+        .merge(1, &entry(4, 0, key, &some_inline("four")), "taken")
+        .read(1, key, Some(2), Some("two"))
+        .read(4, key, Some(3), Some("three"))
+        .read(5, key, Some(3), None)
+        // What a former member said stays in effect.
+        .read(1, key, Some(4), Some("four"))
+        .merge(2, &entry(2, 1, key, &None), "taken")
+        .read(2, key, Some(2), None)
+        // An empty value is one, and by the version the newest is there, whatever it was first said with.
+        .merge(
+            3,
+            &sign_renewed(
+                2,
+                [2, 0].map(|ms| EntryVersion::at(at(ms))),
+                None,
+                key,
+                &some_inline(""),
+            ),
+            "taken",
+        )
+        .merge(3, &entry(2, 1, key, &some_inline("between")), "old")
+        .read(3, key, Some(2), Some(""))
+}
+
+fn last_writer_wins() -> Scenario {
+    let key = ["topics", "a"];
+    let larger = [2, 3]
+        .into_iter()
+        .max_by_key(|seed| id(*seed))
+        .expect("two");
+    let first = if larger == 2 { "two" } else { "three" };
+    let renewed = sign_renewed(
+        4,
+        [5, 0].map(|ms| EntryVersion::at(at(ms))),
+        None,
+        key,
+        &some_inline("four"),
+    );
+    scenario("shared")
+        .merge(9, &entry(4, 0, key, &some_inline("four")), "taken")
+        .read(9, key, None, Some("four"))
+        .merge(9, &entry(2, 1, key, &some_inline("two")), "taken")
+        .merge(9, &entry(3, 1, key, &some_inline("three")), "taken")
+        .read(9, key, None, Some(first))
+        // It is the newest entry, and says what it had said before the others.
+        .merge(9, &renewed, "taken")
+        .read(9, key, None, Some(first))
+        .merge(9, &entry(3, 3, key, &None), "taken")
+        .read(9, key, None, None)
+        .merge(
+            9,
+            &sign(
+                2,
+                EntryVersion::at(at(5)),
+                Some(at(10)),
+                key,
+                &some_inline("two"),
+            ),
+            "taken",
+        )
+        .read(9, key, None, Some("two"))
+        .read(10, key, None, None)
+}
+
+/// What had another one's place does not come back, and of one moment the larger author holds, whatever the hashes say.
+fn last_writer_wins_expiry_and_tie() -> Scenario {
+    let (a, b) = (["topics", "a"], ["topics", "b"]);
+    let [smaller, larger] = if id(2) < id(3) { [2, 3] } else { [3, 2] };
+    let other = entry(smaller, 1, b, &some_inline("other"));
+    let texts = (0..).map(|n| alloc::format!("{n}"));
+    let has_less = |text: &String| {
+        entry(larger, 1, b, &some_inline(text)).hash(&community()) < other.hash(&community())
+    };
+    let text = texts
+        .into_iter()
+        .find(|text| has_less(text))
+        .expect("one of some");
+    scenario("shared, ended and at once")
+        .merge(9, &entry(3, 0, a, &some_inline("old")), "taken")
+        .merge(
+            9,
+            &sign(
+                2,
+                EntryVersion::at(at(1)),
+                Some(at(10)),
+                a,
+                &some_inline("new"),
+            ),
+            "taken",
+        )
+        .read(9, a, None, Some("new"))
+        .read(10, a, None, None)
+        .merge(10, &other, "taken")
+        .merge(10, &entry(larger, 1, b, &some_inline(&text)), "taken")
+        .read(10, b, None, Some(&text))
+}
+
+/// Of several values that one that most say, and else the one with the smallest hash, which is not the smallest value.
+fn threshold_of_one() -> Scenario {
+    let key = ["marks", "a"];
+    let pairs = ('a'..='y')
+        .zip('b'..='z')
+        .map(|(low, high)| [low, high].map(String::from));
+    let [low, high] = pairs
+        .into_iter()
+        .find(|[low, high]| inline(high).hash() < inline(low).hash())
+        .expect("a pair");
+    scenario("threshold 1")
+        .merge(9, &entry(2, 0, key, &some_inline(&low)), "taken")
+        .read(9, key, None, Some(&low))
+        .merge(9, &entry(3, 0, key, &some_inline(&high)), "taken")
+        .read(9, key, None, Some(&high))
+        .merge(9, &entry(1, 0, key, &some_inline(&low)), "taken")
+        .read(9, key, None, Some(&low))
+}
+
+fn threshold() -> Scenario {
+    let key = ["bans", "a"];
+    let smallest = ["x", "y"]
+        .into_iter()
+        .min_by_key(|text| inline(text).hash())
+        .expect("two");
+    scenario("threshold 2")
+        .merge(9, &entry(2, 0, key, &some_inline("x")), "taken")
+        .merge(9, &entry(4, 0, key, &some_inline("x")), "taken")
+        .read(9, key, None, None)
+        .merge(9, &entry(3, 0, key, &some_inline("x")), "taken")
+        .read(9, key, None, Some("x"))
+        .merge(9, &entry(3, 1, key, &some_inline("y")), "taken")
+        .read(9, key, None, None)
+        .merge(9, &entry(1, 1, key, &some_inline(smallest)), "taken")
+        .read(9, key, None, Some(smallest))
+        // What has ended counts no more.
+        .merge(
+            9,
+            &sign(
+                2,
+                EntryVersion::at(at(2)),
+                Some(at(10)),
+                key,
+                &some_inline("z"),
+            ),
+            "taken",
+        )
+        .merge(
+            9,
+            &sign(3, EntryVersion::at(at(2)), None, key, &some_inline("z")),
+            "taken",
+        )
+        .read(9, key, None, Some("z"))
+        .read(10, key, None, None)
+}
+
+/// E-5 and E-6.
+fn versions() -> Scenario {
+    let ahead = 10 * MINUTE;
+    let next = |version: EntryVersion| EntryVersion(version.0 + 1);
+    let last = EntryVersion(EntryVersion::at(at(ahead)).0 + 7);
+    scenario("versions")
+        .write(0, next(EntryVersion::at(at(0))))
+        .write(0, EntryVersion(EntryVersion::at(at(0)).0 + 2))
+        .merge(
+            0,
+            &entry(2, ahead + 1, ["notes", "b"], &some_inline("x")),
+            "waits",
+        )
+        .write(0, EntryVersion(EntryVersion::at(at(0)).0 + 3))
+        .merge(
+            0,
+            &sign(2, last, None, ["notes", "a"], &some_inline("x")),
+            "taken",
+        )
+        .write(0, next(last))
+        .wait(0)
+        .wait(1)
+        .write(1, next(EntryVersion::at(at(ahead + 1))))
+        .merge(
+            1,
+            &sign(
+                2,
+                EntryVersion(1 << 63),
+                None,
+                ["notes", "c"],
+                &some_inline("x"),
+            ),
+            "refused",
+        )
+        .merge(
+            1,
+            &sign(
+                2,
+                EntryVersion((1 << 63) - 1),
+                None,
+                ["notes", "c"],
+                &some_inline("x"),
+            ),
+            "waits",
+        )
+}
+
+/// Only its author ends an entry, however old it is.
+fn deleted() -> Scenario {
+    let (key, late) = (
+        ["notes", "a"],
+        entry(3, 0, ["notes", "late"], &some_inline("late")),
+    );
+    let (old, gone) = (
+        entry(2, 0, key, &some_inline("old")),
+        entry(2, 1, key, &None),
+    );
+    scenario("deleted")
+        .merge(2, &old, "taken")
+        .merge(2, &gone, "taken")
+        .merge(400 * DAY, &old, "old")
+        .merge(400 * DAY, &gone, "old")
+        .read(400 * DAY, key, Some(2), None)
+        .merge(400 * DAY, &late, "taken")
+        .read(400 * DAY, ["notes", "late"], Some(3), Some("late"))
+}
+
+/// E-9.
+fn floors() -> Scenario {
+    let floor =
+        |ms, namespace, floor: u64| entry(2, ms, ["floor", namespace], &Some(u64_value(floor)));
+    let version = |ms| EntryVersion::at(at(ms));
+    let (a, b) = (
+        entry(2, 0, ["notes", "a"], &some_inline("a")),
+        entry(2, 1, ["notes", "b"], &some_inline("b")),
+    );
+    let renewed = sign_renewed(
+        2,
+        [version(2), version(0)],
+        None,
+        ["notes", "c"],
+        &some_inline("c"),
+    );
+    let expiring = sign(
+        2,
+        version(2 * DAY),
+        Some(at(9 * DAY)),
+        ["floor", "notes"],
+        &Some(u64_value(version(0).0)),
+    );
+    scenario("floors")
+        .merge(9, &a, "taken")
+        .merge(9, &b, "taken")
+        .merge(9, &renewed, "taken")
+        .merge(
+            9,
+            &sign(
+                2,
+                EntryVersion(version(0).0 + 1),
+                None,
+                ["notes", "d"],
+                &some_inline("d"),
+            ),
+            "taken",
+        )
+        .merge(
+            9,
+            &entry(2, 0, ["topics", "a"], &some_inline("topic")),
+            "taken",
+        )
+        .merge(
+            9,
+            &entry(3, 0, ["notes", "a"], &some_inline("three")),
+            "taken",
+        )
+        // A millisecond too early, a namespace that there is not, its own one, seven bytes, deleted, an end, and a time to come.
+        .merge(
+            2 * DAY,
+            &floor(2 * DAY, "notes", version(0).0 + (1 << 16)),
+            "refused",
+        )
+        .merge(2 * DAY, &floor(2 * DAY, "nowhere", version(0).0), "refused")
+        .merge(2 * DAY, &floor(2 * DAY, "floor", version(0).0), "refused")
+        .merge(
+            2 * DAY,
+            &entry(2, 2 * DAY, ["floor", "notes"], &some_inline("1234567")),
+            "refused",
+        )
+        .merge(
+            2 * DAY,
+            &entry(2, 2 * DAY, ["floor", "notes"], &None),
+            "refused",
+        )
+        .merge(2 * DAY, &expiring, "refused")
+        .merge(
+            2 * DAY,
+            &floor(2 * DAY + 10 * MINUTE + 1, "notes", version(0).0),
+            "refused",
+        )
+        // One that can be: up to its version all is over, what was renewed since is not.
+        .merge(2 * DAY, &floor(2 * DAY, "notes", version(0).0), "taken")
+        .read(2 * DAY, ["notes", "a"], Some(2), None)
+        .read(2 * DAY, ["notes", "b"], Some(2), Some("b"))
+        .read(2 * DAY, ["notes", "d"], Some(2), Some("d"))
+        .read(2 * DAY, ["notes", "c"], Some(2), Some("c"))
+        .read(2 * DAY, ["notes", "a"], Some(3), Some("three"))
+        .read(2 * DAY, ["topics", "a"], None, Some("topic"))
+        .merge(2 * DAY, &a, "old")
+        .merge(3 * DAY, &floor(3 * DAY, "notes", version(1).0), "taken")
+        .merge(3 * DAY, &b, "old")
+        // Its author takes it back.
+        .merge(4 * DAY, &floor(4 * DAY, "notes", 0), "taken")
+        .merge(4 * DAY, &b, "taken")
+}
+
+pub(super) fn scenarios() -> Vec<Json> {
+    [
+        per_author(),
+        last_writer_wins(),
+        last_writer_wins_expiry_and_tie(),
+        threshold(),
+        threshold_of_one(),
+        versions(),
+        deleted(),
+        floors(),
+    ]
+    .map(Scenario::into_json)
+    .into()
+}

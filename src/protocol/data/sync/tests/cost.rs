@@ -1,0 +1,130 @@
+//! How many round trips a comparison takes, and how many bytes: over many differences of each kind and size.
+
+use super::*;
+
+/// How two sides differ.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum DiffKind {
+    /// The asker lacks entries here and there.
+    Missing,
+    /// The asker has older versions here and there.
+    Older,
+    /// Half is missing at each side.
+    Both,
+}
+
+/// Trips and bytes, sorted.
+#[derive(Debug)]
+struct Costs {
+    trips: Vec<usize>,
+    bytes: Vec<usize>,
+}
+
+impl Costs {
+    fn measure(
+        common: &TestStore,
+        kind: DiffKind,
+        differences: u64,
+        runs: u64,
+        expected: u32,
+    ) -> Self {
+        let n = common.tree.len() as u64;
+        let (mut trips, mut bytes) = (Vec::new(), Vec::new());
+        for run in 0..runs {
+            let (mut initiator, mut responder) = (common.clone(), common.clone());
+            for index in 0..differences {
+                // The step has no divisor in common with the numbers of entries here.
+                let number = (run * 2_711 + index * 7_919) % n;
+                let remove_from =
+                    |store: &mut TestStore| store.tree.remove(&entry(number, 1).key).is_some();
+                let is_done = match kind {
+                    DiffKind::Older => {
+                        responder.tree.insert(entry(number, 2)) != Insertion::Unchanged
+                    }
+                    DiffKind::Missing => remove_from(&mut initiator),
+                    DiffKind::Both => remove_from(if index % 2 == 0 {
+                        &mut initiator
+                    } else {
+                        &mut responder
+                    }),
+                };
+                assert!(is_done, "each entry differs once");
+            }
+            let (outcome, cost) = run_session(&mut initiator, &mut responder, expected);
+            assert_eq!(
+                (outcome, initiator.tree.root()),
+                (SyncOutcome::Converged, responder.tree.root())
+            );
+            trips.push(cost.round_trips);
+            bytes.push(cost.request_bytes + cost.response_bytes);
+        }
+        trips.sort_unstable();
+        bytes.sort_unstable();
+        Self { trips, bytes }
+    }
+}
+
+/// What the asker knows before.
+#[derive(Clone, Copy, Debug)]
+enum Prior {
+    /// Nothing.
+    Unknown,
+    /// How much differs.
+    Known,
+}
+
+#[test]
+fn session_cost_stays_within_round_trip_and_byte_bounds() {
+    use {DiffKind::*, Prior::*};
+    let common = TestStore::new((0..10_000).map(|number| entry(number, 1)));
+    let runs = 10;
+    // Trips of the middle one and of the worst, and bytes of the middle one in percent of 72 for each entry.
+    for (prior, kind, differences, trips, percent) in [
+        (Unknown, Missing, 1, [1, 1], 225),
+        (Unknown, Older, 1, [1, 1], 225),
+        (Unknown, Both, 1, [1, 1], 225),
+        (Unknown, Missing, 10, [2, 2], 170),
+        (Unknown, Older, 10, [2, 2], 210),
+        (Unknown, Both, 10, [3, 3], 220),
+        (Unknown, Missing, 100, [2, 3], 135),
+        (Unknown, Older, 100, [2, 3], 140),
+        (Unknown, Both, 100, [3, 4], 145),
+        (Unknown, Missing, 1_000, [2, 3], 135),
+        (Unknown, Older, 1_000, [2, 4], 140),
+        (Unknown, Both, 1_000, [3, 4], 145),
+        (Known, Missing, 10, [1, 1], 155),
+        (Known, Both, 10, [2, 2], 170),
+        (Known, Missing, 1_000, [1, 2], 135),
+        (Known, Older, 1_000, [1, 4], 140),
+        (Known, Both, 1_000, [2, 3], 135),
+    ] {
+        let expected = match prior {
+            Unknown => 0,
+            Known => differences as u32,
+        };
+        let cost = Costs::measure(&common, kind, differences, runs, expected);
+        let (median, last) = (cost.trips.len() / 2, cost.trips.len() - 1);
+        let measured = [cost.trips[median], cost.trips[last]];
+        let share = cost.bytes[median] * 100 / (differences as usize * TreeEntry::LEN);
+        std::println!("{prior:?} {kind:?} {differences}: trips {measured:?}, {share} %");
+        assert!(
+            measured[0] <= trips[0] && measured[1] <= trips[1] && share <= percent,
+            "more than {trips:?}, {percent} %"
+        );
+    }
+}
+
+#[test]
+fn keys_with_shared_prefix_sync_in_few_round_trips() {
+    // Somebody chose 24 bits of their keys.
+    let flood = (0..1_000).map(|number| {
+        let mut entry = entry(1 << 20 | number, 1);
+        entry.key.0[..3].fill(0xaa);
+        entry
+    });
+    let mut initiator = TestStore::new((0..20_000).map(|number| entry(number, 1)));
+    let mut responder = TestStore::new(initiator.tree.iter().chain(flood));
+    let (outcome, cost) = run_session(&mut initiator, &mut responder, 0);
+    assert_eq!((outcome, cost.received), (SyncOutcome::Converged, 1_000));
+    assert!(cost.round_trips <= 9, "{cost:?}");
+}

@@ -1,0 +1,105 @@
+//! What a label would be after some changes.
+
+use alloc::vec::Vec;
+
+use super::entry::{Prefix, TreeChange, TreeEntry, key_bit};
+use super::hash::{MAX_BUCKET_LEN, SubtreeHash};
+use super::trie::{NodeId, Trie};
+
+/// What a part of the tree would be.
+struct SpeculativeSubtree {
+    hash: SubtreeHash,
+    /// All that is in it, if that is a bucket.
+    bucket: Vec<TreeEntry>,
+}
+
+impl SpeculativeSubtree {
+    fn new(entries: Vec<TreeEntry>, depth: u16) -> Self {
+        let hash = SubtreeHash::from_sorted(&entries, depth);
+        Self {
+            hash,
+            bucket: if entries.len() > MAX_BUCKET_LEN {
+                Vec::new()
+            } else {
+                entries
+            },
+        }
+    }
+}
+
+impl Trie {
+    /// A part's label after changes in it, in the order of keys, one of each key. No label is stale.
+    pub(super) fn subtree_hash_after(
+        &self,
+        prefix: &Prefix,
+        changes: &[TreeChange],
+    ) -> SubtreeHash {
+        match self.covering_node(prefix) {
+            (node, cover) if cover == *prefix => {
+                self.subtree_after(node, prefix.bits(), changes).hash
+            }
+            _ => SubtreeHash::from_sorted(
+                &apply_changes(self.iter_prefix(prefix), changes),
+                prefix.bits(),
+            ),
+        }
+    }
+
+    fn subtree_after(
+        &self,
+        node: NodeId,
+        depth: u16,
+        changes: &[TreeChange],
+    ) -> SpeculativeSubtree {
+        let Some(children) = self.children(node) else {
+            return SpeculativeSubtree::new(apply_changes(self.entries(node), changes), depth);
+        };
+        let mut hasher = self.branch_hasher(children);
+        let (left, right) =
+            changes.split_at(changes.partition_point(|change| !key_bit(change.key(), depth)));
+        let changed = |child, changes: &[TreeChange]| {
+            (!changes.is_empty()).then(|| self.subtree_after(child, depth + 1, changes))
+        };
+        let subtrees = [changed(children[0], left), changed(children[1], right)];
+        for (side, subtree) in subtrees.iter().enumerate() {
+            if let Some(subtree) = subtree {
+                hasher.set(side, &subtree.hash);
+            }
+        }
+        if hasher.count() as usize > MAX_BUCKET_LEN {
+            return SpeculativeSubtree {
+                hash: hasher.finish(),
+                bucket: Vec::new(),
+            };
+        }
+        let entries =
+            children
+                .into_iter()
+                .zip(subtrees)
+                .flat_map(|(child, subtree)| match subtree {
+                    Some(subtree) => subtree.bucket,
+                    None => self.entries(child).copied().collect(),
+                });
+        SpeculativeSubtree::new(entries.collect(), depth)
+    }
+}
+
+/// A bucket's entries after some changes, both in the order of keys.
+fn apply_changes<'a>(
+    entries: impl Iterator<Item = &'a TreeEntry>,
+    changes: &[TreeChange],
+) -> Vec<TreeEntry> {
+    let mut entries = entries.copied().peekable();
+    let mut merged = Vec::with_capacity(MAX_BUCKET_LEN + changes.len());
+    for change in changes {
+        while let Some(entry) = entries.next_if(|entry| entry.key < *change.key()) {
+            merged.push(entry);
+        }
+        entries.next_if(|entry| entry.key == *change.key());
+        if let TreeChange::Put(entry) = change {
+            merged.push(*entry);
+        }
+    }
+    merged.extend(entries);
+    merged
+}

@@ -1,0 +1,310 @@
+//! Checks the HEADs that neighbours send, the cheapest test first, and takes the new ones.
+
+use core::time::Duration;
+
+use bytes::Bytes;
+
+use super::Heads;
+use super::events::{ForgedHead, Freshness, HeadAction, HeadEntry, HeadEvent, ReceiveStats};
+use super::info::BotInfoHash;
+use super::message::{HeadMessage, RelayedHead};
+use super::state::{Head, HeadVersion, RawHead};
+use super::table::{MemberIndex, TableEntry};
+use crate::ids::LinkId;
+use crate::util::head_order::{HeadOrder, compare_heads};
+
+/// Most proofs kept; there is at most one of each author.
+const MAX_PROOFS: usize = 64;
+/// How often another HEAD of an author is taken; as many as [`BURST`] at once.
+const ACCEPT_INTERVAL: Duration = Duration::from_secs(1);
+const ACCEPT_BURST: u32 = 5;
+/// How long an author is not heard that was caught: so seldom does it make others speak of it.
+const EQUIVOCATION_PENALTY: Duration = Duration::from_secs(60);
+
+impl Heads {
+    pub(super) fn dispatch(
+        &mut self,
+        from: LinkId,
+        message: HeadMessage,
+    ) -> Result<ReceiveStats, ForgedHead> {
+        match message {
+            HeadMessage::Heads(relayed) => return self.handle_heads(from, &relayed),
+            HeadMessage::Proof(proof) => self.handle_proof(from, *proof)?,
+            HeadMessage::Digest { params, digest } => {
+                if self.handle_digest(from, params, digest) {
+                    self.outbox.push_back(HeadAction::DigestMismatch(from));
+                }
+            }
+            HeadMessage::Buckets { params, digests } => self.handle_buckets(from, params, &digests),
+            HeadMessage::Summaries {
+                bits,
+                buckets,
+                summaries,
+            } => self.handle_summaries(from, bits, &buckets, &summaries),
+            HeadMessage::GetHeads(prefixes) => {
+                let indices = prefixes
+                    .iter()
+                    .filter_map(|prefix| self.table.find_by_prefix(prefix))
+                    .collect();
+                self.send_heads(from, indices);
+            }
+            HeadMessage::GetInfo(hashes) => {
+                for info in hashes {
+                    if self.info_cache.serve(&info, from).is_some() {
+                        self.send_info(from, info);
+                    }
+                }
+            }
+            HeadMessage::Info(info) => self.handle_info(info),
+        }
+        Ok(ReceiveStats::default())
+    }
+
+    fn handle_heads(
+        &mut self,
+        from: LinkId,
+        relayed: &[RelayedHead],
+    ) -> Result<ReceiveStats, ForgedHead> {
+        let mut stats = ReceiveStats::default();
+        for relayed in relayed {
+            // An author that is no member here may be one elsewhere.
+            let Some(index) = self.table.find_by_prefix(&relayed.head.prefix()) else {
+                continue;
+            };
+            let version = relayed.head.version();
+            if self.table.member(index) == Some(self.local_id) {
+                self.check_for_rollback(&relayed.head)?;
+                if version < self.local.version {
+                    continue;
+                }
+            }
+            if self.has_equivocated(index, version) {
+                // Whoever still passes it on has not heard of the proof.
+                self.send_proof(from, index);
+                continue;
+            }
+            let stored = self.table.get(index).map(|entry| entry.head.version());
+            if let Some(peer) = self
+                .peers
+                .get_mut(&from)
+                .filter(|_| stored <= Some(version))
+            {
+                // It has what was to go there.
+                peer.delayed.remove(&index);
+                peer.due.remove(&index);
+            }
+            let stored = self
+                .table
+                .get(index)
+                .map(|entry| (entry.head.version(), Some(entry.hops)));
+            let ordering = compare_heads(stored, (version, Some(relayed.hops)));
+            match self.table.get(index) {
+                Some(_) if ordering == HeadOrder::Older => {}
+                Some(entry) if ordering != HeadOrder::Newer => {
+                    stats.duplicates += 1;
+                    let other = relayed.head.with_author(entry.head.author());
+                    if other.body() != entry.head.body() {
+                        let proof = [*entry.head.as_bytes(), relayed.head.0].map(RawHead);
+                        self.handle_proof(from, proof)?;
+                        self.send_proof(from, index);
+                    } else if let Some(entry) = self
+                        .table
+                        .get_mut(index)
+                        .filter(|_| ordering == HeadOrder::FewerHops)
+                    {
+                        // A shorter way is good to know and nothing to talk about.
+                        entry.hops = relayed.hops;
+                    }
+                }
+                _ if self.is_within_rate_limit(index) => {
+                    self.accept_head(from, index, relayed)?;
+                    stats.new += 1;
+                }
+                // Refused: its author changes its HEAD too often.
+                _ => {}
+            }
+        }
+        Ok(stats)
+    }
+
+    /// Whether a newer HEAD is worth a signature check. Nothing that is not signed counts against its author here.
+    fn is_within_rate_limit(&self, index: MemberIndex) -> bool {
+        self.table.get(index).is_none_or(|entry| {
+            entry.next_accept_at <= self.now.instant + ACCEPT_INTERVAL * (ACCEPT_BURST - 1)
+        })
+    }
+
+    /// Whether there is a proof against this life of a member.
+    fn has_equivocated(&self, index: MemberIndex, version: HeadVersion) -> bool {
+        let proof = self
+            .table
+            .member(index)
+            .and_then(|member| self.proofs.get(&member));
+        proof.is_some_and(|([one, _], _)| version.incarnation <= one.version().incarnation)
+    }
+
+    pub(super) fn send_proof(&mut self, to: LinkId, index: MemberIndex) {
+        let proof = self
+            .table
+            .member(index)
+            .and_then(|member| self.proofs.get(&member));
+        if let Some(proof) = proof.map(|(proof, _)| proof.map(|head| RawHead(*head.as_bytes()))) {
+            self.send(to, HeadMessage::Proof(proof.into()));
+        }
+    }
+
+    fn accept_head(
+        &mut self,
+        from: LinkId,
+        index: MemberIndex,
+        relayed: &RelayedHead,
+    ) -> Result<(), ForgedHead> {
+        let Some(member) = self.table.member(index) else {
+            return Ok(());
+        };
+        let head = relayed.head.with_author(member);
+        if !head.verify(&self.community, &*self.crypto) {
+            return Err(ForgedHead);
+        }
+        let now = self.now.instant;
+        let previous = self
+            .table
+            .get(index)
+            .map(|entry| (entry.head, self.to_entry(entry).freshness()));
+        let via = self.peers.get(&from).map_or(member, |peer| peer.id);
+        self.table.set(
+            index,
+            TableEntry::new(head, now, (relayed.hops, relayed.age), Some(via)),
+        );
+        if let Some(entry) = self.table.get_mut(index) {
+            entry.next_accept_at = entry.next_accept_at.max(now) + ACCEPT_INTERVAL;
+        }
+        if member == self.local_id {
+            self.handle_newer_own_head(head, relayed.age);
+        } else {
+            self.clock.schedule(now);
+        }
+        self.schedule_relay(from, index);
+        if let Some(head_entry) = self.table.get(index).map(|entry| self.to_entry(entry)) {
+            self.handle_head_change(from, previous, &head_entry);
+        }
+        Ok(())
+    }
+
+    /// What follows from a new HEAD: its card, and news for the application.
+    fn handle_head_change(
+        &mut self,
+        from: LinkId,
+        previous: Option<(Head, Freshness)>,
+        entry: &HeadEntry,
+    ) {
+        let (head, age, hops) = (entry.head, entry.age, entry.hops);
+        let (member, state) = (head.author(), head.state());
+        let old = previous.map(|(head, _)| head.state());
+        let has_appeared = previous.is_none_or(|(old, freshness)| {
+            old.version().incarnation != head.version().incarnation
+                || freshness == Freshness::Silent
+        });
+        if has_appeared && member != self.local_id && entry.freshness() != Freshness::Silent {
+            self.notify(HeadEvent::Appeared { member, age, hops });
+        }
+        if old.is_none_or(|old| old.info_hash != state.info_hash) {
+            if old.is_some_and(|old| old.info_hash != BotInfoHash::NONE) {
+                self.evict_unreferenced_info();
+            }
+            if self.info_cache.get(&state.info_hash).is_some() {
+                self.notify(HeadEvent::InfoAvailable { member });
+            }
+        }
+        self.info_cache
+            .request(self.now.instant, state.info_hash, from, member);
+        let local_epoch = self.local.state.epoch;
+        let disagrees =
+            state.epoch.height == local_epoch.height && state.epoch.id != local_epoch.id;
+        if disagrees && old.is_none_or(|old| old.epoch != state.epoch) {
+            self.notify(HeadEvent::MembershipMismatch {
+                member,
+                epoch: state.epoch,
+            });
+        }
+    }
+
+    /// A new HEAD goes on along the tree, with whatever else is new by then.
+    fn schedule_relay(&mut self, from: LinkId, index: MemberIndex) {
+        let author = self.table.member(index);
+        for (link, peer) in &mut self.peers {
+            if *link != from && peer.is_eager && Some(peer.id) != author {
+                peer.delayed.insert(index);
+                self.relay_at
+                    .get_or_insert(self.now.instant + self.relay_delay);
+            }
+        }
+    }
+
+    /// Two HEADs of one version. Whoever has the proof hands it on once, and takes no more of this life of their author.
+    fn handle_proof(&mut self, from: LinkId, mut proof: [RawHead; 2]) -> Result<(), ForgedHead> {
+        proof.sort_unstable_by_key(|head| head.0);
+        let index = self
+            .table
+            .find_by_prefix(&proof[0].prefix())
+            .filter(|_| proof[0].prefix() == proof[1].prefix());
+        let Some(member) = index.and_then(|index| self.table.member(index)) else {
+            return Ok(());
+        };
+        let [one, other] = proof.map(|head| head.with_author(member));
+        let now = self.now.instant;
+        // An author that is caught again and again is spoken of once a minute.
+        let is_known = self
+            .proofs
+            .get(&member)
+            .is_some_and(|([known, _], received_at)| {
+                known.version().incarnation >= one.version().incarnation
+                    || now < *received_at + EQUIVOCATION_PENALTY
+            });
+        if is_known || one.version() != other.version() || one.body() == other.body() {
+            return Ok(());
+        }
+        let is_full = self.proofs.len() >= MAX_PROOFS && !self.proofs.contains_key(&member);
+        if is_full
+            || ![one, other]
+                .iter()
+                .all(|head| head.verify(&self.community, &*self.crypto))
+        {
+            return if is_full { Ok(()) } else { Err(ForgedHead) };
+        }
+        self.proofs.insert(member, ([one, other], now));
+        if let Some(entry) = index.and_then(|index| self.table.get_mut(index)) {
+            entry.has_equivocated |= entry.head.version().incarnation <= one.version().incarnation;
+            entry.next_accept_at =
+                entry.next_accept_at.max(self.now.instant) + EQUIVOCATION_PENALTY;
+        }
+        let others = self.peers.keys().copied().filter(|link| *link != from);
+        for link in others.collect::<alloc::vec::Vec<_>>() {
+            self.send(link, HeadMessage::Proof(proof.into()));
+        }
+        self.notify(HeadEvent::Equivocation {
+            member,
+            proof: [one, other].into(),
+        });
+        Ok(())
+    }
+
+    fn handle_info(&mut self, info: Bytes) {
+        let Some((hash, waiting, authors)) = self.info_cache.handle_response(info) else {
+            return;
+        };
+        for link in waiting {
+            self.send_info(link, hash);
+        }
+        for member in authors {
+            self.notify(HeadEvent::InfoAvailable { member });
+        }
+    }
+
+    fn send_info(&mut self, to: LinkId, hash: BotInfoHash) {
+        if let Some(peer) = self.peers.get_mut(&to) {
+            peer.queue_info(hash);
+            self.links_with_output.insert(to);
+        }
+    }
+}

@@ -1,0 +1,198 @@
+//! The transcript and the key schedule, byte for byte as in the manual.
+
+use alloc::sync::Arc;
+use core::fmt;
+
+use hkdf::Hkdf;
+use hmac::{Hmac, KeyInit, Mac};
+use sha2::{Digest, Sha256};
+use zeroize::Zeroizing;
+
+use super::message::{TAG_LEN, VERSION};
+use super::records::RecordKey;
+use crate::crypto::{CipherSuite, CryptoProvider, expand, extract, sha256};
+use crate::identity::CommunityId;
+
+/// What ties a link to the channel below it; both hosts must pass the same.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+pub enum ChannelBinding {
+    /// A bare stream.
+    #[default]
+    None,
+    /// 32 bytes exported from TLS 1.3 with the label [`ChannelBinding::TLS_LABEL`] and an empty context.
+    TlsExporter(#[cfg_attr(feature = "serde", serde(with = "crate::ids::as_bytes"))] [u8; 32]),
+}
+
+impl ChannelBinding {
+    /// The exporter's label.
+    pub const TLS_LABEL: &'static [u8] = b"EXPORTER-interbot-link-1";
+
+    fn encode(&self) -> [u8; 33] {
+        let mut out = [0; 33];
+        if let Self::TlsExporter(bytes) = self {
+            out[0] = 1;
+            out[1..].copy_from_slice(bytes);
+        }
+        out
+    }
+}
+
+impl fmt::Debug for ChannelBinding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::None => "None",
+            Self::TlsExporter(_) => "TlsExporter(…)",
+        })
+    }
+}
+
+/// The key of CONNECT's tag.
+pub(super) fn tag_key(community: &CommunityId) -> Zeroizing<[u8; 32]> {
+    let mut key = Zeroizing::new([0; 32]);
+    expand(
+        &extract(b"interbot link 1 tag", community.as_bytes()),
+        &[],
+        &mut key[..],
+    );
+    key
+}
+
+/// T0: what both sides know before the first byte.
+pub(super) struct Prologue([u8; 16 + 33 + 32]);
+
+impl Prologue {
+    pub(super) fn new(binding: &ChannelBinding, community: &CommunityId) -> Self {
+        let mut out = [0; 81];
+        out[..16].copy_from_slice(b"interbot link 1\0");
+        out[16..49].copy_from_slice(&binding.encode());
+        out[49..].copy_from_slice(community.as_bytes());
+        Self(out)
+    }
+
+    pub(super) fn tag(&self, tag_key: &[u8; 32], head1: &[u8]) -> [u8; TAG_LEN] {
+        let mut mac = <Hmac<Sha256> as KeyInit>::new_from_slice(tag_key)
+            .expect("HMAC takes a key of any length");
+        mac.update(&self.0);
+        mac.update(&[1]);
+        mac.update(head1);
+        *mac.finalize()
+            .into_bytes()
+            .first_chunk()
+            .expect("a hash is longer than a tag")
+    }
+
+    /// th2, from CONNECT's whole body and CONNECT+ACK's head.
+    pub(super) fn th2(&self, body1: &[u8], head2: &[u8]) -> [u8; 32] {
+        sha256(&[&self.0, &[1], body1, &[2], head2])
+    }
+}
+
+/// What the server signs.
+pub(super) fn server_signature_payload(th2: &[u8; 32], id: &[u8; 32], params: &[u8]) -> [u8; 55] {
+    signature_payload(b"interbot link 1 server\0", &sha256(&[th2, id, params]))
+}
+
+/// What the client signs.
+pub(super) fn client_signature_payload(th3: &[u8; 32], id: &[u8; 32], params: &[u8]) -> [u8; 55] {
+    signature_payload(b"interbot link 1 client\0", &sha256(&[th3, id, params]))
+}
+
+fn signature_payload(label: &[u8; 23], hash: &[u8; 32]) -> [u8; 55] {
+    let mut out = [0; 55];
+    out[..23].copy_from_slice(label);
+    out[23..].copy_from_slice(hash);
+    out
+}
+
+/// th3 from th2, th4 from th3: one more side's proof.
+pub(super) fn extend_transcript(
+    before: &[u8; 32],
+    id: &[u8; 32],
+    params: &[u8],
+    signature: &[u8; 64],
+) -> [u8; 32] {
+    sha256(&[before, id, params, signature])
+}
+
+fn derive(prk: &Hkdf<Sha256>, label: &[u8], suite: CipherSuite) -> Zeroizing<[u8; 32]> {
+    let mut out = Zeroizing::new([0; 32]);
+    prk.expand_multi_info(&[label, &[0, VERSION, suite.to_wire()]], &mut out[..])
+        .expect("32 bytes are one hash");
+    out
+}
+
+/// prk0 and the keys of the two boxes.
+pub(super) struct HandshakeKeys {
+    prk0: Hkdf<Sha256>,
+    suite: CipherSuite,
+    pub(super) server: Zeroizing<[u8; 32]>,
+    pub(super) client: Zeroizing<[u8; 32]>,
+}
+
+impl HandshakeKeys {
+    pub(super) fn new(th2: &[u8; 32], ee: &[u8; 32], suite: CipherSuite) -> Self {
+        let prk0 = Hkdf::<Sha256>::new(Some(th2), ee);
+        let (server, client) = (
+            derive(&prk0, b"hs server", suite),
+            derive(&prk0, b"hs client", suite),
+        );
+        Self {
+            prk0,
+            suite,
+            server,
+            client,
+        }
+    }
+
+    /// The keys of the open link; the handshake's are wiped.
+    pub(super) fn application(
+        self,
+        crypto: Arc<dyn CryptoProvider>,
+        th4: &[u8; 32],
+    ) -> ApplicationKeys {
+        let chain = derive(&self.prk0, b"chain", self.suite);
+        let master = Hkdf::<Sha256>::new(Some(th4), &chain[..]);
+        let key = |label| {
+            RecordKey::new(
+                crypto.clone(),
+                self.suite,
+                derive(&master, label, self.suite),
+            )
+        };
+        ApplicationKeys {
+            client: key(b"app client"),
+            server: key(b"app server"),
+        }
+    }
+}
+
+pub(super) struct ApplicationKeys {
+    pub(super) client: RecordKey,
+    pub(super) server: RecordKey,
+}
+
+/// The next key of a direction.
+pub(super) fn ratchet(key: &[u8; 32], suite: CipherSuite) -> Zeroizing<[u8; 32]> {
+    let mut out = Zeroizing::new([0; 32]);
+    expand(
+        key,
+        &[b"rekey", &[0, VERSION, suite.to_wire()]],
+        &mut out[..],
+    );
+    out
+}
+
+/// A keyed 8-byte hash, for remembering strings without keeping them.
+pub(crate) fn short_hash(key: &[u8; 32], text: &str) -> u64 {
+    let mut hash = Sha256::new();
+    hash.update(key);
+    hash.update(text.as_bytes());
+    let digest: [u8; 32] = hash.finalize().into();
+    u64::from_be_bytes(
+        *digest
+            .first_chunk()
+            .expect("a hash is longer than eight bytes"),
+    )
+}

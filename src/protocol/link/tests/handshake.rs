@@ -1,0 +1,417 @@
+//! The way to an open link: its bytes, its times, its strings.
+
+use super::*;
+
+#[test]
+fn handshake_opens_link_in_four_messages() {
+    let (mut client, mut server) = new_pair();
+    let connect = client.take_output();
+    assert_eq!((connect[4], connect.len()), (1, 5 + 86));
+    assert_eq!(feed(&mut server, T0, &connect), [LinkStep::ConnectReceived]);
+    let connect_ack = server.take_output();
+    assert_eq!(
+        (connect_ack[4], connect_ack.len()),
+        (2, 5 + 66 + 32 + 42 + 64 + 16)
+    );
+    assert_eq!(feed(&mut client, T0, &connect_ack), []);
+    let ack = client.take_output();
+    let ack_len = 5 + 32 + 42 + 64 + 16;
+    assert_eq!(
+        (ack[4], ack[ack_len + 4], ack.len()),
+        (3, 16, ack_len + 5 + 33 + 16)
+    );
+    assert_eq!(feed(&mut server, T0, &ack), [LinkStep::PeerAuthenticated]);
+    let verdict = server.take_output();
+    assert_eq!((verdict[4], verdict.len()), (16, 5 + 259 + 16));
+    assert_eq!(feed(&mut client, T0, &verdict), [LinkStep::Open]);
+    let (a, b) = (client.peer().expect("open"), server.peer().expect("open"));
+    assert_eq!((a.peer, b.peer), (config(2).id(), config(1).id()));
+    assert_eq!((a.side, b.side), (Side::Client, Side::Server));
+    assert_eq!((a.suite, a.transcript), (b.suite, b.transcript));
+    assert!(!a.channel_bound && !b.channel_bound);
+}
+
+#[test]
+fn handshake_fails_on_any_flipped_bit() {
+    /// Runs a handshake with one bit of one flight altered; how the end that met it ended.
+    fn altered(flight_index: usize, bit: usize) -> Option<CloseReason> {
+        let (mut client, mut server) = new_pair();
+        for flight in 0..=flight_index {
+            let (from, to) = if flight % 2 == 0 {
+                (&mut client, &mut server)
+            } else {
+                (&mut server, &mut client)
+            };
+            let mut bytes = from.take_output().to_vec();
+            if flight < flight_index {
+                feed(to, T0, &bytes);
+                continue;
+            }
+            *bytes.get_mut(bit / 8)? ^= 1 << (bit % 8);
+            let steps = feed(to, T0, &bytes);
+            assert!(!to.is_open(), "flight {flight_index} bit {bit}");
+            return Some(match steps.last() {
+                Some(LinkStep::Closed(reason)) => *reason,
+                // A length that became longer: the rest never comes.
+                _ => to
+                    .handle_timeout(Instant::from_millis(15_000))
+                    .expect("a deadline"),
+            });
+        }
+        None
+    }
+    for flight_index in 0..4 {
+        let mut reasons = Vec::new();
+        for bit in 0.. {
+            let Some(reason) = altered(flight_index, bit) else {
+                break;
+            };
+            if !reasons.contains(&reason) {
+                reasons.push(reason);
+            }
+        }
+        let errors: &[PeerError] = match flight_index {
+            0 => &[
+                PeerError::BadFrame,
+                PeerError::BadTag,
+                PeerError::HandshakeTimeout,
+            ],
+            1 => &[
+                PeerError::BadFrame,
+                PeerError::BadOffer,
+                PeerError::DecryptFailed,
+                PeerError::HandshakeTimeout,
+            ],
+            2 => &[
+                PeerError::BadFrame,
+                PeerError::DecryptFailed,
+                PeerError::HandshakeTimeout,
+            ],
+            // The verdict is as long as it may be, so a longer one is refused by its header.
+            _ => &[PeerError::BadFrame, PeerError::DecryptFailed],
+        };
+        assert_eq!(
+            reasons.len(),
+            errors.len(),
+            "flight {flight_index}: {reasons:?}"
+        );
+        for error in errors {
+            assert!(
+                reasons.contains(&(*error).into()),
+                "flight {flight_index}: {reasons:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn truncated_connect_times_out() {
+    let (mut client, _) = new_pair();
+    let connect = client.take_output();
+    for len in 0..connect.len() {
+        let mut server = server_of(config(2));
+        assert_eq!(feed(&mut server, T0, &connect[..len]), []);
+        assert_eq!(server.wake_at(), Some(Instant::from_millis(5_000)));
+        assert_eq!(server.handle_timeout(Instant::from_millis(4_999)), None);
+        assert_eq!(
+            server.handle_timeout(Instant::from_millis(5_000)),
+            Some(PeerError::HandshakeTimeout.into())
+        );
+        assert_eq!(server.output_len(), 0);
+    }
+}
+
+#[test]
+fn slow_loris_does_not_extend_handshake_deadline() {
+    let (mut client, mut server) = new_pair();
+    let connect = client.take_output();
+    for (second, byte) in connect.iter().enumerate().take(5) {
+        assert_eq!(
+            feed(
+                &mut server,
+                Instant::from_millis(second as u64 * 1000),
+                &[*byte]
+            ),
+            []
+        );
+    }
+    assert_eq!(
+        server.handle_timeout(Instant::from_millis(5_000)),
+        Some(PeerError::HandshakeTimeout.into())
+    );
+    let (mut client, mut server) = new_pair();
+    let connect = client.take_output();
+    assert_eq!(feed(&mut server, T0, &connect), [LinkStep::ConnectReceived]);
+    assert_eq!(server.wake_at(), Some(Instant::from_millis(15_000)));
+    let connect_ack = server.take_output();
+    feed(&mut client, T0, &connect_ack[..100]);
+    assert_eq!(
+        client.handle_timeout(Instant::from_millis(15_000)),
+        Some(PeerError::HandshakeTimeout.into())
+    );
+}
+
+#[test]
+fn matching_channel_binding_opens_link() {
+    let binding = ChannelBinding::TlsExporter([9; 32]);
+    let server_id = config(2).id();
+    let mut challenges = ChallengeCache::default();
+    let mut client = Link::dial(
+        config(1),
+        T0,
+        [3; 32],
+        binding,
+        LinkKind::Applicant,
+        server_id,
+        &mut challenges,
+        LinkTimeouts::default(),
+    );
+    let mut server = Link::accept(config(2), T0, [4; 32], binding, LinkTimeouts::default());
+    exchange(&mut client, &mut server, T0);
+    for seen in [client.peer(), server.peer()] {
+        assert!(
+            seen.is_some_and(|peer| peer.channel_bound && peer.kind == LinkKind::Applicant),
+            "{seen:?}"
+        );
+    }
+}
+
+#[test]
+fn handshake_negotiates_aes_only_if_both_sides_prefer_it() {
+    for (a, b, suite) in [
+        (true, true, 1),
+        (true, false, 2),
+        (false, true, 2),
+        (false, false, 2),
+    ] {
+        let (ann, bob) = (config_in(1, "test", a), config_in(2, "test", b));
+        let (mut client, mut server) = (client_of(ann, bob.id()), server_of(bob));
+        exchange(&mut client, &mut server, T0);
+        assert_eq!(client.peer().map(|p| p.suite.to_wire()), Some(suite));
+        assert_eq!(server.peer().map(|p| p.suite.to_wire()), Some(suite));
+    }
+}
+
+#[test]
+fn client_closes_on_wrong_reversed_string() {
+    let (mut client, mut server) = new_pair();
+    let ack = third_flight(&mut client, &mut server);
+    let mut input = &ack[..];
+    assert_eq!(server.step(T0, &mut input), LinkStep::PeerAuthenticated);
+    let State::PeerAuthenticated(proved) = &mut server.state else {
+        panic!("{server:?}")
+    };
+    proved.reversed = "not what was sent".into();
+    server.admit(T0);
+    let verdict = server.take_output();
+    assert_eq!(
+        feed(&mut client, T0, &verdict),
+        [LinkStep::Closed(PeerError::BadChallenge.into())]
+    );
+}
+
+#[test]
+fn server_detects_reused_challenge_string() {
+    let mut challenges = ChallengeCache::default();
+    for expected in [true, false] {
+        let (mut client, mut server) = new_pair();
+        let ack = third_flight(&mut client, &mut server);
+        assert_eq!(server.step(T0, &mut &ack[..]), LinkStep::PeerAuthenticated);
+        assert_eq!(server.check_challenge(&[1; 32], &mut challenges), expected);
+    }
+}
+
+#[test]
+fn palindromic_challenge_string_is_regenerated() {
+    let mut draws = ["radar", "abba", "radars", "never drawn"].into_iter();
+    assert_eq!(
+        crate::protocol::link::handshake::reject_palindromes(|| draws
+            .next()
+            .expect("a string")
+            .into()),
+        "radars"
+    );
+    let mut random = Random::from_seed(&[1; 32]);
+    for _ in 0..100 {
+        let string = generate_challenge_string(&mut random);
+        assert!(string.len() == 32 && string.bytes().all(|b| b.is_ascii_alphanumeric()));
+    }
+}
+
+#[test]
+fn challenge_string_has_no_modulo_bias() {
+    let (mut random, mut drawn) = (Random::from_seed(&[1; 32]), Random::from_seed(&[1; 32]));
+    let mut thrown = [0; 8];
+    for _ in 0..300 {
+        let string = generate_challenge_string(&mut random);
+        let mut expected = string.chars();
+        while !expected.as_str().is_empty() {
+            let mut byte = [0];
+            drawn.fill(&mut byte);
+            // 248 is four times 62: what is above would make the first eight letters likelier.
+            if let Some(timeouts) = thrown.get_mut(usize::from(byte[0]).wrapping_sub(248)) {
+                *timeouts += 1;
+                continue;
+            }
+            let character = match byte[0] % 62 {
+                index @ 0..26 => b'A' + index,
+                index @ 26..52 => b'a' + (index - 26),
+                index => b'0' + (index - 52),
+            };
+            assert_eq!(expected.next(), Some(char::from(character)));
+        }
+    }
+    assert!(
+        thrown.iter().all(|timeouts| *timeouts > 0),
+        "each was drawn: {thrown:?}"
+    );
+}
+
+#[test]
+fn server_waits_until_connect_is_complete() {
+    let (mut client, mut server) = new_pair();
+    assert!(server.is_waiting_for_connect() && !client.is_waiting_for_connect());
+    let connect = client.take_output();
+    feed(&mut server, T0, &connect[..connect.len() - 1]);
+    assert!(server.is_waiting_for_connect());
+    feed(&mut server, T0, &connect[connect.len() - 1..]);
+    assert!(!server.is_waiting_for_connect());
+}
+
+#[test]
+fn peer_is_unknown_until_authenticated() {
+    let (mut client, mut server) = new_pair();
+    let ack = third_flight(&mut client, &mut server);
+    assert!(client.peer().is_none() && server.peer().is_none());
+    assert_eq!(server.step(T0, &mut &ack[..]), LinkStep::PeerAuthenticated);
+    assert_eq!(server.peer().map(|proof| proof.peer), Some(config(1).id()));
+}
+
+#[test]
+fn client_never_reuses_challenge_string_with_same_seed() {
+    let (mut own, mut seen) = (ChallengeCache::default(), ChallengeCache::default());
+    for _ in 0..3 {
+        let server_id = config(2).id();
+        let (binding, timeouts) = (ChannelBinding::None, LinkTimeouts::default());
+        let mut client = Link::dial(
+            config(1),
+            T0,
+            [3; 32],
+            binding,
+            LinkKind::Member,
+            server_id,
+            &mut own,
+            timeouts,
+        );
+        let mut server = server_of(config(2));
+        let ack = third_flight(&mut client, &mut server);
+        assert_eq!(server.step(T0, &mut &ack[..]), LinkStep::PeerAuthenticated);
+        assert!(server.check_challenge(&[1; 32], &mut seen));
+    }
+}
+
+#[test]
+fn truncated_flight_waits_for_remaining_bytes() {
+    for flight_index in 0..5 {
+        let whole = before_flight(flight_index).2;
+        for len in 0..whole.len() {
+            let (mut client, mut server, flight) = before_flight(flight_index);
+            let to = if flight_index % 2 == 0 {
+                &mut server
+            } else {
+                &mut client
+            };
+            let (open, steps) = (to.is_open(), feed(to, T0, &flight[..len]));
+            assert!(
+                steps.iter().all(|step| *step == LinkStep::NeedMore),
+                "flight {flight_index} cut at {len}: {steps:?}"
+            );
+            assert_eq!(
+                (to.is_open(), to.is_closed()),
+                (open, false),
+                "flight {flight_index} cut at {len}"
+            );
+            if len % 7 == 0 && flight_index < 4 {
+                let due = if flight_index == 0 { 5_000 } else { 15_000 };
+                assert_eq!(to.handle_timeout(Instant::from_millis(due - 1)), None);
+                let end = to.handle_timeout(Instant::from_millis(due));
+                assert_eq!(
+                    end,
+                    Some(PeerError::HandshakeTimeout.into()),
+                    "flight {flight_index} cut at {len}"
+                );
+            } else {
+                let last = feed(to, T0, &flight[len..]);
+                assert!(
+                    !last.is_empty() || to.output_len() > 0,
+                    "flight {flight_index} cut at {len}"
+                );
+                assert!(!to.is_closed());
+            }
+        }
+    }
+}
+
+#[test]
+fn oversized_or_unexpected_frame_is_rejected_by_header() {
+    // What each state takes: its kind and the longest body.
+    for (flight_index, kind, limit) in [
+        (0, 1, 128),
+        (1, 2, 2048),
+        (2, 3, 2048),
+        (3, 16, MAX_FIRST_RECORD),
+        (4, 16, MAX_PLAINTEXT + 16),
+    ] {
+        let header = |kind: u8, body: usize| {
+            let length = u32::try_from(body + 1).expect("short").to_be_bytes();
+            [length[0], length[1], length[2], length[3], kind]
+        };
+        let refused = |header: [u8; 5]| {
+            let (mut client, mut server, _) = before_flight(flight_index);
+            feed(
+                if flight_index % 2 == 0 {
+                    &mut server
+                } else {
+                    &mut client
+                },
+                T0,
+                &header,
+            )
+        };
+        assert_eq!(refused(header(kind, limit)), [], "flight {flight_index}");
+        let bad = [LinkStep::Closed(PeerError::BadFrame.into())];
+        assert_eq!(
+            refused(header(kind, limit + 1)),
+            bad,
+            "flight {flight_index}: too long"
+        );
+        assert_eq!(
+            refused([0, 0, 0, 0, kind]),
+            bad,
+            "flight {flight_index}: no length"
+        );
+        for other in [0, 1, 2, 3, 4, 5, 15, 16, 17, 255] {
+            // A client that waits for CONNECT+ACK also takes a refusal in clear.
+            if other != kind && (flight_index, other) != (1, 4) {
+                assert_eq!(
+                    refused(header(other, 5)),
+                    bad,
+                    "flight {flight_index}: kind {other}"
+                );
+            }
+        }
+    }
+    // Between ACK and its verdict the server takes the string's record alone.
+    let (mut client, mut server) = new_pair();
+    let ack = third_flight(&mut client, &mut server);
+    feed(&mut server, T0, &ack[..5 + 32 + 42 + 64 + 16]);
+    let length = u32::try_from(MAX_FIRST_RECORD + 2)
+        .expect("short")
+        .to_be_bytes();
+    let steps = feed(
+        &mut server,
+        T0,
+        &[length[0], length[1], length[2], length[3], 16],
+    );
+    assert_eq!(steps, [LinkStep::Closed(PeerError::BadFrame.into())]);
+}

@@ -1,0 +1,349 @@
+//! An open link: messages, keepalive, closing.
+
+use alloc::format;
+
+use super::*;
+
+#[test]
+fn messages_up_to_max_length_arrive_in_order() {
+    let (mut client, mut server) = open_pair();
+    let long = alloc::vec![7; MAX_MESSAGE_LEN];
+    assert!(client.send(T0, b"one") && client.send(T0, &long) && server.send(T0, b"two"));
+    assert!(!client.send(T0, &alloc::vec![7; MAX_MESSAGE_LEN + 1]));
+    let (to_client, to_server) = exchange(&mut client, &mut server, T0);
+    assert_eq!(
+        to_server,
+        [
+            LinkStep::Message(Bytes::from_static(b"one")),
+            LinkStep::Message(long.into())
+        ]
+    );
+    assert_eq!(to_client, [LinkStep::Message(Bytes::from_static(b"two"))]);
+}
+
+#[test]
+fn reflected_frames_close_link() {
+    let (mut client, _) = new_pair();
+    let connect = client.take_output();
+    assert_eq!(
+        feed(&mut client, T0, &connect),
+        [LinkStep::Closed(PeerError::BadFrame.into())]
+    );
+    let (mut client, mut server) = open_pair();
+    assert!(client.send(T0, b"x") && server.send(T0, b"y"));
+    for link in [&mut client, &mut server] {
+        let own = link.take_output();
+        assert_eq!(
+            feed(link, T0, &own),
+            [LinkStep::Closed(PeerError::DecryptFailed.into())]
+        );
+    }
+}
+
+#[test]
+fn server_pings_idle_link_and_client_echoes() {
+    let (mut client, mut server) = open_pair();
+    let quiet = Instant::from_millis(10_000);
+    assert_eq!(
+        (server.wake_at(), client.wake_at()),
+        (Some(quiet), Some(Instant::from_millis(35_000)))
+    );
+    assert_eq!(server.handle_timeout(quiet), None);
+    assert_eq!(server.wake_at(), Some(Instant::from_millis(15_000)));
+    assert_eq!(
+        exchange(&mut client, &mut server, quiet),
+        ([].into(), [].into())
+    );
+    assert_eq!(server.wake_at(), Some(Instant::from_millis(20_000)));
+    assert_eq!(client.wake_at(), Some(Instant::from_millis(45_000)));
+}
+
+#[test]
+fn server_pings_client_that_only_sends() {
+    let (mut client, mut server) = open_pair();
+    for second in 1..=60 {
+        let now = Instant::from_millis(second * 1000);
+        assert!(client.send(now, b"on and on"));
+        assert_eq!(
+            (server.handle_timeout(now), client.handle_timeout(now)),
+            (None, None)
+        );
+        let bytes = server.take_output();
+        assert_eq!(!bytes.is_empty(), second % 10 == 0, "second {second}");
+        feed(&mut client, now, &bytes);
+        let bytes = client.take_output();
+        assert!(
+            feed(&mut server, now, &bytes)
+                .iter()
+                .all(|step| matches!(step, LinkStep::Message(_)))
+        );
+    }
+}
+
+#[test]
+fn unresponsive_peer_times_out_on_both_sides() {
+    let (mut client, mut server) = open_pair();
+    for second in [10, 15, 20] {
+        assert_eq!(
+            server.handle_timeout(Instant::from_millis(second * 1000)),
+            None
+        );
+    }
+    assert_eq!(
+        server.handle_timeout(Instant::from_millis(25_000)),
+        Some(PeerError::IdleTimeout.into())
+    );
+    assert_eq!(
+        client.handle_timeout(Instant::from_millis(35_000)),
+        Some(PeerError::IdleTimeout.into())
+    );
+    assert_eq!((client.wake_at(), server.wake_at()), (None, None));
+}
+
+#[test]
+fn late_timer_restarts_idle_timeout() {
+    let (mut client, _) = open_pair();
+    let woke = Instant::from_millis(36_500);
+    assert_eq!(client.handle_timeout(woke), None);
+    assert_eq!(client.wake_at(), Some(woke + Duration::from_secs(35)));
+    assert_eq!(
+        client.handle_timeout(woke + Duration::from_secs(35)),
+        Some(PeerError::IdleTimeout.into())
+    );
+}
+
+#[test]
+fn wrong_or_unsolicited_echo_closes_link() {
+    let (mut client, mut server) = open_pair();
+    let echo = |client: &mut Link, nonce: &[u8; 16]| {
+        let State::Open(open) = &mut client.state else {
+            panic!("open")
+        };
+        open.records
+            .sealer
+            .seal(T0, &mut client.out, Plaintext::Echo(nonce));
+        client.take_output()
+    };
+    let bytes = echo(&mut client, &[0; 16]);
+    assert_eq!(
+        feed(&mut server, T0, &bytes),
+        [LinkStep::Closed(PeerError::BadEcho.into())]
+    );
+
+    let (mut client, mut server) = open_pair();
+    assert_eq!(server.handle_timeout(Instant::from_millis(10_000)), None);
+    let bytes = echo(&mut client, &[0; 16]);
+    assert_eq!(
+        feed(&mut server, T0, &bytes),
+        [LinkStep::Closed(PeerError::BadEcho.into())]
+    );
+}
+
+#[test]
+fn mobile_capability_triples_keepalive_interval() {
+    let params = PeerParams {
+        capabilities: Capabilities::MOBILE,
+        ..PeerParams::default()
+    };
+    let ann = HandshakeConfig::new(
+        Arc::new(RustCrypto),
+        &Identity::from_seed([1; 32]),
+        CommunityId::from_name("test"),
+        true,
+        params,
+    );
+    let (mut client, mut server) = (
+        client_of(Arc::new(ann.expect("short")), config(2).id()),
+        new_pair().1,
+    );
+    exchange(&mut client, &mut server, T0);
+    assert_eq!(server.wake_at(), Some(Instant::from_millis(30_000)));
+    assert_eq!(client.wake_at(), Some(Instant::from_millis(105_000)));
+}
+
+#[test]
+fn unanswered_probe_closes_link_on_either_side() {
+    for flight_index in 0..2 {
+        let (mut client, mut server) = open_pair();
+        let link = if flight_index == 0 {
+            &mut client
+        } else {
+            &mut server
+        };
+        link.probe(T0);
+        link.handle_timeout(Instant::from_millis(5_000));
+        assert_eq!(
+            link.handle_timeout(Instant::from_millis(10_000)),
+            Some(PeerError::IdleTimeout.into())
+        );
+        let (mut client, mut server) = open_pair();
+        if flight_index == 0 {
+            client.probe(T0)
+        } else {
+            server.probe(T0)
+        };
+        exchange(&mut client, &mut server, T0);
+        let link = if flight_index == 0 {
+            &mut client
+        } else {
+            &mut server
+        };
+        assert!(link.wake_at() >= Some(Instant::from_millis(10_000)));
+        assert_eq!(link.handle_timeout(Instant::from_millis(10_000)), None);
+        assert!(link.is_open());
+    }
+}
+
+#[test]
+fn link_closes_at_32_outstanding_pings() {
+    let (mut client, mut server) = open_pair();
+    for ping in 1..=33 {
+        let now = Instant::from_millis(ping * 10_000);
+        assert_eq!(
+            server.handle_timeout(now),
+            (ping == 33).then_some(PeerError::IdleTimeout.into()),
+            "timer {ping}"
+        );
+        assert!(client.send(now, b"no echo"));
+        let bytes = client.take_output();
+        feed(&mut server, now, &bytes);
+    }
+}
+
+#[test]
+fn second_probe_does_not_restart_first() {
+    for flight_index in 0..2 {
+        let (mut client, mut server) = open_pair();
+        let link = if flight_index == 0 {
+            &mut client
+        } else {
+            &mut server
+        };
+        link.probe(T0);
+        let _ = link.take_output();
+        link.probe(Instant::from_millis(4_000));
+        assert_eq!(link.output_len(), 0);
+        assert_eq!(link.handle_timeout(Instant::from_millis(5_000)), None);
+        assert_eq!(
+            link.handle_timeout(Instant::from_millis(10_000)),
+            Some(PeerError::IdleTimeout.into())
+        );
+    }
+}
+
+#[test]
+fn paused_link_keeps_pinging_without_timing_out() {
+    let (mut client, mut server) = open_pair();
+    assert_eq!(server.handle_timeout(Instant::from_millis(10_000)), None);
+    server.set_paused(Instant::from_millis(11_000), true);
+    client.set_paused(Instant::from_millis(11_000), true);
+    assert_eq!(
+        (server.wake_at(), client.wake_at()),
+        (Some(Instant::from_millis(20_000)), None)
+    );
+    let _ = server.take_output();
+    for second in 1..=600 {
+        let now = Instant::from_millis(11_000 + second * 1000);
+        assert_eq!(
+            (server.handle_timeout(now), client.handle_timeout(now)),
+            (None, None)
+        );
+    }
+    // The peer heard a question every ten seconds, until 32 were open.
+    assert_eq!(server.take_output().len(), 31 * (5 + 17 + 16));
+    assert_eq!(server.wake_at(), None);
+    server.set_paused(Instant::from_millis(620_000), false);
+    assert_eq!(server.wake_at(), Some(Instant::from_millis(625_000)));
+}
+
+#[test]
+fn close_sends_code_and_discards_further_input() {
+    let (mut client, mut server) = open_pair();
+    server.close(T0, CloseCode::Replaced, Duration::from_secs(5));
+    assert!(!server.send(T0, b"late"));
+    let bytes = server.take_output();
+    let reason = CloseReason::Peer {
+        code: CloseCode::Replaced,
+        retry_after: Duration::from_secs(5),
+    };
+    assert_eq!(feed(&mut client, T0, &bytes), [LinkStep::Closed(reason)]);
+    assert_eq!(feed(&mut client, T0, &bytes), []);
+    assert_eq!(client.handle_timeout(Instant::from_millis(u64::MAX)), None);
+}
+
+#[test]
+fn receiver_follows_rekey() {
+    let (mut client, mut server) = open_pair();
+    let later = T0 + KEY_LIFETIME;
+    assert!(client.send(later, b"after an hour") && client.send(later, b"and on"));
+    let (_, to_server) = exchange(&mut client, &mut server, later);
+    assert_eq!(
+        to_server,
+        [
+            LinkStep::Message(Bytes::from_static(b"after an hour")),
+            LinkStep::Message(Bytes::from_static(b"and on"))
+        ]
+    );
+}
+
+#[test]
+fn handshake_frame_closes_open_link() {
+    for kind in [1, 2, 3, 4, 5, 0] {
+        let (mut client, _) = open_pair();
+        let steps = feed(&mut client, T0, &[0, 0, 0, 2, kind, 0]);
+        assert_eq!(steps, [LinkStep::Closed(PeerError::BadFrame.into())]);
+    }
+}
+
+#[test]
+fn debug_output_omits_secrets() {
+    let (client, _) = open_pair();
+    let (us, peer) = (config(1).id(), config(2).id());
+    let proved = format!(
+        "Authenticated {{ peer: {peer:?}, side: Client, kind: Member, suite: Aes256Gcm, bound: false, .. }}"
+    );
+    assert_eq!(
+        format!("{client:?}"),
+        format!("Link {{ state: \"Open\", peer: Some({proved}), .. }}")
+    );
+    let suites = "[Aes256Gcm, ChaCha20Poly1305]";
+    assert_eq!(
+        format!("{:?}", config(1)),
+        format!("Setup {{ id: {us:?}, suites: {suites}, .. }}")
+    );
+    assert_eq!(
+        format!("{:?}", ChannelBinding::TlsExporter([0xab; 32])),
+        "TlsExporter(…)"
+    );
+}
+
+#[test]
+fn dead_peer_is_detected_with_coarse_timers() {
+    let (_, mut server) = open_pair();
+    let mut closed = None;
+    for tick in 1..60 {
+        closed = closed.or(server.handle_timeout(Instant::from_millis(tick * 4_000)));
+        let _ = server.take_output();
+    }
+    assert_eq!(closed, Some(PeerError::IdleTimeout.into()));
+}
+
+#[test]
+fn replayed_or_reordered_record_closes_link() {
+    for order in [[0, 0], [1, 0]] {
+        let (mut client, mut server) = open_pair();
+        let records = [b"one", b"two"].map(|text| {
+            assert!(client.send(T0, text));
+            client.take_output()
+        });
+        let steps: Vec<LinkStep> = order
+            .iter()
+            .flat_map(|index| feed(&mut server, T0, &records[*index]))
+            .collect();
+        assert_eq!(
+            steps.last(),
+            Some(&LinkStep::Closed(PeerError::DecryptFailed.into())),
+            "{order:?}"
+        );
+    }
+}

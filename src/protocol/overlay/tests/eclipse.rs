@@ -1,0 +1,58 @@
+//! Live messages that stay away.
+
+use super::*;
+
+/// Hears something every second for 100 s and nothing after that; each member that it visits then answers, and says whether there
+/// are news. When it visited somebody in the 240 s after that.
+fn discovery_times(has_missing: Option<bool>) -> Vec<u64> {
+    let mut ann = machine(0, Topology::PeerToPeer, &members(250), 0);
+    (1..250).for_each(|at| ann.add_contact(secs(0), contact(at, 1)));
+    for at in 1..5 {
+        ann.handle_link_up(secs(0), LinkId(at), id(at as usize), true, true);
+        ann.handle_message(secs(0), LinkId(at), OverlayMessage::Role(Role::Mesh));
+    }
+    (1..=100).for_each(|at| ann.handle_broadcast(secs(at), false));
+    let (mut times, mut link) = (Vec::new(), 10);
+    while ann.wake_at() <= secs(340) {
+        let now = ann.wake_at();
+        ann.handle_timeout(now);
+        while let Some(action) = ann.poll() {
+            match action {
+                OverlayAction::Dial { peer, .. } => {
+                    link += 1;
+                    ann.handle_link_up(now, LinkId(link), peer, true, false);
+                    if now > secs(100) {
+                        times.push(now.since(secs(100)).as_secs());
+                        // What neighbours say, who may keep things back, does not count.
+                        (0..9).for_each(|_| ann.handle_backlog_announced(now, LinkId(1), false));
+                        has_missing
+                            .into_iter()
+                            .for_each(|has| ann.handle_backlog_announced(now, LinkId(link), has));
+                    }
+                    ann.handle_message(now, LinkId(link), OverlayMessage::Contacts(Vec::new()));
+                }
+                OverlayAction::Close { link, .. } => ann.handle_link_down(now, link),
+                _ => {}
+            }
+        }
+    }
+    times
+}
+
+#[test]
+fn eclipse_probing_stops_after_five_confirmations() {
+    let all = discovery_times(Some(false));
+    assert!(
+        all[..5].iter().all(|at| (10..30).contains(at))
+            && all.iter().filter(|at| **at < 120).count() < 10,
+        "{all:?}"
+    );
+}
+
+#[test]
+fn eclipse_probing_without_responses_is_bounded() {
+    let all = discovery_times(None);
+    let soon = all.iter().filter(|at| **at < 200).count();
+    assert!((40..=70).contains(&soon), "{all:?}");
+    assert!(all.len() < 75, "{all:?}");
+}

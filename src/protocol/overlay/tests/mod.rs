@@ -1,0 +1,45 @@
+//! The machine alone, then many of them.
+
+mod eclipse;
+mod network;
+mod steps;
+mod wire;
+
+use alloc::string::ToString;
+
+use super::*;
+use crate::identity::Identity;
+
+fn id(index: usize) -> BotId {
+    Identity::numbered(u8::try_from(index).expect("a few")).id()
+}
+
+fn contact(index: usize, free_slots: u8) -> Contact {
+    Contact {
+        id: id(index),
+        address: index.to_string(),
+        free_slots,
+    }
+}
+
+const fn secs(secs: u64) -> Instant {
+    Instant::from_millis(secs * 1_000)
+}
+
+fn machine(index: usize, topology: Topology, members: &Arc<BTreeSet<BotId>>, seed: u64) -> Overlay {
+    let mut rng_seed = [0; 32];
+    rng_seed[..8].copy_from_slice(&(seed << 16 | index as u64).to_be_bytes());
+    let config = OverlayConfig {
+        topology,
+        address: Some(index.to_string()),
+        children: 8,
+        preferred: BTreeSet::new(),
+    };
+    let mut overlay = Overlay::new(id(index), config, rng_seed, Instant::ZERO);
+    overlay.set_members(Instant::ZERO, members.clone());
+    overlay
+}
+
+fn members(count: usize) -> Arc<BTreeSet<BotId>> {
+    Arc::new((0..count).map(id).collect())
+}

@@ -1,0 +1,107 @@
+//! A host's clock, which may be wrong.
+
+use core::time::Duration;
+
+use crate::time::Instant;
+
+/// A clock that runs at a rate of its own; exact for as long as nobody spoils it.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct SimClock {
+    /// True time at which the two below were set.
+    base_true: Instant,
+    /// What the clock said then.
+    base_local: Instant,
+    /// How much it gains in a second, in millionths.
+    drift_ppm: i32,
+}
+
+impl SimClock {
+    /// What the clock says at a true time.
+    pub(super) fn local_time(&self, true_time: Instant) -> Instant {
+        let elapsed = true_time.since(self.base_true);
+        self.base_local
+            + if self.drift_ppm == 0 {
+                elapsed
+            } else {
+                scaled(elapsed, self.rate(), 1_000_000)
+            }
+    }
+
+    /// The true time at which the clock will say this, rounded up; now when it has said so already.
+    pub(super) fn true_time(&self, local: Instant, now: Instant) -> Instant {
+        let ahead = local.since(self.base_local);
+        let elapsed = if self.drift_ppm == 0 {
+            ahead
+        } else {
+            scaled(ahead, 1_000_000, self.rate())
+        };
+        let mut at = self.base_true + elapsed;
+        if self.local_time(at) < local {
+            at = at + Duration::from_nanos(1);
+        }
+        at.max(now)
+    }
+
+    pub(super) fn jump(&mut self, now: Instant, by_ms: i64) {
+        let local = self.local_time(now);
+        let duration = Duration::from_millis(by_ms.unsigned_abs());
+        self.base_local = if by_ms < 0 {
+            Instant::ZERO + local.since(Instant::ZERO + duration)
+        } else {
+            local + duration
+        };
+        self.base_true = now;
+    }
+
+    pub(super) fn set_drift(&mut self, now: Instant, ppm: i32) {
+        (self.base_local, self.base_true) = (self.local_time(now), now);
+        // A clock that stands still or runs backwards is a jump, not a drift.
+        self.drift_ppm = ppm.clamp(-900_000, 900_000);
+    }
+
+    fn rate(&self) -> u64 {
+        u64::try_from(1_000_000 + i64::from(self.drift_ppm)).unwrap_or(1)
+    }
+}
+
+fn scaled(duration: Duration, numerator: u64, denominator: u64) -> Duration {
+    let nanos = (duration.as_nanos() * u128::from(numerator)).div_ceil(u128::from(denominator));
+    Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    #[test]
+    fn clock_applies_jumps_and_drift() {
+        let mut clock = SimClock::default();
+        let at = Instant::from_millis;
+        assert_eq!(clock.local_time(at(5)), at(5));
+        clock.jump(at(10), 1_000);
+        assert_eq!(clock.local_time(at(20)), at(1_020));
+        clock.jump(at(20), -2_000);
+        assert_eq!(clock.local_time(at(25)), at(5));
+        clock.set_drift(at(25), 100_000);
+        assert_eq!(clock.local_time(at(1_025)), at(1_105));
+        assert_eq!(clock.true_time(at(1_105), at(25)), at(1_025));
+        assert_eq!(clock.true_time(at(0), at(30)), at(30));
+    }
+
+    proptest! {
+        #[test]
+        fn true_time_never_precedes_local_deadline(
+            ppm in -900_000i32..900_000, now in 0u64..1 << 50, ahead in 0u64..1 << 50,
+        ) {
+            let mut clock = SimClock::default();
+            let now = Instant::from_nanos(now);
+            clock.set_drift(now, ppm);
+            let local = clock.local_time(now) + Duration::from_nanos(ahead);
+            let when = clock.true_time(local, now);
+            prop_assert!(clock.local_time(when) >= local);
+            let before = Instant::from_nanos(when.as_nanos().saturating_sub(3));
+            prop_assert!(before <= now || clock.local_time(before) <= local);
+        }
+    }
+}

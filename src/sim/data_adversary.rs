@@ -1,0 +1,185 @@
+//! What hostile members do with shared data.
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use bytes::{Bytes, BytesMut};
+
+use super::adversary::Attack;
+use super::gossip::Outgoing;
+use crate::crypto::Random;
+use crate::identity::{BotId, Identity};
+use crate::ids::LinkId;
+use crate::node::Config;
+use crate::protocol::data::replica::RootSummary;
+use crate::protocol::data::{DataAction, DataMessage, Members, Replica, SignedEntry};
+use crate::time::{Instant, Now, UnixMillis};
+use crate::wire::MessageKind;
+
+/// Entries that it can bring again: more than a scenario writes.
+const MAX_STORED_ENTRIES: usize = 4_096;
+
+/// A puppet's part in shared data, where its community has them: an honest one, but for what its lie says.
+pub(super) struct DataAdversary {
+    attack: Attack,
+    id: BotId,
+    replica: Replica,
+    wall: UnixMillis,
+    started: Instant,
+    disk: BTreeMap<Bytes, Bytes>,
+    /// Entries that it heard, old ones too.
+    received: Vec<Bytes>,
+    /// Where its neighbours say that their data stand.
+    neighbour_roots: BTreeMap<LinkId, RootSummary>,
+    rng: Random,
+}
+
+impl DataAdversary {
+    pub(super) fn new(
+        attack: Attack,
+        config: &Config,
+        identity: &Identity,
+        seed: &[u8; 32],
+        now: Instant,
+    ) -> Option<Self> {
+        let namespaces = config.namespaces.clone()?;
+        let (clocks, seed) = (
+            Now {
+                instant: now,
+                wall: config.wall_clock,
+            },
+            Random::derive(seed, "hoard").secret(),
+        );
+        let crypto = config.crypto.clone();
+        let (mut replica, _) = Replica::restore(
+            crypto,
+            identity,
+            config.community,
+            namespaces,
+            *seed,
+            clocks,
+            [],
+        );
+        replica.set_members(
+            clocks,
+            Members::new(config.members.iter().copied().chain([identity.id()])),
+        );
+        Some(Self {
+            attack,
+            id: identity.id(),
+            replica,
+            wall: config.wall_clock,
+            started: now,
+            disk: BTreeMap::new(),
+            received: Vec::new(),
+            neighbour_roots: BTreeMap::new(),
+            rng: Random::derive(&seed, "hoarder"),
+        })
+    }
+
+    pub(super) fn wake_at(&self) -> Instant {
+        self.replica.wake_at()
+    }
+
+    pub(super) fn handle_timeout(&mut self, now: Instant) -> Outgoing {
+        self.drive_replica(now, Replica::handle_timeout)
+    }
+
+    pub(super) fn handle_link_up(&mut self, now: Instant, id: LinkId, peer: BotId) -> Outgoing {
+        self.drive_replica(now, |replica, now| replica.handle_link_up(now, id, peer))
+    }
+
+    pub(super) fn handle_link_down(&mut self, now: Instant, id: LinkId) -> Outgoing {
+        self.neighbour_roots.remove(&id);
+        self.drive_replica(now, |replica, now| replica.handle_link_down(now, id))
+    }
+
+    /// Whether a message was for this, and what is said to it.
+    pub(super) fn handle_message(
+        &mut self,
+        now: Instant,
+        from: LinkId,
+        bytes: &Bytes,
+    ) -> Option<Outgoing> {
+        if MessageKind::of(bytes) != Some(MessageKind::Data) {
+            return None;
+        }
+        let message = DataMessage::decode(bytes).ok()?;
+        match &message {
+            DataMessage::Status(summary) => {
+                self.neighbour_roots.insert(from, *summary);
+            }
+            DataMessage::Entry { .. } if self.received.len() < MAX_STORED_ENTRIES => {
+                self.received.push(bytes.clone())
+            }
+            _ => {}
+        }
+        Some(self.drive_replica(now, |replica, now| {
+            let _ = replica.handle_message(now, from, message);
+        }))
+    }
+
+    /// One of the entries that it heard, whatever has become of it since.
+    pub(super) fn replay_entry(&mut self) -> Option<Bytes> {
+        let index = usize::try_from(self.rng.below(self.received.len() as u64)).ok()?;
+        self.received.get(index).cloned()
+    }
+
+    fn drive_replica(&mut self, now: Instant, f: impl FnOnce(&mut Replica, Now)) -> Outgoing {
+        let elapsed_ms = u64::try_from(now.since(self.started).as_millis()).unwrap_or(u64::MAX);
+        let clocks = Now {
+            instant: now,
+            wall: UnixMillis(self.wall.0.saturating_add(elapsed_ms)),
+        };
+        f(&mut self.replica, clocks);
+        let mut messages = Outgoing::new();
+        while let Some(action) = self.replica.poll() {
+            match action {
+                DataAction::HasMessages(link) => {
+                    while let Some(message) = self.replica.next_message(now, link) {
+                        messages.extend(self.tamper(link, message).map(|message| {
+                            let mut bytes = BytesMut::new();
+                            message.encode(&mut bytes);
+                            (link, bytes.freeze())
+                        }));
+                    }
+                }
+                DataAction::Persist { write, key, value } => {
+                    self.disk.insert(key, value);
+                    self.replica.handle_persisted(clocks, write);
+                }
+                DataAction::LoadBlob { key } => {
+                    let value = self
+                        .disk
+                        .get(&key)
+                        .filter(|value| !value.is_empty())
+                        .cloned();
+                    self.replica.handle_blob_loaded(clocks, &key, value);
+                }
+                DataAction::Notify(_) => {}
+            }
+        }
+        messages
+    }
+
+    /// What it says in place of this.
+    fn tamper(&self, to: LinkId, message: DataMessage) -> Option<DataMessage> {
+        if self.attack != Attack::DataReplayer {
+            return Some(message);
+        }
+        match message {
+            // Whatever its neighbour has, it has the same.
+            DataMessage::Status(summary) => Some(DataMessage::Status(
+                self.neighbour_roots.get(&to).copied().unwrap_or(summary),
+            )),
+            DataMessage::Entry {
+                signed: ref header, ..
+            } => {
+                let author = SignedEntry::decode(header.clone()).ok()?.author();
+                // It keeps back what a third of the others say, and questions of all.
+                (author == self.id || !author.as_bytes()[0].is_multiple_of(3)).then_some(message)
+            }
+            DataMessage::RootQuery(query) => (query.requester == self.id).then_some(message),
+            other => Some(other),
+        }
+    }
+}

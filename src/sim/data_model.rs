@@ -1,0 +1,411 @@
+//! A reference model of shared data: it knows which values must be there in the end.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::invariants::{Invariant, Violation};
+use super::network::{BotRef, Network};
+use crate::node::Event;
+use crate::protocol::data::store::WriteError;
+use crate::protocol::data::{
+    DataEvent, EntryVersion, MergePolicy, Namespaces, Quota, Value, ValueHash,
+};
+use crate::time::UnixMillis;
+
+/// For the disk, and a neighbour.
+const BLOB_LOAD_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A key of what a scenario's bots share.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DataKey {
+    /// Of its own, which the others read.
+    PerAuthor(u32),
+    /// Of everybody, where the newest word holds.
+    Shared(u32),
+}
+
+impl DataKey {
+    const fn namespace(self) -> &'static str {
+        if matches!(self, Self::PerAuthor(_)) {
+            "own"
+        } else {
+            "all"
+        }
+    }
+
+    fn name(self) -> String {
+        let (Self::PerAuthor(number) | Self::Shared(number)) = self;
+        format!("key {number}")
+    }
+}
+
+pub(super) fn namespaces() -> Namespaces {
+    let own = Namespaces::default().declare("own", MergePolicy::PerAuthor, Quota::default());
+    own.and_then(|own| own.declare("all", MergePolicy::LastWriterWins, Quota::default()))
+        .expect("two good names")
+}
+
+/// A key, and whose it is where each has its own.
+type Slot = (Option<usize>, DataKey);
+
+/// One thing that somebody said, by its number.
+type WriteId = usize;
+
+struct ModelWrite {
+    author: usize,
+    slot: Slot,
+    /// Nothing when it was deleted.
+    value: Option<Value>,
+    version: EntryVersion,
+    /// What its author knew when it said this, and so put an end to.
+    supersedes: BTreeSet<WriteId>,
+}
+
+/// What an honest bot's disk is known to have.
+#[derive(Clone, Default)]
+struct DiskModel {
+    stored: BTreeSet<WriteId>,
+    /// Its own last word under each key.
+    last_own_write: BTreeMap<DataKey, WriteId>,
+}
+
+/// Everything that was said, and where it is.
+#[derive(Default)]
+pub(super) struct DataModel {
+    writes: Vec<ModelWrite>,
+    writes_by_slot: BTreeMap<Slot, Vec<WriteId>>,
+    disks: BTreeMap<usize, DiskModel>,
+    backups: BTreeMap<usize, DiskModel>,
+    pub(super) violations: Vec<Violation>,
+}
+
+impl DataModel {
+    /// A bot puts another value under a key, or deletes what is there.
+    pub(super) fn write(
+        &mut self,
+        net: &mut Network,
+        bot: usize,
+        key: DataKey,
+        bytes: Option<usize>,
+    ) {
+        let slot = (matches!(key, DataKey::PerAuthor(_)).then_some(bot), key);
+        let visible = self.read(net, bot, slot).ok().flatten();
+        let last = self
+            .disks
+            .get(&bot)
+            .and_then(|disk| disk.last_own_write.get(&key))
+            .copied();
+        let text = bytes.map(|bytes| format!("{:<bytes$}", self.writes.len()));
+        let result = net.with_node(BotRef(bot), |node, now| match &text {
+            Some(text) => node.put(now, key.namespace(), &key.name(), text.clone(), None),
+            None => node.delete(now, key.namespace(), &key.name()),
+        });
+        match result {
+            Ok(()) => {}
+            // It says so itself while its clock is wrong.
+            Err(WriteError::NotFound | WriteError::ClockBehind) => return,
+            Err(error) => {
+                return self.report(
+                    net,
+                    Invariant::NoLostWrites,
+                    bot,
+                    format!("it may not write {slot:?}: {error}"),
+                );
+            }
+        }
+        let superseded = [visible, last].into_iter().flatten();
+        let superseded = superseded
+            .flat_map(|id| self.writes[id].supersedes.iter().copied().chain([id]))
+            .collect();
+        let version = self.own_version(net, bot, key).unwrap_or_default();
+        let value = text.and_then(|text| Value::from_bytes(text.as_bytes()));
+        let id = self.writes.len();
+        self.writes.push(ModelWrite {
+            author: bot,
+            slot,
+            value,
+            version,
+            supersedes: superseded,
+        });
+        self.writes_by_slot.entry(slot).or_default().push(id);
+        self.disks
+            .entry(bot)
+            .or_default()
+            .last_own_write
+            .insert(key, id);
+    }
+
+    /// Of what a bot itself says under a key; nothing when the write was the last thing that it did.
+    fn own_version(&self, net: &Network, bot: usize, key: DataKey) -> Option<EntryVersion> {
+        let (own, node) = (
+            net.id(BotRef(bot)),
+            Some(BotRef(bot))
+                .filter(|bot| net.is_up(*bot))
+                .map(|bot| net.node(bot))?,
+        );
+        let provenance =
+            node.data()?
+                .provenance(UnixMillis(0), key.namespace(), Some(&own), &key.name())?;
+        Some(provenance.entries.first()?.version())
+    }
+
+    /// Looks what a bot has; while it writes, that may be lost with the next crash.
+    pub(super) fn observe(&mut self, net: &mut Network, bot: usize) {
+        if !net.is_up(BotRef(bot)) || !net.hosts[bot].cold.pending_writes.is_empty() {
+            return;
+        }
+        let stored = self.disks.get(&bot).map(|disk| &disk.stored);
+        let is_stored = |id: &WriteId| stored.is_some_and(|stored| stored.contains(id));
+        // Nothing under a key can be new here once this disk has everybody's last word.
+        let is_up_to_date = |ids: &[WriteId]| {
+            let mut authors = BTreeSet::new();
+            ids.iter()
+                .rev()
+                .filter(|id| authors.insert(self.writes[**id].author))
+                .all(is_stored)
+        };
+        let changed: Vec<(&Slot, &Vec<WriteId>)> = self
+            .writes_by_slot
+            .iter()
+            .filter(|(_, ids)| !is_up_to_date(ids))
+            .collect();
+        if changed.is_empty() {
+            return;
+        }
+        let status = net.with_node(BotRef(bot), |node, _| node.data_status());
+        let has_all_blobs = status.is_some_and(|status| status.missing_blobs == 0);
+        let Some(data) = net.node(BotRef(bot)).data() else {
+            return;
+        };
+        let mut found = Vec::new();
+        for ((key_author, key), ids) in changed {
+            let key_author = key_author.map(|key_author| net.id(BotRef(key_author)));
+            let provenance = data.provenance(
+                UnixMillis(0),
+                key.namespace(),
+                key_author.as_ref(),
+                &key.name(),
+            );
+            for entry in provenance
+                .into_iter()
+                .flat_map(|provenance| provenance.entries)
+            {
+                let author = net.index_by_id.get(&entry.author()).copied();
+                let by_author = ids
+                    .iter()
+                    .filter(|id| Some(self.writes[**id].author) == author);
+                let id = match entry.value() {
+                    Some(value) => by_author
+                        .clone()
+                        .find(|id| self.writes[**id].value.as_ref() == Some(&value)),
+                    // One that was dated anew may be any.
+                    None => {
+                        let mut deleted = by_author
+                            .clone()
+                            .filter(|id| self.writes[**id].value.is_none());
+                        let first = deleted.clone().next();
+                        deleted
+                            .find(|id| self.writes[**id].version == entry.version())
+                            .or(first)
+                    }
+                };
+                found.extend(
+                    id.copied()
+                        .filter(|id| has_all_blobs || self.blob_hash(*id).is_none()),
+                );
+            }
+        }
+        self.disks.entry(bot).or_default().stored.extend(found);
+    }
+
+    pub(super) fn observe_all(&mut self, net: &mut Network) {
+        net.bots().for_each(|bot| self.observe(net, bot.0));
+    }
+
+    /// A bot's disk is copied.
+    pub(super) fn back_up_disk(&mut self, net: &mut Network, bot: usize) {
+        self.observe(net, bot);
+        self.backups
+            .insert(bot, self.disks.get(&bot).cloned().unwrap_or_default());
+    }
+
+    /// A bot's disk is what it was when it was copied; or empty.
+    pub(super) fn replace_disk(&mut self, bot: usize, has_backup: bool) {
+        let backup = self.backups.get(&bot).filter(|_| has_backup).cloned();
+        self.disks.insert(bot, backup.unwrap_or_default());
+    }
+
+    /// What has become of everything, once it had time to settle.
+    pub(super) fn check_final_state(&mut self, net: &mut Network) {
+        let honest: Vec<usize> = net
+            .bots()
+            .filter(|bot| net.is_up(*bot))
+            .map(|bot| bot.0)
+            .collect();
+        let stored: BTreeSet<WriteId> = self
+            .disks
+            .values()
+            .flat_map(|disk| disk.stored.iter().copied())
+            .collect();
+        let superseded: BTreeSet<WriteId> = stored
+            .iter()
+            .flat_map(|id| self.writes[*id].supersedes.iter().copied())
+            .collect();
+        let loaded = self.load_blobs(net, &honest, stored.difference(&superseded));
+        for (slot, ids) in &self.writes_by_slot.clone() {
+            let valid = || ids.iter().filter(|id| !superseded.contains(id));
+            let is_deleted = valid().any(|id| self.writes[*id].value.is_none());
+            let expected = valid()
+                .find(|id| stored.contains(id) && !is_deleted)
+                .copied();
+            for bot in &honest {
+                let (invariant, text) = match (self.read(net, *bot, *slot), expected) {
+                    (Ok(Some(id)), _) if superseded.contains(&id) => (
+                        Invariant::NoResurrection,
+                        self.describe(id, "is there again"),
+                    ),
+                    (Ok(Some(id)), _)
+                        if stored.contains(&id) && !self.is_loaded(&loaded, *bot, id) =>
+                    {
+                        (
+                            Invariant::NoLostWrites,
+                            self.describe(id, "did not come, though its entry did"),
+                        )
+                    }
+                    (Ok(None), Some(id)) => {
+                        (Invariant::NoLostWrites, self.describe(id, "is not there"))
+                    }
+                    (Err(text), _) => (Invariant::NoLostWrites, text),
+                    _ => continue,
+                };
+                self.report(net, invariant, *bot, text);
+            }
+        }
+    }
+
+    /// Whether all have the same.
+    pub(super) fn compare_roots(&mut self, net: &mut Network) {
+        let honest: Vec<BotRef> = net
+            .bots()
+            .filter(|bot| net.is_up(*bot) && net.attack(*bot).is_none())
+            .collect();
+        let root = |bot: &BotRef| {
+            Some((
+                bot.0,
+                net.with_node(*bot, |node, _| node.data_status())?.root,
+            ))
+        };
+        let roots: Vec<_> = honest.iter().filter_map(root).collect();
+        if let Some((bot, _)) = roots.iter().find(|(_, root)| *root != roots[0].1) {
+            self.report(
+                net,
+                Invariant::DataConverges,
+                *bot,
+                format!("it has something else than bot {}", roots[0].0),
+            );
+        }
+    }
+
+    /// Has all bots load the values that travel apart from their entries; which of them did.
+    fn load_blobs<'a>(
+        &self,
+        net: &mut Network,
+        bots: &[usize],
+        ids: impl Iterator<Item = &'a WriteId>,
+    ) -> BTreeSet<(usize, ValueHash)> {
+        let (started, hashes) = (
+            net.now,
+            ids.filter_map(|id| self.blob_hash(*id)).collect::<Vec<_>>(),
+        );
+        for bot in bots {
+            net.with_node(BotRef(*bot), |node, now| {
+                hashes.iter().for_each(|hash| node.load_blob(now, *hash))
+            });
+        }
+        net.run_for(BLOB_LOAD_TIMEOUT);
+        let loaded_by = |bot: &usize| {
+            let (bot, events) = (
+                *bot,
+                net.events(BotRef(*bot))
+                    .iter()
+                    .rev()
+                    .take_while(|(at, _)| *at >= started),
+            );
+            let found = events.filter_map(|(_, event)| match event {
+                Event::Data(event) => match &**event {
+                    DataEvent::Blob {
+                        hash,
+                        value: Some(_),
+                    } => Some(*hash),
+                    _ => None,
+                },
+                _ => None,
+            });
+            found.map(|hash| (bot, hash)).collect::<Vec<_>>()
+        };
+        bots.iter().flat_map(loaded_by).collect()
+    }
+
+    fn is_loaded(&self, loaded: &BTreeSet<(usize, ValueHash)>, bot: usize, id: WriteId) -> bool {
+        self.blob_hash(id)
+            .is_none_or(|hash| loaded.contains(&(bot, hash)))
+    }
+
+    /// The name of a value that travels apart from its entry.
+    fn blob_hash(&self, id: WriteId) -> Option<ValueHash> {
+        self.writes[id]
+            .value
+            .as_ref()
+            .filter(|value| matches!(value, Value::Blob { .. }))
+            .map(Value::hash)
+    }
+
+    /// Which word a bot reads under a key.
+    fn read(
+        &self,
+        net: &Network,
+        bot: usize,
+        (key_author, key): Slot,
+    ) -> Result<Option<WriteId>, String> {
+        let wall = net.hosts[bot].wall_clock(net.now);
+        let id = key_author.map(|key_author| net.id(BotRef(key_author)));
+        let data = net.node(BotRef(bot)).data().ok_or("it shares no data")?;
+        let Some(resolved) = data.get(wall, key.namespace(), id.as_ref(), &key.name()) else {
+            return Ok(None);
+        };
+        let ids = self
+            .writes_by_slot
+            .get(&(key_author, key))
+            .into_iter()
+            .flatten();
+        let word = ids
+            .copied()
+            .find(|word| self.writes[*word].value.as_ref() == Some(&resolved.value));
+        word.map(Some)
+            .ok_or_else(|| format!("nobody ever said what is under {key:?} of {key_author:?}"))
+    }
+
+    fn describe(&self, id: WriteId, problem: &str) -> String {
+        let ModelWrite {
+            author,
+            slot: (_, key),
+            ..
+        } = &self.writes[id];
+        format!("value {id}, which bot {author} put under {key:?}, {problem}")
+    }
+
+    fn report(&mut self, net: &Network, invariant: Invariant, bot: usize, text: impl ToString) {
+        self.violations.push(Violation {
+            invariant,
+            bot,
+            at: net.now,
+            message: text.to_string(),
+        });
+    }
+}

@@ -1,0 +1,631 @@
+//! The event loop: it does what is due, in order, and what the bots ask for.
+
+use alloc::format;
+use alloc::string::ToString;
+use core::cmp::Reverse;
+
+use bytes::Bytes;
+use sha2::Digest;
+
+use super::adversary::Actor;
+use super::host::FaultPoint;
+use super::log::{LogEntry, frame_label};
+use super::network::{Network, SimEvent, closed_text};
+use super::stream::{Pipe, Stream, StreamEnd};
+use super::timeline::Delivery;
+use crate::node::{Action, Event, LinkId, Output};
+use crate::protocol::link::ChannelBinding;
+use crate::time::Instant;
+
+/// Events at one instant, above which some machine makes its host spin.
+const MAX_EVENTS_PER_INSTANT: u64 = 10_000_000;
+
+impl Network {
+    pub(super) fn run_until(&mut self, end: Instant) {
+        while let Some(Reverse((at, _))) = self.queue.peek().filter(|Reverse((at, _))| *at <= end) {
+            let at = *at;
+            self.inject_spurious_wakeup(at);
+            let Some(Reverse((at, event))) = self.queue.pop() else {
+                break;
+            };
+            self.events_this_instant = if at > self.now {
+                0
+            } else {
+                self.events_this_instant + 1
+            };
+            assert!(
+                self.events_this_instant < MAX_EVENTS_PER_INSTANT,
+                "a machine makes its host spin at {:?}",
+                self.now
+            );
+            self.now = self.now.max(at);
+            self.dispatch(at, event);
+        }
+        self.now = self.now.max(end);
+    }
+
+    pub(super) fn schedule(&mut self, at: Instant, event: SimEvent) {
+        self.queue.push(Reverse((at, event)));
+    }
+
+    fn dispatch(&mut self, at: Instant, event: SimEvent) {
+        match event {
+            SimEvent::WriteDone { bot } => self.on_write_done(bot as usize),
+            SimEvent::DialDone { bot } => self.on_dial_done(bot as usize),
+            SimEvent::Timer { bot } => self.on_timer(at, bot as usize),
+            SimEvent::Resume { bot } => self.on_resume(bot as usize),
+            SimEvent::Arrival { stream, side } => self.deliver(stream as usize, usize::from(side)),
+        }
+    }
+
+    fn on_resume(&mut self, bot: usize) {
+        // A longer pause that began meanwhile goes on.
+        if self.hosts[bot].cold.paused_until > self.now {
+            return;
+        }
+        self.hosts[bot].paused = false;
+        self.sync_wall_clock(bot);
+        self.deliver_pending(bot);
+        self.on_write_done(bot);
+        self.on_dial_done(bot);
+        self.refresh_timer(bot);
+    }
+
+    fn on_write_done(&mut self, bot: usize) {
+        let now = self.now;
+        if self.hosts[bot].cold.disk_full_until > now {
+            return;
+        }
+        while !self.hosts[bot].paused
+            && self.hosts[bot]
+                .cold
+                .pending_writes
+                .first()
+                .is_some_and(|(at, ..)| *at <= now)
+        {
+            self.finish_write(bot);
+        }
+    }
+
+    /// The oldest write reaches the disk, whatever comes of it.
+    pub(super) fn finish_write(&mut self, bot: usize) {
+        let (_, id, item) = self.hosts[bot].cold.pending_writes.remove(0);
+        let len = item.value.len();
+        let torn = self.hosts[bot].cold.crash_at == Some(FaultPoint::TornWrite);
+        let bytes = if torn {
+            usize::try_from(self.rng.below(len as u64)).unwrap_or(0)
+        } else {
+            len
+        };
+        self.hosts[bot].store(item, bytes);
+        if torn {
+            self.hosts[bot].cold.has_torn_write = true;
+            self.hosts[bot].begin_storage_epoch();
+        }
+        if torn || self.hosts[bot].cold.crash_at == Some(FaultPoint::AfterPersist) {
+            return self.power_off(bot);
+        }
+        self.ack_write(bot, id);
+        self.drain(bot);
+    }
+
+    fn ack_write(&mut self, bot: usize, id: crate::node::PersistId) {
+        let local_now = self.local_time(bot);
+        if let Some(Actor::Node(node)) = &mut self.hosts[bot].actor {
+            node.handle_persisted(local_now, id);
+        }
+    }
+
+    fn on_dial_done(&mut self, bot: usize) {
+        let now = self.now;
+        while !self.hosts[bot].paused {
+            let Some(index) = self.hosts[bot]
+                .cold
+                .pending_dials
+                .iter()
+                .position(|(at, ..)| *at <= now)
+            else {
+                return;
+            };
+            let (_, link, to) = self.hosts[bot].cold.pending_dials.remove(index);
+            self.connect(bot, link, to);
+        }
+    }
+
+    fn on_timer(&mut self, at: Instant, bot: usize) {
+        let host = &mut self.hosts[bot];
+        // Another look, earlier or later, took the place of this one.
+        if host.timer_at != Some(at) {
+            return;
+        }
+        host.timer_at = None;
+        if host.paused {
+            return;
+        }
+        if host.wake_at.is_some_and(|at| at <= self.now) {
+            let local_now = self.local_time(bot);
+            match &mut self.hosts[bot].actor {
+                Some(Actor::Node(node)) => node.handle_timeout(local_now),
+                Some(Actor::Adversary(adversary)) => adversary.handle_timeout(local_now),
+                None => return,
+            }
+            self.wake_app(bot);
+            self.drain(bot);
+        } else {
+            self.arm_timer(bot);
+        }
+    }
+
+    /// Puts the bot's deadline into the queue, unless an earlier look is in it already.
+    fn arm_timer(&mut self, bot: usize) {
+        let host = &mut self.hosts[bot];
+        if let Some(at) = host.wake_at
+            && host.timer_at.is_none_or(|armed| at < armed)
+        {
+            host.timer_at = Some(at);
+            self.schedule(at, SimEvent::timer(bot));
+        }
+    }
+
+    /// Works the deadline out anew, after the clock was changed or the machine slept.
+    pub(super) fn refresh_timer(&mut self, bot: usize) {
+        self.drain(bot);
+    }
+
+    /// Lets streams flow that may have been held up.
+    pub(super) fn wake_streams(&mut self, filter: impl Fn(&Stream) -> bool) {
+        for stream in 0..self.streams.len() {
+            if self.streams[stream].as_ref().is_some_and(&filter) {
+                for side in 0..2 {
+                    self.schedule(self.now, SimEvent::arrival(stream, side));
+                }
+            }
+        }
+    }
+
+    fn deliver_pending(&mut self, bot: usize) {
+        for stream in 0..self.streams.len() {
+            for side in 0..2 {
+                if self.streams[stream]
+                    .as_ref()
+                    .is_some_and(|stream| stream.ends[1 - side].bot == bot)
+                {
+                    self.deliver(stream, side);
+                }
+            }
+        }
+    }
+
+    /// Whether what this side wrote can be taken by the other.
+    fn can_deliver(&self, stream: &Stream, side: usize) -> bool {
+        let (from, to) = (stream.ends[side], stream.ends[1 - side]);
+        let host = &self.hosts[to.bot];
+        let reads = !to.paused
+            && !host.paused
+            && (host.reads_paused_from.is_empty() || !host.reads_paused_from.contains(&from.bot));
+        to.alive && reads && self.is_reachable(from.bot, to.bot)
+    }
+
+    /// Hands over what has arrived.
+    fn deliver(&mut self, index: usize, side: usize) {
+        let now = self.now;
+        while let Some(stream) = self.streams[index]
+            .as_ref()
+            .filter(|stream| self.can_deliver(stream, side))
+        {
+            let to = stream.ends[1 - side];
+            let Some(stream) = &mut self.streams[index] else {
+                return;
+            };
+            let Some(segment) = stream.pipes[side].pop_arrived(now) else {
+                if stream.pipes[side].has_ended(now) {
+                    self.on_eof(index, side);
+                }
+                return;
+            };
+            if let Some(log) = &mut self.log {
+                log.set_delivery(segment.log_index, Delivery::Arrived(now));
+            }
+            // Streams have no borders: what was written at once may be read in pieces.
+            let len = segment.bytes.len();
+            let cut = if self.split_reads {
+                self.rng.below(len as u64 + 1)
+            } else {
+                0
+            };
+            let (first, rest) = segment.bytes.split_at(usize::try_from(cut).unwrap_or(0));
+            if !first.is_empty() {
+                self.feed_bytes(to, first);
+            }
+            self.feed_bytes(to, rest);
+            if self.streams[index]
+                .as_ref()
+                .is_some_and(|stream| stream.pipes[side].has_backlog())
+                && let Some(writer) = self.pump(index, side, None)
+            {
+                self.drain(writer);
+            }
+        }
+    }
+
+    fn feed_bytes(&mut self, to: StreamEnd, bytes: &[u8]) {
+        let local_now = self.local_time(to.bot);
+        match &mut self.hosts[to.bot].actor {
+            Some(Actor::Node(node)) => node
+                .handle_bytes(local_now, to.link, bytes)
+                .expect("every input is drained"),
+            Some(Actor::Adversary(adversary)) => adversary.handle_bytes(local_now, to.link, bytes),
+            None => {}
+        }
+        self.drain(to.bot);
+    }
+
+    fn on_eof(&mut self, index: usize, side: usize) {
+        let Some(stream) = &mut self.streams[index] else {
+            return;
+        };
+        let to = stream.ends[1 - side];
+        stream.ends[1 - side].alive = false;
+        stream.pipes[1 - side].closing = true;
+        self.hosts[to.bot].streams.remove(to.link);
+        self.notify_disconnected(to.bot, to.link);
+        self.drop_stream_if_done(index);
+    }
+
+    fn notify_disconnected(&mut self, bot: usize, link: LinkId) {
+        let local_now = self.local_time(bot);
+        match &mut self.hosts[bot].actor {
+            Some(Actor::Node(node)) => node.handle_disconnected(local_now, link),
+            Some(Actor::Adversary(adversary)) => adversary.handle_disconnected(local_now, link),
+            None => {}
+        }
+        self.drain(bot);
+    }
+
+    pub(super) fn break_stream(&mut self, index: usize) {
+        let Some(stream) = &mut self.streams[index] else {
+            return;
+        };
+        let ends = stream.ends;
+        stream.ends.iter_mut().for_each(|end| end.alive = false);
+        self.drop_stream_if_done(index);
+        for end in ends.into_iter().filter(|end| end.alive) {
+            self.hosts[end.bot].streams.remove(end.link);
+            self.notify_disconnected(end.bot, end.link);
+        }
+    }
+
+    fn drop_stream_if_done(&mut self, index: usize) {
+        if self.streams[index]
+            .as_ref()
+            .is_some_and(|stream| stream.ends.iter().all(|end| !end.alive))
+        {
+            if let (Some(stream), Some(log)) = (self.streams[index].take(), &mut self.log) {
+                for segment in stream.pipes.iter().flat_map(Pipe::in_flight) {
+                    log.set_delivery(segment.log_index, Delivery::Lost);
+                }
+            }
+            self.streams[index] = None;
+            self.free_streams.push(index);
+        }
+    }
+
+    /// Lets the line take what it can, and tells the writer; its bot is to be drained then.
+    fn pump(&mut self, index: usize, side: usize, written: Option<Bytes>) -> Option<usize> {
+        let now = self.now;
+        let stream = self.streams[index].as_mut()?;
+        let (from, to) = (stream.ends[side], stream.ends[1 - side]);
+        let (queue, log) = (&mut self.queue, &mut self.log);
+        let accepted = stream.pipes[side].pump(now, written, &mut self.rng, |arrives, bytes| {
+            queue.push(Reverse((arrives, SimEvent::arrival(index, side))));
+            let log = log.as_mut()?;
+            let (from, to, delivery) = (from.bot, to.bot, Delivery::InFlight);
+            Some(log.add(
+                now,
+                LogEntry::Frames {
+                    from,
+                    to,
+                    label: frame_label(bytes),
+                    bytes: bytes.len(),
+                    delivery,
+                },
+            ))
+        });
+        if accepted == 0 || !from.alive {
+            return None;
+        }
+        let local_now = self.local_time(from.bot);
+        if let Some(Actor::Node(node)) = &mut self.hosts[from.bot].actor {
+            node.handle_written(local_now, from.link, accepted);
+        }
+        Some(from.bot)
+    }
+
+    fn connect(&mut self, from: usize, link: LinkId, to: usize) {
+        let reachable = to < self.hosts.len()
+            && self.is_reachable(from, to)
+            && self.is_reachable(to, from)
+            && !self.hosts[to].paused;
+        let local_now = if reachable {
+            self.local_time(to)
+        } else {
+            self.now
+        };
+        let accepted = match self
+            .hosts
+            .get_mut(to)
+            .filter(|_| reachable)
+            .and_then(|host| host.actor.as_mut())
+        {
+            Some(Actor::Node(node)) => node.handle_accepted(local_now, ChannelBinding::None).ok(),
+            Some(Actor::Adversary(adversary)) => {
+                Some(adversary.handle_accepted(local_now, ChannelBinding::None))
+            }
+            None => None,
+        };
+        let Some(accepted_link) = accepted else {
+            return self.notify_disconnected(from, link);
+        };
+        let ends = [(from, link), (to, accepted_link)].map(|(bot, link)| StreamEnd {
+            bot,
+            link,
+            alive: true,
+            paused: false,
+        });
+        let pipes = [self.path_between(from, to), self.path_between(to, from)].map(Pipe::new);
+        let stream = Stream { ends, pipes };
+        let index = self.free_streams.pop().unwrap_or_else(|| {
+            self.streams.push(None);
+            self.streams.len() - 1
+        });
+        self.streams[index] = Some(stream);
+        self.hosts[from].streams.insert(link, index, 0);
+        self.hosts[to].streams.insert(accepted_link, index, 1);
+        self.drain(to);
+        let local_now = self.local_time(from);
+        match &mut self.hosts[from].actor {
+            Some(Actor::Node(node)) => node.handle_dialled(local_now, link, ChannelBinding::None),
+            Some(Actor::Adversary(adversary)) => {
+                adversary.handle_dialled(local_now, link, ChannelBinding::None)
+            }
+            None => {}
+        }
+        self.drain(from);
+    }
+
+    /// The machine loses its power: what is not durable is lost, its streams break.
+    pub(super) fn power_off(&mut self, bot: usize) {
+        if self.hosts[bot].actor.is_none() {
+            return;
+        }
+        let streams = core::mem::take(&mut self.hosts[bot].streams);
+        self.hosts[bot].power_off();
+        for (index, side) in streams.into_streams() {
+            let Some(stream) = &mut self.streams[index] else {
+                continue;
+            };
+            stream.ends[side].alive = false;
+            stream.pipes[side].abort();
+            let when = stream.pipes[side].last_arrival.max(self.now);
+            self.schedule(when, SimEvent::arrival(index, side));
+            self.drop_stream_if_done(index);
+        }
+        let now = self.now;
+        if let Some(log) = &mut self.log {
+            log.close_all_links(now, bot);
+            log.add(now, LogEntry::Down(bot));
+        }
+    }
+
+    /// Carries out what a bot asks for, until it is idle.
+    pub(super) fn drain(&mut self, bot: usize) {
+        loop {
+            let output = match &mut self.hosts[bot].actor {
+                Some(Actor::Node(node)) => node.poll(),
+                Some(Actor::Adversary(adversary)) => adversary.poll(),
+                None => return,
+            };
+            match output {
+                Output::Do(action) => {
+                    self.update_transcript(bot, &action);
+                    self.execute(bot, action);
+                }
+                Output::Idle { .. } if self.notify_app_durable(bot) => {}
+                Output::Idle { wake_at } => {
+                    let host = &mut self.hosts[bot];
+                    let app_at = host.app.as_ref().and_then(|app| app.wake_at());
+                    let wake_at = wake_at.into_iter().chain(app_at).min();
+                    host.wake_at = wake_at.map(|at| host.clock.true_time(at, self.now));
+                    return self.arm_timer(bot);
+                }
+            }
+        }
+    }
+
+    fn update_transcript(&mut self, bot: usize, action: &Action) {
+        let Some(transcript) = &mut self.transcript else {
+            return;
+        };
+        match action {
+            Action::Send { link, bytes } => {
+                transcript.update(format!(
+                    "{bot} {:?} send {link:?} {}\n",
+                    self.now,
+                    bytes.len()
+                ));
+                transcript.update(bytes);
+            }
+            other => transcript.update(format!("{bot} {:?} {other:?}\n", self.now)),
+        }
+    }
+
+    fn execute(&mut self, bot: usize, action: Action) {
+        let now = self.now;
+        match action {
+            Action::Send { link, bytes } => {
+                let Some((at, side)) = self.hosts[bot].streams.get(link) else {
+                    return;
+                };
+                // Draining goes on anyway.
+                let _ = self.pump(at, side, Some(bytes));
+            }
+            Action::CloseLink { link } => {
+                self.hosts[bot]
+                    .cold
+                    .pending_dials
+                    .retain(|(_, dialled, _)| *dialled != link);
+                let Some((at, side)) = self.hosts[bot].streams.remove(link) else {
+                    return;
+                };
+                let Some(stream) = &mut self.streams[at] else {
+                    return;
+                };
+                stream.ends[side].alive = false;
+                let pipe = &mut stream.pipes[side];
+                pipe.closing = true;
+                pipe.last_arrival = pipe
+                    .last_arrival
+                    .max(now + pipe.path.latency.sample(&mut self.rng));
+                let when = pipe.last_arrival;
+                self.schedule(when, SimEvent::arrival(at, side));
+                self.drop_stream_if_done(at);
+            }
+            Action::Dial { link, address, .. } => {
+                // Who moved away is not there any more.
+                let index = address
+                    .split('/')
+                    .next()
+                    .and_then(|index| index.parse().ok());
+                let to = index
+                    .filter(|to| *to < self.hosts.len() && self.address(*to) == address)
+                    .unwrap_or(usize::MAX);
+                let latency = self.path_between(bot, to).latency;
+                let at = now + latency.sample(&mut self.rng);
+                self.hosts[bot].cold.pending_dials.push((at, link, to));
+                self.schedule(at, SimEvent::dial_done(bot));
+            }
+            Action::PauseReading { link } => self.set_paused(bot, link, true),
+            Action::ResumeReading { link } => self.set_paused(bot, link, false),
+            Action::Persist { id, item } => {
+                if self.hosts[bot].cold.crash_at == Some(FaultPoint::BeforePersist) {
+                    return self.power_off(bot);
+                }
+                let last = self.hosts[bot]
+                    .cold
+                    .pending_writes
+                    .last()
+                    .map_or(now, |(at, ..)| *at);
+                let at = last.max(now + self.sample_disk_latency());
+                self.hosts[bot].cold.pending_writes.push((at, id, item));
+                self.hosts[bot]
+                    .app
+                    .iter_mut()
+                    .for_each(|program| program.needs_durable_callback = true);
+                self.schedule(at, SimEvent::write_done(bot));
+                if self.ack_before_durable {
+                    self.ack_write(bot, id);
+                }
+            }
+            Action::Load { key } => {
+                // As it was stored last, whether that is durable or not.
+                let cold = &self.hosts[bot].cold;
+                let newest = cold
+                    .pending_writes
+                    .iter()
+                    .rev()
+                    .map(|(.., item)| item)
+                    .find(|item| item.key == key);
+                let item = newest.or_else(|| cold.disk.get(&key[..]));
+                let value = item
+                    .map(|item| item.value.clone())
+                    .filter(|value| !value.is_empty());
+                let local_now = self.local_time(bot);
+                if let Some(Actor::Node(node)) = &mut self.hosts[bot].actor {
+                    node.handle_loaded(local_now, &key, value);
+                }
+            }
+            Action::Notify(event) => {
+                self.log_event(bot, &event);
+                self.with_app(bot, |app, node, now| app.handle_event(node, now, &event));
+                if self.store_events {
+                    self.hosts[bot].cold.events.push((now, event));
+                }
+            }
+        }
+    }
+
+    fn log_event(&mut self, bot: usize, event: &Event) {
+        let now = self.now;
+        let Some(log) = &mut self.log else { return };
+        match event {
+            Event::LinkUp { link, peer, .. } => {
+                let Some(peer) = self.index_by_id.get(peer).copied() else {
+                    return;
+                };
+                log.link_up(now, bot, *link, peer);
+                log.add(
+                    now,
+                    LogEntry::Note {
+                        bot,
+                        text: format!("{link:?} open with bot {peer}"),
+                        good: Some(true),
+                    },
+                );
+            }
+            Event::LinkDown { link, reason, .. } => {
+                log.link_down(now, bot, *link, reason.to_string());
+                log.add(
+                    now,
+                    LogEntry::Note {
+                        bot,
+                        text: closed_text(*link, reason),
+                        good: Some(false),
+                    },
+                );
+            }
+            Event::Post { post, .. } => {
+                let text = format!("post {} of {:?}", post.id().seq, post.id().author);
+                log.add(
+                    now,
+                    LogEntry::Note {
+                        bot,
+                        text,
+                        good: None,
+                    },
+                );
+            }
+            _ => {}
+        }
+    }
+
+    fn set_paused(&mut self, bot: usize, link: LinkId, paused: bool) {
+        let Some((index, side)) = self.hosts[bot].streams.get(link) else {
+            return;
+        };
+        if let Some(stream) = &mut self.streams[index] {
+            stream.ends[side].paused = paused;
+            if !paused {
+                self.schedule(self.now, SimEvent::arrival(index, 1 - side));
+            }
+        }
+    }
+
+    fn inject_spurious_wakeup(&mut self, before: Instant) {
+        let Some(rng) = &mut self.spurious_wakeup_rng else {
+            return;
+        };
+        let gap_nanos = before.as_nanos().saturating_sub(self.now.as_nanos());
+        let (bot, after) = (
+            rng.below(self.hosts.len() as u64),
+            rng.below(gap_nanos.max(1)),
+        );
+        let bot = usize::try_from(bot).unwrap_or(0);
+        let local_now = self.hosts[bot]
+            .clock
+            .local_time(self.now + core::time::Duration::from_nanos(after));
+        if let Some(Actor::Node(node)) = &mut self.hosts[bot].actor {
+            node.handle_timeout(local_now);
+        }
+        self.drain(bot);
+    }
+}

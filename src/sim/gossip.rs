@@ -1,0 +1,340 @@
+//! What hostile members do with HEADs, live messages and neighbours.
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+
+use super::adversary::Attack;
+use crate::crypto::Random;
+use crate::identity::{BotId, Identity};
+use crate::ids::LinkId;
+use crate::node::Config;
+use crate::protocol::broadcast::{MessageId, Plumtree, PlumtreeAction, PlumtreeMessage, Post};
+use crate::protocol::heads::{Epoch, HeadAction, HeadMessage, Heads, RawHead, RelayedHead};
+use crate::protocol::overlay::{Contact, OverlayMessage, Position, Role, RootHeartbeat, ShortId};
+use crate::time::{Instant, Now, UnixMillis};
+use crate::wire::MessageKind;
+
+/// HEADs that a forger keeps: of some dozens of members, old ones too.
+const MAX_STORED_HEADS: usize = 256;
+/// A root of which a liar heard nothing new for so long is none.
+const ROOT_TIMEOUT: Duration = Duration::from_secs(200);
+const DAY_MS: i64 = 24 * 3_600_000;
+
+/// Messages, and by which link each goes.
+pub(super) type Outgoing = Vec<(LinkId, Bytes)>;
+
+/// A puppet's part in HEADs, where its community has them: an honest one, but for what its lie says.
+pub(super) struct GossipAdversary {
+    attack: Attack,
+    id: BotId,
+    heads: Heads,
+    wall: UnixMillis,
+    started: Instant,
+    received: VecDeque<RawHead>,
+    rng: Random,
+    /// Where others can dial it.
+    address: Option<String>,
+    /// The latest beat of the root that it says it is next to, and when it came.
+    heartbeat: Option<(RootHeartbeat, Instant)>,
+    /// Its links, and whether it dialled.
+    links: BTreeMap<LinkId, bool>,
+    /// Live messages as an honest bot passes them on, but for those that it keeps back.
+    plumtree: Option<Plumtree>,
+}
+
+impl GossipAdversary {
+    pub(super) fn new(
+        attack: Attack,
+        config: &Config,
+        identity: &Identity,
+        seed: &[u8; 32],
+        now: Instant,
+    ) -> Self {
+        let offset_ms = match attack {
+            Attack::ClockOffset { days } => i64::from(days) * DAY_MS,
+            // Somebody started a copy of the machine later.
+            Attack::DuplicateIdentity { .. } => 60_000,
+            _ => 0,
+        };
+        let wall = UnixMillis(config.wall_clock.0.saturating_add_signed(offset_ms));
+        let clocks = Now { instant: now, wall };
+        let seed = Random::derive(seed, "gossip").secret();
+        let mut heads = Heads::new(
+            config.crypto.clone(),
+            identity,
+            config.community,
+            *seed,
+            clocks,
+            None,
+        );
+        let members: Arc<[BotId]> = config.members.iter().copied().collect();
+        heads.set_members(clocks, Epoch::of_list(&*members), members);
+        let address = config
+            .overlay
+            .as_ref()
+            .and_then(|overlay| overlay.address.clone());
+        let attracts_children =
+            matches!(attack, Attack::SelectiveForwarder { .. }) && address.is_some();
+        Self {
+            attack,
+            id: identity.id(),
+            heads,
+            wall,
+            started: now,
+            received: VecDeque::new(),
+            rng: Random::derive(&seed, "forger"),
+            address,
+            heartbeat: None,
+            links: BTreeMap::new(),
+            plumtree: attracts_children.then(Plumtree::default),
+        }
+    }
+
+    pub(super) fn wake_at(&self) -> Option<Instant> {
+        let plumtree_at = self.plumtree.as_ref().and_then(Plumtree::wake_at);
+        plumtree_at.into_iter().chain(self.heads.wake_at()).min()
+    }
+
+    pub(super) fn handle_timeout(&mut self, now: Instant) -> Outgoing {
+        let mut messages = self.drive_heads(now, Heads::handle_timeout);
+        messages.extend(self.drive_plumtree(|plumtree| plumtree.handle_timeout(now)));
+        messages
+    }
+
+    pub(super) fn handle_link_up(
+        &mut self,
+        now: Instant,
+        id: LinkId,
+        peer: BotId,
+        dialled: bool,
+    ) -> Outgoing {
+        self.links.insert(id, dialled);
+        let mut messages = self.drive_heads(now, |heads, now| {
+            heads.handle_link_up(now, id, peer, dialled)
+        });
+        messages.extend(
+            self.drive_plumtree(|plumtree| plumtree.handle_link_up(now, id, Duration::ZERO)),
+        );
+        if self.attracts_children() {
+            let own = self.address.clone().map(|address| Contact {
+                id: self.id,
+                address,
+                free_slots: u8::MAX,
+            });
+            messages.push((
+                id,
+                encoded(|out| OverlayMessage::Contacts(own.into_iter().collect()).encode(out)),
+            ));
+            messages.extend(self.position_message().map(|position| (id, position)));
+            // So it is told where others are.
+            messages.extend(dialled.then(|| {
+                (
+                    id,
+                    encoded(|out| OverlayMessage::Role(Role::Standby).encode(out)),
+                )
+            }));
+        }
+        messages
+    }
+
+    pub(super) fn handle_link_down(&mut self, now: Instant, id: LinkId) -> Outgoing {
+        self.links.remove(&id);
+        let _ = self.drive_plumtree(|plumtree| plumtree.handle_link_down(now, id));
+        self.drive_heads(now, |heads, now| heads.handle_link_down(now, id))
+    }
+
+    /// Whether a message was for this, and what is said to it.
+    pub(super) fn handle_message(
+        &mut self,
+        now: Instant,
+        from: LinkId,
+        bytes: &Bytes,
+    ) -> Option<Outgoing> {
+        if MessageKind::of(bytes) == Some(MessageKind::Neighbour) {
+            let message = OverlayMessage::decode(bytes)
+                .ok()
+                .filter(|_| self.attracts_children());
+            return Some(if let Some(OverlayMessage::Position(position)) = message {
+                self.handle_position(now, &position)
+            } else {
+                Outgoing::new()
+            });
+        }
+        if MessageKind::of(bytes) == Some(MessageKind::Spread) {
+            let message = PlumtreeMessage::decode(bytes).ok();
+            return Some(message.map_or_else(Outgoing::new, |message| {
+                self.drive_plumtree(|plumtree| plumtree.handle_message(now, from, message))
+            }));
+        }
+        let message = HeadMessage::decode(bytes).ok()?;
+        if let HeadMessage::Heads(relayed) = &message {
+            self.received
+                .extend(relayed.iter().map(|relayed| relayed.head));
+            self.received
+                .drain(..self.received.len().saturating_sub(MAX_STORED_HEADS));
+        }
+        // What another liar forged is no reason to part.
+        Some(self.drive_heads(now, |heads, now| {
+            let _ = heads.handle_message(now, from, message);
+        }))
+    }
+
+    /// One of the HEADs that it heard, as it was or with a higher number that nobody signed; as if it were news.
+    pub(super) fn forge(&mut self) -> Option<Bytes> {
+        let index = usize::try_from(self.rng.below(self.received.len() as u64)).ok()?;
+        let mut head = *self.received.get(index)?;
+        if self.rng.below(8) == 0 {
+            // Its number, two bytes from the end of what says how new it is.
+            head.0[22] = head.0[22].wrapping_add(1);
+        }
+        let relayed = RelayedHead {
+            hops: 0,
+            age: 0,
+            head,
+        };
+        Some(encoded(|out| {
+            HeadMessage::Heads([relayed].into()).encode(out)
+        }))
+    }
+
+    /// Takes a post and says what follows, where it passes on posts as an honest bot does.
+    pub(super) fn handle_post(
+        &mut self,
+        now: Instant,
+        from: LinkId,
+        post: &Post,
+        is_new: bool,
+    ) -> Option<Outgoing> {
+        let message_id = MessageId::from_signature(post.signature());
+        self.attracts_children().then(|| {
+            self.drive_plumtree(|plumtree| {
+                if is_new {
+                    plumtree.broadcast(now, Some(from), message_id, post.message());
+                } else {
+                    plumtree.handle_duplicate(now, from, message_id);
+                }
+            })
+        })
+    }
+
+    /// Whether it wants to be everybody's parent, to keep things back.
+    const fn attracts_children(&self) -> bool {
+        self.plumtree.is_some()
+    }
+
+    /// Nobody is nearer to the root, and has more room.
+    fn position_message(&self) -> Option<Bytes> {
+        let (heartbeat, _) = self.heartbeat?;
+        let path = [heartbeat.root, self.id]
+            .iter()
+            .map(ShortId::from)
+            .collect();
+        let position = OverlayMessage::Position(Position {
+            heartbeat,
+            path,
+            free_slots: u8::MAX,
+        });
+        Some(encoded(|out| position.encode(out)))
+    }
+
+    fn handle_position(
+        &mut self,
+        now: Instant,
+        Position { heartbeat: new, .. }: &Position,
+    ) -> Outgoing {
+        let is_newer = self.heartbeat.is_none_or(|(heartbeat, at)| {
+            new.root < heartbeat.root
+                || now.since(at) > ROOT_TIMEOUT
+                || (new.root == heartbeat.root && new.count > heartbeat.count)
+        });
+        if new.count == 0 || !is_newer {
+            return Outgoing::new();
+        }
+        self.heartbeat = Some((*new, now));
+        self.links
+            .keys()
+            .filter_map(|id| Some((*id, self.position_message()?)))
+            .collect()
+    }
+
+    fn drive_heads(&mut self, now: Instant, f: impl FnOnce(&mut Heads, Now)) -> Outgoing {
+        let elapsed_ms = u64::try_from(now.since(self.started).as_millis()).unwrap_or(u64::MAX);
+        let clocks = Now {
+            instant: now,
+            wall: UnixMillis(self.wall.0.saturating_add(elapsed_ms)),
+        };
+        f(&mut self.heads, clocks);
+        let mut messages = Outgoing::new();
+        while let Some(action) = self.heads.poll() {
+            match action {
+                HeadAction::HasMessages(id) => {
+                    while let Some(message) = self.heads.next_message(id) {
+                        messages.extend(
+                            self.censor(message)
+                                .map(|message| (id, encoded(|out| message.encode(out)))),
+                        );
+                    }
+                }
+                HeadAction::Persist { write, .. } => self.heads.handle_persisted(clocks, write),
+                HeadAction::Notify(_) | HeadAction::DigestMismatch(_) => {}
+            }
+        }
+        messages
+    }
+
+    /// It believes that it sent what it keeps back; who keeps back everything names nothing, either.
+    fn drive_plumtree(&mut self, f: impl FnOnce(&mut Plumtree)) -> Outgoing {
+        let Some(plumtree) = &mut self.plumtree else {
+            return Outgoing::new();
+        };
+        f(plumtree);
+        let mut messages = Outgoing::new();
+        while let Some(action) = plumtree.poll() {
+            let (id, bytes) = match action {
+                PlumtreeAction::Forward { link: id, bytes } => {
+                    let Ok(post) = Post::decode(&bytes) else {
+                        continue;
+                    };
+                    if self.attack.withholds(post.id().author.as_bytes()[0]) {
+                        continue;
+                    }
+                    (id, bytes)
+                }
+                PlumtreeAction::Send {
+                    link: id,
+                    mut message,
+                } => {
+                    if let PlumtreeMessage::IHave { ids } = &mut message {
+                        ids.retain(|_| {
+                            self.attack != Attack::SelectiveForwarder { drops_one_in: 1 }
+                        });
+                    }
+                    (id, encoded(|out| message.encode(out)))
+                }
+                _ => continue,
+            };
+            messages.push((id, bytes));
+        }
+        messages
+    }
+
+    /// Whose posts it keeps back, of those it says nothing either.
+    fn censor(&self, message: HeadMessage) -> Option<HeadMessage> {
+        let HeadMessage::Heads(mut relayed) = message else {
+            return Some(message);
+        };
+        relayed.retain(|relayed| !self.attack.withholds(relayed.head.0[0]));
+        (!relayed.is_empty()).then_some(HeadMessage::Heads(relayed))
+    }
+}
+
+fn encoded(encode: impl FnOnce(&mut BytesMut)) -> Bytes {
+    let mut bytes = BytesMut::new();
+    encode(&mut bytes);
+    bytes.freeze()
+}

@@ -1,0 +1,125 @@
+//! The log of a run, from which pictures are drawn.
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::timeline::Delivery;
+use crate::node::LinkId;
+use crate::time::Instant;
+use crate::wire::FrameKind;
+
+#[derive(Clone, Debug)]
+pub(super) enum LogEntry {
+    Frames {
+        from: usize,
+        to: usize,
+        label: String,
+        bytes: usize,
+        delivery: Delivery,
+    },
+    Note {
+        bot: usize,
+        text: String,
+        good: Option<bool>,
+    },
+    Down(usize),
+    Up(usize),
+}
+
+/// A link's life, as one end saw it.
+#[derive(Clone, Debug)]
+pub(super) struct LinkLifetime {
+    pub(super) bot: usize,
+    pub(super) peer: usize,
+    pub(super) from: Instant,
+    pub(super) to: Option<(Instant, String)>,
+}
+
+/// Everything in the order of its time.
+#[derive(Debug, Default)]
+pub(super) struct Log {
+    pub(super) entries: Vec<(Instant, LogEntry)>,
+    pub(super) links: Vec<LinkLifetime>,
+    open: BTreeMap<(usize, LinkId), usize>,
+}
+
+impl Log {
+    pub(super) fn add(&mut self, at: Instant, entry: LogEntry) -> usize {
+        self.entries.push((at, entry));
+        self.entries.len() - 1
+    }
+
+    pub(super) fn set_delivery(&mut self, index: Option<usize>, outcome: Delivery) {
+        if let Some((_, LogEntry::Frames { delivery, .. })) =
+            index.and_then(|index| self.entries.get_mut(index))
+        {
+            *delivery = outcome;
+        }
+    }
+
+    pub(super) fn link_up(&mut self, at: Instant, bot: usize, link: LinkId, peer: usize) {
+        self.open.insert((bot, link), self.links.len());
+        self.links.push(LinkLifetime {
+            bot,
+            peer,
+            from: at,
+            to: None,
+        });
+    }
+
+    pub(super) fn link_down(&mut self, at: Instant, bot: usize, link: LinkId, reason: String) {
+        if let Some(index) = self.open.remove(&(bot, link)) {
+            self.links[index].to = Some((at, reason));
+        }
+    }
+
+    /// All links of a bot that is gone.
+    pub(super) fn close_all_links(&mut self, at: Instant, bot: usize) {
+        let links: Vec<LinkId> = self
+            .open
+            .keys()
+            .filter(|(owner, _)| *owner == bot)
+            .map(|(_, link)| *link)
+            .collect();
+        for link in links {
+            self.link_down(at, bot, link, "crash".into());
+        }
+    }
+}
+
+/// Names the frames in bytes that begin with one: `ACK + RECORD`, `RECORD × 3`.
+pub(super) fn frame_label(mut bytes: &[u8]) -> String {
+    let mut names: Vec<(&str, usize)> = Vec::new();
+    while let Some((header, rest)) = bytes.split_first_chunk::<5>() {
+        let [a, b, c, d, kind] = *header;
+        let length = u32::from_be_bytes([a, b, c, d]) as usize;
+        let name = match FrameKind::from_wire(kind) {
+            Some(FrameKind::Connect) => "CONNECT",
+            Some(FrameKind::ConnectAck) => "CONNECT+ACK",
+            Some(FrameKind::Ack) => "ACK",
+            Some(FrameKind::CleartextKo) => "clear KO",
+            Some(FrameKind::Record) => "RECORD",
+            None => "?",
+        };
+        match names.last_mut() {
+            Some((last, count)) if *last == name => *count += 1,
+            _ => names.push((name, 1)),
+        }
+        bytes = rest.get(length.saturating_sub(1)..).unwrap_or_default();
+    }
+    if names.is_empty() {
+        return "bytes".into();
+    }
+    let names: Vec<String> = names
+        .into_iter()
+        .map(|(name, count)| {
+            if count == 1 {
+                name.into()
+            } else {
+                format!("{name} × {count}")
+            }
+        })
+        .collect();
+    names.join(" + ")
+}

@@ -1,0 +1,156 @@
+//! What a line between two bots does to bytes: latency, bandwidth.
+
+use core::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::crypto::Random;
+
+/// How long bytes are on their way; drawn anew for everything that is sent. A stream keeps its order all the same.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+#[non_exhaustive]
+pub enum Latency {
+    /// Always the same.
+    Fixed {
+        /// Milliseconds.
+        ms: u64,
+    },
+    /// Anything between two bounds, equally likely.
+    Uniform {
+        /// Shortest, in milliseconds.
+        min_ms: u64,
+        /// Longest, in milliseconds.
+        max_ms: u64,
+    },
+    /// Mostly the same, now and then far longer: a radio, a busy machine.
+    LongTail {
+        /// Usual, in milliseconds.
+        ms: u64,
+        /// In rare cases, in milliseconds.
+        rare_ms: u64,
+        /// One in how many is rare.
+        one_in: u32,
+    },
+}
+
+impl Latency {
+    pub(super) fn sample(self, rng: &mut Random) -> Duration {
+        let nanos = |ms: u64| ms.saturating_mul(1_000_000);
+        Duration::from_nanos(match self {
+            Self::Fixed { ms } => nanos(ms),
+            Self::Uniform { min_ms, max_ms } => {
+                let range = nanos(max_ms).saturating_sub(nanos(min_ms));
+                nanos(min_ms).saturating_add(rng.below(range.saturating_add(1)))
+            }
+            Self::LongTail {
+                ms,
+                rare_ms,
+                one_in,
+            } => {
+                if rng.below(u64::from(one_in)) == 0 {
+                    nanos(rare_ms)
+                } else {
+                    nanos(ms)
+                }
+            }
+        })
+    }
+}
+
+/// One direction between two bots.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct PathConfig {
+    /// How long bytes are on their way.
+    pub latency: Latency,
+    /// How many bytes it carries in a second; as many as are sent when it is not given.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bytes_per_second: Option<u32>,
+    /// How many bytes it holds before the writer has to wait: what two sockets' buffers hold together.
+    #[serde(default = "default_capacity")]
+    pub capacity_bytes: usize,
+}
+
+const fn default_capacity() -> usize {
+    128 * 1024
+}
+
+impl Default for PathConfig {
+    /// 10 ms, any bandwidth, 128 KiB.
+    fn default() -> Self {
+        Self {
+            latency: Latency::Fixed { ms: 10 },
+            bytes_per_second: None,
+            capacity_bytes: default_capacity(),
+        }
+    }
+}
+
+impl PathConfig {
+    /// A line of fixed latency.
+    #[must_use]
+    pub fn fixed(latency: Duration) -> Self {
+        Self {
+            latency: Latency::Fixed {
+                ms: u64::try_from(latency.as_millis()).unwrap_or(u64::MAX),
+            },
+            ..Self::default()
+        }
+    }
+
+    /// How long the line is busy with so many bytes.
+    pub(super) fn transmission_time(&self, bytes: usize) -> Duration {
+        let nanos =
+            |rate: u32| (bytes as u64).saturating_mul(1_000_000_000) / u64::from(rate.max(1));
+        Duration::from_nanos(self.bytes_per_second.map_or(0, nanos))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn latency_samples_follow_distribution() {
+        let mut rng = Random::derive(&[1; 32], "latency");
+        let uniform = Latency::Uniform {
+            min_ms: 10,
+            max_ms: 100,
+        };
+        let samples: Vec<_> = (0..1000)
+            .map(|_| uniform.sample(&mut rng).as_millis())
+            .collect();
+        assert!(samples.iter().all(|ms| (10..=100).contains(ms)));
+        assert!(samples.iter().any(|ms| *ms < 20) && samples.iter().any(|ms| *ms > 90));
+        let tail = Latency::LongTail {
+            ms: 5,
+            rare_ms: 900,
+            one_in: 10,
+        };
+        let rare = (0..1000)
+            .filter(|_| tail.sample(&mut rng) == Duration::from_millis(900))
+            .count();
+        assert!((50..200).contains(&rare), "{rare}");
+        let backwards = Latency::Uniform {
+            min_ms: 7,
+            max_ms: 3,
+        };
+        assert_eq!(backwards.sample(&mut rng), Duration::from_millis(7));
+    }
+
+    #[test]
+    fn transmission_time_follows_bandwidth() {
+        let path = PathConfig {
+            bytes_per_second: Some(1_000),
+            ..PathConfig::default()
+        };
+        assert_eq!(
+            (
+                path.transmission_time(500),
+                PathConfig::default().transmission_time(500)
+            ),
+            (Duration::from_millis(500), Duration::ZERO)
+        );
+    }
+}

@@ -1,0 +1,732 @@
+//! Runs a scenario, and checks what came of it.
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use core::time::Duration;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use bytes::Bytes;
+
+use super::data_model::{DataKey, DataModel, namespaces};
+use super::host::{FaultPoint, RestartOutcome};
+use super::invariants::{Invariant, PublishHistory, Violation, check_invariants};
+use super::log::LogEntry;
+use super::network::{BotRef, Network};
+use super::scenario::{InjectedBug, Scenario, ScenarioError};
+use super::schedule::{Schedule, ScheduleStep};
+use super::voting_model::{VotingModel, is_current_member, is_member};
+use crate::crypto::{CryptoProvider, InsecureCrypto, RustCrypto};
+use crate::identity::{CommunityId, Identity};
+use crate::node::{Config, Event, Origin};
+use crate::protocol::heads::BotInfo;
+use crate::protocol::ledger::Journal;
+use crate::protocol::link::Capabilities;
+use crate::protocol::overlay::{OverlayConfig, Topology};
+use crate::time::Instant;
+use crate::util::token_bucket::Rate;
+
+/// How long before the next thing happens the first machines wake up.
+const RESUME_SPREAD: Duration = Duration::from_secs(120);
+/// Time to link up before the first step.
+const WARM_UP: Duration = Duration::from_secs(20);
+/// The same for those who have to find each other first, and to store whom they found.
+const OVERLAY_WARM_UP: Duration = Duration::from_secs(120);
+/// How often owners look at their bots.
+const OWNER_INTERVAL: Duration = Duration::from_secs(60);
+/// Time for the last posts to arrive.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// What came of a run.
+#[derive(Debug)]
+pub struct RunReport {
+    /// The network as it was left.
+    pub net: Network,
+    /// When the schedule began: the times of its steps count from here.
+    pub started: Instant,
+    /// What did not hold; empty is good.
+    pub violations: Vec<Violation>,
+    /// What was counted.
+    pub stats: RunStats,
+}
+
+/// What was counted in a run.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RunStats {
+    /// Posts that honest bots published.
+    pub published: usize,
+    /// Copies of posts that applications of honest bots were handed.
+    pub delivered: usize,
+    /// Links that opened, counted at both ends.
+    pub links_opened: usize,
+    /// Crashes, and stops in order.
+    pub shutdowns: usize,
+    /// Restarts without records, because these were damaged.
+    pub discarded_states: usize,
+}
+
+impl Scenario {
+    /// Runs the scenario with this seed.
+    ///
+    /// # Errors
+    /// [`ScenarioError`], when it makes no sense.
+    pub fn run(&self, seed: u64) -> Result<RunReport, ScenarioError> {
+        self.validate()?;
+        self.run_schedule(seed, &self.generate_schedule(seed), |_| {})
+    }
+
+    /// Runs it with another schedule, such as one that was made smaller, on a network that the closure may prepare.
+    ///
+    /// # Errors
+    /// [`ScenarioError`], when it or the schedule makes no sense.
+    pub fn run_schedule(
+        &self,
+        seed: u64,
+        schedule: &Schedule,
+        prepare: impl FnOnce(&mut Network),
+    ) -> Result<RunReport, ScenarioError> {
+        self.validate()?;
+        self.validate_schedule(schedule)?;
+        let mut runner = Runner::new(self, seed, prepare);
+        let mut violations = Vec::new();
+        // A panic is a finding like any other: with its seed, its schedule and what was recorded so far.
+        let result = catch_panic(|| {
+            runner.warm_up();
+            runner.apply_schedule(schedule);
+            runner.settle();
+            let mut found = check_invariants(
+                &runner.net,
+                &self.invariants,
+                &runner.published,
+                &runner.dials,
+            );
+            let models = runner.data_model.violations.drain(..).chain(
+                runner
+                    .voting_model
+                    .iter_mut()
+                    .flat_map(|model| model.violations.drain(..)),
+            );
+            found.extend(models.filter(|violation| self.invariants.contains(&violation.invariant)));
+            found
+        });
+        match result {
+            Ok(found) => violations.extend(found),
+            Err(text) => {
+                violations.push(Violation {
+                    invariant: Invariant::NoPanic,
+                    bot: 0,
+                    at: runner.net.now(),
+                    message: text,
+                });
+            }
+        }
+        Ok(runner.finish(violations))
+    }
+
+    /// Makes a schedule that fails as small as possible; the failure stays of the same kind.
+    ///
+    /// # Errors
+    /// [`ScenarioError`], when it or the schedule makes no sense.
+    pub fn shrink(&self, seed: u64, schedule: &Schedule) -> Result<Schedule, ScenarioError> {
+        let first = self
+            .run_schedule(seed, schedule, |_| {})?
+            .violations
+            .first()
+            .map(|violation| violation.invariant);
+        Ok(schedule.shrink(300, |candidate| {
+            let run = self.run_schedule(seed, candidate, |_| {});
+            run.is_ok_and(|run| {
+                first.is_some()
+                    && run
+                        .violations
+                        .iter()
+                        .any(|violation| Some(violation.invariant) == first)
+            })
+        }))
+    }
+}
+
+struct Runner<'a> {
+    scenario: &'a Scenario,
+    net: Network,
+    started: Instant,
+    dials: Vec<(BotRef, BotRef)>,
+    /// Whom each bot knows at its very first start, where bots find their neighbours themselves.
+    contacts: BTreeMap<usize, BotRef>,
+    dead: BTreeSet<usize>,
+    /// Bots that have to be told anew where the others are.
+    replaced_disks: BTreeSet<usize>,
+    published: PublishHistory,
+    data_model: DataModel,
+    /// Where members are by vote.
+    voting_model: Option<VotingModel>,
+    stats: RunStats,
+}
+
+impl<'a> Runner<'a> {
+    fn new(scenario: &'a Scenario, seed: u64, prepare: impl FnOnce(&mut Network)) -> Self {
+        let mut net = Network::new(seed);
+        net.enable_fast_mode();
+        if scenario.real_crypto {
+            net.set_crypto(RustCrypto);
+        }
+        net.set_default_path(scenario.path);
+        net.set_disk_latency(Duration::from_millis(scenario.disk_ms));
+        net.ack_before_durable = scenario.injected_bug == Some(InjectedBug::AckBeforeDurable);
+        prepare(&mut net);
+        let ids = (0..scenario.bots).map(|index| Network::identity_of(index).id());
+        let mut config = Config::new(CommunityId::from_name("lab"), ids, Network::START_TIME);
+        config.capabilities = Capabilities::NONE;
+        if let Some(per_second) = scenario.link_message_rate {
+            config.limits.link_message_rate = Rate {
+                per_second,
+                burst: 2 * per_second,
+            };
+        }
+        if scenario.writes.is_some() {
+            config = config.with_namespaces(namespaces());
+        }
+        if let Some(data) = &scenario.namespaces {
+            config = config.with_namespaces(data.clone());
+        }
+        let crypto: &dyn CryptoProvider = if scenario.real_crypto {
+            &RustCrypto
+        } else {
+            &InsecureCrypto
+        };
+        let founders: Vec<Identity> = (0..scenario.founders()).map(Network::identity_of).collect();
+        let genesis = scenario
+            .voting
+            .map(|voting| voting.genesis(&founders, crypto));
+        if let Some(genesis) = &genesis {
+            config.community = genesis.founding().community();
+        }
+        let topology = scenario.topology.overlay_topology();
+        for index in 0..scenario.bots {
+            let mut config = config.clone();
+            if let (Some(genesis), None) = (&genesis, scenario.attack_of(index)) {
+                let bootstrap = Origin::Genesis {
+                    genesis: Box::new(genesis.clone()),
+                    journal: Journal::New,
+                };
+                config.ledger = Some(bootstrap);
+            }
+            let config = if let Some(topology) = topology {
+                with_overlay_discovery(config, index, topology)
+            } else {
+                config
+            };
+            match scenario.attack_of(index) {
+                Some(attack) => net.add_adversary(config, attack),
+                None => net.add_bot(config),
+            };
+            if let Some(Origin::Genesis { journal, .. }) = &mut net.hosts[index].cold.config.ledger
+            {
+                // Whoever starts again without records may have said something.
+                *journal = Journal::Lost;
+            }
+            if index >= scenario.founders() {
+                net.power_off(index);
+            }
+        }
+        let dial = |index| {
+            Some((
+                BotRef(index),
+                BotRef(scenario.topology.dial_target(index, scenario.bots)?),
+            ))
+        };
+        let mut runner = Self {
+            scenario,
+            started: net.now(),
+            net,
+            dials: (0..scenario.bots).filter_map(dial).collect(),
+            contacts: BTreeMap::new(),
+            dead: BTreeSet::new(),
+            replaced_disks: BTreeSet::new(),
+            published: PublishHistory::default(),
+            data_model: DataModel::default(),
+            voting_model: scenario
+                .voting
+                .map(|_| VotingModel::new(scenario.founders()..scenario.bots)),
+            stats: RunStats::default(),
+        };
+        if topology.is_some() {
+            runner.assign_contacts();
+        }
+        runner
+    }
+
+    /// Lets the bots link up.
+    fn warm_up(&mut self) {
+        (0..self.scenario.bots).for_each(|bot| self.configure_peers(bot, true));
+        self.net
+            .run_for(if self.scenario.topology.overlay_topology().is_some() {
+                OVERLAY_WARM_UP
+            } else {
+                WARM_UP
+            });
+        self.started = self.net.now();
+    }
+
+    /// Each honest bot but the first knows an earlier one, and liars, who find nobody, dial two.
+    fn assign_contacts(&mut self) {
+        let mut known = Vec::new();
+        for bot in 0..self.scenario.bots {
+            let mut pick = || {
+                known.get(
+                    usize::try_from(self.net.rng.below(known.len().max(1) as u64)).unwrap_or(0),
+                )
+            };
+            if self.scenario.attack_of(bot).is_some() {
+                let targets: BTreeSet<BotRef> =
+                    [pick(), pick()].into_iter().flatten().copied().collect();
+                self.dials
+                    .extend(targets.into_iter().map(|to| (BotRef(bot), to)));
+            } else {
+                self.contacts.extend(pick().map(|to| (bot, *to)));
+                known.push(BotRef(bot));
+            }
+        }
+    }
+
+    /// What an owner tells a bot that starts; whom it knew before stands in its records.
+    fn configure_peers(&mut self, bot: usize, is_new: bool) {
+        for (from, to) in self
+            .dials
+            .clone()
+            .into_iter()
+            .filter(|(from, _)| from.0 == bot)
+        {
+            self.net.dial(from, to);
+        }
+        if let Some(to) = self.contacts.get(&bot).copied().filter(|_| is_new) {
+            self.add_peer_address(bot, to);
+        }
+    }
+
+    /// An owner tells a bot where another one is now.
+    fn add_peer_address(&mut self, bot: usize, to: BotRef) {
+        let (peer, address) = (self.net.id(to), self.net.address(to.0));
+        if self.net.is_up(BotRef(bot)) && bot != to.0 {
+            self.net.with_node(BotRef(bot), |node, now| {
+                node.add_peer_address(now, peer, address)
+            });
+        }
+    }
+
+    /// Somebody whom an owner can ask where the others are, or for an invitation. It may not know yet that it is no member any more: so
+    /// each time somebody else is asked.
+    fn random_member(&mut self, bot: usize) -> Option<BotRef> {
+        let is_candidate = |other: &BotRef| {
+            other.0 != bot && is_member(&self.net, *other) && !self.net.hosts[other.0].paused
+        };
+        let candidates: Vec<BotRef> = self.net.bots().filter(is_candidate).collect();
+        candidates
+            .get(usize::try_from(self.net.rng.below(candidates.len() as u64)).unwrap_or(0))
+            .copied()
+    }
+
+    fn apply_schedule(&mut self, schedule: &Schedule) {
+        let start = self.started;
+        for (step_index, step) in schedule.steps.iter().enumerate() {
+            let due = start + Duration::from_millis(step.at_ms);
+            self.run_until(due);
+            self.apply_step(step_index, &step.step);
+        }
+        self.run_until(start + Duration::from_secs(self.scenario.seconds));
+    }
+
+    /// Between two sittings all machines sleep; they wake one after the other before the next.
+    fn run_until(&mut self, end: Instant) {
+        if let Some(activity_windows) = self.scenario.activity_windows {
+            let pause_at = self.net.now() + Duration::from_secs(activity_windows.seconds);
+            if pause_at + 2 * RESUME_SPREAD < end {
+                self.run_with_owners_until(pause_at);
+                self.data_model.observe_all(&mut self.net);
+                for bot in self.net.bots() {
+                    let early =
+                        Duration::from_millis(self.net.rng.below(RESUME_SPREAD.as_millis() as u64));
+                    if self.net.hosts[bot.0].actor.is_some() {
+                        self.net.pause(bot, end.since(pause_at) - early);
+                    }
+                }
+                return self.net.run_until(end);
+            }
+        }
+        self.run_with_owners_until(end);
+    }
+
+    /// Every minute owners look at their bots, where there is something to vote on.
+    fn run_with_owners_until(&mut self, end: Instant) {
+        while self.voting_model.is_some() && self.net.now() < end {
+            self.net.run_until(end.min(self.net.now() + OWNER_INTERVAL));
+            self.run_owners();
+        }
+        self.net.run_until(end);
+    }
+
+    fn run_owners(&mut self) {
+        let Some(model) = &mut self.voting_model else {
+            return;
+        };
+        model.run_owners(&mut self.net);
+        let applicants = model.due_for_invitation(&self.net, &self.dead);
+        applicants.into_iter().for_each(|bot| self.invite(bot));
+    }
+
+    /// A bot starts with a line of a member.
+    fn invite(&mut self, bot: usize) {
+        let (Some(member), Some(model)) = (self.random_member(bot), &mut self.voting_model) else {
+            return;
+        };
+        let Some(invitation) = model.invite(&mut self.net, member, bot) else {
+            return;
+        };
+        if self.net.is_up(BotRef(bot)) {
+            self.net.stop(BotRef(bot));
+        }
+        let bootstrap = Origin::Invitation {
+            invitation,
+            words: Bytes::from_static(b"let me in"),
+        };
+        self.net.hosts[bot].cold.config.ledger = Some(bootstrap);
+        self.restart(bot);
+    }
+
+    fn apply_step(&mut self, step_index: usize, step: &ScheduleStep) {
+        assert!(
+            step_index < 2 || self.scenario.injected_bug != Some(InjectedBug::Panic),
+            "a planted panic"
+        );
+        match step {
+            // Nobody can help a community of which too many are gone for good.
+            ScheduleStep::Kill { bot } | ScheduleStep::Remove { bot }
+                if !self.has_quorum_without(*bot) => {}
+            ScheduleStep::ReplaceDisk { .. } if self.has_dead_member() => {}
+            ScheduleStep::Crash {
+                bot,
+                point: FaultPoint::TornWrite,
+            } if self.has_dead_member() => self.net.crash(BotRef(*bot)),
+            ScheduleStep::Publish { bot, bytes } => {
+                let mut body = format!("{step_index}:").into_bytes();
+                body.resize((*bytes).max(body.len()), b'.');
+                body.truncate(crate::protocol::broadcast::MAX_POST_BODY);
+                self.publish(*bot, body);
+            }
+            ScheduleStep::Crash { bot, point } => {
+                self.net.crash_at(BotRef(*bot), *point);
+                self.stats.shutdowns += 1;
+            }
+            ScheduleStep::Restart { bot } => self.restart(*bot),
+            ScheduleStep::Stop { bot } => {
+                if self.net.hosts[*bot].actor.is_some() {
+                    self.net.stop(BotRef(*bot));
+                    self.stats.shutdowns += 1;
+                }
+            }
+            ScheduleStep::Partition { partitions } => {
+                let partitions: Vec<Vec<BotRef>> = partitions
+                    .iter()
+                    .map(|partition| partition.iter().map(|bot| BotRef(*bot)).collect())
+                    .collect();
+                self.net.partition(
+                    &partitions
+                        .iter()
+                        .map(|partition| &partition[..])
+                        .collect::<Vec<_>>(),
+                );
+            }
+            ScheduleStep::Block { from, to } => {
+                self.net.set_blocked(BotRef(*from), BotRef(*to), true)
+            }
+            ScheduleStep::Heal => self.net.heal(),
+            ScheduleStep::Pause { bot, ms } => {
+                self.net.pause(BotRef(*bot), Duration::from_millis(*ms))
+            }
+            ScheduleStep::JumpClock { bot, ms } => self.net.jump_clock(BotRef(*bot), *ms),
+            ScheduleStep::SetDrift { bot, ppm } => self.net.set_drift(BotRef(*bot), *ppm),
+            ScheduleStep::SetLatency { latency } => self.net.set_latency_distribution(*latency),
+            ScheduleStep::SetDiskLatency { ms } => {
+                self.net.set_disk_latency(Duration::from_millis(*ms))
+            }
+            ScheduleStep::Kill { bot } => {
+                self.net.crash(BotRef(*bot));
+                self.dead.insert(*bot);
+                self.data_model.replace_disk(*bot, false);
+                self.stats.shutdowns += 1;
+            }
+            ScheduleStep::BlockInbound { bots } => {
+                for (from, to) in self
+                    .net
+                    .bots()
+                    .flat_map(|from| bots.iter().map(move |to| (from, BotRef(*to))))
+                {
+                    if !bots.contains(&from.0) {
+                        self.net.set_blocked(from, to, true);
+                    }
+                }
+            }
+            ScheduleStep::BreakLinks { percent } => self.net.break_links(*percent),
+            ScheduleStep::SetClockOffset { bot, ms } => {
+                self.net.set_clock_offset(BotRef(*bot), *ms)
+            }
+            ScheduleStep::Put { bot, key, bytes } => self.write(*bot, *key, Some(*bytes)),
+            ScheduleStep::Delete { bot, key } => self.write(*bot, *key, None),
+            ScheduleStep::SendText { bot, text } => {
+                let host = &self.net.hosts[*bot];
+                if self.net.is_up(BotRef(*bot)) && !host.paused && host.app.is_some() {
+                    self.net.send_text(BotRef(*bot), text);
+                }
+            }
+            ScheduleStep::FillDisk { bot, ms } => {
+                self.net.fill_disk(BotRef(*bot), Duration::from_millis(*ms))
+            }
+            ScheduleStep::BackUpDisk { bot } => {
+                self.data_model.back_up_disk(&mut self.net, *bot);
+                self.net.back_up_disk(BotRef(*bot));
+            }
+            ScheduleStep::ReplaceDisk { bot, backup_lost } => {
+                self.data_model.observe_all(&mut self.net);
+                self.data_model.replace_disk(*bot, !backup_lost);
+                self.net.replace_disk(BotRef(*bot), *backup_lost);
+                self.replaced_disks.insert(*bot);
+                self.stats.shutdowns += 1;
+            }
+            ScheduleStep::ChangeAddress { bot } => self.change_address(*bot),
+            ScheduleStep::Remove { bot } => self
+                .voting_model
+                .iter_mut()
+                .for_each(|model| model.request_removal(*bot)),
+            ScheduleStep::Invite { bot } => {
+                self.voting_model
+                    .iter_mut()
+                    .for_each(|model| model.request_admission(*bot));
+                self.run_owners();
+            }
+        }
+        if let (false, Some(bot)) = (
+            matches!(step, ScheduleStep::Publish { .. }),
+            step.bots().first(),
+        ) {
+            let (bot, text) = (*bot, format!("{step:?}"));
+            self.net.append_log(LogEntry::Note {
+                bot,
+                text,
+                good: None,
+            });
+        }
+    }
+
+    fn write(&mut self, bot: usize, key: DataKey, bytes: Option<usize>) {
+        if self.scenario.writes.is_some()
+            && is_current_member(&self.net, BotRef(bot))
+            && !self.net.hosts[bot].paused
+        {
+            // What has spread by now counts, whatever becomes of it.
+            self.data_model.observe_all(&mut self.net);
+            self.data_model.write(&mut self.net, bot, key, bytes);
+        }
+    }
+
+    /// Whoever was told to dial it is told where it is now.
+    fn change_address(&mut self, bot: usize) {
+        let was_up = self.net.hosts[bot].actor.is_some();
+        self.apply_step(0, &ScheduleStep::Stop { bot });
+        self.net.change_address(BotRef(bot));
+        if was_up {
+            self.restart(bot);
+        }
+        for (from, to) in self.dials.clone().into_iter().filter(|(_, to)| to.0 == bot) {
+            if self.net.hosts[from.0].actor.is_some() {
+                self.net.dial(from, to);
+            }
+        }
+    }
+
+    fn publish(&mut self, bot: usize, body: Vec<u8>) -> Option<crate::protocol::broadcast::PostId> {
+        let host = &self.net.hosts[bot];
+        if host.actor.is_none() || host.paused {
+            return None;
+        }
+        let honest = self.scenario.attack_of(bot).is_none();
+        let id = match self.net.publish(BotRef(bot), &body) {
+            Ok(id) => id,
+            Err(error) => {
+                if honest {
+                    self.published
+                        .rejected
+                        .push((self.net.now(), bot, error.to_string()));
+                }
+                return None;
+            }
+        };
+        if honest {
+            let body = Bytes::from(body);
+            self.published
+                .order
+                .insert(body.clone(), self.stats.published);
+            self.published.posts.entry(id).or_default().push(body);
+            self.stats.published += 1;
+        }
+        Some(id)
+    }
+
+    fn restart(&mut self, bot: usize) {
+        // A crash that waits for its point has not come; it will not come any more.
+        self.net.hosts[bot].cold.crash_at = None;
+        if self.net.hosts[bot].actor.is_some()
+            || self.dead.contains(&bot)
+            || self.is_pending_applicant(bot)
+        {
+            return;
+        }
+        let is_torn = core::mem::take(&mut self.net.hosts[bot].cold.has_torn_write);
+        let is_new = matches!(
+            self.net.restart(BotRef(bot)),
+            RestartOutcome::StateDiscarded(_)
+        );
+        if is_new || is_torn {
+            self.data_model.replace_disk(bot, false);
+        }
+        if self.replaced_disks.remove(&bot) || is_new && self.voting_model.is_some() {
+            self.random_member(bot)
+                .into_iter()
+                .for_each(|member| self.add_peer_address(bot, member));
+        }
+        self.stats.discarded_states += usize::from(is_new);
+        self.configure_peers(bot, is_new);
+    }
+
+    fn has_quorum_without(&self, bot: usize) -> bool {
+        let model = self
+            .voting_model
+            .as_ref()
+            .filter(|_| !self.dead.contains(&bot));
+        model.is_none_or(|model| model.has_quorum_without(&self.net, bot, &self.dead))
+    }
+
+    /// Whether a key is lost, and the others have not removed it yet.
+    fn has_dead_member(&self) -> bool {
+        self.voting_model
+            .as_ref()
+            .is_some_and(|model| model.has_dead_member(&self.net, &self.dead))
+    }
+
+    fn is_pending_applicant(&self, bot: usize) -> bool {
+        self.voting_model
+            .as_ref()
+            .is_some_and(|model| model.is_pending_applicant(bot))
+    }
+
+    /// Ends all faults, waits, and lets everybody say a last word.
+    fn settle(&mut self) {
+        self.net.heal();
+        for bot in 0..self.scenario.bots {
+            self.net.set_drift(BotRef(bot), 0);
+            self.restart(bot);
+            self.net.fill_disk(BotRef(bot), Duration::ZERO);
+            self.net.resume(BotRef(bot));
+            if self.scenario.activity_windows.is_some() {
+                self.net.set_clock_offset(BotRef(bot), 0);
+            }
+        }
+        if !self.contacts.is_empty() && self.scenario.activity_windows.is_some() {
+            // All may have moved while nobody was there.
+            for member in self
+                .net
+                .bots()
+                .filter(|bot| is_member(&self.net, *bot))
+                .take(2)
+                .collect::<Vec<_>>()
+            {
+                (0..self.scenario.bots).for_each(|bot| self.add_peer_address(bot, member));
+            }
+        }
+        if let Some(model) = &mut self.voting_model {
+            model.request_admission_of_all(&self.dead);
+        }
+        self.run_with_owners_until(
+            self.net.now() + Duration::from_secs(self.scenario.settle_seconds),
+        );
+        if let (Some(model), Some(voting)) = (&mut self.voting_model, self.scenario.voting) {
+            let rules = model.propose_final_amendment(&mut self.net);
+            self.run_with_owners_until(
+                self.net.now() + Duration::from_secs(2 * voting.window_seconds),
+            );
+            self.voting_model
+                .iter_mut()
+                .for_each(|model| model.check_final_state(&self.net, rules.clone(), &self.dead));
+        }
+        for bot in 0..self.scenario.bots {
+            if self.scenario.attack_of(bot).is_some() || self.dead.contains(&bot) {
+                continue;
+            }
+            match self.publish(bot, format!("last post of {bot}").into_bytes()) {
+                Some(id) => {
+                    self.published.probes.insert(bot, id);
+                }
+                None => {
+                    self.published.rejected_probes.insert(bot);
+                }
+            }
+        }
+        self.net.run_for(PROBE_TIMEOUT);
+        if self.scenario.writes.is_some() {
+            self.data_model.check_final_state(&mut self.net);
+        }
+        if self.scenario.writes.is_some() || self.scenario.namespaces.is_some() {
+            self.data_model.compare_roots(&mut self.net);
+        }
+    }
+
+    fn finish(mut self, violations: Vec<Violation>) -> RunReport {
+        for bot in self
+            .net
+            .bots()
+            .filter(|bot| self.net.attack(*bot).is_none())
+        {
+            for (_, event) in self.net.events(bot) {
+                self.stats.delivered += usize::from(matches!(event, Event::Post { .. }));
+                self.stats.links_opened += usize::from(matches!(event, Event::LinkUp { .. }));
+            }
+        }
+        RunReport {
+            net: self.net,
+            started: self.started,
+            violations,
+            stats: self.stats,
+        }
+    }
+}
+
+/// What it returns, or the words of its panic.
+pub(super) fn catch_panic<T>(run: impl FnOnce() -> T) -> Result<T, String> {
+    catch_unwind(AssertUnwindSafe(run)).map_err(|panic| {
+        let text = panic.downcast_ref::<&str>().map(ToString::to_string);
+        text.or_else(|| panic.downcast_ref::<String>().cloned())
+            .unwrap_or_else(|| "a panic".into())
+    })
+}
+
+/// A bot that announces itself and finds its neighbours.
+fn with_overlay_discovery(config: Config, index: usize, topology: Topology) -> Config {
+    let address = index.to_string();
+    let info = BotInfo {
+        software: "lab".into(),
+        endpoints: [address.clone()].into(),
+        ..BotInfo::default()
+    };
+    let overlay = OverlayConfig {
+        topology,
+        address: Some(address),
+        children: 3,
+        ..OverlayConfig::default()
+    };
+    config
+        .with_info(&info)
+        .expect("a short card")
+        .with_overlay(overlay)
+}

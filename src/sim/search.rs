@@ -1,0 +1,233 @@
+//! Searches for a run in which a bot's own program fails.
+
+use alloc::string::{String, ToString};
+use alloc::sync::Arc;
+use core::fmt;
+
+use super::app::{App, app_factory};
+use super::host::FaultPoint;
+use super::invariants::Invariant;
+use super::network::Network;
+use super::runner::catch_panic;
+use super::scenario::Scenario;
+use super::schedule::{Schedule, ScheduleStep};
+
+/// How many runs may be spent on making a schedule smaller.
+const MAX_SHRINK_RUNS: usize = 300;
+
+/// A run in which something did not hold, with the shortest schedule that was found for it.
+///
+/// [`Scenario::run_schedule`] plays it again, on a network with the same program.
+#[derive(Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Counterexample {
+    /// The seed of the run.
+    pub seed: u64,
+    /// What did not hold.
+    pub failure: String,
+    /// What has to happen for it.
+    pub schedule: Schedule,
+    /// How many steps the run had when it was found.
+    pub original_steps: usize,
+}
+
+impl fmt::Display for Counterexample {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self {
+            seed,
+            failure,
+            schedule,
+            original_steps,
+        } = self;
+        write!(
+            f,
+            "seed {seed}: {failure}\nthe shortest schedule found, {} of {original_steps} steps:",
+            schedule.steps.len()
+        )?;
+        schedule
+            .steps
+            .iter()
+            .try_for_each(|step| write!(f, "\n  {:>6} ms  {:?}", step.at_ms, step.step))
+    }
+}
+
+/// As tests print it that return it.
+impl fmt::Debug for Counterexample {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+impl core::error::Error for Counterexample {}
+
+impl Scenario {
+    /// Runs the scenario once for each seed with a program beside every honest bot, [started](Network::set_app) by `start`, until something
+    /// does not hold; then makes the schedule of that run as short as it can.
+    ///
+    /// `holds` looks at the network when nothing has gone wrong for [`settle_seconds`](Scenario::settle_seconds) and all bots but the [dead](crate::sim::Faults::deaths) are up again. The
+    /// scenario's own checks are made too, and a program that panics is found like any other mistake. Crashes leave what was durable as
+    /// it was: no program can keep what a damaged disk alone had. (Scenarios that are [run](Scenario::run) by themselves tear records, too.)
+    ///
+    /// # Errors
+    /// [`Counterexample`].
+    ///
+    /// # Panics
+    /// The scenario [makes no sense](Scenario::validate).
+    pub fn test_app<A: App>(
+        &self,
+        seeds: impl IntoIterator<Item = u64>,
+        factory: impl Fn(Option<&A>) -> A + Send + Sync + 'static,
+        property: impl Fn(&mut Network) -> Result<(), String>,
+    ) -> Result<(), Counterexample> {
+        self.validate()
+            .unwrap_or_else(|error| panic!("the scenario makes no sense: {error}"));
+        let factory = app_factory(factory);
+        let find_failure = |seed, schedule: &Schedule| -> Option<(Option<Invariant>, String)> {
+            let run = self.run_schedule(seed, schedule, |net| {
+                net.app_factory = Some(Arc::clone(&factory))
+            });
+            let mut run =
+                run.unwrap_or_else(|error| panic!("the scenario makes no sense: {error}"));
+            match run.violations.first() {
+                Some(failure) => Some((Some(failure.invariant), failure.to_string())),
+                // It asks the programs, which may panic.
+                None => match catch_panic(|| property(&mut run.net)) {
+                    Ok(result) => result.err().map(|text| (None, text)),
+                    Err(text) => Some((Some(Invariant::NoPanic), text)),
+                },
+            }
+        };
+        for seed in seeds {
+            let mut schedule = self.generate_schedule(seed);
+            for step in &mut schedule.steps {
+                if let ScheduleStep::Crash { point, .. } = &mut step.step
+                    && *point == FaultPoint::TornWrite
+                {
+                    *point = FaultPoint::Now;
+                }
+            }
+            let Some((kind, mut failure)) = find_failure(seed, &schedule) else {
+                continue;
+            };
+            let original_steps = schedule.steps.len();
+            let schedule = schedule.shrink(MAX_SHRINK_RUNS, |candidate| {
+                let same = find_failure(seed, candidate).filter(|(other, _)| *other == kind);
+                same.map(|(_, text)| failure = text).is_some()
+            });
+            return Err(Counterexample {
+                seed,
+                failure,
+                schedule,
+                original_steps,
+            });
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec::Vec;
+
+    use super::*;
+    use crate::node::Node;
+    use crate::protocol::data::{MergePolicy, Namespaces, Quota};
+    use crate::sim::{ChatWorkload, Faults};
+    use crate::time::{Instant, UnixMillis};
+
+    /// Says that it learned something before that is durable.
+    struct EarlyAckApp;
+
+    impl App for EarlyAckApp {
+        fn handle_text(&mut self, node: &mut Node, now: Instant, key: &str) -> Option<String> {
+            node.put(now, "facts", key, "so it is", None).ok()?;
+            Some(key.into())
+        }
+    }
+
+    fn chat_scenario() -> Scenario {
+        let mut chat_scenario = Scenario::new(4);
+        let facts =
+            Namespaces::default().declare("facts", MergePolicy::LastWriterWins, Quota::default());
+        chat_scenario.namespaces = Some(facts.expect("a good name"));
+        chat_scenario.chat = Some(ChatWorkload {
+            count: 20,
+            texts: (0..20).map(|n| format!("key{n}")).collect(),
+        });
+        chat_scenario.faults = Faults {
+            crashes: 10,
+            partitions: 2,
+            ..Faults::default()
+        };
+        (chat_scenario.posts, chat_scenario.settle_seconds) = (None, 120);
+        chat_scenario
+    }
+
+    #[test]
+    fn ack_before_durable_yields_minimal_counterexample() {
+        let counterexample = chat_scenario().test_app(
+            1..=100,
+            |_| EarlyAckApp,
+            |net| {
+                let acknowledged: Vec<String> = net
+                    .bots()
+                    .flat_map(|bot| net.replies(bot))
+                    .map(|(_, key)| key.clone())
+                    .collect();
+                let knows = |bot, key: &str| {
+                    let data = net.node(bot).data();
+                    data.is_some_and(|data| data.get(UnixMillis(0), "facts", None, key).is_some())
+                };
+                let lost = acknowledged
+                    .iter()
+                    .find(|key| !net.bots().all(|bot| knows(bot, key)));
+                lost.map_or(Ok(()), |key| Err(format!("{key} is lost")))
+            },
+        );
+        let counterexample =
+            counterexample.expect_err("a crash comes between the promise and the disk");
+        let steps: Vec<&ScheduleStep> = counterexample
+            .schedule
+            .steps
+            .iter()
+            .map(|step| &step.step)
+            .collect();
+        assert!(
+            matches!(
+                steps[..],
+                [ScheduleStep::Crash { .. }, ScheduleStep::SendText { .. }]
+                    | [ScheduleStep::SendText { .. }, ScheduleStep::Crash { .. }]
+            ),
+            "{counterexample}"
+        );
+        assert!(
+            counterexample
+                .to_string()
+                .contains("the shortest schedule found, 2 of "),
+            "{counterexample}"
+        );
+    }
+
+    /// Panics when it is told a third text in one life.
+    struct PanickingApp(u32);
+
+    impl App for PanickingApp {
+        fn handle_text(&mut self, _: &mut Node, _: Instant, _: &str) -> Option<String> {
+            self.0 += 1;
+            assert!(self.0 < 3, "one text too many");
+            None
+        }
+    }
+
+    #[test]
+    fn app_panic_yields_counterexample() {
+        let counterexample = chat_scenario()
+            .test_app([1], |_| PanickingApp(0), |_| Ok(()))
+            .expect_err("there are 20 texts for 4 bots");
+        assert!(
+            counterexample.failure.contains("one text too many")
+                && counterexample.schedule.steps.len() == 3,
+            "{counterexample}"
+        );
+    }
+}

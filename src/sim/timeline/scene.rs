@@ -1,0 +1,341 @@
+//! Prepares a story for drawing: sorted, checked, with equal events merged, and no longer than people can read.
+use alloc::collections::BTreeMap;
+use alloc::vec;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::{Delivery, EventKind, Severity, Timeline, TimelineEvent};
+use crate::time::Instant;
+
+/// Chosen because a page of so many arrows still opens at once and is already dozens of screens long.
+pub(super) const MAX_FRAMES: usize = 2_000;
+/// The same for everything else.
+pub(super) const MAX_OTHER_EVENTS: usize = 2_000;
+/// So many equal frames in quiet time are one arrow; fewer are no pattern yet.
+const MIN_RUN_LENGTH: usize = 4;
+
+/// Frames of one sender, equal but for where they go, that left at once.
+#[derive(Debug)]
+pub(super) struct FanOut<'a> {
+    pub(super) at: Instant,
+    pub(super) lane: usize,
+    pub(super) label: &'a str,
+    pub(super) bytes: usize,
+    pub(super) retransmit: bool,
+    pub(super) targets: Vec<(usize, Delivery)>,
+}
+
+/// Equal frames of one direction within a quiet time.
+#[derive(Debug)]
+pub(super) struct RepeatedFrame<'a> {
+    pub(super) lane: usize,
+    pub(super) to: usize,
+    pub(super) label: &'a str,
+    pub(super) bytes: usize,
+    pub(super) count: usize,
+}
+
+#[derive(Debug)]
+pub(super) enum SceneItem<'a> {
+    FanOut(FanOut<'a>),
+    Run {
+        from: Instant,
+        to: Instant,
+        frames: Vec<RepeatedFrame<'a>>,
+    },
+    Note {
+        at: Instant,
+        lane: usize,
+        text: &'a str,
+        severity: Severity,
+    },
+    Down {
+        at: Instant,
+        lane: usize,
+    },
+    Up {
+        at: Instant,
+        lane: usize,
+    },
+}
+
+impl SceneItem<'_> {
+    pub(super) fn at(&self) -> Instant {
+        match self {
+            Self::FanOut(FanOut { at, .. }) | Self::Run { from: at, .. } => *at,
+            Self::Note { at, .. } | Self::Down { at, .. } | Self::Up { at, .. } => *at,
+        }
+    }
+}
+
+/// A story made ready for drawing.
+#[derive(Debug)]
+pub(super) struct Scene<'a> {
+    pub(super) items: Vec<SceneItem<'a>>,
+    /// How long frames usually are on their way: the measure of time on paper.
+    pub(super) typical_transit: Duration,
+    pub(super) frames: usize,
+    pub(super) bytes: u128,
+    pub(super) lost: usize,
+    pub(super) retransmitted: usize,
+    /// Of the frames, how many are too many to be drawn.
+    pub(super) frames_omitted: usize,
+    /// When the first of these left.
+    pub(super) first_omitted_at: Option<Instant>,
+    pub(super) others_omitted: usize,
+    /// Events of lanes that do not exist.
+    pub(super) invalid_lane_events: usize,
+    /// First and last instant of the story.
+    pub(super) range: Option<(Instant, Instant)>,
+}
+
+/// A time without events that is longer than this many usual transit times is folded.
+const IDLE_TRANSITS: u32 = 6;
+
+impl<'a> Scene<'a> {
+    pub(super) fn new(timeline: &'a Timeline) -> Self {
+        let lanes = timeline.lanes.len();
+        let exists = |event: &&TimelineEvent| {
+            event.lane < lanes && !matches!(event.kind, EventKind::Frame { to, .. } if to >= lanes)
+        };
+        let mut events: Vec<&TimelineEvent> = timeline.events.iter().filter(exists).collect();
+        events.sort_by_key(|event| event.at);
+        let mut scene = Scene {
+            items: Vec::new(),
+            typical_transit: typical_transit(&events),
+            frames: 0,
+            bytes: 0,
+            lost: 0,
+            retransmitted: 0,
+            frames_omitted: 0,
+            first_omitted_at: None,
+            others_omitted: 0,
+            invalid_lane_events: timeline.events.len() - events.len(),
+            range: None,
+        };
+        for event in &events {
+            scene.count(event);
+        }
+        let runs = find_runs(&events, scene.idle_threshold());
+        scene.build_items(&events, &runs);
+        scene
+    }
+
+    /// A time without events that is longer is folded.
+    pub(super) fn idle_threshold(&self) -> Duration {
+        self.typical_transit.saturating_mul(IDLE_TRANSITS)
+    }
+
+    fn count(&mut self, event: &TimelineEvent) {
+        let mut last = event.at;
+        if let EventKind::Frame {
+            bytes,
+            delivery,
+            retransmit,
+            ..
+        } = &event.kind
+        {
+            self.frames += 1;
+            self.bytes += *bytes as u128;
+            self.lost += usize::from(*delivery == Delivery::Lost);
+            self.retransmitted += usize::from(*retransmit);
+            if let Delivery::Arrived(at) = delivery {
+                last = last.max(*at);
+            }
+        }
+        let (from, to) = self.range.unwrap_or((event.at, last));
+        self.range = Some((from, to.max(last)));
+    }
+
+    fn build_items(&mut self, events: &[&'a TimelineEvent], runs: &[(usize, usize)]) {
+        let (mut drawn, mut others, mut next) = (0, 0, 0);
+        let mut runs = runs.iter().copied().peekable();
+        while let Some(event) = events.get(next) {
+            if let Some((from, to)) = runs.next_if(|(from, _)| *from == next) {
+                let mut frames = group_repeated(&events[from..to]);
+                next = to;
+                let rest = frames.split_off(frames.len().min(MAX_FRAMES - drawn));
+                if !rest.is_empty() {
+                    self.omit_frames(event.at, rest.iter().map(|repeated| repeated.count).sum());
+                }
+                if !frames.is_empty() {
+                    drawn += frames.len();
+                    self.items.push(SceneItem::Run {
+                        from: event.at,
+                        to: events[to - 1].at,
+                        frames,
+                    });
+                }
+                continue;
+            }
+            next += 1;
+            let at = event.at;
+            let lane = event.lane;
+            if let EventKind::Frame {
+                to,
+                label,
+                bytes,
+                delivery,
+                retransmit,
+            } = &event.kind
+            {
+                if drawn >= MAX_FRAMES {
+                    self.omit_frames(at, 1);
+                    continue;
+                }
+                drawn += 1;
+                let fan = FanOut {
+                    at,
+                    lane,
+                    label,
+                    bytes: *bytes,
+                    retransmit: *retransmit,
+                    targets: vec![(*to, *delivery)],
+                };
+                match self.items.last_mut() {
+                    Some(SceneItem::FanOut(last)) if last.can_merge(&fan) => {
+                        last.targets.push((*to, *delivery))
+                    }
+                    _ => self.items.push(SceneItem::FanOut(fan)),
+                }
+            } else if others >= MAX_OTHER_EVENTS {
+                self.others_omitted += 1;
+            } else {
+                others += 1;
+                self.items.push(match &event.kind {
+                    EventKind::Note { text, severity } => SceneItem::Note {
+                        at,
+                        lane,
+                        text,
+                        severity: *severity,
+                    },
+                    EventKind::Down => SceneItem::Down { at, lane },
+                    EventKind::Up | EventKind::Frame { .. } => SceneItem::Up { at, lane },
+                });
+            }
+        }
+    }
+
+    fn omit_frames(&mut self, at: Instant, frames: usize) {
+        self.first_omitted_at.get_or_insert(at);
+        self.frames_omitted += frames;
+    }
+}
+
+impl FanOut<'_> {
+    /// Whether another frame leaves together with these, for a lane that gets none of them yet.
+    fn can_merge(&self, other: &FanOut<'_>) -> bool {
+        let to = other.targets.first().map(|(to, _)| *to);
+        (self.at, self.lane, self.label, self.bytes, self.retransmit)
+            == (
+                other.at,
+                other.lane,
+                other.label,
+                other.bytes,
+                other.retransmit,
+            )
+            && self.targets.iter().all(|(head, _)| Some(*head) != to)
+            && to != Some(self.lane)
+    }
+}
+
+/// The median transit time; without one, the median time from event to event; one nanosecond at least.
+fn typical_transit(events: &[&TimelineEvent]) -> Duration {
+    let transit = |event: &&TimelineEvent| match event.kind {
+        EventKind::Frame {
+            delivery: Delivery::Arrived(at),
+            ..
+        } => Some(at.since(event.at)),
+        _ => None,
+    };
+    let median = |spans: &mut dyn Iterator<Item = Duration>| {
+        let mut spans: Vec<Duration> = spans.filter(|duration| !duration.is_zero()).collect();
+        spans.sort_unstable();
+        spans.get(spans.len() / 2).copied()
+    };
+    let gaps = &mut events.windows(2).map(|pair| pair[1].at.since(pair[0].at));
+    median(&mut events.iter().filter_map(transit))
+        .or_else(|| median(gaps))
+        .unwrap_or(Duration::from_nanos(1))
+}
+
+type FrameKey<'a> = (usize, usize, &'a str, usize);
+
+/// What a frame is, if it may be one of many: it came straight and at the first time.
+fn frame_key<'a>(event: &&'a TimelineEvent) -> Option<FrameKey<'a>> {
+    match &event.kind {
+        EventKind::Frame {
+            to,
+            label,
+            bytes,
+            delivery: Delivery::Arrived(_),
+            retransmit: false,
+        } => Some((event.lane, *to, label, *bytes)),
+        _ => None,
+    }
+}
+
+fn group_repeated<'a>(events: &[&'a TimelineEvent]) -> Vec<RepeatedFrame<'a>> {
+    let mut all: Vec<RepeatedFrame<'a>> = Vec::new();
+    let mut indices: BTreeMap<FrameKey<'_>, usize> = BTreeMap::new();
+    for (lane, to, label, bytes) in events.iter().filter_map(frame_key) {
+        let index = *indices.entry((lane, to, label, bytes)).or_insert(all.len());
+        match all.get_mut(index) {
+            Some(repeated) => repeated.count += 1,
+            None => all.push(RepeatedFrame {
+                lane,
+                to,
+                label,
+                bytes,
+                count: 1,
+            }),
+        }
+    }
+    all
+}
+
+/// Stretches of events in which each frame is one of several equal ones that are far apart, as `from..to`.
+///
+/// Cuts the events at every frame that is not, and looks at the pieces again, since a cut makes frames rarer.
+fn find_runs(events: &[&TimelineEvent], idle: Duration) -> Vec<(usize, usize)> {
+    let mut found = Vec::new();
+    let mut open = vec![(0, events.len())];
+    while let Some((from, to)) = open.pop() {
+        let piece = &events[from..to];
+        let mut seen: BTreeMap<FrameKey<'_>, (usize, Instant, Instant)> = BTreeMap::new();
+        for event in piece {
+            if let Some(key) = frame_key(event) {
+                let (count, _, last) = seen.entry(key).or_insert((0, event.at, event.at));
+                (*count, *last) = (*count + 1, event.at);
+            }
+        }
+        let repeats = |event: &&TimelineEvent| {
+            frame_key(event)
+                .and_then(|key| seen.get(&key))
+                .is_some_and(|(count, first, last)| {
+                    let times = u32::try_from(*count - 1).unwrap_or(u32::MAX);
+                    *count >= MIN_RUN_LENGTH && last.since(*first) > idle.saturating_mul(times)
+                })
+        };
+        if !piece.is_empty() && piece.iter().all(repeats) {
+            found.push((from, to));
+            continue;
+        }
+        let mut start = None;
+        for (index, event) in piece.iter().enumerate() {
+            match (repeats(event), start) {
+                (true, None) => start = Some(from + index),
+                (false, Some(begin)) => {
+                    open.push((begin, from + index));
+                    start = None;
+                }
+                _ => {}
+            }
+        }
+        if let Some(begin) = start {
+            open.push((begin, to));
+        }
+    }
+    found.sort_unstable();
+    found
+}

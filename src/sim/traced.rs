@@ -1,0 +1,103 @@
+//! The trace of one bot as a story: what came in and went out, whoever was at the other end.
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use serde_json::Value;
+
+use super::timeline::{Delivery, EventKind, Severity, Timeline, TimelineEvent};
+use crate::trace::{TraceEvent, TraceKind};
+
+impl Timeline {
+    /// The story of one bot, from its trace: a lane for the bot and one for each of its links. A trace knows one end only, so bytes arrive
+    /// in the picture at the moment at which they leave.
+    #[must_use]
+    pub fn from_trace(title: &str, events: &[TraceEvent]) -> Self {
+        let mut timeline = Self {
+            title: title.to_string(),
+            ..Self::default()
+        };
+        let Some(first) = events.first() else {
+            return timeline;
+        };
+        timeline.lanes.push(format!("{:?}", first.node));
+        let mut lanes: BTreeMap<u64, usize> = BTreeMap::new();
+        for event in events {
+            let Some(span) = event.link.map(|span| span.0) else {
+                continue;
+            };
+            let next = timeline.lanes.len();
+            let lane = *lanes.entry(span).or_insert(next);
+            if lane == next {
+                timeline.lanes.push(format!("link {span}"));
+            }
+            if let (Some(peer), Some(name)) = (event.peer, timeline.lanes.get_mut(lane)) {
+                *name = format!("link {span}: {peer:?}");
+            }
+        }
+        for event in events {
+            let lane = event.link.and_then(|span| lanes.get(&span.0).copied());
+            timeline.events.extend(timeline_event(event, lane));
+        }
+        timeline
+    }
+}
+
+fn timeline_event(event: &TraceEvent, lane: Option<usize>) -> Option<TimelineEvent> {
+    let event_at = |lane, what| {
+        Some(TimelineEvent {
+            at: event.t_mono,
+            lane,
+            kind: what,
+        })
+    };
+    let frame = |to| {
+        let (label, bytes) = (String::new(), event.fields["bytes"].as_u64().unwrap_or(0));
+        let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
+        EventKind::Frame {
+            to,
+            label,
+            bytes,
+            delivery: Delivery::Arrived(event.t_mono),
+            retransmit: false,
+        }
+    };
+    match (event.kind, lane) {
+        (TraceKind::BytesOut, Some(lane)) => event_at(0, frame(lane)),
+        (TraceKind::BytesIn, Some(lane)) => event_at(lane, frame(0)),
+        (TraceKind::BytesIn | TraceKind::BytesOut | TraceKind::MessageOut, _) => None,
+        (TraceKind::MessageIn, _) if event.fields["post_seq"].is_null() => None,
+        (TraceKind::Persist | TraceKind::Persisted | TraceKind::Dialled, _) => None,
+        (kind, lane) => {
+            let severity = match kind {
+                TraceKind::LinkUp => Severity::Success,
+                TraceKind::LinkDown | TraceKind::Refused => Severity::Error,
+                _ => Severity::Info,
+            };
+            let link = lane.map(|_| event.link.map_or(0, |span| span.0));
+            event_at(
+                0,
+                EventKind::Note {
+                    text: note(event, link),
+                    severity,
+                },
+            )
+        }
+    }
+}
+
+fn note(event: &TraceEvent, link: Option<u64>) -> String {
+    let mut parts: Vec<String> = [event.kind.to_string().replace('_', " ")].into();
+    parts.extend(link.map(|link| format!("link {link}")));
+    for name in [
+        "reason", "message", "suite", "post_seq", "members", "what", "state", "height",
+    ] {
+        match &event.fields[name] {
+            Value::Null => {}
+            Value::String(text) => parts.push(text.clone()),
+            value => parts.push(format!("{} {value}", name.replace('_', " "))),
+        }
+    }
+    parts.join(", ")
+}

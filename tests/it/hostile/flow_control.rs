@@ -1,0 +1,407 @@
+//! Peers that do not read, or send more than they may.
+
+use interbot::UnixMillis;
+use interbot::protocol::broadcast::{Envelope, EnvelopeSeq};
+
+use super::*;
+
+#[test]
+fn stalled_reader_is_closed_even_with_late_timers() {
+    for seed in 0..20 {
+        let mut node = started(config(&[1, 2, 3, 4]), 1, seed);
+        let stalled_peer = connect(&mut node, 2);
+        while node.publish(T0, &[7; 10_000]).is_ok() {
+            while let Output::Do(action) = node.poll() {
+                if let Action::Persist { id, .. } = action {
+                    node.handle_persisted(T0, id);
+                }
+            }
+        }
+        let closed = (1..30).find_map(|tick| {
+            node.handle_timeout(at(tick * 4_000));
+            drain(&mut node, at(tick * 4_000))
+                .closed
+                .contains(&stalled_peer.id)
+                .then_some(tick * 4_000)
+        });
+        // A span, forgiven once because its timer came late, and another.
+        assert!(
+            closed.is_some_and(|ms| ms <= 40_000),
+            "seed {seed}: {closed:?}"
+        );
+    }
+}
+
+#[test]
+fn post_flood_pauses_link_and_closes_it_if_pause_is_ignored() {
+    let mut node = node_with(|config| {
+        config.limits.link_message_rate = Rate {
+            per_second: 10,
+            burst: 10,
+        }
+    });
+    let (mut scripted, other) = (connect(&mut node, 2), connect(&mut node, 3));
+    let mut sequencer = author(2, 1);
+    let mut flood = |node: &mut Node, scripted: &mut ScriptedPeer, now, count| {
+        for _ in 0..count {
+            assert!(
+                scripted
+                    .link
+                    .send(now, &encoded(&sequencer.publish(b"again")))
+            );
+        }
+        exchange(node, scripted, now).0
+    };
+    let drained = flood(&mut node, &mut scripted, T0, 12);
+    assert_eq!(
+        (drained.events.len(), drained.paused),
+        (12, vec![scripted.id])
+    );
+    assert_eq!(
+        node.poll(),
+        Output::Idle {
+            wake_at: Some(at(200))
+        }
+    );
+    node.handle_timeout(at(200));
+    assert_eq!(drain(&mut node, at(200)).resumed, [scripted.id]);
+    let drained = flood(&mut node, &mut scripted, at(200), 60);
+    assert_eq!(drained.reasons(), [PeerError::RateLimitExceeded.into()]);
+    assert!(node.links().any(|link| link.link == other.id));
+}
+
+#[test]
+fn author_rate_limit_does_not_affect_other_authors() {
+    let mut node = node_with(|config| config.limits.max_author_posts = 5);
+    let mut scripted = connect(&mut node, 2);
+    let (mut sender, mut calm) = (author(2, 1), author(3, 1));
+    let mut send_posts = |node: &mut Node, now, sequencer: &mut PostSequencer, count: usize| {
+        for _ in 0..count {
+            assert!(
+                scripted
+                    .link
+                    .send(now, &encoded(&sequencer.publish(b"again")))
+            );
+        }
+        exchange(node, &mut scripted, now).0.events.len()
+    };
+    assert_eq!(send_posts(&mut node, T0, &mut sender, 8), 5);
+    assert_eq!(send_posts(&mut node, T0, &mut calm, 1), 1);
+    assert_eq!(node.stats().broadcast.rate_limited, 3);
+    // The next one waits for those that were dropped.
+    assert_eq!(send_posts(&mut node, at(10_000), &mut sender, 1), 0);
+    node.handle_timeout(at(13_000));
+    assert!(matches!(
+        drain(&mut node, at(13_000)).events[..],
+        [Event::Post { .. }]
+    ));
+}
+
+#[test]
+fn envelopes_count_towards_author_rate_limit() {
+    let wall = UnixMillis(1_700_000_000_000);
+    let mut node = node_with(|config| {
+        config.limits.max_author_posts = 40;
+    });
+    let mut scripted = connect_at(&mut node, 2, 102, T0).0;
+    let signer = identity(3).signer(&RustCrypto);
+    for count in 0..9 {
+        let seq = EnvelopeSeq {
+            incarnation: wall.0 / 1_000,
+            head_seq: 1,
+            count,
+        };
+        let envelope = Envelope::new(
+            id(3),
+            seq,
+            Some(id(4)),
+            &[7; 9_500],
+            &CommunityId::from_name("test"),
+            &*signer,
+        );
+        assert!(scripted.link.send(T0, envelope.message()));
+    }
+    exchange(&mut node, &mut scripted, T0);
+    assert_eq!(node.stats().broadcast.rate_limited, 5, "each counts as ten");
+}
+
+#[test]
+fn forged_signature_bans_peer_for_ten_then_twenty_minutes() {
+    let mut node = node();
+    let mut forge = |now, link_seed| {
+        let (mut scripted, _, steps) = connect_at(&mut node, 2, link_seed, now);
+        let is_linked = has_opened(&steps);
+        // Signed by somebody else than its author.
+        let mut post = encoded(&author(3, 1).publish(b"never said"));
+        *post.last_mut().expect("a signature") ^= 1;
+        if is_linked {
+            assert!(scripted.link.send(now, &post));
+            assert_eq!(
+                exchange(&mut node, &mut scripted, now).0.reasons(),
+                [PeerError::BadSignature.into()]
+            );
+        }
+        is_linked
+    };
+    let minutes = [0, 9, 11, 30, 32];
+    let linked = minutes.map(|minute| forge(at(minute * 60_000), minute as u8 + 1));
+    assert_eq!(linked, [true, false, true, false, true]);
+}
+
+#[test]
+fn publish_is_rate_limited_until_publish_ready() {
+    let mut node = node_with(|config| config.limits.max_author_posts = 100);
+    let mut send_posts = |now, body: &[u8]| {
+        let outputs = (0..100)
+            .take_while(|_| node.publish(now, body).is_ok())
+            .count();
+        (
+            outputs,
+            drain(&mut node, now).events.contains(&Event::PublishReady),
+        )
+    };
+    assert_eq!(
+        send_posts(T0, &[7; 4 * 1024]),
+        (10, false),
+        "each counts as five"
+    );
+    assert_eq!(send_posts(at(9_999), b""), (0, false));
+    node.handle_timeout(at(10_000));
+    assert_eq!(drain(&mut node, at(10_000)).events, [Event::PublishReady]);
+}
+
+#[test]
+fn posts_from_many_incarnations_are_delivered_once() {
+    let mut node = node();
+    let mut scripted = connect_at(&mut node, 2, 102, T0).0;
+    let posts: Vec<Vec<u8>> = (1..10)
+        .map(|incarnation| encoded(&author_in_incarnation(incarnation, 3, 1).publish(b"new")))
+        .collect();
+    for post in posts.iter().chain(&posts) {
+        assert!(scripted.link.send(T0, post));
+    }
+    let events = exchange(&mut node, &mut scripted, T0).0.events;
+    assert_eq!(
+        events
+            .iter()
+            .filter(|event| matches!(event, Event::Post { .. }))
+            .count(),
+        9
+    );
+    assert_eq!(node.stats().broadcast.duplicates, 9);
+}
+
+#[test]
+fn paused_link_does_not_time_out() {
+    let mut node = node_with(|config| {
+        config.limits.link_message_rate = Rate {
+            per_second: 1,
+            burst: 10,
+        }
+    });
+    let (mut scripted, mut sequencer) = (connect(&mut node, 2), author(2, 1));
+    for _ in 0..50 {
+        assert!(
+            scripted
+                .link
+                .send(T0, &encoded(&sequencer.publish(b"again")))
+        );
+    }
+    assert_eq!(
+        exchange(&mut node, &mut scripted, T0).0.paused,
+        [scripted.id]
+    );
+    let mut tick = |second: u64| {
+        node.handle_timeout(at(second * 1000));
+        drain(&mut node, at(second * 1000))
+    };
+    for second in 1..40 {
+        assert_eq!(tick(second).closed, [], "second {second}");
+    }
+    assert_eq!(tick(40).resumed, [scripted.id]);
+    let reasons: Vec<_> = (41..=65)
+        .flat_map(|second| tick(second).reasons())
+        .collect();
+    assert_eq!(
+        reasons,
+        [PeerError::IdleTimeout.into()],
+        "judged again once it is read"
+    );
+}
+
+#[test]
+fn unread_link_is_closed_when_send_queue_overflows() {
+    let mut node = node();
+    let (mut stalled_peer, mut sender) = (connect(&mut node, 2), connect(&mut node, 3));
+    let _ = &mut stalled_peer;
+    let mut sequencer = author(3, 1);
+    let (mut events, mut stalled) = (0, None);
+    for n in 0..200u64 {
+        assert!(
+            sender
+                .link
+                .send(T0, &encoded(&sequencer.publish(&[7; 10_000])))
+        );
+        let bytes = sender.link.take_output();
+        node.handle_bytes(T0, sender.id, &bytes).expect("drained");
+        // A host that ignores the pause, and never reports anything as written on the deaf link.
+        while let Output::Do(action) = node.poll() {
+            match action {
+                Action::Persist { id, .. } => node.handle_persisted(T0, id),
+                Action::Notify(Event::Post { .. }) => events += 1,
+                Action::Notify(Event::LinkDown { link, reason, .. }) => {
+                    stalled = Some((n, link, reason))
+                }
+                _ => {}
+            }
+        }
+    }
+    let (n, link, reason) = stalled.expect("closed");
+    assert_eq!(
+        (link, reason, events),
+        (stalled_peer.id, PeerError::Stalled.into(), 200)
+    );
+    // 32 KiB on their way and 1 MiB waiting, in posts of some 10 kB.
+    assert!((105..=115).contains(&n), "{n}");
+}
+
+#[test]
+fn slow_reader_is_kept_while_it_makes_progress() {
+    let mut node = node();
+    let (slow, mut sender) = (connect(&mut node, 2), connect(&mut node, 3));
+    let mut sequencer = author(3, 1);
+    let mut unwritten = 0;
+    for _ in 0..20 {
+        assert!(
+            sender
+                .link
+                .send(T0, &encoded(&sequencer.publish(&[7; 10_000])))
+        );
+        let bytes = sender.link.take_output();
+        node.handle_bytes(T0, sender.id, &bytes).expect("drained");
+    }
+    let mut collect = |node: &mut Node| {
+        let mut closed = Vec::new();
+        while let Output::Do(action) = node.poll() {
+            match action {
+                Action::Send { link, bytes } if link == slow.id => unwritten += bytes.len(),
+                Action::Notify(Event::LinkDown { link, reason, .. }) => closed.push((link, reason)),
+                _ => {}
+            }
+        }
+        closed
+    };
+    assert_eq!(collect(&mut node), []);
+    // 16 KiB in each ten seconds keep it; its keepalive is quiet meanwhile because the client side is the other's.
+    for second in 1..=40 {
+        if second % 10 == 9 {
+            node.handle_written(at(second * 1000), slow.id, 16 * 1024);
+            node.handle_bytes(at(second * 1000), sender.id, &[])
+                .expect("drained");
+        }
+        node.handle_timeout(at(second * 1000));
+        assert!(
+            collect(&mut node).iter().all(|(link, _)| *link != slow.id),
+            "second {second}"
+        );
+    }
+    // A byte less, in two spans of at most fifteen seconds each, is too little for one of them.
+    node.handle_written(at(40_001), slow.id, 16 * 1024 - 1);
+    let closed: Vec<_> = (41..=70)
+        .flat_map(|second| {
+            node.handle_timeout(at(second * 1000));
+            collect(&mut node)
+        })
+        .collect();
+    assert!(
+        closed.contains(&(slow.id, PeerError::Stalled.into())),
+        "{closed:?}"
+    );
+}
+
+#[test]
+fn reading_resumes_only_below_low_watermark() {
+    const POSTS: usize = 100;
+    let mut node = node();
+    let (slow, mut sender) = (connect(&mut node, 2), connect(&mut node, 3));
+    let mut sequencer = author(3, 1);
+    let mut message_len = 0;
+    for _ in 0..POSTS {
+        let message = encoded(&sequencer.publish(&[7; 1_000]));
+        message_len = message.len();
+        assert!(sender.link.send(T0, &message));
+    }
+    let bytes = sender.link.take_output();
+    node.handle_bytes(T0, sender.id, &bytes).expect("drained");
+    // A record is longer by a header, its inner kind and a tag.
+    let record_len = 5 + 1 + message_len + 16;
+    let (mut paused, mut resumed, mut sealed) = (Vec::new(), Vec::new(), 0);
+    while resumed.is_empty() {
+        while let Output::Do(action) = node.poll() {
+            match action {
+                Action::Send { link, bytes } if link == slow.id => {
+                    sealed += bytes.len() / record_len
+                }
+                Action::PauseReading { link } => paused.push(link),
+                Action::ResumeReading { link } => resumed.push(link),
+                _ => {}
+            }
+        }
+        node.handle_written(T0, slow.id, record_len);
+    }
+    let queued = (POSTS - sealed) * message_len;
+    assert_eq!((paused, resumed), (vec![sender.id], vec![sender.id]));
+    assert!(
+        queued < 8 * 1024 && queued + message_len >= 8 * 1024,
+        "{queued} bytes wait"
+    );
+}
+
+#[test]
+fn posts_delayed_by_slow_storage_fit_send_queues() {
+    for (bytes, max) in [(60_000, 30), (1_200, 1_024)] {
+        let mut node = node();
+        connect(&mut node, 2);
+        let mut accepted = 0;
+        while accepted < max && node.publish(T0, &vec![7; bytes]).is_ok() {
+            accepted += 1;
+        }
+        let (mut last, mut ready) = (None, false);
+        let mut poll_all = |node: &mut Node, last: &mut Option<_>| {
+            while let Output::Do(action) = node.poll() {
+                match action {
+                    Action::Send { link, bytes } => node.handle_written(T0, link, bytes.len()),
+                    Action::Persist { id, .. } => *last = Some(id),
+                    Action::Notify(Event::LinkDown { reason, .. }) => panic!("{reason}"),
+                    Action::Notify(Event::PublishReady) => ready = true,
+                    _ => {}
+                }
+            }
+        };
+        poll_all(&mut node, &mut last);
+        node.handle_persisted(T0, last.expect("writes"));
+        poll_all(&mut node, &mut last);
+        assert!(
+            accepted > 0 && (ready || accepted == max),
+            "{accepted} posts of {bytes} bytes"
+        );
+    }
+}
+
+#[test]
+fn local_suspend_with_queued_messages_closes_no_link() {
+    let mut node = node();
+    let slow = connect(&mut node, 2);
+    for _ in 0..4 {
+        node.publish(T0, &[7; 20_000]).expect("nothing is busy");
+        while let Output::Do(action) = node.poll() {
+            if let Action::Persist { id, .. } = action {
+                node.handle_persisted(T0, id);
+            }
+        }
+    }
+    node.handle_timeout(at(3_600_000));
+    let drained = drain(&mut node, at(3_600_000));
+    assert_eq!(drained.reasons(), []);
+    assert!(node.links().any(|link| link.link == slow.id));
+}

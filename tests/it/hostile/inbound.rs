@@ -1,0 +1,390 @@
+//! Streams that somebody opens: floods, strangers, second links, and what members may not send.
+
+use super::*;
+
+#[test]
+fn half_open_flood_is_capped_and_spares_open_links() {
+    let mut node = node();
+    let mut member = connect(&mut node, 2);
+    let mut closed = 0;
+    for n in 0..10_000u64 {
+        let now = at(n / 10);
+        let link = node
+            .handle_accepted(now, ChannelBinding::None)
+            .expect("the oldest makes room");
+        node.handle_bytes(now, link, &[0, 0]).expect("drained");
+        let drained = drain(&mut node, now);
+        assert!(
+            drained
+                .reasons()
+                .iter()
+                .all(|reason| *reason == CloseReason::Local(CloseCode::Full))
+        );
+        closed += drained.closed.len();
+    }
+    assert_eq!((closed, node.links().count()), (10_000 - 256, 257));
+    assert!(
+        member
+            .link
+            .send(at(1_000), &encoded(&author(2, 1).publish(b"still here")))
+    );
+    let (drained, _) = exchange(&mut node, &mut member, at(1_000));
+    assert!(
+        matches!(&drained.events[..], [Event::Post { .. }]),
+        "{drained:?}"
+    );
+    node.handle_timeout(at(6_000));
+    let drained = drain(&mut node, at(6_000));
+    assert_eq!(
+        drained.reasons(),
+        vec![PeerError::HandshakeTimeout.into(); 256]
+    );
+    assert_eq!(node.links().count(), 1);
+}
+
+#[test]
+fn silent_streams_are_evicted_before_started_handshakes() {
+    let mut node = node_with(|config| config.limits.max_pending_handshakes = 3);
+    let under_way = |node: &mut Node, link_seed| {
+        let link = node
+            .handle_accepted(T0, ChannelBinding::None)
+            .expect("the oldest makes room");
+        let hello = dial_as(2, LinkKind::Member, link_seed).take_output();
+        node.handle_bytes(T0, link, &hello).expect("drained");
+        (link, drain(node, T0).closed)
+    };
+    let (first, _) = under_way(&mut node, 0);
+    let silent = node
+        .handle_accepted(T0, ChannelBinding::None)
+        .expect("a slot");
+    let (second, _) = under_way(&mut node, 1);
+    let (third, closed) = under_way(&mut node, 2);
+    assert_eq!(closed, [silent]);
+    assert_eq!(under_way(&mut node, 3).1, [first]);
+    assert_eq!(under_way(&mut node, 4).1, [second]);
+    assert!(node.links().any(|info| info.link == third));
+}
+
+#[test]
+fn replayed_connect_flood_does_not_lock_out_members() {
+    let mut node = node();
+    let recorded = dial_as(2, LinkKind::Member, 1).take_output();
+    for ms in 0..60_000u64 {
+        let now = at(ms);
+        if ms % 6 == 0 {
+            let link = node
+                .handle_accepted(now, ChannelBinding::None)
+                .expect("the oldest makes room");
+            node.handle_bytes(now, link, &recorded).expect("drained");
+        }
+        if ms % 10_000 == 5_000 {
+            let seed = u8::try_from(ms / 10_000).expect("few");
+            let (member, _, steps) = connect_at(&mut node, 3, 100 + seed, now);
+            assert!(has_opened(&steps), "at {ms} ms");
+            node.close(now, member.id, CloseCode::GoingAway);
+        }
+        node.handle_timeout(now);
+        drain(&mut node, now);
+    }
+}
+
+#[test]
+fn accept_fails_without_handshake_slots() {
+    let mut node = node_with(|config| config.limits.max_pending_handshakes = 0);
+    assert_eq!(
+        node.handle_accepted(T0, ChannelBinding::None),
+        Err(AcceptError::TooManyHandshakes)
+    );
+}
+
+#[test]
+fn oldest_silent_stream_is_evicted_first() {
+    let mut node = node_with(|config| config.limits.max_pending_handshakes = 3);
+    let mut slots = [0, 1, 2]
+        .map(|_| {
+            node.handle_accepted(T0, ChannelBinding::None)
+                .expect("a slot")
+        })
+        .to_vec();
+    let hello = dial_as(2, LinkKind::Member, 1).take_output();
+    node.handle_bytes(T0, slots[0], &hello).expect("drained");
+    drain(&mut node, T0);
+    for oldest in 1..=3 {
+        slots.push(
+            node.handle_accepted(T0, ChannelBinding::None)
+                .expect("the oldest makes room"),
+        );
+        assert_eq!(drain(&mut node, T0).closed, [slots[oldest]]);
+    }
+}
+
+#[test]
+fn handshake_flood_is_rejected_in_cleartext_before_signing() {
+    let mut node = node_with(|config| {
+        config.limits.handshake_rate = Rate {
+            per_second: 1,
+            burst: 3,
+        }
+    });
+    let mut refused = 0;
+    for link_seed in 0..10 {
+        let link = node
+            .handle_accepted(T0, ChannelBinding::None)
+            .expect("a slot");
+        let hello = dial_as(2, LinkKind::Member, link_seed).take_output();
+        node.handle_bytes(T0, link, &hello).expect("drained");
+        let drained = drain(&mut node, T0);
+        if drained.sent[&link] == [0, 0, 0, 6, 4, 2, 0, 0, 0, 1] {
+            assert_eq!(drained.reasons(), [CloseReason::Local(CloseCode::Full)]);
+            refused += 1;
+        }
+    }
+    assert_eq!(refused, 7);
+}
+
+#[test]
+fn slow_handshake_times_out_after_five_seconds() {
+    let mut node = node();
+    let link = node
+        .handle_accepted(T0, ChannelBinding::None)
+        .expect("a slot");
+    let hello = dial_as(2, LinkKind::Member, 1).take_output();
+    for second in 0..5 {
+        node.handle_bytes(at(second * 1000), link, &hello[second as usize..][..1])
+            .expect("drained");
+        node.handle_timeout(at(second * 1000));
+        assert_eq!(drain(&mut node, T0).closed, []);
+    }
+    assert_eq!(
+        node.poll(),
+        Output::Idle {
+            wake_at: Some(at(5_000))
+        }
+    );
+    node.handle_timeout(at(5_000));
+    assert_eq!(
+        drain(&mut node, at(5_000)).reasons(),
+        [PeerError::HandshakeTimeout.into()]
+    );
+}
+
+#[test]
+fn non_members_and_applicants_are_refused_without_ledger() {
+    for (seed, kind) in [
+        (8, LinkKind::Member),
+        (8, LinkKind::Applicant),
+        (2, LinkKind::Applicant),
+    ] {
+        let mut node = node();
+        let at = node
+            .handle_accepted(T0, ChannelBinding::None)
+            .expect("a slot");
+        let mut scripted = ScriptedPeer {
+            link: dial_as(seed, kind, 1),
+            id: at,
+        };
+        let (drained, steps) = exchange(&mut node, &mut scripted, T0);
+        let expected = CloseReason::Peer {
+            code: CloseCode::UnknownMember,
+            retry_after: Duration::ZERO,
+        };
+        assert_eq!(steps, [LinkStep::Closed(expected)]);
+        assert!(
+            matches!(&drained.events[..], [Event::LinkDown { peer: Some(peer), .. }] if *peer == id(seed))
+        );
+    }
+}
+
+#[test]
+fn reused_challenge_closes_link_without_response() {
+    let mut node = node();
+    let (first, ..) = connect_at(&mut node, 2, 77, T0);
+    node.handle_disconnected(T0, first.id);
+    drain(&mut node, T0);
+    // The same seed draws the same string; the server's half differs, so this is no replay.
+    let (_, drained, steps) = connect_at(&mut node, 2, 77, T0);
+    assert_eq!(
+        (drained.reasons(), steps),
+        (vec![PeerError::BadChallenge.into()], vec![])
+    );
+}
+
+#[test]
+fn duplicate_link_is_refused_and_existing_link_is_probed() {
+    let mut node = node();
+    let mut first = connect(&mut node, 2);
+    let (_, drained, steps) = connect_at(&mut node, 2, 99, T0);
+    let expected = CloseReason::Peer {
+        code: CloseCode::AlreadyConnected,
+        retry_after: Duration::ZERO,
+    };
+    assert_eq!(
+        (drained.reasons(), steps),
+        (
+            vec![CloseReason::Local(CloseCode::AlreadyConnected)],
+            vec![LinkStep::Closed(expected)]
+        )
+    );
+    // The first one answers the probe and stays; when it does not, it goes within ten seconds.
+    exchange(&mut node, &mut first, T0);
+    node.handle_timeout(at(9_000));
+    assert_eq!(drain(&mut node, at(9_000)).closed, []);
+    connect_at(&mut node, 2, 98, at(9_000));
+    for second in 10..=19 {
+        node.handle_timeout(at(second * 1000));
+    }
+    assert_eq!(
+        drain(&mut node, at(19_000)).reasons(),
+        [PeerError::IdleTimeout.into()]
+    );
+    let (_, _, steps) = connect_at(&mut node, 2, 97, at(19_000));
+    assert!(has_opened(&steps));
+}
+
+#[test]
+fn duplicate_link_gets_already_connected_even_when_full() {
+    let mut node = node_with(|config| config.limits.max_inbound_links = 1);
+    connect(&mut node, 2);
+    let (_, drained, _) = connect_at(&mut node, 2, 99, T0);
+    assert_eq!(
+        drained.reasons(),
+        [CloseReason::Local(CloseCode::AlreadyConnected)]
+    );
+}
+
+#[test]
+fn link_dialled_by_higher_id_is_closed_as_replaced() {
+    assert!(id(2) < id(1), "the peer's dial stays");
+    let mut node = node();
+    node.dial(T0, id(2), "somewhere").expect("a member");
+    let mut ours = answer_dial(&mut node, T0, 5);
+    ours.link.admit(T0);
+    exchange(&mut node, &mut ours, T0);
+    let (_, drained, steps) = connect_at(&mut node, 2, 6, T0);
+    assert!(
+        has_opened(&steps) && drained.reasons() == [CloseReason::Local(CloseCode::Replaced)],
+        "{steps:?}"
+    );
+    let expected = CloseReason::Peer {
+        code: CloseCode::Replaced,
+        retry_after: Duration::ZERO,
+    };
+    assert_eq!(
+        ours.link.step(T0, &mut &drained.sent[&ours.id][..]),
+        LinkStep::Closed(expected)
+    );
+}
+
+#[test]
+fn inbound_link_over_limit_is_refused_as_full() {
+    let mut node = node_with(|config| config.limits.max_inbound_links = 1);
+    connect(&mut node, 2);
+    let (_, _, steps) = connect_at(&mut node, 3, 3, T0);
+    let expected = CloseReason::Peer {
+        code: CloseCode::Full,
+        retry_after: Duration::from_secs(60),
+    };
+    assert_eq!(steps, [LinkStep::Closed(expected)]);
+}
+
+#[test]
+fn invalid_message_closes_only_its_own_link() {
+    let good = encoded(&author(2, 1).publish(b"x"));
+    let mut forged = good.clone();
+    *forged.last_mut().expect("bytes") ^= 1;
+    for (message, error) in [
+        (&b""[..], PeerError::BadMessage),
+        (b"\x80", PeerError::BadMessage),
+        (b"\x81\x18\x01", PeerError::BadMessage),
+        (&[&good[..], &[0]].concat(), PeerError::BadMessage),
+        (
+            &encoded(&author(2, 1).publish(b"x"))[..20],
+            PeerError::BadMessage,
+        ),
+        (&forged, PeerError::BadSignature),
+    ] {
+        let mut node = node();
+        let (mut bad, mut good) = (connect(&mut node, 2), connect(&mut node, 3));
+        assert!(bad.link.send(T0, message));
+        let (drained, _) = exchange(&mut node, &mut bad, T0);
+        assert_eq!(drained.reasons(), [error.into()]);
+        assert!(good.link.send(T0, &encoded(&author(3, 1).publish(b"fine"))));
+        let (drained, _) = exchange(&mut node, &mut good, T0);
+        assert!(matches!(&drained.events[..], [Event::Post { .. }]));
+    }
+}
+
+#[test]
+fn non_member_and_own_posts_are_dropped_and_counted() {
+    let mut node = node();
+    let mut scripted = connect(&mut node, 2);
+    for post in [
+        author(8, 1).publish(b"from a stranger"),
+        author(1, 1).publish(b"in my name"),
+    ] {
+        assert!(scripted.link.send(T0, &encoded(&post)));
+    }
+    let (drained, _) = exchange(&mut node, &mut scripted, T0);
+    assert!(drained.events.is_empty() && drained.closed.is_empty());
+    assert_eq!(
+        (
+            node.stats().broadcast.non_members,
+            node.stats().broadcast.duplicates
+        ),
+        (1, 1)
+    );
+}
+
+#[test]
+fn crossing_dials_leave_one_link_per_peer() {
+    // Some peer with a lower id than ours, so that its own dial is the one that stays.
+    let (ours, peer) = if id(1) > id(2) { (1, 2) } else { (2, 1) };
+    let mut node = started(config(&[1, 2]), ours, 9);
+    node.dial(T0, id(peer), "somewhere").expect("a member");
+    let Output::Do(Action::Dial { link: dialled, .. }) = node.poll() else {
+        panic!("a dial")
+    };
+    let link_in = |node: &mut Node, link_seed| {
+        let at = node
+            .handle_accepted(T0, ChannelBinding::None)
+            .expect("a slot");
+        let (expect, challenges) = (id(ours), &mut ChallengeCache::default());
+        let link = Link::dial(
+            handshake_config(peer),
+            T0,
+            [link_seed; 32],
+            ChannelBinding::None,
+            LinkKind::Member,
+            expect,
+            challenges,
+            LinkTimeouts::default(),
+        );
+        let mut scripted = ScriptedPeer { link, id: at };
+        exchange(node, &mut scripted, T0)
+    };
+    let (drained, steps) = link_in(&mut node, 1);
+    assert!(has_opened(&steps));
+    assert_eq!(
+        drained.closed,
+        [dialled],
+        "a dial under way has become needless"
+    );
+    let is_redundant_dial = |event: &Event| matches!(event, Event::LinkDown { link, retry_at: None, .. } if *link == dialled);
+    assert!(
+        drained.events.iter().any(is_redundant_dial),
+        "and is not tried again: {:?}",
+        drained.events
+    );
+    node.handle_dialled(T0, dialled, ChannelBinding::None);
+    let expected = CloseReason::Peer {
+        code: CloseCode::AlreadyConnected,
+        retry_after: Duration::ZERO,
+    };
+    assert_eq!(link_in(&mut node, 2).1, [LinkStep::Closed(expected)]);
+    assert_eq!(
+        node.links()
+            .filter(|link| link.open_since.is_some())
+            .count(),
+        1
+    );
+}

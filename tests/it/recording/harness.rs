@@ -1,0 +1,257 @@
+//! A recorded node among puppets: peers with real keys that speak the link's own words.
+
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use interbot::crypto::RustCrypto;
+use interbot::protocol::broadcast::{DeliveryCursors, PostCounter, PostSequencer};
+use interbot::protocol::link::{
+    ChallengeCache, HandshakeConfig, Link, LinkKind, LinkStep, LinkTimeouts, PeerParams,
+};
+use interbot::recording::Recorder;
+use interbot::{
+    Action, BotId, ChannelBinding, CloseCode, CommunityId, Config, Identity, Instant, LinkId, Node,
+    Output, Post, StorageItem,
+};
+use sha2::{Digest, Sha256};
+
+pub(crate) const COMMUNITY: &str = "recorded";
+/// Stands for 32 bytes that TLS exported.
+pub(crate) const TLS: ChannelBinding =
+    ChannelBinding::TlsExporter(*b"thirty-two bytes exported by TLS");
+
+/// 32 bytes that are nowhere by accident.
+pub(crate) fn seed(of: &str) -> [u8; 32] {
+    Sha256::digest(of).into()
+}
+
+pub(crate) fn identity(bot: u8) -> Identity {
+    Identity::from_seed(seed(&format!("bot {bot}")))
+}
+
+pub(crate) fn id(bot: u8) -> BotId {
+    identity(bot).id()
+}
+
+/// A file in memory.
+#[derive(Clone, Default)]
+pub(crate) struct MemoryFile(Arc<Mutex<Vec<u8>>>);
+
+impl MemoryFile {
+    pub(crate) fn bytes(&self) -> Vec<u8> {
+        self.0.lock().expect("no panic").clone()
+    }
+}
+
+impl Write for MemoryFile {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.lock().expect("no panic").write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Members 1 to 4; number 1 is recorded.
+pub(crate) fn config() -> (Config, MemoryFile, Recorder) {
+    let (mut config, file) = (
+        Config::new(
+            CommunityId::from_name(COMMUNITY),
+            (1..=4).map(id),
+            interbot::UnixMillis(1_700_000_000_000),
+        ),
+        MemoryFile::default(),
+    );
+    let recorder = Recorder::new(file.clone());
+    config.monitors.push(Arc::new(recorder.clone()));
+    (config, file, recorder)
+}
+
+fn handshake_config(bot: u8) -> Arc<HandshakeConfig> {
+    let community = CommunityId::from_name(COMMUNITY);
+    Arc::new(
+        HandshakeConfig::new(
+            Arc::new(RustCrypto),
+            &identity(bot),
+            community,
+            false,
+            PeerParams::default(),
+        )
+        .expect("no credentials"),
+    )
+}
+
+pub(crate) struct ScriptedPeer {
+    pub(crate) link: Link,
+    pub(crate) id: LinkId,
+}
+
+/// The node, its puppets, and what the host does with every output.
+pub(crate) struct Harness {
+    pub(crate) node: Node,
+    pub(crate) peers: Vec<ScriptedPeer>,
+    pub(crate) now: Instant,
+    pub(crate) binding: ChannelBinding,
+    /// Whether writes are reported.
+    pub(crate) reports_writes: bool,
+    /// What the node wrote, the newest of each key.
+    pub(crate) disk: BTreeMap<Bytes, StorageItem>,
+    link_count: u64,
+}
+
+impl Harness {
+    pub(crate) fn new(node: Node, now: Instant) -> Self {
+        Self {
+            node,
+            peers: Vec::new(),
+            now,
+            binding: ChannelBinding::None,
+            reports_writes: true,
+            disk: BTreeMap::new(),
+            link_count: 0,
+        }
+    }
+
+    fn link_seed(&mut self) -> [u8; 32] {
+        self.link_count += 1;
+        seed(&format!("puppet {}", self.link_count))
+    }
+
+    /// A puppet dials the node.
+    pub(crate) fn connect_from(&mut self, bot: u8) {
+        let seed = self.link_seed();
+        let Ok(at) = self.node.handle_accepted(self.now, self.binding) else {
+            return;
+        };
+        let (expect, challenges) = (id(1), &mut ChallengeCache::default());
+        let link = Link::dial(
+            handshake_config(bot),
+            self.now,
+            seed,
+            self.binding,
+            LinkKind::Member,
+            expect,
+            challenges,
+            LinkTimeouts::default(),
+        );
+        self.peers.push(ScriptedPeer { link, id: at });
+    }
+
+    /// Does what the node asks for; the number of outputs.
+    pub(crate) fn drain(&mut self) -> usize {
+        let mut outputs = 0;
+        while let Output::Do(action) = self.node.poll() {
+            outputs += 1;
+            match action {
+                Action::Send { link, bytes } => {
+                    if self.reports_writes {
+                        self.node.handle_written(self.now, link, bytes.len());
+                    }
+                    if let Some(puppet) = self.peers.iter_mut().find(|puppet| puppet.id == link) {
+                        receive(puppet, self.now, &bytes);
+                    }
+                }
+                Action::Dial { link, peer, .. } => match (1..=4).find(|bot| id(*bot) == peer) {
+                    Some(bot) if bot != 4 => {
+                        let seed = self.link_seed();
+                        let remote_link = Link::accept(
+                            handshake_config(bot),
+                            self.now,
+                            seed,
+                            self.binding,
+                            LinkTimeouts::default(),
+                        );
+                        self.peers.push(ScriptedPeer {
+                            link: remote_link,
+                            id: link,
+                        });
+                        self.node.handle_dialled(self.now, link, self.binding);
+                    }
+                    // Nobody is at number 4's address.
+                    _ => self.node.handle_disconnected(self.now, link),
+                },
+                Action::CloseLink { link } => self.peers.retain(|puppet| puppet.id != link),
+                Action::Persist { id, item } => {
+                    self.disk.insert(item.key.clone(), item);
+                    self.node.handle_persisted(self.now, id);
+                }
+                Action::PauseReading { .. }
+                | Action::ResumeReading { .. }
+                | Action::Load { .. } => {}
+                Action::Notify(_) => {}
+            }
+        }
+        outputs
+    }
+
+    /// Passes bytes, in pieces of at most `piece`, until everybody is quiet.
+    pub(crate) fn exchange(&mut self, chunk: usize) {
+        loop {
+            let mut quiet = self.drain() == 0;
+            for at in 0..self.peers.len() {
+                let Some(peer) = self.peers.get_mut(at) else {
+                    continue;
+                };
+                let (link, bytes) = (peer.id, peer.link.take_output());
+                for chunk in bytes.chunks(chunk) {
+                    quiet = false;
+                    // A host that was refused drains and hands in the same bytes again.
+                    while self.node.handle_bytes(self.now, link, chunk).is_err() {
+                        self.drain();
+                    }
+                }
+            }
+            if quiet {
+                return;
+            }
+        }
+    }
+
+    pub(crate) fn wait(&mut self, millis: u64) {
+        self.now = self.now + Duration::from_millis(millis);
+        self.node.handle_timeout(self.now);
+    }
+
+    /// The first puppet sends a message.
+    pub(crate) fn send(&mut self, message: &[u8]) {
+        if let Some(peer) = self.peers.first_mut() {
+            let _ = peer.link.send(self.now, message);
+        }
+    }
+}
+
+fn receive(peer: &mut ScriptedPeer, now: Instant, mut bytes: &[u8]) {
+    loop {
+        match peer.link.step(now, &mut bytes) {
+            LinkStep::NeedMore => return,
+            LinkStep::ConnectReceived => drop(peer.link.send_connect_ack()),
+            LinkStep::PeerAuthenticated => peer.link.admit(now),
+            LinkStep::Closed(_) => peer.link.close(now, CloseCode::GoingAway, Duration::ZERO),
+            LinkStep::Open | LinkStep::Message(_) => {}
+        }
+    }
+}
+
+pub(crate) fn author(bot: u8, next: u64) -> PostSequencer {
+    let counter = PostCounter {
+        incarnation: 7,
+        next_seq: next,
+    };
+    let (community, members) = (CommunityId::from_name(COMMUNITY), Arc::default());
+    PostSequencer::new(
+        Arc::new(RustCrypto),
+        &identity(bot),
+        community,
+        members,
+        counter,
+        DeliveryCursors::default(),
+    )
+}
+
+pub(crate) fn message(post: &Post) -> Vec<u8> {
+    post.message().to_vec()
+}
