@@ -1,4 +1,7 @@
-//! Controllers among each other: what is for the whole network goes once to each, along a tree of their links.
+//! Broadcast between controllers (G-18 to G-20), and helpers for sending.
+//!
+//! Controllers disseminate network-wide messages with Plumtree (Leitão, Pereira and Rodrigues,
+//! "Epidemic Broadcast Trees", 2007), so each of them normally receives one copy.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -17,16 +20,18 @@ use interbot::protocol::broadcast::{MessageId, PlumtreeAction, PlumtreeMessage};
 use interbot::protocol::link::{CloseCode, PeerError};
 use interbot::util::token_bucket::Rate;
 
-/// Controllers that are remembered, to be dialled when others are gone.
+/// Maximum number of other controllers that are remembered as candidates to dial.
 const MAX_KNOWN_CONTROLLERS: usize = 64;
 
-/// What a member sends. Its controller takes ten more at once, as some come sooner after each other than they left.
+/// Rate limit for what a member sends via its controller. The controller allows a burst that is
+/// larger by ten, because messages can bunch up in transit.
 pub(super) const MEMBER_SEND_RATE: Rate = Rate {
     per_second: 1,
     burst: 20,
 };
 
-/// A note is named by its hash, so that nobody can make another one of its name.
+/// Derives a broadcast's id from its hash, so that a peer cannot suppress it by sending another
+/// message with the same id.
 fn message_id(message: &[u8]) -> MessageId {
     let mut id = [0; 64];
     id[..32].copy_from_slice(&sha256(&[message]));
@@ -34,7 +39,7 @@ fn message_id(message: &[u8]) -> MessageId {
 }
 
 impl Cluster {
-    /// A link with another controller is open, or one of a controller with the relay.
+    /// Handles a new link to another cluster's controller.
     pub(super) fn handle_controller_link_up(&mut self, link: LinkId, round_trip: Duration) {
         if !self.is_relay() {
             self.plumtree
@@ -44,7 +49,8 @@ impl Cluster {
         self.send_controllers(link);
     }
 
-    /// The backup is to find the other controllers without the relay.
+    /// Sends the linked controllers to the backup, so that it can reach them without the relay
+    /// after a failover (G-20).
     pub(super) fn send_controllers_to_backup(&mut self) {
         let backup = self.directory().and_then(|directory| directory.backup);
         let link = backup.and_then(|backup| self.link_with(&backup, LinkPurpose::Member));
@@ -52,7 +58,7 @@ impl Cluster {
             .for_each(|link| self.send_controllers(link));
     }
 
-    /// Somebody names other clusters' controllers.
+    /// Handles CONTROLLERS by remembering the listed controllers of other clusters.
     pub(super) fn handle_controllers(&mut self, controllers: Vec<ClusterMember>) {
         for controller in controllers {
             let is_own_member = self.membership.as_ref().is_some_and(|membership| {
@@ -67,7 +73,7 @@ impl Cluster {
         }
     }
 
-    /// Sends something into the network, by way of this bot's controller.
+    /// Sends a message into the network via this bot's controller.
     pub(super) fn send_via_controller(
         &mut self,
         message: &ClusterMessage,
@@ -90,21 +96,23 @@ impl Cluster {
         Ok(())
     }
 
-    /// A controller takes a note of a member: what is for its own cluster goes no further.
+    /// Delivers a message from this cluster locally, and broadcasts it unless its recipient is in
+    /// this cluster (G-19).
     pub(super) fn route(&mut self, message: &ClusterMessage) {
         if !self.deliver_locally(message) {
             self.broadcast(message);
         }
     }
 
-    /// Gives a note to all controllers.
+    /// Broadcasts a message to all controllers.
     pub(super) fn broadcast(&mut self, message: &ClusterMessage) {
         let bytes = message.encode();
         self.plumtree
             .broadcast(self.now.instant, None, message_id(&bytes), &bytes);
     }
 
-    /// Another controller passes a note on.
+    /// Handles a broadcast from another controller: deduplicates, validates, delivers and forwards
+    /// it.
     pub(super) fn handle_broadcast(
         &mut self,
         link: LinkId,
@@ -130,7 +138,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Does what a note asks of this cluster. Whether it was for nobody else.
+    /// Handles a network-wide message in this cluster. Returns `true` if it reached its only
+    /// recipient.
     fn deliver_locally(&mut self, message: &ClusterMessage) -> bool {
         match message {
             ClusterMessage::Sealed { to, sealed } if *to == self.own_id => {
@@ -147,7 +156,7 @@ impl Cluster {
                 controller,
                 signature: Some(signature),
             } => {
-                // Into this cluster only members let somebody.
+                // G-7: only an arrival reported by one of our members admits an applicant here.
                 if *controller != self.own_id
                     && self.verify_arrival(applicant, controller, signature)
                 {
@@ -159,7 +168,7 @@ impl Cluster {
         }
     }
 
-    /// Does what the spreading of notes asks for.
+    /// Runs Plumtree's timers and performs its actions.
     pub(super) fn drive_plumtree(&mut self) {
         self.plumtree.handle_timeout(self.now.instant);
         while let Some(action) = self.plumtree.poll() {
@@ -179,7 +188,7 @@ impl Cluster {
         }
     }
 
-    /// Another controller speaks of the way of notes.
+    /// Handles IHAVE, GRAFT or PRUNE from another controller.
     pub(super) fn handle_plumtree_message(
         &mut self,
         link: LinkId,
@@ -205,14 +214,14 @@ impl Cluster {
         }
     }
 
-    /// Tells a member. Whether it is linked.
+    /// Sends a message to a member. Returns `false` if there is no open link to it.
     pub(super) fn send_to_member(&mut self, member: &BotId, message: &ClusterMessage) -> bool {
         let link = self.link_with(member, LinkPurpose::Member);
         link.into_iter().for_each(|link| self.send(link, message));
         link.is_some()
     }
 
-    /// Tells all members that are linked.
+    /// Sends a message to all members with an open link.
     pub(super) fn send_to_members(&mut self, message: &ClusterMessage) {
         let bytes = message.encode();
         self.links_of(LinkPurpose::Member)

@@ -1,4 +1,4 @@
-//! The list of a cluster's members, which its controller signs and every member has whole.
+//! The directory: a cluster's member list, signed by its controller and replicated to all members.
 
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -13,9 +13,9 @@ use interbot::crypto::{is_wire_key, sha256};
 use interbot::wire::{DecodeError, FixedReader};
 use interbot::{BotId, CommunityId};
 
-/// Most members of a cluster: a controller is linked with each of them.
+/// Maximum number of members in a cluster. The controller keeps a link to each of them.
 pub const MAX_CLUSTER_SIZE: usize = 64;
-/// Most letters and digits of a bot's name.
+/// Maximum length of a bot's name, in ASCII letters and digits.
 pub const MAX_NAME_LEN: usize = 32;
 
 /// Identifies a cluster: 16 random bytes that its founder chose.
@@ -29,12 +29,13 @@ impl core::fmt::Debug for ClusterId {
     }
 }
 
-/// How new a directory is: the term of the controller that signed it, and its number in that term.
+/// The version of a directory. Versions are ordered by term and then by index, like Raft log
+/// positions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DirectoryVersion {
-    /// The term.
+    /// The term of the controller that signed the directory.
     pub term: Term,
-    /// From 0.
+    /// The sequence number within the term, starting at 0.
     pub index: u32,
 }
 
@@ -56,19 +57,20 @@ impl DirectoryVersion {
     }
 }
 
-/// A bot as the others of its cluster know it.
+/// A member's entry in the directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterMember {
-    /// Its key.
+    /// The member's public key.
     pub key: BotId,
-    /// Where it takes links: the address that others saw, and the port that it named.
+    /// Where the member listens: the IP address that peers observed, and the port that it reported.
     pub address: SocketAddr,
-    /// At most [`MAX_NAME_LEN`] letters and digits, which mean nothing to the protocol.
+    /// A display name of at most [`MAX_NAME_LEN`] ASCII letters and digits. It need not be unique.
     pub name: String,
 }
 
 impl ClusterMember {
-    /// How people call it: `ann#70tm60gc`, its name and the first eight characters of its id.
+    /// Returns the member's handle, such as `ann#70tm60gc`: its name and the first eight characters
+    /// of its id.
     #[must_use]
     pub fn handle(&self) -> String {
         format!(
@@ -104,7 +106,7 @@ impl ClusterMember {
         }
     }
 
-    /// Reads members that stand one behind the other.
+    /// Decodes a concatenation of at most `max` members.
     pub(super) fn read_all(bytes: &[u8], max: usize) -> Result<Vec<Self>, DecodeError> {
         let (mut r, mut members) = (FixedReader::new(bytes), Vec::new());
         while !r.rest().is_empty() {
@@ -118,7 +120,7 @@ impl ClusterMember {
     }
 }
 
-/// What may stand in a name.
+/// Keeps the first [`MAX_NAME_LEN`] ASCII letters and digits of `text`.
 pub(super) fn sanitize_name(text: &str) -> String {
     text.chars()
         .filter(char::is_ascii_alphanumeric)
@@ -139,40 +141,42 @@ pub(super) fn read_address(r: &mut FixedReader<'_>) -> Result<SocketAddr, Decode
     Ok(SocketAddr::new(ip, r.u16()?))
 }
 
-/// Who is in a cluster, and who leads it.
+/// The members of a cluster, with its controller and backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Directory {
-    /// The cluster.
+    /// The cluster's id.
     pub cluster: ClusterId,
-    /// How new this list is.
+    /// The version of this directory.
     pub version: DirectoryVersion,
-    /// Who leads, and signs this.
+    /// The controller, which signs this directory.
     pub controller: BotId,
-    /// Who takes its place; nothing as long as nobody else is there.
+    /// The member that campaigns first if the controller fails. `None` if the controller is the
+    /// only member.
     pub backup: Option<BotId>,
-    /// Everybody, the longest-standing first; at most [`MAX_CLUSTER_SIZE`].
+    /// All members in the order of admission, at most [`MAX_CLUSTER_SIZE`].
     pub members: Vec<ClusterMember>,
 }
 
 impl Directory {
-    /// A member's entry.
+    /// Returns the entry for `key`, or `None` if it is not a member.
     #[must_use]
     pub fn get(&self, key: &BotId) -> Option<&ClusterMember> {
         self.members.iter().find(|member| member.key == *key)
     }
 
-    /// The members' keys.
+    /// Returns the keys of all members, in the order of admission.
     #[must_use]
     pub fn keys(&self) -> Vec<BotId> {
         self.members.iter().map(|member| member.key).collect()
     }
 
-    /// Whether it is the controller or the backup, with whom all are linked.
+    /// Returns `true` if `key` is the controller or the backup. All members keep links to these
+    /// two.
     pub(super) fn is_controller_or_backup(&self, key: &BotId) -> bool {
         self.controller == *key || self.backup == Some(*key)
     }
 
-    /// After how many others a member stands when the controller is silent: the backup first, then by id.
+    /// Returns a member's rank in the campaign order: 0 for the backup, and then by id (G-14).
     pub(super) fn rank(&self, key: &BotId) -> u32 {
         if self.backup == Some(*key) {
             return 0;
@@ -224,21 +228,21 @@ impl Directory {
     }
 }
 
-/// Somebody's vote for a controller, which anybody can check.
+/// A voter's id and its signature, which any member can verify.
 pub(super) type SignedVote = (BotId, [u8; 64]);
 
-/// A directory as it travels and is stored.
+/// A directory with its encoding and its proof, as it is sent and stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct SignedDirectory {
     pub(super) directory: Directory,
     pub(super) bytes: Bytes,
-    /// The controller's.
+    /// The controller's signature over `bytes`.
     pub(super) signature: [u8; 64],
-    /// The votes by which it was elected; none in a founder's term.
+    /// The votes that elected the controller. Empty in the first term of a cluster.
     pub(super) votes: Vec<SignedVote>,
 }
 
-/// What stands under the signatures of clusters: what it is, the network, and the bytes themselves.
+/// Returns the bytes to sign for `bytes`, with domain separation by `label` and by network.
 pub(super) fn signing_input(label: &str, network: &CommunityId, bytes: &[u8]) -> Vec<u8> {
     [
         b"interbot cluster ",
@@ -250,7 +254,7 @@ pub(super) fn signing_input(label: &str, network: &CommunityId, bytes: &[u8]) ->
     .concat()
 }
 
-/// What a member signs that gives its vote.
+/// Returns the bytes that a member signs to vote for `candidate` in `term`.
 pub(super) fn vote_bytes(cluster: &ClusterId, term: Term, candidate: &BotId) -> Vec<u8> {
     [&cluster.0[..], &term.0.to_be_bytes(), candidate.as_bytes()].concat()
 }
@@ -270,7 +274,7 @@ impl SignedDirectory {
         }
     }
 
-    /// Reads one; nothing is proved yet.
+    /// Decodes a signed directory without verifying any signature.
     pub(super) fn read(
         bytes: &[u8],
         signature: [u8; 64],
@@ -301,7 +305,8 @@ impl SignedDirectory {
             .collect()
     }
 
-    /// The first bytes of its hash: by them two members find that they were told different things.
+    /// Returns the first 8 bytes of the directory's SHA-256. Members compare it to detect
+    /// equivocation.
     pub(super) fn digest(&self) -> [u8; 8] {
         sha256(&[&self.bytes])
             .first_chunk()

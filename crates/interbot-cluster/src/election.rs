@@ -1,7 +1,11 @@
-//! Who leads a cluster: terms, votes, promises and leases, each on its own bot's clock.
+//! Leader election with leases (G-12 to G-15).
 //!
-//! Here are no messages and no secrets, so that a model checker runs these very functions (`tests/model.rs`). Elections are those of Raft
-//! (Ongaro and Ousterhout, 2014); the lease is what lets nobody act who may have been replaced.
+//! Terms and votes follow Raft (Ongaro and Ousterhout, "In Search of an Understandable Consensus
+//! Algorithm", 2014). Leases (Gray and Cheriton, 1989) additionally stop a controller from acting
+//! once it may have been replaced. Every bot measures time on its own clock.
+//!
+//! This module contains no messages and no cryptography, so that the model checker in
+//! `tests/model.rs` can run the production code. The entry point is [`Election`].
 
 use alloc::collections::BTreeSet;
 use core::time::Duration;
@@ -9,27 +13,32 @@ use core::time::Duration;
 use interbot::BotId;
 use interbot::Instant;
 
-/// Counts the controllers that a cluster had; it only grows.
+/// An election term, as in Raft. Terms increase, and each has at most one controller.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Term(pub u64);
 
-/// By how many terms another may be ahead, so that nobody uses them up.
+/// Maximum number of terms by which a candidate may be ahead, so that it cannot exhaust the term
+/// space.
 const MAX_TERM_GAP: u64 = 1 << 20;
-/// The same for a term of which one member alone speaks: whoever stands after it must still be near to all others.
+/// Maximum number of terms by which a STALE_TERM may be ahead. It is far below [`MAX_TERM_GAP`], so
+/// that the other members still accept the resulting campaign.
 const MAX_REPORTED_TERM_GAP: u64 = 1 << 10;
 
-/// How long a controller leads by one round of answers.
+/// The durations that govern a controller's lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Lease {
-    /// From the moment at which a round was asked that a majority answered.
+    /// How long the lease lasts, from the start of a round that a majority acknowledged.
     pub duration: Duration,
-    /// How long whoever answered gives its vote to nobody else. It is at least the lease and twice what two clocks come apart in that time:
-    /// with less, the model finds two who lead at once.
+    /// How long a member that acknowledged a round refuses to vote for another candidate.
+    ///
+    /// It must be at least `duration` plus twice the drift between two clocks in that time.
+    /// Otherwise two leases can overlap.
     pub grant: Duration,
 }
 
 impl Lease {
-    /// A promise that is a thirtieth longer than the lease: clocks may run 1.6 % apart.
+    /// Creates a lease whose grant lasts 31/30 of `duration`, which tolerates a clock drift of 1.6
+    /// %.
     #[must_use]
     pub fn new(duration: Duration) -> Self {
         Self {
@@ -39,12 +48,13 @@ impl Lease {
     }
 }
 
-/// Why a bot does not give its vote.
+/// The reason why a member refuses its vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VoteRefusal {
-    /// It keeps to a controller until its promise is over: ask again.
+    /// The member's lease grant to another bot has not expired. The candidate should retry.
     LeaseGranted,
-    /// It voted for another in this term, or knows a later one: stand in a term after this.
+    /// The member is in this term, and has either voted for another candidate or cannot accept the
+    /// requested term. The candidate should campaign in the term after this one.
     StaleTerm(Term),
 }
 
@@ -62,22 +72,26 @@ enum ElectionRole {
     },
 }
 
-/// One member's part in who leads.
+/// One member's election and lease state.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Election {
     own_id: BotId,
     lease: Lease,
     term: Term,
-    /// Who has its vote in this term.
+    /// The candidate that this bot voted for in `term`.
     vote: Option<BotId>,
-    /// To whom it keeps, and until when nobody else gets its vote.
+    /// The holder and the expiry of this bot's lease grant. The holder is `None` after a restart,
+    /// when it is unknown.
     granted: (Option<BotId>, Instant),
     role: ElectionRole,
 }
 
 impl Election {
-    /// Goes on with what is durable: the term, the vote, and whether this bot was elected in it. What it promised before its start is
-    /// forgotten, so nobody gets its vote for as long as that may hold.
+    /// Restores the state from its durable part: the term, the vote, and whether this bot was
+    /// elected in that term.
+    ///
+    /// Lease grants are not persisted, so the bot refuses to vote for the duration of one grant
+    /// (G-15).
     #[must_use]
     pub fn new(
         own_id: BotId,
@@ -102,9 +116,8 @@ impl Election {
         }
     }
 
-    // ---- a member ----
-
-    /// The controller of this term asks it to keep to it. Whether it does.
+    /// Grants the lease to `controller`. Returns `false` if `term` is not the current term or this
+    /// bot is itself the controller.
     pub fn grant_lease(&mut self, now: Instant, controller: BotId, term: Term) -> bool {
         let is_granted = term == self.term && controller != self.own_id && !self.is_controller();
         if is_granted {
@@ -114,7 +127,8 @@ impl Election {
         is_granted
     }
 
-    /// Learns whom a majority elected in this term, or a later one.
+    /// Follows a controller that a majority elected in `term`, and advances to that term if it is
+    /// newer.
     pub fn follow(&mut self, now: Instant, controller: BotId, term: Term) {
         if term > self.term {
             (self.term, self.vote) = (term, None);
@@ -123,10 +137,12 @@ impl Election {
         self.grant_lease(now, controller, term);
     }
 
-    /// Another wants to lead in this term. Its vote may leave once the term and the vote are durable.
+    /// Votes for `candidate` in `term`. The vote must not be sent until the term and the vote are
+    /// durable.
     ///
     /// # Errors
-    /// [`VoteRefusal`]; nothing is changed.
+    ///
+    /// Returns a [`VoteRefusal`] and changes nothing if this bot cannot vote for the candidate.
     pub fn grant_vote(
         &mut self,
         now: Instant,
@@ -148,13 +164,15 @@ impl Election {
         Ok(())
     }
 
-    /// When it may stand: the backup, whose rank is 0, as soon as its promise is over, then one after the other.
+    /// Returns when a member of this rank may campaign. The backup has rank 0 and may campaign as
+    /// soon as its grant expires. Each further rank adds a sixth of the lease.
     #[must_use]
     pub fn campaign_at(&self, rank: u32) -> Instant {
         self.granted.1 + self.campaign_stagger() * rank
     }
 
-    /// Wants to lead in the next term, if it promised nothing to another. The term and its own vote are to be durable before it asks.
+    /// Becomes a candidate and returns the new term, or returns `None` if a grant to another bot is
+    /// outstanding. The term and the vote must be durable before votes are requested.
     pub fn campaign(&mut self, now: Instant) -> Option<Term> {
         if self.granted.0 != Some(self.own_id) && now < self.granted.1 {
             return None;
@@ -168,9 +186,8 @@ impl Election {
         Some(self.term)
     }
 
-    // ---- a candidate ----
-
-    /// Somebody's vote in this term. Whether it is elected by it.
+    /// Counts a vote. Returns `true` if it completes a majority, which makes this bot the
+    /// controller.
     pub fn handle_vote(
         &mut self,
         now: Instant,
@@ -191,7 +208,8 @@ impl Election {
         is_elected
     }
 
-    /// Somebody knows a later term: the next one is to be after that. Whether it is near enough to be believed.
+    /// Advances to a term that a peer reported. Returns `false` and changes nothing if it is
+    /// implausibly far ahead.
     pub fn observe_term(&mut self, term: Term) -> bool {
         let is_plausible = term.0.saturating_sub(self.term.0) <= MAX_REPORTED_TERM_GAP;
         if is_plausible && term > self.term {
@@ -200,9 +218,8 @@ impl Election {
         is_plausible
     }
 
-    // ---- a controller ----
-
-    /// Begins a round: everybody is to be asked anew. Its number, if this bot is the controller.
+    /// Starts a lease round and returns its number, or returns `None` if this bot is not the
+    /// controller.
     pub fn start_round(&mut self, now: Instant, members: &[BotId]) -> Option<u32> {
         let ElectionRole::Controller {
             round,
@@ -223,7 +240,7 @@ impl Election {
         Some(round)
     }
 
-    /// Somebody keeps to it, and answers this round.
+    /// Counts a member's lease grant. A majority for the current round extends the lease.
     pub fn handle_ack(&mut self, from: BotId, acked_round: u32, members: &[BotId]) {
         if let ElectionRole::Controller {
             round,
@@ -240,7 +257,8 @@ impl Election {
         }
     }
 
-    /// Gives the lease up, and what is answered to the round that runs: this bot's clock stood still.
+    /// Gives up the lease and the current round, because the monotonic clock may have stopped
+    /// (G-13).
     pub fn invalidate_lease(&mut self) {
         if let ElectionRole::Controller {
             round,
@@ -253,7 +271,8 @@ impl Election {
         }
     }
 
-    /// When to begin the next round: a third of the lease after the last one.
+    /// Returns when the next round is due, or `None` if this bot is not the controller. Rounds
+    /// start every third of the lease.
     #[must_use]
     pub fn next_round_at(&self) -> Option<Instant> {
         match &self.role {
@@ -269,52 +288,52 @@ impl Election {
         }
     }
 
-    /// Whether nobody else can lead now.
+    /// Returns `true` if this bot holds the lease at `now`.
     #[must_use]
     pub fn has_lease(&self, now: Instant) -> bool {
         matches!(self.role, ElectionRole::Controller { lease_until, .. } if now < lease_until)
     }
 
-    /// Whether it may decide something: it stops a fifth of the lease before the end, as what it says is on its way for a while.
+    /// Returns `true` if at least a fifth of the lease is left. The margin covers messages in
+    /// transit.
     #[must_use]
     pub fn can_act(&self, now: Instant) -> bool {
         self.has_lease(now + self.lease.duration / 5)
     }
 
-    // ---- what it is ----
-
-    /// How long promises last.
+    /// Returns the durations of the lease and of a grant.
     #[must_use]
     pub const fn lease(&self) -> Lease {
         self.lease
     }
 
-    /// Whether it was elected, with a lease or without.
+    /// Returns `true` if this bot is the elected controller, with or without a lease.
     #[must_use]
     pub const fn is_controller(&self) -> bool {
         matches!(self.role, ElectionRole::Controller { .. })
     }
 
-    /// Whether it wants to be elected.
+    /// Returns `true` if this bot is campaigning.
     #[must_use]
     pub const fn is_candidate(&self) -> bool {
         matches!(self.role, ElectionRole::Candidate { .. })
     }
 
-    /// The newest term that it knows, and who has its vote there.
+    /// Returns the current term, and the candidate that this bot voted for in it.
     #[must_use]
     pub const fn term_and_vote(&self) -> (Term, Option<BotId>) {
         (self.term, self.vote)
     }
 
-    /// How long candidates leave each other: a sixth of the lease.
+    /// Returns the delay between the campaigns of consecutive ranks: a sixth of the lease.
     fn campaign_stagger(&self) -> Duration {
         self.lease.duration / 6
     }
 }
 
 impl ElectionRole {
-    /// Without a lease, until a majority answered.
+    /// Returns the role of a new controller, which has no lease until a majority acknowledges a
+    /// round.
     const fn elected(now: Instant) -> Self {
         Self::Controller {
             round: 0,
@@ -325,7 +344,7 @@ impl ElectionRole {
     }
 }
 
-/// Whether these are more than half of the members; others do not count.
+/// Returns `true` if `voters` contains more than half of `members`.
 pub(super) fn is_majority(voters: &BTreeSet<BotId>, members: &[BotId]) -> bool {
     2 * members
         .iter()

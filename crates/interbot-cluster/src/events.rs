@@ -1,4 +1,4 @@
-//! What a host says to the machine, and what it hears.
+//! Configuration, actions, events and errors of [`Cluster`](super::Cluster).
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -11,29 +11,37 @@ use interbot::LinkId;
 use interbot::protocol::link::CloseCode;
 use interbot::{BotId, CommunityId};
 
-/// What a bot brings into a network of clusters.
+/// The configuration of one bot in a cluster network.
 #[derive(Clone, Debug)]
 pub struct ClusterConfig {
-    /// The network, the same in all its bots: their links are made with it, and all signatures.
+    /// The network's id, which all its bots share. It is bound into every handshake and signature.
     pub network: CommunityId,
-    /// The relay that introduces newcomers; nothing in the relay itself.
+    /// The relay's key and address, or `None` if this bot is the relay.
     pub relay: Option<(BotId, SocketAddr)>,
-    /// How people call this bot; letters and digits count, at most [`MAX_NAME_LEN`](super::MAX_NAME_LEN).
+    /// The bot's display name. Only the first [`MAX_NAME_LEN`](super::MAX_NAME_LEN) ASCII letters
+    /// and digits are used.
     pub name: String,
-    /// Where it takes links.
+    /// The port on which this bot listens.
     pub port: u16,
-    /// Most members of a cluster that this bot leads: 32, at most [`MAX_CLUSTER_SIZE`](super::MAX_CLUSTER_SIZE).
+    /// Maximum size of a cluster that this bot controls. Defaults to 32, and is capped at
+    /// [`MAX_CLUSTER_SIZE`](super::MAX_CLUSTER_SIZE).
     pub max_members: usize,
-    /// How long a controller leads without an answer: 30 s; the same in all bots. The backup takes over soon after a promise, which is a
-    /// thirtieth longer.
+    /// The duration of a controller's lease. Defaults to 30 seconds, and must be the same in all
+    /// bots.
+    ///
+    /// If the controller fails, the backup takes over after at most about 31/30 of this duration.
     pub lease: Duration,
-    /// Whether a newcomer has to come from the address that the relay saw, and a cluster has at most four members of one address. Switch it
-    /// off where bots reach the relay and each other by different addresses, or many share one: then keys alone count.
+    /// Whether to enforce the rules on source addresses. Defaults to `true`.
+    ///
+    /// If enabled, an applicant must connect from the address that the relay observed, and a
+    /// cluster admits at most four members per source prefix. Disable it if bots reach the relay
+    /// and each other from different addresses, or if many bots share one address.
     pub checks_addresses: bool,
 }
 
 impl ClusterConfig {
-    /// A bot with the usual limits; without a relay it is the relay.
+    /// Creates a configuration with the default limits. Pass `None` for `relay` to configure the
+    /// relay itself.
     #[must_use]
     pub fn new(
         network: CommunityId,
@@ -54,136 +62,154 @@ impl ClusterConfig {
     }
 }
 
-/// What the handshake of a bot that dialled this one showed.
+/// An inbound connection whose peer has proved its key in the handshake.
 #[derive(Clone, Debug)]
 pub struct Incoming {
-    /// The key that it proved.
+    /// The peer's authenticated key.
     pub key: BotId,
-    /// From where it came.
+    /// The peer's source address.
     pub ip: IpAddr,
-    /// The credentials in its [`PeerParams`](interbot::protocol::link::PeerParams).
+    /// The credentials in the peer's [`PeerParams`](interbot::protocol::link::PeerParams).
     pub credentials: Bytes,
-    /// How long it took to answer.
+    /// The round-trip time measured in the handshake.
     pub round_trip: Duration,
 }
 
-/// What to do. Exhaustive on purpose: each is an obligation.
+/// An action for the host to perform. The enum is exhaustive, because a host must handle every
+/// variant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClusterAction {
     /// Send a message on a link.
     Send {
-        /// The link.
+        /// The link to send on.
         link: LinkId,
-        /// The message.
+        /// The encoded message.
         bytes: Bytes,
     },
-    /// Open a link with exactly this key, then call [`handle_link_up`](super::Cluster::handle_link_up), or
-    /// [`handle_link_down`](super::Cluster::handle_link_down) when that fails.
+    /// Dial a peer and verify its key. Then call [`handle_link_up`](super::Cluster::handle_link_up)
+    /// on success, or [`handle_link_down`](super::Cluster::handle_link_down) on failure.
     Dial {
-        /// Its name from now on.
+        /// The id of the new link.
         link: LinkId,
-        /// Who is expected there.
+        /// The key that the peer must prove.
         peer: BotId,
-        /// Where.
+        /// The address to dial.
         address: SocketAddr,
-        /// What the handshake is to show. It may be a password, and is for this link only.
+        /// The credentials to present in the handshake. They may be a password, so use them for
+        /// this link only.
         credentials: Bytes,
     },
-    /// Send what is left, close the link or stop dialling, and say no more about it.
+    /// Flush and close a link, or cancel its dial. The host need not report the link as down.
     Close {
-        /// The link.
+        /// The link to close.
         link: LinkId,
-        /// What to tell the peer.
+        /// The close code to send to the peer.
         code: CloseCode,
     },
-    /// Store the value in place of an older one with its key, or delete that one when the value is empty; then call
-    /// [`persisted`](super::Cluster::persisted).
+    /// Store `value` under `key`, or delete the item if `value` is empty. Call
+    /// [`handle_persisted`](super::Cluster::handle_persisted) once the write is durable.
     Persist {
-        /// Names this write; they grow.
+        /// The id of this write. Ids increase.
         write: u64,
-        /// The key.
+        /// The storage key.
         key: Bytes,
-        /// The value.
+        /// The new value, or empty to delete the item.
         value: Bytes,
     },
-    /// Tell the application.
+    /// Deliver an event to the application.
     Notify(ClusterEvent),
 }
 
-/// What the application may want to know.
+/// An event for the application.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ClusterEvent {
-    /// No cluster has room: [`found`](super::Cluster::found) one, or [`join`](super::Cluster::join) later.
+    /// No cluster has capacity for this bot. Either [`create`](super::Cluster::create) a cluster,
+    /// or [`join`](super::Cluster::join) again later.
     NoCapacity,
-    /// This bot is in a cluster, or its members changed: see [`directory`](super::Cluster::directory). They are a community of their own:
-    /// hand their keys to [`Node::set_members`](interbot::Node::set_members), and they have posts, data and commands.
+    /// This bot entered a cluster, or the cluster's members changed. Carries the keys of all
+    /// members.
+    ///
+    /// Pass them to [`Node::set_members`](interbot::Node::set_members) to run a community inside
+    /// the cluster. [`directory`](super::Cluster::directory) has the details.
     MembersChanged(Vec<BotId>),
-    /// Another leads the cluster now.
+    /// The cluster has a new controller.
     ControllerChanged(BotId),
-    /// The controller said what no honest one does, and signed it. The members keep to it no longer, and the next one puts it out.
+    /// This controller is proved to be Byzantine by its own signatures (G-17). The members stop
+    /// renewing its lease, and its successor removes it.
     ControllerMisbehaved(BotId),
-    /// This bot is in no cluster any more, and asks the relay for another: it was put out, or nobody led it for ten leases.
+    /// This bot was removed from its cluster, or had no controller for ten lease durations. It asks
+    /// the relay for another cluster automatically.
     LeftCluster,
-    /// What came of [`look_up_key`](super::Cluster::look_up_key).
+    /// The result of [`look_up_key`](super::Cluster::look_up_key).
     KeyLookupFinished {
-        /// Who was asked for.
+        /// The handle that was looked up.
         handle: String,
-        /// The key that more than half of its cluster gave; nothing when there was no such majority, or two clusters had one.
+        /// The key that a majority of the subject's cluster confirmed. `None` if there was no
+        /// majority, or if two clusters confirmed different keys.
         key: Option<BotId>,
-        /// How many gave that key, of how many members.
+        /// The number of ballots for the leading key, and the size of the cluster.
         votes: (usize, usize),
     },
-    /// Somebody who is no friend wants to talk: [`befriend`](super::Cluster::befriend) it once its key is sure.
+    /// A bot that is not a friend sent a call or a text, which was ignored. Once its key is
+    /// verified, [`add_friend`](super::Cluster::add_friend) lets it call.
     UnknownSender(BotId),
-    /// A friend can be talked to now, over a link with it or through the controllers.
+    /// A session with a friend is established, so [`send_text`](super::Cluster::send_text) can be
+    /// used.
     FriendConnected {
-        /// Who.
+        /// The friend's key.
         friend: BotId,
-        /// Whether there is a link.
+        /// `true` if there is a direct link, and `false` if texts are routed through the
+        /// controllers.
         is_direct: bool,
     },
-    /// A friend said this.
+    /// A friend sent a text.
     Text {
-        /// Who.
+        /// The sender's key.
         friend: BotId,
-        /// What.
+        /// The text.
         text: Bytes,
     },
-    /// A friend did not answer within a minute, or is gone. If it never answers, let it call: after that it hears this bot again, even if this
-    /// one's clock was ahead once and its records are lost.
+    /// A call got no response within a minute, or a session ended.
+    ///
+    /// If this bot lost its stored state after its clock ran ahead, the friend ignores its calls as
+    /// replays. One call in the other direction repairs that (G-30).
     FriendUnreachable(BotId),
 }
 
-/// Why something does not go; nothing is changed.
+/// The reason why a request to [`Cluster`](super::Cluster) failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClusterError {
-    /// Only whoever found no room founds a cluster: the relay told it its address then.
+    /// A bot may create a cluster only after [`ClusterEvent::NoCapacity`], because it learns its
+    /// own address from that response. Call [`join`](super::Cluster::join) first.
     #[error("ask the relay first: found a cluster when it says that there is no room")]
     CreateNotAllowed,
-    /// There is no cluster, or no controller at the moment, to carry it.
+    /// This bot is not in a cluster, or has no link to its controller. Retry later.
     #[error("this bot has no link with its cluster's controller: try again later")]
     NoController,
-    /// The text does not look like `ann#70tm60gc`.
+    /// The handle does not have the form `ann#70tm60gc`.
     #[error("a bot's handle is its name, `#` and eight characters: copy it again, whole")]
     InvalidHandle,
-    /// One question is open.
+    /// Only one key lookup can run at a time. Wait for [`ClusterEvent::KeyLookupFinished`].
     #[error("another key is asked for: wait for its answer")]
     LookupInProgress,
-    /// It is on no list of friends, or the list is full.
+    /// The key is not on the friend list, or cannot be added because the list is full or the key is
+    /// this bot's own.
     #[error("no friend of this bot, or the list of {MAX_FRIENDS} friends is full")]
     InvalidFriend,
-    /// It cannot be reached yet.
+    /// There is no session with this friend. [`call`](super::Cluster::call) it, and wait for
+    /// [`ClusterEvent::FriendConnected`].
     #[error("the friend was not reached yet: call it, and wait")]
     NotConnected,
-    /// A bot sends one call, question or text a second by way of the controllers, and 20 at once.
+    /// A member may send one call, lookup or routed text per second via its controller, in bursts
+    /// of 20. Retry after a second.
     #[error("too much at once for the controllers: wait a second, then try again")]
     RateLimited,
-    /// The text is too long.
+    /// The text exceeds [`MAX_TEXT_LEN`](super::MAX_TEXT_LEN) bytes. Split it.
     #[error("a text has at most {} bytes: split it", super::MAX_TEXT_LEN)]
     TextTooLong,
 }
 
-/// Most friends whose keys a bot keeps.
+/// Maximum number of keys on the friend list.
 pub const MAX_FRIENDS: usize = 1024;

@@ -1,5 +1,8 @@
-//! Friends talk to each other. One calls, with an address and a password that are sealed to the other, and the other connects; where neither
-//! can reach the other, the controllers carry what they say.
+//! Sessions between friends (G-21 to G-23, G-30).
+//!
+//! The caller sends its address and a one-time password through the controllers, signed and then
+//! encrypted to the callee. The callee dials that address and presents the password. If the dial
+//! fails, the callee calls back. If that fails too, the controllers route the encrypted texts.
 
 use alloc::vec::Vec;
 use core::net::SocketAddr;
@@ -21,61 +24,67 @@ use interbot::storage;
 use interbot::util::replay_window::ReplayWindow;
 use interbot::wire::{DecodeError, FixedReader};
 
-/// How long a call waits for its answer.
+/// How long a caller waits for the friend to connect.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a friend may say nothing whom only the controllers reach.
+/// How long a session that is routed through the controllers may stay idle.
 const ROUTED_IDLE_TIMEOUT: Duration = Duration::from_secs(600);
-/// Wrong passwords of a friend before its call is void.
+/// Number of wrong passwords from a friend that invalidate the call.
 const MAX_PASSWORD_FAILURES: u8 = 3;
-/// So many calls may have left that were not written down: the bot crashed, or has an old copy of its records.
+/// Added to the outgoing call number after a restart, to skip numbers that were sent but lost in a
+/// crash or a rollback of storage (G-30).
 const RESTART_NUMBER_GAP: u64 = 1 << 16;
 
-/// What a friend has to show that comes.
+/// A one-time token that the friend presents in its handshake.
 type Password = [u8; 16];
 
 #[derive(Debug, PartialEq)]
 enum SessionState {
-    /// The friend may come.
+    /// Waiting for a link in either direction.
     Waiting,
     Direct(LinkId),
-    /// How many texts were sent, and which ones came.
+    /// Texts go through the controllers. `sent` is the last outgoing sequence number, and
+    /// `accepted` is the replay window for incoming ones.
     Routed {
         sent: u32,
         accepted: ReplayWindow,
     },
 }
 
-/// A friend that is called, or talked to.
+/// A pending or established session with a friend.
 pub(super) struct FriendSession {
-    /// What the friend has to show. Each call has another.
+    /// The password that the friend must present. Each call has a new one.
     pub(super) password: Password,
     pub(super) failures: u8,
-    /// The friend's own.
+    /// The password that this bot presents to the friend.
     peer_password: Option<Password>,
-    /// Whether that came as the answer to this call. Else it may be an old one, and worth nothing.
+    /// Whether `peer_password` came in a callback to this call. Otherwise it may belong to a
+    /// delayed call and be stale.
     is_callback_received: bool,
     state: SessionState,
 }
 
 impl FriendSession {
-    /// Whether the friend may connect now.
+    /// Returns `true` if the friend may connect with the password now.
     pub(super) fn accepts_connection(&self) -> bool {
         self.state == SessionState::Waiting && self.failures < MAX_PASSWORD_FAILURES
     }
 }
 
-/// The numbers of the last calls to a friend and from it. Each call has a greater one, so that none counts twice.
+/// The numbers of the latest calls sent to and accepted from a friend. They increase strictly,
+/// which prevents replay (G-30).
 #[derive(Clone, Copy, Default)]
 pub(super) struct CallNumbers {
     sent: u64,
     accepted: u64,
 }
 
-/// What a parcel holds: its author ‖ its kind ‖ this ‖ the author's signature, under which its receiver stands, too.
+/// The payload of a SEALED message, without the sender's id and signature.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum FriendMessage {
-    /// Connect to this address and show this password. `taken` is the number of the receiver's last call that its author took, and `answers`
-    /// the password of the call to which this is the answer.
+    /// Asks the recipient to dial `address` and present `password`.
+    ///
+    /// `accepted` is the number of the latest call that the sender accepted from the recipient. In
+    /// a callback, `reply_to` is the password of the original call.
     Call {
         address: SocketAddr,
         password: Password,
@@ -83,7 +92,7 @@ pub(super) enum FriendMessage {
         accepted: u64,
         reply_to: Option<Password>,
     },
-    /// The receiver's password, a number from 1 on, and what is said.
+    /// A routed text, with the recipient's password and a sequence number that starts at 1.
     Text {
         password: Password,
         number: u32,
@@ -159,12 +168,12 @@ impl FriendMessage {
 }
 
 impl Cluster {
-    // ---- what the host wishes ----
-
-    /// Keeps somebody's key for good: it may call this bot, and be called.
+    /// Adds `key` to the persistent friend list, so that this bot can call it and accepts its
+    /// calls.
     ///
     /// # Errors
-    /// [`ClusterError::InvalidFriend`].
+    ///
+    /// Returns [`ClusterError::InvalidFriend`] if the list is full or `key` is this bot's own.
     pub fn add_friend(&mut self, now: Now, key: BotId) -> Result<(), ClusterError> {
         self.advance_clock(now);
         if self.friends.len() >= MAX_FRIENDS || key == self.own_id {
@@ -175,7 +184,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Forgets a friend's key, and ends what is said.
+    /// Removes `key` from the friend list, and ends any session with it.
     pub fn remove_friend(&mut self, now: Now, key: &BotId) {
         self.advance_clock(now);
         if self.friends.remove(key).is_some() {
@@ -184,10 +193,16 @@ impl Cluster {
         }
     }
 
-    /// Calls a friend, wherever it is. [`ClusterEvent::FriendConnected`] or [`ClusterEvent::Lost`] says what came of it.
+    /// Calls a friend anywhere in the network. Does nothing if a direct link is already open.
+    ///
+    /// The result is reported as [`ClusterEvent::FriendConnected`] or
+    /// [`ClusterEvent::FriendUnreachable`].
     ///
     /// # Errors
-    /// [`ClusterError::InvalidFriend`], [`ClusterError::NoController`], [`ClusterError::RateLimited`].
+    ///
+    /// - [`ClusterError::InvalidFriend`] if `friend` is not on the friend list.
+    /// - [`ClusterError::NoController`] if this bot has no link to a controller.
+    /// - [`ClusterError::RateLimited`] if this bot sends too much via its controller.
     pub fn call(&mut self, now: Now, friend: BotId) -> Result<(), ClusterError> {
         self.advance_clock(now);
         if !self.is_direct(&friend) {
@@ -199,10 +214,14 @@ impl Cluster {
         Ok(())
     }
 
-    /// Says something to a friend that was [reached](ClusterEvent::FriendConnected).
+    /// Sends `text` to a [connected](ClusterEvent::FriendConnected) friend.
     ///
     /// # Errors
-    /// [`ClusterError::NotConnected`], [`ClusterError::TooLong`], [`ClusterError::NoController`], [`ClusterError::RateLimited`].
+    ///
+    /// - [`ClusterError::TextTooLong`] if `text` exceeds [`MAX_TEXT_LEN`] bytes.
+    /// - [`ClusterError::NotConnected`] if there is no session with `friend`.
+    /// - [`ClusterError::NoController`] or [`ClusterError::RateLimited`] if the session is routed
+    ///   and the controller cannot be used now.
     pub fn send_text(&mut self, now: Now, friend: &BotId, text: &[u8]) -> Result<(), ClusterError> {
         self.advance_clock(now);
         if text.len() > MAX_TEXT_LEN {
@@ -233,12 +252,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// The friends.
+    /// Returns the keys on the friend list.
     pub fn friends(&self) -> impl Iterator<Item = &BotId> {
         self.friends.keys()
     }
-
-    // ---- calls ----
 
     pub(super) fn new_password(&mut self) -> Password {
         *self
@@ -248,7 +265,7 @@ impl Cluster {
             .expect("a secret has 32 bytes")
     }
 
-    /// Writes a friend down, or that it is none any more.
+    /// Persists a friend's call numbers, or deletes its item if it is no longer a friend.
     fn persist_friend(&mut self, friend: &BotId) {
         let key = storage::item_key(FRIEND_KEY_PREFIX, friend.as_bytes());
         let value = self
@@ -266,7 +283,7 @@ impl Cluster {
         self.persist(key, value.unwrap_or_default());
     }
 
-    /// Goes on with a friend that was written down.
+    /// Restores a friend from the body of its storage item.
     pub(super) fn restore_friend(&mut self, body: &[u8]) -> Result<(), DecodeError> {
         let mut r = FixedReader::new(body);
         let (friend, sent, accepted) =
@@ -281,7 +298,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// `theirs` is the password of a friend that called; without one this bot called.
+    /// Starts a session that waits for a link. `peer_password` is `Some` if the friend called, and
+    /// `None` if this bot did.
     fn start_session(
         &mut self,
         friend: BotId,
@@ -302,8 +320,10 @@ impl Cluster {
         );
     }
 
-    /// Tells a friend where to connect, and what to show there. The number grows whatever this bot's clock says; by its clock it goes on
-    /// above the old ones when it lost its records.
+    /// Sends a call or a callback.
+    ///
+    /// The call number increases even if the wall clock goes back. It is also at least the wall
+    /// clock, so that it exceeds earlier numbers after state loss (G-30).
     fn send_call(
         &mut self,
         friend: BotId,
@@ -337,7 +357,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Signs a letter, seals it, and sends it on its way.
+    /// Signs `message`, encrypts it to `friend`, and sends it via the controller.
     fn send_sealed(&mut self, friend: &BotId, message: &FriendMessage) -> Result<(), ClusterError> {
         let text = [&self.own_id.as_bytes()[..], &message.to_bytes()].concat();
         let signature = self.sign("letter", &[friend.as_bytes(), &text[..]].concat());
@@ -350,7 +370,8 @@ impl Cluster {
         })
     }
 
-    /// A parcel for this bot came. What cannot be read, or was not signed for it, is nothing.
+    /// Handles a SEALED message for this bot. Drops it unless it decrypts, and its signature covers
+    /// this bot as the recipient.
     pub(super) fn handle_sealed(&mut self, sealed: &[u8]) {
         let Some(text) = crypto::open(&*self.crypto, self.identity.seed(), sealed) else {
             return;
@@ -395,8 +416,9 @@ impl Cluster {
         }
     }
 
-    /// Whether this is no old call of a friend that somebody sends again. The friend says which one it took last: this bot's next one is above
-    /// that, whatever it forgot.
+    /// Records the number of an incoming call. Returns `false` if the call is a replay (G-30).
+    ///
+    /// Also raises the outgoing number to `peer_accepted`, in case this bot has lost state.
     fn accept_call_number(&mut self, from: &BotId, number: u64, peer_accepted: u64) -> bool {
         let Some(numbers) = self
             .friends
@@ -413,7 +435,7 @@ impl Cluster {
         true
     }
 
-    /// A friend calls: this bot connects to it.
+    /// Handles a call or callback by dialling the friend.
     fn handle_call(
         &mut self,
         from: BotId,
@@ -433,9 +455,10 @@ impl Cluster {
                 (session.peer_password, session.is_callback_received) =
                     (Some(peer_password), reply_to.is_some());
             }
-            // An answer to an older call is worth nothing.
+            // Ignore a callback to an earlier call.
             (_, Some(_)) => return,
-            // This may be one that was on its way for long: the talk goes on until the friend lets this bot in.
+            // G-21: this call may have been delayed, so keep the open link until the friend accepts
+            // the new one.
             (_, None) if is_direct => {}
             (_, None) => {
                 self.end_session(&from);
@@ -452,7 +475,8 @@ impl Cluster {
             .is_some_and(|session| matches!(session.state, SessionState::Direct(_)))
     }
 
-    /// A link with a friend is open: each has shown that it is who the other called.
+    /// Handles a newly opened link with a friend, which has proved its key. Replaces any earlier
+    /// link.
     pub(super) fn handle_friend_link_up(&mut self, link: LinkId, friend: BotId) {
         let Some(session) = self.sessions.get_mut(&friend) else {
             return self.close(link, CloseCode::GoingAway);
@@ -469,8 +493,10 @@ impl Cluster {
         });
     }
 
-    /// A friend's link is closed, or could not be opened. Then the friend is asked to try, and if that fails too, the controllers carry
-    /// what is said.
+    /// Handles a closed link or a failed dial to a friend.
+    ///
+    /// After a failed dial, this bot calls back. If the dial was already the response to a
+    /// callback, it falls back to routing through the controllers (G-22).
     pub(super) fn handle_friend_link_down(&mut self, friend: BotId) {
         let has_other_link = self.links.values().any(|link_state| {
             link_state.peer == friend && link_state.purpose == LinkPurpose::Friend
@@ -518,7 +544,8 @@ impl Cluster {
         }
     }
 
-    /// The controllers bring what a friend says. The first one is empty, and tells that there is no other way.
+    /// Handles a text that was routed through the controllers. The first one is empty, and signals
+    /// the fallback to routing.
     fn handle_routed_text(&mut self, from: BotId, password: Password, number: u32, text: Bytes) {
         let Some(session) = self
             .sessions
@@ -559,7 +586,7 @@ impl Cluster {
         }
     }
 
-    /// A friend did not come, or is gone.
+    /// Ends the session and emits [`ClusterEvent::FriendUnreachable`].
     pub(super) fn lose_session(&mut self, friend: BotId) {
         self.end_session(&friend);
         self.notify(ClusterEvent::FriendUnreachable(friend));

@@ -1,5 +1,8 @@
-//! How a newcomer gets into a cluster: it asks the relay, the relay asks the controllers, a controller tells its members whom to expect, and
-//! one of those lets the newcomer in.
+//! Admission to a cluster, on the side of the applicant and of the cluster (G-5 to G-9, G-27).
+//!
+//! The applicant contacts the relay, and the relay queries all controllers. A controller with
+//! capacity tells its members to expect the applicant, and names some of them as entry points. The
+//! applicant dials an entry point, which reports the arrival to the controller.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -17,36 +20,37 @@ use interbot::LinkId;
 use interbot::Now;
 use interbot::protocol::link::CloseCode;
 
-/// How long a newcomer is expected.
+/// How long a member expects an applicant (G-8).
 const EXPECT_TIMEOUT: Duration = Duration::from_secs(60);
-/// Newcomers expected at a time.
+/// Maximum number of applicants that a member expects at a time.
 const MAX_EXPECTED: usize = 64;
 
-/// How far a bot without a cluster came.
+/// The progress of a bot that is not in a cluster.
 pub(super) enum JoinState {
-    /// It does not look for any.
+    /// The bot is not trying to join.
     Idle,
-    /// It asks the relay, now or later.
+    /// The bot is dialling the relay, waiting for its referral, or waiting to redial.
     ContactingRelay,
-    /// No cluster had room.
+    /// The relay reported that no cluster has capacity.
     NoCapacity,
-    /// One of these will let it into the cluster that this one leads.
+    /// The bot is dialling the entry points of `controller`'s cluster. `entry_points` holds those
+    /// not tried yet.
     Entering {
         controller: BotId,
         entry_points: Vec<ClusterMember>,
     },
 }
 
-/// What a newcomer signs that has come.
+/// Returns the bytes that an applicant signs to prove its arrival at a cluster (G-6).
 fn arrival_bytes(nonce: &[u8; 16], controller: &BotId, applicant: &BotId) -> Vec<u8> {
     [&nonce[..], controller.as_bytes(), applicant.as_bytes()].concat()
 }
 
 impl Cluster {
-    // ---- a newcomer ----
-
-    /// Asks the relay for a place in a cluster, until there is one or [`ClusterEvent::NoRoom`] says that there is none. A bot that has a
-    /// place keeps it.
+    /// Starts joining a cluster through the relay. Does nothing if this bot is already a member.
+    ///
+    /// The bot retries until it emits [`ClusterEvent::MembersChanged`] or
+    /// [`ClusterEvent::NoCapacity`].
     pub fn join(&mut self, now: Now) {
         self.advance_clock(now);
         if self.membership.is_none()
@@ -58,11 +62,15 @@ impl Cluster {
         self.drive();
     }
 
-    /// Opens a cluster with this bot as its controller, after [`ClusterEvent::NoRoom`]. A relay that has just started knows of no room yet:
-    /// [`join`](Self::join) once more some seconds later, before there are too many clusters.
+    /// Creates a cluster with this bot as its controller, and returns its id (G-9).
+    ///
+    /// A relay that has just started does not know any controller yet. To avoid creating needless
+    /// clusters, [`join`](Self::join) once more after a few seconds before calling this method.
     ///
     /// # Errors
-    /// [`ClusterError::CreateNotAllowed`].
+    ///
+    /// Returns [`ClusterError::CreateNotAllowed`] unless the latest attempt to join ended with
+    /// [`ClusterEvent::NoCapacity`].
     pub fn create(&mut self, now: Now) -> Result<ClusterId, ClusterError> {
         self.advance_clock(now);
         let address = self.address.filter(|_| {
@@ -96,7 +104,8 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// The relay says who lets this bot in.
+    /// Handles the relay's REFERRAL, which lists the entry points. An empty list means that no
+    /// cluster has capacity.
     pub(super) fn handle_referral(
         &mut self,
         link: LinkId,
@@ -121,7 +130,7 @@ impl Cluster {
         }
     }
 
-    /// Goes to the next one that lets it in; when all are gone it asks the relay again.
+    /// Dials the next entry point, or starts over at the relay if none is left.
     pub(super) fn dial_next_entry_point(&mut self) {
         let JoinState::Entering {
             controller,
@@ -145,7 +154,7 @@ impl Cluster {
         }
     }
 
-    /// What shows that it comes to this controller's cluster.
+    /// Returns this bot's arrival signature for `controller`'s cluster.
     pub(super) fn sign_arrival(&self, controller: &BotId) -> [u8; 64] {
         self.sign(
             "arrival",
@@ -153,8 +162,8 @@ impl Cluster {
         )
     }
 
-    /// Gets the directory from who lets it in, and is a member. The controller must have signed it that has room: whoever lets it in can show
-    /// no other list.
+    /// Enters the cluster if the directory lists this bot and is signed by the controller from the
+    /// referral. An entry point therefore cannot substitute its own directory (G-6).
     pub(super) fn handle_first_directory(
         &mut self,
         link: LinkId,
@@ -171,7 +180,7 @@ impl Cluster {
             return;
         };
         self.address = Some(entry.address);
-        // Whoever leads goes on as a member's link, and the others are left.
+        // G-2: keep the link only if the entry point is the controller or the backup.
         match self.links.get_mut(&link) {
             Some(link_state) if directory.is_controller_or_backup(&link_state.peer) => {
                 link_state.purpose = LinkPurpose::Member;
@@ -182,9 +191,7 @@ impl Cluster {
         self.enter_cluster(signed_directory, false);
     }
 
-    // ---- the cluster ----
-
-    /// The relay asks a controller for room.
+    /// Handles the relay's AVAILABILITY request, and responds with a REFERRAL (G-5).
     pub(super) fn handle_availability(&mut self, link: LinkId, applicant: Applicant) {
         let (now, max) = (
             self.now.instant,
@@ -195,7 +202,7 @@ impl Cluster {
         };
         let directory = &membership.signed.directory;
         let entry = &applicant.member;
-        // Nobody gets a majority by one address.
+        // Limit the members per source prefix, so that one address cannot gain a majority.
         let expected = membership.expected.values().map(|member| &member.member);
         let others = expected
             .chain(&directory.members)
@@ -204,14 +211,14 @@ impl Cluster {
             .filter(|member| self.shares_prefix(member.address.ip(), entry.address.ip()))
             .count();
         let is_expected = membership.expected.contains_key(&entry.key);
-        // Places are for those who come: if all that are expected had one, whoever asks without coming would fill the cluster.
+        // Count only applicants that have arrived. Otherwise requests alone could fill the cluster.
         let has_capacity = directory.members.len() + membership.arrivals.len() < max
             && same_prefix < MAX_PER_PREFIX;
-        // A member that lost its records comes again.
+        // A member that lost its stored state rejoins.
         let is_member = directory.get(&entry.key).is_some();
-        // A weak key is a member's nowhere.
+        // Reject weak keys.
         let is_valid_key = BotId::from_bytes(*entry.key.as_bytes()).is_ok();
-        // A liar would be put out again at once.
+        // A convicted controller would be removed again immediately.
         let is_convicted = membership.convicted == Some(entry.key);
         let is_acceptable = membership.election.can_act(now)
             && is_valid_key
@@ -245,7 +252,7 @@ impl Cluster {
         );
     }
 
-    /// Lets somebody come for a minute; of too many the one that waits longest makes room.
+    /// Expects an applicant for [`EXPECT_TIMEOUT`]. Evicts the oldest one if there are too many.
     pub(super) fn expect_applicant(&mut self, applicant: Applicant) {
         let Some(membership) = &mut self.membership else {
             return;
@@ -268,7 +275,7 @@ impl Cluster {
         );
     }
 
-    /// Expects somebody no longer.
+    /// Stops expecting an applicant.
     pub(super) fn forget_applicant(&mut self, key: &BotId) {
         self.timers.set(Timer::Applicant(*key), None);
         if let Some(membership) = &mut self.membership {
@@ -277,7 +284,8 @@ impl Cluster {
         }
     }
 
-    /// Somebody gets no place, or did not come in a minute: the controller tells the others.
+    /// Drops an applicant that timed out, joined elsewhere or found the cluster full, and closes
+    /// its link. A controller also notifies its members (G-8, G-27).
     pub(super) fn reject_applicant(&mut self, applicant: BotId) {
         self.forget_applicant(&applicant);
         let waiting = self.link_with(&applicant, LinkPurpose::Applicant);
@@ -293,7 +301,8 @@ impl Cluster {
         }
     }
 
-    /// Whether somebody who is expected signed that it came to this controller's cluster. What it signed another time counts no more.
+    /// Returns `true` if `applicant` is expected and `signature` is its arrival signature for
+    /// `controller`. The nonce invalidates signatures from earlier attempts (G-7).
     pub(super) fn verify_arrival(
         &self,
         applicant: &BotId,
@@ -315,7 +324,10 @@ impl Cluster {
         )
     }
 
-    /// Somebody came to this bot. Its controller gives a newcomer a place; a member that lost its records gets the directory.
+    /// Handles an inbound link that carries an arrival signature.
+    ///
+    /// The arrival of an applicant goes to the controller. A member that lost its stored state is
+    /// sent the directory.
     pub(super) fn handle_applicant_link(
         &mut self,
         link: LinkId,
@@ -340,7 +352,8 @@ impl Cluster {
         }
     }
 
-    /// A newcomer is there, and gets its place with the next directory if one is left: of many who come at once the first ones do.
+    /// Queues an arrived applicant for the next directory, or rejects it if the cluster has filled
+    /// up meanwhile (G-27).
     pub(super) fn handle_arrival(&mut self, applicant: BotId, signature: [u8; 64]) {
         if !self.verify_arrival(&applicant, &self.own_id, &signature) {
             return;

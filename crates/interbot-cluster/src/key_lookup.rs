@@ -1,4 +1,8 @@
-//! Somebody's key by the word of a majority: who knows a bot only by what people call it asks its cluster, and each member looks for itself.
+//! Key lookup by majority vote (G-24 to G-26).
+//!
+//! A bot that knows only the handle of another bot broadcasts a lookup. Each member of the
+//! subject's cluster verifies the subject's key independently, and sends a ballot directly to the
+//! requester.
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -16,14 +20,15 @@ use interbot::Now;
 use interbot::protocol::link::CloseCode;
 use interbot::util::address::source_prefix;
 
-/// How long ballots are taken. All that time: who decides as soon as there seems to be a majority believes the first liar who says how
-/// small the cluster is.
+/// How long the requester collects ballots. It always waits this long: the cluster size is
+/// self-reported, so an early decision would trust the first Byzantine voter that claims a tiny
+/// cluster.
 const LOOKUP_DURATION: Duration = Duration::from_secs(10);
-/// Ballots taken, and inquiries that a member answers, at a time.
+/// Maximum number of ballots per lookup.
 pub(super) const MAX_BALLOTS: usize = 256;
 const MAX_POLLS: usize = 16;
 
-/// One member's word.
+/// One member's confirmation of a key.
 struct Ballot {
     voter: BotId,
     cluster: ClusterId,
@@ -31,24 +36,26 @@ struct Ballot {
     key: BotId,
 }
 
-/// What this bot asked.
+/// The key lookup that this bot has started.
 pub(super) struct PendingLookup {
     pub(super) password: [u8; 16],
     handle: String,
-    /// One for each address: whoever has many keys has one vote, and so have honest members behind one NAT.
+    /// One ballot per source prefix, which limits Sybil attacks. Honest members behind one NAT also
+    /// share one ballot.
     ballots: BTreeMap<IpAddr, Ballot>,
 }
 
-/// What another bot asked, until it is answered.
+/// Another bot's lookup for which this bot has yet to send its ballot.
 pub(super) struct OpenPoll {
     address: SocketAddr,
     password: [u8; 16],
-    /// Whose key is asked for.
+    /// The member whose key is being looked up.
     subject: BotId,
 }
 
 impl PendingLookup {
-    /// The key that more than half of a cluster gives. Of each cluster counts the size that most of its voters say.
+    /// Returns the key that a majority of one cluster confirmed, if any, with its ballot count and
+    /// the cluster's size. The size is the value that most of that cluster's voters reported.
     fn tally(&self) -> (Option<BotId>, (usize, usize)) {
         let mut clusters: BTreeMap<ClusterId, Vec<&Ballot>> = BTreeMap::new();
         self.ballots
@@ -92,10 +99,16 @@ impl PendingLookup {
 }
 
 impl Cluster {
-    /// Asks for the key of the bot that people call like this: `ann#70tm60gc`. [`ClusterEvent::Key`] says what came of it.
+    /// Looks up the key of the bot with this handle, such as `ann#70tm60gc`.
+    ///
+    /// The result is reported after ten seconds as [`ClusterEvent::KeyLookupFinished`].
     ///
     /// # Errors
-    /// [`ClusterError::InvalidHandle`], [`ClusterError::Busy`], [`ClusterError::NoController`], [`ClusterError::RateLimited`].
+    ///
+    /// - [`ClusterError::InvalidHandle`] if `handle` is malformed.
+    /// - [`ClusterError::LookupInProgress`] if an earlier lookup has not finished.
+    /// - [`ClusterError::NoController`] if this bot has no link to a controller.
+    /// - [`ClusterError::RateLimited`] if this bot sends too much via its controller.
     pub fn look_up_key(&mut self, now: Now, handle: &str) -> Result<(), ClusterError> {
         self.advance_clock(now);
         if self.lookup.is_some() {
@@ -120,7 +133,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// The ballots are in.
+    /// Tallies the ballots and emits the result.
     pub(super) fn finish_lookup(&mut self) {
         if let Some(pending) = self.lookup.take() {
             let (key, votes) = pending.tally();
@@ -132,7 +145,8 @@ impl Cluster {
         }
     }
 
-    /// A member of the cluster brings its word.
+    /// Records a ballot if its key matches the handle and the voter has not voted yet, and closes
+    /// the link.
     pub(super) fn handle_ballot(
         &mut self,
         link: LinkId,
@@ -166,7 +180,7 @@ impl Cluster {
         self.close(link, CloseCode::GoingAway);
     }
 
-    /// A controller gives an inquiry to its members, if it is about one of them.
+    /// Sends POLL to all members if the subject of `lookup` is in this cluster.
     pub(super) fn start_poll(&mut self, lookup: &KeyLookup) {
         if self.find_by_handle(&lookup.handle).is_none() {
             return;
@@ -186,7 +200,7 @@ impl Cluster {
             .find(|member| member.handle() == handle)
     }
 
-    /// Whether its asker signed it.
+    /// Returns `true` if the requester's signature is valid.
     pub(super) fn verify_lookup(&self, lookup: &KeyLookup) -> bool {
         self.verify(
             &lookup.requester,
@@ -196,8 +210,10 @@ impl Cluster {
         )
     }
 
-    /// The controller hands an inquiry out, or another member shows one that it did. The asker signed where the answers go, so that a
-    /// controller that names another place is convicted by its own signature.
+    /// Handles a POLL from the controller, or one that a member forwards as proof.
+    ///
+    /// The requester signs the address for the ballots. A controller that alters it is convicted by
+    /// its own signature on the POLL (G-17).
     pub(super) fn handle_poll(&mut self, from: &BotId, lookup: KeyLookup, signature: [u8; 64]) {
         let Some(controller) = self.directory().map(|directory| directory.controller) else {
             return;
@@ -212,7 +228,8 @@ impl Cluster {
         }
     }
 
-    /// Looks whether the bot that is asked for has the key that the directory says: a link with it proves that.
+    /// Verifies the subject's key by a handshake, unless a link to the subject is already open
+    /// (G-25).
     fn join_poll(&mut self, lookup: &KeyLookup) {
         let Some(member) = self.find_by_handle(&lookup.handle) else {
             return;
@@ -243,7 +260,7 @@ impl Cluster {
         }
     }
 
-    /// This bot has seen the key: it tells those who asked.
+    /// Dials the requesters of all polls about `key`, which this bot has verified.
     pub(super) fn dial_requesters(&mut self, key: BotId) {
         let requesters = self.polls.iter().filter(|(_, poll)| poll.subject == key);
         let requesters: Vec<_> = requesters
@@ -254,7 +271,7 @@ impl Cluster {
         }
     }
 
-    /// A link with somebody who asked is open.
+    /// Sends the ballot on a new link to a requester.
     pub(super) fn send_ballot(&mut self, link: LinkId, requester: BotId) {
         let (Some(OpenPoll { subject, .. }), Some(membership)) =
             (self.polls.remove(&requester), &self.membership)

@@ -1,4 +1,6 @@
-//! The controller's lease, and how another takes its place.
+//! The messages and timers of lease renewal and of elections (G-12, G-14).
+//!
+//! The safety-critical decisions are made by [`Election`](super::Election).
 
 use super::directory::{DirectoryVersion, vote_bytes};
 use super::election::{Term, VoteRefusal};
@@ -9,19 +11,20 @@ use interbot::BotId;
 use interbot::LinkId;
 
 impl Cluster {
-    /// Whether this bot was elected to lead its cluster.
+    /// Returns `true` if this bot is the elected controller, with or without a lease.
     pub(super) fn is_controller(&self) -> bool {
         self.membership
             .as_ref()
             .is_some_and(|membership| membership.election.is_controller())
     }
 
-    /// Sets when this bot is to do something about who leads.
+    /// Sets the timer for the next lease round, vote request or campaign, depending on the role.
     pub(super) fn schedule_election_timer(&mut self) {
         let deadline = self.membership.as_ref().and_then(|membership| {
             let (election, directory) = (&membership.election, &membership.signed.directory);
             if election.is_controller() {
-                // Nobody answers who has not its first directory.
+                // Members acknowledge a round only after storing a directory of this term, so wait
+                // until it can be sent.
                 election
                     .next_round_at()
                     .filter(|_| membership.stored.0.term == directory.version.term)
@@ -34,7 +37,7 @@ impl Cluster {
         self.timers.set(Timer::Election, deadline);
     }
 
-    /// It is time for the next round, for the votes that are missing, or to stand.
+    /// Starts a lease round, repeats the vote requests, or campaigns, depending on the role.
     pub(super) fn handle_election_timer(&mut self) {
         let now = self.now.instant;
         let Some(membership) = &mut self.membership else {
@@ -59,7 +62,7 @@ impl Cluster {
         }
     }
 
-    /// A controller with a lease is led by itself.
+    /// Resets the leaderless timer if this bot holds a lease.
     fn refresh_if_lease_held(&mut self) {
         if self
             .membership
@@ -70,9 +73,7 @@ impl Cluster {
         }
     }
 
-    // ---- the lease ----
-
-    /// The controller asks this bot to keep to it.
+    /// Handles RENEW, a controller's request for a lease grant.
     pub(super) fn handle_renew(
         &mut self,
         link: LinkId,
@@ -88,12 +89,12 @@ impl Cluster {
             membership.election.term_and_vote(),
         );
         if version.term < directory_term {
-            // It was replaced, and does not know.
+            // The sender was replaced as controller and does not know yet.
             self.send_directory(link);
         } else if version.term < term {
             self.send(link, &ClusterMessage::StaleTerm { term });
         } else if version.term > directory_term {
-            // Whoever lacks the directory says what it has.
+            // Report our version, so that the sender responds with its newer directory.
             let ack = self.ack(0);
             self.send(link, &ack);
         } else if peer == membership.signed.directory.controller {
@@ -102,7 +103,10 @@ impl Cluster {
         }
     }
 
-    /// Answers the controller's round, once its directory is durable: a promise must not be forgotten together with the term.
+    /// Sends ACK to the controller, with a lease grant if a round is pending.
+    ///
+    /// Waits until a directory of the controller's term is durable, so that a crash cannot lose
+    /// both the grant and the term.
     pub(super) fn acknowledge_round(&mut self) {
         let now = self.now.instant;
         let Some(membership) = &mut self.membership else {
@@ -126,7 +130,8 @@ impl Cluster {
         self.send_to_member(&controller, &ack);
     }
 
-    /// A member says which directory it has, and perhaps that it keeps to this bot.
+    /// Handles ACK, which reports a member's stored directory and grants the lease if `round` is
+    /// not 0.
     pub(super) fn handle_ack(
         &mut self,
         link: LinkId,
@@ -147,21 +152,20 @@ impl Cluster {
             let keys = membership.signed.directory.keys();
             membership.election.handle_ack(peer, round, &keys);
         }
-        // Of two different ones of one edition the other end makes a proof.
+        // G-17: if the digests differ for one version, the peer can build an equivocation proof
+        // from our directory.
         let (stored, own_digest) = membership.stored;
         if version < stored || version == stored && digest != own_digest {
             self.send_directory(link);
         } else if version > stored && round > 0 {
-            // The other end sends what this one lacks.
+            // Report our version, so that the peer responds with its newer directory.
             let ack = self.ack(0);
             self.send(link, &ack);
         }
         self.refresh_if_lease_held();
     }
 
-    // ---- elections ----
-
-    /// Wants to lead, as nobody does.
+    /// Becomes a candidate in the next term, unless a lease grant is outstanding.
     fn campaign(&mut self) {
         let now = self.now.instant;
         let Some(membership) = &mut self.membership else {
@@ -177,7 +181,7 @@ impl Cluster {
         }
     }
 
-    /// Asks those who have not voted for this bot.
+    /// Sends REQUEST_VOTE to all linked members that have not voted for this bot.
     pub(super) fn request_votes(&mut self) {
         for (link, peer) in self.links_of(LinkPurpose::Member) {
             self.request_vote(link, &peer);
@@ -198,7 +202,7 @@ impl Cluster {
         }
     }
 
-    /// A link with a member is open.
+    /// Sends the initial message on a new link to a member, if any is due.
     pub(super) fn handle_member_link_up(&mut self, link: LinkId, peer: BotId) {
         let Some(membership) = &self.membership else {
             return;
@@ -214,7 +218,7 @@ impl Cluster {
         }
     }
 
-    /// Somebody wants to lead.
+    /// Handles REQUEST_VOTE (G-14).
     pub(super) fn handle_request_vote(
         &mut self,
         link: LinkId,
@@ -231,10 +235,11 @@ impl Cluster {
             return;
         }
         if version < membership.stored.0 {
-            // Nothing that a majority stored is lost: it asks again when it has this.
+            // Raft's election restriction: a candidate must have every committed directory. It asks
+            // again after receiving ours.
             return self.send_directory(link);
         }
-        // Others have a claim only once the backup has had its time.
+        // Other members may campaign only after the backup has had its chance.
         let has_priority = directory.is_controller_or_backup(&peer);
         let already_voted = membership.election.term_and_vote() == (term, Some(peer));
         if !has_priority && !already_voted && now < membership.election.campaign_at(1) {
@@ -249,7 +254,7 @@ impl Cluster {
         }
     }
 
-    /// A vote is durable, and leaves.
+    /// Signs and sends a vote that has become durable.
     pub(super) fn send_vote(&mut self, link: LinkId, term: Term, candidate: &BotId) {
         let Some(membership) = &self.membership else {
             return;
@@ -261,7 +266,8 @@ impl Cluster {
         self.send(link, &ClusterMessage::Vote { term, signature });
     }
 
-    /// Somebody votes for this bot; with a majority it leads, and shows it with its first directory.
+    /// Handles VOTE. With a majority, this bot becomes the controller and publishes a directory
+    /// that carries the votes.
     pub(super) fn handle_vote(&mut self, peer: BotId, term: Term, signature: [u8; 64]) {
         let (now, own_id) = (self.now.instant, self.own_id);
         let Some(membership) = &self.membership else {
@@ -294,7 +300,7 @@ impl Cluster {
             .iter()
             .map(|(key, signature)| (*key, *signature))
             .collect();
-        // Silence counts from now on.
+        // G-16: measure the members' inactivity from the start of this term.
         membership
             .last_seen
             .values_mut()
@@ -302,7 +308,7 @@ impl Cluster {
         self.publish_directory(next, votes);
     }
 
-    /// Somebody knows a later term than the one in which this bot leads or stands: it stands in one after that.
+    /// Handles STALE_TERM: a controller or candidate campaigns again in a term after `term`.
     pub(super) fn handle_stale_term(&mut self, term: Term) {
         let now = self.now.instant;
         let Some(membership) = &mut self.membership else {
@@ -310,7 +316,7 @@ impl Cluster {
         };
         let election = &mut membership.election;
         let is_leading = election.is_controller() || election.is_candidate();
-        // One member alone does not make a controller stand again and again.
+        // Rate limit this, so that one member cannot force continuous elections.
         let min_interval = if election.has_lease(now) {
             election.lease().grant
         } else {

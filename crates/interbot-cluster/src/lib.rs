@@ -1,10 +1,39 @@
-//! Joins many small communities, the clusters, into one network of thousands of bots. It runs beside a node, not in it.
+//! A sans-IO protocol that organises thousands of bots into small clusters with elected
+//! controllers.
 //!
-//! [`Cluster`] is one bot's part: a newcomer, a member, a controller, or the relay. Each cluster has a controller that leads it and a backup;
-//! the relay introduces newcomers, and need not be trusted; controllers pass on what is for other clusters. What members of one cluster say to
-//! each other, share and run is the matter of a [`Node`](interbot::Node) whose members are those of the cluster.
+//! The network is a two-tier overlay. A bot knows only the members of its own cluster. Each cluster
+//! elects a controller, using Raft's leader election and leader leases, and the controllers forward
+//! traffic between clusters with Plumtree. An untrusted relay refers applicants to a cluster that
+//! has capacity. On top of this, any two bots can look up each other's keys and open a direct,
+//! authenticated link.
 //!
-//! [The manual](crate::spec) has the rules, and says when one community is better. `examples/cluster/host.rs` is a host to copy.
+//! The entry point is [`Cluster`], which implements every role: applicant, member, controller and
+//! relay. It runs beside a [`Node`](interbot::Node), on links of its own. To give the members of a
+//! cluster posts, shared data and commands, run a `Node` with the same member list.
+//!
+//! The [specification](crate::spec) defines rules G-1 to G-30, and explains when a single community
+//! is the better choice. `examples/clusters/host.rs` is a complete host.
+//!
+//! # Examples
+//!
+//! ```
+//! use std::sync::Arc;
+//!
+//! use interbot::crypto::RustCrypto;
+//! use interbot::{CommunityId, Identity, Instant, Now, UnixMillis};
+//! use interbot_cluster::{Cluster, ClusterAction, ClusterConfig};
+//!
+//! let relay = (Identity::from_seed([1; 32]).id(), "192.0.2.1:7700".parse()?);
+//! let config = ClusterConfig::new(CommunityId::from_name("demo"), Some(relay), "ann", 7700);
+//! let identity = Identity::from_seed([2; 32]);
+//! let now = Now { instant: Instant::ZERO, wall: UnixMillis(1_700_000_000_000) };
+//!
+//! // A real host passes a fresh random seed and the items that it has stored.
+//! let mut cluster = Cluster::new(config, Arc::new(RustCrypto), &identity, [3; 32], now, []);
+//! cluster.join(now);
+//! assert!(matches!(cluster.poll(), Some(ClusterAction::Dial { peer, .. }) if peer == relay.0));
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 #![cfg_attr(not(test), no_std)]
 
 extern crate alloc;
@@ -61,44 +90,49 @@ use links::{ClusterLink, LinkPurpose};
 use message::ClusterMessage;
 
 const MEMBERSHIP_KEY: &[u8] = b"cluster/seat";
-/// A friend's record: each has its own, as each call changes it.
+/// Prefix of the storage keys for friends. Each friend has its own item, because every call updates
+/// it.
 const FRIEND_KEY_PREFIX: &str = "cluster/friend/";
-/// Strangers of whom the host hears.
+/// Rate limit for [`ClusterEvent::UnknownSender`].
 const UNKNOWN_SENDER_RATE: Rate = Rate {
     per_second: 1,
     burst: 10,
 };
-/// By how many milliseconds people's clock may run ahead of the host's between two calls: beyond that the machine slept, or the clock was set.
+/// If the wall clock advances this much further than the monotonic clock between two inputs, the
+/// computer was suspended or its clock was set (G-13).
 const SUSPEND_THRESHOLD_MS: u64 = 1_000;
-/// Rounds of timers in one call.
+/// Maximum number of times that one input runs the expired timers, which may set new ones.
 const MAX_TIMER_PASSES: usize = 8;
 
-/// What has a time.
+/// Identifies a deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Timer {
-    /// A link that is opened, or made for one thing, had its time.
+    /// A dial or a short-lived link times out.
     Link(LinkId),
-    /// Somebody may be dialled again.
+    /// The backoff before the next dial to this peer ends.
     Redial(BotId),
     Applicant(BotId),
     PendingJoin(BotId),
     Session(BotId),
     Poll(BotId),
     Lookup,
-    /// See [`Cluster::plan`].
+    /// The next lease round or election step is due. See [`Cluster::schedule_election_timer`].
     Election,
-    /// Nobody led this bot for long.
+    /// This bot has had no controller for ten lease durations (G-16).
     Leaderless,
 }
 
-/// What waits for a write.
+/// An action that is deferred until the membership state is durable (persist-before-send).
 enum AfterPersist {
     AnnounceDirectory(membership::DirectoryStamp),
     RequestVotes,
     SendVote(LinkId, Term, BotId),
 }
 
-/// One bot of a network of clusters.
+/// The state machine of one bot in a cluster network.
+///
+/// After every call that takes `now`, drain [`poll`](Self::poll) and arrange to call
+/// [`handle_timeout`](Self::handle_timeout) at [`wake_at`](Self::wake_at).
 pub struct Cluster {
     own_id: BotId,
     identity: Identity,
@@ -110,25 +144,25 @@ pub struct Cluster {
     timers: Deadlines<Timer>,
     links: BTreeMap<LinkId, ClusterLink>,
     last_link: u64,
-    /// How often somebody could not be dialled.
+    /// Consecutive failed dials per peer, for exponential backoff.
     dial_failures: BTreeMap<BotId, u32>,
-    /// Where others see this bot.
+    /// This bot's address as the relay or the controller observed it.
     address: Option<SocketAddr>,
     join_state: joining::JoinState,
-    /// The one in its last JOIN.
+    /// The nonce of the latest JOIN.
     join_nonce: [u8; 16],
     membership: Option<Box<membership::ClusterMembership>>,
-    /// When newcomers came to a relay lately, and from where.
+    /// Relay only: arrival time and source address of recent applicants (G-4).
     recent_applicants: Vec<(Instant, IpAddr)>,
-    /// A relay's newcomers.
+    /// Relay only: applicants for which the controllers are being queried.
     pending_joins: BTreeMap<BotId, relay::PendingJoin>,
-    /// Other clusters' controllers.
+    /// Controllers of other clusters that this bot can dial.
     known_controllers: BTreeMap<BotId, ClusterMember>,
     plumtree: Plumtree,
     friends: BTreeMap<BotId, friends::CallNumbers>,
     sessions: BTreeMap<BotId, friends::FriendSession>,
     unknown_sender_limit: TokenBucket,
-    /// What this bot may send into the network: its controller drops what is more.
+    /// Limits what this bot sends via its controller, which would drop any excess (G-18).
     send_limit: TokenBucket,
     lookup: Option<key_lookup::PendingLookup>,
     polls: BTreeMap<BotId, key_lookup::OpenPoll>,
@@ -138,8 +172,11 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Begins, or goes on from the records that the host stored; those with other keys are ignored. `seed` is 32 random bytes, new ones at
-    /// each start. A record that cannot be read is as good as none: the bot asks for a place anew, and its friends for their keys.
+    /// Creates the state machine, and restores its state from `stored_items`.
+    ///
+    /// `seed` must be 32 fresh random bytes on every start. Items with foreign keys are ignored. A
+    /// corrupted item is treated as absent, so the bot has to join again or to add that friend
+    /// again.
     #[must_use]
     pub fn new(
         config: ClusterConfig,
@@ -189,7 +226,7 @@ impl Cluster {
             if key == MEMBERSHIP_KEY {
                 cluster.restore_membership(&body);
             } else if key.starts_with(FRIEND_KEY_PREFIX.as_bytes()) {
-                // One that is cut off is left out.
+                // A truncated item is skipped.
                 let _ = cluster.restore_friend(&body);
             }
         }
@@ -197,10 +234,12 @@ impl Cluster {
         cluster
     }
 
-    /// Takes a message.
+    /// Handles a message received on `link`.
     ///
     /// # Errors
-    /// [`PeerError`]: close the link, and tell so.
+    ///
+    /// Returns a [`PeerError`] if the peer violated the protocol. The host must then close the link
+    /// and call [`handle_link_down`](Self::handle_link_down).
     pub fn handle_message(
         &mut self,
         now: Now,
@@ -213,13 +252,14 @@ impl Cluster {
         result
     }
 
-    /// Tells the time. Early and repeated calls do no harm.
+    /// Runs the timers that have expired. Early and repeated calls are harmless.
     pub fn handle_timeout(&mut self, now: Now) {
         self.advance_clock(now);
         self.drive();
     }
 
-    /// Tells that this write, and all before it, are durable: what waited for it leaves.
+    /// Reports that `write` and all earlier writes are durable, which releases the messages that
+    /// were waiting for them.
     pub fn handle_persisted(&mut self, now: Now, write: u64) {
         self.advance_clock(now);
         while self
@@ -241,12 +281,13 @@ impl Cluster {
         self.drive();
     }
 
-    /// What to do next; nothing when all is done.
+    /// Returns the next action, or `None` if the queue is empty.
     pub fn poll(&mut self) -> Option<ClusterAction> {
         self.outbox.pop_front()
     }
 
-    /// When to tell the time again.
+    /// Returns when to call [`handle_timeout`](Self::handle_timeout) next, or `None` if no timer is
+    /// set.
     #[must_use]
     pub fn wake_at(&self) -> Option<Instant> {
         self.timers
@@ -256,7 +297,7 @@ impl Cluster {
             .min()
     }
 
-    /// The cluster in which this bot is.
+    /// Returns the directory of this bot's cluster, or `None` if the bot is not in a cluster.
     #[must_use]
     pub fn directory(&self) -> Option<&Directory> {
         self.membership
@@ -264,7 +305,10 @@ impl Cluster {
             .map(|membership| &membership.signed.directory)
     }
 
-    /// Twenty digits that two friends see alike, to be compared over another way: nobody finds keys that have the same ones.
+    /// Returns a fingerprint of this bot's and `friend`'s keys, as 20 hexadecimal digits (G-28).
+    ///
+    /// Both friends compute the same code. Their owners can compare it out of band to verify the
+    /// keys.
     #[must_use]
     pub fn safety_code(&self, friend: &BotId) -> String {
         let (lower, higher) = if self.own_id < *friend {
@@ -287,15 +331,14 @@ impl Cluster {
             .join(" ")
     }
 
-    /// Whether this bot leads its cluster, and nobody else can.
+    /// Returns `true` if this bot is the controller and holds a lease with at least a fifth of its
+    /// duration left. No other member can hold a lease at the same time.
     #[must_use]
     pub fn can_act(&self) -> bool {
         self.membership
             .as_ref()
             .is_some_and(|membership| membership.election.can_act(self.now.instant))
     }
-
-    // ---- inside ----
 
     const fn is_relay(&self) -> bool {
         self.config.relay.is_none()
@@ -340,7 +383,7 @@ impl Cluster {
         write
     }
 
-    /// Hands a message to whom it is for. Between members all are allowed at any time: one that comes late is no fault.
+    /// Decodes a message and dispatches it by the purpose of its link (G-3).
     fn dispatch_message(&mut self, link: LinkId, bytes: &Bytes) -> Result<(), PeerError> {
         use ClusterMessage as M;
         let Some(link_state) = self
@@ -452,7 +495,7 @@ impl Cluster {
                 if self.is_controller() =>
             {
                 if self.check_receive_limit(link) {
-                    // This bot signs what it hands out, and has to answer for it.
+                    // G-24: this bot signs the POLL, and would be convicted for a forged lookup.
                     if let M::Lookup(lookup) = &note
                         && (lookup.requester != peer || !self.verify_lookup(lookup))
                     {
@@ -488,7 +531,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Does what is due.
+    /// Runs expired timers, and then brings the directory, the links and Plumtree up to date.
     fn drive(&mut self) {
         for _ in 0..MAX_TIMER_PASSES {
             while let Some(timer) = { self.timers.due(self.now.instant).next() } {
@@ -514,7 +557,7 @@ impl Cluster {
     fn handle_timer(&mut self, timer: Timer) {
         match timer {
             Timer::Link(link) => self.time_out_link(link),
-            // Whoever is missing is dialled afterwards.
+            // `maintain_links` redials once this timer is cleared.
             Timer::Redial(_) => {}
             Timer::Applicant(key) => self.reject_applicant(key),
             Timer::PendingJoin(key) => self.finish_join(key, true),

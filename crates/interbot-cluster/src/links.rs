@@ -1,4 +1,7 @@
-//! Whom a bot is linked with, and why. Nobody else gets further than a handshake: not one message of a stranger is read.
+//! Authorisation and maintenance of links (G-1, G-2, G-20).
+//!
+//! Every link has one [`LinkPurpose`], which determines the messages allowed on it. A peer without
+//! a valid purpose is refused during the handshake, before any of its messages is read.
 
 use alloc::vec::Vec;
 use core::net::{IpAddr, SocketAddr};
@@ -20,23 +23,23 @@ use interbot::util::address::share_source_prefix;
 use interbot::util::backoff;
 use interbot::util::token_bucket::{Rate, TokenBucket};
 
-/// How long a link lasts that is made for one thing, and how long a dial may take.
+/// The timeout of a dial, and the lifetime of a link that serves a single exchange.
 const SHORT_LINK_TIMEOUT: Duration = Duration::from_secs(15);
-/// Longest wait between two dials: a relay that was away is to know its clusters soon.
+/// Maximum redial backoff. It is short, so that a restarted relay soon knows its clusters again.
 const MAX_REDIAL_DELAY: Duration = Duration::from_secs(60);
-/// Other clusters' controllers with which a controller seeks links, and most that it has.
+/// Number of outbound links to other controllers that a controller maintains.
 const TARGET_CONTROLLER_LINKS: usize = 3;
 const MAX_CONTROLLER_LINKS: usize = 16;
-/// Clusters that a relay knows: two million bots.
+/// Maximum number of controllers linked to a relay, which is enough for two million bots.
 const MAX_CLUSTERS: usize = 65_536;
-/// Newcomers that a relay takes within a [`VISIT`], and those of one address.
+/// Maximum number of applicants that a relay accepts per [`SHORT_LINK_TIMEOUT`].
 const MAX_APPLICANTS: usize = 512;
 const MAX_APPLICANTS_PER_PREFIX: usize = 8;
-/// Members, controllers and voters of one address.
+/// Maximum number of members, of inbound controller links, and of voter links per source prefix.
 pub(super) const MAX_PER_PREFIX: usize = 4;
-/// Controllers of one address that a relay knows.
+/// Maximum number of controllers per source prefix that a relay accepts.
 const MAX_CLUSTERS_PER_PREFIX: usize = 16;
-/// What a member may send into the network, and what another controller may pass on, or a relay ask.
+/// Rate limit for messages that a member sends into the network (G-18).
 const MEMBER_RECEIVE_RATE: Rate = Rate {
     per_second: 1,
     burst: 30,
@@ -46,45 +49,47 @@ const FORWARDED_RECEIVE_RATE: Rate = Rate {
     burst: 2_000,
 };
 
-/// Why two bots are linked, as one end sees it.
+/// The purpose of a link, from the local end's point of view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LinkPurpose {
-    /// They are members of one cluster, and one of them leads it or is the backup.
+    /// Both ends are members of one cluster. Normally one of them is the controller or the backup.
     Member,
-    /// They lead two clusters; or this is the relay, and the other one leads.
+    /// The peer is another cluster's controller. This bot is a controller or the relay.
     Controller,
-    /// The other one is the relay.
+    /// The peer is the relay.
     Relay,
-    /// This is the relay, and the other one wants to join.
+    /// This bot is the relay, and the peer is an applicant.
     JoinRequest,
-    /// The other one lets this bot in, and the other way round.
+    /// This bot is an applicant, and the peer is its entry point.
     EntryPoint,
     Applicant,
-    /// To see that a member has the key that others are told, at the end that looks.
+    /// This bot verifies the peer's key for a poll by completing a handshake (G-25).
     Probe,
     Friend,
-    /// To bring an answer, and to get one.
+    /// This bot delivers a ballot to the requester of a key lookup.
     Ballot,
     Voter,
 }
 
-/// One link, or one that is being opened.
+/// The state of a link that is open or being dialled.
 pub(super) struct ClusterLink {
     pub(super) peer: BotId,
     pub(super) purpose: LinkPurpose,
     pub(super) is_dialled: bool,
     pub(super) is_open: bool,
-    /// Where the other end takes links, if it said so, else from where it came.
+    /// The peer's listening address if it is known, and otherwise its source address.
     pub(super) address: SocketAddr,
-    /// What it may send into the network.
+    /// Limits the messages that the peer may send into the network.
     pub(super) receive_limit: TokenBucket,
 }
 
 impl Cluster {
-    /// Another bot dialled this one and proved its key: whether it is let in, and the link's name.
+    /// Authorises an inbound connection whose peer has proved its key, and returns the new link's
+    /// id.
     ///
     /// # Errors
-    /// The code with which to refuse it.
+    ///
+    /// Returns the close code with which the host must refuse the connection.
     pub fn handle_incoming(&mut self, now: Now, incoming: &Incoming) -> Result<LinkId, CloseCode> {
         self.advance_clock(now);
         let (purpose, port) = self.authorize(incoming)?;
@@ -103,7 +108,8 @@ impl Cluster {
         Ok(link)
     }
 
-    /// A link that this bot dialled is open; `round_trip` is how long the other end took to answer.
+    /// Reports that a dial succeeded. `round_trip` is the round-trip time measured in the
+    /// handshake.
     pub fn handle_link_up(&mut self, now: Now, link: LinkId, round_trip: Duration) {
         self.advance_clock(now);
         if self.links.contains_key(&link) {
@@ -117,14 +123,18 @@ impl Cluster {
         self.drive();
     }
 
-    /// A link is closed, or could not be opened; `refused` is what the other end said, if it did.
+    /// Reports that a link closed or a dial failed. `refused` is the peer's close code, if it sent
+    /// one.
     pub fn handle_link_down(&mut self, now: Now, link: LinkId, refused: Option<CloseCode>) {
         self.advance_clock(now);
         self.handle_link_lost(link, refused);
         self.drive();
     }
 
-    /// What a caller wants, by its credentials: a port that is a controller's, a password, a newcomer's signature, or nothing.
+    /// Returns the purpose of an inbound link and the peer's listening port, or 0 if that is
+    /// unknown (G-1).
+    ///
+    /// The credentials are a controller's port, a password, an arrival signature, or empty.
     fn authorize(&mut self, incoming: &Incoming) -> Result<(LinkPurpose, u16), CloseCode> {
         let Incoming {
             key,
@@ -170,7 +180,10 @@ impl Cluster {
         }
     }
 
-    /// A newcomer comes to the relay. However short its visits are, whoever has a few addresses keeps nobody else out.
+    /// Authorises an applicant at the relay (G-4).
+    ///
+    /// The limits count recent arrivals and not open links, so a few addresses cannot crowd out
+    /// other applicants by reconnecting quickly.
     fn authorize_join_request(&mut self, ip: IpAddr) -> Result<(LinkPurpose, u16), CloseCode> {
         let now = self.now.instant;
         self.recent_applicants
@@ -189,7 +202,7 @@ impl Cluster {
         Ok((LinkPurpose::JoinRequest, 0))
     }
 
-    /// A member comes, or a newcomer that is expected.
+    /// Authorises a member or an expected applicant.
     fn authorize_cluster_link(
         &self,
         Incoming {
@@ -218,7 +231,7 @@ impl Cluster {
         }
     }
 
-    /// Only a friend that was called, and those who bring the answer to a question, know one.
+    /// Authorises a friend that was called, or a voter in this bot's key lookup.
     fn authorize_by_password(
         &mut self,
         Incoming {
@@ -247,19 +260,21 @@ impl Cluster {
         }
     }
 
-    /// Whether two addresses may be one owner's, who is to have few places.
+    /// Returns `true` if address checks are enabled and both addresses count towards the same
+    /// per-prefix limit.
     pub(super) fn shares_prefix(&self, one: IpAddr, other: IpAddr) -> bool {
         self.config.checks_addresses && share_source_prefix(one, other)
     }
 
-    /// Makes way for another link with the same bot for the same reason. Of two that dial each other, the lower id's dial stays.
+    /// Closes an existing link with the same peer and purpose, or fails if that link takes
+    /// precedence. After simultaneous dials, the link dialled by the lower id stays (G-2).
     fn resolve_duplicate(
         &mut self,
         peer: BotId,
         purpose: LinkPurpose,
         is_dialled: bool,
     ) -> Result<(), CloseCode> {
-        // What friends say goes on until their next link is open.
+        // G-21: an open link to a friend stays until its replacement is open.
         let is_duplicate = |link_state: &ClusterLink| {
             link_state.peer == peer
                 && link_state.purpose == purpose
@@ -313,7 +328,7 @@ impl Cluster {
         link
     }
 
-    /// Dials somebody; the credentials are as [`Cluster::authorize`] reads them.
+    /// Dials a peer. [`Cluster::authorize`] describes the credentials.
     pub(super) fn dial(
         &mut self,
         peer: BotId,
@@ -335,7 +350,7 @@ impl Cluster {
         }
     }
 
-    /// Does what a link is for, now that it is open.
+    /// Marks a link as open, and starts the exchange that its purpose calls for.
     fn open_link(&mut self, link: LinkId, round_trip: Duration) {
         let Some(link_state) = self.links.get_mut(&link) else {
             return;
@@ -370,7 +385,7 @@ impl Cluster {
         }
     }
 
-    /// A link is gone that this bot did not close.
+    /// Handles a link that failed, timed out, or was closed by the peer.
     fn handle_link_lost(&mut self, link: LinkId, refused: Option<CloseCode>) {
         let Some(link_state) = self.remove_link(link) else {
             return;
@@ -380,7 +395,8 @@ impl Cluster {
                 let is_controller = |membership: &super::membership::ClusterMembership| {
                     membership.signed.directory.controller == link_state.peer
                 };
-                // A controller that lost its records knows nobody: the backup has its time first.
+                // The controller does not know this bot. It may have lost its stored state, so give
+                // the backup two lease durations to take over before leaving.
                 let remaining = self
                     .timers
                     .get(Timer::Leaderless)
@@ -394,7 +410,7 @@ impl Cluster {
             LinkPurpose::JoinRequest => drop(self.pending_joins.remove(&link_state.peer)),
             LinkPurpose::EntryPoint => return self.dial_next_entry_point(),
             LinkPurpose::Friend => return self.handle_friend_link_down(link_state.peer),
-            // Others are named again and again.
+            // Forget an unreachable controller. CONTROLLERS messages will supply others.
             LinkPurpose::Controller if !link_state.is_open => {
                 return drop(self.known_controllers.remove(&link_state.peer));
             }
@@ -423,7 +439,7 @@ impl Cluster {
             .set(Timer::Redial(peer), Some(self.now.instant + wait));
     }
 
-    /// Closes a link, which is then as if it had never been.
+    /// Closes a link without scheduling a redial.
     pub(super) fn close(&mut self, link: LinkId, code: CloseCode) {
         if self.remove_link(link).is_some() {
             self.outbox.push_back(ClusterAction::Close { link, code });
@@ -439,7 +455,7 @@ impl Cluster {
         Some(link_state)
     }
 
-    /// A link had its time: whoever waits for something there goes on without it.
+    /// Closes a link that has timed out, and handles it as a failure.
     pub(super) fn time_out_link(&mut self, link: LinkId) {
         self.outbox.push_back(ClusterAction::Close {
             link,
@@ -448,7 +464,7 @@ impl Cluster {
         self.handle_link_lost(link, None);
     }
 
-    /// An open link with somebody for this reason.
+    /// Returns the open link to `peer` with this purpose, if there is one.
     pub(super) fn link_with(&self, peer: &BotId, purpose: LinkPurpose) -> Option<LinkId> {
         let is_match = |link_state: &ClusterLink| {
             link_state.is_open && link_state.purpose == purpose && link_state.peer == *peer
@@ -459,7 +475,7 @@ impl Cluster {
             .map(|(link, _)| *link)
     }
 
-    /// All open links of one kind.
+    /// Returns all open links with this purpose, and their peers.
     pub(super) fn links_of(&self, purpose: LinkPurpose) -> Vec<(LinkId, BotId)> {
         let open = self
             .links
@@ -469,7 +485,7 @@ impl Cluster {
             .collect()
     }
 
-    /// With whom this bot wants to be linked all the time, and where they are.
+    /// Returns the peers to which this bot should keep a link in its current role.
     fn desired_links(&self) -> Vec<(BotId, SocketAddr, LinkPurpose)> {
         let relay = self
             .config
@@ -504,7 +520,8 @@ impl Cluster {
             let others = self.known_controllers.values().filter(|member| {
                 controller_links().all(|link_state| link_state.peer != member.key)
             });
-            // Those who dialled this bot may do so to keep it from all others.
+            // Count only outbound links, because an attacker could eclipse this bot with inbound
+            // ones.
             let missing = TARGET_CONTROLLER_LINKS.saturating_sub(
                 controller_links()
                     .filter(|link_state| link_state.is_dialled)
@@ -519,7 +536,7 @@ impl Cluster {
         desired
     }
 
-    /// Dials who is missing, and closes what is no more needed.
+    /// Closes the links that are no longer needed, and dials the missing ones.
     pub(super) fn maintain_links(&mut self) {
         if self.is_relay() {
             return;
@@ -585,7 +602,8 @@ impl Cluster {
         }
     }
 
-    /// Whether a member is to dial this bot: all dial the controller and the backup, and only one that does not come is called.
+    /// Returns `true` if the member `key` should dial this bot. The controller and the backup dial
+    /// a member only after waiting for it (G-2).
     fn expects_dial_from(&self, key: &BotId) -> bool {
         let Some(membership) = self
             .membership
@@ -603,7 +621,7 @@ impl Cluster {
         self.outbox.push_back(ClusterAction::Notify(event));
     }
 
-    /// Whether somebody may send one more note into the network.
+    /// Takes a token from the link's rate limit. Returns `false` if none is left.
     pub(super) fn check_receive_limit(&mut self, link: LinkId) -> bool {
         let now = self.now.instant;
         self.links

@@ -1,4 +1,7 @@
-//! A member's seat: the directory that it has, and how the controller makes the next one.
+//! This bot's membership in a cluster, and the replication of the directory (G-10, G-11, G-17).
+//!
+//! As in Raft's single-server membership changes, consecutive directories differ by at most one
+//! member, and the controller signs a new one only after a majority has stored the previous one.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -23,31 +26,32 @@ use interbot::protocol::link::PeerError;
 use interbot::storage;
 use interbot::util::address::is_public;
 
-/// After so many leases without a word a member is put out.
+/// Number of lease durations without an ACK after which a member is removed (G-16).
 const REMOVAL_LEASES: u32 = 5;
 
-/// What is durable of a directory.
+/// The version and digest of a directory.
 pub(super) type DirectoryStamp = (DirectoryVersion, [u8; 8]);
 
-/// A member's place in its cluster.
+/// The state of a bot that is a member of a cluster.
 pub(super) struct ClusterMembership {
     pub(super) signed: SignedDirectory,
     pub(super) election: Election,
-    /// The newest directory that is durable, and its digest.
+    /// The version and digest of the latest durable directory.
     pub(super) stored: DirectoryStamp,
-    /// The controller's last round, until it is answered.
+    /// The lease round that this bot has yet to acknowledge.
     pub(super) pending_round: Option<u32>,
-    /// Who may come, by the controller's word.
+    /// The applicants that the controller has announced.
     pub(super) expected: BTreeMap<BotId, Applicant>,
-    /// Who came and has no place yet, with its signature.
+    /// Applicants that have arrived but are not in the directory yet, with their arrival
+    /// signatures.
     pub(super) arrivals: BTreeMap<BotId, [u8; 64]>,
-    /// When each member was heard last, and which directory it has stored.
+    /// For each member, the time of its latest ACK and the directory version that it has stored.
     pub(super) last_seen: BTreeMap<BotId, (Instant, DirectoryVersion)>,
-    /// Votes for this bot, since when it stands, and when it asked last.
+    /// The signed votes for this bot in its current campaign.
     pub(super) votes: BTreeMap<BotId, [u8; 64]>,
     pub(super) campaign_started_at: Instant,
     pub(super) votes_requested_at: Instant,
-    /// A controller that was proved to lie.
+    /// The latest controller that was proved to be Byzantine.
     pub(super) convicted: Option<BotId>,
 }
 
@@ -74,15 +78,18 @@ impl ClusterMembership {
         }
     }
 
-    /// Whether somebody answered the controller lately.
+    /// Returns `true` if the member has sent an ACK within the duration of a lease grant.
     pub(super) fn is_responsive(&self, now: Instant, key: &BotId) -> bool {
         self.last_seen
             .get(key)
             .is_some_and(|(seen_at, _)| now.since(*seen_at) < self.election.lease().grant)
     }
 
-    /// Whether a majority has stored this very directory. Before that there is no next one: two lists that differ by one member have no
-    /// majorities without a member in common, but two that differ by more may. A controller with old records gets the newest one first.
+    /// Returns `true` if a majority has stored exactly the current directory.
+    ///
+    /// The next directory must wait for this (G-10): the majorities of two member lists intersect
+    /// if the lists differ by one member, but may be disjoint otherwise. It also makes a controller
+    /// with rolled-back state catch up before it signs anything.
     fn is_committed(&self) -> bool {
         let version = self.signed.directory.version;
         let replicas = self
@@ -93,7 +100,10 @@ impl ClusterMembership {
         is_majority(&replicas.collect(), &self.signed.directory.keys())
     }
 
-    /// The next directory, if something is to be changed: one member less or more, one that `moved`, or another backup.
+    /// Returns the next directory, or `None` if no change is due or allowed.
+    ///
+    /// A directory removes one member, adds one, or updates the address of `moved`, in this order
+    /// of priority. It may also appoint another backup.
     fn next_directory(&mut self, now: Instant, moved: Option<ClusterMember>) -> Option<Directory> {
         if !self.election.can_act(now) || !self.is_committed() {
             return None;
@@ -145,9 +155,7 @@ impl ClusterMembership {
 }
 
 impl Cluster {
-    // ---- getting and losing it ----
-
-    /// Takes its place in a cluster, as its founder or as a member.
+    /// Becomes a member of the cluster, or its controller if this bot has just created it.
     pub(super) fn enter_cluster(&mut self, signed_directory: SignedDirectory, is_controller: bool) {
         let (now, lease, keys) = (
             self.now.instant,
@@ -174,7 +182,7 @@ impl Cluster {
         self.notify(ClusterEvent::MembersChanged(keys));
     }
 
-    /// Is in no cluster any more, and looks for another.
+    /// Leaves the cluster and starts joining another.
     pub(super) fn leave_cluster(&mut self) {
         self.membership = None;
         self.timers.set(Timer::Leaderless, None);
@@ -183,7 +191,8 @@ impl Cluster {
         self.notify(ClusterEvent::LeftCluster);
     }
 
-    /// Somebody leads: this bot stays for ten more leases.
+    /// Notes that the cluster has a working controller, so this bot stays for ten more lease
+    /// durations (G-16).
     pub(super) fn reset_leaderless_timer(&mut self) {
         self.timers.set(
             Timer::Leaderless,
@@ -191,7 +200,7 @@ impl Cluster {
         );
     }
 
-    /// Writes the seat down; what is to be done then waits for it.
+    /// Persists the term, the vote and the directory. `next_step` runs once they are durable.
     pub(super) fn persist_membership(&mut self, next_step: AfterPersist) {
         let Some(membership) = &self.membership else {
             return;
@@ -207,7 +216,8 @@ impl Cluster {
         self.after_persist.push_back((write, next_step));
     }
 
-    /// Goes on with a seat that was written down; nothing when it cannot be read.
+    /// Restores the membership from the body of its storage item. Returns `None` if that is
+    /// malformed.
     pub(super) fn restore_membership(&mut self, body: &Bytes) -> Option<()> {
         let (term, rest) = body.split_first_chunk()?;
         let (vote, signed_directory) = rest.split_first_chunk::<32>()?;
@@ -247,9 +257,7 @@ impl Cluster {
         Some(())
     }
 
-    // ---- directories ----
-
-    /// A controller signs the next directory, if one is due.
+    /// Publishes the next directory if this bot is the controller and a change is due.
     pub(super) fn update_directory(&mut self) {
         let (now, moved) = (self.now.instant, self.moved_member());
         let Some(membership) = self
@@ -270,7 +278,7 @@ impl Cluster {
         let admitted = admitted.map(|(key, signature)| (*key, Some(*signature)));
         self.publish_directory(next, votes);
         if let Some((applicant, signature)) = admitted {
-            // Whoever else expects it can forget it.
+            // G-7: the other clusters can stop expecting the applicant.
             self.broadcast(&ClusterMessage::JoinStatus {
                 applicant,
                 controller: self.own_id,
@@ -279,8 +287,8 @@ impl Cluster {
         }
     }
 
-    /// The new entry of a member that comes from another address than the directory says. One that only its neighbours can dial is not
-    /// taken in place of a public one.
+    /// Returns the updated entry of a member that has connected from a new address, if there is
+    /// one. A private address never replaces a public one (G-29).
     fn moved_member(&self) -> Option<ClusterMember> {
         let directory = self.directory().filter(|_| self.config.checks_addresses)?;
         let is_inbound_member = |link_state: &&ClusterLink| {
@@ -306,14 +314,14 @@ impl Cluster {
             })
     }
 
-    /// Signs a directory; it leaves once it is durable.
+    /// Signs and adopts a directory. It is sent once it is durable.
     pub(super) fn publish_directory(&mut self, next: Directory, votes: Vec<SignedVote>) {
         let signed_directory =
             SignedDirectory::new(next, votes, |bytes| self.sign("directory", bytes));
         self.adopt_directory(signed_directory);
     }
 
-    /// Takes a newer directory for its own.
+    /// Replaces the current directory with a newer one, persists it, and emits the changes.
     fn adopt_directory(&mut self, signed_directory: SignedDirectory) {
         let (now, keys, stored) = (
             self.now.instant,
@@ -350,7 +358,7 @@ impl Cluster {
         }
     }
 
-    /// Whether its controller signed a directory.
+    /// Returns `true` if the directory is signed by the controller that it names.
     fn verify_directory(&self, signed_directory: &SignedDirectory) -> bool {
         self.verify(
             &signed_directory.directory.controller,
@@ -360,7 +368,8 @@ impl Cluster {
         )
     }
 
-    /// Whether a majority of the members that this bot knows elected a directory's controller.
+    /// Returns `true` if the directory carries valid votes from a majority of the members that this
+    /// bot knows.
     fn verify_election(&self, signed_directory: &SignedDirectory) -> bool {
         let Directory {
             cluster,
@@ -379,7 +388,7 @@ impl Cluster {
         is_majority(&votes.map(|vote| vote.0).collect(), &members)
     }
 
-    /// Another has a directory: it is taken if it is newer, and its controller was elected.
+    /// Handles DIRECTORY, and adopts it if it is newer and its controller was elected (G-11).
     pub(super) fn handle_directory(
         &mut self,
         link: LinkId,
@@ -411,7 +420,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// A directory is durable: the controller gives it to all, a member says that it has it, and who let somebody in passes it on.
+    /// Sends the messages that were waiting for a directory to become durable.
+    ///
+    /// The controller sends the directory to its members, an entry point sends it to admitted
+    /// applicants, and a member sends ACK.
     pub(super) fn announce_directory(&mut self, stored: DirectoryStamp) {
         let (now, own_id) = (self.now.instant, self.own_id);
         let Some(membership) = &mut self.membership else {
@@ -457,7 +469,8 @@ impl Cluster {
         }
     }
 
-    /// Shows the directory to somebody, once it is durable: nobody may sign another of an edition that others have seen.
+    /// Sends the current directory if it is durable. Otherwise a crash could make an honest
+    /// controller sign a second directory with the same version (G-10).
     pub(super) fn send_directory(&mut self, link: LinkId) {
         let Some(membership) = self
             .membership
@@ -470,7 +483,7 @@ impl Cluster {
         self.send(link, &signed_directory);
     }
 
-    /// Tells which directory this bot has stored, and which round it answers.
+    /// Builds an ACK for the stored directory. A `round` of 0 grants no lease.
     pub(super) fn ack(&self, round: u32) -> ClusterMessage {
         let (version, digest) = self
             .membership
@@ -483,9 +496,7 @@ impl Cluster {
         }
     }
 
-    // ---- lies ----
-
-    /// Two directories that are to be the controller's.
+    /// Handles EQUIVOCATION, and convicts the controller if the proof is valid.
     pub(super) fn handle_equivocation(&mut self, directories: Box<[SignedDirectory; 2]>) {
         let Some(controller) = self.directory().map(|directory| directory.controller) else {
             return;
@@ -508,7 +519,8 @@ impl Cluster {
         }
     }
 
-    /// The controller is proved to lie: this bot keeps to it no longer, and shows the others why.
+    /// Stops granting leases to a controller that is proved to be Byzantine, and forwards the proof
+    /// (G-17).
     pub(super) fn convict_controller(&mut self, proof: &ClusterMessage) {
         let Some(membership) = &mut self.membership else {
             return;

@@ -1,4 +1,4 @@
-//! What bots of a network of clusters say to each other.
+//! The messages of the cluster protocol and their canonical CBOR encoding.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -21,25 +21,26 @@ use interbot::wire::number::cluster::{
 };
 use interbot::wire::{CborError, CborReader, CborWriter, DecodeError, FixedReader};
 
-/// Most bytes that one friend says to another at once.
+/// Maximum length of a text between friends, in bytes.
 pub const MAX_TEXT_LEN: usize = 4096;
-/// Most members that let one newcomer in: if one is gone, it takes the next.
+/// Maximum number of entry points in a REFERRAL.
 pub(super) const MAX_ENTRY_POINTS: usize = 3;
-/// Most controllers that are named at once.
+/// Maximum number of controllers in a CONTROLLERS message.
 pub(super) const MAX_LISTED_CONTROLLERS: usize = 8;
-/// Most bytes of a parcel: a text with its author, kind, password and number before it, a signature behind it, and the box around it.
+/// Maximum length of a sealed box: its overhead, the sender's id, the kind, the password, the
+/// sequence number, a text and the signature.
 const MAX_SEALED_LEN: usize = SEALED_BOX_OVERHEAD + 32 + 1 + 16 + 4 + MAX_TEXT_LEN + 64;
 
-/// What a bot wants to know that looks for somebody's key, and where it waits for the answers.
+/// A signed request for the key that belongs to a handle (G-24).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct KeyLookup {
     pub(super) requester: BotId,
     pub(super) address: SocketAddr,
-    /// Whoever comes with an answer shows it.
+    /// The password that voters present when they deliver their ballots.
     pub(super) password: [u8; 16],
-    /// Whom it looks for.
+    /// The handle to look up.
     pub(super) handle: String,
-    /// The asker's, under all of that.
+    /// The requester's signature over the other fields.
     pub(super) signature: [u8; 64],
 }
 
@@ -55,7 +56,7 @@ impl KeyLookup {
         .concat()
     }
 
-    /// One that is not signed yet; nothing when this is no handle.
+    /// Creates an unsigned lookup. Returns `None` if `handle` is malformed.
     pub(super) fn new(
         requester: BotId,
         address: SocketAddr,
@@ -94,84 +95,89 @@ impl KeyLookup {
         })
     }
 
-    /// What a controller signs that hands it out.
+    /// Returns the bytes that a controller signs when it sends this lookup to its members in a
+    /// POLL.
     pub(super) fn poll_bytes(&self) -> Vec<u8> {
         [&self.to_bytes()[..], &self.signature].concat()
     }
 }
 
-/// Somebody who wants to join.
+/// A bot that wants to join a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Applicant {
     pub(super) member: ClusterMember,
-    /// It draws another one each time, so that what it signed before is worth nothing now.
+    /// Fresh for every attempt, so that earlier arrival signatures cannot be replayed.
     pub(super) nonce: [u8; 16],
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum ClusterMessage {
-    /// Newcomer to relay: let me in. I take links at this port.
+    /// Applicant to relay: requests a referral. `port` is the applicant's listening port.
     Join {
         port: u16,
         name: String,
         nonce: [u8; 16],
     },
-    /// Relay to every controller: is there room for this one?
+    /// Relay to all controllers: asks if the cluster has capacity for this applicant.
     Availability(Applicant),
-    /// Controller to relay, relay to newcomer: these let you into the cluster that this one leads. Without any there is no room.
+    /// Controller to relay, and relay to applicant: lists the entry points to `controller`'s
+    /// cluster. An empty list means that there is no capacity.
     Referral {
         applicant: ClusterMember,
         controller: BotId,
         entry_points: Vec<ClusterMember>,
     },
-    /// Controller to members: this one may come, from this address.
+    /// Controller to members: announces an applicant and its source address.
     Expect(Applicant),
-    /// To the controller, and from it to all others: the newcomer came to this controller's cluster, and signed that. Without a signature, to
-    /// members: it is not coming.
+    /// With a signature, entry point to controller and on to all controllers: the applicant arrived
+    /// at `controller`'s cluster. Without one, controller to members: stop expecting the applicant.
     JoinStatus {
         applicant: BotId,
         controller: BotId,
         signature: Option<[u8; 64]>,
     },
-    /// The members, and who leads them.
+    /// Between members, and to an admitted applicant: the signed directory.
     Directory(Box<SignedDirectory>),
-    /// Controller to members: keep to me.
+    /// Controller to members: requests a lease grant for this round.
     Renew {
         version: DirectoryVersion,
         round: u32,
     },
-    /// The answer, if it has a round; and which directory the member has stored.
+    /// Between members: reports the stored directory, and grants the lease if `round` is not 0.
     Ack {
         version: DirectoryVersion,
         digest: [u8; 8],
         round: u32,
     },
-    /// Candidate to members: I want to lead, and have this directory.
+    /// Candidate to members: requests a vote. `version` is that of the candidate's stored
+    /// directory.
     RequestVote {
         term: Term,
         version: DirectoryVersion,
     },
-    /// The answer.
+    /// Member to candidate: a signed vote.
     Vote { term: Term, signature: [u8; 64] },
-    /// To a candidate or controller: this term was begun already.
+    /// Member to candidate or controller: the sender has already reached `term`.
     StaleTerm { term: Term },
-    /// Where other clusters' controllers are.
+    /// Lists the keys and addresses of other clusters' controllers.
     Controllers(Vec<ClusterMember>),
-    /// Sealed for one bot, wherever it is.
+    /// An end-to-end encrypted message for one bot anywhere in the network.
     Sealed { to: BotId, sealed: Bytes },
-    /// To all clusters: whose key has this name?
+    /// To all controllers: requests the key that belongs to a handle.
     Lookup(KeyLookup),
-    /// Controller to members: answer this. If its asker never signed it, members show it to each other: the controller's signature convicts it.
+    /// Controller to members: asks them to vote on a lookup, with the controller's signature. If
+    /// the requester's signature is invalid, members forward the message as proof against the
+    /// controller.
     Poll(KeyLookup, [u8; 64]),
-    /// Member to asker: one of so many members says that this is the key.
+    /// Member to requester: confirms `key`, and reports the size of the voter's cluster.
     Ballot {
         cluster: ClusterId,
         members: u8,
         key: BotId,
     },
-    /// Between friends.
+    /// A text on a direct link between friends.
     Text(Bytes),
-    /// What proves that the controller lied: two directories of one edition.
+    /// Between members: two different directories that the controller signed for one version.
     Equivocation(Box<[SignedDirectory; 2]>),
 }
 
@@ -230,7 +236,7 @@ fn encode_members<'a>(members: impl IntoIterator<Item = &'a ClusterMember>) -> V
         .collect()
 }
 
-/// Reads bytes of which there are so many.
+/// Reads a byte string whose length must be in `lengths`.
 fn read_bounded<'a>(
     r: &mut CborReader<'a>,
     lengths: RangeInclusive<usize>,
@@ -241,7 +247,7 @@ fn read_bounded<'a>(
 }
 
 impl ClusterMessage {
-    /// Reads a message in its one encoding.
+    /// Decodes a message, and rejects any encoding that is not canonical.
     pub(super) fn decode(bytes: &Bytes) -> Result<Self, CborError> {
         let r = &mut CborReader::new(bytes);
         let message = match (r.array()?, r.uint()?) {

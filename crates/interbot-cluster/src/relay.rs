@@ -1,4 +1,7 @@
-//! The relay introduces newcomers to clusters. It certifies nothing and decides nothing: one that lies can refuse, and no more.
+//! The relay, which refers applicants to clusters (G-4).
+//!
+//! The relay is untrusted and certifies nothing. A Byzantine relay can only refuse an applicant or
+//! refer it to a cluster of the attacker's choice.
 
 use alloc::collections::BTreeSet;
 use alloc::string::String;
@@ -14,22 +17,22 @@ use interbot::BotId;
 use interbot::LinkId;
 use interbot::protocol::link::CloseCode;
 
-/// How long a relay waits for clusters that do not answer.
+/// How long the relay waits for the controllers to respond to AVAILABILITY.
 const AVAILABILITY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A newcomer for whom clusters were asked.
+/// An applicant for which the relay is querying the controllers.
 pub(super) struct PendingJoin {
     link: LinkId,
     applicant: ClusterMember,
-    /// Controllers that did not answer yet.
+    /// Links to the controllers that have not responded yet.
     awaited: BTreeSet<LinkId>,
-    /// One of the offers, each as likely as the others, and how many there were.
+    /// A uniformly random one of the `referrals` positive responses so far (reservoir sampling).
     chosen: Option<(BotId, Vec<ClusterMember>)>,
     referrals: u64,
 }
 
 impl Cluster {
-    /// A newcomer wants to join: every controller is asked.
+    /// Handles JOIN by sending AVAILABILITY to all linked controllers.
     pub(super) fn handle_join(&mut self, link: LinkId, port: u16, name: String, nonce: [u8; 16]) {
         let Some(link_state) = self
             .links
@@ -73,7 +76,7 @@ impl Cluster {
         self.finish_join(key, false);
     }
 
-    /// A controller answers.
+    /// Handles a controller's response to AVAILABILITY.
     pub(super) fn handle_controller_referral(
         &mut self,
         from: LinkId,
@@ -98,7 +101,8 @@ impl Cluster {
         self.finish_join(key, false);
     }
 
-    /// Tells a newcomer where to go, once all have answered or the time is over.
+    /// Sends the applicant its REFERRAL if all controllers have responded or the query has timed
+    /// out.
     pub(super) fn finish_join(&mut self, key: BotId, timed_out: bool) {
         if !self
             .pending_joins
@@ -129,7 +133,7 @@ impl Cluster {
         self.close(link, CloseCode::GoingAway);
     }
 
-    /// Some of the controllers that a relay or a controller knows, but not this one.
+    /// Sends a random sample of the other linked controllers on the link `to`.
     pub(super) fn send_controllers(&mut self, to: LinkId) {
         let known = self
             .links

@@ -1,4 +1,4 @@
-//! Messages, signatures and boxes of a network of clusters, for peers in other languages.
+//! Generates and checks the test vectors in `tests/vectors/cluster.json`.
 
 use alloc::vec::Vec;
 use core::net::SocketAddr;
@@ -18,7 +18,7 @@ use interbot::wire::CborWriter;
 use interbot::{BotId, CommunityId, Identity};
 use interbot_testkit::vectors::{check, hex};
 
-/// The key with this number has the seed of 32 such bytes.
+/// Returns the id of the key whose seed is 32 times the byte `number`.
 fn key(number: u8) -> BotId {
     Identity::from_seed([number; 32]).id()
 }
@@ -232,7 +232,7 @@ fn messages() -> Vec<(&'static str, ClusterMessage)> {
     .into()
 }
 
-/// What is no message.
+/// Returns malformed messages, which the decoder must reject.
 fn refused() -> Vec<(&'static str, Bytes)> {
     let write = |write: &dyn Fn(&mut CborWriter<'_>)| {
         let mut out = BytesMut::new();

@@ -1,8 +1,8 @@
-//! Reads a tree of 10,000 messages from another peer over loopback, against the bare work: the same datagrams, 32 under way at a time, and
-//! the hash of each node.
+//! Measures fetching a tree of 10,000 posts over loopback.
 //!
-//! Prints `ratio NAME VALUE` and `figure NAME VALUE` from interleaved rounds. The clock is the CPU time of both ends, which a busy machine
-//! disturbs little.
+//! The baseline exchanges the same datagrams, 32 in flight, and only hashes each node. The
+//! benchmark prints `ratio NAME VALUE` and `figure NAME VALUE` lines from interleaved rounds. It
+//! measures the CPU time of both ends, which is robust against other load.
 
 use std::hint::black_box;
 use std::net::{SocketAddr, UdpSocket};
@@ -16,7 +16,7 @@ use interbot_microblog::{
 use rustix::time::{ClockId, clock_gettime};
 
 const MESSAGES: usize = 10_000;
-/// Odd, so that the median is one of them.
+/// The number of rounds. It is odd, so that the median is a measured value.
 const ROUNDS: usize = 21;
 const IN_FLIGHT: usize = 32;
 
@@ -45,7 +45,7 @@ fn socket() -> UdpSocket {
     socket
 }
 
-/// Starts a peer with all the messages in a thread of its own.
+/// Starts the publishing peer in its own thread, and returns its address.
 fn publish() -> SocketAddr {
     let (socket, start) = (socket(), Clock::now());
     let address = socket.local_addr().expect("it is bound");
@@ -70,7 +70,7 @@ fn publish() -> SocketAddr {
     address
 }
 
-/// Follows the author to the end, and returns what was asked for.
+/// Fetches the author's whole tree, and returns the hashes that were requested.
 fn follow(author: SocketAddr) -> Vec<BlogHash> {
     let (socket, start, mut buffer) = (socket(), Clock::now(), [0; 2_048]);
     let mut blog = peer("reader");
@@ -117,7 +117,7 @@ fn follow(author: SocketAddr) -> Vec<BlogHash> {
     requested
 }
 
-/// Fetches the same nodes, checks their hashes, and does nothing else.
+/// The baseline: fetches the given nodes and verifies their hashes.
 fn fetch(author: SocketAddr, hashes: &[BlogHash]) {
     let (socket, mut buffer) = (socket(), [0; 2_048]);
     let hello = BlogMessage::Hello {
@@ -150,7 +150,7 @@ fn fetch(author: SocketAddr, hashes: &[BlogHash]) {
     }
 }
 
-/// CPU time of both ends and time on the wall, in milliseconds.
+/// Returns the process's CPU time and the elapsed time of `run`, in milliseconds.
 fn time(run: impl FnOnce()) -> (f64, f64) {
     let cpu = || {
         let now = clock_gettime(ClockId::ProcessCPUTime);
@@ -170,7 +170,7 @@ fn median(values: impl Iterator<Item = f64>) -> f64 {
 fn main() {
     let author = publish();
     let hashes = follow(author);
-    // `cargo test --benches` only asks whether it runs.
+    // With `--test`, only check that the benchmark runs.
     let rounds = if std::env::args().any(|argument| argument == "--test") {
         1
     } else {

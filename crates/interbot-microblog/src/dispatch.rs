@@ -1,14 +1,17 @@
-//! What others say: requests get their answers, answers go to whoever asked.
+//! Incoming datagrams: serves requests, and matches replies to pending requests.
 
 use super::*;
 
-/// How long somebody may ask after a `Hello`.
+/// How long a peer may send requests after its `Hello`.
 const INBOUND_SESSION_LIFETIME: Duration = Duration::from_secs(3_600);
-/// So many new sessions push out those before them: anybody can open one, from any address. Whoever loses its session is told so when it
-/// asks, and opens another.
+/// Maximum number of sessions in each of the two generations.
+///
+/// Source addresses can be spoofed, so new sessions evict old ones. An evicted peer gets an `Error`
+/// and opens a new session.
 const SESSIONS_PER_GENERATION: usize = 4_096;
 
-/// Who said `Hello`, and when: those of late, and those before them. 1 MB at worst.
+/// The time of the latest `Hello` per address, in a recent and a previous generation. Uses at most
+/// about 1 MB.
 #[derive(Debug, Default)]
 pub(super) struct InboundSessions([BTreeMap<SocketAddr, Instant>; 2]);
 
@@ -41,7 +44,8 @@ impl Microblog {
             return;
         }
         let has_session = self.sessions.is_open(now, &from);
-        // Nodes are sent as fast as a guest asks for them; everything else costs a signature, or answers a stranger.
+        // `GetDatum` within a session is not rate limited. Every other request costs a signature or
+        // comes from outside a session.
         let is_exempt = has_session && matches!(datagram.message, BlogMessage::GetDatum(_));
         if !is_exempt && !self.signature_limit.try_consume(now) {
             return;
@@ -50,7 +54,7 @@ impl Microblog {
             BlogMessage::Hello { .. } => {
                 self.sessions.open(now, from);
                 self.server.handle_hello(now, from);
-                // Some programs open the way through a NAT with it.
+                // Some implementations punch a hole in their NAT with `Hello`.
                 self.retransmit_early(from);
                 (from, self.hello_reply(id))
             }
@@ -62,7 +66,8 @@ impl Microblog {
                 Some(value) => (from, BlogMessage::Datum { hash, value }.encode(id, None)),
                 None => (from, BlogMessage::NoDatum(hash).encode(id, None)),
             },
-            // Anybody else could have this peer write to whom it likes.
+            // Accept this only from the server. Otherwise any sender could direct our datagrams at
+            // a victim.
             BlogMessage::NatTraversalServer(to) if self.server.has_address(&from) => {
                 (to, self.hello_reply(0))
             }
@@ -114,7 +119,8 @@ impl Microblog {
         }
     }
 
-    /// Whether an answer may be theirs. Whoever has no key signs nothing.
+    /// Returns `true` if the reply is signed by the expected key, or needs no signature. Reports
+    /// [`BlogPeerState::Unsigned`] if a required signature is missing.
     fn authenticate(&mut self, destination: &Destination, datagram: &BlogDatagram<'_>) -> bool {
         let key = match destination {
             Destination::Server => self.server.key(),
@@ -130,7 +136,7 @@ impl Microblog {
         is_trusted
     }
 
-    /// Sends this address again what it did not answer: it just showed that the way is open.
+    /// Retransmits a pending `Hello` or `RootRequest` to an address that has just proved reachable.
     fn retransmit_early(&mut self, address: SocketAddr) {
         if let Some(pending) = self.requests.take_early_retransmission(address) {
             self.outbox.push_back(BlogAction::Send {

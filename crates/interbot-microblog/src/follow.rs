@@ -1,40 +1,48 @@
-//! Following others: where they are, whether their tree changed, and what is new in it.
+//! Following other peers: address lookup, sessions, root polling, and fetching of new nodes.
+//!
+//! The number of requests in flight is limited by an additive-increase, multiplicative-decrease
+//! (AIMD) window.
 
 use super::http::read_peer;
 use super::reader::{TreeReader, Visited};
 use super::*;
 
-/// How long others are trusted to remember a `Hello`: five minutes less than they should.
+/// How long a session with another peer is used: five minutes less than the hour that it should
+/// last.
 const OUTBOUND_SESSION_LIFETIME: Duration = Duration::from_secs(55 * 60);
-/// Most requests under way to one peer. It has room for them: 36 kB of answers.
+/// Maximum number of requests in flight to one peer. Their replies take up to about 36 kB.
 const MAX_WINDOW: usize = 32;
-/// Most addresses at which one peer is greeted at once: those that the server lists, and those from which it showed itself.
+/// Maximum number of addresses of one peer with a pending `Hello`, including those learnt by NAT
+/// traversal.
 const MAX_HELLO_ADDRESSES: usize = 16;
-/// Whoever is not there is looked for again after ever more time, since it may just be starting.
+/// Initial backoff for an unreachable peer or server. It is short, because the peer may be just
+/// starting.
 pub(super) const MIN_RETRY_DELAY: Duration = Duration::from_secs(2);
-/// But at least so often, or as often as news are asked for.
+/// Maximum backoff. For a followed peer, the poll interval applies instead if it is longer.
 pub(super) const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
-/// How long the host may take to ask the server.
+/// How long to wait for the host to report an HTTPS response.
 pub(super) const HTTP_RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 pub(super) struct FollowedPeer {
     key: Option<BlogPublicKey>,
-    /// Where it answered, and until when it knows this peer.
+    /// The address and expiry of the open session.
     session: Option<(SocketAddr, Instant)>,
     reader: TreeReader,
-    /// What the host was told.
+    /// The state that was last reported to the application.
     state: Option<BlogPeerState>,
-    /// When to begin again; nothing while requests are under way.
+    /// When to poll next. `None` while requests are in flight, or if the tree is too large.
     due: Option<Instant>,
     in_flight: usize,
-    /// How many may be: one more for each answer, half as many for each that is late.
+    /// The congestion window. It grows by one per reply, and halves per retransmission.
     window: usize,
-    /// How often it could not be reached since it last was.
+    /// Consecutive failed attempts to reach the peer.
     failures: u32,
-    /// Whether it had no answer for one of its nodes: its tree changed.
+    /// Whether the peer replied `NoDatum` since the latest `Root`, which means that its tree
+    /// changed.
     has_missing_node: bool,
-    /// Whether a node came since the root did. Else it does not help to ask for the root again.
+    /// Whether a node has arrived since the latest `Root`. If not, requesting the root again
+    /// immediately would only loop.
     has_progress: bool,
 }
 
@@ -74,7 +82,8 @@ impl FollowedPeer {
 }
 
 impl Microblog {
-    /// Asks those for news whose turn it is.
+    /// Polls the followed peers that are due. A peer without a session is first looked up at the
+    /// server.
     pub(super) fn drive_followed(&mut self) {
         let now = self.now.instant;
         while let Some((name, followed)) = self
@@ -94,7 +103,7 @@ impl Microblog {
         }
     }
 
-    /// Takes what the server says of a peer, and tries all its addresses.
+    /// Handles the server's listing of a peer, and sends `Hello` to all its addresses.
     pub(super) fn handle_peer_listing(&mut self, name: &BlogName, response: Option<(u16, &[u8])>) {
         let Some(followed) = self.followed.get_mut(name) else {
             return;
@@ -121,7 +130,7 @@ impl Microblog {
         }
     }
 
-    /// Takes an answer that was checked.
+    /// Handles a followed peer's reply, which has already been matched and verified.
     pub(super) fn handle_peer_reply(
         &mut self,
         name: &BlogName,
@@ -136,7 +145,7 @@ impl Microblog {
         followed.window = (followed.window + 1).min(MAX_WINDOW);
         match (kind, message) {
             (RequestKind::Hello, _) => {
-                // Its other addresses are not needed.
+                // Cancel the `Hello` requests to the peer's other addresses.
                 self.close_session(name);
                 if let Some(followed) = self.followed.get_mut(name) {
                     followed.session = Some((from, self.now.instant + OUTBOUND_SESSION_LIFETIME));
@@ -166,7 +175,7 @@ impl Microblog {
                 followed.has_missing_node = true;
                 self.advance_reader(name);
             }
-            // It forgot this peer, mostly since it was started anew.
+            // An `Error` means that the peer has lost our session, usually by restarting.
             _ => {
                 let is_first_failure = kind == RequestKind::Root && followed.failures == 0;
                 self.close_session(name);
@@ -180,7 +189,7 @@ impl Microblog {
         }
     }
 
-    /// Hands over what was read, and asks for more.
+    /// Delivers the posts that are ready, and requests further nodes.
     fn advance_reader(&mut self, name: &BlogName) {
         let Some(followed) = self.followed.get_mut(name) else {
             return;
@@ -214,7 +223,7 @@ impl Microblog {
         if followed.reader.is_done() {
             self.schedule_poll(name, BlogPeerState::Synced);
         } else if followed.has_missing_node {
-            // What is under way may still come, and is kept.
+            // Wait for the requests in flight, because their nodes can be reused.
             match (followed.in_flight, followed.has_progress) {
                 (0, true) => self.request_from_peer(name, address, RequestKind::Root),
                 (0, false) => self.schedule_poll(name, BlogPeerState::Syncing),
@@ -230,7 +239,8 @@ impl Microblog {
         }
     }
 
-    /// A request was sent again. What begins a talk may not have come through a NAT: the server tells the other side to open it.
+    /// Halves the window after a retransmission. If a `Hello` or `RootRequest` was lost, also asks
+    /// the server for NAT traversal.
     pub(super) fn handle_retransmission(
         &mut self,
         to: SocketAddr,
@@ -252,8 +262,11 @@ impl Microblog {
         }
     }
 
-    /// Somebody said `HelloReply` unasked. Some routers give a peer another port for each address that it writes to: the listed one leads
-    /// nowhere then, and this one to the peer.
+    /// Sends `Hello` to the source of a validly signed, unsolicited `HelloReply` from a followed
+    /// peer.
+    ///
+    /// A symmetric NAT maps a different port for each destination, so the address that the server
+    /// lists does not work but this one does.
     pub(super) fn handle_unsolicited_hello_reply(
         &mut self,
         from: SocketAddr,
@@ -283,7 +296,7 @@ impl Microblog {
         }
     }
 
-    /// A request was never answered.
+    /// Handles a request that got no reply after its last retransmission.
     pub(super) fn handle_request_expired(&mut self, name: &BlogName, kind: RequestKind) {
         let Some(followed) = self.followed.get_mut(name) else {
             return;
@@ -292,7 +305,7 @@ impl Microblog {
         if let RequestKind::Datum(hash) = kind {
             followed.reader.cancel(&hash);
         }
-        // Its other addresses may be better.
+        // A `Hello` to another address of the peer may still succeed.
         if kind != RequestKind::Hello || followed.in_flight == 0 {
             let is_unsigned = followed.state == Some(BlogPeerState::Unsigned);
             self.close_session(name);
@@ -307,7 +320,7 @@ impl Microblog {
         }
     }
 
-    /// Ends the session and all requests of it.
+    /// Closes the session with a peer and cancels its pending requests.
     fn close_session(&mut self, name: &BlogName) {
         let Some(followed) = self.followed.get_mut(name) else {
             return;
@@ -320,7 +333,7 @@ impl Microblog {
         (followed.session, followed.in_flight, followed.due) = (None, 0, None);
     }
 
-    /// Leaves a peer alone for a while.
+    /// Schedules the next poll, with backoff if there is no session, and reports `state`.
     fn schedule_poll(&mut self, name: &BlogName, state: BlogPeerState) {
         let (now, poll_interval) = (
             self.now.instant,

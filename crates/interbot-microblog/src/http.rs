@@ -1,4 +1,4 @@
-//! What is asked of a server over HTTPS, and what it answers.
+//! The HTTPS requests to the rendezvous server, and the parsing of its responses.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -10,33 +10,34 @@ use serde_json::{Value, json};
 use super::key::BlogPublicKey;
 use super::names::BlogName;
 
-/// Most addresses that are tried of one server or peer.
+/// Maximum number of addresses used for one server or peer.
 const MAX_ADDRESSES: usize = 8;
-/// Most names that are taken from a server's list.
+/// Maximum number of names read from the server's list.
 const MAX_NAMES: usize = 10_000;
 
-/// A request that the host sends to the server, as it stands in its methods.
+/// An HTTPS request to the rendezvous server. The host builds it from [`method`](Self::method),
+/// [`path`](Self::path) and [`body`](Self::body).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BlogRequest {
-    /// With which key the server signs, if it does.
+    /// Fetches the server's public key, if it has one.
     ServerKey,
-    /// Where the server takes datagrams.
+    /// Fetches the server's UDP addresses.
     UdpAddress,
     /// Registers a name with its key.
     Register {
-        /// The name.
+        /// The name to register.
         name: BlogName,
-        /// Its key.
+        /// The public key to bind to the name.
         key: BlogPublicKey,
     },
-    /// Who is there.
+    /// Fetches the names of all listed peers.
     Peers,
-    /// Where a peer is, and its key.
+    /// Fetches the addresses and the key of one peer.
     Peer(BlogName),
 }
 
 impl BlogRequest {
-    /// `GET` or `POST`.
+    /// Returns the HTTP method: `GET` or `POST`.
     #[must_use]
     pub const fn method(&self) -> &'static str {
         if let Self::Register { .. } = self {
@@ -46,7 +47,7 @@ impl BlogRequest {
         }
     }
 
-    /// The path below the server's address, with a `/` at its beginning.
+    /// Returns the path relative to the server's base URL, with a leading `/`.
     #[must_use]
     pub fn path(&self) -> String {
         match self {
@@ -58,7 +59,7 @@ impl BlogRequest {
         }
     }
 
-    /// What to send with it, as `application/json`.
+    /// Returns the `application/json` body, or `None` if the request has none.
     #[must_use]
     pub fn body(&self) -> Option<String> {
         let Self::Register { name, key } = self else {
@@ -68,11 +69,11 @@ impl BlogRequest {
     }
 }
 
-/// What a server says of a peer.
+/// The server's entry for a peer.
 pub(super) struct PeerListing {
-    /// Nothing for a peer that signs nothing.
+    /// `None` if the peer does not sign.
     pub(super) key: Option<BlogPublicKey>,
-    /// At least one.
+    /// The peer's addresses. Never empty.
     pub(super) addresses: Vec<SocketAddr>,
 }
 
@@ -92,7 +93,7 @@ pub(super) fn read_addresses(body: &[u8]) -> Option<Vec<SocketAddr>> {
     addresses(&serde_json::from_slice(body).ok()?)
 }
 
-/// Those that can be somebody's; nothing when there are none.
+/// Returns the usable unicast addresses in a JSON list, or `None` if there are none.
 fn addresses(list: &Value) -> Option<Vec<SocketAddr>> {
     let parse_entry = |entry: &Value| {
         let ip = entry["ip"].as_str()?.parse::<IpAddr>().ok()?.to_canonical();
@@ -109,7 +110,7 @@ fn addresses(list: &Value) -> Option<Vec<SocketAddr>> {
     (!addresses.is_empty()).then_some(addresses)
 }
 
-/// The names of a list, less those that are none.
+/// Parses a list with one name per line, and skips invalid names.
 pub(super) fn read_names(body: &[u8]) -> Vec<BlogName> {
     let lines = body
         .split(|byte| *byte == b'\n')

@@ -1,4 +1,4 @@
-//! Keys and signatures: ECDSA on P-256 with SHA-256, in the raw forms that the protocol uses.
+//! ECDSA keys and signatures on P-256 with SHA-256, in the protocol's raw encodings.
 
 use core::fmt;
 
@@ -8,33 +8,37 @@ use p256::ecdsa::signature::{Signer as _, Verifier as _};
 use p256::ecdsa::{Signature, SigningKey, VerifyingKey};
 use zeroize::Zeroizing;
 
-/// Bytes of a signature: r, then s.
+/// Length of a signature: r followed by s, 32 bytes each.
 pub(super) const SIGNATURE_LEN: usize = 64;
 
-/// A peer's secret key. Keep its bytes: a server refuses a name that comes back with another key.
+/// A peer's secret key. Persist it, because the server refuses a registered name with any other
+/// key.
 #[derive(Clone)]
 pub struct BlogKey(SigningKey);
 
 impl BlogKey {
-    /// Reads a key. Any 32 random bytes are one, but for one draw in four billion: then draw again.
+    /// Creates a key from its secret scalar.
+    ///
+    /// Returns `None` if the scalar is zero or not below the group order, which happens for about
+    /// one in 2³² random values.
     #[must_use]
     pub fn from_bytes(bytes: &[u8; 32]) -> Option<Self> {
         SigningKey::from_slice(bytes).ok().map(Self)
     }
 
-    /// The secret bytes.
+    /// Returns the secret scalar in big-endian form.
     #[must_use]
     pub fn to_bytes(&self) -> Zeroizing<[u8; 32]> {
         Zeroizing::new(self.0.to_bytes().into())
     }
 
-    /// The key that others check signatures with.
+    /// Returns the corresponding public key.
     #[must_use]
     pub fn public(&self) -> BlogPublicKey {
         BlogPublicKey(*self.0.verifying_key())
     }
 
-    /// Signs (RFC 6979, deterministic).
+    /// Signs `message` deterministically (RFC 6979).
     pub(super) fn sign(&self, message: &[u8]) -> [u8; SIGNATURE_LEN] {
         let signature: Signature = self.0.sign(message);
         signature.to_bytes().into()
@@ -47,12 +51,12 @@ impl fmt::Debug for BlogKey {
     }
 }
 
-/// The public half of a [`BlogKey`]. Its text is what servers list: base64 without padding.
+/// The public half of a [`BlogKey`]. It is displayed as servers list it, in base64 without padding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BlogPublicKey(VerifyingKey);
 
 impl BlogPublicKey {
-    /// Reads x and y; nothing when that is no point of the curve.
+    /// Decodes the coordinates x and y. Returns `None` if they are not a point on the curve.
     #[must_use]
     pub fn from_bytes(bytes: &[u8; 64]) -> Option<Self> {
         let mut point = [4; 65];
@@ -60,7 +64,7 @@ impl BlogPublicKey {
         VerifyingKey::from_sec1_bytes(&point).ok().map(Self)
     }
 
-    /// x, then y.
+    /// Returns the coordinates x and y, 32 big-endian bytes each.
     #[must_use]
     pub fn to_bytes(&self) -> [u8; 64] {
         let point = self.0.to_sec1_point(false);
@@ -69,14 +73,15 @@ impl BlogPublicKey {
         bytes
     }
 
-    /// Reads the text of a key, with or without padding.
+    /// Parses a base64 key, with or without padding. Returns `None` if it is invalid.
     #[must_use]
     pub fn from_text(text: &str) -> Option<Self> {
         let bytes = STANDARD_NO_PAD.decode(text.trim_end_matches('=')).ok()?;
         Self::from_bytes(bytes.as_slice().try_into().ok()?)
     }
 
-    /// Whether this key signed the message. High s are as good as low ones: half of all signatures out there have them.
+    /// Returns `true` if `signature` is valid for `message`. High values of s are accepted, because
+    /// other implementations do not normalise them.
     #[must_use]
     pub fn verify(&self, message: &[u8], signature: &[u8; SIGNATURE_LEN]) -> bool {
         Signature::from_slice(signature)

@@ -1,19 +1,27 @@
-//! A micro-blog that other programs' peers can read: a tree of messages over UDP, as in the course *Protocoles Internet* of 2022-23.
+//! A sans-IO peer for a Merkle-tree micro-blogging protocol over UDP.
 //!
-//! [`Microblog`] is the machine. It registers a name with a server, answers whoever reads its messages, and follows others: of their
-//! trees it fetches what it does not know, checks each node against its hash, and hands over each message once, in reading order.
-//! What travels, and what this peer does with it, is said in [the manual](crate::spec).
+//! The protocol was defined for the 2022-23 course *Protocoles Internet* at Université Paris Cité,
+//! and this crate is wire compatible with other implementations of it. Each peer publishes its
+//! posts as the leaves of a Merkle tree. Followers poll the root and fetch the nodes that they
+//! lack. A rendezvous server distributes addresses and keys, and assists in NAT traversal.
+//!
+//! The entry point is [`Microblog`]. It registers a name with the server, serves this peer's tree,
+//! and follows other peers. It verifies every node against its hash, and delivers each post once,
+//! in tree order. The [specification](crate::spec) describes the wire format and the behaviour.
+//!
+//! # Examples
 //!
 //! ```
-//! use interbot_microblog::{BlogAction, BlogConfig, BlogKey, BlogName, BlogRequest, Microblog};
 //! use interbot::{Instant, Now, UnixMillis};
+//! use interbot_microblog::{BlogAction, BlogConfig, BlogKey, BlogName, BlogRequest, Microblog};
 //!
 //! let now = Now { instant: Instant::ZERO, wall: UnixMillis(1_674_302_604_000) };
-//! let key = BlogKey::from_bytes(&[7; 32]).ok_or("draw again")?;
+//! let key = BlogKey::from_bytes(&[7; 32]).ok_or("invalid secret key")?;
 //! let mut blog = Microblog::new(BlogConfig::new(BlogName::new("gull")?), key, [8; 32], now);
 //! blog.publish(now, "bonjour", None)?;
 //! assert_eq!(blog.poll(), Some(BlogAction::Request(BlogRequest::ServerKey)));
-//! // The host asks the server, and tells what came of it.
+//!
+//! // The host performs the HTTPS request and reports the response.
 //! blog.handle_response(now, &BlogRequest::ServerKey, Some((404, b"")));
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
@@ -61,33 +69,40 @@ use interbot::util::backoff;
 use interbot::util::token_bucket::{Rate, TokenBucket};
 use interbot::{Instant, Now};
 
-/// What strangers may have signed: a twentieth of a core. Whoever gets no answer asks again.
+/// Rate limit for the signature operations that unauthenticated peers can cause. Dropped requests
+/// are retransmitted by their senders.
 const SIGNATURE_RATE: Rate = Rate {
     per_second: 1_000,
     burst: 1_000,
 };
-/// As long as so many actions wait for the host, strangers get no answers, as when its socket is full.
+/// Incoming requests are dropped while this many actions are queued, as they would be by a full
+/// socket buffer.
 const MAX_QUEUED_ACTIONS: usize = 4_096;
-/// The host is not woken less often.
+/// Maximum interval between two timeouts.
 const MAX_SLEEP: Duration = Duration::from_secs(3_600);
 
-/// How a peer behaves.
+/// The configuration of a [`Microblog`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BlogConfig {
-    /// The name to register.
+    /// The name to register with the server.
     pub name: BlogName,
-    /// How often followed peers are asked for news.
+    /// How often to poll each followed peer for a new root. Defaults to 30 seconds, and is at least
+    /// one second.
     pub poll_interval: Duration,
-    /// Whether the dates of own messages count from 1970, as some programs read them, and not from 2022.
+    /// Whether own posts are dated from the Unix epoch, as some implementations expect, instead of
+    /// from 2022-01-01. Defaults to `false`.
     pub has_unix_dates: bool,
-    /// Whether answers without a signature are taken from peers that published a key. Some programs publish one and never sign; and
-    /// then anybody can speak for them who sees their datagrams.
+    /// Whether to accept unsigned replies from peers that have published a key. Defaults to
+    /// `false`.
+    ///
+    /// Some implementations publish a key but never sign. Enabling this lets any on-path attacker
+    /// impersonate a followed peer.
     pub accepts_unsigned: bool,
 }
 
 impl BlogConfig {
-    /// News every 30 s, dates from 2022, nothing unsigned from those who have a key.
+    /// Creates a configuration with the default values.
     #[must_use]
     pub const fn new(name: BlogName) -> Self {
         Self {
@@ -99,86 +114,95 @@ impl BlogConfig {
     }
 }
 
-/// What the host has to do, in this order.
+/// An action for the host to perform. Actions must be performed in order.
 ///
-/// Exhaustive on purpose: whoever leaves one out breaks something.
+/// The enum is exhaustive, because a host must handle every variant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use = "others wait for it"]
 pub enum BlogAction {
-    /// Send a datagram.
+    /// Send a UDP datagram.
     Send {
-        /// Where to; IPv4 addresses are in their own form, whatever the socket.
+        /// The destination. An IPv4 address is never in its IPv4-mapped form, so a dual-stack host
+        /// has to map it.
         to: SocketAddr,
-        /// What.
+        /// The encoded datagram.
         bytes: Bytes,
     },
-    /// Ask the server, and tell what came of it with [`Microblog::handle_response`].
+    /// Send an HTTPS request to the server, and report the result with
+    /// [`Microblog::handle_response`].
     Request(BlogRequest),
-    /// Add this to what is kept of a peer, before anything that follows. At the next start all of it goes to [`Microblog::restore`],
-    /// or [`Microblog::follow`] for somebody else's. The record of a message can be read with [`BlogPost::decode`].
+    /// Append `item` to the stored state for `peer`, before performing any later action.
+    ///
+    /// After a restart, pass this peer's own items to [`Microblog::restore`], and those of a
+    /// followed peer to [`Microblog::follow`]. [`BlogPost::decode`] reads the items that are posts.
     Persist {
-        /// Whose messages it is about.
+        /// The peer whose tree the item belongs to.
         peer: BlogName,
-        /// What to keep.
+        /// The bytes to append.
         item: Bytes,
     },
-    /// Tell whom it concerns.
+    /// Deliver an event to the application.
     Notify(BlogEvent),
 }
 
-/// What happened.
+/// An event for the application.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum BlogEvent {
-    /// The server lists this peer, so others can find it.
+    /// The server lists this peer, so other peers can find it.
     Registered,
-    /// The server refuses the name, mostly since it is registered with another key. It is not asked again.
+    /// The server refused the name, usually because it is registered with another key. Registration
+    /// is not retried.
     RegistrationRefused {
-        /// In the server's words.
+        /// The body of the server's response, truncated to 200 bytes.
         reason: String,
     },
-    /// The server cannot be reached, or makes no sense. It is asked again.
+    /// The server is unreachable or sent an invalid response. Registration is retried with backoff.
     ServerUnreachable,
-    /// The names that the server lists, as [asked for](Microblog::list_peers).
+    /// The result of [`Microblog::list_peers`]. It is empty if the request failed.
     Peers(Vec<BlogName>),
-    /// A message, once: a new one of this peer, or one that it came past in somebody's tree.
+    /// This peer published a post, or read one from a followed peer. Each post is reported once.
     Post {
-        /// Whose.
+        /// The author.
         peer: BlogName,
-        /// Its name for replies.
+        /// The post's hash, which replies refer to.
         hash: BlogHash,
-        /// What it says.
+        /// The post.
         post: BlogPost,
     },
-    /// How things stand with a followed peer, when that changes.
+    /// The state of a followed peer changed.
     PeerStateChanged {
-        /// Who.
+        /// The followed peer.
         peer: BlogName,
-        /// How.
+        /// Its new state.
         state: BlogPeerState,
     },
 }
 
-/// How things stand with a followed peer.
+/// The synchronisation state of a followed peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum BlogPeerState {
-    /// The server knows no such peer, or does not answer. It is asked again.
+    /// The server does not list the peer, or did not respond. The lookup is retried with backoff.
     Unlisted,
-    /// Nobody answers at its addresses: it is switched off, or [no way](crate::spec) leads through the routers between.
-    /// They are tried again.
+    /// The peer does not respond at any of its addresses. It is offline, or behind a NAT that
+    /// [cannot be traversed](crate::spec). It is retried with backoff.
     Unreachable,
-    /// It answers without a signature though it has a key; see [`BlogConfig::accepts_unsigned`].
+    /// The peer has published a key but sends unsigned replies. See
+    /// [`BlogConfig::accepts_unsigned`].
     Unsigned,
-    /// Its messages are being read.
+    /// The peer's tree is being fetched.
     Syncing,
-    /// All its messages were read, and it is asked for news now and then.
+    /// All the peer's posts have been delivered, and its root is polled periodically.
     Synced,
-    /// Its tree has more than is taken of one peer: 262,144 nodes, or messages of 256 MB. What was read so far is all.
+    /// The peer's tree exceeds 262,144 nodes or 256 MiB of posts, so fetching has stopped.
     TooLarge,
 }
 
-/// One peer of the network.
+/// The state machine of one micro-blog peer.
+///
+/// After every call, drain [`poll`](Self::poll) and arrange to call
+/// [`handle_timeout`](Self::handle_timeout) at [`wake_at`](Self::wake_at).
 #[derive(Debug)]
 pub struct Microblog {
     config: BlogConfig,
@@ -195,7 +219,8 @@ pub struct Microblog {
 }
 
 impl Microblog {
-    /// Begins, and registers. `seed` is 32 random bytes, new ones at each start.
+    /// Creates a peer and starts registering it. `seed` must be 32 fresh random bytes on every
+    /// start.
     #[must_use]
     pub fn new(config: BlogConfig, key: BlogKey, seed: [u8; 32], now: Now) -> Self {
         let mut blog = Self {
@@ -215,7 +240,8 @@ impl Microblog {
         blog
     }
 
-    /// Takes back this peer's own messages, as they were [kept](BlogAction::Keep) and in that order.
+    /// Restores this peer's own posts from its [persisted](BlogAction::Persist) items, which must
+    /// be in their original order.
     pub fn restore(&mut self, items: impl IntoIterator<Item = Bytes>) {
         items
             .into_iter()
@@ -223,18 +249,20 @@ impl Microblog {
             .for_each(|item| self.own_tree.push(item));
     }
 
-    /// Takes a datagram from the network.
+    /// Handles a received UDP datagram.
     pub fn handle_datagram(&mut self, now: Now, from: SocketAddr, bytes: &[u8]) {
         self.advance_clock(now);
         let from = SocketAddr::new(from.ip().to_canonical(), from.port());
-        // What cannot be read is nobody's fault who could be told: a stranger wrote any sender on it.
+        // Send no error for a malformed datagram, because its source address may be spoofed.
         if let Ok(datagram) = BlogDatagram::decode(bytes) {
             self.dispatch_datagram(from, &datagram);
         }
         self.drive();
     }
 
-    /// Takes the server's status and answer to a [request](BlogAction::Request); nothing when there is none after half a minute.
+    /// Handles the HTTP status and body of the response to a [`BlogAction::Request`].
+    ///
+    /// Pass `None` if the request failed or got no response within 30 seconds.
     pub fn handle_response(
         &mut self,
         now: Now,
@@ -257,7 +285,7 @@ impl Microblog {
         self.drive();
     }
 
-    /// Tells the time. Early and repeated calls do no harm.
+    /// Runs the timers that have expired. Early and repeated calls are harmless.
     pub fn handle_timeout(&mut self, now: Now) {
         self.advance_clock(now);
         for id in self.requests.due(self.now.instant) {
@@ -284,10 +312,13 @@ impl Microblog {
         self.drive();
     }
 
-    /// Publishes a message, an answer to another one if its hash is given.
+    /// Publishes a post and returns its hash. `reply_to` is the hash of the post that it replies
+    /// to.
     ///
     /// # Errors
-    /// [`BlogTextTooLong`]: nothing happened.
+    ///
+    /// Returns [`BlogTextTooLong`] and publishes nothing if `text` exceeds [`BlogPost::MAX_TEXT`]
+    /// bytes.
     pub fn publish(
         &mut self,
         now: Now,
@@ -302,7 +333,7 @@ impl Microblog {
             text: text.into(),
         };
         let mut item = post.encode()?;
-        // The same words in the same second would be the same message.
+        // The same text in the same second would have the same hash, so advance the date.
         while self.own_tree.get(&BlogHash::of(&item)).is_some() {
             post.date = post.date.wrapping_add(1);
             item = post.encode()?;
@@ -318,8 +349,9 @@ impl Microblog {
         Ok(hash)
     }
 
-    /// Follows a peer, from what was [kept](BlogAction::Keep) of it on. Whoever is followed already is asked for news now.
-    /// Its own name is ignored.
+    /// Follows `peer`, resuming from the items that were [persisted](BlogAction::Persist) for it.
+    ///
+    /// If the peer is already followed, it is polled immediately. This peer's own name is ignored.
     pub fn follow(&mut self, now: Now, peer: BlogName, items: impl IntoIterator<Item = Bytes>) {
         self.advance_clock(now);
         if peer == self.config.name {
@@ -334,7 +366,7 @@ impl Microblog {
         self.drive();
     }
 
-    /// Follows a peer no longer.
+    /// Stops following `peer`, and cancels the pending requests to it.
     pub fn unfollow(&mut self, now: Now, peer: &BlogName) {
         self.advance_clock(now);
         self.followed.remove(peer);
@@ -342,18 +374,18 @@ impl Microblog {
         self.drive();
     }
 
-    /// Asks the server who is there; [`BlogEvent::Peers`] tells.
+    /// Requests the server's list of peers. The result is reported as [`BlogEvent::Peers`].
     pub fn list_peers(&mut self) {
         self.outbox
             .push_back(BlogAction::Request(BlogRequest::Peers));
     }
 
-    /// What to do next; nothing when all is done.
+    /// Returns the next action, or `None` if the queue is empty.
     pub fn poll(&mut self) -> Option<BlogAction> {
         self.outbox.pop_front()
     }
 
-    /// When to tell the time again.
+    /// Returns when to call [`handle_timeout`](Self::handle_timeout) next.
     #[must_use]
     pub fn wake_at(&self) -> Instant {
         let followed = self.followed.values().filter_map(FollowedPeer::due);
@@ -365,13 +397,13 @@ impl Microblog {
         next.map_or(latest, |next| next.min(latest))
     }
 
-    /// The root of this peer's tree.
+    /// Returns the root hash of this peer's tree.
     #[must_use]
     pub fn root(&self) -> BlogHash {
         self.own_tree.root()
     }
 
-    /// The host's clock does not go back; people's may.
+    /// Updates the current time. The monotonic clock never goes back, but the wall clock may.
     fn advance_clock(&mut self, now: Now) {
         self.now = Now {
             instant: self.now.instant.max(now.instant),
@@ -379,13 +411,13 @@ impl Microblog {
         };
     }
 
-    /// Does what is due.
+    /// Starts the registration steps and polls that are due.
     fn drive(&mut self) {
         self.drive_registration();
         self.drive_followed();
     }
 
-    /// Asks somebody, and goes on asking.
+    /// Sends a request, and tracks it for retransmission.
     fn send_request(&mut self, to: SocketAddr, destination: Destination, kind: RequestKind) {
         let (id, name) = (
             self.requests.free_id(&mut self.random),
@@ -394,7 +426,7 @@ impl Microblog {
         let bytes = match kind {
             RequestKind::Hello => BlogMessage::Hello { flags: 0, name }.encode(id, Some(&self.key)),
             RequestKind::Root => BlogMessage::RootRequest.encode(id, Some(&self.key)),
-            // Its answer proves itself.
+            // The reply is authenticated by its hash, so no signature is needed.
             RequestKind::Datum(hash) => BlogMessage::GetDatum(hash).encode(id, None),
         };
         self.outbox.push_back(BlogAction::Send {

@@ -1,12 +1,12 @@
-//! What datagrams say.
+//! Encoding and decoding of datagrams.
 //!
 //! | bytes | field |
 //! | --- | --- |
-//! | 4 | id: chosen by who asks, repeated in the answer, 0 in what comes unasked |
+//! | 4 | id: chosen by the requester, echoed in the reply, 0 if unsolicited |
 //! | 1 | type |
 //! | 2 | length of the body |
 //! | … | body |
-//! | 64 | signature over all before it; may be missing |
+//! | 64 | optional signature over all preceding bytes |
 
 use bytes::{BufMut, Bytes, BytesMut};
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -16,54 +16,55 @@ use super::key::{BlogKey, BlogPublicKey, SIGNATURE_LEN};
 use super::tree::BlogHash;
 
 const HEADER_LEN: usize = 7;
-/// What UDP over IPv4 carries, less header and signature.
+/// Maximum length of a body: the largest UDP payload over IPv4, less the header and the signature.
 pub(super) const MAX_BODY_LEN: usize = 65_507 - HEADER_LEN - SIGNATURE_LEN;
 
-/// What a datagram says. Types below 128 ask, the others answer or come unasked.
+/// The content of a datagram. Types below 128 are requests, and the others are replies or
+/// unsolicited messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum BlogMessage<'a> {
-    /// Opens a session, or keeps it open.
+    /// Opens or refreshes a session.
     Hello {
-        /// Extensions that the sender knows, one bit each; none is in use.
+        /// A bit set of the extensions that the sender supports. This crate uses none.
         flags: u32,
-        /// The sender's name, at most 255 bytes; a server may have none.
+        /// The sender's name, at most 255 bytes. A server's name may be empty.
         name: &'a [u8],
     },
-    /// The answer to a `Hello`; unasked, it opens the way through a NAT.
+    /// The reply to `Hello`. It is also sent unsolicited for NAT hole punching.
     HelloReply {
-        /// As in `Hello`.
+        /// A bit set of the extensions that the sender supports. This crate uses none.
         flags: u32,
-        /// As in `Hello`.
+        /// The sender's name, at most 255 bytes. A server's name may be empty.
         name: &'a [u8],
     },
-    /// Asks for the root of the other's tree.
+    /// Requests the root hash of the recipient's tree.
     RootRequest,
-    /// The root of the sender's tree.
+    /// The root hash of the sender's tree, in reply to `RootRequest`.
     Root(BlogHash),
-    /// Asks for a node of the other's tree.
+    /// Requests the node with this hash from the recipient's tree.
     GetDatum(BlogHash),
-    /// A node.
+    /// A tree node, in reply to `GetDatum`.
     Datum {
-        /// What was asked for, and the SHA-256 of `value`: check that first.
+        /// The requested hash. The recipient must verify that it is the SHA-256 of `value`.
         hash: BlogHash,
-        /// The node.
+        /// The encoded node.
         value: &'a [u8],
     },
-    /// The sender has no such node.
+    /// Reports that the sender has no node with the requested hash.
     NoDatum(BlogHash),
-    /// Asks a server to tell whoever is at this address that the sender cannot reach it.
+    /// Asks the server to notify the peer at this address that the sender cannot reach it.
     NatTraversalClient(SocketAddr),
-    /// A server's word that somebody at this address cannot reach the receiver.
+    /// The server's notice that the peer at this address cannot reach the recipient.
     NatTraversalServer(SocketAddr),
-    /// What went wrong, in words for people.
+    /// A human-readable error message.
     Error(&'a [u8]),
-    /// A type that this edition does not have.
+    /// A type that the 2022-23 edition of the protocol does not define.
     Other(u8),
 }
 
 impl BlogMessage<'_> {
-    /// The type's number.
+    /// Returns the value of the datagram's type field.
     #[must_use]
     pub const fn kind(&self) -> u8 {
         match self {
@@ -81,7 +82,7 @@ impl BlogMessage<'_> {
         }
     }
 
-    /// Writes a datagram, signed if there is a key. What no datagram can hold is cut.
+    /// Encodes a datagram, and signs it if `key` is given. An oversized name or body is truncated.
     #[must_use]
     pub fn encode(&self, id: u32, key: Option<&BlogKey>) -> Bytes {
         let mut out = BytesMut::with_capacity(HEADER_LEN + SIGNATURE_LEN + self.size_hint());
@@ -130,45 +131,47 @@ impl BlogMessage<'_> {
     }
 }
 
-/// Why a datagram is none of this protocol.
+/// The reason why a datagram is malformed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum BlogDatagramError {
-    /// It ends before its header does.
+    /// The datagram, which has this length, is shorter than a header.
     #[error("a datagram of {0} bytes has no room for a header")]
     TooShort(usize),
-    /// Its body would be longer than the datagram.
+    /// The body length in the header exceeds the rest of the datagram.
     #[error("a body of {declared} bytes is announced, and {available} follow")]
     TruncatedBody {
-        /// What the header says.
+        /// The body length in the header.
         declared: u16,
-        /// What is there.
+        /// The number of bytes after the header.
         available: usize,
     },
-    /// Its body is none of its type.
+    /// The body is malformed for this message type.
     #[error("the body does not fit type {0}")]
     InvalidBody(u8),
 }
 
-/// A datagram that was read, and whether it is signed.
+/// A decoded datagram, whose signature has not been verified yet.
 #[derive(Clone, Copy, Debug)]
 pub struct BlogDatagram<'a> {
-    /// Which request this is, or answers.
+    /// The request id. A reply echoes it, and an unsolicited message has 0.
     pub id: u32,
-    /// What it says.
+    /// The decoded message.
     pub message: BlogMessage<'a>,
     signed: &'a [u8],
     signature: Option<&'a [u8; SIGNATURE_LEN]>,
 }
 
 impl<'a> BlogDatagram<'a> {
-    /// Reads a datagram.
+    /// Decodes a datagram.
     ///
-    /// Programs pad what they do not sign with 64 zeros or with a whole buffer of them. So 64 bytes behind the body that are not all
-    /// zero are its signature, and everything else there means nothing.
+    /// Some implementations pad unsigned datagrams with 64 or more zero bytes. The 64 bytes after
+    /// the body are therefore a signature only if they are not all zero. Any other trailing bytes
+    /// are ignored.
     ///
     /// # Errors
-    /// [`BlogDatagramError`]: drop it.
+    ///
+    /// Returns a [`BlogDatagramError`] if the datagram is malformed and should be dropped.
     pub fn decode(bytes: &'a [u8]) -> Result<Self, BlogDatagramError> {
         let Some(([a, b, c, d, kind, high, low], rest)) = bytes.split_first_chunk::<HEADER_LEN>()
         else {
@@ -194,13 +197,13 @@ impl<'a> BlogDatagram<'a> {
         })
     }
 
-    /// Whether there is a signature, good or bad.
+    /// Returns `true` if the datagram has a signature, without verifying it.
     #[must_use]
     pub const fn is_signed(&self) -> bool {
         self.signature.is_some()
     }
 
-    /// Whether there is a signature of this key.
+    /// Returns `true` if the datagram has a valid signature by `key`.
     #[must_use]
     pub fn is_signed_by(&self, key: &BlogPublicKey) -> bool {
         self.signature
@@ -241,7 +244,8 @@ fn read(kind: u8, body: &[u8]) -> Option<BlogMessage<'_>> {
     })
 }
 
-/// 6 bytes for IPv4, 18 for IPv6; some programs write IPv4 in the longer form.
+/// Decodes a socket address of 6 bytes (IPv4) or 18 bytes (IPv6). Some implementations send IPv4
+/// addresses in the mapped form.
 fn address(body: &[u8]) -> Option<SocketAddr> {
     let (ip, port) = body.split_last_chunk()?;
     let ip = match ip.len() {

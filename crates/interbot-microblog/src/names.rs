@@ -1,4 +1,4 @@
-//! Names of peers.
+//! Peer names.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -7,20 +7,23 @@ use core::fmt;
 
 use thiserror::Error;
 
-/// What a peer is called: 1 to 255 bytes without control characters, since servers list one name a line.
+/// The name of a peer: 1 to 255 bytes of UTF-8. Control characters are excluded, because servers
+/// list one name per line.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BlogName(Arc<str>);
 
-/// A text is no name for a peer.
+/// A string is not a valid [`BlogName`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("a name has 1 to 255 bytes and no control characters")]
 pub struct BlogNameError;
 
 impl BlogName {
-    /// Takes a name.
+    /// Validates a name.
     ///
     /// # Errors
-    /// [`BlogNameError`].
+    ///
+    /// Returns [`BlogNameError`] if `name` is empty, exceeds 255 bytes, or contains a control
+    /// character.
     pub fn new(name: &str) -> Result<Self, BlogNameError> {
         let is_name = (1..=255).contains(&name.len()) && !name.chars().any(char::is_control);
         if is_name {
@@ -30,13 +33,13 @@ impl BlogName {
         }
     }
 
-    /// The name.
+    /// Returns the name as a string slice.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// As a part of a path.
+    /// Returns the name percent-encoded as a URL path segment (RFC 3986).
     pub(super) fn escaped(&self) -> String {
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
         let escape = |byte| {

@@ -1,7 +1,8 @@
-//! Reads somebody's tree from left to right, whatever its shape, and says which nodes to ask for.
+//! Incremental depth-first traversal of another peer's Merkle tree, of any shape.
 //!
-//! A node never changes under its hash. So what was read with all below it is known by its hash alone, and a new root costs the nodes
-//! that changed.
+//! Nodes are content addressed, so the reader remembers only the hash of a subtree that it has
+//! visited. A new root therefore costs only the nodes that changed. The entry point is
+//! [`TreeReader`].
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -12,27 +13,27 @@ use bytes::Bytes;
 
 use super::tree::{BlogHash, BlogPost, children};
 
-/// Most nodes that are remembered of one peer, and most steps still to be made in its tree: 20 MB each at worst. Enough for a
-/// message every five minutes of two years.
+/// Maximum number of nodes remembered per peer, and of entries on the traversal stack. Each takes
+/// at most about 20 MB. This allows one post every five minutes for two years.
 pub(super) const MAX_NODES: usize = 1 << 18;
-/// Most bytes of messages that are taken of one peer, so that nobody fills the host's disk.
+/// Maximum total size of the posts accepted from one peer, which bounds the host's disk usage.
 const MAX_POST_BYTES: usize = 256 << 20;
-/// Most bytes of nodes that came before their turn or are being read. Half of them are for those that came early.
+/// Maximum total size of buffered nodes. Prefetching stops at half of this.
 const MAX_BUFFERED_BYTES: usize = 16 << 20;
-/// How many nodes ahead are looked at for some to ask for. One that is lost holds up the reading for seconds, and meanwhile so many
-/// others can come.
+/// How many upcoming nodes are examined for prefetching. A lost reply stalls the traversal for
+/// seconds, and this many nodes can be fetched meanwhile.
 const LOOK_AHEAD: usize = 1_024;
-/// The first byte of a record that names what was read, in place of a type of node.
+/// The first byte of a storage item that holds the hash of a visited node other than a post.
 const VISITED_TAG: u8 = 255;
 
 #[derive(Debug)]
 enum TreeNodeState {
     Requested,
-    /// It came, and its turn has not, or what is below it is being read.
+    /// The node has been received. It has not been reached yet, or its subtree is being traversed.
     Buffered(Box<[u8]>),
-    /// What is below it is being read, and there is no room to hold it.
+    /// The node's subtree is being traversed, and its bytes were dropped to save memory.
     Expanded,
-    /// It was read, with all below it.
+    /// The node and its whole subtree have been visited.
     Visited {
         is_post: bool,
     },
@@ -41,33 +42,34 @@ enum TreeNodeState {
 #[derive(Clone, Copy, Debug)]
 enum WalkStep {
     Visit(BlogHash),
-    /// All below it was visited.
+    /// Marks an inner node as visited, after its children.
     Leave(BlogHash),
 }
 
-/// What the reader came past.
+/// A node that the traversal has completed.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Visited {
     Post(BlogHash, BlogPost),
-    /// An inner node, or one that says nothing to this edition.
+    /// An inner node, or a node that is malformed or of an unknown type.
     Other,
 }
 
-/// A tree has more than [`MAX_NODES`] or [`MAX_POST_BYTES`].
+/// The tree exceeds [`MAX_NODES`] or [`MAX_POST_BYTES`].
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct TooLarge;
 
 #[derive(Debug, Default)]
 pub(super) struct TreeReader {
     nodes: BTreeMap<BlogHash, TreeNodeState>,
-    /// What is still to be done, the next at the end. No recursion: some trees are as deep as they have messages.
+    /// The remaining steps, with the next one last. The stack is explicit, because some
+    /// implementations build trees whose depth equals the number of posts.
     stack: Vec<WalkStep>,
     pub(super) buffered_bytes: usize,
     post_bytes: usize,
 }
 
 impl TreeReader {
-    /// Takes back what was to be kept.
+    /// Marks the node described by a storage item as visited.
     pub(super) fn restore(&mut self, item: &[u8]) {
         let (hash, is_post) = match item {
             [VISITED_TAG, hash @ ..] if hash.len() == 32 => {
@@ -79,7 +81,7 @@ impl TreeReader {
         self.nodes.insert(hash, TreeNodeState::Visited { is_post });
     }
 
-    /// Whether all of this tree was read.
+    /// Returns `true` if the whole tree under `root` has been visited.
     pub(super) fn has_read(&self, root: &BlogHash) -> bool {
         *root == BlogHash::EMPTY
             || matches!(self.nodes.get(root), Some(TreeNodeState::Visited { .. }))
@@ -89,13 +91,14 @@ impl TreeReader {
         self.stack.is_empty()
     }
 
-    /// Begins at this root, and keeps what is there.
+    /// Restarts the traversal at `root`, and keeps the nodes that are already known.
     pub(super) fn start(&mut self, root: BlogHash) {
         self.stack.clear();
         if self.has_read(&root) {
             return;
         }
-        // Groups of messages can be read again; a message that was forgotten would be told again.
+        // Inner nodes can be forgotten and fetched again, but a forgotten post would be delivered
+        // twice.
         let is_full = self.nodes.len() > MAX_NODES / 2;
         self.nodes.retain(|_, node| match node {
             TreeNodeState::Expanded => false,
@@ -105,13 +108,13 @@ impl TreeReader {
         if self.buffered_bytes > MAX_BUFFERED_BYTES / 2 {
             self.drop_buffered();
         }
-        // Nobody has a node for nothing.
+        // The empty tree has no node to request.
         self.nodes
             .insert(BlogHash::EMPTY, TreeNodeState::Visited { is_post: true });
         self.stack.push(WalkStep::Visit(root));
     }
 
-    /// Takes a node whose hash was checked; others than those asked for are ignored.
+    /// Buffers a node whose hash has been verified. Ignores it if it was not requested.
     pub(super) fn insert(&mut self, hash: BlogHash, value: &[u8]) {
         if let Some(node @ TreeNodeState::Requested) = self.nodes.get_mut(&hash) {
             self.buffered_bytes += value.len();
@@ -119,14 +122,15 @@ impl TreeReader {
         }
     }
 
-    /// Forgets that a node was asked for: it does not come.
+    /// Forgets the request for a node, so that it can be requested again.
     pub(super) fn cancel(&mut self, hash: &BlogHash) {
         if let Some(TreeNodeState::Requested) = self.nodes.get(hash) {
             self.nodes.remove(hash);
         }
     }
 
-    /// Goes on to the next node that was not read before, as far as nodes are there. The record is to be kept.
+    /// Advances to the next unvisited node, and returns it with the item to persist. Returns
+    /// `Ok(None)` if the traversal is finished or is waiting for a node.
     pub(super) fn next(&mut self) -> Result<Option<(Visited, Bytes)>, TooLarge> {
         while let Some(step) = self.stack.last().copied() {
             if self.stack.len().max(self.nodes.len()) > MAX_NODES
@@ -187,10 +191,10 @@ impl TreeReader {
         Ok(None)
     }
 
-    /// At most so many nodes to ask for now, in the order in which they will be read.
+    /// Returns up to `max` hashes to request, in traversal order, and marks them as requested.
     pub(super) fn next_requests(&mut self, max: usize) -> Vec<BlogHash> {
         let (mut wanted, mut ahead) = (Vec::new(), Vec::new());
-        // Of what cannot be held only the next is of use.
+        // If the buffer is half full, request only the node that is needed next.
         let look_ahead = if self.buffered_bytes > MAX_BUFFERED_BYTES / 2 {
             1
         } else {
@@ -224,7 +228,7 @@ impl TreeReader {
         wanted
     }
 
-    /// Drops nodes of former trees.
+    /// Drops all buffered nodes, such as those left over from earlier roots.
     fn drop_buffered(&mut self) {
         if self.buffered_bytes > 0 {
             self.nodes
@@ -234,7 +238,7 @@ impl TreeReader {
     }
 }
 
-/// An inner node or an unknown one, and its record.
+/// Returns the result and the storage item for a visited node that is not a post.
 fn visited_non_post(hash: BlogHash) -> (Visited, Bytes) {
     (
         Visited::Other,

@@ -1,35 +1,38 @@
-//! Being registered: the server lists this peer once it answered at its address.
+//! Registration with the rendezvous server, and the keepalives that maintain it.
 
 use super::follow::{HTTP_RESPONSE_TIMEOUT, MAX_RETRY_DELAY, MIN_RETRY_DELAY};
 use super::http::{read_addresses, read_peer};
 use super::*;
 
-/// How often the server is told that this peer is there. Routers forget sooner than servers who talks with whom.
+/// Interval between keepalives to the server. It is far shorter than a session, to keep NAT
+/// mappings open.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(25);
-/// After so many of them this peer looks whether it is still listed: the server may have been started anew.
+/// Number of keepalives between checks that this peer is still listed, in case the server has
+/// restarted.
 const KEEPALIVES_PER_CHECK: u32 = 12;
-/// The server first says `Hello` itself, and lists whoever answers.
+/// Delay before checking the listing. The server lists a peer only after it has answered the
+/// server's own `Hello`.
 const LISTING_DELAY: Duration = Duration::from_millis(100);
-/// Looks at the list before everything begins again.
+/// Maximum number of repeated listing checks before registration starts over.
 const MAX_LISTING_CHECKS: u32 = 5;
-/// Most bytes of a refusal that the host is told.
+/// Maximum length of a refusal reason that is reported to the application, in bytes.
 const MAX_REASON_LEN: usize = 200;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RegistrationStage {
-    /// Asks for the server's key.
+    /// Fetching the server's public key.
     FetchKey,
-    /// Asks where it takes datagrams.
+    /// Fetching the server's UDP addresses.
     FetchAddress,
-    /// Registers the name.
+    /// Registering the name and the key.
     Register,
-    /// Says `Hello` from the socket that others are to find.
+    /// Sending `Hello` from the socket that other peers will use.
     Hello,
-    /// Looks whether it is listed.
+    /// Checking that the server lists this peer.
     CheckListing,
-    /// Is listed.
+    /// Registered, and sending keepalives.
     Listed,
-    /// Was refused.
+    /// The server refused the name. This stage is final.
     Refused,
 }
 
@@ -37,15 +40,15 @@ enum RegistrationStage {
 pub(super) struct Registration {
     stage: RegistrationStage,
     due: Instant,
-    /// What this stage did so far: looks in vain, or signs of life.
+    /// The number of failed listing checks, or of keepalives, in the current stage.
     count: u32,
-    /// Tries in vain since it last listed this peer.
+    /// Failed registration attempts since this peer was last listed.
     failures: u32,
     key: Option<BlogPublicKey>,
     addresses: Vec<SocketAddr>,
-    /// Those that answer.
+    /// The server addresses that have replied to `Hello`.
     responsive: Vec<SocketAddr>,
-    /// What the host was told.
+    /// The status that was last reported to the application.
     is_listed: Option<bool>,
 }
 
@@ -71,7 +74,7 @@ impl Registration {
         self.key.as_ref()
     }
 
-    /// Where it answers.
+    /// Returns a server address that has replied, if there is one.
     pub(super) fn address(&self) -> Option<SocketAddr> {
         self.responsive.first().copied()
     }
@@ -84,7 +87,7 @@ impl Registration {
         (self.stage, self.due, self.count) = (stage, due, 0);
     }
 
-    /// It answered a `Hello`.
+    /// Handles the server's reply to this peer's `Hello`.
     pub(super) fn handle_hello_reply(&mut self, now: Instant, from: SocketAddr) {
         if !self.responsive.contains(&from) {
             self.responsive.push(from);
@@ -94,7 +97,8 @@ impl Registration {
         }
     }
 
-    /// Somebody said `Hello`. If it was the server, it lists this peer as soon as it has the answer.
+    /// Brings the listing check forward if the `Hello` came from the server, which lists this peer
+    /// as soon as it gets the reply.
     pub(super) fn handle_hello(&mut self, now: Instant, from: SocketAddr) {
         if self.stage == RegistrationStage::CheckListing && self.has_address(&from) {
             self.due = self.due.min(now + LISTING_DELAY);
@@ -103,7 +107,7 @@ impl Registration {
 }
 
 impl Microblog {
-    /// Takes the next step if it is time.
+    /// Starts the next registration step or keepalive, if it is due.
     pub(super) fn drive_registration(&mut self) {
         let now = self.now.instant;
         if self.server.due().is_none_or(|due| now < due) {
@@ -142,7 +146,7 @@ impl Microblog {
         });
     }
 
-    /// Takes what the server says about itself and this peer.
+    /// Handles an HTTPS response that belongs to registration.
     pub(super) fn handle_registration_response(
         &mut self,
         request: &BlogRequest,
@@ -191,7 +195,7 @@ impl Microblog {
             ) => {
                 self.handle_own_listing(status == 200 && read_peer(body).is_some());
             }
-            // The next look may do better.
+            // Once listed, ignore a failed check. The next one may succeed.
             (RegistrationStage::Listed | RegistrationStage::Refused, ..) => {}
             (RegistrationStage::FetchKey, BlogRequest::ServerKey, _)
             | (RegistrationStage::FetchAddress, BlogRequest::UdpAddress, _)
@@ -199,12 +203,12 @@ impl Microblog {
             | (RegistrationStage::CheckListing, BlogRequest::Peer(_), _) => {
                 self.restart_registration()
             }
-            // It comes too late.
+            // Ignore a late response to an earlier stage.
             _ => {}
         }
     }
 
-    /// Whether the server lists this peer with an address.
+    /// Handles the result of checking that the server lists this peer with an address.
     fn handle_own_listing(&mut self, is_listed: bool) {
         let (now, server) = (self.now.instant, &mut self.server);
         match (server.stage, is_listed) {
@@ -226,7 +230,8 @@ impl Microblog {
         }
     }
 
-    /// The server does not answer at one of its addresses.
+    /// Handles a `Hello` to the server that got no reply. Starts over if no responsive address is
+    /// left.
     pub(super) fn handle_server_timeout(&mut self, address: SocketAddr) {
         self.server.responsive.retain(|other| *other != address);
         if self.server.responsive.is_empty()
@@ -241,7 +246,7 @@ impl Microblog {
         }
     }
 
-    /// Tries all of it again later.
+    /// Restarts registration from the first stage after a backoff.
     fn restart_registration(&mut self) {
         self.requests.cancel(&Destination::Server);
         let (now, server) = (self.now.instant, &mut self.server);

@@ -1,4 +1,4 @@
-//! Requests that wait for an answer, and when they are sent again.
+//! Pending UDP requests, and their retransmission with exponential backoff.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -13,9 +13,10 @@ use interbot::Instant;
 use interbot::crypto::Random;
 use interbot::util::timers::Deadlines;
 
-/// How long the first answer may take; each later one has twice the time.
+/// The timeout of the first transmission. It doubles with each retransmission.
 const INITIAL_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often a request is sent before it is given up, after 30 s: most peers of a list are switched off.
+/// Transmissions before a request is abandoned, after about 30 seconds. The number is low because
+/// most listed peers are offline.
 const MAX_TRANSMISSIONS: u32 = 4;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,20 +38,20 @@ pub(super) struct PendingRequest {
     pub(super) destination: Destination,
     pub(super) kind: RequestKind,
     pub(super) bytes: Bytes,
-    /// How often it was sent.
+    /// The number of regular transmissions so far.
     transmissions: u32,
-    /// Whether it was sent out of turn, which happens once.
+    /// Whether the request has used its one early retransmission.
     was_sent_early: bool,
 }
 
-/// What becomes of a request whose time is over.
+/// The outcome for a request whose deadline has passed.
 #[derive(Debug)]
 pub(super) enum Expiry<'a> {
     Retransmit(&'a PendingRequest),
     GiveUp(PendingRequest),
 }
 
-/// By id. There are at most as many as this peer begins, some dozens for each that it follows.
+/// The pending requests by id. Only this peer creates them, at most a few dozen per followed peer.
 #[derive(Debug, Default)]
 pub(super) struct Requests {
     pub(super) pending: BTreeMap<u32, PendingRequest>,
@@ -58,7 +59,8 @@ pub(super) struct Requests {
 }
 
 impl Requests {
-    /// An id that is free. Some programs repeat only the first three bytes of it, so the last is 0.
+    /// Returns an unused random id. Its last byte is 0, because some implementations echo only the
+    /// first three.
     pub(super) fn free_id(&self, random: &mut Random) -> u32 {
         loop {
             let id = (random.u64() as u32) << 8;
@@ -68,7 +70,7 @@ impl Requests {
         }
     }
 
-    /// Notes a request that is being sent.
+    /// Tracks a request that has just been sent for the first time.
     pub(super) fn insert(
         &mut self,
         now: Instant,
@@ -99,7 +101,7 @@ impl Requests {
         self.pending.remove(&id)
     }
 
-    /// Ends all that wait for one peer's answer.
+    /// Removes and returns all pending requests to `destination`.
     pub(super) fn cancel(&mut self, destination: &Destination) -> Vec<PendingRequest> {
         let ids: Vec<u32> = self
             .pending
@@ -110,14 +112,15 @@ impl Requests {
         ids.into_iter().filter_map(|id| self.remove(id)).collect()
     }
 
-    /// Whether a `Hello` waits for an answer from this address.
+    /// Returns `true` if a `Hello` to this address is pending.
     pub(super) fn has_pending_hello(&self, to: SocketAddr) -> bool {
         self.pending
             .values()
             .any(|pending| pending.to == to && pending.kind == RequestKind::Hello)
     }
 
-    /// What waits for an answer from this address and begins a talk, if it may be sent once more out of turn.
+    /// Returns a pending `Hello` or `RootRequest` to this address that has not been retransmitted
+    /// early yet, and marks it.
     pub(super) fn take_early_retransmission(&mut self, to: SocketAddr) -> Option<&PendingRequest> {
         let is_eligible = |pending: &PendingRequest| {
             !matches!(pending.kind, RequestKind::Datum(_)) && !pending.was_sent_early
@@ -132,7 +135,7 @@ impl Requests {
         self.deadlines.due(now).collect()
     }
 
-    /// Sends a request again, or ends it.
+    /// Schedules the next retransmission of a request, or removes it after the last one.
     pub(super) fn handle_deadline(
         &mut self,
         now: Instant,
@@ -154,7 +157,8 @@ impl Requests {
     }
 }
 
-/// 2, 4, 8, 16 s, and up to a tenth more, so that what was lost together does not come back together.
+/// Returns 2, 4, 8 or 16 seconds plus up to 10 % of jitter, which spreads out the retransmissions
+/// after a burst of losses.
 fn timeout(transmissions: u32, random: &mut Random) -> Duration {
     let base = INITIAL_TIMEOUT * (1 << (transmissions - 1));
     base + Duration::from_millis(random.below(base.as_millis() as u64 / 10))

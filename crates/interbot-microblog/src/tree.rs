@@ -1,4 +1,4 @@
-//! Trees of messages: their nodes, and the one that this peer publishes.
+//! Merkle tree nodes, and the tree that this peer publishes.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;
@@ -11,36 +11,37 @@ use thiserror::Error;
 use interbot::UnixMillis;
 use interbot::crypto::sha256;
 
-/// Most children of an inner node: the protocol's number.
+/// Maximum number of children of an inner node, as the protocol defines it.
 pub(super) const MAX_CHILDREN: usize = 32;
 const POST: u8 = 0;
 const INNER: u8 = 1;
-/// Type, date, message answered, length of the text.
+/// Length of a post's header: the type, the date, the parent's hash and the text length.
 const POST_HEADER_LEN: usize = 39;
-/// 2022-01-01 in seconds since 1970: dates count from there, but some programs count from 1970.
+/// The protocol's epoch, 2022-01-01, in Unix seconds.
 const EPOCH: u64 = 1_640_995_200;
-/// Dates from here on count from 1970. In the other epoch it lies in 2072.
+/// Dates from this value on are read as Unix time, which some implementations use. In the
+/// protocol's epoch this value is in 2072.
 const MIN_UNIX_DATE: u32 = 1_600_000_000;
 
-/// The SHA-256 of a node, by which it is asked for.
+/// The SHA-256 hash of a tree node, which identifies it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BlogHash(pub [u8; 32]);
 
 impl BlogHash {
-    /// The root of a tree without any message: the hash of nothing.
+    /// The root of an empty tree: the SHA-256 of the empty string.
     pub const EMPTY: Self = Self([
         0xe3, 0xb0, 0xc4, 0x42, 0x98, 0xfc, 0x1c, 0x14, 0x9a, 0xfb, 0xf4, 0xc8, 0x99, 0x6f, 0xb9,
         0x24, 0x27, 0xae, 0x41, 0xe4, 0x64, 0x9b, 0x93, 0x4c, 0xa4, 0x95, 0x99, 0x1b, 0x78, 0x52,
         0xb8, 0x55,
     ]);
 
-    /// The hash of a node.
+    /// Hashes an encoded node.
     #[must_use]
     pub fn of(value: &[u8]) -> Self {
         Self(sha256(&[value]))
     }
 
-    /// Reads 64 hexadecimal digits.
+    /// Parses 64 hexadecimal digits. Returns `None` for any other input.
     #[must_use]
     pub fn from_hex(text: &str) -> Option<Self> {
         let mut hash = [0; 32];
@@ -64,27 +65,29 @@ impl fmt::Debug for BlogHash {
     }
 }
 
-/// A message of somebody's blog.
+/// A post, which is a leaf of its author's tree.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BlogPost {
-    /// Seconds since 2022 or since 1970, as its author counts; see [`unix_seconds`](Self::unix_seconds).
+    /// Seconds since 2022 or since 1970, depending on the author's implementation. See
+    /// [`unix_seconds`](Self::unix_seconds).
     pub date: u32,
-    /// The message that this one answers.
+    /// The hash of the post that this one replies to.
     pub reply_to: Option<BlogHash>,
-    /// What it says. Whatever was no UTF-8 is replaced.
+    /// The text. Invalid UTF-8 is replaced by U+FFFD when decoding.
     pub text: String,
 }
 
-/// A text is longer than all programs can read.
+/// A post's text, which has this length in bytes, exceeds [`BlogPost::MAX_TEXT`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("a message has at most 985 bytes, and this one has {0}")]
 pub struct BlogTextTooLong(pub usize);
 
 impl BlogPost {
-    /// Most bytes of a text that is published: the node then has 1,024, for which all known programs have room.
+    /// Maximum length of a published text, in bytes. The node is then 1,024 bytes long, which all
+    /// known implementations accept.
     pub const MAX_TEXT: usize = 1_024 - POST_HEADER_LEN;
 
-    /// Reads the node of a message; nothing if it is another one.
+    /// Decodes a tree node. Returns `None` if it is not a well-formed post.
     #[must_use]
     pub fn decode(value: &[u8]) -> Option<Self> {
         let ([POST, a, b, c, d, rest @ ..], text) = value.split_first_chunk::<POST_HEADER_LEN>()?
@@ -92,7 +95,7 @@ impl BlogPost {
             return None;
         };
         let (reply_to, length) = rest.split_first_chunk::<32>()?;
-        // Some programs pad their nodes behind the text.
+        // Some implementations pad the node after the text.
         let text = text.get(..usize::from(u16::from_be_bytes(length.try_into().ok()?)))?;
         Some(Self {
             date: u32::from_be_bytes([*a, *b, *c, *d]),
@@ -101,10 +104,11 @@ impl BlogPost {
         })
     }
 
-    /// The node of this message.
+    /// Encodes this post as a tree node.
     ///
     /// # Errors
-    /// [`BlogTextTooLong`].
+    ///
+    /// Returns [`BlogTextTooLong`] if the text exceeds [`MAX_TEXT`](Self::MAX_TEXT) bytes.
     pub fn encode(&self) -> Result<Bytes, BlogTextTooLong> {
         if self.text.len() > Self::MAX_TEXT {
             return Err(BlogTextTooLong(self.text.len()));
@@ -118,20 +122,21 @@ impl BlogPost {
         Ok(out.freeze())
     }
 
-    /// When it was written, in seconds since 1970, by its author's clock.
+    /// Returns the post's self-reported date in Unix seconds, whichever epoch its author used.
     #[must_use]
     pub fn unix_seconds(&self) -> u64 {
         u64::from(self.date) + if self.date < MIN_UNIX_DATE { EPOCH } else { 0 }
     }
 
-    /// The date field for a time.
+    /// Converts a wall clock time to the value of the date field.
     pub(super) fn date_at(wall: UnixMillis, is_unix: bool) -> u32 {
         let seconds = (wall.0 / 1_000).saturating_sub(if is_unix { 0 } else { EPOCH });
         u32::try_from(seconds).unwrap_or(u32::MAX)
     }
 }
 
-/// The children of an inner node, from left to right; nothing for a node of any other kind.
+/// Returns the child hashes of an inner node from left to right, or `None` if `value` is not a
+/// well-formed inner node.
 pub(super) fn children(value: &[u8]) -> Option<&[[u8; 32]]> {
     let [INNER, hashes @ ..] = value else {
         return None;
@@ -140,16 +145,18 @@ pub(super) fn children(value: &[u8]) -> Option<&[[u8; 32]]> {
     (rest.is_empty() && children.len() <= MAX_CHILDREN).then_some(children)
 }
 
-/// Replaced inner nodes that are still served: whoever reads slowly comes to the end of the tree that it began with, as long as
-/// fewer than some forty messages are published meanwhile.
+/// Maximum number of replaced inner nodes that are still served. A slow reader can finish an old
+/// tree if fewer than about 40 posts are published meanwhile.
 const MAX_REPLACED: usize = 128;
 
-/// The messages of this peer in groups of 32, those groups in groups of 32, and so on up to the root. One that is left over alone
-/// goes up as it is.
+/// This peer's append-only Merkle tree.
+///
+/// Each level groups the nodes below it in runs of 32. A single node that is left over is promoted
+/// to the next level unchanged.
 #[derive(Debug, Default)]
 pub(super) struct OwnTree {
     nodes: BTreeMap<BlogHash, Bytes>,
-    /// The messages, then each level above.
+    /// The hashes on each level, starting with the posts.
     levels: Vec<Vec<BlogHash>>,
     replaced: VecDeque<BlogHash>,
 }
@@ -167,7 +174,7 @@ impl OwnTree {
         self.nodes.get(hash)
     }
 
-    /// Adds a message at the end; nothing happens when it is there.
+    /// Appends an encoded post, unless it is already in the tree.
     pub(super) fn push(&mut self, value: Bytes) {
         let mut node = BlogHash::of(&value);
         if self.nodes.insert(node, value).is_some() {
@@ -193,7 +200,8 @@ impl OwnTree {
         }
     }
 
-    /// The node above this group of a level.
+    /// Stores and returns the parent of the last group of a level. A group of one is its own
+    /// parent.
     fn group(&mut self, level: usize, index: usize) -> BlogHash {
         let children = &self.levels[level][index * MAX_CHILDREN..];
         if let [only] = children {
@@ -208,9 +216,10 @@ impl OwnTree {
         hash
     }
 
-    /// Drops what stood here before, but not yet: others may be reading that tree.
+    /// Queues a replaced node for eviction. It stays available for readers of an earlier root.
     fn retire(&mut self, level: usize, index: usize, old: BlogHash) {
-        // What went up alone may still be in use on some level below, or was replaced there just now.
+        // A promoted node may still be in use on a lower level, or may have just been retired
+        // there.
         let first_below =
             core::iter::successors(Some(index), |index| Some(index * MAX_CHILDREN)).skip(1);
         let is_in_use = self.levels[..level]

@@ -1,5 +1,5 @@
-//! Micro-blogs and their rendezvous server on real sockets, in virtual time: datagrams are lost, doubled and reordered on their way, and some
-//! peers are behind NATs.
+//! Runs peers and the rendezvous server over real sockets in virtual time, with loss, duplication,
+//! reordering and NATs.
 #![allow(
     clippy::unwrap_used,
     reason = "a test that panics has failed; its helpers are no tests to clippy"
@@ -22,12 +22,12 @@ use interbot_microblog::{
 
 use rendezvous::Rendezvous;
 
-/// The server's place in the network; the peers have those after it.
+/// The server's index. The peers have the following indices.
 const SERVER: usize = 0;
 const NAMES: [&str; 4] = ["", "ann", "bob", "cleo"];
-/// Where all of them are.
+/// The IP address of all sockets.
 const LOCALHOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
-/// How long a router remembers where somebody behind it sent datagrams.
+/// How long a NAT keeps a mapping after the last outgoing datagram.
 const NAT_MAPPING_LIFETIME: Duration = Duration::from_secs(60);
 
 fn name(index: usize) -> BlogName {
@@ -42,26 +42,26 @@ fn address(index: usize) -> SocketAddr {
     SocketAddr::from(([192, 0, 2, index as u8 + 1], 4_000))
 }
 
-/// One peer, what it keeps on its disk, and what it told its host.
+/// A peer with its stored items and the events that it has emitted.
 struct Peer {
     blog: Microblog,
     persisted: Vec<(BlogName, Bytes)>,
     delivered: Vec<(BlogName, String)>,
     states: Vec<BlogPeerState>,
     refusal: Option<String>,
-    /// Datagrams that came from other peers.
+    /// The number of datagrams received from other peers.
     received: usize,
 }
 
 struct TestNetwork {
     now: Instant,
-    /// How often peers ask for news.
+    /// The poll interval for peers that are started from now on.
     poll_interval: Duration,
     sockets: [UdpSocket; NAMES.len()],
     datagrams: DatagramNetwork,
     server: Rendezvous,
     peers: BTreeMap<usize, Peer>,
-    /// Who is behind a router, and when it last sent something to whom.
+    /// For each peer behind a NAT, the time of its latest datagram to each destination.
     nat_mappings: BTreeMap<usize, BTreeMap<usize, Instant>>,
 }
 
@@ -88,7 +88,7 @@ impl TestNetwork {
         }
     }
 
-    /// Starts a peer with what it kept, and lets it follow others.
+    /// Starts a peer from its stored items, and follows the peers in `follows`.
     fn start(
         &mut self,
         index: usize,
@@ -142,7 +142,7 @@ impl TestNetwork {
         self.datagrams.send(self.now, from, to, bytes);
     }
 
-    /// Does what everybody asks for.
+    /// Performs the pending actions of all peers.
     fn drain_actions(&mut self) {
         for index in 1..NAMES.len() {
             while let Some(action) = self.peers.get_mut(&index).and_then(|peer| peer.blog.poll()) {
@@ -239,7 +239,7 @@ impl TestNetwork {
         {
             return;
         }
-        // It is there as soon as it is sent.
+        // Loopback delivery is immediate.
         self.sockets[from]
             .send_to(bytes, self.sockets[to].local_addr().unwrap())
             .unwrap();
@@ -257,7 +257,7 @@ impl TestNetwork {
         self.drain_actions();
     }
 
-    /// The messages of one peer that another was told, in that order.
+    /// Returns the texts by one author that were delivered to a peer, in order.
     fn delivered(&self, index: usize, author: usize) -> Vec<&str> {
         let delivered = self.peers[&index]
             .delivered
@@ -300,7 +300,7 @@ fn peers_sync_over_lossy_network() {
 
 #[test]
 fn peers_behind_nat_sync_after_hole_punching() {
-    // In five minutes without a datagram each router forgets the other side.
+    // With a poll interval of five minutes, the NAT mappings expire between polls.
     for (behind, every) in [(vec![2], 30), (vec![1, 2], 30), (vec![1, 2], 300)] {
         let mut net = TestNetwork::new(1, DatagramConfig::default());
         net.poll_interval = Duration::from_secs(every);
@@ -337,7 +337,7 @@ fn one_post_after_ten_thousand_costs_five_datagrams() {
     net.start(2, key(2), Vec::new(), &[1]);
     net.run_for(Duration::from_secs(120));
     assert_eq!(net.delivered(2, 1), texts(0..10_000));
-    // 10,000 messages, the groups of 32 of three levels, the HelloReply, and one root for each time that it asked.
+    // Expect 10,000 posts, three levels of inner nodes, the `HelloReply`, and one `Root` per poll.
     let received = std::mem::take(&mut net.peers.get_mut(&2).unwrap().received);
     assert!((10_325..10_335).contains(&received), "{received}");
 
@@ -349,7 +349,7 @@ fn one_post_after_ten_thousand_costs_five_datagrams() {
     assert_eq!(net.delivered(2, 1).len(), 10_001);
     assert_eq!(net.peers[&2].received, 5);
 
-    // The same after a start with what was kept.
+    // A restart from the stored items does not fetch old nodes again.
     let persisted = net.peers.remove(&2).unwrap().persisted;
     net.publish(1, texts(10_001..10_002));
     net.start(2, key(2), persisted, &[1]);
@@ -367,7 +367,7 @@ fn server_binds_name_to_first_key() {
     net.run_for(Duration::from_secs(10));
     let reason = "bad key: this name is registered with another one";
     assert_eq!(net.peers[&1].refusal.as_deref(), Some(reason));
-    // Its peer was away for a day, and is listed again.
+    // After a day offline, the original key can still use the name.
     net.peers.clear();
     net.run_for(Duration::from_secs(24 * 3_600));
     assert_eq!(query_server(&mut net, &BlogRequest::Peer(name(1))).0, 404);
@@ -457,7 +457,7 @@ fn server_lists_address_only_after_challenge() {
         server.handle_datagram(now, address(1), &answer(id, &key));
         assert_eq!(peers(&mut server), b"");
     }
-    // Nobody is sent to where nobody is listed.
+    // NAT traversal is relayed only if both addresses are listed.
     let traversal = BlogMessage::NatTraversalClient(address(2)).encode(0, Some(&key(1)));
     assert_eq!(server.handle_datagram(now, address(1), &traversal), []);
     server.handle_datagram(now, address(1), &answer(challenge.0, &key(1)));

@@ -1,4 +1,4 @@
-//! A server and its peers as real processes, on real sockets.
+//! End-to-end tests that run the server and the peers as separate processes.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
@@ -9,10 +9,10 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_interbot-microblog");
-/// Enough for a busy machine.
+/// How long to wait for a line of output. It is generous, to allow for a loaded computer.
 const OUTPUT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A process, ended with the test.
+/// A running instance of the program, which is killed on drop.
 struct Program {
     child: Child,
     input: ChildStdin,
@@ -57,7 +57,7 @@ impl Program {
             .expect("one more line")
     }
 
-    /// Peer and text of the next messages.
+    /// Waits for the next `count` posts, and returns their authors and texts.
     fn posts(&self, count: usize) -> Vec<(String, String)> {
         let text = |value: &Value| value.as_str().expect("a text").to_string();
         let posts = std::iter::repeat_with(|| self.next()).filter(|line| line["event"] == "post");
@@ -144,14 +144,14 @@ fn peer_processes_exchange_posts() {
         );
     }
 
-    // What was told once is not told again.
+    // A restarted peer does not deliver old posts again.
     drop(bob);
     ann.type_line("four");
     assert_eq!(ann.posts(1), [post("ann", "four")]);
     let bob = peer("bob", &["--follow", "ann"]);
     assert_eq!(bob.posts(1), [post("ann", "four")]);
 
-    // The name is taken.
+    // The server refuses the name with a new key.
     std::fs::remove_file(folder.join("ann.key")).expect("it was made");
     drop(ann);
     let mut thief = peer("ann", &[]);
@@ -160,11 +160,11 @@ fn peer_processes_exchange_posts() {
     std::fs::remove_dir_all(&folder).expect("it is there");
 }
 
-/// The networks of `networks.sh`.
+/// The network namespaces created by `networks.sh`.
 struct Networks(Child);
 
 impl Networks {
-    /// Nothing where they cannot be made.
+    /// Creates the namespaces. Returns `None` if the system does not support that.
     fn create() -> Option<Self> {
         let mut command = Command::new("unshare");
         command.args([
@@ -187,7 +187,7 @@ impl Networks {
         (line == "ready\n").then_some(networks)
     }
 
-    /// Begins a command on one of their hosts.
+    /// Returns a command that runs the program in the namespace `host`.
     fn on(&self, host: &str) -> Command {
         let (pid, mut command) = (self.0.id().to_string(), Command::new("nsenter"));
         command.args([
@@ -234,7 +234,7 @@ fn peer_processes_exchange_posts_through_kernel_nat() {
         ];
         Program::start_with(networks.on(host), &folder, &own)
     };
-    // The router of the last one lets her be found by those alone who have none.
+    // Cleo is behind a symmetric NAT, so only a peer without a NAT can reach her.
     let all = [
         ("ann", "ann", "bob"),
         ("bob", "bob", "ann"),

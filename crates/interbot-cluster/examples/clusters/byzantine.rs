@@ -1,4 +1,5 @@
-//! A controller that hands out another address than the asker's, to have the answers for itself.
+//! A Byzantine controller that alters the requester's address in key lookups, to divert the
+//! ballots.
 
 use bytes::{Bytes, BytesMut};
 use interbot::crypto::RustCrypto;
@@ -6,10 +7,10 @@ use interbot::wire::{CborReader, CborWriter};
 use interbot::{CommunityId, Identity};
 
 const POLL: u64 = 94;
-/// In an inquiry, behind the asker's id and its 16 bytes of address.
+/// The offset of the port in a lookup, after the requester's id and its 16-byte IP address.
 const PORT_OFFSET: usize = 48;
 
-/// Alters each POLL, and signs it again, as `src/manual/cluster.md` says; other messages stay as they are.
+/// Changes the port in a POLL and signs it again (G-24). Returns other messages unchanged.
 pub(crate) fn alter(identity: &Identity, network: &CommunityId, message: &Bytes) -> Bytes {
     let parts = |mut r: CborReader<'_>| {
         ((r.array()?, r.uint()?) == (4, POLL))

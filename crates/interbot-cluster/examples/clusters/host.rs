@@ -1,4 +1,6 @@
-//! One bot over real sockets, in a thread of its own: a task that owns the machine and its links, and two more for each stream.
+//! A host that runs one bot over TCP, in a thread of its own.
+//!
+//! One task owns the state machine and its links. Each stream has a reader task and a writer task.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
@@ -24,16 +26,17 @@ use tokio::time::timeout;
 
 use crate::{byzantine, namespaces};
 
-/// What a story does with a bot.
+/// A closure that the scenario runs on a bot's state machine.
 type Command = Box<dyn FnOnce(&mut Cluster, Now) + Send>;
 
-/// Bots whose last challenges are remembered: strangers have as many keys as they like.
+/// Maximum number of peers whose challenges are cached. It is bounded because an attacker can
+/// generate any number of keys.
 const MAX_KEYS: usize = 4_096;
 
-/// How long a stream may take what is written, and stay open after its link is over: whoever does not hang up keeps no socket.
+/// The write timeout, and how long a stream may linger after its link has closed.
 const STREAM_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Names a stream.
+/// Identifies a TCP stream.
 type StreamId = u64;
 
 enum Input {
@@ -45,26 +48,26 @@ enum Input {
     Stop,
 }
 
-/// What the story sees of a bot.
+/// The state of a bot that the scenario can observe.
 #[derive(Default)]
 pub(crate) struct Snapshot {
     pub(crate) events: Vec<ClusterEvent>,
     pub(crate) directory: Option<Directory>,
-    /// Whether it leads its cluster.
+    /// Whether the bot is a controller that holds a lease.
     pub(crate) can_act: bool,
 }
 
 pub(crate) struct Bot {
     pub(crate) id: BotId,
     pub(crate) address: SocketAddr,
-    /// Whether it alters what it hands out: see [`crate::liar`].
+    /// Whether the bot tampers with the polls that it sends. See [`crate::byzantine`].
     pub(crate) is_byzantine: Arc<AtomicBool>,
     inputs: UnboundedSender<Input>,
     snapshot: Arc<Mutex<Snapshot>>,
 }
 
 impl Bot {
-    /// Starts a bot at an address of its own, in the machine behind this door if there is one.
+    /// Starts a bot that listens on `ip`, inside the given network namespace if there is one.
     pub(crate) async fn start(
         identity: Identity,
         ip: IpAddr,
@@ -91,7 +94,7 @@ impl Bot {
                 Ok(runtime) => runtime,
                 Err(error) => return drop(ready.send(Err(error))),
             };
-            // What is left of it ends with the runtime.
+            // Dropping the runtime cancels the remaining tasks.
             runtime.block_on(async {
                 let listener = match TcpListener::bind((ip, 0)).await {
                     Ok(listener) => listener,
@@ -123,7 +126,7 @@ impl Bot {
         })
     }
 
-    /// Does something with the machine.
+    /// Runs a closure on the bot's state machine.
     pub(crate) fn execute(&self, command: impl FnOnce(&mut Cluster, Now) + Send + 'static) {
         let _ = self.inputs.send(Input::Command(Box::new(command)));
     }
@@ -132,7 +135,7 @@ impl Bot {
         self.snapshot.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Ends it as a power cut would.
+    /// Stops the bot without notifying its peers, like a crash.
     pub(crate) fn kill(&self) {
         let _ = self.inputs.send(Input::Stop);
     }
@@ -152,15 +155,15 @@ fn random() -> [u8; 32] {
     bytes
 }
 
-/// How far a link is that has a name.
+/// The transport state of a link id.
 #[derive(Clone)]
 enum LinkRoute {
-    /// Whom it is to lead to, and what its handshake is to show.
+    /// The expected peer, and the credentials to present.
     Dialling(BotId, Bytes),
     Open(StreamId),
 }
 
-/// A link on its stream; it has no name as long as its dialler proved nothing.
+/// A link and its stream. An inbound link has no id until the state machine has authorised it.
 struct Connection {
     link: Link,
     link_id: Option<LinkId>,
@@ -183,7 +186,7 @@ struct Host {
     own_challenges: ChallengeCache,
     peer_challenges: HashMap<BotId, ChallengeCache>,
     challenge_key: [u8; 32],
-    /// They end with the bot.
+    /// All I/O tasks. They are cancelled when the host is dropped.
     tasks: JoinSet<()>,
     snapshot: Arc<Mutex<Snapshot>>,
 }
@@ -205,7 +208,8 @@ impl Host {
             loop {
                 match listener.accept().await {
                     Ok((stream, from)) => _ = accepted.send(Input::Accepted(stream, from.ip())),
-                    // Out of descriptors, most likely: let some close first.
+                    // The process has probably run out of file descriptors, so wait for some to
+                    // close.
                     Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
                 }
             }
@@ -335,7 +339,7 @@ impl Host {
         }
     }
 
-    /// Reads a stream in one task, and writes it in another.
+    /// Registers a stream, and spawns its reader and writer tasks.
     fn connect(
         &mut self,
         stream: TcpStream,
@@ -428,7 +432,7 @@ impl Host {
         self.flush(stream_id);
     }
 
-    /// Somebody proved its key: the machine decides whether it comes in.
+    /// Lets the state machine accept or refuse an inbound peer that has proved its key.
     fn authorize(&mut self, now: Now, stream_id: StreamId) {
         let Some(connection) = self.connections.get_mut(&stream_id) else {
             return;
@@ -469,7 +473,7 @@ impl Host {
         }
     }
 
-    /// A link is over, and the machine hears of it.
+    /// Drops a connection and reports it to the state machine.
     fn disconnect(&mut self, stream_id: StreamId, refused: Option<CloseCode>) {
         self.flush(stream_id);
         let link_id = self
@@ -491,7 +495,7 @@ impl Host {
         }
     }
 
-    /// Does what the machine asks for.
+    /// Performs all pending actions of the state machine, and updates the snapshot.
     fn drain_actions(&mut self) {
         while let Some(action) = self.cluster.poll() {
             let now = self.now();
@@ -538,7 +542,8 @@ impl Host {
                         self.connections.remove(&stream_id);
                     }
                 }
-                // Its memory is its disk: whoever is killed here does not come back.
+                // Bots in this example never restart, so nothing is stored. A real host must make
+                // the write durable first.
                 ClusterAction::Persist { write, .. } => self.cluster.handle_persisted(now, write),
                 ClusterAction::Notify(event) => {
                     self.snapshot
@@ -557,7 +562,7 @@ impl Host {
     }
 }
 
-/// Connects from this bot's own address.
+/// Connects to `to` from the source address `from`.
 async fn dial(from: IpAddr, to: SocketAddr) -> std::io::Result<TcpStream> {
     let socket = TcpSocket::new_v4()?;
     socket.bind((from, 0).into())?;

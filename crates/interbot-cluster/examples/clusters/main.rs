@@ -1,8 +1,13 @@
-//! A network of clusters: a relay and 60 bots, each with an address of its own, over real sockets. `cargo run --release -p cluster`
+//! Runs a relay and 60 bots over real sockets, through joining, failover, key lookup and a
+//! Byzantine controller.
 //!
-//! It tells what happens, and checks it; the first thing that is not as it should be ends it with an error. Each bot takes an address of
-//! 127.0.0.0/8, all of which lead to this machine on Linux. With `--hosts` each has a machine of its own (a network namespace), and the
-//! controller does not die: somebody pulls its cable out.
+//! ```sh
+//! cargo run --release -p interbot-cluster --example clusters
+//! ```
+//!
+//! Every step is checked, and the first failure ends the program with an error. Each bot uses its
+//! own address in 127.0.0.0/8, all of which are local on Linux. With `--hosts`, each bot gets a
+//! network namespace, and the controller is partitioned instead of killed.
 
 mod byzantine;
 mod host;
@@ -23,7 +28,7 @@ use tokio::net::TcpStream;
 type Fallible<T = ()> = Result<T, Box<dyn Error>>;
 
 const BOTS: usize = 60;
-/// Most members of a cluster: four are full with 56 bots.
+/// Maximum cluster size. The first 56 bots fill four clusters.
 const CLUSTER_SIZE: usize = 14;
 const LEASE: Duration = Duration::from_secs(2);
 const NAMES: [&str; 10] = [
@@ -34,7 +39,8 @@ struct Scenario {
     start: Instant,
     relay: Bot,
     bots: Vec<Bot>,
-    /// The machines in which they run, the relay's first; nothing when all run in this one.
+    /// The bots' network namespaces, starting with the relay's. `None` if all bots use the loopback
+    /// interface.
     namespaces: Option<Namespaces>,
 }
 
@@ -43,7 +49,7 @@ impl Scenario {
         println!("{:6.2} s  {text}", self.start.elapsed().as_secs_f64());
     }
 
-    /// Waits until something is so. How long it took.
+    /// Waits until `condition` holds and returns the elapsed time, or fails after `max`.
     async fn wait_until(
         &self,
         description: &str,
@@ -72,7 +78,7 @@ impl Scenario {
             .map(|directory| directory.cluster)
     }
 
-    /// How many members each cluster has, as all of them say.
+    /// Returns, for each cluster, the sizes that its members report.
     fn sizes(&self) -> BTreeMap<ClusterId, BTreeSet<usize>> {
         let mut sizes: BTreeMap<_, BTreeSet<usize>> = BTreeMap::new();
         for bot in &self.bots {
@@ -93,7 +99,7 @@ impl Scenario {
             .expect("a bot of this story")
     }
 
-    /// The controller of a bot's cluster, and the other members.
+    /// Returns the controller of a bot's cluster, and the other members.
     fn members(&self, subject: usize) -> (usize, Vec<usize>) {
         let snapshot = self.bots[subject].snapshot();
         let directory = snapshot.directory.as_ref().expect("it is in a cluster");
@@ -116,7 +122,7 @@ impl Scenario {
             .handle()
     }
 
-    /// A bot asks for another one's key, and what it hears.
+    /// Runs a key lookup, and returns the key and the ballot counts.
     async fn look_up(
         &self,
         requester: usize,
@@ -165,7 +171,7 @@ impl Scenario {
             scenario.bots[bot].snapshot().can_act
         })
         .await?;
-        // The relay is to know it.
+        // Give the new controller time to link to the relay.
         tokio::time::sleep(Duration::from_millis(300)).await;
         Ok(())
     }
@@ -188,10 +194,10 @@ fn check(condition: bool, description: &str) -> Fallible {
     }
 }
 
-/// A relay and bots without a cluster, each with a key and an address.
+/// Starts the relay and the bots, each with its own key and address.
 async fn start_bots(namespaces: Option<Namespaces>) -> Fallible<Scenario> {
     let network = CommunityId::from_name("the story of clusters");
-    // Two stories at a time are in each other's way nowhere.
+    // Derive the addresses from the process id, so that concurrent runs do not collide.
     let [one, other, ..] = std::process::id().to_le_bytes();
     let loopback = |number| {
         IpAddr::V4(Ipv4Addr::new(
@@ -326,7 +332,7 @@ async fn run(namespaces: Option<Namespaces>) -> Fallible {
         scenario.report(&format!("{} is back, and a member like others", name(old)));
     }
 
-    // Two who neither lead nor are the backup, in clusters of their own.
+    // Pick two ordinary members of different clusters.
     let ann = members[members.len() - 1];
     let ben = *scenario
         .members(1)
@@ -385,7 +391,7 @@ async fn run(namespaces: Option<Namespaces>) -> Fallible {
     scenario.bots[controller]
         .is_byzantine
         .store(true, std::sync::atomic::Ordering::Relaxed);
-    // The next controller hears of the question from its neighbours, and hands it out as it is.
+    // The next controller receives the lookup from its neighbours and polls honestly.
     let (key, _) = scenario.look_up(ann, others[3]).await?;
     check(
         key == Some(scenario.bots[others[3]].id),
@@ -411,7 +417,7 @@ async fn run(namespaces: Option<Namespaces>) -> Fallible {
     scenario.report("a controller handed out a false address: its members proved that to each other, and put it out; the next one was honest");
 
     if let Some(mut idle_connection) = idle_connection {
-        // Whoever writes to a closed socket is told so, and cannot write again.
+        // A write fails once the peer has closed the socket.
         let is_closed = async {
             while idle_connection.write_all(b"?").await.is_ok() {
                 tokio::time::sleep(Duration::from_millis(5)).await;
@@ -431,7 +437,7 @@ async fn run(namespaces: Option<Namespaces>) -> Fallible {
         .collect();
     tokio::time::sleep(3 * LEASE).await;
     let notice = |(bot, before): (&Bot, &usize)| bot.snapshot().events.len() > *before;
-    // Who was put out looks for a place, and finds no relay.
+    // Skip the removed controller, which is trying to rejoin through the relay.
     let noticed = scenario
         .bots
         .iter()

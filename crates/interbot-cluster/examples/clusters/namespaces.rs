@@ -1,11 +1,11 @@
-//! A network of machines in one: each bot in a network namespace of its own, with a cable to one switch. Takes Linux, root, `ip` and `nft`.
+//! One network namespace per bot, all attached to one bridge. Requires Linux, root, `ip` and `nft`.
 
 use std::error::Error;
 use std::io::Write;
 use std::net::{IpAddr, Ipv4Addr};
 use std::process::{Command, Stdio};
 
-/// All namespaces; they go with this.
+/// A set of network namespaces, which are deleted on drop.
 pub(crate) struct Namespaces {
     name: String,
     count: usize,
@@ -32,7 +32,7 @@ fn run(program: &str, arguments: &[&str], input: &str) -> Result<(), Box<dyn Err
 }
 
 impl Namespaces {
-    /// Makes so many machines.
+    /// Creates `count` namespaces and the bridge between them.
     pub(crate) fn new(count: usize) -> Result<Self, Box<dyn Error>> {
         let namespaces = Self {
             name: format!("cluster{}", std::process::id()),
@@ -75,7 +75,7 @@ impl Namespaces {
         format!("{}-{number}", self.name)
     }
 
-    /// A machine's address.
+    /// Returns the IP address of a namespace.
     pub(crate) fn ip(number: usize) -> IpAddr {
         IpAddr::V4(Ipv4Addr::new(
             10,
@@ -85,12 +85,12 @@ impl Namespaces {
         ))
     }
 
-    /// Where a thread enters a machine: all sockets that it opens from then on are there.
+    /// Returns the path to pass to [`enter`].
     pub(crate) fn namespace_path(&self, number: usize) -> String {
         format!("/run/netns/{}", self.namespace(number))
     }
 
-    /// Drops all that comes to a machine and leaves it. Nobody is told, as with a cable that is pulled out.
+    /// Silently drops all traffic to and from a namespace, as if its cable were pulled.
     pub(crate) fn isolate(&self, number: usize) -> Result<(), Box<dyn Error>> {
         let rules = "table inet cut {
             chain in { type filter hook input priority 0; policy drop; }
@@ -131,7 +131,8 @@ impl Drop for Namespaces {
     }
 }
 
-/// Puts this thread into a machine.
+/// Moves the current thread into a namespace. Sockets that it opens afterwards belong to that
+/// namespace.
 #[cfg(target_os = "linux")]
 pub(crate) fn enter(namespace_path: &str) -> std::io::Result<()> {
     use std::os::fd::AsFd;

@@ -1,4 +1,4 @@
-//! C-31 … C-36: who leads, and messages.
+//! Elections, failover, and recovery from crashes and state loss.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -33,7 +33,7 @@ fn unelected_controller_is_ignored() {
     let (controller, backup) = (net.controller(members[0]), net.backup(members[0]));
     let before = net.directory(members[0]).cloned();
     for usurper in [backup, members[4]] {
-        // It says that it leads, with a vote of its own, and asks for votes.
+        // The bot claims to be the controller with only its own vote, and requests votes.
         let key = net.id(usurper);
         let mut claim = before.clone().expect("a cluster");
         (claim.controller, claim.backup, claim.version) = (
@@ -107,7 +107,7 @@ fn member_is_elected_if_controller_and_backup_fail() {
     net.run_until(20 * SECOND, |net| !net.lease_holders().is_empty())
         .expect("somebody leads");
     net.run_for(20 * SECOND);
-    // Those who are silent are put out.
+    // The failed members have been removed.
     assert_eq!(
         net.directory(remaining[0])
             .expect("a cluster")
@@ -155,7 +155,7 @@ fn join_is_retried_until_relay_returns() {
         .events
         .contains(&ClusterEvent::NoCapacity);
     assert!(is_refused || net.directory(applicant).is_some());
-    // If it came before the controllers, the relay knew of no room.
+    // The applicant may have reached the restarted relay before the controller did.
     net.join(applicant);
     net.run_for(2 * SECOND);
     assert!(net.directory(applicant).is_some());
@@ -289,7 +289,7 @@ fn suspended_controller_loses_its_lease() {
     let mut net = ClusterNetwork::new(2 * SECOND);
     let members = net.add_members(5);
     let old = net.controller(members[0]);
-    // Its clock stands still: by that it has its lease when it wakes up.
+    // The monotonic clock stops, so by that clock the lease is still valid on resume.
     net.suspend(old, 20 * SECOND);
     net.run_for(30 * SECOND);
     assert_eq!(net.lease_holders().len(), 1);
@@ -330,7 +330,7 @@ fn controller_restored_from_old_state_catches_up() {
     net.kill(controller);
     net.bots[controller].stored_items = old;
     net.start(controller);
-    // Somebody comes at once.
+    // An applicant arrives right after the restart.
     let applicant = net.add();
     net.run_for(SECOND);
     net.join(applicant);
@@ -372,7 +372,8 @@ fn controller_state_loss_does_not_dissolve_cluster() {
     }
 }
 
-/// Bots crash, sleep and are cut off from each other for minutes. After each step it is checked that no two lead.
+/// Crashes, suspends and partitions bots for minutes. The network checks after every step that no
+/// two leases overlap.
 #[test]
 fn leases_never_overlap_under_random_faults() {
     for seed in 0..8 {
@@ -399,7 +400,7 @@ fn leases_never_overlap_under_random_faults() {
             }
         }
         net.run_for(90 * SECOND);
-        // All may have left it, as nobody led them for long.
+        // All members may have left, if the cluster had no controller for too long.
         let all_left = members.iter().all(|bot| net.directory(*bot).is_none());
         assert_eq!(net.lease_holders().is_empty(), all_left, "seed {seed}");
     }

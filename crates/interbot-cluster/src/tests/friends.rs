@@ -1,4 +1,4 @@
-//! C-3, C-18 … C-30: friends, and the key of somebody by the word of a majority.
+//! Calls between friends, and key lookups.
 
 use alloc::vec::Vec;
 use core::net::SocketAddr;
@@ -21,7 +21,7 @@ const POLL: u8 = 94;
 const BALLOT: u8 = 95;
 const TEXT: u8 = 96;
 
-/// Three clusters of four, and two bots in two of them that neither lead nor are the backup.
+/// Builds three clusters of four, and returns two ordinary members of different clusters.
 fn new_network() -> (ClusterNetwork, usize, usize) {
     let mut net = ClusterNetwork::new(30 * SECOND);
     net.max_members = 4;
@@ -49,7 +49,7 @@ fn send_text(net: &mut ClusterNetwork, from: usize, to: usize, text: &[u8]) {
         .expect("it was reached");
 }
 
-/// What a bot heard from its friends.
+/// Returns the texts that a bot has received, with their senders.
 fn received_texts(net: &ClusterNetwork, bot: usize) -> Vec<(BotId, Bytes)> {
     let text = |event: &ClusterEvent| match event {
         ClusterEvent::Text { friend, text } => Some((*friend, text.clone())),
@@ -67,7 +67,7 @@ fn is_connected(net: &ClusterNetwork, bot: usize, friend: usize, is_direct: bool
         })
 }
 
-/// The password that a friend has to show now.
+/// Returns the password that `bot` currently expects from `friend`.
 fn password(net: &ClusterNetwork, bot: usize, friend: usize) -> [u8; 16] {
     net.bots[bot].cluster.as_ref().expect("it runs").sessions[&net.id(friend)].password
 }
@@ -99,7 +99,8 @@ fn inter_cluster_messages_pass_through_controllers() {
     call(&mut net, ann, bob);
     net.run_for(SECOND);
     assert!(is_connected(&net, ann, bob, true));
-    // To its own controller, once to each of the others, and to the friend.
+    // One copy goes to the caller's controller, one to each other controller, and one to the
+    // friend.
     assert_eq!(net.traffic[&SEALED].0, 1 + 2 + 1);
 }
 
@@ -148,7 +149,7 @@ fn call_from_non_friend_is_reported_and_not_answered() {
     );
 }
 
-/// Gives a bot what another one sealed for it. Whether it did anything.
+/// Seals `text` to a bot and delivers it. Returns `true` if the bot emitted an event or dialled.
 fn reacts_to(net: &mut ClusterNetwork, to: usize, text: &[u8]) -> bool {
     let state = |net: &ClusterNetwork| {
         (
@@ -252,7 +253,7 @@ fn password_is_valid_for_one_friend_and_one_call() {
     let (key, ip) = (net.id(bob), net.bots[bob].ip);
     call(&mut net, ann, bob);
     let old = password(&net, ann, bob);
-    // Somebody else has it.
+    // Another bot presents the password.
     assert_eq!(
         net.connect_as(ann, net.id(5), ip, &old),
         Err(CloseCode::UnknownMember)
@@ -270,7 +271,7 @@ fn password_is_valid_for_one_friend_and_one_call() {
         Err(CloseCode::UnknownMember),
         "it was used"
     );
-    // After three wrong ones the right one is worth nothing.
+    // Three wrong passwords invalidate the correct one.
     let (other, friend) = (net.id(ann), net.bots[ann].ip);
     net.kill(ann);
     net.run_for(SECOND);
@@ -318,7 +319,7 @@ fn texts_are_routed_if_no_direct_link_is_possible() {
         ),
         (5, 5)
     );
-    // What is too much is not lost in silence.
+    // Exceeding the rate limit returns an error instead of losing texts.
     let friend = net.id(bob);
     let sent = (0..50)
         .filter(|_| {
@@ -335,7 +336,7 @@ fn texts_are_routed_if_no_direct_link_is_possible() {
     send_text(&mut net, ann, bob, b"x");
 }
 
-/// A call that somebody on the way keeps for himself.
+/// Starts a call, and returns its sealed box instead of sending it.
 fn intercept_call(net: &mut ClusterNetwork, from: usize, to: usize) -> Bytes {
     let (friend, now) = (net.id(to), net.clock(from));
     let cluster = net.bots[from].cluster.as_mut().expect("it runs");
@@ -350,7 +351,7 @@ fn intercept_call(net: &mut ClusterNetwork, from: usize, to: usize) -> Bytes {
     sealed
 }
 
-/// Whoever kept a call sends it.
+/// Delivers an intercepted call.
 fn deliver(net: &mut ClusterNetwork, to: usize, call: &Bytes) {
     net.with(to, |cluster, now| {
         cluster.handle_timeout(now);
@@ -368,7 +369,7 @@ fn replayed_call_is_ignored() {
         deliver(&mut net, bob, &old);
         net.run_for(5 * SECOND);
         assert!(is_connected(&net, bob, ann, !is_routed));
-        // At once, when nothing is said any more, and after a start.
+        // Replay the call during the session, after the session, and after a restart.
         for round in 0..3 {
             match round {
                 0 => {}
@@ -417,7 +418,7 @@ fn delayed_call_neither_opens_nor_ends_session() {
         );
         net.cut(&[ann], &[bob], is_routed);
         let late = intercept_call(&mut net, ann, bob);
-        // Whoever called before its friend hears of that is as well called by it.
+        // Deliver the delayed call after a newer call in each direction.
         for (from, to) in [(ann, bob), (bob, ann)] {
             call(&mut net, from, to);
             net.run_for(5 * SECOND);
@@ -460,7 +461,7 @@ fn friends_connect_despite_wrong_clocks() {
             net.bots[bot].events.clear();
         }
     };
-    // One is in 1970 and the other in 2070; then each is set, and the bot starts again.
+    // One clock is in 1970 and the other in 2070. Then both are corrected and the bots restart.
     (net.bots[ann].epoch, net.bots[bob].epoch) = (0, 100 * YEAR);
     for _ in 0..2 {
         reach(&mut net, ann, bob, true);
@@ -478,13 +479,14 @@ fn friends_connect_despite_wrong_clocks() {
         net.with(one, |cluster, now| cluster.add_friend(now, friend))
             .expect("there is room");
     };
-    // Whoever forgot whom it called is heard; but if its clock was ahead, only once the friend called.
+    // After losing its call numbers, a bot whose clock was ahead is ignored until the friend calls
+    // it.
     forget(&mut net, bob, ann);
     reach(&mut net, bob, ann, false);
     reach(&mut net, ann, bob, true);
     reach(&mut net, bob, ann, true);
     forget(&mut net, ann, bob);
-    // After a start the numbers are a minute ahead of the clock.
+    // A restart puts the call numbers about a minute ahead of the clock.
     net.run_for(70 * SECOND);
     reach(&mut net, ann, bob, true);
 }
@@ -538,7 +540,7 @@ fn call_after_crash_is_not_treated_as_replay() {
     let friend = net.id(bob);
     net.with(ann, |cluster, _| cluster.lose_session(friend));
     net.run_for(SECOND);
-    // Its clock does not help, and this call was not written down.
+    // The clock goes back, and the next call is not persisted before the crash.
     net.bots[ann].epoch = 0;
     let first = intercept_call(&mut net, ann, bob);
     net.kill(ann);
@@ -579,7 +581,7 @@ fn new_call_replaces_lost_friend_link() {
     befriend(&mut net, ann, bob);
     call(&mut net, ann, bob);
     net.run_for(SECOND);
-    // Bob does not know yet that it is gone.
+    // Bob has not noticed yet that the link is closed.
     let friend = net.id(bob);
     net.with(ann, |cluster, _| cluster.lose_session(friend));
     call(&mut net, ann, bob);
@@ -621,7 +623,7 @@ fn flood_with_lookup_password_does_not_block_voters() {
         let mut seed = [9; 32];
         seed[..2].copy_from_slice(&number.to_be_bytes());
         let key = Identity::from_seed(seed).id();
-        // Each comes twice.
+        // Each key connects twice.
         (0..2).for_each(|_| _ = net.connect_as(ann, key, ip, &password));
     }
     let links = net.bots[ann]
@@ -670,7 +672,7 @@ fn key_lookup_requires_majority_of_cluster() {
     net.traffic.clear();
     assert_eq!(look_up(&mut net, ann, bob), (Some(net.id(bob)), (4, 4)));
     assert_eq!((net.traffic[&POLL].0, net.traffic[&BALLOT].0), (3, 4));
-    // Half of them is no majority.
+    // Half of the members are not a majority.
     let controller = net.controller(bob);
     let voters: Vec<usize> = (1..13)
         .filter(|index| net.controller(*index) == controller && *index != bob)
@@ -710,7 +712,7 @@ fn members_behind_one_address_have_one_ballot() {
     let voters: Vec<usize> = (1..13)
         .filter(|index| net.controller(*index) == controller && *index != bob)
         .collect();
-    // They are dialled elsewhere, but come from here.
+    // The voters listen on separate addresses, but connect from the same one.
     let ip = net.bots[voters[0]].ip;
     voters
         .iter()
@@ -765,7 +767,7 @@ fn key_lookup_rejects_invalid_handle() {
     }
 }
 
-/// How often each controller gets a contact request, and how many names of it, in a network of so many clusters.
+/// Counts the copies of a call in a network of 20 clusters.
 #[test]
 fn call_reaches_each_controller_once() {
     let mut net = ClusterNetwork::new(30 * SECOND);
@@ -774,7 +776,7 @@ fn call_reaches_each_controller_once() {
     let (ann, bob) = (members[2], members[59]);
     befriend(&mut net, ann, bob);
     for _ in 0..3 {
-        // The first ones make the tree.
+        // The first calls build the broadcast tree.
         let friend = net.id(bob);
         net.with(ann, |cluster, now| cluster.call(now, friend))
             .expect("a friend");

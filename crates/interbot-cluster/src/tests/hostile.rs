@@ -1,4 +1,4 @@
-//! What hostile bots try: floods, forged lists, and controllers that lie.
+//! Floods, forged directories, and Byzantine relays and controllers.
 
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -27,7 +27,7 @@ fn outsider(number: u32) -> (BotId, IpAddr) {
     )
 }
 
-/// A relay's question about somebody.
+/// Encodes the relay's AVAILABILITY request for an applicant.
 fn availability(key: BotId, ip: IpAddr) -> bytes::Bytes {
     let entry = ClusterMember {
         key,
@@ -45,13 +45,13 @@ fn availability(key: BotId, ip: IpAddr) -> bytes::Bytes {
 fn join_request_flood_is_bounded_at_relay() {
     let mut net = ClusterNetwork::new(30 * SECOND);
     let members = net.add_members(3);
-    // From one address.
+    // Flood from one address.
     let (_, ip) = outsider(0);
     let accepted = (0..50)
         .filter(|number| net.connect_as(RELAY, outsider(*number).0, ip, &[]).is_ok())
         .count();
     assert_eq!(accepted, 8);
-    // From many.
+    // Flood from many addresses.
     net.traffic.clear();
     for number in 0..1_000 {
         let (key, ip) = outsider(number);
@@ -69,10 +69,10 @@ fn join_request_flood_is_bounded_at_relay() {
         }
     }
     let relay = net.bots[RELAY].cluster.as_ref().expect("it runs");
-    // Seven keys came twice, and have one link.
+    // Seven keys connected twice, and have one link each.
     assert_eq!(relay.links_of(LinkPurpose::JoinRequest).len(), 512 - 7);
     net.run_for(SECOND);
-    // The first eight did not say that they want to join.
+    // The first eight connections did not send JOIN.
     assert_eq!(net.traffic[&AVAILABILITY].0, 504);
     let membership = net.bots[members[0]]
         .cluster
@@ -80,7 +80,7 @@ fn join_request_flood_is_bounded_at_relay() {
         .and_then(|cluster| cluster.membership.as_ref())
         .expect("a cluster");
     assert_eq!(membership.expected.len(), 64);
-    // Whoever asks and does not come keeps nobody out for longer than the relay is busy.
+    // Once the relay's rate limit has recovered, the absent applicants do not block a real one.
     net.run_for(16 * SECOND);
     let applicant = net.add_member();
     assert_eq!(
@@ -106,7 +106,7 @@ fn join_flood_from_few_addresses_does_not_block_applicant() {
         nonce: [3; 16],
     }
     .encode();
-    // 64 keys at 16 addresses ask again as soon as they have an answer.
+    // 64 keys at 16 addresses reconnect as soon as they get a response.
     let mut links = [None; 64];
     for _ in 0..100 {
         for (number, link) in (0..).zip(&mut links) {
@@ -174,7 +174,7 @@ fn foreign_controller_cannot_admit_applicant() {
         net.id(controller),
         net.bots[controller].config.network,
     );
-    // The relay lies, and works together with somebody who says that it leads.
+    // A Byzantine relay colludes with a bot that claims to be a controller.
     let link = net.bots[controller]
         .cluster
         .as_ref()
@@ -283,7 +283,7 @@ fn applicant_ignores_directory_signed_by_entry_point() {
     net.run_until(5 * SECOND, |net| entry_point(net).is_some())
         .expect("somebody lets it in");
     let link = entry_point(&net).expect("it is open");
-    // Whoever lets it in has a list of its own.
+    // A member forges a directory that names it as the controller.
     let byzantine = &net.bots[members[4]];
     let mut signed_directory = net.directory(members[4]).cloned().expect("a cluster");
     let (own_id, network) = (byzantine.identity.id(), byzantine.config.network);
@@ -313,7 +313,7 @@ fn applicant_ignores_directory_signed_by_entry_point() {
     assert_eq!(net.directory(applicant).expect("it is in").members.len(), 6);
 }
 
-/// The controller of a cluster of five, which signs what the test wants.
+/// Builds a cluster of five, and returns its members and its controller.
 fn cluster_of_five(net: &mut ClusterNetwork) -> (Vec<usize>, usize) {
     let members = net.add_members(5);
     let controller = net.controller(members[0]);
@@ -343,7 +343,7 @@ fn controller_that_alters_lookup_is_convicted_and_removed() {
         &lookup.to_bytes(),
     ));
     lookup.address.set_port(1);
-    // One member is told the wrong address, and shows it to all.
+    // One member receives the altered address, and forwards the proof to the others.
     let victim = net.id(members
         .iter()
         .copied()
@@ -434,7 +434,7 @@ fn lookup_not_signed_by_sender_closes_link() {
     let mut net = ClusterNetwork::new(2 * SECOND);
     let (members, controller) = cluster_of_five(&mut net);
     let handle = net.directory(controller).expect("a cluster").members[2].handle();
-    // One with a wrong signature, and one in the name of another.
+    // One lookup has an invalid signature, and one is validly signed by another member.
     for (requester, flaw) in [(members[3], 1), (members[4], 0)] {
         let bot = &net.bots[requester];
         let address = SocketAddr::new(bot.ip, 7700);
@@ -483,7 +483,7 @@ fn malformed_or_forged_message_closes_link() {
         });
         assert_eq!(result, Err(PeerError::BadMessage), "{bytes:?}");
     }
-    // A member may say anything at any time, and a forged word closes its link.
+    // A member may send any message at any time, but an invalid signature closes its link.
     let controller = net.controller(members[0]);
     let mut signed_directory = net.bots[members[2]]
         .cluster
@@ -558,7 +558,7 @@ fn removed_member_cannot_reuse_arrival_signature() {
         net.id(net.controller(members[0])),
     );
     let arrival = net.with(members[3], |cluster, _| cluster.sign_arrival(&controller));
-    // It is put out, and its old place does not let it in again.
+    // After its removal, the old arrival signature does not admit it again.
     net.kill(members[3]);
     net.run_for(200 * SECOND);
     let left = net.directory(members[0]).expect("a cluster");

@@ -1,4 +1,4 @@
-//! C-1 … C-17: structure and joining.
+//! Network structure and joining.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -20,7 +20,7 @@ fn new_network() -> ClusterNetwork {
     ClusterNetwork::new(30 * SECOND)
 }
 
-/// A world with two clusters of two, which now have room for more.
+/// Builds two clusters of two members, and then raises their size limit.
 fn two_clusters() -> (ClusterNetwork, Vec<usize>) {
     let mut net = new_network();
     net.max_members = 2;
@@ -40,7 +40,7 @@ fn is_expected(net: &ClusterNetwork, index: usize, applicant: usize) -> bool {
     membership.is_some_and(|membership| membership.expected.contains_key(&net.id(applicant)))
 }
 
-/// A newcomer on its way to its first entrance, and who that is.
+/// Runs a new applicant until it dials its first entry point, and returns both.
 fn start_joining(net: &mut ClusterNetwork) -> (usize, usize) {
     let applicant = net.add();
     net.join(applicant);
@@ -57,7 +57,7 @@ fn start_joining(net: &mut ClusterNetwork) -> (usize, usize) {
     (applicant, net.index_of(&entry_point))
 }
 
-/// What a newcomer shows to a bot that is to let it in.
+/// Returns the arrival signature that an applicant presents to an entry point.
 fn arrival(net: &mut ClusterNetwork, applicant: usize, entry_point: usize) -> [u8; 64] {
     let controller = net.id(net.controller(entry_point));
     net.with(applicant, |cluster, _| cluster.sign_arrival(&controller))
@@ -163,7 +163,7 @@ fn controller_is_entry_point_only_when_alone() {
     for others in 1..7 {
         let (applicant, entry_point) = start_joining(&mut net);
         assert_ne!(entry_point, founder);
-        // It knows some more, for the case that this one is gone.
+        // The applicant has further entry points to fall back on.
         let JoinState::Entering { entry_points, .. } = &net.bots[applicant]
             .cluster
             .as_ref()
@@ -240,7 +240,7 @@ fn applicant_with_wrong_address_key_or_signature_is_refused() {
     let (key, ip) = (net.id(applicant), net.bots[applicant].ip);
     let (other_key, other_ip) = (net.id(thief), net.bots[thief].ip);
     for (bot, arrival) in members.into_iter().zip(presented) {
-        // The right key from the wrong place, the right place with the wrong key, and both without what the newcomer signed.
+        // Wrong address, wrong key, missing signature, and invalid signature.
         for (key, ip, presented) in [
             (key, other_ip, &arrival[..]),
             (other_key, ip, &arrival),
@@ -279,7 +279,7 @@ fn forged_join_status_admits_no_member() {
     let (applicant, _) = start_joining(&mut net);
     net.kill(applicant);
     let (byzantine, controller) = (members[3], net.id(net.controller(members[0])));
-    // Neither whoever is expected and has signed nothing, nor a bot of its own that nobody expects.
+    // Report an expected applicant that has signed nothing, and a bot that is not expected.
     let signature = Some(arrival(&mut net, byzantine, byzantine));
     for key in [net.id(applicant), net.id(RELAY)] {
         let status = ClusterMessage::JoinStatus {
@@ -332,7 +332,7 @@ fn replayed_arrival_does_not_block_applicant() {
         controller,
         signature,
     };
-    // It is put out, and comes again, to the other cluster.
+    // The member is removed, and then applies to the other cluster.
     net.kill(applicant);
     net.run_for(200 * SECOND);
     net.bots[applicant].stored_items.clear();

@@ -1,4 +1,5 @@
-//! The requirements of the source, by their numbers, and what hostile bots try; all in virtual time.
+//! Tests of whole cluster networks in virtual time. `CONFORMANCE.md` maps the requirements to these
+//! tests.
 
 mod election;
 mod friends;

@@ -1,7 +1,8 @@
-//! Who leads a cluster, over the functions that decide it: three members, each with a clock of its own, and messages that come late or never.
+//! Model checks [`Election`] for overlapping leases.
 //!
-//! Clocks tick one by one, and are never further apart than the model allows. What the first controller asks, and what it is answered, may be on
-//! its way for any time; for the backup the worst is to be answered at once.
+//! The model has three members with separate clocks, which tick independently within a bounded
+//! skew. Messages to and from the first controller can be delayed or lost. Those of the backup are
+//! delivered instantly, which is the worst case.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -13,30 +14,30 @@ use crate::{Election, Lease, Term};
 use interbot::Instant;
 use interbot::{BotId, Identity};
 
-/// In ticks.
+/// The lease duration, in ticks.
 const LEASE: u64 = 3;
-/// How often the first controller asks.
+/// The number of lease rounds that the first controller starts.
 const ROUNDS: u8 = 2;
-/// The first controller, its backup, and a member that only votes.
+/// Indices of the first controller, its backup, and a member that only votes.
 const FIRST: usize = 0;
 const BACKUP: usize = 1;
 const WITNESS: usize = 2;
 
-/// A safeguard that is taken away, to see that its loss is found.
+/// A safeguard that is removed, to verify that the model detects its absence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum InjectedFault {
     None,
-    /// The backup counts itself alone.
+    /// The backup counts its own vote as a majority.
     NoMajority,
-    /// Whoever starts again gives its vote at once.
+    /// A restarted member votes without waiting for its grant to expire.
     ForgottenGrant,
 }
 
 struct LeaseModel {
     lease: Lease,
-    /// How far clocks may be apart.
+    /// Maximum difference between two clocks, in ticks.
     max_skew: u64,
-    /// When the model ends.
+    /// The tick at which the clocks stop.
     end: u64,
     crashes: u8,
     fault: InjectedFault,
@@ -48,7 +49,7 @@ struct LeaseState {
     clocks: [u64; 3],
     members: [Election; 3],
     rounds: u8,
-    /// From the first controller to each member, and back.
+    /// The RENEW in transit to each member. `acks` holds the responses in transit.
     renewals: [Option<u32>; 3],
     acks: [Option<u32>; 3],
     crashes: u8,
@@ -60,7 +61,7 @@ enum LeaseStep {
     StartRound,
     DeliverRenewal(usize),
     DeliverAck(usize),
-    /// The backup stands, gets a vote, and is confirmed by a member.
+    /// The backup campaigns. `Vote` and `Confirm` deliver a member's vote and lease grant to it.
     Campaign,
     Vote(usize),
     Confirm(usize),
@@ -85,7 +86,7 @@ impl LeaseModel {
         }
     }
 
-    /// Whom a bot takes for the cluster.
+    /// Returns the member list that `member` computes majorities over.
     fn electorate(&self, member: usize) -> &[BotId] {
         let is_alone = self.fault == InjectedFault::NoMajority && member == BACKUP;
         if is_alone {
@@ -128,7 +129,7 @@ impl Model for LeaseModel {
 
     fn actions(&self, state: &LeaseState, steps: &mut Vec<LeaseStep>) {
         if state.members[BACKUP].has_lease(Instant::from_nanos(state.clocks[BACKUP])) {
-            // Only a late answer can still give the first one a lease.
+            // Only a delayed ACK can still give the first controller a lease.
             return steps.extend(
                 [BACKUP, WITNESS]
                     .into_iter()
@@ -200,7 +201,7 @@ impl Model for LeaseModel {
                 let term = next.members[BACKUP].term_and_vote().0;
                 let round =
                     next.members[BACKUP].start_round(now(BACKUP), self.electorate(BACKUP))?;
-                // Its first directory, which shows that it was elected, comes with the question.
+                // The directory that proves the election arrives together with RENEW.
                 next.members[index].follow(now(index), backup, term);
                 if next.members[index].grant_lease(now(index), backup, term) {
                     next.members[BACKUP].handle_ack(
@@ -247,7 +248,7 @@ impl Model for LeaseModel {
 
 #[test]
 fn leases_never_overlap_in_model() {
-    // A promise is the lease and twice the distance of the clocks.
+    // The grant is the lease plus twice the clock skew.
     LeaseModel::new(LEASE + 2, 1, 7, InjectedFault::None)
         .check()
         .assert_properties();

@@ -1,5 +1,10 @@
-//! What is promised of networks in their full size. `cargo test --all-features --lib -- --include-ignored --nocapture cluster::tests::figures`
-//! prints the manual's figures.
+//! Message costs and latencies in networks of realistic size.
+//!
+//! To print the measurements, run:
+//!
+//! ```sh
+//! cargo test -p interbot-cluster --lib -- --include-ignored --nocapture tests::scale
+//! ```
 
 use alloc::vec::Vec;
 use core::net::SocketAddr;
@@ -16,8 +21,10 @@ const AVAILABILITY: u8 = 81;
 const SEALED: u8 = 92;
 const IHAVE: u8 = 62;
 
-/// So many bots in clusters of 32, of which the last has room for one more. If it is not whole, only the first and the last cluster have their
-/// members, and the others a controller alone: no member of theirs hears of what is measured.
+/// Builds a network of `bots` bots in clusters of 32, the last of which has capacity for one more.
+///
+/// Unless `is_populated` is set, the clusters between the first and the last consist of a
+/// controller only. Their members would not affect the measurements.
 fn large_network(bots: usize, is_populated: bool) -> ClusterNetwork {
     let (mut net, clusters) = (
         ClusterNetwork::new(30 * SECOND),
@@ -65,18 +72,19 @@ fn large_network(bots: usize, is_populated: bool) -> ClusterNetwork {
             });
         }
     }
-    // All links are open after the first round, and all have a lease after the second.
+    // The links are open after the first lease round, and every controller has a lease after the
+    // second.
     net.run_for(11 * SECOND);
     assert_eq!(net.lease_holders().len(), clusters);
     net
 }
 
-/// Messages of one kind that arrived lately.
+/// Returns the number of messages of one kind delivered since the counters were cleared.
 fn count(net: &ClusterNetwork, kind: u8) -> usize {
     net.traffic.get(&kind).map_or(0, |(count, _)| *count)
 }
 
-/// How many round trips a newcomer takes in a network of so many bots, and how many messages a call for each controller.
+/// Returns the round trips that a join takes, and the copies of a call per controller.
 fn measure(bots: usize, is_populated: bool) -> (f64, f64) {
     let (mut net, clusters) = (
         large_network(bots, is_populated),
@@ -89,7 +97,7 @@ fn measure(bots: usize, is_populated: bool) -> (f64, f64) {
     let elapsed = net
         .run_until(SECOND, |net| net.directory(applicant).is_some())
         .expect("there is room");
-    // Two handshakes of two round trips are in it.
+    // Subtract two handshakes of two round trips each.
     let round_trips = elapsed.as_secs_f64() / (2 * LATENCY).as_secs_f64() - 4.0;
     println!(
         "{bots} bots in {clusters} clusters. A newcomer is in after {round_trips:.1} round trips and two handshakes"
@@ -103,7 +111,7 @@ fn measure(bots: usize, is_populated: bool) -> (f64, f64) {
             .expect("there is room");
     }
     let mut copies = 0.0;
-    // The first ones make the tree.
+    // The first calls build the broadcast tree.
     for round in 0..4 {
         net.traffic.clear();
         net.with(ann, |cluster, now| cluster.call(now, friend))
@@ -145,7 +153,7 @@ fn idle_member_exchanges_twelve_messages_per_minute() {
     let (count, bytes) = net.traffic.values().fold((0, 0), |members, one| {
         (members.0 + one.0, members.1 + one.1)
     });
-    // A record takes 22 bytes more than its message.
+    // The link layer adds 22 bytes to each message.
     let each = |sum: usize| sum / 10 / (CLUSTER_SIZE - 1);
     println!(
         "{} messages and {} bytes a minute for each member",
@@ -162,7 +170,8 @@ fn failover_time_is_bounded() {
         let mut net = ClusterNetwork::new(lease);
         net.add_members(5);
         let take_over = |phase: u32| {
-            // The last one comes back, and the next one dies at another moment between two rounds.
+            // Let the previous controller rejoin, and vary the phase of the crash within the lease
+            // round.
             net.run_for(2 * lease + lease / 3 * phase / 100);
             let old = net.lease_holders()[0];
             net.kill(old);

@@ -1,4 +1,4 @@
-//! What the machine says and does, against the datagrams of a real network where there are some.
+//! Unit tests, using datagrams recorded from other implementations where available.
 
 mod peer;
 mod trees;
@@ -38,7 +38,7 @@ fn hash(value: &Value) -> BlogHash {
     BlogHash::from_hex(value.as_str().unwrap()).unwrap()
 }
 
-/// Message `m1`, `m2` …, as in the vectors.
+/// Encodes the post `m1`, `m2` and so on, as in the vectors.
 fn numbered(number: u32) -> Bytes {
     BlogPost {
         date: number,

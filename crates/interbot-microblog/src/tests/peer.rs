@@ -1,4 +1,4 @@
-//! One peer and its host, step by step.
+//! Drives one peer step by step, with a scripted server and a scripted remote peer.
 
 use serde_json::json;
 
@@ -10,7 +10,7 @@ const SERVER: &str = "192.0.2.1:1194";
 const TERN: &str = "192.0.2.2:4000";
 const OUTSIDER: &str = "192.0.2.9:9";
 
-/// `gull`, as its host starts it.
+/// Creates the peer under test, which is named `gull`.
 fn gull() -> Microblog {
     Microblog::new(BlogConfig::new(name("gull")), key(7), [8; 32], at(0))
 }
@@ -19,7 +19,7 @@ fn drain(blog: &mut Microblog) -> Vec<BlogAction> {
     core::iter::from_fn(|| blog.poll()).collect()
 }
 
-/// Lets a server answer, and returns what is left to do.
+/// Answers all HTTPS requests with `server`, and returns the other actions.
 fn serve_requests(
     blog: &mut Microblog,
     now: u64,
@@ -41,7 +41,7 @@ fn serve_requests(
     rest
 }
 
-/// A server without a key that lists `gull`, and `tern` with its key.
+/// A scripted server without a key, which lists `gull` and `tern`.
 fn server(path: &str) -> Option<(u16, Vec<u8>)> {
     let listed = |ip: &str, port: u16, key: BlogKey| {
         let key = alloc::format!("{}", key.public());
@@ -67,7 +67,7 @@ fn server(path: &str) -> Option<(u16, Vec<u8>)> {
     })
 }
 
-/// Where one datagram goes, its id, and its bytes.
+/// Asserts that `actions` is a single datagram, and returns its destination, id and bytes.
 fn sent(actions: &[BlogAction]) -> (SocketAddr, u32, Bytes) {
     let [BlogAction::Send { to, bytes }] = actions else {
         panic!("{actions:?}")
@@ -75,7 +75,7 @@ fn sent(actions: &[BlogAction]) -> (SocketAddr, u32, Bytes) {
     (*to, BlogDatagram::decode(bytes).unwrap().id, bytes.clone())
 }
 
-/// Gives a request the id of an answer that was recorded.
+/// Changes the id of a pending request to that of a recorded reply.
 fn renumber(blog: &mut Microblog, to: SocketAddr, kind: RequestKind, id: u32) {
     let is_match =
         |(_, pending): &(&u32, &PendingRequest)| pending.to == to && pending.kind == kind;
@@ -112,7 +112,7 @@ fn hello_reply(id: u32, key: Option<&BlogKey>) -> Bytes {
     .encode(id, key)
 }
 
-/// `gull`, listed by the server since 120 ms.
+/// Returns `gull` at 120 ms, when it has just been registered.
 fn registered() -> Microblog {
     let mut blog = gull();
     let (to, id, _) = sent(&serve_requests(&mut blog, 0, server));
@@ -125,7 +125,7 @@ fn registered() -> Microblog {
     blog
 }
 
-/// `gull` with a session at `tern`, of whose root it asked for with the returned id.
+/// Returns `gull` with an open session to `tern`, and the id of its pending `RootRequest`.
 fn reading() -> (Microblog, u32) {
     let mut blog = registered();
     blog.follow(at(200), name("tern"), []);
@@ -175,7 +175,7 @@ fn registration_completes_when_server_lists_peer() {
         [],
         "it is not listed yet"
     );
-    // The server looks whether somebody is there, and lists who answers.
+    // The server sends its own `Hello`, and lists the peer once it replies.
     blog.handle_datagram(
         at(120),
         to,
@@ -271,7 +271,7 @@ fn recorded_session_interoperates() {
         notified(BlogEvent::Peers(names))
     );
 
-    // Reading does not need a name of one's own.
+    // Following works without a registered name.
     blog.follow(at(0), name("jch"), []);
     let hellos = serve_requests(&mut blog, 0, recorded);
     let [ipv4, ipv6] = ["81.194.27.155:8080", "[2001:660:3301:9200::51c2:1b9b]:8080"].map(address);
@@ -309,7 +309,7 @@ fn recorded_session_interoperates() {
         hash = BlogHash(expected[0]);
     }
 
-    // Had the name been free, the server's own answer would have counted.
+    // If the name is available, the recorded reply of the server is accepted.
     let mut blog = gull();
     let is_free = |path: &str| {
         if path == "/register" {
@@ -453,7 +453,7 @@ fn reply_requires_matching_address_id_and_signature() {
         to,
         &BlogMessage::Root(BlogHash::EMPTY).encode(id, Some(&key(9))),
     );
-    // One that fits no request may have opened the way through a NAT, or come from another port than the listed one.
+    // An unmatched `HelloReply` may be a hole punch, or may come from a new port of the peer.
     let again: Vec<SocketAddr> = drain(&mut blog)
         .chunks(1)
         .map(|hello| sent(hello).0)
@@ -523,7 +523,7 @@ fn post_is_verified_and_delivered_once() {
     );
     blog.handle_datagram(at(231), to, &datum);
     assert_eq!(drain(&mut blog), []);
-    // 30 s later: one datagram each way, as long as there is no news.
+    // After 30 s, a poll of an unchanged tree costs one datagram each way.
     blog.handle_timeout(at(25_120));
     drain(&mut blog);
     blog.handle_timeout(at(30_230));
@@ -548,7 +548,7 @@ fn session_is_reopened_after_peer_restart() {
     let (to, id, _) = sent(&serve_requests(&mut blog, 220, server));
     blog.handle_datagram(at(230), to, &hello_reply(id, Some(&key(9))));
     let (_, id, _) = sent(&drain(&mut blog));
-    // Whoever goes on like this is left alone for a while.
+    // A second error in a row causes a backoff.
     blog.handle_datagram(at(240), address(TERN), &forgot(id));
     assert_eq!(drain(&mut blog), state(BlogPeerState::Unreachable));
 }
@@ -629,7 +629,7 @@ fn unanswered_hello_triggers_nat_traversal() {
         )
     );
     assert!(traversal.is_signed_by(&key(7).public()));
-    // Its answer to the server's word comes unasked, and means that the way is open.
+    // The peer's unsolicited `HelloReply` triggers one early retransmission.
     for expected in [&first[..], &[]] {
         blog.handle_datagram(at(2_500), address(TERN), &hello_reply(0, Some(&key(9))));
         assert_eq!(drain(&mut blog), expected);
@@ -651,7 +651,7 @@ fn signed_hello_reply_from_new_port_triggers_hello() {
     for number in 1..100 {
         blog.handle_datagram(at(301), port(number), &hello_reply(0, Some(&key(9))));
     }
-    // One of them answers the greeting that waits at port 1.
+    // One datagram is the early retransmission of the `Hello` to port 1.
     assert_eq!(drain(&mut blog).len(), 1 + 14, "of 16 in all");
     blog.handle_datagram(at(302), to, &hello_reply(id, Some(&key(9))));
     let (to, _, bytes) = sent(&drain(&mut blog));

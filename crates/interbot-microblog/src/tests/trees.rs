@@ -1,4 +1,4 @@
-//! Trees: those of the vectors, those that other programs build, and those that are traps.
+//! Tests of trees: the vectors, the shapes that other implementations build, and malicious shapes.
 
 use alloc::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use super::super::reader::{MAX_NODES, TooLarge, TreeReader, Visited};
 use super::super::tree::children;
 use super::*;
 
-/// Nodes by their hashes, as somebody has them.
+/// A publisher's nodes by hash.
 type Nodes = BTreeMap<BlogHash, Vec<u8>>;
 
 fn inner(nodes: &mut Nodes, children: &[BlogHash]) -> BlogHash {
@@ -24,7 +24,7 @@ fn put(nodes: &mut Nodes, value: Vec<u8>) -> BlogHash {
     hash
 }
 
-/// What a reader came past, how many nodes it asked for, and whether that was all.
+/// The result of a traversal. `end` is `None` if it stopped at a missing node.
 #[derive(Debug, Default, PartialEq)]
 struct Walk {
     texts: Vec<String>,
@@ -33,7 +33,7 @@ struct Walk {
     end: Option<Result<(), TooLarge>>,
 }
 
-/// Reads a tree with so many requests at once, answered in order or the other way round.
+/// Traverses a tree with `window` requests at a time, which are answered in order or in reverse.
 fn read(
     reader: &mut TreeReader,
     root: BlogHash,
@@ -90,7 +90,8 @@ fn texts(numbers: impl Iterator<Item = u32>) -> Vec<String> {
     numbers.map(|number| alloc::format!("m{number}")).collect()
 }
 
-/// This peer's own tree of the first messages.
+/// Builds an [`OwnTree`] of the first `count` posts, and collects the nodes reachable from its
+/// root.
 fn own(count: u32) -> (OwnTree, Nodes) {
     let mut tree = OwnTree::default();
     (1..=count).for_each(|number| tree.push(numbered(number)));
@@ -199,7 +200,8 @@ fn inner_node_with_invalid_length_is_rejected() {
     assert_eq!(children(&[0; 33]), None);
 }
 
-/// Groups of 32 as long as there are full ones; whatever is left over goes up as it is.
+/// Builds a tree that groups only full runs of 32 nodes, and promotes all remaining nodes
+/// unchanged.
 fn full_groups(nodes: &mut Nodes, count: u32) -> BlogHash {
     let mut level: Vec<BlogHash> = (1..=count)
         .map(|number| put(nodes, numbered(number).to_vec()))
@@ -219,7 +221,8 @@ fn full_groups(nodes: &mut Nodes, count: u32) -> BlogHash {
     inner(nodes, &level)
 }
 
-/// Each root holds the former one and a message.
+/// Builds a left-leaning chain, in which each root has the previous root and one post as its
+/// children.
 fn chain(nodes: &mut Nodes, count: u32) -> BlogHash {
     let mut root = put(nodes, numbered(1).to_vec());
     for number in 2..=count {
@@ -263,7 +266,7 @@ fn incremental_sync_fetches_only_changed_path() {
     let mut reader = TreeReader::default();
     let first = read(&mut reader, tree.root(), &nodes, 32, false);
     assert_eq!(first.fetched, nodes.len());
-    // What was kept is as good as what was read.
+    // A reader restored from the storage items behaves like the original.
     let mut restored = TreeReader::default();
     first.records.iter().for_each(|item| restored.restore(item));
     tree.push(numbered(10_001));
@@ -297,7 +300,7 @@ fn replaced_root_is_served_for_a_while() {
 
 #[test]
 fn reachable_node_is_never_evicted() {
-    // Right after 1,024 and 32,768 messages the last one stands alone on several levels.
+    // Just after 1,024 and 32,768 posts, the last post is promoted through several levels.
     for (count, groups) in [(1_200, 38 + 2 + 1), (33_000, 1_032 + 33 + 1 + 1)] {
         assert_eq!(own(count).1.len(), count as usize + groups);
     }
@@ -305,7 +308,7 @@ fn reachable_node_is_never_evicted() {
 
 #[test]
 fn repeated_subtree_is_read_once() {
-    // 32 to the 50th messages, of which two differ.
+    // The tree has more than 32^50 leaves, but only two distinct posts.
     let mut nodes = Nodes::new();
     let mut node = put(&mut nodes, numbered(1).to_vec());
     for _ in 0..50 {
@@ -351,7 +354,7 @@ fn unknown_nodes_are_skipped() {
 
 #[test]
 fn oversized_tree_is_abandoned() {
-    // Deeper and deeper, each level with 31 branches that are not looked at yet.
+    // Each level of the tree adds 31 unvisited branches to the stack.
     let mut reader = TreeReader::default();
     let mut nodes = Nodes::new();
     let mut root = BlogHash([9; 32]);
@@ -383,7 +386,7 @@ fn oversized_tree_is_abandoned() {
 
 #[test]
 fn out_of_order_node_buffer_is_bounded() {
-    // Each level brings a huge message whose turn is at the very end.
+    // Each level has a large post that is not reached until the traversal unwinds.
     let mut nodes = Nodes::new();
     let mut root = put(&mut nodes, numbered(1).to_vec());
     for number in 2..1_000_u32 {
@@ -415,7 +418,7 @@ fn tree_changing_during_sync_loses_no_posts() {
         (1_000, TreeReader::default(), Vec::new(), 0);
     loop {
         let (tree, mut nodes) = own(count);
-        // Before the end of each round the publisher has another tree.
+        // The publisher's tree changes before each traversal can finish.
         let missing = 1 + count / 40 % 30;
         if count < 2_000 {
             nodes.remove(&BlogHash::of(&numbered(missing * 32)));

@@ -1,4 +1,4 @@
-//! Datagrams and signatures.
+//! Tests of the encoding of datagrams, keys and signatures.
 
 use proptest::prelude::*;
 

@@ -1,4 +1,4 @@
-//! A peer on its socket, with its disk and whoever sits before it.
+//! Runs a peer: its socket, its storage, and the terminal or JSON interface.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, Write};
@@ -33,13 +33,13 @@ struct Host {
     clock: Clock,
     socket: Socket,
     server: Arc<Https>,
-    /// Requests to the server that are under way.
+    /// The HTTPS requests in flight.
     requests: JoinSet<(BlogRequest, Option<(u16, Vec<u8>)>)>,
     storage: ItemLog,
     blog: Microblog,
-    /// Who was read to the end, and was not lost since.
+    /// The peers that were reported as up to date and have not failed since.
     synced: BTreeSet<BlogName>,
-    /// Nothing when a program reads what this one writes.
+    /// `None` in JSON mode.
     timeline: Option<Timeline>,
 }
 
@@ -80,7 +80,7 @@ pub(crate) async fn run(options: Options) -> Result<(), Failure> {
     host.run_loop(&mut read_lines()).await
 }
 
-/// The lines of standard input. A thread of its own, since it cannot be told to stop.
+/// Reads lines from standard input on a separate thread, because the read cannot be cancelled.
 fn read_lines() -> mpsc::Receiver<String> {
     let (lines, input) = mpsc::channel(64);
     std::thread::spawn(move || {
@@ -99,7 +99,7 @@ fn read_lines() -> mpsc::Receiver<String> {
 impl Host {
     async fn run_loop(&mut self, input: &mut mpsc::Receiver<String>) -> Result<(), Failure> {
         let mut buffer = vec![0; 65_536];
-        // One for the whole loop: a new one each time would miss what is pressed in between.
+        // Create the future once. A new one per iteration could miss a signal.
         let mut interrupt = std::pin::pin!(tokio::signal::ctrl_c());
         loop {
             self.drain_actions().await?;
@@ -107,7 +107,8 @@ impl Host {
             tokio::select! {
                 received = self.socket.receive(&mut buffer) => {
                     let (mut next, mut left) = (Some(received?), 64);
-                    // What came meanwhile is worked off with it, but not for ever.
+                    // Handle queued datagrams in a batch, bounded so that other inputs are not
+                    // starved.
                     while let Some((length, from)) = next {
                         self.blog.handle_datagram(self.clock.now(), from, &buffer[..length]);
                         left -= 1;
@@ -130,7 +131,7 @@ impl Host {
         }
     }
 
-    /// Does what the machine asks for.
+    /// Performs all pending actions. Items are written to the log before events are shown.
     async fn drain_actions(&mut self) -> Result<(), Failure> {
         loop {
             let mut events = Vec::new();
@@ -156,7 +157,7 @@ impl Host {
         }
     }
 
-    /// What is kept of a peer, and for people, its messages on their timeline.
+    /// Returns the stored items of a peer, and adds its posts to the timeline.
     fn load(&mut self, peer: &BlogName) -> Result<Vec<bytes::Bytes>, Failure> {
         let items = self.storage.items_of(peer)?;
         if let Some(timeline) = &mut self.timeline {
@@ -216,7 +217,7 @@ impl Host {
         response.map_or(Ok(()), |response| self.print(&response))
     }
 
-    /// Publishes a message, or returns why not.
+    /// Publishes a post. Returns the error message if that fails.
     fn publish(&mut self, text: &str, reply_to: Option<BlogHash>) -> Option<String> {
         self.blog
             .publish(self.clock.now(), text, reply_to)
@@ -272,7 +273,7 @@ impl Host {
             (event, timeline) => {
                 let text = describe(&event);
                 if timeline.is_none() {
-                    // Standard output is for what programs wait for.
+                    // In JSON mode, standard output carries only JSON.
                     return Ok(writeln!(std::io::stderr(), "{text}")?);
                 }
                 text
@@ -286,7 +287,7 @@ impl Host {
     }
 }
 
-/// What is going on.
+/// Describes a status event for the user.
 fn describe(event: &BlogEvent) -> String {
     match event {
         BlogEvent::ServerUnreachable => "The server does not answer; it is asked again.".into(),

@@ -1,4 +1,4 @@
-//! Asks the server over HTTPS.
+//! A minimal HTTPS client for the rendezvous server.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 use crate::Failure;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Most bytes of an answer: a list of 4,000 peers with the longest names.
+/// Maximum length of a response, which is enough for 4,000 names of maximum length.
 const MAX_RESPONSE_LEN: u64 = 1 << 20;
 
 pub(crate) struct Https {
@@ -26,7 +26,8 @@ pub(crate) struct Https {
 }
 
 impl Https {
-    /// A server at `uri` that shows one of the certificates in `ca`, or one that they vouch for.
+    /// Creates a client for the server at `uri`, with the certificates in the PEM file `ca` as
+    /// trust anchors.
     pub(crate) fn new(uri: &str, ca: &Path) -> Result<Self, Failure> {
         let invalid_url = || format!("{uri} is no address like https://blog.example.org:8443");
         let uri: Uri = uri.parse().map_err(|_| invalid_url())?;
@@ -58,7 +59,7 @@ impl Https {
         })
     }
 
-    /// The status and body of the answer.
+    /// Sends a request, and returns the status and the body of the response.
     pub(crate) async fn request(&self, request: &BlogRequest) -> Result<(u16, Vec<u8>), Failure> {
         tokio::time::timeout(TIMEOUT, self.exchange(request)).await?
     }
@@ -80,14 +81,15 @@ impl Https {
             .uri
             .authority()
             .map_or("", |authority| authority.as_str());
-        // In version 1.0 the answer ends with the connection, and comes in one piece.
+        // With HTTP/1.0 the response is not chunked, and ends when the connection closes.
         let head = format!("{method} {base}{path} HTTP/1.0\r\nHost: {host}\r\n");
         let rest =
             format!("Content-Type: application/json\r\nContent-Length: {length}\r\n\r\n{body}");
         stream.write_all((head + &rest).as_bytes()).await?;
         stream.flush().await?;
         let mut answer = Vec::new();
-        // Many servers end without the goodbye of TLS. An answer that was cut makes no sense to the machine, which asks again.
+        // Many servers close without a TLS `close_notify`, so ignore read errors. The state machine
+        // retries if a truncated response does not parse.
         let _ = stream.take(MAX_RESPONSE_LEN).read_to_end(&mut answer).await;
         let mut headers = [httparse::EMPTY_HEADER; 64];
         let mut response = httparse::Response::new(&mut headers);

@@ -1,4 +1,4 @@
-//! A micro-blog over UDP: what you type, others read who follow you. With `--serve`, the rendezvous server at which they find each other.
+//! The `interbot-microblog` program: a peer, or with `--serve` the rendezvous server.
 
 mod host;
 mod https;
@@ -17,50 +17,51 @@ use std::process::ExitCode;
 use clap::Parser;
 use interbot_microblog::{BlogKey, BlogName};
 
-/// Why the program ends, in words for people.
+/// A fatal error, with a message for the user.
 type Failure = Box<dyn std::error::Error>;
 
-/// Publishes what you type, and shows what those write whom you follow.
+/// Publishes the lines that you type, and shows the posts of the peers that you follow.
 #[derive(Parser)]
 struct Options {
-    /// Your name on the server.
+    /// The name to register with the server.
     #[arg(long, value_parser = BlogName::new, required_unless_present = "serve")]
     name: Option<BlogName>,
-    /// The file with your secret key; it is made if there is none. What was written and read stands beside it, in FILE.records.
+    /// The secret key file, created if missing. Posts are stored next to it, in FILE.records.
     #[arg(long, value_name = "FILE")]
     key: PathBuf,
-    /// The server's address, like https://blog.example.org:8443.
+    /// The server's URL, such as https://blog.example.org:8443.
     #[arg(long, value_name = "URL", required_unless_present = "serve")]
     server: Option<String>,
-    /// Certificates that the server may have. With --serve its own, which is made if there is none; its key is FILE.key.
+    /// The certificates to trust for the server. With --serve, the server's own certificate,
+    /// created if missing; its key is in PEM.key.
     #[arg(
         long,
         value_name = "PEM",
         default_value = "/etc/ssl/certs/ca-certificates.crt"
     )]
     ca: PathBuf,
-    /// Where to take datagrams; port 0 is any that is free.
+    /// The UDP address to bind. Port 0 picks a free port.
     #[arg(long, value_name = "IP:PORT", default_value = "0.0.0.0:0")]
     udp: SocketAddr,
-    /// Publish this at the start; may be repeated.
+    /// Publish this text at startup. May be repeated.
     #[arg(long, value_name = "TEXT")]
     post: Vec<String>,
-    /// Follow somebody; may be repeated.
+    /// Follow this peer. May be repeated.
     #[arg(long, value_name = "PEER", value_parser = BlogName::new)]
     follow: Vec<BlogName>,
-    /// How often to ask those you follow for news.
+    /// How often to poll followed peers for new posts.
     #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..))]
     every: u64,
-    /// Take answers without a signature even from those who have a key.
+    /// Accept unsigned replies even from peers that have published a key.
     #[arg(long)]
     unsigned: bool,
-    /// Date your messages from 1970, as some programs read them, and not from 2022.
+    /// Date posts from 1970, as some implementations expect, instead of from 2022.
     #[arg(long)]
     unix_dates: bool,
-    /// Write one JSON object a line, for programs.
+    /// Print events as JSON lines.
     #[arg(long)]
     json: bool,
-    /// Be the server, at this address for HTTPS.
+    /// Run the rendezvous server, with HTTPS on this address.
     #[arg(long, value_name = "HOST:PORT", conflicts_with_all = ["name", "server", "post", "follow"])]
     serve: Option<String>,
 }
@@ -81,7 +82,7 @@ async fn main() -> ExitCode {
     }
 }
 
-/// Reads a secret key, or makes one that only its owner can read.
+/// Reads the secret key file, or creates it with a new key.
 fn read_key(path: &Path) -> Result<BlogKey, Failure> {
     let bytes = match std::fs::read(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => {
@@ -99,7 +100,7 @@ fn read_key(path: &Path) -> Result<BlogKey, Failure> {
     Ok(key.ok_or_else(|| format!("{} is no key: a key has 32 bytes", path.display()))?)
 }
 
-/// Writes a new file that only its owner can read.
+/// Creates a file that only its owner can read, and syncs it to disk.
 fn write_secret(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
     let file = std::fs::OpenOptions::new()
         .write(true)

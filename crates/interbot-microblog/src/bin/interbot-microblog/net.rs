@@ -1,4 +1,4 @@
-//! Clocks and datagrams, for peers and the server alike.
+//! The clock and the UDP socket, shared by the peer and the server.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::SystemTime;
@@ -6,7 +6,7 @@ use std::time::SystemTime;
 use interbot::{Instant, Now};
 use tokio::net::UdpSocket;
 
-/// The clocks of this machine.
+/// The system's monotonic clock and wall clock.
 #[derive(Clone, Copy)]
 pub(crate) struct Clock(std::time::Instant);
 
@@ -23,7 +23,7 @@ impl Clock {
         }
     }
 
-    /// Waits until then; for ever if there is nothing to wait for.
+    /// Sleeps until the deadline, or forever if it is `None`.
     pub(crate) async fn sleep_until(&self, address: Option<Instant>) {
         match address {
             Some(address) => tokio::time::sleep(address.since(self.now().instant)).await,
@@ -32,7 +32,7 @@ impl Clock {
     }
 }
 
-/// A socket that takes IPv4 addresses as they are, even when it is one for IPv6.
+/// A UDP socket that accepts IPv4 destinations even if it is bound to an IPv6 address.
 pub(crate) struct Socket {
     udp: UdpSocket,
     is_ipv6: bool,
@@ -50,17 +50,17 @@ impl Socket {
         self.udp.local_addr()
     }
 
-    /// Waits for a datagram.
+    /// Waits for a datagram, and returns its length and source address.
     pub(crate) async fn receive(&self, buffer: &mut [u8]) -> std::io::Result<(usize, SocketAddr)> {
         self.udp.recv_from(buffer).await
     }
 
-    /// The next datagram, if there is one.
+    /// Receives a datagram without waiting. Returns `None` if none is queued.
     pub(crate) fn try_receive(&self, buffer: &mut [u8]) -> Option<(usize, SocketAddr)> {
         self.udp.try_recv_from(buffer).ok()
     }
 
-    /// Sends a datagram. One that cannot be sent is as good as lost on its way.
+    /// Sends a datagram. A failure is treated like packet loss.
     pub(crate) async fn send(&self, to: SocketAddr, bytes: &[u8]) {
         let ip = match to.ip() {
             IpAddr::V4(ip) if self.is_ipv6 => ip.to_ipv6_mapped().into(),

@@ -1,4 +1,7 @@
-//! A rendezvous server without its sockets: which peers there are, where they answer, and who wants to reach whom.
+//! The sans-IO state machine of the rendezvous server.
+//!
+//! It binds names to keys, lists the addresses that pass a return-routability check, and relays NAT
+//! traversal requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -10,31 +13,31 @@ use interbot::util::token_bucket::{Rate, TokenBucket};
 use interbot_microblog::{BlogDatagram, BlogHash, BlogKey, BlogMessage, BlogName, BlogPublicKey};
 use serde_json::{Value, json};
 
-/// How long an address is listed after the last `Hello` from it: as long as a session.
+/// How long an address stays listed after its latest `Hello`. It equals the lifetime of a session.
 const LISTING_LIFETIME: Duration = Duration::from_secs(3_600);
-/// How long a name waits for its peer to come back with the same key.
+/// How long a name stays bound to its key after the peer was last seen.
 const NAME_LIFETIME: Duration = Duration::from_secs(30 * 24 * 3_600);
-/// How long a new name may be without any address.
+/// How long a new name stays bound if no address is confirmed for it.
 const UNCONFIRMED_NAME_LIFETIME: Duration = Duration::from_secs(600);
 const MAX_NAMES: usize = 10_000;
-/// Of one name. The address that was silent longest makes room.
+/// Maximum number of addresses per name. The least recently seen one is evicted.
 const MAX_ADDRESSES: usize = 8;
-/// Most peers that are asked at once whether they are there.
+/// Maximum number of pending return-routability checks.
 const MAX_CHALLENGES: usize = 4_096;
-/// How long an answer to each `Hello` is waited for.
+/// The timeout of each transmission of a challenge.
 const CHALLENGE_TIMEOUTS: [Duration; 4] = [
     Duration::from_secs(2),
     Duration::from_secs(4),
     Duration::from_secs(8),
     Duration::from_secs(16),
 ];
-/// Datagrams that are answered; each costs a signature or two, and strangers send what they like.
+/// Rate limit for incoming datagrams, each of which can cost several signature operations.
 const DATAGRAM_RATE: Rate = Rate {
     per_second: 1_000,
     burst: 1_000,
 };
 
-/// Datagrams to be sent.
+/// Outgoing datagrams, with their destinations.
 pub(crate) type Datagrams = Vec<(SocketAddr, Bytes)>;
 
 struct Registration {
@@ -42,13 +45,14 @@ struct Registration {
     until: Instant,
 }
 
-/// An address that answered.
+/// An address that has passed the return-routability check.
 struct Listing {
     name: BlogName,
     until: Instant,
 }
 
-/// A `Hello` of the server: whoever answers it is there, and did not just write a stranger's address on a datagram.
+/// A pending return-routability check: a `Hello` from the server with an unpredictable id. The
+/// reply proves that the source address was not spoofed.
 struct Challenge {
     name: BlogName,
     id: u32,
@@ -56,7 +60,7 @@ struct Challenge {
     due: Instant,
 }
 
-/// All that the server knows.
+/// The state of the rendezvous server.
 pub(crate) struct Rendezvous {
     key: BlogKey,
     seed: [u8; 32],
@@ -69,7 +73,8 @@ pub(crate) struct Rendezvous {
 }
 
 impl Rendezvous {
-    /// A server that knows nobody. `seed` is random; `udp` is where it takes datagrams.
+    /// Creates a server without registrations. `seed` must be random, and `udp` is the address of
+    /// its UDP socket.
     pub(crate) fn new(key: BlogKey, seed: [u8; 32], udp: SocketAddr, now: Instant) -> Self {
         Self {
             key,
@@ -83,7 +88,8 @@ impl Rendezvous {
         }
     }
 
-    /// Answers an HTTP request with a status and a body. `reached` is the address at which it came in.
+    /// Returns the status and the body of the response to an HTTP request. `local_ip` is the
+    /// address on which the request arrived.
     pub(crate) fn handle_request(
         &mut self,
         now: Instant,
@@ -98,7 +104,8 @@ impl Rendezvous {
         match (method, path) {
             ("GET", "/server-key") => (200, self.key.public().to_bytes().into()),
             ("GET", "/udp-address") => {
-                // Whoever reached this server by HTTPS reaches it there with datagrams too.
+                // If the socket is bound to the wildcard address, advertise the address that the
+                // client used for HTTPS.
                 let ip = if self.udp.ip().is_unspecified() {
                     local_ip
                 } else {
@@ -141,7 +148,7 @@ impl Rendezvous {
         }
     }
 
-    /// Takes a datagram, and answers.
+    /// Handles a received datagram, and returns the datagrams to send.
     pub(crate) fn handle_datagram(
         &mut self,
         now: Instant,
@@ -189,14 +196,15 @@ impl Rendezvous {
                     .filter(|challenge| challenge.id == datagram.id);
                 match challenge.map(|challenge| challenge.name.clone()) {
                     Some(name) if self.authenticate(&name, &datagram) => self.list(now, from, name),
-                    // Some programs show with it that they are still there.
+                    // Some implementations use an unsolicited `HelloReply` as a keepalive.
                     _ => {
                         self.refresh(now, from, None);
                     }
                 }
                 Vec::new()
             }
-            // Only between those who are listed: nobody else can be made to write to an address.
+            // Relay only between listed addresses, so that the server cannot be used as a reflector
+            // against third parties.
             BlogMessage::NatTraversalClient(to)
                 if self.listings.contains_key(&from) && self.listings.contains_key(&to) =>
             {
@@ -213,7 +221,7 @@ impl Rendezvous {
         }
     }
 
-    /// Says `Hello` again to those who did not answer.
+    /// Retransmits the challenges that are due, and drops those that have run out of attempts.
     pub(crate) fn handle_timeout(&mut self, now: Instant) -> Datagrams {
         self.challenges.retain(|_, challenge| {
             now < challenge.due || challenge.sent < CHALLENGE_TIMEOUTS.len()
@@ -237,7 +245,8 @@ impl Rendezvous {
         .collect()
     }
 
-    /// When to call [`handle_tick`](Self::handle_tick).
+    /// Returns when to call [`handle_timeout`](Self::handle_timeout) next, or `None` if no timer is
+    /// set.
     pub(crate) fn wake_at(&self) -> Option<Instant> {
         self.challenges
             .values()
@@ -288,13 +297,15 @@ impl Rendezvous {
             .then(|| json!({ "name": name.as_str(), "addresses": addresses, "key": key }))
     }
 
-    /// Whether a datagram may come from whoever registered this name.
+    /// Returns `true` if `name` is registered, and either has no key or its key signed the
+    /// datagram.
     fn authenticate(&self, name: &BlogName, datagram: &BlogDatagram<'_>) -> bool {
         let registration = self.names.get(name);
         registration.is_some_and(|entry| entry.key.is_none_or(|key| datagram.is_signed_by(&key)))
     }
 
-    /// Lists an address for another hour, if it is listed, for this name if there is one.
+    /// Extends the listing of an address and the binding of its name. Returns `false` if the
+    /// address is not listed, or is listed for a name other than `name`.
     fn refresh(&mut self, now: Instant, address: SocketAddr, name: Option<&BlogName>) -> bool {
         let Some(listing) = self
             .listings
@@ -310,7 +321,8 @@ impl Rendezvous {
         true
     }
 
-    /// Asks whether somebody is there.
+    /// Starts a return-routability check and returns its datagram. Returns `None` if one is pending
+    /// for this address, or if too many are pending.
     fn send_challenge(
         &mut self,
         now: Instant,
@@ -323,7 +335,8 @@ impl Rendezvous {
         self.challenge_count += 1;
         let [a, b, c, ..] =
             BlogHash::of(&[&self.seed[..], &self.challenge_count.to_be_bytes()].concat()).0;
-        // Some programs repeat only the first three bytes. 0 is the id of what comes unasked.
+        // Some implementations echo only the first three bytes of an id, and 0 is reserved for
+        // unsolicited messages.
         let id = u32::from_be_bytes([a, b, c | 1, 0]);
         self.challenges.insert(
             to,
@@ -344,7 +357,7 @@ impl Rendezvous {
         ))
     }
 
-    /// Lists an address that answered.
+    /// Lists an address that has answered its challenge.
     fn list(&mut self, now: Instant, address: SocketAddr, name: BlogName) {
         self.challenges.remove(&address);
         let others = self
@@ -367,7 +380,7 @@ fn address_json(address: SocketAddr) -> Value {
     json!({ "ip": address.ip().to_string(), "port": address.port() })
 }
 
-/// A name and its key; peers that sign nothing have none.
+/// Parses the body of `POST /register`. The key is `None` for a peer that does not sign.
 fn read_registration(body: &[u8]) -> Option<(BlogName, Option<BlogPublicKey>)> {
     let body: Value = serde_json::from_slice(body).ok()?;
     let name = BlogName::new(body["name"].as_str()?).ok()?;
@@ -377,7 +390,7 @@ fn read_registration(body: &[u8]) -> Option<(BlogName, Option<BlogPublicKey>)> {
     }
 }
 
-/// What a part of a path says.
+/// Decodes a percent-encoded path segment. Returns `None` if it is malformed or not UTF-8.
 fn unescape(segment: &str) -> Option<String> {
     let (mut bytes, mut rest) = (Vec::new(), segment.bytes());
     while let Some(byte) = rest.next() {

@@ -1,4 +1,4 @@
-//! The rendezvous server on its sockets.
+//! Runs the rendezvous server on its HTTPS and UDP sockets.
 
 use std::io::Write;
 use std::path::Path;
@@ -18,11 +18,11 @@ use crate::net::{Clock, Socket};
 use crate::rendezvous::Rendezvous;
 use crate::{Failure, Options, random, read_key};
 
-/// Connections at a time; more of them wait.
+/// Maximum number of concurrent connections. Further ones wait in the listen backlog.
 const MAX_CONNECTIONS: usize = 256;
-/// How long one may take from its first byte to its last.
+/// Maximum lifetime of a connection.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Most bytes of a request: a name and a key take some 500.
+/// Maximum length of a request. A registration takes about 500 bytes.
 const MAX_REQUEST_LEN: usize = 8 * 1024;
 
 type Shared = Arc<Mutex<Rendezvous>>;
@@ -84,13 +84,13 @@ async fn serve_connections(
     loop {
         let permit = permits.clone().acquire_owned().await?;
         let Ok((stream, _)) = listener.accept().await else {
-            // Mostly too many open files: some will be closed.
+            // The process has probably run out of file descriptors, so wait for some to close.
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
         let (server, tls) = (server.clone(), tls.clone());
         tokio::spawn(async move {
-            // A client that leaves or sends nonsense concerns nobody else.
+            // A failed connection affects only its own client.
             let _ =
                 tokio::time::timeout(TIMEOUT, serve_request(stream, &server, &tls, clock)).await;
             drop(permit);
@@ -117,7 +117,7 @@ async fn serve_request(
     };
     let reason = http::StatusCode::from_u16(status)?;
     let mut head = format!("HTTP/1.1 {reason}\r\nConnection: close\r\n");
-    // 204 has neither.
+    // A 204 response has no content headers.
     if status != 204 {
         let kind = if body.starts_with(b"{") || body.starts_with(b"[") {
             "application/json"
@@ -132,7 +132,7 @@ async fn serve_request(
     Ok(stream.shutdown().await?)
 }
 
-/// Method, path and body, once all of it is there.
+/// Parses a request into its method, path and body. Returns `Ok(None)` if it is incomplete.
 fn read_request(request: &[u8]) -> Result<Option<(&str, &str, &[u8])>, httparse::Error> {
     let mut headers = [httparse::EMPTY_HEADER; 64];
     let mut head = httparse::Request::new(&mut headers);
@@ -156,7 +156,8 @@ fn read_request(request: &[u8]) -> Result<Option<(&str, &str, &[u8])>, httparse:
     }))
 }
 
-/// Reads the server's certificate and its key, or makes both for this host.
+/// Loads the server's certificate and key, and first creates a self-signed pair for `host` if there
+/// is none.
 fn read_certificate(path: &Path, host: &str) -> Result<TlsAcceptor, Failure> {
     let key_path = format!("{}.key", path.display());
     if !path.exists() {

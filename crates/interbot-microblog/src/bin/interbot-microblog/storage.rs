@@ -1,6 +1,7 @@
-//! What is kept of each peer: one file that only grows.
+//! An append-only log of the storage items of all peers.
 //!
-//! An entry is the length of a peer's name (1 byte), the length of a record (2 bytes), the name, and the record.
+//! An entry consists of the length of the peer's name (1 byte), the length of the item (2 bytes,
+//! big-endian), the name, and the item.
 
 use std::fs::File;
 use std::io::Write;
@@ -14,12 +15,12 @@ use crate::Failure;
 pub(crate) struct ItemLog {
     file: File,
     path: Box<Path>,
-    /// Entries that are not written yet.
+    /// Encoded entries that have not been written yet.
     buffered: Vec<u8>,
 }
 
 impl ItemLog {
-    /// Opens the file, or makes it, and cuts off what a crash left unfinished.
+    /// Opens or creates the log, locks it, and truncates a partial entry left by a crash.
     pub(crate) fn open(path: &Path) -> Result<Self, Failure> {
         let with_context = |error: std::io::Error| format!("{}: {error}", path.display());
         let file = File::options()
@@ -43,7 +44,7 @@ impl ItemLog {
         })
     }
 
-    /// All records of one peer, in the order in which they were added.
+    /// Returns the items of one peer, in the order in which they were added.
     pub(crate) fn items_of(&mut self, peer: &BlogName) -> Result<Vec<Bytes>, Failure> {
         self.flush()?;
         let written = std::fs::read(&self.path)?;
@@ -54,13 +55,14 @@ impl ItemLog {
     }
 
     pub(crate) fn add(&mut self, peer: &BlogName, item: &[u8]) {
-        // A name has at most 255 bytes, and a record came in a datagram.
+        // The casts are lossless: a name has at most 255 bytes, and an item fits in a datagram.
         let (name, length) = (peer.as_str().as_bytes(), (item.len() as u16).to_be_bytes());
         self.buffered
             .extend([&[name.len() as u8][..], &length, name, item].concat());
     }
 
-    /// Hands over to the system what was added; it outlives this process.
+    /// Writes the buffered entries to the file, without syncing. They survive a crash of the
+    /// process.
     pub(crate) fn flush(&mut self) -> Result<(), Failure> {
         if !self.buffered.is_empty() {
             self.file
@@ -72,7 +74,7 @@ impl ItemLog {
     }
 }
 
-/// The entries of a file, up to one that is not whole.
+/// Iterates over the names and items in a log, and stops at a partial entry.
 fn entries(mut rest: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
     std::iter::from_fn(move || {
         let ([name, high, low], after) = rest.split_first_chunk()?;

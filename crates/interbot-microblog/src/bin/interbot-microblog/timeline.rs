@@ -1,11 +1,11 @@
-//! Messages as people read them: numbered, dated, and answers indented below what they answer.
+//! Formats posts for the terminal: numbered, dated, and with replies indented below their parents.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, UNIX_EPOCH};
 
 use interbot_microblog::{BlogHash, BlogName, BlogPost};
 
-/// Answers to answers are indented up to here.
+/// Maximum indentation level of nested replies.
 const MAX_DEPTH: usize = 8;
 
 #[derive(Default)]
@@ -15,7 +15,7 @@ pub(crate) struct Timeline {
 }
 
 impl Timeline {
-    /// Adds a message unless it is there, and returns its number.
+    /// Adds a post unless it is already present, and returns its number.
     pub(crate) fn add(&mut self, peer: BlogName, hash: BlogHash, post: BlogPost) -> usize {
         if let Some(number) = self.numbers.get(&hash) {
             return *number;
@@ -25,12 +25,12 @@ impl Timeline {
         self.posts.len()
     }
 
-    /// What a number stands for.
+    /// Returns the hash of the post with this number, if there is one.
     pub(crate) fn hash(&self, number: usize) -> Option<BlogHash> {
         Some(self.posts.get(number.checked_sub(1)?)?.1)
     }
 
-    /// One message in one line.
+    /// Formats a post as one line.
     pub(crate) fn line(&self, number: usize) -> String {
         let (peer, _, post) = &self.posts[number - 1];
         let date = humantime::format_rfc3339_seconds(
@@ -56,7 +56,7 @@ impl Timeline {
         )
     }
 
-    /// All messages, thread by thread.
+    /// Formats all posts, grouped by thread.
     pub(crate) fn threads(&self) -> Vec<String> {
         let mut replies = BTreeMap::<Option<usize>, Vec<usize>>::new();
         (1..=self.posts.len())
@@ -78,7 +78,8 @@ impl Timeline {
     }
 }
 
-/// A stranger's text without what would move the cursor or change colours.
+/// Replaces control characters with spaces, so that untrusted text cannot inject terminal escape
+/// sequences.
 pub(crate) fn sanitize(text: &str) -> String {
     text.chars()
         .map(|character| {
