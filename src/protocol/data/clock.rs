@@ -1,17 +1,25 @@
-//! A hybrid logical clock: what a bot writes is newer than all that it has seen, and hardly ever dated ahead.
+//! Hybrid logical clock (Kulkarni et al., "Logical Physical Clocks", 2014) for entry versions.
+//!
+//! A new version is greater than the wall clock and than every version seen so far. Unlike the
+//! published algorithm, versions more than [`MAX_AHEAD_MS`] in the future are ignored (E-5).
 
 use super::ids::EntryVersion;
 use crate::time::UnixMillis;
 
-/// How far another bot's clock may be ahead of this one: a machine that sets its clock over the network is seconds off, one that
-/// does not loses minutes in a month.
+/// Maximum time by which an entry may be ahead of the local wall clock, in milliseconds (10
+/// minutes).
+///
+/// Entries further ahead are deferred (E-6). The limit allows for a computer without NTP, whose
+/// clock drifts by minutes per month.
 pub const MAX_AHEAD_MS: u64 = 10 * 60 * 1000;
 
-/// Versions from here on are of no time that comes: the highest bit stays free.
+/// Exclusive upper bound for versions. The top bit is reserved (E-5).
 pub(super) const VERSION_LIMIT: EntryVersion = EntryVersion(1 << 63);
 
-/// The version of a new entry, above those that were seen. What is ahead of time is not followed: a clock that was wrong once would
-/// be wrong for ever.
+/// Returns the version for a new entry: one more than the maximum of `now` and `seen` (E-5).
+///
+/// Future versions in `seen` are ignored. Otherwise one wrong clock would push all later versions
+/// into the future.
 pub(super) fn next_version(
     now: UnixMillis,
     seen: impl IntoIterator<Item = EntryVersion>,
@@ -24,7 +32,7 @@ pub(super) fn next_version(
     EntryVersion((last.0 + 1).min(VERSION_LIMIT.0 - 1))
 }
 
-/// Whether a version is of a time that has not come yet, whatever the clocks of honest bots say.
+/// Returns `true` if `version` is more than [`MAX_AHEAD_MS`] ahead of `now`.
 pub(super) const fn is_future(now: UnixMillis, version: EntryVersion) -> bool {
     version.time().0 > now.0.saturating_add(MAX_AHEAD_MS)
 }
@@ -62,7 +70,7 @@ mod tests {
             next_version(NOW, [tomorrow; 3]),
             EntryVersion(EntryVersion::at(NOW).0 + 1)
         );
-        // What else was seen counts all the same.
+        // Ignoring a future version does not hide the other observed versions.
         let plausible = EntryVersion(EntryVersion::at(NOW).0 + 7);
         assert_eq!(
             next_version(NOW, [plausible, tomorrow, EntryVersion::default()]),

@@ -1,4 +1,4 @@
-//! Entries as their authors sign them: one layout, one encoding for each.
+//! Signed entries, their canonical encoding (E-1), and the derivation of their tree keys.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -12,41 +12,46 @@ use crate::ids::serde_as_encoded;
 use crate::time::UnixMillis;
 use crate::wire::{DecodeError, FixedReader};
 
-/// Most bytes of a namespace's name.
+/// Maximum length of a namespace name, in bytes.
 pub const MAX_NAMESPACE_LEN: usize = 32;
-/// Most bytes of a key.
+/// Maximum length of a key, in bytes.
 pub const MAX_KEY_LEN: usize = 128;
-/// Most bytes of a value that travels inside its header: as many as the hash of a longer one.
+/// Maximum length of an inline value, in bytes. It equals the length of the hash that would replace
+/// the value.
 pub const MAX_INLINE_LEN: usize = 32;
-/// Most bytes of a value, so that it fits a record with its header.
+/// Maximum length of a value, in bytes (65,024). A value and its signed entry together fit in 64
+/// KiB.
 pub const MAX_VALUE_LEN: usize = 64 * 1024 - 512;
-/// Most bytes of a header.
+/// Maximum length of an encoded [`SignedEntry`], in bytes.
 pub const MAX_ENTRY_LEN: usize =
     FIXED_FIELDS_LEN + 2 + MAX_NAMESPACE_LEN + MAX_KEY_LEN + 4 + 32 + SIGNATURE_LEN;
 
-/// flags, author, version, since, expiry
+/// Total length of the fields `flags`, `author`, `version`, `since` and `expiry`.
 const FIXED_FIELDS_LEN: usize = 1 + 32 + 8 + 8 + 8;
 const SIGNATURE_LEN: usize = 64;
 
 const FLAG_TOMBSTONE: u8 = 1;
 const FLAG_INLINE: u8 = 2;
 
-/// What is under a key.
+/// The value of an entry: either the bytes themselves, or a reference to a blob.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Value {
-    /// At most [`MAX_INLINE_LEN`] bytes, which travel inside the header.
+    /// A value of at most 32 bytes, stored inside the signed entry.
     Inline(Bytes),
-    /// A longer one: the host has it, by its hash.
+    /// A value of 33 to 65,024 bytes, which is stored and transferred separately from its entry.
     Blob {
-        /// Its length in bytes.
+        /// Length of the blob in bytes.
         length: u32,
-        /// Its name.
+        /// BLAKE3 hash of the blob.
         hash: ValueHash,
     },
 }
 
 impl Value {
-    /// What a header says of these bytes; nothing when they are more than [`MAX_VALUE`].
+    /// Returns the representation of `bytes` in an entry: inline up to 32 bytes, otherwise a blob
+    /// reference.
+    ///
+    /// Returns `None` if `bytes` is longer than [`MAX_VALUE_LEN`].
     #[must_use]
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         if bytes.len() <= MAX_INLINE_LEN {
@@ -61,7 +66,8 @@ impl Value {
         })
     }
 
-    /// Its length in bytes.
+    /// Returns the length of the value in bytes. For a blob, this is the length that its author
+    /// declared.
     #[must_use]
     pub fn length(&self) -> usize {
         match self {
@@ -70,7 +76,7 @@ impl Value {
         }
     }
 
-    /// BLAKE3 of it.
+    /// Returns the BLAKE3 hash of the value.
     #[must_use]
     pub fn hash(&self) -> ValueHash {
         match self {
@@ -80,22 +86,22 @@ impl Value {
     }
 }
 
-/// An entry as it is before it is signed.
+/// The fields of an entry before signing.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct UnsignedEntry<'a> {
     pub(crate) author: BotId,
     pub(crate) version: EntryVersion,
-    /// The version with which it was first said: its own, unless it is renewed.
+    /// Version of the original write. Equal to `version` unless this is a renewal (E-8).
     pub(crate) since: EntryVersion,
     pub(crate) expiry: Option<UnixMillis>,
     pub(crate) namespace: &'a str,
     pub(crate) key: &'a str,
-    /// Nothing when it is deleted.
+    /// The value, or `None` for a tombstone.
     pub(crate) value: Option<&'a Value>,
 }
 
 impl UnsignedEntry<'_> {
-    /// Signs it.
+    /// Encodes the entry and signs it for `community`.
     pub(crate) fn sign(&self, community: &CommunityId, signer: &dyn Signer) -> SignedEntry {
         let mut out = Vec::with_capacity(MAX_ENTRY_LEN);
         let flags = match self.value {
@@ -137,17 +143,22 @@ impl UnsignedEntry<'_> {
 
 const ENTRY_DOMAIN: &[u8] = b"interbot entry 1\0";
 
-/// A signed entry: who says what about a key, since when, until when, and the proof.
+/// One write or deletion of a key, signed by its author.
+///
+/// The entry is held in its canonical encoding of 125 to 319 bytes (rule E-1 of the
+/// [specification](crate::manual::data)). Decoding does not check the signature; use
+/// [`verify`](Self::verify) for that.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SignedEntry(Bytes);
 
 serde_as_encoded!(SignedEntry, Self::bytes, Self::decode);
 
 impl SignedEntry {
-    /// Reads the one encoding; the signature is not checked yet, see [`SignedEntry::is_genuine`].
+    /// Decodes an entry without verifying its signature; see [`verify`](Self::verify).
     ///
     /// # Errors
-    /// [`DecodeError`] for any other bytes.
+    ///
+    /// Returns [`DecodeError`] if `bytes` is not exactly one canonically encoded entry.
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         if Self::validate_first(&bytes)? == bytes.len() {
             Ok(Self(bytes))
@@ -156,15 +167,16 @@ impl SignedEntry {
         }
     }
 
-    /// Reads the first of several that stand one after the other.
+    /// Decodes the first of several concatenated entries, copying its bytes.
     ///
     /// # Errors
-    /// [`DecodeError`] as for [`SignedEntry::read`].
+    ///
+    /// Returns [`DecodeError`] if `bytes` does not start with a canonically encoded entry.
     pub(super) fn decode_first(bytes: &[u8]) -> Result<Self, DecodeError> {
         Self::validate_first(bytes).map(|length| Self(Bytes::copy_from_slice(&bytes[..length])))
     }
 
-    /// How many of these bytes the first header takes.
+    /// Validates the entry at the start of `bytes` and returns its encoded length.
     fn validate_first(bytes: &[u8]) -> Result<usize, DecodeError> {
         let mut r = FixedReader::new(bytes);
         let flags = r.u8()?;
@@ -193,7 +205,7 @@ impl SignedEntry {
                     return Err(DecodeError);
                 }
             }
-            // What is deleted has no end.
+            // A tombstone must not have an expiry.
             FLAG_TOMBSTONE if expiry == 0 => {}
             _ => return Err(DecodeError),
         }
@@ -205,50 +217,53 @@ impl SignedEntry {
         }
     }
 
-    /// The one encoding.
+    /// Returns the canonical encoding, including the signature.
     #[must_use]
     pub const fn bytes(&self) -> &Bytes {
         &self.0
     }
 
-    /// Who wrote it.
+    /// Returns the id of the bot that wrote the entry.
     #[must_use]
     pub fn author(&self) -> BotId {
         BotId::from_bytes_unchecked(self.array(1))
     }
 
-    /// When.
+    /// Returns the hybrid logical clock timestamp at which the entry was signed.
     #[must_use]
     pub fn version(&self) -> EntryVersion {
         EntryVersion(u64::from_be_bytes(self.array(33)))
     }
 
-    /// When this was first said: an author signs what holds again before it forgets what it wrote earlier.
+    /// Returns the version of the original write, which decides last-writer-wins conflicts.
+    ///
+    /// It is less than [`version`](Self::version) if the author has renewed the entry, that is,
+    /// signed the same content again before collecting garbage (E-8).
     #[must_use]
     pub fn since(&self) -> EntryVersion {
         EntryVersion(u64::from_be_bytes(self.array(41)))
     }
 
-    /// From when on it counts as deleted, if ever.
+    /// Returns the time from which the entry reads as deleted, or `None` if it never expires.
     #[must_use]
     pub fn expiry(&self) -> Option<UnixMillis> {
         let millis = u64::from_be_bytes(self.array(49));
         (millis > 0).then_some(UnixMillis(millis))
     }
 
-    /// The namespace.
+    /// Returns the name of the entry's namespace.
     #[must_use]
     pub fn namespace(&self) -> &str {
         validated_str(self.namespace_and_key().0)
     }
 
-    /// The key.
+    /// Returns the entry's key within its namespace.
     #[must_use]
     pub fn key(&self) -> &str {
         validated_str(self.namespace_and_key().1)
     }
 
-    /// The value; nothing when it is deleted.
+    /// Returns the entry's value, or `None` if the entry is a tombstone.
     #[must_use]
     pub fn value(&self) -> Option<Value> {
         let (namespace, key) = self.namespace_and_key();
@@ -273,7 +288,8 @@ impl SignedEntry {
         }
     }
 
-    /// Its name: the hash of what was signed.
+    /// Returns the SHA-256 hash of the [signed bytes](Self::signed_bytes), which identifies the
+    /// entry.
     #[must_use]
     pub fn hash(&self, community: &CommunityId) -> EntryHash {
         EntryHash(sha256(&[
@@ -283,25 +299,26 @@ impl SignedEntry {
         ]))
     }
 
-    /// Whether its author signed it for this community.
+    /// Returns `true` if the signature is the author's and was made for `community`.
     #[must_use]
     pub fn verify(&self, community: &CommunityId, crypto: &dyn CryptoProvider) -> bool {
         let signature = self.array(self.0.len() - SIGNATURE_LEN);
         crypto.verify(&self.array(1), &self.signed_bytes(community), &signature)
     }
 
-    /// The bytes under the signature, for somebody who wants to check again.
+    /// Returns the message that the signature covers, for verification with external tools.
     #[must_use]
     pub fn signed_bytes(&self, community: &CommunityId) -> Vec<u8> {
         [ENTRY_DOMAIN, community.as_bytes(), self.unsigned()].concat()
     }
 
-    /// The same in memory of its own, where the bytes may be a part of more.
+    /// Copies the entry into its own allocation, so that it does not keep a larger buffer alive.
     pub(super) fn deep_clone(&self) -> Self {
         Self(Bytes::copy_from_slice(&self.0))
     }
 
-    /// Namespace and key as bytes: these have the order of the texts, and a search need not check them again.
+    /// Returns the namespace and key as bytes. They sort like the strings, and spare index lookups
+    /// the UTF-8 check.
     pub(super) fn namespace_and_key(&self) -> (&[u8], &[u8]) {
         let length_prefixed = |offset: usize| &self.0[offset + 1..][..self.0[offset].into()];
         let namespace = length_prefixed(FIXED_FIELDS_LEN);
@@ -311,7 +328,7 @@ impl SignedEntry {
         )
     }
 
-    /// Bytes of the value, wherever it is.
+    /// Returns the length of the inline value or blob, or 0 for a tombstone.
     pub(super) fn value_length(&self) -> u64 {
         self.value().map_or(0, |value| value.length() as u64)
     }
@@ -320,12 +337,13 @@ impl SignedEntry {
         self.0[0] == FLAG_TOMBSTONE
     }
 
-    /// Whether it is deleted, or counts as deleted now.
+    /// Returns `true` if the entry is a tombstone or has expired at `now`.
     pub(super) fn is_deleted_at(&self, now: UnixMillis) -> bool {
         self.is_tombstone() || self.expiry().is_some_and(|expiry| expiry <= now)
     }
 
-    /// Of what several members say about a shared key the highest holds: by when it was first said.
+    /// Returns the sort key for last-writer-wins. Among all authors' entries for a key, the
+    /// greatest wins.
     pub(super) fn lww_order(&self) -> (EntryVersion, BotId) {
         (self.since(), self.author())
     }
@@ -359,24 +377,27 @@ impl fmt::Debug for SignedEntry {
     }
 }
 
-/// Lower-case letters, digits and `-`, 1 to 32 of them.
+/// Returns `true` if `name` consists of 1 to 32 lower-case ASCII letters, digits and `-`.
 pub(super) fn is_valid_namespace(name: &[u8]) -> bool {
     let is_valid = |byte: &u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || *byte == b'-';
     (1..=MAX_NAMESPACE_LEN).contains(&name.len()) && name.iter().all(is_valid)
 }
 
-/// Whether a text can be an entry's key: 1 to [`MAX_KEY_LEN`] bytes without control characters.
+/// Returns `true` if `key` is 1 to [`MAX_KEY_LEN`] bytes long and has no control characters.
 #[must_use]
 pub fn is_valid_key(key: &str) -> bool {
     (1..=MAX_KEY_LEN).contains(&key.len()) && !key.chars().any(char::is_control)
 }
 
-/// Where a community's entries stand in its tree: each community has another order, so that nobody prepares keys for it.
+/// Keyed BLAKE3 hash that maps a namespace, author and key to a [`TreeKey`].
+///
+/// The hash key is derived from the community id, so colliding keys cannot be precomputed for all
+/// communities.
 #[derive(Clone)]
 pub struct TreeKeyHasher([u8; 32]);
 
 impl TreeKeyHasher {
-    /// The order of this community.
+    /// Creates the hasher for `community`.
     #[must_use]
     pub fn new(community: &CommunityId) -> Self {
         Self(blake3::derive_key(
@@ -385,7 +406,7 @@ impl TreeKeyHasher {
         ))
     }
 
-    /// The place of what an author says about a key.
+    /// Returns the tree key of `author`'s entry for `key` in `namespace`.
     #[must_use]
     pub fn tree_key(&self, namespace: &str, author: &BotId, key: &str) -> TreeKey {
         let mut hash = blake3::Hasher::new_keyed(&self.0);
@@ -395,7 +416,7 @@ impl TreeKeyHasher {
         TreeKey(*hash.finalize().as_bytes())
     }
 
-    /// The place of an entry.
+    /// Returns the tree key of a signed entry.
     #[must_use]
     pub fn tree_key_of(&self, signed: &SignedEntry) -> TreeKey {
         self.tree_key(signed.namespace(), &signed.author(), signed.key())

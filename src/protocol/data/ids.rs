@@ -1,4 +1,4 @@
-//! Names and versions of entries.
+//! Identifiers and versions of entries.
 
 use core::fmt;
 
@@ -6,38 +6,43 @@ use crate::ids::hash_name;
 use crate::time::UnixMillis;
 
 hash_name! {
-    /// An entry's place among all: a keyed hash of its namespace, its owner and its key, so that nobody chooses where in the tree
-    /// it stands.
+    /// The 32-byte key of an entry in the Merkle tree.
+    ///
+    /// Tree keys should be uniformly distributed. In a community's store, the tree key is a keyed
+    /// BLAKE3 hash of the entry's namespace, author and key, so authors cannot choose it.
     TreeKey
 }
 hash_name! {
-    /// The hash of what an entry's author signed.
+    /// A 32-byte hash that commits to the content of an entry.
+    ///
+    /// In a community's store, it is the SHA-256 hash of the bytes that the author signed.
     EntryHash
 }
 hash_name! {
-    /// BLAKE3 of a value.
+    /// The BLAKE3 hash of a value, which also identifies its blob.
     ValueHash
 }
 
-/// When an entry was written, by a hybrid logical clock: 48 bits of milliseconds since 1970, 16 bits of a counter. The larger
-/// one wins.
+/// A hybrid logical clock timestamp that orders the writes to a key. The greater version wins.
+///
+/// The high 48 bits are Unix time in milliseconds, and the low 16 bits are a logical counter.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct EntryVersion(pub u64);
 
 impl EntryVersion {
-    /// The first version of a millisecond.
+    /// Returns the smallest version in the millisecond `time`, with counter 0.
     #[must_use]
     pub const fn at(time: UnixMillis) -> Self {
         Self(time.0 << 16)
     }
 
-    /// Its time.
+    /// Returns the wall-clock component.
     #[must_use]
     pub const fn time(self) -> UnixMillis {
         UnixMillis(self.0 >> 16)
     }
 
-    /// Its place within the millisecond.
+    /// Returns the logical counter, which orders versions within one millisecond.
     #[must_use]
     pub const fn counter(self) -> u16 {
         self.0 as u16

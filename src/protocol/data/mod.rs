@@ -1,5 +1,19 @@
-//! Shared data: a replicated key-value store. Each entry is signed by its author, and bots can prove that their stores
-//! are equal.
+//! Shared data: a replicated key-value store with Merkle-tree data sync.
+//!
+//! The store is a state-based CRDT (Shapiro et al., 2011): a map of last-writer-wins registers, one
+//! for each namespace, author and key. Every entry is signed by its author and timestamped with a
+//! hybrid logical clock (Kulkarni et al., 2014). A namespace's [`MergePolicy`] determines how reads
+//! combine the registers of different authors.
+//!
+//! The layers, from the bottom up:
+//!
+//! - [`tree`]: a Merkle trie of entries. Equal roots mean equal contents.
+//! - [`sync`]: set reconciliation between two trees with invertible Bloom lookup tables.
+//! - `store`: the signed entries of one bot, with validation, quotas and garbage collection.
+//! - `replica`: the state machine that pushes entries and schedules sync sessions.
+//!
+//! [`tree`] and [`sync`] know nothing about signatures or communities, and can be used alone. The
+//! [specification](crate::manual::data) defines the formats and the rules E-1 to R-20.
 
 mod clock;
 mod entry;

@@ -1,4 +1,5 @@
-//! What a community shares, and who may write it.
+//! Namespace declarations (merge policies and quotas), and the set of authorised authors.
+
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -7,34 +8,42 @@ use super::entry::is_valid_namespace;
 use crate::identity::BotId;
 use crate::time::UnixMillis;
 
-/// Whose word holds in a namespace.
+/// How a read combines the values that different members wrote under the same key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum MergePolicy {
-    /// Each member has keys of its own, which the others read.
+    /// Each member has its own value for each key. A read names the author.
     PerAuthor,
-    /// All members share the keys; the newest word holds.
+    /// The most recent write or deletion by any member wins. Ties go to the greater author id.
     LastWriterWins,
-    /// A value is in effect once so many current members have said it; of several the one that most said.
+    /// A value is effective once at least this many current members have written it.
+    ///
+    /// If several values qualify, the one with the most authors wins, and then the one with the
+    /// smallest hash.
     Threshold(u32),
 }
 
-/// How much a member may write in a namespace. Its own bot keeps to it; the others bear twice as much, so that nobody is cut
-/// short whose bot counts a little differently.
+/// Limits on what each member may write in one namespace (rule E-4 of the
+/// [specification](crate::manual::data)).
+///
+/// A bot enforces the quota on its own writes. It accepts up to twice as much from other members,
+/// which leaves room for tombstones and for differences in accounting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Quota {
-    /// Keys.
+    /// Maximum number of keys that have a value. Defaults to 10,000.
     pub entries: u32,
-    /// Bytes of all values together.
+    /// Maximum total length of all values, in bytes. Defaults to 10 MiB.
     pub bytes: u64,
-    /// Writes in an hour.
+    /// Maximum number of writes per hour. Defaults to 10,000.
     pub writes_per_hour: u32,
 }
 
 impl Default for Quota {
-    /// 10,000 keys, 10 MiB, 10,000 writes an hour: what another program has collected over years moves in at once, and a member
-    /// that uses twice as much costs each of the others 7 MB of memory.
+    /// Returns a quota of 10,000 keys, 10 MiB and 10,000 writes per hour.
+    ///
+    /// That is enough to import a long-running bot's database at once. A member that reaches twice
+    /// the entry limit costs every other member about 7 MB of memory.
     fn default() -> Self {
         Self {
             entries: 10_000,
@@ -44,30 +53,30 @@ impl Default for Quota {
     }
 }
 
-/// What this bot makes of a namespace; the others need not know.
+/// How the local bot treats a namespace. The policy is not replicated and does not affect the root.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum LocalPolicy {
-    /// What holds in the community holds here.
+    /// Emit change events, and mark effective values as ones to act on automatically.
     #[default]
     Apply,
-    /// The owner is told, and decides.
+    /// Emit change events, but leave it to the owner to act on the values.
     Notify,
-    /// It is carried for the others.
+    /// Replicate the entries for other members, but emit no change events and store no blobs.
     Ignore,
 }
 
-/// Why a namespace cannot be declared.
+/// Error returned by [`Namespaces::declare`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum NamespaceError {
-    /// Its name is not a name.
+    /// The name is not 1 to 32 lower-case ASCII letters, digits and `-`.
     #[error("a namespace's name has 1 to 32 lower-case letters, digits and `-`")]
     InvalidName,
-    /// The name is the store's own, or declared already.
+    /// The name is already declared, or is the reserved name `floor`.
     #[error("this namespace is there already")]
     AlreadyDeclared,
-    /// More than 200.
+    /// The limit of 200 namespaces has been reached.
     #[error("a community has at most 200 namespaces")]
     TooMany,
 }
@@ -80,11 +89,14 @@ pub(super) struct NamespaceConfig {
     pub(super) local_policy: LocalPolicy,
 }
 
-/// A declared namespace, by its place in the list.
+/// Index of a namespace in [`Namespaces`], which is sorted by name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct NamespaceId(pub(super) u8);
 
-/// What a community shares: the same list in every bot, except for the modes.
+/// The namespaces that a community replicates, each with a [`MergePolicy`] and a [`Quota`].
+///
+/// All members must declare the same namespaces. A bot drops entries in namespaces that it has not
+/// declared, so its root would never match the others'. The default is an empty set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(
@@ -96,10 +108,10 @@ pub(super) struct NamespaceId(pub(super) u8);
 )]
 pub struct Namespaces(Vec<NamespaceConfig>);
 
-/// Where members say what they have forgotten, under the names of namespaces: the store's own one.
+/// Reserved namespace for GC floors. Its keys are the names of the other namespaces.
 pub(super) const FLOOR_NAMESPACE: &str = "floor";
 
-/// More would be a sign that keys are meant; they are numbered with a byte.
+/// Maximum number of declared namespaces. A [`NamespaceId`] must fit in one byte.
 const MAX_NAMESPACES: usize = 200;
 
 impl Default for Namespaces {
@@ -143,10 +155,12 @@ impl TryFrom<Vec<(String, MergePolicy, Quota)>> for Namespaces {
 }
 
 impl Namespaces {
-    /// Declares a namespace.
+    /// Adds a namespace with the given merge policy and per-member quota.
     ///
     /// # Errors
-    /// [`NamespaceError`]; nothing is declared.
+    ///
+    /// Returns [`NamespaceError`] if the name is invalid or already declared, or if 200 namespaces
+    /// are declared already.
     pub fn declare(
         mut self,
         name: &str,
@@ -174,13 +188,13 @@ impl Namespaces {
         Ok(self)
     }
 
-    /// What was declared, by name.
+    /// Iterates over the name, merge policy and quota of each declared namespace, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, MergePolicy, Quota)> {
         let config = self.ids().map(|ns| self.config(ns));
         config.map(|config| (&config.name[..], config.merge_policy, config.quota))
     }
 
-    /// All but the store's own.
+    /// Iterates over the ids of all namespaces except the reserved [`FLOOR_NAMESPACE`].
     pub(super) fn ids(&self) -> impl Iterator<Item = NamespaceId> {
         (0..)
             .map(NamespaceId)
@@ -209,7 +223,7 @@ impl Namespaces {
         &self.0[usize::from(ns.0)]
     }
 
-    /// Most entries of one author that others keep.
+    /// Returns how many entries of one author a replica keeps, including tombstones (E-4.2).
     pub(super) fn max_entries(&self, ns: NamespaceId) -> u32 {
         self.config(ns).quota.entries.saturating_mul(2)
     }
@@ -220,26 +234,26 @@ impl Namespaces {
     }
 }
 
-/// What somebody's word counts.
+/// Membership status of an author, which determines whether its entries are accepted (E-3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AuthorStatus {
-    /// A member of now.
+    /// The author is a current member.
     Member,
-    /// It was one, and what it wrote up to this time counts.
+    /// The author was removed. Its entries are accepted if dated at most one day after `until`.
     Former {
-        /// The opening time of the certificate that removed it.
+        /// The date of the block that removed the author.
         until: UnixMillis,
     },
-    /// Nobody that this bot knows.
+    /// The author is neither a current nor a former member. Its entries are rejected.
     Unknown,
 }
 
-/// Who may write, and who could.
+/// The current and former members of a community, as authors of entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Members(BTreeMap<BotId, AuthorStatus>);
 
 impl Members {
-    /// The members of now.
+    /// Creates a set of current members, with no former members.
     pub fn new(current: impl IntoIterator<Item = BotId>) -> Self {
         Self(
             current
@@ -249,20 +263,21 @@ impl Members {
         )
     }
 
-    /// Adds one that was a member, unless it is one again.
+    /// Adds a former member that was removed at `until`. Has no effect if the bot is already in the
+    /// set.
     #[must_use]
     pub fn with_former(mut self, bot: BotId, until: UnixMillis) -> Self {
         self.0.entry(bot).or_insert(AuthorStatus::Former { until });
         self
     }
 
-    /// What somebody's word counts.
+    /// Returns the membership status of `bot`.
     #[must_use]
     pub fn status(&self, bot: &BotId) -> AuthorStatus {
         self.0.get(bot).copied().unwrap_or(AuthorStatus::Unknown)
     }
 
-    /// The members of now.
+    /// Iterates over the current members in ascending order of id.
     pub fn current(&self) -> impl Iterator<Item = &BotId> {
         self.0
             .iter()

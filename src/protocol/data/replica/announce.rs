@@ -1,4 +1,7 @@
-//! Neighbours tell each other the root hash of their data (a data head, not a HEAD), and compare their data when it differs.
+//! Root announcements between neighbours.
+//!
+//! Neighbours exchange STATUS messages with their Merkle root at a cutoff, and schedule a sync
+//! session if the roots differ.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -17,27 +20,32 @@ use crate::protocol::data::{EntryVersion, Root, SignedEntry};
 use crate::time::UnixMillis;
 use crate::util::token_bucket::Rate;
 
-/// Entries that came by a comparison and go on live: what a bot wrote while it was away. For more the neighbours compare too,
-/// which costs less when they have most of it.
+/// Rate at which entries from sync sessions are pushed to the other neighbours.
+///
+/// It covers what a bot wrote while it was offline. Beyond it, the neighbours run their own
+/// sessions, which is cheaper if they already have most of the entries.
 pub(super) const SYNCED_PUSH_RATE: Rate = Rate {
     per_second: 8,
     burst: 64,
 };
-/// How often neighbours are told, if anything changed.
+/// Interval at which a changed root is announced.
 const STATUS_INTERVAL: Duration = Duration::from_secs(60);
-/// How long entries of a comparison are gathered before the neighbours that lack them are told.
+/// Delay before announcing the root after a bulk merge, so that one STATUS covers many entries.
 const STATUS_DEBOUNCE: Duration = Duration::from_millis(200);
-/// How long the other side has to begin a comparison when it is its turn.
+/// Time that the neighbour gets to start a session if it should be the initiator.
 const INITIATOR_WAIT: Duration = Duration::from_secs(5);
-/// The least time between two comparisons that one neighbour's word causes.
+/// Minimum interval between sessions that one neighbour's STATUS messages trigger.
 const MIN_SESSION_INTERVAL: Duration = Duration::from_secs(5);
-/// How soon to compare again with one that has something else and nothing to show; doubled each time, up to [`MAX_PAUSE`].
+/// Base of the exponential backoff after unproductive sessions, capped at
+/// [`MAX_SESSION_BACKOFF`].
 const SESSION_BACKOFF: Duration = Duration::from_secs(20);
 const MAX_SESSION_BACKOFF: Duration = Duration::from_secs(3_600);
-/// How long two neighbours may disagree before their owners hear of it.
+/// Time for which roots must differ before [`DataEvent::Diverged`] is emitted.
 const DIVERGENCE_REPORT_DELAY: Duration = Duration::from_secs(300);
 
-/// How far ahead of a bot's clock entries are compared: what is further ahead is taken by some already, and by others soon.
+/// Maximum time by which a cutoff may be ahead of the wall clock.
+///
+/// Entries further ahead are already accepted by some bots and still deferred by others.
 const MAX_CUTOFF_AHEAD_MS: u64 = crate::protocol::data::MAX_AHEAD_MS / 2;
 
 impl MergeReport {
@@ -53,7 +61,7 @@ impl MergeReport {
 }
 
 impl Replica {
-    /// Where this bot's data stand, or stood.
+    /// Returns the summary of the local replica at `cutoff`.
     pub(super) fn root_summary(&mut self, cutoff: EntryVersion) -> RootSummary {
         RootSummary {
             cutoff,
@@ -65,31 +73,33 @@ impl Replica {
         }
     }
 
-    /// The newest moment of which bots can tell each other, though their clocks differ by some minutes.
+    /// Returns the latest cutoff at which bots can agree despite a few minutes of clock skew.
     fn max_cutoff(&self) -> EntryVersion {
         EntryVersion::at(UnixMillis(
             self.now.wall.0.saturating_add(MAX_CUTOFF_AHEAD_MS),
         ))
     }
 
-    /// What others have too, if they have everything.
+    /// Returns the cutoff for root queries and periodic announcements.
     pub(super) fn cutoff(&self) -> EntryVersion {
         self.watermark.cutoff().min(self.max_cutoff())
     }
 
-    /// What everybody has who has everything, however late it looked, and whatever its clock says.
+    /// Returns the version up to which every synchronised member should have all entries, allowing
+    /// for delays and clock skew.
     pub(super) fn settled_version(&self) -> EntryVersion {
         self.watermark
             .settled()
             .min(EntryVersion::at(self.now.wall))
     }
 
-    /// Whether there is a neighbour that shares data: each says at once where its own stand.
+    /// Returns `true` if a neighbour has sent STATUS, which shows that it replicates data.
     pub(super) fn has_data_peer(&self) -> bool {
         self.peers.values().any(|peer| peer.summary.is_some())
     }
 
-    /// Whether somebody has what this bot has, but for what is on its way.
+    /// Returns `true` if `summary` has a recent cutoff, and the same root as the local replica at
+    /// that cutoff.
     pub(super) fn matches_local_root(&mut self, summary: &RootSummary) -> bool {
         summary.cutoff >= self.settled_version()
             && summary.root.is_some()
@@ -104,7 +114,8 @@ impl Replica {
         }
     }
 
-    /// Tells a neighbour where the data stand at this moment, as nothing is on its way to it.
+    /// Sends STATUS with the latest possible cutoff, for when no entries are in flight to this
+    /// neighbour.
     pub(super) fn send_status(&mut self, link: LinkId) {
         self.send_status_at(link, self.max_cutoff());
     }
@@ -117,7 +128,7 @@ impl Replica {
         self.send(link, DataMessage::Status(summary));
     }
 
-    /// Tells everybody who was told something else.
+    /// Sends STATUS to each neighbour to which a different root was last announced.
     fn announce_status(&mut self) {
         let summary = self.root_summary(self.cutoff());
         let others = self
@@ -129,7 +140,7 @@ impl Replica {
         }
     }
 
-    /// A neighbour says where its data stand.
+    /// Handles a neighbour's STATUS, and schedules a sync session if its root differs.
     pub(super) fn handle_status(&mut self, link: LinkId, summary: RootSummary) {
         let roots_match = self.matches_local_root(&summary);
         let is_behind = summary.cutoff < self.settled_version() || !summary.is_synchronised;
@@ -160,7 +171,7 @@ impl Replica {
         }
         peer.diverged_since.get_or_insert(now);
         let delay = match peer.unproductive_sessions {
-            // Who lacks something asks for it; else one side begins, as both would do everything twice.
+            // a neighbour that is behind initiates. Otherwise the smaller id does.
             0 if is_behind => 2 * INITIATOR_WAIT,
             0 if self.local_id < peer.id => Duration::ZERO,
             0 => INITIATOR_WAIT,
@@ -168,19 +179,21 @@ impl Replica {
                 .saturating_mul(1 << attempts.min(10))
                 .min(MAX_SESSION_BACKOFF),
         };
-        // Whoever says something else all the time does not keep this bot busy.
+        // Rate-limit sessions, so that a stream of changing roots cannot keep this bot busy.
         let sync_at = peer
             .last_session_at
             .map_or(now, |last| last + MIN_SESSION_INTERVAL)
             .max(now + delay);
         peer.sync_at = Some(peer.sync_at.map_or(sync_at, |before| before.min(sync_at)));
         if delay == INITIATOR_WAIT && !is_first {
-            // It may not know that this bot has something else; when a link opens both say so.
+            // the neighbour may be unaware of the difference. On a new link it has just been
+            // sent STATUS.
             self.send_status(link);
         }
     }
 
-    /// Compares with a neighbour that has something else, one at a time.
+    /// Starts the scheduled session that is most overdue, unless a round or another session is in
+    /// progress.
     pub(super) fn start_due_session(&mut self) {
         let now = self.now.instant;
         if !self.is_idle() || self.session.is_some() {
@@ -198,20 +211,21 @@ impl Replica {
         }
     }
 
-    /// An entry came by a comparison: the other neighbours may lack it too.
+    /// Propagates an entry from a sync session to the other neighbours, which may lack it too.
     pub(super) fn push_synced_entry(&mut self, signed: SignedEntry, from: LinkId) {
         if self.synced_push_bucket.try_consume(self.now.instant) {
             self.push_queue
                 .push(signed, &Bytes::new(), Some(from), self.last_own_write);
         } else {
-            // Entries of any age: what had settled before says nothing.
+            // Too many to push, so announce the root instead. The entries can be of any age, which
+            // invalidates the earlier watermark samples.
             self.watermark.reset(self.store.newest());
             self.next_status_at = self.next_status_at.min(self.now.instant + STATUS_DEBOUNCE);
         }
     }
 
-    /// Tells the neighbours where the data stand, from time to time and after many entries came at once; and the owner who never
-    /// agrees.
+    /// Sends the announcements that are due, and reports neighbours whose root keeps differing
+    ///
     pub(super) fn handle_status_timers(&mut self) {
         let now = self.now.instant;
         if self.next_status_at <= now && self.session.is_none() {
@@ -243,7 +257,7 @@ impl Replica {
         }
     }
 
-    /// Tells the owner what comparisons brought.
+    /// Emits [`DataEvent::Merged`] if sync sessions have delivered entries since the last report.
     pub(super) fn report_merge(&mut self) {
         let report = core::mem::take(&mut self.report);
         if report != MergeReport::default() {

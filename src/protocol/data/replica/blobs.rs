@@ -1,7 +1,8 @@
-//! Long values, which travel apart from their headers: fetched from neighbours, and stored by the host under their hash.
+//! Transfer and storage of blobs, the values that are too long to be inline.
 //!
-//! A neighbour that does not have a value either asks its own neighbours for it, so that a bot behind one that ignores a namespace
-//! gets what it needs.
+//! Blobs are content-addressed by their BLAKE3 hash, fetched from neighbours, and kept in the
+//! host's storage. A neighbour that lacks a requested blob asks its own neighbours, so blobs also
+//! reach a bot whose only neighbour ignores the namespace.
 
 use alloc::collections::btree_map::Entry;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -18,28 +19,36 @@ use crate::protocol::data::{SignedEntry, TreeKey, Value, ValueHash};
 use crate::storage;
 use crate::time::Instant;
 
-/// How the names of the records of values begin.
+/// Prefix of the storage keys of blobs.
 pub(super) const BLOB_PREFIX: &str = "data/value/";
-/// Bytes of the hash that name a record: nobody finds two values for one name, and it fits a key.
+/// Number of hash bytes in a blob's storage key. 24 bytes resist collisions and fit the key length
+/// limit.
 const BLOB_ID_LEN: usize = 24;
 
-/// Values that are asked of one neighbour at a time: enough to fill a line, and few enough that another gets its turn.
+/// Maximum number of blobs requested from one neighbour at a time. It fills a link without
+/// starving other traffic.
 const MAX_REQUESTED_BLOBS: usize = 16;
-/// Bytes of them: two of the longest.
+/// Maximum total length of the blobs requested from one neighbour. It fits two of maximum size.
 const MAX_REQUESTED_BYTES: usize = 128 * 1024;
-/// Values that a neighbour may ask for at a time, twice as many as an honest one does.
+/// Maximum number of pending requests from one neighbour, twice what an honest one sends.
 const MAX_INBOUND_REQUESTS: usize = 2 * MAX_REQUESTED_BLOBS;
-/// Bytes of values that are in memory for one neighbour: all that an honest one asks for, or it would wait for the next event here.
+/// Maximum bytes of blobs held in memory for one neighbour. It must cover an honest neighbour's
+/// whole window, or the rest would stall until the next input.
 const MAX_OUTGOING_BYTES: usize = 2 * MAX_REQUESTED_BYTES;
-/// Values that are missing and known by name; for more the store is searched again.
+/// Maximum number of missing blobs that are tracked. Further ones are found by scanning the store
+/// again.
 const MAX_MISSING: usize = 4_096;
-/// How long a neighbour may take for the next part: the slowest link that is kept sends one in this time.
+/// Time to wait for the next fragment. The slowest supported link delivers one in this
+/// time.
 const BLOB_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long an own long value is counted until somebody has it: who has one already does not ask for it.
+/// Time for which an own blob counts as pending. A neighbour that already has the blob never
+/// requests it.
 const PENDING_BLOB_TIMEOUT: Duration = Duration::from_secs(30);
-/// After so many rounds in which all neighbours were asked, others that are missing get their turn: half a minute.
+/// Number of failed attempts with all neighbours after which untracked missing blobs get their turn
+/// (about half a minute).
 const MAX_FAILED_ROUNDS: u32 = 3;
-/// How long a value that nobody has is not asked for again; at most [`MAX_PAUSE`], doubled each time.
+/// Delay before retrying a blob that no neighbour had. It doubles each time, up to
+/// [`MAX_FETCH_BACKOFF`].
 const FETCH_BACKOFF: Duration = Duration::from_secs(5);
 const MAX_FETCH_BACKOFF: Duration = Duration::from_secs(120);
 
@@ -65,7 +74,7 @@ fn parse_storage_key(key: &[u8]) -> Option<BlobId> {
     Some(id)
 }
 
-/// The value of a header that stands outside of it.
+/// Returns the hash and length of the entry's blob, or `None` for an inline value or a tombstone.
 pub(super) fn blob_ref(signed: &SignedEntry) -> Option<(ValueHash, u32)> {
     blob_ref_of(&signed.value()?)
 }
@@ -77,46 +86,48 @@ pub(super) const fn blob_ref_of(value: &Value) -> Option<(ValueHash, u32)> {
     }
 }
 
-/// A value as its header names it. Two headers may say different lengths of one hash: at most one of them is true.
+/// Hash and declared length of a blob. Two entries may declare different lengths for one hash, of
+/// which at most one is true.
 type BlobRef = (ValueHash, u32);
 
 #[derive(Debug)]
 struct MissingBlob {
     entry: TreeKey,
-    /// Who has it for sure.
+    /// The link on which the entry arrived, which is tried first.
     source: Option<LinkId>,
-    /// How many neighbours were asked in vain since it was last tried.
+    /// Number of neighbours that failed to deliver the blob in the current attempt.
     peers_tried: usize,
     failed_rounds: u32,
-    /// Whether it is in [`BlobIndex::ready`], or asked for, or waits for this moment.
+    /// End of the backoff, or `None` if the blob is in [`BlobIndex::ready`] or has been requested.
     retry_at: Option<Instant>,
 }
 
-/// What this bot has of values, and what it lacks.
+/// Index of the blobs that are in storage and of those that are missing.
 #[derive(Debug, Default)]
 pub(super) struct BlobIndex {
     stored: BTreeSet<BlobId>,
     missing: BTreeMap<BlobRef, MissingBlob>,
-    /// Those that may be asked for now.
+    /// Missing blobs that can be requested now.
     ready: VecDeque<BlobRef>,
-    /// Whether more are missing than are in the list.
+    /// Set if more blobs are missing than `missing` can hold.
     missing_overflowed: bool,
-    /// From where on the store is searched for them.
+    /// Tree key at which the next scan for missing blobs starts.
     scan_from: Option<TreeKey>,
-    /// Records that may be of no use any more, since the last sweep.
+    /// Number of changes since the last sweep that may have orphaned a blob.
     maybe_orphaned: usize,
-    /// Long values that the owner put, and nobody else has, and when.
+    /// Own blobs that have not been sent to any neighbour, with the time at which they were
+    /// written.
     pending: BTreeMap<BlobRef, Instant>,
-    /// When those that do not count any more are forgotten.
+    /// Time at which expired items are next removed from `pending`.
     prune_pending_at: Instant,
-    /// What the owner waits for.
+    /// Blobs that the application is waiting for.
     awaited: BTreeSet<ValueHash>,
-    /// Records that the host was asked for.
+    /// Storage keys with an outstanding `LoadBlob` action.
     loading: BTreeSet<Bytes>,
 }
 
 impl BlobIndex {
-    /// Notes a record of a value; false for any other.
+    /// Indexes a storage item if it is a blob. Returns `false` for any other item.
     pub(super) fn restore(&mut self, key: &[u8], value: &[u8]) -> bool {
         let id = parse_storage_key(key).filter(|_| !value.is_empty());
         id.is_some_and(|id| self.stored.insert(id) || key.starts_with(BLOB_PREFIX.as_bytes()))
@@ -126,12 +137,12 @@ impl BlobIndex {
         self.stored.contains(&blob_id(hash))
     }
 
-    /// How many are still to come, of those known by name.
+    /// Returns the number of tracked missing blobs.
     pub(super) fn missing(&self) -> usize {
         self.missing.len()
     }
 
-    /// What is missing under one hash.
+    /// Iterates over the missing blobs with this hash, one for each declared length.
     fn missing_of(
         &mut self,
         hash: &ValueHash,
@@ -139,7 +150,7 @@ impl BlobIndex {
         self.missing.range_mut((*hash, 0)..=(*hash, u32::MAX))
     }
 
-    /// Forgets that a value is missing; gives the entries that wanted it.
+    /// Stops tracking a blob as missing, and returns the tree keys of the entries that refer to it.
     fn remove_missing(&mut self, hash: &ValueHash) -> Vec<TreeKey> {
         let blobs: Vec<BlobRef> = self.missing_of(hash).map(|(blobs, _)| *blobs).collect();
         blobs
@@ -149,7 +160,7 @@ impl BlobIndex {
             .collect()
     }
 
-    /// Notes a long value that only this bot has.
+    /// Tracks a blob that this bot has just written, until a neighbour receives it.
     pub(super) fn add_pending(&mut self, now: Instant, blob: BlobRef) {
         if now >= self.prune_pending_at {
             self.prune_pending_at = now + PENDING_BLOB_TIMEOUT;
@@ -166,7 +177,7 @@ impl BlobIndex {
             .count()
     }
 
-    /// When a value may be asked for again.
+    /// Returns when the earliest backoff ends.
     pub(super) fn wake_at(&self) -> Option<Instant> {
         self.missing
             .values()
@@ -175,27 +186,27 @@ impl BlobIndex {
     }
 }
 
-/// Values on their way from and to one neighbour.
+/// Blob transfers to and from one neighbour.
 #[derive(Debug, Default)]
 pub(super) struct BlobTransfers {
-    /// Asked of it, with their lengths; in the order of the questions.
+    /// Blobs requested from the neighbour, in request order.
     requested: VecDeque<BlobRef>,
-    /// What came of one of them.
+    /// The blob that is being received, and its bytes so far.
     incoming: Option<(ValueHash, BytesMut)>,
-    /// When its next part is late.
+    /// Deadline for the neighbour's next fragment.
     deadline: Option<Instant>,
     inbound_requests: Vec<InboundRequest>,
-    /// What it is being sent, and how much of the first one it has.
+    /// Blobs being sent to the neighbour. `sent` bytes of the first one have been sent.
     outgoing: VecDeque<(ValueHash, Bytes)>,
     sent: usize,
 }
 
-/// A value that a neighbour wants.
+/// A neighbour's request for a blob that has not been served yet.
 #[derive(Clone, Copy, Debug)]
 struct InboundRequest {
     hash: ValueHash,
     length: u32,
-    /// When it is told that nobody has it.
+    /// Time at which the neighbour is sent an empty fragment if the blob is still missing.
     deadline: Instant,
 }
 
@@ -204,7 +215,7 @@ impl BlobTransfers {
         !self.outgoing.is_empty()
     }
 
-    /// The next part for it.
+    /// Returns the next fragment to send.
     pub(super) fn next(&mut self) -> Option<DataMessage> {
         let (value, bytes) = self.outgoing.front()?.clone();
         let (offset, outcome) = (self.sent, bytes.len().min(self.sent + MAX_PAYLOAD_LEN));
@@ -227,7 +238,7 @@ impl BlobTransfers {
             .min()
     }
 
-    /// A question has its answer; the next one is waited for.
+    /// Removes the request at `index`, and restarts the timeout if others remain.
     fn complete_request(&mut self, index: usize, now: Instant) {
         let closed = self.requested.remove(index).map(|(hash, _)| hash);
         self.incoming.take_if(|(hash, _)| Some(*hash) == closed);
@@ -246,13 +257,13 @@ impl BlobTransfers {
             .any(|request| request.hash == *hash)
     }
 
-    /// Whether a value of this length may be sent now.
+    /// Returns `true` if a blob of `length` bytes fits in the send queue.
     fn can_send(&self, length: usize) -> bool {
         let bytes: usize = self.outgoing.iter().map(|(_, bytes)| bytes.len()).sum();
         bytes + length <= MAX_OUTGOING_BYTES
     }
 
-    /// Whether a value of this length may be asked for now.
+    /// Returns `true` if the request window has room for a blob of `length` bytes.
     fn can_request(&self, length: u32) -> bool {
         let bytes: usize = self
             .requested
@@ -266,9 +277,10 @@ impl BlobTransfers {
 }
 
 impl Replica {
-    // ---- what this bot lacks ----
+    // ---- Fetching blobs ----
 
-    /// A header is here: its value came with it, or is to be fetched.
+    /// Stores the blob that came with an accepted entry or, if `value` is empty, schedules its
+    /// fetch.
     pub(super) fn store_or_fetch_blob(
         &mut self,
         signed: &SignedEntry,
@@ -288,7 +300,7 @@ impl Replica {
         }
     }
 
-    /// Keeps a value whose hash was checked.
+    /// Persists a blob whose hash has been verified.
     pub(super) fn store_blob(&mut self, hash: ValueHash, value: &Bytes) {
         if self.blobs.stored.insert(blob_id(&hash)) {
             self.persist(storage_key(&hash), value.clone());
@@ -314,20 +326,21 @@ impl Replica {
         }
     }
 
-    /// An entry was replaced or is gone: its value's record may be of no use any more.
+    /// Counts `count` changes that may have orphaned a blob, and sweeps once enough have
+    /// accumulated.
     pub(super) fn note_orphan_candidates(&mut self, count: usize) {
         if self.blobs.stored.is_empty() {
             return;
         }
         self.blobs.maybe_orphaned += count;
-        // A sweep looks at every entry: it is to cost a few looks for each change, however many there are.
+        // A sweep visits every entry. This threshold keeps the amortised cost per change constant.
         if self.blobs.maybe_orphaned > 64 + (self.blobs.stored.len() / 2).max(self.store.len() / 32)
         {
             self.sweep_blobs();
         }
     }
 
-    /// Drops the records of values that no entry has any more, and finds those that are missing.
+    /// Deletes stored blobs that no entry refers to, and schedules the fetch of missing ones.
     pub(super) fn sweep_blobs(&mut self) {
         self.blobs.maybe_orphaned = 0;
         self.blobs.missing_overflowed = false;
@@ -354,13 +367,14 @@ impl Replica {
         }
     }
 
-    /// Asks neighbours for what is missing, as far as they have room.
+    /// Requests missing blobs from neighbours whose request window has room.
     pub(super) fn request_missing_blobs(&mut self) {
         let is_exhausted = |missing: &MissingBlob| {
             missing.retry_at.is_some() && missing.failed_rounds >= MAX_FAILED_ROUNDS
         };
         if self.blobs.missing_overflowed && self.blobs.missing.values().all(is_exhausted) {
-            // Others get their turn: whoever names values that nobody has keeps nobody from those that are there.
+            // Rotate to the untracked blobs, so that references to non-existent blobs cannot starve
+            // real ones.
             self.blobs.missing.clear();
             self.sweep_blobs();
         }
@@ -372,7 +386,7 @@ impl Replica {
             let Some(missing) = self.blobs.missing.get_mut(&blob) else {
                 continue;
             };
-            // Who wants it does not have it.
+            // Skip neighbours that have requested this blob themselves.
             let candidates = self
                 .peers
                 .iter()
@@ -380,7 +394,7 @@ impl Replica {
             let mut candidates: Vec<LinkId> = candidates.map(|(link, _)| *link).collect();
             candidates.sort_by_key(|link| Some(*link) != missing.source);
             let Some(link) = candidates.get(missing.peers_tried).copied() else {
-                // Everybody was asked.
+                // All neighbours have been tried.
                 let backoff = FETCH_BACKOFF
                     .saturating_mul(1 << missing.failed_rounds.min(10))
                     .min(MAX_FETCH_BACKOFF);
@@ -405,7 +419,7 @@ impl Replica {
         }
     }
 
-    /// Nobody who is linked has it now.
+    /// Notifies the application and the requesting neighbours that no linked peer has the blob.
     fn fail_fetch(&mut self, blob: BlobRef) {
         let hash = blob.0;
         let stored = self
@@ -446,7 +460,7 @@ impl Replica {
         );
     }
 
-    /// A part of a value that was asked for.
+    /// Handles a blob fragment.
     pub(super) fn handle_blob_fragment(
         &mut self,
         link: LinkId,
@@ -472,7 +486,7 @@ impl Replica {
             return Ok(());
         }
         if offset == 0 {
-            // Whoever could begin again and again would never be late.
+            // a sender that could restart a blob could evade the timeout forever.
             if transfers.incoming.is_some() {
                 return Err(DataMessageError::Malformed);
             }
@@ -482,11 +496,12 @@ impl Replica {
             .incoming
             .as_mut()
             .filter(|(other, bytes)| *other == hash && bytes.len() == offset as usize);
-        // The rest of one that was given up.
+        // Ignore the remainder of a transfer that has timed out.
         let Some((_, bytes)) = partial else {
             return Ok(());
         };
-        // Parts are as long as they can be: nobody is kept waiting byte by byte.
+        // fragments must have the maximum length, so a sender cannot trickle a blob byte by
+        // byte.
         if fragment.len() != MAX_PAYLOAD_LEN.min(length - bytes.len()) {
             return Err(DataMessageError::Malformed);
         }
@@ -505,7 +520,8 @@ impl Replica {
         Ok(())
     }
 
-    /// A value is here: for the disk, for the owner, for neighbours.
+    /// Stores a fetched blob if an entry needs it, and delivers it to the application and to
+    /// requesting neighbours.
     fn complete_fetch(&mut self, hash: ValueHash, value: &Bytes) {
         let signed_entries: Vec<SignedEntry> = self
             .blobs
@@ -540,7 +556,7 @@ impl Replica {
                 continue;
             };
             if request.length as usize != value.len() {
-                // The entry that it asks for lies about the length: there is no such value.
+                // The requested entry declares a false length, so no blob can match it.
                 wrong_length.push(*link);
             } else if transfers.can_send(value.len()) {
                 transfers.outgoing.push_back((hash, value.clone()));
@@ -556,7 +572,7 @@ impl Replica {
             .for_each(|link| self.send_blob_absent(link, hash));
     }
 
-    /// This neighbour did not bring it.
+    /// Queues a missing blob to be requested from the next neighbour.
     fn try_next_peer(&mut self, blob: BlobRef) {
         if let Some(missing) = self.blobs.missing.get_mut(&blob) {
             missing.peers_tried += 1;
@@ -564,7 +580,7 @@ impl Replica {
         }
     }
 
-    /// Does what is due: late neighbours are not waited for, and what nobody had is asked for again.
+    /// Times out overdue transfers, and retries the blobs whose backoff has ended.
     pub(super) fn handle_blob_timeouts(&mut self) {
         let now = self.now.instant;
         let (mut timed_out, mut absent) = (Vec::new(), Vec::new());
@@ -601,7 +617,7 @@ impl Replica {
         }
     }
 
-    /// Somebody new is here, who may have what nobody had.
+    /// Ends the backoff of all missing blobs, because a new neighbour may have them.
     pub(super) fn retry_missing_blobs(&mut self) {
         for (blob, missing) in &mut self.blobs.missing {
             if missing.retry_at.take().is_some() {
@@ -611,7 +627,7 @@ impl Replica {
         }
     }
 
-    /// What a neighbour was asked for is asked of another one.
+    /// Moves the outstanding requests of a closed link to other neighbours.
     pub(super) fn reassign_requests(&mut self, transfers: BlobTransfers) {
         transfers
             .requested
@@ -619,7 +635,7 @@ impl Replica {
             .for_each(|blob| self.try_next_peer(blob));
     }
 
-    /// Something leaves for a neighbour: perhaps the end of a value that only this bot had.
+    /// Stops counting an own blob as pending if `message` carries its last byte.
     pub(super) fn update_pending_blobs(&mut self, message: &DataMessage) {
         if self.blobs.pending.is_empty() {
             return;
@@ -644,9 +660,9 @@ impl Replica {
         sent.and_then(|sent| self.blobs.pending.remove(&sent));
     }
 
-    // ---- what others lack ----
+    // ---- Serving blobs ----
 
-    /// A neighbour asks for a value.
+    /// Handles a neighbour's request for a blob.
     pub(super) fn handle_blob_request(&mut self, link: LinkId, entry: TreeKey, hash: ValueHash) {
         let blob = self
             .store
@@ -673,7 +689,7 @@ impl Replica {
         }
     }
 
-    /// Loads what neighbours want and may be sent now.
+    /// Loads the requested blobs that fit in the neighbours' send queues.
     pub(super) fn load_requested_blobs(&mut self) {
         let request = self.peers.values().flat_map(|peer| {
             let mut length = 0;
@@ -709,13 +725,13 @@ impl Replica {
         if let Some(value) = value {
             self.deliver_blob(ValueHash(*blake3::hash(&value).as_bytes()), &value);
         } else {
-            // The record is damaged: what was in it comes from a neighbour.
+            // The item is missing or corrupted, so fetch the blob again.
             self.blobs.stored.remove(&id);
             self.sweep_blobs();
         }
     }
 
-    /// The owner wants a value.
+    /// Loads or fetches a blob for the application, which receives it as [`DataEvent::Blob`].
     pub(super) fn load_for_application(&mut self, hash: ValueHash) {
         if self.blobs.has(&hash) {
             self.blobs.awaited.insert(hash);
@@ -725,7 +741,7 @@ impl Replica {
             return self.notify(DataEvent::Blob { hash, value: None });
         }
         self.blobs.awaited.insert(hash);
-        // The owner does not wait for the next try.
+        // A request from the application skips the backoff.
         let backed_off = self
             .blobs
             .missing_of(&hash)

@@ -1,4 +1,4 @@
-//! The replica's actions for its host, and its events for the owner.
+//! Actions, events and status reports of the replica.
 
 use alloc::boxed::Box;
 
@@ -9,63 +9,71 @@ use crate::ids::LinkId;
 use crate::protocol::data::store::StoreEvent;
 use crate::protocol::data::{Root, TreeKey, ValueHash};
 
-/// What to do. Exhaustive on purpose: each is an obligation.
+/// An action that the caller of [`Replica::poll`](super::Replica::poll) must perform.
+///
+/// The enum is exhaustive, because no action may be ignored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DataAction {
-    /// Ask for this peer's messages with [`Replica::next_message`](super::Replica::next_message) as long as its link has room.
+    /// Messages are ready for this link. Call
+    /// [`Replica::next_message`](super::Replica::next_message) while the link has room.
     HasMessages(LinkId),
-    /// Store the record in place of an older one with its key, an empty value in place of any, then call
-    /// [`Replica::persisted`](super::Replica::persisted).
+    /// Write a storage item, or delete it if `value` is empty. Call
+    /// [`Replica::handle_persisted`](super::Replica::handle_persisted) once the change is durable.
     Persist {
-        /// Names this write; they grow.
+        /// Sequence number of this write. It increases with every write.
         write: u64,
-        /// The key: at most 64 bytes of lower-case letters, digits and `/`.
+        /// Storage key: at most 64 bytes of lower-case letters, digits and `/`.
         key: Bytes,
-        /// The value, at most 66 kB; empty when the record is no longer needed.
+        /// New value of at most 66 kB, or empty to delete the item.
         value: Bytes,
     },
-    /// Read the record with this key, as it was stored last, and hand its value to
-    /// [`Replica::handle_blob_loaded`](super::Replica::handle_blob_loaded); nothing when there is none.
+    /// Read the latest value of a storage item, and pass it to
+    /// [`Replica::handle_blob_loaded`](super::Replica::handle_blob_loaded).
     LoadBlob {
-        /// The key.
+        /// Storage key of the blob.
         key: Bytes,
     },
-    /// Tell the owner.
+    /// Deliver an event to the application.
     Notify(DataEvent),
 }
 
-/// What the owner may want to know.
+/// An event about the shared data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum DataEvent {
-    /// Something happened in the store.
+    /// An entry was changed, deferred, released, expired or purged.
     Store(StoreEvent),
-    /// The state of synchronisation changed.
+    /// The synchronisation state changed.
     State(SyncState),
-    /// A long fetch goes on.
+    /// Progress of a long sync session, emitted about every 1,000 entries.
     Progress {
-        /// Entries that were fetched.
+        /// Number of entries received so far.
         done: u64,
-        /// Entries that there are to fetch, as far as is known.
+        /// Estimated total number of entries that the session will deliver.
         expected: u64,
     },
-    /// Data that others had and this bot had not were merged, by comparing and not live: after a partition, a start, a gap.
+    /// Sync sessions delivered entries that this bot had missed, for example after a partition or a
+    /// restart.
+    ///
+    /// Emitted when the bot becomes synchronised.
     Merged(MergeReport),
-    /// A value that [`Replica::load`](super::Replica::load) asked for.
+    /// The result of a request to load a blob.
     Blob {
-        /// Its name.
+        /// Hash of the requested blob.
         hash: ValueHash,
-        /// The value; nothing when nobody who is linked has it.
+        /// The blob, or `None` if neither this bot nor a neighbour has it.
         value: Option<Bytes>,
     },
-    /// A neighbour's data stay different from this bot's, though the two compared them and found nothing to take: one of them
-    /// is broken, or lies.
+    /// A neighbour's root has differed from the local root for 5 minutes, and sync sessions do not
+    /// resolve it.
+    ///
+    /// One of the two bots is faulty or Byzantine, or they declare different namespaces.
     Diverged(Box<Divergence>),
 }
 
 impl DataEvent {
-    /// What happened, in a word.
+    /// Returns the kind of event as a lower-case token, for logs and traces.
     #[must_use]
     pub const fn name(&self) -> &'static str {
         match self {
@@ -79,32 +87,34 @@ impl DataEvent {
     }
 }
 
-/// How far a bot's data is synchronised.
+/// Progress of the local replica towards being synchronised with the community.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum SyncState {
-    /// Nobody is linked that shares data.
+    /// No linked peer replicates data.
     NoPeers,
-    /// It has asked everybody where their data stand, and waits for answers.
+    /// The bot has sent a root query to all members and is waiting for their reports.
     Querying,
-    /// It compares its data with a neighbour's and takes what it lacks.
+    /// The bot is running a sync session to fetch the entries that it lacks.
     Fetching {
-        /// The neighbour.
+        /// The neighbour that is the responder of the session.
         from: BotId,
     },
-    /// It has asked everybody again whether they have what it has now.
+    /// The bot has sent another root query to check that the other members have the same root.
     Confirming,
-    /// It has everything, as far as anybody who can be reached could show: from now on it lives from what comes live.
+    /// Reachable members have confirmed the local root. New entries now arrive by push.
     Synchronised {
-        /// How many others said that they have the same; with one, the neighbour that it compared with is the only witness,
-        /// with none there is no other member.
+        /// Number of other members that confirmed the root.
+        ///
+        /// If it is 1, the only confirmation may be from the neighbour that supplied the data. It
+        /// is 0 if the community has no other member.
         confirmations: u32,
     },
 }
 
 impl SyncState {
-    /// The state, in a word.
+    /// Returns the state as a lower-case token, for logs and traces.
     #[must_use]
     pub const fn name(&self) -> &'static str {
         match self {
@@ -117,49 +127,50 @@ impl SyncState {
     }
 }
 
-/// What a comparison changed.
+/// Counts of the entries that sync sessions delivered, by outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct MergeReport {
-    /// Entries that were not here.
+    /// Entries for which the store had no earlier version.
     pub added: u64,
-    /// Entries that took an older one's place.
+    /// Entries that replaced an older version.
     pub replaced: u64,
-    /// Entries that are dated too far in the future, and wait.
+    /// Entries that were deferred because they are dated more than 10 minutes in the future.
     pub deferred: u64,
-    /// Entries that no rule allows.
+    /// Entries that were rejected, for example because of an unknown author or an exceeded quota.
     pub rejected: u64,
 }
 
-/// Two neighbours that cannot agree.
+/// Details of a persistent root mismatch with a neighbour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct Divergence {
-    /// The neighbour.
+    /// The neighbour whose root differs.
     pub peer: BotId,
-    /// The hash of this bot's data.
+    /// Merkle root of the local replica.
     pub local_root: Root,
-    /// The hash of the neighbour's.
+    /// Merkle root that the neighbour last announced.
     pub remote_root: Root,
-    /// The first entry that it has and that was not taken, if there is one.
+    /// Tree key of the first entry in the latest session that the local store rejected or deferred,
+    /// if any.
     pub first_rejected: Option<TreeKey>,
 }
 
-/// How things stand.
+/// A snapshot of the local replica's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct DataStatus {
-    /// How far its data is synchronised.
+    /// The synchronisation state.
     pub state: SyncState,
-    /// The hash of all entries.
+    /// Merkle root of all entries.
     pub root: Root,
-    /// How many there are.
+    /// Number of entries, including tombstones.
     pub entries: u64,
-    /// Values that are still to be fetched.
+    /// Number of blobs that are known to be missing. At most 4,096 are tracked at a time.
     pub missing_blobs: u64,
-    /// Members that had something else when this bot asked last, and nothing to show when it compared.
+    /// Number of members that did not confirm the local root in the last round.
     pub mismatches: u32,
 }

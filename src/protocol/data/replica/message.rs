@@ -1,4 +1,4 @@
-//! Messages about shared data, and their encoding.
+//! Wire messages of the data protocol and their CBOR encoding.
 
 use bytes::{Bytes, BytesMut};
 
@@ -8,55 +8,59 @@ use crate::protocol::data::{TreeKey, ValueHash};
 use crate::wire::number::data::{ANSWER, ASK, CLAIM, ENTRY, HERE, POLL, VALUE, WANT};
 use crate::wire::{CborError, CborReader, CborWriter, DecodeError, FixedReader};
 
-/// Most bytes of a message: 16 KiB, so that a value on a slow link holds up no post for long.
+/// Maximum length of an encoded message (16 KiB). It keeps a blob on a slow link from delaying
+/// posts for long.
 pub const MAX_DATA_MESSAGE_LEN: usize = 16 * 1024;
-/// Most bytes of what a message carries, so that all of it stays below.
+/// Maximum length of a message's variable-size content, leaving room for the CBOR framing.
 pub(super) const MAX_PAYLOAD_LEN: usize = MAX_DATA_MESSAGE_LEN - 256;
 
-/// A message about shared data.
+/// A message of the data protocol, exchanged between neighbours.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum DataMessage {
-    /// Where the sender's data stand: when a link opens, and when they changed by more than live entries.
+    /// Announces the sender's root, when a link opens and after the root has changed.
     Status(RootSummary),
-    /// A new entry, live.
+    /// Pushes a new entry.
     Entry {
-        /// Its signed header.
+        /// The encoded [`SignedEntry`](crate::protocol::data::SignedEntry).
         signed: Bytes,
-        /// Its value; empty when it is inside the header, when there is none, and when it is to be asked for.
+        /// The entry's blob. Empty if the entry has none, or if the receiver must request it
+        /// separately.
         value: Bytes,
     },
-    /// Somebody asks everybody where their data stand.
+    /// Asks all members for their roots. It is flooded.
     RootQuery(RootQuery),
-    /// An answer to that, on its way back.
+    /// Responds to a root query. It is routed along the query's reverse path.
     RootReport(RootReport),
-    /// A question of a comparison with the receiver.
+    /// A request of a sync session in which the receiver is the responder.
     SyncRequest(Bytes),
-    /// An answer to such a question.
+    /// A response of a sync session in which the receiver is the initiator.
     SyncResponse(Bytes),
-    /// Asks for an entry's value.
+    /// Requests the blob of an entry.
     BlobRequest {
-        /// The entry.
+        /// Tree key of the entry that refers to the blob.
         entry: TreeKey,
-        /// The value's hash.
+        /// Hash of the blob.
         value: ValueHash,
     },
-    /// A part of a value; all follow each other, from the first.
+    /// Carries one fragment of a requested blob. Fragments are sent in order from offset 0.
     BlobFragment {
-        /// The value's hash.
+        /// Hash of the whole blob.
         value: ValueHash,
-        /// Where the part begins.
+        /// Byte offset of this fragment in the blob.
         offset: u32,
-        /// The part; empty when the sender does not have the value.
+        /// The fragment, or empty if the sender does not have the blob.
         bytes: Bytes,
     },
 }
 
 impl DataMessage {
-    /// Reads a message in its one encoding. Signatures are checked later.
+    /// Decodes a message without verifying its signatures.
     ///
     /// # Errors
-    /// [`CborError`].
+    ///
+    /// Returns [`CborError`] if `bytes` is longer than [`MAX_DATA_MESSAGE_LEN`] or is not a
+    /// canonically encoded data message.
     pub fn decode(bytes: &Bytes) -> Result<Self, CborError> {
         if bytes.len() > MAX_DATA_MESSAGE_LEN {
             return Err(CborError::OutOfRange);
@@ -92,7 +96,7 @@ impl DataMessage {
         Ok(message)
     }
 
-    /// Writes the message at the end of `out`.
+    /// Appends the message's canonical encoding to `out`.
     pub fn encode(&self, out: &mut BytesMut) {
         let mut w = CborWriter(out);
         match self {
@@ -119,7 +123,7 @@ impl DataMessage {
     }
 }
 
-/// What stands in a fixed layout of its own.
+/// Decodes a fixed-layout structure that must fill `bytes` exactly.
 fn decode_fixed<T>(
     bytes: &[u8],
     read: impl FnOnce(&mut FixedReader<'_>) -> Result<T, DecodeError>,
@@ -129,7 +133,7 @@ fn decode_fixed<T>(
     r.end().map_or(Err(CborError::OutOfRange), |()| Ok(read))
 }
 
-/// A question or an answer of a comparison.
+/// Reads the byte string of a sync request or response, and checks its length.
 fn read_sync_message<'a>(r: &mut CborReader<'a>) -> Result<&'a [u8], CborError> {
     r.bytes().and_then(|bytes| {
         if (1..=MAX_SYNC_MESSAGE_LEN).contains(&bytes.len()) {

@@ -1,8 +1,15 @@
-//! The data machine: one bot's replica of what its community shares.
+//! The replication state machine for shared data.
 //!
-//! What changes travels live to everybody (hub mode). A bot that may have missed something asks all where their data
-//! stand, takes what it lacks from a neighbour, and is *synchronised* once the others confirm that it has what they have (p2p
-//! mode). The host stores records and values, tells the time, and carries messages.
+//! It combines two mechanisms from Demers et al., "Epidemic Algorithms for Replicated Database
+//! Maintenance" (1987):
+//!
+//! - Push (hub mode): new entries are flooded to all members.
+//! - Anti-entropy (p2p mode): a bot that may have missed entries queries all members for their
+//!   Merkle roots and runs sync sessions with its neighbours. It is *synchronised* once other
+//!   members confirm its root.
+//!
+//! The entry point is [`Replica`]. Its caller provides storage, time and message transport. Rules
+//! R-1 to R-20 of the [specification](crate::manual::data) define the protocol.
 
 mod announce;
 mod blobs;
@@ -48,27 +55,31 @@ use crate::protocol::{OpenLink, StateMachine};
 use crate::time::{Instant, Now, UnixMillis};
 use crate::util::token_bucket::{Rate, TokenBucket};
 
-/// The host is not woken more often.
+/// Lower bound for the delay returned by [`Replica::wake_at`].
 const MIN_SLEEP: Duration = Duration::from_millis(5);
-/// And at least once an hour: wall clocks are set.
+/// Upper bound for the delay returned by [`Replica::wake_at`], so that steps of the wall clock are
+/// noticed.
 const MAX_SLEEP: Duration = Duration::from_secs(3_600);
 
-/// Why a peer's message was not taken.
+/// The reason why a peer's data message was not accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum DataMessageError {
-    /// A signature does not verify: no honest bot passes such a thing on. Close the link.
+    /// A signature or blob hash is invalid. Honest bots never forward such data, so close the link.
     #[error("a signature does not verify")]
     InvalidSignature,
-    /// Bytes that are nothing in its one encoding. Close the link.
+    /// The message violates the encoding or the protocol. Close the link.
     #[error("the bytes are no entry")]
     Malformed,
-    /// Nobody's fault: its author is no member here, it is too old, or too much at once.
+    /// The message was dropped, for example because of an unknown author or a rate limit. The peer
+    /// is not at fault, so keep the link.
     #[error("it does not count here")]
     Dropped,
 }
 
-/// One bot's part in the shared data.
+/// One bot's replica of the shared data, as a sans-IO state machine.
+///
+/// After each input, drain [`poll`](Self::poll) and set a timer for [`wake_at`](Self::wake_at).
 pub struct Replica {
     local_id: BotId,
     community: CommunityId,
@@ -79,9 +90,9 @@ pub struct Replica {
     store: EntryStore,
     members: Members,
     peers: BTreeMap<LinkId, DataPeer>,
-    /// New entries on their way.
+    /// New entries that have not been pushed to all neighbours yet.
     push_queue: PushQueue,
-    /// How much an author may change live, and how much of it is left to each.
+    /// Rate limit for the pushed entries of each author (R-3).
     author_rate: Rate,
     author_buckets: BTreeMap<BotId, TokenBucket>,
     query_router: QueryRouter,
@@ -89,26 +100,30 @@ pub struct Replica {
     session: Option<SyncSession>,
     watermark: Watermark,
     blobs: BlobIndex,
-    /// Entries that came by a comparison and may go on live.
+    /// Limits how many entries from sync sessions are pushed on.
     synced_push_bucket: TokenBucket,
-    /// When the neighbours are told where the data stand.
+    /// Time of the next periodic STATUS.
     next_status_at: Instant,
     report: MergeReport,
-    /// The state that the owner knows.
+    /// The state in the last [`DataEvent::State`].
     reported_state: SyncState,
-    /// A value that was put and its entry not announced yet.
+    /// The blob of the `put` in progress, to be attached to its entry in the push queue.
     new_blob: Option<(ValueHash, Bytes)>,
     last_write: u64,
     durable: u64,
-    /// The write of the newest own entry: what is said from then on waits for it.
+    /// Storage write of the newest own entry. Messages queued after it wait until it is durable.
     last_own_write: u64,
     outbox: VecDeque<DataAction>,
 }
 
 impl Replica {
-    /// Goes on from the records that the host stored, in any order; those whose keys do not begin with `data/` are ignored.
-    /// Returns besides the names of records that are damaged: what was in them comes back from the other members. `seed` is 32 random
-    /// bytes, new ones at each start.
+    /// Creates a replica from its stored state.
+    ///
+    /// `items` may be in any order, and keys that do not start with `data/` are ignored. `seed`
+    /// must be 32 fresh random bytes on every start.
+    ///
+    /// Also returns the keys of corrupted items. Sync sessions recover their entries from other
+    /// members.
     #[must_use]
     pub fn restore(
         crypto: Arc<dyn CryptoProvider>,
@@ -121,7 +136,7 @@ impl Replica {
     ) -> (Self, Vec<String>) {
         let rate = author_rate(&namespaces);
         let mut blobs = BlobIndex::default();
-        // Values stay with the host: only their names are noted, one after the other.
+        // Blobs stay in storage. Only their ids are indexed, so they are never all in memory.
         let others = items
             .into_iter()
             .filter(|(key, value)| !blobs.restore(key, value));
@@ -160,9 +175,9 @@ impl Replica {
         (replica, corrupted)
     }
 
-    // ---- what happened ----
+    // ---- Inputs ----
 
-    /// Tells that a link to a member is open.
+    /// Handles a newly opened link to the member `peer`.
     pub fn handle_link_up(&mut self, now: Now, link: LinkId, peer: BotId) {
         self.update_time(now);
         self.peers.insert(
@@ -175,7 +190,7 @@ impl Replica {
         self.drive();
     }
 
-    /// Tells that a link is closed.
+    /// Handles a closed link. Its sync session ends, and its blob requests go to other neighbours.
     pub fn handle_link_down(&mut self, now: Now, link: LinkId) {
         self.update_time(now);
         if let Some(peer) = self.peers.remove(&link) {
@@ -185,10 +200,12 @@ impl Replica {
         self.drive();
     }
 
-    /// Takes a peer's message.
+    /// Handles a message from the peer on `link`.
     ///
     /// # Errors
-    /// [`DataMessageError`] says whether the peer is to blame.
+    ///
+    /// Returns [`DataMessageError`] if the message was not accepted. The variant determines whether
+    /// the link must be closed.
     pub fn handle_message(
         &mut self,
         now: Now,
@@ -201,27 +218,30 @@ impl Replica {
         result
     }
 
-    /// Tells the time. Early and repeated calls do no harm.
+    /// Runs the timers that are due. Early and repeated calls are harmless.
     pub fn handle_timeout(&mut self, now: Now) {
         self.update_time(now);
         self.drive();
     }
 
-    /// Tells that this write, and all before it, are durable: what waited for it leaves.
+    /// Handles the completion of `write` and all earlier writes, and releases the messages that
+    /// waited for them.
     pub fn handle_persisted(&mut self, now: Now, write: u64) {
         self.update_time(now);
         self.durable = self.durable.max(write);
         self.drive();
     }
 
-    /// Hands over the value of a record that [`DataAction::LoadBlob`] asked for; nothing when there is none.
+    /// Handles the result of [`DataAction::LoadBlob`]. `value` is `None` if the item does not
+    /// exist.
     pub fn handle_blob_loaded(&mut self, now: Now, key: &Bytes, value: Option<Bytes>) {
         self.update_time(now);
         self.accept_loaded_blob(key, value);
         self.drive();
     }
 
-    /// Tells who is a member now, and who was one.
+    /// Replaces the set of current and former members, and purges entries that are no longer
+    /// authorised.
     pub fn set_members(&mut self, now: Now, members: Members) {
         self.update_time(now);
         self.store.set_members(members.clone());
@@ -235,12 +255,13 @@ impl Replica {
         self.drive();
     }
 
-    /// What to do next; nothing when all is done.
+    /// Returns the next action, or `None` if there is none.
     pub fn poll(&mut self) -> Option<DataAction> {
         self.outbox.pop_front()
     }
 
-    /// The next message for a peer whose link has room.
+    /// Returns the next message for `link`, or `None` if none is ready. Call this only while the
+    /// link has room.
     pub fn next_message(&mut self, now: Instant, link: LinkId) -> Option<DataMessage> {
         loop {
             self.respond_to_next_request(now, link);
@@ -260,7 +281,7 @@ impl Replica {
         }
     }
 
-    /// When to tell the time again.
+    /// Returns when [`handle_timeout`](Self::handle_timeout) should next be called.
     #[must_use]
     pub fn wake_at(&self) -> Instant {
         let status_at = if self.session.is_none() {
@@ -295,18 +316,23 @@ impl Replica {
             .chain(self.blobs.wake_at())
             .chain(store)
             .min();
-        // Whatever is due was done at the last input, or waits for something else.
+        // A deadline in the past was handled by the last input or waits for another event, so do
+        // not spin on it.
         next.map_or(self.now.instant + MAX_SLEEP, |next| {
             next.clamp(self.now.instant + MIN_SLEEP, self.now.instant + MAX_SLEEP)
         })
     }
 
-    // ---- what the owner wants ----
+    // ---- Application requests ----
 
-    /// Puts a value under one of this bot's keys; it leaves once it is durable.
+    /// Writes `value` under `key`. The entry is pushed to the neighbours once it is durable.
+    ///
+    /// If `expiry` is set, the entry reads as deleted from that time on.
     ///
     /// # Errors
-    /// [`WriteError`]; nothing is changed.
+    ///
+    /// Returns [`WriteError`], and changes nothing, if an argument is invalid, the quota is
+    /// exhausted, or this bot cannot write at present.
     pub fn put(
         &mut self,
         now: Now,
@@ -322,22 +348,25 @@ impl Replica {
             .store
             .write(now.wall, namespace, key, stored_value, expiry)?;
         if let Some((hash, length)) = blobs::blob_ref(&signed) {
-            // The value's record goes before its header's: after a crash there is none without the other.
+            // Persist the blob before its entry, so that a crash cannot leave an entry without its
+            // blob.
             self.store_blob(hash, &value);
             self.blobs.add_pending(self.now.instant, (hash, length));
             self.new_blob = Some((hash, value));
         }
-        // A new key leaves no value behind.
+        // Only overwriting an existing key can orphan a blob.
         self.note_orphan_candidates(usize::from(self.store.len() <= before));
         self.drive();
         self.new_blob = None;
         Ok(())
     }
 
-    /// Takes away what is under a key.
+    /// Deletes `key` by writing a tombstone.
     ///
     /// # Errors
-    /// [`WriteError`]; nothing is changed.
+    ///
+    /// Returns [`WriteError::NotFound`] if the key has no value, and other variants as for
+    /// [`put`](Self::put). Nothing is changed.
     pub fn delete(&mut self, now: Now, namespace: &str, key: &str) -> Result<(), WriteError> {
         self.update_time(now);
         self.store.delete(now.wall, namespace, key)?;
@@ -346,7 +375,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Says what this bot makes of a namespace.
+    /// Sets the local policy of a namespace, and fetches or deletes its blobs accordingly.
     pub fn set_local_policy(&mut self, now: Now, namespace: &str, policy: LocalPolicy) {
         self.update_time(now);
         self.store.set_local_policy(namespace, policy);
@@ -354,10 +383,12 @@ impl Replica {
         self.drive();
     }
 
-    /// Puts a value of the owner's over whatever the community has under a key, here alone; with nothing the key is hidden.
+    /// Overrides the value of `key` on this bot only. A `value` of `None` hides the key.
     ///
     /// # Errors
-    /// [`WriteError`]; nothing is changed.
+    ///
+    /// Returns [`WriteError`], and changes nothing, if the namespace is unknown, the key is invalid
+    /// or the value is too large.
     pub fn set_override(
         &mut self,
         now: Now,
@@ -382,7 +413,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Takes the owner's value away again.
+    /// Removes the local override of `key`, if there is one.
     pub fn clear_override(&mut self, now: Now, namespace: &str, author: Option<&BotId>, key: &str) {
         self.update_time(now);
         self.store.clear_override(namespace, author, key);
@@ -390,29 +421,32 @@ impl Replica {
         self.drive();
     }
 
-    /// Checks now whether data is missing.
+    /// Starts a synchronisation round now, unless one is in progress.
     pub fn sync(&mut self, now: Now) {
         self.update_time(now);
         self.schedule_round(Duration::ZERO);
         self.drive();
     }
 
-    /// Asks for a value that stands outside of its header; it comes as [`DataEvent::Value`].
+    /// Loads a blob from storage or from a neighbour. The result is emitted as [`DataEvent::Blob`].
     pub fn load_blob(&mut self, now: Now, hash: ValueHash) {
         self.update_time(now);
         self.load_for_application(hash);
         self.drive();
     }
 
-    // ---- what it knows ----
+    // ---- Accessors ----
 
-    /// All entries, for reading: what is in effect, and why.
+    /// Returns the entry store, for reading values and their provenance.
     #[must_use]
     pub const fn store(&self) -> &EntryStore {
         &self.store
     }
 
-    /// How many long values this bot put just now and no neighbour has fetched yet, as long as there is one who might.
+    /// Returns the number of blobs that this bot wrote in the last 30 seconds and has not sent to
+    /// any neighbour.
+    ///
+    /// Returns 0 if no neighbour replicates data.
     #[must_use]
     pub fn pending_blobs(&self) -> usize {
         if self.has_data_peer() {
@@ -422,7 +456,8 @@ impl Replica {
         }
     }
 
-    /// How things stand.
+    /// Returns a snapshot of the replica's state. Takes `&mut self` because the root is computed
+    /// lazily.
     pub fn status(&mut self) -> DataStatus {
         DataStatus {
             state: self.state(),
@@ -433,7 +468,7 @@ impl Replica {
         }
     }
 
-    // ---- inside ----
+    // ---- Internals ----
 
     fn update_time(&mut self, now: Now) {
         let instant = now.instant.max(self.now.instant);
@@ -453,7 +488,8 @@ impl Replica {
             return Ok(());
         };
         let cost = match &message {
-            // It was asked for, waits for its turn, or is paid by the entry.
+            // Responses and fragments were requested by this bot. Sync requests are charged when
+            // they are served.
             DataMessage::SyncResponse(_)
             | DataMessage::BlobFragment { .. }
             | DataMessage::SyncRequest(_) => 0,
@@ -490,7 +526,7 @@ impl Replica {
         Ok(())
     }
 
-    /// A new entry, live.
+    /// Handles a pushed entry, and forwards it if the store accepts it (R-2).
     fn handle_entry(
         &mut self,
         link: LinkId,
@@ -511,7 +547,8 @@ impl Replica {
             return Err(DataMessageError::Dropped);
         }
         if !self.is_within_author_rate(author) {
-            // It comes with the next comparison: so one that writes without end changes everybody's data seldom.
+            // R-3: the next sync session delivers the entry, so a flooding author changes the
+            // replicas only in batches.
             return Err(DataMessageError::Dropped);
         }
         match self.store.merge(self.now.wall, &signed) {
@@ -545,7 +582,7 @@ impl Replica {
         self.members.status(bot) == AuthorStatus::Member
     }
 
-    /// Queues a message behind the entries that are on their way.
+    /// Queues a message behind the entries that are waiting to be pushed (R-5.4).
     fn send(&mut self, link: LinkId, message: DataMessage) {
         if let Some(peer) = self.peers.get_mut(&link) {
             peer.enqueue(message, self.push_queue.end(), self.last_own_write);
@@ -575,7 +612,7 @@ impl Replica {
         });
     }
 
-    /// Does what is due, and tells the host.
+    /// Runs all work that is due and queues the resulting actions. Every input ends with this call.
     fn drive(&mut self) {
         self.store.handle_timeout(self.now.wall);
         self.drain_store();
@@ -602,7 +639,7 @@ impl Replica {
         }
     }
 
-    /// Hands on what the store asks.
+    /// Translates the store's pending actions into actions of the replica.
     fn drain_store(&mut self) {
         while let Some(action) = self.store.poll() {
             match action {
@@ -624,7 +661,8 @@ impl Replica {
                 }
                 StoreAction::Notify(event) => {
                     if let StoreEvent::Released(signed) = &event {
-                        // What came with it was not kept as long as it waited.
+                        // A blob that arrived with a deferred entry was not stored, so fetch it
+                        // now.
                         self.store_or_fetch_blob(signed, &Bytes::new(), None);
                     }
                     self.notify(DataEvent::Store(event));
@@ -634,7 +672,8 @@ impl Replica {
     }
 }
 
-/// Twice what an author may write, as its own bot counts a little differently.
+/// Returns the per-author rate limit for pushed entries: twice the sum of the hourly write quotas
+/// (R-3).
 fn author_rate(namespaces: &Namespaces) -> Rate {
     let writes = namespaces.iter().map(|(_, _, quota)| quota.writes_per_hour);
     let burst = writes.fold(0, u32::saturating_add).saturating_mul(2);

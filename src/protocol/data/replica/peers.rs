@@ -1,4 +1,4 @@
-//! The state of each neighbour: what waits for it, and what is known of it.
+//! Per-neighbour state: send queues, the work limit, and the neighbour's last known root.
 
 use alloc::collections::VecDeque;
 
@@ -14,24 +14,31 @@ use crate::protocol::data::{Root, TreeKey};
 use crate::time::Instant;
 use crate::util::token_bucket::{Rate, TokenBucket};
 
-/// Work that a neighbour may cause: 2,000 entries a second, a tenth of a core for their signatures; a burst of ten seconds.
+/// Work that one neighbour may cause: 2,000 entries per second, with a burst of ten seconds' worth.
+/// Verifying that many signatures takes about a tenth of a core.
 const PEER_WORK_RATE: Rate = Rate {
     per_second: 2_000,
     burst: 20_000,
 };
-/// What answering a question costs of it.
+/// Tokens charged for responding to one sync request.
 const RESPONSE_COST: u32 = 4;
-/// Entries that a neighbour may give beyond that: those on their way when its questions begin to wait.
+/// Entries that a neighbour may upload beyond its work limit. This covers those in flight when
+/// throttling starts.
 const MAX_UPLOAD_DEBT: u64 = 10_000;
-/// Messages but for entries, answers and values that wait for a neighbour: the polls and claims of a thousand bots that start
-/// at once. What does not fit is lost.
+/// Maximum number of queued control messages, enough for the root queries and reports of 1,000 bots
+/// that start at once. Further messages are dropped.
 const MAX_CONTROL_MESSAGES: usize = 2_048;
-/// Bytes of answers that wait for a neighbour, above which its next question waits too: two of the longest.
+/// Bytes of queued sync responses at which further requests wait. It fits two responses of maximum
+/// size.
 const MAX_RESPONSE_BACKLOG: usize = 32 * 1024;
-/// Questions of a neighbour that wait: twice as many as an honest one has open.
+/// Maximum number of a neighbour's queued sync requests, twice what an honest initiator has
+/// outstanding.
 const MAX_QUEUED_REQUESTS: usize = 128;
 
-/// Something to say, in its place among the entries: whoever hears of a root has been sent what it is made of.
+/// A queued message other than a pushed entry, a sync response or a blob fragment.
+///
+/// It is ordered among the pushed entries, so that a root is never sent before the entries that it
+/// covers.
 #[derive(Debug)]
 struct ControlMessage {
     after_cursor: u64,
@@ -39,43 +46,43 @@ struct ControlMessage {
     message: DataMessage,
 }
 
-/// A neighbour.
+/// The replica's state for one link.
 #[derive(Debug)]
 pub(super) struct DataPeer {
     pub(super) id: BotId,
-    /// Its place among the entries that go to everybody.
+    /// The neighbour's position in the shared [`PushQueue`].
     pub(super) cursor: u64,
     control: VecDeque<ControlMessage>,
     requests: VecDeque<Bytes>,
     responses: VecDeque<(u64, Bytes)>,
     response_bytes: usize,
-    /// Until when its questions wait, as it caused too much work.
+    /// Time until which its sync requests wait because it has exceeded its work limit.
     throttled_until: Option<Instant>,
     pub(super) transfers: BlobTransfers,
-    /// Whose turn it is: entries and what is said, answers, values.
+    /// The queue that was served last: 0 entries and control messages, 1 sync responses, 2 blobs.
     round_robin: u8,
-    /// Whether the host knows that there is something.
+    /// Set from emitting `HasMessages` for this link until its queues are drained.
     host_notified: bool,
     pub(super) work_bucket: TokenBucket,
-    /// Where its data stand, as it said last.
+    /// The root summary in its latest STATUS.
     pub(super) summary: Option<RootSummary>,
-    /// When to compare with it, as it said that it has something else.
+    /// Time at which to start a sync session because its root differs.
     pub(super) sync_at: Option<Instant>,
-    /// When that was done last.
+    /// Start time of the last session that this bot initiated with it.
     pub(super) last_session_at: Option<Instant>,
-    /// When it asked last in a comparison of its own.
+    /// Time of its last sync request.
     pub(super) last_request_at: Option<Instant>,
-    /// Since when it has something else.
+    /// Time since which its root has differed from the local root.
     pub(super) diverged_since: Option<Instant>,
-    /// Whether the owner knows.
+    /// Set once `DataEvent::Diverged` has been emitted for the current divergence.
     pub(super) divergence_reported: bool,
-    /// Comparisons in a row that brought nothing and no agreement.
+    /// Consecutive sessions that neither delivered entries nor converged.
     pub(super) unproductive_sessions: u32,
-    /// Comparisons with it in a row that failed.
+    /// Consecutive sessions that were aborted.
     pub(super) aborted_sessions: u32,
-    /// The first entry that it showed last and that was not taken.
+    /// First of its entries that the store rejected or deferred since the latest session started.
     pub(super) first_rejected: Option<TreeKey>,
-    /// The root that it was told last.
+    /// The root in the last STATUS that was sent to it.
     pub(super) announced_root: Option<Root>,
 }
 
@@ -106,7 +113,10 @@ impl DataPeer {
         }
     }
 
-    /// Queues a message behind all entries that are there now.
+    /// Queues a control message, to be sent after the entries before `after_cursor` and once
+    /// `needs_write` is durable.
+    ///
+    /// A STATUS replaces any STATUS that is still queued.
     pub(super) fn enqueue(&mut self, message: DataMessage, after_cursor: u64, needs_write: u64) {
         if matches!(message, DataMessage::Status(_)) {
             self.control
@@ -121,20 +131,21 @@ impl DataPeer {
         }
     }
 
-    /// Whether questions of this bot wait to be sent.
+    /// Returns `true` if sync requests of this bot are still queued.
     pub(super) fn has_unsent_requests(&self) -> bool {
         self.control
             .iter()
             .any(|queued| matches!(queued.message, DataMessage::SyncRequest(_)))
     }
 
-    /// Drops them, so that those of one comparison after the other do not pile up.
+    /// Removes this bot's queued sync requests, so that those of successive sessions do not
+    /// accumulate.
     pub(super) fn clear_unsent_requests(&mut self) {
         self.control
             .retain(|queued| !matches!(queued.message, DataMessage::SyncRequest(_)));
     }
 
-    /// Queues a question of the neighbour, unless there are too many.
+    /// Queues a sync request from the neighbour. Returns `false` if the queue is full.
     pub(super) fn enqueue_request(&mut self, request: Bytes) -> bool {
         let has_room = self.requests.len() < MAX_QUEUED_REQUESTS;
         if has_room {
@@ -143,7 +154,8 @@ impl DataPeer {
         has_room
     }
 
-    /// The question to answer now. They wait while the neighbour causes too much work.
+    /// Pops the next sync request to serve, unless the neighbour is throttled or too many responses
+    /// are queued.
     pub(super) fn next_request(&mut self, now: Instant) -> Option<Bytes> {
         self.throttled_until = self.work_bucket.consume(now, 0);
         if self.throttled_until.is_some() || self.response_bytes >= MAX_RESPONSE_BACKLOG {
@@ -154,13 +166,16 @@ impl DataPeer {
         Some(request)
     }
 
-    /// When a question can be answered that waits now. Where the link is full, room for it is waited for instead.
+    /// Returns when throttled requests can be served again.
+    ///
+    /// Returns `None` if there are none, or if they are waiting for room on the link.
     pub(super) fn unthrottle_at(&self) -> Option<Instant> {
         self.throttled_until
             .filter(|_| !self.requests.is_empty() && !self.host_notified)
     }
 
-    /// Whether it may give so many entries.
+    /// Charges the neighbour for uploading `entries` entries. Returns `false` if the upload must be
+    /// dropped.
     pub(super) fn charge_upload(&mut self, now: Instant, entries: usize) -> bool {
         self.work_bucket
             .consume(now, u32::try_from(entries).unwrap_or(u32::MAX));
@@ -172,7 +187,8 @@ impl DataPeer {
         self.responses.push_back((needs_write, response));
     }
 
-    /// Whether the host is to be told that there is something.
+    /// Returns `true` if a message has become ready and `HasMessages` has not been emitted for it
+    /// yet.
     pub(super) fn should_notify_host(
         &mut self,
         link: LinkId,
@@ -197,7 +213,7 @@ impl DataPeer {
         self.host_notified
     }
 
-    /// The next message for it.
+    /// Returns the next message for this neighbour, serving the three queues round-robin.
     pub(super) fn next(&mut self, link: LinkId, push_queue: &PushQueue, durable: u64) -> Outgoing {
         for _ in 0..3 {
             self.round_robin = (self.round_robin + 1) % 3;

@@ -1,4 +1,5 @@
-//! New entries on their way to the neighbours: one queue for all, with a position for each neighbour.
+//! The queue of new entries to push to neighbours. All neighbours share it, each with its own
+//! cursor.
 
 use alloc::collections::VecDeque;
 
@@ -8,9 +9,10 @@ use super::message::{DataMessage, MAX_PAYLOAD_LEN};
 use crate::ids::LinkId;
 use crate::protocol::data::SignedEntry;
 
-/// Entries that wait for the slowest neighbour: 4,096, some seconds of a busy community. Who falls behind that compares.
+/// Maximum number of queued entries, a few seconds' worth in a busy community. A neighbour that
+/// falls further behind has to sync.
 const MAX_QUEUED_ENTRIES: usize = 4_096;
-/// Bytes of them: 4 MiB.
+/// Maximum total size of the queued entries and their blobs.
 const MAX_QUEUED_BYTES: usize = 4 * 1024 * 1024;
 
 #[derive(Debug)]
@@ -18,7 +20,7 @@ struct QueuedEntry {
     signed: SignedEntry,
     value: Bytes,
     from: Option<LinkId>,
-    /// The write that must be durable before it leaves.
+    /// Storage write that must be durable before the entry is sent.
     needs_write: u64,
 }
 
@@ -28,27 +30,30 @@ impl QueuedEntry {
     }
 }
 
-/// What came a moment ago, in its order.
+/// Recently accepted entries, in order of acceptance.
 #[derive(Debug, Default)]
 pub(super) struct PushQueue {
-    /// The place of the first item.
+    /// Cursor value of the first item.
     first: u64,
     items: VecDeque<QueuedEntry>,
     bytes: usize,
 }
 
-/// What there is for a neighbour.
+/// The result of asking for a neighbour's next message.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Outgoing {
     Message(DataMessage),
-    /// Nothing new, or nothing that may leave yet.
+    /// No message is ready to be sent.
     Idle,
-    /// Some entries are gone before it had them: it is to be told where this bot's data stand.
+    /// Entries were evicted before the neighbour received them. It must be sent STATUS instead
+    ///
     Lagged,
 }
 
 impl PushQueue {
-    /// Adds an entry for everybody but the neighbour that it came from. A value that is too long for one message is asked for.
+    /// Queues an entry for all neighbours except `from`.
+    ///
+    /// The blob is omitted if it does not fit in the same message. The receiver then requests it.
     pub(super) fn push(
         &mut self,
         signed: SignedEntry,
@@ -70,12 +75,12 @@ impl PushQueue {
         }
     }
 
-    /// The place behind everything.
+    /// Returns the cursor value after the last queued entry.
     pub(super) fn end(&self) -> u64 {
         self.first + self.items.len() as u64
     }
 
-    /// The next entry for a neighbour; its place moves on.
+    /// Returns the next entry for the neighbour on `link`, and advances `cursor` past it.
     pub(super) fn next(&self, cursor: &mut u64, link: LinkId, durable: u64) -> Outgoing {
         if *cursor < self.first {
             *cursor = self.first;
@@ -97,7 +102,7 @@ impl PushQueue {
         Outgoing::Idle
     }
 
-    /// Forgets what everybody has: all before this place.
+    /// Removes all entries before `cursor`.
     pub(super) fn truncate_before(&mut self, cursor: u64) {
         while self.first < cursor && !self.items.is_empty() {
             self.drop_first();

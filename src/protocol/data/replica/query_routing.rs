@@ -1,4 +1,5 @@
-//! Passes on polls, each once, and returns the answers the way that the poll came.
+//! Deduplication and rate limiting of flooded root queries, and reverse-path routing of their
+//! reports.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use core::time::Duration;
@@ -10,39 +11,41 @@ use crate::ids::LinkId;
 use crate::time::Instant;
 use crate::time::Now;
 
-/// How long the way back is remembered: longer than any asker waits.
+/// Lifetime of a query's reverse path. It is longer than any requester waits for reports.
 const ROUTE_LIFETIME: Duration = Duration::from_secs(60);
-/// Most polls that are remembered: a thousand bots that all start within a minute.
+/// Maximum number of reverse paths, enough for 1,000 bots that start within a minute.
 const MAX_ROUTES: usize = 2_048;
-/// A bot may ask twice in this span: once for what is new, once whether its result is right.
+/// Window in which a requester may send two queries: one to find differences and one to confirm the
+/// result.
 const QUERY_RATE_WINDOW: Duration = Duration::from_secs(10);
-/// Polls of about now are told from old ones that somebody kept, by clocks that may differ so much.
+/// Maximum difference from the local wall clock for a query to count as fresh instead of as a
+/// possible replay.
 const MAX_FRESH_SKEW_MS: u64 = 10 * 60 * 1000;
-/// In a community with more members than this, a poll is answered by lot.
+/// Community size above which only a random sample of the members responds to a query.
 pub(super) const SAMPLING_THRESHOLD: usize = 32;
-/// How many answer by lot, about: three quarters of the smallest community with lots, and enough that a third who lie
-/// seldom outvote the others.
+/// Expected sample size. It is three quarters of the smallest sampled community, and large enough
+/// that a Byzantine third rarely forms the majority of a sample.
 const SAMPLE_SIZE: u64 = 24;
 
 #[derive(Debug)]
 struct QueryRoute {
     requester: BotId,
-    /// Nothing for an own one.
+    /// The link on which the query arrived, or `None` for this bot's own query.
     upstream: Option<LinkId>,
-    /// Who answered.
+    /// Members whose report for this query has been seen.
     reporters: BTreeSet<BotId>,
 }
 
 #[derive(Debug)]
 struct Requester {
     newest: RootQuery,
-    /// When its last two were taken, of those dated about now, and of others: whoever kept old ones and plays them again must
-    /// not use up what a bot may ask.
+    /// Arrival times of the last two fresh queries. Stale ones are counted separately, so that
+    /// replaying old queries cannot exhaust the requester's rate limit.
     fresh: [Option<Instant>; 2],
     stale: [Option<Instant>; 2],
 }
 
-/// What was asked lately, by whom, and from where.
+/// Routing table of recent root queries, and rate limits of their requesters.
 #[derive(Debug, Default)]
 pub(super) struct QueryRouter {
     routes: BTreeMap<RootQueryId, QueryRoute>,
@@ -50,16 +53,17 @@ pub(super) struct QueryRouter {
     requesters: BTreeMap<BotId, Requester>,
 }
 
-/// What is to be done with a poll.
+/// The result of checking a received query against the routing table.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum QueryCheck {
-    /// It is new: once its signature is checked, take it.
+    /// The query is new. Accept it if its signature is valid.
     New,
-    /// It came already, by another way.
+    /// The query has already arrived by another path.
     Duplicate,
-    /// Its asker has signed a later one, this one: told to a bot whose clock went back, it gets on.
+    /// The requester has signed this later query. Sending it back lets a requester whose clock went
+    /// backwards choose a greater timestamp.
     Superseded(RootQuery),
-    /// Its asker asks too often.
+    /// The requester has exceeded its rate limit.
     RateLimited,
 }
 
@@ -94,7 +98,8 @@ impl QueryRouter {
         }
     }
 
-    /// Remembers a poll that is genuine, and from where it came.
+    /// Stores the reverse path of a verified query, and counts it against the requester's rate
+    /// limit.
     pub(super) fn insert(&mut self, now: Now, query: &RootQuery, upstream: Option<LinkId>) {
         self.expire_routes(now.instant);
         let requester = self.requesters.entry(query.requester).or_insert(Requester {
@@ -121,14 +126,17 @@ impl QueryRouter {
         self.order.push_back((now.instant, id));
     }
 
-    /// The newest poll of a bot.
+    /// Returns the newest known query of `requester`.
     pub(super) fn newest(&self, requester: &BotId) -> Option<&RootQuery> {
         self.requesters
             .get(requester)
             .map(|requester| &requester.newest)
     }
 
-    /// Where a member's answer to a poll goes from here; nothing when the poll is not known or was answered by it.
+    /// Returns the next hop for `member`'s report.
+    ///
+    /// Returns `None` if the query is unknown, or if `member` is its requester or has already
+    /// reported.
     pub(super) fn report_next_hop(&self, query: &RootQueryId, member: &BotId) -> Option<NextHop> {
         let route = self
             .routes
@@ -137,14 +145,14 @@ impl QueryRouter {
         Some(route.upstream.map_or(NextHop::Local, NextHop::Link))
     }
 
-    /// Remembers that a member answered.
+    /// Marks `member` as having reported for this query, so that duplicates are dropped.
     pub(super) fn mark_reported(&mut self, query: &RootQueryId, member: BotId) {
         if let Some(route) = self.routes.get_mut(query) {
             route.reporters.insert(member);
         }
     }
 
-    /// Forgets who is no member.
+    /// Removes the state of requesters that are no longer members.
     pub(super) fn retain_members(&mut self, is_member: impl Fn(&BotId) -> bool) {
         self.requesters.retain(|requester, _| is_member(requester));
     }
@@ -160,14 +168,16 @@ impl QueryRouter {
     }
 }
 
-/// Where an answer goes.
+/// The destination of a root report: this bot, or the link on which the query arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NextHop {
     Local,
     Link(LinkId),
 }
 
-/// Whether a member answers a poll, in a community of so many. The asker's neighbours answer always.
+/// Returns `true` if `member` is in the query's sample, in a community of `members` members.
+///
+/// The requester's neighbours report even if they are not sampled.
 pub(super) fn is_sampled(query: &RootQueryId, member: &BotId, members: usize) -> bool {
     if members <= SAMPLING_THRESHOLD {
         return true;
@@ -176,7 +186,7 @@ pub(super) fn is_sampled(query: &RootQueryId, member: &BotId, members: usize) ->
     let sample = hash
         .first_chunk()
         .map_or(0, |first| u64::from_be_bytes(*first));
-    // The upper half of the product is the lot, stretched to 0 … members − 1.
+    // Multiply-shift maps the 64-bit sample uniformly to `0..members`.
     let rank = (u128::from(sample) * members as u128) >> 64;
     rank < u128::from(SAMPLE_SIZE)
 }

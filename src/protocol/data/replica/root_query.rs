@@ -1,4 +1,5 @@
-//! Who has the newest data? One bot asks all, and each answers under its own signature.
+//! Root queries and root reports: signed messages with which a bot learns the other members' Merkle
+//! roots.
 
 use alloc::vec::Vec;
 
@@ -16,20 +17,23 @@ const IS_SYNCHRONISED: u8 = 1;
 const HAS_ROOT: u8 = 2;
 const HAS_NEWER_ENTRIES: u8 = 4;
 
-/// Where a bot's data stand.
+/// The state of a replica at a cutoff, as carried in STATUS and in root reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RootSummary {
-    /// The moment that [`root`](Self::root) is of: what is newer may still be on its way and does not count.
+    /// The version at which [`root`](Self::root) was computed. Newer entries may still be in flight
+    /// and are excluded.
     pub cutoff: EntryVersion,
-    /// The hash of all entries as they were then; nothing when the bot cannot tell any more.
+    /// Merkle root at the cutoff, or `None` if the sender's undo log no longer reaches back that
+    /// far.
     pub root: Option<Root>,
-    /// How many entries there are now.
+    /// Current number of entries, regardless of the cutoff.
     pub entries: u64,
-    /// The newest of them.
+    /// Newest version in the replica, regardless of the cutoff.
     pub newest: EntryVersion,
-    /// Whether the bot believes that it has everything.
+    /// `true` unless the sender knows that it is missing entries and is catching up.
     pub is_synchronised: bool,
-    /// Whether it has had newer entries for long: who asks about this moment lacks them.
+    /// `true` if the sender has held entries newer than the cutoff for over six seconds, so a
+    /// requester with that cutoff is behind.
     pub has_newer_entries: bool,
 }
 
@@ -55,7 +59,7 @@ impl RootSummary {
         out
     }
 
-    /// Refuses another encoding of the same.
+    /// Decodes a summary, rejecting non-canonical encodings.
     pub(super) fn decode(r: &mut FixedReader<'_>) -> Result<Self, DecodeError> {
         let (flags, root) = (r.u8()?, *r.array()?);
         let summary = Self {
@@ -77,20 +81,21 @@ impl RootSummary {
 }
 
 hash_name! {
-    /// Names a poll.
+    /// Identifies a root query: the first 16 bytes of its hash.
     RootQueryId, 16
 }
 
-/// The question to everybody, signed by who asks: nobody can ask in another's name.
+/// A request for the roots of all members. It is signed, so that it cannot be sent in another
+/// member's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RootQuery {
-    /// Who asks.
+    /// The member that sent the query.
     pub requester: BotId,
-    /// When, by its clock; each poll of a bot is later than the one before.
+    /// The requester's wall-clock time. It increases strictly from one query to the next.
     pub timestamp: UnixMillis,
-    /// The moment that roots are to be of.
+    /// The version at which the roots are to be computed.
     pub cutoff: EntryVersion,
-    /// So that no two polls are the same.
+    /// Random bytes that make the query id unique.
     pub nonce: [u8; 8],
     signature: [u8; 64],
 }
@@ -158,14 +163,15 @@ impl RootQuery {
     }
 }
 
-/// A member's answer to a poll, signed by it: whoever carries it can neither change it nor make another one.
+/// A member's response to a [`RootQuery`]. It is signed, so that forwarding bots cannot alter or
+/// forge it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RootReport {
-    /// The poll that it answers.
+    /// Id of the query to which this report responds.
     pub query: RootQueryId,
-    /// Who answers.
+    /// The member that sent the report.
     pub member: BotId,
-    /// Where its data stand.
+    /// The member's root summary at the query's cutoff.
     pub summary: RootSummary,
     signature: [u8; 64],
 }

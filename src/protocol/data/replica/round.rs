@@ -1,7 +1,9 @@
-//! A round of synchronisation: ask all where their data stand, compare with a neighbour, and ask whether the result is
-//! right.
+//! Synchronisation rounds.
 //!
-//! A neighbour that says that it has something else, and has nothing to show when the two compare, does not count.
+//! A round queries all members for their roots, runs sync sessions with neighbours, and queries
+//! again to confirm the result. A neighbour that reports a different root but delivers no entries
+//! in a session is not counted against the local root.
+
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -17,82 +19,89 @@ use crate::protocol::data::EntryVersion;
 use crate::protocol::data::sync::SyncOutcome;
 use crate::time::{Instant, UnixMillis};
 
-/// How long answers are waited for.
+/// Maximum time to wait for root reports.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long others may still answer once all neighbours have: a tree of ten hops.
+/// Time to wait for further reports once all neighbours have reported. It allows for ten hops.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a neighbour that takes from this bot is waited for, before this one asks it in its turn.
+/// Maximum time to wait for a neighbour that is syncing from this bot, before initiating a session
+/// with it.
 const MAX_SERVING_WAIT: Duration = Duration::from_secs(60);
-/// How long what was taken and given may spread before everybody is asked again.
+/// Time for exchanged entries to propagate before the confirming query is sent.
 const PROPAGATION_DELAY: Duration = Duration::from_secs(3);
-/// Others pass on two polls of one bot in ten seconds.
+/// Minimum interval between a query and the next but one. Other bots forward only two in ten
+/// seconds.
 const QUERY_PAIR_INTERVAL: Duration = Duration::from_millis(10_500);
-/// How often a synchronised bot asks all whether it still is: a gap that no neighbour knows of lasts no longer. Up to a quarter more is
-/// drawn.
+/// Interval between the rounds of a synchronised bot, plus up to 25 % jitter. It bounds how
+/// long a gap can last that no neighbour knows about.
 const ROUND_INTERVAL: Duration = Duration::from_secs(3_600);
-/// How soon it looks again when nobody confirmed; doubled each time, up to [`LOOK`].
+/// Delay after an unconfirmed round. It doubles each time, up to 256 times this value.
 const ROUND_BACKOFF: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// Nothing to do until then.
+    /// No round is in progress. The next one starts at `until`.
     Idle { until: Instant },
-    /// The next poll follows then.
+    /// A round is in progress, and its next query is sent at `until`.
     QueryScheduled { until: Instant },
-    /// Answers are waited for.
+    /// Waiting for root reports until `until`.
     Querying { until: Instant },
-    /// Data are compared.
+    /// Running sync sessions.
     Syncing,
 }
 
-/// Rounds after which one that says the same is enough, though most say something else: its neighbours brought nothing for over a minute.
+/// Number of unconfirmed rounds after which one matching member suffices, even against a majority
+/// . By then the neighbours have delivered nothing for over a minute.
 const MAX_UNCONFIRMED_ROUNDS: u32 = 3;
 
-/// What the votes say.
+/// The members' reports and session outcomes in one round, counted by result.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct RoundTally {
-    /// Who has the same.
+    /// Members whose root equals the local root.
     matching: u32,
-    /// Who has something else, and may be right.
+    /// Members that reported a different root and may have entries that this bot lacks.
     mismatching: u32,
-    /// Who has something else, and nothing to show for it; or cannot tell.
+    /// Members whose session did not converge, or that could not compute a root at the cutoff.
     inconclusive: u32,
 }
 
 impl RoundTally {
-    /// More say "same" than "different", and somebody besides the one that the data came from, unless nobody else is there.
+    /// Returns `true` if more members match than mismatch, and the data's source is not the only
+    /// match while others responded.
     fn is_confirmed(self) -> bool {
         self.matching > self.mismatching && (self.matching > 1 || self.inconclusive == 0)
     }
 
-    /// Enough once all neighbours were compared with: as many say "same" as "different", so that one liar keeps nobody in doubt.
+    /// Returns `true` if some member matches and at least as many match as mismatch.
+    ///
+    /// This suffices once all neighbours have had a session, so that one Byzantine member cannot
+    /// block confirmation.
     fn is_weakly_confirmed(self) -> bool {
         self.matching > 0 && self.matching >= self.mismatching
     }
 }
 
-/// Where a bot is on its way.
+/// State of the current or most recent synchronisation round.
 #[derive(Debug)]
 pub(super) struct SyncRound {
     phase: Phase,
-    /// Own polls since it began.
+    /// Number of queries sent in this round.
     queries_sent: u32,
-    /// When the last two were sent.
+    /// Send times of the last two queries, oldest first.
     query_times: [Option<Instant>; 2],
-    /// The newest one, and the moment that it asks about.
+    /// Id and cutoff of the latest query.
     query: Option<(RootQueryId, EntryVersion)>,
     reports: BTreeMap<BotId, RootSummary>,
-    /// Whether there are answers that were not looked at.
+    /// Set if reports have arrived since the last check for an early decision.
     has_new_reports: bool,
-    /// What direct comparisons came to.
+    /// Outcome of the sync session with each neighbour in this round.
     pub(super) outcomes: BTreeMap<BotId, SyncOutcome>,
-    /// Whether a comparison changed something since the last poll.
+    /// Set if a session has changed the store since the last query.
     pub(super) data_changed: bool,
-    /// How often in a row nobody confirmed.
+    /// Number of consecutive rounds that ended without confirmation.
     unconfirmed_rounds: u32,
-    /// How many confirmed, as long as it is synchronised.
+    /// Number of members that confirmed the root, or `None` if the bot is not synchronised.
     pub(super) confirmations: Option<u32>,
-    /// Members that say something else and had nothing to show, at the end of the last round.
+    /// Number of members that did not confirm the root in the last round.
     pub(super) mismatches: u32,
 }
 
@@ -118,17 +127,17 @@ impl SyncRound {
             Phase::Idle { until } | Phase::QueryScheduled { until } | Phase::Querying { until } => {
                 Some(until)
             }
-            // The comparisons have their own deadlines.
+            // Sessions have their own deadlines.
             Phase::Syncing => None,
         }
     }
 
-    /// Where a neighbour's data stood when it answered last.
+    /// Returns the summary that `member` reported for the latest query.
     pub(super) fn report_of(&self, member: &BotId) -> Option<&RootSummary> {
         self.reports.get(member)
     }
 
-    /// How many said that they have the same as this head.
+    /// Returns the number of members that reported the same root as `summary`.
     pub(super) fn support(&self, summary: &RootSummary) -> usize {
         self.reports
             .values()
@@ -138,7 +147,7 @@ impl SyncRound {
 }
 
 impl Replica {
-    /// Looks again soon, unless it is looking already.
+    /// Schedules the next round to start within `delay`, unless a round is in progress.
     pub(super) fn schedule_round(&mut self, delay: Duration) {
         let soon = self.now.instant + delay;
         if let Phase::Idle { until } = &mut self.round.phase {
@@ -146,7 +155,7 @@ impl Replica {
         }
     }
 
-    /// Looks now, unless it is synchronised with somebody.
+    /// Starts a round now, unless another member has confirmed the local root.
     pub(super) fn start_round_if_unconfirmed(&mut self) {
         if self.round.confirmations == Some(0) && self.has_other_members() {
             self.round.confirmations = None;
@@ -156,14 +165,14 @@ impl Replica {
         }
     }
 
-    /// This bot may have missed something.
+    /// Marks the replica as possibly incomplete, and schedules a round in 3 to 5 seconds.
     pub(super) fn mark_unsynchronised(&mut self) {
         self.round.confirmations = None;
         let jitter = Duration::from_millis(self.random.below(2_000));
         self.schedule_round(PROPAGATION_DELAY + jitter);
     }
 
-    /// Goes as far as it can go now.
+    /// Advances the round as far as the current time and the received reports allow.
     pub(super) fn advance_round(&mut self) {
         if !self.has_data_peer() {
             self.round.phase = Phase::Idle {
@@ -194,7 +203,7 @@ impl Replica {
                 self.sync_next();
             }
             Phase::Syncing => self.sync_next(),
-            // What a neighbour has need not wait for what others say.
+            // A session with a mismatching neighbour need not wait for the remaining reports.
             Phase::Querying { .. } if self.session.is_none() => {
                 if let Some(link) = self
                     .mismatching_neighbour()
@@ -207,7 +216,7 @@ impl Replica {
         }
     }
 
-    /// Where this bot is, for its owner.
+    /// Returns the synchronisation state that is reported to the application.
     pub(super) fn state(&self) -> SyncState {
         if let Some(confirmations) = self.round.confirmations {
             return SyncState::Synchronised { confirmations };
@@ -224,25 +233,25 @@ impl Replica {
         }
     }
 
-    /// Whether there is anybody else who could know more.
+    /// Returns `true` if another member may exist that has entries this bot lacks.
     fn has_other_members(&self) -> bool {
         !self.is_member(&self.local_id) || self.members.current().count() > 1
     }
 
-    /// Whether it lacks something, as far as it knows, and is about to ask for it.
+    /// Returns `true` if the bot is not synchronised and a round is in progress or due.
     pub(super) fn is_catching_up(&self) -> bool {
         let is_due = !matches!(self.round.phase, Phase::Idle { until } if until > self.now.instant);
         self.round.confirmations.is_none() && is_due
     }
 
-    /// Whether no round is under way.
+    /// Returns `true` if no round is in progress.
     pub(super) fn is_idle(&self) -> bool {
         matches!(self.round.phase, Phase::Idle { .. })
     }
 
-    // ---- asking ----
+    // ---- Queries and reports ----
 
-    /// Asks everybody, as soon as others pass it on.
+    /// Floods a root query, or schedules it for when the rate limit allows.
     fn send_root_query(&mut self) {
         let now = self.now.instant;
         if let Some(before) = self.round.query_times[0]
@@ -253,7 +262,8 @@ impl Replica {
             };
             return;
         }
-        // At first this bot may know of nothing new: then its clock tells of when it asks.
+        // before the first session the store may be stale, so the wall clock bounds the
+        // cutoff from below.
         let cutoff = match self.round.queries_sent {
             0 => self.cutoff().max(EntryVersion::at(UnixMillis(
                 self.now.wall.0.saturating_sub(3_000),
@@ -287,7 +297,7 @@ impl Replica {
         self.send_to_all(&DataMessage::RootQuery(query), None);
     }
 
-    /// A new neighbour hears the question that is open.
+    /// Sends the current query to a new neighbour, if reports are still being collected.
     pub(super) fn send_open_query(&mut self, link: LinkId) {
         if matches!(self.round.phase, Phase::Querying { .. })
             && let Some(query) = self.query_router.newest(&self.local_id).copied()
@@ -296,7 +306,7 @@ impl Replica {
         }
     }
 
-    /// Somebody asks everybody.
+    /// Handles a root query: checks it, forwards it, and reports if required.
     pub(super) fn handle_root_query(
         &mut self,
         link: LinkId,
@@ -319,7 +329,8 @@ impl Replica {
         }
         self.query_router.insert(self.now, query, Some(link));
         if query.requester == self.local_id {
-            // Somebody kept it from a time when this bot's clock was ahead: the next one is later.
+            // This bot's own query, from a time when its clock was ahead. Storing it makes the next
+            // timestamp greater.
             return Ok(());
         }
         self.send_to_all(&DataMessage::RootQuery(*query), Some(link));
@@ -337,7 +348,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Somebody answers a poll, maybe this bot's.
+    /// Handles a root report: counts it if this bot is the requester, and forwards it otherwise
+    ///
     pub(super) fn handle_root_report(
         &mut self,
         link: LinkId,
@@ -349,7 +361,8 @@ impl Replica {
         else {
             return Ok(());
         };
-        // Only neighbours of the asker answer without being drawn: liars do not outvote the others by all speaking up.
+        // only the requester's neighbours may report without being sampled. Otherwise
+        // Byzantine members could outvote the sample by all reporting.
         let is_neighbour = next_hop == NextHop::Local
             && self
                 .peers
@@ -395,7 +408,7 @@ impl Replica {
         }
     }
 
-    // ---- judging ----
+    // ---- Evaluation ----
 
     fn tally(&mut self) -> RoundTally {
         let mut tally = RoundTally::default();
@@ -429,7 +442,8 @@ impl Replica {
         tally
     }
 
-    /// Whether a neighbour that has less than this bot looks for more itself: both at once would do everything twice.
+    /// Returns `true` if the neighbour is catching up and has fewer entries, so that it initiates
+    /// the session.
     fn peer_should_initiate(&self, link: LinkId) -> bool {
         let local = (self.store.len() as u64, self.local_id);
         let catching_up = self.peers.get(&link).and_then(|peer| {
@@ -441,7 +455,8 @@ impl Replica {
         catching_up.is_some_and(|(summary, key)| (summary.entries, key) < local)
     }
 
-    /// Whether a neighbour takes from this bot now, and the question was asked not long ago.
+    /// Returns `true` if a neighbour is syncing from this bot, and [`MAX_SERVING_WAIT`] has not
+    /// elapsed.
     fn is_serving_peer(&self) -> bool {
         let now = self.now.instant;
         let is_fetching = |peer: &DataPeer| {
@@ -455,18 +470,20 @@ impl Replica {
                 .any(|(link, peer)| is_fetching(peer) && self.peer_should_initiate(*link))
     }
 
-    /// Whether no further answer could change anything.
+    /// Returns `true` if all members have reported or a majority matches, so that further reports
+    /// cannot change the result.
     fn is_decided(&mut self) -> bool {
         if !core::mem::take(&mut self.round.has_new_reports) {
             return false;
         }
         let all = self.members.current().count().saturating_sub(1);
         let reported = self.round.reports.len();
-        // Half of them at least: looking at less would cost more than it saves.
+        // Tallying computes a root, so skip it until more than half of the members have reported.
         reported == all || (2 * reported > all && 2 * self.tally().matching as usize > all)
     }
 
-    /// Compares with whoever may know more, until the others confirm or nobody is left.
+    /// Starts the next sync session, or ends the round if the root is confirmed or no neighbour is
+    /// left.
     fn sync_next(&mut self) {
         if self.session.is_some() {
             return;
@@ -496,7 +513,8 @@ impl Replica {
             };
             return;
         }
-        // Who shares other namespaces, or is among liars, has something else for good.
+        // a bot that declares other namespaces, or is surrounded by Byzantine members,
+        // mismatches permanently.
         if tally.is_weakly_confirmed()
             || (tally.matching > 0 && self.round.unconfirmed_rounds >= MAX_UNCONFIRMED_ROUNDS)
         {
@@ -513,7 +531,9 @@ impl Replica {
         };
     }
 
-    /// A neighbour that has something else and was not compared with: what was written before a link opened does not come live.
+    /// Returns a neighbour whose root differs and that has had no session in this round.
+    ///
+    /// Entries written before a link opened are not pushed, so only a session can deliver them.
     fn mismatching_neighbour(&mut self) -> Option<LinkId> {
         let candidates = self
             .peers
@@ -539,7 +559,8 @@ impl Replica {
             until: self.now.instant + ROUND_INTERVAL + jitter,
         };
         let others = self.members.current().count().saturating_sub(1);
-        // More than half of those that were asked have the same, and who is silent may not.
+        // E-10: collect garbage only if a majority matches. Members that did not report count as
+        // not matching.
         if 2 * tally.matching as usize > others.min(SAMPLING_THRESHOLD) || others == 0 {
             self.store.collect_garbage(self.now.wall);
             self.drain_store();

@@ -1,4 +1,7 @@
-//! Comparisons of this bot's data with a neighbour's.
+//! Runs sync sessions over links, as initiator and as responder.
+//!
+//! [`sync`] implements the reconciliation itself. This module chooses the neighbour, enforces
+//! timeouts (D-14), and merges the received entries into the store.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -16,18 +19,21 @@ use crate::protocol::data::store::MergeOutcome;
 use crate::protocol::data::sync::{self, ReceivedEntry, SyncInitiator, SyncOutcome, SyncProgress};
 use crate::time::Instant;
 
-/// How long a holder may say nothing.
+/// A session is aborted if the responder sends no response for this long.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a comparison may take while another neighbour waits for its turn: many round trips on a bad line.
+/// Base time limit of a session while another neighbour is waiting. It allows many round trips on a
+/// slow link.
 const CONTENDED_SESSION_TIMEOUT: Duration = Duration::from_secs(10);
-/// And where none waits: a holder that answers drop by drop holds up the next round no longer.
+/// Base time limit of a session otherwise. It keeps a deliberately slow responder from blocking the
+/// next round.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(600);
-/// How fast entries have to come beyond that: 50 a second, 10 kB.
+/// Extension of the time limit for each accepted entry. It requires 50 entries (about 10 kB) per
+/// second.
 const TIME_PER_ENTRY: Duration = Duration::from_millis(20);
-/// A long fetch is told of whenever so many more entries are there.
+/// Number of received entries between two [`DataEvent::Progress`] events.
 const PROGRESS_EVENT_INTERVAL: u64 = 1_000;
 
-/// The comparison that this bot leads.
+/// The sync session that this bot has initiated. There is at most one at a time.
 #[derive(Debug)]
 pub(super) struct SyncSession {
     pub(super) peer: BotId,
@@ -35,9 +41,10 @@ pub(super) struct SyncSession {
     initiator: SyncInitiator,
     started_at: Instant,
     last_activity: Instant,
-    /// Entries that were taken.
+    /// Number of entries that the store has accepted.
     accepted: u64,
-    /// Whether some were not taken: then the two do not have the same, whatever the comparison says.
+    /// Set if the store rejected or deferred an entry. The replicas then differ even if the session
+    /// converges.
     has_rejected: bool,
     reported_progress: u64,
 }
@@ -64,25 +71,28 @@ impl SyncSession {
     }
 }
 
-/// What was taken of what somebody showed.
+/// The result of merging a batch of entries from a sync session.
 #[derive(Clone, Copy, Debug, Default)]
 struct MergeSummary {
     accepted: u64,
-    /// Whether something was not taken that nobody else's word has replaced.
+    /// Set if an entry was rejected or deferred. Duplicate and superseded entries do not count.
     has_rejected: bool,
-    /// Whether there was something old among it, and not only what would have come live.
+    /// Set if an accepted entry was so old that it should have arrived by push.
     found_gap: bool,
 }
 
 impl Replica {
-    /// Compares with the best neighbour that was not asked in this round; false when there is none.
+    /// Starts a session with the best neighbour that has not had one in this round.
+    ///
+    /// Returns `false` if there is no such neighbour.
     pub(super) fn sync_with_best_neighbour(&mut self) -> bool {
         let candidates = self.peers.iter().filter(|(_, peer)| {
             peer.summary.is_some() && !self.round.outcomes.contains_key(&peer.id)
         });
         let best = candidates.min_by_key(|(_, peer)| {
             let reported = self.round.report_of(&peer.id).or(peer.summary.as_ref());
-            // What most have is most likely true; a claim to have the newest costs nothing.
+            // Prefer the most widely reported root, because any peer can claim to have the newest
+            // version.
             let rank = reported.map(|summary| {
                 (
                     self.round.support(summary),
@@ -99,7 +109,7 @@ impl Replica {
         true
     }
 
-    /// Begins a comparison with a neighbour.
+    /// Starts a sync session with the neighbour on `link`.
     pub(super) fn start_session(&mut self, link: LinkId) {
         let Some(peer) = self.peers.get_mut(&link) else {
             return;
@@ -129,7 +139,10 @@ impl Replica {
         self.send_sync_requests(link, out);
     }
 
-    /// A holder is not silent while questions for it are still on their way out: a question leaves now, or something that is ahead of one.
+    /// Restarts the response timeout if `message` is a sync request, or if one is still queued
+    /// behind it.
+    ///
+    /// The responder must not be blamed for time that requests spend in the local send queue.
     pub(super) fn on_message_sent(&mut self, now: Instant, link: LinkId, message: &DataMessage) {
         let Some(session) = self.session.as_mut().filter(|session| session.link == link) else {
             return;
@@ -150,13 +163,13 @@ impl Replica {
             .for_each(|request| self.send(link, DataMessage::SyncRequest(request)));
     }
 
-    /// A neighbour answers.
+    /// Handles a sync response from the neighbour on `link`.
     pub(super) fn handle_sync_response(
         &mut self,
         link: LinkId,
         response: &[u8],
     ) -> Result<(), DataMessageError> {
-        // Others come too late.
+        // D-8: without a session on this link, the response belongs to one that has ended.
         let Some(session) = self.session.as_mut().filter(|session| session.link == link) else {
             return Ok(());
         };
@@ -212,7 +225,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Merges what a neighbour showed in a comparison.
+    /// Merges entries that a neighbour delivered in a sync session.
     fn merge_received(
         &mut self,
         link: LinkId,
@@ -263,7 +276,7 @@ impl Replica {
         };
         self.round.outcomes.insert(peer_id, outcome);
         if accepted > 0 {
-            // What came this way is old.
+            // Entries from a session are not in flight, so the cutoff can include them at once.
             self.watermark.reset(self.store.newest());
         }
         if let Some(peer) = self.peers.get_mut(&link) {
@@ -279,7 +292,8 @@ impl Replica {
                 0
             };
         }
-        // Who has the same was told so by its own answer, and another word about it would be compared again.
+        // after a session that converged without new entries, a STATUS could only trigger
+        // another session.
         if accepted > 0 || outcome != SyncOutcome::Converged {
             self.send_status(link);
         }
@@ -289,7 +303,7 @@ impl Replica {
         self.session.take_if(|session| session.link == link);
     }
 
-    /// Leaves a silent holder, and a slow one: soon, when there is another neighbour.
+    /// Aborts the session if the responder is silent or too slow (D-14).
     pub(super) fn check_session_timeout(&mut self) {
         let now = self.now.instant;
         if self
@@ -316,9 +330,10 @@ impl Replica {
         }
     }
 
-    // ---- what others ask ----
+    // ---- Responder side ----
 
-    /// A neighbour compares its data with this bot's. Its questions are answered when its link has room.
+    /// Handles a sync request. An upload is merged at once; any other request is queued until the
+    /// link has room.
     pub(super) fn handle_sync_request(
         &mut self,
         link: LinkId,
@@ -343,7 +358,8 @@ impl Replica {
         self.merge_received(link, &received).map(drop)
     }
 
-    /// Answers a neighbour's next question, unless answers are waiting.
+    /// Responds to the neighbour's next queued request, unless it is throttled or too many
+    /// responses are queued.
     pub(super) fn respond_to_next_request(&mut self, now: Instant, link: LinkId) {
         let Some(peer) = self.peers.get_mut(&link) else {
             return;

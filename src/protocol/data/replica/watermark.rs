@@ -1,17 +1,23 @@
-//! The watermark: only entries below it have had time to reach everybody, so only these are compared.
+//! The watermark that determines cutoffs.
+//!
+//! Only entries below the watermark have had time to reach all members, so roots are compared
+//! there.
 
 use core::time::Duration;
 
 use crate::protocol::data::EntryVersion;
 use crate::time::Instant;
 
-/// Half of the time that an entry gets to reach everybody: a tree of a thousand bots has ten hops of a tenth of a second.
+/// Sampling interval, half of the time allowed for an entry to propagate. A tree of 1,000 bots has
+/// about ten hops of 100 ms.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The newest version that was here some moments ago. Versions and not clocks: those of some bots are wrong.
+/// Recent history of the newest version in the store.
+///
+/// Sampling versions instead of the wall clock makes the watermark robust against clock skew.
 #[derive(Debug)]
 pub(super) struct Watermark {
-    /// The newest version now, and at the end of the last steps, the latest first.
+    /// The newest version at each of the last four sampling times, most recent first.
     samples: [EntryVersion; 4],
     sampled_at: Instant,
 }
@@ -24,7 +30,8 @@ impl Watermark {
         }
     }
 
-    /// Follows the time; `newest` is what was there until now.
+    /// Takes the samples that are due at `now`. `newest` is the store's newest version before the
+    /// current input.
     pub(super) fn advance(&mut self, now: Instant, newest: EntryVersion) {
         let steps = now.since(self.sampled_at).as_millis() / SAMPLE_INTERVAL.as_millis();
         if steps == 0 {
@@ -37,17 +44,20 @@ impl Watermark {
         self.sampled_at = now;
     }
 
-    /// Everything that is here is old: it came from somebody who had it for long.
+    /// Sets all samples to `newest`, after a sync session has delivered entries that are not in
+    /// flight.
     pub(super) fn reset(&mut self, newest: EntryVersion) {
         self.samples = [newest; 4];
     }
 
-    /// What others have too, if they have everything: the newest version two to four seconds ago.
+    /// Returns the newest version as of two to four seconds ago, which synchronised members should
+    /// also have.
     pub(super) const fn cutoff(&self) -> EntryVersion {
         self.samples[1]
     }
 
-    /// What everybody has who has everything, however late it looked: the newest version six to eight seconds ago.
+    /// Returns the newest version as of six to eight seconds ago, which even members with a lagging
+    /// cutoff should have.
     pub(super) const fn settled(&self) -> EntryVersion {
         self.samples[3]
     }

@@ -1,22 +1,25 @@
-//! Genuine entries that are dated in the future, and wait for their time.
+//! Verified entries that are dated in the future and wait to become due (E-6).
 
 use alloc::collections::BTreeMap;
 
 use crate::identity::BotId;
 use crate::protocol::data::{EntryHash, EntryVersion, SignedEntry};
 
-/// Most entries of one author that wait to be taken: whose clock is right has none, and what finds no room comes again with the next
-/// synchronisation.
+/// Maximum number of deferred entries per author.
+///
+/// An author with a correct clock has none. Entries that do not fit are delivered again by a later
+/// sync session.
 pub const MAX_DEFERRED_PER_AUTHOR: usize = 32;
 
 #[derive(Clone, Debug)]
 pub(super) struct DeferredEntry {
     pub(super) signed: SignedEntry,
-    /// Its author has written under this key since: it is not to come back.
+    /// Set on an own entry that this bot has since overwritten. When due, it is superseded instead
+    /// of merged (E-7.2).
     pub(super) is_superseded: bool,
 }
 
-/// What waits, by author, the oldest first.
+/// The deferred entries, sorted by author and then by version.
 #[derive(Clone, Debug, Default)]
 pub(super) struct DeferredEntries(BTreeMap<DeferredId, DeferredEntry>);
 
@@ -31,14 +34,16 @@ impl DeferredEntries {
         self.0.contains_key(id)
     }
 
-    /// Whether there is room for one of this version: the author's oldest stay.
+    /// Returns `true` if an entry with this id would be kept. Each author's oldest entries have
+    /// priority.
     pub(super) fn has_room(&self, (author, version, _): &DeferredId) -> bool {
         self.releasable(author)
             .nth(MAX_DEFERRED_PER_AUTHOR - 1)
             .is_none_or(|(_, last, _)| version < last)
     }
 
-    /// Lets one wait, in a copy of its own; the author's newest goes when there are too many, and is returned.
+    /// Stores a copy of the entry. If its author then has too many, evicts the newest and returns
+    /// its id.
     pub(super) fn insert(&mut self, id: DeferredId, deferred: DeferredEntry) -> Option<DeferredId> {
         let signed = SignedEntry::deep_clone(&deferred.signed);
         self.0.insert(id, DeferredEntry { signed, ..deferred });
@@ -46,7 +51,9 @@ impl DeferredEntries {
         evicted.inspect(|evicted| drop(self.0.remove(evicted)))
     }
 
-    /// Those of one author that are to be taken, and not only to be written over: of these there is one for each own key at most.
+    /// Iterates over `author`'s entries that will be merged when due.
+    ///
+    /// Superseded entries are exempt from the limit, because there is at most one for each own key.
     fn releasable(&self, author: &BotId) -> impl Iterator<Item = &DeferredId> {
         let author = *author;
         let all = self
@@ -65,7 +72,7 @@ impl DeferredEntries {
         self.0.iter()
     }
 
-    /// Those of one author.
+    /// Iterates mutably over all deferred entries of `author`.
     pub(super) fn by_author_mut(
         &mut self,
         author: &BotId,

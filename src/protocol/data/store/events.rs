@@ -1,4 +1,4 @@
-//! The store's results, actions and events.
+//! Results, actions and events of the entry store.
 
 use alloc::vec::Vec;
 
@@ -7,70 +7,88 @@ use bytes::Bytes;
 use crate::identity::BotId;
 use crate::protocol::data::{EntryVersion, MergePolicy, SignedEntry, Value};
 
-/// What became of an entry that came from somebody else. Exhaustive on purpose: each is to be acted on.
+/// The result of merging a received entry. The enum is exhaustive, because callers must handle
+/// every case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use = "a new entry is to be passed on"]
 pub enum MergeOutcome {
-    /// Nothing was under its place before: pass it on.
+    /// The entry was inserted under a new tree key. Forward it.
     New,
-    /// It took the place of an older one: pass it on.
+    /// The entry replaced an older version. Forward it.
     Replaced,
-    /// It is here already.
+    /// The store already has this entry.
     Duplicate,
-    /// A newer one is here.
+    /// The entry is superseded by a newer version, or lies below its author's GC floor.
     Superseded,
-    /// It is of a time that has not come yet, and waits: its author's clock, or this bot's, is wrong.
+    /// The entry is dated more than 10 minutes in the future and was not inserted (E-6). The
+    /// author's clock or the local clock is wrong.
     Deferred,
-    /// No rule allows it: its namespace is not declared here, its author is no member that this bot knows or is far beyond its budget, its
-    /// version is of no time that will come, or it is no floor where only floors are.
+    /// The entry is not admissible. Its namespace is undeclared, its author is not authorised or is
+    /// over twice its quota, its version is out of range, or it is an invalid GC floor.
     Rejected,
-    /// Its signature is not its author's: no honest bot passes it on.
+    /// The signature is invalid. An honest bot never forwards such an entry.
     InvalidSignature,
 }
 
-/// Why nothing was written.
+/// The reason why a write or deletion failed. The store is unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum WriteError {
-    /// No such namespace: declare it in every bot.
+    /// The namespace is not declared. Declare it on every bot of the community.
     #[error("the namespace is not declared: declare it in every bot")]
     UnknownNamespace,
-    /// Choose a key of 1 to 128 bytes of text without control characters.
+    /// The key is empty, is longer than 128 bytes, or contains a control character.
     #[error("a key is 1 to 128 bytes of text without control characters")]
     InvalidKey,
-    /// This bot is no member now.
+    /// This bot is not a current member of the community.
     #[error("only members write")]
     NotAMember,
-    /// More bytes than a value may have: cut it into several.
+    /// The value is longer than 65,024 bytes. Split it across several keys.
     #[error("a value has at most 65,024 bytes: cut it into several")]
     ValueTooLarge,
-    /// The time at which it would end is over.
+    /// The expiry time is not in the future.
     #[error("the value would have ended already: choose a later end")]
     AlreadyExpired,
-    /// The clock is behind what is there, or what this bot has ended: nothing of that time would hold.
+    /// The local clock is so far behind that the write would have no effect. Correct the clock.
+    ///
+    /// Either another member's write to the key is more than 10 minutes ahead, or the current time
+    /// is below this bot's GC floor.
     #[error("this bot's clock is behind earlier entries: set it right")]
     ClockBehind,
-    /// There is nothing under the key.
+    /// The key to delete has no value.
     #[error("there is nothing to delete")]
     NotFound,
-    /// It has so many keys in this namespace, as many as its [`Quota`](crate::protocol::data::Quota) has entries.
+    /// This bot already has as many keys in the namespace as
+    /// [`Quota::entries`](crate::protocol::data::Quota::entries) allows. The field is that limit.
+    ///
+    /// Delete some keys, or raise the quota on every bot.
     #[error(
         "this bot has {0} keys here, as many as it may: delete some, or declare a quota with more `entries` in every bot"
     )]
     EntryQuotaExceeded(u32),
-    /// The values of its keys in this namespace would have more than so many bytes, which its [`Quota`](crate::protocol::data::Quota) allows.
+    /// This bot's values in the namespace would exceed
+    /// [`Quota::bytes`](crate::protocol::data::Quota::bytes). The field is that limit.
+    ///
+    /// Delete some keys, or raise the quota on every bot.
     #[error(
         "this bot's values here may have {0} bytes together: delete some, or declare a quota with more `bytes` in every bot"
     )]
     ByteQuotaExceeded(u64),
-    /// So many keys and deleted ones are carried for it, as many as the others bear. What was deleted counts for some days, and until more
-    /// than half of the members are there.
+    /// This bot's keys and tombstones in the namespace have reached twice
+    /// [`Quota::entries`](crate::protocol::data::Quota::entries). The field is that doubled limit.
+    ///
+    /// Tombstones are collected after a few days, provided that more than half of the members are
+    /// online. Wait for that, or raise the quota on every bot.
     #[error(
         "this bot has {0} keys here with those that it deleted, as many as the others bear: wait some days until these are forgotten, or \
          declare a quota with more `entries` in every bot"
     )]
     TombstoneQuotaExceeded(u32),
-    /// It has written so often within an hour, as its [`Quota`](crate::protocol::data::Quota) allows; deleting goes on for a while.
+    /// This bot has used up
+    /// [`Quota::writes_per_hour`](crate::protocol::data::Quota::writes_per_hour) in the namespace.
+    /// The field is the limit, which is doubled for deletions.
+    ///
+    /// Retry later, or raise the quota on every bot.
     #[error(
         "this bot has written here {0} times within an hour, as often as it may: wait, or declare a quota with more `writes_per_hour` in \
          every bot"
@@ -78,80 +96,87 @@ pub enum WriteError {
     WriteRateExceeded(u32),
 }
 
-/// What the host of a store has to do. Exhaustive on purpose.
+/// An action that the caller of [`EntryStore::poll`](super::EntryStore::poll) must perform. The
+/// enum is exhaustive, because no action may be ignored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use = "what is not persisted is lost at the next start"]
 pub enum StoreAction {
-    /// Store this value under this key; an empty value removes it.
+    /// Write a storage item, or delete it if `value` is empty.
     Persist {
-        /// At most 64 bytes of `a-z0-9/`.
+        /// Storage key: at most 64 bytes of `a-z0-9/`.
         key: Bytes,
-        /// The record.
+        /// New value of the item, or empty to delete it.
         value: Bytes,
     },
-    /// Give this bot's own entry to the others, once everything before it is durable.
+    /// Push this bot's own entry to the neighbours, once all earlier writes are durable.
     Announce(SignedEntry),
-    /// For the owner, or a log.
+    /// Deliver an event to the application.
     Notify(StoreEvent),
 }
 
-/// What happened in a store besides what was asked.
+/// A change in the entry store that the application did not request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum StoreEvent {
-    /// Another member wrote or deleted something, in a namespace that this bot does not ignore.
+    /// A write or deletion by another member was merged. Not emitted for namespaces that this bot
+    /// ignores.
     Changed(SignedEntry),
-    /// An entry that had waited for its time is in the store now.
+    /// A deferred entry became due and was merged.
     Released(SignedEntry),
-    /// An entry counts as deleted from now on.
+    /// An entry reached its expiry time and now reads as deleted.
     Expired(SignedEntry),
-    /// An entry is of a time that has not come: its author's clock is ahead, or this bot's is behind.
+    /// An entry is dated more than 10 minutes in the future and was deferred. The author's clock is
+    /// fast, or the local clock is slow.
     Deferred(SignedEntry),
-    /// What somebody wrote does not count any more, and has left the store.
+    /// Entries were removed because a membership change made them unauthorised.
     Purged {
-        /// Who wrote it.
+        /// Author of the removed entries.
         author: BotId,
-        /// How many entries.
+        /// Number of removed entries.
         entries: u32,
     },
 }
 
-/// Whose word a reading is.
+/// The origin of a [`ResolvedValue`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ValueSource {
-    /// This member's, since then.
+    /// One member wrote the value. The version is that of the original write.
     Member(BotId, EntryVersion),
-    /// So many members'.
+    /// This many current members wrote the same value, in a threshold namespace.
     Members(u32),
-    /// This bot's owner's: it stays here, and always wins.
+    /// The value is a local override, which is not replicated and takes precedence over all
+    /// entries.
     LocalOverride,
 }
 
-/// What is in effect under a key.
+/// The effective value of a key, after applying the merge policy and any local override.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ResolvedValue {
-    /// The value.
+    /// The inline value or blob reference.
     pub value: Value,
-    /// Whose word it is.
+    /// Where the value comes from.
     pub source: ValueSource,
-    /// Whether this bot is to act on it by itself.
+    /// `true` if the bot should act on the value automatically.
+    ///
+    /// It is `false` if the namespace's local policy is not `Apply`, or if the value is only one
+    /// author's contribution to a last-writer-wins or threshold key.
     pub applies: bool,
 }
 
-/// Why something holds under a key, or does not.
+/// All writes to a key, and the value that results from them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Provenance {
-    /// Whose word holds in the namespace.
+    /// Merge policy of the key's namespace.
     pub merge_policy: MergePolicy,
-    /// What is in effect here.
+    /// The effective value on this bot, including any local override.
     pub effective: Option<ResolvedValue>,
-    /// What would be without this bot's owner.
+    /// The value that results from the replicated entries alone, ignoring local overrides.
     pub replicated: Option<ResolvedValue>,
-    /// What members signed, each with the proof for anybody, the newest first; where they share the keys it overrides the others.
+    /// The signed entries for the key, most recent write first. Each can be verified independently.
     pub entries: Vec<SignedEntry>,
-    /// What waits, and counts for nothing.
+    /// Future entries for the key, which have no effect yet.
     pub deferred: Vec<SignedEntry>,
 }

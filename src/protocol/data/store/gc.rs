@@ -1,7 +1,9 @@
-//! Forgetting old entries: their author signs the version up to which they no longer count.
+//! Garbage collection of tombstones and other obsolete entries (E-8 to E-10).
 //!
-//! That is its *floor*, an entry for each namespace. Everybody drops what lies below, and takes nothing from there again, so one number
-//! stands for the deletions of years. What still holds must not lie below: its author signs that again first.
+//! Each author publishes a *GC floor* for each namespace: a signed version up to which all its
+//! entries are void. Replicas remove those entries and never accept them again, so one floor
+//! replaces any number of tombstones without risking resurrection. Before it raises the floor, the
+//! author renews the entries that it still needs.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -16,13 +18,15 @@ use crate::protocol::data::namespace::{AuthorStatus, FLOOR_NAMESPACE, MergePolic
 use crate::time::UnixMillis;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
-/// How far a floor lies behind its own entry: a clock may be a day ahead when the floor is made, and a day behind when the next entry is
-/// written, and still nothing new lies below.
+/// Minimum age of a floor relative to the entry that sets it (E-9.2).
+///
+/// New entries stay above the floor even if the clock is one day fast when the floor is written and
+/// one day slow afterwards.
 const MIN_FLOOR_AGE_MS: u64 = 2 * DAY_MS;
-/// Entries that are over, and not worth signing others again.
+/// Number of garbage entries up to which renewing needed entries is not worthwhile.
 const RENEWAL_THRESHOLD: usize = 32;
 
-/// The floor that an entry sets, if there may be such a one.
+/// Returns the floor that an entry sets, or `None` if it is not a valid floor entry.
 pub(super) fn validate_floor(signed: &SignedEntry) -> Option<EntryVersion> {
     let floor = decode_floor(signed.value())?;
     let is_old_enough = floor.time().0 + MIN_FLOOR_AGE_MS <= signed.version().time().0;
@@ -37,7 +41,7 @@ fn decode_floor(value: Option<Value>) -> Option<EntryVersion> {
 }
 
 impl EntryStore {
-    /// Up to which version its author has ended everything.
+    /// Returns `author`'s GC floor in a namespace, if it has published one.
     fn floor_of(&self, ns: NamespaceId, author: &BotId) -> Option<EntryVersion> {
         let tree_key =
             self.index
@@ -56,7 +60,7 @@ impl EntryStore {
             .is_some_and(|floor| version <= floor)
     }
 
-    /// Drops what lies below an author's floor.
+    /// Removes `author`'s entries whose version is at most its floor (E-9.1).
     pub(super) fn remove_below_floor(
         &mut self,
         ns: NamespaceId,
@@ -78,8 +82,11 @@ impl EntryStore {
             .for_each(|tree_key| self.remove(tree_key, cause));
     }
 
-    /// Forgets, once a day, what this bot wrote and is over. Call it while more than half of the members have the same as this bot: what
-    /// they lack may have been lost here, and would end with the rest.
+    /// Collects this bot's obsolete entries. Does nothing if the last collection was less than a
+    /// day ago.
+    ///
+    /// Call this only while more than half of the members have the same root (E-10). Otherwise the
+    /// new floor could void own entries that this bot has lost locally.
     pub fn collect_garbage(&mut self, now: UnixMillis) {
         if self.last_gc.0.abs_diff(now.0) < DAY_MS
             || self.members.status(&self.local_id) != AuthorStatus::Member
@@ -128,7 +135,7 @@ impl EntryStore {
         }
     }
 
-    /// Whether anything would be read otherwise without an entry.
+    /// Returns `true` if removing the entry would change the result of a read.
     fn is_needed(&self, now: UnixMillis, ns: NamespaceId, stored: &SignedEntry) -> bool {
         if self.index.namespaces.config(ns).merge_policy != MergePolicy::LastWriterWins {
             return !stored.is_deleted_at(now);

@@ -1,4 +1,4 @@
-//! The index of signed headers: each is found by its place, its name, its age, or its end.
+//! In-memory storage of signed entries, indexed by tree key, by name, by version and by expiry.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -12,20 +12,20 @@ use crate::protocol::data::ids::{EntryVersion, TreeKey};
 use crate::protocol::data::namespace::{NamespaceId, Namespaces};
 use crate::time::UnixMillis;
 
-/// Where a header lies, as long as it lies there.
+/// Index into [`EntryIndex::slots`]. It is reused after its entry is removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct EntrySlot(u32);
 
-/// What an author has in a namespace.
+/// One author's use of its quota in one namespace.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct AuthorUsage {
-    /// Entries, deleted ones among them.
+    /// Number of entries, including tombstones.
     pub(super) entries: u32,
-    /// Those that say that something is deleted.
+    /// Number of tombstones.
     pub(super) tombstones: u32,
-    /// Bytes of all values.
+    /// Total length of all values.
     pub(super) bytes: u64,
-    /// No place of this author's is above it.
+    /// Upper bound of the author's tree keys in this namespace.
     max_key_bound: [u8; 32],
 }
 
@@ -34,13 +34,13 @@ pub(super) struct EntryIndex {
     pub(super) namespaces: Namespaces,
     slots: Vec<Option<SignedEntry>>,
     free: Vec<EntrySlot>,
-    /// With the first bytes of the place, which nearly always decide.
+    /// Sorted by tree key. The first four key bytes are cached, and decide almost every comparison.
     by_tree_key: SortedChunks<(u32, EntrySlot)>,
-    /// By namespace, key and author.
+    /// Sorted by namespace, key and author.
     by_name: SortedChunks<EntrySlot>,
-    /// By namespace, author and version.
+    /// Sorted by namespace, author and version.
     by_version: SortedChunks<EntrySlot>,
-    /// What has an end, be it over or to come.
+    /// Entries that have an expiry time, past or future.
     by_expiry: BTreeSet<(UnixMillis, EntrySlot)>,
     usage: BTreeMap<(NamespaceId, BotId), AuthorUsage>,
 }
@@ -79,7 +79,7 @@ impl EntryIndex {
             .then_some(slot)
     }
 
-    /// Puts a copy of a header on its place, and takes away what was there.
+    /// Stores a copy of `signed` under `tree_key`, replacing any previous entry.
     pub(super) fn insert(&mut self, tree_key: &TreeKey, ns: NamespaceId, signed: &SignedEntry) {
         self.remove(tree_key);
         let slot = self.free.pop().unwrap_or_else(|| {
@@ -107,7 +107,7 @@ impl EntryIndex {
         usage.max_key_bound = usage.max_key_bound.max(tree_key.0);
     }
 
-    /// Takes away what is on a place.
+    /// Removes the entry under `tree_key`. Returns `None` if there is none.
     pub(super) fn remove(&mut self, tree_key: &TreeKey) -> Option<()> {
         let slot = self.slot(tree_key)?;
         let signed = self.get(slot);
@@ -133,12 +133,12 @@ impl EntryIndex {
         Some(())
     }
 
-    /// Everything, in the order of places.
+    /// Iterates over all entries in tree key order.
     pub(super) fn iter(&self) -> impl Iterator<Item = &SignedEntry> {
         self.by_tree_key.iter().map(|(_, slot)| self.get(slot))
     }
 
-    /// What is in a namespace, by key and author.
+    /// Iterates over the entries of a namespace, sorted by key and author.
     pub(super) fn in_namespace(&self, ns: NamespaceId) -> impl Iterator<Item = &SignedEntry> {
         let name = self.namespaces.name(ns);
         let signed_entries = self
@@ -148,7 +148,7 @@ impl EntryIndex {
         signed_entries.take_while(move |signed| signed.namespace() == name)
     }
 
-    /// What all authors say about a key.
+    /// Iterates over all authors' entries for `key`.
     pub(super) fn by_key(&self, ns: NamespaceId, key: &str) -> impl Iterator<Item = &SignedEntry> {
         let name = self.namespaces.name(ns);
         let signed_entries = self
@@ -158,7 +158,7 @@ impl EntryIndex {
         signed_entries.take_while(move |signed| signed.namespace() == name && signed.key() == key)
     }
 
-    /// What an author says in a namespace, the oldest first.
+    /// Iterates over `author`'s entries in a namespace, oldest first.
     pub(super) fn by_author(
         &self,
         ns: NamespaceId,
@@ -171,7 +171,8 @@ impl EntryIndex {
             .take_while(move |signed| signed.namespace() == name && signed.author() == author)
     }
 
-    /// The newest version of what an author says in a namespace.
+    /// Returns the newest version of `author` in a namespace, or version 0 if it has no entries
+    /// there.
     pub(super) fn newest_version(&self, ns: NamespaceId, author: &BotId) -> EntryVersion {
         let end = self.version_position(ns, author, (EntryVersion(u64::MAX), EntrySlot(u32::MAX)));
         let last = self
@@ -188,7 +189,7 @@ impl EntryIndex {
         signed.namespace() == self.namespaces.name(ns) && signed.author() == *author
     }
 
-    /// What ended behind one time and up to another, and when the next one does.
+    /// Iterates over the entries that expire later than `after` and no later than `until`.
     pub(super) fn expired_between(
         &self,
         after: UnixMillis,
@@ -216,13 +217,15 @@ impl EntryIndex {
         self.usage.get(&(ns, *author)).copied().unwrap_or_default()
     }
 
-    /// Who has something in which namespace.
+    /// Returns every pair of namespace and author that has at least one entry.
     pub(super) fn authors(&self) -> Vec<(NamespaceId, BotId)> {
         self.usage.keys().copied().collect()
     }
 
-    /// The last place that an author has in a namespace. Looking for it again costs nothing until it is taken: who floods pays
-    /// the whole way down once.
+    /// Returns `author`'s greatest tree key in a namespace.
+    ///
+    /// The result is cached as the start of the next search, so a flood causes only one descending
+    /// scan in total.
     pub(super) fn last_tree_key(&mut self, ns: NamespaceId, author: &BotId) -> Option<TreeKey> {
         let bound = TreeKey(self.usage.get(&(ns, *author))?.max_key_bound);
         let is_match = |signed: &&SignedEntry| self.belongs_to(signed, ns, author);
@@ -272,7 +275,7 @@ impl EntryIndex {
         let name = self.namespaces.name(ns);
         self.by_name.partition_point(|slot| {
             let signed = self.get(slot);
-            // Without an author, what is in front of all of them.
+            // `None` sorts before every author, which yields the first entry for the key.
             (signed.namespace_and_key(), Some(&signed.author()))
                 < ((name.as_bytes(), key.as_bytes()), author)
         })

@@ -1,8 +1,14 @@
-//! What one bot holds of the community's data: a set of signed entries that comes out the same in whatever order they arrive.
+//! The set of signed entries that one bot holds: a state-based CRDT of last-writer-wins registers.
 //!
-//! Which entries are in the tree follows from those that were seen and the members alone: of each author and key the newest; of each
-//! author and namespace what is above its floor, and of that at most twice its budget, those with the smallest places. Only its author's
-//! word ends an entry.
+//! [`EntryStore::merge`] is idempotent, and the set to which replicas converge does not depend on
+//! arrival order. Of the authorised entries (E-3), the store keeps:
+//!
+//! 1. for each author and key, the newest entry (T-1),
+//! 2. of those, the ones above their author's GC floor (E-9),
+//! 3. of those, at most twice the quota for each author and namespace, choosing the smallest tree
+//!    keys (E-4).
+//!
+//! Rules E-1 to E-10 of the [specification](crate::manual::data) define the behaviour.
 
 mod deferred;
 mod events;
@@ -42,13 +48,16 @@ use crate::identity::{BotId, CommunityId, Identity};
 use crate::macros::brief_debug;
 use crate::time::UnixMillis;
 
-/// How long after its time a former member's entries count: as long as it takes until everybody knows that it left. It could give
-/// them an earlier time anyway.
+/// Time after a member's removal up to which its entries are still accepted, in milliseconds (E-3).
+///
+/// One day lets all bots learn of the removal. A shorter period would gain nothing, because the
+/// former member can backdate its entries.
 pub const FORMER_MEMBER_GRACE_MS: u64 = 24 * 60 * 60 * 1000;
 
-/// One bot's copy of what its community shares.
+/// One bot's copy of the community's signed entries.
 ///
-/// Everything that a call brings about comes out of [`Store::poll`], in order.
+/// Methods queue their side effects as [`StoreAction`]s, which [`poll`](Self::poll) returns in
+/// order.
 pub struct EntryStore {
     local_id: BotId,
     community: CommunityId,
@@ -58,23 +67,24 @@ pub struct EntryStore {
     index: EntryIndex,
     tree: Tree,
     log: UndoLog,
-    /// The newest versions: this bot's own, and the others'.
+    /// Newest version written by this bot (index 0) and by any other author (index 1).
     newest: [EntryVersion; 2],
-    /// The last version that this bot gave: the newest may be one of a clock that was wrong.
+    /// Last version that this bot issued. It can be less than `newest[0]` after a clock correction.
     last_issued: EntryVersion,
     deferred: DeferredEntries,
     overrides: BTreeMap<persist::OverrideKey, Option<Value>>,
-    /// Own writes: since when they are counted, and how many.
+    /// For each namespace, the start of the current one-hour window and the own writes in it.
     write_windows: BTreeMap<NamespaceId, (UnixMillis, u32)>,
-    /// When this bot last forgot what is over.
+    /// Time of the last garbage collection.
     last_gc: UnixMillis,
-    /// What ended up to this time was told.
+    /// Time up to which [`StoreEvent::Expired`] has been emitted.
     expired_until: UnixMillis,
     outbox: VecDeque<StoreAction>,
 }
 
 impl EntryStore {
-    /// An empty store.
+    /// Creates an empty store. It accepts no entries until [`set_members`](Self::set_members) is
+    /// called.
     #[must_use]
     pub fn new(
         crypto: Arc<dyn CryptoProvider>,
@@ -102,7 +112,8 @@ impl EntryStore {
         }
     }
 
-    /// Says who may write from now on. What no longer counts leaves the store.
+    /// Replaces the set of authorised authors, and purges the entries that are no longer authorised
+    /// (E-3).
     pub fn set_members(&mut self, members: Members) {
         self.members = members;
         let mut purged: BTreeMap<BotId, u32> = BTreeMap::new();
@@ -114,7 +125,8 @@ impl EntryStore {
             })
             .collect();
         for tree_key in tree_keys {
-            // The record stays: a list may be wrong for a day, and a member that was put out may come back.
+            // Keep the storage item: the member list may be temporarily wrong, and a removed member
+            // may rejoin.
             if self.tree.remove(&tree_key).is_some() {
                 self.index.remove(&tree_key);
             }
@@ -124,12 +136,14 @@ impl EntryStore {
         }
     }
 
-    /// Says what this bot makes of a namespace.
+    /// Sets the local policy of a namespace. Does nothing if the namespace is not declared.
     pub fn set_local_policy(&mut self, namespace: &str, policy: LocalPolicy) {
         self.index.namespaces.set_local_policy(namespace, policy);
     }
 
-    /// Takes an entry that somebody sent.
+    /// Validates an entry received from a peer, and inserts it if it is new.
+    ///
+    /// The signature is verified last, so duplicates and inadmissible entries are cheap.
     pub fn merge(&mut self, now: UnixMillis, signed: &SignedEntry) -> MergeOutcome {
         let Some(ns) = self.validate(signed) else {
             return MergeOutcome::Rejected;
@@ -144,7 +158,7 @@ impl EntryStore {
             return MergeOutcome::Superseded;
         }
         if signed.author() == self.local_id && self.is_superseded(signed) {
-            // The others may take it, or have taken it: this bot says again what holds, once that is newer.
+            // E-7.2: other bots may accept this old future entry, so supersede it once it is due.
             if !is_future(now, entry.version) && self.verify(signed) {
                 self.supersede(now, signed);
             }
@@ -170,7 +184,8 @@ impl EntryStore {
         }
     }
 
-    /// Does what is due: entries that waited for their time are taken, others expire.
+    /// Runs the timers that are due: repairs own future entries, releases deferred entries and
+    /// reports expired ones.
     pub fn handle_timeout(&mut self, now: UnixMillis) {
         self.repair_future_writes(now);
         let due: Vec<_> = (self.deferred.iter())
@@ -186,7 +201,8 @@ impl EntryStore {
         self.expire(now);
     }
 
-    /// When [`Store::handle_tick`] has something to do next.
+    /// Returns when [`handle_timeout`](Self::handle_timeout) should next be called, or `None` if no
+    /// timer is pending.
     #[must_use]
     pub fn wake_at(&self) -> Option<UnixMillis> {
         let due = self
@@ -196,29 +212,32 @@ impl EntryStore {
         due.chain(self.index.next_expiry(self.expired_until)).min()
     }
 
-    /// The next thing to do, in order.
+    /// Returns the next action, or `None` if there is none.
     pub fn poll(&mut self) -> Option<StoreAction> {
         self.outbox.pop_front()
     }
 
-    /// How many entries there are, deleted ones among them.
+    /// Returns the number of entries, including tombstones.
     #[must_use]
     pub fn len(&self) -> usize {
         self.tree.len()
     }
 
-    /// Whether there is none.
+    /// Returns `true` if the store has no entries.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.tree.is_empty()
     }
 
-    /// The hash of all entries: two bots that hold the same have the same.
+    /// Returns the Merkle root. Two stores have the same root exactly if they hold the same
+    /// entries.
     pub fn root(&mut self) -> Root {
         self.tree.root()
     }
 
-    /// What the root was with nothing newer than `cut`; nothing when that is too many changes ago.
+    /// Returns the Merkle root without the changes newer than `cutoff`.
+    ///
+    /// Returns `None` if the undo log, which holds 4,096 changes, does not reach back that far.
     pub fn root_at(&mut self, cutoff: EntryVersion) -> Option<Root> {
         let undo = self.log.undo(cutoff)?;
         Some(if undo.is_empty() {
@@ -228,13 +247,13 @@ impl EntryStore {
         })
     }
 
-    /// The newest version that was taken.
+    /// Returns the newest version that the store has accepted.
     #[must_use]
     pub fn newest(&self) -> EntryVersion {
         self.newest[0].max(self.newest[1])
     }
 
-    /// What the tree has for a header.
+    /// Computes the tree entry (tree key, version and hash) of a signed entry.
     #[must_use]
     pub fn tree_entry(&self, signed: &SignedEntry) -> TreeEntry {
         TreeEntry {
@@ -244,15 +263,16 @@ impl EntryStore {
         }
     }
 
-    /// The header that lies on a place.
+    /// Returns a copy of the entry under `tree_key`, or `None` if there is none.
     #[must_use]
     pub fn signed_entry(&self, tree_key: &TreeKey) -> Option<SignedEntry> {
         self.index.find(tree_key).map(SignedEntry::deep_clone)
     }
 
-    // ---- what may be here ----
+    // ---- Validation ----
 
-    /// The cheapest tests, which need nothing but the header and who is a member.
+    /// Runs the checks that need only the entry and the member list. Returns the entry's namespace
+    /// if they pass.
     fn validate(&self, signed: &SignedEntry) -> Option<NamespaceId> {
         let ns = self.index.namespaces.find(signed.namespace())?;
         let names_declared_namespace = || {
@@ -279,7 +299,10 @@ impl EntryStore {
         signed.verify(&self.community, &*self.crypto)
     }
 
-    /// Whether a new place of this author may be taken: the smallest ones may, so that all bots agree.
+    /// Returns `true` if `author` may add an entry under the new `tree_key` (E-4.2).
+    ///
+    /// At the limit, a key is admitted only if it displaces a greater one, so all replicas keep the
+    /// same entries.
     fn fits_quota(&mut self, ns: NamespaceId, tree_key: &TreeKey, author: &BotId) -> bool {
         self.index.usage(ns, author).entries < self.index.namespaces.max_entries(ns)
             || self
@@ -288,14 +311,16 @@ impl EntryStore {
                 .is_some_and(|last| *tree_key < last)
     }
 
-    // ---- changes ----
+    // ---- Mutation ----
 
-    /// Takes an entry whose signature was checked, and lets go what its arrival makes superfluous.
+    /// Inserts a verified entry, and removes the entries that it displaces through the quota or a
+    /// GC floor.
     fn insert(&mut self, ns: NamespaceId, signed: &SignedEntry, entry: TreeEntry) {
         let old = match self.tree.insert(entry) {
             Insertion::New => None,
             Insertion::Replaced(old) => Some(old),
-            // What is there is ahead of time: for the others it never was.
+            // E-7.1: the existing entry is an own future entry. Other bots never inserted it, so
+            // log no predecessor.
             Insertion::Unchanged => {
                 self.tree.remove(&entry.key);
                 self.tree.insert(entry);
@@ -315,7 +340,8 @@ impl EntryStore {
         }
     }
 
-    /// Takes away what an author has in a namespace beyond twice its budget.
+    /// Removes `author`'s entries with the greatest tree keys until at most twice its quota remain
+    /// (E-4.2).
     fn enforce_entry_limit(
         &mut self,
         ns: NamespaceId,
@@ -329,7 +355,8 @@ impl EntryStore {
         }
     }
 
-    /// Takes an entry away because of a newer one, or for a reason that has no version.
+    /// Removes an entry. `cause` is the version of the entry that displaced it, if any, for the
+    /// undo log.
     fn remove(&mut self, tree_key: &TreeKey, cause: Option<EntryVersion>) {
         if let Some(old) = self.tree.remove(tree_key) {
             if let Some(version) = cause {
@@ -344,7 +371,7 @@ impl EntryStore {
         self.outbox.push_back(StoreAction::Notify(event));
     }
 
-    // ---- what waits ----
+    // ---- Deferred entries and expiry ----
 
     fn defer(&mut self, signed: &SignedEntry, entry: &TreeEntry) -> MergeOutcome {
         if signed.namespace() == FLOOR_NAMESPACE {
@@ -368,7 +395,8 @@ impl EntryStore {
         MergeOutcome::Deferred
     }
 
-    /// An entry's time has come.
+    /// Merges a deferred entry that has become due, or supersedes it if this bot has since
+    /// overwritten it.
     fn release(&mut self, now: UnixMillis, deferred: &DeferredEntry) {
         if deferred.is_superseded {
             return self.supersede(now, &deferred.signed);
@@ -382,7 +410,8 @@ impl EntryStore {
     }
 
     fn expire(&mut self, now: UnixMillis) {
-        // What ended before the start was never in effect in this run.
+        // Entries that expired before startup were never effective in this run, so they emit no
+        // event.
         let since = if self.expired_until == UnixMillis(0) {
             now
         } else {
@@ -400,7 +429,7 @@ impl EntryStore {
     }
 }
 
-/// Members of one community compare their sketches, so they make them with one key.
+/// Derives the sketch seed, which all members of a community must share.
 fn sketch_seed(community: &CommunityId) -> [u8; 32] {
     blake3::derive_key("interbot data sketch 1", community.as_bytes())
 }

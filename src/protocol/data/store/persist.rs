@@ -1,4 +1,7 @@
-//! What a store keeps across restarts: a record for each entry, so that each write is small and none depends on another.
+//! Persistence of the entry store.
+//!
+//! Each entry, deferred entry and override is one storage item, so writes are small and independent
+//! of each other.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -20,18 +23,23 @@ const ENTRY_PREFIX: &str = "data/entry/";
 const DEFERRED_PREFIX: &str = "data/parked/";
 const OVERRIDE_PREFIX: &str = "data/override/";
 
-/// An override's key, namespace and owner.
+/// Identifies a local override by namespace, key and optional author.
 pub(super) type OverrideKey = (NamespaceId, String, Option<BotId>);
 
-/// 24 bytes of a hash in a record's key: short enough for every host, and no two are ever alike.
+/// Builds a storage key from a prefix and 24 bytes of a hash, which resist collisions and fit the
+/// key length limit.
 fn storage_key(prefix: &str, hash: &[u8; 32]) -> Bytes {
     storage::item_key(prefix, &hash[..24])
 }
 
 impl EntryStore {
-    /// Goes on from what [`StoreAction::Persist`] wrote, in any order; records of other machines are ignored. Returns besides the
-    /// keys of those that are damaged, or another bot's: remove them. What was in them comes back from the other members, except
-    /// for the owner's overrides and what had not left yet.
+    /// Rebuilds a store from the items written through [`StoreAction::Persist`].
+    ///
+    /// `items` may be in any order, and items of other state machines are ignored.
+    ///
+    /// Also returns the keys of items that are corrupted or belong to another bot; the caller
+    /// should delete them. Other members can restore their content, except for local overrides and
+    /// own entries that were never sent.
     #[must_use]
     pub fn restore(
         crypto: alloc::sync::Arc<dyn CryptoProvider>,
@@ -61,7 +69,7 @@ impl EntryStore {
         }
         store.tree = Tree::build(super::sketch_seed(&community), entries);
         store.remove_released_deferred();
-        // The budgets may be smaller now, and a crash may have left what lies below a floor.
+        // Quotas may have been reduced, and a crash may have left entries below a GC floor.
         for (ns, author) in store.index.authors() {
             store.remove_below_floor(ns, &author, None);
             store.enforce_entry_limit(ns, &author, None);
@@ -75,7 +83,7 @@ impl EntryStore {
         entries: &mut Vec<TreeEntry>,
     ) -> Result<(), DecodeError> {
         let signed = SignedEntry::decode(Bytes::copy_from_slice(r.rest()))?;
-        // Its namespace may be declared again one day.
+        // Skip the entry but keep its item, because the namespace may be declared again.
         let Some(ns) = self.index.namespaces.find(signed.namespace()) else {
             return Ok(());
         };
@@ -101,7 +109,8 @@ impl EntryStore {
         Ok(())
     }
 
-    /// Of an entry whose time has come the crash left both records.
+    /// Removes deferred entries that are also in the tree. A crash during their release leaves both
+    /// items.
     fn remove_released_deferred(&mut self) {
         let ids: Vec<(DeferredId, TreeKey)> = self
             .deferred
@@ -179,7 +188,7 @@ impl EntryStore {
         self.unpersist(storage_key(DEFERRED_PREFIX, &hash.0));
     }
 
-    /// Keeps what the owner put over a key, or forgets it.
+    /// Persists a local override, or deletes its item if `value` is `None`.
     pub(super) fn persist_override(
         &mut self,
         (ns, key, author): &OverrideKey,

@@ -1,4 +1,4 @@
-//! Reads the store: which value is in effect under a key, and why.
+//! Reads: resolves the entries for a key to its effective value, and manages local overrides.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -11,8 +11,12 @@ use crate::protocol::data::namespace::{AuthorStatus, LocalPolicy, MergePolicy, N
 use crate::time::UnixMillis;
 
 impl EntryStore {
-    /// What is in effect under a key. Where each member has keys of its own, `owner` says whose; elsewhere it asks what this member
-    /// says, which alone has no effect.
+    /// Returns the effective value of `key`, or `None` if it has none or the namespace is not
+    /// declared.
+    ///
+    /// In a per-author namespace, `author` selects whose value to read and is required. In other
+    /// namespaces, `None` applies the merge policy, and `Some` returns that member's own write,
+    /// which has no effect by itself.
     #[must_use]
     pub fn get(
         &self,
@@ -24,8 +28,10 @@ impl EntryStore {
         self.resolve(now, self.index.namespaces.find(namespace)?, author, key)
     }
 
-    /// Everything that is in effect in a namespace, by key: the owner where each member has keys of its own, the key, and what is
-    /// there. What only this bot's owner has set comes last.
+    /// Iterates over the effective values in a namespace as `(author, key, value)`, sorted by key.
+    ///
+    /// `author` is `Some` in a per-author namespace. Overrides of keys that have no entries come
+    /// last.
     pub fn list(
         &self,
         now: UnixMillis,
@@ -67,7 +73,8 @@ impl EntryStore {
         }))
     }
 
-    /// Every key of a namespace about which somebody has said something, whether or not it has an effect.
+    /// Iterates in sorted order over the keys in a namespace that have any entry, including
+    /// tombstones and ineffective writes.
     pub fn keys(&self, namespace: &str) -> impl Iterator<Item = &str> {
         let ns = self.index.namespaces.find(namespace);
         let mut last = None;
@@ -78,7 +85,10 @@ impl EntryStore {
         keys.filter(move |key| last.replace(*key) != Some(*key))
     }
 
-    /// Who said what about a key, and what came of it; nothing when nobody said anything.
+    /// Returns all writes to `key` and the value that results from them. `author` is interpreted as
+    /// in [`get`](Self::get).
+    ///
+    /// Returns `None` if the key has no entry, no deferred entry and no override.
     #[must_use]
     pub fn provenance(
         &self,
@@ -113,10 +123,13 @@ impl EntryStore {
             .then_some(provenance)
     }
 
-    /// Puts a value of the owner's over whatever the community has under a key, or nothing; here alone, and until it is cleared.
+    /// Overrides the value of `key` on this bot only, until the override is cleared. A `value` of
+    /// `None` hides the key.
     ///
     /// # Errors
-    /// [`WriteError`]; nothing is changed.
+    ///
+    /// Returns [`WriteError`], and changes nothing, if the namespace is unknown, the key is invalid
+    /// or the value is too large.
     pub fn set_override(
         &mut self,
         namespace: &str,
@@ -139,7 +152,7 @@ impl EntryStore {
         Ok(())
     }
 
-    /// Takes the owner's value away again.
+    /// Removes the local override of `key`, if there is one.
     pub fn clear_override(&mut self, namespace: &str, author: Option<&BotId>, key: &str) {
         let Some(ns) = self.index.namespaces.find(namespace) else {
             return;
@@ -150,8 +163,10 @@ impl EntryStore {
         }
     }
 
-    /// Whether this bot is to have the value of an entry, which stands outside of it: not what it ignores, and nothing of a member that
-    /// declares more than twice the bytes that it may.
+    /// Returns `true` if the entry has a blob that this bot should store.
+    ///
+    /// Blobs are skipped in ignored namespaces, and if the author declares more than twice its byte
+    /// quota (E-4.3).
     #[must_use]
     pub fn wants_blob(&self, signed: &SignedEntry) -> bool {
         let Some(ns) = self.index.namespaces.find(signed.namespace()) else {
@@ -165,7 +180,7 @@ impl EntryStore {
             && within_quota
     }
 
-    /// Entries of a time that has not come.
+    /// Iterates over the future entries that are waiting to become due (E-6).
     pub fn deferred(&self) -> impl Iterator<Item = &SignedEntry> {
         self.deferred.iter().map(|(_, deferred)| &deferred.signed)
     }
@@ -183,7 +198,7 @@ impl EntryStore {
         self.apply_merge_policy(now, ns, author, &self.entries_for(ns, author, key))
     }
 
-    /// What one member says about a key, or all of them.
+    /// Returns `author`'s entry for `key`, or the entries of all authors if `author` is `None`.
     fn entries_for(&self, ns: NamespaceId, author: Option<&BotId>, key: &str) -> Vec<&SignedEntry> {
         let Some(author) = author else {
             return self.index.by_key(ns, key).collect();
@@ -231,7 +246,8 @@ impl EntryStore {
         })
     }
 
-    /// What most members of now say, and how many; of several the value with the smallest hash.
+    /// Returns the value that the most current members wrote, and their number. Ties go to the
+    /// smallest hash.
     fn tally(&self, now: UnixMillis, entries: &[&SignedEntry]) -> Option<(Value, u32)> {
         let is_counted = |stored: &&&SignedEntry| {
             self.members.status(&stored.author()) == AuthorStatus::Member

@@ -1,13 +1,16 @@
-//! A sorted list of small items, whose order the caller knows: an index costs no more than its items.
+//! A sorted list of small items, stored as a vector of chunks.
+//!
+//! The caller supplies the ordering with each search. Unlike a `BTreeSet`, the list can therefore
+//! hold bare slot numbers and order them by the entries to which they refer.
 
 use alloc::vec::Vec;
 
-/// Most items of a piece: moving half of them is cheaper than one miss of the cache behind it.
+/// Maximum number of items in a chunk. Shifting half a chunk costs less than a cache miss.
 const MAX_CHUNK_LEN: usize = 512;
-/// Pieces grow by so many items, so that little room is empty.
+/// Number of items by which a chunk's capacity grows. A small step keeps unused capacity low.
 const CHUNK_GROWTH: usize = 32;
 
-/// Items in an order that the caller knows.
+/// A list that is kept sorted by an ordering that the caller supplies.
 #[derive(Clone, Debug)]
 pub(super) struct SortedChunks<T>(Vec<Vec<T>>);
 
@@ -17,7 +20,7 @@ impl<T> Default for SortedChunks<T> {
     }
 }
 
-/// A gap between two items, valid until the next change.
+/// A position between two items. Any insertion or removal invalidates it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Position {
     chunk: usize,
@@ -25,7 +28,9 @@ pub(super) struct Position {
 }
 
 impl<T: Copy> SortedChunks<T> {
-    /// The gap in front of the first item for which `prefers` is false; it is true for all items before that one.
+    /// Returns the position before the first item for which `is_before` returns `false`.
+    ///
+    /// `is_before` must return `true` for a prefix of the list and `false` for the rest.
     pub(super) fn partition_point(&self, is_before: impl Fn(T) -> bool) -> Position {
         let chunk = self
             .0
@@ -37,7 +42,7 @@ impl<T: Copy> SortedChunks<T> {
         Position { chunk, offset }
     }
 
-    /// The items behind a gap, in order.
+    /// Iterates over the items after `position`, in ascending order.
     pub(super) fn iter_from(&self, position: Position) -> impl Iterator<Item = T> {
         let first = self
             .0
@@ -47,7 +52,7 @@ impl<T: Copy> SortedChunks<T> {
         first.iter().chain(others.iter().flatten()).copied()
     }
 
-    /// The items in front of a gap, the nearest first.
+    /// Iterates over the items before `position`, in descending order.
     pub(super) fn iter_before(&self, position: Position) -> impl Iterator<Item = T> {
         let first = self
             .0
@@ -65,21 +70,22 @@ impl<T: Copy> SortedChunks<T> {
             .copied()
     }
 
-    /// Puts an item into a gap.
+    /// Inserts `item` at `position`.
     pub(super) fn insert(&mut self, position: Position, item: T) {
         let Position {
             mut chunk,
             mut offset,
         } = position;
         if chunk == self.0.len() {
-            // Behind everything.
+            // Append to the last chunk.
             match self.0.last() {
                 Some(last) => (chunk, offset) = (chunk - 1, last.len()),
                 None => self.0.push(Vec::new()),
             }
         }
         if self.0[chunk].len() == MAX_CHUNK_LEN {
-            // In order of arrival nothing comes between: full pieces stay full.
+            // When appending, start a new chunk instead of splitting, so that ascending inserts
+            // leave full chunks.
             let half = if chunk + 1 == self.0.len() && offset == MAX_CHUNK_LEN {
                 MAX_CHUNK_LEN
             } else {
@@ -101,7 +107,7 @@ impl<T: Copy> SortedChunks<T> {
         items.insert(offset, item);
     }
 
-    /// Takes the item behind a gap.
+    /// Removes and returns the item after `position`.
     pub(super) fn remove(&mut self, position: Position) -> Option<T> {
         let chunk = self.0.get_mut(position.chunk)?;
         let item = (position.offset < chunk.len()).then(|| chunk.remove(position.offset));
@@ -111,7 +117,7 @@ impl<T: Copy> SortedChunks<T> {
         item
     }
 
-    /// All items, in order.
+    /// Iterates over all items in ascending order.
     pub(super) fn iter(&self) -> impl Iterator<Item = T> {
         self.0.iter().flatten().copied()
     }

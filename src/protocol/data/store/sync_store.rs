@@ -1,4 +1,5 @@
-//! The store as a comparison with another bot reads it.
+//! Implementation of [`SyncStore`] for the entry store. The payload of an entry is its signed
+//! encoding.
 
 use bytes::Bytes;
 

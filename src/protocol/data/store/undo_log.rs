@@ -1,4 +1,4 @@
-//! The last changes of a store: what the root was a moment ago.
+//! Undo log of recent tree changes, used to compute the root at a past cutoff.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -6,26 +6,28 @@ use alloc::vec::Vec;
 use crate::protocol::data::tree::{TreeChange, TreeEntry};
 use crate::protocol::data::{EntryVersion, TreeKey};
 
-/// Changes that are remembered: half a minute of a community that writes 100 entries in a second, less than a MiB.
+/// Maximum number of logged changes. It covers about 40 seconds at 100 writes per second, in less
+/// than 1 MiB.
 pub(super) const MAX_LOGGED_CHANGES: usize = 4096;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct UndoLog {
-    /// What a key had before a version brought about a change there, by that version.
+    /// The previous entry of each changed key, indexed by the version that caused the change.
     previous: BTreeMap<(EntryVersion, TreeKey), Option<TreeEntry>>,
-    /// The newest version that was forgotten there.
+    /// Newest version that has been evicted from the log.
     truncated_at: EntryVersion,
 }
 
 impl UndoLog {
-    /// Notes what a key had before an entry of this version changed it.
+    /// Logs that `key` held `before` until an entry with `version` changed it.
     pub(super) fn append(
         &mut self,
         version: EntryVersion,
         key: TreeKey,
         before: Option<TreeEntry>,
     ) {
-        // Of two entries of one version, which only a liar writes, the first knows what was before.
+        // Only a Byzantine author writes one version twice. The first change has the true previous
+        // entry.
         self.previous.entry((version, key)).or_insert(before);
         if self.previous.len() > MAX_LOGGED_CHANGES
             && let Some(((version, _), _)) = self.previous.pop_first()
@@ -34,7 +36,8 @@ impl UndoLog {
         }
     }
 
-    /// What undoes everything that is newer than `cut`; nothing when not everything is remembered.
+    /// Returns the changes that revert everything newer than `cutoff`, or `None` if the log does
+    /// not reach back that far.
     pub(super) fn undo(&self, cutoff: EntryVersion) -> Option<Vec<TreeChange>> {
         if cutoff < self.truncated_at {
             return None;

@@ -1,4 +1,5 @@
-//! Writes this bot's own entries to the store.
+//! Local writes and deletions, and recovery from a clock that was ahead (E-7).
+
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
@@ -16,10 +17,13 @@ use crate::time::UnixMillis;
 const HOUR_MS: u64 = 60 * 60 * 1000;
 
 impl EntryStore {
-    /// Writes a value under one of this bot's keys. The entry comes out as [`StoreAction::Announce`] behind its record.
+    /// Signs and inserts a value for `key`. Queues the entry's storage item, followed by
+    /// [`StoreAction::Announce`].
     ///
     /// # Errors
-    /// [`WriteError`]; nothing is changed.
+    ///
+    /// Returns [`WriteError`], and changes nothing, if an argument is invalid, the quota is
+    /// exhausted, or this bot cannot write at present.
     pub fn write(
         &mut self,
         now: UnixMillis,
@@ -57,10 +61,12 @@ impl EntryStore {
         Ok(self.sign_and_insert(now, ns, key, Some(&value), expiry, None))
     }
 
-    /// Takes away what is under a key.
+    /// Signs and inserts a tombstone for `key`.
     ///
     /// # Errors
-    /// [`WriteError`]; nothing is changed.
+    ///
+    /// Returns [`WriteError::NotFound`] if the key has no value, and other variants as for
+    /// [`write`](Self::write). Nothing is changed.
     pub fn delete(
         &mut self,
         now: UnixMillis,
@@ -80,13 +86,16 @@ impl EntryStore {
         if old.is_none() && self.index.usage(ns, &self.local_id).entries >= max {
             return Err(WriteError::TombstoneQuotaExceeded(max));
         }
-        // The others take twice as many: who has written too much can still take it back.
+        // E-4.1: peers accept twice the quota, so a bot that has used up its writes can still
+        // delete.
         let max = self.index.namespaces.config(ns).quota.writes_per_hour;
         self.count_write(now, ns, max.saturating_mul(2))?;
         Ok(self.sign_and_insert(now, ns, key, None, None, None))
     }
 
-    /// Signs something and takes it. Nothing is asked any more. What was said before, and only holds on, has the version of then.
+    /// Signs, inserts and announces an own entry without checking the quota.
+    ///
+    /// For a renewal, `since` is the version of the original write (E-8).
     pub(super) fn sign_and_insert(
         &mut self,
         now: UnixMillis,
@@ -125,8 +134,10 @@ impl EntryStore {
         signed
     }
 
-    /// The time of an entry has come that this bot has written over since: the others take it now, so this bot says again what
-    /// holds.
+    /// Rewrites the current state of a key with a version greater than that of `future` (E-7.2).
+    ///
+    /// `future` is an own entry that has been overwritten locally, but has now become due on other
+    /// bots.
     pub(super) fn supersede(&mut self, now: UnixMillis, future: &SignedEntry) {
         let Some(ns) = self.index.namespaces.find(future.namespace()) else {
             return;
@@ -136,14 +147,16 @@ impl EntryStore {
         }
         self.newest[0] = self.newest[0].max(future.version());
         let current = self.own_entry(ns, future.key());
-        // What is deleted now hides the late one, and nobody else's.
+        // Without a current entry, write a tombstone with `since` 0. It hides `future` but no other
+        // author's write.
         let (value, expiry, since) = current.map_or((None, None, EntryVersion(0)), |signed| {
             (signed.value(), signed.expiry(), signed.since())
         });
         self.sign_and_insert(now, ns, future.key(), value.as_ref(), expiry, Some(since));
     }
 
-    /// Writes everything again that a clock of this bot dated into the future, once the clock is right.
+    /// Rewrites own future entries with current versions, after the local clock has been set back
+    /// (E-7.1).
     pub(super) fn repair_future_writes(&mut self, now: UnixMillis) {
         if !is_future(now, self.newest[0]) || self.is_clock_behind(now) {
             return;
@@ -175,13 +188,14 @@ impl EntryStore {
                         Some(signed.since()),
                     );
                 }
-                // Nobody else has taken it.
+                // No other bot has accepted a future floor (E-9.2), so it can simply be removed.
                 _ => self.remove(&self.index.hasher.tree_key_of(&signed), None),
             }
         }
     }
 
-    /// Whether this clock is behind, and not only another one ahead: most of the others have written something that is ahead of it.
+    /// Returns `true` if most other authors have entries in the future, which indicates that the
+    /// local clock is slow (E-7.4).
     fn is_clock_behind(&self, now: UnixMillis) -> bool {
         if !is_future(now, self.newest[1]) {
             return false;
@@ -199,7 +213,8 @@ impl EntryStore {
         2 * others.values().filter(|is_ahead| **is_ahead).count() > others.len()
     }
 
-    /// What others have received from a clock that was ahead waits there, and must not come back.
+    /// Tracks an own future entry that is about to be overwritten. Peers have deferred it, so it
+    /// must be superseded when it becomes due.
     fn defer_superseded(&mut self, signed: &SignedEntry) {
         let deferred = DeferredEntry {
             signed: signed.clone(),
@@ -208,7 +223,7 @@ impl EntryStore {
         self.insert_deferred(deferred_id(signed, signed.hash(&self.community)), deferred);
     }
 
-    /// Lets an entry wait for its time, with a record.
+    /// Defers an entry and persists it. Deletes the item of any entry that this evicts.
     pub(super) fn insert_deferred(&mut self, id: DeferredId, deferred: DeferredEntry) {
         self.persist_deferred(&id, &deferred);
         if let Some(evicted) = self.deferred.insert(id, deferred) {
@@ -222,7 +237,7 @@ impl EntryStore {
         Some(deferred)
     }
 
-    /// What waits of this bot's own under a key is over.
+    /// Marks this bot's deferred entries for `key` as superseded.
     fn supersede_deferred(&mut self, ns: NamespaceId, key: &str) {
         let namespace = self.index.namespaces.name(ns);
         let of_key = self.deferred.by_author_mut(&self.local_id);
@@ -239,8 +254,10 @@ impl EntryStore {
             .for_each(|(id, deferred)| self.persist_deferred(id, deferred));
     }
 
-    /// Whether this bot said this with a clock that was wrong then or is wrong now, and has written over it since: what waits to be
-    /// said again under the same key is newer.
+    /// Returns `true` if this bot has overwritten the entry after a clock change.
+    ///
+    /// That is the case if a superseded deferred entry for the same key has at least the same
+    /// version.
     pub(super) fn is_superseded(&self, signed: &SignedEntry) -> bool {
         self.deferred
             .iter()
@@ -288,7 +305,8 @@ impl EntryStore {
         Ok(ns)
     }
 
-    /// Of a shared key the newest word holds: over one that is ahead of this clock nothing could be said.
+    /// Returns `true` if another author's write to a last-writer-wins key is in the future, so that
+    /// a local write could not win.
     fn has_future_write(&self, now: UnixMillis, ns: NamespaceId, key: &str) -> bool {
         let is_future_write = |stored: &SignedEntry| {
             stored.author() != self.local_id && is_future(now, stored.since())

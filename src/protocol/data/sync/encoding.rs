@@ -1,4 +1,4 @@
-//! The bytes of questions and answers.
+//! Wire encoding of sync requests and responses.
 
 use alloc::vec::Vec;
 
@@ -10,7 +10,7 @@ use crate::protocol::data::TreeKey;
 use crate::protocol::data::tree::{KeyFingerprint, Prefix, SketchShape, SubtreeHash, TreeEntry};
 use crate::wire::{DecodeError, FixedReader};
 
-/// What an answer names its question by.
+/// The first four bytes of a request's SHA-256 hash, by which a response refers to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct RequestTag(pub(super) [u8; 4]);
 
@@ -23,13 +23,14 @@ impl RequestTag {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum SyncRequest {
-    /// This is a sketch of a part with so many entries: what differs? Without cells: what is in it?
+    /// Requests the differences in a subtree, given the initiator's entry count and sketch. Without
+    /// cells, requests all its entries.
     Compare {
         prefix: Prefix,
         count: u32,
         cells: Vec<u64>,
     },
-    /// Not a question: entries for the holder, as [`pack`] writes them.
+    /// Delivers entries to the responder, encoded by [`encode_entries`]. It has no response.
     Upload(Bytes),
 }
 
@@ -63,7 +64,7 @@ impl SyncRequest {
         Ok(match r.u8()? {
             COMPARE => {
                 let (prefix, count, cells) = (decode_prefix(&mut r)?, r.u32()?, decode_cells(r)?);
-                // All of a smaller part is one spot.
+                // T-5: a subtree of depth 32 or more has no sketch.
                 if prefix.bits() >= 32 && !cells.is_empty() {
                     return Err(DecodeError);
                 }
@@ -81,14 +82,16 @@ impl SyncRequest {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum SyncResponse {
-    /// It differs too much to be told; this is how many entries there are.
+    /// The subtree differs too much for this request. `count` is the responder's number of entries
+    /// in it.
     TooManyDifferences { count: u32 },
-    /// The same about everything, with what tells how much differs.
+    /// The whole tree differs too much for this request. `estimator` indicates by how much.
     Estimate {
         hash: SubtreeHash,
         estimator: DiffEstimator,
     },
-    /// What makes the asker's part into one with this label: without the first, with the others, as [`pack`] writes them.
+    /// A delta that turns the initiator's subtree into the one with `hash`: remove the `absent`
+    /// fingerprints, then insert `entries`.
     Difference {
         hash: SubtreeHash,
         absent: Vec<KeyFingerprint>,
@@ -101,7 +104,7 @@ const ESTIMATE: u8 = 2;
 const DIFFERENCE: u8 = 3;
 
 impl SyncResponse {
-    /// Writes the answer to the question with this tag.
+    /// Encodes this response to the request identified by `tag`.
     pub(super) fn encode(&self, tag: RequestTag) -> Bytes {
         let mut out = tag.0.to_vec();
         match self {
@@ -167,7 +170,7 @@ impl SyncResponse {
     }
 }
 
-/// Writes the signed headers of entries one after the other, at most so many bytes; nothing when they are more.
+/// Concatenates the payloads of `entries`. Returns `None` if they exceed `max_len` bytes.
 pub(super) fn encode_entries(
     store: &impl SyncStore,
     entries: &[TreeEntry],
@@ -183,7 +186,7 @@ pub(super) fn encode_entries(
     Some(bytes.into())
 }
 
-/// Reads them.
+/// Decodes concatenated payloads.
 pub(super) fn decode_entries(
     store: &impl SyncStore,
     mut payloads: &[u8],
@@ -197,7 +200,7 @@ pub(super) fn decode_entries(
     Ok(received)
 }
 
-/// Gives entries, as many as possible at once.
+/// Appends Upload requests for `entries` to `out`, filling each up to the message size limit.
 pub(super) fn upload(store: &impl SyncStore, entries: &[TreeEntry], out: &mut Vec<Bytes>) {
     let mut payloads = Vec::new();
     for payload in entries.iter().filter_map(|entry| store.encode_entry(entry)) {

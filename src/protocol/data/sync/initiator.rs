@@ -1,4 +1,4 @@
-//! The half that asks: its state, and its questions.
+//! The initiator of a sync session: its state and its request strategy (D-8 to D-15).
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -13,88 +13,103 @@ use crate::protocol::data::tree::{
 };
 use crate::wire::DecodeError;
 
-/// How far a comparison is.
+/// The result of handling one response in a sync session.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[must_use = "what was found is not handed out again, and the end is told once"]
 pub struct SyncProgress {
-    /// What to merge now, before the next call.
+    /// Entries that are new or newer at the responder, verified against its subtree hashes.
+    ///
+    /// The caller must merge them into its tree before the next call to
+    /// [`SyncInitiator::handle_response`].
     pub received: Vec<ReceivedEntry>,
-    /// Entries that were found so far.
+    /// Total number of entries received in this session, including those in `received`.
     pub done: u64,
-    /// Entries that will have been found at the end, as far as one can tell.
+    /// Estimate of the total number of entries that the session will deliver. It can rise and fall.
     pub expected: u64,
-    /// How it ended; afterwards the asker is silent.
+    /// The outcome, if this response ended the session. It is reported once, and no further
+    /// requests are produced.
     pub outcome: Option<SyncOutcome>,
 }
 
-/// How a comparison ended.
+/// How a sync session ended. Entries received before the end are valid in every case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SyncOutcome {
-    /// Both sides have the same, once what was found is merged.
+    /// The two trees are equal, provided that the caller merges every entry that it has received.
     Converged,
-    /// All was exchanged, and still the sides differ: the holder's data changed all the time, or it does not take what it lacks.
+    /// The trees still differ after all known differences were exchanged.
+    ///
+    /// One side is rejecting entries, or the trees changed faster than the session could follow.
     Diverged,
-    /// It was broken off, as the holder contradicts itself, or there was too much to ask. What was found until then counts.
+    /// The session was abandoned because the responder contradicted itself or a limit was reached.
     Aborted,
 }
 
-/// Entries that they will probably bring, before it waits with further questions.
+/// Number of entries expected from outstanding requests at which further requests wait.
 const MAX_ENTRIES_IN_FLIGHT: u64 = 4_096;
-/// Most questions that are open at once.
+/// Maximum number of outstanding requests (D-15).
 const MAX_OUTSTANDING_REQUESTS: usize = 64;
-/// Most questions before it gives up.
+/// Maximum number of requests in one session (D-14).
 const MAX_REQUESTS: u32 = 1 << 17;
-/// Most times that everything is compared, before the holder changes too fast.
+/// Maximum number of times that the whole tree is compared again before the session ends as
+/// diverged.
 const MAX_ROUNDS: u8 = 8;
-/// Most answers in a row that bring nothing and confirm nothing.
+/// Maximum number of consecutive responses that neither transfer nor confirm any entry.
 const MAX_UNPRODUCTIVE_RESPONSES: u32 = 512;
-/// Most entries that are listed in place of a sketch.
+/// Maximum size of a subtree for which a list request is sent instead of a sketch.
 pub(super) const MAX_LIST_LEN: u32 = 80;
 
-/// One comparison with a holder.
+/// The initiator of one sync session, as a sans-IO state machine.
+///
+/// Create it with `default()`, call [`start`](Self::start) once, and pass each response to
+/// [`handle_response`](Self::handle_response) until that reports a [`SyncOutcome`]. Use a new
+/// initiator for each session. The [module documentation](super) has an example.
+///
+/// The initiator has no timers. The caller must abandon the session if the responder stops
+/// responding, which it can do at any time by dropping the initiator.
 #[derive(Debug, Default)]
 pub struct SyncInitiator {
     outstanding: BTreeMap<RequestTag, OutstandingRequest>,
-    /// Entries that their answers will probably bring.
+    /// Number of entries that the outstanding requests are expected to deliver.
     entries_in_flight: u64,
-    /// Parts that are still to be asked about, the next one last.
+    /// Stack of subtrees that have yet to be requested.
     pub(super) tasks: Vec<SubtreeTask>,
-    /// What the holder says it has under these keys, or does not have, and no label has confirmed yet.
+    /// Unverified changes from the responder (D-11): its entry for each key, or `None` if it has
+    /// none.
     pub(super) staged: BTreeMap<TreeKey, Option<ReceivedEntry>>,
-    /// What was handed out by the last call, and is in the tree from the next one on.
+    /// Entries returned by the current call, which the caller has not merged into the tree yet.
     pub(super) unmerged: Vec<TreeEntry>,
-    /// What the holder last said of everything.
+    /// The responder's most recently stated hash of its whole tree.
     pub(super) remote_hash: Option<SubtreeHash>,
-    /// The labels of the holder's tree and of this side's when everything had been compared the last time.
+    /// The remote and local hashes at the end of the previous round.
     previous_round: Option<(Option<SubtreeHash>, SubtreeHash)>,
     rounds: u8,
-    /// Answers since something was given, or a label of some entries was right.
+    /// Number of responses since the last upload or the last verified non-empty subtree.
     pub(super) unproductive_responses: u32,
     requests_sent: u32,
     done: u64,
     outcome: Option<SyncOutcome>,
 }
 
-/// A question without its answer.
+/// A Compare request that awaits its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct OutstandingRequest {
     pub(super) task: SubtreeTask,
-    /// How long the sketch is; nothing when the holder is to tell all that it has.
+    /// Shape of the sketch that was sent, or `None` for a list request.
     pub(super) shape: Option<SketchShape>,
-    /// The label of this side's part at that time.
+    /// Local hash of the subtree when the request was sent.
     pub(super) local_hash: SubtreeHash,
 }
 
-/// A part that is to be compared.
+/// A subtree that has to be reconciled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SubtreeTask {
     pub(super) prefix: Prefix,
-    /// Entries that the holder has in it, as far as one can tell.
+    /// Estimated number of entries that the responder has in the subtree.
     pub(super) remote_count: u32,
-    /// Entries that differ in it, at most, as far as one can tell.
+    /// Estimated upper bound of the number of differing entries in the subtree.
     pub(super) diff_estimate: u32,
-    /// Whether what a sketch told about it did not fit a label.
+    /// Set if a sketch of the subtree gave a result that its hash or entry counts contradict.
     pub(super) sketch_unreliable: bool,
 }
 
@@ -108,14 +123,19 @@ impl SubtreeTask {
         }
     }
 
-    /// Entries that the holder will probably tell.
+    /// Returns the number of entries that the responder is expected to send.
     fn expected(&self) -> u64 {
         self.remote_count.min(self.diff_estimate).into()
     }
 }
 
 impl SyncInitiator {
-    /// Asks the first question, when so many entries probably differ; 0 when most likely none does.
+    /// Starts the session, and appends the first requests to `out`. The caller must send them in
+    /// order.
+    ///
+    /// `diff_estimate` is the expected number of differing entries, or 0 if the trees are probably
+    /// equal or nothing is known. A good estimate, such as the difference of the entry counts,
+    /// saves one round trip. A bad one costs bandwidth but does not affect correctness.
     pub fn start(&mut self, store: &mut impl SyncStore, diff_estimate: u32, out: &mut Vec<Bytes>) {
         self.request_root(store, diff_estimate, out);
         if SketchShape::for_differences(diff_estimate).is_none() {
@@ -129,10 +149,17 @@ impl SyncInitiator {
         }
     }
 
-    /// Takes an answer.
+    /// Handles a response, and appends any further requests to `out`. The caller must send them in
+    /// order.
+    ///
+    /// The caller must merge [`SyncProgress::received`] into `store` before the next call. A
+    /// response that matches no outstanding request is ignored.
     ///
     /// # Errors
-    /// [`DecodeError`] for what no honest holder sends; nothing has changed, and the question is still open.
+    ///
+    /// Returns [`DecodeError`] if the response is malformed or inconsistent with its request (D-9),
+    /// which an honest responder never causes. The request stays outstanding and nothing is
+    /// appended to `out`.
     pub fn handle_response(
         &mut self,
         store: &mut impl SyncStore,
@@ -142,7 +169,7 @@ impl SyncInitiator {
         self.unmerged.clear();
         let (tag, response) = SyncResponse::decode(response)?;
         let Some(request) = self.outstanding.get(&tag).copied() else {
-            // It belongs to a comparison that has ended.
+            // D-8: the response belongs to a session that has ended.
             return Ok(self.progress(Vec::new()));
         };
         let mut received = self.process_response(store, request, response, out)?;
@@ -175,7 +202,7 @@ impl SyncInitiator {
         }
     }
 
-    /// Ends the comparison.
+    /// Ends the session and discards all outstanding and staged work.
     pub(super) fn finish(&mut self, outcome: SyncOutcome) {
         self.outcome = Some(outcome);
         self.outstanding.clear();
@@ -184,7 +211,10 @@ impl SyncInitiator {
         self.staged.clear();
     }
 
-    /// Asks about the next parts, and about everything when there is none. Returns what was staged, when all of it fits now.
+    /// Requests the next subtrees. Once none remain, ends the session or compares the whole tree
+    /// again.
+    ///
+    /// Returns the staged entries if the hash of the whole tree now verifies them.
     fn advance(&mut self, store: &mut impl SyncStore, out: &mut Vec<Bytes>) -> Vec<ReceivedEntry> {
         self.request_subtrees(store, out);
         if self.outcome.is_some() || !self.outstanding.is_empty() {
@@ -198,7 +228,8 @@ impl SyncInitiator {
             self.finish(SyncOutcome::Converged);
         } else if self.previous_round == Some((self.remote_hash, hash)) || self.rounds == MAX_ROUNDS
         {
-            // One side does not take what it is given, or the holder changes all the time.
+            // A whole round changed nothing, so one side rejects entries; or the responder keeps
+            // changing.
             self.finish(SyncOutcome::Diverged);
         } else {
             self.previous_round = Some((self.remote_hash, hash));
@@ -208,9 +239,9 @@ impl SyncInitiator {
         received
     }
 
-    // ---- this side, with what is known of the holder ----
+    // ---- The local tree with unmerged and staged changes applied ----
 
-    /// What is handed out is in the tree soon; what is staged, perhaps.
+    /// Returns the unmerged and staged changes within a subtree, in the order in which they apply.
     fn pending_changes(&self, prefix: &Prefix) -> Vec<TreeChange> {
         let staged = self
             .staged
@@ -264,7 +295,7 @@ impl SyncInitiator {
         diff_estimator(&estimator_cells)
     }
 
-    // ---- questions ----
+    // ---- Requests ----
 
     fn request_root(
         &mut self,
@@ -272,12 +303,13 @@ impl SyncInitiator {
         diff_estimate: u32,
         out: &mut Vec<Bytes>,
     ) {
-        // Where a sketch would be too short it need not travel.
+        // If no sketch is large enough, send the cheapest one just to obtain the hash and the
+        // estimator.
         let shape = SketchShape::for_differences(diff_estimate).unwrap_or(SketchShape::SHORTEST);
         self.send_request(store, SubtreeTask::new(Prefix::ALL, 0, 0), Some(shape), out);
     }
 
-    /// Asks about the next parts, as far as there may be open questions.
+    /// Sends requests for pending subtrees until the request window is full.
     fn request_subtrees(&mut self, store: &mut impl SyncStore, out: &mut Vec<Bytes>) {
         while self.outcome.is_none()
             && self.outstanding.len() < MAX_OUTSTANDING_REQUESTS
@@ -303,11 +335,13 @@ impl SyncInitiator {
                 self.send_request(store, task, None, out)
             };
         }
-        // All of a smaller part is one spot.
+        // T-5: all keys in a subtree of depth 32 or more have the same fingerprint, so it has no
+        // sketch.
         let shape =
             SketchShape::for_differences(task.diff_estimate).filter(|_| task.prefix.bits() < 32);
         let cells = shape.map_or(MAX_CELLS, SketchShape::cells);
-        // Before the holder has said anything, who knows which side has more?
+        // Until the responder has stated its hash, assume that the differences are split between
+        // both sides.
         let remote_only = if self.remote_hash.is_some() {
             task.diff_estimate
         } else {
@@ -316,7 +350,8 @@ impl SyncInitiator {
                 .saturating_sub(local_count)
                 / 2
         };
-        // A list tells what both have, too.
+        // A list also transfers the common entries, so it pays off only if they are smaller than
+        // the sketch.
         let list_is_cheaper = || {
             let common = task.remote_count.saturating_sub(remote_only) as usize;
             common * TreeEntry::LEN <= cells * 8 || task.prefix.bits() >= 32
@@ -326,7 +361,7 @@ impl SyncInitiator {
         } else if shape.is_some() {
             self.send_request(store, task, shape, out);
         } else {
-            // By chance one half has more.
+            // Allow one standard deviation, because the differences do not split evenly.
             self.split(
                 &task,
                 1,
@@ -335,15 +370,16 @@ impl SyncInitiator {
         }
     }
 
-    /// Whether parts are being compared, besides the question whose answer is taken.
+    /// Returns `true` if there are outstanding or pending requests besides the one being handled.
     pub(super) fn has_other_requests(&self) -> bool {
         self.outstanding.len() > 1 || !self.tasks.is_empty()
     }
 
-    /// Asks about the parts so many bits below, the first one first, in each of which so many entries differ at most.
+    /// Replaces a task by one for each descendant `bits` levels down, each with `diff_estimate`.
+    /// The smallest prefix is requested first.
     fn split(&mut self, task: &SubtreeTask, bits: u32, diff_estimate: u32) {
         if u32::from(task.prefix.bits()) + bits > 255 {
-            // Nobody has so many entries with one beginning.
+            // No honest tree has this many entries with such a long common prefix.
             return self.finish(SyncOutcome::Aborted);
         }
         let children = descendants(&task.prefix, bits)
@@ -386,7 +422,7 @@ impl SyncInitiator {
     }
 }
 
-/// The key of a change, and its entry afterwards.
+/// Returns the key that a change affects, and its entry after the change.
 fn key_and_entry(change: &TreeChange) -> (TreeKey, Option<&TreeEntry>) {
     match change {
         TreeChange::Put(entry) => (entry.key, Some(entry)),
@@ -394,7 +430,7 @@ fn key_and_entry(change: &TreeChange) -> (TreeKey, Option<&TreeEntry>) {
     }
 }
 
-/// What makes this side's tree into what the holder says of a key.
+/// Converts a staged item into the change that makes the local tree match the responder's.
 pub(super) fn staged_change((key, remote): (&TreeKey, &Option<ReceivedEntry>)) -> TreeChange {
     remote
         .as_ref()

@@ -1,4 +1,4 @@
-//! The half that answers. It keeps nothing between two questions.
+//! The stateless responder of a sync session (D-1 to D-7).
 
 use alloc::vec::Vec;
 
@@ -9,16 +9,27 @@ use super::{MAX_SYNC_MESSAGE_LEN, ReceivedEntry, SyncStore, diff_estimator};
 use crate::protocol::data::tree::{Prefix, SketchShape, SubtreeHash, TreeEntry};
 use crate::wire::DecodeError;
 
-/// Most entries whose sketch is computed for one question, a fraction of a millisecond's work.
+/// Maximum number of entries over which a sketch is computed for one request (D-7). That takes less
+/// than a millisecond.
 const MAX_UNCACHED_SKETCH_ENTRIES: u32 = 8_192;
 
-/// When the numbers of entries differ by so few, most likely that many entries differ. An overview would cost more than it saves.
+/// Differences in entry count that probably equal the number of differing entries, so that an
+/// estimator is not worth its size (D-5).
 const SMALL_COUNT_GAP: core::ops::RangeInclusive<u32> = 1..=16;
 
-/// Answers a question, and returns what the asker gave: to be merged before the next call.
+/// Handles one request of a sync session as the responder.
+///
+/// For a comparison request, appends exactly one response of at most [`MAX_SYNC_MESSAGE_LEN`] bytes
+/// to `out` and returns no entries. For an upload, appends nothing and returns the uploaded
+/// entries. The caller must validate and merge those before it handles the next request.
+///
+/// The responder keeps no state and never changes the tree's entries, so one store can serve any
+/// number of initiators.
 ///
 /// # Errors
-/// [`DecodeError`] for what no honest asker sends; there is no answer to it.
+///
+/// Returns [`DecodeError`] if the request is malformed or [`SyncStore::decode_entry`] rejects an
+/// uploaded payload. Nothing is appended to `out`.
 pub fn respond(
     store: &mut impl SyncStore,
     request: &[u8],
@@ -51,7 +62,10 @@ pub fn respond(
     Ok(Vec::new())
 }
 
-/// All that differs in a part, if the cells are enough to tell; without any, all that is in it.
+/// Builds the Difference response for a subtree: all its entries if `cells` is empty (D-3), and
+/// otherwise the decoded differences (D-4).
+///
+/// Returns `None` if the sketch is too short, or the response would be too long or too expensive.
 fn difference(
     store: &mut impl SyncStore,
     prefix: &Prefix,

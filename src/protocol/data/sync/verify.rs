@@ -1,4 +1,4 @@
-//! How the asker checks the holder's answers, and takes what they bring.
+//! Verification of the responder's responses against its subtree hashes (D-9 to D-12).
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -16,14 +16,14 @@ use crate::protocol::data::tree::{
 };
 use crate::wire::DecodeError;
 
-/// Most entries that wait for a label.
+/// Maximum number of staged, unverified entries (D-15).
 const MAX_STAGED: usize = 8_192;
 
-/// What the holder says that a part of its tree is: this side's without some, and with others.
+/// A decoded Difference response: the responder's subtree, expressed as changes to the local one.
 struct SubtreeDelta {
     prefix: Prefix,
     hash: SubtreeHash,
-    /// Without all that this side has there.
+    /// Set for the response to a list request, which replaces the local subtree entirely.
     is_list: bool,
     absent: Vec<KeyFingerprint>,
     entries: Vec<ReceivedEntry>,
@@ -90,24 +90,26 @@ impl SyncInitiator {
         Ok(Vec::new())
     }
 
-    /// Asks about a part again, because more differs than the last question could tell. The numbers are the holder's entries there, and
-    /// this side's.
+    /// Schedules a subtree again because it has more differences than the last request could
+    /// resolve.
     fn retry_with_larger_estimate(
         &mut self,
         task: SubtreeTask,
         shape: Option<SketchShape>,
         [remote_count, local_count]: [u32; 2],
     ) {
-        // Parts are under way where that much was expected.
+        // If a large difference was expected from the start, the subtrees have already been
+        // requested.
         if task.prefix == Prefix::ALL && self.has_other_requests() {
             return;
         }
-        // A list that was too long is no better a second time.
+        // Treat a list that was too long like the longest sketch, so that the subtree is split.
         let (capacity, count_gap) = (
             shape.unwrap_or(SketchShape::LONGEST).capacity(),
             remote_count.abs_diff(local_count),
         );
-        // When one side has nearly so many more, it is these.
+        // If the gap between the counts is at least 80 % of the estimate, it is the better
+        // estimate.
         let gap_explains_estimate = task.diff_estimate - task.diff_estimate / 5 <= count_gap;
         let likely = if gap_explains_estimate {
             count_gap
@@ -115,7 +117,8 @@ impl SyncInitiator {
             task.diff_estimate + task.diff_estimate / 16
         };
         let diff_estimate = likely.max(capacity + capacity / 2 + 1);
-        // Somebody chose keys that begin alike: labels lead there. An overview tells no more than some thousand.
+        // An estimate far below the count gap means that the differing keys share a prefix, so
+        // descend by hash. The cap is needed because the estimator saturates at a few thousand.
         let sketch_unreliable = task.sketch_unreliable
             || shape.is_some() && (1..=count_gap.min(1_024) / 4).contains(&task.diff_estimate);
         let remote_count = if shape.is_none() {
@@ -131,7 +134,7 @@ impl SyncInitiator {
         });
     }
 
-    /// Takes what is staged when the label of everything confirms it.
+    /// Returns the staged entries if the responder's hash of the whole tree verifies them.
     pub(super) fn verify_staged(
         &mut self,
         store: &mut impl SyncStore,
@@ -152,8 +155,10 @@ impl SyncInitiator {
             .unwrap_or_default()
     }
 
-    /// Takes what the holder says when its label confirms it: returns what this side lacks, and gives what the holder lacks.
-    /// Otherwise it is kept until another answer makes it fit.
+    /// Verifies a delta against its subtree hash (D-10).
+    ///
+    /// On success, uploads the entries that the responder needs and returns those that the local
+    /// side needs (D-12). On failure, stages the delta (D-11) and returns `None`.
     fn verify_delta(
         &mut self,
         store: &mut impl SyncStore,
@@ -226,7 +231,8 @@ impl SyncInitiator {
                 (None, remote) => received.extend(remote),
             }
         }
-        // Of parts that are empty at both sides there is no end, if the holder lies about how many entries it has.
+        // Empty subtrees are not progress: a responder that inflates its counts could supply them
+        // forever.
         if delta.hash.count() > 0 || !to_upload.is_empty() {
             self.unproductive_responses = 0;
         }
@@ -234,18 +240,21 @@ impl SyncInitiator {
         Some(received)
     }
 
-    /// Asks about a part again of which something was said that does not fit its label.
+    /// Decides how to continue after a delta failed verification.
     fn handle_hash_mismatch(&mut self, delta: &SubtreeDelta, has_changed: bool) {
         let task = SubtreeTask::new(delta.prefix, delta.hash.count(), 2);
         if delta.is_list {
-            // That does not depend on anything that this side has.
+            // D-11: a list does not depend on local state, so the responder has contradicted
+            // itself.
             self.finish(SyncOutcome::Aborted);
         } else if has_changed {
-            // Everything is compared again in any case.
+            // The local subtree changed after the request, so retry it. The whole tree is compared
+            // again anyway.
             self.tasks
                 .extend(Some(task).filter(|task| task.prefix != Prefix::ALL));
         } else {
-            // Two entries are in the same cells, or one has the same weight in both versions: labels lead there.
+            // Two entries share their cells, or two versions have the same weight. Descend into
+            // smaller subtrees.
             self.tasks.push(SubtreeTask {
                 sketch_unreliable: true,
                 ..task
@@ -254,7 +263,10 @@ impl SyncInitiator {
     }
 }
 
-/// About how many entries differ, as two overviews tell: as many as it takes to meet so many parts by chance.
+/// Estimates the number of differing entries from two estimators.
+///
+/// The result is the expected number of uniformly random keys needed to hit as many of the 512
+/// cells as differ (the coupon collector's sum).
 fn estimate_differences(local: &DiffEstimator, remote: &DiffEstimator) -> u32 {
     let xor = local
         .iter()
@@ -263,7 +275,7 @@ fn estimate_differences(local: &DiffEstimator, remote: &DiffEstimator) -> u32 {
     let differing_cells = xor
         .map(|bits| u32::from(bits & 0xf0 > 0) + u32::from(bits & 0x0f > 0))
         .sum::<u32>();
-    // One in sixteen looks the same.
+    // Correct for the 1 in 16 differing cells whose four bits are equal by chance.
     let occupied = (differing_cells * 16 / 15).min(511);
     (0..occupied)
         .map(|filled| (512 << 8) / (512 - filled))

@@ -1,11 +1,10 @@
-//! A long array that takes little more memory than what it has.
+//! A vector with little spare capacity, used as an arena for the trie.
 
 use alloc::vec::Vec;
 use core::ops::{Index, IndexMut};
 
-/// Things by number, without a gap: only the last can go.
-///
-/// A `Vec` by itself has room for twice as many when it has grown.
+/// A `Vec` with `u32` indices that grows by one eighth instead of doubling, and shrinks when it is
+/// half empty.
 #[derive(Clone)]
 pub(super) struct CompactVec<T>(Vec<T>);
 
@@ -18,7 +17,7 @@ impl<T> CompactVec<T> {
         self.0.len()
     }
 
-    /// Adds a thing and returns its number.
+    /// Appends an item and returns its index.
     pub(super) fn push(&mut self, item: T) -> u32 {
         let index =
             u32::try_from(self.len()).expect("memory ends before four thousand million entries");
@@ -37,7 +36,7 @@ impl<T> CompactVec<T> {
         item
     }
 
-    /// Room for an eighth more.
+    /// Returns the spare capacity to keep after a reallocation.
     fn headroom(&self) -> usize {
         self.len() / 8 + 4
     }
@@ -45,7 +44,7 @@ impl<T> CompactVec<T> {
 
 #[cfg(test)]
 impl<T> CompactVec<T> {
-    /// How many things its memory has room for.
+    /// Returns the number of items that fit without reallocating.
     pub(super) fn capacity(&self) -> usize {
         self.0.capacity()
     }

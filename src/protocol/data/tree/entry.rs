@@ -1,25 +1,28 @@
-//! What the tree holds, and the names of its parts.
+//! Tree entries, changes to them, and the key prefixes that identify subtrees.
 
 use core::fmt;
 
 use super::super::{EntryHash, EntryVersion, TreeKey};
 
-/// One entry of a [`Tree`](super::Tree): which key, how new, and the hash of what its author signed. 72 bytes.
+/// An entry of a [`Tree`](super::Tree): a key, a version, and a hash of the content.
+///
+/// The tree does not store the content itself. Of two entries with the same key, the one with the
+/// greater `(version, hash)` wins (T-1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TreeEntry {
-    /// The entry's place.
+    /// The entry's key, which determines its position in the tree.
     pub key: TreeKey,
-    /// When it was written; of two entries with one key the larger one stays, and of equal ones that with the larger header.
+    /// The entry's version. For equal keys, the greater version wins.
     pub version: EntryVersion,
-    /// What it says.
+    /// Hash of the entry's content. For equal keys and versions, the greater hash wins.
     pub hash: EntryHash,
 }
 
 impl TreeEntry {
-    /// Bytes of an encoded entry.
+    /// Length of an encoded entry in bytes.
     pub const LEN: usize = 72;
 
-    /// Key, version in big-endian, header.
+    /// Encodes the entry as its key (32 bytes), big-endian version (8 bytes) and hash (32 bytes).
     #[must_use]
     pub fn to_bytes(&self) -> [u8; Self::LEN] {
         let mut bytes = [0; Self::LEN];
@@ -33,7 +36,8 @@ impl TreeEntry {
         bytes[40..].copy_from_slice(&self.hash.0);
     }
 
-    /// The entry that [`to_bytes`](Self::to_bytes) wrote.
+    /// Decodes an entry that was encoded by [`to_bytes`](Self::to_bytes). Every 72-byte array is
+    /// valid.
     #[must_use]
     pub fn from_bytes(bytes: &[u8; Self::LEN]) -> Self {
         let (key, rest) = bytes.split_first_chunk().expect("72 is more than 32");
@@ -45,29 +49,29 @@ impl TreeEntry {
         }
     }
 
-    /// Whether it stays when it meets `other` under the same key.
+    /// Returns `true` if this entry wins against `other`, which has the same key (T-1).
     pub(super) fn is_newer(&self, other: &Self) -> bool {
         (self.version, self.hash) > (other.version, other.hash)
     }
 }
 
-/// What an [`insert`](super::Tree::insert) did.
+/// The result of [`Tree::insert`](super::Tree::insert).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Insertion {
-    /// The key was not there.
+    /// The key was not in the tree, and the entry was added.
     New,
-    /// The key had this older entry.
+    /// The entry replaced this older entry.
     Replaced(TreeEntry),
-    /// Nothing: the key has this entry already, or a newer one.
+    /// The tree already has this entry or a newer one for the key.
     Unchanged,
 }
 
-/// A change to try with [`root_after`](super::Tree::root_after).
+/// A hypothetical change for [`Tree::root_after`](super::Tree::root_after).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TreeChange {
-    /// The key has this entry, whatever it had.
+    /// Sets the key's entry, even if the tree has a newer one.
     Put(TreeEntry),
-    /// The key has none.
+    /// Removes the key's entry, if there is one.
     Remove(TreeKey),
 }
 
@@ -80,22 +84,25 @@ impl TreeChange {
     }
 }
 
-/// The first bits of a key: a part of the tree.
+/// A key prefix of 0 to 256 bits, which identifies the subtree of all keys that start with it.
+///
+/// Bits are counted from the most significant bit of the first byte.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Prefix {
-    /// Zero behind the prefix.
+    /// The prefix, padded with zero bits.
     first: TreeKey,
     bits: u16,
 }
 
 impl Prefix {
-    /// That of all keys.
+    /// The empty prefix, which identifies the whole tree.
     pub const ALL: Self = Self {
         first: TreeKey([0; 32]),
         bits: 0,
     };
 
-    /// The first `bits` of a key, at most 256.
+    /// Returns the prefix that consists of the first `bits` bits of `key`. Values above 256 are
+    /// treated as 256.
     #[must_use]
     pub fn new(key: &TreeKey, bits: u16) -> Self {
         let bits = bits.min(256);
@@ -108,25 +115,26 @@ impl Prefix {
         Self { first, bits }
     }
 
-    /// How many bits.
+    /// Returns the length of the prefix in bits, which is the depth of its subtree.
     #[must_use]
     pub const fn bits(&self) -> u16 {
         self.bits
     }
 
-    /// The smallest key that begins so.
+    /// Returns the smallest key that starts with this prefix.
     #[must_use]
     pub const fn first(&self) -> &TreeKey {
         &self.first
     }
 
-    /// Whether a key begins so.
+    /// Returns `true` if `key` starts with this prefix.
     #[must_use]
     pub fn contains(&self, key: &TreeKey) -> bool {
         Self::new(key, self.bits).first == self.first
     }
 
-    /// The two halves, that of the smaller keys first; none of a whole key.
+    /// Returns this prefix extended by a 0 bit and by a 1 bit, or `None` if it is already 256 bits
+    /// long.
     #[must_use]
     pub fn children(&self) -> Option<[Self; 2]> {
         if self.bits == 256 {
@@ -155,7 +163,7 @@ impl fmt::Debug for Prefix {
     }
 }
 
-/// The bit of a key that chooses the way at a depth.
+/// Returns bit `depth` of `key`: `false` selects the left child, and `true` the right child.
 pub(super) fn key_bit(key: &TreeKey, depth: u16) -> bool {
     key.0[usize::from(depth / 8)] & (0x80 >> (depth % 8)) != 0
 }

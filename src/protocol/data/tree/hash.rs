@@ -1,4 +1,4 @@
-//! The hashes of the tree.
+//! Subtree hashes and the Merkle root (T-2 to T-4).
 
 use core::fmt;
 
@@ -7,34 +7,42 @@ use sha2::block_api::compress256;
 use super::entry::{Prefix, TreeEntry, key_bit};
 use crate::ids::hash_name;
 
-/// Entries that a part of the tree may have at most and still be a single bucket.
+/// Maximum number of entries in a leaf bucket. A subtree with more entries is a branch.
 ///
-/// With fewer, an entry takes more memory; with more, a change takes longer.
+/// Smaller buckets would use more memory per entry, and larger ones would make updates slower. The
+/// value affects the root, so it is part of the protocol.
 pub const MAX_BUCKET_LEN: usize = 16;
 
 hash_name! {
-    /// The hash of a whole tree: equal for equal sets of entries, and for no others that anybody can find.
+    /// The 32-byte Merkle root of a [`Tree`](super::Tree).
+    ///
+    /// Two trees have the same root exactly if they hold the same entries, barring a collision in
+    /// SHA-256 truncated to 224 bits.
     Root
 }
 
-/// What commits to a part of a tree: 28 bytes of SHA-256 and the number of entries in it, u32 in big-endian.
+/// A commitment to the entries of a subtree: 28 bytes of SHA-256, followed by the entry count as a
+/// big-endian `u32`.
 ///
-/// A label is trusted when the root or another trusted label was made from it.
+/// A subtree hash, including its count, can be trusted if a trusted root or parent hash was
+/// computed from it (T-4).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SubtreeHash(pub [u8; 32]);
 
 impl SubtreeHash {
-    /// That of no entries.
+    /// The hash of an empty subtree: 32 zero bytes.
     pub const EMPTY: Self = Self([0; 32]);
 
-    /// How many entries it commits to.
+    /// Returns the number of entries in the subtree.
     #[must_use]
     pub const fn count(&self) -> u32 {
         u32::from_be_bytes([self.0[28], self.0[29], self.0[30], self.0[31]])
     }
 
-    /// The label of the part that has exactly these entries; nothing when they are not in the order of keys, a key is there
-    /// twice, or one does not belong there.
+    /// Computes the hash of the subtree at `prefix` that contains exactly `entries`.
+    ///
+    /// Returns `None` if the keys are not strictly ascending, or if a key does not start with
+    /// `prefix` (T-3).
     #[must_use]
     pub fn from_entries(entries: &[TreeEntry], prefix: &Prefix) -> Option<Self> {
         let sorted = entries.is_sorted_by(|a, b| a.key < b.key);
@@ -45,7 +53,8 @@ impl SubtreeHash {
         (sorted && in_subtree).then(|| Self::from_sorted(entries, prefix.bits()))
     }
 
-    /// Of entries in the order of keys, each key once, whose first `depth` bits are the same.
+    /// Computes the hash of entries whose keys are strictly ascending and share their first `depth`
+    /// bits.
     pub(super) fn from_sorted(entries: &[TreeEntry], depth: u16) -> Self {
         if entries.len() <= MAX_BUCKET_LEN {
             return Self::from_bucket(entries);
@@ -58,13 +67,16 @@ impl SubtreeHash {
         )
     }
 
-    /// The label of a part from those of its halves, which together have more than [`BUCKET`] entries.
+    /// Computes the hash of a branch from the hashes of its children.
+    ///
+    /// The children must have more than [`MAX_BUCKET_LEN`] entries in total. A smaller subtree is a
+    /// bucket, whose hash must be computed with [`from_entries`](Self::from_entries).
     #[must_use]
     pub fn from_children(left: &Self, right: &Self) -> Self {
         BranchHasher::new(&[*left, *right]).finish()
     }
 
-    /// The root of a tree with this label at its top.
+    /// Returns the Merkle root of a tree, given that `self` is the hash of the whole tree.
     #[must_use]
     pub fn root(&self) -> Root {
         let mut blocks = const { padded::<1>(b"interbot tree 1\0", 48) };
@@ -72,7 +84,7 @@ impl SubtreeHash {
         Root(words_to_bytes(sha256(&blocks)))
     }
 
-    /// Of at most [`BUCKET`] entries in the order of keys.
+    /// Computes the hash of a bucket of at most [`MAX_BUCKET_LEN`] entries in key order.
     pub(super) fn from_bucket<'a>(entries: impl IntoIterator<Item = &'a TreeEntry>) -> Self {
         let mut blocks =
             const { padded::<{ bucket_blocks(MAX_BUCKET_LEN) }>(b"interbot bucket\0", 0) };
@@ -96,7 +108,7 @@ impl SubtreeHash {
     }
 }
 
-/// What is hashed for a branch.
+/// The padded SHA-256 input for a branch: the domain string and the two child hashes.
 pub(super) struct BranchHasher([[u8; 64]; 2]);
 
 impl BranchHasher {
@@ -114,7 +126,7 @@ impl BranchHasher {
         hashes.as_chunks_mut().0[side] = hash.0;
     }
 
-    /// How many entries there are in both.
+    /// Returns the total number of entries in both children.
     #[inline]
     pub(super) fn count(&self) -> u32 {
         let bytes = self.0.as_flattened();
@@ -142,12 +154,13 @@ impl fmt::Debug for SubtreeHash {
     }
 }
 
-/// Blocks of SHA-256 that a bucket of so many entries takes.
+/// Returns the number of SHA-256 blocks needed to hash a bucket of `entries` entries.
 const fn bucket_blocks(entries: usize) -> usize {
     (16 + entries * TreeEntry::LEN + 9).div_ceil(64)
 }
 
-/// Blocks for `length` bytes that begin with a tag.
+/// Returns zeroed blocks that start with `tag`. If `length` is not 0, they are padded for a message
+/// of that length.
 const fn padded<const BLOCKS: usize>(tag: &[u8; 16], length: usize) -> [[u8; 64]; BLOCKS] {
     let mut blocks = [[0; 64]; BLOCKS];
     let (head, _) = blocks.as_flattened_mut().split_at_mut(16);
@@ -158,17 +171,18 @@ const fn padded<const BLOCKS: usize>(tag: &[u8; 16], length: usize) -> [[u8; 64]
     blocks
 }
 
-/// Marks the end of a message in blocks that are zero after it.
+/// Writes the SHA-256 padding for a message of `length` bytes. The bytes after the message must be
+/// zero.
 const fn pad(blocks: &mut [u8], length: usize) {
     blocks[length] = 0x80;
     let (_, end) = blocks.split_at_mut(blocks.len() - 8);
     end.copy_from_slice(&(length as u64 * 8).to_be_bytes());
 }
 
-/// SHA-256 of padded blocks.
+/// Computes SHA-256 over blocks that are already padded.
 ///
-/// Labels are hashed by the million, and the general hasher takes up to half as long again: it copies what it is given, and
-/// wipes itself.
+/// This calls the compression function directly. Building a tree hashes millions of nodes, and the
+/// streaming hasher is up to 50 % slower because it buffers its input and zeroises its state.
 fn sha256(blocks: &[[u8; 64]]) -> [u32; 8] {
     let mut state = [
         0x6a09_e667,

@@ -1,7 +1,14 @@
-//! A Merkle tree of entries: two bots have the same data exactly when their roots are equal.
+//! A history-independent Merkle trie: two trees have the same root exactly if they hold the same
+//! entries.
 //!
-//! A binary trie over keys that are hashes, with buckets at its ends, after Merkle (1987). Its shape follows from the entries alone;
-//! [the manual](crate::manual) has the bytes, so that the same roots can be made elsewhere.
+//! The tree is a binary trie over 256-bit keys whose leaves are buckets of up to 16 entries. Each
+//! node is hashed as in Merkle, "A Digital Signature Based on a Conventional Encryption Function"
+//! (1987), and its hash also commits to the number of entries below it. The tree additionally
+//! maintains an invertible Bloom lookup table, which the [`sync`](super::sync) module uses to find
+//! the differences between two trees.
+//!
+//! The entry point is [`Tree`]. Rules T-1 to T-8 of the [specification](crate::manual::data) define
+//! the hashes byte by byte, so other implementations can compute the same roots.
 
 mod compact_vec;
 mod entry;
@@ -22,35 +29,55 @@ use super::TreeKey;
 use crate::macros::brief_debug;
 use trie::Trie;
 
-/// A set of entries, one for each key, whose [`Root`] depends on nothing but the entries: not on their order, and not on what
-/// was there before.
+/// An in-memory Merkle trie that maps each [`TreeKey`] to its newest [`TreeEntry`].
 ///
-/// Of two entries with one key the newer stays, so trees that are given the same entries in any order end up equal. With n
-/// entries, a change and the root after it cost about log₂(n / 11) + 8 hashes of 64 bytes; many changes before one root share
-/// most of them. An entry takes about 85 bytes of memory.
+/// The tree is a last-writer-wins map, which is a CRDT: trees that receive the same entries in any
+/// order have the same [`Root`]. The root depends only on the current entries, not on the history
+/// of insertions and removals, nor on the seed. Use the [`sync`](super::sync) module to reconcile
+/// two trees.
+///
+/// # Performance
+///
+/// Hashes are computed lazily, which is why [`root`](Self::root) takes `&mut self`. With n entries,
+/// one change followed by `root` rehashes one bucket and about log₂(n / 11) branches. A batch of
+/// changes shares most of that work. An entry uses about 85 bytes of memory.
+///
+/// # Adversarial keys
+///
+/// Keys should be outputs of a keyed hash, so that peers cannot choose them. Chosen keys do not
+/// affect correctness or the depth of other keys, but can lengthen their own paths to 256 branches
+/// and use up to 1,300 bytes per entry.
+///
+/// # Examples
 ///
 /// ```
-/// use interbot::protocol::data::{TreeChange, EntryHash, Insertion, TreeKey, Tree, TreeEntry, EntryVersion};
+/// use interbot::protocol::data::{
+///     EntryHash, EntryVersion, Insertion, Tree, TreeChange, TreeEntry, TreeKey,
+/// };
 ///
-/// let entry = |key, version| TreeEntry { key: TreeKey([key; 32]), version: EntryVersion(version), header: EntryHash([0; 32]) };
+/// let entry = |key, version| TreeEntry {
+///     key: TreeKey([key; 32]),
+///     version: EntryVersion(version),
+///     hash: EntryHash([0; 32]),
+/// };
+/// let seed = [7; 32];
 ///
-/// let mut ours = Tree::new([7; 32]);
-/// assert_eq!(ours.insert(entry(1, 10)), Insertion::New);
-/// assert_eq!(ours.insert(entry(1, 12)), Insertion::Replaced(entry(1, 10)));
-/// assert_eq!(ours.insert(entry(1, 11)), Insertion::Kept);
+/// // The newest version of a key wins, regardless of the order of insertion.
+/// let mut local = Tree::new(seed);
+/// assert_eq!(local.insert(entry(1, 10)), Insertion::New);
+/// assert_eq!(local.insert(entry(1, 12)), Insertion::Replaced(entry(1, 10)));
+/// assert_eq!(local.insert(entry(1, 11)), Insertion::Unchanged);
 ///
-/// let mut theirs = Tree::build([7; 32], vec![entry(2, 10), entry(1, 12)]);
-/// assert_ne!(ours.root(), theirs.root());
-/// // What would it be with their other entry?
-/// assert_eq!(ours.root_after(&[TreeChange::Put(entry(2, 10))]), theirs.root());
+/// let mut remote = Tree::build(seed, vec![entry(2, 10), entry(1, 12)]);
+/// assert_ne!(local.root(), remote.root());
 ///
-/// theirs.remove(&TreeKey([2; 32]));
-/// assert_eq!(ours.root(), theirs.root());
+/// // Check that one entry accounts for the difference, without inserting it.
+/// assert_eq!(local.root_after(&[TreeChange::Put(entry(2, 10))]), remote.root());
+///
+/// // A removed entry leaves no trace in the root.
+/// remote.remove(&TreeKey([2; 32]));
+/// assert_eq!(local.root(), remote.root());
 /// ```
-///
-/// # Hostile keys
-/// Keys are to be hashes that nobody can choose. Whoever can choose them makes the way to them longer, up to 256 hashes and 1,300
-/// bytes for each entry, but to nobody else's.
 #[derive(Clone)]
 pub struct Tree {
     trie: Trie,
@@ -58,15 +85,19 @@ pub struct Tree {
 }
 
 impl Tree {
-    /// An empty tree. The seed keys the sketch: trees that are to be compared by it need the same.
+    /// Creates an empty tree.
+    ///
+    /// `seed` keys the sketches and does not affect the root. Trees that sync with each other must
+    /// use the same seed.
     #[must_use]
     pub fn new(seed: [u8; 32]) -> Self {
         Self::build(seed, Vec::new())
     }
 
-    /// The tree of these entries, in any order; of several with one key the newest stays.
+    /// Builds a tree from entries in any order. If several have the same key, the newest is kept.
     ///
-    /// Several times as fast as one [`insert`](Self::insert) after the other, and it needs no second copy of the entries.
+    /// This is several times faster than repeated [`insert`](Self::insert), and reuses the vector's
+    /// allocation. `seed` is as for [`new`](Self::new).
     #[must_use]
     pub fn build(seed: [u8; 32], mut entries: Vec<TreeEntry>) -> Self {
         entries.sort_unstable();
@@ -79,7 +110,7 @@ impl Tree {
         }
     }
 
-    /// Puts an entry in, unless its key has an equal or newer one.
+    /// Inserts `entry`, unless the tree has an equal or newer entry for its key.
     pub fn insert(&mut self, entry: TreeEntry) -> Insertion {
         let insertion = self.trie.insert(entry);
         match &insertion {
@@ -90,32 +121,39 @@ impl Tree {
         insertion
     }
 
-    /// Takes a key's entry out.
+    /// Removes and returns the entry for `key`, or returns `None` if there is none.
+    ///
+    /// This leaves no tombstone, so a sync session with a tree that still has the entry restores
+    /// it.
     pub fn remove(&mut self, key: &TreeKey) -> Option<TreeEntry> {
         let old = self.trie.remove(key)?;
         self.update_sketch(Some(&old), None);
         Some(old)
     }
 
-    /// The hash of all entries.
+    /// Returns the Merkle root, rehashing the nodes that have changed since the last call.
     pub fn root(&mut self) -> Root {
         self.subtree_hash(&Prefix::ALL).root()
     }
 
-    /// What the root would be after these changes, in their order; the tree stays as it is.
+    /// Returns the root that the tree would have after `changes`, without modifying its entries.
     ///
-    /// Costs what the changes would.
+    /// If several changes affect one key, the last one applies. The cost is similar to that of
+    /// making the changes.
     pub fn root_after(&mut self, changes: &[TreeChange]) -> Root {
         self.subtree_hash_after(&Prefix::ALL, changes).root()
     }
 
-    /// What commits to the entries whose keys begin so: where it is equal to another tree's, they have the same there.
+    /// Returns the hash of the entries whose keys start with `prefix`.
+    ///
+    /// Two trees have the same entries under a prefix exactly if these hashes are equal.
     pub fn subtree_hash(&mut self, prefix: &Prefix) -> SubtreeHash {
         self.trie.refresh();
         self.trie.subtree_hash(prefix)
     }
 
-    /// What a part's label would be after these changes, which are all in it, in their order.
+    /// Returns the hash that a subtree would have after `changes`, which must all lie within
+    /// `prefix`.
     pub(crate) fn subtree_hash_after(
         &mut self,
         prefix: &Prefix,
@@ -131,35 +169,35 @@ impl Tree {
         self.trie.subtree_hash_after(prefix, &changes)
     }
 
-    /// How many entries there are.
+    /// Returns the number of entries.
     #[must_use]
     pub fn len(&self) -> usize {
         self.trie.len()
     }
 
-    /// Whether there are none.
+    /// Returns `true` if the tree has no entries.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// A key's entry.
+    /// Returns the entry for `key`, or `None` if there is none.
     #[must_use]
     pub fn get(&self, key: &TreeKey) -> Option<TreeEntry> {
         self.trie.get(key).copied()
     }
 
-    /// All entries, in the order of keys.
+    /// Iterates over all entries in ascending key order.
     pub fn iter(&self) -> impl Iterator<Item = TreeEntry> + use<'_> {
         self.iter_prefix(&Prefix::ALL)
     }
 
-    /// The entries whose keys begin so, in the order of keys.
+    /// Iterates over the entries whose keys start with `prefix`, in ascending key order.
     pub fn iter_prefix(&self, prefix: &Prefix) -> impl Iterator<Item = TreeEntry> + use<'_> {
         self.trie.iter_prefix(prefix).copied()
     }
 
-    /// A part's sketch.
+    /// Returns the sketch of a subtree, from the cache if possible.
     pub(crate) fn sketch_cells(&self, prefix: &Prefix, shape: SketchShape) -> Vec<u64> {
         self.sketch.get(prefix, shape).unwrap_or_else(|| {
             self.sketch_codec(prefix)
@@ -167,17 +205,18 @@ impl Tree {
         })
     }
 
-    /// Whether a part's sketch is kept; otherwise it takes a look at each of its entries.
+    /// Returns `true` if the subtree's sketch is cached. Otherwise computing it visits every entry
+    /// in the subtree.
     pub(crate) fn has_cached_sketch(&self, prefix: &Prefix) -> bool {
         self.sketch.is_cached(prefix)
     }
 
-    /// What tells how much differs, and where.
+    /// Returns the cells of the set-difference estimator.
     pub(crate) fn estimator_cells(&self) -> &EstimatorCells {
         &self.sketch.estimator_cells
     }
 
-    /// What a part's sketch adds up.
+    /// Returns the codec for sketches of the subtree at `prefix`.
     pub(crate) fn sketch_codec(&self, prefix: &Prefix) -> SketchCodec {
         self.sketch.codec.for_subtree(prefix)
     }
@@ -192,7 +231,7 @@ impl Tree {
 
 brief_debug!(Tree: len());
 
-/// Keeps the last of each run of things with one key.
+/// Removes all but the last item from each run of items with equal keys.
 fn dedup_keep_last<T: Copy>(items: &mut Vec<T>, key: impl Fn(&T) -> TreeKey) {
     items.dedup_by(|later, kept| {
         let is_same = key(later) == key(kept);

@@ -1,38 +1,49 @@
-//! Sketches: short sums of sets of entries. The difference of two sketches is the sum of the entries that the sets do not share.
+//! Sketches: invertible Bloom lookup tables (IBLTs) over tree entries (T-5 to T-8).
 //!
-//! An invertible Bloom lookup table (Goodrich and Mitzenmacher, 2011) that can be folded to shorter ones, over symbols that are made
-//! for keys with versions: an entry that only one side has, and one that both have in different versions, take one symbol each.
+//! Subtracting the sketches of two sets cancels their common entries, and peeling the remainder
+//! yields the keys that differ. See Goodrich and Mitzenmacher, "Invertible Bloom Lookup Tables"
+//! (2011). This variant differs in three ways:
+//!
+//! - A cell is one `u64`, the sum of `weight × (2^48 + fingerprint)` over its entries. A
+//!   divisibility test replaces the usual count and checksum fields.
+//! - The cell indices depend only on the key, and the weight on the version and hash. An updated
+//!   entry therefore counts as one difference instead of two.
+//! - The longest sketch can be folded into every shorter one, so a tree maintains only the longest.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use super::entry::{Prefix, TreeEntry};
 
-/// Cells of the longest sketch: about as many differences as it tells, an answer has room for.
+/// Number of cells in the longest sketch. The entries that it can decode roughly fill one response.
 pub(crate) const MAX_CELLS: usize = 2 * MAX_ROW_LEN;
 
-/// Cells of each of the two rows of the longest sketch.
+/// Number of cells in each of the two rows of the longest sketch.
 const MAX_ROW_LEN: usize = 72;
 
-/// A larger tree keeps a sketch for each of its parts of so many bits, and so has one for every larger part.
+/// Depth of the subtrees for which a large tree caches sketches. Shallower sketches are sums of
+/// these.
 const CACHED_PREFIX_BITS: u16 = 6;
-/// Entries from which on it does, chosen so that they cost few bytes each.
+/// Number of entries from which a tree counts as large. From this size, the cache costs few bytes
+/// per entry.
 const LARGE_TREE_LEN: usize = 4_096;
 
-/// The single cells of the parts of [`ESTIMATOR_BITS`] bits: where two trees differ, most likely so do these.
+/// The single-cell sketches of all subtrees of depth [`ESTIMATOR_BITS`]. A cell almost certainly
+/// differs between two trees if its subtree does.
 pub(crate) type EstimatorCells = [u64; 1 << ESTIMATOR_BITS];
 const ESTIMATOR_BITS: u32 = 9;
 
-/// How long a sketch is: two rows, in each of which every entry is in two cells; or a single cell with everything.
+/// The dimensions of a sketch: either a single cell, or two rows in each of which an entry maps to
+/// two cells.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SketchShape {
     rows: [usize; 2],
-    /// Differences that it tells 993 times in 1,000: measured.
+    /// Number of differences that this shape decodes in 993 of 1,000 cases, determined empirically.
     capacity: u32,
 }
 
 impl SketchShape {
-    /// All that there are, the shortest first.
+    /// All valid shapes, shortest first (T-8).
     const ALL: [Self; 12] = [
         Self::new(0, 0, 1),
         Self::new(6, 6, 2),
@@ -48,9 +59,9 @@ impl SketchShape {
         Self::LONGEST,
     ];
 
-    /// A single cell.
+    /// The shape with a single cell.
     pub(crate) const SHORTEST: Self = Self::ALL[0];
-    /// [`CELLS`] cells.
+    /// The shape with [`MAX_CELLS`] cells.
     pub(crate) const LONGEST: Self = Self::new(MAX_ROW_LEN, MAX_ROW_LEN, 92);
 
     const fn new(first: usize, second: usize, capacity: u32) -> Self {
@@ -60,29 +71,29 @@ impl SketchShape {
         }
     }
 
-    /// The one with so many cells.
+    /// Returns the shape with exactly `cells` cells, or `None` if that is not a valid length.
     pub(crate) fn with_cells(cells: usize) -> Option<Self> {
         Self::ALL.into_iter().find(|shape| shape.cells() == cells)
     }
 
-    /// The shortest that tells so many differences, if one does.
+    /// Returns the shortest shape that can decode `differences` differences, or `None` if none can.
     pub(crate) fn for_differences(differences: u32) -> Option<Self> {
         Self::ALL
             .into_iter()
             .find(|shape| shape.capacity >= differences)
     }
 
-    /// How many cells it has.
+    /// Returns the total number of cells.
     pub(crate) fn cells(self) -> usize {
         (self.rows[0] + self.rows[1]).max(1)
     }
 
-    /// How many differences it tells almost always.
+    /// Returns the number of differences that this shape decodes with high probability.
     pub(crate) fn capacity(self) -> u32 {
         self.capacity
     }
 
-    /// The cells that a spot is in, none twice.
+    /// Returns the distinct indices of the cells to which `fingerprint` maps.
     fn cell_indices(
         self,
         codec: SketchCodec,
@@ -96,7 +107,7 @@ impl SketchShape {
             .take(if self == Self::SHORTEST { 1 } else { 4 })
     }
 
-    /// Adds the longest sketch of some entries to one of this shape.
+    /// Folds the sketch `longest` into this shape and adds it to `sum` (T-8).
     fn fold(self, longest: &[u64], sum: &mut [u64]) {
         let (first, second) = sum.split_at_mut(self.rows[0]);
         for (row, sum) in longest.chunks_exact(MAX_ROW_LEN).zip([first, second]) {
@@ -109,7 +120,7 @@ impl SketchShape {
     }
 }
 
-/// The place of an entry, as sketches know it: the first 32 bits of its key.
+/// The first 32 bits of a tree key, by which a sketch identifies an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct KeyFingerprint(pub(crate) u32);
 
@@ -119,7 +130,7 @@ impl KeyFingerprint {
         Self(u32::from_be_bytes([a, b, c, d]))
     }
 
-    /// The part of the tree with exactly these keys.
+    /// Returns the subtree of all keys with this fingerprint.
     pub(crate) fn prefix(self) -> Prefix {
         let mut key = [0; 32];
         key[..4].copy_from_slice(&self.0.to_be_bytes());
@@ -127,17 +138,20 @@ impl KeyFingerprint {
     }
 }
 
-/// What the entries of a sketch are added up as.
+/// The hash parameters that map entries to symbols and cells, for encoding and decoding sketches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SketchCodec {
-    /// The same at both sides of a comparison.
+    /// Key of the index hash. Both sides of a session must use the same.
     key: u64,
-    /// Which 8 bytes of a header's hash count.
+    /// Index of the 8-byte word of the entry hash that determines the weight.
     hash_word: usize,
 }
 
 impl SketchCodec {
-    /// Those of a part. Where both versions of an entry weigh the same, a sketch of a smaller part tells them apart.
+    /// Returns the codec for the subtree at `prefix`.
+    ///
+    /// The hash word changes every 8 levels, so two versions whose weights collide can be
+    /// distinguished in a deeper subtree.
     pub(crate) fn for_subtree(self, prefix: &Prefix) -> Self {
         Self {
             hash_word: usize::from(prefix.bits() / 8) % 4,
@@ -145,13 +159,13 @@ impl SketchCodec {
         }
     }
 
-    /// 15 bits that depend on an entry's version and header, never 0.
+    /// Returns an entry's weight: a non-zero 15-bit hash of its version and entry hash.
     pub(crate) fn weight(self, entry: &TreeEntry) -> i16 {
         let word = u64::from_be_bytes(entry.hash.0.as_chunks().0[self.hash_word]);
         (word.wrapping_add(entry.version.0.wrapping_mul(GOLDEN_GAMMA)) >> 49).max(1) as i16
     }
 
-    /// The sketch of these entries.
+    /// Computes the sketch of `entries`.
     pub(crate) fn encode(
         self,
         entries: impl Iterator<Item = TreeEntry>,
@@ -164,7 +178,7 @@ impl SketchCodec {
         cells
     }
 
-    /// Changes a sketch as if a key's entry were another one.
+    /// Updates a sketch for one key whose entry changes from `old` to `new`. `None` means absent.
     pub(crate) fn update(
         self,
         cells: &mut [u64],
@@ -184,7 +198,7 @@ impl SketchCodec {
         }
     }
 
-    /// Changes the marks in the same way.
+    /// Updates the estimator cells for one key whose entry changes from `old` to `new`.
     pub(crate) fn update_estimator(
         self,
         estimator_cells: &mut EstimatorCells,
@@ -202,8 +216,11 @@ impl SketchCodec {
         }
     }
 
-    /// Where a difference of two sketches says that the sets differ, in order; nothing when there are too few cells to tell, or when
-    /// they were made up. A few keys that share their cells may be left out. The work is bounded by the number of cells.
+    /// Peels the difference of two sketches, and returns the differing fingerprints in ascending
+    /// order.
+    ///
+    /// Returns `None` if the sketch is too short or forged. A few keys that share their cells may
+    /// be missing from the result. The work is bounded by the number of cells.
     pub(crate) fn decode(
         self,
         prefix: &Prefix,
@@ -223,7 +240,9 @@ impl SketchCodec {
             {
                 continue;
             }
-            // A sum of several keys can look like another one. Its other cells put that back at once, and then it would come again.
+            // A sum of several symbols can look pure. Its other cells then yield the same
+            // fingerprint again, which cancels it. Ignore a third occurrence, which would restart
+            // the cycle.
             if decoded
                 .iter()
                 .filter(|other| **other == fingerprint)
@@ -232,7 +251,7 @@ impl SketchCodec {
             {
                 continue;
             }
-            // Each key empties a cell for good, unless the cells were made up.
+            // In an honest sketch, each extracted key empties one cell permanently.
             if decoded.len() == cells.len() {
                 return None;
             }
@@ -256,16 +275,18 @@ impl SketchCodec {
         (residual <= max_residual).then_some(decoded)
     }
 
-    /// Adds a [`symbol`] to the cells that its spot is in.
+    /// Adds a [`symbol`] to every cell to which `fingerprint` maps.
     fn add(self, cells: &mut [u64], shape: SketchShape, fingerprint: KeyFingerprint, value: u64) {
         for index in shape.cell_indices(self, fingerprint) {
             cells[index] = cells[index].wrapping_add(value);
         }
     }
 
-    /// Two places in each row. Those in one row have another remainder by 6, and so by the length of each shorter row.
+    /// Returns two cell indices for each row of the longest sketch (T-6).
+    ///
+    /// The indices in a row differ modulo 6, so they remain distinct in every folded row.
     fn full_row_indices(self, fingerprint: KeyFingerprint) -> [[usize; 2]; 2] {
-        // SplitMix64.
+        // T-7: SplitMix64.
         let mut mixed = (self.key ^ u64::from(fingerprint.0)).wrapping_add(GOLDEN_GAMMA);
         mixed = (mixed ^ mixed >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -283,12 +304,13 @@ impl SketchCodec {
 
 const GOLDEN_GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// `weight` × (2^48 + spot): a cell with a single differing key can be divided again.
+/// Returns `weight × (2^48 + fingerprint)`, from which [`decode_pure_cell`] recovers both factors.
 fn symbol(fingerprint: KeyFingerprint, weight: i16) -> u64 {
     (i64::from(weight) as u64).wrapping_mul(1 << 48 | u64::from(fingerprint.0))
 }
 
-/// The only key that a cell is the sum of, if it is of one, and by how much its weights differ.
+/// Returns the fingerprint and weight difference in a cell, if the cell looks like the symbol of a
+/// single key.
 fn decode_pure_cell(cell: u64) -> Option<(KeyFingerprint, i16)> {
     let product = (cell << 16) as i64 >> 16;
     let weight = (cell.wrapping_sub(product as u64) >> 48) as i16;
@@ -297,17 +319,18 @@ fn decode_pure_cell(cell: u64) -> Option<(KeyFingerprint, i16)> {
         .then_some((KeyFingerprint(fingerprint), weight))
 }
 
-/// The sketch that a tree keeps up to date.
+/// The sketches and estimator cells that a tree maintains incrementally.
 #[derive(Clone)]
 pub(crate) struct SketchCache {
     pub(crate) codec: SketchCodec,
-    /// [`CELLS`] for all entries, or for each part of [`CACHED_PREFIX_BITS`] bits.
+    /// One longest sketch for a small tree. For a large tree, one for each subtree of depth
+    /// [`CACHED_PREFIX_BITS`].
     cells: Vec<u64>,
     pub(crate) estimator_cells: Box<EstimatorCells>,
 }
 
 impl SketchCache {
-    /// That of no entries.
+    /// Creates the cache for an empty tree.
     pub(crate) fn new(seed: &[u8; 32]) -> Self {
         let [a, b, c, d, e, f, g, h, ..] = *seed;
         let key = u64::from_be_bytes([a, b, c, d, e, f, g, h]);
@@ -318,8 +341,10 @@ impl SketchCache {
         }
     }
 
-    /// Takes up that a key's entry is another one now, and then says whether the sketch has the wrong size for a tree of `len`
-    /// entries: [`rebuild`](Self::rebuild) it.
+    /// Applies the change of one key's entry from `old` to `new`.
+    ///
+    /// Returns `true` if the cache has the wrong granularity for a tree of `len` entries, in which
+    /// case the caller must [`rebuild`](Self::rebuild) it.
     #[must_use]
     pub(crate) fn update(
         &mut self,
@@ -335,7 +360,7 @@ impl SketchCache {
         }
     }
 
-    /// Makes the sketch anew, of all of a tree's entries.
+    /// Recomputes the cache from all `len` entries of the tree.
     pub(crate) fn rebuild<'a>(&mut self, entries: impl Iterator<Item = &'a TreeEntry>, len: usize) {
         self.cells.clear();
         self.cells.resize(
@@ -352,12 +377,13 @@ impl SketchCache {
         }
     }
 
-    /// Whether a part's cells are kept; otherwise they take a look at each of its entries.
+    /// Returns `true` if the sketch of the subtree can be derived from the cache.
     pub(crate) fn is_cached(&self, prefix: &Prefix) -> bool {
         prefix.bits() <= self.cached_bits()
     }
 
-    /// The sketch of a part, if it is kept; otherwise [`SketchCodec::sketch`] makes it.
+    /// Returns the sketch of a subtree, or `None` if it is not cached and needs
+    /// [`SketchCodec::encode`].
     pub(crate) fn get(&self, prefix: &Prefix, shape: SketchShape) -> Option<Vec<u64>> {
         let bits = self.cached_bits();
         let extra_bits = bits.checked_sub(prefix.bits())?;
@@ -386,7 +412,7 @@ impl SketchCache {
         self.cells.len() > MAX_CELLS
     }
 
-    /// Of which parts there are sketches.
+    /// Returns the depth of the subtrees whose sketches are cached.
     fn cached_bits(&self) -> u16 {
         if self.is_large() {
             CACHED_PREFIX_BITS
@@ -436,7 +462,7 @@ mod tests {
                 let mut sum = alloc::vec![0; shape.cells()];
                 for seed in 0..u64::from(shape.capacity) {
                     let (old, new) = (entry(run << 8 | seed, 5), entry(run << 8 | seed, 6));
-                    // One only there, one only here, one newer here.
+                    // Cycle through an insertion, a removal and an update.
                     let (old, new) = [
                         (None, Some(&new)),
                         (Some(&old), None),

@@ -1,4 +1,5 @@
-//! What a label would be after some changes.
+//! Computes the hash that a subtree would have after hypothetical changes, without modifying the
+//! trie.
 
 use alloc::vec::Vec;
 
@@ -6,10 +7,11 @@ use super::entry::{Prefix, TreeChange, TreeEntry, key_bit};
 use super::hash::{MAX_BUCKET_LEN, SubtreeHash};
 use super::trie::{NodeId, Trie};
 
-/// What a part of the tree would be.
+/// A subtree with hypothetical changes applied.
 struct SpeculativeSubtree {
     hash: SubtreeHash,
-    /// All that is in it, if that is a bucket.
+    /// The subtree's entries if it is a bucket, so that the parent can collapse. Empty for a
+    /// branch.
     bucket: Vec<TreeEntry>,
 }
 
@@ -28,7 +30,10 @@ impl SpeculativeSubtree {
 }
 
 impl Trie {
-    /// A part's label after changes in it, in the order of keys, one of each key. No label is stale.
+    /// Returns the hash of a subtree after `changes`.
+    ///
+    /// The changes must lie within `prefix` and have strictly ascending keys. The trie must have
+    /// been refreshed.
     pub(super) fn subtree_hash_after(
         &self,
         prefix: &Prefix,
@@ -84,7 +89,7 @@ impl Trie {
     }
 }
 
-/// A bucket's entries after some changes, both in the order of keys.
+/// Applies `changes` to `entries`. Both inputs and the result are in key order.
 fn apply_changes<'a>(
     entries: impl Iterator<Item = &'a TreeEntry>,
     changes: &[TreeChange],

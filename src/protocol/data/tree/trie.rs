@@ -1,8 +1,8 @@
-//! The tree's shape: branches, and buckets of entries below them.
+//! The binary trie: branches, leaf buckets and lazily computed hashes.
 //!
-//! A part of the tree is a bucket exactly when it has at most [`BUCKET`] entries, and a branch with two halves otherwise, so there
-//! is one shape for each set of entries. What changes marks the labels above it as stale; they are made anew when somebody reads
-//! one.
+//! A subtree is a bucket if it has at most [`MAX_BUCKET_LEN`] entries and a branch otherwise, so
+//! each set of entries has exactly one shape (T-2). A change marks the hashes on its path as stale,
+//! and [`Trie::refresh`] recomputes them. Nodes live in arenas and refer to each other by index.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -12,12 +12,12 @@ use super::compact_vec::CompactVec;
 use super::entry::{Insertion, Prefix, TreeEntry, key_bit};
 use super::hash::{BranchHasher, MAX_BUCKET_LEN, SubtreeHash};
 
-/// Where a part of the tree is written down: which half of which branch.
+/// Identifies a node by the index of its parent branch and its side (left or right).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct NodeId(u32);
 
 impl NodeId {
-    /// The whole tree, half of a branch that is there for this alone.
+    /// The root node. It is the left child of branch 0, which exists only for this purpose.
     pub(super) const ROOT: Self = Self(0);
 
     const fn new(branch: u32, right: bool) -> Self {
@@ -33,18 +33,18 @@ impl NodeId {
     }
 }
 
-/// What a part of the tree consists of.
+/// A node of the trie: empty, a bucket or a branch.
 ///
-/// This is all that the way to a key reads. A million entries have 1.5 MB of it, which stays in the processor's cache, where labels
-/// beside it would not.
+/// A lookup reads only these. Hashes are stored separately, so that the nodes for a million entries
+/// take 1.5 MB and stay in the CPU cache.
 #[derive(Clone, Copy)]
 struct TrieNode {
-    /// The number of a branch or a bucket, and two flags. Zero when there are no entries.
+    /// Index of a branch or bucket, combined with [`STALE`] and [`BRANCH`]. Zero for an empty node.
     tagged_index: u32,
     count: u32,
 }
 
-/// The label has yet to be made.
+/// Flag for a node whose hash must be recomputed.
 const STALE: u32 = 1 << 31;
 const BRANCH: u32 = 1 << 30;
 
@@ -71,38 +71,38 @@ impl TrieNode {
     }
 }
 
-/// The labels of a branch's halves, in one line of the cache.
+/// The hashes of a branch's two children, aligned to one cache line.
 #[derive(Clone, Copy)]
 #[repr(align(64))]
 struct ChildHashes([SubtreeHash; 2]);
 
-/// The numbers of entries in the order of their keys, as many as the part's count says.
+/// Indices into [`Trie::entries`] in key order. The node's `count` determines how many are in use.
 type Bucket = [u32; MAX_BUCKET_LEN];
 
-/// Where a key's entry is or would be.
+/// The position at which a key is stored or would be inserted.
 struct KeyPosition {
     node: NodeId,
     depth: u16,
-    /// How many entries of the bucket have smaller keys.
+    /// Number of entries in the bucket that have smaller keys.
     bucket_index: usize,
-    /// The number of the key's own entry.
+    /// Index of the key's entry in [`Trie::entries`], if it is present.
     slot: Option<u32>,
 }
 
 #[derive(Clone)]
 pub(super) struct Trie {
     branches: CompactVec<[TrieNode; 2]>,
-    /// By the same numbers as the branches.
+    /// Child hashes, with the same indices as `branches`.
     hashes: CompactVec<ChildHashes>,
     free_branches: Vec<u32>,
     buckets: CompactVec<Bucket>,
     free_buckets: Vec<u32>,
-    /// Without gaps, in any order.
+    /// All entries, densely packed in arbitrary order.
     entries: CompactVec<TreeEntry>,
 }
 
 impl Trie {
-    /// Of entries in the order of keys, each key once.
+    /// Builds a trie from entries whose keys are strictly ascending.
     pub(super) fn build(entries: Vec<TreeEntry>) -> Self {
         let count =
             u32::try_from(entries.len()).expect("memory ends before four thousand million entries");
@@ -118,7 +118,7 @@ impl Trie {
         trie
     }
 
-    /// How many branches memory is taken for.
+    /// Returns the number of allocated branches, including those on the free list.
     #[cfg(test)]
     pub(super) fn branches(&self) -> usize {
         self.branches.len()
@@ -168,7 +168,7 @@ impl Trie {
 
     pub(super) fn remove(&mut self, key: &TreeKey) -> Option<TreeEntry> {
         let slot = self.find(key).slot?;
-        // The highest part that has few enough without it becomes a bucket.
+        // Rebuild the highest subtree that fits in a bucket after the removal.
         let (mut id, mut depth) = (NodeId::ROOT, 0);
         while let Some(branch) = self
             .node(id)
@@ -182,7 +182,7 @@ impl Trie {
         self.rebuild_subtree(id, depth, &slots);
         self.invalidate_path(key, depth, |count| count - 1);
 
-        // The last entry takes over the number that is free.
+        // Keep the entries dense by moving the last one into the freed slot.
         let old = self.entries[slot];
         let last = self.entries.len() as u32 - 1;
         if slot != last {
@@ -196,7 +196,7 @@ impl Trie {
         Some(old)
     }
 
-    /// Brings the labels up to date.
+    /// Recomputes all stale hashes.
     pub(super) fn refresh(&mut self) {
         let root = self.node(NodeId::ROOT);
         if root.is_stale() {
@@ -216,9 +216,11 @@ impl Trie {
         hash
     }
 
-    /// Makes the stale labels below a branch, and its own. At most 256 calls are open at once: a key has no more bits.
+    /// Recomputes the stale hashes below a branch and returns its hash. The recursion is at most
+    /// 256 levels deep.
     fn refresh_branch(&mut self, branch: u32) -> SubtreeHash {
-        // Read on the way down, where the processor need not wait for it, and not on the way up.
+        // Load the child hashes before recursing, so that the memory access overlaps with the
+        // descent.
         let mut hasher = BranchHasher::new(&self.hashes[branch].0);
         for (side, node) in self.branches[branch].into_iter().enumerate() {
             if node.is_stale() {
@@ -228,7 +230,7 @@ impl Trie {
         hasher.finish()
     }
 
-    /// The label of what is in a part; nothing is stale.
+    /// Returns the hash of the subtree at `prefix`. The trie must have been refreshed.
     pub(super) fn subtree_hash(&self, prefix: &Prefix) -> SubtreeHash {
         match self.covering_node(prefix) {
             (id, cover) if cover == *prefix => self.node_hash(id),
@@ -240,7 +242,8 @@ impl Trie {
         self.hashes[id.branch()].0[id.side()]
     }
 
-    /// The labels of a branch's halves, nothing being stale.
+    /// Returns a hasher loaded with the hashes of a branch's children. The trie must have been
+    /// refreshed.
     pub(super) fn branch_hasher(&self, children: [NodeId; 2]) -> BranchHasher {
         BranchHasher::new(&self.hashes[children[0].branch()].0)
     }
@@ -250,12 +253,12 @@ impl Trie {
         Some([NodeId::new(branch, false), NodeId::new(branch, true)])
     }
 
-    /// All entries of a part in the order of their keys.
+    /// Iterates over the entries below a node in key order.
     pub(super) fn entries(&self, id: NodeId) -> impl Iterator<Item = &TreeEntry> + use<'_> {
         self.walk(id).map(|slot| &self.entries[slot])
     }
 
-    /// The smallest part that has a label and covers this one.
+    /// Returns the deepest node whose subtree includes all of `prefix`, and that node's own prefix.
     pub(super) fn covering_node(&self, prefix: &Prefix) -> (NodeId, Prefix) {
         let mut id = NodeId::ROOT;
         for depth in 0..prefix.bits() {
@@ -267,7 +270,7 @@ impl Trie {
         (id, *prefix)
     }
 
-    /// All entries whose keys begin so, in the order of keys.
+    /// Iterates over the entries whose keys start with `prefix`, in key order.
     pub(super) fn iter_prefix(
         &self,
         prefix: &Prefix,
@@ -328,7 +331,8 @@ impl Trie {
         &mut self.branches[id.branch()][id.side()]
     }
 
-    /// Marks the labels of the highest parts that a key is in as stale, and changes their counts.
+    /// Marks the top `levels` nodes on the path to `key` as stale, and applies `change` to their
+    /// counts.
     fn invalidate_path(&mut self, key: &TreeKey, levels: u16, change: impl Fn(u32) -> u32) {
         let mut id = NodeId::ROOT;
         for depth in 0..levels {
@@ -346,7 +350,8 @@ impl Trie {
         self.build_subtree(id, depth, slots);
     }
 
-    /// Makes a part consist of these entries, given in the order of keys. What it consisted of is forgotten, not freed.
+    /// Builds the subtree at a node from `slots`, which are in key order. Does not free the node's
+    /// previous children.
     fn build_subtree(&mut self, id: NodeId, depth: u16, slots: &[u32]) {
         let mut stack = vec![(id, depth, slots)];
         while let Some((id, depth, slots)) = stack.pop() {
@@ -381,7 +386,7 @@ impl Trie {
         }
     }
 
-    /// Frees what a part consists of.
+    /// Returns the branches and buckets of a subtree to the free lists.
     fn free_subtree(&mut self, id: NodeId) {
         let mut stack = vec![id];
         while let Some(id) = stack.pop() {

@@ -1,4 +1,5 @@
-//! Months in a community whose members come and go: what was written last is there for everybody, and what was deleted stays deleted.
+//! Property test over weeks of churn with garbage collection: no write is lost and no deleted value
+//! is resurrected.
 
 use alloc::collections::BTreeMap;
 
@@ -7,19 +8,19 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// What a member does in a day.
+/// An operation by the member whose index is the first field.
 #[derive(Clone, Debug)]
 enum Operation {
     Write(u8, &'static str, u8, u8),
     Delete(u8, &'static str, u8),
-    /// It is a member no more.
+    /// The member leaves the community.
     Leave(u8),
 }
 
-/// How far their clocks are off, in minutes.
+/// Clock offset of each member, in minutes.
 const SKEW: [i64; 4] = [0, 4, -4, 5];
 
-/// Who is there, and what happens.
+/// A bit mask of the members that are online, and the day's operations.
 type Day = (u8, Vec<Operation>);
 
 fn any_operation() -> impl Strategy<Value = Operation> {
@@ -33,7 +34,7 @@ fn any_operation() -> impl Strategy<Value = Operation> {
     ]
 }
 
-/// Days on which somebody is there; who is away is so for some time.
+/// Generates days in periods of fewer than `max` days, during which the same members are online.
 fn days(max: usize) -> impl Strategy<Value = Vec<Day>> {
     let period = (1..max, 0..16_u8, vec(vec(any_operation(), 0..3), max));
     vec(period, 1..6).prop_map(|periods| {
@@ -47,7 +48,7 @@ fn days(max: usize) -> impl Strategy<Value = Vec<Day>> {
     })
 }
 
-/// What somebody's clock says.
+/// Returns the wall-clock time of member `bot` at the true time `now`.
 fn clock(now: UnixMillis, bot: usize) -> UnixMillis {
     UnixMillis(now.0.saturating_add_signed(SKEW[bot] * MINUTE as i64))
 }
@@ -56,7 +57,7 @@ struct StoreGroup {
     stores: Vec<EntryStore>,
     now: UnixMillis,
     members: Members,
-    /// Everything that was ever signed.
+    /// Every entry that any member has written.
     history: Vec<SignedEntry>,
 }
 
@@ -102,7 +103,7 @@ impl StoreGroup {
         self.history.extend(announced(store));
     }
 
-    /// One of them may go. It knows at once, the others when they meet again.
+    /// Removes a member, at most once per run. The others learn of it at their next exchange.
     fn leave(&mut self, bot: usize) {
         if self.members.current().count() == 4 {
             let others = (1..=4).filter(|seed| usize::from(*seed) != bot + 1).map(id);
@@ -111,7 +112,7 @@ impl StoreGroup {
         }
     }
 
-    /// Everybody who is there gives the others all that it has.
+    /// Exchanges all entries between the members in the bit mask `online`.
     fn exchange_all(&mut self, online: u8) {
         let online: Vec<usize> = (0..4).filter(|bot| online & 1 << bot != 0).collect();
         online
@@ -136,8 +137,9 @@ impl StoreGroup {
     fn run(&mut self, days: &[Day]) {
         for (online, operations) in days {
             self.now.0 += DAY / 2;
-            // Of shared keys it can be forgotten that they were deleted before one says that it wrote there earlier, where most did not hear
-            // of it: nobody meant that word.
+            // A last-writer-wins tombstone can be collected before an older write from a minority
+            // partition arrives, which resurrects that write. This is accepted, so only the
+            // majority writes such keys.
             let is_online = |bot: &u8| online & 1 << bot != 0;
             let has_majority = online.count_ones() > 2;
             let operations = operations.iter().filter(|operation| match operation {
@@ -161,7 +163,7 @@ impl StoreGroup {
         }
     }
 
-    /// What everybody ought to read: of each key the newest word.
+    /// Returns the values that every member should read: the last write to each key.
     fn expected_values(&self) -> BTreeMap<(Option<BotId>, String), String> {
         let mut newest: BTreeMap<(Option<BotId>, String), &SignedEntry> = BTreeMap::new();
         for signed in self
@@ -204,7 +206,7 @@ proptest! {
     fn churn_loses_no_writes_and_resurrects_no_deletions(days in days(12)) {
         let mut group = StoreGroup::new();
         group.run(&days);
-        // Everybody comes back, and one brings all that was ever said.
+        // All members come online, and every entry ever written is replayed to them.
         group.exchange_all(15);
         for (signed, store) in group.history.iter().flat_map(|signed| (0..4).map(move |store| (signed, store))) {
             let _ = group.stores[store].merge(clock(group.now, store), signed);

@@ -1,8 +1,8 @@
-//! Clocks that are wrong: nobody is locked out, and nothing is lost.
+//! Clock skew and clock corrections (E-5 to E-7).
 
 use super::*;
 
-/// Hands over what a store has to say, and returns what became of it.
+/// Merges the entries that `from` has announced into `to`, and returns the outcomes.
 fn transfer(now: UnixMillis, from: &mut EntryStore, to: &mut EntryStore) -> Vec<MergeOutcome> {
     let signed_entries = announced(from);
     signed_entries
@@ -99,7 +99,7 @@ fn deferred_entries_are_capped_per_author() {
     let honest = signed_at(3, after(DAY), "notes", "key", &some_inline("x"));
     assert_eq!(store.merge(T0, &honest), MergeOutcome::Deferred);
     assert_eq!(store.deferred().count(), MAX_DEFERRED_PER_AUTHOR + 1);
-    // Every record that was written and is not needed any more was taken away again.
+    // The storage items of evicted entries were deleted.
     let mut items = alloc::collections::BTreeMap::new();
     for action in drain(&mut store) {
         if let StoreAction::Persist { key, value } = action {
@@ -116,7 +116,7 @@ fn deferred_entries_are_capped_per_author() {
 #[test]
 fn corrected_clock_rewrites_future_entries() {
     let (mut author, mut other) = (store(1), store(2));
-    // The owner's clock is a day ahead.
+    // The author's clock is one day fast.
     let wrong_time = after(DAY);
     author
         .write(wrong_time, "notes", "changed", inline("old"), None)
@@ -131,7 +131,7 @@ fn corrected_clock_rewrites_future_entries() {
         transfer(T0, &mut author, &mut other),
         [MergeOutcome::Deferred; 3]
     );
-    // It is corrected: everything is said again, at the right time.
+    // After the correction, the author rewrites all entries with current versions.
     let now = after(MINUTE);
     author.handle_timeout(now);
     assert_eq!(
@@ -151,7 +151,7 @@ fn corrected_clock_rewrites_future_entries() {
         |store: &EntryStore, now| ["changed", "kept", "deleted"].map(|key| read(store, now, key));
     let right = [Some("new".into()), Some("same".into()), None];
     assert_eq!(values(&other, now), right);
-    // The next day the old entries' time comes at the others; the owner has the last word.
+    // A day later the original entries become due at the peer, and the author supersedes them.
     let due = after(DAY);
     other.handle_timeout(due);
     author.handle_timeout(due);
@@ -251,13 +251,13 @@ fn clock_rollback_does_not_resurrect_deleted_value() {
     author
         .delete(after(DAY), "notes", "key")
         .expect("it is there");
-    // The clock falls back by years, and the owner goes on.
+    // The clock jumps back by years, and the author keeps writing.
     let wrong_time = UnixMillis(T0.0 / 2);
     author.handle_timeout(wrong_time);
     author
         .write(wrong_time, "notes", "key", inline("last"), None)
         .expect("within its budget");
-    // Somebody still has what was deleted.
+    // A peer replays the deleted value.
     assert_eq!(author.merge(wrong_time, &first), MergeOutcome::Superseded);
     let right = after(2 * DAY);
     author.handle_timeout(right);
@@ -269,7 +269,7 @@ fn clock_rollback_does_not_resurrect_deleted_value() {
 fn lww_tombstone_survives_clock_rollback() {
     let mut owner = store(1);
     for author in [3, 4] {
-        // They say nothing new by which the clock could be told to be behind.
+        // Most authors have only old entries, so E-7.4 does not detect the slow clock.
         let old = signed_at(
             author,
             UnixMillis(T0.0 - DAY),
@@ -296,7 +296,8 @@ fn lww_tombstone_survives_clock_rollback() {
     assert_consistent(&owner);
 }
 
-/// A clock is ahead while a key is written twice: the first value waits at the others, too, and its time comes first.
+/// A key is written twice with a fast clock. The peer defers both entries, and the first becomes
+/// due earlier.
 #[test]
 fn every_future_write_is_superseded_when_due() {
     let (mut author, mut other) = (store(1), store(2));
@@ -338,7 +339,7 @@ fn every_future_write_is_superseded_when_due() {
     assert_consistent(&other);
 }
 
-/// Two bots on one machine.
+/// Two bots on one computer share the same wrong clock.
 #[test]
 fn fast_clock_is_repaired_when_one_peer_was_also_fast() {
     let mut author = store(1);

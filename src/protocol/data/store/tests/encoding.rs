@@ -1,4 +1,4 @@
-//! One encoding for each entry, and one author.
+//! Canonical encoding and signatures of entries (E-1).
 
 use proptest::prelude::*;
 

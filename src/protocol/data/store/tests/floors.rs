@@ -1,4 +1,4 @@
-//! What an author forgets: it and nobody else, and for good.
+//! Garbage collection with GC floors (E-8 to E-10).
 
 use super::*;
 
@@ -28,7 +28,7 @@ fn gc_bounds_tombstones_and_keeps_live_values() {
         let now = after(day * DAY);
         for key in 10 * day..10 * day + 10 {
             if key >= 90 {
-                // The first ones stay for ever.
+                // Delete the oldest keys, so that 90 remain.
                 author
                     .delete(now, "notes", &alloc::format!("{}", key - 90 + 20))
                     .expect("it is there");
@@ -65,7 +65,7 @@ fn gc_bounds_tombstones_and_keeps_live_values() {
         ),
         (91, Some("x".into()))
     );
-    // Whoever brings it back.
+    // A replayed entry from below the floor is not resurrected.
     let first = first.expect("much was written");
     assert_eq!(
         (other.merge(now, &first), author.merge(now, &first)),

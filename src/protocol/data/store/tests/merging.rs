@@ -1,4 +1,4 @@
-//! In whatever order entries come, and however often, the same is there.
+//! CRDT properties: the merged state does not depend on the order or repetition of entries.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -11,7 +11,8 @@ fn members() -> Members {
     Members::new([1, 2, 3].map(id)).with_former(id(4), UnixMillis(T0.0 - 3 * DAY))
 }
 
-/// Entries, and the order in which two bots get them: each some, and some twice.
+/// Generates entries and two delivery orders: one with every entry twice, and one with a random
+/// subset.
 fn deliveries() -> impl Strategy<Value = (Vec<SignedEntry>, Vec<usize>, Vec<usize>)> {
     deliveries_of(any_entry())
 }
@@ -40,7 +41,7 @@ fn merge_in_order(store: &mut EntryStore, signed_entries: &[SignedEntry], order:
     drain(store);
 }
 
-/// Gives everything that one has to the other.
+/// Merges all entries of `from` into `to`, and returns how many were accepted.
 fn merge_all(from: &EntryStore, to: &mut EntryStore) -> usize {
     let outcomes = stored_entries(from)
         .iter()
@@ -63,7 +64,7 @@ proptest! {
         prop_assert!(one.tree.iter().eq(expected_tree(&signed_entries, &members())));
         let seen: Vec<SignedEntry> = some.iter().map(|index| signed_entries[*index].clone()).collect();
         prop_assert!(other.tree.iter().eq(expected_tree(&seen, &members())));
-        // What one has of the other's is known there.
+        // The store that received everything learns nothing from the other.
         prop_assert_eq!(merge_all(other, one), 0);
         merge_all(one, other);
         prop_assert_eq!(one.root(), other.root());
@@ -93,13 +94,14 @@ proptest! {
             merge_in_order(store, &signed_entries, rest);
         }
         let [one, other] = &mut stores;
-        // What finds no room before a floor is there comes with the next comparison.
+        // An entry that was over quota before a floor arrived needs a second exchange.
         for _ in 0..2 {
             merge_all(one, other);
             merge_all(other, one);
         }
         prop_assert_eq!(one.root(), other.root());
-        // With everything once more it is what it would have been without the detour.
+        // After a replay of all entries, the result matches the model regardless of the earlier
+        // order.
         for signed in signed_entries.iter().chain(&signed_entries) {
             let _ = one.merge(T0, signed);
         }

@@ -1,4 +1,4 @@
-//! A few members, their stores, and what they may come to.
+//! Tests of the entry store, and their shared fixtures.
 
 mod churn;
 mod clocks;
@@ -24,7 +24,7 @@ use crate::protocol::data::namespace::{MergePolicy, Quota};
 
 pub(super) const DAY: u64 = 24 * 60 * 60 * 1000;
 pub(super) const MINUTE: u64 = 60 * 1000;
-/// Noon of a day.
+/// The time at which tests start: noon on an arbitrary day.
 pub(super) const T0: UnixMillis = UnixMillis(20_000 * DAY + DAY / 2);
 
 pub(super) fn after(ms: u64) -> UnixMillis {
@@ -43,7 +43,7 @@ pub(super) fn id(seed: u8) -> BotId {
     identity(seed).id()
 }
 
-/// Four keys each, so that limits are near.
+/// A quota of four keys, so that tests reach the limits quickly.
 pub(super) const SMALL_QUOTA: Quota = Quota {
     entries: 4,
     bytes: 400,
@@ -72,7 +72,7 @@ pub(super) fn inline(text: &str) -> Value {
     Value::Inline(Bytes::copy_from_slice(text.as_bytes()))
 }
 
-/// An entry as its author would sign it at this time, whatever its store thinks.
+/// Signs an entry as bot `seed` at time `at`, bypassing the checks of a store.
 pub(super) fn signed_at(
     seed: u8,
     at: UnixMillis,
@@ -94,7 +94,7 @@ pub(super) fn signed_with_expiry(
     renewed(seed, [version; 2], expiry, [namespace, key], value)
 }
 
-/// The same, first said with an earlier version.
+/// Signs an entry whose `since` may be earlier than its `version`.
 pub(super) fn renewed(
     seed: u8,
     [version, since]: [EntryVersion; 2],
@@ -115,14 +115,14 @@ pub(super) fn renewed(
     unsigned.sign(&community(), &signer)
 }
 
-/// The same with another signature.
+/// Returns a copy of the entry with one bit of its signature flipped.
 pub(super) fn forged(signed: &SignedEntry) -> SignedEntry {
     let mut bytes = signed.bytes().to_vec();
     *bytes.last_mut().expect("a signature") ^= 1;
     SignedEntry::decode(bytes.into()).expect("a good layout")
 }
 
-/// What an author says to have ended in a namespace.
+/// Signs an entry that sets bot `seed`'s GC floor for `namespace`.
 pub(super) fn floor_at(
     seed: u8,
     at: UnixMillis,
@@ -140,12 +140,12 @@ pub(super) fn some_inline(text: &str) -> Option<Value> {
     Some(inline(text))
 }
 
-/// Everything that a store has to do, and nothing is left.
+/// Removes and returns all pending actions.
 pub(super) fn drain(store: &mut EntryStore) -> Vec<StoreAction> {
     core::iter::from_fn(|| store.poll()).collect()
 }
 
-/// What happened besides what others wrote.
+/// Drains the store and returns its events, except for `Changed`.
 pub(super) fn events(store: &mut EntryStore) -> Vec<StoreEvent> {
     let events = drain(store).into_iter().filter_map(|action| match action {
         StoreAction::Notify(StoreEvent::Changed(_)) => None,
@@ -181,7 +181,7 @@ fn remote_write_emits_changed_unless_namespace_is_ignored() {
     );
 }
 
-/// What a store has to give to the others.
+/// Drains the store and returns the entries that it announced.
 pub(super) fn announced(store: &mut EntryStore) -> Vec<SignedEntry> {
     let signed_entries = drain(store).into_iter().filter_map(|action| match action {
         StoreAction::Announce(signed) => Some(signed),
@@ -194,7 +194,7 @@ pub(super) fn stored_entries(store: &EntryStore) -> Vec<SignedEntry> {
     store.index.iter().map(SignedEntry::deep_clone).collect()
 }
 
-/// The tree and what lies beside it tell the same.
+/// Asserts that the tree and the index contain the same entries.
 pub(super) fn assert_consistent(store: &EntryStore) {
     let indexed: Vec<TreeEntry> = stored_entries(store)
         .iter()

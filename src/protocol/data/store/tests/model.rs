@@ -1,4 +1,4 @@
-//! What a store comes to, told as simply as it can be: all entries that were ever seen, and what counts of them.
+//! A reference model of the store, and proptest strategies for entries.
 
 use alloc::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// The entries of a tree, from everything that was seen, the members and nothing else.
+/// Computes the expected tree entries from the set of received entries and the member list.
 pub(super) fn expected_tree(seen: &[SignedEntry], members: &Members) -> Vec<TreeEntry> {
     let hasher = TreeKeyHasher::new(&community());
     let mut newest: BTreeMap<TreeKey, &SignedEntry> = BTreeMap::new();
@@ -30,7 +30,7 @@ pub(super) fn expected_tree(seen: &[SignedEntry], members: &Members) -> Vec<Tree
         floors.get(&(signed.author(), signed.namespace().into())) < Some(&signed.version())
     });
     let mut counts_by_author: BTreeMap<(BotId, &str), u32> = BTreeMap::new();
-    // In the order of places: the first ones stay.
+    // E-4.2: the map is in tree key order, so the smallest keys are kept.
     newest.retain(|_, signed| {
         let count = counts_by_author
             .entry((signed.author(), signed.namespace()))
@@ -56,7 +56,7 @@ fn is_authorized(signed: &SignedEntry, members: &Members) -> bool {
     }
 }
 
-/// What somebody has ended, days before it says so.
+/// Generates a valid GC floor entry of one of the members 1 to 4.
 pub(super) fn any_floor_entry() -> impl Strategy<Value = SignedEntry> {
     let namespace = prop_oneof![Just("notes"), Just("topics"), Just("bans")];
     (1..=4_u8, 0..12_u64, 8..24_u64, namespace).prop_map(|(author, quarters, more, namespace)| {
@@ -70,7 +70,8 @@ pub(super) fn any_floor_entry() -> impl Strategy<Value = SignedEntry> {
     })
 }
 
-/// Any entry of members 1 to 4 within a week before [`T0`], under few keys, so that they meet; 5 is a stranger.
+/// Generates an entry from the week before [`T0`], using few keys to provoke conflicts. Authors 1
+/// to 4 are members, and 5 is not.
 pub(super) fn any_entry() -> impl Strategy<Value = SignedEntry> {
     let namespace = prop_oneof![Just("notes"), Just("topics"), Just("bans")];
     let value = prop_oneof![

@@ -1,4 +1,4 @@
-//! What one member may take: never the others' share.
+//! Quotas (E-4): enforcement on local writes and on received entries.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! What holds under a key, whose word it is, and why.
+//! Merge policies, expiry, local overrides, provenance and past roots.
 
 use super::*;
 use crate::protocol::data::sync::{ReceivedEntry, SyncStore};
@@ -349,7 +349,7 @@ fn root_at_recent_cutoff_matches_past_root() {
         at(4, "a", "four"),
         at(5, "c", "five"),
     ];
-    // What was known late is of its own time: of each key it comes in order.
+    // Arrival order across keys does not matter. The versions of each key arrive in order.
     for order in [[0, 1, 2, 3, 4], [4, 0, 2, 3, 1], [0, 4, 2, 1, 3]] {
         let mut later = store(1);
         order
@@ -387,7 +387,7 @@ fn sync_store_encodes_current_entry_for_key() {
         .map(|(ms, value)| signed_at(2, after(ms), "notes", "key", &some_inline(value)));
     merge(&mut store, &[old.clone(), new.clone()]);
     let [gone, there] = [&old, &new].map(|signed| store.tree_entry(signed));
-    // Whoever wanted the old one gets what took its place.
+    // A request for the replaced entry yields its replacement.
     for entry in [gone, there] {
         assert_eq!(
             SyncStore::encode_entry(&store, &entry).as_ref(),

@@ -1,4 +1,4 @@
-//! What is left after a crash.
+//! Restoring a store from its storage items, including after a crash.
 
 use alloc::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use super::*;
 
 type StoreDisk = BTreeMap<Bytes, Bytes>;
 
-/// Does what a store asks; returns the own entries that may leave now.
+/// Applies the storage writes to `disk`, and returns the announced entries.
 fn apply_actions(
     disk: &mut StoreDisk,
     actions: impl IntoIterator<Item = StoreAction>,
@@ -54,7 +54,7 @@ fn restored(
     (store, corrupted)
 }
 
-/// A store with something of everything, and its disk.
+/// Returns a store that has entries, deferred entries and overrides, together with its storage.
 fn populated_store() -> (EntryStore, StoreDisk) {
     let (mut store, mut disk) = (store(1), StoreDisk::new());
     for (seed, at, namespace) in [
@@ -205,8 +205,8 @@ fn restore_ignores_unrelated_items() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// What has left, or was taken from others, is there again after a crash behind any write; the tree is then that of a store that saw
-    /// the same.
+    /// Simulates a crash after every write. Announced entries must survive, and the restored root
+    /// must match once all writes are applied.
     #[test]
     fn announced_entries_survive_crash_after_any_write(signed_entries in vec(any_entry(), 1..20), own in vec((0..20_usize, 0..4_u8), 0..6)) {
         let (mut store, mut disk) = (store(1), StoreDisk::new());

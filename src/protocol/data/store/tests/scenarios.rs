@@ -1,4 +1,4 @@
-//! Vectors of what one bot comes to, step by step.
+//! The `scenarios` section of `data-entries.json`: step-by-step behaviour of one store.
 
 use serde_json::{Value as Json, json};
 
@@ -6,7 +6,7 @@ use super::vectors::{BASE_MS, sign, sign_renewed};
 use super::*;
 use interbot_testkit::vectors::hex;
 
-/// Bot 1, with the members 1, 2, 3 and the former member 4.
+/// A scenario for the store of bot 1. Bots 1 to 3 are members, and bot 4 is a former member.
 struct Scenario {
     name: &'static str,
     store: EntryStore,
@@ -27,7 +27,7 @@ fn scenario(name: &'static str) -> Scenario {
     }
 }
 
-/// An entry of this bot, so long after the beginning.
+/// Signs an entry as bot `seed`, `ms` milliseconds after the start of the scenario.
 fn entry(seed: u8, ms: u64, names: [&str; 2], value: &Option<Value>) -> SignedEntry {
     sign(seed, EntryVersion::at(at(ms)), None, names, value)
 }
@@ -130,11 +130,12 @@ fn per_author() -> Scenario {
         .read(1, key, Some(2), Some("two"))
         .read(4, key, Some(3), Some("three"))
         .read(5, key, Some(3), None)
-        // What a former member said stays in effect.
+        // A former member's value remains effective.
         .read(1, key, Some(4), Some("four"))
         .merge(2, &entry(2, 1, key, &None), "taken")
         .read(2, key, Some(2), None)
-        // An empty value is one, and by the version the newest is there, whatever it was first said with.
+        // An empty value is a value. The greater `version` replaces the tombstone, although `since`
+        // is older.
         .merge(
             3,
             &sign_renewed(
@@ -170,7 +171,7 @@ fn last_writer_wins() -> Scenario {
         .merge(9, &entry(2, 1, key, &some_inline("two")), "taken")
         .merge(9, &entry(3, 1, key, &some_inline("three")), "taken")
         .read(9, key, None, Some(first))
-        // It is the newest entry, and says what it had said before the others.
+        // The renewal has the newest version, but its `since` is older than the other writes.
         .merge(9, &renewed, "taken")
         .read(9, key, None, Some(first))
         .merge(9, &entry(3, 3, key, &None), "taken")
@@ -190,7 +191,8 @@ fn last_writer_wins() -> Scenario {
         .read(10, key, None, None)
 }
 
-/// What had another one's place does not come back, and of one moment the larger author holds, whatever the hashes say.
+/// An expired winner does not reveal the older value, and ties go to the greater author regardless
+/// of the entry hash.
 fn last_writer_wins_expiry_and_tie() -> Scenario {
     let (a, b) = (["topics", "a"], ["topics", "b"]);
     let [smaller, larger] = if id(2) < id(3) { [2, 3] } else { [3, 2] };
@@ -223,7 +225,7 @@ fn last_writer_wins_expiry_and_tie() -> Scenario {
         .read(10, b, None, Some(&text))
 }
 
-/// Of several values that one that most say, and else the one with the smallest hash, which is not the smallest value.
+/// The value with the most authors wins. Ties go to the smallest hash, not to the smallest value.
 fn threshold_of_one() -> Scenario {
     let key = ["marks", "a"];
     let pairs = ('a'..='y')
@@ -258,7 +260,7 @@ fn threshold() -> Scenario {
         .read(9, key, None, None)
         .merge(9, &entry(1, 1, key, &some_inline(smallest)), "taken")
         .read(9, key, None, Some(smallest))
-        // What has ended counts no more.
+        // An expired entry no longer counts towards the threshold.
         .merge(
             9,
             &sign(
@@ -279,7 +281,7 @@ fn threshold() -> Scenario {
         .read(10, key, None, None)
 }
 
-/// E-5 and E-6.
+/// Version assignment (E-5) and deferral of future entries (E-6).
 fn versions() -> Scenario {
     let ahead = 10 * MINUTE;
     let next = |version: EntryVersion| EntryVersion(version.0 + 1);
@@ -326,7 +328,7 @@ fn versions() -> Scenario {
         )
 }
 
-/// Only its author ends an entry, however old it is.
+/// Age alone removes neither a tombstone nor a value.
 fn deleted() -> Scenario {
     let (key, late) = (
         ["notes", "a"],
@@ -346,7 +348,7 @@ fn deleted() -> Scenario {
         .read(400 * DAY, ["notes", "late"], Some(3), Some("late"))
 }
 
-/// E-9.
+/// Validation and effect of GC floors (E-9).
 fn floors() -> Scenario {
     let floor =
         |ms, namespace, floor: u64| entry(2, ms, ["floor", namespace], &Some(u64_value(floor)));
@@ -394,7 +396,8 @@ fn floors() -> Scenario {
             &entry(3, 0, ["notes", "a"], &some_inline("three")),
             "taken",
         )
-        // A millisecond too early, a namespace that there is not, its own one, seven bytes, deleted, an end, and a time to come.
+        // Invalid floors: one millisecond too recent, for an undeclared namespace, for `floor`
+        // itself, seven bytes long, a tombstone, with an expiry, and dated in the future.
         .merge(
             2 * DAY,
             &floor(2 * DAY, "notes", version(0).0 + (1 << 16)),
@@ -418,7 +421,8 @@ fn floors() -> Scenario {
             &floor(2 * DAY + 10 * MINUTE + 1, "notes", version(0).0),
             "refused",
         )
-        // One that can be: up to its version all is over, what was renewed since is not.
+        // A valid floor removes the entries up to its version, but not those that were renewed
+        // later.
         .merge(2 * DAY, &floor(2 * DAY, "notes", version(0).0), "taken")
         .read(2 * DAY, ["notes", "a"], Some(2), None)
         .read(2 * DAY, ["notes", "b"], Some(2), Some("b"))
@@ -429,7 +433,7 @@ fn floors() -> Scenario {
         .merge(2 * DAY, &a, "old")
         .merge(3 * DAY, &floor(3 * DAY, "notes", version(1).0), "taken")
         .merge(3 * DAY, &b, "old")
-        // Its author takes it back.
+        // The author lowers the floor again.
         .merge(4 * DAY, &floor(4 * DAY, "notes", 0), "taken")
         .merge(4 * DAY, &b, "taken")
 }

@@ -1,11 +1,11 @@
-//! The vectors of entries, as the end of their page in the manual describes them.
+//! Generates `data-entries.json`, which the specification describes under "Entry vectors".
 
 use serde_json::{Value as Json, json};
 
 use super::*;
 use interbot_testkit::vectors::{check, hex};
 
-/// A morning.
+/// Base time of the vectors, in Unix milliseconds.
 pub(super) const BASE_MS: u64 = 1_760_000_000_000;
 
 pub(super) fn sign(
@@ -18,7 +18,7 @@ pub(super) fn sign(
     sign_renewed(seed, [version; 2], expiry, names, value)
 }
 
-/// The same, first said with an earlier version.
+/// Signs an entry with real Ed25519. Its `since` may be earlier than its `version`.
 pub(super) fn sign_renewed(
     seed: u8,
     [version, since]: [EntryVersion; 2],
@@ -38,7 +38,7 @@ pub(super) fn sign_renewed(
     unsigned.sign(&community(), &*RustCrypto.signer(&[seed; 32]))
 }
 
-/// Entries with everything that there is, and at each limit.
+/// Returns valid entries that cover every variant and every length limit.
 fn entries() -> Vec<(&'static str, SignedEntry)> {
     let (version, expiry) = (
         EntryVersion((BASE_MS << 16) + 3),
@@ -113,7 +113,8 @@ fn entry_vector((name, signed): &(&str, SignedEntry)) -> Json {
     })
 }
 
-/// One header after another with something wrong; where it matters they are signed as they stand.
+/// Returns entries with one defect each. Malformed ones are validly signed, so that only the defect
+/// causes rejection.
 fn invalid_entries() -> Vec<Json> {
     let all = entries();
     let of = |name: &str| {
@@ -129,7 +130,7 @@ fn invalid_entries() -> Vec<Json> {
         of("shortest value outside"),
         of("deleted"),
     );
-    // namespace at 58 … 63, key at 64 … 67, value from 67 on
+    // In these entries the namespace is at 58..63, the key at 64..67, and the value starts at 67.
     let signed = |body: &[u8]| {
         let message = [b"interbot entry 1\0", &community().as_bytes()[..], body].concat();
         [body, &RustCrypto.signer(&[1; 32]).sign(&message)[..]].concat()
@@ -216,7 +217,7 @@ fn invalid_entries() -> Vec<Json> {
     vectors.into()
 }
 
-/// What a store comes to that saw some entries, in any order.
+/// Returns sets of entries, with the root that results from merging them in any order.
 fn unions() -> Vec<Json> {
     let at = |ms| EntryVersion::at(UnixMillis(BASE_MS + ms));
     let write = |seed, ms, names, text| sign(seed, at(ms), None, names, &some_inline(text));
@@ -266,7 +267,7 @@ fn unions() -> Vec<Json> {
         ["floor", "notes"],
         &Some(u64_value(at(6).0)),
     );
-    // Three of ten are deleted, and each author and namespace has room of its own.
+    // Tombstones count towards the quota, and each pair of author and namespace has its own quota.
     let tombstones = keys
         .iter()
         .take(3)

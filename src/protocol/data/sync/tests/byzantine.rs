@@ -1,4 +1,4 @@
-//! Peers that lie.
+//! Sessions with Byzantine peers and adversarial keys.
 
 use proptest::prelude::*;
 
@@ -6,8 +6,9 @@ use super::super::encoding::{RequestTag, SyncRequest, SyncResponse, encode_entri
 use super::*;
 use crate::protocol::data::tree::{KeyFingerprint, SketchShape, SubtreeHash};
 
-/// A comparison with somebody who says what it likes, from the question and from an honest answer: the end, the questions that it
-/// took, and the asker.
+/// Runs a session in which `tamper` rewrites each honest response.
+///
+/// Returns the outcome, the number of requests, and the initiator's store.
 fn run_against(
     mut tamper: impl FnMut(&SyncRequest, SyncResponse) -> SyncResponse,
 ) -> (SyncOutcome, usize, TestStore) {
@@ -33,7 +34,7 @@ fn run_against(
         for response in inbound {
             if let Ok(progress) = session.handle_response(&mut initiator, &response, &mut outbound)
             {
-                // What came with a lie is in the holder's tree all the same.
+                // D-10: despite the tampering, every received entry is in the responder's tree.
                 for ReceivedEntry { entry, .. } in &progress.received {
                     assert_eq!(responder.tree.get(&entry.key), Some(*entry));
                 }
@@ -49,7 +50,7 @@ fn run_against(
 
 #[test]
 fn session_converges_despite_tampered_sketch_responses() {
-    // Every sketch is answered with something wrong; lists are honest.
+    // Tamper with every response to a sketch, but leave the responses to list requests intact.
     let mut tampered = 0;
     let (outcome, requests, initiator) = run_against(|request, mut response| {
         if let (
@@ -124,7 +125,7 @@ fn session_with_byzantine_responder_terminates() {
 
 #[test]
 fn session_finds_entries_crafted_to_collide_in_sketches() {
-    // One begins like the other, and has its weight; and far too many begin alike.
+    // First two entries with the same fingerprint and weight, then many keys with a common prefix.
     let twin = |last: u8| {
         let mut key = test_hash(b"twin", 0);
         key[31] = last;
@@ -152,7 +153,7 @@ fn session_finds_entries_crafted_to_collide_in_sketches() {
     assert_eq!(initiator.entries(), responder.entries());
     let crowd = |from: u16| {
         (from..from + 1_500).map(|number| {
-            // More bits than anybody can choose.
+            // A 64-bit common prefix is more than an attacker could find by brute force.
             let mut key = test_hash(b"crowd", number.into());
             key[..8].fill(7);
             TreeEntry {

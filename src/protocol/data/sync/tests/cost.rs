@@ -1,19 +1,19 @@
-//! How many round trips a comparison takes, and how many bytes: over many differences of each kind and size.
+//! Round trips and bytes per session, for several kinds and sizes of difference.
 
 use super::*;
 
-/// How two sides differ.
+/// The way in which the two trees differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum DiffKind {
-    /// The asker lacks entries here and there.
+    /// The initiator lacks scattered entries.
     Missing,
-    /// The asker has older versions here and there.
+    /// The initiator has older versions of scattered entries.
     Older,
-    /// Half is missing at each side.
+    /// Each side lacks half of the differing entries.
     Both,
 }
 
-/// Trips and bytes, sorted.
+/// Round trips and bytes of several runs, each sorted in ascending order.
 #[derive(Debug)]
 struct Costs {
     trips: Vec<usize>,
@@ -33,7 +33,7 @@ impl Costs {
         for run in 0..runs {
             let (mut initiator, mut responder) = (common.clone(), common.clone());
             for index in 0..differences {
-                // The step has no divisor in common with the numbers of entries here.
+                // The stride is coprime to the tree size, so no entry is chosen twice.
                 let number = (run * 2_711 + index * 7_919) % n;
                 let remove_from =
                     |store: &mut TestStore| store.tree.remove(&entry(number, 1).key).is_some();
@@ -64,12 +64,12 @@ impl Costs {
     }
 }
 
-/// What the asker knows before.
+/// What the initiator knows about the size of the difference.
 #[derive(Clone, Copy, Debug)]
 enum Prior {
-    /// Nothing.
+    /// It starts with an estimate of 0.
     Unknown,
-    /// How much differs.
+    /// It starts with the exact number of differences.
     Known,
 }
 
@@ -78,7 +78,8 @@ fn session_cost_stays_within_round_trip_and_byte_bounds() {
     use {DiffKind::*, Prior::*};
     let common = TestStore::new((0..10_000).map(|number| entry(number, 1)));
     let runs = 10;
-    // Trips of the middle one and of the worst, and bytes of the middle one in percent of 72 for each entry.
+    // The bounds are the median and maximum round trips, and the median bytes as a percentage of 72
+    // bytes per differing entry.
     for (prior, kind, differences, trips, percent) in [
         (Unknown, Missing, 1, [1, 1], 225),
         (Unknown, Older, 1, [1, 1], 225),
@@ -116,7 +117,7 @@ fn session_cost_stays_within_round_trip_and_byte_bounds() {
 
 #[test]
 fn keys_with_shared_prefix_sync_in_few_round_trips() {
-    // Somebody chose 24 bits of their keys.
+    // An attacker has chosen the first 24 bits of these keys.
     let flood = (0..1_000).map(|number| {
         let mut entry = entry(1 << 20 | number, 1);
         entry.key.0[..3].fill(0xaa);

@@ -1,4 +1,4 @@
-//! Two bots that compare.
+//! Tests of sync sessions, and their shared fixtures.
 
 mod byzantine;
 mod cost;
@@ -21,7 +21,7 @@ fn test_hash(domain: &[u8], number: u64) -> [u8; 32] {
     sha256(&[domain, &number.to_be_bytes()])
 }
 
-/// The entry numbered `number`, in one of its versions.
+/// Returns the given version of test entry `number`.
 fn entry(number: u64, version: u64) -> TreeEntry {
     let hash = EntryHash(test_hash(b"header", number << 8 | version));
     TreeEntry {
@@ -31,7 +31,7 @@ fn entry(number: u64, version: u64) -> TreeEntry {
     }
 }
 
-/// A store of tree entries alone, whose bytes are their headers.
+/// A store whose payloads are the encoded tree entries. It refuses to merge those in `rejected`.
 #[derive(Clone, Debug)]
 struct TestStore {
     tree: Tree,
@@ -78,7 +78,7 @@ impl SyncStore for TestStore {
     }
 }
 
-/// What a comparison took.
+/// The traffic of one session.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Cost {
     request_bytes: usize,
@@ -87,7 +87,7 @@ struct Cost {
     received: usize,
 }
 
-/// A comparison in bursts: all that is asked, then all that is answered. So many entries probably differ.
+/// Runs a session to its end. Each round trip delivers all pending requests and then all responses.
 fn run_session(
     initiator: &mut TestStore,
     responder: &mut TestStore,
@@ -99,7 +99,7 @@ fn run_session(
     finish_session(&mut session, initiator, responder, outbound)
 }
 
-/// The rest of a comparison, from these questions on.
+/// Runs a started session to its end, beginning with the requests in `outbound`.
 fn finish_session(
     session: &mut SyncInitiator,
     initiator: &mut TestStore,

@@ -1,4 +1,4 @@
-//! Honest bots, whatever happens between them.
+//! Sessions between honest peers, including interruptions and concurrent writes.
 
 use proptest::prelude::*;
 
@@ -73,7 +73,7 @@ fn full_transfer_to_empty_tree_has_low_overhead() {
         cost.request_bytes + cost.response_bytes < 20_000 * 72 * 104 / 100,
         "{cost:?}"
     );
-    // And the other way round.
+    // The same holds if the responder is the empty side.
     let cost = assert_converges(&mut responder.clone(), &mut TestStore::new([]), 0);
     assert!(
         cost.request_bytes + cost.response_bytes < 20_000 * 72 * 106 / 100,
@@ -148,7 +148,7 @@ fn interrupted_session_is_completed_by_next_session() {
         if finished {
             break;
         }
-        // Each of the first ones, then every seventh.
+        // Interrupt after each of the first 30 messages, and then after every seventh.
         messages += if messages < 30 { 1 } else { 7 };
     }
     assert!(messages > 30);
@@ -157,7 +157,7 @@ fn interrupted_session_is_completed_by_next_session() {
 #[test]
 fn partial_bulk_transfer_resumes() {
     let mut responder = TestStore::new((0..100_000).map(|number| entry(number, 1)));
-    // Entries come in the order of their places.
+    // A bulk transfer delivers entries in key order, so the initiator holds a prefix of them.
     let mut initiator = TestStore::new(responder.entries().into_iter().take(60_000));
     assert_converges(&mut initiator, &mut responder, 40_000);
 }
@@ -173,7 +173,7 @@ fn session_catches_up_despite_concurrent_writes() {
         for request in core::mem::take(&mut outbound) {
             let uploaded = respond(&mut responder, &request, &mut inbound).expect("honest");
             responder.merge(uploaded);
-            // New entries, and new versions of old ones, on both sides.
+            // The responder gains new entries while the initiator updates existing ones.
             next += 1;
             responder.tree.insert(entry(next, 1));
             initiator.tree.insert(entry(next % 3_000, next));
@@ -199,7 +199,8 @@ fn session_catches_up_despite_concurrent_writes() {
     assert_converges(&mut initiator, &mut responder, 0);
 }
 
-/// An entry whose key and weight are of few kinds, so that sketches and labels meet all that can be forged.
+/// Generates entries from a small set of fingerprints and weights, to provoke collisions in
+/// sketches.
 fn colliding_entry() -> impl Strategy<Value = TreeEntry> {
     let fingerprint =
         prop_oneof![3 => any::<u32>(), 2 => 0..4_u32, 1 => (0..4_u32).prop_map(|top| top << 30)];
@@ -217,7 +218,7 @@ fn colliding_entry() -> impl Strategy<Value = TreeEntry> {
 
 fn store_pairs() -> impl Strategy<Value = (TestStore, TestStore)> {
     let extras = || prop::collection::vec(colliding_entry(), 0..120);
-    // What both have, and what each has besides.
+    // Both stores get the common entries, and each gets some of its own.
     (0..600_u64, extras(), extras(), extras()).prop_map(|(common, both, local, remote)| {
         let common = (0..common).map(|number| entry(number, 1)).chain(both);
         let common: Vec<TreeEntry> = common.collect();
@@ -229,7 +230,8 @@ fn store_pairs() -> impl Strategy<Value = (TestStore, TestStore)> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(100))]
 
-    /// Links break, bots write in between, and afterwards each asks the other: both have the newest of everything.
+    /// After a session with interruptions and concurrent writes, one session in each direction
+    /// gives both sides the newest version of every key.
     #[test]
     fn sessions_in_both_directions_converge_any_two_trees(
         (mut initiator, mut responder) in store_pairs(),
@@ -244,7 +246,7 @@ proptest! {
             let mut inbound = Vec::new();
             for request in core::mem::take(&mut outbound) {
                 match events.next() {
-                    // The link breaks.
+                    // The link fails.
                     Some((0, _)) => break 'over,
                     Some((1, entry)) => drop((responder.tree.insert(entry), written.push(entry))),
                     Some((2, entry)) => drop((initiator.tree.insert(entry), written.push(entry))),

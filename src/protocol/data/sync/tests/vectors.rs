@@ -1,4 +1,4 @@
-//! Vectors of questions and answers, as the manual's page on comparisons describes them.
+//! Generates `data-sync.json`, which the specification describes under "Sync session vectors".
 
 use serde_json::{Value, json};
 
@@ -7,7 +7,7 @@ use super::*;
 use crate::protocol::data::tree::{KeyFingerprint, SketchShape, SubtreeHash};
 use interbot_testkit::vectors::{check, hex};
 
-/// The entry with this number in the vectors of the tree.
+/// Returns entry `number` of the tree vectors.
 fn numbered(number: u64) -> TreeEntry {
     let (key, hash) = (
         TreeKey(test_hash(b"key", number)),
@@ -28,12 +28,12 @@ fn older(number: u64) -> TreeEntry {
     }
 }
 
-/// Holds the entries 0 … 299.
+/// Returns a store with the entries 0 to 299.
 fn responder_store() -> TestStore {
     TestStore::new((0..300).map(numbered))
 }
 
-/// A holder's answer to a question of somebody who has this.
+/// Returns the vector for one request and the response to it.
 fn exchange(name: &str, responder: &mut TestStore, request: &SyncRequest) -> Value {
     let (bytes, mut responses) = (request.encode(), Vec::new());
     assert_eq!(SyncRequest::decode(&bytes).as_ref(), Ok(request));
@@ -52,7 +52,7 @@ fn exchanges() -> Vec<Value> {
         count: store.tree.subtree_hash(&prefix).count(),
         cells: cells(store, &prefix, count),
     };
-    // Lacks 3 and 4, has an older 5 and a newer 6, and 300 and 301 besides.
+    // The initiator lacks 3 and 4, has an older 5 and a newer 6, and also has 300 and 301.
     let mut initiator = responder_store();
     for number in [3, 4, 5] {
         initiator.tree.remove(&numbered(number).key);
@@ -170,7 +170,7 @@ fn invalid_requests() -> Vec<Value> {
     .into()
 }
 
-/// Answers to the question of somebody without entries, by one cell.
+/// Returns invalid responses to the single-cell request of an initiator with an empty tree.
 fn invalid_responses() -> Vec<Value> {
     let hash = SubtreeHash([7; 32]);
     let difference = |absent, entries: &[TreeEntry]| {

@@ -12,7 +12,7 @@ use crate::protocol::data::{EntryHash, EntryVersion};
 
 const SEED: [u8; 32] = [7; 32];
 
-/// The entry numbered `number` of a set that everybody can make.
+/// Returns entry `number` of the deterministic set that the test vectors use.
 fn entry(number: u64) -> TreeEntry {
     let hash = |domain: &[u8]| sha256(&[domain, &number.to_be_bytes()]);
     TreeEntry {

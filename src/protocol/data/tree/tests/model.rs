@@ -1,4 +1,5 @@
-//! The tree next to a plain map and the definition of the labels.
+//! Property tests against a reference model: a `BTreeMap` and the specification's hash definition.
+
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
@@ -7,7 +8,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// The label as the manual says it, from scratch.
+/// Computes a subtree hash directly from its definition in the specification.
 fn reference_hash(entries: &[TreeEntry], depth: usize) -> [u8; 32] {
     let mut hash = match entries.len() {
         0 => return [0; 32],
@@ -74,7 +75,7 @@ impl Model {
     }
 }
 
-/// Keys of which many begin with the same bits, so that small sets have deep and lopsided trees.
+/// Generates keys with long common prefixes, so that small sets form deep, unbalanced trees.
 fn keys() -> impl Strategy<Value = TreeKey> {
     (
         prop_oneof![Just(0_u16), Just(3), Just(9), Just(60), Just(250)],
@@ -112,7 +113,8 @@ enum TreeStep {
     Insert(TreeEntry),
     Remove(TreeKey),
     Root,
-    /// Of the part that has so many bits with the first change in common.
+    /// Checks the hash after the changes, for the subtree of this depth that contains the first
+    /// change.
     HashAfter(u16, Vec<TreeChange>),
 }
 
@@ -125,7 +127,7 @@ fn steps() -> impl Strategy<Value = TreeStep> {
     ]
 }
 
-/// Everything that can be read of a tree is what the model says.
+/// Asserts that the tree's entries, hashes, sketch and shape match the model.
 fn check(tree: &mut Tree, model: &Model) {
     let all = model.entries();
     assert_eq!((tree.len(), tree.is_empty()), (all.len(), all.is_empty()));
@@ -149,7 +151,8 @@ fn check(tree: &mut Tree, model: &Model) {
         );
         let (node, cover) = tree.trie.covering_node(&prefix);
         if cover == prefix {
-            // A part is a branch exactly when it has more than a bucket. One level below the buckets is looked at as well.
+            // T-2: a subtree is a branch exactly if it exceeds a bucket. Also check one level below
+            // each bucket.
             assert_eq!(
                 tree.trie.children(node).is_some(),
                 contained.len() > MAX_BUCKET_LEN
@@ -204,7 +207,7 @@ proptest! {
         let mut shuffled = entries;
         shuffled.sort_by_key(|entry| sha256(&[&order.to_be_bytes(), &entry.to_bytes()]));
         let mut grown = Tree::new(SEED);
-        // What was there for a while leaves no trace.
+        // Entries that are inserted and later removed must not affect the root.
         let transient: Vec<TreeKey> = transient.iter().filter(|entry| !model.0.contains_key(&entry.key)).map(|entry| {
             grown.insert(*entry);
             entry.key

@@ -1,8 +1,8 @@
-//! The shape: canonical, bounded, and in the way of nobody.
+//! The trie's canonical shape, and its behaviour under adversarial keys.
 
 use super::*;
 
-/// A key that begins with `shared` bits of `base` and goes on differently.
+/// Returns `base` with one bit flipped, so that the two keys have a common prefix of `shared` bits.
 fn flip_bit(base: &TreeKey, shared: u16) -> TreeKey {
     let mut key = *base;
     key.0[usize::from(shared / 8)] ^= 0x80 >> (shared % 8);
@@ -13,7 +13,7 @@ fn with_key(key: TreeKey) -> TreeEntry {
     TreeEntry { key, ..entry(0) }
 }
 
-/// How many levels of branches are above the bucket of a key.
+/// Returns the number of branches above the bucket that contains `key`.
 fn depth(tree: &Tree, key: &TreeKey) -> u16 {
     tree.trie.covering_node(&Prefix::new(key, 256)).1.bits()
 }
@@ -26,7 +26,7 @@ fn is_bucket(tree: &Tree, prefix: &Prefix) -> bool {
 
 #[test]
 fn long_shared_prefix_gives_deep_bucket() {
-    // One more than a bucket holds, all alike but for the last five bits.
+    // One entry more than fits in a bucket, with keys that differ only in the last five bits.
     let base = entry(1).key;
     let similar = (0..17).map(|last| {
         let mut key = base;
@@ -63,7 +63,7 @@ fn tree_can_branch_at_every_depth() {
 
 #[test]
 fn chosen_key_flood_uses_bounded_memory() {
-    // As few entries as make a branch, each time at the end of another way.
+    // The worst case: groups of 17 entries, each of which forces its own path of maximum depth.
     let flood: Vec<TreeEntry> = (0..50)
         .flat_map(|path| {
             (0..17).map(move |last| {
@@ -85,7 +85,7 @@ fn chosen_key_flood_uses_bounded_memory() {
             "{}",
             tree.trie.branches()
         );
-        // What went makes room for what comes.
+        // The next iteration must reuse the freed branches.
         for entry in &flood {
             tree.remove(&entry.key);
         }
@@ -151,7 +151,7 @@ fn deep_path_leaves_other_subtrees_unchanged() {
         let key = entry(*number).key;
         depth(&tree, &key) != depths[*number as usize]
     });
-    // Only who was in one bucket with the path may stand elsewhere.
+    // Only entries that shared a bucket with the deep path may change their depth.
     let bucket = Prefix::new(&base, depths[7]);
     assert!(
         moved
@@ -160,7 +160,7 @@ fn deep_path_leaves_other_subtrees_unchanged() {
     );
 }
 
-/// The other parts of the same size.
+/// Iterates over the other subtrees at the same depth as `prefix`.
 fn sibling_prefixes(prefix: &Prefix) -> impl Iterator<Item = Prefix> {
     let prefix = *prefix;
     let all = (0..=255).step_by(256 >> prefix.bits()).map(move |first| {
@@ -345,7 +345,7 @@ fn branch_hash_is_domain_separated_and_commits_to_counts() {
     assert_eq!(root_hash, hashed(b"interbot branch", &hashes));
     assert_ne!(root_hash, hashed(b"interbot bucket", &hashes));
     assert_ne!(root_hash, hashed(b"interbot bucket", &entries));
-    // The numbers below are under the hash.
+    // The hash covers the children's entry counts.
     let mut tampered = hashes;
     tampered[31] ^= 1;
     assert_ne!(root_hash, hashed(b"interbot branch", &tampered));

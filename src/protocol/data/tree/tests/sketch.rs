@@ -1,4 +1,4 @@
-//! The sketch next to the tree that keeps it.
+//! The sketches that a tree maintains.
 
 use super::*;
 
@@ -55,7 +55,8 @@ fn decoding_forged_cells_terminates() {
     let tree = Tree::build(SEED, entries(0..1_000));
     let one =
         Tree::build(SEED, entries(5_000..5_001)).sketch_cells(&Prefix::ALL, SketchShape::LONGEST);
-    // A key that is in a single cell by its value and in others by its place: each step puts it back somewhere.
+    // Put a symbol in only one of its four cells, so that peeling it always leaves it in the
+    // others.
     for index in (0..MAX_CELLS).filter(|index| one[*index] != 0) {
         let mut cells = alloc::vec![0; MAX_CELLS];
         cells[index] = one[index];

@@ -1,4 +1,4 @@
-//! Vectors of roots, labels and cells, as the manual's page on the tree describes them.
+//! Generates `data-tree.json`, which the specification describes under "Tree vectors".
 
 use serde_json::{Value, json};
 
