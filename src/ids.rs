@@ -15,9 +15,9 @@ impl fmt::Debug for LinkId {
 }
 
 /// A type for the hash that names something, of 32 bytes unless it says otherwise; it shows its first digits.
-macro_rules! hash_name {
+macro_rules! hash_id {
     ($(#[$doc:meta])* $name:ident) => {
-        hash_name! { $(#[$doc])* $name, 32 }
+        hash_id! { $(#[$doc])* $name, 32 }
     };
     ($(#[$doc:meta])* $name:ident, $len:literal) => {
         $(#[$doc])*
@@ -75,7 +75,7 @@ macro_rules! serde_as_encoded {
     };
 }
 
-pub(crate) use {hash_name, in_order_of_bytes, serde_as_encoded};
+pub(crate) use {hash_id, in_order_of_bytes, serde_as_encoded};
 
 /// Of two hashes or keys the first eight bytes nearly always differ, and are compared at once.
 #[inline]

@@ -171,7 +171,7 @@
 extern crate alloc;
 
 /// Asserts what this library owes itself: in debug builds, in its tests, and with the laboratory, whose runs are to find where it fails.
-macro_rules! promised {
+macro_rules! invariant {
     ($holds:expr, $what:literal) => {
         assert!(
             !cfg!(any(debug_assertions, test, feature = "sim")) || $holds,

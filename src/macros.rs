@@ -3,7 +3,7 @@
 /// Shows a type by some of its fields, or by what methods of it say.
 #[doc(hidden)]
 #[macro_export]
-macro_rules! __brief_debug {
+macro_rules! __redacted_debug {
     ($name:ident: $($shown:ident $(($($none:tt)*))?),+) => {
         impl core::fmt::Debug for $name {
             fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
@@ -15,7 +15,7 @@ macro_rules! __brief_debug {
     };
 }
 
-pub use __brief_debug as brief_debug;
+pub use __redacted_debug as redacted_debug;
 
 #[cfg(feature = "tracing")]
 pub use tracing::{debug, trace, warn};

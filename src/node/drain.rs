@@ -217,7 +217,7 @@ impl Node {
                 return true;
             }
         }
-        promised!(false, "machines keep each other busy without end");
+        invariant!(false, "machines keep each other busy without end");
         self.work.is_deferred = true;
         false
     }

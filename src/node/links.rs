@@ -459,7 +459,7 @@ impl Node {
                 );
             }
             // The verdict saw to it at the server; the client's own dial is closed there when the peer's link opens.
-            promised!(
+            invariant!(
                 self.links.find_duplicate(id, peer).is_none(),
                 "one link with one key"
             );

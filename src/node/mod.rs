@@ -59,7 +59,7 @@ pub use monitor::{Direction, Monitor};
 
 use crate::crypto::Random;
 use crate::identity::BotId;
-use crate::macros::brief_debug;
+use crate::macros::redacted_debug;
 use crate::protocol::heads::BotInfo;
 use crate::protocol::link::{ChallengeCache, CloseCode, HandshakeConfig};
 use crate::protocol::link_table::LinkTable;
@@ -166,4 +166,4 @@ impl Node {
     }
 }
 
-brief_debug!(Node: id(), stats());
+redacted_debug!(Node: id(), stats());

@@ -187,7 +187,7 @@ fn types(text: &str) -> Vec<String> {
             .then(|| name(rest))
     });
     // Hashes are declared by a macro, behind their comments and attributes.
-    let hashes = text.split("\nhash_name! {\n").skip(1).filter_map(|block| {
+    let hashes = text.split("\nhash_id! {\n").skip(1).filter_map(|block| {
         block
             .lines()
             .map(str::trim_start)

@@ -77,7 +77,7 @@ pub use message::MAX_TEXT_LEN;
 
 use interbot::LinkId;
 use interbot::crypto::{CryptoProvider, Random, Signer, sha256};
-use interbot::macros::brief_debug;
+use interbot::macros::redacted_debug;
 use interbot::protocol::broadcast::Plumtree;
 use interbot::protocol::link::PeerError;
 use interbot::storage;
@@ -570,4 +570,4 @@ impl Cluster {
     }
 }
 
-brief_debug!(Cluster: own_id);
+redacted_debug!(Cluster: own_id);

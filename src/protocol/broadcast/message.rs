@@ -9,7 +9,7 @@ use super::plumtree::MessageId;
 use crate::crypto::{CryptoProvider, Signer};
 use crate::identity::{BotId, CommunityId};
 use crate::ids::serde_as_encoded;
-use crate::macros::brief_debug;
+use crate::macros::redacted_debug;
 use crate::wire::number::letter::LETTER;
 use crate::wire::number::post::POST;
 use crate::wire::{CborError, CborReader, CborWriter};
@@ -119,7 +119,7 @@ impl Post {
     }
 }
 
-brief_debug!(Post: id);
+redacted_debug!(Post: id);
 serde_as_encoded!(Post, Self::message, |bytes| Self::decode(&bytes));
 
 /// Most bytes of a letter's body: 17 KiB, a command's arguments and what stands around them.
@@ -235,7 +235,7 @@ impl Envelope {
     }
 }
 
-brief_debug!(Envelope: author(), recipient(), seq());
+redacted_debug!(Envelope: author(), recipient(), seq());
 
 /// A kind of live message.
 struct SignedKind {

@@ -32,7 +32,7 @@ pub use sequencer::{DeliveryCursors, PostCounter, PostSequencer, PostVerdict, Re
 use crate::crypto::{CryptoProvider, CryptoProviders};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::ids::LinkId;
-use crate::macros::brief_debug;
+use crate::macros::redacted_debug;
 use crate::protocol::heads::{HeadVersion, Heads};
 use crate::protocol::link::PeerError;
 use crate::protocol::{OpenLink, StateMachine};
@@ -641,4 +641,4 @@ impl StateMachine for Broadcast {
     }
 }
 
-brief_debug!(Broadcast: sequencer);
+redacted_debug!(Broadcast: sequencer);

@@ -12,7 +12,7 @@ use super::plumtree::MessageId;
 use crate::crypto::{CryptoProvider, Signer, sha256};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::ids::LinkId;
-use crate::macros::brief_debug;
+use crate::macros::redacted_debug;
 use crate::time::Instant;
 
 /// Most posts and bytes of one author that wait for an earlier one: as many as neighbours name when a link opens, and half of what
@@ -173,7 +173,7 @@ impl PostSequencer {
     }
 }
 
-brief_debug!(PostSequencer: local_id, counter);
+redacted_debug!(PostSequencer: local_id, counter);
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Usage {

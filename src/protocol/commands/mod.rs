@@ -38,7 +38,7 @@ pub use text::{CommandName, InvalidCommandName, MAX_NAME, MAX_SHORT_TEXT, ShortT
 
 use crate::crypto::Random;
 use crate::identity::BotId;
-use crate::macros::brief_debug;
+use crate::macros::redacted_debug;
 use crate::protocol::StateMachine;
 use crate::time::{Instant, Now};
 
@@ -398,4 +398,4 @@ impl StateMachine for Commands {
     }
 }
 
-brief_debug!(Commands: local_id);
+redacted_debug!(Commands: local_id);

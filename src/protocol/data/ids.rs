@@ -2,23 +2,23 @@
 
 use core::fmt;
 
-use crate::ids::hash_name;
+use crate::ids::hash_id;
 use crate::time::UnixMillis;
 
-hash_name! {
+hash_id! {
     /// The 32-byte key of an entry in the Merkle tree.
     ///
     /// Tree keys should be uniformly distributed. In a community's store, the tree key is a keyed
     /// BLAKE3 hash of the entry's namespace, author and key, so authors cannot choose it.
     TreeKey
 }
-hash_name! {
+hash_id! {
     /// A 32-byte hash that commits to the content of an entry.
     ///
     /// In a community's store, it is the SHA-256 hash of the bytes that the author signed.
     EntryHash
 }
-hash_name! {
+hash_id! {
     /// The BLAKE3 hash of a value, which also identifies its blob.
     ValueHash
 }

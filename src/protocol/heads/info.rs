@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use crate::crypto::sha256;
-use crate::ids::hash_name;
+use crate::ids::hash_id;
 use crate::wire::{DecodeError, FixedReader};
 
 /// Most bytes of a card: it is kept of every member.
@@ -14,7 +14,7 @@ pub const MAX_INFO_LEN: usize = 2_048;
 /// Most entries of each of its lists.
 pub const MAX_LIST_LEN: usize = 32;
 
-hash_name! {
+hash_id! {
     /// A card's name: the first half of a hash. Only its owner could make two of one name, with 2^64 hashes, and would fool
     /// nobody but about itself.
     #[derive(Default)]

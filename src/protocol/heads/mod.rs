@@ -45,7 +45,7 @@ use table::{HeadTable, TableEntry};
 use crate::crypto::{CryptoProvider, Random, Signer};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::ids::LinkId;
-use crate::macros::brief_debug;
+use crate::macros::redacted_debug;
 use crate::protocol::{OpenLink, StateMachine};
 use crate::time::{Instant, Now};
 
@@ -420,4 +420,4 @@ impl StateMachine for Heads {
     }
 }
 
-brief_debug!(Heads: local_id);
+redacted_debug!(Heads: local_id);

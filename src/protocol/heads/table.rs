@@ -139,7 +139,7 @@ impl HeadTable {
         &mut self,
         members: Arc<[BotId]>,
     ) -> impl Fn(MemberIndex) -> Option<MemberIndex> + use<> {
-        promised!(members.is_sorted(), "a table is searched by id");
+        invariant!(members.is_sorted(), "a table is searched by id");
         let previous = core::mem::replace(&mut self.members, members.clone());
         let mut entries: Vec<Option<Box<TableEntry>>> = Vec::new();
         entries.resize_with(members.len(), || None);

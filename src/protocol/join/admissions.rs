@@ -13,7 +13,7 @@ use super::tokens::{Invitations, Token, TokenName};
 use crate::crypto::CryptoProvider;
 use crate::identity::BotId;
 use crate::ids::LinkId;
-use crate::macros::brief_debug;
+use crate::macros::redacted_debug;
 use crate::protocol::StateMachine;
 use crate::protocol::ledger::{Application, Ask, Header, Ledger, Misfit, StatementId, WishError};
 use crate::protocol::link::{CloseCode, PeerError};
@@ -522,4 +522,4 @@ impl StateMachine for Admissions {
     }
 }
 
-brief_debug!(Admissions: invitations);
+redacted_debug!(Admissions: invitations);

@@ -14,7 +14,7 @@ use super::message::{JoinMessage, Receipt};
 use crate::crypto::CryptoProvider;
 use crate::identity::{BotId, Identity};
 use crate::ids::LinkId;
-use crate::macros::brief_debug;
+use crate::macros::redacted_debug;
 use crate::protocol::StateMachine;
 use crate::protocol::ledger::{
     Application, Assembly, Genesis, Header, Journal, Ledger, LedgerMessage, MAX_TEXT, StatementId,
@@ -559,4 +559,4 @@ fn read(body: &Bytes) -> Result<(Prospect, Invitation, Bytes), DecodeError> {
 /// It has no timers, and hears only of the link with its inviter.
 impl StateMachine for Applicant {}
 
-brief_debug!(Applicant: inviter(), fate);
+redacted_debug!(Applicant: inviter(), fate);

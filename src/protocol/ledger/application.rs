@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::layout::{put_text, read_key, read_known_key, read_text};
 use crate::crypto::{CryptoProvider, Signer};
 use crate::identity::{BotId, CommunityId};
-use crate::macros::brief_debug;
+use crate::macros::redacted_debug;
 use crate::wire::{DecodeError, FixedReader};
 
 /// An applicant's own words under its key: proof that it holds the key, and wants this member to ask for it.
@@ -99,4 +99,4 @@ impl Application {
     }
 }
 
-brief_debug!(Application: key, by);
+redacted_debug!(Application: key, by);

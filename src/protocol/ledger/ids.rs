@@ -1,6 +1,6 @@
 //! Id types of the ledger: heights, views, and hashes.
 
-use crate::ids::hash_name;
+use crate::ids::hash_id;
 
 /// How many certificates there are: 0 is the genesis.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -19,15 +19,15 @@ impl Height {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct View(pub u32);
 
-hash_name! {
+hash_id! {
     /// A header's name: the hash of its bytes.
     HeaderId
 }
-hash_name! {
+hash_id! {
     /// A statement's name: the hash of what its author signed.
     StatementId
 }
-hash_name! {
+hash_id! {
     /// The hash of everything that a height counted.
     ContentsId
 }

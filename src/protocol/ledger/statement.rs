@@ -11,7 +11,7 @@ use super::listing::Listing;
 use super::rules::Rules;
 use crate::crypto::{CryptoProvider, Signer, sha256};
 use crate::identity::{BotId, CommunityId};
-use crate::macros::brief_debug;
+use crate::macros::redacted_debug;
 use crate::wire::{DecodeError, FixedReader};
 
 /// Most bytes of a statement with its signature; in a PrePrepare there is a listing besides.
@@ -480,7 +480,7 @@ impl Statement {
     }
 }
 
-brief_debug!(Statement: author, place, body);
+redacted_debug!(Statement: author, place, body);
 
 const DOMAIN: &[u8; 16] = b"interbot ledger\0";
 

@@ -22,7 +22,7 @@ use super::message::{
 use super::records::{Opener, Plaintext, Sealer};
 use crate::crypto::{CipherSuite, CryptoProvider, Ephemeral, Random, Signer, is_wire_key};
 use crate::identity::{BotId, CommunityId, Identity};
-use crate::macros::brief_debug;
+use crate::macros::redacted_debug;
 use crate::time::Instant;
 use crate::wire::{FrameKind, HEADER_LEN, put_header};
 
@@ -126,7 +126,7 @@ impl HandshakeConfig {
     }
 }
 
-brief_debug!(HandshakeConfig: id, suites);
+redacted_debug!(HandshakeConfig: id, suites);
 
 /// Which side of a link this is. Exhaustive: there is no third.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -159,7 +159,7 @@ pub struct AuthenticatedPeer {
     pub transcript: [u8; 32],
 }
 
-brief_debug!(AuthenticatedPeer: peer, side, kind, suite, channel_bound);
+redacted_debug!(AuthenticatedPeer: peer, side, kind, suite, channel_bound);
 
 /// An open link's two directions.
 pub(super) struct RecordLayer {

@@ -6,7 +6,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::close::PeerError;
 use crate::crypto::CipherSuite;
-use crate::macros::brief_debug;
+use crate::macros::redacted_debug;
 use crate::wire::{DecodeError, FixedReader};
 
 /// The protocol's version; it appears in offers and in every key.
@@ -93,7 +93,7 @@ pub struct PeerParams {
     pub credentials: Bytes,
 }
 
-brief_debug!(PeerParams: capabilities, epoch_height);
+redacted_debug!(PeerParams: capabilities, epoch_height);
 
 impl PeerParams {
     pub(super) fn encode(&self) -> Vec<u8> {

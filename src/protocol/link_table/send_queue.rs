@@ -147,7 +147,7 @@ impl SendQueue {
             };
             self.queued_bytes -= message.len();
             let taken = link.send(now, &message);
-            promised!(taken, "only messages that fit are queued, on open links");
+            invariant!(taken, "only messages that fit are queued, on open links");
             if let Ok(post) = Post::decode(&message)
                 && post.id().author == link.local_id()
             {

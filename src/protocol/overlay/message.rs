@@ -9,7 +9,7 @@ use bytes::BytesMut;
 
 use crate::crypto::{CryptoProvider, Signer};
 use crate::identity::{BotId, CommunityId};
-use crate::macros::brief_debug;
+use crate::macros::redacted_debug;
 use crate::wire::number::neighbour::{CONTACTS, PLACE, REFUSE, ROLE};
 use crate::wire::{CborError, CborReader, CborWriter};
 
@@ -116,7 +116,7 @@ impl RootHeartbeat {
     }
 }
 
-brief_debug!(RootHeartbeat: root, count);
+redacted_debug!(RootHeartbeat: root, count);
 
 /// Which part of the community a bot is in, and where.
 #[derive(Clone, Debug, PartialEq, Eq)]

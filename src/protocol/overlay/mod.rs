@@ -41,7 +41,7 @@ use penalty::PenalizedPeers;
 use crate::crypto::{CryptoProvider, Random};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::ids::LinkId;
-use crate::macros::brief_debug;
+use crate::macros::redacted_debug;
 use crate::protocol::{OpenLink, StateMachine};
 use crate::time::{Instant, Now, UnixMillis};
 use crate::util::token_bucket::{Rate, TokenBucket};
@@ -532,4 +532,4 @@ impl StateMachine for Overlay {
     }
 }
 
-brief_debug!(Overlay: local_id, links);
+redacted_debug!(Overlay: local_id, links);

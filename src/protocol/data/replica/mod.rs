@@ -50,7 +50,7 @@ use super::{AuthorStatus, LocalPolicy, Members, Namespaces, SignedEntry, Value, 
 use crate::crypto::{CryptoProvider, Random, Signer};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::ids::LinkId;
-use crate::macros::brief_debug;
+use crate::macros::redacted_debug;
 use crate::protocol::{OpenLink, StateMachine};
 use crate::time::{Instant, Now, UnixMillis};
 use crate::util::token_bucket::{Rate, TokenBucket};
@@ -711,4 +711,4 @@ impl StateMachine for Replica {
     }
 }
 
-brief_debug!(Replica: local_id);
+redacted_debug!(Replica: local_id);

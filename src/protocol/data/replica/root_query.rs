@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use crate::crypto::{CryptoProvider, Signer, sha256};
 use crate::identity::{BotId, CommunityId};
-use crate::ids::hash_name;
+use crate::ids::hash_id;
 use crate::protocol::data::{EntryVersion, Root};
 use crate::time::UnixMillis;
 use crate::wire::{DecodeError, FixedReader};
@@ -80,7 +80,7 @@ impl RootSummary {
     }
 }
 
-hash_name! {
+hash_id! {
     /// Identifies a root query: the first 16 bytes of its hash.
     RootQueryId, 16
 }

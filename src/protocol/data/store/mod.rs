@@ -45,7 +45,7 @@ use super::namespace::{
 use super::tree::{Insertion, Root, Tree, TreeEntry};
 use crate::crypto::{CryptoProvider, Signer};
 use crate::identity::{BotId, CommunityId, Identity};
-use crate::macros::brief_debug;
+use crate::macros::redacted_debug;
 use crate::time::UnixMillis;
 
 /// Time after a member's removal up to which its entries are still accepted, in milliseconds (E-3).
@@ -434,4 +434,4 @@ fn sketch_seed(community: &CommunityId) -> [u8; 32] {
     blake3::derive_key("interbot data sketch 1", community.as_bytes())
 }
 
-brief_debug!(EntryStore: local_id, len());
+redacted_debug!(EntryStore: local_id, len());

@@ -5,7 +5,7 @@ use core::fmt;
 use sha2::block_api::compress256;
 
 use super::entry::{Prefix, TreeEntry, key_bit};
-use crate::ids::hash_name;
+use crate::ids::hash_id;
 
 /// Maximum number of entries in a leaf bucket. A subtree with more entries is a branch.
 ///
@@ -13,7 +13,7 @@ use crate::ids::hash_name;
 /// value affects the root, so it is part of the protocol.
 pub const MAX_BUCKET_LEN: usize = 16;
 
-hash_name! {
+hash_id! {
     /// The 32-byte Merkle root of a [`Tree`](super::Tree).
     ///
     /// Two trees have the same root exactly if they hold the same entries, barring a collision in

@@ -26,7 +26,7 @@ pub(crate) use sketch::{
 };
 
 use super::TreeKey;
-use crate::macros::brief_debug;
+use crate::macros::redacted_debug;
 use trie::Trie;
 
 /// An in-memory Merkle trie that maps each [`TreeKey`] to its newest [`TreeEntry`].
@@ -229,7 +229,7 @@ impl Tree {
     }
 }
 
-brief_debug!(Tree: len());
+redacted_debug!(Tree: len());
 
 /// Removes all but the last item from each run of items with equal keys.
 fn dedup_keep_last<T: Copy>(items: &mut Vec<T>, key: impl Fn(&T) -> TreeKey) {

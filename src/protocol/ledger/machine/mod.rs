@@ -43,7 +43,7 @@ use super::statement::{Body, Statement, StatementKind, Vote};
 use crate::crypto::{CryptoProvider, Random, Signer};
 use crate::identity::{BotId, Identity};
 use crate::ids::LinkId;
-use crate::macros::brief_debug;
+use crate::macros::redacted_debug;
 use crate::protocol::{OpenLink, StateMachine};
 use crate::time::{Instant, Now, UnixMillis};
 use crate::util::token_bucket::TokenBucket;
@@ -660,4 +660,4 @@ impl StateMachine for Ledger {
     }
 }
 
-brief_debug!(Ledger: own, promises);
+redacted_debug!(Ledger: own, promises);
