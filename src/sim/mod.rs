@@ -1,6 +1,8 @@
-//! The laboratory, a network simulator: whole nodes in virtual time, with everything that goes wrong in a network.
+//! The laboratory, a network simulator: whole nodes in virtual time, with everything that goes
+//! wrong in a network.
 //!
-//! Everything is drawn from one seed, so a run repeats byte for byte; [`Network::transcript`] proves it.
+//! Everything is drawn from one seed, so a run repeats byte for byte; [`Network::transcript`]
+//! proves it.
 //!
 //! ```
 //! use std::time::Duration;
@@ -18,8 +20,9 @@
 //! ```
 //!
 //! # Your own bot
-//! What a bot does besides is an [`App`]: it has the node at hand, hears every event, and is told what people write. [`Scenario::test_app`]
-//! runs it at every bot while bots crash and the network falls apart, and shows the shortest way to what does not hold.
+//! What a bot does besides is an [`App`]: it has the node at hand, hears every event, and is told
+//! what people write. [`Scenario::test_app`] runs it at every bot while bots crash and the network
+//! falls apart, and shows the shortest way to what does not hold.
 //!
 //! ```
 //! use interbot::sim::{App, Chat, Faults, Network, Scenario};
@@ -73,7 +76,8 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! Had `handle_text` said "learned" at once, a crash could take the fact away after the promise, and the test would say so:
+//! Had `handle_text` said "learned" at once, a crash could take the fact away after the promise,
+//! and the test would say so:
 //!
 //! ```text
 //! seed 11: key14 was learned, and bot 0 does not know it
@@ -83,8 +87,9 @@
 //! ```
 //!
 //! # Debug builds
-//! Signatures and ciphers are [`InsecureCrypto`] unless a test [asks for real ones](Network::set_crypto). The test above
-//! then takes a few seconds of a core for twenty seeds. Less, when dependencies are optimised, which only your own package can ask for, in its
+//! Signatures and ciphers are [`InsecureCrypto`] unless a test [asks for real
+//! ones](Network::set_crypto). The test above then takes a few seconds of a core for twenty seeds.
+//! Less, when dependencies are optimised, which only your own package can ask for, in its
 //! `Cargo.toml`:
 //!
 //! ```toml
@@ -95,11 +100,9 @@
 mod adversary;
 mod app;
 mod clock;
-mod data_adversary;
 mod data_model;
 mod datagrams;
 mod event_loop;
-mod gossip;
 mod history;
 mod host;
 mod invariants;

@@ -8,7 +8,7 @@ use core::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 
-use super::adversary::Attack;
+use super::Attack;
 use crate::crypto::Random;
 use crate::identity::{BotId, Identity};
 use crate::ids::LinkId;
@@ -28,7 +28,8 @@ const DAY_MS: i64 = 24 * 3_600_000;
 /// Messages, and by which link each goes.
 pub(super) type Outgoing = Vec<(LinkId, Bytes)>;
 
-/// A puppet's part in HEADs, where its community has them: an honest one, but for what its lie says.
+/// A puppet's part in HEADs, where its community has them: an honest one, but for what its lie
+/// says.
 pub(super) struct GossipAdversary {
     attack: Attack,
     id: BotId,
@@ -184,7 +185,8 @@ impl GossipAdversary {
         }))
     }
 
-    /// One of the HEADs that it heard, as it was or with a higher number that nobody signed; as if it were news.
+    /// One of the HEADs that it heard, as it was or with a higher number that nobody signed; as if
+    /// it were news.
     pub(super) fn forge(&mut self) -> Option<Bytes> {
         let index = usize::try_from(self.rng.below(self.received.len() as u64)).ok()?;
         let mut head = *self.received.get(index)?;
@@ -287,7 +289,8 @@ impl GossipAdversary {
         messages
     }
 
-    /// It believes that it sent what it keeps back; who keeps back everything names nothing, either.
+    /// It believes that it sent what it keeps back; who keeps back everything names nothing,
+    /// either.
     fn drive_plumtree(&mut self, f: impl FnOnce(&mut Plumtree)) -> Outgoing {
         let Some(plumtree) = &mut self.plumtree else {
             return Outgoing::new();

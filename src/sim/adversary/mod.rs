@@ -1,5 +1,8 @@
 //! Hostile members: a real key, and what no honest node would say.
 
+mod data;
+mod gossip;
+
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;
@@ -10,8 +13,8 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::data_adversary::DataAdversary;
-use super::gossip::{GossipAdversary, Outgoing};
+use self::data::DataAdversary;
+use self::gossip::{GossipAdversary, Outgoing};
 use crate::crypto::Random;
 use crate::identity::{BotId, Identity};
 use crate::node::{Action, Config, Event, LinkId, Output};
@@ -22,12 +25,14 @@ use crate::protocol::link::{
 };
 use crate::time::Instant;
 
-/// What a hostile member does. Unless said otherwise it links up, answers keepalives and passes posts on like an honest one.
+/// What a hostile member does. Unless said otherwise it links up, answers keepalives and passes
+/// posts on like an honest one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 #[non_exhaustive]
 pub enum Attack {
-    /// Nothing by itself: a test says what it sends, by [`Network::with_adversary`](super::Network::with_adversary).
+    /// Nothing by itself: a test says what it sends, by
+    /// [`Network::with_adversary`](super::Network::with_adversary).
     Scripted,
     /// Signs two posts with each name, and sends one to every other link.
     Equivocator,
@@ -38,22 +43,24 @@ pub enum Attack {
     },
     /// Links up and reads, but never says a word, not even an echo.
     Silent,
-    /// Its clock runs a thousand times too fast: it asks for signs of life, gives up, and replaces its keys all the time.
+    /// Its clock runs a thousand times too fast: it asks for signs of life, gives up, and replaces
+    /// its keys all the time.
     FastClock,
     /// Sends what it heard again and again, to everybody.
     Replayer,
     /// Sends one byte a second.
     SlowLoris,
-    /// Passes on only some of the others' posts and HEADs. Where bots find their neighbours it says that nobody is a better
-    /// parent.
+    /// Passes on only some of the others' posts and HEADs. Where bots find their neighbours it says
+    /// that nobody is a better parent.
     SelectiveForwarder {
         /// Of so many authors, the posts of one are dropped; 1 drops all.
         drops_one_in: u32,
     },
-    /// Repeats others' HEADs, old ones too, as if they were new, and raises the numbers of some, which breaks their signatures.
+    /// Repeats others' HEADs, old ones too, as if they were new, and raises the numbers of some,
+    /// which breaks their signatures.
     HeadForger,
-    /// Brings entries of shared data again, whatever has become of them, keeps back some others, and says that it has what its
-    /// neighbour has.
+    /// Brings entries of shared data again, whatever has become of them, keeps back some others,
+    /// and says that it has what its neighbour has.
     DataReplayer,
     /// Signs HEADs as if it had started on another day.
     ClockOffset {

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
-use super::adversary::Attack;
+use super::Attack;
 use super::gossip::Outgoing;
 use crate::crypto::Random;
 use crate::identity::{BotId, Identity};
@@ -18,7 +18,8 @@ use crate::wire::MessageKind;
 /// Entries that it can bring again: more than a scenario writes.
 const MAX_STORED_ENTRIES: usize = 4_096;
 
-/// A puppet's part in shared data, where its community has them: an honest one, but for what its lie says.
+/// A puppet's part in shared data, where its community has them: an honest one, but for what its
+/// lie says.
 pub(super) struct DataAdversary {
     attack: Attack,
     id: BotId,
