@@ -1,4 +1,4 @@
-//! A bot's own program, run beside its simulated node.
+//! Application logic that runs on top of a simulated node.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -11,46 +11,56 @@ use super::network::{BotRef, Network};
 use crate::node::{Event, Node};
 use crate::time::Instant;
 
-/// A bot's own logic, to be run beside its node: see [`Network::set_app`] and [`Scenario::test_app`](super::Scenario::test_app).
+/// The application logic of a bot, in a form that the simulator can drive.
 ///
-/// Every method has the node at hand, and may do with it what any host may do. What it returns is what the bot says then: in a chat, on a
-/// terminal, wherever people hear it. Call the same methods from a loop of your own, or from the closures of `host::Host::run_with`, and the
-/// code that was tested is the code that runs. The laboratory has no runtime: code that waits for a `host::Community` does not run in it.
+/// Each callback receives the bot's [`Node`] and may call any of its methods. The simulator
+/// executes the resulting actions afterwards. A callback returns the bot's reply, such as a line in
+/// a chat channel, or `None` to stay silent. Replies are collected in [`Network::replies`].
+///
+/// The simulator has no async runtime. To test the code that runs in production, call the same
+/// methods from your own event loop.
+///
+/// Install an application with [`Network::set_app`] or
+/// [`Scenario::test_app`](super::Scenario::test_app).
 #[expect(unused_variables, reason = "the names are for readers")]
 pub trait App: Any + Send {
-    /// The node has just started, for the first time or again: the moment for wishes that it forgets, such as offers of commands.
+    /// Called after every start of the node. Set up state that the node does not persist here, such
+    /// as registered commands.
     fn handle_start(&mut self, node: &mut Node, now: Instant) -> Option<String> {
         None
     }
 
-    /// The node told this.
+    /// Called for each event that the node emits.
     fn handle_event(&mut self, node: &mut Node, now: Instant, event: &Event) -> Option<String> {
         None
     }
 
-    /// Somebody wrote this to the bot.
+    /// Called when a user sends `text` to the bot.
     fn handle_text(&mut self, node: &mut Node, now: Instant, text: &str) -> Option<String> {
         None
     }
 
-    /// All that the node wrote so far is durable: what was promised by it may be said. Called after anything else, also when there
-    /// was nothing to write.
+    /// Called when all writes so far are durable, so it is safe to confirm them to a user.
+    ///
+    /// This follows every other callback, even one that wrote nothing.
     fn handle_durable(&mut self, node: &mut Node, now: Instant) -> Option<String> {
         None
     }
 
-    /// The time that [`App::wake_at`] named has come. It has to name a later one then, or none.
+    /// Called when the deadline from [`App::wake_at`] has passed.
+    ///
+    /// Afterwards `wake_at` must return a later deadline or `None`, or the simulator panics.
     fn handle_timeout(&mut self, node: &mut Node, now: Instant) -> Option<String> {
         None
     }
 
-    /// When to call [`App::handle_timeout`]; asked after everything else.
+    /// Returns when [`App::handle_timeout`] should be called next. Polled after every callback.
     fn wake_at(&self) -> Option<Instant> {
         None
     }
 }
 
-/// Makes a program, from what it was before a crash if its disk is still there.
+/// Creates an application, given its previous instance if that instance's disk survived.
 pub(super) type AppFactory = Arc<dyn Fn(Option<&dyn App>) -> Box<dyn App> + Send + Sync>;
 
 pub(super) fn app_factory<A: App>(
@@ -62,13 +72,13 @@ pub(super) fn app_factory<A: App>(
     })
 }
 
-/// One bot's program, and what people heard of it.
+/// The application of one bot, and its replies so far.
 pub(super) struct AppSlot {
     factory: AppFactory,
-    /// While the bot is down, as it was.
+    /// The current instance, or the last one while the bot is down.
     app: Box<dyn App>,
     has_disk: bool,
-    /// Whether it is to hear next that all is durable.
+    /// Whether [`App::handle_durable`] is due once no writes are pending.
     pub(super) needs_durable_callback: bool,
     replies: Vec<(Instant, String)>,
 }
@@ -100,28 +110,31 @@ impl AppSlot {
 }
 
 impl Network {
-    /// Runs a program beside every honest bot that is added from now on.
+    /// Runs an application on each honest bot added after this call.
     ///
-    /// `start` makes it at the bot's first start and after each crash or stop. It is then shown the program as it was, to take over what
-    /// that had on a disk of its own, and nothing else: memory is gone. After [`Network::replace_disk`] there is nothing to take over.
+    /// `factory` is called at every start of a bot. After a crash or stop it receives the previous
+    /// instance, and should copy only the state that the real application keeps on disk. It
+    /// receives `None` at the first start and after [`replace_disk`](Self::replace_disk).
+    ///
+    /// # Examples
     ///
     /// ```
     /// use std::time::Duration;
+    ///
     /// use interbot::sim::{App, Network};
     /// use interbot::{Event, Instant, Node};
     ///
-    /// /// Says what others post, and posts what it is told.
-    /// #[derive(Default)]
+    /// /// Publishes each line of chat, and repeats the posts of other bots.
     /// struct Relay;
     ///
     /// impl App for Relay {
+    ///     fn handle_text(&mut self, node: &mut Node, now: Instant, text: &str) -> Option<String> {
+    ///         node.publish(now, text.as_bytes()).err().map(|error| error.to_string())
+    ///     }
+    ///
     ///     fn handle_event(&mut self, _: &mut Node, _: Instant, event: &Event) -> Option<String> {
     ///         let Event::Post { post, .. } = event else { return None };
     ///         Some(String::from_utf8_lossy(&post.body()).into())
-    ///     }
-    ///
-    ///     fn handle_text(&mut self, node: &mut Node, now: Instant, text: &str) -> Option<String> {
-    ///         node.publish(now, text.as_bytes()).err().map(|error| error.to_string())
     ///     }
     /// }
     ///
@@ -130,18 +143,21 @@ impl Network {
     /// let bots = net.add_members("example", 2);
     /// net.dial(bots[0], bots[1]);
     /// net.run_for(Duration::from_secs(1));
-    /// net.tell(bots[0], "hello");
+    /// net.send_text(bots[0], "hello");
     /// net.run_for(Duration::from_secs(1));
-    /// assert_eq!(net.said(bots[1])[0].1, "hello");
+    /// assert_eq!(net.replies(bots[1])[0].1, "hello");
     /// ```
     pub fn set_app<A: App>(&mut self, factory: impl Fn(Option<&A>) -> A + Send + Sync + 'static) {
         self.app_factory = Some(app_factory(factory));
     }
 
-    /// Writes to a bot's program as a person would, and returns what it says at once; what it says later is in [`Network::said`].
+    /// Passes `text` to [`App::handle_text`] of `bot` and returns the immediate reply.
+    ///
+    /// Later replies appear in [`replies`](Self::replies).
     ///
     /// # Panics
-    /// When the bot is down, or has no program.
+    ///
+    /// Panics if `bot` is down or has no application.
     pub fn send_text(&mut self, bot: BotRef, text: &str) -> Option<String> {
         assert!(
             self.is_up(bot) && self.hosts[bot.0].app.is_some(),
@@ -153,7 +169,7 @@ impl Network {
         reply
     }
 
-    /// All that a bot's program said, with the true time; crashes do not erase it.
+    /// Returns the application's replies from all incarnations of `bot`, with their true times.
     #[must_use]
     pub fn replies(&self, bot: BotRef) -> &[(Instant, String)] {
         self.hosts[bot.0]
@@ -162,10 +178,11 @@ impl Network {
             .map_or(&[], |slot| &slot.replies)
     }
 
-    /// A bot's program; of one that is down as it was at the end.
+    /// Returns the application of `bot`, or its last instance if the bot is down.
     ///
     /// # Panics
-    /// When the bot has no program of this type.
+    ///
+    /// Panics if `bot` has no application of type `A`.
     #[must_use]
     pub fn app<A: App>(&self, bot: BotRef) -> &A {
         let app = self.hosts[bot.0]
@@ -175,7 +192,7 @@ impl Network {
         app.unwrap_or_else(|| panic!("bot {} has no such program", bot.0))
     }
 
-    /// Lets a program have its say; the bot is to be drained then.
+    /// Runs one application callback and stores its reply. The caller must then drain the node.
     pub(super) fn with_app(
         &mut self,
         bot: usize,
@@ -193,7 +210,7 @@ impl Network {
         Some(reply)
     }
 
-    /// Tells a program that all is durable, once after each change; returns whether it was told.
+    /// Calls [`App::handle_durable`] if it is due, and returns `true` if it was called.
     pub(super) fn notify_app_durable(&mut self, bot: usize) -> bool {
         let host = &mut self.hosts[bot];
         if !host
@@ -205,7 +222,7 @@ impl Network {
             return false;
         }
         self.with_app(bot, |app, node, now| app.handle_durable(node, now));
-        // It need not hear that what it did itself wrote nothing.
+        // `with_app` set the flag again. Only a new write should trigger another call.
         self.hosts[bot]
             .app
             .iter_mut()
@@ -235,7 +252,7 @@ mod tests {
     use super::*;
     use crate::identity::BotId;
 
-    /// Counts its lives on a disk and its seconds in memory, and greets whom it is linked with.
+    /// Counts its starts (persistent), and its timer ticks and peers (volatile).
     #[derive(Default)]
     struct TickingApp {
         starts: u32,

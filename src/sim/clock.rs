@@ -1,22 +1,22 @@
-//! A host's clock, which may be wrong.
+//! The monotonic clock of a simulated host, with jumps and drift.
 
 use core::time::Duration;
 
 use crate::time::Instant;
 
-/// A clock that runs at a rate of its own; exact for as long as nobody spoils it.
+/// Maps true time to a host's local time. The default clock is exact.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct SimClock {
-    /// True time at which the two below were set.
+    /// True time of the last jump or change of drift.
     base_true: Instant,
-    /// What the clock said then.
+    /// Local time at `base_true`.
     base_local: Instant,
-    /// How much it gains in a second, in millionths.
+    /// Rate error in parts per million. Positive values run fast.
     drift_ppm: i32,
 }
 
 impl SimClock {
-    /// What the clock says at a true time.
+    /// Returns the clock's reading at `true_time`.
     pub(super) fn local_time(&self, true_time: Instant) -> Instant {
         let elapsed = true_time.since(self.base_true);
         self.base_local
@@ -27,7 +27,8 @@ impl SimClock {
             }
     }
 
-    /// The true time at which the clock will say this, rounded up; now when it has said so already.
+    /// Returns the true time at which the clock reads `local`, rounded up and no earlier than
+    /// `now`.
     pub(super) fn true_time(&self, local: Instant, now: Instant) -> Instant {
         let ahead = local.since(self.base_local);
         let elapsed = if self.drift_ppm == 0 {
@@ -55,7 +56,7 @@ impl SimClock {
 
     pub(super) fn set_drift(&mut self, now: Instant, ppm: i32) {
         (self.base_local, self.base_true) = (self.local_time(now), now);
-        // A clock that stands still or runs backwards is a jump, not a drift.
+        // Keep the rate positive, so that `true_time` can invert it.
         self.drift_ppm = ppm.clamp(-900_000, 900_000);
     }
 

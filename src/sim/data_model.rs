@@ -1,4 +1,7 @@
-//! A reference model of shared data: it knows which values must be there in the end.
+//! A reference model of the replicated store.
+//!
+//! The model tracks every write, the writes that it supersedes, and the disks on which it was
+//! observed. From these it derives which values must and must not be readable at the end of a run.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -17,16 +20,16 @@ use crate::protocol::data::{
 };
 use crate::time::UnixMillis;
 
-/// For the disk, and a neighbour.
+/// Time allowed to load a blob from disk or from a neighbour.
 const BLOB_LOAD_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A key of what a scenario's bots share.
+/// A key in one of the two namespaces of a [`WriteWorkload`](super::WriteWorkload).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DataKey {
-    /// Of its own, which the others read.
+    /// A key in the per-author namespace, where each bot has its own value.
     PerAuthor(u32),
-    /// Of everybody, where the newest word holds.
+    /// A key in the last-writer-wins namespace.
     Shared(u32),
 }
 
@@ -51,31 +54,31 @@ pub(super) fn namespaces() -> Namespaces {
         .expect("two good names")
 }
 
-/// A key, and whose it is where each has its own.
+/// A key, with its author if the namespace is per-author.
 type Slot = (Option<usize>, DataKey);
 
-/// One thing that somebody said, by its number.
+/// An index into `DataModel::writes`.
 type WriteId = usize;
 
 struct ModelWrite {
     author: usize,
     slot: Slot,
-    /// Nothing when it was deleted.
+    /// The value, or `None` for a delete.
     value: Option<Value>,
     version: EntryVersion,
-    /// What its author knew when it said this, and so put an end to.
+    /// The writes that causally precede this one, and which it therefore replaces.
     supersedes: BTreeSet<WriteId>,
 }
 
-/// What an honest bot's disk is known to have.
+/// The writes known to be durable on one honest bot's disk.
 #[derive(Clone, Default)]
 struct DiskModel {
     stored: BTreeSet<WriteId>,
-    /// Its own last word under each key.
+    /// The bot's latest write to each key.
     last_own_write: BTreeMap<DataKey, WriteId>,
 }
 
-/// Everything that was said, and where it is.
+/// All writes of a run, and the disks that store them.
 #[derive(Default)]
 pub(super) struct DataModel {
     writes: Vec<ModelWrite>,
@@ -86,7 +89,7 @@ pub(super) struct DataModel {
 }
 
 impl DataModel {
-    /// A bot puts another value under a key, or deletes what is there.
+    /// Makes `bot` write a unique value of `bytes` bytes, or delete the key if `bytes` is `None`.
     pub(super) fn write(
         &mut self,
         net: &mut Network,
@@ -108,7 +111,7 @@ impl DataModel {
         });
         match result {
             Ok(()) => {}
-            // It says so itself while its clock is wrong.
+            // Expected: there is nothing to delete, or the wall clock is behind.
             Err(WriteError::NotFound | WriteError::ClockBehind) => return,
             Err(error) => {
                 return self.report(
@@ -141,7 +144,8 @@ impl DataModel {
             .insert(key, id);
     }
 
-    /// Of what a bot itself says under a key; nothing when the write was the last thing that it did.
+    /// Returns the version of the bot's own entry for `key`, or `None` if the write crashed the
+    /// bot.
     fn own_version(&self, net: &Network, bot: usize, key: DataKey) -> Option<EntryVersion> {
         let (own, node) = (
             net.id(BotRef(bot)),
@@ -155,14 +159,14 @@ impl DataModel {
         Some(provenance.entries.first()?.version())
     }
 
-    /// Looks what a bot has; while it writes, that may be lost with the next crash.
+    /// Records the writes that `bot` stores. Skipped while it has writes that a crash could lose.
     pub(super) fn observe(&mut self, net: &mut Network, bot: usize) {
         if !net.is_up(BotRef(bot)) || !net.hosts[bot].cold.pending_writes.is_empty() {
             return;
         }
         let stored = self.disks.get(&bot).map(|disk| &disk.stored);
         let is_stored = |id: &WriteId| stored.is_some_and(|stored| stored.contains(id));
-        // Nothing under a key can be new here once this disk has everybody's last word.
+        // Skip slots for which the disk already has the latest write of every author.
         let is_up_to_date = |ids: &[WriteId]| {
             let mut authors = BTreeSet::new();
             ids.iter()
@@ -204,7 +208,7 @@ impl DataModel {
                     Some(value) => by_author
                         .clone()
                         .find(|id| self.writes[**id].value.as_ref() == Some(&value)),
-                    // One that was dated anew may be any.
+                    // A tombstone that was re-signed with a new version may match any delete.
                     None => {
                         let mut deleted = by_author
                             .clone()
@@ -228,20 +232,20 @@ impl DataModel {
         net.bots().for_each(|bot| self.observe(net, bot.0));
     }
 
-    /// A bot's disk is copied.
+    /// Mirrors a backup of the bot's disk.
     pub(super) fn back_up_disk(&mut self, net: &mut Network, bot: usize) {
         self.observe(net, bot);
         self.backups
             .insert(bot, self.disks.get(&bot).cloned().unwrap_or_default());
     }
 
-    /// A bot's disk is what it was when it was copied; or empty.
+    /// Resets the model of a disk to its backup, or to empty.
     pub(super) fn replace_disk(&mut self, bot: usize, has_backup: bool) {
         let backup = self.backups.get(&bot).filter(|_| has_backup).cloned();
         self.disks.insert(bot, backup.unwrap_or_default());
     }
 
-    /// What has become of everything, once it had time to settle.
+    /// Checks for lost and resurrected values after the network has settled.
     pub(super) fn check_final_state(&mut self, net: &mut Network) {
         let honest: Vec<usize> = net
             .bots()
@@ -289,7 +293,7 @@ impl DataModel {
         }
     }
 
-    /// Whether all have the same.
+    /// Checks that all honest bots have the same Merkle root.
     pub(super) fn compare_roots(&mut self, net: &mut Network) {
         let honest: Vec<BotRef> = net
             .bots()
@@ -312,7 +316,7 @@ impl DataModel {
         }
     }
 
-    /// Has all bots load the values that travel apart from their entries; which of them did.
+    /// Makes `bots` load the blobs of the given writes, and returns the loads that succeeded.
     fn load_blobs<'a>(
         &self,
         net: &mut Network,
@@ -357,7 +361,7 @@ impl DataModel {
             .is_none_or(|hash| loaded.contains(&(bot, hash)))
     }
 
-    /// The name of a value that travels apart from its entry.
+    /// Returns the hash of a write's value if it is stored as a blob.
     fn blob_hash(&self, id: WriteId) -> Option<ValueHash> {
         self.writes[id]
             .value
@@ -366,7 +370,7 @@ impl DataModel {
             .map(Value::hash)
     }
 
-    /// Which word a bot reads under a key.
+    /// Returns the write that `bot` currently reads in a slot.
     fn read(
         &self,
         net: &Network,

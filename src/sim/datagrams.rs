@@ -1,4 +1,4 @@
-//! Datagrams that are lost, duplicated and reordered, for protocols that run on them.
+//! An unreliable datagram network, for testing protocols that run over UDP.
 
 use alloc::collections::BinaryHeap;
 use core::cmp::Reverse;
@@ -10,30 +10,30 @@ use super::path::Latency;
 use crate::crypto::Random;
 use crate::time::Instant;
 
-/// What happens to datagrams on their way; the chances are in millionths.
+/// The latency, loss, duplication and MTU of a [`DatagramNetwork`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DatagramConfig {
-    /// How long each is on its way; a varying one lets them overtake each other.
+    /// One-way latency. A variable latency reorders datagrams.
     pub latency: Latency,
-    /// Chance that one is lost.
+    /// Probability that a datagram is lost, in parts per million.
     #[serde(default)]
     pub loss_ppm: u32,
-    /// Chance that one arrives twice.
+    /// Probability that a datagram is delivered twice, in parts per million.
     #[serde(default)]
     pub duplicate_ppm: u32,
-    /// Longest that get through, in bytes; longer ones are lost.
+    /// Maximum payload size in bytes. Larger datagrams are dropped.
     #[serde(default = "ethernet_mtu")]
     pub mtu: usize,
 }
 
 const fn ethernet_mtu() -> usize {
-    // An Ethernet frame less the headers of IPv4 and UDP.
+    // 1,500 bytes minus the IPv4 and UDP headers.
     1472
 }
 
 impl Default for DatagramConfig {
-    /// 10 to 50 ms, nothing lost and nothing doubled.
+    /// Returns a latency of 10 to 50 ms, no loss or duplication, and an MTU of 1,472 bytes.
     fn default() -> Self {
         let latency = Latency::Uniform {
             min_ms: 10,
@@ -48,28 +48,33 @@ impl Default for DatagramConfig {
     }
 }
 
-/// One datagram that arrived.
+/// A delivered datagram.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Datagram {
-    /// When.
+    /// Arrival time.
     pub at: Instant,
-    /// In which order it was sent; equal for both copies of one.
+    /// Send sequence number, which orders simultaneous arrivals. Duplicates share it.
     seq: u64,
-    /// Whose.
+    /// Address of the sender.
     pub from: usize,
-    /// For whom.
+    /// Address of the receiver.
     pub to: usize,
-    /// What it says.
+    /// The payload.
     pub bytes: Bytes,
 }
 
-/// A network that carries datagrams between places, in virtual time; the same seed and sends give the same arrivals.
+/// Carries datagrams between integer addresses in virtual time.
+///
+/// The same seed and the same sends always produce the same arrivals.
+///
+/// # Examples
 ///
 /// ```
 /// use interbot::Instant;
-/// use interbot::sim::{Datagrams, DatagramConfig};
+/// use interbot::sim::{DatagramConfig, DatagramNetwork};
 ///
-/// let mut net = Datagrams::new(1, DatagramConfig { loss_ppm: 500_000, ..DatagramConfig::default() });
+/// let config = DatagramConfig { loss_ppm: 500_000, ..DatagramConfig::default() };
+/// let mut net = DatagramNetwork::new(1, config);
 /// for n in 0..100u8 {
 ///     net.send(Instant::ZERO, 0, 1, vec![n].into());
 /// }
@@ -89,7 +94,7 @@ pub struct DatagramNetwork {
 }
 
 impl DatagramNetwork {
-    /// A network without any datagram.
+    /// Creates a network with no datagrams in flight.
     #[must_use]
     pub fn new(seed: u64, config: DatagramConfig) -> Self {
         let mut seed_bytes = [0xda; 32];
@@ -102,7 +107,7 @@ impl DatagramNetwork {
         }
     }
 
-    /// Sends one; nobody is told what becomes of it.
+    /// Sends a datagram. The sender is not notified if it is lost.
     pub fn send(&mut self, now: Instant, from: usize, to: usize, bytes: Bytes) {
         self.last_seq += 1;
         let lost = self.chance(self.config.loss_ppm) || bytes.len() > self.config.mtu;
@@ -124,7 +129,7 @@ impl DatagramNetwork {
         }
     }
 
-    /// The next one that arrives until then.
+    /// Removes and returns the next datagram that arrives at or before `until`.
     pub fn next(&mut self, until: Instant) -> Option<Datagram> {
         if self.wake_at()? > until {
             return None;
@@ -132,7 +137,7 @@ impl DatagramNetwork {
         self.in_flight.pop().map(|Reverse(datagram)| datagram)
     }
 
-    /// When the next one arrives.
+    /// Returns the time of the next arrival, or `None` if no datagram is in flight.
     #[must_use]
     pub fn wake_at(&self) -> Option<Instant> {
         self.in_flight.peek().map(|Reverse(datagram)| datagram.at)

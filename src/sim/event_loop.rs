@@ -1,4 +1,4 @@
-//! The event loop: it does what is due, in order, and what the bots ask for.
+//! The discrete-event loop, which feeds inputs to nodes and executes their actions.
 
 use alloc::format;
 use alloc::string::ToString;
@@ -17,7 +17,7 @@ use crate::node::{Action, Event, LinkId, Output};
 use crate::protocol::link::ChannelBinding;
 use crate::time::Instant;
 
-/// Events at one instant, above which some machine makes its host spin.
+/// Number of events at one instant at which the simulator reports a livelock.
 const MAX_EVENTS_PER_INSTANT: u64 = 10_000_000;
 
 impl Network {
@@ -59,7 +59,7 @@ impl Network {
     }
 
     fn on_resume(&mut self, bot: usize) {
-        // A longer pause that began meanwhile goes on.
+        // The pause was extended after this event was scheduled.
         if self.hosts[bot].cold.paused_until > self.now {
             return;
         }
@@ -87,7 +87,7 @@ impl Network {
         }
     }
 
-    /// The oldest write reaches the disk, whatever comes of it.
+    /// Completes the oldest pending write, and applies a crash that waits for it.
     pub(super) fn finish_write(&mut self, bot: usize) {
         let (_, id, item) = self.hosts[bot].cold.pending_writes.remove(0);
         let len = item.value.len();
@@ -134,7 +134,7 @@ impl Network {
 
     fn on_timer(&mut self, at: Instant, bot: usize) {
         let host = &mut self.hosts[bot];
-        // Another look, earlier or later, took the place of this one.
+        // This timer was superseded.
         if host.timer_at != Some(at) {
             return;
         }
@@ -156,7 +156,7 @@ impl Network {
         }
     }
 
-    /// Puts the bot's deadline into the queue, unless an earlier look is in it already.
+    /// Schedules a timer for the bot's deadline, unless one already fires at or before it.
     fn arm_timer(&mut self, bot: usize) {
         let host = &mut self.hosts[bot];
         if let Some(at) = host.wake_at
@@ -167,12 +167,12 @@ impl Network {
         }
     }
 
-    /// Works the deadline out anew, after the clock was changed or the machine slept.
+    /// Recomputes the bot's deadline after a clock change or a pause.
     pub(super) fn refresh_timer(&mut self, bot: usize) {
         self.drain(bot);
     }
 
-    /// Lets streams flow that may have been held up.
+    /// Retries delivery on the streams that match `filter`.
     pub(super) fn wake_streams(&mut self, filter: impl Fn(&Stream) -> bool) {
         for stream in 0..self.streams.len() {
             if self.streams[stream].as_ref().is_some_and(&filter) {
@@ -196,7 +196,7 @@ impl Network {
         }
     }
 
-    /// Whether what this side wrote can be taken by the other.
+    /// Returns `true` if bytes written by `side` can be delivered to the other end now.
     fn can_deliver(&self, stream: &Stream, side: usize) -> bool {
         let (from, to) = (stream.ends[side], stream.ends[1 - side]);
         let host = &self.hosts[to.bot];
@@ -206,7 +206,7 @@ impl Network {
         to.alive && reads && self.is_reachable(from.bot, to.bot)
     }
 
-    /// Hands over what has arrived.
+    /// Delivers the segments from `side` that have arrived, followed by EOF if it is due.
     fn deliver(&mut self, index: usize, side: usize) {
         let now = self.now;
         while let Some(stream) = self.streams[index]
@@ -226,7 +226,7 @@ impl Network {
             if let Some(log) = &mut self.log {
                 log.set_delivery(segment.log_index, Delivery::Arrived(now));
             }
-            // Streams have no borders: what was written at once may be read in pieces.
+            // A stream does not preserve write boundaries, so split the segment at random.
             let len = segment.bytes.len();
             let cut = if self.split_reads {
                 self.rng.below(len as u64 + 1)
@@ -310,7 +310,9 @@ impl Network {
         }
     }
 
-    /// Lets the line take what it can, and tells the writer; its bot is to be drained then.
+    /// Moves writes into a pipe and reports the accepted bytes to the writer.
+    ///
+    /// Returns the writer's index if the caller must drain it.
     fn pump(&mut self, index: usize, side: usize, written: Option<Bytes>) -> Option<usize> {
         let now = self.now;
         let stream = self.streams[index].as_mut()?;
@@ -393,7 +395,7 @@ impl Network {
         self.drain(from);
     }
 
-    /// The machine loses its power: what is not durable is lost, its streams break.
+    /// Cuts a host's power. Pending writes are lost and its streams close.
     pub(super) fn power_off(&mut self, bot: usize) {
         if self.hosts[bot].actor.is_none() {
             return;
@@ -417,7 +419,7 @@ impl Network {
         }
     }
 
-    /// Carries out what a bot asks for, until it is idle.
+    /// Executes the actions of a bot until it is idle, then arms its timer.
     pub(super) fn drain(&mut self, bot: usize) {
         loop {
             let output = match &mut self.hosts[bot].actor {
@@ -466,7 +468,7 @@ impl Network {
                 let Some((at, side)) = self.hosts[bot].streams.get(link) else {
                     return;
                 };
-                // Draining goes on anyway.
+                // The caller is already draining the writer.
                 let _ = self.pump(at, side, Some(bytes));
             }
             Action::CloseLink { link } => {
@@ -491,7 +493,7 @@ impl Network {
                 self.drop_stream_if_done(at);
             }
             Action::Dial { link, address, .. } => {
-                // Who moved away is not there any more.
+                // An outdated or unknown address maps to an invalid index, so the dial fails.
                 let index = address
                     .split('/')
                     .next()
@@ -527,7 +529,7 @@ impl Network {
                 }
             }
             Action::Load { key } => {
-                // As it was stored last, whether that is durable or not.
+                // A load sees the latest write, even if that is not yet durable.
                 let cold = &self.hosts[bot].cold;
                 let newest = cold
                     .pending_writes

@@ -1,4 +1,4 @@
-//! One bot's simulated computer: its disk, its clock, its crashes.
+//! The simulated host of one bot: its disk, clock and streams.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -13,79 +13,79 @@ use crate::identity::Identity;
 use crate::node::{Config, Event, LinkId, PersistId, StorageItem};
 use crate::time::{Instant, UnixMillis};
 
-/// Where a crash strikes.
+/// The point at which an injected crash happens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum FaultPoint {
-    /// At once: what is not durable is lost.
+    /// Immediately. Writes that are not yet durable are lost.
     Now,
-    /// At the next write, which never reaches the disk.
+    /// When the node next requests a write. That write does not reach the disk.
     BeforePersist,
-    /// When the next write is durable, before the bot is told so and sends what waited for it.
+    /// When the next write has become durable, but before the node is notified.
     AfterPersist,
-    /// In the middle of the next write: a part of the record is on the disk.
+    /// During the next write, leaving a truncated value on disk.
     TornWrite,
 }
 
-/// How a bot came back.
+/// The result of [`Network::restart`](super::Network::restart).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RestartOutcome {
-    /// With its records.
+    /// The node was restored from its stored state.
     Restored,
-    /// Its records were damaged; it threw them away, as the host guide says, and began a new life.
+    /// The stored state could not be restored, so the host erased it and started a new node.
     StateDiscarded(crate::node::RestoreError),
 }
 
-/// What every delivery looks at; the rest is apart, so that a thousand hosts stay in the cache.
+/// The state of a host that every delivery touches. The rest is boxed for cache locality.
 pub(super) struct SimHost {
-    /// Nothing while it is down.
+    /// The running node or adversary, or `None` while the host is down.
     pub(super) actor: Option<Actor>,
-    /// What runs beside its node.
+    /// The application on top of the node.
     pub(super) app: Option<Box<AppSlot>>,
     pub(super) clock: SimClock,
-    /// When the bot wants to be woken, in true time, and for when an event stands in the queue.
+    /// The next deadline of the node or application, in true time.
     pub(super) wake_at: Option<Instant>,
     pub(super) timer_at: Option<Instant>,
     pub(super) streams: StreamTable,
-    /// Peers whose streams it does not read.
+    /// Peers whose streams the host does not read.
     pub(super) reads_paused_from: BTreeSet<usize>,
-    /// Nobody gets it to do anything while it is.
+    /// Whether the host is suspended.
     pub(super) paused: bool,
     pub(super) cold: Box<ColdState>,
 }
 
-/// What is seldom looked at.
+/// The rarely accessed state of a host.
 pub(super) struct ColdState {
     pub(super) identity: Identity,
     pub(super) seed: [u8; 32],
     pub(super) config: Config,
     pub(super) attack: Option<Attack>,
-    /// Durable records, by key, and as they were when they were copied last.
+    /// Durable storage items by key.
     pub(super) disk: BTreeMap<Vec<u8>, StorageItem>,
     pub(super) backup: BTreeMap<Vec<u8>, StorageItem>,
-    /// Until when nothing fits on it.
+    /// No write completes before this instant.
     pub(super) disk_full_until: Instant,
-    /// Whether a write broke off, and took with it what was there before.
+    /// Whether a torn write has destroyed a stored value since the last restart.
     pub(super) has_torn_write: bool,
-    /// How often it got another address.
+    /// Number of times that the host changed its address.
     pub(super) address_changes: u32,
-    /// Writes under way: when each is durable.
+    /// Writes in progress, in order, with their completion times.
     pub(super) pending_writes: Vec<(Instant, PersistId, StorageItem)>,
-    /// Dials that wait for the network: when each is answered.
+    /// Dials in progress: completion time, link and target bot.
     pub(super) pending_dials: Vec<(Instant, LinkId, usize)>,
     pub(super) events: Vec<(Instant, Event)>,
     pub(super) paused_until: Instant,
     pub(super) crash_at: Option<FaultPoint>,
-    /// People's time, as its configuration tells it, is of this moment.
+    /// The true time that corresponds to `config.wall`.
     pub(super) wall_clock_base: Instant,
-    /// By how many milliseconds it is wrong about people's time.
+    /// Error of the wall clock in milliseconds.
     pub(super) clock_offset_ms: i64,
-    /// The recordings of its lives, where they are kept.
+    /// One recording per incarnation, if recording is enabled.
     pub(super) recordings: Vec<super::recordings::RecordingBuffer>,
-    /// Where in its events each life began.
+    /// Offsets into `events` at which an incarnation started.
     pub(super) incarnation_starts: Vec<usize>,
-    /// Where in its events it began without its records, or with older ones: what it had said and heard before is forgotten.
+    /// Offsets into `events` at which stored state was lost or rolled back.
     pub(super) storage_epoch_starts: Vec<usize>,
 }
 
@@ -132,7 +132,7 @@ impl SimHost {
         }
     }
 
-    /// Forgets what a machine forgets when its power goes.
+    /// Discards all volatile state.
     pub(super) fn power_off(&mut self) {
         self.actor = None;
         self.wake_at = None;
@@ -144,7 +144,7 @@ impl SimHost {
         self.cold.crash_at = None;
     }
 
-    /// Makes a record durable, or a part of it; an empty one takes away what is there.
+    /// Stores the first `len` bytes of an item's value. An empty value deletes the item.
     pub(super) fn store(&mut self, mut item: StorageItem, len: usize) {
         if item.value.is_empty() {
             self.cold.disk.remove(&item.key[..]);
@@ -154,19 +154,19 @@ impl SimHost {
         self.cold.disk.insert(item.key.to_vec(), item);
     }
 
-    /// From now on it remembers nothing that it heard, or less.
+    /// Notes that stored state was lost, which exempts the bot from guarantees that depend on it.
     pub(super) fn begin_storage_epoch(&mut self) {
         self.cold.storage_epoch_starts.push(self.cold.events.len());
     }
 
-    /// What the bot is started with at this moment: its configuration, with the time of day that its machine shows.
+    /// Returns the configuration for a start at `now`, with the host's current wall-clock time.
     pub(super) fn config(&self, now: Instant) -> Config {
         let mut config = self.cold.config.clone();
         config.wall_clock = self.wall_clock(now);
         config
     }
 
-    /// The time of day that its machine shows.
+    /// Returns the reading of the host's wall clock.
     pub(super) fn wall_clock(&self, now: Instant) -> UnixMillis {
         let elapsed =
             u64::try_from(now.since(self.cold.wall_clock_base).as_millis()).unwrap_or(u64::MAX);
@@ -175,7 +175,7 @@ impl SimHost {
     }
 }
 
-/// Where the streams of a bot's links are: place and side, by link.
+/// Maps each link of a host to its stream index and side. Sorted by link.
 #[derive(Default)]
 pub(super) struct StreamTable(Vec<(LinkId, usize, usize)>);
 

@@ -1,4 +1,4 @@
-//! Invariants that every run must keep.
+//! Safety and liveness properties, checked against the event history at the end of a run.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -16,51 +16,62 @@ use crate::node::Event;
 use crate::protocol::broadcast::{Post, PostId};
 use crate::time::Instant;
 
-/// Something that must hold of every honest bot.
+/// A property that must hold at every honest bot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Invariant {
-    /// No post is shown twice, whenever the bot restarts, as long as it has its records.
+    /// No post is delivered twice, even across restarts, unless the bot lost stored state.
     AtMostOnce,
-    /// The same, and posts of one author come in its order.
+    /// The posts of each author are delivered at most once and in publication order, unless the bot
+    /// lost stored state.
     FifoOrder,
-    /// An author never lets two posts leave under one name.
+    /// An author never sends two posts with the same id.
     UniquePostIds,
-    /// What is handed over is what its author published, if the author is honest.
+    /// Every delivered post has a known author and, if that author is honest, the published body.
     Authentic,
-    /// A link is told to be open once, then to be closed once; two bots have one link; and a link that stays open loses no
-    /// post of an honest author.
+    /// Each link opens and closes at most once, two bots have at most one open link, and a link
+    /// that stays open loses no post of an honest author.
     LinkConsistency,
-    /// No link brings a bot more posts than its budget allows.
+    /// No link delivers more posts than its rate limit allows.
     RateLimited,
-    /// When nothing goes wrong any more all links come back, and a post of each reaches all who are linked by honest bots; all
-    /// of them, where they find their neighbours themselves.
+    /// After the faults end, all static links are restored and a new post from each bot is
+    /// delivered.
+    ///
+    /// With the overlay, the post must reach all honest bots. Otherwise it must reach those that
+    /// are connected to its author through honest bots.
     Recovers,
-    /// Every post of an honest bot is taken for publishing and reaches all honest bots; those that were up all the time.
+    /// No post of an honest bot is rejected, and every post is delivered if both its author and the
+    /// receiver were up for the whole run.
     CompleteDelivery,
-    /// Bots that find their neighbours themselves: each has the newest HEAD of each.
+    /// With the overlay, every bot has the latest HEAD of every running honest bot at the end.
     HeadsConverge,
-    /// They are one tree or one graph, named after one member, and nobody's way up leads in a circle.
+    /// With the overlay, all bots agree on the root at the end, and parent links form no cycle.
     SingleRoot,
-    /// Nobody has more links than its kind of network needs.
+    /// No bot has more than 14 open links at the end.
     BoundedDegree,
-    /// Shared values that some honest bot had, and that nobody ended, are at all honest bots in the end.
+    /// A value that was durable on a surviving honest disk, and was not superseded, is readable at
+    /// every honest bot at the end. Requires [`writes`](super::Scenario::writes).
     NoLostWrites,
-    /// None that somebody changed or deleted can be read again in the end.
+    /// No overwritten or deleted value is readable at the end. Requires
+    /// [`writes`](super::Scenario::writes).
     NoResurrection,
-    /// All honest bots have the same data in the end.
+    /// All honest bots have the same Merkle root at the end. Requires
+    /// [`writes`](super::Scenario::writes) or [`namespaces`](super::Scenario::namespaces).
     DataConverges,
-    /// Nobody is out whom the others did not vote out, and some member can prove it; who is welcome is in in the end.
+    /// Every removal was wanted by the owners and has a proof, no honest bot equivocates, and every
+    /// invited bot is a member at the end. Requires [`voting`](super::Scenario::voting).
     MembershipIsVoted,
-    /// All members tell one story, and what they are asked in the end is decided.
+    /// The ledger does not fork, lost keys are removed, and a final proposal is decided. Requires
+    /// [`voting`](super::Scenario::voting).
     LedgerProgress,
-    /// No machine panics, and none makes its host spin. Looked for always, whether it is asked for or not.
+    /// No node or application panics or livelocks. This is checked even if it is not listed.
     NoPanic,
 }
 
 impl Invariant {
-    /// Those that hold whatever goes wrong.
+    /// The invariants that [`Scenario::new`](super::Scenario::new) checks. They are expected to
+    /// hold under any faults.
     pub const DEFAULT: [Self; 5] = [
         Self::AtMostOnce,
         Self::UniquePostIds,
@@ -70,37 +81,37 @@ impl Invariant {
     ];
 }
 
-/// A check that did not hold.
+/// A violation of an [`Invariant`] at one bot.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{invariant:?} does not hold for bot {bot}: {message}")]
 #[non_exhaustive]
 pub struct Violation {
-    /// Which.
+    /// The violated invariant.
     pub invariant: Invariant,
-    /// For whom.
+    /// Index of the bot, or 0 if the violation is not specific to one bot.
     pub bot: usize,
-    /// When it showed.
+    /// The true time at which the violation was observed.
     pub at: Instant,
-    /// What was seen.
+    /// A description of the violation.
     pub message: String,
 }
 
-/// What the application side of a run remembers.
+/// The posts that the runner published at honest bots.
 #[derive(Debug, Default)]
 pub(super) struct PublishHistory {
-    /// Every post that was accepted for publishing, by name.
+    /// The bodies published under each id. A crash before persisting lets an id be reused.
     pub(super) posts: BTreeMap<PostId, Vec<Bytes>>,
-    /// When each body was published, by the number of posts before it.
+    /// The position of each body in the global publication order.
     pub(super) order: BTreeMap<Bytes, usize>,
-    /// The last posts of all, which show whether the network healed.
+    /// The post that each bot published after settling, to test recovery.
     pub(super) probes: BTreeMap<usize, PostId>,
-    /// Posts that honest bots, up and not paused, did not take: when, whose, and why.
+    /// Posts that a running honest bot rejected: time, bot and error.
     pub(super) rejected: Vec<(Instant, usize, String)>,
-    /// Honest bots whose last post was not taken.
+    /// Honest bots that rejected their probe.
     pub(super) rejected_probes: BTreeSet<usize>,
 }
 
-/// All failures, of the first bots first.
+/// Checks `invariants` at every honest bot, and returns the violations in bot order.
 pub(super) fn check_invariants(
     net: &Network,
     invariants: &[Invariant],
@@ -149,7 +160,7 @@ pub(super) fn check_invariants(
                 Invariant::HeadsConverge => check_heads_converge(net, *bot, &honest),
                 Invariant::SingleRoot => check_single_root(net, *bot, &honest),
                 Invariant::BoundedDegree => check_bounded_degree(net, *bot),
-                // Models of their own look at shared data and votes.
+                // Checked by `DataModel`, `VotingModel` and the runner.
                 Invariant::NoLostWrites
                 | Invariant::NoResurrection
                 | Invariant::DataConverges
@@ -172,7 +183,7 @@ pub(super) fn check_invariants(
 
 type Finding = Option<(Instant, String)>;
 
-/// A bot that still has its records remembers what it showed.
+/// Checks each storage epoch separately, because deduplication depends on stored cursors.
 fn check_at_most_once(net: &Network, bot: BotRef) -> Finding {
     net.storage_epochs(bot).find_map(|epoch| {
         let mut seen = BTreeSet::new();
@@ -221,7 +232,7 @@ fn check_authentic(net: &Network, bot: BotRef, published: &PublishHistory) -> Fi
         };
         let author = net.index_by_id.get(&post.id().author).copied();
         let honest = author.is_some_and(|author| net.attack(BotRef(author)).is_none());
-        // What a bot's program posts by itself is known to nobody else.
+        // Posts that an application published itself are not in the history.
         let author_has_app = author.is_some_and(|author| net.hosts[author].app.is_some());
         let known = published
             .posts
@@ -270,20 +281,20 @@ fn check_link_events(net: &Network, bot: BotRef) -> Finding {
     })
 }
 
-/// How long before the end a post must have left to be expected: a queue of 1 MiB takes its time on a thin line.
+/// Posts sent this close to the end need not arrive. A 1 MiB queue drains slowly on a slow path.
 const MAX_TRANSIT_TIME: Duration = Duration::from_secs(55);
-/// How long after it came a post may be shown: those before it are waited for, and the disk.
+/// Maximum time from receiving a post to delivering it, spent on reordering and persisting.
 const MAX_DELIVERY_DELAY: Duration = Duration::from_secs(10);
 
-/// A post of an honest author that this bot had while a link with another honest bot was open at both ends, and that the
-/// other never got though the link stayed open to the end.
+/// Looks for an honest author's post that `bot` had while a link to an honest peer was open, but
+/// that the peer never delivered although the link stayed open.
 fn check_links_lose_no_posts(
     net: &Network,
     bot: BotRef,
     delivered: &[BTreeSet<PostId>],
 ) -> Finding {
     let is_honest = |at: usize| net.attack(BotRef(at)).is_none();
-    // Old posts that come again are new to a bot that lost its records, and old to its neighbours.
+    // A bot that lost its stored state accepts replayed posts, which its peers rightly drop.
     let replayed = net
         .bots()
         .any(|bot| net.attack(bot) == Some(Attack::Replayer));
@@ -337,8 +348,10 @@ fn check_links_lose_no_posts(
     None
 }
 
-/// Whether a bot may have passed over a post that came to it by then: it had shown a later one of the same author, or may have taken it
-/// down just before its last crash, and never shown.
+/// Returns `true` if the peer may legitimately have skipped post `id`.
+///
+/// That is the case if it had delivered a later post of the same author by `deadline`, or if the
+/// post predates its last restart, so that it may have persisted its cursor and then crashed.
 fn may_have_skipped(net: &Network, peer_index: usize, id: PostId, deadline: Instant) -> bool {
     let is_later = |post: &Post| post.id().author == id.author && post.id() > id;
     let incarnation = net.incarnations(BotRef(peer_index)).last().unwrap_or(&[]);
@@ -355,7 +368,7 @@ fn may_have_skipped(net: &Network, peer_index: usize, id: PostId, deadline: Inst
         })
 }
 
-/// Peers with which a link is open at the end, and since when.
+/// Returns the peers that `bot` is linked with at the end, and when each link opened.
 fn open_since(net: &Network, bot: BotRef) -> BTreeMap<BotId, Instant> {
     let mut open: BTreeMap<BotId, Instant> = BTreeMap::new();
     for (at, event) in net.incarnations(bot).last().unwrap_or(&[]) {
@@ -374,7 +387,7 @@ fn open_since(net: &Network, bot: BotRef) -> BTreeMap<BotId, Instant> {
     open
 }
 
-/// More posts by one link than its budget and the debt that it may run up: four bursts, then it is closed.
+/// Allows each link its rate and burst, plus the debt of four bursts at which it is closed.
 fn check_rate_limit(net: &Network, bot: BotRef) -> Finding {
     let rate = net.hosts[bot.0].cold.config.limits.link_message_rate;
     net.incarnations(bot).find_map(|incarnation| {
@@ -481,9 +494,10 @@ fn check_complete_delivery(net: &Network, bot: BotRef, published: &PublishHistor
     ))
 }
 
-/// How old the newest HEAD may be that another bot does not have yet: neighbours compare every 72 s or sooner (H-15).
+/// Maximum time for a HEAD to reach all bots. Anti-entropy runs at least every 72 s (H-15).
 const HEAD_PROPAGATION_SECS: u64 = 90;
-/// Twice three children, a parent, three to turn to and four who turn to this bot (N-3, N-5), or twice six equals.
+/// In hub mode: 2 × 3 children, a parent, 3 outbound and 4 inbound standby links (N-3, N-5). In p2p
+/// mode the limit of 2 × 6 neighbours is lower.
 const MAX_LINKS: usize = 14;
 
 fn check_heads_converge(net: &Network, bot: BotRef, honest: &[BotRef]) -> Finding {
@@ -539,7 +553,9 @@ fn check_bounded_degree(net: &Network, bot: BotRef) -> Finding {
     (links > MAX_LINKS).then(|| (net.now(), format!("it has {links} links")))
 }
 
-/// For each place the least place of the honest bots that it is linked with through honest bots.
+/// Labels each bot with the lowest index that it can reach through honest bots.
+///
+/// With the overlay, all bots are required to be connected, so all get label 0.
 fn connected_components(net: &Network, honest: &[BotRef]) -> Vec<usize> {
     if honest
         .iter()

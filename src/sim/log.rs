@@ -1,4 +1,4 @@
-//! The log of a run, from which pictures are drawn.
+//! The log of a run, from which timelines are built.
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
@@ -27,7 +27,7 @@ pub(super) enum LogEntry {
     Up(usize),
 }
 
-/// A link's life, as one end saw it.
+/// The lifetime of a link as one endpoint observed it. `to` includes the close reason.
 #[derive(Clone, Debug)]
 pub(super) struct LinkLifetime {
     pub(super) bot: usize,
@@ -36,7 +36,7 @@ pub(super) struct LinkLifetime {
     pub(super) to: Option<(Instant, String)>,
 }
 
-/// Everything in the order of its time.
+/// Log entries in chronological order, and the lifetimes of all links.
 #[derive(Debug, Default)]
 pub(super) struct Log {
     pub(super) entries: Vec<(Instant, LogEntry)>,
@@ -74,7 +74,7 @@ impl Log {
         }
     }
 
-    /// All links of a bot that is gone.
+    /// Closes all links of a bot that went down.
     pub(super) fn close_all_links(&mut self, at: Instant, bot: usize) {
         let links: Vec<LinkId> = self
             .open
@@ -88,7 +88,9 @@ impl Log {
     }
 }
 
-/// Names the frames in bytes that begin with one: `ACK + RECORD`, `RECORD × 3`.
+/// Summarises the frames in `bytes`, for example as `ACK + RECORD` or `RECORD × 3`.
+///
+/// `bytes` must start at a frame boundary.
 pub(super) fn frame_label(mut bytes: &[u8]) -> String {
     let mut names: Vec<(&str, usize)> = Vec::new();
     while let Some((header, rest)) = bytes.split_first_chunk::<5>() {

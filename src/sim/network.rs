@@ -1,4 +1,4 @@
-//! The network: bots, streams, a clock, and what goes wrong.
+//! The simulated network: its hosts, its settings and the fault injection API.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -23,26 +23,28 @@ use crate::node::{Config, Event, LinkId, Node, PublishError, StorageItem};
 use crate::protocol::broadcast::{Post, PostId};
 use crate::time::{Instant, UnixMillis};
 
-/// A bot of a [`Network`], by its place.
+/// A handle to a bot in a [`Network`]. Bots are numbered from 0 in the order they were added.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BotRef(pub(super) usize);
 
 impl BotRef {
-    /// The bot at this place, from 0.
+    /// Returns the handle of the bot with the given index.
     #[must_use]
     pub const fn from_index(index: usize) -> Self {
         Self(index)
     }
 
-    /// Its place.
+    /// Returns the index of this bot.
     #[must_use]
     pub const fn index(self) -> usize {
         self.0
     }
 }
 
-/// What happens at a time; the order of what happens at the same time does not depend on who asked first. In one word,
-/// because the queue of all that is due is long.
+/// An entry of the event queue.
+///
+/// The derived order breaks ties between simultaneous events, so a run does not depend on the order
+/// in which they were scheduled. Indices are `u32` to keep the queue compact.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum SimEvent {
     WriteDone { bot: u32 },
@@ -81,25 +83,29 @@ fn to_u32(index: usize) -> u32 {
     u32::try_from(index).expect("there are fewer bots and streams")
 }
 
-/// Bots in virtual time.
+/// A set of [`Node`]s with simulated connections, disks and clocks, running in virtual time.
+///
+/// Time advances only in [`run_for`](Self::run_for). Every other method takes effect at the current
+/// instant and executes the actions that it causes. Methods panic if they are given a [`BotRef`]
+/// that is out of range. See the [module documentation](super) for examples.
 pub struct Network {
     pub(super) now: Instant,
     pub(super) rng: Random,
     crypto: Arc<dyn CryptoProvider>,
-    /// What runs beside honest bots that are added.
+    /// Creates the application of each honest bot that is added.
     pub(super) app_factory: Option<AppFactory>,
     pub(super) hosts: Vec<SimHost>,
     pub(super) index_by_id: BTreeMap<BotId, usize>,
-    /// Places of streams that ended are used again.
+    /// Open streams. Vacant slots are listed in `free_streams` and reused.
     pub(super) streams: Vec<Option<Stream>>,
     pub(super) free_streams: Vec<usize>,
     pub(super) queue: BinaryHeap<Reverse<(Instant, SimEvent)>>,
     default_path: PathConfig,
     paths: BTreeMap<(usize, usize), PathConfig>,
     disk_latency: Latency,
-    /// Which partition each bot is in; only bots of one partition reach each other.
+    /// The partition number of each bot. Only bots with the same number can communicate.
     partitions: Vec<usize>,
-    /// Directions that carry nothing.
+    /// Blocked directions, as `(from, to)`.
     blocked: BTreeSet<(usize, usize)>,
     pub(super) split_reads: bool,
     pub(super) store_events: bool,
@@ -108,15 +114,15 @@ pub struct Network {
     pub(super) transcript: Option<Sha256>,
     pub(super) log: Option<Log>,
     recording_enabled: bool,
-    /// Events at one instant, to find a machine that makes its host spin.
+    /// Number of events processed without time advancing, used to detect livelocks.
     pub(super) events_this_instant: u64,
 }
 
 impl Network {
-    /// What people's clocks show when a network begins: a day in November 2023.
+    /// The wall-clock time at which every simulation starts: 2023-11-14 22:13:20 UTC.
     pub const START_TIME: UnixMillis = UnixMillis(1_700_000_000_000);
 
-    /// An empty network; all randomness comes from the seed.
+    /// Creates an empty network that derives all randomness from `seed`.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self {
@@ -145,24 +151,26 @@ impl Network {
         }
     }
 
-    /// Gives all bots that are added from now on this crypto provider, whatever their configuration says. Without it that is
-    /// [`InsecureCrypto`]: real signatures, by [`RustCrypto`](crate::crypto::RustCrypto), make a debug build some thirty times slower. What was signed outside,
-    /// such as a founding or an invitation, counts only for bots that have the provider it was signed with.
+    /// Sets the crypto provider of bots added after this call, overriding their [`Config`].
+    ///
+    /// The default is [`InsecureCrypto`], because [`RustCrypto`](crate::crypto::RustCrypto) makes a
+    /// debug build about 30 times slower. A genesis or invitation that is signed outside the
+    /// simulator verifies only if it was signed with the same provider.
     pub fn set_crypto(&mut self, crypto: impl CryptoProvider + 'static) {
         self.crypto = Arc::new(crypto);
     }
 
-    /// Sets what all lines without a setting of their own are like, for streams opened from now on: 10 ms at first.
+    /// Sets the path used by new streams, unless [`set_path`](Self::set_path) overrides it.
     pub fn set_default_path(&mut self, path: PathConfig) {
         self.default_path = path;
     }
 
-    /// Sets one direction between two bots, for streams opened from now on.
+    /// Sets the path from `from` to `to` for new streams. The reverse direction is unaffected.
     pub fn set_path(&mut self, from: BotRef, to: BotRef, path: PathConfig) {
         self.paths.insert((from.0, to.0), path);
     }
 
-    /// Sets one latency for everything that is sent from now on, open streams included.
+    /// Sets a fixed latency for the default path and for all open streams.
     pub fn set_latency(&mut self, latency: Duration) {
         self.set_latency_distribution(PathConfig::fixed(latency).latency);
     }
@@ -177,33 +185,39 @@ impl Network {
         }
     }
 
-    /// Sets how long a write takes to be durable: 1 ms at first.
+    /// Sets how long a write takes to become durable, on all hosts. Defaults to 1 ms.
     pub fn set_disk_latency(&mut self, latency: Duration) {
         self.disk_latency = PathConfig::fixed(latency).latency;
     }
 
-    /// Wakes nodes also when they did not ask for it; no output may change by it.
+    /// Calls [`Node::handle_timeout`] at random times, which must not change any output.
     pub fn enable_spurious_wakeups(&mut self, seed: u64) {
         self.spurious_wakeup_rng = Some(Random::derive(&seed_bytes(1, seed), "early"));
     }
 
-    /// Leaves out what only tests of the library need: the transcript, and cutting what arrives into pieces.
+    /// Speeds up the simulation by disabling two aids for testing the library itself: hashing every
+    /// output, and splitting received bytes at random offsets.
     pub fn enable_fast_mode(&mut self) {
         self.transcript = None;
         self.split_reads = false;
     }
 
-    /// Keeps a log from now on, for the pictures.
+    /// Starts logging frames, link events and crashes for [`mermaid`](Self::mermaid).
     pub fn enable_log(&mut self) {
         self.log.get_or_insert_default();
     }
 
-    /// Records every honest bot that is added from now on, each life for itself; see [`Network::recordings`].
+    /// Attaches a flight recorder to each honest bot added after this call.
+    ///
+    /// Use [`recordings`](Self::recordings) to retrieve the result.
     pub fn enable_recording(&mut self) {
         self.recording_enabled = true;
     }
 
-    /// The recordings of a bot's lives, to be [replayed](super::replay).
+    /// Returns one recording per incarnation of `bot`, for use with
+    /// [`Replay`](super::replay::Replay).
+    ///
+    /// The recording of the current incarnation may be incomplete until the bot stops or crashes.
     #[must_use]
     pub fn recordings(&self, bot: BotRef) -> Vec<Vec<u8>> {
         self.hosts[bot.0]
@@ -214,7 +228,7 @@ impl Network {
             .collect()
     }
 
-    /// Adds `count` bots that all know each other as members of the named community.
+    /// Adds `count` bots with a static member list that consists of exactly these bots.
     pub fn add_members(&mut self, community: &str, count: usize) -> Vec<BotRef> {
         let first = self.hosts.len();
         let ids = (first..first + count).map(|index| identity(index).id());
@@ -222,12 +236,12 @@ impl Network {
         (0..count).map(|_| self.add_bot(config.clone())).collect()
     }
 
-    /// Adds one bot with a configuration of its own; its key follows from its place, see [`Network::identity_of`].
+    /// Adds an honest bot. Its key is [`Network::identity_of`] its index.
     pub fn add_bot(&mut self, config: Config) -> BotRef {
         self.add_host(config, None)
     }
 
-    /// Adds a member that lies.
+    /// Adds a Byzantine bot that carries out `attack`.
     pub fn add_adversary(&mut self, config: Config, attack: Attack) -> BotRef {
         self.add_host(config, Some(attack))
     }
@@ -275,13 +289,13 @@ impl Network {
         BotRef(index)
     }
 
-    /// The key of the bot at a place, also of one that is not added yet.
+    /// Returns the identity of the bot with the given index, which need not have been added yet.
     #[must_use]
     pub fn identity_of(index: usize) -> Identity {
         identity(index)
     }
 
-    /// A bot's id.
+    /// Returns the id of `bot`.
     #[must_use]
     pub fn id(&self, bot: BotRef) -> BotId {
         match &self.hosts[bot.0].actor {
@@ -290,27 +304,28 @@ impl Network {
         }
     }
 
-    /// All bots, in the order of their places.
+    /// Returns all bots in index order, including adversaries and bots that are down.
     pub fn bots(&self) -> impl Iterator<Item = BotRef> + use<> {
         (0..self.hosts.len()).map(BotRef)
     }
 
-    /// Whether a bot is an honest node that is up.
+    /// Returns `true` if `bot` is honest and has not crashed or stopped.
     #[must_use]
     pub fn is_up(&self, bot: BotRef) -> bool {
         matches!(self.hosts[bot.0].actor, Some(Actor::Node(_)))
     }
 
-    /// What a bot does wrong, if it is a liar.
+    /// Returns the attack that `bot` carries out, or `None` if it is honest.
     #[must_use]
     pub fn attack(&self, bot: BotRef) -> Option<Attack> {
         self.hosts[bot.0].cold.attack
     }
 
-    /// A bot's node.
+    /// Returns the node of `bot`.
     ///
     /// # Panics
-    /// When the bot is down or a liar.
+    ///
+    /// Panics if `bot` is down or an adversary.
     #[must_use]
     pub fn node(&self, bot: BotRef) -> &Node {
         match &self.hosts[bot.0].actor {
@@ -319,10 +334,11 @@ impl Network {
         }
     }
 
-    /// Makes `from` wish for a link to `to`.
+    /// Makes `from` dial `to` and keep the link open, as [`Node::dial`] does.
     ///
     /// # Panics
-    /// When `from` is down, or may not dial `to`.
+    ///
+    /// Panics if `from` is down or its node rejects the request.
     pub fn dial(&mut self, from: BotRef, to: BotRef) {
         let (now, peer, address) = (self.local_time(from.0), self.id(to), self.address(to.0));
         match &mut self.hosts[from.0].actor {
@@ -333,13 +349,15 @@ impl Network {
         self.drain(from.0);
     }
 
-    /// Publishes a post.
+    /// Publishes a post from `bot`.
     ///
     /// # Errors
-    /// As [`Node::publish`].
+    ///
+    /// Returns the error from [`Node::publish`].
     ///
     /// # Panics
-    /// When the bot is down.
+    ///
+    /// Panics if `bot` is down.
     pub fn publish(&mut self, bot: BotRef, body: &[u8]) -> Result<PostId, PublishError> {
         let now = self.local_time(bot.0);
         let published = match &mut self.hosts[bot.0].actor {
@@ -351,10 +369,11 @@ impl Network {
         published
     }
 
-    /// Does anything else with a node, at its own time, then carries out what it asks for.
+    /// Calls `f` with the node of `bot` and its local time, then executes the resulting actions.
     ///
     /// # Panics
-    /// When the bot is down or a liar.
+    ///
+    /// Panics if `bot` is down or an adversary.
     pub fn with_node<T>(&mut self, bot: BotRef, f: impl FnOnce(&mut Node, Instant) -> T) -> T {
         let now = self.local_time(bot.0);
         let Some(Actor::Node(node)) = &mut self.hosts[bot.0].actor else {
@@ -365,10 +384,11 @@ impl Network {
         result
     }
 
-    /// Makes a liar do or say anything, then carries it out.
+    /// Calls `f` with the adversary `bot` and its local time, then executes the resulting actions.
     ///
     /// # Panics
-    /// When the bot is down or honest.
+    ///
+    /// Panics if `bot` is down or honest.
     pub fn with_adversary<T>(
         &mut self,
         bot: BotRef,
@@ -383,8 +403,10 @@ impl Network {
         result
     }
 
-    /// Cuts the network: bots named together reach each other, all others are one more partition. Streams between partitions stay
-    /// open and carry nothing; dials fail.
+    /// Partitions the network. Each slice is one partition, and unlisted bots form another.
+    ///
+    /// Streams between partitions stay open but deliver nothing, and dials between them fail. This
+    /// replaces any earlier partitioning.
     pub fn partition(&mut self, partitions: &[&[BotRef]]) {
         self.partitions.fill(0);
         for (index, partition) in partitions.iter().enumerate() {
@@ -395,7 +417,9 @@ impl Network {
         self.wake_streams(|_| true);
     }
 
-    /// Makes one direction carry nothing, or again everything; what waited arrives then. A dial needs both directions.
+    /// Blocks or unblocks traffic from `from` to `to`.
+    ///
+    /// Blocked bytes are delayed, not lost. A dial fails if either direction is blocked.
     pub fn set_blocked(&mut self, from: BotRef, to: BotRef, blocked: bool) {
         if blocked {
             self.blocked.insert((from.0, to.0));
@@ -405,17 +429,17 @@ impl Network {
         }
     }
 
-    /// Ends all partitions and blocks; what waited arrives.
+    /// Removes all partitions and blocks, and delivers the bytes that they delayed.
     pub fn heal(&mut self) {
         self.partitions.fill(0);
         self.blocked.clear();
         self.wake_streams(|_| true);
     }
 
-    /// Breaks so many of a hundred open streams; both ends see it, and what was under way is lost.
+    /// Resets each open stream with probability `percent` / 100, losing the bytes in flight.
     pub fn break_links(&mut self, percent: u32) {
         for stream in 0..self.streams.len() {
-            // A machine that stands still would not notice.
+            // A paused host could not be notified of the reset.
             let is_running =
                 |stream: &Stream| stream.ends.iter().all(|end| !self.hosts[end.bot].paused);
             if self.streams[stream].as_ref().is_some_and(is_running)
@@ -426,7 +450,7 @@ impl Network {
         }
     }
 
-    /// Stops `bot` from reading what `peer` sends, without telling anybody; or lets it read again.
+    /// Makes the host of `bot` stop or resume reading from `peer`, without notifying either node.
     pub fn set_reads_paused(&mut self, bot: BotRef, peer: BotRef, paused: bool) {
         if paused {
             self.hosts[bot.0].reads_paused_from.insert(peer.0);
@@ -436,8 +460,11 @@ impl Network {
         }
     }
 
-    /// Stops a machine for a while, as a suspended laptop or a busy host does: it reads nothing, its timers do not fire, its
-    /// clock runs on. What arrived meanwhile comes first when it goes on.
+    /// Suspends the host of `bot` for `duration`, like a sleeping laptop.
+    ///
+    /// The host reads nothing and fires no timers, but its clock keeps running. On resuming, it
+    /// reads buffered input before it handles timers. Overlapping pauses end at the latest
+    /// deadline.
     pub fn pause(&mut self, bot: BotRef, duration: Duration) {
         let until = self.hosts[bot.0].cold.paused_until.max(self.now + duration);
         let host = &mut self.hosts[bot.0];
@@ -445,7 +472,7 @@ impl Network {
         self.schedule(until, SimEvent::resume(bot.0));
     }
 
-    /// Wakes a machine before its time.
+    /// Ends a pause early.
     pub fn resume(&mut self, bot: BotRef) {
         if self.hosts[bot.0].paused {
             self.hosts[bot.0].cold.paused_until = self.now;
@@ -453,21 +480,26 @@ impl Network {
         }
     }
 
-    /// Makes a host's clock jump; the node takes no step back with it.
+    /// Steps the monotonic clock of a host by `by_ms` milliseconds.
+    ///
+    /// After a backward step, the node's own time stands still until the clock has caught up.
     pub fn jump_clock(&mut self, bot: BotRef, by_ms: i64) {
         let now = self.now;
         self.hosts[bot.0].clock.jump(now, by_ms);
         self.refresh_timer(bot.0);
     }
 
-    /// Makes a host's clock run too fast or too slowly, by so many millionths.
+    /// Makes the monotonic clock of a host gain `ppm` parts per million, clamped to ±900,000.
     pub fn set_drift(&mut self, bot: BotRef, ppm: i32) {
         let now = self.now;
         self.hosts[bot.0].clock.set_drift(now, ppm);
         self.refresh_timer(bot.0);
     }
 
-    /// Makes a host wrong about the date, by so many milliseconds, from now on; its timers do not notice. With 0 it is set right.
+    /// Offsets the wall clock of a host by `by_ms` milliseconds from true time.
+    ///
+    /// The monotonic clock, and therefore the timers, are unaffected. An offset of 0 corrects the
+    /// clock.
     pub fn set_clock_offset(&mut self, bot: BotRef, by_ms: i64) {
         self.hosts[bot.0].cold.clock_offset_ms = by_ms;
         if !self.hosts[bot.0].paused {
@@ -475,12 +507,12 @@ impl Network {
         }
     }
 
-    /// Kills a bot at once: what is not durable is lost, its streams break.
+    /// Crashes `bot` now. Writes that are not yet durable are lost, and its streams close.
     pub fn crash(&mut self, bot: BotRef) {
         self.crash_at(bot, FaultPoint::Now);
     }
 
-    /// Kills a bot when it gets to this point.
+    /// Crashes `bot` when it next reaches `point`.
     pub fn crash_at(&mut self, bot: BotRef, point: FaultPoint) {
         if point != FaultPoint::Now {
             self.hosts[bot.0].cold.crash_at = Some(point);
@@ -489,7 +521,9 @@ impl Network {
         self.power_off(bot.0);
     }
 
-    /// Starts a bot that crashed, from its durable records, with a new seed and the time of day; its wishes are to be made again.
+    /// Restarts `bot` from its stored state with a new RNG seed, crashing it first if it is up.
+    ///
+    /// A node does not persist its dial targets, so call [`dial`](Self::dial) again afterwards.
     pub fn restart(&mut self, bot: BotRef) -> RestartOutcome {
         self.power_off(bot.0);
         let (seed, now) = (*self.rng.secret(), self.local_time(bot.0));
@@ -534,10 +568,12 @@ impl Network {
         outcome
     }
 
-    /// Stops a bot in order: its links are closed, and all its records are on the disk.
+    /// Shuts `bot` down gracefully: closes its links, and flushes its writes unless the disk is
+    /// full.
     ///
     /// # Panics
-    /// When the bot is down.
+    ///
+    /// Panics if `bot` is down.
     pub fn stop(&mut self, bot: BotRef) {
         let now = self.local_time(bot.0);
         match &mut self.hosts[bot.0].actor {
@@ -554,20 +590,22 @@ impl Network {
         self.power_off(bot.0);
     }
 
-    /// Fills a disk: nothing becomes durable on it for so long, and whatever waits for that does.
+    /// Simulates a full disk: no write of `bot` becomes durable for `duration`.
     pub fn fill_disk(&mut self, bot: BotRef, duration: Duration) {
         let until = self.now + duration;
         self.hosts[bot.0].cold.disk_full_until = until;
         self.schedule(until, SimEvent::write_done(bot.0));
     }
 
-    /// Copies a disk, for [`Network::replace_disk`].
+    /// Takes a backup of the stored state of `bot` for [`replace_disk`](Self::replace_disk).
     pub fn back_up_disk(&mut self, bot: BotRef) {
         let cold = &mut self.hosts[bot.0].cold;
         cold.backup.clone_from(&cold.disk);
     }
 
-    /// Ends a disk, and with it the bot's life. On the next one is what was copied last; or nothing, if the copy is lost, too.
+    /// Crashes `bot` and replaces its stored state with the latest backup.
+    ///
+    /// The new disk is empty if `backup_lost` is `true` or no backup was taken.
     pub fn replace_disk(&mut self, bot: BotRef, backup_lost: bool) {
         self.power_off(bot.0);
         let host = &mut self.hosts[bot.0];
@@ -581,7 +619,7 @@ impl Network {
         host.begin_storage_epoch();
     }
 
-    /// Gives a bot that is down another address; whoever dials the old one reaches nobody.
+    /// Gives a stopped bot a new address. Dials to its previous address fail.
     pub fn change_address(&mut self, bot: BotRef) {
         self.hosts[bot.0].cold.address_changes += 1;
         let address = self.address(bot.0);
@@ -598,7 +636,7 @@ impl Network {
         }
     }
 
-    /// Where a bot can be dialled.
+    /// Returns the current address of a bot: its index, followed by `/n` after `n` changes.
     pub(super) fn address(&self, bot: usize) -> String {
         match self
             .hosts
@@ -610,24 +648,29 @@ impl Network {
         }
     }
 
-    /// Runs for a time.
+    /// Advances virtual time by `duration` and processes all events that become due.
+    ///
+    /// # Panics
+    ///
+    /// Panics if a node or application panics, or keeps producing events without letting time
+    /// advance.
     pub fn run_for(&mut self, duration: Duration) {
         self.run_until(self.now + duration);
     }
 
-    /// The virtual time: the true one, whatever a bot's clock says.
+    /// Returns the true virtual time, which the clock of a host may deviate from.
     #[must_use]
     pub const fn now(&self) -> Instant {
         self.now
     }
 
-    /// Everything that a bot told its application, with the true time; crashes do not erase it.
+    /// Returns the events that `bot` emitted in all its incarnations, with their true times.
     #[must_use]
     pub fn events(&self, bot: BotRef) -> &[(Instant, Event)] {
         &self.hosts[bot.0].cold.events
     }
 
-    /// Keeps no events from now on, for runs that only count: see [`Node::stats`].
+    /// Discards the event history and stops collecting it, to save memory in benchmarks.
     pub fn disable_event_history(&mut self) {
         self.store_events = false;
         for host in &mut self.hosts {
@@ -637,19 +680,19 @@ impl Network {
         }
     }
 
-    /// The same, one list for each life: a crash or a stop ends one.
+    /// Returns the events of `bot`, with one slice per incarnation.
     pub fn incarnations(&self, bot: BotRef) -> impl Iterator<Item = &[(Instant, Event)]> {
         let cold = &self.hosts[bot.0].cold;
         split_at_offsets(&cold.events, &cold.incarnation_starts)
     }
 
-    /// The same, one list for each time that a bot lost its records, or some of them.
+    /// Returns the events of `bot`, split wherever it lost some or all of its stored state.
     pub(super) fn storage_epochs(&self, bot: BotRef) -> impl Iterator<Item = &[(Instant, Event)]> {
         let cold = &self.hosts[bot.0].cold;
         split_at_offsets(&cold.events, &cold.storage_epoch_starts)
     }
 
-    /// The posts that a bot was handed, in order.
+    /// Returns the posts delivered to `bot` in all its incarnations, in delivery order.
     #[must_use]
     pub fn posts(&self, bot: BotRef) -> Vec<Post> {
         let posts = self.hosts[bot.0]
@@ -663,7 +706,7 @@ impl Network {
         posts.collect()
     }
 
-    /// Bots that a bot has open links with.
+    /// Returns the peers that `bot` has an open link with.
     #[must_use]
     pub fn peers(&self, bot: BotRef) -> Vec<BotId> {
         match &self.hosts[bot.0].actor {
@@ -677,7 +720,9 @@ impl Network {
         }
     }
 
-    /// A hash of every output of every bot so far, with its time and bytes; zeros after [`Network::enable_fast_mode`].
+    /// Returns the SHA-256 hash of all actions so far, or zeros in fast mode.
+    ///
+    /// Equal hashes show that two runs were identical.
     #[must_use]
     pub fn transcript(&self) -> [u8; 32] {
         self.transcript
@@ -685,7 +730,7 @@ impl Network {
             .map_or([0; 32], |hash| hash.clone().finalize().into())
     }
 
-    /// Writes into the log what a reader of its pictures should know.
+    /// Adds a note on `bot` to the log, if logging is enabled.
     pub fn annotate(&mut self, bot: BotRef, text: impl Into<String>) {
         self.append_log(LogEntry::Note {
             bot: bot.0,
@@ -701,12 +746,13 @@ impl Network {
         }
     }
 
-    /// What a bot's clock says.
+    /// Returns the reading of a host's monotonic clock.
     pub(super) fn local_time(&self, bot: usize) -> Instant {
         self.hosts[bot].clock.local_time(self.now)
     }
 
-    /// A host looks at its clock when it was set, and when it wakes up.
+    /// Passes the host's wall-clock time to its node, as a host does after a resume or a clock
+    /// change.
     pub(super) fn sync_wall_clock(&mut self, bot: usize) {
         let (now, date) = (self.local_time(bot), self.hosts[bot].wall_clock(self.now));
         if let Some(Actor::Node(node)) = &mut self.hosts[bot].actor {
@@ -722,7 +768,7 @@ impl Network {
             .unwrap_or(self.default_path)
     }
 
-    /// Whether bytes get through in this direction.
+    /// Returns `true` if no partition or block stops traffic from `from` to `to`.
     pub(super) fn is_reachable(&self, from: usize, to: usize) -> bool {
         self.partitions[from] == self.partitions[to]
             && (self.blocked.is_empty() || !self.blocked.contains(&(from, to)))
@@ -742,7 +788,7 @@ impl core::fmt::Debug for Network {
     }
 }
 
-/// A list, cut at these places.
+/// Splits `items` into consecutive slices that start at `offsets`.
 fn split_at_offsets<'a, T>(items: &'a [T], offsets: &'a [usize]) -> impl Iterator<Item = &'a [T]> {
     let ends = offsets.iter().skip(1).copied().chain([items.len()]);
     offsets.iter().zip(ends).map(|(from, to)| &items[*from..to])
@@ -760,7 +806,7 @@ fn identity(index: usize) -> Identity {
     Identity::from_seed(seed)
 }
 
-/// The key that a liar uses.
+/// Returns the identity that the adversary at `index` signs with.
 fn adversary_identity(index: usize, attack: Attack) -> Identity {
     identity(if let Attack::DuplicateIdentity { of } = attack {
         of
@@ -769,7 +815,7 @@ fn adversary_identity(index: usize, attack: Attack) -> Identity {
     })
 }
 
-/// Says what a link id and a reason look like in a picture.
+/// Formats the log note for a closed link.
 pub(super) fn closed_text(link: LinkId, reason: impl core::fmt::Display) -> String {
     format!("{link:?} closed: {reason}")
 }

@@ -1,4 +1,4 @@
-//! What a line between two bots does to bytes: latency, bandwidth.
+//! Latency and bandwidth of a network path.
 
 use core::time::Duration;
 
@@ -6,30 +6,32 @@ use serde::{Deserialize, Serialize};
 
 use crate::crypto::Random;
 
-/// How long bytes are on their way; drawn anew for everything that is sent. A stream keeps its order all the same.
+/// A distribution of one-way latencies, sampled for each write.
+///
+/// A stream delivers its bytes in order regardless of the samples.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 #[non_exhaustive]
 pub enum Latency {
-    /// Always the same.
+    /// A constant latency.
     Fixed {
-        /// Milliseconds.
+        /// Latency in milliseconds.
         ms: u64,
     },
-    /// Anything between two bounds, equally likely.
+    /// A uniform distribution between two inclusive bounds.
     Uniform {
-        /// Shortest, in milliseconds.
+        /// Minimum latency in milliseconds.
         min_ms: u64,
-        /// Longest, in milliseconds.
+        /// Maximum latency in milliseconds.
         max_ms: u64,
     },
-    /// Mostly the same, now and then far longer: a radio, a busy machine.
+    /// A constant latency with occasional spikes, as on a wireless link or an overloaded host.
     LongTail {
-        /// Usual, in milliseconds.
+        /// Normal latency in milliseconds.
         ms: u64,
-        /// In rare cases, in milliseconds.
+        /// Latency of a spike in milliseconds.
         rare_ms: u64,
-        /// One in how many is rare.
+        /// A spike has probability 1 / `one_in`.
         one_in: u32,
     },
 }
@@ -58,16 +60,17 @@ impl Latency {
     }
 }
 
-/// One direction between two bots.
+/// The properties of the network path from one bot to another, in one direction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PathConfig {
-    /// How long bytes are on their way.
+    /// One-way latency.
     pub latency: Latency,
-    /// How many bytes it carries in a second; as many as are sent when it is not given.
+    /// Bandwidth in bytes per second, or `None` for unlimited.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes_per_second: Option<u32>,
-    /// How many bytes it holds before the writer has to wait: what two sockets' buffers hold together.
+    /// Number of bytes in flight at which the writer blocks. Models the socket buffers of both
+    /// ends.
     #[serde(default = "default_capacity")]
     pub capacity_bytes: usize,
 }
@@ -77,7 +80,7 @@ const fn default_capacity() -> usize {
 }
 
 impl Default for PathConfig {
-    /// 10 ms, any bandwidth, 128 KiB.
+    /// Returns a path with 10 ms latency, unlimited bandwidth and 128 KiB capacity.
     fn default() -> Self {
         Self {
             latency: Latency::Fixed { ms: 10 },
@@ -88,7 +91,7 @@ impl Default for PathConfig {
 }
 
 impl PathConfig {
-    /// A line of fixed latency.
+    /// Returns the default path with a constant `latency`, rounded down to milliseconds.
     #[must_use]
     pub fn fixed(latency: Duration) -> Self {
         Self {
@@ -99,7 +102,7 @@ impl PathConfig {
         }
     }
 
-    /// How long the line is busy with so many bytes.
+    /// Returns how long it takes to put `bytes` bytes on the path.
     pub(super) fn transmission_time(&self, bytes: usize) -> Duration {
         let nanos =
             |rate: u32| (bytes as u64).saturating_mul(1_000_000_000) / u64::from(rate.max(1));

@@ -1,4 +1,4 @@
-//! Recordings of simulated bots, kept in memory.
+//! In-memory recordings of simulated bots.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -8,7 +8,7 @@ use std::sync::{Mutex, PoisonError};
 use crate::node::Monitor;
 use crate::recording::Recorder;
 
-/// Where the recording of one life of a bot goes.
+/// A shared buffer that receives the recording of one incarnation.
 #[derive(Clone, Debug, Default)]
 pub(super) struct RecordingBuffer(Arc<Mutex<Vec<u8>>>);
 

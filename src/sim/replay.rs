@@ -1,30 +1,28 @@
-//! Runs a recording against this code: the same inputs, the recorded answers of crypto and chance, and every output compared.
+//! Replays a flight recording against the current code.
+//!
+//! A [`Replay`] feeds the recorded inputs to a new node, answers its crypto and randomness requests
+//! from the recording, and compares each output with the recorded one. It stops at the first
+//! difference. No secret key is needed.
+//!
+//! Recordings come from a [`Recorder`] on a real node, or from the simulator:
 //!
 //! ```
-//! use interbot::sim::replay::{ReplayOutcome, Replay};
-//! use interbot::recording::{Recorder, Recording};
-//! # use interbot::{CommunityId, Config, Identity, Instant, Node, Output, UnixMillis};
-//! # use std::io::Write;
-//! # use std::sync::{Arc, Mutex};
-//! # #[derive(Clone, Default)]
-//! # struct MemoryFile(Arc<Mutex<Vec<u8>>>);
-//! # impl Write for MemoryFile {
-//! #     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> { self.0.lock().expect("alone").write(bytes) }
-//! #     fn flush(&mut self) -> std::io::Result<()> { Ok(()) }
-//! # }
-//! # let (ann, bob) = (Identity::from_seed([1; 32]), Identity::from_seed([2; 32]));
-//! # let mut config = Config::new(CommunityId::from_name("example"), vec![bob.id()], UnixMillis(1_700_000_000_000));
-//! # let file = MemoryFile::default();
-//! config.monitors.push(Arc::new(Recorder::new(file.clone())));
-//! let mut node = Node::new(config, &ann, [3; 32], Instant::ZERO);
-//! node.dial(Instant::from_millis(5), bob.id(), "bob's address")?;
-//! while let Output::Do(_) = node.poll() {}
-//! drop(node);
+//! use std::time::Duration;
 //!
-//! # let bytes = file.0.lock().expect("alone").clone();
-//! let recording = Recording::read(&bytes)?;
+//! use interbot::recording::Recording;
+//! use interbot::sim::Network;
+//! use interbot::sim::replay::{Replay, ReplayOutcome};
+//!
+//! let mut net = Network::new(1);
+//! net.enable_recording();
+//! let bots = net.add_members("example", 2);
+//! net.dial(bots[1], bots[0]);
+//! net.run_for(Duration::from_secs(1));
+//! net.stop(bots[1]);
+//!
+//! let recording = Recording::read(&net.recordings(bots[1])[0])?;
 //! let outcome = Replay::new(recording).run();
-//! assert_eq!(outcome, ReplayOutcome::Identical { inputs: 1, outputs: 4 });
+//! assert!(matches!(outcome, ReplayOutcome::Identical { .. }), "{outcome}");
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
@@ -47,15 +45,15 @@ use crate::recording::{
 use crate::time::Instant;
 use crate::trace::{TraceEvent, Tracer};
 
-/// Inputs that a divergence shows: 8, so that they fit a screen with it.
+/// Number of recent inputs that a [`Divergence`] shows as context.
 const CONTEXT_INPUTS: usize = 8;
 
-/// A recording that is run, input by input.
+/// A replay in progress.
 pub struct Replay {
     start: Box<RecordedStart>,
     player: Recorder,
     events: mpsc::Receiver<TraceEvent>,
-    /// Nothing before the first step, which starts it.
+    /// `None` until the first step starts the node.
     node: Option<Node>,
     entries: Peekable<alloc::vec::IntoIter<RecordingEntry>>,
     is_started: bool,
@@ -65,23 +63,23 @@ pub struct Replay {
     divergence: Option<Divergence>,
 }
 
-/// One input of a replay, and what the node does now.
+/// One replayed input and the node's response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ReplayStep {
-    /// Its number, from 1; 0 is the node's start.
+    /// The number of the input, counted from 1. Step 0 is the start of the node.
     pub number: u64,
-    /// When it happened, on the host's clock.
+    /// The time of the input on the host's monotonic clock.
     pub at: Instant,
-    /// The input.
+    /// A description of the input.
     pub input: String,
-    /// What it came to and what was polled after it, up to the first difference.
+    /// The return value of the input and the outputs polled after it, up to the first difference.
     pub outputs: Vec<String>,
-    /// The trace of it.
+    /// The trace events that the input caused.
     pub events: Vec<TraceEvent>,
-    /// Whether the recording breaks off inside this step.
+    /// Whether the recording ends in the middle of this step.
     pub is_truncated: bool,
-    /// The first difference, if it is in this step; no step follows it then.
+    /// The first difference, if it occurred in this step. No further step follows.
     pub divergence: Option<Divergence>,
 }
 
@@ -101,19 +99,19 @@ impl fmt::Display for ReplayStep {
     }
 }
 
-/// Where a replay first does something else than the recording.
+/// The first difference between a replay and its recording.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Divergence {
-    /// When the input came, on the host's clock.
+    /// The time of the input on the host's monotonic clock.
     pub at: Instant,
-    /// The input's number, from 1; 0 is the node's start.
+    /// The number of the input, counted from 1, or 0 for the start of the node.
     pub input: u64,
-    /// What was recorded.
+    /// The recorded behaviour.
     pub expected: String,
-    /// What happens now.
+    /// The behaviour of the replayed node.
     pub actual: String,
-    /// The last inputs, this one last.
+    /// The most recent inputs, ending with the one that diverged.
     pub recent_inputs: Vec<String>,
 }
 
@@ -131,19 +129,19 @@ impl fmt::Display for Divergence {
     }
 }
 
-/// How a replay ended.
+/// The result of a complete replay.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use = "a replay that diverged found something"]
 #[non_exhaustive]
 pub enum ReplayOutcome {
-    /// Nothing differed.
+    /// The node behaved as recorded.
     Identical {
-        /// Inputs that were replayed; the start is none.
+        /// Number of inputs replayed, excluding the start.
         inputs: u64,
-        /// Lines that were compared.
+        /// Number of return values and outputs compared.
         outputs: u64,
     },
-    /// Something did.
+    /// The node behaved differently.
     Diverged(Box<Divergence>),
 }
 
@@ -164,23 +162,24 @@ enum LineKind {
     Output,
 }
 
-/// What stands between two inputs.
+/// The recorded entries between two inputs.
 #[derive(Default)]
 struct Segment {
     crypto_results: Vec<CryptoResponse>,
-    /// What the input came to, and the outputs.
+    /// The return value of the input, and the outputs.
     lines: Vec<(LineKind, String)>,
 }
 
 impl Replay {
-    /// Prepares a replay; the first step starts the node.
+    /// Prepares a replay. The first step starts the node.
     #[must_use]
     pub fn new(recording: Recording) -> Self {
         Self::with_config(recording, |_| {})
     }
 
-    /// Prepares a replay with other members, limits or another beginning of the ledger, to see where that makes a difference.
-    /// Crypto stays on the recording.
+    /// Prepares a replay with a modified configuration, to find where the change affects the node.
+    ///
+    /// Crypto results still come from the recording.
     #[must_use]
     pub fn with_config(recording: Recording, change: impl FnOnce(&mut Config)) -> Self {
         let Recording { mut start, entries } = recording;
@@ -202,7 +201,7 @@ impl Replay {
         }
     }
 
-    /// Runs the next input; nothing at the end, and after a divergence.
+    /// Replays the next input. Returns `None` at the end of the recording or after a divergence.
     pub fn step(&mut self) -> Option<ReplayStep> {
         if self.divergence.is_some() {
             return None;
@@ -210,7 +209,7 @@ impl Replay {
         let input = if self.is_started {
             match self.entries.next()? {
                 RecordingEntry::Input(at, input) => Some((at, input)),
-                // A segment takes all that is no input.
+                // Unreachable: `next_segment` consumed all entries up to the next input.
                 _ => None,
             }
         } else {
@@ -243,7 +242,7 @@ impl Replay {
         Some(step)
     }
 
-    /// Runs all inputs up to this instant, or up to a divergence.
+    /// Replays all inputs up to and including `at`, stopping early at a divergence.
     pub fn run_until(&mut self, at: Instant) -> Vec<ReplayStep> {
         let mut steps = Vec::new();
         while self.next_at().is_some_and(|next| next <= at) {
@@ -252,7 +251,7 @@ impl Replay {
         steps
     }
 
-    /// Runs all that is left.
+    /// Replays all remaining inputs.
     pub fn run(&mut self) -> ReplayOutcome {
         while self.step().is_some() {}
         match &self.divergence {
@@ -264,7 +263,7 @@ impl Replay {
         }
     }
 
-    /// When the next input happened; nothing at the end, and after a divergence.
+    /// Returns the time of the next input, or `None` at the end or after a divergence.
     #[must_use]
     pub fn next_at(&mut self) -> Option<Instant> {
         if self.divergence.is_some() {
@@ -279,7 +278,7 @@ impl Replay {
         })
     }
 
-    /// The node as it is now; nothing before the first step. What it is told apart from the recording makes it diverge.
+    /// Returns the replayed node, or `None` if it has not started.
     #[must_use]
     pub const fn node(&self) -> Option<&Node> {
         self.node.as_ref()
@@ -291,12 +290,12 @@ impl Replay {
         let may_be_truncated = self.entries.peek().is_none() && segment.lines.is_empty();
         self.player.load_responses(segment.crypto_results);
         match (&mut self.node, input) {
-            // What it came to is heard by the player.
+            // The player captures the return value.
             (Some(node), Some(input)) => drop(node.handle(step.at, input)),
             (Some(_), None) => {}
             (None, _) => match start_node(&self.start) {
                 Ok(started) => self.node = Some(started),
-                // It did not start when it was recorded, either.
+                // The recorded node failed to start as well.
                 Err(_) if may_be_truncated => return,
                 Err(error) => {
                     return self.diverge(
@@ -344,7 +343,7 @@ impl Replay {
         }
     }
 
-    /// Everything up to the next input.
+    /// Consumes the entries up to the next input.
     fn next_segment(&mut self) -> Segment {
         let mut segment = Segment::default();
         while let Some(entry) = self

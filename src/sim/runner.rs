@@ -1,4 +1,4 @@
-//! Runs a scenario, and checks what came of it.
+//! Runs a scenario: sets up the network, applies the schedule and checks the invariants.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -28,60 +28,66 @@ use crate::protocol::overlay::{OverlayConfig, Topology};
 use crate::time::Instant;
 use crate::util::token_bucket::Rate;
 
-/// How long before the next thing happens the first machines wake up.
+/// Hosts resume at random times within this period before an activity window.
 const RESUME_SPREAD: Duration = Duration::from_secs(120);
-/// Time to link up before the first step.
+/// Length of the warm-up phase in a static topology.
 const WARM_UP: Duration = Duration::from_secs(20);
-/// The same for those who have to find each other first, and to store whom they found.
+/// Length of the warm-up phase with the overlay, whose bots must discover and persist addresses.
 const OVERLAY_WARM_UP: Duration = Duration::from_secs(120);
-/// How often owners look at their bots.
+/// Interval at which the simulated owners vote and invite.
 const OWNER_INTERVAL: Duration = Duration::from_secs(60);
-/// Time for the last posts to arrive.
+/// Time allowed for the probe posts to reach all bots.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What came of a run.
+/// The result of running a [`Scenario`].
 #[derive(Debug)]
 pub struct RunReport {
-    /// The network as it was left.
+    /// The network in its final state.
     pub net: Network,
-    /// When the schedule began: the times of its steps count from here.
+    /// The end of the warm-up phase, to which step times are relative.
     pub started: Instant,
-    /// What did not hold; empty is good.
+    /// The violated invariants. Empty if the run passed.
     pub violations: Vec<Violation>,
-    /// What was counted.
+    /// Counters of the run.
     pub stats: RunStats,
 }
 
-/// What was counted in a run.
+/// Counters of one run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RunStats {
-    /// Posts that honest bots published.
+    /// Number of posts published by honest bots.
     pub published: usize,
-    /// Copies of posts that applications of honest bots were handed.
+    /// Number of post deliveries at honest bots.
     pub delivered: usize,
-    /// Links that opened, counted at both ends.
+    /// Number of link-up events at honest bots. A link between two of them counts twice.
     pub links_opened: usize,
-    /// Crashes, and stops in order.
+    /// Number of crashes, graceful stops and disk replacements.
     pub shutdowns: usize,
-    /// Restarts without records, because these were damaged.
+    /// Number of restarts at which corrupted stored state was discarded.
     pub discarded_states: usize,
 }
 
 impl Scenario {
-    /// Runs the scenario with this seed.
+    /// Runs the scenario with the schedule generated from `seed`.
     ///
     /// # Errors
-    /// [`ScenarioError`], when it makes no sense.
+    ///
+    /// Returns an error if the scenario is [invalid](Self::validate). Violated invariants are not
+    /// errors, and are reported in [`RunReport::violations`].
     pub fn run(&self, seed: u64) -> Result<RunReport, ScenarioError> {
         self.validate()?;
         self.run_schedule(seed, &self.generate_schedule(seed), |_| {})
     }
 
-    /// Runs it with another schedule, such as one that was made smaller, on a network that the closure may prepare.
+    /// Runs the scenario with the given schedule, such as one returned by [`shrink`](Self::shrink).
+    ///
+    /// `prepare` is called before any bot is added. Use it to install an application or to enable
+    /// logging or recording.
     ///
     /// # Errors
-    /// [`ScenarioError`], when it or the schedule makes no sense.
+    ///
+    /// Returns an error if the scenario or the schedule is invalid.
     pub fn run_schedule(
         &self,
         seed: u64,
@@ -92,7 +98,7 @@ impl Scenario {
         self.validate_schedule(schedule)?;
         let mut runner = Runner::new(self, seed, prepare);
         let mut violations = Vec::new();
-        // A panic is a finding like any other: with its seed, its schedule and what was recorded so far.
+        // Report a panic as a violation, so that it can be shrunk and its log survives.
         let result = catch_panic(|| {
             runner.warm_up();
             runner.apply_schedule(schedule);
@@ -126,10 +132,14 @@ impl Scenario {
         Ok(runner.finish(violations))
     }
 
-    /// Makes a schedule that fails as small as possible; the failure stays of the same kind.
+    /// Shrinks a failing schedule to a small one that violates the same invariant.
+    ///
+    /// This reruns the scenario about 300 times at most. A schedule that passes is returned
+    /// unchanged.
     ///
     /// # Errors
-    /// [`ScenarioError`], when it or the schedule makes no sense.
+    ///
+    /// Returns an error if the scenario or the schedule is invalid.
     pub fn shrink(&self, seed: u64, schedule: &Schedule) -> Result<Schedule, ScenarioError> {
         let first = self
             .run_schedule(seed, schedule, |_| {})?
@@ -154,14 +164,14 @@ struct Runner<'a> {
     net: Network,
     started: Instant,
     dials: Vec<(BotRef, BotRef)>,
-    /// Whom each bot knows at its very first start, where bots find their neighbours themselves.
+    /// The bootstrap peer of each bot, if the overlay is enabled.
     contacts: BTreeMap<usize, BotRef>,
     dead: BTreeSet<usize>,
-    /// Bots that have to be told anew where the others are.
+    /// Bots whose disk was replaced, and which need a current peer address at their next start.
     replaced_disks: BTreeSet<usize>,
     published: PublishHistory,
     data_model: DataModel,
-    /// Where members are by vote.
+    /// Present if the scenario uses voting.
     voting_model: Option<VotingModel>,
     stats: RunStats,
 }
@@ -225,7 +235,7 @@ impl<'a> Runner<'a> {
             };
             if let Some(Origin::Genesis { journal, .. }) = &mut net.hosts[index].cold.config.ledger
             {
-                // Whoever starts again without records may have said something.
+                // If this bot ever restarts without stored state, it may have signed before.
                 *journal = Journal::Lost;
             }
             if index >= scenario.founders() {
@@ -259,7 +269,7 @@ impl<'a> Runner<'a> {
         runner
     }
 
-    /// Lets the bots link up.
+    /// Lets the bots connect before the first step.
     fn warm_up(&mut self) {
         (0..self.scenario.bots).for_each(|bot| self.configure_peers(bot, true));
         self.net
@@ -271,7 +281,9 @@ impl<'a> Runner<'a> {
         self.started = self.net.now();
     }
 
-    /// Each honest bot but the first knows an earlier one, and liars, who find nobody, dial two.
+    /// Gives each honest bot a random earlier honest bot as its bootstrap peer.
+    ///
+    /// Adversaries do not run discovery, so they dial up to two earlier honest bots instead.
     fn assign_contacts(&mut self) {
         let mut known = Vec::new();
         for bot in 0..self.scenario.bots {
@@ -292,7 +304,7 @@ impl<'a> Runner<'a> {
         }
     }
 
-    /// What an owner tells a bot that starts; whom it knew before stands in its records.
+    /// Gives a starting bot its dial targets, and its bootstrap peer if it has no stored addresses.
     fn configure_peers(&mut self, bot: usize, is_new: bool) {
         for (from, to) in self
             .dials
@@ -307,7 +319,7 @@ impl<'a> Runner<'a> {
         }
     }
 
-    /// An owner tells a bot where another one is now.
+    /// Gives `bot` the current address of `to`.
     fn add_peer_address(&mut self, bot: usize, to: BotRef) {
         let (peer, address) = (self.net.id(to), self.net.address(to.0));
         if self.net.is_up(BotRef(bot)) && bot != to.0 {
@@ -317,8 +329,10 @@ impl<'a> Runner<'a> {
         }
     }
 
-    /// Somebody whom an owner can ask where the others are, or for an invitation. It may not know yet that it is no member any more: so
-    /// each time somebody else is asked.
+    /// Picks a running member other than `bot`, as a source of an address or an invitation.
+    ///
+    /// The choice is random because a bot may not know yet that it was removed. A retry then has a
+    /// chance of picking a real member.
     fn random_member(&mut self, bot: usize) -> Option<BotRef> {
         let is_candidate = |other: &BotRef| {
             other.0 != bot && is_member(&self.net, *other) && !self.net.hosts[other.0].paused
@@ -339,7 +353,7 @@ impl<'a> Runner<'a> {
         self.run_until(start + Duration::from_secs(self.scenario.seconds));
     }
 
-    /// Between two sittings all machines sleep; they wake one after the other before the next.
+    /// Advances to `end`. With activity windows, suspends all hosts if `end` is far away.
     fn run_until(&mut self, end: Instant) {
         if let Some(activity_windows) = self.scenario.activity_windows {
             let pause_at = self.net.now() + Duration::from_secs(activity_windows.seconds);
@@ -359,7 +373,7 @@ impl<'a> Runner<'a> {
         self.run_with_owners_until(end);
     }
 
-    /// Every minute owners look at their bots, where there is something to vote on.
+    /// Advances to `end`, letting the owners act periodically if the scenario uses voting.
     fn run_with_owners_until(&mut self, end: Instant) {
         while self.voting_model.is_some() && self.net.now() < end {
             self.net.run_until(end.min(self.net.now() + OWNER_INTERVAL));
@@ -377,7 +391,7 @@ impl<'a> Runner<'a> {
         applicants.into_iter().for_each(|bot| self.invite(bot));
     }
 
-    /// A bot starts with a line of a member.
+    /// Restarts `bot` with an invitation from a random member.
     fn invite(&mut self, bot: usize) {
         let (Some(member), Some(model)) = (self.random_member(bot), &mut self.voting_model) else {
             return;
@@ -402,7 +416,7 @@ impl<'a> Runner<'a> {
             "a planted panic"
         );
         match step {
-            // Nobody can help a community of which too many are gone for good.
+            // Skip faults that exceed what the ledger is designed to tolerate.
             ScheduleStep::Kill { bot } | ScheduleStep::Remove { bot }
                 if !self.has_quorum_without(*bot) => {}
             ScheduleStep::ReplaceDisk { .. } if self.has_dead_member() => {}
@@ -525,13 +539,13 @@ impl<'a> Runner<'a> {
             && is_current_member(&self.net, BotRef(bot))
             && !self.net.hosts[bot].paused
         {
-            // What has spread by now counts, whatever becomes of it.
+            // Record which writes have replicated before this one can supersede them.
             self.data_model.observe_all(&mut self.net);
             self.data_model.write(&mut self.net, bot, key, bytes);
         }
     }
 
-    /// Whoever was told to dial it is told where it is now.
+    /// Restarts `bot` at a new address, and updates the bots that have it as a dial target.
     fn change_address(&mut self, bot: usize) {
         let was_up = self.net.hosts[bot].actor.is_some();
         self.apply_step(0, &ScheduleStep::Stop { bot });
@@ -575,7 +589,7 @@ impl<'a> Runner<'a> {
     }
 
     fn restart(&mut self, bot: usize) {
-        // A crash that waits for its point has not come; it will not come any more.
+        // Cancel a crash whose fault point has not been reached.
         self.net.hosts[bot].cold.crash_at = None;
         if self.net.hosts[bot].actor.is_some()
             || self.dead.contains(&bot)
@@ -608,7 +622,7 @@ impl<'a> Runner<'a> {
         model.is_none_or(|model| model.has_quorum_without(&self.net, bot, &self.dead))
     }
 
-    /// Whether a key is lost, and the others have not removed it yet.
+    /// Returns `true` if a permanently crashed bot has not been removed yet.
     fn has_dead_member(&self) -> bool {
         self.voting_model
             .as_ref()
@@ -621,7 +635,7 @@ impl<'a> Runner<'a> {
             .is_some_and(|model| model.is_pending_applicant(bot))
     }
 
-    /// Ends all faults, waits, and lets everybody say a last word.
+    /// Lifts all faults, waits, makes every honest bot publish a probe, and checks the models.
     fn settle(&mut self) {
         self.net.heal();
         for bot in 0..self.scenario.bots {
@@ -634,7 +648,7 @@ impl<'a> Runner<'a> {
             }
         }
         if !self.contacts.is_empty() && self.scenario.activity_windows.is_some() {
-            // All may have moved while nobody was there.
+            // Every stored address may have become stale during a long outage.
             for member in self
                 .net
                 .bots()
@@ -702,7 +716,7 @@ impl<'a> Runner<'a> {
     }
 }
 
-/// What it returns, or the words of its panic.
+/// Calls `run` and returns its result, or the panic message if it panics.
 pub(super) fn catch_panic<T>(run: impl FnOnce() -> T) -> Result<T, String> {
     catch_unwind(AssertUnwindSafe(run)).map_err(|panic| {
         let text = panic.downcast_ref::<&str>().map(ToString::to_string);
@@ -711,7 +725,7 @@ pub(super) fn catch_panic<T>(run: impl FnOnce() -> T) -> Result<T, String> {
     })
 }
 
-/// A bot that announces itself and finds its neighbours.
+/// Enables the overlay for the bot at `index`, and announces its address.
 fn with_overlay_discovery(config: Config, index: usize, topology: Topology) -> Config {
     let address = index.to_string();
     let info = BotInfo {

@@ -1,4 +1,4 @@
-//! A scenario: a community, what goes wrong in it, and what must hold all the same; plain data, for a file or a test.
+//! Declarative scenarios: a community, its workload, its faults and the invariants to check.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -16,30 +16,32 @@ use crate::crypto::Random;
 use crate::protocol::data::Namespaces;
 use crate::protocol::overlay::Topology;
 
-/// Who dials whom.
+/// How the bots of a [`Scenario`] are connected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 #[non_exhaustive]
 pub enum SimTopology {
-    /// A tree whose bots have so many children.
+    /// A static tree in which each bot dials its parent.
     Tree {
-        /// How many.
+        /// Number of children per bot, from 1 to 32.
         children: usize,
     },
-    /// Everybody dials the first.
+    /// Every bot dials bot 0. Limited to 33 bots.
     Star,
-    /// Each dials the one before.
+    /// Every bot dials its predecessor.
     Chain,
-    /// A chain whose ends are linked.
+    /// A chain in which bot 0 also dials the last bot.
     Ring,
-    /// Nobody is told whom to dial: each bot knows one other at its start, announces itself, and finds its place in a tree.
+    /// The overlay in hub mode. Each bot starts with the address of one peer, and the bots form a
+    /// spanning tree themselves.
     Hub,
-    /// The same, in a graph without a middle.
+    /// The overlay in p2p mode. Each bot starts with the address of one peer, and the bots form a
+    /// mesh themselves.
     PeerToPeer,
 }
 
 impl SimTopology {
-    /// Whom the bot at this place dials.
+    /// Returns the bot that bot `index` dials in a static topology of `bots` bots.
     pub(super) fn dial_target(self, index: usize, bots: usize) -> Option<usize> {
         match self {
             Self::Tree { children } => (index > 0).then(|| (index - 1) / children.max(1)),
@@ -50,7 +52,7 @@ impl SimTopology {
         }
     }
 
-    /// What bots make by themselves, where they do.
+    /// Returns the overlay mode, or `None` for a static topology.
     pub(super) fn overlay_topology(self) -> Option<Topology> {
         match self {
             Self::Hub => Some(Topology::Hub),
@@ -60,113 +62,125 @@ impl SimTopology {
     }
 }
 
-/// Posts at random times, of random honest bots.
+/// Posts that random honest bots publish at random times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PostWorkload {
-    /// How many in all.
+    /// Total number of posts.
     pub count: u32,
-    /// Size of each body.
+    /// Size of each post body in bytes.
     pub bytes: usize,
 }
 
-/// Values that random honest bots put, change and delete, at random times.
+/// Puts and deletes that random honest bots make at random times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct WriteWorkload {
-    /// How many in all; every third one deletes.
+    /// Total number of writes. On average, one in three is a delete.
     pub count: u32,
-    /// How many keys each has of its own, and how many all share.
+    /// Number of keys per author in the per-author namespace, and in total in the shared one.
     pub keys: u32,
-    /// Longest value.
+    /// Maximum size of a value in bytes.
     pub bytes: usize,
 }
 
-/// What people write to the bots' programs, at random times, each to a random honest bot.
+/// Messages that users send to the [`App`](super::App) of random honest bots at random times.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ChatWorkload {
-    /// How many texts in all.
+    /// Total number of messages.
     pub count: u32,
-    /// The texts, of which each time one is drawn.
+    /// The texts from which each message is chosen at random.
     pub texts: Vec<String>,
 }
 
-/// A hostile member.
+/// Makes one bot of a [`Scenario`] Byzantine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AdversarySpec {
-    /// Its place.
+    /// Index of the bot.
     pub bot: usize,
-    /// What it does.
+    /// The attack that the bot carries out.
     pub attack: Attack,
 }
 
-/// A defect that is put into the simulator on purpose, to see whether it is found.
+/// A deliberate bug in the simulated hosts, used to test that the invariants detect it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum InjectedBug {
-    /// Hosts say that a record is durable before it is.
+    /// Hosts acknowledge a write before it is durable.
     AckBeforeDurable,
-    /// A machine panics at the third step.
+    /// The third step of the schedule panics.
     Panic,
 }
 
-/// What is simulated, for how long, and what must hold.
+/// A description of a randomised test: a community, its workload, its faults and its invariants.
+///
+/// A run has three phases:
+///
+/// 1. The bots start and connect.
+/// 2. The steps of the [`Schedule`] are applied.
+/// 3. Faults are lifted, the network settles, and the invariants are checked.
+///
+/// A scenario can be built in code, starting from [`Scenario::new`], or deserialised. See the
+/// [module documentation](super) for examples.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Scenario {
-    /// What it is about, for people.
+    /// A free-form description.
     #[serde(default)]
     pub description: String,
-    /// How many bots, liars included.
+    /// Number of bots, including adversaries and applicants.
     pub bots: usize,
-    /// Who dials whom.
+    /// How the bots of a [`Scenario`] are connected.
     pub topology: SimTopology,
-    /// What all lines are like.
+    /// The network path between any two bots.
     #[serde(default)]
     pub path: PathConfig,
-    /// Milliseconds until a write is durable.
+    /// Time for a write to become durable, in milliseconds. Defaults to 1.
     #[serde(default = "default_disk_ms")]
     pub disk_ms: u64,
-    /// For how long things happen; steps of the schedule may come later.
+    /// Length in seconds of the period in which random steps start. Follow-up steps, such as the
+    /// restart after a crash, may come later.
     pub seconds: u64,
-    /// For how long nothing goes wrong any more before the checks are made.
+    /// Length in seconds of the fault-free period before the invariants are checked. Defaults to
+    /// 900.
     #[serde(default = "default_settle_seconds")]
     pub settle_seconds: u64,
-    /// Posts at random times.
+    /// Random posts, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub posts: Option<PostWorkload>,
-    /// How many posts a second a bot takes from a link; what a node takes by itself when it is not given.
+    /// Messages per second that a bot accepts on each link, or `None` for the node's default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub link_message_rate: Option<u32>,
-    /// Shared data; without it bots share none.
+    /// Random writes to two built-in namespaces. Cannot be combined with `namespaces`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub writes: Option<WriteWorkload>,
-    /// What the bots' programs share, as in [`Config::data`](crate::Config::data).
+    /// The namespaces that all bots replicate, for use by an [`App`](super::App).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub namespaces: Option<Namespaces>,
-    /// What people write to the bots' programs, where [there are any](super::Network::set_app).
+    /// Random user messages. Ignored if the bots have no [`App`](super::App).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub chat: Option<ChatWorkload>,
-    /// Members by vote, who find their neighbours themselves; without it all are members all the time.
+    /// Enables join/leave voting, which requires an overlay topology. If `None`, the member list is
+    /// static.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub voting: Option<VotingConfig>,
-    /// When everything happens that does so at random times; at any time when it is not given.
+    /// Confines random steps to short windows. If `None`, they can happen at any time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub activity_windows: Option<ActivityWindows>,
-    /// Faults at random times.
+    /// Faults to inject at random times.
     #[serde(default)]
     pub faults: Faults,
-    /// What happens in every run.
+    /// Fixed steps that are part of every run.
     #[serde(default)]
     pub schedule: Schedule,
-    /// Hostile members.
+    /// The Byzantine bots.
     #[serde(default)]
     pub adversaries: Vec<AdversarySpec>,
-    /// What must hold.
+    /// The invariants to check. Must not be empty.
     pub invariants: Vec<Invariant>,
-    /// Real signatures and ciphers, in place of [`InsecureCrypto`](super::InsecureCrypto).
+    /// Whether to use real cryptography instead of [`InsecureCrypto`](super::InsecureCrypto).
     #[serde(default)]
     pub real_crypto: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -181,26 +195,28 @@ const fn default_settle_seconds() -> u64 {
     900
 }
 
-/// Why a scenario cannot be run.
+/// An invalid value in a [`Scenario`] or [`Schedule`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{key}` is {value}: {reason}")]
 #[non_exhaustive]
 pub struct ScenarioError {
-    /// What is wrong, as it is named in the file.
+    /// Path of the field in the serialised form, such as `faults.crashes`.
     pub key: String,
-    /// What it says.
+    /// The invalid value.
     pub value: String,
-    /// What may stand there.
+    /// The constraint that the value violates.
     pub reason: String,
 }
 
 impl Scenario {
-    /// Most bots of a scenario; a million of idle ones fit 16 GiB.
+    /// Maximum number of bots. A million idle bots fit in 16 GiB of memory.
     pub const MAX_BOTS: usize = 1_000_000;
-    /// Longest time, in seconds: a year.
+    /// Maximum length of a phase in seconds (366 days).
     pub const MAX_SECONDS: u64 = 366 * 24 * 3600;
 
-    /// An honest tree of so many bots in which nothing goes wrong; everything can be changed.
+    /// Creates a fault-free scenario of `bots` honest bots in a binary tree.
+    ///
+    /// The bots publish 20 posts in 60 seconds, and [`Invariant::DEFAULT`] is checked.
     #[must_use]
     pub fn new(bots: usize) -> Self {
         Self {
@@ -230,8 +246,11 @@ impl Scenario {
         }
     }
 
-    /// A year of so many founders, ordinary owners who post, vote, and share what they know: laptops sleep and crash, disks fill up, die and
-    /// come back from old copies, clocks are wrong for days, addresses change, keys get lost, newcomers come, and people go on holiday.
+    /// Creates a one-year soak test of a community with `founders` founding members.
+    ///
+    /// The members post, write and vote. They suffer crashes, pauses, full and lost disks, restores
+    /// from backup, wrong clocks, address changes, lost keys and outages of several weeks. For
+    /// every ten founders, rounded up, two applicants join.
     #[must_use]
     pub fn soak(founders: usize) -> Self {
         let per_founder = u32::try_from(founders).unwrap_or(u32::MAX);
@@ -278,8 +297,10 @@ impl Scenario {
         }
     }
 
-    /// The same, and the last founder lies about what all share. Nobody votes there: of three or four voters, one that is silent for ever is as
-    /// many as they bear, and others lose their disks.
+    /// Turns the last founder into an [`Attack::DataReplayer`], and removes voting and applicants.
+    ///
+    /// Voting is removed because the adversary never votes. In a small community that exhausts the
+    /// fault tolerance, so one lost disk would stop the ledger.
     #[must_use]
     pub fn with_byzantine_member(mut self) -> Self {
         self.bots = self.founders();
@@ -297,10 +318,11 @@ impl Scenario {
         self
     }
 
-    /// Checks that every value makes sense.
+    /// Checks that all values are in range and consistent with each other.
     ///
     /// # Errors
-    /// [`ScenarioError`], with the key, the value and what is allowed.
+    ///
+    /// Returns a [`ScenarioError`] for the first invalid value.
     pub fn validate(&self) -> Result<(), ScenarioError> {
         let check_range = |key: &str, value: u64, min: u64, max: u64| {
             let reason = || format!("allowed is {min} to {max}");
@@ -536,10 +558,7 @@ impl Scenario {
         self.validate_schedule(&self.schedule)
     }
 
-    /// Checks a schedule that is to be run in place of this scenario's own.
-    ///
-    /// # Errors
-    /// [`ScenarioError`], as from [`Scenario::validate`].
+    /// Checks that all steps of `schedule` are valid for this scenario.
     pub fn validate_schedule(&self, schedule: &Schedule) -> Result<(), ScenarioError> {
         for (index, step) in schedule.steps.iter().enumerate() {
             let key = |name: &str| format!("schedule[{index}].{name}");
@@ -568,7 +587,7 @@ impl Scenario {
                 ScheduleStep::JumpClock { ms, .. } => {
                     check_magnitude("do.jump_clock.ms", *ms, max_ms)?
                 }
-                // An empty battery sets a clock back to the year of its machine.
+                // A dead clock battery can set the clock back by decades.
                 ScheduleStep::SetClockOffset { ms, .. } => {
                     check_magnitude("do.misdate.ms", *ms, 50 * max_ms)?
                 }
@@ -629,7 +648,9 @@ impl Scenario {
         Ok(())
     }
 
-    /// Everything that happens in the run of this seed: the fixed steps, posts and faults.
+    /// Generates the schedule for `seed`: the fixed steps, plus the random workload and faults.
+    ///
+    /// The scenario must be [valid](Self::validate).
     #[must_use]
     pub fn generate_schedule(&self, seed: u64) -> Schedule {
         let mut seed_bytes = [0x5c; 32];
@@ -654,7 +675,7 @@ impl Scenario {
             }
         }
         if let Some(writes) = self.writes {
-            // A liar would forget what it brings again.
+            // Spare adversaries from faults: a crash would erase the entries that they replay.
             schedule
                 .steps
                 .retain(|step| step.step.bots().iter().all(|bot| honest.contains(bot)));
@@ -688,7 +709,7 @@ impl Scenario {
                 );
             }
         }
-        // An equivocator lies by publishing.
+        // An equivocator attacks only when it publishes.
         for adversary in self
             .adversaries
             .iter()
@@ -727,14 +748,14 @@ impl Scenario {
             );
         }
         if self.activity_windows.is_some() {
-            // Who is still on holiday comes back when everything has to settle.
+            // Bots in a long outage are restarted by the settling phase instead.
             schedule.steps.retain(|step| step.at_ms < duration_ms);
         }
         schedule.sort();
         schedule
     }
 
-    /// How many bots are there from the start.
+    /// Returns the number of bots that are members from the start.
     pub(super) fn founders(&self) -> usize {
         self.bots
             - self

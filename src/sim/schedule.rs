@@ -1,4 +1,4 @@
-//! What happens in a run and when, as plain data: to be drawn from a seed, kept in a file, and made smaller.
+//! Schedules of workload and faults, their random generation, and shrinking.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -14,163 +14,166 @@ use crate::crypto::Random;
 
 const DAY_MS: u64 = 24 * 3_600_000;
 
-/// One thing that is done to the network.
+/// An operation or fault that a [`Schedule`] applies to the network.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 #[non_exhaustive]
 pub enum ScheduleStep {
-    /// A bot publishes a post; one that is down or busy does not.
+    /// Publishes a post. Skipped if the bot is down, paused or busy.
     Publish {
-        /// Its place.
+        /// Index of the bot.
         bot: usize,
-        /// Size of the body.
+        /// Size of the post body in bytes.
         bytes: usize,
     },
-    /// A bot crashes.
+    /// Crashes a bot.
     Crash {
-        /// Its place.
+        /// Index of the bot.
         bot: usize,
-        /// Where.
+        /// The point at which the crash happens.
         point: FaultPoint,
     },
-    /// A bot starts again from its records and makes its wishes; one that is up is not touched.
+    /// Restarts a bot from its stored state and redials its peers. If the bot is still up, this
+    /// only cancels a pending crash.
     Restart {
-        /// Its place.
+        /// Index of the bot.
         bot: usize,
     },
-    /// A bot is stopped in order.
+    /// Shuts a bot down gracefully.
     Stop {
-        /// Its place.
+        /// Index of the bot.
         bot: usize,
     },
-    /// The network falls into partitions; who is not named is in one more.
+    /// Partitions the network. Unlisted bots form one more partition.
     Partition {
-        /// The places of the bots on each.
+        /// The indices of the bots in each partition.
         partitions: Vec<Vec<usize>>,
     },
-    /// One direction carries nothing.
+    /// Blocks traffic in one direction between two bots.
     Block {
-        /// Whose bytes.
+        /// Index of the sender.
         from: usize,
-        /// Who misses them.
+        /// Index of the receiver.
         to: usize,
     },
-    /// All partitions and blocks end.
+    /// Removes all partitions and blocks.
     Heal,
-    /// A machine stands still.
+    /// Suspends a host.
     Pause {
-        /// Its place.
+        /// Index of the bot.
         bot: usize,
-        /// For how long.
+        /// Duration in milliseconds.
         ms: u64,
     },
-    /// A host's clock jumps, forward or back.
+    /// Steps the monotonic clock of a host.
     JumpClock {
-        /// Its place.
+        /// Index of the bot.
         bot: usize,
-        /// By how much.
+        /// Size of the step in milliseconds. Negative values go backwards.
         ms: i64,
     },
-    /// A host's clock gains so many millionths, or loses them.
+    /// Sets the drift of a host's monotonic clock.
     SetDrift {
-        /// Its place.
+        /// Index of the bot.
         bot: usize,
-        /// How much.
+        /// Rate error in parts per million. Positive values run fast.
         ppm: i32,
     },
-    /// All lines have another latency.
+    /// Sets the latency of all paths.
     SetLatency {
-        /// Which.
+        /// The new latency distribution.
         latency: Latency,
     },
-    /// All disks have another latency.
+    /// Sets the write latency of all disks.
     SetDiskLatency {
-        /// Milliseconds until a write is durable.
+        /// Time for a write to become durable, in milliseconds.
         ms: u64,
     },
-    /// A bot crashes and never comes back.
+    /// Crashes a bot permanently. With voting, this is skipped if it would cost the quorum.
     Kill {
-        /// Its place.
+        /// Index of the bot.
         bot: usize,
     },
-    /// These hear none of the others, who hear them.
+    /// Blocks traffic to the listed bots from all other bots. The reverse direction stays open.
     BlockInbound {
-        /// Their places.
+        /// Indices of the bots that stop receiving.
         bots: Vec<usize>,
     },
-    /// Some open links break, and lose what is under way.
+    /// Resets random open streams, losing the bytes in flight.
     BreakLinks {
-        /// How many of a hundred.
+        /// Probability for each stream, in percent.
         percent: u32,
     },
-    /// A host is wrong about the date from now on; its timers do not notice.
+    /// Offsets the wall clock of a host. Its timers are unaffected.
     SetClockOffset {
-        /// Its place.
+        /// Index of the bot.
         bot: usize,
-        /// By how much; with 0 it is set right.
+        /// Offset from true time in milliseconds. 0 corrects the clock.
         ms: i64,
     },
-    /// A bot puts another value under a key; one that is down does not.
+    /// Writes a unique value. Skipped unless the scenario has `writes` and the bot is a running
+    /// member.
     Put {
-        /// Its place.
+        /// Index of the bot.
         bot: usize,
-        /// The key.
+        /// The key to modify.
         key: DataKey,
-        /// Length of the value; more than 32 travel apart from their entry.
+        /// Size of the value in bytes. Values over 32 bytes are replicated as blobs.
         bytes: usize,
     },
-    /// A bot deletes what is under a key, if there is anything.
+    /// Deletes a value, if it exists. Skipped under the same conditions as [`Put`](Self::Put).
     Delete {
-        /// Its place.
+        /// Index of the bot.
         bot: usize,
-        /// The key.
+        /// The key to modify.
         key: DataKey,
     },
-    /// Somebody writes to a bot's program; to one that is down nobody can.
+    /// Sends a user message to a bot's [`App`](super::App). Skipped if the bot is down or paused.
     SendText {
-        /// Its place.
+        /// Index of the bot.
         bot: usize,
-        /// What.
+        /// The message.
         text: String,
     },
-    /// A disk is full: nothing becomes durable on it for a while.
+    /// Fills a disk, so that no write becomes durable for a while.
     FillDisk {
-        /// Whose.
+        /// Index of the bot.
         bot: usize,
-        /// For how long.
+        /// Duration in milliseconds.
         ms: u64,
     },
-    /// A disk is copied.
+    /// Takes a backup of a bot's stored state.
     BackUpDisk {
-        /// Whose.
+        /// Index of the bot.
         bot: usize,
     },
-    /// A disk dies, and with it the bot. What was [copied](Self::BackUpDisk) last is on the next one.
+    /// Crashes a bot and replaces its stored state with the latest [backup](Self::BackUpDisk).
     ReplaceDisk {
-        /// Whose.
+        /// Index of the bot.
         bot: usize,
-        /// Whether the copy is lost, too.
+        /// If `true`, the new disk is empty.
         backup_lost: bool,
     },
-    /// A bot starts anew at another address; nobody is there any more at the old one.
+    /// Restarts a bot at a new address. Dials to its previous address fail.
     ChangeAddress {
-        /// Its place.
+        /// Index of the bot.
         bot: usize,
     },
-    /// In a community that votes, the others want a member out from now on.
+    /// Makes the other owners propose and vote for a member's removal. Requires voting, and is
+    /// skipped if it would cost the quorum.
     Remove {
-        /// Whom.
+        /// Index of the bot.
         bot: usize,
     },
-    /// There, a member invites a bot: one that is new, or was removed.
+    /// Makes a member invite an applicant or a removed bot. Requires voting.
     Invite {
-        /// Whom.
+        /// Index of the bot.
         bot: usize,
     },
 }
 
 impl ScheduleStep {
-    /// The bots that it names.
+    /// Returns the indices of all bots that this step refers to.
     pub(super) fn bots(&self) -> Vec<usize> {
         match self {
             Self::Publish { bot, .. }
@@ -202,62 +205,65 @@ impl ScheduleStep {
     }
 }
 
-/// An act and its time.
+/// A [`ScheduleStep`] and the time at which it is applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TimedStep {
-    /// Milliseconds after the bots had time to link up.
+    /// Milliseconds after the end of the warm-up phase.
     pub at_ms: u64,
-    /// What is done.
+    /// The step to apply.
     #[serde(rename = "do")]
     pub step: ScheduleStep,
 }
 
-/// How much of what goes wrong, at random times.
+/// The number of faults of each kind to inject at random times. All default to 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Faults {
-    /// Bots that crash, at any fault point, and start again within half a minute.
+    /// Crashes at a random [`FaultPoint`], each followed by a restart within 30 seconds.
     pub crashes: u32,
-    /// Times that the network falls into two, for up to a minute.
+    /// Splits of the network into two partitions, for up to a minute.
     pub partitions: u32,
-    /// Directions that carry nothing, for up to a minute.
+    /// Blocks of one direction between two bots, for up to a minute.
     pub blocks: u32,
-    /// Machines that stand still, for up to two minutes.
+    /// Suspensions of a host, for up to two minutes.
     pub pauses: u32,
-    /// Clocks that jump: up to an hour forward, up to five minutes back. A node stands still until a clock that jumped back has
-    /// caught up, so back is dearer than forward.
+    /// Steps of a monotonic clock, by up to an hour forwards or five minutes backwards.
+    ///
+    /// A node's timers stall until a clock that stepped back has caught up, so allow enough
+    /// settling time.
     pub clock_jumps: u32,
-    /// Clocks that are wrong by up to a tenth.
+    /// Changes of a host's clock rate, by up to ±10 %.
     pub drifts: u32,
-    /// Bots that crash at one time and never come back.
+    /// Bots that crash at the same instant and never restart.
     pub permanent_crashes: u32,
-    /// Times that all bots are stopped and started again, one after the other.
+    /// Rolling restarts of all bots, five seconds apart.
     pub rolling_restarts: u32,
-    /// Times that one half does not hear the other, for up to a minute.
+    /// Asymmetric partitions in which a random half of the bots receives nothing from the rest, for
+    /// up to a minute.
     pub one_way_partitions: u32,
-    /// Times that 15 % of the links break.
+    /// Resets of a random 15 % of all streams.
     pub link_breaks: u32,
-    /// Hosts that are wrong about the date, by up to eleven hours: so two are less than a day apart.
+    /// Permanent wall-clock offsets of up to ±11 hours, so any two hosts differ by less than a day.
     pub clock_offsets: u32,
-    /// Clocks that are wrong for up to three days, and then set right: by minutes, by hours, or by years.
+    /// Wall-clock offsets of minutes, hours or years, corrected within three days.
     pub temporary_clock_offsets: u32,
-    /// Machines that are switched off for one to five weeks.
+    /// Shutdowns of a bot for one to five weeks.
     pub long_outages: u32,
-    /// Disks that are full for up to an hour.
+    /// Full disks, for up to an hour.
     pub full_disks: u32,
-    /// Disks that die; in their place comes a copy of any age.
+    /// Disk failures followed by a restore from a backup of random age.
     pub backup_restores: u32,
-    /// Disks that die without a copy.
+    /// Disk failures without a backup.
     pub lost_disks: u32,
-    /// Bots that get another address.
+    /// Address changes of a bot.
     pub address_changes: u32,
 }
 
-/// When things happen.
+/// The distribution of the times of random steps.
 pub(super) struct StepTimes {
     duration_ms: u64,
-    /// The beginnings of all sittings, and how long each is; none when anything happens at any time.
+    /// Sorted start times of the activity windows. Empty if steps can happen at any time.
     window_starts: Vec<u64>,
     window_ms: u64,
 }
@@ -289,7 +295,8 @@ impl StepTimes {
         self.window_starts[window] + rng.below(self.window_ms)
     }
 
-    /// At this time, or when somebody sits down to it next.
+    /// Returns a time in the first activity window that starts at or after `at`, or `at` if there
+    /// is none.
     fn sample_after(&self, at: u64, rng: &mut Random) -> u64 {
         let next = self
             .window_starts
@@ -298,26 +305,28 @@ impl StepTimes {
     }
 }
 
-/// Owners sit down to their bots now and then, and in between all machines sleep. So months pass quickly.
+/// Short periods of activity, between which all hosts are suspended.
+///
+/// Suspended hosts generate no events, which makes it cheap to simulate months.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ActivityWindows {
-    /// How often.
+    /// Number of windows, placed at random.
     pub count: u32,
-    /// For how many seconds things happen; so long after the last one the machines fall asleep.
+    /// Length of a window in seconds. Hosts are suspended this long after the last step.
     pub seconds: u64,
 }
 
-/// What happens, in the order of its time.
+/// The steps of one run in chronological order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Schedule {
-    /// The steps; those of one time are done in this order.
+    /// The steps. Those with equal times are applied in list order.
     pub steps: Vec<TimedStep>,
 }
 
 impl Schedule {
-    /// Brings the steps into the order of their times.
+    /// Sorts the steps by time, preserving the order of simultaneous steps.
     pub fn sort(&mut self) {
         self.steps.sort_by_key(|step| step.at_ms);
     }
@@ -326,7 +335,7 @@ impl Schedule {
         self.steps.push(TimedStep { at_ms, step });
     }
 
-    /// Adds random faults of `bots` bots.
+    /// Appends random faults for a network of `bots` bots.
     pub(super) fn add_faults(
         &mut self,
         faults: &Faults,
@@ -360,7 +369,7 @@ impl Schedule {
         }
         for _ in 0..faults.blocks {
             let (from, to, at) = (random_bot(rng), random_bot(rng), times.sample(rng));
-            // A bot alone has nobody to be cut off from.
+            // A block needs two distinct bots.
             if bots > 1 {
                 self.push(
                     at,
@@ -449,7 +458,7 @@ impl Schedule {
             let max = [hours / 2, 14 * hours, 20 * 365 * 24 * hours]
                 [usize::try_from(rng.below(3)).unwrap_or(0)];
             let ms = rng.below(max).cast_signed();
-            // An empty battery sets a clock back by years; nothing sets one ahead by so much.
+            // Offsets of years model a dead clock battery, which only sets a clock back.
             let is_behind = max > 14 * hours || rng.below(2) == 0;
             self.push(
                 at,
@@ -458,7 +467,7 @@ impl Schedule {
                     ms: if is_behind { -ms } else { ms },
                 },
             );
-            // Sooner or later somebody looks at the clock, or the network does.
+            // The clock is corrected within minutes (by NTP) or days (by the owner).
             let within = if rng.below(2) == 0 {
                 300_000
             } else {
@@ -510,7 +519,7 @@ impl Schedule {
         }
     }
 
-    /// Adds what `honest` founders and the `newcomers` behind them live through.
+    /// Appends invitations of `applicants`, and key losses and removals of `honest` founders.
     pub(super) fn add_membership_changes(
         &mut self,
         voting: &VotingConfig,
@@ -543,8 +552,11 @@ impl Schedule {
         }
     }
 
-    /// The smallest schedule found that still fails, by leaving out ever smaller parts (ddmin, Zeller and Hildebrandt 2002)
-    /// and then making the times round. `fails` is asked at most `tries` times.
+    /// Returns the smallest schedule found for which `fails` returns `true`.
+    ///
+    /// Removes chunks of decreasing size, as in ddmin (Zeller and Hildebrandt, "Simplifying and
+    /// Isolating Failure-Inducing Input", 2002), and then rounds the times. `fails` is called at
+    /// most `max_runs` times.
     #[must_use]
     pub fn shrink(&self, max_runs: usize, mut fails: impl FnMut(&Self) -> bool) -> Self {
         let (mut best, mut runs_left) = (self.clone(), max_runs);

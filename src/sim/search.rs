@@ -1,4 +1,4 @@
-//! Searches for a run in which a bot's own program fails.
+//! Searches seeds for a run in which an application fails, and shrinks that run.
 
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
@@ -12,22 +12,23 @@ use super::runner::catch_panic;
 use super::scenario::Scenario;
 use super::schedule::{Schedule, ScheduleStep};
 
-/// How many runs may be spent on making a schedule smaller.
+/// Maximum number of runs spent on shrinking one schedule.
 const MAX_SHRINK_RUNS: usize = 300;
 
-/// A run in which something did not hold, with the shortest schedule that was found for it.
+/// A failing run found by [`Scenario::test_app`], with its shrunk schedule.
 ///
-/// [`Scenario::run_schedule`] plays it again, on a network with the same program.
+/// To reproduce it, pass `seed` and `schedule` to [`Scenario::run_schedule`] and install the same
+/// application with [`Network::set_app`].
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Counterexample {
-    /// The seed of the run.
+    /// The seed of the failing run.
     pub seed: u64,
-    /// What did not hold.
+    /// The violated invariant, the property's error, or the panic message.
     pub failure: String,
-    /// What has to happen for it.
+    /// The shortest schedule found that still fails.
     pub schedule: Schedule,
-    /// How many steps the run had when it was found.
+    /// Number of steps before shrinking.
     pub original_steps: usize,
 }
 
@@ -51,7 +52,7 @@ impl fmt::Display for Counterexample {
     }
 }
 
-/// As tests print it that return it.
+/// Matches `Display`, because a test that returns an error prints it with `Debug`.
 impl fmt::Debug for Counterexample {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
@@ -61,18 +62,24 @@ impl fmt::Debug for Counterexample {
 impl core::error::Error for Counterexample {}
 
 impl Scenario {
-    /// Runs the scenario once for each seed with a program beside every honest bot, [started](Network::set_app) by `start`, until something
-    /// does not hold; then makes the schedule of that run as short as it can.
+    /// Tests an application by running this scenario once per seed.
     ///
-    /// `holds` looks at the network when nothing has gone wrong for [`settle_seconds`](Scenario::settle_seconds) and all bots but the [dead](crate::sim::Faults::deaths) are up again. The
-    /// scenario's own checks are made too, and a program that panics is found like any other mistake. Crashes leave what was durable as
-    /// it was: no program can keep what a damaged disk alone had. (Scenarios that are [run](Scenario::run) by themselves tear records, too.)
+    /// Each honest bot runs an application created by `factory`, as described for
+    /// [`Network::set_app`]. At the end of each run, when the network has settled and all bots
+    /// except [permanently crashed](super::Faults::permanent_crashes) ones are up, the scenario's
+    /// invariants are checked and then `property` is called.
+    ///
+    /// Unlike [`run`](Self::run), this never injects [torn writes](FaultPoint::TornWrite), because
+    /// no application can preserve data whose only copy was corrupted.
     ///
     /// # Errors
-    /// [`Counterexample`].
+    ///
+    /// Returns a [`Counterexample`] for the first seed at which an invariant is violated,
+    /// `property` returns an error, or the application panics.
     ///
     /// # Panics
-    /// The scenario [makes no sense](Scenario::validate).
+    ///
+    /// Panics if the scenario is [invalid](Self::validate).
     pub fn test_app<A: App>(
         &self,
         seeds: impl IntoIterator<Item = u64>,
@@ -90,7 +97,7 @@ impl Scenario {
                 run.unwrap_or_else(|error| panic!("the scenario makes no sense: {error}"));
             match run.violations.first() {
                 Some(failure) => Some((Some(failure.invariant), failure.to_string())),
-                // It asks the programs, which may panic.
+                // The property may call into the applications, which may panic.
                 None => match catch_panic(|| property(&mut run.net)) {
                     Ok(result) => result.err().map(|text| (None, text)),
                     Err(text) => Some((Some(Invariant::NoPanic), text)),
@@ -135,7 +142,7 @@ mod tests {
     use crate::sim::{ChatWorkload, Faults};
     use crate::time::{Instant, UnixMillis};
 
-    /// Says that it learned something before that is durable.
+    /// Acknowledges a write before it is durable.
     struct EarlyAckApp;
 
     impl App for EarlyAckApp {
@@ -208,7 +215,7 @@ mod tests {
         );
     }
 
-    /// Panics when it is told a third text in one life.
+    /// Panics on the third message in one incarnation.
     struct PanickingApp(u32);
 
     impl App for PanickingApp {

@@ -1,4 +1,4 @@
-//! One stream between two bots, as two pipes that hold what is under way.
+//! A reliable, ordered byte stream between two bots, modelled as two bounded pipes.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -10,34 +10,37 @@ use crate::crypto::Random;
 use crate::node::LinkId;
 use crate::time::Instant;
 
-/// Bytes on their way.
+/// The bytes of one write, in flight.
 #[derive(Debug)]
 pub(super) struct Segment {
     pub(super) arrives_at: Instant,
     pub(super) bytes: Bytes,
-    /// Its place in the log, when one is kept.
+    /// Index of its log entry, if logging is enabled.
     pub(super) log_index: Option<usize>,
 }
 
-/// One direction. Mostly it is empty or holds one piece, so that has its place here and the queues are apart.
+/// One direction of a stream.
+///
+/// A pipe rarely holds more than one segment, so the first is stored inline and the queues are
+/// allocated on demand.
 #[derive(Debug)]
 pub(super) struct Pipe {
     pub(super) path: PathConfig,
     first: Option<Segment>,
     queues: Option<Box<Queues>>,
     in_flight_bytes: usize,
-    /// When the line is free for more.
+    /// When the path finishes transmitting the accepted bytes.
     free_at: Instant,
-    /// The writer closed after what is in the pipe.
+    /// Whether the writer has closed its end. The reader sees EOF after the remaining bytes.
     pub(super) closing: bool,
     pub(super) last_arrival: Instant,
 }
 
 #[derive(Debug, Default)]
 struct Queues {
-    /// Under way behind the first piece.
+    /// Segments in flight after the first.
     in_flight: VecDeque<Segment>,
-    /// Handed over by the writer, not accepted yet.
+    /// Writes that wait for capacity.
     backlog: VecDeque<Bytes>,
 }
 
@@ -60,8 +63,10 @@ impl Pipe {
             .is_some_and(|queues| !queues.backlog.is_empty())
     }
 
-    /// Accepts what fits of what waits and of what is written now; how many bytes were. The closure sees each piece and when
-    /// it arrives, and may log it.
+    /// Queues `written`, accepts writes while there is capacity, and returns the bytes accepted.
+    ///
+    /// `log` is called with the arrival time and content of each accepted write, and returns the
+    /// index of its log entry, if any.
     pub(super) fn pump(
         &mut self,
         now: Instant,
@@ -90,7 +95,7 @@ impl Pipe {
         self.in_flight_bytes - before
     }
 
-    /// What has arrived by now.
+    /// Removes and returns the next segment if it has arrived by `now`.
     pub(super) fn pop_arrived(&mut self, now: Instant) -> Option<Segment> {
         let segment = self.first.take_if(|segment| segment.arrives_at <= now)?;
         if let Some(queues) = &mut self.queues {
@@ -103,14 +108,14 @@ impl Pipe {
         Some(segment)
     }
 
-    /// All that is under way.
+    /// Returns the segments in flight.
     pub(super) fn in_flight(&self) -> impl Iterator<Item = &Segment> {
         self.first
             .iter()
             .chain(self.queues.iter().flat_map(|queues| &queues.in_flight))
     }
 
-    /// The writer is gone, with what the line had not taken yet.
+    /// Closes the writing end and discards the writes that were not yet accepted.
     pub(super) fn abort(&mut self) {
         if let Some(queues) = &mut self.queues {
             queues.backlog.clear();
@@ -153,24 +158,24 @@ impl Pipe {
         }
     }
 
-    /// Whether the reader has got everything that will ever come.
+    /// Returns `true` if the reader has reached EOF.
     pub(super) fn has_ended(&self, now: Instant) -> bool {
         self.closing && self.is_empty() && self.last_arrival <= now
     }
 }
 
-/// Where one end of a stream is.
+/// One endpoint of a stream.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct StreamEnd {
     pub(super) bot: usize,
     pub(super) link: LinkId,
-    /// Whether the bot still has it.
+    /// Whether the bot still has this end open.
     pub(super) alive: bool,
-    /// Whether the bot asked not to be given input.
+    /// Whether the node has paused reading with `Action::PauseReading`.
     pub(super) paused: bool,
 }
 
-/// A stream: `pipes[0]` carries what `ends[0]` writes.
+/// A bidirectional stream. `pipes[i]` carries the bytes that `ends[i]` writes.
 #[derive(Debug)]
 pub(super) struct Stream {
     pub(super) ends: [StreamEnd; 2],

@@ -1,4 +1,4 @@
-//! Simulated owners in communities that vote: what they want, and what must come of it.
+//! Simulated owners for scenarios with join/leave voting, and checks of the resulting membership.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -22,28 +22,31 @@ use crate::protocol::ledger::{
 };
 use crate::time::Instant;
 
-/// How long an owner waits for a bot that is to come in, before somebody invites it anew.
+/// Time after which an applicant that has not joined gets a new invitation.
 const REINVITE_INTERVAL: Duration = Duration::from_secs(600);
-/// How long an invitation is good.
+/// Validity period of an invitation.
 const INVITATION_LIFETIME: Duration = Duration::from_secs(3600);
 
-/// Members by vote, in place of a list that all were given.
+/// Join/leave voting in a [`Scenario`](super::Scenario), in place of a static member list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct VotingConfig {
-    /// How long a question waits for answers, in seconds.
+    /// Voting period of a proposal in seconds.
     pub window_seconds: u64,
-    /// How many of the bots, the last ones, are invited later; all others found the community.
+    /// Number of bots that join later by invitation. They have the highest indices, and all other
+    /// bots are founders.
     pub applicants: usize,
-    /// How many of them come because a founder lost its key: the others remove the old one. None beside liars, as a community bears only
-    /// so many that are gone.
+    /// Number of applicants that replace a founder that lost its key, which the members then
+    /// remove.
+    ///
+    /// Ignored if the scenario has adversaries, because both count against the fault tolerance.
     pub lost_keys: usize,
-    /// How many times the members remove somebody, and invite it again some weeks later.
+    /// Number of times that a member is removed and invited again within four weeks.
     pub removals: usize,
 }
 
 impl VotingConfig {
-    /// What the founders sign.
+    /// Returns the genesis, signed by all founders.
     pub(super) fn genesis(&self, founders: &[Identity], crypto: &dyn CryptoProvider) -> Genesis {
         let params = Founding {
             rules: Rules::preset(Preset::Village)
@@ -60,25 +63,25 @@ impl VotingConfig {
     }
 }
 
-/// All owners: what they want, and what they saw.
+/// The shared intentions of all owners, and the removals that they observed.
 #[derive(Default)]
 pub(super) struct VotingModel {
-    /// Bots that did not come yet.
+    /// Applicants that have not been invited yet.
     applicants: BTreeSet<usize>,
-    /// Whom the others want out.
+    /// Bots that the owners currently want to remove.
     to_remove: BTreeSet<usize>,
-    /// The same, at any time.
+    /// Bots that the owners wanted to remove at any time.
     ever_to_remove: BTreeSet<usize>,
-    /// Bots on their way in, and when each was invited last.
+    /// Bots that should join, with the time of their latest invitation.
     joining: BTreeMap<usize, Option<Instant>>,
-    /// The newest height that was looked at.
+    /// The highest block that was checked for removals.
     checked_height: u64,
-    /// Who went, by which question, and nobody has proved yet that it was voted.
+    /// Removals, as proposal and subject, for which no member has produced a proof yet.
     unproven_removals: Vec<(StatementId, BotId)>,
     pub(super) violations: Vec<Violation>,
 }
 
-/// Whether a bot that is up knows itself as a member; where nobody votes all are.
+/// Returns `true` if `bot` is up and is a member according to its own ledger, or has no ledger.
 pub(super) fn is_member(net: &Network, bot: BotRef) -> bool {
     let is_known = || {
         net.node(bot)
@@ -88,7 +91,9 @@ pub(super) fn is_member(net: &Network, bot: BotRef) -> bool {
     net.is_up(bot) && (net.hosts[bot.0].cold.config.ledger.is_none() || is_known())
 }
 
-/// The same, by the newest height that anybody has: what a bot writes without knowing that it is out does not count.
+/// Returns `true` if [`is_member`] holds and the longest ledger of any running bot agrees.
+///
+/// The writes of a bot that has not yet learned of its removal are not expected to survive.
 pub(super) fn is_current_member(net: &Network, bot: BotRef) -> bool {
     let ledgers = net
         .bots()
@@ -107,7 +112,7 @@ fn active_members(net: &Network) -> Vec<BotRef> {
 }
 
 impl VotingModel {
-    /// These bots come later.
+    /// Creates a model in which `applicants` have not been invited yet.
     pub(super) fn new(applicants: impl IntoIterator<Item = usize>) -> Self {
         Self {
             applicants: applicants.into_iter().collect(),
@@ -119,13 +124,13 @@ impl VotingModel {
         self.applicants.contains(&bot)
     }
 
-    /// The others want a member out.
+    /// Makes the owners propose and vote for the removal of `bot`.
     pub(super) fn request_removal(&mut self, bot: usize) {
         self.to_remove.insert(bot);
         self.ever_to_remove.insert(bot);
     }
 
-    /// Whether the others could still decide something if this one were gone, too: those who know what they have signed.
+    /// Returns `true` if the voters that can sign would still form a quorum without `bot`.
     pub(super) fn has_quorum_without(
         &self,
         net: &Network,
@@ -160,7 +165,7 @@ impl VotingModel {
             >= ledger.state().numbers().quorum as usize
     }
 
-    /// Whether somebody is a member still whose key is lost.
+    /// Returns `true` if some member's ledger still lists a permanently crashed bot.
     pub(super) fn has_dead_member(&self, net: &Network, dead: &BTreeSet<usize>) -> bool {
         let states = active_members(net)
             .into_iter()
@@ -172,13 +177,13 @@ impl VotingModel {
         dead_members.next().is_some()
     }
 
-    /// They want a bot in.
+    /// Makes the owners invite `bot`, and cancels a request to remove it.
     pub(super) fn request_admission(&mut self, bot: usize) {
         self.to_remove.remove(&bot);
         self.joining.entry(bot).or_default();
     }
 
-    /// In the end everybody is welcome whose key is not lost.
+    /// Requests the admission of every bot that has not crashed permanently.
     pub(super) fn request_admission_of_all(&mut self, dead: &BTreeSet<usize>) {
         let returning: Vec<usize> = self
             .to_remove
@@ -191,7 +196,7 @@ impl VotingModel {
             .for_each(|bot| self.request_admission(bot));
     }
 
-    /// Owners look at their bots: they answer what they are asked, ask what they want, and see who went.
+    /// Casts votes on open proposals, proposes pending removals, and checks new blocks.
     pub(super) fn run_owners(&mut self, net: &mut Network) {
         let members = active_members(net);
         for bot in &members {
@@ -203,12 +208,12 @@ impl VotingModel {
             for proposal in proposals {
                 let vote = self.vote_on(net, &proposal.ask);
                 if proposal.answer != Some(vote) {
-                    // It may be decided by the answer before.
+                    // This fails if an earlier vote has already decided the proposal.
                     let _ = net.with_node(*bot, |node, now| node.vote(now, proposal.id, vote));
                 }
             }
         }
-        // Who asks for its own removal leaves.
+        // Proposing one's own removal would leave without a vote, so pick another proposer.
         if let Some(first) = members.iter().find(|bot| !self.to_remove.contains(&bot.0)) {
             self.propose_removal(net, *first);
         }
@@ -248,7 +253,7 @@ impl VotingModel {
                 .into_iter()
                 .find(|key| ledger.state().get(key).is_some() && !is_proposed(key));
             if let Some(subject) = subject {
-                // Who has no vote yet cannot ask; the next minute somebody else does.
+                // This fails if the bot is still a learner. The next round retries.
                 let _ = node.propose(now, Ask::Remove(subject), &b"not any more"[..]);
             }
         });
@@ -295,7 +300,7 @@ impl VotingModel {
         });
     }
 
-    /// Who is to get an invitation now.
+    /// Returns the bots that need a new invitation now.
     pub(super) fn due_for_invitation(
         &mut self,
         net: &Network,
@@ -320,7 +325,7 @@ impl VotingModel {
             .collect()
     }
 
-    /// A member makes a line for a bot.
+    /// Makes `sponsor` create an invitation for `bot`.
     pub(super) fn invite(
         &mut self,
         net: &mut Network,
@@ -338,7 +343,7 @@ impl VotingModel {
         Some(Box::new(invitation))
     }
 
-    /// A question to which everybody says yes: the community is to go on deciding.
+    /// Proposes a rule change that all owners approve, to test liveness. Returns the new rules.
     pub(super) fn propose_final_amendment(&self, net: &mut Network) -> Option<Rules> {
         active_members(net).into_iter().find_map(|bot| {
             let rules = net.node(bot).ledger()?.state().rules().clone();
@@ -353,7 +358,7 @@ impl VotingModel {
         })
     }
 
-    /// What must hold in the end.
+    /// Checks the final membership, and that all bots have adopted `rules`.
     pub(super) fn check_final_state(
         &mut self,
         net: &Network,

@@ -1,4 +1,4 @@
-//! What hostile members do with shared data.
+//! Attacks on data replication.
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
@@ -15,11 +15,10 @@ use crate::protocol::data::{DataAction, DataMessage, Members, Replica, SignedEnt
 use crate::time::{Instant, Now, UnixMillis};
 use crate::wire::MessageKind;
 
-/// Entries that it can bring again: more than a scenario writes.
+/// Maximum number of received entries kept for replay.
 const MAX_STORED_ENTRIES: usize = 4_096;
 
-/// A puppet's part in shared data, where its community has them: an honest one, but for what its
-/// lie says.
+/// The replica of an adversary. It follows the protocol except where its attack deviates.
 pub(super) struct DataAdversary {
     attack: Attack,
     id: BotId,
@@ -27,9 +26,9 @@ pub(super) struct DataAdversary {
     wall: UnixMillis,
     started: Instant,
     disk: BTreeMap<Bytes, Bytes>,
-    /// Entries that it heard, old ones too.
+    /// Received entry messages, including superseded ones.
     received: Vec<Bytes>,
-    /// Where its neighbours say that their data stand.
+    /// The root that each neighbour last announced.
     neighbour_roots: BTreeMap<LinkId, RootSummary>,
     rng: Random,
 }
@@ -94,7 +93,7 @@ impl DataAdversary {
         self.drive_replica(now, |replica, now| replica.handle_link_down(now, id))
     }
 
-    /// Whether a message was for this, and what is said to it.
+    /// Handles a data message and returns the responses, or `None` for any other message.
     pub(super) fn handle_message(
         &mut self,
         now: Instant,
@@ -119,7 +118,7 @@ impl DataAdversary {
         }))
     }
 
-    /// One of the entries that it heard, whatever has become of it since.
+    /// Returns a random received entry, even if it has since been overwritten or deleted.
     pub(super) fn replay_entry(&mut self) -> Option<Bytes> {
         let index = usize::try_from(self.rng.below(self.received.len() as u64)).ok()?;
         self.received.get(index).cloned()
@@ -162,13 +161,13 @@ impl DataAdversary {
         messages
     }
 
-    /// What it says in place of this.
+    /// Returns the message to send in place of `message`, or `None` to withhold it.
     fn tamper(&self, to: LinkId, message: DataMessage) -> Option<DataMessage> {
         if self.attack != Attack::DataReplayer {
             return Some(message);
         }
         match message {
-            // Whatever its neighbour has, it has the same.
+            // Echo the neighbour's root, so that it sees no reason to sync.
             DataMessage::Status(summary) => Some(DataMessage::Status(
                 self.neighbour_roots.get(&to).copied().unwrap_or(summary),
             )),
@@ -176,7 +175,7 @@ impl DataAdversary {
                 signed: ref header, ..
             } => {
                 let author = SignedEntry::decode(header.clone()).ok()?.author();
-                // It keeps back what a third of the others say, and questions of all.
+                // Withhold the entries of about a third of the other authors.
                 (author == self.id || !author.as_bytes()[0].is_multiple_of(3)).then_some(message)
             }
             DataMessage::RootQuery(query) => (query.requester == self.id).then_some(message),

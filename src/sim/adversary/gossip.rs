@@ -1,4 +1,4 @@
-//! What hostile members do with HEADs, live messages and neighbours.
+//! Attacks on HEAD gossip, Plumtree and the overlay.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;
@@ -19,17 +19,16 @@ use crate::protocol::overlay::{Contact, OverlayMessage, Position, Role, RootHear
 use crate::time::{Instant, Now, UnixMillis};
 use crate::wire::MessageKind;
 
-/// HEADs that a forger keeps: of some dozens of members, old ones too.
+/// Maximum number of received HEADs kept for forging, including outdated ones.
 const MAX_STORED_HEADS: usize = 256;
-/// A root of which a liar heard nothing new for so long is none.
+/// Time without a newer heartbeat after which the adversary accepts any root.
 const ROOT_TIMEOUT: Duration = Duration::from_secs(200);
 const DAY_MS: i64 = 24 * 3_600_000;
 
-/// Messages, and by which link each goes.
+/// Encoded messages and the links to send them on.
 pub(super) type Outgoing = Vec<(LinkId, Bytes)>;
 
-/// A puppet's part in HEADs, where its community has them: an honest one, but for what its lie
-/// says.
+/// The gossip side of an adversary. It follows the protocol except where its attack deviates.
 pub(super) struct GossipAdversary {
     attack: Attack,
     id: BotId,
@@ -38,13 +37,13 @@ pub(super) struct GossipAdversary {
     started: Instant,
     received: VecDeque<RawHead>,
     rng: Random,
-    /// Where others can dial it.
+    /// The address that the adversary advertises.
     address: Option<String>,
-    /// The latest beat of the root that it says it is next to, and when it came.
+    /// The latest heartbeat of the root that it claims as its parent, and when it was received.
     heartbeat: Option<(RootHeartbeat, Instant)>,
-    /// Its links, and whether it dialled.
+    /// Open links, with `true` for those that the adversary dialled.
     links: BTreeMap<LinkId, bool>,
-    /// Live messages as an honest bot passes them on, but for those that it keeps back.
+    /// Plumtree state, present only for a selective forwarder in an overlay.
     plumtree: Option<Plumtree>,
 }
 
@@ -58,7 +57,7 @@ impl GossipAdversary {
     ) -> Self {
         let offset_ms = match attack {
             Attack::ClockOffset { days } => i64::from(days) * DAY_MS,
-            // Somebody started a copy of the machine later.
+            // The clone started a minute after the original.
             Attack::DuplicateIdentity { .. } => 60_000,
             _ => 0,
         };
@@ -132,7 +131,7 @@ impl GossipAdversary {
                 encoded(|out| OverlayMessage::Contacts(own.into_iter().collect()).encode(out)),
             ));
             messages.extend(self.position_message().map(|position| (id, position)));
-            // So it is told where others are.
+            // Take a role on the link, so that the peer shares its contacts.
             messages.extend(dialled.then(|| {
                 (
                     id,
@@ -149,7 +148,7 @@ impl GossipAdversary {
         self.drive_heads(now, |heads, now| heads.handle_link_down(now, id))
     }
 
-    /// Whether a message was for this, and what is said to it.
+    /// Handles a gossip message and returns the responses, or `None` for any other message.
     pub(super) fn handle_message(
         &mut self,
         now: Instant,
@@ -179,19 +178,18 @@ impl GossipAdversary {
             self.received
                 .drain(..self.received.len().saturating_sub(MAX_STORED_HEADS));
         }
-        // What another liar forged is no reason to part.
+        // Keep the link even if another adversary forged the message.
         Some(self.drive_heads(now, |heads, now| {
             let _ = heads.handle_message(now, from, message);
         }))
     }
 
-    /// One of the HEADs that it heard, as it was or with a higher number that nobody signed; as if
-    /// it were news.
+    /// Returns a message that presents a random received HEAD as fresh. One in eight is altered.
     pub(super) fn forge(&mut self) -> Option<Bytes> {
         let index = usize::try_from(self.rng.below(self.received.len() as u64)).ok()?;
         let mut head = *self.received.get(index)?;
         if self.rng.below(8) == 0 {
-            // Its number, two bytes from the end of what says how new it is.
+            // Raise the sequence number, which invalidates the signature.
             head.0[22] = head.0[22].wrapping_add(1);
         }
         let relayed = RelayedHead {
@@ -204,7 +202,7 @@ impl GossipAdversary {
         }))
     }
 
-    /// Takes a post and says what follows, where it passes on posts as an honest bot does.
+    /// Forwards a post through Plumtree. Returns `None` if this adversary does not run Plumtree.
     pub(super) fn handle_post(
         &mut self,
         now: Instant,
@@ -224,12 +222,12 @@ impl GossipAdversary {
         })
     }
 
-    /// Whether it wants to be everybody's parent, to keep things back.
+    /// Returns `true` if the adversary tries to become a parent in order to withhold messages.
     const fn attracts_children(&self) -> bool {
         self.plumtree.is_some()
     }
 
-    /// Nobody is nearer to the root, and has more room.
+    /// Returns a POSITION that claims the root as parent and the maximum number of free slots.
     fn position_message(&self) -> Option<Bytes> {
         let (heartbeat, _) = self.heartbeat?;
         let path = [heartbeat.root, self.id]
@@ -289,8 +287,9 @@ impl GossipAdversary {
         messages
     }
 
-    /// It believes that it sent what it keeps back; who keeps back everything names nothing,
-    /// either.
+    /// Calls `f` on Plumtree and returns its output, without the posts that the attack withholds.
+    ///
+    /// Plumtree considers those posts sent. An attack that withholds all posts also empties IHAVEs.
     fn drive_plumtree(&mut self, f: impl FnOnce(&mut Plumtree)) -> Outgoing {
         let Some(plumtree) = &mut self.plumtree else {
             return Outgoing::new();
@@ -326,7 +325,7 @@ impl GossipAdversary {
         messages
     }
 
-    /// Whose posts it keeps back, of those it says nothing either.
+    /// Removes the HEADs of the authors whose posts the attack withholds.
     fn censor(&self, message: HeadMessage) -> Option<HeadMessage> {
         let HeadMessage::Heads(mut relayed) = message else {
             return Some(message);

@@ -1,4 +1,7 @@
-//! Hostile members: a real key, and what no honest node would say.
+//! Byzantine members, which hold a valid key but deviate from the protocol.
+//!
+//! An [`Adversary`] takes the place of a node on a simulated host. It is assembled from the same
+//! state machines as a node, and tampers with their inputs and outputs according to its [`Attack`].
 
 mod data;
 mod gossip;
@@ -25,62 +28,60 @@ use crate::protocol::link::{
 };
 use crate::time::Instant;
 
-/// What a hostile member does. Unless said otherwise it links up, answers keepalives and passes
-/// posts on like an honest one.
+/// The behaviour of a Byzantine member.
+///
+/// Unless a variant states otherwise, the member completes handshakes, answers keepalives and
+/// forwards posts like an honest bot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 #[non_exhaustive]
 pub enum Attack {
-    /// Nothing by itself: a test says what it sends, by
-    /// [`Network::with_adversary`](super::Network::with_adversary).
+    /// Does not attack by itself. With the feature `internals`, a test can script its messages.
     Scripted,
-    /// Signs two posts with each name, and sends one to every other link.
+    /// Signs two different posts for each id, and sends each to half of its links.
     Equivocator,
-    /// Sends posts of its own all the time.
+    /// Publishes posts continuously.
     Flooder {
-        /// How many.
+        /// Publication rate, rounded up to a multiple of 10.
         posts_per_second: u32,
     },
-    /// Links up and reads, but never says a word, not even an echo.
+    /// Completes the handshake and then sends nothing, not even keepalive responses.
     Silent,
-    /// Its clock runs a thousand times too fast: it asks for signs of life, gives up, and replaces
-    /// its keys all the time.
+    /// Runs its link timers 1,000 times too fast, so it constantly pings, times out and rekeys.
     FastClock,
-    /// Sends what it heard again and again, to everybody.
+    /// Resends the last 64 posts that it received on all links, ten times per second.
     Replayer,
-    /// Sends one byte a second.
+    /// Sends one byte per second.
     SlowLoris,
-    /// Passes on only some of the others' posts and HEADs. Where bots find their neighbours it says
-    /// that nobody is a better parent.
+    /// Withholds the posts and HEADs of some authors. With the overlay, it also advertises itself
+    /// as the best possible parent.
     SelectiveForwarder {
-        /// Of so many authors, the posts of one are dropped; 1 drops all.
+        /// Withholds the messages of about one in this many authors. 1 withholds all.
         drops_one_in: u32,
     },
-    /// Repeats others' HEADs, old ones too, as if they were new, and raises the numbers of some,
-    /// which breaks their signatures.
+    /// Resends other members' HEADs as fresh, and alters some, which invalidates their signatures.
     HeadForger,
-    /// Brings entries of shared data again, whatever has become of them, keeps back some others,
-    /// and says that it has what its neighbour has.
+    /// Replays superseded data entries, withholds others, and claims to have each neighbour's root.
     DataReplayer,
-    /// Signs HEADs as if it had started on another day.
+    /// Signs its HEADs with a wrong wall clock.
     ClockOffset {
-        /// How many days later.
+        /// Offset of the wall clock in days.
         days: i32,
     },
-    /// Uses the key of another bot, as a copy of its machine does that was started a minute later.
+    /// Uses the key of another bot, like a clone of its host that was started a minute later.
     DuplicateIdentity {
-        /// The other bot's place.
+        /// Index of the honest bot whose key is used.
         of: usize,
     },
-    /// Opens many links to each peer, all the time and each with a new key that nobody knows.
+    /// Keeps dialling each peer many times in parallel, with a new non-member key for each link.
     Sybil {
-        /// How many at once.
+        /// Number of concurrent dials per peer.
         links: u32,
     },
 }
 
 impl Attack {
-    /// How often it acts by itself.
+    /// Returns the period of the attack's own activity, or `None` if it only reacts.
     fn interval(self) -> Option<Duration> {
         match self {
             Self::Flooder { .. } | Self::Replayer => Some(Duration::from_millis(100)),
@@ -89,22 +90,22 @@ impl Attack {
         }
     }
 
-    /// Whether it keeps back what the author says whose id begins with this byte.
+    /// Returns `true` if this attack withholds the messages of an author, given its first id byte.
     pub(super) fn withholds(self, first_id_byte: u8) -> bool {
         matches!(self, Self::SelectiveForwarder { drops_one_in } if u32::from(first_id_byte) % drops_one_in.max(1) == 0)
     }
 }
 
-/// Posts that a replayer keeps, so that it costs no more than it hears in a while.
+/// Maximum number of received posts kept for replay.
 const MAX_REPLAY_POSTS: usize = 64;
-/// How long a puppet waits before it dials again.
+/// Delay before an adversary redials a peer.
 const REDIAL_INTERVAL: Duration = Duration::from_secs(5);
 
 struct AdversaryLink {
     link: Link,
-    /// What a slow-loris has not sent yet.
+    /// Bytes that [`Attack::SlowLoris`] has not sent yet.
     withheld: VecDeque<u8>,
-    /// Whether a silent member has said its last word.
+    /// Whether the handshake is over, after which [`Attack::Silent`] sends nothing.
     muted: bool,
 }
 
@@ -125,12 +126,12 @@ struct DialTarget {
     dial_at: Instant,
 }
 
-/// A member that lies.
+/// A Byzantine member that runs in place of a node.
 pub struct Adversary {
     attack: Attack,
     config: Config,
     handshake_config: Arc<HandshakeConfig>,
-    /// Two counters for one key, which no honest bot has.
+    /// Two sequencers with the same key and counter, for signing conflicting posts.
     sequencers: [PostSequencer; 2],
     cursors: DeliveryCursors,
     received: VecDeque<Post>,
@@ -200,13 +201,13 @@ impl Adversary {
         }
     }
 
-    /// What it does.
+    /// Returns the attack that this adversary carries out.
     #[must_use]
     pub const fn attack(&self) -> Attack {
         self.attack
     }
 
-    /// Its open links, with who is there.
+    /// Returns the open links and their peers.
     pub fn links(&self) -> impl Iterator<Item = (LinkId, BotId)> {
         let open = |(id, state): (&LinkId, &Option<AdversaryLink>)| {
             let link = state
@@ -218,17 +219,17 @@ impl Adversary {
         self.links.iter().filter_map(open)
     }
 
-    /// Signs its next post; the second story about the same name when `twin` is set.
+    /// Signs the next post. If `twin` is `true`, uses a second sequencer that issues the same ids.
     pub fn sign(&mut self, body: &[u8], twin: bool) -> Post {
         self.sequencers[usize::from(twin)].publish(body)
     }
 
-    /// Sends a message over one link, whatever it says; false when the link is not open.
+    /// Sends `post` on `link`. Returns `false` if the link is not open.
     pub fn send(&mut self, now: Instant, link: LinkId, post: &Post) -> bool {
         self.send_raw(now, link, post.message())
     }
 
-    /// Sends any bytes as a message; false when the link is not open.
+    /// Sends arbitrary bytes as a message on `link`. Returns `false` if the link is not open.
     pub fn send_raw(&mut self, now: Instant, link: LinkId, bytes: &[u8]) -> bool {
         let local_now = self.local_time(now);
         let state = self.links.get_mut(&link).and_then(Option::as_mut);
@@ -237,7 +238,9 @@ impl Adversary {
         sent
     }
 
-    /// Seals any plaintext of a record, its inner kind first; false when the link is not open.
+    /// Encrypts and sends an arbitrary record, whose first byte is its kind.
+    ///
+    /// Returns `false` if the link is not open.
     pub fn send_record(&mut self, now: Instant, link: LinkId, plaintext: &[u8]) -> bool {
         let local_now = self.local_time(now);
         let state = self.links.get_mut(&link).and_then(Option::as_mut);
@@ -246,7 +249,7 @@ impl Adversary {
         sent
     }
 
-    /// Sends any bytes on the stream, unsealed.
+    /// Writes arbitrary bytes to the stream of `link`, without framing or encryption.
     pub fn send_bytes(&mut self, link: LinkId, bytes: &[u8]) {
         self.actions.push_back(Action::Send {
             link,
@@ -433,7 +436,7 @@ impl Adversary {
         }
     }
 
-    /// What its own clock says.
+    /// Converts host time to the time that the adversary's links see.
     fn local_time(&self, now: Instant) -> Instant {
         if self.attack != Attack::FastClock {
             return now;
@@ -441,7 +444,7 @@ impl Adversary {
         self.started + now.since(self.started).saturating_mul(1000)
     }
 
-    /// When its own clock will say so.
+    /// Converts a link's deadline back to host time, rounding up.
     fn true_time(&self, local: Instant) -> Instant {
         if self.attack != Attack::FastClock {
             return local;
@@ -450,7 +453,7 @@ impl Adversary {
         self.started + Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
     }
 
-    /// With which key it shows up.
+    /// Returns the handshake configuration for a dial. A Sybil attacker uses a new key each time.
     fn dial_handshake_config(&mut self) -> Arc<HandshakeConfig> {
         if !matches!(self.attack, Attack::Sybil { .. }) {
             return self.handshake_config.clone();
@@ -592,7 +595,7 @@ impl Adversary {
         }
     }
 
-    /// Hands over what a link has sealed, as the lie allows.
+    /// Sends a link's pending output, unless the attack delays or suppresses it.
     fn flush(&mut self, id: LinkId) {
         let Some(state) = self.links.get_mut(&id).and_then(Option::as_mut) else {
             return;
@@ -605,7 +608,7 @@ impl Adversary {
             Attack::SlowLoris => state.withheld.extend(bytes),
             Attack::Silent if state.muted => {}
             _ => {
-                // As a server it says OK, which opens the link, and nothing after it.
+                // A silent responder still has to send the OK that opens the link.
                 state.muted = state.link.is_open();
                 self.actions.push_back(Action::Send { link: id, bytes });
             }
@@ -645,7 +648,7 @@ impl Adversary {
         }
     }
 
-    /// Says goodbye on all links.
+    /// Closes all links gracefully and stops redialling.
     pub(super) fn shut_down(&mut self, now: Instant) {
         let local_now = self.local_time(now);
         self.dial_targets.clear();
@@ -671,7 +674,7 @@ impl fmt::Debug for Adversary {
     }
 }
 
-/// Who lives on a host.
+/// The state machine that runs on a host.
 pub(super) enum Actor {
     Node(Box<crate::node::Node>),
     Adversary(Box<Adversary>),
