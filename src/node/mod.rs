@@ -1,32 +1,44 @@
 //! The node: one bot, all its links, one ordered stream of outputs.
 //!
-//! Methods `handle_…` tell what happened; plain verbs are host requests; [`Node::poll`] says what to do, until it is idle.
-//! Every input is processed at once, so two inputs without a poll between them are fine; polling is needed for progress, not
-//! for correctness. The same inputs give the same outputs, byte for byte.
+//! Methods `handle_…` tell what happened; plain verbs are host requests; [`Node::poll`] says what
+//! to do, until it is idle. Every input is processed at once, so two inputs without a poll between
+//! them are fine; polling is needed for progress, not for correctness. The same inputs give the
+//! same outputs, byte for byte.
 //!
-//! Every method that changes the node is recorded as an [`Input`]. `links.rs` takes what comes by a link, and `upkeep.rs` looks after the links.
-//! `machines/mod.rs` is the router: it decodes messages for their machines, and carries out what machines ask for. `drain.rs` is the loop that
-//! runs it, with the deadlines, the writes and the outputs. The other files of `machines/` have the host's methods, machine by machine.
+//! Every method that changes the node is recorded as an [`Input`]. `links.rs` takes what comes by a
+//! link, and `upkeep.rs` looks after the links. `machines/mod.rs` is the router: it decodes
+//! messages for their machines, and carries out what machines ask for. `drain.rs` is the loop that
+//! runs it, with the deadlines, the writes and the outputs. The other files of `machines/` have the
+//! host's methods, machine by machine.
 //!
 //! # A post's way
 //! From the stream to the disk:
-//! 1. `node/links.rs`: [`Node::handle_bytes`] calls `read_link`, which gives the bytes to their link.
+//! 1. `node/links.rs`: [`Node::handle_bytes`] calls `read_link`, which gives the bytes to their
+//!    link.
 //! 2. `protocol/link/mod.rs`: `Link::step` waits for a whole frame, and gives it to `take_record`.
-//! 3. `protocol/link/records.rs`: `Opener::open` decrypts it, and `Plaintext::decode` finds a message inside.
-//! 4. `node/links.rs` again: `on_message` charges the link's budget, and reads the message's kind from its first number.
+//! 3. `protocol/link/records.rs`: `Opener::open` decrypts it, and `Plaintext::decode` finds a
+//!    message inside.
+//! 4. `node/links.rs` again: `on_message` charges the link's budget, and reads the message's kind
+//!    from its first number.
 //! 5. `node/machines/mod.rs`: `hear` chooses decoder and machine by that kind.
 //! 6. `protocol/live/message.rs`: `Post::decode` reads the post.
-//! 7. `protocol/live/mod.rs`: `handle_post` has it checked, and counts it against its author's limit.
-//! 8. `protocol/live/feeds.rs`: `PostSequencer::judge` is that check. `ReorderBuffer::take` queues the post in its author's order.
-//! 9. `node/drain.rs`: `settle` ends every input. It calls `Live::persist_cursors`, and the host gets an [`Action::Persist`] with the author's *mark*, the
-//!    id of its last post taken. So no post is shown twice, also after a crash.
+//! 7. `protocol/live/mod.rs`: `handle_post` has it checked, and counts it against its author's
+//!    limit.
+//! 8. `protocol/live/feeds.rs`: `PostSequencer::judge` is that check. `ReorderBuffer::take` queues
+//!    the post in its author's order.
+//! 9. `node/drain.rs`: `settle` ends every input. It calls `Live::persist_cursors`, and the host
+//!    gets an [`Action::Persist`] with the author's *mark*, the id of its last post taken. So no
+//!    post is shown twice, also after a crash.
 //!
 //! From the disk to the event, through the same files:
-//! 1. [`Node::persisted`] calls `Live::persisted`, which takes the post from `ReorderBuffer::written` and queues a `BroadcastAction::Post`.
-//! 2. The loop, `drain`, calls the router's `act`, and `on_broadcast_action` makes an [`Event::Post`] of it. [`Node::poll`] gives that out.
+//! 1. [`Node::persisted`] calls `Live::persisted`, which takes the post from
+//!    `ReorderBuffer::written` and queues a `BroadcastAction::Post`.
+//! 2. The loop, `drain`, calls the router's `act`, and `on_broadcast_action` makes an
+//!    [`Event::Post`] of it. [`Node::poll`] gives that out.
 //!
-//! These eight files call helpers that pass nothing on by themselves: `wire` for frames, CBOR and kinds, `crypto`, and `live/records.rs` for a mark's
-//! bytes. The copy for other bots branches off in `handle_post`, into `live/spread/`.
+//! These eight files call helpers that pass nothing on by themselves: `wire` for frames, CBOR and
+//! kinds, `crypto`, and `live/records.rs` for a mark's bytes. The copy for other bots branches off
+//! in `handle_post`, into `live/spread/`.
 
 mod config;
 mod drain;
@@ -35,6 +47,8 @@ mod io;
 mod links;
 mod machines;
 mod monitor;
+mod propagate;
+mod router;
 mod start;
 #[cfg(all(test, feature = "sim"))]
 mod tests;
@@ -94,7 +108,8 @@ pub struct Node {
 }
 
 impl Node {
-    /// Sends own posts that nobody has asked for yet, as far as the links' windows have room; closes all links with `going away`, and dials nobody any more. The next start needs only
+    /// Sends own posts that nobody has asked for yet, as far as the links' windows have room;
+    /// closes all links with `going away`, and dials nobody any more. The next start needs only
     /// what was stored by then.
     pub fn shut_down(&mut self, now: Instant) {
         let now = self.begin_input(now, |_| Input::ShutDown);
@@ -118,8 +133,8 @@ impl Node {
         self.settle(now);
     }
 
-    /// Tells what people's clocks show now: the ledger measures its windows by it, and shared data are dated by it. Between two
-    /// calls it goes on with the host's clock.
+    /// Tells what people's clocks show now: the ledger measures its windows by it, and shared data
+    /// are dated by it. Between two calls it goes on with the host's clock.
     pub fn set_wall_clock(&mut self, now: Instant, wall: UnixMillis) {
         let now = self.begin_input(now, |_| Input::SetWallClock(wall));
         self.wall_clock = WallClock {
@@ -148,8 +163,8 @@ impl Node {
         }
     }
 
-    /// The node's clock never goes back, whatever the host says, and stops before the end, where the deadlines are that never
-    /// come.
+    /// The node's clock never goes back, whatever the host says, and stops before the end, where
+    /// the deadlines are that never come.
     fn advance_clock(&mut self, now: Instant) -> Instant {
         self.now = self.now.max(now).min(Instant::from_nanos(u64::MAX - 1));
         // Whoever reads the table sees ages as they are.

@@ -24,8 +24,8 @@ impl Node {
         )
     }
 
-    /// Whether the inviter did not take this bot's invitation: it was used, is over, or is none of the inviter's. Its owner is
-    /// asked instead, see [`JoinState::WaitsForSponsor`].
+    /// Whether the inviter did not take this bot's invitation: it was used, is over, or is none of
+    /// the inviter's. Its owner is asked instead, see [`JoinState::WaitsForSponsor`].
     #[must_use]
     pub fn is_invitation_rejected(&self) -> bool {
         self.machines
@@ -64,7 +64,8 @@ impl Node {
         }
     }
 
-    /// What this bot says about itself on a link that it dials: an applicant shows its invitation, by the token's hash.
+    /// What this bot says about itself on a link that it dials: an applicant shows its invitation,
+    /// by the token's hash.
     pub(in crate::node) fn handshake_config_for(&self, kind: LinkKind) -> Arc<HandshakeConfig> {
         let applicant = self
             .machines
@@ -120,7 +121,7 @@ impl Node {
         }
     }
 
-    pub(super) fn close_applicant_links(&mut self, now: Instant, inviter: BotId) {
+    pub(in crate::node) fn close_applicant_links(&mut self, now: Instant, inviter: BotId) {
         let links = self.links.ids_where(|entry| entry.is_applying_to(inviter));
         links
             .into_iter()
@@ -128,7 +129,7 @@ impl Node {
     }
 
     /// Dials those at whom it applied as what this bot has become.
-    pub(super) fn redial_as_member(&mut self, now: Instant) {
+    pub(in crate::node) fn redial_as_member(&mut self, now: Instant) {
         let inviters = self
             .links
             .iter()

@@ -24,14 +24,16 @@ pub(super) fn init(config: &mut Config, start: &mut StartContext<'_>) -> Option<
 }
 
 impl Node {
-    /// Whom this bot is linked with and why, to be read; nothing in a bot that dials only whom it is told to.
+    /// Whom this bot is linked with and why, to be read; nothing in a bot that dials only whom it
+    /// is told to.
     #[must_use]
     pub fn overlay(&self) -> Option<&Overlay> {
         self.machines.overlay.as_deref()
     }
 
-    /// Tells where a member takes links: a bot that [finds its neighbours itself](crate::Config::with_overlay) needs one address to begin
-    /// with. Others have no use for it, and whoever is no member is passed over: a newcomer is told again once it is one.
+    /// Tells where a member takes links: a bot that [finds its neighbours
+    /// itself](crate::Config::with_overlay) needs one address to begin with. Others have no use for
+    /// it, and whoever is no member is passed over: a newcomer is told again once it is one.
     pub fn add_peer_address(&mut self, now: Instant, peer: BotId, address: impl Into<String>) {
         let address = address.into();
         let now = self.begin_input(now, |_| Input::AddPeerAddress(peer, address.clone()));
@@ -50,7 +52,7 @@ impl Node {
     }
 
     /// Opens a link, and does not try again when that fails: the machine knows whom to ask next.
-    pub(super) fn dial_once(&mut self, now: Instant, peer: BotId, address: String) {
+    pub(in crate::node) fn dial_once(&mut self, now: Instant, peer: BotId, address: String) {
         let is_needless = self.links.targets.contains_key(&peer)
             || self.links.penalties.remaining(now, &peer).is_some()
             || !self.members.contains(&peer)

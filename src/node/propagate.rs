@@ -1,14 +1,15 @@
-//! What one machine is told of another's state: who is a member, how joining goes, and what HEADs and cards say. The router calls these when
-//! that state has changed, and so do the few methods of the host that concern two machines.
+//! What one machine is told of another's state: who is a member, how joining goes, and what HEADs
+//! and cards say. The router calls these when that state has changed, and so do the few methods of
+//! the host that concern two machines.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::Machines;
+use super::Node;
+use super::machines::Machines;
 use crate::identity::BotId;
-use crate::node::Node;
 use crate::protocol::OpenLink;
 use crate::protocol::commands::CommandName;
 use crate::protocol::data::Members;
@@ -24,13 +25,13 @@ impl Node {
     // ---- members ----
 
     /// Whether the members are those of a ledger, also while its genesis is fetched.
-    pub(in crate::node) const fn has_ledger(&self) -> bool {
+    pub(super) const fn has_ledger(&self) -> bool {
         self.machines.ledger.is_some() || self.machines.applicant.is_some()
     }
 
-    /// At the start, and when the members are others or the ledger is one height on: links with others are closed, and all machines hear
-    /// whose word counts.
-    pub(in crate::node) fn propagate_members(&mut self, now: Instant) {
+    /// At the start, and when the members are others or the ledger is one height on: links with
+    /// others are closed, and all machines hear whose word counts.
+    pub(super) fn propagate_members(&mut self, now: Instant) {
         let (own_id, clocks) = (self.id(), self.clocks(now));
         let mut epoch = Epoch::default();
         if let Some(ledger) = &self.machines.ledger {
@@ -105,7 +106,8 @@ impl Node {
             .map(|applicant| applicant.inviter());
         let (members, ledger) = (&self.members, self.machines.ledger.as_ref());
         let is_further = |peer: &BotId| ledger.is_some_and(|ledger| ledger.is_further(peer));
-        // A peer at a later height may be a member again: this bot keeps the link to read that height.
+        // A peer at a later height may be a member again: this bot keeps the link to read that
+        // height.
         let goes = |peer: &BotId| !members.contains(peer) && !is_further(peer);
         self.links
             .targets
@@ -125,13 +127,9 @@ impl Node {
 
     // ---- joining ----
 
-    /// A link between an applicant and a member is open; the peer says that it stands at this height.
-    pub(in crate::node) fn notify_applicant_link_up(
-        &mut self,
-        now: Now,
-        link: &OpenLink,
-        height: u32,
-    ) {
+    /// A link between an applicant and a member is open; the peer says that it stands at this
+    /// height.
+    pub(super) fn notify_applicant_link_up(&mut self, now: Now, link: &OpenLink, height: u32) {
         let Machines {
             ledger, applicant, ..
         } = &mut self.machines;
@@ -148,7 +146,7 @@ impl Node {
     }
 
     /// What an applicant, and a member that lets others apply, make of the ledger now.
-    pub(in crate::node) fn propagate_join_state(&mut self) {
+    pub(super) fn propagate_join_state(&mut self) {
         let Machines {
             ledger,
             applicant,
@@ -201,9 +199,9 @@ impl Node {
         self.machines.heads.version().incarnation
     }
 
-    /// Where the shared data stand, for the next HEAD: the beginning of their root, by which bots see that they have the same, and whether
-    /// this bot has all; zeros without data.
-    pub(in crate::node) fn propagate_data_root(&mut self, now: Instant) {
+    /// Where the shared data stand, for the next HEAD: the beginning of their root, by which bots
+    /// see that they have the same, and whether this bot has all; zeros without data.
+    pub(super) fn propagate_data_root(&mut self, now: Instant) {
         let clocks = self.clocks(now);
         let Machines { heads, data, .. } = &mut self.machines;
         let status = data.as_mut().map(|data| data.status());
@@ -215,7 +213,7 @@ impl Node {
         heads.set_data(clocks, root, is_synchronised);
     }
 
-    pub(in crate::node) fn update_free_slots(&mut self, now: Instant) {
+    pub(super) fn update_free_slots(&mut self, now: Instant) {
         let clocks = self.clocks(now);
         let free = match &self.machines.overlay {
             _ if self
@@ -251,7 +249,7 @@ impl Node {
     }
 
     /// Tells everybody; without room for the offers the host's own card is shown.
-    pub(in crate::node) fn publish_info(&mut self, now: Instant) {
+    pub(super) fn publish_info(&mut self, now: Instant) {
         let clocks = self.clocks(now);
         if let Ok(info) = self
             .info_with_commands()
@@ -314,7 +312,8 @@ impl Node {
         }
     }
 
-    /// How a member does: by its link, or by its last HEAD, unless that is older than the end of its link.
+    /// How a member does: by its link, or by its last HEAD, unless that is older than the end of
+    /// its link.
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn presence(&self, member: &BotId) -> Presence {
         let seen = self.machines.heads.get(member);
