@@ -1,6 +1,14 @@
-//! The manual: the protocols, the threat model, and guides for owners and hosts.
+//! The protocol specification, and guides for bot owners, host authors and contributors.
 //!
-//! In the repository the pages link to each other as files. `links.txt` makes the same links lead to these modules.
+//! Start with the [overview]. The normative pages are [protocol], [network], [data], [ledger] and
+//! [cddl].
+
+// The pages link to each other by file name, so that they work in a repository browser. For
+// rustdoc, `links.txt` overrides these links with module paths.
+
+#[doc = include_str!("links.txt")]
+#[doc = include_str!("overview.md")]
+pub mod overview {}
 
 #[doc = include_str!("links.txt")]
 #[doc = include_str!("protocol.md")]
@@ -10,7 +18,21 @@ pub mod protocol {}
 #[doc = include_str!("trace.md")]
 pub mod trace {}
 
-/// Every message, in CDDL (RFC 8610). The file is `src/manual/interbot.cddl`.
+#[doc = include_str!("links.txt")]
+#[doc = include_str!("network.md")]
+pub mod network {}
+
+#[doc = include_str!("links.txt")]
+#[doc = include_str!("data.md")]
+pub mod data {}
+
+#[doc = include_str!("links.txt")]
+#[doc = include_str!("ledger.md")]
+pub mod ledger {}
+
+/// # Message definitions
+///
+/// This page defines every message in CDDL (RFC 8610). Its source is `src/manual/interbot.cddl`.
 ///
 #[doc = "```cddl"]
 #[doc = include_str!("interbot.cddl")]
@@ -18,25 +40,21 @@ pub mod trace {}
 pub mod cddl {}
 
 #[doc = include_str!("links.txt")]
-#[doc = include_str!("ledger.md")]
-pub mod ledger {}
+#[doc = include_str!("threats.md")]
+pub mod threats {}
 
 #[doc = include_str!("links.txt")]
-#[doc = include_str!("data.md")]
-pub mod data {}
+#[doc = include_str!("conformance.md")]
+pub mod conformance {}
 
 #[doc = include_str!("links.txt")]
-#[doc = include_str!("network.md")]
-pub mod network {}
+#[doc = include_str!("host.md")]
+pub mod host {}
 
 #[doc = include_str!("links.txt")]
 #[doc = include_str!("owners.md")]
 pub mod owners {}
 
 #[doc = include_str!("links.txt")]
-#[doc = include_str!("threats.md")]
-pub mod threats {}
-
-#[doc = include_str!("links.txt")]
-#[doc = include_str!("host.md")]
-pub mod host {}
+#[doc = include_str!("architecture.md")]
+pub mod architecture {}
