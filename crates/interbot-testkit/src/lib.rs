@@ -4,5 +4,6 @@
 //! crate can use it.
 
 pub mod citations;
+pub mod network;
 pub mod timing;
 pub mod vectors;

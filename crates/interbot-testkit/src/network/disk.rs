@@ -1,0 +1,75 @@
+//! A simulated key-value disk on which writes take time to become durable.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+
+/// The disk of one node. Its durable items survive a crash, and its pending writes may not.
+#[derive(Debug, Default)]
+pub struct Disk {
+    /// The durable items.
+    pub items: BTreeMap<Bytes, Bytes>,
+    pending: VecDeque<PendingWrite>,
+}
+
+#[derive(Debug)]
+struct PendingWrite {
+    write: u64,
+    key: Bytes,
+    value: Bytes,
+}
+
+impl Disk {
+    /// Returns the value of `key` as the running node would read it, including pending writes.
+    pub fn read(&self, key: &[u8]) -> Option<Bytes> {
+        match self.pending.iter().rfind(|pending| pending.key == key) {
+            Some(pending) if pending.value.is_empty() => None,
+            Some(pending) => Some(pending.value.clone()),
+            None => self.items.get(key).cloned(),
+        }
+    }
+
+    /// Returns `true` if no write is pending.
+    pub fn is_synced(&self) -> bool {
+        self.pending.is_empty()
+    }
+
+    /// Makes all pending writes durable without notifying the node, and returns the id of the last
+    /// one.
+    pub fn sync(&mut self) -> Option<u64> {
+        let last = self.pending.back()?.write;
+        self.complete_writes(last);
+        Some(last)
+    }
+
+    pub(super) fn begin_write(&mut self, write: u64, key: Bytes, value: Bytes) {
+        self.pending.push_back(PendingWrite { write, key, value });
+    }
+
+    /// Makes the writes up to and including `last` durable.
+    pub(super) fn complete_writes(&mut self, last: u64) {
+        while self.pending.front().is_some_and(|next| next.write <= last) {
+            if let Some(pending) = self.pending.pop_front() {
+                self.apply(pending);
+            }
+        }
+    }
+
+    /// Applies the pending writes for whose position `survives` returns `true`, and discards the
+    /// others.
+    pub(super) fn crash(&mut self, survives: impl Fn(usize) -> bool) {
+        for (position, pending) in std::mem::take(&mut self.pending).into_iter().enumerate() {
+            if survives(position) {
+                self.apply(pending);
+            }
+        }
+    }
+
+    fn apply(&mut self, PendingWrite { key, value, .. }: PendingWrite) {
+        if value.is_empty() {
+            self.items.remove(&key);
+        } else {
+            self.items.insert(key, value);
+        }
+    }
+}
