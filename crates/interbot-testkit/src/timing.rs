@@ -1,27 +1,31 @@
-//! Quotients that a busy machine disturbs little: the cases take turns, the clock is the thread's CPU time, and each round
-//! starts at another depth of the stack.
+//! A benchmark runner that measures time ratios reliably on a loaded computer.
+//!
+//! It interleaves the cases, measures the thread's CPU time instead of elapsed time, varies the
+//! stack alignment between rounds, and reports medians.
 
 use std::hint::black_box;
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// Turns that each case gets; odd, so that the median is one of them.
+/// The number of samples per case. It is odd, so that the median is one of the samples.
 const ROUNDS: usize = 201;
 
-/// CPU time of one case in one turn, in nanoseconds: long against the clock, short against a neighbour's burst of load.
+/// The target CPU time of one sample in nanoseconds: much longer than the clock's resolution, and
+/// shorter than a typical burst of load from other processes.
 const SAMPLE_NANOS: f64 = 3e6;
 
-/// Depths of the stack that the rounds go through: where a run's vectors lie decides over some 4 % of a signature check, so a
-/// single depth, which is another in every process, says little. At least 64 bytes a step, they cover a page.
+/// The number of stack depths that the rounds cycle through. Stack alignment differs between
+/// processes and changes the cost of a signature verification by about 4%. With at least 64 bytes
+/// per frame, these depths cover a memory page.
 const STACK_DEPTHS: usize = 67;
 
-/// CPU time of this thread, in nanoseconds.
+/// Returns the CPU time that the current thread has used, in nanoseconds.
 pub fn cpu_nanos() -> f64 {
     let now = clock_gettime(ClockId::ThreadCPUTime);
     now.tv_sec as f64 * 1e9 + now.tv_nsec as f64
 }
 
-/// Something to be timed.
+/// A named closure to be benchmarked.
 pub struct Case<'a> {
     name: &'static str,
     run: Box<dyn FnMut() + 'a>,
@@ -42,6 +46,8 @@ impl<'a> Case<'a> {
         }
     }
 
+    /// Returns the mean CPU time in nanoseconds over `iterations` runs, `depth` frames down the
+    /// stack.
     fn time(&mut self, iterations: u64, depth: usize) -> f64 {
         let mut nanos = 0.0;
         at_stack_depth(depth, &mut || {
@@ -54,7 +60,7 @@ impl<'a> Case<'a> {
         nanos / iterations as f64
     }
 
-    /// How many runs fill one turn.
+    /// Returns how many iterations take about [`SAMPLE_NANOS`].
     fn iterations_per_sample(&mut self) -> u64 {
         let mut iterations = 1;
         loop {
@@ -67,16 +73,16 @@ impl<'a> Case<'a> {
     }
 }
 
-/// Nanoseconds of every case in every round.
+/// The results of a benchmark: for each case, its time in nanoseconds in every round.
 #[derive(Debug)]
 pub struct Rounds(Vec<(&'static str, Vec<f64>)>);
 
-/// Whether this run, by `--test`, only asks if everything runs.
+/// Returns `true` if the benchmark was started with `--test`, to check only that it runs.
 pub fn is_test() -> bool {
     std::env::args().any(|argument| argument == "--test")
 }
 
-/// Lets the cases take turns.
+/// Benchmarks `cases` in interleaved rounds. With `--test`, each case runs only once.
 pub fn take_turns(mut cases: Vec<Case<'_>>) -> Rounds {
     if is_test() {
         return Rounds(
@@ -87,7 +93,7 @@ pub fn take_turns(mut cases: Vec<Case<'_>>) -> Rounds {
         );
     }
     let runs: Vec<u64> = cases.iter_mut().map(Case::iterations_per_sample).collect();
-    // A case that takes far longer than a turn needs fewer of them to be told from noise.
+    // Slow cases are less affected by noise, so fewer rounds are enough.
     let rounds = if cases
         .iter_mut()
         .any(|case| case.time(1, 0) > 10.0 * SAMPLE_NANOS)
@@ -106,12 +112,12 @@ pub fn take_turns(mut cases: Vec<Case<'_>>) -> Rounds {
 }
 
 impl Rounds {
-    /// The median over the rounds, in microseconds.
+    /// Returns the median time of the case `name`, in microseconds.
     pub fn micros(&self, name: &str) -> f64 {
         median(self.samples(name).to_vec()) / 1e3
     }
 
-    /// The median over the rounds of the quotient within each round.
+    /// Returns the median, over all rounds, of the ratio between the times of two cases.
     pub fn ratio(&self, numerator: &str, denominator: &str) -> f64 {
         median(
             self.samples(numerator)
@@ -124,10 +130,11 @@ impl Rounds {
 
     fn samples(&self, name: &str) -> &[f64] {
         let found = self.0.iter().find(|(case, _)| *case == name);
-        &found.expect("the name of a case that was timed").1
+        &found.expect("unknown benchmark case").1
     }
 }
 
+/// Calls `run` below `steps` additional stack frames.
 #[inline(never)]
 fn at_stack_depth(steps: usize, run: &mut dyn FnMut()) {
     let frame = black_box([0; 48]);

@@ -1,6 +1,7 @@
-//! Test vectors: `tests/vectors/*.json`, computed by the code and compared value for value.
+//! Helpers for test vectors. A test computes its vectors and compares them with a JSON file in
+//! `tests/vectors`.
 //!
-//! `INTERBOT_WRITE_VECTORS=1 cargo test vectors` writes them anew.
+//! To regenerate the files, run `INTERBOT_WRITE_VECTORS=1 cargo test vectors`.
 
 use core::fmt::Display;
 use std::path::PathBuf;
@@ -14,27 +15,27 @@ pub fn hex(bytes: &[u8]) -> String {
 
 /// Decodes hexadecimal text.
 pub fn unhex(text: &str) -> Vec<u8> {
-    assert_eq!(text.len() % 2, 0, "{text}");
+    assert_eq!(text.len() % 2, 0, "odd number of hex digits: {text}");
     (0..text.len())
         .step_by(2)
-        .map(|index| u8::from_str_radix(&text[index..index + 2], 16).expect("hex"))
+        .map(|index| u8::from_str_radix(&text[index..index + 2], 16).expect("invalid hex digit"))
         .collect()
 }
 
-/// `bytes` with one byte changed.
+/// Returns a copy of `bytes` with `byte` at `index`. Panics if that byte is already there.
 pub fn changed(bytes: &[u8], index: usize, byte: u8) -> Vec<u8> {
-    assert_ne!(bytes[index], byte, "nothing would change");
+    assert_ne!(bytes[index], byte, "replacement equals the original byte");
     with(bytes, index, &[byte])
 }
 
-/// `bytes` with others in place of some.
-pub fn with(bytes: &[u8], index: usize, part: &[u8]) -> Vec<u8> {
-    [&bytes[..index], part, &bytes[index + part.len()..]].concat()
+/// Returns a copy of `bytes` that is overwritten with `patch`, starting at `index`.
+pub fn with(bytes: &[u8], index: usize, patch: &[u8]) -> Vec<u8> {
+    [&bytes[..index], patch, &bytes[index + patch.len()..]].concat()
 }
 
 /// Decodes exactly `N` bytes of hexadecimal text.
 pub fn array<const N: usize>(text: &str) -> [u8; N] {
-    unhex(text).try_into().expect("the right number of digits")
+    unhex(text).try_into().expect("wrong number of hex digits")
 }
 
 fn path(name: &str) -> PathBuf {
@@ -44,27 +45,29 @@ fn path(name: &str) -> PathBuf {
 
 /// Reads `tests/vectors/{name}` of the package under test.
 pub fn committed(name: &str) -> Value {
-    let text = std::fs::read_to_string(path(name)).expect("the vectors are committed");
-    serde_json::from_str(&text).expect("the vectors are JSON")
+    let text = std::fs::read_to_string(path(name)).expect("cannot read vector file");
+    serde_json::from_str(&text).expect("vector file is not valid JSON")
 }
 
-/// Compares with the committed file, or writes it where the environment asks for that.
+/// Asserts that `tests/vectors/{name}` contains `value`. If the environment variable
+/// `INTERBOT_WRITE_VECTORS` is set, writes `value` to that file first.
 pub fn check(name: &str, value: &Value) {
     if std::env::var_os("INTERBOT_WRITE_VECTORS").is_some() {
-        let text = serde_json::to_string_pretty(value).expect("JSON of strings and numbers") + "\n";
-        std::fs::write(path(name), text).expect("the folder of vectors is writable");
+        let text = serde_json::to_string_pretty(value).expect("cannot serialise vectors") + "\n";
+        std::fs::write(path(name), text).expect("cannot write vector file");
     }
-    if let Some(index) = first_difference(&committed(name), value) {
+    if let Some(pointer) = first_difference(&committed(name), value) {
         panic!(
-            "{name} and the code differ at {index}; INTERBOT_WRITE_VECTORS=1 cargo test vectors writes what the code says"
+            "{name} differs from the computed vectors at `{pointer}`; to regenerate it, run \
+             `INTERBOT_WRITE_VECTORS=1 cargo test vectors`"
         );
     }
 }
 
-/// Where two values first differ: a whole file on the screen helps nobody.
+/// Returns the JSON pointer of the first difference, or `None` if the values are equal.
 fn first_difference(expected: &Value, actual: &Value) -> Option<String> {
     let below = |key: &dyn Display, expected, actual| {
-        first_difference(expected, actual).map(|index| format!("/{key}{index}"))
+        first_difference(expected, actual).map(|rest| format!("/{key}{rest}"))
     };
     match (expected, actual) {
         (Value::Object(a), Value::Object(b)) if a.keys().eq(b.keys()) => a
