@@ -1,7 +1,8 @@
-//! The kinds of messages between members, with all their numbers in one table. By the kind the node finds the machine.
+//! The kinds of messages between members, with all their numbers in one table. By the kind the node
+//! finds the machine.
 //!
-//! A number that a peer does not know closes the link, and there is no later version yet: whoever adds one says in the manual how a peer tells
-//! that it knows it.
+//! A number that a peer does not know closes the link, and there is no later version yet: whoever
+//! adds one says in the manual how a peer tells that it knows it.
 
 use super::CborReader;
 
@@ -12,7 +13,8 @@ macro_rules! table {
         pub enum MessageKind { $($(#[$doc])* $kind),* }
 
         impl MessageKind {
-            /// Reads the first bytes of a message; nothing for what is none, and for those of later versions.
+            /// Reads the first bytes of a message; nothing for what is none, and for those of later
+            /// versions.
             #[must_use]
             pub fn of(message: &[u8]) -> Option<Self> {
                 let mut r = CborReader::new(message);
@@ -56,9 +58,11 @@ table! {
     Neighbour neighbour { PLACE = 63 ROLE = 64 REFUSE = 65 CONTACTS = 66 }
     /// Commands: these are the bodies of letters.
     Command command { CALL = 70 READY = 71 ANSWER = 72 ASK = 73 }
-    /// Networks of clusters, on links of their own: no node hears them.
+    /// The cluster protocol of `interbot-cluster`. It uses links of its own, so a node rejects
+    /// these messages.
     Cluster cluster {
-        JOIN = 80 ROOM = 81 ENTRY = 82 EXPECT = 83 STATUS = 84 DIRECTORY = 85 RENEW = 86 HELD = 87 STAND = 88 VOTE = 89 LATER = 90
-        CONTROLLERS = 91 PARCEL = 92 INQUIRY = 93 POLL = 94 BALLOT = 95 TEXT = 96 LIE = 97
+        JOIN = 80 AVAILABILITY = 81 REFERRAL = 82 EXPECT = 83 JOIN_STATUS = 84 DIRECTORY = 85
+        RENEW = 86 ACK = 87 REQUEST_VOTE = 88 VOTE = 89 STALE_TERM = 90 CONTROLLERS = 91
+        SEALED = 92 LOOKUP = 93 POLL = 94 BALLOT = 95 TEXT = 96 EQUIVOCATION = 97
     }
 }

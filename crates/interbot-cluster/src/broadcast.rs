@@ -7,18 +7,18 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use interbot::crypto::sha256;
+use interbot::macros::{debug, trace};
+use interbot::protocol::broadcast::{MessageId, PlumtreeAction, PlumtreeMessage};
+use interbot::protocol::link::{CloseCode, PeerError};
+use interbot::util::token_bucket::Rate;
+use interbot::{BotId, LinkId};
 
 use super::Cluster;
 use super::directory::ClusterMember;
 use super::events::{ClusterAction, ClusterError};
 use super::links::LinkPurpose;
 use super::message::ClusterMessage;
-use interbot::BotId;
-use interbot::LinkId;
-use interbot::crypto::sha256;
-use interbot::protocol::broadcast::{MessageId, PlumtreeAction, PlumtreeMessage};
-use interbot::protocol::link::{CloseCode, PeerError};
-use interbot::util::token_bucket::Rate;
 
 /// Maximum number of other controllers that are remembered as candidates to dial.
 const MAX_KNOWN_CONTROLLERS: usize = 64;
@@ -54,8 +54,9 @@ impl Cluster {
     pub(super) fn send_controllers_to_backup(&mut self) {
         let backup = self.directory().and_then(|directory| directory.backup);
         let link = backup.and_then(|backup| self.link_with(&backup, LinkPurpose::Member));
-        link.into_iter()
-            .for_each(|link| self.send_controllers(link));
+        if let Some(link) = link {
+            self.send_controllers(link);
+        }
     }
 
     /// Handles CONTROLLERS by remembering the listed controllers of other clusters.
@@ -82,10 +83,7 @@ impl Cluster {
             self.route(message);
             return Ok(());
         }
-        let controller = self
-            .membership
-            .as_ref()
-            .map(|membership| membership.signed.directory.controller);
+        let controller = self.directory().map(|directory| directory.controller);
         let link =
             controller.and_then(|controller| self.link_with(&controller, LinkPurpose::Member));
         let link = link.ok_or(ClusterError::NoController)?;
@@ -121,13 +119,16 @@ impl Cluster {
     ) -> Result<(), PeerError> {
         let (now, id) = (self.now.instant, message_id(bytes));
         if self.plumtree.is_cached(id) {
+            trace!(?link, "dropping duplicate broadcast");
             self.plumtree.handle_duplicate(now, link, id);
             return Ok(());
         }
         if !self.check_receive_limit(link) {
+            // G-18: each controller link has its own rate limit.
             self.plumtree.ignore(now, id);
             return Ok(());
         }
+        // G-24: the requester's controller had to verify the signature, so the sender is at fault.
         if let ClusterMessage::Lookup(lookup) = &message
             && !self.verify_lookup(lookup)
         {
@@ -182,7 +183,10 @@ impl Cluster {
                 PlumtreeAction::Withholding {
                     link,
                     offences: 3..,
-                } => self.close(link, CloseCode::LowerPriority),
+                } => {
+                    debug!(?link, "controller repeatedly withheld broadcasts");
+                    self.close(link, CloseCode::LowerPriority);
+                }
                 _ => {}
             }
         }
@@ -204,6 +208,7 @@ impl Cluster {
         self.send_bytes(link, message.encode());
     }
 
+    /// Sends an encoded message, or drops it if the link is not open.
     pub(super) fn send_bytes(&mut self, link: LinkId, bytes: Bytes) {
         if self
             .links
@@ -216,16 +221,18 @@ impl Cluster {
 
     /// Sends a message to a member. Returns `false` if there is no open link to it.
     pub(super) fn send_to_member(&mut self, member: &BotId, message: &ClusterMessage) -> bool {
-        let link = self.link_with(member, LinkPurpose::Member);
-        link.into_iter().for_each(|link| self.send(link, message));
-        link.is_some()
+        let Some(link) = self.link_with(member, LinkPurpose::Member) else {
+            return false;
+        };
+        self.send(link, message);
+        true
     }
 
     /// Sends a message to all members with an open link.
     pub(super) fn send_to_members(&mut self, message: &ClusterMessage) {
         let bytes = message.encode();
-        self.links_of(LinkPurpose::Member)
-            .into_iter()
-            .for_each(|(link, _)| self.send_bytes(link, bytes.clone()));
+        for (link, _) in self.links_of(LinkPurpose::Member) {
+            self.send_bytes(link, bytes.clone());
+        }
     }
 }

@@ -7,18 +7,18 @@ use alloc::vec::Vec;
 use core::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use bytes::Bytes;
-
-use super::election::Term;
 use interbot::crypto::{is_wire_key, sha256};
 use interbot::wire::{DecodeError, FixedReader};
 use interbot::{BotId, CommunityId};
+
+use super::election::Term;
 
 /// Maximum number of members in a cluster. The controller keeps a link to each of them.
 pub const MAX_CLUSTER_SIZE: usize = 64;
 /// Maximum length of a bot's name, in ASCII letters and digits.
 pub const MAX_NAME_LEN: usize = 32;
 
-/// Identifies a cluster: 16 random bytes that its founder chose.
+/// The id of a cluster: 16 random bytes chosen by the bot that created it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterId(pub [u8; 16]);
 
@@ -128,6 +128,7 @@ pub(super) fn sanitize_name(text: &str) -> String {
         .collect()
 }
 
+/// Encodes an address as 16 bytes of IPv6, with IPv4 in mapped form, followed by the port.
 pub(super) fn address_bytes(address: &SocketAddr) -> Vec<u8> {
     let ip = match address.ip() {
         IpAddr::V4(ip) => ip.to_ipv6_mapped(),
@@ -204,10 +205,9 @@ impl Directory {
     fn read(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut r = FixedReader::new(bytes);
         let (cluster, version) = (ClusterId(*r.array()?), DirectoryVersion::read(&mut r)?);
-        let (controller, backup) = (BotId::from_bytes_unchecked(*r.array()?), Some(*r.array()?));
-        let backup = backup
-            .filter(|backup| *backup != [0; 32])
-            .map(BotId::from_bytes_unchecked);
+        let controller = BotId::from_bytes_unchecked(*r.array()?);
+        let backup = *r.array()?;
+        let backup = (backup != [0; 32]).then_some(BotId::from_bytes_unchecked(backup));
         let members = ClusterMember::read_all(r.rest(), MAX_CLUSTER_SIZE)?;
         let directory = Self {
             cluster,

@@ -10,8 +10,7 @@
 use alloc::collections::BTreeSet;
 use core::time::Duration;
 
-use interbot::BotId;
-use interbot::Instant;
+use interbot::{BotId, Instant};
 
 /// An election term, as in Raft. Terms increase, and each has at most one controller.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -58,6 +57,7 @@ pub enum VoteRefusal {
     StaleTerm(Term),
 }
 
+/// A member's role in the current term, with the state that only this role needs.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum ElectionRole {
     Member,
@@ -149,14 +149,19 @@ impl Election {
         candidate: BotId,
         term: Term,
     ) -> Result<(), VoteRefusal> {
+        // G-12, G-15: no vote while a lease that this bot granted may still be in force.
         if self.granted.0 != Some(candidate) && now < self.granted.1 {
             return Err(VoteRefusal::LeaseGranted);
         }
+        // G-14: at most one vote per term, and no term that is implausibly far ahead.
         let voted_for_other = term == self.term && self.vote.is_some_and(|vote| vote != candidate);
         if term < self.term || voted_for_other || term.0 - self.term.0 > MAX_TERM_GAP {
             return Err(VoteRefusal::StaleTerm(self.term));
         }
-        (self.term, self.vote, self.role) = (term, Some(candidate), ElectionRole::Member);
+        self.term = term;
+        self.vote = Some(candidate);
+        self.role = ElectionRole::Member;
+        // Give the candidate time to win before supporting another one.
         self.granted = (
             Some(candidate),
             self.granted.1.max(now + self.campaign_stagger()),
@@ -230,7 +235,9 @@ impl Election {
         else {
             return None;
         };
-        (*round, *round_started_at, *acks) = (round.wrapping_add(1), now, [self.own_id].into());
+        *round = round.wrapping_add(1);
+        *round_started_at = now;
+        *acks = [self.own_id].into();
         let round = *round;
         self.granted = (
             Some(self.own_id),
@@ -252,6 +259,7 @@ impl Election {
         {
             acks.insert(from);
             if is_majority(acks, members) {
+                // G-12: count from when RENEW was sent, because no grant can have started earlier.
                 *lease_until = *round_started_at + self.lease.duration;
             }
         }
@@ -267,7 +275,10 @@ impl Election {
             ..
         } = &mut self.role
         {
-            (*round, *acks, *lease_until) = (round.wrapping_add(1), BTreeSet::new(), Instant::ZERO);
+            // Advancing the round discards the ACKs that are still in transit.
+            *round = round.wrapping_add(1);
+            acks.clear();
+            *lease_until = Instant::ZERO;
         }
     }
 
@@ -346,9 +357,9 @@ impl ElectionRole {
 
 /// Returns `true` if `voters` contains more than half of `members`.
 pub(super) fn is_majority(voters: &BTreeSet<BotId>, members: &[BotId]) -> bool {
-    2 * members
+    let count = members
         .iter()
         .filter(|member| voters.contains(member))
-        .count()
-        > members.len()
+        .count();
+    2 * count > members.len()
 }

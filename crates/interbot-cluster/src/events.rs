@@ -6,13 +6,12 @@ use core::net::{IpAddr, SocketAddr};
 use core::time::Duration;
 
 use bytes::Bytes;
-
-use interbot::LinkId;
 use interbot::protocol::link::CloseCode;
-use interbot::{BotId, CommunityId};
+use interbot::{BotId, CommunityId, LinkId};
 
 /// The configuration of one bot in a cluster network.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct ClusterConfig {
     /// The network's id, which all its bots share. It is bound into every handshake and signature.
     pub network: CommunityId,
@@ -183,31 +182,31 @@ pub enum ClusterEvent {
 pub enum ClusterError {
     /// A bot may create a cluster only after [`ClusterEvent::NoCapacity`], because it learns its
     /// own address from that response. Call [`join`](super::Cluster::join) first.
-    #[error("ask the relay first: found a cluster when it says that there is no room")]
+    #[error("cannot create a cluster before the relay has reported that none has capacity")]
     CreateNotAllowed,
     /// This bot is not in a cluster, or has no link to its controller. Retry later.
-    #[error("this bot has no link with its cluster's controller: try again later")]
+    #[error("no link to the cluster controller")]
     NoController,
     /// The handle does not have the form `ann#70tm60gc`.
-    #[error("a bot's handle is its name, `#` and eight characters: copy it again, whole")]
+    #[error("invalid bot handle: expected a name, `#`, and 8 characters of the bot id")]
     InvalidHandle,
     /// Only one key lookup can run at a time. Wait for [`ClusterEvent::KeyLookupFinished`].
-    #[error("another key is asked for: wait for its answer")]
+    #[error("another key lookup is in progress")]
     LookupInProgress,
     /// The key is not on the friend list, or cannot be added because the list is full or the key is
     /// this bot's own.
-    #[error("no friend of this bot, or the list of {MAX_FRIENDS} friends is full")]
+    #[error("key is not on the friend list, or cannot be added (limit: {MAX_FRIENDS} friends)")]
     InvalidFriend,
     /// There is no session with this friend. [`call`](super::Cluster::call) it, and wait for
     /// [`ClusterEvent::FriendConnected`].
-    #[error("the friend was not reached yet: call it, and wait")]
+    #[error("no session with this friend")]
     NotConnected,
     /// A member may send one call, lookup or routed text per second via its controller, in bursts
     /// of 20. Retry after a second.
-    #[error("too much at once for the controllers: wait a second, then try again")]
+    #[error("rate limit exceeded for messages sent via the cluster controller")]
     RateLimited,
     /// The text exceeds [`MAX_TEXT_LEN`](super::MAX_TEXT_LEN) bytes. Split it.
-    #[error("a text has at most {} bytes: split it", super::MAX_TEXT_LEN)]
+    #[error("text exceeds the limit of {} bytes", super::MAX_TEXT_LEN)]
     TextTooLong,
 }
 

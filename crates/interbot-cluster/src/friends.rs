@@ -9,20 +9,19 @@ use core::net::SocketAddr;
 use core::time::Duration;
 
 use bytes::Bytes;
+use interbot::crypto;
+use interbot::macros::debug;
+use interbot::protocol::link::CloseCode;
+use interbot::storage;
+use interbot::util::replay_window::ReplayWindow;
+use interbot::wire::{DecodeError, FixedReader};
+use interbot::{BotId, LinkId, Now};
 
 use super::directory::{address_bytes, read_address};
 use super::events::{ClusterError, ClusterEvent, MAX_FRIENDS};
 use super::links::LinkPurpose;
 use super::message::{ClusterMessage, MAX_TEXT_LEN};
 use super::{Cluster, FRIEND_KEY_PREFIX, Timer};
-use interbot::BotId;
-use interbot::LinkId;
-use interbot::Now;
-use interbot::crypto;
-use interbot::protocol::link::CloseCode;
-use interbot::storage;
-use interbot::util::replay_window::ReplayWindow;
-use interbot::wire::{DecodeError, FixedReader};
 
 /// How long a caller waits for the friend to connect.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -37,23 +36,23 @@ const RESTART_NUMBER_GAP: u64 = 1 << 16;
 /// A one-time token that the friend presents in its handshake.
 type Password = [u8; 16];
 
+/// How the texts of a session with a friend are transported.
 #[derive(Debug, PartialEq)]
 enum SessionState {
     /// Waiting for a link in either direction.
     Waiting,
+    /// Texts use this direct link.
     Direct(LinkId),
     /// Texts go through the controllers. `sent` is the last outgoing sequence number, and
     /// `accepted` is the replay window for incoming ones.
-    Routed {
-        sent: u32,
-        accepted: ReplayWindow,
-    },
+    Routed { sent: u32, accepted: ReplayWindow },
 }
 
 /// A pending or established session with a friend.
 pub(super) struct FriendSession {
     /// The password that the friend must present. Each call has a new one.
     pub(super) password: Password,
+    /// The number of wrong passwords that the friend has presented for this call.
     pub(super) failures: u8,
     /// The password that this bot presents to the friend.
     peer_password: Option<Password>,
@@ -100,6 +99,7 @@ pub(super) enum FriendMessage {
     },
 }
 
+// The first byte of an encoded `FriendMessage`.
 const KIND_CALL: u8 = 1;
 const KIND_CALLBACK: u8 = 2;
 const KIND_TEXT: u8 = 3;
@@ -140,9 +140,7 @@ impl FriendMessage {
         let kind = r.u8()?;
         if kind == KIND_TEXT {
             let (password, number, text) = (*r.array()?, r.u32()?, r.rest());
-            let text = Bytes::copy_from_slice(
-                text.get(..text.len().min(MAX_TEXT_LEN)).unwrap_or_default(),
-            );
+            let text = Bytes::copy_from_slice(&text[..text.len().min(MAX_TEXT_LEN)]);
             return Ok(Self::Text {
                 password,
                 number,
@@ -257,6 +255,7 @@ impl Cluster {
         self.friends.keys()
     }
 
+    /// Generates a random one-time password for a call or a key lookup.
     pub(super) fn new_password(&mut self) -> Password {
         *self
             .random
@@ -374,12 +373,15 @@ impl Cluster {
     /// this bot as the recipient.
     pub(super) fn handle_sealed(&mut self, sealed: &[u8]) {
         let Some(text) = crypto::open(&*self.crypto, self.identity.seed(), sealed) else {
+            debug!("dropping SEALED that does not decrypt");
             return;
         };
         let Some((text, signature)) = text.split_last_chunk() else {
+            debug!("dropping SEALED without a signature");
             return;
         };
         let Some((from, message)) = text.split_first_chunk() else {
+            debug!("dropping SEALED without a sender");
             return;
         };
         let from = BotId::from_bytes_unchecked(*from);
@@ -389,9 +391,12 @@ impl Cluster {
             &[self.own_id.as_bytes(), text].concat(),
             signature,
         ) {
+            debug!(%from, "dropping SEALED with an invalid signature");
             return;
         }
         if !self.friends.contains_key(&from) {
+            // G-23: report the sender to the application, but do not respond.
+            debug!(%from, "dropping SEALED from a bot that is not a friend");
             if self.unknown_sender_limit.try_consume(self.now.instant) {
                 self.notify(ClusterEvent::UnknownSender(from));
             }
@@ -412,7 +417,10 @@ impl Cluster {
                 number,
                 text,
             }) => self.handle_routed_text(from, password, number, text),
-            _ => {}
+            Ok(FriendMessage::Call { number, .. }) => {
+                debug!(%from, number, "dropping replayed call")
+            }
+            Err(DecodeError) => debug!(%from, "dropping SEALED with a malformed payload"),
         }
     }
 
@@ -452,11 +460,13 @@ impl Cluster {
             (Some(session), reply_to)
                 if reply_to.is_none_or(|reply_to| reply_to == session.password) =>
             {
-                (session.peer_password, session.is_callback_received) =
-                    (Some(peer_password), reply_to.is_some());
+                session.peer_password = Some(peer_password);
+                session.is_callback_received = reply_to.is_some();
             }
-            // Ignore a callback to an earlier call.
-            (_, Some(_)) => return,
+            (_, Some(_)) => {
+                debug!(%from, "dropping callback to an earlier call");
+                return;
+            }
             // G-21: this call may have been delayed, so keep the open link until the friend accepts
             // the new one.
             (_, None) if is_direct => {}
@@ -515,6 +525,7 @@ impl Cluster {
         else {
             return;
         };
+        // G-22: only a callback proves that the friend is online and its password is current.
         let sent = if session.is_callback_received {
             session.state = SessionState::Routed {
                 sent: 1,
@@ -552,6 +563,7 @@ impl Cluster {
             .get_mut(&from)
             .filter(|session| session.password == password)
         else {
+            debug!(%from, "dropping routed text with a wrong password");
             return;
         };
         if session.state == SessionState::Waiting {
@@ -569,6 +581,7 @@ impl Cluster {
             ..
         }) = self.sessions.get_mut(&from)
         else {
+            debug!(%from, "dropping routed text because the session is direct");
             return;
         };
         if accepted.insert(number.into()) {
@@ -577,9 +590,12 @@ impl Cluster {
                 Some(self.now.instant + ROUTED_IDLE_TIMEOUT),
             );
             self.handle_text(from, text);
+        } else {
+            debug!(%from, number, "dropping replayed routed text");
         }
     }
 
+    /// Delivers a friend's text to the application, unless it is empty.
     pub(super) fn handle_text(&mut self, friend: BotId, text: Bytes) {
         if !text.is_empty() {
             self.notify(ClusterEvent::Text { friend, text });
@@ -592,6 +608,7 @@ impl Cluster {
         self.notify(ClusterEvent::FriendUnreachable(friend));
     }
 
+    /// Removes the session with a friend and closes its link, without emitting an event.
     fn end_session(&mut self, friend: &BotId) {
         self.timers.set(Timer::Session(*friend), None);
         if let Some(FriendSession {

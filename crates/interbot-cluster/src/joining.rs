@@ -7,6 +7,10 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use interbot::macros::debug;
+use interbot::protocol::link::CloseCode;
+use interbot::{BotId, LinkId, Now};
+
 use super::directory::{
     ClusterId, ClusterMember, Directory, DirectoryVersion, MAX_CLUSTER_SIZE, SignedDirectory,
 };
@@ -15,10 +19,6 @@ use super::events::{ClusterError, ClusterEvent};
 use super::links::{LinkPurpose, MAX_PER_PREFIX};
 use super::message::{Applicant, ClusterMessage, MAX_ENTRY_POINTS};
 use super::{Cluster, Timer};
-use interbot::BotId;
-use interbot::LinkId;
-use interbot::Now;
-use interbot::protocol::link::CloseCode;
 
 /// How long a member expects an applicant (G-8).
 const EXPECT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -73,27 +73,25 @@ impl Cluster {
     /// [`ClusterEvent::NoCapacity`].
     pub fn create(&mut self, now: Now) -> Result<ClusterId, ClusterError> {
         self.advance_clock(now);
-        let address = self.address.filter(|_| {
-            matches!(self.join_state, JoinState::NoCapacity) && self.membership.is_none()
-        });
+        let is_allowed =
+            matches!(self.join_state, JoinState::NoCapacity) && self.membership.is_none();
+        let (true, Some(address)) = (is_allowed, self.address) else {
+            return Err(ClusterError::CreateNotAllowed);
+        };
         let founder = ClusterMember {
             key: self.own_id,
-            address: address.ok_or(ClusterError::CreateNotAllowed)?,
+            address,
             name: self.config.name.clone(),
         };
         let mut cluster = ClusterId([0; 16]);
         self.random.fill(&mut cluster.0);
-        let (version, controller) = (
-            DirectoryVersion {
+        let directory = Directory {
+            cluster,
+            version: DirectoryVersion {
                 term: Term(1),
                 index: 0,
             },
-            self.own_id,
-        );
-        let directory = Directory {
-            cluster,
-            version,
-            controller,
+            controller: self.own_id,
             backup: None,
             members: [founder].into(),
         };
@@ -114,6 +112,7 @@ impl Cluster {
         entry_points: Vec<ClusterMember>,
     ) {
         if own_entry.key != self.own_id || self.membership.is_some() {
+            debug!(?link, "dropping unexpected REFERRAL");
             return;
         }
         self.address = Some(own_entry.address);
@@ -139,7 +138,8 @@ impl Cluster {
         else {
             return;
         };
-        if let (controller, Some(member)) = (*controller, entry_points.pop()) {
+        let controller = *controller;
+        if let Some(member) = entry_points.pop() {
             let arrival = self.sign_arrival(&controller);
             return self.dial(
                 member.key,
@@ -173,10 +173,18 @@ impl Cluster {
             return;
         };
         let directory = &signed_directory.directory;
-        let Some(entry) = directory
-            .get(&self.own_id)
-            .filter(|_| directory.controller == controller)
-        else {
+        if directory.controller != controller {
+            debug!(
+                ?link,
+                "dropping DIRECTORY from a controller other than the referred one"
+            );
+            return;
+        }
+        let Some(entry) = directory.get(&self.own_id) else {
+            debug!(
+                ?link,
+                "dropping DIRECTORY that does not list this applicant"
+            );
             return;
         };
         self.address = Some(entry.address);
@@ -193,17 +201,15 @@ impl Cluster {
 
     /// Handles the relay's AVAILABILITY request, and responds with a REFERRAL (G-5).
     pub(super) fn handle_availability(&mut self, link: LinkId, applicant: Applicant) {
-        let (now, max) = (
-            self.now.instant,
-            self.config.max_members.min(MAX_CLUSTER_SIZE),
-        );
+        let now = self.now.instant;
+        let max = self.config.max_members.min(MAX_CLUSTER_SIZE);
         let Some(membership) = &self.membership else {
             return;
         };
         let directory = &membership.signed.directory;
         let entry = &applicant.member;
         // Limit the members per source prefix, so that one address cannot gain a majority.
-        let expected = membership.expected.values().map(|member| &member.member);
+        let expected = membership.expected.values().map(|other| &other.member);
         let others = expected
             .chain(&directory.members)
             .filter(|member| member.key != entry.key);
@@ -266,7 +272,9 @@ impl Cluster {
             .filter(|other| **other != key)
             .min_by_key(deadline)
             .copied();
-        if let Some(oldest) = oldest.filter(|_| membership.expected.len() > MAX_EXPECTED) {
+        if membership.expected.len() > MAX_EXPECTED
+            && let Some(oldest) = oldest
+        {
             self.forget_applicant(&oldest);
         }
         self.timers.set(
@@ -288,10 +296,9 @@ impl Cluster {
     /// its link. A controller also notifies its members (G-8, G-27).
     pub(super) fn reject_applicant(&mut self, applicant: BotId) {
         self.forget_applicant(&applicant);
-        let waiting = self.link_with(&applicant, LinkPurpose::Applicant);
-        waiting
-            .into_iter()
-            .for_each(|link| self.close(link, CloseCode::Full));
+        if let Some(link) = self.link_with(&applicant, LinkPurpose::Applicant) {
+            self.close(link, CloseCode::Full);
+        }
         if self.is_controller() {
             self.send_to_members(&ClusterMessage::JoinStatus {
                 applicant,
@@ -356,6 +363,7 @@ impl Cluster {
     /// up meanwhile (G-27).
     pub(super) fn handle_arrival(&mut self, applicant: BotId, signature: [u8; 64]) {
         if !self.verify_arrival(&applicant, &self.own_id, &signature) {
+            debug!(%applicant, "dropping arrival that is unexpected or has an invalid signature");
             return;
         }
         let max = self.config.max_members.min(MAX_CLUSTER_SIZE);

@@ -3,22 +3,23 @@
 //! A bot that knows only the handle of another bot broadcasts a lookup. Each member of the
 //! subject's cluster verifies the subject's key independently, and sends a ballot directly to the
 //! requester.
+
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::net::{IpAddr, SocketAddr};
 use core::time::Duration;
 
+use interbot::macros::debug;
+use interbot::protocol::link::CloseCode;
+use interbot::util::address::source_prefix;
+use interbot::{BotId, LinkId, Now};
+
 use super::directory::{ClusterId, ClusterMember};
 use super::events::{ClusterError, ClusterEvent};
 use super::links::LinkPurpose;
 use super::message::{ClusterMessage, KeyLookup};
 use super::{Cluster, Timer};
-use interbot::BotId;
-use interbot::LinkId;
-use interbot::Now;
-use interbot::protocol::link::CloseCode;
-use interbot::util::address::source_prefix;
 
 /// How long the requester collects ballots. It always waits this long: the cluster size is
 /// self-reported, so an early decision would trust the first Byzantine voter that claims a tiny
@@ -26,6 +27,7 @@ use interbot::util::address::source_prefix;
 const LOOKUP_DURATION: Duration = Duration::from_secs(10);
 /// Maximum number of ballots per lookup.
 pub(super) const MAX_BALLOTS: usize = 256;
+/// Maximum number of lookups in which a member votes at the same time.
 const MAX_POLLS: usize = 16;
 
 /// One member's confirmation of a key.
@@ -53,47 +55,67 @@ pub(super) struct OpenPoll {
     subject: BotId,
 }
 
+/// The result of the ballots from one cluster.
+struct ClusterTally {
+    /// The key with the most ballots.
+    key: BotId,
+    /// The number of ballots for `key`.
+    votes: usize,
+    /// The cluster size that most voters reported. A tie goes to the larger size.
+    size: usize,
+}
+
+impl ClusterTally {
+    /// Counts the ballots of one cluster. Returns `None` if there are none.
+    fn new(ballots: &[&Ballot]) -> Option<Self> {
+        let reports_of = |size: u8| {
+            ballots
+                .iter()
+                .filter(|ballot| ballot.members == size)
+                .count()
+        };
+        let votes_for = |key: BotId| ballots.iter().filter(|ballot| ballot.key == key).count();
+        let sizes = ballots.iter().map(|ballot| ballot.members);
+        let size = sizes.max_by_key(|size| (reports_of(*size), *size))?;
+        let key = ballots
+            .iter()
+            .map(|ballot| ballot.key)
+            .max_by_key(|key| votes_for(*key))?;
+        Some(Self {
+            key,
+            votes: votes_for(key),
+            size: size.into(),
+        })
+    }
+
+    fn has_majority(&self) -> bool {
+        2 * self.votes > self.size
+    }
+}
+
 impl PendingLookup {
     /// Returns the key that a majority of one cluster confirmed, if any, with its ballot count and
     /// the cluster's size. The size is the value that most of that cluster's voters reported.
     fn tally(&self) -> (Option<BotId>, (usize, usize)) {
         let mut clusters: BTreeMap<ClusterId, Vec<&Ballot>> = BTreeMap::new();
-        self.ballots
+        for ballot in self.ballots.values() {
+            clusters.entry(ballot.cluster).or_default().push(ballot);
+        }
+        let tallies: Vec<_> = clusters
             .values()
-            .for_each(|ballot| clusters.entry(ballot.cluster).or_default().push(ballot));
-        let outcome = |ballots: &Vec<&Ballot>| {
-            let count_where = |predicate: &dyn Fn(&Ballot) -> bool| {
-                ballots.iter().filter(|ballot| predicate(ballot)).count()
-            };
-            let size = ballots
-                .iter()
-                .map(|ballot| ballot.members)
-                .max_by_key(|size| (count_where(&|ballot| ballot.members == *size), *size));
-            let key = ballots
-                .iter()
-                .map(|ballot| ballot.key)
-                .max_by_key(|key| count_where(&|ballot| ballot.key == *key));
-            (
-                key,
-                count_where(&|ballot| Some(ballot.key) == key),
-                usize::from(size.unwrap_or(0)),
-            )
+            .filter_map(|ballots| ClusterTally::new(ballots))
+            .collect();
+
+        let mut majorities = tallies.iter().filter(|tally| tally.has_majority());
+        let Some(winner) = majorities.next() else {
+            let counts = tallies.first().map(|tally| (tally.votes, tally.size));
+            return (None, counts.unwrap_or_default());
         };
-        let outcomes: Vec<_> = clusters.values().map(outcome).collect();
-        let has_majority =
-            |(_, votes, members): &&(Option<BotId>, usize, usize)| 2 * votes > *members;
-        let best = outcomes.iter().filter(has_majority).chain(&outcomes).next();
-        let key = outcomes
-            .iter()
-            .find(has_majority)
-            .and_then(|outcome| outcome.0);
-        let is_disputed = outcomes
-            .iter()
-            .filter(has_majority)
-            .any(|outcome| outcome.0 != key);
+        // G-26: the lookup fails if two clusters confirm different keys.
+        let is_undisputed = majorities.all(|other| other.key == winner.key);
         (
-            key.filter(|_| !is_disputed),
-            best.map_or((0, 0), |(_, votes, members)| (*votes, *members)),
+            is_undisputed.then_some(winner.key),
+            (winner.votes, winner.size),
         )
     }
 }
@@ -114,10 +136,8 @@ impl Cluster {
         if self.lookup.is_some() {
             return Err(ClusterError::LookupInProgress);
         }
-        let (address, password) = (
-            self.address.ok_or(ClusterError::NoController)?,
-            self.new_password(),
-        );
+        let address = self.address.ok_or(ClusterError::NoController)?;
+        let password = self.new_password();
         let mut lookup = KeyLookup::new(self.own_id, address, password, handle)
             .ok_or(ClusterError::InvalidHandle)?;
         lookup.signature = self.sign("inquiry", &lookup.to_bytes());
@@ -169,12 +189,15 @@ impl Cluster {
             let is_new =
                 ballots.len() < MAX_BALLOTS && ballots.values().all(|ballot| ballot.voter != voter);
             if matches_handle && is_new {
+                // G-26: only the first ballot from a source prefix counts.
                 ballots.entry(prefix).or_insert(Ballot {
                     voter,
                     cluster,
                     members,
                     key,
                 });
+            } else {
+                debug!(%voter, "dropping BALLOT that is repeated, surplus or for another handle");
             }
         }
         self.close(link, CloseCode::GoingAway);
@@ -191,10 +214,7 @@ impl Cluster {
     }
 
     fn find_by_handle(&self, handle: &str) -> Option<&ClusterMember> {
-        self.membership
-            .as_ref()?
-            .signed
-            .directory
+        self.directory()?
             .members
             .iter()
             .find(|member| member.handle() == handle)
@@ -219,6 +239,7 @@ impl Cluster {
             return;
         };
         if !self.verify(&controller, "poll", &lookup.poll_bytes(), &signature) {
+            debug!(%from, "dropping POLL that the controller did not sign");
             return;
         }
         if !self.verify_lookup(&lookup) {
@@ -239,6 +260,7 @@ impl Cluster {
             || self.polls.len() >= MAX_POLLS
             || self.polls.contains_key(&lookup.requester)
         {
+            debug!(requester = %lookup.requester, "skipping poll that is own, repeated or surplus");
             return;
         }
         self.polls.insert(

@@ -2,13 +2,14 @@
 //!
 //! The safety-critical decisions are made by [`Election`](super::Election).
 
+use interbot::macros::{debug, trace};
+use interbot::{BotId, LinkId};
+
 use super::directory::{DirectoryVersion, vote_bytes};
 use super::election::{Term, VoteRefusal};
 use super::links::LinkPurpose;
 use super::message::ClusterMessage;
 use super::{AfterPersist, Cluster, Timer};
-use interbot::BotId;
-use interbot::LinkId;
 
 impl Cluster {
     /// Returns `true` if this bot is the elected controller, with or without a lease.
@@ -44,10 +45,8 @@ impl Cluster {
             return;
         };
         if membership.election.is_controller() {
-            let (version, keys) = (
-                membership.signed.directory.version,
-                membership.signed.directory.keys(),
-            );
+            let version = membership.signed.directory.version;
+            let keys = membership.signed.directory.keys();
             if let Some(round) = membership.election.start_round(now, &keys) {
                 self.send_to_members(&ClusterMessage::Renew { version, round });
                 self.refresh_if_lease_held();
@@ -84,10 +83,8 @@ impl Cluster {
         let Some(membership) = &mut self.membership else {
             return;
         };
-        let (directory_term, (term, _)) = (
-            membership.signed.directory.version.term,
-            membership.election.term_and_vote(),
-        );
+        let directory_term = membership.signed.directory.version.term;
+        let (term, _) = membership.election.term_and_vote();
         if version.term < directory_term {
             // The sender was replaced as controller and does not know yet.
             self.send_directory(link);
@@ -100,6 +97,8 @@ impl Cluster {
         } else if peer == membership.signed.directory.controller {
             membership.pending_round = Some(round);
             self.acknowledge_round();
+        } else {
+            debug!(%peer, "dropping RENEW from a member that is not the controller");
         }
     }
 
@@ -112,21 +111,19 @@ impl Cluster {
         let Some(membership) = &mut self.membership else {
             return;
         };
-        let (controller, term) = (
-            membership.signed.directory.controller,
-            membership.signed.directory.version.term,
-        );
+        let controller = membership.signed.directory.controller;
+        let term = membership.signed.directory.version.term;
         if membership.stored.0.term != term || membership.convicted == Some(controller) {
             return;
         }
-        let round = membership
-            .pending_round
-            .take()
-            .filter(|_| membership.election.grant_lease(now, controller, term));
-        if round.is_some() {
+        let mut granted_round = 0;
+        if let Some(round) = membership.pending_round.take()
+            && membership.election.grant_lease(now, controller, term)
+        {
+            granted_round = round;
             self.reset_leaderless_timer();
         }
-        let ack = self.ack(round.unwrap_or(0));
+        let ack = self.ack(granted_round);
         self.send_to_member(&controller, &ack);
     }
 
@@ -145,6 +142,7 @@ impl Cluster {
             return;
         };
         let Some(last_seen) = membership.last_seen.get_mut(&peer) else {
+            debug!(%peer, "dropping ACK from a non-member");
             return;
         };
         *last_seen = (now, version);
@@ -172,10 +170,8 @@ impl Cluster {
             return;
         };
         if membership.election.campaign(now).is_some() {
-            (
-                membership.campaign_started_at,
-                membership.votes_requested_at,
-            ) = (now, now);
+            membership.campaign_started_at = now;
+            membership.votes_requested_at = now;
             membership.votes.clear();
             self.persist_membership(AfterPersist::RequestVotes);
         }
@@ -232,6 +228,7 @@ impl Cluster {
         };
         let directory = &membership.signed.directory;
         if directory.get(&peer).is_none() || membership.convicted == Some(peer) {
+            debug!(%peer, "dropping REQUEST_VOTE from a non-member or a convicted controller");
             return;
         }
         if version < membership.stored.0 {
@@ -243,6 +240,7 @@ impl Cluster {
         let has_priority = directory.is_controller_or_backup(&peer);
         let already_voted = membership.election.term_and_vote() == (term, Some(peer));
         if !has_priority && !already_voted && now < membership.election.campaign_at(1) {
+            debug!(%peer, "dropping REQUEST_VOTE while the backup has priority");
             return;
         }
         match membership.election.grant_vote(now, peer, term) {
@@ -250,7 +248,9 @@ impl Cluster {
             Err(VoteRefusal::StaleTerm(term)) => {
                 self.send(link, &ClusterMessage::StaleTerm { term })
             }
-            Err(VoteRefusal::LeaseGranted) => {}
+            Err(VoteRefusal::LeaseGranted) => {
+                trace!(%peer, "dropping REQUEST_VOTE during a lease grant")
+            }
         }
     }
 
@@ -276,7 +276,12 @@ impl Cluster {
         let is_requested =
             membership.election.is_candidate() && membership.election.term_and_vote().0 == term;
         let signed_bytes = vote_bytes(&membership.signed.directory.cluster, term, &own_id);
-        if !is_requested || !self.verify(&peer, "vote", &signed_bytes, &signature) {
+        if !is_requested {
+            trace!(%peer, "dropping VOTE for a campaign that has ended");
+            return;
+        }
+        if !self.verify(&peer, "vote", &signed_bytes, &signature) {
+            debug!(%peer, "dropping VOTE with an invalid signature");
             return;
         }
         let own_vote = self.sign("vote", &signed_bytes);
@@ -291,7 +296,9 @@ impl Cluster {
             return;
         }
         let mut next = membership.signed.directory.clone();
-        (next.controller, next.version) = (own_id, DirectoryVersion { term, index: 0 });
+        next.controller = own_id;
+        next.version = DirectoryVersion { term, index: 0 };
+        // G-14: the new backup is the oldest member among the voters.
         next.backup = keys
             .into_iter()
             .find(|key| *key != own_id && membership.votes.contains_key(key));
@@ -301,10 +308,9 @@ impl Cluster {
             .map(|(key, signature)| (*key, *signature))
             .collect();
         // G-16: measure the members' inactivity from the start of this term.
-        membership
-            .last_seen
-            .values_mut()
-            .for_each(|last_seen| *last_seen = (now, DirectoryVersion::default()));
+        for last_seen in membership.last_seen.values_mut() {
+            *last_seen = (now, DirectoryVersion::default());
+        }
         self.publish_directory(next, votes);
     }
 
@@ -316,7 +322,7 @@ impl Cluster {
         };
         let election = &mut membership.election;
         let is_leading = election.is_controller() || election.is_candidate();
-        // Rate limit this, so that one member cannot force continuous elections.
+        // G-14: rate limit campaigns, so that one member cannot force continuous elections.
         let min_interval = if election.has_lease(now) {
             election.lease().grant
         } else {
@@ -328,6 +334,8 @@ impl Cluster {
             && election.observe_term(term)
         {
             self.campaign();
+        } else {
+            trace!(term = term.0, "ignoring STALE_TERM");
         }
     }
 }

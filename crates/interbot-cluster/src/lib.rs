@@ -67,6 +67,18 @@ use alloc::vec::Vec;
 use core::net::{IpAddr, SocketAddr};
 
 use bytes::Bytes;
+use interbot::crypto::{CryptoProvider, Random, Signer, sha256};
+use interbot::macros::{debug, redacted_debug, warn};
+use interbot::protocol::broadcast::Plumtree;
+use interbot::protocol::link::PeerError;
+use interbot::storage;
+use interbot::util::timers::Deadlines;
+use interbot::util::token_bucket::{Rate, TokenBucket};
+use interbot::wire::MessageKind;
+use interbot::{BotId, Identity, Instant, LinkId, Now};
+
+use links::{ClusterLink, LinkPurpose};
+use message::ClusterMessage;
 
 pub use directory::{
     ClusterId, ClusterMember, Directory, DirectoryVersion, MAX_CLUSTER_SIZE, MAX_NAME_LEN,
@@ -75,20 +87,7 @@ pub use election::{Election, Lease, Term, VoteRefusal};
 pub use events::{ClusterAction, ClusterConfig, ClusterError, ClusterEvent, Incoming, MAX_FRIENDS};
 pub use message::MAX_TEXT_LEN;
 
-use interbot::LinkId;
-use interbot::crypto::{CryptoProvider, Random, Signer, sha256};
-use interbot::macros::redacted_debug;
-use interbot::protocol::broadcast::Plumtree;
-use interbot::protocol::link::PeerError;
-use interbot::storage;
-use interbot::util::timers::Deadlines;
-use interbot::util::token_bucket::{Rate, TokenBucket};
-use interbot::wire::MessageKind;
-use interbot::{BotId, Identity};
-use interbot::{Instant, Now};
-use links::{ClusterLink, LinkPurpose};
-use message::ClusterMessage;
-
+/// The storage key for the term, the vote and the signed directory.
 const MEMBERSHIP_KEY: &[u8] = b"cluster/seat";
 /// Prefix of the storage keys for friends. Each friend has its own item, because every call updates
 /// it.
@@ -111,10 +110,15 @@ enum Timer {
     Link(LinkId),
     /// The backoff before the next dial to this peer ends.
     Redial(BotId),
+    /// An expected applicant has not arrived in time (G-8).
     Applicant(BotId),
+    /// The relay stops waiting for the controllers' responses about this applicant (G-4).
     PendingJoin(BotId),
+    /// A call to this friend times out, or a routed session has been idle for too long.
     Session(BotId),
+    /// This bot gives up on sending its ballot to this requester.
     Poll(BotId),
+    /// This bot's key lookup stops collecting ballots (G-26).
     Lookup,
     /// The next lease round or election step is due. See [`Cluster::schedule_election_timer`].
     Election,
@@ -221,13 +225,21 @@ impl Cluster {
         };
         for (key, value) in stored_items {
             let Ok(body) = storage::decode_item(&cluster.own_id, &key, &value) else {
+                debug!(
+                    ?key,
+                    "skipping storage item that is corrupted or belongs to another bot"
+                );
                 continue;
             };
-            if key == MEMBERSHIP_KEY {
-                cluster.restore_membership(&body);
+            let is_restored = if key == MEMBERSHIP_KEY {
+                cluster.restore_membership(&body).is_some()
             } else if key.starts_with(FRIEND_KEY_PREFIX.as_bytes()) {
-                // A truncated item is skipped.
-                let _ = cluster.restore_friend(&body);
+                cluster.restore_friend(&body).is_ok()
+            } else {
+                continue;
+            };
+            if !is_restored {
+                warn!(?key, "skipping malformed storage item");
             }
         }
         cluster.drive();
@@ -248,6 +260,9 @@ impl Cluster {
     ) -> Result<(), PeerError> {
         self.advance_clock(now);
         let result = self.dispatch_message(link, bytes);
+        if let Err(error) = &result {
+            debug!(?link, %error, "peer violated the cluster protocol");
+        }
         self.drive();
         result
     }
@@ -344,6 +359,7 @@ impl Cluster {
         self.config.relay.is_none()
     }
 
+    /// Updates the current time, and gives up the lease if the computer was suspended (G-13).
     fn advance_clock(&mut self, now: Now) {
         let instant = self.now.instant.max(now.instant);
         let elapsed_ms =
@@ -354,7 +370,7 @@ impl Cluster {
             instant,
             wall: now.wall,
         };
-        if let Some(membership) = self.membership.as_mut().filter(|_| was_suspended) {
+        if was_suspended && let Some(membership) = &mut self.membership {
             membership.election.invalidate_lease();
         }
     }
@@ -375,6 +391,7 @@ impl Cluster {
         )
     }
 
+    /// Queues a write for the host, and returns its id.
     fn persist(&mut self, key: impl Into<Bytes>, value: Bytes) -> u64 {
         self.last_write += 1;
         let (write, key) = (self.last_write, key.into());
@@ -391,6 +408,7 @@ impl Cluster {
             .get(&link)
             .filter(|link_state| link_state.is_open)
         else {
+            debug!(?link, "dropping message on a link that is not open");
             return Ok(());
         };
         let (peer, purpose) = (link_state.peer, link_state.purpose);
@@ -432,18 +450,18 @@ impl Cluster {
                     self.handle_availability(link, applicant);
                 }
             }
-            (LinkPurpose::Relay | LinkPurpose::Controller, M::Controllers(payload)) => {
-                self.handle_controllers(payload)
+            (LinkPurpose::Relay | LinkPurpose::Controller, M::Controllers(controllers)) => {
+                self.handle_controllers(controllers)
             }
             (
                 LinkPurpose::Controller,
-                note @ (M::Sealed { .. }
+                message @ (M::Sealed { .. }
                 | M::Lookup(_)
                 | M::JoinStatus {
                     signature: Some(_), ..
                 }),
             ) if is_controller_link => {
-                self.handle_broadcast(link, note, bytes)?;
+                self.handle_broadcast(link, message, bytes)?;
             }
             (
                 LinkPurpose::Member,
@@ -465,8 +483,8 @@ impl Cluster {
             ) if is_from_controller() => {
                 self.reject_applicant(applicant);
             }
-            (LinkPurpose::EntryPoint | LinkPurpose::Member, M::Directory(payload)) => {
-                self.handle_directory(link, *payload)?
+            (LinkPurpose::EntryPoint | LinkPurpose::Member, M::Directory(directory)) => {
+                self.handle_directory(link, *directory)?
             }
             (LinkPurpose::Friend, M::Text(text)) => self.handle_text(peer, text),
             (
@@ -477,8 +495,8 @@ impl Cluster {
                     key,
                 },
             ) => self.handle_ballot(link, cluster, members, key),
-            (LinkPurpose::Member, M::Controllers(payload)) if is_from_controller() => {
-                self.handle_controllers(payload)
+            (LinkPurpose::Member, M::Controllers(controllers)) if is_from_controller() => {
+                self.handle_controllers(controllers)
             }
             (LinkPurpose::Member, M::Expect(applicant)) if is_from_controller() => {
                 self.expect_applicant(applicant)
@@ -491,17 +509,17 @@ impl Cluster {
             {
                 self.handle_sealed(&sealed)
             }
-            (LinkPurpose::Member, note @ (M::Sealed { .. } | M::Lookup(_)))
+            (LinkPurpose::Member, message @ (M::Sealed { .. } | M::Lookup(_)))
                 if self.is_controller() =>
             {
                 if self.check_receive_limit(link) {
                     // G-24: this bot signs the POLL, and would be convicted for a forged lookup.
-                    if let M::Lookup(lookup) = &note
+                    if let M::Lookup(lookup) = &message
                         && (lookup.requester != peer || !self.verify_lookup(lookup))
                     {
                         return Err(PeerError::BadSignature);
                     }
-                    self.route(&note);
+                    self.route(&message);
                 }
             }
             (LinkPurpose::Member, M::Renew { version, round }) => {
@@ -525,7 +543,10 @@ impl Cluster {
             (LinkPurpose::Member, M::Equivocation(directories)) => {
                 self.handle_equivocation(directories)
             }
-            (LinkPurpose::EntryPoint | LinkPurpose::Member, _) => {}
+            // G-3: between members, a message that no longer applies is not a violation.
+            (LinkPurpose::EntryPoint | LinkPurpose::Member, _) => {
+                debug!(?link, %peer, "dropping message that does not apply in the current role");
+            }
             _ => return Err(PeerError::BadMessage),
         }
         Ok(())
@@ -562,7 +583,9 @@ impl Cluster {
             Timer::Applicant(key) => self.reject_applicant(key),
             Timer::PendingJoin(key) => self.finish_join(key, true),
             Timer::Session(friend) => self.lose_session(friend),
-            Timer::Poll(requester) => drop(self.polls.remove(&requester)),
+            Timer::Poll(requester) => {
+                self.polls.remove(&requester);
+            }
             Timer::Lookup => self.finish_lookup(),
             Timer::Election => self.handle_election_timer(),
             Timer::Leaderless => self.leave_cluster(),

@@ -8,6 +8,12 @@ use core::net::{IpAddr, SocketAddr};
 use core::time::Duration;
 
 use bytes::Bytes;
+use interbot::macros::debug;
+use interbot::protocol::link::CloseCode;
+use interbot::util::address::share_source_prefix;
+use interbot::util::backoff;
+use interbot::util::token_bucket::{Rate, TokenBucket};
+use interbot::{BotId, LinkId, Now};
 use subtle::ConstantTimeEq;
 
 use super::events::{ClusterAction, ClusterEvent, Incoming};
@@ -15,13 +21,6 @@ use super::joining::JoinState;
 use super::key_lookup::MAX_BALLOTS;
 use super::message::ClusterMessage;
 use super::{Cluster, Timer};
-use interbot::BotId;
-use interbot::LinkId;
-use interbot::Now;
-use interbot::protocol::link::CloseCode;
-use interbot::util::address::share_source_prefix;
-use interbot::util::backoff;
-use interbot::util::token_bucket::{Rate, TokenBucket};
 
 /// The timeout of a dial, and the lifetime of a link that serves a single exchange.
 const SHORT_LINK_TIMEOUT: Duration = Duration::from_secs(15);
@@ -29,11 +28,13 @@ const SHORT_LINK_TIMEOUT: Duration = Duration::from_secs(15);
 const MAX_REDIAL_DELAY: Duration = Duration::from_secs(60);
 /// Number of outbound links to other controllers that a controller maintains.
 const TARGET_CONTROLLER_LINKS: usize = 3;
+/// Maximum number of controller links up to which a controller accepts inbound ones.
 const MAX_CONTROLLER_LINKS: usize = 16;
 /// Maximum number of controllers linked to a relay, which is enough for two million bots.
 const MAX_CLUSTERS: usize = 65_536;
 /// Maximum number of applicants that a relay accepts per [`SHORT_LINK_TIMEOUT`].
 const MAX_APPLICANTS: usize = 512;
+/// Maximum number of applicants per source prefix that a relay accepts per [`SHORT_LINK_TIMEOUT`].
 const MAX_APPLICANTS_PER_PREFIX: usize = 8;
 /// Maximum number of members, of inbound controller links, and of voter links per source prefix.
 pub(super) const MAX_PER_PREFIX: usize = 4;
@@ -44,6 +45,7 @@ const MEMBER_RECEIVE_RATE: Rate = Rate {
     per_second: 1,
     burst: 30,
 };
+/// Rate limit for broadcasts from another controller, and for requests from the relay (G-18).
 const FORWARDED_RECEIVE_RATE: Rate = Rate {
     per_second: 200,
     burst: 2_000,
@@ -62,12 +64,15 @@ pub(super) enum LinkPurpose {
     JoinRequest,
     /// This bot is an applicant, and the peer is its entry point.
     EntryPoint,
+    /// This bot is an entry point, and the peer is an applicant that waits for the directory.
     Applicant,
     /// This bot verifies the peer's key for a poll by completing a handshake (G-25).
     Probe,
+    /// The peer is a friend, and the link carries texts (G-21).
     Friend,
     /// This bot delivers a ballot to the requester of a key lookup.
     Ballot,
+    /// The peer delivers a ballot for this bot's key lookup.
     Voter,
 }
 
@@ -92,7 +97,9 @@ impl Cluster {
     /// Returns the close code with which the host must refuse the connection.
     pub fn handle_incoming(&mut self, now: Now, incoming: &Incoming) -> Result<LinkId, CloseCode> {
         self.advance_clock(now);
-        let (purpose, port) = self.authorize(incoming)?;
+        let (purpose, port) = self.authorize(incoming).inspect_err(|code| {
+            debug!(peer = %incoming.key, ?code, "refusing inbound link");
+        })?;
         self.resolve_duplicate(incoming.key, purpose, false)?;
         let link = self.add_link(
             incoming.key,
@@ -101,6 +108,7 @@ impl Cluster {
             false,
         );
         self.open_link(link, incoming.round_trip);
+        // G-1: credentials of 64 bytes are an arrival signature.
         if let Ok(arrival) = incoming.credentials[..].try_into() {
             self.handle_applicant_link(link, incoming.key, arrival);
         }
@@ -115,6 +123,7 @@ impl Cluster {
         if self.links.contains_key(&link) {
             self.open_link(link, round_trip);
         } else {
+            debug!(?link, "closing link whose dial was cancelled");
             self.outbox.push_back(ClusterAction::Close {
                 link,
                 code: CloseCode::GoingAway,
@@ -262,8 +271,8 @@ impl Cluster {
 
     /// Returns `true` if address checks are enabled and both addresses count towards the same
     /// per-prefix limit.
-    pub(super) fn shares_prefix(&self, one: IpAddr, other: IpAddr) -> bool {
-        self.config.checks_addresses && share_source_prefix(one, other)
+    pub(super) fn shares_prefix(&self, first: IpAddr, second: IpAddr) -> bool {
+        self.config.checks_addresses && share_source_prefix(first, second)
     }
 
     /// Closes an existing link with the same peer and purpose, or fails if that link takes
@@ -288,6 +297,7 @@ impl Cluster {
             return Ok(());
         };
         if link_state.is_dialled != is_dialled && (self.own_id < peer) != is_dialled {
+            debug!(%peer, ?purpose, "keeping the link that the lower id dialled");
             return Err(CloseCode::AlreadyConnected);
         }
         self.close(*old, CloseCode::Replaced);
@@ -304,14 +314,12 @@ impl Cluster {
         self.last_link += 1;
         let (link, now) = (LinkId(self.last_link), self.now.instant);
         let is_forwarding = matches!(purpose, LinkPurpose::Controller | LinkPurpose::Relay);
-        let receive_limit = TokenBucket::new(
-            if is_forwarding {
-                FORWARDED_RECEIVE_RATE
-            } else {
-                MEMBER_RECEIVE_RATE
-            },
-            now,
-        );
+        let rate = if is_forwarding {
+            FORWARDED_RECEIVE_RATE
+        } else {
+            MEMBER_RECEIVE_RATE
+        };
+        let receive_limit = TokenBucket::new(rate, now);
         self.links.insert(
             link,
             ClusterLink {
@@ -337,10 +345,8 @@ impl Cluster {
         credentials: &[u8],
     ) {
         if self.resolve_duplicate(peer, purpose, true).is_ok() {
-            let (link, credentials) = (
-                self.add_link(peer, purpose, address, true),
-                Bytes::copy_from_slice(credentials),
-            );
+            let link = self.add_link(peer, purpose, address, true);
+            let credentials = Bytes::copy_from_slice(credentials);
             self.outbox.push_back(ClusterAction::Dial {
                 link,
                 peer,
@@ -370,12 +376,14 @@ impl Cluster {
             LinkPurpose::Member => self.handle_member_link_up(link, peer),
             LinkPurpose::Controller => self.handle_controller_link_up(link, round_trip),
             LinkPurpose::Relay if self.membership.is_none() => {
+                // G-6: every JOIN has a fresh nonce.
                 self.random.fill(&mut self.join_nonce);
                 let (port, name, nonce) =
                     (self.config.port, self.config.name.clone(), self.join_nonce);
                 self.send(link, &ClusterMessage::Join { port, name, nonce });
             }
             LinkPurpose::Probe => {
+                // G-25: the handshake has proved the subject's key, which is all that was needed.
                 self.close(link, CloseCode::GoingAway);
                 self.dial_requesters(peer);
             }
@@ -392,27 +400,30 @@ impl Cluster {
         };
         match link_state.purpose {
             LinkPurpose::Member if refused == Some(CloseCode::UnknownMember) => {
-                let is_controller = |membership: &super::membership::ClusterMembership| {
-                    membership.signed.directory.controller == link_state.peer
-                };
+                let is_from_controller = self
+                    .directory()
+                    .is_some_and(|directory| directory.controller == link_state.peer);
                 // The controller does not know this bot. It may have lost its stored state, so give
                 // the backup two lease durations to take over before leaving.
                 let remaining = self
                     .timers
                     .get(Timer::Leaderless)
-                    .map(|at| at.since(self.now.instant));
-                if self.membership.as_deref().is_some_and(is_controller)
+                    .map(|deadline| deadline.since(self.now.instant));
+                if is_from_controller
                     && remaining.is_none_or(|remaining| remaining < self.config.lease * 8)
                 {
                     return self.leave_cluster();
                 }
             }
-            LinkPurpose::JoinRequest => drop(self.pending_joins.remove(&link_state.peer)),
+            LinkPurpose::JoinRequest => {
+                self.pending_joins.remove(&link_state.peer);
+            }
             LinkPurpose::EntryPoint => return self.dial_next_entry_point(),
             LinkPurpose::Friend => return self.handle_friend_link_down(link_state.peer),
             // Forget an unreachable controller. CONTROLLERS messages will supply others.
             LinkPurpose::Controller if !link_state.is_open => {
-                return drop(self.known_controllers.remove(&link_state.peer));
+                self.known_controllers.remove(&link_state.peer);
+                return;
             }
             _ => {}
         }
@@ -426,6 +437,7 @@ impl Cluster {
         }
     }
 
+    /// Delays the next dial to `peer`, with exponential backoff.
     pub(super) fn schedule_redial(&mut self, peer: BotId) {
         let failures = self.dial_failures.entry(peer).or_default();
         let wait = backoff::delay(
@@ -441,7 +453,8 @@ impl Cluster {
 
     /// Closes a link without scheduling a redial.
     pub(super) fn close(&mut self, link: LinkId, code: CloseCode) {
-        if self.remove_link(link).is_some() {
+        if let Some(link_state) = self.remove_link(link) {
+            debug!(?link, peer = %link_state.peer, purpose = ?link_state.purpose, ?code, "closing link");
             self.outbox.push_back(ClusterAction::Close { link, code });
         }
     }
@@ -457,6 +470,7 @@ impl Cluster {
 
     /// Closes a link that has timed out, and handles it as a failure.
     pub(super) fn time_out_link(&mut self, link: LinkId) {
+        debug!(?link, "closing link that timed out");
         self.outbox.push_back(ClusterAction::Close {
             link,
             code: CloseCode::Timeout,
@@ -492,15 +506,14 @@ impl Cluster {
             .relay
             .map(|(key, address)| (key, address, LinkPurpose::Relay));
         let Some(membership) = &self.membership else {
-            return relay
-                .filter(|_| matches!(self.join_state, JoinState::ContactingRelay))
-                .into_iter()
-                .collect();
+            return match (relay, &self.join_state) {
+                (Some(relay), JoinState::ContactingRelay) => [relay].into(),
+                _ => Vec::new(),
+            };
         };
-        let (directory, is_controller) = (
-            &membership.signed.directory,
-            membership.election.is_controller(),
-        );
+        let directory = &membership.signed.directory;
+        let is_controller = membership.election.is_controller();
+        // G-2: an ordinary member links only to the controller and the backup.
         let dials_all =
             membership.election.is_candidate() || directory.is_controller_or_backup(&self.own_id);
         let others = directory.members.iter().filter(|member| {
@@ -520,8 +533,8 @@ impl Cluster {
             let others = self.known_controllers.values().filter(|member| {
                 controller_links().all(|link_state| link_state.peer != member.key)
             });
-            // Count only outbound links, because an attacker could eclipse this bot with inbound
-            // ones.
+            // G-20: count only outbound links, because an attacker could eclipse this bot with
+            // inbound ones.
             let missing = TARGET_CONTROLLER_LINKS.saturating_sub(
                 controller_links()
                     .filter(|link_state| link_state.is_dialled)
@@ -554,7 +567,7 @@ impl Cluster {
                 .as_ref()
                 .is_some_and(|membership| membership.signed.directory.get(key).is_some())
         };
-        let obsolete = |link_state: &ClusterLink| match link_state.purpose {
+        let is_obsolete = |link_state: &ClusterLink| match link_state.purpose {
             LinkPurpose::Member => {
                 link_state.is_dialled && !is_desired(link_state) || !is_member(&link_state.peer)
             }
@@ -565,12 +578,12 @@ impl Cluster {
         let obsolete: Vec<LinkId> = self
             .links
             .iter()
-            .filter(|(_, link_state)| obsolete(link_state))
+            .filter(|(_, link_state)| is_obsolete(link_state))
             .map(|(link, _)| *link)
             .collect();
-        obsolete
-            .into_iter()
-            .for_each(|link| self.close(link, CloseCode::GoingAway));
+        for link in obsolete {
+            self.close(link, CloseCode::GoingAway);
+        }
         for (key, address, purpose) in desired {
             let has_link = self
                 .links
@@ -583,6 +596,7 @@ impl Cluster {
                 && self.expects_dial_from(&key)
                 && !self.dial_failures.contains_key(&key)
             {
+                // G-2: give the member a sixth of the lease to dial first.
                 self.dial_failures.insert(key, 0);
                 self.timers.set(
                     Timer::Redial(key),
@@ -624,8 +638,13 @@ impl Cluster {
     /// Takes a token from the link's rate limit. Returns `false` if none is left.
     pub(super) fn check_receive_limit(&mut self, link: LinkId) -> bool {
         let now = self.now.instant;
-        self.links
+        let is_allowed = self
+            .links
             .get_mut(&link)
-            .is_some_and(|link_state| link_state.receive_limit.try_consume(now))
+            .is_some_and(|link_state| link_state.receive_limit.try_consume(now));
+        if !is_allowed {
+            debug!(?link, "dropping message that exceeds the link's rate limit");
+        }
+        is_allowed
     }
 }

@@ -9,6 +9,11 @@ use alloc::vec::Vec;
 use core::net::SocketAddr;
 
 use bytes::Bytes;
+use interbot::macros::{debug, trace, warn};
+use interbot::protocol::link::PeerError;
+use interbot::storage;
+use interbot::util::address::is_public;
+use interbot::{BotId, Instant, LinkId};
 
 use super::directory::{
     ClusterMember, Directory, DirectoryVersion, SignedDirectory, SignedVote, vote_bytes,
@@ -19,18 +24,18 @@ use super::joining::JoinState;
 use super::links::{ClusterLink, LinkPurpose};
 use super::message::{Applicant, ClusterMessage};
 use super::{AfterPersist, Cluster, MEMBERSHIP_KEY, Timer};
-use interbot::BotId;
-use interbot::Instant;
-use interbot::LinkId;
-use interbot::protocol::link::PeerError;
-use interbot::storage;
-use interbot::util::address::is_public;
 
 /// Number of lease durations without an ACK after which a member is removed (G-16).
 const REMOVAL_LEASES: u32 = 5;
 
 /// The version and digest of a directory.
 pub(super) type DirectoryStamp = (DirectoryVersion, [u8; 8]);
+
+impl SignedDirectory {
+    fn stamp(&self) -> DirectoryStamp {
+        (self.directory.version, self.digest())
+    }
+}
 
 /// The state of a bot that is a member of a cluster.
 pub(super) struct ClusterMembership {
@@ -124,16 +129,16 @@ impl ClusterMembership {
         {
             next.members.remove(index);
         } else if let Some((key, _)) = self.arrivals.first_key_value() {
-            next.members.extend(
-                self.expected
-                    .get(key)
-                    .map(|applicant| applicant.member.clone()),
-            );
-        } else if let Some(moved) = moved {
-            next.members
+            if let Some(applicant) = self.expected.get(key) {
+                next.members.push(applicant.member.clone());
+            }
+        } else if let Some(moved) = moved
+            && let Some(member) = next
+                .members
                 .iter_mut()
-                .filter(|member| member.key == moved.key)
-                .for_each(|member| *member = moved.clone());
+                .find(|member| member.key == moved.key)
+        {
+            *member = moved;
         }
         let others = || {
             next.members
@@ -141,6 +146,7 @@ impl ClusterMembership {
                 .map(|member| member.key)
                 .filter(|key| *key != next.controller)
         };
+        // Keep a responsive backup. Otherwise prefer the oldest responsive member.
         let backup = next
             .backup
             .filter(|key| next.get(key).is_some() && self.is_responsive(now, key));
@@ -157,11 +163,9 @@ impl ClusterMembership {
 impl Cluster {
     /// Becomes a member of the cluster, or its controller if this bot has just created it.
     pub(super) fn enter_cluster(&mut self, signed_directory: SignedDirectory, is_controller: bool) {
-        let (now, lease, keys) = (
-            self.now.instant,
-            Lease::new(self.config.lease),
-            signed_directory.directory.keys(),
-        );
+        let now = self.now.instant;
+        let lease = Lease::new(self.config.lease);
+        let keys = signed_directory.directory.keys();
         let vote = is_controller.then_some(self.own_id);
         let election = Election::new(
             self.own_id,
@@ -172,10 +176,7 @@ impl Cluster {
             is_controller,
         );
         self.join_state = JoinState::Idle;
-        let stored = (
-            signed_directory.directory.version,
-            signed_directory.digest(),
-        );
+        let stored = signed_directory.stamp();
         self.membership = Some(ClusterMembership::new(signed_directory, election, now).into());
         self.persist_membership(AfterPersist::AnnounceDirectory(stored));
         self.reset_leaderless_timer();
@@ -184,6 +185,7 @@ impl Cluster {
 
     /// Leaves the cluster and starts joining another.
     pub(super) fn leave_cluster(&mut self) {
+        debug!("leaving the cluster");
         self.membership = None;
         self.timers.set(Timer::Leaderless, None);
         self.join_state = JoinState::ContactingRelay;
@@ -226,31 +228,20 @@ impl Cluster {
         else {
             return None;
         };
-        let (term, vote) = (
-            Term(u64::from_be_bytes(*term)),
-            Some(*vote).filter(|vote| *vote != [0; 32]),
-        );
-        let (now, lease, version) = (
-            self.now.instant,
-            Lease::new(self.config.lease),
-            signed_directory.directory.version,
-        );
+        let term = Term(u64::from_be_bytes(*term));
+        let vote = (*vote != [0; 32]).then_some(BotId::from_bytes_unchecked(*vote));
+        let now = self.now.instant;
+        let lease = Lease::new(self.config.lease);
+        let version = signed_directory.directory.version;
         let is_controller =
             signed_directory.directory.controller == self.own_id && version.term == term;
-        let election = Election::new(
-            self.own_id,
-            lease,
-            now,
-            term,
-            vote.map(BotId::from_bytes_unchecked),
-            is_controller,
-        );
+        let election = Election::new(self.own_id, lease, now, term, vote, is_controller);
         self.address = signed_directory
             .directory
             .get(&self.own_id)
             .map(|entry| entry.address);
         let mut membership = ClusterMembership::new(*signed_directory, election, now);
-        membership.stored = (version, membership.signed.digest());
+        membership.stored = membership.signed.stamp();
         membership.last_seen.insert(self.own_id, (now, version));
         self.membership = Some(membership.into());
         self.reset_leaderless_timer();
@@ -290,7 +281,10 @@ impl Cluster {
     /// Returns the updated entry of a member that has connected from a new address, if there is
     /// one. A private address never replaces a public one (G-29).
     fn moved_member(&self) -> Option<ClusterMember> {
-        let directory = self.directory().filter(|_| self.config.checks_addresses)?;
+        if !self.config.checks_addresses {
+            return None;
+        }
+        let directory = self.directory()?;
         let is_inbound_member = |link_state: &&ClusterLink| {
             link_state.purpose == LinkPurpose::Member
                 && link_state.is_open
@@ -300,10 +294,8 @@ impl Cluster {
             .values()
             .filter(is_inbound_member)
             .find_map(|link_state| {
-                let (member, ip) = (
-                    directory.get(&link_state.peer)?,
-                    link_state.address.ip().to_canonical(),
-                );
+                let member = directory.get(&link_state.peer)?;
+                let ip = link_state.address.ip().to_canonical();
                 let has_moved =
                     ip != member.address.ip() && (is_public(ip) || !is_public(member.address.ip()));
                 let address = SocketAddr::new(ip, member.address.port());
@@ -323,14 +315,9 @@ impl Cluster {
 
     /// Replaces the current directory with a newer one, persists it, and emits the changes.
     fn adopt_directory(&mut self, signed_directory: SignedDirectory) {
-        let (now, keys, stored) = (
-            self.now.instant,
-            signed_directory.directory.keys(),
-            (
-                signed_directory.directory.version,
-                signed_directory.digest(),
-            ),
-        );
+        let now = self.now.instant;
+        let keys = signed_directory.directory.keys();
+        let stored = signed_directory.stamp();
         let Some(membership) = &mut self.membership else {
             return;
         };
@@ -342,13 +329,15 @@ impl Cluster {
         membership.election.follow(now, controller, stored.0.term);
         let before = core::mem::replace(&mut membership.signed, signed_directory).directory;
         membership.last_seen.retain(|key, _| keys.contains(key));
-        keys.iter().for_each(|key| {
-            _ = membership
+        for key in &keys {
+            membership
                 .last_seen
                 .entry(*key)
-                .or_insert((now, DirectoryVersion::default()))
-        });
-        keys.iter().for_each(|key| self.forget_applicant(key));
+                .or_insert((now, DirectoryVersion::default()));
+        }
+        for key in &keys {
+            self.forget_applicant(key);
+        }
         self.persist_membership(AfterPersist::AnnounceDirectory(stored));
         if before.controller != controller {
             self.notify(ClusterEvent::ControllerChanged(controller));
@@ -403,6 +392,7 @@ impl Cluster {
         };
         let (old, next) = (&membership.signed.directory, &new.directory);
         if next.cluster != old.cluster {
+            debug!(?link, "dropping DIRECTORY of another cluster");
             return Ok(());
         }
         let (known, received) = (old.version, next.version);
@@ -410,12 +400,20 @@ impl Cluster {
         let is_successor = received > known
             && (is_same_term || received.term > known.term && self.verify_election(&new));
         if is_same_term && received == known && new.bytes != membership.signed.bytes {
+            // G-17: the controller signed two different directories for one version.
             let directories = [membership.signed.clone(), new];
             self.convict_controller(&ClusterMessage::Equivocation(directories.into()));
         } else if is_successor && next.get(&self.own_id).is_none() {
             self.leave_cluster();
         } else if is_successor {
             self.adopt_directory(new);
+        } else {
+            trace!(
+                ?link,
+                ?known,
+                ?received,
+                "dropping DIRECTORY that is not newer or not elected"
+            );
         }
         Ok(())
     }
@@ -433,6 +431,7 @@ impl Cluster {
         membership.last_seen.insert(own_id, (now, stored.0));
         let directory = &membership.signed.directory;
         if directory.version != stored.0 {
+            // A newer directory is being written, and is announced in place of this one.
             return;
         }
         let (is_controller, backup) = (directory.controller == own_id, directory.backup);
@@ -445,6 +444,7 @@ impl Cluster {
         {
             let last_seen = membership.last_seen.get(&link_state.peer);
             if link_state.purpose == LinkPurpose::Applicant && last_seen.is_some() {
+                // G-7: the applicant is now a member, and its entry point sends it the directory.
                 link_state.purpose = LinkPurpose::Member;
                 self.timers.set(Timer::Link(*link), None);
                 recipients.push(*link);
@@ -455,16 +455,17 @@ impl Cluster {
                 recipients.push(*link);
             }
         }
-        recipients
-            .into_iter()
-            .for_each(|link| self.send_bytes(link, bytes.clone()));
+        for link in recipients {
+            self.send_bytes(link, bytes.clone());
+        }
         if is_controller {
             self.send_controllers_to_backup();
         } else {
-            let ack = self.ack(0);
-            backup
-                .into_iter()
-                .for_each(|backup| _ = self.send_to_member(&backup, &ack));
+            // The backup compares the digest with its own, to detect equivocation (G-17).
+            if let Some(backup) = backup {
+                let ack = self.ack(0);
+                self.send_to_member(&backup, &ack);
+            }
             self.acknowledge_round();
         }
     }
@@ -501,21 +502,17 @@ impl Cluster {
         let Some(controller) = self.directory().map(|directory| directory.controller) else {
             return;
         };
-        let identity = |signed_directory: &SignedDirectory| {
-            (
-                signed_directory.directory.cluster,
-                signed_directory.directory.version,
-            )
+        let [first, second] = &*directories;
+        let conflicts = first.directory.cluster == second.directory.cluster
+            && first.directory.version == second.directory.version
+            && first.bytes != second.bytes;
+        let is_authentic = |signed: &SignedDirectory| {
+            signed.directory.controller == controller && self.verify_directory(signed)
         };
-        let are_authentic = directories.iter().all(|signed_directory| {
-            signed_directory.directory.controller == controller
-                && self.verify_directory(signed_directory)
-        });
-        if are_authentic
-            && identity(&directories[0]) == identity(&directories[1])
-            && directories[0].bytes != directories[1].bytes
-        {
+        if is_authentic(first) && is_authentic(second) && conflicts {
             self.convict_controller(&ClusterMessage::Equivocation(directories));
+        } else {
+            debug!("dropping EQUIVOCATION that proves nothing about the current controller");
         }
     }
 
@@ -526,8 +523,9 @@ impl Cluster {
             return;
         };
         let controller = membership.signed.directory.controller;
-        if controller != self.own_id && membership.convicted.replace(controller) != Some(controller)
-        {
+        if controller != self.own_id && membership.convicted != Some(controller) {
+            warn!(%controller, "controller is proved to be Byzantine");
+            membership.convicted = Some(controller);
             self.send_to_members(proof);
             self.notify(ClusterEvent::ControllerMisbehaved(controller));
         }

@@ -7,19 +7,19 @@ use core::net::SocketAddr;
 use core::ops::RangeInclusive;
 
 use bytes::{Bytes, BytesMut};
+use interbot::BotId;
+use interbot::crypto::{SEALED_BOX_OVERHEAD, is_wire_key};
+use interbot::wire::number::cluster::{
+    ACK, AVAILABILITY, BALLOT, CONTROLLERS, DIRECTORY, EQUIVOCATION, EXPECT, JOIN, JOIN_STATUS,
+    LOOKUP, POLL, REFERRAL, RENEW, REQUEST_VOTE, SEALED, STALE_TERM, TEXT, VOTE,
+};
+use interbot::wire::{CborError, CborReader, CborWriter, DecodeError, FixedReader};
 
 use super::directory::{
     ClusterId, ClusterMember, DirectoryVersion, MAX_CLUSTER_SIZE, SignedDirectory, address_bytes,
     read_address, sanitize_name,
 };
 use super::election::Term;
-use interbot::BotId;
-use interbot::crypto::{SEALED_BOX_OVERHEAD, is_wire_key};
-use interbot::wire::number::cluster::{
-    BALLOT, CONTROLLERS, DIRECTORY, ENTRY, EXPECT, HELD, INQUIRY, JOIN, LATER, LIE, PARCEL, POLL,
-    RENEW, ROOM, STAND, STATUS, TEXT, VOTE,
-};
-use interbot::wire::{CborError, CborReader, CborWriter, DecodeError, FixedReader};
 
 /// Maximum length of a text between friends, in bytes.
 pub const MAX_TEXT_LEN: usize = 4096;
@@ -78,10 +78,10 @@ impl KeyLookup {
     fn read(bytes: &[u8], signature: [u8; 64]) -> Result<Self, DecodeError> {
         let mut r = FixedReader::new(bytes);
         let (requester, address, password) = (*r.array()?, read_address(&mut r)?, *r.array()?);
-        let handle = core::str::from_utf8(r.rest())
-            .ok()
-            .filter(|_| is_wire_key(&requester))
-            .ok_or(DecodeError)?;
+        if !is_wire_key(&requester) {
+            return Err(DecodeError);
+        }
+        let handle = core::str::from_utf8(r.rest()).map_err(|_| DecodeError)?;
         let lookup = Self::new(
             BotId::from_bytes_unchecked(requester),
             address,
@@ -110,6 +110,7 @@ pub(super) struct Applicant {
     pub(super) nonce: [u8; 16],
 }
 
+/// A message of the cluster protocol. Section 4 of the specification lists them all.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum ClusterMessage {
     /// Applicant to relay: requests a referral. `port` is the applicant's listening port.
@@ -241,9 +242,12 @@ fn read_bounded<'a>(
     r: &mut CborReader<'a>,
     lengths: RangeInclusive<usize>,
 ) -> Result<&'a [u8], CborError> {
-    Some(r.bytes()?)
-        .filter(|bytes| lengths.contains(&bytes.len()))
-        .ok_or(CborError::OutOfRange)
+    let bytes = r.bytes()?;
+    if lengths.contains(&bytes.len()) {
+        Ok(bytes)
+    } else {
+        Err(CborError::OutOfRange)
+    }
 }
 
 impl ClusterMessage {
@@ -252,27 +256,25 @@ impl ClusterMessage {
         let r = &mut CborReader::new(bytes);
         let message = match (r.array()?, r.uint()?) {
             (4, JOIN) => {
-                let (port, name) = (
-                    u16::try_from(r.uint()?).map_err(|_| CborError::OutOfRange)?,
-                    r.bytes()?,
-                );
-                let name = core::str::from_utf8(name)
-                    .ok()
-                    .filter(|name| sanitize_name(name) == *name);
+                let port = u16::try_from(r.uint()?).map_err(|_| CborError::OutOfRange)?;
+                let name = core::str::from_utf8(r.bytes()?).map_err(|_| CborError::OutOfRange)?;
+                if sanitize_name(name) != name {
+                    return Err(CborError::OutOfRange);
+                }
                 Self::Join {
                     port,
-                    name: name.ok_or(CborError::OutOfRange)?.into(),
+                    name: name.into(),
                     nonce: *r.byte_array()?,
                 }
             }
-            (3, ROOM) => Self::Availability(read_applicant(r)?),
-            (4, ENTRY) => Self::Referral {
+            (3, AVAILABILITY) => Self::Availability(read_applicant(r)?),
+            (4, REFERRAL) => Self::Referral {
                 applicant: read_member(r)?,
                 controller: read_key(r)?,
                 entry_points: read_members(r, MAX_ENTRY_POINTS)?,
             },
             (3, EXPECT) => Self::Expect(read_applicant(r)?),
-            (4, STATUS) => {
+            (4, JOIN_STATUS) => {
                 let (applicant, controller, signature) = (read_key(r)?, read_key(r)?, r.bytes()?);
                 let signature = match signature {
                     [] => None,
@@ -289,12 +291,12 @@ impl ClusterMessage {
                 version: read_version(r)?,
                 round: read_round(r)?,
             },
-            (4, HELD) => Self::Ack {
+            (4, ACK) => Self::Ack {
                 version: read_version(r)?,
                 digest: *r.byte_array()?,
                 round: read_round(r)?,
             },
-            (3, STAND) => Self::RequestVote {
+            (3, REQUEST_VOTE) => Self::RequestVote {
                 term: read_term(r)?,
                 version: read_version(r)?,
             },
@@ -302,15 +304,15 @@ impl ClusterMessage {
                 term: read_term(r)?,
                 signature: *r.byte_array()?,
             },
-            (2, LATER) => Self::StaleTerm {
+            (2, STALE_TERM) => Self::StaleTerm {
                 term: read_term(r)?,
             },
             (2, CONTROLLERS) => Self::Controllers(read_members(r, MAX_LISTED_CONTROLLERS)?),
-            (3, PARCEL) => Self::Sealed {
+            (3, SEALED) => Self::Sealed {
                 to: read_key(r)?,
                 sealed: bytes.slice_ref(read_bounded(r, SEALED_BOX_OVERHEAD..=MAX_SEALED_LEN)?),
             },
-            (3, INQUIRY) => Self::Lookup(read_lookup(r)?),
+            (3, LOOKUP) => Self::Lookup(read_lookup(r)?),
             (4, POLL) => Self::Poll(read_lookup(r)?, *r.byte_array()?),
             (4, BALLOT) => {
                 let (cluster, members, key) = (ClusterId(*r.byte_array()?), r.u8()?, read_key(r)?);
@@ -324,7 +326,7 @@ impl ClusterMessage {
                 }
             }
             (2, TEXT) => Self::Text(bytes.slice_ref(read_bounded(r, 0..=MAX_TEXT_LEN)?)),
-            (5, LIE) => Self::Equivocation(Box::new([
+            (5, EQUIVOCATION) => Self::Equivocation(Box::new([
                 read_directory(r, false)?,
                 read_directory(r, false)?,
             ])),
@@ -346,7 +348,7 @@ impl ClusterMessage {
                 .bytes(nonce),
             Self::Availability(Applicant { member, nonce }) => w
                 .array(3)
-                .uint(ROOM)
+                .uint(AVAILABILITY)
                 .bytes(&encode_members([member]))
                 .bytes(nonce),
             Self::Referral {
@@ -355,7 +357,7 @@ impl ClusterMessage {
                 entry_points,
             } => w
                 .array(4)
-                .uint(ENTRY)
+                .uint(REFERRAL)
                 .bytes(&encode_members([applicant]))
                 .bytes(controller.as_bytes())
                 .bytes(&encode_members(entry_points)),
@@ -373,7 +375,7 @@ impl ClusterMessage {
                     .as_ref()
                     .map_or(&[][..], |signature| &signature[..]);
                 w.array(4)
-                    .uint(STATUS)
+                    .uint(JOIN_STATUS)
                     .bytes(applicant.as_bytes())
                     .bytes(controller.as_bytes())
                     .bytes(signature)
@@ -395,13 +397,13 @@ impl ClusterMessage {
                 round,
             } => w
                 .array(4)
-                .uint(HELD)
+                .uint(ACK)
                 .bytes(&version.to_bytes())
                 .bytes(digest)
                 .uint((*round).into()),
             Self::RequestVote { term, version } => w
                 .array(3)
-                .uint(STAND)
+                .uint(REQUEST_VOTE)
                 .bytes(&term.0.to_be_bytes())
                 .bytes(&version.to_bytes()),
             Self::Vote { term, signature } => w
@@ -409,17 +411,17 @@ impl ClusterMessage {
                 .uint(VOTE)
                 .bytes(&term.0.to_be_bytes())
                 .bytes(signature),
-            Self::StaleTerm { term } => w.array(2).uint(LATER).bytes(&term.0.to_be_bytes()),
+            Self::StaleTerm { term } => w.array(2).uint(STALE_TERM).bytes(&term.0.to_be_bytes()),
             Self::Controllers(controllers) => w
                 .array(2)
                 .uint(CONTROLLERS)
                 .bytes(&encode_members(controllers)),
             Self::Sealed { to, sealed } => {
-                w.array(3).uint(PARCEL).bytes(to.as_bytes()).bytes(sealed)
+                w.array(3).uint(SEALED).bytes(to.as_bytes()).bytes(sealed)
             }
             Self::Lookup(lookup) => w
                 .array(3)
-                .uint(INQUIRY)
+                .uint(LOOKUP)
                 .bytes(&lookup.to_bytes())
                 .bytes(&lookup.signature),
             Self::Poll(lookup, signature) => w
@@ -440,11 +442,13 @@ impl ClusterMessage {
                 .bytes(key.as_bytes()),
             Self::Text(text) => w.array(2).uint(TEXT).bytes(text),
             Self::Equivocation(directories) => {
-                w.array(5).uint(LIE);
-                directories.iter().fold(&mut w, |w, signed_directory| {
-                    w.bytes(&signed_directory.bytes)
-                        .bytes(&signed_directory.signature)
-                })
+                let [first, second] = &**directories;
+                w.array(5)
+                    .uint(EQUIVOCATION)
+                    .bytes(&first.bytes)
+                    .bytes(&first.signature)
+                    .bytes(&second.bytes)
+                    .bytes(&second.signature)
             }
         };
         out.freeze()

@@ -9,13 +9,14 @@ use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::time::Duration;
 
+use interbot::macros::debug;
+use interbot::protocol::link::CloseCode;
+use interbot::{BotId, LinkId};
+
 use super::directory::ClusterMember;
 use super::links::LinkPurpose;
 use super::message::{Applicant, ClusterMessage, MAX_LISTED_CONTROLLERS};
 use super::{Cluster, Timer};
-use interbot::BotId;
-use interbot::LinkId;
-use interbot::protocol::link::CloseCode;
 
 /// How long the relay waits for the controllers to respond to AVAILABILITY.
 const AVAILABILITY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -39,12 +40,12 @@ impl Cluster {
             .get(&link)
             .filter(|link_state| !self.pending_joins.contains_key(&link_state.peer))
         else {
+            debug!(?link, "dropping repeated JOIN");
             return;
         };
-        let (key, address) = (
-            link_state.peer,
-            SocketAddr::new(link_state.address.ip().to_canonical(), port),
-        );
+        // G-4: use the observed IP address, so that an applicant cannot claim another.
+        let key = link_state.peer;
+        let address = SocketAddr::new(link_state.address.ip().to_canonical(), port);
         let applicant = ClusterMember { key, address, name };
         let awaited: BTreeSet<LinkId> = self
             .links_of(LinkPurpose::Controller)
@@ -56,9 +57,9 @@ impl Cluster {
             nonce,
         })
         .encode();
-        awaited
-            .iter()
-            .for_each(|controller| self.send_bytes(*controller, request.clone()));
+        for controller in &awaited {
+            self.send_bytes(*controller, request.clone());
+        }
         self.pending_joins.insert(
             key,
             PendingJoin {
@@ -89,6 +90,7 @@ impl Cluster {
             .get_mut(&key)
             .filter(|pending| pending.awaited.contains(&from))
         else {
+            debug!(%controller, "dropping late or unsolicited REFERRAL");
             return;
         };
         pending.awaited.remove(&from);
@@ -135,18 +137,17 @@ impl Cluster {
 
     /// Sends a random sample of the other linked controllers on the link `to`.
     pub(super) fn send_controllers(&mut self, to: LinkId) {
-        let known = self
+        let mut known: Vec<_> = self
             .links
             .iter()
-            .filter(|(link, link_state)| **link != to && link_state.is_open);
-        let known = known.filter(|(_, link_state)| link_state.purpose == LinkPurpose::Controller);
-        let to_member = |(key, address): (BotId, SocketAddr)| ClusterMember {
-            key,
-            address,
-            name: String::new(),
-        };
-        let mut known: Vec<_> = known
-            .map(|(_, link_state)| to_member((link_state.peer, link_state.address)))
+            .filter(|(link, state)| {
+                **link != to && state.is_open && state.purpose == LinkPurpose::Controller
+            })
+            .map(|(_, state)| ClusterMember {
+                key: state.peer,
+                address: state.address,
+                name: String::new(),
+            })
             .collect();
         self.random
             .retain_sample(&mut known, MAX_LISTED_CONTROLLERS);

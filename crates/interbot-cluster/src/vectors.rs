@@ -4,6 +4,10 @@ use alloc::vec::Vec;
 use core::net::SocketAddr;
 
 use bytes::{Bytes, BytesMut};
+use interbot::crypto::{CryptoProvider, Random, RustCrypto, seal};
+use interbot::wire::CborWriter;
+use interbot::{BotId, CommunityId, Identity};
+use interbot_testkit::vectors::{check, hex};
 use serde_json::{Value, json};
 
 use super::directory::{
@@ -13,10 +17,6 @@ use super::directory::{
 use super::election::Term;
 use super::friends::FriendMessage;
 use super::message::{Applicant, ClusterMessage, KeyLookup};
-use interbot::crypto::{CryptoProvider, Random, RustCrypto, seal};
-use interbot::wire::CborWriter;
-use interbot::{BotId, CommunityId, Identity};
-use interbot_testkit::vectors::{check, hex};
 
 /// Returns the id of the key whose seed is 32 times the byte `number`.
 fn key(number: u8) -> BotId {
@@ -32,7 +32,7 @@ fn sign(number: u8, label: &str, bytes: &[u8]) -> [u8; 64] {
 }
 
 fn member(number: u8, address: &str, name: &str) -> ClusterMember {
-    let address: SocketAddr = address.parse().expect("an address");
+    let address: SocketAddr = address.parse().expect("the address is valid");
     ClusterMember {
         key: key(number),
         address,
@@ -70,9 +70,9 @@ fn sign_directory(directory: Directory, has_votes: bool) -> SignedDirectory {
 }
 
 fn lookup() -> KeyLookup {
-    let address = "192.0.2.4:7700".parse().expect("an address");
+    let address = "192.0.2.4:7700".parse().expect("the address is valid");
     let mut lookup = KeyLookup::new(key(4), address, [5; 16], &directory().members[0].handle())
-        .expect("a handle");
+        .expect("the handle is valid");
     lookup.signature = sign(4, "inquiry", &lookup.to_bytes());
     lookup
 }
@@ -108,7 +108,7 @@ fn messages() -> Vec<(&'static str, ClusterMessage)> {
         key(1).as_bytes(),
         &text,
     )
-    .expect("a key");
+    .expect("the key is valid");
     [
         (
             "JOIN",
@@ -126,9 +126,9 @@ fn messages() -> Vec<(&'static str, ClusterMessage)> {
                 nonce,
             },
         ),
-        ("ROOM", M::Availability(joining.clone())),
+        ("AVAILABILITY", M::Availability(joining.clone())),
         (
-            "ENTRY",
+            "REFERRAL",
             M::Referral {
                 applicant: applicant.clone(),
                 controller: key(2),
@@ -136,7 +136,7 @@ fn messages() -> Vec<(&'static str, ClusterMessage)> {
             },
         ),
         (
-            "ENTRY: no room",
+            "REFERRAL: no capacity",
             M::Referral {
                 applicant,
                 controller: key(2),
@@ -145,7 +145,7 @@ fn messages() -> Vec<(&'static str, ClusterMessage)> {
         ),
         ("EXPECT", M::Expect(joining)),
         (
-            "STATUS: it came",
+            "JOIN_STATUS: arrival",
             M::JoinStatus {
                 applicant: key(4),
                 controller: key(2),
@@ -153,7 +153,7 @@ fn messages() -> Vec<(&'static str, ClusterMessage)> {
             },
         ),
         (
-            "STATUS: it does not come",
+            "JOIN_STATUS: cancellation",
             M::JoinStatus {
                 applicant: key(4),
                 controller: key(2),
@@ -165,12 +165,12 @@ fn messages() -> Vec<(&'static str, ClusterMessage)> {
             M::Directory(sign_directory(directory(), true).into()),
         ),
         (
-            "DIRECTORY of a founder",
+            "DIRECTORY without votes",
             M::Directory(sign_directory(directory(), false).into()),
         ),
         ("RENEW", M::Renew { version, round: 7 }),
         (
-            "HELD",
+            "ACK",
             M::Ack {
                 version,
                 digest: sign_directory(directory(), true).digest(),
@@ -178,7 +178,7 @@ fn messages() -> Vec<(&'static str, ClusterMessage)> {
             },
         ),
         (
-            "STAND",
+            "REQUEST_VOTE",
             M::RequestVote {
                 term: Term(3),
                 version,
@@ -195,19 +195,19 @@ fn messages() -> Vec<(&'static str, ClusterMessage)> {
                 ),
             },
         ),
-        ("LATER", M::StaleTerm { term: Term(4) }),
+        ("STALE_TERM", M::StaleTerm { term: Term(4) }),
         (
             "CONTROLLERS",
             M::Controllers([member(5, "192.0.2.5:7700", "")].into()),
         ),
         (
-            "PARCEL with a call",
+            "SEALED with a call",
             M::Sealed {
                 to: key(1),
                 sealed: sealed.into(),
             },
         ),
-        ("INQUIRY", M::Lookup(lookup())),
+        ("LOOKUP", M::Lookup(lookup())),
         ("POLL", M::Poll(lookup(), poll_signature)),
         (
             "BALLOT",
@@ -219,7 +219,7 @@ fn messages() -> Vec<(&'static str, ClusterMessage)> {
         ),
         ("TEXT", M::Text(Bytes::from_static(b"hello"))),
         (
-            "LIE",
+            "EQUIVOCATION",
             M::Equivocation(
                 [
                     sign_directory(directory(), false),
@@ -234,18 +234,33 @@ fn messages() -> Vec<(&'static str, ClusterMessage)> {
 
 /// Returns malformed messages, which the decoder must reject.
 fn refused() -> Vec<(&'static str, Bytes)> {
-    let write = |write: &dyn Fn(&mut CborWriter<'_>)| {
+    let join = |port: u64| {
         let mut out = BytesMut::new();
-        write(&mut CborWriter(&mut out));
+        CborWriter(&mut out)
+            .array(4)
+            .uint(80)
+            .uint(port)
+            .bytes(b"dan")
+            .bytes(&[3; 16]);
+        out.freeze()
+    };
+    let ack = |digest: &[u8]| {
+        let mut out = BytesMut::new();
+        CborWriter(&mut out)
+            .array(4)
+            .uint(87)
+            .bytes(&[0; 12])
+            .bytes(digest)
+            .uint(1);
         out.freeze()
     };
     let member_with = |name: &str| {
-        let out = ClusterMember {
-            name: name.into(),
-            ..member(4, "192.0.2.4:7700", "")
-        }
-        .to_bytes();
-        write(&|w| _ = w.array(3).uint(81).bytes(&out).bytes(&[3; 16]))
+        let member = member(4, "192.0.2.4:7700", name);
+        ClusterMessage::Availability(Applicant {
+            member,
+            nonce: [3; 16],
+        })
+        .encode()
     };
     let directory_with = |change: &dyn Fn(&mut Directory)| {
         let mut directory = directory();
@@ -253,24 +268,14 @@ fn refused() -> Vec<(&'static str, Bytes)> {
         ClusterMessage::Directory(sign_directory(directory, false).into()).encode()
     };
     [
+        ("JOIN with port 65,536", join(65_536)),
         (
-            "JOIN at port 65,536",
-            write(&|w| {
-                _ = w
-                    .array(4)
-                    .uint(80)
-                    .uint(65_536)
-                    .bytes(b"dan")
-                    .bytes(&[3; 16])
-            }),
-        ),
-        (
-            "ROOM for a name of 33 letters",
+            "AVAILABILITY with a name of 33 characters",
             member_with("abcdefghijklmnopqrstuvwxyzabcdefg"),
         ),
-        ("ROOM for a name with a blank", member_with("d n")),
+        ("AVAILABILITY with a space in the name", member_with("d n")),
         (
-            "ENTRY by four",
+            "REFERRAL with four entry points",
             ClusterMessage::Referral {
                 applicant: member(4, "192.0.2.4:7700", ""),
                 controller: key(2),
@@ -285,31 +290,26 @@ fn refused() -> Vec<(&'static str, Bytes)> {
             .encode(),
         ),
         (
-            "DIRECTORY with a member twice",
+            "DIRECTORY with a duplicate member",
             directory_with(&|changed| changed.members.push(changed.members[0].clone())),
         ),
         (
-            "DIRECTORY of a controller that is no member",
+            "DIRECTORY whose controller is not a member",
             directory_with(&|changed| changed.controller = key(7)),
         ),
+        ("ACK with a digest of 7 bytes", ack(&[0; 7])),
         (
-            "HELD with a digest of 7 bytes",
-            write(&|w| _ = w.array(4).uint(87).bytes(&[0; 12]).bytes(&[0; 7]).uint(1)),
-        ),
-        (
-            "BALLOT of a cluster of 65",
-            write(&|w| {
-                _ = w
-                    .array(4)
-                    .uint(95)
-                    .bytes(&[0; 16])
-                    .uint(65)
-                    .bytes(key(1).as_bytes())
-            }),
+            "BALLOT with a cluster size of 65",
+            ClusterMessage::Ballot {
+                cluster: ClusterId([0; 16]),
+                members: 65,
+                key: key(1),
+            }
+            .encode(),
         ),
         (
             "TEXT of 4,097 bytes",
-            write(&|w| _ = w.array(2).uint(96).bytes(&[0; 4_097])),
+            ClusterMessage::Text(Bytes::from_static(&[0; 4_097])).encode(),
         ),
     ]
     .into()
@@ -326,7 +326,7 @@ fn messages_match_vectors() {
             "{name}"
         );
         assert!(
-            (0..bytes.len()).all(|cut| ClusterMessage::decode(&bytes.slice(..cut)).is_err()),
+            (0..bytes.len()).all(|len| ClusterMessage::decode(&bytes.slice(..len)).is_err()),
             "{name}"
         );
         assert!(
@@ -339,20 +339,22 @@ fn messages_match_vectors() {
         assert!(ClusterMessage::decode(bytes).is_err(), "{name}");
     }
     let named = |(name, bytes): (&str, Bytes)| json!({ "name": name, "message": hex(&bytes) });
-    let vectors = json!({
-        "messages": all.iter().map(|(name, message)| named((name, message.encode()))).collect::<Vec<Value>>(),
-        "refused": refused.into_iter().map(named).collect::<Vec<Value>>(),
-    });
+    let accepted: Vec<Value> = all
+        .iter()
+        .map(|(name, message)| named((name, message.encode())))
+        .collect();
+    let refused: Vec<Value> = refused.into_iter().map(named).collect();
+    let vectors = json!({ "messages": accepted, "refused": refused });
     check("cluster.json", &vectors);
 }
 
 proptest::proptest! {
     #[test]
-    fn what_reads_as_a_message_is_written_as_it_was(which in 0_usize..22, at: usize, byte: u8) {
+    fn mutated_message_is_rejected_or_canonical(which in 0_usize..22, offset: usize, byte: u8) {
         let (_, message) = &messages()[which];
         let mut bytes = message.encode().to_vec();
-        let at = at % bytes.len();
-        bytes[at] = byte;
+        let offset = offset % bytes.len();
+        bytes[offset] = byte;
         let bytes = Bytes::from(bytes);
         if let Ok(message) = ClusterMessage::decode(&bytes) {
             proptest::prop_assert_eq!(message.encode(), bytes);

@@ -50,9 +50,9 @@ const NOT_EXPRESSIBLE_IN_CDDL: [&str; 20] = [
     "an application with a byte behind it",
     "CALL of a name with a capital",
     "ANSWER: failed, in two lines",
-    "ROOM for a name with a blank",
-    "DIRECTORY with a member twice",
-    "DIRECTORY of a controller that is no member",
+    "AVAILABILITY with a space in the name",
+    "DIRECTORY with a duplicate member",
+    "DIRECTORY whose controller is not a member",
 ];
 
 /// Numbers that may have any value, by message and place.

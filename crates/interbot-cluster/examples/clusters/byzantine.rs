@@ -10,15 +10,18 @@ const POLL: u64 = 94;
 /// The offset of the port in a lookup, after the requester's id and its 16-byte IP address.
 const PORT_OFFSET: usize = 48;
 
+/// Returns the lookup and the requester's signature if `message` is a POLL.
+fn read_poll(message: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
+    let mut r = CborReader::new(message);
+    if (r.array().ok()?, r.uint().ok()?) != (4, POLL) {
+        return None;
+    }
+    Some((r.bytes().ok()?.to_vec(), r.bytes().ok()?.to_vec()))
+}
+
 /// Changes the port in a POLL and signs it again (G-24). Returns other messages unchanged.
 pub(crate) fn alter(identity: &Identity, network: &CommunityId, message: &Bytes) -> Bytes {
-    let parts = |mut r: CborReader<'_>| {
-        ((r.array()?, r.uint()?) == (4, POLL))
-            .then_some(())
-            .ok_or(interbot::wire::CborError::OutOfRange)?;
-        Ok::<_, interbot::wire::CborError>((r.bytes()?.to_vec(), r.bytes()?.to_vec()))
-    };
-    let Ok((mut lookup, signature)) = parts(CborReader::new(message)) else {
+    let Some((mut lookup, signature)) = read_poll(message) else {
         return message.clone();
     };
     lookup[PORT_OFFSET] ^= 1;

@@ -39,6 +39,7 @@ const STREAM_TIMEOUT: Duration = Duration::from_secs(5);
 /// Identifies a TCP stream.
 type StreamId = u64;
 
+/// An input to the task that owns the state machine.
 enum Input {
     Accepted(TcpStream, IpAddr),
     Dialled(LinkId, Option<TcpStream>),
@@ -57,6 +58,7 @@ pub(crate) struct Snapshot {
     pub(crate) can_act: bool,
 }
 
+/// A handle to a bot that runs in its own thread.
 pub(crate) struct Bot {
     pub(crate) id: BotId,
     pub(crate) address: SocketAddr,
@@ -72,14 +74,13 @@ impl Bot {
         identity: Identity,
         ip: IpAddr,
         namespace_path: Option<String>,
-        config: ClusterConfig,
+        mut config: ClusterConfig,
     ) -> std::io::Result<Self> {
-        let (id, (inputs, queue), (ready, bound_address)) =
-            (identity.id(), unbounded_channel(), oneshot::channel());
-        let (snapshot, is_byzantine) = (
-            Arc::new(Mutex::new(Snapshot::default())),
-            Arc::new(AtomicBool::new(false)),
-        );
+        let id = identity.id();
+        let (inputs, queue) = unbounded_channel();
+        let (ready, bound_address) = oneshot::channel();
+        let snapshot = Arc::new(Mutex::new(Snapshot::default()));
+        let is_byzantine = Arc::new(AtomicBool::new(false));
         let (own_inputs, own_snapshot, own_is_byzantine) =
             (inputs.clone(), snapshot.clone(), is_byzantine.clone());
         std::thread::spawn(move || {
@@ -92,17 +93,22 @@ impl Bot {
             });
             let runtime = match runtime {
                 Ok(runtime) => runtime,
-                Err(error) => return drop(ready.send(Err(error))),
+                Err(error) => {
+                    let _ = ready.send(Err(error));
+                    return;
+                }
             };
             // Dropping the runtime cancels the remaining tasks.
             runtime.block_on(async {
                 let listener = match TcpListener::bind((ip, 0)).await {
                     Ok(listener) => listener,
-                    Err(error) => return drop(ready.send(Err(error))),
+                    Err(error) => {
+                        let _ = ready.send(Err(error));
+                        return;
+                    }
                 };
                 let _ = ready.send(listener.local_addr());
-                let port = listener.local_addr().map_or(0, |address| address.port());
-                let config = ClusterConfig { port, ..config };
+                config.port = listener.local_addr().map_or(0, |address| address.port());
                 Host::new(
                     identity,
                     ip,
@@ -142,7 +148,7 @@ impl Bot {
 }
 
 fn now(start: std::time::Instant) -> Now {
-    let nanos = u64::try_from(start.elapsed().as_nanos()).expect("less than 584 years");
+    let nanos = u64::try_from(start.elapsed().as_nanos()).expect("uptime is less than 584 years");
     Now {
         instant: Instant::from_nanos(nanos),
         wall: SystemTime::now().into(),
@@ -151,7 +157,7 @@ fn now(start: std::time::Instant) -> Now {
 
 fn random() -> [u8; 32] {
     let mut bytes = [0; 32];
-    getrandom::fill(&mut bytes).expect("the system's generator");
+    getrandom::fill(&mut bytes).expect("the system provides random numbers");
     bytes
 }
 
@@ -173,7 +179,7 @@ struct Connection {
 
 struct Host {
     cluster: Cluster,
-    setup: HandshakeConfig,
+    handshake: HandshakeConfig,
     identity: Identity,
     network: CommunityId,
     ip: IpAddr,
@@ -201,13 +207,16 @@ impl Host {
         snapshot: Arc<Mutex<Snapshot>>,
         is_byzantine: Arc<AtomicBool>,
     ) -> Self {
-        let (start, network, mut tasks) =
-            (std::time::Instant::now(), config.network, JoinSet::new());
+        let start = std::time::Instant::now();
+        let network = config.network;
+        let mut tasks = JoinSet::new();
         let accepted = inputs.clone();
         tasks.spawn(async move {
             loop {
                 match listener.accept().await {
-                    Ok((stream, from)) => _ = accepted.send(Input::Accepted(stream, from.ip())),
+                    Ok((stream, from)) => {
+                        let _ = accepted.send(Input::Accepted(stream, from.ip()));
+                    }
                     // The process has probably run out of file descriptors, so wait for some to
                     // close.
                     Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
@@ -215,14 +224,14 @@ impl Host {
             }
         });
         Self {
-            setup: HandshakeConfig::new(
+            handshake: HandshakeConfig::new(
                 Arc::new(RustCrypto),
                 &identity,
                 network,
                 false,
                 PeerParams::default(),
             )
-            .expect("no credentials"),
+            .expect("the default parameters are valid"),
             cluster: Cluster::new(
                 config,
                 Arc::new(RustCrypto),
@@ -292,9 +301,9 @@ impl Host {
         let now = self.now();
         match input {
             Input::Accepted(stream, ip) => {
-                let setup = Arc::new(self.setup.clone());
+                let handshake = Arc::new(self.handshake.clone());
                 let link = Link::accept(
-                    setup,
+                    handshake,
                     now.instant,
                     random(),
                     ChannelBinding::None,
@@ -310,22 +319,23 @@ impl Host {
                 let Some(stream) = stream else {
                     return self.cluster.handle_link_down(now, link_id, None);
                 };
-                let facts = PeerParams {
+                let params = PeerParams {
                     credentials,
                     ..PeerParams::default()
                 };
-                let setup = Arc::new(self.setup.with_params(facts).expect("they are short"));
-                let (expect, strings) = (peer, &mut self.own_challenges);
-                let (kind, times) = (LinkKind::Member, LinkTimeouts::default());
+                let handshake = self
+                    .handshake
+                    .with_params(params)
+                    .expect("the credentials fit in a handshake");
                 let link = Link::dial(
-                    setup,
+                    Arc::new(handshake),
                     now.instant,
                     random(),
                     ChannelBinding::None,
-                    kind,
-                    expect,
-                    strings,
-                    times,
+                    LinkKind::Member,
+                    peer,
+                    &mut self.own_challenges,
+                    LinkTimeouts::default(),
                 );
                 let ip = stream.peer_addr().map_or(self.ip, |address| address.ip());
                 let stream_id = self.connect(stream, link, Some(link_id), ip);
@@ -348,11 +358,9 @@ impl Host {
         ip: IpAddr,
     ) -> StreamId {
         self.last_stream_id += 1;
-        let (stream_id, inputs, (out, mut written)) = (
-            self.last_stream_id,
-            self.inputs.clone(),
-            unbounded_channel::<Bytes>(),
-        );
+        let stream_id = self.last_stream_id;
+        let inputs = self.inputs.clone();
+        let (outgoing, mut written) = unbounded_channel::<Bytes>();
         let _ = stream.set_nodelay(true);
         let (mut read, mut write) = stream.into_split();
         let reading = self.tasks.spawn(async move {
@@ -390,7 +398,7 @@ impl Host {
                 link,
                 link_id,
                 ip,
-                outgoing: out,
+                outgoing,
             },
         );
         stream_id
@@ -402,22 +410,23 @@ impl Host {
             let step = connection.link.step(now.instant, &mut input);
             match step {
                 LinkStep::NeedMore => break,
-                LinkStep::ConnectReceived => drop(connection.link.send_connect_ack()),
+                LinkStep::ConnectReceived => {
+                    connection.link.send_connect_ack();
+                }
                 LinkStep::PeerAuthenticated => self.authorize(now, stream_id),
                 LinkStep::Open => {
-                    let (link_id, round_trip) = (connection.link_id, connection.link.round_trip());
-                    link_id
-                        .into_iter()
-                        .for_each(|link_id| self.cluster.handle_link_up(now, link_id, round_trip));
+                    if let Some(link_id) = connection.link_id {
+                        self.cluster
+                            .handle_link_up(now, link_id, connection.link.round_trip());
+                    }
                 }
                 LinkStep::Message(bytes) => {
-                    let result = connection
-                        .link_id
-                        .map(|link_id| self.cluster.handle_message(now, link_id, &bytes));
-                    if let Some(Err(fault)) = result {
+                    if let Some(link_id) = connection.link_id
+                        && let Err(error) = self.cluster.handle_message(now, link_id, &bytes)
+                    {
                         eprintln!(
-                            "{:?} breaks a rule: {fault}",
-                            self.connections[&stream_id].link.peer()
+                            "protocol violation by {:?}: {error}",
+                            connection.link.peer()
                         );
                         self.disconnect(stream_id, None);
                     }
@@ -480,7 +489,9 @@ impl Host {
             .connections
             .remove(&stream_id)
             .and_then(|connection| connection.link_id);
-        if let Some(link_id) = link_id.filter(|link_id| self.routes.remove(link_id).is_some()) {
+        if let Some(link_id) = link_id
+            && self.routes.remove(&link_id).is_some()
+        {
             self.cluster.handle_link_down(self.now(), link_id, refused);
         }
     }
@@ -513,7 +524,7 @@ impl Host {
                         };
                         assert!(
                             connection.link.send(now.instant, &bytes),
-                            "it is open, and the message short"
+                            "the link is open and the message fits in a record"
                         );
                         self.flush(stream_id);
                     }

@@ -18,12 +18,13 @@ use std::error::Error;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};
 
-use host::Bot;
 use interbot::{BotId, CommunityId, Identity};
 use interbot_cluster::{ClusterConfig, ClusterEvent, ClusterId};
-use namespaces::Namespaces;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
+
+use host::Bot;
+use namespaces::Namespaces;
 
 type Fallible<T = ()> = Result<T, Box<dyn Error>>;
 
@@ -59,7 +60,7 @@ impl Scenario {
         let start = Instant::now();
         while !condition(self) {
             if start.elapsed() > max {
-                return Err(format!("not so after {max:?}: {description}").into());
+                return Err(format!("timed out after {max:?} waiting until {description}").into());
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
@@ -96,13 +97,16 @@ impl Scenario {
         self.bots
             .iter()
             .position(|bot| bot.id == *key)
-            .expect("a bot of this story")
+            .expect("the key belongs to one of the bots")
     }
 
     /// Returns the controller of a bot's cluster, and the other members.
     fn members(&self, subject: usize) -> (usize, Vec<usize>) {
         let snapshot = self.bots[subject].snapshot();
-        let directory = snapshot.directory.as_ref().expect("it is in a cluster");
+        let directory = snapshot
+            .directory
+            .as_ref()
+            .expect("the bot is in a cluster");
         let (controller, keys) = (self.index_of(&directory.controller), directory.keys());
         (
             controller,
@@ -115,10 +119,13 @@ impl Scenario {
 
     fn handle(&self, bot: usize) -> String {
         let snapshot = self.bots[bot].snapshot();
-        let directory = snapshot.directory.as_ref().expect("it is in a cluster");
+        let directory = snapshot
+            .directory
+            .as_ref()
+            .expect("the bot is in a cluster");
         directory
             .get(&self.bots[bot].id)
-            .expect("a member of it")
+            .expect("the directory lists the bot")
             .handle()
     }
 
@@ -129,13 +136,13 @@ impl Scenario {
         subject: usize,
     ) -> Fallible<(Option<BotId>, (usize, usize))> {
         let handle = self.handle(subject);
-        let asked = handle.clone();
+        let requested = handle.clone();
         self.bots[requester].execute(move |cluster, now| {
             cluster
-                .look_up_key(now, &asked)
-                .expect("it has a controller")
+                .look_up_key(now, &requested)
+                .expect("the bot has a controller")
         });
-        let answer = |scenario: &Self| {
+        let result = |scenario: &Self| {
             let snapshot = scenario.bots[requester].snapshot();
             snapshot.events.iter().find_map(|event| match event {
                 ClusterEvent::KeyLookupFinished {
@@ -146,18 +153,21 @@ impl Scenario {
                 _ => None,
             })
         };
-        self.wait_until("there is an answer", Duration::from_secs(15), |scenario| {
-            answer(scenario).is_some()
-        })
+        self.wait_until(
+            "the key lookup finishes",
+            Duration::from_secs(15),
+            |scenario| result(scenario).is_some(),
+        )
         .await?;
-        Ok(answer(self).expect("it was there"))
+        Ok(result(self).expect("the lookup has finished"))
     }
 
+    /// Lets a bot join. Returns `false` if no cluster has capacity.
     async fn join(&self, bot: usize) -> Fallible<bool> {
         self.bots[bot].execute(|cluster, now| cluster.join(now));
         let refused = |scenario: &Self| scenario.has_event(bot, &ClusterEvent::NoCapacity);
         self.wait_until(
-            "it is in, or refused",
+            "the bot has joined or was refused",
             Duration::from_secs(10),
             |scenario| scenario.cluster(bot).is_some() || refused(scenario),
         )
@@ -166,8 +176,10 @@ impl Scenario {
     }
 
     async fn create_cluster(&self, bot: usize) -> Fallible {
-        self.bots[bot].execute(|cluster, now| _ = cluster.create(now));
-        self.wait_until("it leads a cluster", LEASE, |scenario| {
+        self.bots[bot].execute(|cluster, now| {
+            cluster.create(now).expect("no cluster had capacity");
+        });
+        self.wait_until("the founder holds a lease", LEASE, |scenario| {
             scenario.bots[bot].snapshot().can_act
         })
         .await?;
@@ -190,21 +202,21 @@ fn check(condition: bool, description: &str) -> Fallible {
     if condition {
         Ok(())
     } else {
-        Err(format!("not so: {description}").into())
+        Err(format!("check failed: {description}").into())
     }
 }
 
 /// Starts the relay and the bots, each with its own key and address.
 async fn start_bots(namespaces: Option<Namespaces>) -> Fallible<Scenario> {
-    let network = CommunityId::from_name("the story of clusters");
+    let network = CommunityId::from_name("clusters example");
     // Derive the addresses from the process id, so that concurrent runs do not collide.
-    let [one, other, ..] = std::process::id().to_le_bytes();
+    let [second, third, ..] = std::process::id().to_le_bytes();
     let loopback = |number| {
         IpAddr::V4(Ipv4Addr::new(
             127,
-            one.max(1),
-            other,
-            u8::try_from(number + 1).expect("few"),
+            second.max(1),
+            third,
+            u8::try_from(number + 1).expect("there are fewer than 255 bots"),
         ))
     };
     let ip = |number: usize| {
@@ -250,7 +262,7 @@ async fn start_bots(namespaces: Option<Namespaces>) -> Fallible<Scenario> {
 async fn run(namespaces: Option<Namespaces>) -> Fallible {
     let scenario = start_bots(namespaces).await?;
     scenario.report(&format!(
-        "a relay and {BOTS} bots, each with an address of its own and no cluster"
+        "started a relay and {BOTS} bots, each with its own IP address"
     ));
     let idle_connection = if scenario.namespaces.is_none() {
         Some(TcpStream::connect(scenario.bots[BOTS - 1].address).await?)
@@ -264,7 +276,7 @@ async fn run(namespaces: Option<Namespaces>) -> Fallible {
     for founder in 0..4 {
         scenario.create_cluster(founder).await?;
     }
-    scenario.report("four asked the relay at once, found no cluster, and opened one each");
+    scenario.report("4 bots found no cluster at the relay, and created one each");
 
     for bot in 4..4 * CLUSTER_SIZE {
         scenario.bots[bot].execute(|cluster, now| cluster.join(now));
@@ -275,20 +287,24 @@ async fn run(namespaces: Option<Namespaces>) -> Fallible {
             && sizes.values().all(|sizes| *sizes == [CLUSTER_SIZE].into())
     };
     let elapsed = scenario
-        .wait_until("all four are full", Duration::from_secs(20), are_full)
+        .wait_until(
+            "all four clusters are full",
+            Duration::from_secs(20),
+            are_full,
+        )
         .await?;
     scenario.report(&format!(
-        "52 more came at once: after {elapsed:.1?} all four have {CLUSTER_SIZE} members, and each knows all of its own"
+        "52 bots joined concurrently; all 4 clusters had {CLUSTER_SIZE} members after {elapsed:.1?}"
     ));
 
     let late = 4 * CLUSTER_SIZE;
-    check(!scenario.join(late).await?, "all are full")?;
+    check(!scenario.join(late).await?, "no cluster has capacity")?;
     scenario.create_cluster(late).await?;
     for bot in late + 1..BOTS {
-        check(scenario.join(bot).await?, "there is room in the fifth")?;
+        check(scenario.join(bot).await?, "the fifth cluster has capacity")?;
     }
     check(scenario.sizes().len() == 5, "there are five clusters")?;
-    scenario.report("one more was refused and opened the fifth cluster, where the last three went");
+    scenario.report("1 bot found no capacity and created a fifth cluster; the last 3 joined it");
 
     let (old, members) = scenario.members(0);
     match &scenario.namespaces {
@@ -302,34 +318,38 @@ async fn run(namespaces: Option<Namespaces>) -> Fallible {
             .find(|bot| scenario.bots[*bot].snapshot().can_act)
     };
     let elapsed = scenario
-        .wait_until("another leads", 2 * LEASE, |scenario| {
+        .wait_until("another member holds the lease", 2 * LEASE, |scenario| {
             lease_holder(scenario).is_some()
         })
         .await?;
-    let new = lease_holder(&scenario).expect("it was so");
+    let new = lease_holder(&scenario).expect("a member holds the lease");
     let is_known = |scenario: &Scenario| members.iter().all(|bot| scenario.members(*bot).0 == new);
-    scenario.wait_until("all know", LEASE, is_known).await?;
+    scenario
+        .wait_until("all members follow the new controller", LEASE, is_known)
+        .await?;
     let description = if scenario.namespaces.is_some() {
-        "was cut off"
+        "was partitioned"
     } else {
-        "died"
+        "crashed"
     };
     scenario.report(&format!(
-        "{} {description}, which led the first cluster; its backup leads after {elapsed:.1?}",
+        "controller {} {description}; its backup took over after {elapsed:.1?}",
         name(old)
     ));
     if let Some(namespaces) = &scenario.namespaces {
         check(
             !scenario.bots[old].snapshot().can_act,
-            "it stopped by itself",
+            "the partitioned controller has lost its lease",
         )?;
         namespaces.reconnect(old + 1)?;
         scenario
-            .wait_until("it is a member again", 4 * LEASE, |scenario| {
-                scenario.members(old).0 == new
-            })
+            .wait_until(
+                "the old controller follows the new one",
+                4 * LEASE,
+                |scenario| scenario.members(old).0 == new,
+            )
             .await?;
-        scenario.report(&format!("{} is back, and a member like others", name(old)));
+        scenario.report(&format!("{} reconnected as an ordinary member", name(old)));
     }
 
     // Pick two ordinary members of different clusters.
@@ -338,53 +358,57 @@ async fn run(namespaces: Option<Namespaces>) -> Fallible {
         .members(1)
         .1
         .last()
-        .ok_or("the second cluster has members")?;
+        .ok_or("the second cluster has no ordinary member")?;
     check(
         scenario.cluster(ann) != scenario.cluster(ben),
-        "they are in two clusters",
+        "the two bots are in different clusters",
     )?;
     let (to_ann, to_ben) = tokio::join!(scenario.look_up(ben, ann), scenario.look_up(ann, ben));
     let ((to_ann, votes), (to_ben, _)) = (to_ann?, to_ben?);
     check(
         to_ann == Some(scenario.bots[ann].id) && to_ben == Some(scenario.bots[ben].id),
-        "each has the other's key",
+        "both lookups return the correct key",
     )?;
     let names = [ann, ben].map(|bot| scenario.handle(bot));
     scenario.report(&format!(
-        "{} and {} learned each other's key, by {} of {} members",
+        "{} and {} looked up each other's keys ({} of {} members confirmed)",
         names[0], names[1], votes.0, votes.1
     ));
     for (bot, friend) in [(ann, scenario.bots[ben].id), (ben, scenario.bots[ann].id)] {
-        scenario.bots[bot]
-            .execute(move |cluster, now| cluster.add_friend(now, friend).expect("there is room"));
+        scenario.bots[bot].execute(move |cluster, now| {
+            cluster
+                .add_friend(now, friend)
+                .expect("the friend list is not full")
+        });
     }
     let friend = scenario.bots[ben].id;
-    scenario.bots[ann].execute(move |cluster, now| cluster.call(now, friend).expect("a friend"));
+    scenario.bots[ann]
+        .execute(move |cluster, now| cluster.call(now, friend).expect("the callee is a friend"));
     let linked = ClusterEvent::FriendConnected {
         friend,
         is_direct: true,
     };
     let elapsed = scenario
-        .wait_until("they are linked", LEASE, |scenario| {
+        .wait_until("the friends have a direct link", LEASE, |scenario| {
             scenario.has_event(ann, &linked)
         })
         .await?;
     scenario.bots[ann].execute(move |cluster, now| {
         cluster
             .send_text(now, &friend, b"hello")
-            .expect("it is linked")
+            .expect("the friends are connected")
     });
     let text_event = |text: &'static [u8]| ClusterEvent::Text {
         friend: scenario.bots[ann].id,
         text: text.into(),
     };
     scenario
-        .wait_until("it is heard", LEASE, |scenario| {
+        .wait_until("the text is delivered", LEASE, |scenario| {
             scenario.has_event(ben, &text_event(b"hello"))
         })
         .await?;
     scenario.report(&format!(
-        "they are friends, and talk over a link of their own {elapsed:.1?} after the call"
+        "they became friends, and had a direct link {elapsed:.1?} after the call"
     ));
 
     let (controller, others) = scenario.members(2);
@@ -395,7 +419,7 @@ async fn run(namespaces: Option<Namespaces>) -> Fallible {
     let (key, _) = scenario.look_up(ann, others[3]).await?;
     check(
         key == Some(scenario.bots[others[3]].id),
-        "the answers come to the asker in the end",
+        "the lookup succeeds despite the Byzantine controller",
     )?;
     let conviction = ClusterEvent::ControllerMisbehaved(scenario.bots[controller].id);
     check(
@@ -404,7 +428,7 @@ async fn run(namespaces: Option<Namespaces>) -> Fallible {
             .all(|bot| scenario.has_event(*bot, &conviction)),
         "all members have the proof",
     )?;
-    let is_out = |scenario: &Scenario| {
+    let is_removed = |scenario: &Scenario| {
         let snapshot = scenario.bots[others[0]].snapshot();
         snapshot
             .directory
@@ -412,9 +436,9 @@ async fn run(namespaces: Option<Namespaces>) -> Fallible {
             .is_some_and(|directory| directory.get(&scenario.bots[controller].id).is_none())
     };
     scenario
-        .wait_until("it is put out", 3 * LEASE, is_out)
+        .wait_until("the Byzantine controller is removed", 3 * LEASE, is_removed)
         .await?;
-    scenario.report("a controller handed out a false address: its members proved that to each other, and put it out; the next one was honest");
+    scenario.report("a controller tampered with a key lookup, and its members removed it");
 
     if let Some(mut idle_connection) = idle_connection {
         // A write fails once the peer has closed the socket.
@@ -425,8 +449,8 @@ async fn run(namespaces: Option<Namespaces>) -> Fallible {
         };
         tokio::time::timeout(LEASE, is_closed)
             .await
-            .map_err(|_| "a silent stranger keeps a socket")?;
-        scenario.report("a stranger that came at the beginning, said nothing and did not hang up, keeps no socket");
+            .map_err(|_| "an idle unauthenticated connection is still open")?;
+        scenario.report("an unauthenticated connection that stayed idle has been closed");
     }
 
     scenario.relay.kill();
@@ -436,16 +460,11 @@ async fn run(namespaces: Option<Namespaces>) -> Fallible {
         .map(|bot| bot.snapshot().events.len())
         .collect();
     tokio::time::sleep(3 * LEASE).await;
-    let notice = |(bot, before): (&Bot, &usize)| bot.snapshot().events.len() > *before;
     // Skip the removed controller, which is trying to rejoin through the relay.
-    let noticed = scenario
-        .bots
-        .iter()
-        .zip(&before)
-        .enumerate()
-        .filter(|(bot, item)| *bot != controller && notice(*item))
-        .count();
-    check(noticed == 0, "nothing happens")?;
+    let is_undisturbed = (0..BOTS)
+        .filter(|bot| *bot != controller)
+        .all(|bot| scenario.bots[bot].snapshot().events.len() == before[bot]);
+    check(is_undisturbed, "the loss of the relay causes no events")?;
     check(
         scenario
             .bots
@@ -453,19 +472,19 @@ async fn run(namespaces: Option<Namespaces>) -> Fallible {
             .filter(|bot| bot.snapshot().can_act)
             .count()
             == 5,
-        "five controllers lead",
+        "five controllers hold a lease",
     )?;
     scenario.bots[ann].execute(move |cluster, now| {
         cluster
             .send_text(now, &friend, b"still there?")
-            .expect("it is linked")
+            .expect("the friends are connected")
     });
     scenario
-        .wait_until("it is heard", LEASE, |scenario| {
+        .wait_until("the text is delivered", LEASE, |scenario| {
             scenario.has_event(ben, &text_event(b"still there?"))
         })
         .await?;
-    scenario.report("the relay died, and nobody inside noticed");
+    scenario.report("the relay crashed, and no member was affected");
     Ok(())
 }
 
@@ -474,7 +493,7 @@ async fn main() -> Fallible {
     let namespaces = match std::env::args().nth(1).as_deref() {
         None => None,
         Some("--hosts") => Some(Namespaces::new(1 + BOTS)?),
-        Some(other) => return Err(format!("there is only --hosts, not {other}").into()),
+        Some(other) => return Err(format!("unknown argument {other}; expected --hosts").into()),
     };
     tokio::select! {
         result = run(namespaces) => result,

@@ -11,6 +11,7 @@ pub(crate) struct Namespaces {
     count: usize,
 }
 
+/// Runs a program with `input` on its standard input, and fails unless it exits successfully.
 fn run(program: &str, arguments: &[&str], input: &str) -> Result<(), Box<dyn Error>> {
     let failed = |reason: String| format!("{program} {}: {reason}", arguments.join(" "));
     let mut child = Command::new(program)
@@ -21,7 +22,7 @@ fn run(program: &str, arguments: &[&str], input: &str) -> Result<(), Box<dyn Err
     child
         .stdin
         .take()
-        .expect("it is piped")
+        .expect("stdin is piped")
         .write_all(input.as_bytes())?;
     let status = child.wait()?;
     if status.success() {
@@ -40,7 +41,7 @@ impl Namespaces {
         };
         let switch = namespaces.name.clone();
         run("ip", &["netns", "add", &switch], "")
-            .map_err(|error| format!("--hosts takes Linux and root: {error}"))?;
+            .map_err(|error| format!("--hosts requires Linux and root: {error}"))?;
         let all = || (0..count).map(|number| namespaces.namespace(number));
         run(
             "ip",
@@ -81,7 +82,7 @@ impl Namespaces {
             10,
             77,
             0,
-            u8::try_from(number + 1).expect("few machines"),
+            u8::try_from(number + 1).expect("there are fewer than 255 namespaces"),
         ))
     }
 
@@ -103,6 +104,7 @@ impl Namespaces {
         )
     }
 
+    /// Reverts [`isolate`](Self::isolate).
     pub(crate) fn reconnect(&self, number: usize) -> Result<(), Box<dyn Error>> {
         run(
             "ip",
@@ -138,9 +140,9 @@ pub(crate) fn enter(namespace_path: &str) -> std::io::Result<()> {
     use std::os::fd::AsFd;
 
     use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
-    let namespace_path = std::fs::File::open(namespace_path)?;
+    let namespace = std::fs::File::open(namespace_path)?;
     Ok(move_into_link_name_space(
-        namespace_path.as_fd(),
+        namespace.as_fd(),
         Some(LinkNameSpaceType::Network),
     )?)
 }

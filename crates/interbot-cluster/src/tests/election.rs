@@ -3,13 +3,14 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use interbot::crypto::{CryptoProvider, Random, RustCrypto};
+
 use super::SECOND;
 use super::world::{ClusterNetwork, RELAY, message_number};
 use crate::directory::{DirectoryVersion, SignedDirectory, signing_input};
 use crate::links::LinkPurpose;
 use crate::message::ClusterMessage;
 use crate::{Cluster, ClusterAction, ClusterEvent, Term};
-use interbot::crypto::{CryptoProvider, Random, RustCrypto};
 
 const DIRECTORY: u8 = 85;
 
@@ -21,7 +22,7 @@ fn backup_takes_over_after_controller_fails() {
     net.kill(old);
     let elapsed = net
         .run_until(60 * SECOND, |net| !net.lease_holders().is_empty())
-        .expect("somebody leads");
+        .expect("a member holds the lease");
     assert!(elapsed > 15 * SECOND, "{elapsed:?}");
     assert_eq!(net.lease_holders(), [backup]);
 }
@@ -35,18 +36,16 @@ fn unelected_controller_is_ignored() {
     for usurper in [backup, members[4]] {
         // The bot claims to be the controller with only its own vote, and requests votes.
         let key = net.id(usurper);
-        let mut claim = before.clone().expect("a cluster");
-        (claim.controller, claim.backup, claim.version) = (
-            key,
-            None,
-            DirectoryVersion {
-                term: Term(9),
-                index: 0,
-            },
-        );
+        let mut claim = before.clone().expect("the bot is in a cluster");
+        claim.controller = key;
+        claim.backup = None;
+        claim.version = DirectoryVersion {
+            term: Term(9),
+            index: 0,
+        };
         let signer = RustCrypto.signer(net.bots[usurper].identity.seed());
         let network = net.bots[usurper].config.network;
-        let vote = super::super::directory::vote_bytes(&claim.cluster, Term(9), &key);
+        let vote = crate::directory::vote_bytes(&claim.cluster, Term(9), &key);
         let vote = (key, signer.sign(&signing_input("vote", &network, &vote)));
         let claim = SignedDirectory::new(claim, [vote, vote, vote].into(), |bytes| {
             signer.sign(&signing_input("directory", &network, bytes))
@@ -77,7 +76,7 @@ fn failover_appoints_backup_and_demotes_old_controller() {
     let (first, second) = (net.controller(members[0]), net.backup(members[0]));
     net.kill(first);
     net.run_until(5 * SECOND, |net| net.lease_holders() == [second])
-        .expect("the backup leads");
+        .expect("the backup holds the lease");
     let third = net.backup(second);
     assert!(third != first && third != second);
     net.start(first);
@@ -99,18 +98,20 @@ fn member_is_elected_if_controller_and_backup_fail() {
     let mut net = ClusterNetwork::new(2 * SECOND);
     let members = net.add_members(7);
     let failed = [net.controller(members[0]), net.backup(members[0])];
-    failed.into_iter().for_each(|bot| net.kill(bot));
+    for bot in failed {
+        net.kill(bot);
+    }
     let remaining: Vec<usize> = members
         .into_iter()
         .filter(|bot| !failed.contains(bot))
         .collect();
     net.run_until(20 * SECOND, |net| !net.lease_holders().is_empty())
-        .expect("somebody leads");
+        .expect("a member holds the lease");
     net.run_for(20 * SECOND);
     // The failed members have been removed.
     assert_eq!(
         net.directory(remaining[0])
-            .expect("a cluster")
+            .expect("the bot is in a cluster")
             .members
             .len(),
         5
@@ -130,7 +131,10 @@ fn new_controller_links_to_relay_and_admits_applicants() {
     net.kill(old);
     net.run_for(5 * SECOND);
     let new = net.lease_holders()[0];
-    let relay = net.bots[RELAY].cluster.as_ref().expect("it runs");
+    let relay = net.bots[RELAY]
+        .cluster
+        .as_ref()
+        .expect("the bot is running");
     let linked: Vec<_> = relay
         .links_of(LinkPurpose::Controller)
         .into_iter()
@@ -243,12 +247,15 @@ fn directory_follows_member_address_change() {
         let entry = net
             .directory(bot)
             .and_then(|directory| directory.get(&net.id(moved)))
-            .expect("a member");
+            .expect("the directory lists the bot");
         assert_eq!(entry.address.ip(), net.bots[moved].ip);
     }
-    let cluster = net.bots[moved].cluster.as_ref().expect("it runs");
+    let cluster = net.bots[moved]
+        .cluster
+        .as_ref()
+        .expect("the bot is running");
     assert_eq!(
-        cluster.address.map(|directory| directory.ip()),
+        cluster.address.map(|address| address.ip()),
         Some(net.bots[moved].ip)
     );
 }
@@ -259,11 +266,17 @@ fn directory_is_not_sent_before_it_is_durable() {
     let members = net.add_members(3);
     let (controller, peer) = (net.controller(members[0]), net.id(members[2]));
     let now = net.clock(controller);
-    let cluster = net.bots[controller].cluster.as_mut().expect("it runs");
+    let cluster = net.bots[controller]
+        .cluster
+        .as_mut()
+        .expect("the bot is running");
     let link = cluster
         .link_with(&peer, LinkPurpose::Member)
-        .expect("a link");
-    let mut next = cluster.directory().cloned().expect("a cluster");
+        .expect("the link is open");
+    let mut next = cluster
+        .directory()
+        .cloned()
+        .expect("the bot is in a cluster");
     next.version.index += 1;
     cluster.publish_directory(next, Vec::new());
     let ack = ClusterMessage::Ack {
@@ -275,9 +288,13 @@ fn directory_is_not_sent_before_it_is_durable() {
     let directories_sent = |cluster: &mut Cluster| {
         cluster
             .handle_message(now, link, &ack)
-            .expect("a good message");
+            .expect("the message is valid");
         let sent = core::iter::from_fn(|| cluster.poll());
-        sent.filter(|action| matches!(action, ClusterAction::Send { bytes, .. } if message_number(bytes) == DIRECTORY)).count()
+        let is_directory = |action: &ClusterAction| match action {
+            ClusterAction::Send { bytes, .. } => message_number(bytes) == DIRECTORY,
+            _ => false,
+        };
+        sent.filter(is_directory).count()
     };
     assert_eq!(directories_sent(cluster), 0);
     cluster.handle_persisted(now, u64::MAX);
@@ -303,16 +320,24 @@ fn cluster_recovers_after_all_members_restart() {
     let members = net.add_members(5);
     let before = (
         net.controller(members[0]),
-        net.directory(members[0]).expect("a cluster").keys(),
+        net.directory(members[0])
+            .expect("the bot is in a cluster")
+            .keys(),
     );
-    members.iter().for_each(|bot| net.kill(*bot));
+    for bot in &members {
+        net.kill(*bot);
+    }
     net.run_for(30 * SECOND);
-    members.iter().for_each(|bot| net.start(*bot));
+    for bot in &members {
+        net.start(*bot);
+    }
     net.run_for(5 * SECOND);
     assert_eq!(
         (
             net.controller(members[4]),
-            net.directory(members[4]).expect("a cluster").keys()
+            net.directory(members[4])
+                .expect("the bot is in a cluster")
+                .keys()
         ),
         before
     );
@@ -335,11 +360,16 @@ fn controller_restored_from_old_state_catches_up() {
     net.run_for(SECOND);
     net.join(applicant);
     net.run_for(5 * SECOND);
-    assert_eq!(net.directory(applicant).expect("it is in").members.len(), 7);
+    assert_eq!(
+        net.directory(applicant)
+            .expect("the applicant has joined")
+            .members
+            .len(),
+        7
+    );
     assert!(
-        net.directory(controller)
-            .map(|signed_directory| signed_directory.version)
-            > newest.map(|signed_directory| signed_directory.version)
+        net.directory(controller).map(|directory| directory.version)
+            > newest.map(|directory| directory.version)
     );
     let conviction = ClusterEvent::ControllerMisbehaved(net.id(controller));
     assert!(
@@ -366,7 +396,7 @@ fn controller_state_loss_does_not_dissolve_cluster() {
         );
         assert!(
             net.directory(bot)
-                .is_some_and(|signed_directory| signed_directory.members.len() >= 4),
+                .is_some_and(|directory| directory.members.len() >= 4),
             "{bot}"
         );
     }

@@ -5,6 +5,9 @@ use core::net::SocketAddr;
 use core::time::Duration;
 
 use bytes::Bytes;
+use interbot::crypto::{self, Random, RustCrypto};
+use interbot::protocol::link::CloseCode;
+use interbot::{BotId, Identity};
 
 use super::SECOND;
 use super::world::{ClusterNetwork, RELAY};
@@ -12,9 +15,6 @@ use crate::friends::FriendMessage;
 use crate::links::LinkPurpose;
 use crate::message::ClusterMessage;
 use crate::{ClusterAction, ClusterError, ClusterEvent, MAX_TEXT_LEN};
-use interbot::crypto::{self, Random, RustCrypto};
-use interbot::protocol::link::CloseCode;
-use interbot::{BotId, Identity};
 
 const SEALED: u8 = 92;
 const POLL: u8 = 94;
@@ -33,20 +33,20 @@ fn new_network() -> (ClusterNetwork, usize, usize) {
 fn befriend(net: &mut ClusterNetwork, one: usize, other: usize) {
     for (bot, friend) in [(one, net.id(other)), (other, net.id(one))] {
         net.with(bot, |cluster, now| cluster.add_friend(now, friend))
-            .expect("there is room");
+            .expect("the friend list is not full");
     }
 }
 
 fn call(net: &mut ClusterNetwork, from: usize, to: usize) {
     let friend = net.id(to);
     net.with(from, |cluster, now| cluster.call(now, friend))
-        .expect("a friend");
+        .expect("the callee is a friend");
 }
 
 fn send_text(net: &mut ClusterNetwork, from: usize, to: usize, text: &[u8]) {
     let friend = net.id(to);
     net.with(from, |cluster, now| cluster.send_text(now, &friend, text))
-        .expect("it was reached");
+        .expect("the friends are connected");
 }
 
 /// Returns the texts that a bot has received, with their senders.
@@ -69,7 +69,12 @@ fn is_connected(net: &ClusterNetwork, bot: usize, friend: usize, is_direct: bool
 
 /// Returns the password that `bot` currently expects from `friend`.
 fn password(net: &ClusterNetwork, bot: usize, friend: usize) -> [u8; 16] {
-    net.bots[bot].cluster.as_ref().expect("it runs").sessions[&net.id(friend)].password
+    net.bots[bot]
+        .cluster
+        .as_ref()
+        .expect("the bot is running")
+        .sessions[&net.id(friend)]
+        .password
 }
 
 fn look_up(
@@ -79,11 +84,11 @@ fn look_up(
 ) -> (Option<BotId>, (usize, usize)) {
     let handle = net
         .directory(subject)
-        .and_then(|item| item.get(&net.id(subject)))
-        .expect("a member")
+        .and_then(|directory| directory.get(&net.id(subject)))
+        .expect("the directory lists the bot")
         .handle();
     net.with(requester, |cluster, now| cluster.look_up_key(now, &handle))
-        .expect("nothing else is asked");
+        .expect("no other lookup is in progress");
     net.run_for(11 * SECOND);
     match net.bots[requester].events.last() {
         Some(ClusterEvent::KeyLookupFinished { key, votes, .. }) => (*key, *votes),
@@ -112,7 +117,7 @@ fn identity_and_friends_survive_restart() {
     net.kill(ann);
     net.start(ann);
     net.run_for(5 * SECOND);
-    let cluster = net.bots[ann].cluster.as_ref().expect("it runs");
+    let cluster = net.bots[ann].cluster.as_ref().expect("the bot is running");
     assert_eq!(
         cluster.friends().copied().collect::<Vec<_>>(),
         [net.id(bob)]
@@ -134,7 +139,7 @@ fn call_from_non_friend_is_reported_and_not_answered() {
     let (mut net, ann, bob) = new_network();
     let friend = net.id(bob);
     net.with(ann, |cluster, now| cluster.add_friend(now, friend))
-        .expect("there is room");
+        .expect("the friend list is not full");
     call(&mut net, ann, bob);
     net.run_for(61 * SECOND);
     assert!(
@@ -154,7 +159,10 @@ fn reacts_to(net: &mut ClusterNetwork, to: usize, text: &[u8]) -> bool {
     let state = |net: &ClusterNetwork| {
         (
             net.bots[to].events.len(),
-            net.bots[to].cluster.as_ref().map(|item| item.last_link),
+            net.bots[to]
+                .cluster
+                .as_ref()
+                .map(|cluster| cluster.last_link),
         )
     };
     let before = state(net);
@@ -164,7 +172,7 @@ fn reacts_to(net: &mut ClusterNetwork, to: usize, text: &[u8]) -> bool {
         net.id(to).as_bytes(),
         text,
     );
-    deliver(net, to, &sealed.expect("a key").into());
+    deliver(net, to, &sealed.expect("the key is valid").into());
     state(net) != before
 }
 
@@ -175,8 +183,8 @@ fn call_resealed_to_another_bot_is_ignored() {
     befriend(&mut net, ann, bob);
     befriend(&mut net, ann, other);
     let sealed = intercept_call(&mut net, ann, bob);
-    let text =
-        crypto::open(&RustCrypto, net.bots[bob].identity.seed(), &sealed).expect("it is for bob");
+    let text = crypto::open(&RustCrypto, net.bots[bob].identity.seed(), &sealed)
+        .expect("the box is sealed to bob");
     assert!(!reacts_to(&mut net, other, &text));
     assert!(reacts_to(&mut net, bob, &text));
 }
@@ -212,7 +220,7 @@ fn friends_exchange_texts_over_direct_link() {
     call(&mut net, ann, bob);
     let elapsed = net
         .run_until(SECOND, |net| is_connected(net, ann, bob, true))
-        .expect("it comes");
+        .expect("the friend connects");
     assert!(elapsed < SECOND / 2, "{elapsed:?}");
     net.run_for(SECOND);
     assert!(is_connected(&net, bob, ann, true));
@@ -269,7 +277,7 @@ fn password_is_valid_for_one_friend_and_one_call() {
     assert_eq!(
         net.connect_as(ann, key, ip, &new),
         Err(CloseCode::UnknownMember),
-        "it was used"
+        "the password has been used"
     );
     // Three wrong passwords invalidate the correct one.
     let (other, friend) = (net.id(ann), net.bots[ann].ip);
@@ -339,8 +347,8 @@ fn texts_are_routed_if_no_direct_link_is_possible() {
 /// Starts a call, and returns its sealed box instead of sending it.
 fn intercept_call(net: &mut ClusterNetwork, from: usize, to: usize) -> Bytes {
     let (friend, now) = (net.id(to), net.clock(from));
-    let cluster = net.bots[from].cluster.as_mut().expect("it runs");
-    cluster.call(now, friend).expect("a friend");
+    let cluster = net.bots[from].cluster.as_mut().expect("the bot is running");
+    cluster.call(now, friend).expect("the callee is a friend");
     let intercepted = core::iter::from_fn(|| cluster.poll()).find_map(|action| match action {
         ClusterAction::Send { bytes, .. } => ClusterMessage::decode(&bytes).ok(),
         _ => None,
@@ -381,7 +389,11 @@ fn replayed_call_is_ignored() {
             }
             net.run_for(5 * SECOND);
             net.bots[bob].events.clear();
-            let links = net.bots[bob].cluster.as_ref().expect("it runs").last_link;
+            let links = net.bots[bob]
+                .cluster
+                .as_ref()
+                .expect("the bot is running")
+                .last_link;
             deliver(&mut net, bob, &old);
             if round == 0 {
                 send_text(&mut net, ann, bob, b"1");
@@ -389,9 +401,13 @@ fn replayed_call_is_ignored() {
             }
             net.run_for(70 * SECOND);
             assert_eq!(
-                net.bots[bob].cluster.as_ref().expect("it runs").last_link,
+                net.bots[bob]
+                    .cluster
+                    .as_ref()
+                    .expect("the bot is running")
+                    .last_link,
                 links,
-                "nobody is dialled"
+                "a replay must not cause a dial"
             );
             assert_eq!(
                 (net.bots[bob].events.len(), received_texts(&net, ann).len()),
@@ -454,9 +470,9 @@ fn friends_connect_despite_wrong_clocks() {
         net.run_for(5 * SECOND);
         assert_eq!(is_connected(net, from, to, true), should_connect);
         for bot in [ann, bob] {
-            friends
-                .iter()
-                .for_each(|friend| net.with(bot, |cluster, _| cluster.lose_session(*friend)));
+            for friend in friends {
+                net.with(bot, |cluster, _| cluster.lose_session(friend));
+            }
             net.run_for(SECOND);
             net.bots[bot].events.clear();
         }
@@ -477,7 +493,7 @@ fn friends_connect_despite_wrong_clocks() {
         let friend = net.id(other);
         net.with(one, |cluster, now| cluster.remove_friend(now, &friend));
         net.with(one, |cluster, now| cluster.add_friend(now, friend))
-            .expect("there is room");
+            .expect("the friend list is not full");
     };
     // After losing its call numbers, a bot whose clock was ahead is ignored until the friend calls
     // it.
@@ -548,8 +564,13 @@ fn call_after_crash_is_not_treated_as_replay() {
     net.run_for(5 * SECOND);
     let second = intercept_call(&mut net, ann, bob);
     for call in [first, second] {
-        let links =
-            |net: &ClusterNetwork| net.bots[bob].cluster.as_ref().expect("it runs").last_link;
+        let links = |net: &ClusterNetwork| {
+            net.bots[bob]
+                .cluster
+                .as_ref()
+                .expect("the bot is running")
+                .last_link
+        };
         let before = links(&net);
         deliver(&mut net, bob, &call);
         assert!(links(&net) > before, "the friend is dialled");
@@ -560,12 +581,12 @@ fn call_after_crash_is_not_treated_as_replay() {
 fn call_persists_only_the_calling_friend() {
     let (mut net, ann, bob) = new_network();
     befriend(&mut net, ann, bob);
-    (1..12)
-        .filter(|other| *other != bob)
-        .for_each(|other| befriend(&mut net, other, bob));
+    for other in (1..12).filter(|other| *other != bob) {
+        befriend(&mut net, other, bob);
+    }
     net.run_for(SECOND);
     let (call, now) = (intercept_call(&mut net, ann, bob), net.clock(bob));
-    let cluster = net.bots[bob].cluster.as_mut().expect("it runs");
+    let cluster = net.bots[bob].cluster.as_mut().expect("the bot is running");
     cluster.handle_timeout(now);
     cluster.handle_sealed(&call);
     let written = core::iter::from_fn(|| cluster.poll()).filter_map(|action| match action {
@@ -599,7 +620,7 @@ fn new_call_replaces_lost_friend_link() {
     let links = net.bots[bob]
         .cluster
         .as_ref()
-        .expect("it runs")
+        .expect("the bot is running")
         .links_of(LinkPurpose::Friend);
     assert_eq!(links.len(), 1);
 }
@@ -609,27 +630,32 @@ fn flood_with_lookup_password_does_not_block_voters() {
     let (mut net, ann, bob) = new_network();
     let handle = net
         .directory(bob)
-        .and_then(|item| item.get(&net.id(bob)))
-        .expect("a member")
+        .and_then(|directory| directory.get(&net.id(bob)))
+        .expect("the directory lists the bot")
         .handle();
     net.with(ann, |cluster, now| cluster.look_up_key(now, &handle))
-        .expect("nothing else is asked");
+        .expect("no other lookup is in progress");
     let lookup = net.bots[ann]
         .cluster
         .as_ref()
         .and_then(|cluster| cluster.lookup.as_ref());
-    let (password, ip) = (lookup.expect("it is open").password, net.bots[RELAY].ip);
+    let (password, ip) = (
+        lookup.expect("the lookup is in progress").password,
+        net.bots[RELAY].ip,
+    );
     for number in 0..300_u16 {
         let mut seed = [9; 32];
         seed[..2].copy_from_slice(&number.to_be_bytes());
         let key = Identity::from_seed(seed).id();
-        // Each key connects twice.
-        (0..2).for_each(|_| _ = net.connect_as(ann, key, ip, &password));
+        // Each key connects twice. Most of the attempts are refused.
+        for _ in 0..2 {
+            let _ = net.connect_as(ann, key, ip, &password);
+        }
     }
     let links = net.bots[ann]
         .cluster
         .as_ref()
-        .expect("it runs")
+        .expect("the bot is running")
         .links_of(LinkPurpose::Voter);
     assert_eq!(links.len(), 4);
     net.run_for(11 * SECOND);
@@ -661,7 +687,7 @@ fn simultaneous_calls_result_in_one_link() {
     let links = net.bots[ann]
         .cluster
         .as_ref()
-        .expect("it runs")
+        .expect("the bot is running")
         .links_of(LinkPurpose::Friend);
     assert_eq!(links.len(), 1);
 }
@@ -686,12 +712,12 @@ fn key_lookup_of_offline_member_gets_no_ballots() {
     let (mut net, ann, bob) = new_network();
     let handle = net
         .directory(bob)
-        .and_then(|item| item.get(&net.id(bob)))
-        .expect("a member")
+        .and_then(|directory| directory.get(&net.id(bob)))
+        .expect("the directory lists the bot")
         .handle();
     net.kill(bob);
     net.with(ann, |cluster, now| cluster.look_up_key(now, &handle))
-        .expect("nothing else is asked");
+        .expect("no other lookup is in progress");
     assert_eq!(
         net.with(ann, |cluster, now| cluster.look_up_key(now, &handle)),
         Err(ClusterError::LookupInProgress)
@@ -714,9 +740,9 @@ fn members_behind_one_address_have_one_ballot() {
         .collect();
     // The voters listen on separate addresses, but connect from the same one.
     let ip = net.bots[voters[0]].ip;
-    voters
-        .iter()
-        .for_each(|voter| net.bots[*voter].seen_from = Some(ip));
+    for voter in voters {
+        net.bots[voter].seen_from = Some(ip);
+    }
     assert_eq!(look_up(&mut net, ann, bob), (None, (2, 4)));
 }
 
@@ -726,15 +752,15 @@ fn call_to_friend_needs_no_further_key_lookup() {
     for (one, other) in [(ann, bob), (bob, ann)] {
         let (key, _) = look_up(&mut net, one, other);
         net.with(one, |cluster, now| {
-            cluster.add_friend(now, key.expect("a majority"))
+            cluster.add_friend(now, key.expect("a majority confirmed the key"))
         })
-        .expect("there is room");
+        .expect("the friend list is not full");
     }
     let code = |bot: usize, friend| {
         net.bots[bot]
             .cluster
             .as_ref()
-            .expect("it runs")
+            .expect("the bot is running")
             .safety_code(&net.id(friend))
     };
     assert!(
@@ -779,11 +805,11 @@ fn call_reaches_each_controller_once() {
         // The first calls build the broadcast tree.
         let friend = net.id(bob);
         net.with(ann, |cluster, now| cluster.call(now, friend))
-            .expect("a friend");
+            .expect("the callee is a friend");
         net.run_for(5 * SECOND);
         net.with(ann, |cluster, now| cluster.remove_friend(now, &friend));
         net.with(ann, |cluster, now| cluster.add_friend(now, friend))
-            .expect("there is room");
+            .expect("the friend list is not full");
         net.run_for(Duration::from_secs(1));
     }
     net.traffic.clear();

@@ -1,9 +1,11 @@
 //! Floods, forged directories, and Byzantine relays and controllers.
 
+use alloc::vec::Vec;
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use alloc::string::ToString;
-use alloc::vec::Vec;
+use interbot::crypto::{CryptoProvider, RustCrypto};
+use interbot::protocol::link::{CloseCode, PeerError};
+use interbot::{BotId, Identity};
 
 use super::SECOND;
 use super::world::{ClusterNetwork, RELAY};
@@ -11,13 +13,11 @@ use crate::directory::{ClusterMember, DirectoryVersion, SignedDirectory, signing
 use crate::links::LinkPurpose;
 use crate::message::{Applicant, ClusterMessage, KeyLookup};
 use crate::{ClusterEvent, Term};
-use interbot::crypto::{CryptoProvider, RustCrypto};
-use interbot::protocol::link::{CloseCode, PeerError};
-use interbot::{BotId, Identity};
 
 const AVAILABILITY: u8 = 81;
 const EXPECT: u8 = 83;
 
+/// Returns the key and the address of a bot that is not part of the simulated network.
 fn outsider(number: u32) -> (BotId, IpAddr) {
     let mut seed = [9; 32];
     seed[..4].copy_from_slice(&number.to_be_bytes());
@@ -65,10 +65,13 @@ fn join_request_flood_is_bounded_at_relay() {
             net.with(RELAY, |cluster, now| {
                 cluster.handle_message(now, link, &join)
             })
-            .expect("a good message");
+            .expect("the message is valid");
         }
     }
-    let relay = net.bots[RELAY].cluster.as_ref().expect("it runs");
+    let relay = net.bots[RELAY]
+        .cluster
+        .as_ref()
+        .expect("the bot is running");
     // Seven keys connected twice, and have one link each.
     assert_eq!(relay.links_of(LinkPurpose::JoinRequest).len(), 512 - 7);
     net.run_for(SECOND);
@@ -78,14 +81,14 @@ fn join_request_flood_is_bounded_at_relay() {
         .cluster
         .as_ref()
         .and_then(|cluster| cluster.membership.as_ref())
-        .expect("a cluster");
+        .expect("the bot is in a cluster");
     assert_eq!(membership.expected.len(), 64);
     // Once the relay's rate limit has recovered, the absent applicants do not block a real one.
     net.run_for(16 * SECOND);
     let applicant = net.add_member();
     assert_eq!(
         net.directory(applicant)
-            .expect("there is room")
+            .expect("the applicant has joined")
             .members
             .len(),
         4
@@ -116,7 +119,7 @@ fn join_flood_from_few_addresses_does_not_block_applicant() {
                 net.with(RELAY, |cluster, now| {
                     cluster.handle_message(now, link, &join)
                 })
-                .expect("a good message");
+                .expect("the message is valid");
             }
         }
         net.run_for(SECOND / 100);
@@ -143,9 +146,9 @@ fn byzantine_relay_cannot_exhaust_memory_or_admit_members() {
         let (key, ip) = outsider(number);
         let request = availability(key, ip);
         net.with(controller, |cluster, now| {
-            cluster.handle_message(now, link.expect("a link"), &request)
+            cluster.handle_message(now, link.expect("the link is open"), &request)
         })
-        .expect("good");
+        .expect("the message is valid");
     }
     net.run_for(SECOND);
     for bot in &members {
@@ -153,13 +156,13 @@ fn byzantine_relay_cannot_exhaust_memory_or_admit_members() {
             .cluster
             .as_ref()
             .and_then(|cluster| cluster.membership.as_ref())
-            .expect("a cluster");
+            .expect("the bot is in a cluster");
         assert!(membership.expected.len() <= 64 && membership.signed.directory.members.len() == 5);
     }
     assert_eq!(
         net.traffic[&EXPECT].0,
         4 * 2_000,
-        "it is heard so often, and told to four members"
+        "a burst of 2,000 requests is accepted, and each is announced to four members"
     );
 }
 
@@ -181,9 +184,9 @@ fn foreign_controller_cannot_admit_applicant() {
         .and_then(|cluster| cluster.link_with(&relay, LinkPurpose::Relay));
     let request = availability(key, outsider(2).1);
     net.with(controller, |cluster, now| {
-        cluster.handle_message(now, link.expect("a link"), &request)
+        cluster.handle_message(now, link.expect("the link is open"), &request)
     })
-    .expect("good");
+    .expect("the message is valid");
     let arrival = signing_input(
         "arrival",
         &network,
@@ -193,7 +196,7 @@ fn foreign_controller_cannot_admit_applicant() {
     let (other, ip) = outsider(1);
     let link = net
         .connect_as(controller, other, ip, &[0, 1])
-        .expect("there is room");
+        .expect("the link is accepted");
     let status = ClusterMessage::JoinStatus {
         applicant: key,
         controller: to,
@@ -203,10 +206,13 @@ fn foreign_controller_cannot_admit_applicant() {
     net.with(controller, |cluster, now| {
         cluster.handle_message(now, link, &status)
     })
-    .expect("it is signed");
+    .expect("the signature is valid");
     net.run_for(SECOND);
     assert_eq!(
-        net.directory(members[1]).expect("a cluster").members.len(),
+        net.directory(members[1])
+            .expect("the bot is in a cluster")
+            .members
+            .len(),
         5
     );
 }
@@ -223,7 +229,10 @@ fn cluster_admits_four_members_per_address() {
         net.run_for(2 * SECOND);
     }
     assert_eq!(
-        net.directory(members[0]).expect("a cluster").members.len(),
+        net.directory(members[0])
+            .expect("the bot is in a cluster")
+            .members
+            .len(),
         3 + 4
     );
 }
@@ -255,7 +264,7 @@ fn controller_links_are_limited_per_address() {
     let links = &net.bots[controller]
         .cluster
         .as_ref()
-        .expect("it runs")
+        .expect("the bot is running")
         .links;
     assert!(
         links
@@ -281,36 +290,42 @@ fn applicant_ignores_directory_signed_by_entry_point() {
             .map(|(link, _)| *link)
     };
     net.run_until(5 * SECOND, |net| entry_point(net).is_some())
-        .expect("somebody lets it in");
-    let link = entry_point(&net).expect("it is open");
+        .expect("the applicant is referred to an entry point");
+    let link = entry_point(&net).expect("the link is open");
     // A member forges a directory that names it as the controller.
     let byzantine = &net.bots[members[4]];
-    let mut signed_directory = net.directory(members[4]).cloned().expect("a cluster");
+    let mut forged = net
+        .directory(members[4])
+        .cloned()
+        .expect("the bot is in a cluster");
     let (own_id, network) = (byzantine.identity.id(), byzantine.config.network);
-    signed_directory.members = [own_id, net.id(applicant)]
+    forged.members = [own_id, net.id(applicant)]
         .map(|key| {
-            signed_directory
-                .get(&key)
-                .cloned()
-                .unwrap_or(ClusterMember {
-                    key,
-                    ..signed_directory.members[0].clone()
-                })
+            forged.get(&key).cloned().unwrap_or(ClusterMember {
+                key,
+                ..forged.members[0].clone()
+            })
         })
         .into();
-    (signed_directory.controller, signed_directory.backup) = (own_id, None);
+    (forged.controller, forged.backup) = (own_id, None);
     let signer = RustCrypto.signer(byzantine.identity.seed());
-    let signed_directory = SignedDirectory::new(signed_directory, Vec::new(), |bytes| {
+    let forged = SignedDirectory::new(forged, Vec::new(), |bytes| {
         signer.sign(&signing_input("directory", &network, bytes))
     });
-    let message = ClusterMessage::Directory(signed_directory.into()).encode();
+    let message = ClusterMessage::Directory(forged.into()).encode();
     net.with(applicant, |cluster, now| {
         cluster.handle_message(now, link, &message)
     })
-    .expect("it is signed");
+    .expect("the signature is valid");
     assert!(net.directory(applicant).is_none());
     net.run_for(SECOND);
-    assert_eq!(net.directory(applicant).expect("it is in").members.len(), 6);
+    assert_eq!(
+        net.directory(applicant)
+            .expect("the applicant has joined")
+            .members
+            .len(),
+        6
+    );
 }
 
 /// Builds a cluster of five, and returns its members and its controller.
@@ -333,13 +348,18 @@ fn controller_that_alters_lookup_is_convicted_and_removed() {
     let mut net = ClusterNetwork::new(2 * SECOND);
     let (members, controller) = cluster_of_five(&mut net);
     let requester = net.add_member();
-    let handle = net.directory(controller).expect("a cluster").members[2].handle();
-    let it = &net.bots[requester];
-    let (address, seed) = (SocketAddr::new(it.ip, 7700), it.identity.seed());
-    let mut lookup = KeyLookup::new(it.identity.id(), address, [5; 16], &handle).expect("a handle");
+    let handle = net
+        .directory(controller)
+        .expect("the bot is in a cluster")
+        .members[2]
+        .handle();
+    let bot = &net.bots[requester];
+    let (address, seed) = (SocketAddr::new(bot.ip, 7700), bot.identity.seed());
+    let mut lookup =
+        KeyLookup::new(bot.identity.id(), address, [5; 16], &handle).expect("the handle is valid");
     lookup.signature = RustCrypto.signer(seed).sign(&signing_input(
         "inquiry",
-        &it.config.network,
+        &bot.config.network,
         &lookup.to_bytes(),
     ));
     lookup.address.set_port(1);
@@ -348,12 +368,12 @@ fn controller_that_alters_lookup_is_convicted_and_removed() {
         .iter()
         .copied()
         .find(|bot| *bot != controller)
-        .expect("several"));
+        .expect("the cluster has other members"));
     net.with(controller, |cluster, _| {
         let signature = cluster.sign("poll", &lookup.poll_bytes());
         let link = cluster
             .link_with(&victim, LinkPurpose::Member)
-            .expect("a link");
+            .expect("the link is open");
         cluster.send(link, &ClusterMessage::Poll(lookup, signature));
     });
     net.run_for(SECOND);
@@ -364,10 +384,10 @@ fn controller_that_alters_lookup_is_convicted_and_removed() {
     let new = net.lease_holders()[0];
     assert!(
         net.directory(new)
-            .expect("a cluster")
+            .expect("the bot is in a cluster")
             .get(&net.id(controller))
             .is_none(),
-        "it is put out"
+        "the convicted controller is removed"
     );
 }
 
@@ -380,20 +400,23 @@ fn equivocating_controller_is_convicted() {
         .iter()
         .copied()
         .find(|bot| *bot != controller && *bot != backup)
-        .expect("several");
+        .expect("the cluster has other members");
     let key = net.id(victim);
-    let mut signed_directory = net.directory(controller).cloned().expect("a cluster");
-    signed_directory.version.index += 1;
+    let mut next = net
+        .directory(controller)
+        .cloned()
+        .expect("the bot is in a cluster");
+    next.version.index += 1;
     net.with(controller, |cluster, _| {
-        let sign = |cluster: &super::super::Cluster, signed_directory| {
-            let signed_directory = SignedDirectory::new(signed_directory, Vec::new(), |bytes| {
+        let sign = |directory| {
+            let signed = SignedDirectory::new(directory, Vec::new(), |bytes| {
                 cluster.sign("directory", bytes)
             });
-            ClusterMessage::Directory(signed_directory.into())
+            ClusterMessage::Directory(signed.into())
         };
-        let mut other = signed_directory.clone();
+        let mut other = next.clone();
         other.members[1].address.set_port(1);
-        let (one, other) = (sign(cluster, signed_directory), sign(cluster, other));
+        let (one, other) = (sign(next), sign(other));
         for (link, peer) in cluster.links_of(LinkPurpose::Member) {
             cluster.send(link, if peer == key { &one } else { &other });
         }
@@ -410,7 +433,7 @@ fn invalid_equivocation_proof_is_ignored() {
         .cluster
         .as_ref()
         .and_then(|cluster| cluster.membership.as_ref())
-        .expect("a cluster")
+        .expect("the bot is in a cluster")
         .signed
         .clone();
     let mut forged = signed_directory.clone();
@@ -433,13 +456,17 @@ fn invalid_equivocation_proof_is_ignored() {
 fn lookup_not_signed_by_sender_closes_link() {
     let mut net = ClusterNetwork::new(2 * SECOND);
     let (members, controller) = cluster_of_five(&mut net);
-    let handle = net.directory(controller).expect("a cluster").members[2].handle();
+    let handle = net
+        .directory(controller)
+        .expect("the bot is in a cluster")
+        .members[2]
+        .handle();
     // One lookup has an invalid signature, and one is validly signed by another member.
     for (requester, flaw) in [(members[3], 1), (members[4], 0)] {
         let bot = &net.bots[requester];
         let address = SocketAddr::new(bot.ip, 7700);
-        let mut lookup =
-            KeyLookup::new(bot.identity.id(), address, [5; 16], &handle).expect("a handle");
+        let mut lookup = KeyLookup::new(bot.identity.id(), address, [5; 16], &handle)
+            .expect("the handle is valid");
         let text = signing_input("inquiry", &bot.config.network, &lookup.to_bytes());
         lookup.signature = RustCrypto.signer(bot.identity.seed()).sign(&text);
         lookup.signature[0] ^= flaw;
@@ -457,17 +484,21 @@ fn ack_of_future_directory_does_not_block_admission() {
     let mut net = ClusterNetwork::new(2 * SECOND);
     let members = net.add_members(5);
     net.with(members[4], |cluster, _| {
-        cluster
+        let membership = cluster
             .membership
             .as_mut()
-            .expect("a cluster")
-            .stored
-            .0
-            .index = u32::MAX
+            .expect("the bot is in a cluster");
+        membership.stored.0.index = u32::MAX;
     });
     net.run_for(2 * SECOND);
     let applicant = net.add_member();
-    assert_eq!(net.directory(applicant).expect("it is in").members.len(), 6);
+    assert_eq!(
+        net.directory(applicant)
+            .expect("the applicant has joined")
+            .members
+            .len(),
+        6
+    );
 }
 
 #[test]
@@ -475,7 +506,9 @@ fn malformed_or_forged_message_closes_link() {
     let mut net = ClusterNetwork::new(30 * SECOND);
     let members = net.add_members(3);
     let (key, ip) = outsider(1);
-    let link = net.connect_as(RELAY, key, ip, &[]).expect("there is room");
+    let link = net
+        .connect_as(RELAY, key, ip, &[])
+        .expect("the link is accepted");
     for bytes in [&b""[..], b"\x80", b"\x82\x18\x50\x00", b"\x82\x18\x60\x41x"] {
         let bytes = bytes::Bytes::copy_from_slice(bytes);
         let result = net.with(RELAY, |cluster, now| {
@@ -488,8 +521,8 @@ fn malformed_or_forged_message_closes_link() {
     let mut signed_directory = net.bots[members[2]]
         .cluster
         .as_ref()
-        .and_then(|bot| bot.membership.as_ref())
-        .expect("a cluster")
+        .and_then(|cluster| cluster.membership.as_ref())
+        .expect("the bot is in a cluster")
         .signed
         .clone();
     signed_directory.signature[0] ^= 1;
@@ -505,7 +538,10 @@ fn term_far_ahead_is_ignored() {
     let mut net = ClusterNetwork::new(2 * SECOND);
     let members = net.add_members(5);
     let controller = net.controller(members[0]);
-    let before = net.directory(controller).expect("a cluster").version;
+    let before = net
+        .directory(controller)
+        .expect("the bot is in a cluster")
+        .version;
     for term in [u64::MAX, before.term.0 + (1 << 20)].repeat(10) {
         let stale_term = ClusterMessage::StaleTerm { term: Term(term) };
         let request_vote = ClusterMessage::RequestVote {
@@ -516,16 +552,17 @@ fn term_far_ahead_is_ignored() {
             },
         };
         net.with(members[3], |cluster, _| {
-            [stale_term, request_vote]
-                .iter()
-                .for_each(|message| cluster.send_to_members(message))
+            cluster.send_to_members(&stale_term);
+            cluster.send_to_members(&request_vote);
         });
         net.run_for(SECOND);
     }
     net.run_for(5 * SECOND);
     assert_eq!(net.lease_holders(), [controller]);
     assert_eq!(
-        net.directory(controller).expect("a cluster").version,
+        net.directory(controller)
+            .expect("the bot is in a cluster")
+            .version,
         before
     );
 }
@@ -534,7 +571,13 @@ fn term_far_ahead_is_ignored() {
 fn stale_term_flood_triggers_one_election_per_lease_grant() {
     let mut net = ClusterNetwork::new(2 * SECOND);
     let members = net.add_members(5);
-    let term = |net: &ClusterNetwork| net.directory(members[0]).expect("a cluster").version.term.0;
+    let term = |net: &ClusterNetwork| {
+        net.directory(members[0])
+            .expect("the bot is in a cluster")
+            .version
+            .term
+            .0
+    };
     let before = term(&net);
     for _ in 0..100 {
         let stale_term = ClusterMessage::StaleTerm {
@@ -561,12 +604,8 @@ fn removed_member_cannot_reuse_arrival_signature() {
     // After its removal, the old arrival signature does not admit it again.
     net.kill(members[3]);
     net.run_for(200 * SECOND);
-    let left = net.directory(members[0]).expect("a cluster");
-    assert!(
-        left.get(&applicant).is_none(),
-        "{}",
-        left.members.len().to_string()
-    );
+    let directory = net.directory(members[0]).expect("the bot is in a cluster");
+    assert!(directory.get(&applicant).is_none(), "{directory:?}");
     assert_eq!(
         net.connect_as(members[1], applicant, ip, &arrival),
         Err(CloseCode::UnknownMember)

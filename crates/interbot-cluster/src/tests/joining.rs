@@ -3,14 +3,15 @@
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
+use interbot::BotId;
+use interbot::protocol::link::CloseCode;
+
 use super::SECOND;
 use super::world::{ClusterNetwork, RELAY};
 use crate::joining::JoinState;
 use crate::links::LinkPurpose;
 use crate::message::ClusterMessage;
 use crate::{ClusterError, ClusterEvent, MAX_CLUSTER_SIZE};
-use interbot::BotId;
-use interbot::protocol::link::CloseCode;
 
 const AVAILABILITY: u8 = 81;
 const EXPECT: u8 = 83;
@@ -52,8 +53,8 @@ fn start_joining(net: &mut ClusterNetwork) -> (usize, usize) {
             .map(|link_state| link_state.peer)
     };
     net.run_until(5 * SECOND, |net| dials(net).is_some())
-        .expect("somebody lets it in");
-    let entry_point = dials(net).expect("it is dialled");
+        .expect("the applicant is referred to an entry point");
+    let entry_point = dials(net).expect("an entry point is being dialled");
     (applicant, net.index_of(&entry_point))
 }
 
@@ -70,7 +71,13 @@ fn applicant_joins_knowing_only_the_relay() {
     let applicant = net.add();
     net.join(applicant);
     net.run_for(2 * SECOND);
-    assert_eq!(net.directory(applicant).expect("it is in").members.len(), 4);
+    assert_eq!(
+        net.directory(applicant)
+            .expect("the applicant has joined")
+            .members
+            .len(),
+        4
+    );
 }
 
 #[test]
@@ -91,7 +98,7 @@ fn every_member_has_the_full_directory() {
     for bot in members {
         assert_eq!(
             net.directory(bot)
-                .expect("a cluster")
+                .expect("the bot is in a cluster")
                 .keys()
                 .into_iter()
                 .collect::<BTreeSet<_>>(),
@@ -103,7 +110,10 @@ fn every_member_has_the_full_directory() {
 #[test]
 fn only_controllers_stay_linked_to_the_relay() {
     let (net, members) = two_clusters();
-    let relay = net.bots[RELAY].cluster.as_ref().expect("it runs");
+    let relay = net.bots[RELAY]
+        .cluster
+        .as_ref()
+        .expect("the bot is running");
     let linked: BTreeSet<BotId> = relay
         .links
         .values()
@@ -113,7 +123,10 @@ fn only_controllers_stay_linked_to_the_relay() {
         linked,
         members
             .iter()
-            .map(|bot| net.directory(*bot).expect("a cluster").controller)
+            .map(|bot| net
+                .directory(*bot)
+                .expect("the bot is in a cluster")
+                .controller)
             .collect()
     );
 }
@@ -124,9 +137,17 @@ fn concurrent_joins_do_not_exceed_cluster_size() {
     net.max_members = 4;
     let first = net.add_member();
     let applicants: Vec<usize> = (0..12).map(|_| net.add()).collect();
-    applicants.iter().for_each(|bot| net.join(*bot));
+    for bot in &applicants {
+        net.join(*bot);
+    }
     net.run_for(10 * SECOND);
-    assert_eq!(net.directory(first).expect("a cluster").members.len(), 4);
+    assert_eq!(
+        net.directory(first)
+            .expect("the bot is in a cluster")
+            .members
+            .len(),
+        4
+    );
     let refused = applicants
         .iter()
         .filter(|bot| net.bots[**bot].events.contains(&ClusterEvent::NoCapacity))
@@ -139,10 +160,10 @@ fn directory_lists_applicant_key_name_and_port() {
     let mut net = new_network();
     let first = net.add_member();
     let applicant = net.add_member();
-    let directory = net.directory(first).expect("a cluster");
+    let directory = net.directory(first).expect("the bot is in a cluster");
     let entry = directory
         .get(&net.id(applicant))
-        .expect("under the key that its links proved");
+        .expect("the directory lists the applicant's key");
     assert_eq!((entry.name.as_str(), entry.address.port()), ("bot2", 7700));
 }
 
@@ -167,10 +188,10 @@ fn controller_is_entry_point_only_when_alone() {
         let JoinState::Entering { entry_points, .. } = &net.bots[applicant]
             .cluster
             .as_ref()
-            .expect("it runs")
+            .expect("the bot is running")
             .join_state
         else {
-            panic!("it is on its way")
+            panic!("the applicant is not dialling an entry point")
         };
         assert_eq!(1 + entry_points.len(), others.min(3));
         assert!(
@@ -193,7 +214,7 @@ fn members_expect_applicant_only_from_its_address() {
     assert!(members.iter().all(|bot| is_expected(&net, *bot, applicant)));
     assert_eq!(
         net.traffic[&EXPECT].0, 2,
-        "each controller tells its other member"
+        "each controller notifies its one other member"
     );
     let (key, ip) = (net.id(applicant), net.bots[applicant].ip);
     let (elsewhere, arrival) = (net.bots[RELAY].ip, arrival(&mut net, applicant, members[0]));
@@ -211,18 +232,28 @@ fn applicant_falls_back_to_next_entry_point() {
     let (applicant, entry_point) = start_joining(&mut net);
     net.kill(entry_point);
     net.run_for(3 * SECOND);
-    assert_eq!(net.directory(applicant).expect("it is in").members.len(), 6);
+    assert_eq!(
+        net.directory(applicant)
+            .expect("the applicant has joined")
+            .members
+            .len(),
+        6
+    );
 }
 
 #[test]
 fn relay_spreads_applicants_over_clusters() {
     let (mut net, members) = two_clusters();
-    (0..8).for_each(|_| _ = net.add_member());
-    assert!(
-        members
-            .iter()
-            .all(|bot| net.directory(*bot).expect("a cluster").members.len() > 2)
-    );
+    for _ in 0..8 {
+        net.add_member();
+    }
+    assert!(members.iter().all(|bot| {
+        net.directory(*bot)
+            .expect("the bot is in a cluster")
+            .members
+            .len()
+            > 2
+    }));
 }
 
 #[test]
@@ -265,8 +296,8 @@ fn directory_lists_observed_addresses() {
         for other in &members {
             let entry = net
                 .directory(*bot)
-                .and_then(|candidate| candidate.get(&net.id(*other)))
-                .expect("a member");
+                .and_then(|directory| directory.get(&net.id(*other)))
+                .expect("the directory lists the bot");
             assert_eq!(entry.address.ip(), net.bots[*other].ip);
         }
     }
@@ -291,7 +322,10 @@ fn forged_join_status_admits_no_member() {
     }
     net.run_for(2 * SECOND);
     assert_eq!(
-        net.directory(members[0]).expect("a cluster").members.len(),
+        net.directory(members[0])
+            .expect("the bot is in a cluster")
+            .members
+            .len(),
         4
     );
 }
@@ -302,9 +336,15 @@ fn applicant_receives_the_full_directory() {
     net.add_members(6);
     let (applicant, entry_point) = start_joining(&mut net);
     net.run_until(SECOND, |net| net.directory(applicant).is_some())
-        .expect("it is in");
+        .expect("the applicant has joined");
     assert_eq!(net.directory(applicant), net.directory(entry_point));
-    assert_eq!(net.directory(applicant).expect("it is in").members.len(), 7);
+    assert_eq!(
+        net.directory(applicant)
+            .expect("the applicant has joined")
+            .members
+            .len(),
+        7
+    );
 }
 
 #[test]
@@ -345,7 +385,7 @@ fn replayed_arrival_does_not_block_applicant() {
             .all(|bot| is_expected(net, *bot, applicant) || net.controller(*bot) == first)
     };
     net.run_until(SECOND, is_awaited)
-        .expect("the other cluster has room");
+        .expect("the other cluster expects the applicant");
     net.with(first, |cluster, now| {
         cluster.broadcast(&old);
         cluster.handle_timeout(now);
@@ -372,7 +412,7 @@ fn absent_applicant_expires_after_one_minute() {
     );
     assert_eq!(
         net.traffic[&JOIN_STATUS].0, 2,
-        "each controller tells its other member"
+        "each controller notifies its one other member"
     );
 }
 
@@ -402,7 +442,13 @@ fn member_rejoins_after_state_loss() {
         net.join(wiped);
         net.run_for(5 * SECOND);
         assert_eq!(net.directory(wiped), net.directory(members[0]));
-        assert_eq!(net.directory(wiped).expect("a cluster").members.len(), 5);
+        assert_eq!(
+            net.directory(wiped)
+                .expect("the bot is in a cluster")
+                .members
+                .len(),
+            5
+        );
     }
 }
 
@@ -412,7 +458,7 @@ fn cluster_grows_to_maximum_size_and_no_further() {
     net.max_members = 1_000;
     let members = net.add_members(MAX_CLUSTER_SIZE);
     let refused = net.add_member();
-    let cluster = |bot| net.directory(bot).expect("a cluster");
+    let cluster = |bot| net.directory(bot).expect("the bot is in a cluster");
     assert_eq!(cluster(members[0]).members.len(), MAX_CLUSTER_SIZE);
     assert!(
         members

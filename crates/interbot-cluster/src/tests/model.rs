@@ -8,11 +8,10 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use interbot::{BotId, Identity, Instant};
 use stateright::{Checker, Model, Property};
 
 use crate::{Election, Lease, Term};
-use interbot::Instant;
-use interbot::{BotId, Identity};
 
 /// The lease duration, in ticks.
 const LEASE: u64 = 3;
@@ -137,13 +136,17 @@ impl Model for LeaseModel {
                     .map(LeaseStep::DeliverAck),
             );
         }
-        let last = state.clocks.iter().min().expect("three clocks") + self.max_skew;
+        let last = state.clocks.iter().min().expect("there are three clocks") + self.max_skew;
         for index in [FIRST, BACKUP, WITNESS] {
             if state.clocks[index] < last.min(self.end) {
                 steps.push(LeaseStep::Tick(index));
             }
-            steps.extend(state.renewals[index].map(|_| LeaseStep::DeliverRenewal(index)));
-            steps.extend(state.acks[index].map(|_| LeaseStep::DeliverAck(index)));
+            if state.renewals[index].is_some() {
+                steps.push(LeaseStep::DeliverRenewal(index));
+            }
+            if state.acks[index].is_some() {
+                steps.push(LeaseStep::DeliverAck(index));
+            }
             if state.crashes < self.crashes {
                 steps.push(LeaseStep::Crash(index));
             }
@@ -182,7 +185,9 @@ impl Model for LeaseModel {
                 let round = next.acks[index].take()?;
                 next.members[FIRST].handle_ack(self.ids[index], round, self.electorate(FIRST));
             }
-            LeaseStep::Campaign => drop(next.members[BACKUP].campaign(now(BACKUP))?),
+            LeaseStep::Campaign => {
+                next.members[BACKUP].campaign(now(BACKUP))?;
+            }
             LeaseStep::Vote(index) => {
                 let term = next.members[BACKUP].term_and_vote().0;
                 if index != BACKUP {
@@ -236,12 +241,13 @@ impl Model for LeaseModel {
             state.members[index].has_lease(Instant::from_nanos(state.clocks[index]))
         }
         vec![
-            Property::always("one leads at a time", |_: &Self, state: &LeaseState| {
+            Property::always("leases do not overlap", |_: &Self, state: &LeaseState| {
                 !(holds_lease(state, FIRST) && holds_lease(state, BACKUP))
             }),
-            Property::sometimes("the backup leads", |_: &Self, state: &LeaseState| {
-                holds_lease(state, BACKUP)
-            }),
+            Property::sometimes(
+                "the backup holds the lease",
+                |_: &Self, state: &LeaseState| holds_lease(state, BACKUP),
+            ),
         ]
     }
 }
@@ -262,8 +268,8 @@ fn model_finds_overlap_if_grant_is_too_short() {
     for (grant, max_skew) in [(LEASE, 1), (LEASE + 1, 1), (LEASE + 2, 2), (LEASE + 3, 2)] {
         let checker = LeaseModel::new(grant, max_skew, 9, InjectedFault::None).check();
         assert!(
-            checker.discovery("one leads at a time").is_some(),
-            "promise {grant}, distance {max_skew}"
+            checker.discovery("leases do not overlap").is_some(),
+            "grant {grant}, skew {max_skew}"
         );
     }
 }
@@ -273,7 +279,7 @@ fn model_finds_overlap_without_majority_or_restart_delay() {
     for fault in [InjectedFault::NoMajority, InjectedFault::ForgottenGrant] {
         let checker = LeaseModel::new(LEASE + 2, 1, 7, fault).check();
         assert!(
-            checker.discovery("one leads at a time").is_some(),
+            checker.discovery("leases do not overlap").is_some(),
             "{fault:?}"
         );
     }

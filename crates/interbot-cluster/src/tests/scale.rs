@@ -26,10 +26,8 @@ const IHAVE: u8 = 62;
 /// Unless `is_populated` is set, the clusters between the first and the last consist of a
 /// controller only. Their members would not affect the measurements.
 fn large_network(bots: usize, is_populated: bool) -> ClusterNetwork {
-    let (mut net, clusters) = (
-        ClusterNetwork::new(30 * SECOND),
-        bots.div_ceil(CLUSTER_SIZE),
-    );
+    let mut net = ClusterNetwork::new(30 * SECOND);
+    let clusters = bots.div_ceil(CLUSTER_SIZE);
     net.is_checked = false;
     for number in 0..clusters {
         let is_populated = is_populated || number == 0 || number + 1 == clusters;
@@ -46,16 +44,12 @@ fn large_network(bots: usize, is_populated: bool) -> ClusterNetwork {
         };
         let members: Vec<ClusterMember> = cluster.iter().map(member).collect();
         let (controller, backup) = (members[0].key, members.get(1).map(|member| member.key));
-        let (cluster_id, version) = (
-            ClusterId((number as u128).to_be_bytes()),
-            DirectoryVersion {
+        let directory = Directory {
+            cluster: ClusterId((number as u128).to_be_bytes()),
+            version: DirectoryVersion {
                 term: Term(1),
                 index: 1,
             },
-        );
-        let directory = Directory {
-            cluster: cluster_id,
-            version,
             controller,
             backup,
             members,
@@ -86,48 +80,45 @@ fn count(net: &ClusterNetwork, kind: u8) -> usize {
 
 /// Returns the round trips that a join takes, and the copies of a call per controller.
 fn measure(bots: usize, is_populated: bool) -> (f64, f64) {
-    let (mut net, clusters) = (
-        large_network(bots, is_populated),
-        bots.div_ceil(CLUSTER_SIZE),
-    );
+    let mut net = large_network(bots, is_populated);
+    let clusters = bots.div_ceil(CLUSTER_SIZE);
     let (ann, bob) = (3, net.bots.len() - 1);
     let applicant = net.add();
     net.join(applicant);
     net.traffic.clear();
     let elapsed = net
         .run_until(SECOND, |net| net.directory(applicant).is_some())
-        .expect("there is room");
+        .expect("the applicant has joined");
     // Subtract two handshakes of two round trips each.
     let round_trips = elapsed.as_secs_f64() / (2 * LATENCY).as_secs_f64() - 4.0;
-    println!(
-        "{bots} bots in {clusters} clusters. A newcomer is in after {round_trips:.1} round trips and two handshakes"
-    );
+    println!("{bots} bots in {clusters} clusters: joining takes {round_trips:.1} round trips");
     assert_eq!(count(&net, AVAILABILITY), clusters);
 
     let friend = net.id(bob);
     for (one, other) in [(ann, bob), (bob, ann)] {
         let friend = net.id(other);
         net.with(one, |cluster, now| cluster.add_friend(now, friend))
-            .expect("there is room");
+            .expect("the friend list is not full");
     }
     let mut copies = 0.0;
     // The first calls build the broadcast tree.
     for round in 0..4 {
         net.traffic.clear();
         net.with(ann, |cluster, now| cluster.call(now, friend))
-            .expect("a friend");
+            .expect("the callee is a friend");
         let event = ClusterEvent::FriendConnected {
             friend,
             is_direct: true,
         };
         let elapsed = net
             .run_until(SECOND, |net| net.bots[ann].events.contains(&event))
-            .expect("it comes");
+            .expect("the friend connects");
         net.run_for(SECOND / 2);
         let announcements = count(&net, IHAVE) as f64 / clusters as f64;
         copies = count(&net, SEALED) as f64 / clusters as f64;
         println!(
-            "  call {round}: {copies:.2} copies and {announcements:.2} lists of names for each controller, {elapsed:?}"
+            "  call {round}: {elapsed:?}, {copies:.2} copies and {announcements:.2} IHAVE \
+             per controller"
         );
         net.with(ann, |cluster, _| cluster.lose_session(friend));
         net.bots[ann].events.clear();
@@ -150,13 +141,12 @@ fn idle_member_exchanges_twelve_messages_per_minute() {
     let mut net = large_network(CLUSTER_SIZE, true);
     net.traffic.clear();
     net.run_for(600 * SECOND);
-    let (count, bytes) = net.traffic.values().fold((0, 0), |members, one| {
-        (members.0 + one.0, members.1 + one.1)
-    });
+    let count: usize = net.traffic.values().map(|(count, _)| count).sum();
+    let bytes: usize = net.traffic.values().map(|(_, bytes)| bytes).sum();
     // The link layer adds 22 bytes to each message.
     let each = |sum: usize| sum / 10 / (CLUSTER_SIZE - 1);
     println!(
-        "{} messages and {} bytes a minute for each member",
+        "{} messages and {} bytes per member per minute",
         each(count),
         each(bytes + 22 * count)
     );
@@ -177,14 +167,14 @@ fn failover_time_is_bounded() {
             net.kill(old);
             let elapsed = net
                 .run_until(2 * lease, |net| !net.lease_holders().is_empty())
-                .expect("somebody leads");
+                .expect("a member holds the lease");
             net.start(old);
             elapsed
         };
         let mut times: Vec<Duration> = (0..100).map(take_over).collect();
         times.sort();
         println!(
-            "take-over with a lease of {lease:?}: median {:?}, 99 of 100 {:?}",
+            "failover with a lease of {lease:?}: median {:?}, 99th percentile {:?}",
             times[49], times[98]
         );
         assert!(times[98] <= max);
@@ -192,9 +182,9 @@ fn failover_time_is_bounded() {
 }
 
 #[test]
-#[ignore = "a quarter of a minute: it prints the manual's other figures"]
+#[ignore = "takes about 15 s; prints the measurements for the README"]
 fn print_scaling_measurements() {
-    [100, 1_000, 10_000]
-        .into_iter()
-        .for_each(|bots| _ = measure(bots, true));
+    for bots in [100, 1_000, 10_000] {
+        measure(bots, true);
+    }
 }

@@ -1,5 +1,5 @@
-//! Many bots in virtual time. Links are as the real ones: a handshake of two round trips shows the key and the credentials, then messages
-//! come in order.
+//! Many bots in virtual time. Links are as the real ones: a handshake of two round trips shows the
+//! key and the credentials, then messages come in order.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::ToString;
@@ -9,13 +9,11 @@ use core::net::{IpAddr, Ipv4Addr, SocketAddr};
 use core::time::Duration;
 
 use bytes::Bytes;
-
-use crate::{Cluster, ClusterAction, ClusterConfig, ClusterEvent, Directory, Incoming};
-use interbot::LinkId;
 use interbot::crypto::RustCrypto;
 use interbot::protocol::link::{CloseCode, PeerError};
-use interbot::{BotId, CommunityId, Identity};
-use interbot::{Instant, Now, UnixMillis};
+use interbot::{BotId, CommunityId, Identity, Instant, LinkId, Now, UnixMillis};
+
+use crate::{Cluster, ClusterAction, ClusterConfig, ClusterEvent, Directory, Incoming};
 
 pub(super) const RELAY: usize = 0;
 const PORT: u16 = 7700;
@@ -74,7 +72,8 @@ pub(super) struct ClusterNetwork {
     cut: BTreeSet<(usize, usize)>,
     /// Messages that arrived, by their number, with their bytes.
     pub(super) traffic: BTreeMap<u8, (usize, usize)>,
-    /// Whether it is checked after each step that nobody leads beside another; with thousands of bots that takes long.
+    /// Whether it is checked after each step that nobody leads beside another; with thousands of
+    /// bots that takes long.
     pub(super) is_checked: bool,
 }
 
@@ -281,7 +280,10 @@ impl ClusterNetwork {
     /// Does something with a bot, and what it asks for.
     pub(super) fn with<T>(&mut self, bot: usize, change: impl FnOnce(&mut Cluster, Now) -> T) -> T {
         let now = self.clock(bot);
-        let result = change(self.bots[bot].cluster.as_mut().expect("it runs"), now);
+        let result = change(
+            self.bots[bot].cluster.as_mut().expect("the bot is running"),
+            now,
+        );
         self.drain(bot);
         result
     }
@@ -367,7 +369,7 @@ impl ClusterNetwork {
         match self.bots[bot]
             .cluster
             .as_mut()
-            .expect("it runs")
+            .expect("the bot is running")
             .handle_incoming(now, &caller)
         {
             Ok(own_id) => {
@@ -493,7 +495,12 @@ impl ClusterNetwork {
     }
 
     pub(super) fn controller(&self, of: usize) -> usize {
-        self.index_of(&self.directory(of).expect("a cluster").controller)
+        self.index_of(
+            &self
+                .directory(of)
+                .expect("the bot is in a cluster")
+                .controller,
+        )
     }
 
     pub(super) fn backup(&self, of: usize) -> usize {
