@@ -28,9 +28,9 @@ fn now(start: Clock) -> Now {
 }
 
 fn peer(name: &str) -> Microblog {
-    let key = BlogKey::from_bytes(&[7; 32]).expect("a key");
+    let key = BlogKey::from_bytes(&[7; 32]).expect("the key is valid");
     Microblog::new(
-        BlogConfig::new(BlogName::new(name).expect("a name")),
+        BlogConfig::new(BlogName::new(name).expect("the name is valid")),
         key,
         [8; 32],
         now(Clock::now()),
@@ -38,28 +38,30 @@ fn peer(name: &str) -> Microblog {
 }
 
 fn socket() -> UdpSocket {
-    let socket = UdpSocket::bind("127.0.0.1:0").expect("a free port");
+    let socket = UdpSocket::bind("127.0.0.1:0").expect("a port is free");
     socket
         .set_read_timeout(Some(Duration::from_millis(100)))
-        .expect("a socket");
+        .expect("the timeout can be set");
     socket
 }
 
 /// Starts the publishing peer in its own thread, and returns its address.
 fn publish() -> SocketAddr {
     let (socket, start) = (socket(), Clock::now());
-    let address = socket.local_addr().expect("it is bound");
+    let address = socket.local_addr().expect("the socket is bound");
     let mut blog = peer("author");
     for number in 0..MESSAGES {
         blog.publish(now(start), &format!("message {number}"), None)
-            .expect("it is short");
+            .expect("the text is within the limit");
     }
     std::thread::spawn(move || {
         let mut buffer = [0; 2_048];
         loop {
             while let Some(action) = blog.poll() {
                 if let BlogAction::Send { to, bytes } = action {
-                    socket.send_to(&bytes, to).expect("loopback");
+                    socket
+                        .send_to(&bytes, to)
+                        .expect("sending over loopback succeeds");
                 }
             }
             if let Ok((length, from)) = socket.recv_from(&mut buffer) {
@@ -74,13 +76,19 @@ fn publish() -> SocketAddr {
 fn follow(author: SocketAddr) -> Vec<BlogHash> {
     let (socket, start, mut buffer) = (socket(), Clock::now(), [0; 2_048]);
     let mut blog = peer("reader");
-    blog.follow(now(start), BlogName::new("author").expect("a name"), []);
+    blog.follow(
+        now(start),
+        BlogName::new("author").expect("the name is valid"),
+        [],
+    );
     let (mut requested, mut delivered) = (Vec::new(), 0);
     while delivered < MESSAGES {
         while let Some(action) = blog.poll() {
             match action {
                 BlogAction::Send { to, bytes } => {
-                    socket.send_to(&bytes, to).expect("loopback");
+                    socket
+                        .send_to(&bytes, to)
+                        .expect("sending over loopback succeeds");
                     if let Ok(BlogDatagram {
                         message: BlogMessage::GetDatum(hash),
                         ..
@@ -125,28 +133,35 @@ fn fetch(author: SocketAddr, hashes: &[BlogHash]) {
         name: b"bare",
     }
     .encode(1, None);
-    socket.send_to(&hello, author).expect("loopback");
-    socket.recv_from(&mut buffer).expect("a HelloReply");
+    socket
+        .send_to(&hello, author)
+        .expect("sending over loopback succeeds");
+    socket
+        .recv_from(&mut buffer)
+        .expect("the author replies to Hello");
     let mut request = [0, 0, 0, 1, 2, 0, 32].to_vec();
     request.resize(39, 0);
     let mut send_request = |hash: &BlogHash| {
         request[7..].copy_from_slice(&hash.0);
-        socket.send_to(&request, author).expect("loopback");
+        socket
+            .send_to(&request, author)
+            .expect("sending over loopback succeeds");
     };
-    hashes.iter().take(IN_FLIGHT).for_each(&mut send_request);
+    for hash in hashes.iter().take(IN_FLIGHT) {
+        send_request(hash);
+    }
     for index in 0..hashes.len() {
         let (length, _) = socket
             .recv_from(&mut buffer)
-            .expect("loopback loses nothing");
+            .expect("no datagram is lost on loopback");
         assert_eq!(
             BlogHash::of(&buffer[39..length]).0,
             buffer[7..39],
-            "a node has its hash"
+            "the node does not match its hash"
         );
-        hashes
-            .get(index + IN_FLIGHT)
-            .into_iter()
-            .for_each(&mut send_request);
+        if let Some(hash) = hashes.get(index + IN_FLIGHT) {
+            send_request(hash);
+        }
     }
 }
 
@@ -178,7 +193,9 @@ fn main() {
     };
     let round = |_| {
         (
-            time(|| drop(follow(author))),
+            time(|| {
+                black_box(follow(author));
+            }),
             time(|| fetch(author, &hashes)),
         )
     };

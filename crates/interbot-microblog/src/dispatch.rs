@@ -1,6 +1,18 @@
 //! Incoming datagrams: serves requests, and matches replies to pending requests.
 
-use super::*;
+use alloc::collections::BTreeMap;
+use core::net::SocketAddr;
+use core::time::Duration;
+
+use bytes::Bytes;
+use interbot::Instant;
+use interbot::macros::{debug, trace};
+
+use crate::follow::FollowedPeer;
+use crate::requests::{Destination, RequestKind};
+use crate::{
+    BlogAction, BlogDatagram, BlogHash, BlogMessage, BlogPeerState, MAX_QUEUED_ACTIONS, Microblog,
+};
 
 /// How long a peer may send requests after its `Hello`.
 const INBOUND_SESSION_LIFETIME: Duration = Duration::from_secs(3_600);
@@ -33,6 +45,7 @@ impl InboundSessions {
 }
 
 impl Microblog {
+    /// Serves a request, or passes a reply to [`handle_reply`](Self::handle_reply).
     pub(super) fn dispatch_datagram(&mut self, from: SocketAddr, datagram: &BlogDatagram<'_>) {
         let (id, now) = (datagram.id, self.now.instant);
         if datagram.message.kind() >= 128
@@ -41,6 +54,7 @@ impl Microblog {
             return self.handle_reply(from, datagram);
         }
         if self.outbox.len() >= MAX_QUEUED_ACTIONS {
+            debug!(%from, "dropping request because the action queue is full");
             return;
         }
         let has_session = self.sessions.is_open(now, &from);
@@ -48,6 +62,7 @@ impl Microblog {
         // comes from outside a session.
         let is_exempt = has_session && matches!(datagram.message, BlogMessage::GetDatum(_));
         if !is_exempt && !self.signature_limit.try_consume(now) {
+            debug!(%from, "dropping request that exceeds the rate limit");
             return;
         }
         let (to, bytes) = match datagram.message {
@@ -66,29 +81,34 @@ impl Microblog {
                 Some(value) => (from, BlogMessage::Datum { hash, value }.encode(id, None)),
                 None => (from, BlogMessage::NoDatum(hash).encode(id, None)),
             },
-            // Accept this only from the server. Otherwise any sender could direct our datagrams at
-            // a victim.
+            // MB-9: accept this only from the server. Otherwise any sender could direct our
+            // datagrams at a victim.
             BlogMessage::NatTraversalServer(to) if self.server.has_address(&from) => {
                 (to, self.hello_reply(0))
             }
+            // MB-2: requests are served only within a session.
             BlogMessage::RootRequest | BlogMessage::GetDatum(_) => (
                 from,
-                BlogMessage::Error(b"no session is open, or its hour is over: say Hello first")
+                BlogMessage::Error(b"no session or session expired: send Hello first")
                     .encode(id, None),
             ),
             _ => (
                 from,
-                BlogMessage::Error(b"this peer knows no such request").encode(id, None),
+                BlogMessage::Error(b"unsupported request type").encode(id, None),
             ),
         };
         self.outbox.push_back(BlogAction::Send { to, bytes });
     }
 
+    /// Completes the pending request that a reply matches by id, address and type, if it is
+    /// authentic.
     fn handle_reply(&mut self, from: SocketAddr, datagram: &BlogDatagram<'_>) {
         let Some(pending) = self.requests.get(datagram.id, from) else {
             if let BlogMessage::HelloReply { name, .. } = datagram.message {
                 self.retransmit_early(from);
                 self.handle_unsolicited_hello_reply(from, name, datagram);
+            } else {
+                trace!(%from, id = datagram.id, "dropping reply that matches no request");
             }
             return;
         };
@@ -98,6 +118,7 @@ impl Microblog {
             | (RequestKind::Root, BlogMessage::Root(_)) => {
                 self.authenticate(&destination, datagram)
             }
+            // MB-7: a node is authenticated by its hash.
             (
                 RequestKind::Datum(hash),
                 BlogMessage::Datum {
@@ -110,6 +131,7 @@ impl Microblog {
             _ => false,
         };
         if !is_valid_reply {
+            debug!(%from, ?kind, "dropping reply with a wrong type, hash or signature");
             return;
         }
         self.requests.remove(datagram.id);
@@ -127,10 +149,14 @@ impl Microblog {
             Destination::Peer(name) => self.followed.get(name).and_then(FollowedPeer::key),
         };
         let is_signed = datagram.is_signed();
+        // MB-5: an invalid signature is never accepted, and a missing one only if configured.
         let is_trusted = key.is_none_or(|key| {
             datagram.is_signed_by(key) || !is_signed && self.config.accepts_unsigned
         });
-        if let (Destination::Peer(name), false, false) = (destination, is_trusted, is_signed) {
+        if !is_trusted
+            && !is_signed
+            && let Destination::Peer(name) = destination
+        {
             self.set_peer_state(name, BlogPeerState::Unsigned);
         }
         is_trusted

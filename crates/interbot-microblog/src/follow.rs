@@ -3,9 +3,20 @@
 //! The number of requests in flight is limited by an additive-increase, multiplicative-decrease
 //! (AIMD) window.
 
-use super::http::read_peer;
-use super::reader::{TreeReader, Visited};
-use super::*;
+use core::net::SocketAddr;
+use core::time::Duration;
+
+use interbot::Instant;
+use interbot::macros::{debug, warn};
+use interbot::util::backoff;
+
+use crate::http::read_peer;
+use crate::reader::{TooLarge, TreeReader, Visited};
+use crate::requests::{Destination, RequestKind};
+use crate::{
+    BlogAction, BlogDatagram, BlogEvent, BlogMessage, BlogName, BlogPeerState, BlogPublicKey,
+    BlogRequest, Microblog,
+};
 
 /// How long a session with another peer is used: five minutes less than the hour that it should
 /// last.
@@ -23,6 +34,7 @@ pub(super) const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// How long to wait for the host to report an HTTPS response.
 pub(super) const HTTP_RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The session, the fetch progress and the congestion state for one followed peer.
 #[derive(Debug)]
 pub(super) struct FollowedPeer {
     key: Option<BlogPublicKey>,
@@ -66,6 +78,7 @@ impl FollowedPeer {
         self.reader.restore(item);
     }
 
+    /// Makes the next poll due immediately, unless requests are in flight.
     pub(super) fn poll_now(&mut self, now: Instant) {
         if self.in_flight == 0 {
             self.due = Some(now);
@@ -89,7 +102,7 @@ impl Microblog {
         while let Some((name, followed)) = self
             .followed
             .iter_mut()
-            .find(|(_, entry)| entry.due.is_some_and(|address| address <= now))
+            .find(|(_, entry)| entry.due.is_some_and(|due| due <= now))
         {
             let name = name.clone();
             followed.session = followed.session.filter(|(_, until)| now < *until);
@@ -125,7 +138,8 @@ impl Microblog {
 
     fn request_from_peer(&mut self, name: &BlogName, to: SocketAddr, kind: RequestKind) {
         if let Some(followed) = self.followed.get_mut(name) {
-            (followed.due, followed.in_flight) = (None, followed.in_flight + 1);
+            followed.due = None;
+            followed.in_flight += 1;
             self.send_request(to, Destination::Peer(name.clone()), kind);
         }
     }
@@ -145,7 +159,7 @@ impl Microblog {
         followed.window = (followed.window + 1).min(MAX_WINDOW);
         match (kind, message) {
             (RequestKind::Hello, _) => {
-                // Cancel the `Hello` requests to the peer's other addresses.
+                // MB-3: cancel the `Hello` requests to the peer's other addresses.
                 self.close_session(name);
                 if let Some(followed) = self.followed.get_mut(name) {
                     followed.session = Some((from, self.now.instant + OUTBOUND_SESSION_LIFETIME));
@@ -153,11 +167,9 @@ impl Microblog {
                 self.request_from_peer(name, from, RequestKind::Root);
             }
             (_, BlogMessage::Root(root)) => {
-                (
-                    followed.failures,
-                    followed.has_missing_node,
-                    followed.has_progress,
-                ) = (0, false, false);
+                followed.failures = 0;
+                followed.has_missing_node = false;
+                followed.has_progress = false;
                 let is_known = followed.reader.has_read(&root);
                 followed.reader.start(root);
                 if !is_known {
@@ -177,11 +189,14 @@ impl Microblog {
             }
             // An `Error` means that the peer has lost our session, usually by restarting.
             _ => {
+                debug!(peer = %name, "closing session after an Error reply");
                 let is_first_failure = kind == RequestKind::Root && followed.failures == 0;
                 self.close_session(name);
                 match self.followed.get_mut(name) {
                     Some(followed) if is_first_failure => {
-                        (followed.failures, followed.due) = (1, Some(self.now.instant))
+                        // Open a new session immediately the first time, and back off after that.
+                        followed.failures = 1;
+                        followed.due = Some(self.now.instant);
                     }
                     _ => self.schedule_poll(name, BlogPeerState::Unreachable),
                 }
@@ -211,7 +226,8 @@ impl Microblog {
                     }
                 }
                 Ok(None) => break,
-                Err(_) => {
+                Err(TooLarge) => {
+                    warn!(peer = %name, "abandoning a tree that exceeds the size limits");
                     self.close_session(name);
                     return self.set_peer_state(name, BlogPeerState::TooLarge);
                 }
@@ -223,7 +239,8 @@ impl Microblog {
         if followed.reader.is_done() {
             self.schedule_poll(name, BlogPeerState::Synced);
         } else if followed.has_missing_node {
-            // Wait for the requests in flight, because their nodes can be reused.
+            // MB-8: the tree has changed. First wait for the requests in flight, because their
+            // nodes can be reused.
             match (followed.in_flight, followed.has_progress) {
                 (0, true) => self.request_from_peer(name, address, RequestKind::Root),
                 (0, false) => self.schedule_poll(name, BlogPeerState::Syncing),
@@ -253,6 +270,7 @@ impl Microblog {
         if let Some(followed) = self.followed.get_mut(name) {
             followed.window = (followed.window / 2).max(1);
         }
+        // MB-9: the request may have been dropped by the peer's NAT.
         if let (RequestKind::Hello | RequestKind::Root, Some(server)) =
             (kind, self.server.address())
         {
@@ -307,16 +325,13 @@ impl Microblog {
         }
         // A `Hello` to another address of the peer may still succeed.
         if kind != RequestKind::Hello || followed.in_flight == 0 {
-            let is_unsigned = followed.state == Some(BlogPeerState::Unsigned);
+            debug!(peer = %name, ?kind, "closing session after a request timed out");
+            let state = match followed.state {
+                Some(BlogPeerState::Unsigned) => BlogPeerState::Unsigned,
+                _ => BlogPeerState::Unreachable,
+            };
             self.close_session(name);
-            self.schedule_poll(
-                name,
-                if is_unsigned {
-                    BlogPeerState::Unsigned
-                } else {
-                    BlogPeerState::Unreachable
-                },
-            );
+            self.schedule_poll(name, state);
         }
     }
 
@@ -330,15 +345,15 @@ impl Microblog {
                 followed.reader.cancel(&hash);
             }
         }
-        (followed.session, followed.in_flight, followed.due) = (None, 0, None);
+        followed.session = None;
+        followed.in_flight = 0;
+        followed.due = None;
     }
 
     /// Schedules the next poll, with backoff if there is no session, and reports `state`.
     fn schedule_poll(&mut self, name: &BlogName, state: BlogPeerState) {
-        let (now, poll_interval) = (
-            self.now.instant,
-            self.config.poll_interval.max(Duration::from_secs(1)),
-        );
+        let now = self.now.instant;
+        let poll_interval = self.config.poll_interval.max(Duration::from_secs(1));
         let Some(followed) = self.followed.get_mut(name) else {
             return;
         };
@@ -356,6 +371,7 @@ impl Microblog {
         self.set_peer_state(name, state);
     }
 
+    /// Emits [`BlogEvent::PeerStateChanged`] if `state` differs from the one reported last.
     pub(super) fn set_peer_state(&mut self, name: &BlogName, state: BlogPeerState) {
         let Some(followed) = self.followed.get_mut(name) else {
             return;

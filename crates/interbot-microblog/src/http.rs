@@ -77,6 +77,8 @@ pub(super) struct PeerListing {
     pub(super) addresses: Vec<SocketAddr>,
 }
 
+/// Parses the response to `GET /peers/NAME`. Returns `None` if it is malformed or has no usable
+/// address.
 pub(super) fn read_peer(body: &[u8]) -> Option<PeerListing> {
     let peer: Value = serde_json::from_slice(body).ok()?;
     let key = match peer["key"].as_str().unwrap_or_default() {
@@ -89,6 +91,7 @@ pub(super) fn read_peer(body: &[u8]) -> Option<PeerListing> {
     })
 }
 
+/// Parses the response to `GET /udp-address`. Returns `None` if it has no usable address.
 pub(super) fn read_addresses(body: &[u8]) -> Option<Vec<SocketAddr>> {
     addresses(&serde_json::from_slice(body).ok()?)
 }

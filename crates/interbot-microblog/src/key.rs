@@ -47,7 +47,7 @@ impl BlogKey {
 
 impl fmt::Debug for BlogKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "BlogKey(of {})", self.public())
+        write!(f, "BlogKey(public: {})", self.public())
     }
 }
 

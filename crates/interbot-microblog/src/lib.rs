@@ -52,22 +52,22 @@ use core::net::SocketAddr;
 use core::time::Duration;
 
 use bytes::Bytes;
+use interbot::crypto::Random;
+use interbot::macros::debug;
+use interbot::util::token_bucket::{Rate, TokenBucket};
+use interbot::{Instant, Now};
 
 use dispatch::InboundSessions;
 use follow::FollowedPeer;
+use registration::Registration;
+use requests::{Destination, Expiry, RequestKind, Requests};
+use tree::OwnTree;
+
 pub use http::BlogRequest;
 pub use key::{BlogKey, BlogPublicKey};
 pub use message::{BlogDatagram, BlogDatagramError, BlogMessage};
 pub use names::{BlogName, BlogNameError};
-use registration::Registration;
-use requests::{Destination, Expiry, RequestKind, Requests};
-use tree::OwnTree;
 pub use tree::{BlogHash, BlogPost, BlogTextTooLong};
-
-use interbot::crypto::Random;
-use interbot::util::backoff;
-use interbot::util::token_bucket::{Rate, TokenBucket};
-use interbot::{Instant, Now};
 
 /// Rate limit for the signature operations that unauthenticated peers can cause. Dropped requests
 /// are retransmitted by their senders.
@@ -118,7 +118,7 @@ impl BlogConfig {
 ///
 /// The enum is exhaustive, because a host must handle every variant.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[must_use = "others wait for it"]
+#[must_use = "the host must perform every action"]
 pub enum BlogAction {
     /// Send a UDP datagram.
     Send {
@@ -243,19 +243,21 @@ impl Microblog {
     /// Restores this peer's own posts from its [persisted](BlogAction::Persist) items, which must
     /// be in their original order.
     pub fn restore(&mut self, items: impl IntoIterator<Item = Bytes>) {
-        items
-            .into_iter()
-            .filter(|item| BlogPost::decode(item).is_some())
-            .for_each(|item| self.own_tree.push(item));
+        for item in items {
+            if BlogPost::decode(&item).is_some() {
+                self.own_tree.push(item);
+            }
+        }
     }
 
     /// Handles a received UDP datagram.
     pub fn handle_datagram(&mut self, now: Now, from: SocketAddr, bytes: &[u8]) {
         self.advance_clock(now);
         let from = SocketAddr::new(from.ip().to_canonical(), from.port());
-        // Send no error for a malformed datagram, because its source address may be spoofed.
-        if let Ok(datagram) = BlogDatagram::decode(bytes) {
-            self.dispatch_datagram(from, &datagram);
+        match BlogDatagram::decode(bytes) {
+            Ok(datagram) => self.dispatch_datagram(from, &datagram),
+            // Send no error for a malformed datagram, because its source address may be spoofed.
+            Err(error) => debug!(%from, %error, "dropping malformed datagram"),
         }
         self.drive();
     }
@@ -361,7 +363,9 @@ impl Microblog {
             .followed
             .entry(peer)
             .or_insert_with(|| FollowedPeer::new(now.instant));
-        items.into_iter().for_each(|item| followed.restore(&item));
+        for item in items {
+            followed.restore(&item);
+        }
         followed.poll_now(now.instant);
         self.drive();
     }
@@ -419,14 +423,12 @@ impl Microblog {
 
     /// Sends a request, and tracks it for retransmission.
     fn send_request(&mut self, to: SocketAddr, destination: Destination, kind: RequestKind) {
-        let (id, name) = (
-            self.requests.free_id(&mut self.random),
-            self.config.name.as_str().as_bytes(),
-        );
+        let id = self.requests.free_id(&mut self.random);
+        let name = self.config.name.as_str().as_bytes();
         let bytes = match kind {
             RequestKind::Hello => BlogMessage::Hello { flags: 0, name }.encode(id, Some(&self.key)),
             RequestKind::Root => BlogMessage::RootRequest.encode(id, Some(&self.key)),
-            // The reply is authenticated by its hash, so no signature is needed.
+            // MB-5: the reply is authenticated by its hash, so no signature is needed.
             RequestKind::Datum(hash) => BlogMessage::GetDatum(hash).encode(id, None),
         };
         self.outbox.push_back(BlogAction::Send {

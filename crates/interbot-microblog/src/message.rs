@@ -8,8 +8,9 @@
 //! | … | body |
 //! | 64 | optional signature over all preceding bytes |
 
-use bytes::{BufMut, Bytes, BytesMut};
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+
+use bytes::{BufMut, Bytes, BytesMut};
 use thiserror::Error;
 
 use super::key::{BlogKey, BlogPublicKey, SIGNATURE_LEN};
@@ -112,7 +113,8 @@ impl BlogMessage<'_> {
             Self::RootRequest | Self::Other(_) => {}
         }
         out.truncate(HEADER_LEN + MAX_BODY_LEN);
-        let length = u16::try_from(out.len() - HEADER_LEN).expect("it was cut to fewer bytes");
+        let length =
+            u16::try_from(out.len() - HEADER_LEN).expect("the body was truncated to MAX_BODY_LEN");
         out[5..HEADER_LEN].copy_from_slice(&length.to_be_bytes());
         if let Some(key) = key {
             let signature = key.sign(&out);
@@ -136,10 +138,10 @@ impl BlogMessage<'_> {
 #[non_exhaustive]
 pub enum BlogDatagramError {
     /// The datagram, which has this length, is shorter than a header.
-    #[error("a datagram of {0} bytes has no room for a header")]
+    #[error("datagram of {0} bytes is shorter than the 7-byte header")]
     TooShort(usize),
     /// The body length in the header exceeds the rest of the datagram.
-    #[error("a body of {declared} bytes is announced, and {available} follow")]
+    #[error("truncated datagram: body length is {declared}, but only {available} bytes follow")]
     TruncatedBody {
         /// The body length in the header.
         declared: u16,
@@ -147,7 +149,7 @@ pub enum BlogDatagramError {
         available: usize,
     },
     /// The body is malformed for this message type.
-    #[error("the body does not fit type {0}")]
+    #[error("malformed body for message type {0}")]
     InvalidBody(u8),
 }
 
@@ -211,15 +213,14 @@ impl<'a> BlogDatagram<'a> {
     }
 }
 
+/// Decodes the body of a message of type `kind`. Returns `None` if it is malformed.
 fn read(kind: u8, body: &[u8]) -> Option<BlogMessage<'_>> {
     let hash = || body.try_into().ok().map(BlogHash);
     Some(match kind {
         0 | 128 => {
             let ([a, b, c, d, length], rest) = body.split_first_chunk()?;
-            let (flags, name) = (
-                u32::from_be_bytes([*a, *b, *c, *d]),
-                rest.get(..usize::from(*length))?,
-            );
+            let flags = u32::from_be_bytes([*a, *b, *c, *d]);
+            let name = rest.get(..usize::from(*length))?;
             if kind == 0 {
                 BlogMessage::Hello { flags, name }
             } else {

@@ -14,7 +14,7 @@ pub struct BlogName(Arc<str>);
 
 /// A string is not a valid [`BlogName`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("a name has 1 to 255 bytes and no control characters")]
+#[error("invalid peer name: expected 1 to 255 bytes without control characters")]
 pub struct BlogNameError;
 
 impl BlogName {
@@ -25,8 +25,8 @@ impl BlogName {
     /// Returns [`BlogNameError`] if `name` is empty, exceeds 255 bytes, or contains a control
     /// character.
     pub fn new(name: &str) -> Result<Self, BlogNameError> {
-        let is_name = (1..=255).contains(&name.len()) && !name.chars().any(char::is_control);
-        if is_name {
+        let is_valid = (1..=255).contains(&name.len()) && !name.chars().any(char::is_control);
+        if is_valid {
             Ok(Self(name.into()))
         } else {
             Err(BlogNameError)

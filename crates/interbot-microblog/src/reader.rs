@@ -26,6 +26,7 @@ const LOOK_AHEAD: usize = 1_024;
 /// The first byte of a storage item that holds the hash of a visited node other than a post.
 const VISITED_TAG: u8 = 255;
 
+/// The progress of one node, from its request to the end of its subtree's traversal.
 #[derive(Debug)]
 enum TreeNodeState {
     Requested,
@@ -39,6 +40,7 @@ enum TreeNodeState {
     },
 }
 
+/// An entry on the traversal stack.
 #[derive(Clone, Copy, Debug)]
 enum WalkStep {
     Visit(BlogHash),
@@ -58,6 +60,7 @@ pub(super) enum Visited {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct TooLarge;
 
+/// The state of the traversal of one peer's tree. It is kept across changes of the root.
 #[derive(Debug, Default)]
 pub(super) struct TreeReader {
     nodes: BTreeMap<BlogHash, TreeNodeState>,
@@ -77,7 +80,9 @@ impl TreeReader {
             }
             _ => (BlogHash::of(item), true),
         };
-        self.post_bytes += if is_post { item.len() } else { 0 };
+        if is_post {
+            self.post_bytes += item.len();
+        }
         self.nodes.insert(hash, TreeNodeState::Visited { is_post });
     }
 

@@ -1,8 +1,18 @@
 //! Registration with the rendezvous server, and the keepalives that maintain it.
 
-use super::follow::{HTTP_RESPONSE_TIMEOUT, MAX_RETRY_DELAY, MIN_RETRY_DELAY};
-use super::http::{read_addresses, read_peer};
-use super::*;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::net::SocketAddr;
+use core::time::Duration;
+
+use interbot::Instant;
+use interbot::macros::{debug, trace};
+use interbot::util::backoff;
+
+use crate::follow::{HTTP_RESPONSE_TIMEOUT, MAX_RETRY_DELAY, MIN_RETRY_DELAY};
+use crate::http::{read_addresses, read_peer};
+use crate::requests::{Destination, RequestKind};
+use crate::{BlogAction, BlogEvent, BlogPublicKey, BlogRequest, Microblog};
 
 /// Interval between keepalives to the server. It is far shorter than a session, to keep NAT
 /// mappings open.
@@ -18,6 +28,7 @@ const MAX_LISTING_CHECKS: u32 = 5;
 /// Maximum length of a refusal reason that is reported to the application, in bytes.
 const MAX_REASON_LEN: usize = 200;
 
+/// The steps of registration, in order (MB-1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RegistrationStage {
     /// Fetching the server's public key.
@@ -36,6 +47,7 @@ enum RegistrationStage {
     Refused,
 }
 
+/// The progress of registration, and what this peer knows about the server.
 #[derive(Debug)]
 pub(super) struct Registration {
     stage: RegistrationStage,
@@ -84,7 +96,9 @@ impl Registration {
     }
 
     fn enter(&mut self, stage: RegistrationStage, due: Instant) {
-        (self.stage, self.due, self.count) = (stage, due, 0);
+        self.stage = stage;
+        self.due = due;
+        self.count = 0;
     }
 
     /// Handles the server's reply to this peer's `Hello`.
@@ -141,9 +155,9 @@ impl Microblog {
     }
 
     fn send_server_hellos(&mut self, addresses: Vec<SocketAddr>) {
-        addresses.into_iter().for_each(|address| {
-            self.send_request(address, Destination::Server, RequestKind::Hello)
-        });
+        for address in addresses {
+            self.send_request(address, Destination::Server, RequestKind::Hello);
+        }
     }
 
     /// Handles an HTTPS response that belongs to registration.
@@ -182,6 +196,7 @@ impl Microblog {
                 BlogRequest::Register { .. },
                 Some((400 | 403 | 409, body)),
             ) => {
+                // MB-1: a refusal is final, because retrying with the same key cannot succeed.
                 server.stage = RegistrationStage::Refused;
                 let reason = String::from_utf8_lossy(&body[..body.len().min(MAX_REASON_LEN)])
                     .trim()
@@ -203,8 +218,10 @@ impl Microblog {
             | (RegistrationStage::CheckListing, BlogRequest::Peer(_), _) => {
                 self.restart_registration()
             }
-            // Ignore a late response to an earlier stage.
-            _ => {}
+            _ => trace!(
+                ?request,
+                "dropping late response to an earlier registration stage"
+            ),
         }
     }
 
@@ -248,6 +265,7 @@ impl Microblog {
 
     /// Restarts registration from the first stage after a backoff.
     fn restart_registration(&mut self) {
+        debug!(stage = ?self.server.stage, "restarting registration");
         self.requests.cancel(&Destination::Server);
         let (now, server) = (self.now.instant, &mut self.server);
         let delay = backoff::delay(

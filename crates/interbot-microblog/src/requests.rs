@@ -6,12 +6,12 @@ use core::net::SocketAddr;
 use core::time::Duration;
 
 use bytes::Bytes;
-
-use super::names::BlogName;
-use super::tree::BlogHash;
 use interbot::Instant;
 use interbot::crypto::Random;
 use interbot::util::timers::Deadlines;
+
+use super::names::BlogName;
+use super::tree::BlogHash;
 
 /// The timeout of the first transmission. It doubles with each retransmission.
 const INITIAL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -19,12 +19,14 @@ const INITIAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// most listed peers are offline.
 const MAX_TRANSMISSIONS: u32 = 4;
 
+/// The party to which a request is addressed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Destination {
     Server,
     Peer(BlogName),
 }
 
+/// The type of a request, which determines the replies that complete it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RequestKind {
     Hello,
@@ -32,6 +34,7 @@ pub(super) enum RequestKind {
     Datum(BlogHash),
 }
 
+/// A request that waits for its reply, with the datagram to retransmit.
 #[derive(Debug)]
 pub(super) struct PendingRequest {
     pub(super) to: SocketAddr,
@@ -92,6 +95,7 @@ impl Requests {
         self.deadlines.set(id, Some(now + timeout(1, random)));
     }
 
+    /// Returns the pending request with this id, if it was sent to `from`.
     pub(super) fn get(&self, id: u32, from: SocketAddr) -> Option<&PendingRequest> {
         self.pending.get(&id).filter(|pending| pending.to == from)
     }

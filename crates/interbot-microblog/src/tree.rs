@@ -6,13 +6,13 @@ use alloc::vec::Vec;
 use core::fmt;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use thiserror::Error;
-
 use interbot::UnixMillis;
 use interbot::crypto::sha256;
+use thiserror::Error;
 
 /// Maximum number of children of an inner node, as the protocol defines it.
 pub(super) const MAX_CHILDREN: usize = 32;
+// The first byte of a node.
 const POST: u8 = 0;
 const INNER: u8 = 1;
 /// Length of a post's header: the type, the date, the parent's hash and the text length.
@@ -44,18 +44,23 @@ impl BlogHash {
     /// Parses 64 hexadecimal digits. Returns `None` for any other input.
     #[must_use]
     pub fn from_hex(text: &str) -> Option<Self> {
+        if text.len() != 64 || !text.bytes().all(|digit| digit.is_ascii_hexdigit()) {
+            return None;
+        }
         let mut hash = [0; 32];
-        let is_hex = text.len() == 64 && text.bytes().all(|digit| digit.is_ascii_hexdigit());
-        for (index, byte) in hash.iter_mut().enumerate().filter(|_| is_hex) {
+        for (index, byte) in hash.iter_mut().enumerate() {
             *byte = u8::from_str_radix(&text[2 * index..2 * index + 2], 16).ok()?;
         }
-        is_hex.then_some(Self(hash))
+        Some(Self(hash))
     }
 }
 
 impl fmt::Display for BlogHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        for byte in self.0 {
+            write!(f, "{byte:02x}")?;
+        }
+        Ok(())
     }
 }
 
@@ -79,7 +84,7 @@ pub struct BlogPost {
 
 /// A post's text, which has this length in bytes, exceeds [`BlogPost::MAX_TEXT`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("a message has at most 985 bytes, and this one has {0}")]
+#[error("post text of {0} bytes exceeds the limit of 985 bytes")]
 pub struct BlogTextTooLong(pub usize);
 
 impl BlogPost {

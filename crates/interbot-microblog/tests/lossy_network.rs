@@ -2,7 +2,7 @@
 //! reordering and NATs.
 #![allow(
     clippy::unwrap_used,
-    reason = "a test that panics has failed; its helpers are no tests to clippy"
+    reason = "clippy does not recognise test helpers as test code"
 )]
 
 #[path = "../src/bin/interbot-microblog/rendezvous.rs"]
@@ -53,6 +53,7 @@ struct Peer {
     received: usize,
 }
 
+/// The server and the peers, connected by a simulated datagram network.
 struct TestNetwork {
     now: Instant,
     /// The poll interval for peers that are started from now on.
@@ -100,14 +101,14 @@ impl TestNetwork {
         let mut config = BlogConfig::new(name(index));
         config.poll_interval = self.poll_interval;
         let mut blog = Microblog::new(config, key, [index as u8; 32], now);
-        let of = |peer: &BlogName| {
-            let items = persisted.iter().filter(|(of, _)| of == peer);
+        let items_of = |peer: &BlogName| {
+            let items = persisted.iter().filter(|(author, _)| author == peer);
             items.map(|(_, item)| item.clone()).collect::<Vec<_>>()
         };
-        blog.restore(of(&name(index)));
-        follows
-            .iter()
-            .for_each(|other| blog.follow(now, name(*other), of(&name(*other))));
+        blog.restore(items_of(&name(index)));
+        for other in follows {
+            blog.follow(now, name(*other), items_of(&name(*other)));
+        }
         let (delivered, states) = (Vec::new(), Vec::new());
         self.peers.insert(
             index,
@@ -151,7 +152,7 @@ impl TestNetwork {
                     BlogAction::Request(request) => {
                         let (body, now) = (request.body().unwrap_or_default(), self.clock());
                         let (method, path) = (request.method(), request.path());
-                        let (status, answer) = self.server.handle_request(
+                        let (status, response) = self.server.handle_request(
                             self.now,
                             LOCALHOST,
                             method,
@@ -159,7 +160,7 @@ impl TestNetwork {
                             body.as_bytes(),
                         );
                         let blog = &mut self.peers.get_mut(&index).unwrap().blog;
-                        blog.handle_response(now, &request, Some((status, &answer)));
+                        blog.handle_response(now, &request, Some((status, &response)));
                     }
                     BlogAction::Persist { peer, item } => {
                         self.peers
@@ -207,7 +208,7 @@ impl TestNetwork {
                 .collect();
             assert!(
                 iterations < 100,
-                "somebody spins at {:?}: {wakes:?}, {:?}",
+                "busy loop at {:?}: {wakes:?}, {:?}",
                 self.now,
                 self.server.wake_at()
             );
@@ -219,9 +220,9 @@ impl TestNetwork {
             for (to, bytes) in self.server.handle_timeout(self.now) {
                 self.send(SERVER, to, bytes);
             }
-            self.peers
-                .values_mut()
-                .for_each(|peer| peer.blog.handle_timeout(now));
+            for peer in self.peers.values_mut() {
+                peer.blog.handle_timeout(now);
+            }
         }
         self.now = end;
     }
@@ -316,7 +317,7 @@ fn peers_behind_nat_sync_after_hole_punching() {
         assert_eq!(
             net.delivered(1, 2),
             texts(0..5),
-            "behind routers: {behind:?}"
+            "peers behind NAT: {behind:?}"
         );
         net.run_for(Duration::from_secs(65 * 60));
         net.publish(2, texts(5..6));
@@ -343,7 +344,7 @@ fn one_post_after_ten_thousand_costs_five_datagrams() {
 
     net.run_for(Duration::from_secs(300));
     let quiet = std::mem::take(&mut net.peers.get_mut(&2).unwrap().received);
-    assert_eq!(quiet, 10, "without news it is one datagram each way");
+    assert_eq!(quiet, 10, "each idle poll costs one reply");
     net.publish(1, texts(10_000..10_001));
     net.run_for(Duration::from_secs(30));
     assert_eq!(net.delivered(2, 1).len(), 10_001);
@@ -365,7 +366,7 @@ fn server_binds_name_to_first_key() {
     net.run_for(Duration::from_secs(10));
     net.start(1, key(3), Vec::new(), &[]);
     net.run_for(Duration::from_secs(10));
-    let reason = "bad key: this name is registered with another one";
+    let reason = "bad key: name is registered with another key";
     assert_eq!(net.peers[&1].refusal.as_deref(), Some(reason));
     // After a day offline, the original key can still use the name.
     net.peers.clear();
@@ -391,14 +392,14 @@ fn server_binds_name_to_first_key() {
 
 fn query_server(net: &mut TestNetwork, request: &BlogRequest) -> (u16, String) {
     let body = request.body().unwrap_or_default();
-    let (status, answer) = net.server.handle_request(
+    let (status, response) = net.server.handle_request(
         net.now,
         LOCALHOST,
         request.method(),
         &request.path(),
         body.as_bytes(),
     );
-    (status, String::from_utf8_lossy(&answer).into())
+    (status, String::from_utf8_lossy(&response).into())
 }
 
 #[test]
@@ -428,9 +429,9 @@ fn server_lists_address_only_after_challenge() {
         .iter()
         .map(|(_, bytes)| BlogDatagram::decode(bytes).unwrap().message.kind())
         .collect();
-    assert_eq!(kinds, [128, 254], "another key signed it");
-    let answers = server.handle_datagram(now, address(1), &hello(&key(1)));
-    let [reply, challenge] = [&answers[0], &answers[1]].map(|(to, bytes)| {
+    assert_eq!(kinds, [128, 254], "the Hello is signed by another key");
+    let replies = server.handle_datagram(now, address(1), &hello(&key(1)));
+    let [reply, challenge] = [&replies[0], &replies[1]].map(|(to, bytes)| {
         assert_eq!(*to, address(1));
         let datagram = BlogDatagram::decode(bytes).unwrap();
         assert!(datagram.is_signed_by(&key(SERVER).public()));
@@ -442,7 +443,7 @@ fn server_lists_address_only_after_challenge() {
             .handle_request(now, address(0).ip(), "GET", "/peers", b"")
             .1
     };
-    let answer = |id, key: &BlogKey| {
+    let hello_reply = |id, key: &BlogKey| {
         BlogMessage::HelloReply {
             flags: 0,
             name: b"ann",
@@ -454,13 +455,13 @@ fn server_lists_address_only_after_challenge() {
         (0, key(1)),
         (challenge.0, key(2)),
     ] {
-        server.handle_datagram(now, address(1), &answer(id, &key));
+        server.handle_datagram(now, address(1), &hello_reply(id, &key));
         assert_eq!(peers(&mut server), b"");
     }
     // NAT traversal is relayed only if both addresses are listed.
     let traversal = BlogMessage::NatTraversalClient(address(2)).encode(0, Some(&key(1)));
     assert_eq!(server.handle_datagram(now, address(1), &traversal), []);
-    server.handle_datagram(now, address(1), &answer(challenge.0, &key(1)));
+    server.handle_datagram(now, address(1), &hello_reply(challenge.0, &key(1)));
     assert_eq!(peers(&mut server), b"ann\n");
     assert_eq!(server.handle_datagram(now, address(1), &traversal), []);
     assert_eq!(server.wake_at(), None);
@@ -474,7 +475,7 @@ fn server_rejects_invalid_http_requests() {
         "0.0.0.0:9".parse().unwrap(),
         Instant::ZERO,
     );
-    let mut ask = |method, path, body: &[u8]| {
+    let mut request = |method, path, body: &[u8]| {
         let (status, body) =
             server.handle_request(Instant::ZERO, address(0).ip(), method, path, body);
         (status, String::from_utf8_lossy(&body).into_owned())
@@ -487,21 +488,21 @@ fn server_rejects_invalid_http_requests() {
         b"{\"name\":\"a\",\"key\":\"b\"}",
     ] {
         assert_eq!(
-            ask("POST", "/register", body),
-            (400, "this is no name with a key\n".into())
+            request("POST", "/register", body),
+            (400, "invalid name or key\n".into())
         );
     }
     for path in ["/", "/peers/%", "/peers/%zz", "/peers/%ff", "/peers/nobody"] {
-        assert_eq!(ask("GET", path, b"").0, 404, "{path}");
+        assert_eq!(request("GET", path, b"").0, 404, "{path}");
     }
-    assert_eq!(ask("DELETE", "/peers/ann", b"").0, 405);
+    assert_eq!(request("DELETE", "/peers/ann", b"").0, 405);
     assert_eq!(
-        ask("POST", "/register", "{\"name\":\"é\"}".as_bytes()).0,
+        request("POST", "/register", "{\"name\":\"é\"}".as_bytes()).0,
         204,
         "without a key"
     );
     assert_eq!(
-        ask("GET", "/udp-address", b""),
+        request("GET", "/udp-address", b""),
         (200, "[{\"ip\":\"192.0.2.1\",\"port\":9}]".into())
     );
 }
@@ -532,5 +533,5 @@ fn sync_progresses_while_tree_grows_faster_than_it_is_read() {
         .persisted
         .iter()
         .filter(|(_, item)| BlogPost::decode(item).is_some());
-    assert_eq!(items.count(), count, "each message is kept once");
+    assert_eq!(items.count(), count, "each post is persisted once");
 }

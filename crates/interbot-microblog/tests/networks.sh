@@ -1,6 +1,7 @@
-# The internet, and three people behind a router each, in namespaces that end with this process: when its input does.
+# Builds a public network and three hosts, each behind its own NAT router, from network namespaces.
+# The namespaces exist until this script exits, which it does when its standard input closes.
 set -e
-# Where `ip netns` keeps its names.
+# `ip netns` needs a writable /run.
 mount -t tmpfs none /run
 
 ip netns add internet
@@ -9,7 +10,7 @@ ip -n internet address add 198.51.100.1/24 dev bridge
 ip -n internet link set dev bridge up
 ip -n internet link set dev lo up
 
-# behind NUMBER NAME [how the router masquerades]
+# Usage: behind LAST_OCTET NAME [MASQUERADE_FLAGS]
 behind() {
     ip netns add "$2"
     ip netns add "router-$2"
@@ -44,7 +45,7 @@ RULES
 
 behind 2 ann
 behind 3 bob
-# Another port for each address that she writes to.
+# A symmetric NAT, which maps a different port for each destination.
 behind 4 cleo random
 
 echo ready

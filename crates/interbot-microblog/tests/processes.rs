@@ -33,11 +33,9 @@ impl Program {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
-            .expect("it starts");
-        let (input, output) = (
-            child.stdin.take().expect("a pipe"),
-            child.stdout.take().expect("a pipe"),
-        );
+            .expect("the program starts");
+        let input = child.stdin.take().expect("stdin is piped");
+        let output = child.stdout.take().expect("stdout is piped");
         let (to, lines) = channel();
         std::thread::spawn(move || {
             for line in BufReader::new(output).lines().map_while(Result::ok) {
@@ -54,12 +52,12 @@ impl Program {
     fn next(&self) -> Value {
         self.lines
             .recv_timeout(OUTPUT_TIMEOUT)
-            .expect("one more line")
+            .expect("the program prints another line")
     }
 
     /// Waits for the next `count` posts, and returns their authors and texts.
     fn posts(&self, count: usize) -> Vec<(String, String)> {
-        let text = |value: &Value| value.as_str().expect("a text").to_string();
+        let text = |value: &Value| value.as_str().expect("the field is a string").to_string();
         let posts = std::iter::repeat_with(|| self.next()).filter(|line| line["event"] == "post");
         posts
             .take(count)
@@ -68,7 +66,7 @@ impl Program {
     }
 
     fn type_line(&mut self, line: &str) {
-        writeln!(self.input, "{line}").expect("it reads");
+        writeln!(self.input, "{line}").expect("the program reads its input");
     }
 }
 
@@ -79,10 +77,10 @@ impl Drop for Program {
     }
 }
 
-fn directory(test: &str) -> PathBuf {
+fn temp_directory(test: &str) -> PathBuf {
     let directory = std::env::temp_dir().join(format!("microblog-{test}-{}", std::process::id()));
     let _ = std::fs::remove_dir_all(&directory);
-    std::fs::create_dir_all(&directory).expect("a folder");
+    std::fs::create_dir_all(&directory).expect("the directory can be created");
     directory
 }
 
@@ -92,9 +90,9 @@ fn post(peer: &str, text: &str) -> (String, String) {
 
 #[test]
 fn peer_processes_exchange_posts() {
-    let folder = directory("two");
+    let directory = temp_directory("two");
     let server = Program::start(
-        &folder,
+        &directory,
         &[
             "--serve",
             "127.0.0.1:0",
@@ -106,7 +104,7 @@ fn peer_processes_exchange_posts() {
     );
     let url = server.next()["url"]
         .as_str()
-        .expect("an address")
+        .expect("the server prints its URL")
         .to_string();
     let peer = |name: &str, more: &[&str]| {
         let key = format!("{name}.key");
@@ -122,7 +120,7 @@ fn peer_processes_exchange_posts() {
             "--every",
             "1",
         ];
-        Program::start(&folder, &[&own[..], more].concat())
+        Program::start(&directory, &[&own[..], more].concat())
     };
 
     let mut ann = peer(
@@ -152,12 +150,15 @@ fn peer_processes_exchange_posts() {
     assert_eq!(bob.posts(1), [post("ann", "four")]);
 
     // The server refuses the name with a new key.
-    std::fs::remove_file(folder.join("ann.key")).expect("it was made");
+    std::fs::remove_file(directory.join("ann.key")).expect("the key file exists");
     drop(ann);
     let mut thief = peer("ann", &[]);
-    assert_eq!(thief.child.wait().expect("it ends").code(), Some(1));
+    assert_eq!(
+        thief.child.wait().expect("the program exits").code(),
+        Some(1)
+    );
     drop((server, bob, thief));
-    std::fs::remove_dir_all(&folder).expect("it is there");
+    std::fs::remove_dir_all(&directory).expect("the directory exists");
 }
 
 /// The network namespaces created by `networks.sh`.
@@ -214,17 +215,16 @@ impl Drop for Networks {
 #[test]
 fn peer_processes_exchange_posts_through_kernel_nat() {
     let Some(networks) = Networks::create() else {
-        return println!(
-            "SKIP: no networks can be made here; that takes Linux, iproute2, nftables and user namespaces"
-        );
+        println!("SKIP: requires Linux, iproute2, nftables and user namespaces");
+        return;
     };
-    let folder = directory("routers");
+    let directory = temp_directory("routers");
     let address = "198.51.100.1:0";
     let server = ["--serve", address, "--udp", address, "--key", "server.key"];
-    let server = Program::start_with(networks.on("internet"), &folder, &server);
+    let server = Program::start_with(networks.on("internet"), &directory, &server);
     let url = server.next()["url"]
         .as_str()
-        .expect("an address")
+        .expect("the server prints its URL")
         .to_string();
     let peer = |host: &str, name: &str, follows: &str| {
         let key = format!("{name}.key");
@@ -232,7 +232,7 @@ fn peer_processes_exchange_posts_through_kernel_nat() {
             "--name", name, "--key", &key, "--server", &url, "--every", "1", "--post", name,
             "--follow", follows,
         ];
-        Program::start_with(networks.on(host), &folder, &own)
+        Program::start_with(networks.on(host), &directory, &own)
     };
     // Cleo is behind a symmetric NAT, so only a peer without a NAT can reach her.
     let all = [
@@ -250,5 +250,5 @@ fn peer_processes_exchange_posts_through_kernel_nat() {
         assert_eq!(peer.posts(2), [post(name, name), post(follows, follows)]);
     }
     drop((peers, server));
-    std::fs::remove_dir_all(&folder).expect("it is there");
+    std::fs::remove_dir_all(&directory).expect("the directory exists");
 }

@@ -6,11 +6,11 @@ mod wire;
 
 use alloc::vec;
 
+use interbot::UnixMillis;
+use interbot_testkit::vectors::{array, committed, unhex};
 use serde_json::Value;
 
 use super::*;
-use interbot::UnixMillis;
-use interbot_testkit::vectors::{array, committed, unhex};
 
 /// 2023-01-21T12:03:24Z, the date of the vectors.
 const WALL: u64 = 1_674_302_604_000;

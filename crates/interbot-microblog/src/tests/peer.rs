@@ -1,10 +1,10 @@
 //! Drives one peer step by step, with a scripted server and a scripted remote peer.
 
+use interbot_testkit::vectors::changed;
 use serde_json::json;
 
 use super::super::requests::PendingRequest;
 use super::*;
-use interbot_testkit::vectors::changed;
 
 const SERVER: &str = "192.0.2.1:1194";
 const TERN: &str = "192.0.2.2:4000";
@@ -31,11 +31,11 @@ fn serve_requests(
             rest.push(action);
             continue;
         };
-        let answer = server(&request.path());
+        let response = server(&request.path());
         blog.handle_response(
             at(now),
             &request,
-            answer.as_ref().map(|(status, body)| (*status, &body[..])),
+            response.as_ref().map(|(status, body)| (*status, &body[..])),
         );
     }
     rest
@@ -84,9 +84,9 @@ fn renumber(blog: &mut Microblog, to: SocketAddr, kind: RequestKind, id: u32) {
         .pending
         .iter()
         .find(is_match)
-        .expect("it was asked")
+        .expect("the request is pending")
         .0;
-    let pending = blog.requests.remove(old).expect("it was found");
+    let pending = blog.requests.remove(old).expect("the request is pending");
     blog.requests
         .deadlines
         .set(id, Some(Instant::from_millis(u64::MAX)));
@@ -173,7 +173,7 @@ fn registration_completes_when_server_lists_peer() {
     assert_eq!(
         serve_requests(&mut blog, 110, |_| Some((404, vec![]))),
         [],
-        "it is not listed yet"
+        "the peer is not listed yet"
     );
     // The server sends its own `Hello`, and lists the peer once it replies.
     blog.handle_datagram(
@@ -208,7 +208,7 @@ fn registration_completes_when_server_lists_peer() {
     assert_eq!(
         blog.wake_at(),
         Instant::from_millis(25_220),
-        "routers forget who is silent"
+        "a keepalive is due after 25 s"
     );
 }
 
@@ -238,10 +238,10 @@ fn recorded_session_interoperates() {
     const ID: u32 = 0x6964_6964;
     let session = committed("session.json");
     let recorded = |path: &str| {
-        let answer = &session["answers"][path];
+        let response = &session["responses"][path];
         match path {
             "/server-key" => Some((200, unhex(session["keys"]["server"].as_str().unwrap()))),
-            _ => Some((answer[0].as_u64()? as u16, answer[1].as_str()?.into())),
+            _ => Some((response[0].as_u64()? as u16, response[1].as_str()?.into())),
         }
     };
     let datagrams: Vec<Vec<u8>> = session["datagrams"]
@@ -279,7 +279,7 @@ fn recorded_session_interoperates() {
     assert_eq!(to, [ipv4, ipv6]);
     renumber(&mut blog, ipv4, RequestKind::Hello, ID);
     blog.handle_datagram(at(1), ipv4, &changed(peer_reply, 60, peer_reply[60] ^ 1));
-    assert_eq!(drain(&mut blog), [], "a wrong signature is nobody's");
+    assert_eq!(drain(&mut blog), [], "an invalid signature is ignored");
     blog.handle_datagram(at(1), ipv4, peer_reply);
     assert_eq!(sent(&drain(&mut blog)).0, ipv4);
     renumber(&mut blog, ipv4, RequestKind::Root, ID);
@@ -389,7 +389,10 @@ fn request_without_session_gets_error() {
     let mut blog = registered();
     let mut reply = |now: u64, message: BlogMessage<'_>| {
         blog.handle_datagram(at(now), address(OUTSIDER), &message.encode(77, None));
-        let to_outsider = |action: &BlogAction| matches!(action, BlogAction::Send { to, .. } if *to == address(OUTSIDER));
+        let to_outsider = |action: &BlogAction| match action {
+            BlogAction::Send { to, .. } => *to == address(OUTSIDER),
+            _ => false,
+        };
         let actions: Vec<BlogAction> = drain(&mut blog).into_iter().filter(to_outsider).collect();
         let (_, id, bytes) = sent(&actions);
         assert_eq!(id, 77);
@@ -481,7 +484,7 @@ fn unsigned_replies_are_accepted_if_configured() {
     assert_eq!(
         (hellos, roots),
         (2, 1),
-        "the server and the peer, and the peer's root"
+        "Hello to the server and to the peer, then one RootRequest"
     );
 }
 
@@ -508,7 +511,7 @@ fn post_is_verified_and_delivered_once() {
     }
     .encode(id, None);
     blog.handle_datagram(at(230), to, &wrong);
-    assert_eq!(drain(&mut blog), [], "its hash is another");
+    assert_eq!(drain(&mut blog), [], "a node with a wrong hash is ignored");
     let datum = BlogMessage::Datum { hash, value: &node }.encode(id, None);
     blog.handle_datagram(at(230), to, &datum);
     let (peer, post) = (name("tern"), BlogPost::decode(&node).unwrap());
@@ -543,7 +546,7 @@ fn post_is_verified_and_delivered_once() {
 #[test]
 fn session_is_reopened_after_peer_restart() {
     let (mut blog, id) = reading();
-    let forgot = |id| BlogMessage::Error(b"say Hello first").encode(id, None);
+    let forgot = |id| BlogMessage::Error(b"send Hello first").encode(id, None);
     blog.handle_datagram(at(220), address(TERN), &forgot(id));
     let (to, id, _) = sent(&serve_requests(&mut blog, 220, server));
     blog.handle_datagram(at(230), to, &hello_reply(id, Some(&key(9))));
@@ -558,7 +561,9 @@ fn missing_node_restarts_sync_only_after_progress() {
     let (mut blog, id) = reading();
     let tern = address(TERN);
     let mut group = vec![1];
-    (1..=2).for_each(|number| group.extend(BlogHash::of(&numbered(number)).0));
+    for number in 1..=2 {
+        group.extend(BlogHash::of(&numbered(number)).0);
+    }
     let root = BlogHash::of(&group);
     blog.handle_datagram(
         at(220),
@@ -581,7 +586,7 @@ fn missing_node_restarts_sync_only_after_progress() {
         BlogMessage::NoDatum(BlogHash::of(&numbered(number))).encode(id, None)
     };
     blog.handle_datagram(at(240), tern, &gone(1, ids[0]));
-    assert_eq!(drain(&mut blog), [], "the other may still come");
+    assert_eq!(drain(&mut blog), [], "one request is still in flight");
     blog.handle_datagram(at(240), tern, &gone(2, ids[1]));
     let (_, id, bytes) = sent(&drain(&mut blog));
     assert_eq!(
@@ -594,14 +599,18 @@ fn missing_node_restarts_sync_only_after_progress() {
         &BlogMessage::Root(root).encode(id, Some(&key(9))),
     );
     let requests = drain(&mut blog);
-    assert_eq!(requests.len(), 2, "what is there is kept: {requests:?}");
+    assert_eq!(
+        requests.len(),
+        2,
+        "the root node is not fetched again: {requests:?}"
+    );
     for (number, action) in (1..).zip(requests.chunks(1)) {
         blog.handle_datagram(at(260), tern, &gone(number, sent(action).1));
     }
     assert_eq!(
         drain(&mut blog),
         [],
-        "the same root once more would not help"
+        "without progress, the root is not requested again"
     );
 }
 
@@ -644,7 +653,11 @@ fn signed_hello_reply_from_new_port_triggers_hello() {
     let port = |number: u16| SocketAddr::from(([192, 0, 2, 2], number));
     blog.handle_datagram(at(300), port(1), &hello_reply(0, Some(&key(8))));
     blog.handle_datagram(at(300), port(1), &hello_reply(0, None));
-    assert_eq!(drain(&mut blog), [], "anybody can say that name");
+    assert_eq!(
+        drain(&mut blog),
+        [],
+        "the name alone does not authenticate the sender"
+    );
     blog.handle_datagram(at(300), port(1), &hello_reply(0, Some(&key(9))));
     let (to, id, _) = sent(&drain(&mut blog));
     assert_eq!(to, port(1));
@@ -652,7 +665,11 @@ fn signed_hello_reply_from_new_port_triggers_hello() {
         blog.handle_datagram(at(301), port(number), &hello_reply(0, Some(&key(9))));
     }
     // One datagram is the early retransmission of the `Hello` to port 1.
-    assert_eq!(drain(&mut blog).len(), 1 + 14, "of 16 in all");
+    assert_eq!(
+        drain(&mut blog).len(),
+        1 + 14,
+        "at most 16 addresses are tried"
+    );
     blog.handle_datagram(at(302), to, &hello_reply(id, Some(&key(9))));
     let (to, _, bytes) = sent(&drain(&mut blog));
     assert_eq!(
@@ -660,7 +677,7 @@ fn signed_hello_reply_from_new_port_triggers_hello() {
         (port(1), BlogMessage::RootRequest)
     );
     blog.handle_datagram(at(303), port(9), &hello_reply(0, Some(&key(9))));
-    assert_eq!(drain(&mut blog), [], "it was found");
+    assert_eq!(drain(&mut blog), [], "a session is already open");
 }
 
 #[test]
@@ -686,7 +703,7 @@ fn hole_punching_is_triggered_only_by_server() {
     assert_eq!(
         sent(&drain(&mut blog)).0,
         address(OUTSIDER),
-        "an error, for whoever said so"
+        "the sender gets an Error"
     );
 }
 
@@ -698,7 +715,7 @@ fn published_posts_are_persisted_and_restored() {
     let third = blog.publish(at(201), "bonjour", Some(first)).unwrap();
     assert!(
         first != second && second != third,
-        "the same words may be said again"
+        "repeated texts are distinct posts"
     );
     assert_eq!(
         blog.publish(at(202), &"é".repeat(493), None),
@@ -735,7 +752,11 @@ fn request_flood_gets_bounded_number_of_replies() {
     for number in 0..3_000 {
         blog.handle_datagram(at(1_000), from(number), &hello);
     }
-    assert_eq!(drain(&mut blog).len(), 1_000, "signatures are counted");
+    assert_eq!(
+        drain(&mut blog).len(),
+        1_000,
+        "signed replies are rate limited"
+    );
     let get = BlogMessage::GetDatum(BlogHash::EMPTY).encode(2, None);
     for _ in 0..10_000 {
         blog.handle_datagram(at(1_000), from(1), &get);
@@ -743,7 +764,7 @@ fn request_flood_gets_bounded_number_of_replies() {
     assert_eq!(
         drain(&mut blog).len(),
         MAX_QUEUED_ACTIONS,
-        "a host that does nothing is not buried"
+        "the action queue is bounded"
     );
 }
 

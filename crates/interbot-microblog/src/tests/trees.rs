@@ -29,7 +29,7 @@ fn put(nodes: &mut Nodes, value: Vec<u8>) -> BlogHash {
 struct Walk {
     texts: Vec<String>,
     fetched: usize,
-    records: Vec<Bytes>,
+    items: Vec<Bytes>,
     end: Option<Result<(), TooLarge>>,
 }
 
@@ -47,7 +47,7 @@ fn read(
         loop {
             match reader.next() {
                 Ok(Some((visited, item))) => {
-                    walk.records.push(item);
+                    walk.items.push(item);
                     if let Visited::Post(hash, post) = visited {
                         assert!(nodes.contains_key(&hash));
                         walk.texts.push(post.text);
@@ -68,7 +68,7 @@ fn read(
         if is_reversed {
             wanted.reverse();
         }
-        assert!(!wanted.is_empty(), "it waits for nothing");
+        assert!(!wanted.is_empty(), "the reader is stalled");
         let mut has_missing_node = false;
         for hash in wanted {
             walk.fetched += 1;
@@ -94,7 +94,9 @@ fn texts(numbers: impl Iterator<Item = u32>) -> Vec<String> {
 /// root.
 fn own(count: u32) -> (OwnTree, Nodes) {
     let mut tree = OwnTree::default();
-    (1..=count).for_each(|number| tree.push(numbered(number)));
+    for number in 1..=count {
+        tree.push(numbered(number));
+    }
     let mut nodes = Nodes::new();
     let mut open = vec![tree.root()];
     while let Some(hash) = open.pop() {
@@ -123,10 +125,9 @@ fn posts_match_vectors() {
         };
         let node = post.encode().unwrap();
         assert_eq!(BlogHash::of(&node), hash(&vector["hash"]), "{vector}");
-        vector["node"]
-            .as_str()
-            .into_iter()
-            .for_each(|expected| assert_eq!(node, unhex(expected), "{vector}"));
+        if let Some(expected) = vector["node"].as_str() {
+            assert_eq!(node, unhex(expected), "{vector}");
+        }
         assert_eq!(BlogPost::decode(&node), Some(post));
     }
     let date = |index: usize| BlogPost {
@@ -137,7 +138,7 @@ fn posts_match_vectors() {
     assert_eq!(
         (date(1).unix_seconds(), date(2).unix_seconds()),
         (WALL / 1_000, WALL / 1_000),
-        "either epoch"
+        "both epochs give the same time"
     );
     let (posts, inner) = (&nodes["posts"], &nodes["inner"]);
     let node = unhex(inner["node"].as_str().unwrap());
@@ -173,13 +174,13 @@ fn post_with_invalid_length_is_rejected() {
     assert_eq!(
         BlogPost::decode(&padded).unwrap().text,
         "m7",
-        "some programs pad"
+        "padding is ignored"
     );
     let unusual = [&good[..good.len() - 1], &[0xff]].concat();
     assert_eq!(
         BlogPost::decode(&unusual).unwrap().text,
         "m\u{fffd}",
-        "text that is no UTF-8 is shown as far as it can be"
+        "invalid UTF-8 is replaced"
     );
     assert_eq!(BlogPost::decode(&[1; 65]), None);
     let long = BlogPost {
@@ -244,16 +245,12 @@ fn trees_of_any_shape_are_read_left_to_right() {
         for (window, is_reversed) in [(1, false), (32, false), (32, true)] {
             let mut reader = TreeReader::default();
             let walk = read(&mut reader, root, &nodes, window, is_reversed);
-            assert!(
-                walk.texts == texts(1..=2_000),
-                "{} messages",
-                walk.texts.len()
-            );
+            assert!(walk.texts == texts(1..=2_000), "{} posts", walk.texts.len());
             assert_eq!(walk.end, Some(Ok(())));
             assert_eq!(
-                (walk.fetched, walk.records.len()),
+                (walk.fetched, walk.items.len()),
                 (nodes.len(), nodes.len()),
-                "each node once"
+                "each node is fetched once"
             );
             assert!(reader.has_read(&root));
         }
@@ -268,7 +265,9 @@ fn incremental_sync_fetches_only_changed_path() {
     assert_eq!(first.fetched, nodes.len());
     // A reader restored from the storage items behaves like the original.
     let mut restored = TreeReader::default();
-    first.records.iter().for_each(|item| restored.restore(item));
+    for item in &first.items {
+        restored.restore(item);
+    }
     tree.push(numbered(10_001));
     let nodes: Nodes = own(10_001).1;
     for mut reader in [reader, restored] {
@@ -276,7 +275,7 @@ fn incremental_sync_fetches_only_changed_path() {
         assert_eq!(
             (walk.texts, walk.fetched),
             (texts(10_001..=10_001), 4),
-            "three groups and the message"
+            "three inner nodes and the post"
         );
     }
 }
@@ -434,7 +433,7 @@ fn tree_changing_during_sync_loses_no_posts() {
     }
     assert!(
         delivered == texts(1..=count),
-        "{} messages of {count}",
+        "{} of {count} posts",
         delivered.len()
     );
     assert!(fetched < 2_300, "{fetched}");

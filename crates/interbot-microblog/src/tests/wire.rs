@@ -1,9 +1,9 @@
 //! Tests of the encoding of datagrams, keys and signatures.
 
+use interbot_testkit::vectors::changed;
 use proptest::prelude::*;
 
 use super::*;
-use interbot_testkit::vectors::changed;
 
 fn vectors() -> (Value, BlogKey) {
     let vectors = committed("datagrams.json");
@@ -163,7 +163,7 @@ fn recorded_datagrams_have_valid_signatures() {
         for index in [0, 3, 4, end, end + 32, bytes.len() - 1] {
             let forged = changed(&bytes, index, bytes[index] ^ 1);
             assert!(
-                !BlogDatagram::decode(&forged).is_ok_and(|entry| entry.is_signed_by(&key)),
+                !BlogDatagram::decode(&forged).is_ok_and(|datagram| datagram.is_signed_by(&key)),
                 "byte {index} of {vector}"
             );
         }
@@ -186,14 +186,14 @@ fn trailing_bytes_are_signature_or_padding() {
         let padded = [&signed[..], &vec![0; zeros]].concat();
         assert!(
             BlogDatagram::decode(&padded).unwrap().is_signed_by(&public),
-            "{zeros} zeros behind a signature"
+            "{zeros} zeros after a signature"
         );
     }
     assert!(
         !BlogDatagram::decode(&signed[..signed.len() - 1])
             .unwrap()
             .is_signed(),
-        "63 bytes are none"
+        "63 bytes are not a signature"
     );
 }
 
@@ -201,7 +201,7 @@ fn trailing_bytes_are_signature_or_padding() {
 fn malformed_datagrams_are_rejected() {
     let refused = |text: &str| {
         BlogDatagram::decode(&unhex(text))
-            .map(|entry| alloc::format!("{entry:?}"))
+            .map(|datagram| alloc::format!("{datagram:?}"))
             .unwrap_err()
     };
     for length in 0..7 {
@@ -277,7 +277,11 @@ fn oversized_fields_are_truncated_on_encode() {
 
 proptest! {
     #[test]
-    fn reading_what_was_written_gives_the_same(id: u32, kind: u8, body in prop::collection::vec(any::<u8>(), 0..80)) {
+    fn decoded_datagram_survives_round_trip(
+        id: u32,
+        kind: u8,
+        body in prop::collection::vec(any::<u8>(), 0..80),
+    ) {
         let length = (body.len() as u16).to_be_bytes();
         let bytes = [&id.to_be_bytes()[..], &[kind], &length, &body].concat();
         if let Ok(datagram) = BlogDatagram::decode(&bytes) {

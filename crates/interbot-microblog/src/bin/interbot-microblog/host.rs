@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, Write};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,13 +21,16 @@ use crate::timeline::{Timeline, sanitize};
 use crate::{Failure, Options, random, read_key};
 
 const HELP: &str = "\
-Each line that you type is a message. These are commands:
-  /peers              who can be followed
-  /follow NAME        show what somebody writes, from the beginning
-  /unfollow NAME      leave somebody alone
-  /reply NUMBER TEXT  answer a message
-  /read               all messages, thread by thread
-  /quit               good bye";
+Each line that you type is published as a post. Commands:
+  /peers              list the peers on the server
+  /follow NAME        show a peer's posts, starting with the first
+  /unfollow NAME      stop following a peer
+  /reply NUMBER TEXT  reply to a post
+  /read               show all posts, grouped by thread
+  /quit               exit";
+
+/// Maximum number of datagrams handled in a row, so that other inputs are not starved.
+const MAX_BATCH: usize = 64;
 
 struct Host {
     name: BlogName,
@@ -45,7 +49,7 @@ struct Host {
 
 pub(crate) async fn run(options: Options) -> Result<(), Failure> {
     let (Some(name), Some(server)) = (options.name, options.server) else {
-        return Err("no name or no server".into());
+        return Err("--name and --server are required".into());
     };
     let key = read_key(&options.key)?;
     let mut storage_path = options.key.into_os_string();
@@ -70,10 +74,9 @@ pub(crate) async fn run(options: Options) -> Result<(), Failure> {
     };
     let own_items = host.load(&name)?;
     host.blog.restore(own_items);
-    options
-        .follow
-        .into_iter()
-        .try_for_each(|peer| host.follow(peer))?;
+    for peer in options.follow {
+        host.follow(peer)?;
+    }
     for text in &options.post {
         host.blog.publish(clock.now(), text, None)?;
     }
@@ -106,14 +109,8 @@ impl Host {
             let wake_at = self.blog.wake_at();
             tokio::select! {
                 received = self.socket.receive(&mut buffer) => {
-                    let (mut next, mut left) = (Some(received?), 64);
-                    // Handle queued datagrams in a batch, bounded so that other inputs are not
-                    // starved.
-                    while let Some((length, from)) = next {
-                        self.blog.handle_datagram(self.clock.now(), from, &buffer[..length]);
-                        left -= 1;
-                        next = if left > 0 { self.socket.try_receive(&mut buffer) } else { None };
-                    }
+                    let (length, from) = received?;
+                    self.handle_datagrams(&mut buffer, length, from);
                 }
                 Some(Ok((request, response))) = self.requests.join_next() => {
                     let response = response.as_ref().map(|(status, body)| (*status, &body[..]));
@@ -125,9 +122,24 @@ impl Host {
                     }
                     self.handle_line(&line)?;
                 }
-                () = self.clock.sleep_until(Some(wake_at)) => self.blog.handle_timeout(self.clock.now()),
+                () = self.clock.sleep_until(Some(wake_at)) => {
+                    self.blog.handle_timeout(self.clock.now());
+                }
                 interrupted = &mut interrupt => return Ok(interrupted?),
             }
+        }
+    }
+
+    /// Handles the datagram in `buffer`, and then those that are already queued on the socket.
+    fn handle_datagrams(&mut self, buffer: &mut [u8], length: usize, from: SocketAddr) {
+        self.blog
+            .handle_datagram(self.clock.now(), from, &buffer[..length]);
+        for _ in 1..MAX_BATCH {
+            let Some((length, from)) = self.socket.try_receive(buffer) else {
+                break;
+            };
+            self.blog
+                .handle_datagram(self.clock.now(), from, &buffer[..length]);
         }
     }
 
@@ -153,7 +165,9 @@ impl Host {
             if events.is_empty() {
                 return Ok(());
             }
-            events.into_iter().try_for_each(|event| self.show(event))?;
+            for event in events {
+                self.show(event)?;
+            }
         }
     }
 
@@ -176,6 +190,7 @@ impl Host {
         Ok(())
     }
 
+    /// Runs a slash command, or publishes the line. In JSON mode, every line is a post.
     fn handle_line(&mut self, line: &str) -> Result<(), Failure> {
         let command = line.strip_prefix('/').filter(|_| self.timeline.is_some());
         let (command, rest) = match command {
@@ -209,12 +224,17 @@ impl Host {
                     .and_then(|number| self.timeline.as_ref()?.hash(number))
                 {
                     Some(hash) => self.publish(text, Some(hash)),
-                    None => Some("Answers go like this: /reply 7 That is true.".into()),
+                    None => Some(
+                        "Usage: /reply NUMBER TEXT, with the number of a post shown above.".into(),
+                    ),
                 }
             }
             _ => Some(HELP.into()),
         };
-        response.map_or(Ok(()), |response| self.print(&response))
+        if let Some(response) = response {
+            self.print(&response)?;
+        }
+        Ok(())
     }
 
     /// Publishes a post. Returns the error message if that fails.
@@ -225,6 +245,7 @@ impl Host {
             .map(|error| error.to_string())
     }
 
+    /// Prints an event as text or as JSON. Fails if the server refused the registration.
     fn show(&mut self, event: BlogEvent) -> Result<(), Failure> {
         if let BlogEvent::PeerStateChanged { peer, state } = &event {
             let should_print = match state {
@@ -242,9 +263,10 @@ impl Host {
         let line = match (event, &mut self.timeline) {
             (BlogEvent::RegistrationRefused { reason }, _) => {
                 let name = &self.name;
-                let advice = "Take another name, or the key file with which it was registered.";
+                let advice =
+                    "Choose another name, or use the key file that it was registered with.";
                 return Err(format!(
-                    "the server does not register {name}: {}\n{advice}",
+                    "the server refused to register {name}: {}\n{advice}",
                     sanitize(&reason)
                 )
                 .into());
@@ -254,11 +276,14 @@ impl Host {
                 timeline.line(number)
             }
             (BlogEvent::Post { peer, hash, post }, None) => {
-                let (hash, reply_to) =
-                    (hash.to_string(), post.reply_to.map(|hash| hash.to_string()));
-                let peer = peer.as_str();
-                json!({ "event": "post", "peer": peer, "hash": hash, "reply_to": reply_to, "text": post.text })
-                    .to_string()
+                let event = json!({
+                    "event": "post",
+                    "peer": peer.as_str(),
+                    "hash": hash.to_string(),
+                    "reply_to": post.reply_to.map(|hash| hash.to_string()),
+                    "text": post.text,
+                });
+                event.to_string()
             }
             (BlogEvent::Registered, None) => {
                 json!({ "event": "registered", "name": self.name.as_str() }).to_string()
@@ -266,7 +291,7 @@ impl Host {
             (BlogEvent::Registered, Some(_)) => {
                 self.blog.list_peers();
                 format!(
-                    "You are registered as {}. /help shows what you can do.",
+                    "You are registered as {}. Type /help for a list of commands.",
                     self.name
                 )
             }
@@ -290,24 +315,24 @@ impl Host {
 /// Describes a status event for the user.
 fn describe(event: &BlogEvent) -> String {
     match event {
-        BlogEvent::ServerUnreachable => "The server does not answer; it is asked again.".into(),
+        BlogEvent::ServerUnreachable => "The server is not responding; retrying.".into(),
         BlogEvent::Peers(names) => {
             let names: Vec<String> = names.iter().map(|name| sanitize(name.as_str())).collect();
-            format!("On the server are: {}", names.join(", "))
+            format!("Peers on the server: {}", names.join(", "))
         }
         BlogEvent::PeerStateChanged { peer, state } => {
             let state = match state {
-                BlogPeerState::Unlisted => "is not on the server; it is looked for again",
+                BlogPeerState::Unlisted => "is not listed on the server; retrying",
                 BlogPeerState::Unreachable => {
-                    "does not answer; it is asked again. If it is switched on, your routers let nothing through: \
-                     one of you needs --udp with a port that the router forwards"
+                    "is not responding; retrying. If the peer is online, NAT traversal has failed, \
+                     and one of you needs to pass a forwarded port with --udp"
                 }
                 BlogPeerState::Unsigned => {
-                    "does not sign its answers; --unsigned takes them all the same"
+                    "does not sign its replies; restart with --unsigned to accept them"
                 }
-                BlogPeerState::Synced => "is read to the end, and asked for news",
-                BlogPeerState::TooLarge => "has written more than this program takes of one peer",
-                _ => "is followed",
+                BlogPeerState::Synced => "is up to date; polling for new posts",
+                BlogPeerState::TooLarge => "has published more than the limit for one peer",
+                _ => "is being synchronised",
             };
             format!("{} {state}.", sanitize(peer.as_str()))
         }

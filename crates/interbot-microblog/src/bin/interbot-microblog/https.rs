@@ -15,6 +15,7 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 use crate::Failure;
 
+/// The timeout of a whole request, including the connection setup.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum length of a response, which is enough for 4,000 names of maximum length.
 const MAX_RESPONSE_LEN: u64 = 1 << 20;
@@ -29,7 +30,7 @@ impl Https {
     /// Creates a client for the server at `uri`, with the certificates in the PEM file `ca` as
     /// trust anchors.
     pub(crate) fn new(uri: &str, ca: &Path) -> Result<Self, Failure> {
-        let invalid_url = || format!("{uri} is no address like https://blog.example.org:8443");
+        let invalid_url = || format!("invalid server URL `{uri}`: expected https://HOST[:PORT]");
         let uri: Uri = uri.parse().map_err(|_| invalid_url())?;
         let host = uri
             .host()
@@ -37,17 +38,15 @@ impl Https {
             .ok_or_else(invalid_url)?;
         let host = host.trim_matches(['[', ']']).to_string();
         let with_context = |error: &dyn std::fmt::Display| {
-            format!("the certificates in {}: {error}", ca.display())
+            format!("cannot load certificates from {}: {error}", ca.display())
         };
-        let certificates =
-            CertificateDer::pem_file_iter(ca).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+        let certificates = CertificateDer::pem_file_iter(ca)
+            .and_then(Iterator::collect::<Result<Vec<_>, _>>)
+            .map_err(|error| with_context(&error))?;
         let mut roots = RootCertStore::empty();
-        if roots
-            .add_parsable_certificates(certificates.map_err(|error| with_context(&error))?)
-            .0
-            == 0
-        {
-            return Err(with_context(&"there is none").into());
+        let (added, _ignored) = roots.add_parsable_certificates(certificates);
+        if added == 0 {
+            return Err(with_context(&"no valid certificate found").into());
         }
         let config = ClientConfig::builder()
             .with_root_certificates(roots)
@@ -71,11 +70,8 @@ impl Https {
             .tls
             .connect(ServerName::try_from(self.host.clone())?, stream)
             .await?;
-        let (method, path, body) = (
-            request.method(),
-            request.path(),
-            request.body().unwrap_or_default(),
-        );
+        let (method, path) = (request.method(), request.path());
+        let body = request.body().unwrap_or_default();
         let (base, length) = (self.uri.path().trim_end_matches('/'), body.len());
         let host = self
             .uri
@@ -87,16 +83,19 @@ impl Https {
             format!("Content-Type: application/json\r\nContent-Length: {length}\r\n\r\n{body}");
         stream.write_all((head + &rest).as_bytes()).await?;
         stream.flush().await?;
-        let mut answer = Vec::new();
+        let mut received = Vec::new();
         // Many servers close without a TLS `close_notify`, so ignore read errors. The state machine
         // retries if a truncated response does not parse.
-        let _ = stream.take(MAX_RESPONSE_LEN).read_to_end(&mut answer).await;
+        let _ = stream
+            .take(MAX_RESPONSE_LEN)
+            .read_to_end(&mut received)
+            .await;
         let mut headers = [httparse::EMPTY_HEADER; 64];
         let mut response = httparse::Response::new(&mut headers);
-        let status = response.parse(&answer)?;
-        let (httparse::Status::Complete(body), Some(code)) = (status, response.code) else {
-            return Err("the answer is cut off".into());
+        let status = response.parse(&received)?;
+        let (httparse::Status::Complete(body_start), Some(code)) = (status, response.code) else {
+            return Err("truncated HTTP response".into());
         };
-        Ok((code, answer.split_off(body)))
+        Ok((code, received.split_off(body_start)))
     }
 }

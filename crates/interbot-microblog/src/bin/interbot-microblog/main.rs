@@ -50,7 +50,8 @@ struct Options {
     #[arg(long, value_name = "PEER", value_parser = BlogName::new)]
     follow: Vec<BlogName>,
     /// How often to poll followed peers for new posts.
-    #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 30)]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     every: u64,
     /// Accept unsigned replies even from peers that have published a key.
     #[arg(long)]
@@ -62,7 +63,8 @@ struct Options {
     #[arg(long)]
     json: bool,
     /// Run the rendezvous server, with HTTPS on this address.
-    #[arg(long, value_name = "HOST:PORT", conflicts_with_all = ["name", "server", "post", "follow"])]
+    #[arg(long, value_name = "HOST:PORT")]
+    #[arg(conflicts_with_all = ["name", "server", "post", "follow"])]
     serve: Option<String>,
 }
 
@@ -97,7 +99,12 @@ fn read_key(path: &Path) -> Result<BlogKey, Failure> {
         .try_into()
         .ok()
         .and_then(BlogKey::from_bytes);
-    Ok(key.ok_or_else(|| format!("{} is no key: a key has 32 bytes", path.display()))?)
+    Ok(key.ok_or_else(|| {
+        format!(
+            "{}: expected a P-256 secret key of 32 bytes",
+            path.display()
+        )
+    })?)
 }
 
 /// Creates a file that only its owner can read, and syncs it to disk.
@@ -114,6 +121,6 @@ fn write_secret(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
 fn random() -> Result<[u8; 32], Failure> {
     let mut bytes = [0; 32];
     getrandom::fill(&mut bytes)
-        .map_err(|error| format!("the system has no random numbers: {error}"))?;
+        .map_err(|error| format!("cannot get random bytes from the system: {error}"))?;
     Ok(bytes)
 }

@@ -24,9 +24,9 @@ impl Clock {
     }
 
     /// Sleeps until the deadline, or forever if it is `None`.
-    pub(crate) async fn sleep_until(&self, address: Option<Instant>) {
-        match address {
-            Some(address) => tokio::time::sleep(address.since(self.now().instant)).await,
+    pub(crate) async fn sleep_until(&self, deadline: Option<Instant>) {
+        match deadline {
+            Some(deadline) => tokio::time::sleep(deadline.since(self.now().instant)).await,
             None => std::future::pending().await,
         }
     }

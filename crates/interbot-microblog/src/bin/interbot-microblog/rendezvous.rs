@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use interbot::Instant;
+use interbot::macros::debug;
 use interbot::util::token_bucket::{Rate, TokenBucket};
 use interbot_microblog::{BlogDatagram, BlogHash, BlogKey, BlogMessage, BlogName, BlogPublicKey};
 use serde_json::{Value, json};
@@ -19,6 +20,7 @@ const LISTING_LIFETIME: Duration = Duration::from_secs(3_600);
 const NAME_LIFETIME: Duration = Duration::from_secs(30 * 24 * 3_600);
 /// How long a new name stays bound if no address is confirmed for it.
 const UNCONFIRMED_NAME_LIFETIME: Duration = Duration::from_secs(600);
+/// Maximum number of registered names.
 const MAX_NAMES: usize = 10_000;
 /// Maximum number of addresses per name. The least recently seen one is evicted.
 const MAX_ADDRESSES: usize = 8;
@@ -36,10 +38,16 @@ const DATAGRAM_RATE: Rate = Rate {
     per_second: 1_000,
     burst: 1_000,
 };
+/// The `Hello` that the server sends as a return-routability check.
+const CHALLENGE: BlogMessage<'static> = BlogMessage::Hello {
+    flags: 0,
+    name: b"",
+};
 
 /// Outgoing datagrams, with their destinations.
 pub(crate) type Datagrams = Vec<(SocketAddr, Bytes)>;
 
+/// The binding of a name to a key, or to no key for a peer that does not sign.
 struct Registration {
     key: Option<BlogPublicKey>,
     until: Instant,
@@ -111,12 +119,8 @@ impl Rendezvous {
                 } else {
                     self.udp.ip()
                 };
-                (
-                    200,
-                    json!([address_json(SocketAddr::new(ip, self.udp.port()))])
-                        .to_string()
-                        .into(),
-                )
+                let addresses = json!([address_json(SocketAddr::new(ip, self.udp.port()))]);
+                (200, addresses.to_string().into())
             }
             ("GET", "/peers" | "/peers/") => {
                 let names: BTreeSet<&BlogName> = self
@@ -124,27 +128,24 @@ impl Rendezvous {
                     .values()
                     .map(|listing| &listing.name)
                     .collect();
-                (
-                    200,
-                    names
-                        .iter()
-                        .map(|name| format!("{name}\n"))
-                        .collect::<String>()
-                        .into(),
-                )
+                let lines: String = names.iter().map(|name| format!("{name}\n")).collect();
+                (200, lines.into())
             }
             ("GET", path) => match path
                 .strip_prefix("/peers/")
                 .and_then(|name| self.describe(name))
             {
                 Some(peer) => (200, peer.to_string().into()),
-                None => (404, b"there is nobody of this name\n".into()),
+                None => (404, b"no such peer\n".into()),
             },
             ("POST", "/register") => {
                 let (status, reason) = self.register(now, body);
                 (status, reason.into())
             }
-            _ => (405, b"this server knows GET, and POST /register\n".into()),
+            _ => (
+                405,
+                b"method not allowed: use GET, or POST /register\n".into(),
+            ),
         }
     }
 
@@ -157,9 +158,11 @@ impl Rendezvous {
     ) -> Datagrams {
         let from = SocketAddr::new(from.ip().to_canonical(), from.port());
         let Ok(datagram) = BlogDatagram::decode(bytes) else {
+            debug!(%from, len = bytes.len(), "dropping malformed datagram");
             return Vec::new();
         };
         if !self.datagram_limit.try_consume(now) {
+            debug!(%from, "dropping datagram that exceeds the rate limit");
             return Vec::new();
         }
         match datagram.message {
@@ -176,7 +179,7 @@ impl Rendezvous {
                     return vec![(from, reply)];
                 };
                 if !self.authenticate(&name, &datagram) {
-                    let reason = b"your Hello lacks the signature of this name's key; names without a key need none";
+                    let reason = b"Hello is not signed by the key registered for this name";
                     return vec![
                         (from, reply),
                         (from, BlogMessage::Error(reason).encode(0, None)),
@@ -214,7 +217,7 @@ impl Rendezvous {
                 )]
             }
             message if message.kind() < 128 => {
-                let reason = b"a rendezvous server has no messages: GET /peers lists who has some";
+                let reason = b"the rendezvous server has no posts; use GET /peers to find peers";
                 vec![(from, BlogMessage::Error(reason).encode(datagram.id, None))]
             }
             _ => Vec::new(),
@@ -226,23 +229,15 @@ impl Rendezvous {
         self.challenges.retain(|_, challenge| {
             now < challenge.due || challenge.sent < CHALLENGE_TIMEOUTS.len()
         });
-        let due = self
-            .challenges
-            .iter_mut()
-            .filter(|(_, challenge)| challenge.due <= now);
-        due.map(|(to, challenge)| {
-            challenge.due = now + CHALLENGE_TIMEOUTS[challenge.sent];
-            challenge.sent += 1;
-            (
-                *to,
-                BlogMessage::Hello {
-                    flags: 0,
-                    name: b"",
-                }
-                .encode(challenge.id, Some(&self.key)),
-            )
-        })
-        .collect()
+        let mut datagrams = Vec::new();
+        for (to, challenge) in &mut self.challenges {
+            if challenge.due <= now {
+                challenge.due = now + CHALLENGE_TIMEOUTS[challenge.sent];
+                challenge.sent += 1;
+                datagrams.push((*to, CHALLENGE.encode(challenge.id, Some(&self.key))));
+            }
+        }
+        datagrams
     }
 
     /// Returns when to call [`handle_timeout`](Self::handle_timeout) next, or `None` if no timer is
@@ -254,18 +249,17 @@ impl Rendezvous {
             .min()
     }
 
+    /// Handles `POST /register`, and returns the status and the body of the response.
     fn register(&mut self, now: Instant, body: &[u8]) -> (u16, &'static str) {
         let Some((name, key)) = read_registration(body) else {
-            return (400, "this is no name with a key\n");
+            return (400, "invalid name or key\n");
         };
         match self.names.get(&name) {
             Some(known) if known.key != key => {
-                (400, "bad key: this name is registered with another one\n")
+                (400, "bad key: name is registered with another key\n")
             }
             Some(_) => (204, ""),
-            None if self.names.len() >= MAX_NAMES => {
-                (503, "there are as many names as this server can hold\n")
-            }
+            None if self.names.len() >= MAX_NAMES => (503, "too many registered names\n"),
             None => {
                 self.names.insert(
                     name,
@@ -279,6 +273,7 @@ impl Rendezvous {
         }
     }
 
+    /// Returns the JSON entry for a percent-encoded name, or `None` if it has no listed address.
     fn describe(&self, escaped: &str) -> Option<Value> {
         let name = BlogName::new(&unescape(escaped)?).ok()?;
         let listings = self
@@ -347,14 +342,7 @@ impl Rendezvous {
                 due: now + CHALLENGE_TIMEOUTS[0],
             },
         );
-        Some((
-            to,
-            BlogMessage::Hello {
-                flags: 0,
-                name: b"",
-            }
-            .encode(id, Some(&self.key)),
-        ))
+        Some((to, CHALLENGE.encode(id, Some(&self.key))))
     }
 
     /// Lists an address that has answered its challenge.

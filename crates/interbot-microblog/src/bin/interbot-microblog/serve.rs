@@ -38,15 +38,13 @@ pub(crate) async fn run(options: &Options, address: &str) -> Result<(), Failure>
     let (clock, udp) = (Clock::start(), socket.address()?);
     let server = Rendezvous::new(read_key(&options.key)?, random()?, udp, clock.now().instant);
     let server = Arc::new(Mutex::new(server));
-    let (url, ca) = (
-        format!("https://{host}:{}", listener.local_addr()?.port()),
-        options.ca.display(),
-    );
+    let url = format!("https://{host}:{}", listener.local_addr()?.port());
+    let ca = options.ca.display();
     let line = if options.json {
         json!({ "event": "serving", "url": url, "udp": udp.to_string() }).to_string()
     } else {
         format!(
-            "Peers find each other here with --server {url} --ca {ca}\nTheir datagrams go to {udp}."
+            "Server started. Run peers with --server {url} --ca {ca}\nThe UDP address is {udp}."
         )
     };
     writeln!(std::io::stdout(), "{line}")?;

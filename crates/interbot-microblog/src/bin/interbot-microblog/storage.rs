@@ -30,7 +30,7 @@ impl ItemLog {
             .open(path)
             .map_err(with_context)?;
         if file.try_lock().is_err() {
-            return Err(format!("{} is in use: this peer runs already", path.display()).into());
+            return Err(format!("{} is locked by another process", path.display()).into());
         }
         let written = std::fs::read(path).map_err(with_context)?;
         let valid_len: usize = entries(&written)
@@ -92,9 +92,9 @@ mod tests {
 
     #[test]
     fn truncated_entry_is_discarded_on_open() -> Result<(), Failure> {
-        let path = std::env::temp_dir().join(format!("microblog-records-{}", std::process::id()));
+        let path = std::env::temp_dir().join(format!("microblog-storage-{}", std::process::id()));
         let _ = std::fs::remove_file(&path);
-        let [ann, bob] = ["ann", "bob"].map(|name| BlogName::new(name).expect("a name"));
+        let [ann, bob] = ["ann", "bob"].map(|name| BlogName::new(name).expect("the name is valid"));
         let mut log = ItemLog::open(&path)?;
         log.add(&ann, b"one");
         log.add(&bob, b"two");
@@ -102,7 +102,7 @@ mod tests {
         assert_eq!(log.items_of(&ann)?, ["one", "three"]);
         assert!(
             ItemLog::open(&path).is_err(),
-            "two processes would mix their entries"
+            "the log must be locked while it is open"
         );
         drop(log);
         let length = std::fs::metadata(&path)?.len();

@@ -8,6 +8,7 @@ use interbot_microblog::{BlogHash, BlogName, BlogPost};
 /// Maximum indentation level of nested replies.
 const MAX_DEPTH: usize = 8;
 
+/// All posts seen so far. They are numbered from 1, so that the user can refer to them.
 #[derive(Default)]
 pub(crate) struct Timeline {
     posts: Vec<(BlogName, BlogHash, BlogPost)>,
@@ -33,25 +34,21 @@ impl Timeline {
     /// Formats a post as one line.
     pub(crate) fn line(&self, number: usize) -> String {
         let (peer, _, post) = &self.posts[number - 1];
-        let date = humantime::format_rfc3339_seconds(
-            UNIX_EPOCH + Duration::from_secs(post.unix_seconds()),
-        )
-        .to_string();
+        let time = UNIX_EPOCH + Duration::from_secs(post.unix_seconds());
+        let timestamp = humantime::format_rfc3339_seconds(time).to_string();
+        let (date, minute) = (&timestamp[..10], &timestamp[11..16]);
         let depth = std::iter::successors(self.parent(number), |number| self.parent(*number))
             .take(MAX_DEPTH)
             .count();
         let reply_note = match (post.reply_to, self.parent(number)) {
-            (Some(_), Some(parent)) => format!("  (answers {parent})"),
-            (Some(_), None) => "  (answers somebody you do not follow)".into(),
+            (Some(_), Some(parent)) => format!("  (reply to {parent})"),
+            (Some(_), None) => "  (reply to an unknown post)".into(),
             (None, _) => String::new(),
         };
-        let (date, indent, text) = (
-            date[..16].replace('T', " "),
-            "  ".repeat(depth),
-            sanitize(&post.text),
-        );
+        let indent = "  ".repeat(depth);
+        let text = sanitize(&post.text);
         format!(
-            "{number:>5}  {date}  {indent}{}: {text}{reply_note}",
+            "{number:>5}  {date} {minute}  {indent}{}: {text}{reply_note}",
             sanitize(peer.as_str())
         )
     }
@@ -59,16 +56,18 @@ impl Timeline {
     /// Formats all posts, grouped by thread.
     pub(crate) fn threads(&self) -> Vec<String> {
         let mut replies = BTreeMap::<Option<usize>, Vec<usize>>::new();
-        (1..=self.posts.len())
-            .rev()
-            .for_each(|number| replies.entry(self.parent(number)).or_default().push(number));
-        let mut open = replies.remove(&None).unwrap_or_default();
-        let next = std::iter::from_fn(move || {
-            let number = open.pop()?;
-            open.extend(replies.remove(&Some(number)).into_iter().flatten());
-            Some(number)
-        });
-        next.map(|number| self.line(number)).collect()
+        for number in (1..=self.posts.len()).rev() {
+            replies.entry(self.parent(number)).or_default().push(number);
+        }
+        // Depth-first traversal. The lists are in reverse order, so the earliest post is popped
+        // first.
+        let mut stack = replies.remove(&None).unwrap_or_default();
+        let mut lines = Vec::new();
+        while let Some(number) = stack.pop() {
+            lines.push(self.line(number));
+            stack.extend(replies.remove(&Some(number)).unwrap_or_default());
+        }
+        lines
     }
 
     fn parent(&self, number: usize) -> Option<usize> {
@@ -81,15 +80,7 @@ impl Timeline {
 /// Replaces control characters with spaces, so that untrusted text cannot inject terminal escape
 /// sequences.
 pub(crate) fn sanitize(text: &str) -> String {
-    text.chars()
-        .map(|character| {
-            if character.is_control() {
-                ' '
-            } else {
-                character
-            }
-        })
-        .collect()
+    text.replace(char::is_control, " ")
 }
 
 #[cfg(test)]
@@ -106,7 +97,7 @@ mod tests {
                 reply_to,
                 text: text.into(),
             };
-            timeline.add(BlogName::new(name).expect("a name"), hash, post);
+            timeline.add(BlogName::new(name).expect("the name is valid"), hash, post);
             Some(hash)
         };
         let first = add("ann", "one", None);
@@ -116,10 +107,10 @@ mod tests {
         add("bob", "five", Some(BlogHash::EMPTY));
         let expected = [
             "    1  2023-01-21 12:03  ann: one",
-            "    3  2023-01-21 12:03    bob: three  (answers 1)",
-            "    4  2023-01-21 12:03      ann: four  (answers 3)",
+            "    3  2023-01-21 12:03    bob: three  (reply to 1)",
+            "    4  2023-01-21 12:03      ann: four  (reply to 3)",
             "    2  2023-01-21 12:03  ann: two [2J",
-            "    5  2023-01-21 12:03  bob: five  (answers somebody you do not follow)",
+            "    5  2023-01-21 12:03  bob: five  (reply to an unknown post)",
         ];
         assert_eq!(timeline.threads(), expected);
     }
