@@ -411,7 +411,8 @@ impl Host {
             match step {
                 LinkStep::NeedMore => break,
                 LinkStep::ConnectReceived => {
-                    connection.link.send_connect_ack();
+                    // On failure the link closes itself, and the next step reports that.
+                    let _ = connection.link.send_connect_ack();
                 }
                 LinkStep::PeerAuthenticated => self.authorize(now, stream_id),
                 LinkStep::Open => {

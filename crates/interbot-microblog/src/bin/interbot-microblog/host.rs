@@ -14,7 +14,7 @@ use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use crate::https::Https;
+use crate::https::{Https, Response};
 use crate::net::{Clock, Socket};
 use crate::storage::ItemLog;
 use crate::timeline::{Timeline, sanitize};
@@ -38,7 +38,7 @@ struct Host {
     socket: Socket,
     server: Arc<Https>,
     /// The HTTPS requests in flight.
-    requests: JoinSet<(BlogRequest, Option<(u16, Vec<u8>)>)>,
+    requests: JoinSet<(BlogRequest, Option<Response>)>,
     storage: ItemLog,
     blog: Microblog,
     /// The peers that were reported as up to date and have not failed since.

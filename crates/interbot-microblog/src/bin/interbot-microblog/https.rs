@@ -20,6 +20,10 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum length of a response, which is enough for 4,000 names of maximum length.
 const MAX_RESPONSE_LEN: u64 = 1 << 20;
 
+/// The status and the body of an HTTP response.
+pub(crate) type Response = (u16, Vec<u8>);
+
+/// A client that opens one connection per request.
 pub(crate) struct Https {
     uri: Uri,
     host: String,
@@ -59,11 +63,11 @@ impl Https {
     }
 
     /// Sends a request, and returns the status and the body of the response.
-    pub(crate) async fn request(&self, request: &BlogRequest) -> Result<(u16, Vec<u8>), Failure> {
+    pub(crate) async fn request(&self, request: &BlogRequest) -> Result<Response, Failure> {
         tokio::time::timeout(TIMEOUT, self.exchange(request)).await?
     }
 
-    async fn exchange(&self, request: &BlogRequest) -> Result<(u16, Vec<u8>), Failure> {
+    async fn exchange(&self, request: &BlogRequest) -> Result<Response, Failure> {
         let stream =
             TcpStream::connect((self.host.as_str(), self.uri.port_u16().unwrap_or(443))).await?;
         let mut stream = self

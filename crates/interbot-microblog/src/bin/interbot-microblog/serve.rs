@@ -26,6 +26,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_REQUEST_LEN: usize = 8 * 1024;
 
 type Shared = Arc<Mutex<Rendezvous>>;
+/// The method, the path and the body of an HTTP request.
+type Request<'a> = (&'a str, &'a str, &'a [u8]);
 
 pub(crate) async fn run(options: &Options, address: &str) -> Result<(), Failure> {
     let with_context = |error: std::io::Error| format!("{address}: {error}");
@@ -131,7 +133,7 @@ async fn serve_request(
 }
 
 /// Parses a request into its method, path and body. Returns `Ok(None)` if it is incomplete.
-fn read_request(request: &[u8]) -> Result<Option<(&str, &str, &[u8])>, httparse::Error> {
+fn read_request(request: &[u8]) -> Result<Option<Request<'_>>, httparse::Error> {
     let mut headers = [httparse::EMPTY_HEADER; 64];
     let mut head = httparse::Request::new(&mut headers);
     let httparse::Status::Complete(end) = head.parse(request)? else {
