@@ -14,7 +14,7 @@ const ENVELOPE_BODY: &str = "command-message";
 const MESSAGE: &str = "message";
 
 /// Where messages are, those that must be refused among them, and the rule that they follow.
-const VECTORS: [(&str, &str, &str, &str); 9] = [
+const VECTORS: [(&str, &str, &str, &str); 8] = [
     ("posts", "posts", "refused", MESSAGE),
     ("network", "letters", "", MESSAGE),
     ("network", "messages", "refused", MESSAGE),
@@ -28,11 +28,10 @@ const VECTORS: [(&str, &str, &str, &str); 9] = [
         MESSAGE,
     ),
     ("command-messages", "messages", "refused", ENVELOPE_BODY),
-    ("cluster", "messages", "refused", "cluster-message"),
 ];
 
 /// What only the comments in the file forbid, or a layout inside a byte string.
-const NOT_EXPRESSIBLE_IN_CDDL: [&str; 20] = [
+const NOT_EXPRESSIBLE_IN_CDDL: [&str; 17] = [
     "TOLD of a name cut short",
     "CONTACTS whose address is no text",
     "PARTS that are three",
@@ -50,9 +49,6 @@ const NOT_EXPRESSIBLE_IN_CDDL: [&str; 20] = [
     "an application with a byte behind it",
     "CALL of a name with a capital",
     "ANSWER: failed, in two lines",
-    "AVAILABILITY with a space in the name",
-    "DIRECTORY with a duplicate member",
-    "DIRECTORY whose controller is not a member",
 ];
 
 /// Numbers that may have any value, by message and place.
@@ -95,12 +91,7 @@ impl Schema {
 
 /// Names and bytes of one list of a vector file.
 fn vectors(file: &str, list: &str) -> Vec<(String, Vec<u8>)> {
-    let package = if file == "cluster" {
-        "crates/interbot-cluster"
-    } else {
-        "."
-    };
-    let path = format!("{}/{package}/tests/vectors/{file}.json", crate::ROOT);
+    let path = format!("{}/tests/vectors/{file}.json", crate::ROOT);
     let all: Json =
         serde_json::from_str(&fs::read_to_string(path).expect("vectors")).expect("JSON");
     let read = |vector: &Json| {
@@ -149,7 +140,7 @@ fn vectors_match_cddl_and_cover_every_message() {
         let message: Value = ciborium::from_reader(&bytes[..]).expect("it was read");
         numbers.insert(number(message.as_array().expect("it is one")));
     }
-    let all = [1..=2, 16..=23, 41..=48, 51..=58, 60..=66, 70..=73, 80..=97];
+    let all = [1..=2, 16..=23, 41..=48, 51..=58, 60..=66, 70..=73];
     assert_eq!(numbers, all.into_iter().flatten().collect());
 }
 

@@ -48,3 +48,8 @@ fn numbered(number: u32) -> Bytes {
     .encode()
     .unwrap()
 }
+
+#[test]
+fn conformance_table_cites_existing_tests() {
+    interbot_testkit::citations::check("CONFORMANCE.md", &["src", "tests"]);
+}
