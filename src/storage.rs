@@ -1,5 +1,5 @@
-//! Stored records: what a bot keeps for its next start. Each machine has its own. A record names its owner, and its hash reveals
-//! every altered byte.
+//! Stored records: what a bot keeps for its next start. Each machine has its own. A record names
+//! its owner, and its hash reveals every altered byte.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -29,7 +29,7 @@ pub(crate) enum ItemError {
 }
 
 fn checksum(key: &[u8], contents: &[u8]) -> [u8; 32] {
-    sha256(&[b"interbot record\0", key, &[0], contents])
+    sha256(&[b"interbot storage item\0", key, &[0], contents])
 }
 
 /// The key of a record that some bytes of a hash name.

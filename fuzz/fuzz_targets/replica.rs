@@ -1,5 +1,5 @@
-//! An honest replica and a member that says what it likes, in any order: what is kept is only what was signed, memory is bounded,
-//! and an honest neighbour brings both to the same in the end.
+//! An honest replica and a member that says what it likes, in any order: what is kept is only what
+//! was signed, memory is bounded, and an honest neighbour brings both to the same in the end.
 #![no_main]
 
 use std::alloc::System;
@@ -367,7 +367,7 @@ impl Scene {
                 );
                 poll.extend(version(cut).0.to_be_bytes());
                 poll.extend([7; 8]);
-                sign(asker, b"interbot poll 1\0", &mut poll, forged);
+                sign(asker, b"interbot root query 1\0", &mut poll, forged);
                 self.polls.push(poll_id(&poll));
                 self.say(message(43, &[&poll]));
             }
@@ -381,7 +381,7 @@ impl Scene {
                 let mut claim = self.poll(poll).to_vec();
                 claim.extend(id(member).as_bytes());
                 claim.extend(self.head(&stand, None));
-                sign(member, b"interbot claim 1\0", &mut claim, forged);
+                sign(member, b"interbot root report 1\0", &mut claim, forged);
                 self.say(message(44, &[&claim]));
             }
             Step::Ask(question) => self.say(message(45, &[&question])),
@@ -465,7 +465,7 @@ impl Scene {
 fn poll_id(poll: &[u8]) -> [u8; 16] {
     use sha2::Digest as _;
     let hash = sha2::Sha256::new()
-        .chain_update(b"interbot poll 1\0")
+        .chain_update(b"interbot root query 1\0")
         .chain_update(poll)
         .finalize();
     *hash.first_chunk().expect("32 is more than 16")

@@ -88,7 +88,7 @@ pub use events::{ClusterAction, ClusterConfig, ClusterError, ClusterEvent, Incom
 pub use message::MAX_TEXT_LEN;
 
 /// The storage key for the term, the vote and the signed directory.
-const MEMBERSHIP_KEY: &[u8] = b"cluster/seat";
+const MEMBERSHIP_KEY: &[u8] = b"cluster/membership";
 /// Prefix of the storage keys for friends. Each friend has its own item, because every call updates
 /// it.
 const FRIEND_KEY_PREFIX: &str = "cluster/friend/";

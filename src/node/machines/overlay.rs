@@ -17,7 +17,7 @@ pub(super) fn init(config: &mut Config, start: &mut StartContext<'_>) -> Option<
     overlay.init_heartbeat_counter(start.now.wall);
     start
         .stored
-        .take(b"neighbours/")
+        .take(b"overlay/")
         .iter()
         .for_each(|(key, value)| overlay.restore(key, value));
     Some(Box::new(overlay))

@@ -1,4 +1,5 @@
-//! Posts and letters, and their encoding. Both are bytes under their author's signature; a letter is for one member, or for all.
+//! Posts and letters, and their encoding. Both are bytes under their author's signature; a letter
+//! is for one member, or for all.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -30,8 +31,8 @@ const POST_KIND: SignedKind = SignedKind {
 pub struct PostId {
     /// Who wrote it.
     pub author: BotId,
-    /// When the author started, in seconds since 1970, as in its HEADs, or one more than the last time: later starts have greater ones,
-    /// whatever became of its records.
+    /// When the author started, in seconds since 1970, as in its HEADs, or one more than the last
+    /// time: later starts have greater ones, whatever became of its records.
     pub incarnation: u64,
     /// Counts the author's posts, from 1; it goes on after the next start.
     pub seq: u64,
@@ -69,7 +70,8 @@ impl Post {
         }
     }
 
-    /// Reads a message that is a post, in its one encoding, and shares its memory. The signature is checked later.
+    /// Reads a message that is a post, in its one encoding, and shares its memory. The signature is
+    /// checked later.
     ///
     /// # Errors
     /// [`CborError`], also for another message.
@@ -127,7 +129,7 @@ pub const MAX_ENVELOPE_BODY: usize = 17 * 1024;
 
 const ENVELOPE_KIND: SignedKind = SignedKind {
     number: LETTER,
-    domain: b"interbot letter 1\0",
+    domain: b"interbot envelope 1\0",
     header_len: 80,
     max_body: MAX_ENVELOPE_BODY,
 };
@@ -327,7 +329,8 @@ impl SignedMessage {
         [kind.domain, community.as_bytes(), self.payload()].concat()
     }
 
-    /// Whether the signature is the author's. The usual short message is put together on the stack, which is in the cache.
+    /// Whether the signature is the author's. The usual short message is put together on the stack,
+    /// which is in the cache.
     fn verify(
         &self,
         kind: &SignedKind,

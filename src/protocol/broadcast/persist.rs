@@ -12,7 +12,7 @@ use crate::wire::{DecodeError, FixedReader};
 
 const COUNTER_KEY: &[u8] = b"posts/counter";
 /// How the keys of marks begin; the first 16 bytes of the author's id follow.
-const CURSOR_PREFIX: &str = "posts/mark/";
+const CURSOR_PREFIX: &str = "posts/cursor/";
 
 /// A record: its key, and its value.
 pub(super) type KeyValue = (Bytes, Bytes);
@@ -85,7 +85,8 @@ fn read_counter(body: &[u8]) -> Result<PostCounter, DecodeError> {
 
 fn read_cursor(body: &[u8]) -> Result<PostId, DecodeError> {
     let mut r = FixedReader::new(body);
-    // This bot wrote it down of a member, and the record is whole: looking at the key again takes longer than all the rest.
+    // This bot wrote it down of a member, and the record is whole: looking at the key again takes
+    // longer than all the rest.
     let author = BotId::from_bytes_unchecked(*r.array()?);
     let last = PostId {
         author,

@@ -1,4 +1,5 @@
-//! What the machine keeps across restarts: a record for each call that came here, and for each horizon.
+//! What the machine keeps across restarts: a record for each call that came here, and for each
+//! horizon.
 
 use alloc::vec::Vec;
 
@@ -14,7 +15,7 @@ use crate::time::UnixMillis;
 use crate::wire::{DecodeError, FixedReader};
 
 /// A call that came here.
-const CALL_PREFIX: &str = "command/run/";
+const CALL_PREFIX: &str = "command/call/";
 /// A caller's horizon.
 const HORIZON_PREFIX: &str = "command/horizon/";
 

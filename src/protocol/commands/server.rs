@@ -25,12 +25,13 @@ const MESSAGE_RATE: Rate = Rate {
     per_second: 20,
     burst: 400,
 };
-/// Most runs of one caller at a time, and of all: chosen because handlers work, and somebody else wants to call too.
+/// Most runs of one caller at a time, and of all: chosen because handlers work, and somebody else
+/// wants to call too.
 pub(super) const RUNNING: (usize, usize) = (8, 64);
 /// A call that seems younger than now is taken for one of now when it is this little.
 const MAX_FRESH_SKEW_MS: u64 = 60_000;
-/// How far ahead of this bot's clock a call may be dated, so that a caller whose clock is wrong for an hour raises its horizon
-/// by no more.
+/// How far ahead of this bot's clock a call may be dated, so that a caller whose clock is wrong for
+/// an hour raises its horizon by no more.
 const MAX_CLOCK_SKEW_MS: u64 = 24 * 60 * 60 * 1000;
 /// How long a pass is good: longer than the longest pause between two messages of a caller.
 const COOKIE_LIFETIME: Duration = Duration::from_secs(60);
@@ -83,7 +84,8 @@ impl Commands {
         }
     }
 
-    /// Returns what can be said without writing anything down, as it promises nothing, or nothing that could change.
+    /// Returns what can be said without writing anything down, as it promises nothing, or nothing
+    /// that could change.
     fn handle_new_call(&mut self, from: BotId, call: &Call) -> Option<CallStatus> {
         if call.expires_at() <= self.dedup.horizon(&from) {
             return Some(CallStatus::Expired);
@@ -244,11 +246,12 @@ impl Commands {
         Ok(())
     }
 
-    /// Nothing has to be remembered of a pass: it holds when it was given, and a hash that only this bot can make.
+    /// Nothing has to be remembered of a pass: it holds when it was given, and a hash that only
+    /// this bot can make.
     fn make_cookie(&self, caller: &BotId, call: &CallId, at: Instant) -> Cookie {
         let at = at.as_nanos().to_be_bytes();
         let hash = sha256(&[
-            b"interbot pass\0",
+            b"interbot cookie\0",
             &self.cookie_secret[..],
             caller.as_bytes(),
             &call.0,
@@ -272,8 +275,8 @@ impl Commands {
     }
 }
 
-/// Whether a call is one of now, by this bot's clock. Any other may have been held back by somebody, so its caller is asked
-/// whether it still waits.
+/// Whether a call is one of now, by this bot's clock. Any other may have been held back by
+/// somebody, so its caller is asked whether it still waits.
 fn is_fresh(call: &Call, now: Now) -> bool {
     call.created_at.0 <= now.wall.0.saturating_add(MAX_FRESH_SKEW_MS)
         && now.wall < call.expires_at()

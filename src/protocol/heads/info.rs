@@ -1,4 +1,5 @@
-//! Cards: what a member says of itself and seldom changes. Its HEAD has the card's hash, so a card needs no signature.
+//! Cards: what a member says of itself and seldom changes. Its HEAD has the card's hash, so a card
+//! needs no signature.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -15,8 +16,8 @@ pub const MAX_INFO_LEN: usize = 2_048;
 pub const MAX_LIST_LEN: usize = 32;
 
 hash_id! {
-    /// A card's name: the first half of a hash. Only its owner could make two of one name, with 2^64 hashes, and would fool
-    /// nobody but about itself.
+    /// A card's name: the first half of a hash. Only its owner could make two of one name, with
+    /// 2^64 hashes, and would fool nobody but about itself.
     #[derive(Default)]
     BotInfoHash, 16
 }
@@ -28,7 +29,7 @@ impl BotInfoHash {
     /// The name of a card with these bytes.
     #[must_use]
     pub fn of(info: &[u8]) -> Self {
-        let hash = sha256(&[b"interbot card 1\0", info]);
+        let hash = sha256(&[b"interbot info 1\0", info]);
         Self(core::array::from_fn(|index| hash[index]))
     }
 }
@@ -43,7 +44,8 @@ pub struct CommandInfo {
     pub help: String,
 }
 
-/// What a member tells everybody about itself. Each text has at most 255 bytes, each list at most [`MAX_LIST_LEN`] entries.
+/// What a member tells everybody about itself. Each text has at most 255 bytes, each list at most
+/// [`MAX_LIST_LEN`] entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct BotInfo {
@@ -97,7 +99,8 @@ impl BotInfo {
         }
     }
 
-    /// Reads a card. What is behind the lists that this version knows is left alone: later versions may say more.
+    /// Reads a card. What is behind the lists that this version knows is left alone: later versions
+    /// may say more.
     ///
     /// # Errors
     /// [`DecodeError`] for what is no card.

@@ -21,7 +21,8 @@ const MIN_PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
 /// By how much an age may be too low: each bot that passes a HEAD on leaves out a part of a second.
 const AGE_ERROR_SECS: u64 = 3;
 
-/// After so long a neighbour has told what it heard of this bot, and serves no live message any more from before the start.
+/// After so long a neighbour has told what it heard of this bot, and serves no live message any
+/// more from before the start.
 const ROLLBACK_DETECTION_PERIOD: Duration = Duration::from_secs(130);
 /// Starts that reached nobody are told apart up to here.
 const MAX_UNKNOWN_RANGES: usize = 4;
@@ -36,8 +37,8 @@ pub(super) struct LocalHead {
     /// Whether the start is written down, so that it is not used twice.
     pub(super) is_durable: bool,
     started_at: Instant,
-    /// Versions of earlier lives that the records do not know. They are written down, too, so that a start that reached nobody
-    /// hides nothing, and forgotten once neighbours had time to tell.
+    /// Versions of earlier lives that the records do not know. They are written down, too, so that
+    /// a start that reached nobody hides nothing, and forgotten once neighbours had time to tell.
     unknown_ranges: Vec<Range<HeadVersion>>,
     detection_ends_at: Option<Instant>,
     /// A neighbour knew one of them, in this life or shortly before.
@@ -127,7 +128,7 @@ impl LocalHead {
 
 impl Heads {
     /// The key of the one record: the version of what this bot said last.
-    pub const STORAGE_KEY: &[u8] = b"heads/boot";
+    pub const STORAGE_KEY: &[u8] = b"heads/incarnation";
 
     pub(super) fn persist_incarnation(&mut self) {
         self.local.is_durable = false;
@@ -198,7 +199,8 @@ impl Heads {
         );
         self.table
             .set(index, TableEntry::new(head, now, (0, 0), None));
-        // Nothing waits for it: it is for a start from an older copy, which learns from others that it is one.
+        // Nothing waits for it: it is for a start from an older copy, which learns from others that
+        // it is one.
         self.persist_version();
         // To everybody, not only along the tree: it is short, and no neighbour can keep it back.
         for (link, peer) in &mut self.peers {
@@ -208,7 +210,8 @@ impl Heads {
         self.evict_unreferenced_info();
     }
 
-    /// Neighbours tell at once what they heard of this bot, and nobody serves a live message for longer than that.
+    /// Neighbours tell at once what they heard of this bot, and nobody serves a live message for
+    /// longer than that.
     pub(super) fn expire_rollback_detection(&mut self) {
         if self.local.unknown_ranges.is_empty() {
             return;
@@ -226,7 +229,8 @@ impl Heads {
         }
     }
 
-    /// Whether a neighbour told, minutes ago at most, that this bot began with an older copy of its records, or without them.
+    /// Whether a neighbour told, minutes ago at most, that this bot began with an older copy of its
+    /// records, or without them.
     #[must_use]
     pub const fn is_rollback_detected(&self) -> bool {
         self.local.rollback_detected
@@ -262,8 +266,9 @@ impl Heads {
         self.persist_incarnation();
     }
 
-    /// A newer HEAD with this bot's key, of which it knows nothing. One from before its start is its own past: it lost its
-    /// records, and its clock went back. Else somebody else uses the key now.
+    /// A newer HEAD with this bot's key, of which it knows nothing. One from before its start is
+    /// its own past: it lost its records, and its clock went back. Else somebody else uses the key
+    /// now.
     pub(super) fn handle_newer_own_head(&mut self, head: Head, age: u32) {
         let HeadVersion { incarnation, .. } = head.version();
         let uptime_secs = self.now.instant.since(self.local.started_at).as_secs();

@@ -15,17 +15,19 @@ use crate::time::Instant;
 use crate::util::backoff;
 use crate::wire::{CborReader, CborWriter};
 
-/// Entries kept: when nine in ten members are gone, six of them are still there, and nobody is forgotten by all others.
+/// Entries kept: when nine in ten members are gone, six of them are still there, and nobody is
+/// forgotten by all others.
 const MAX_ENTRIES: usize = 64;
 const MIN_REDIAL_DELAY: Duration = Duration::from_secs(1);
 const MAX_REDIAL_DELAY: Duration = Duration::from_secs(600);
 /// Failures after which an entry makes room for a new one.
 const EVICTION_FAILURES: u8 = 3;
-/// Members reached at their addresses whom no hearsay drives out: with them a bot finds the others again, whatever it was told.
+/// Members reached at their addresses whom no hearsay drives out: with them a bot finds the others
+/// again, whatever it was told.
 const MAX_VERIFIED: usize = 8;
 /// Failures after which it does: a quarter of an hour.
 const UNVERIFY_FAILURES: u8 = 10;
-pub(super) const STORAGE_KEY: &[u8] = b"neighbours/book";
+pub(super) const STORAGE_KEY: &[u8] = b"overlay/addresses";
 
 /// As small as it can be: there are many, and the list of members has the whole id.
 #[derive(Clone, Debug)]
@@ -77,8 +79,8 @@ pub(super) struct AddressBook {
 }
 
 impl AddressBook {
-    /// Notes what is said of a member. In a full book it takes the place of somebody who does not answer, or one by lot, so that
-    /// nobody can fill it with whom he likes.
+    /// Notes what is said of a member. In a full book it takes the place of somebody who does not
+    /// answer, or one by lot, so that nobody can fill it with whom he likes.
     pub(super) fn insert(&mut self, new: Contact, source: &BotId, random: &mut Random) {
         let is_self_reported = new.id == *source;
         if let Some(entry) = self.entry(&new.id) {

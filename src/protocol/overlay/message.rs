@@ -13,14 +13,15 @@ use crate::macros::redacted_debug;
 use crate::wire::number::neighbour::{CONTACTS, PLACE, REFUSE, ROLE};
 use crate::wire::{CborError, CborReader, CborWriter};
 
-/// Most members between one and its root, both included: far above the depth of a tree whose nodes have eight children.
+/// Most members between one and its root, both included: far above the depth of a tree whose nodes
+/// have eight children.
 pub const MAX_PATH_LEN: usize = 32;
 /// Most records in one message: enough to go on with, in less than a kilobyte.
 pub const MAX_CONTACTS: usize = 8;
 /// Most bytes of an address: the longest host name, and a port.
 pub const MAX_ADDRESS_LEN: usize = 260;
 
-const DOMAIN: &[u8] = b"interbot beat 1\0";
+const DOMAIN: &[u8] = b"interbot heartbeat 1\0";
 
 /// The first 8 bytes of a bot's id: enough to find oneself in a path.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -70,7 +71,8 @@ impl Role {
     const ALL: [Self; 4] = [Self::Discovery, Self::Standby, Self::Mesh, Self::Parent];
 }
 
-/// A root's word that it lives. It alone can sign it, so nobody keeps a dead root alive, or silences a living one.
+/// A root's word that it lives. It alone can sign it, so nobody keeps a dead root alive, or
+/// silences a living one.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct RootHeartbeat {
     /// The member after whom a part of the community is named.

@@ -1,4 +1,5 @@
-//! The folder of recordings: each must replay to the same outputs. A host's recording of a bug belongs there.
+//! The folder of recordings: each must replay to the same outputs. A host's recording of a bug
+//! belongs there.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -167,7 +168,7 @@ fn replay_supports_stepping_and_yields_trace_events() {
         (0, "start", T0, 1)
     );
     let first = replay.step().expect("an input");
-    let expected = "       1  1.000000s  Accepted(None)\n            returned link#1\n            Persist(PersistId(1), b\"heads/boot\", 77 bytes, ";
+    let expected = "       1  1.000000s  Accepted(None)\n            returned link#1\n            Persist(PersistId(1), b\"heads/incarnation\", 77 bytes, ";
     assert!(
         first.number == 1 && first.to_string().starts_with(expected) && first.divergence.is_none(),
         "{first}"

@@ -20,7 +20,7 @@ use crate::storage;
 use crate::time::Instant;
 
 /// Prefix of the storage keys of blobs.
-pub(super) const BLOB_PREFIX: &str = "data/value/";
+pub(super) const BLOB_PREFIX: &str = "data/blob/";
 /// Number of hash bytes in a blob's storage key. 24 bytes resist collisions and fit the key length
 /// limit.
 const BLOB_ID_LEN: usize = 24;

@@ -182,7 +182,7 @@ pub(super) fn is_sampled(query: &RootQueryId, member: &BotId, members: usize) ->
     if members <= SAMPLING_THRESHOLD {
         return true;
     }
-    let hash = sha256(&[b"interbot lot 1\0", &query.0, member.as_bytes()]);
+    let hash = sha256(&[b"interbot report sample 1\0", &query.0, member.as_bytes()]);
     let sample = hash
         .first_chunk()
         .map_or(0, |first| u64::from_be_bytes(*first));

@@ -10,8 +10,8 @@ use crate::protocol::data::{EntryVersion, Root};
 use crate::time::UnixMillis;
 use crate::wire::{DecodeError, FixedReader};
 
-const ROOT_QUERY_DOMAIN: &[u8] = b"interbot poll 1\0";
-const ROOT_REPORT_DOMAIN: &[u8] = b"interbot claim 1\0";
+const ROOT_QUERY_DOMAIN: &[u8] = b"interbot root query 1\0";
+const ROOT_REPORT_DOMAIN: &[u8] = b"interbot root report 1\0";
 
 const IS_SYNCHRONISED: u8 = 1;
 const HAS_ROOT: u8 = 2;

@@ -20,7 +20,7 @@ use crate::storage;
 use crate::wire::{DecodeError, FixedReader};
 
 const ENTRY_PREFIX: &str = "data/entry/";
-const DEFERRED_PREFIX: &str = "data/parked/";
+const DEFERRED_PREFIX: &str = "data/deferred/";
 const OVERRIDE_PREFIX: &str = "data/override/";
 
 /// Identifies a local override by namespace, key and optional author.

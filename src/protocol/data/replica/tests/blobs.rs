@@ -106,7 +106,7 @@ fn unreferenced_blobs_are_deleted_from_storage() {
     let blob_keys = sim.bots[0]
         .disk
         .keys()
-        .filter(|key| key.starts_with(b"data/value/"));
+        .filter(|key| key.starts_with(b"data/blob/"));
     assert_eq!(blob_keys.count(), 2);
 }
 

@@ -194,7 +194,7 @@ fn restore_enforces_reduced_quota() {
 fn restore_ignores_unrelated_items() {
     let items = [
         ("ledger/genesis", "x"),
-        ("data/value/00", "x"),
+        ("data/blob/00", "x"),
         ("data", "x"),
         ("data/entry/00", ""),
     ];
