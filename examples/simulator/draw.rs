@@ -1,4 +1,4 @@
-//! `draw`: a failure or a recording as pictures.
+//! The `draw` command, which renders a failure or a recording as diagrams.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -8,7 +8,7 @@ use interbot::sim::replay::Replay;
 use interbot::sim::timeline::Timeline;
 
 use crate::failure::FailureFile;
-use crate::{DrawArgs, Outcome, replay};
+use crate::{DrawArgs, Outcome, charts, replay, svg, trace_timeline};
 
 pub(crate) fn draw(args: &DrawArgs) -> Outcome {
     let timeline = if args
@@ -39,20 +39,21 @@ pub(crate) fn draw(args: &DrawArgs) -> Outcome {
         &if is_mermaid {
             timeline.mermaid()
         } else {
-            timeline.html()
+            svg::html(&timeline)
         },
     )?;
     Ok(true)
 }
 
-/// From a little before the first step to a little after what failed; the maps show everything.
+/// Writes the link map and the delivery plot of a failure, and returns its timeline from shortly
+/// before the first step to shortly after the violation.
 fn failure(file: &Path, out: &Path) -> Result<Timeline, Box<dyn std::error::Error>> {
     let failure_file = FailureFile::read(file)?;
-    let net = failure_file.run()?;
-    let (failures, net) = (net.violations, net.net);
+    let report = failure_file.run()?;
+    let (failures, net) = (report.violations, report.net);
     if out.is_dir() {
         return Err(format!(
-            "{} is a folder: name a file in it, such as {}",
+            "{} is a directory: expected a file such as {}",
             out.display(),
             out.join("failure.html").display()
         )
@@ -60,17 +61,17 @@ fn failure(file: &Path, out: &Path) -> Result<Timeline, Box<dyn std::error::Erro
     }
     write(
         &sibling_path(out, "links.svg"),
-        &net.link_map("Who was linked with whom"),
+        &charts::link_map(&net, "Link lifetimes"),
     )?;
     write(
-        &sibling_path(out, "spread.svg"),
-        &net.convergence("How fast posts spread"),
+        &sibling_path(out, "latency.svg"),
+        &charts::delivery_latency(&net, "Delivery latency"),
     )?;
     let timeline = net.timeline(&failure_file.message);
     let Some(failure) = failures.first() else {
         return Ok(timeline);
     };
-    // Times of a schedule begin when the bots had time to link up.
+    // Step times are relative to the end of the warm-up phase, which lasts at least 20 s.
     let first = failure_file
         .schedule
         .steps
@@ -89,10 +90,13 @@ fn recording(file: &Path) -> Result<Timeline, Box<dyn std::error::Error>> {
             eprintln!("{divergence}");
         }
     }
-    Ok(Timeline::from_trace(&file.display().to_string(), &events))
+    Ok(trace_timeline::from_trace(
+        &file.display().to_string(),
+        &events,
+    ))
 }
 
-/// `out.html` and `links.svg` make `out-links.svg`.
+/// Derives a file name from `out`: `out.html` and `links.svg` give `out-links.svg`.
 fn sibling_path(out: &Path, name: &str) -> PathBuf {
     let mut stem = out.file_stem().unwrap_or_default().to_os_string();
     stem.push("-");
@@ -102,7 +106,7 @@ fn sibling_path(out: &Path, name: &str) -> PathBuf {
 
 fn write(file: &Path, text: &str) -> Result<(), String> {
     std::fs::write(file, text)
-        .map_err(|error| format!("{} cannot be written: {error}", file.display()))?;
-    say!("{}", file.display());
+        .map_err(|error| format!("failed to write {}: {error}", file.display()))?;
+    outln!("{}", file.display());
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! A failure as a folder: the scenario with its smallest schedule, to be played again and looked at.
+//! Saves and loads failing runs.
 
 use std::path::Path;
 
@@ -7,20 +7,20 @@ use serde::{Deserialize, Serialize};
 
 use crate::json::parse;
 
-/// What `failure.json` holds.
+/// The content of `failure.json`.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct FailureFile {
-    /// What this is, and the version of its form.
+    /// Identifies the file type and its schema version.
     interbot_failure: u32,
     pub(crate) seed: u64,
-    /// What did not hold, as it was told.
+    /// The message of the first violation.
     pub(crate) message: String,
     pub(crate) schedule: Schedule,
     pub(crate) scenario: Scenario,
 }
 
-const VERSION: u32 = 1;
+const VERSION: u32 = 2;
 
 impl FailureFile {
     pub(crate) fn new(
@@ -29,10 +29,10 @@ impl FailureFile {
         schedule: Schedule,
     ) -> Result<Self, Box<dyn std::error::Error>> {
         let run = scenario.run_schedule(seed, &schedule, |_| {})?;
-        let text = run
-            .violations
-            .first()
-            .map_or_else(|| "it held the second time".into(), ToString::to_string);
+        let text = run.violations.first().map_or_else(
+            || "the failure did not reproduce".into(),
+            ToString::to_string,
+        );
         Ok(Self {
             interbot_failure: VERSION,
             seed,
@@ -44,12 +44,12 @@ impl FailureFile {
 
     pub(crate) fn read(file: &Path) -> Result<Self, String> {
         let text = std::fs::read_to_string(file)
-            .map_err(|error| format!("{} cannot be read: {error}", file.display()))?;
+            .map_err(|error| format!("failed to read {}: {error}", file.display()))?;
         let failure_file: Self =
             parse(&text).map_err(|error| format!("{}: {error}", file.display()))?;
         if failure_file.interbot_failure != VERSION {
             return Err(format!(
-                "{}: `interbot_failure` is {}: this program reads version {VERSION}",
+                "{}: unsupported schema version {}, expected {VERSION}",
                 file.display(),
                 failure_file.interbot_failure
             ));
@@ -57,7 +57,7 @@ impl FailureFile {
         Ok(failure_file)
     }
 
-    /// Plays it again, with a log and recordings.
+    /// Reruns the failure with logging and recording enabled.
     pub(crate) fn run(&self) -> Result<RunReport, Box<dyn std::error::Error>> {
         std::panic::set_hook(Box::new(|_| {}));
         Ok(self
@@ -69,10 +69,10 @@ impl FailureFile {
     }
 }
 
-/// Makes the folder for failures, before anything is run for it.
+/// Creates the output directory. Called up front, so that a bad path fails before a long run.
 pub(crate) fn create_dir(dir: &Path) -> Result<(), String> {
     std::fs::create_dir_all(dir)
-        .map_err(|error| format!("{} cannot be made: {error}", dir.display()))
+        .map_err(|error| format!("failed to create {}: {error}", dir.display()))
 }
 
 pub(crate) fn save(
@@ -85,21 +85,25 @@ pub(crate) fn save(
     std::fs::write(&file, serde_json::to_string_pretty(failure_file)? + "\n")?;
     let mut net = failure_file.run()?.net;
     for bot in net.bots() {
-        // Only a life that is over has a whole recording.
+        // A recording is complete only after its incarnation has ended.
         net.crash(bot);
         for (incarnation, recording) in net.recordings(bot).into_iter().enumerate() {
             std::fs::write(
-                seed_dir.join(format!("bot-{}-life-{}.tape", bot.index(), incarnation + 1)),
+                seed_dir.join(format!(
+                    "bot-{}-incarnation-{}.rec",
+                    bot.index(),
+                    incarnation + 1
+                )),
                 recording,
             )?;
         }
     }
-    say!(
-        "kept in {}, with a recording of each life of each bot",
+    outln!(
+        "saved the failure and the recordings of all bots in {}",
         seed_dir.display()
     );
-    say!(
-        "play it again: cargo run --release -p lab -- replay {}",
+    outln!(
+        "to replay it: cargo run --release -p simulator -- replay {}",
         file.display()
     );
     Ok(())

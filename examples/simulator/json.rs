@@ -1,6 +1,6 @@
-//! Plain data from JSON, with errors for people.
+//! JSON parsing with error messages that avoid Rust type names.
 
-/// What serde calls a type, and what may stand in a file.
+/// The type names in serde's errors, and their descriptions in JSON terms.
 const TYPE_DESCRIPTIONS: [(&str, &str); 9] = [
     ("usize", "a whole number, 0 or more"),
     ("u64", "a whole number, 0 or more"),
@@ -13,9 +13,9 @@ const TYPE_DESCRIPTIONS: [(&str, &str); 9] = [
     ("struct", "an object in { }"),
 ];
 
-/// Reads plain data; an error names the key and what it takes.
+/// Deserialises `text`. An error names the offending key and the expected type.
 pub(crate) fn parse<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, String> {
-    // What is no JSON at all has no types.
+    // Report syntax errors first, without a key.
     serde_json::from_str::<serde::de::IgnoredAny>(text).map_err(|error| error.to_string())?;
     let mut json = serde_json::Deserializer::from_str(text);
     serde_path_to_error::deserialize(&mut json).map_err(|error| {

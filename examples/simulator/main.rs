@@ -1,17 +1,22 @@
-//! The laboratory at the command line: scenarios in virtual time, their failures made small, kept, played again and drawn.
+//! A command-line front end for `interbot::sim` that runs scenarios, and shrinks, saves, replays
+//! and draws their failures.
 //!
-//! `cargo run --release -p lab -- --help` tells how.
+//! Run `cargo run --release -p simulator -- --help` for usage.
 
-macro_rules! say {
+/// Like `println!`, but exits quietly if standard output is closed.
+macro_rules! outln {
     ($($text:tt)*) => { $crate::print_line(format_args!($($text)*)) };
 }
 
+mod charts;
 mod draw;
 mod failure;
 mod json;
 mod replay;
 mod run;
 mod speed;
+mod svg;
+mod trace_timeline;
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -19,7 +24,7 @@ use std::process::ExitCode;
 
 use clap::{Args, Parser, Subcommand};
 
-/// Simulates communities of bots.
+/// Simulates communities of bots in virtual time.
 #[derive(Parser)]
 struct Cli {
     #[command(subcommand)]
@@ -28,20 +33,20 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Run a scenario for one seed or many; exit status 0 only if every check held.
+    /// Run a scenario for one or more seeds. Exits with 0 only if all invariants hold.
     Run(RunArgs),
-    /// Run random schedules of random communities until something fails or the time is over.
+    /// Run random scenarios until one fails or the time is up.
     Soak(SoakArgs),
-    /// Play a failure or a recording again.
+    /// Replay a saved failure or a recording.
     Replay(ReplayArgs),
-    /// Draw a failure or a recording: a page with its sequence diagram, or Mermaid when OUT ends with `.mmd`.
+    /// Draw a saved failure or a recording as a sequence diagram.
     Draw(DrawArgs),
-    /// Measure what a thousand simulated bots cost.
+    /// Measure the CPU time and memory that simulated bots use.
     Speed {
-        /// How many bots.
+        /// Number of bots.
         #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(2..=1_000_000))]
         bots: u32,
-        /// How many posts, of random bots.
+        /// Number of posts, published by random bots.
         #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
         posts: u32,
     },
@@ -49,77 +54,78 @@ enum Command {
 
 #[derive(Args)]
 struct RunArgs {
-    /// The scenario, such as `examples/simulator/scenarios/crash_storm.json`.
+    /// Scenario file, such as `examples/simulator/scenarios/crash_storm.json`.
     #[arg(required_unless_present = "year")]
     scenario: Option<PathBuf>,
-    /// A year of ordinary accidents, of so many founders, in place of a scenario from a file.
+    /// Run the built-in one-year soak scenario with this many founders instead of a file.
     #[arg(long, value_name = "BOTS", conflicts_with = "scenario", value_parser = clap::value_parser!(u16).range(2..=1000))]
     year: Option<u16>,
-    /// The last of them lies about what all share.
+    /// Make the last founder a Byzantine member that attacks data replication.
     #[arg(long, requires = "year")]
     byzantine: bool,
-    /// One seed.
+    /// The seed to run.
     #[arg(long, default_value_t = 1, conflicts_with = "seeds")]
     seed: u64,
-    /// Many seeds, such as `1..1000`, the last one included.
+    /// An inclusive range of seeds, such as `1..1000`.
     #[arg(long, value_name = "A..B", value_parser = seeds)]
     seeds: Option<(u64, u64)>,
-    /// Where to keep what failed: the scenario with its smallest schedule, and a recording of each bot.
+    /// Directory in which to save a failure, with its shrunk schedule and recordings.
     #[arg(long, value_name = "DIR")]
     record: Option<PathBuf>,
-    /// Print one JSON object for each seed.
+    /// Print one JSON object per seed.
     #[arg(long)]
     json: bool,
 }
 
 #[derive(Args)]
 struct ReplayArgs {
-    /// `failure.json`, or the recording of one bot.
+    /// A `failure.json` file, or the recording of one bot.
     file: PathBuf,
-    /// Stop there, in seconds on the bot's clock; for recordings.
+    /// Stop a recording at this time on the bot's clock.
     #[arg(long, value_name = "SECONDS", value_parser = seconds)]
     until: Option<f64>,
-    /// Show each input of a recording and what came of it.
+    /// Print each input of a recording and its outputs.
     #[arg(long)]
     steps: bool,
-    /// Wait for a key after each; with `--steps`.
+    /// Wait for Enter after each step.
     #[arg(long, requires = "steps")]
     pause: bool,
 }
 
 #[derive(Args)]
 struct DrawArgs {
-    /// `failure.json`, or the recording of one bot.
+    /// A `failure.json` file, or the recording of one bot.
     file: PathBuf,
-    /// The page; a failure also gets a map of its links and a plot of how posts spread beside it.
+    /// Output file: Mermaid if it ends in `.mmd`, otherwise HTML. For a failure, a link map and a
+    /// delivery plot are written next to it.
     #[arg(short, long, value_name = "OUT.html")]
     out: PathBuf,
-    /// Begin there, in seconds.
+    /// Start the diagram at this time.
     #[arg(long, value_name = "SECONDS", value_parser = seconds)]
     from: Option<f64>,
-    /// End there, in seconds.
+    /// End the diagram at this time.
     #[arg(long, value_name = "SECONDS", value_parser = seconds)]
     to: Option<f64>,
 }
 
 #[derive(Args)]
 struct SoakArgs {
-    /// How long.
+    /// How long to run, in minutes.
     #[arg(long, default_value_t = 1.0, value_parser = minutes)]
     minutes: f64,
-    /// A scenario to vary in place of random ones.
+    /// Run this scenario with successive seeds instead of random scenarios.
     #[arg(long)]
     scenario: Option<PathBuf>,
-    /// The first seed; by default drawn by the system.
+    /// The first seed. Random by default.
     #[arg(long)]
     seed: Option<u64>,
-    /// Where to keep what failed.
-    #[arg(long, value_name = "DIR", default_value = "lab-failures")]
+    /// Directory in which to save a failure.
+    #[arg(long, value_name = "DIR", default_value = "sim-failures")]
     record: PathBuf,
 }
 
 fn seeds(text: &str) -> Result<(u64, u64), String> {
-    let error = || format!("`{text}` is no range of seeds: write `1..1000`");
+    let error = || format!("expected a range such as `1..1000`, got `{text}`");
     let (from, to) = text.split_once("..").ok_or_else(error)?;
     let (from, to) = (
         from.parse().map_err(|_| error())?,
@@ -137,7 +143,7 @@ fn seconds(text: &str) -> Result<f64, String> {
         .parse()
         .ok()
         .filter(|seconds: &f64| seconds.is_finite() && (0.0..=1e10).contains(seconds));
-    seconds.ok_or_else(|| format!("`{text}` is no time: write seconds, such as `12.5`"))
+    seconds.ok_or_else(|| format!("expected seconds such as `12.5`, got `{text}`"))
 }
 
 fn minutes(text: &str) -> Result<f64, String> {
@@ -145,10 +151,10 @@ fn minutes(text: &str) -> Result<f64, String> {
         .parse()
         .ok()
         .filter(|minutes: &f64| minutes.is_finite() && *minutes > 0.0 && *minutes <= 1e6);
-    minutes.ok_or_else(|| format!("`{text}` is no span: write minutes, such as `10` or `0.5`"))
+    minutes.ok_or_else(|| format!("expected minutes such as `0.5`, got `{text}`"))
 }
 
-/// A line on standard output; who reads it may stop at any time.
+/// Prints a line, and exits instead of panicking if standard output is closed.
 fn print_line(line: std::fmt::Arguments<'_>) {
     if let Err(error) = writeln!(std::io::stdout(), "{line}") {
         if error.kind() != std::io::ErrorKind::BrokenPipe {
@@ -176,4 +182,5 @@ fn main() -> ExitCode {
     }
 }
 
+/// The result of a command: `true` for exit status 0, `false` for 1, and an error for 2.
 type Outcome = Result<bool, Box<dyn std::error::Error>>;

@@ -1,10 +1,10 @@
-//! `replay`: a failure or a recording, played again.
+//! The `replay` command, which reruns a failure or a recording.
 
 use std::path::Path;
 
 use interbot::Instant;
 use interbot::recording::Recording;
-use interbot::sim::replay::{Replay, ReplayOutcome as Played};
+use interbot::sim::replay::{Replay, ReplayOutcome};
 
 use crate::failure::FailureFile;
 use crate::{Outcome, ReplayArgs};
@@ -16,46 +16,43 @@ pub(crate) fn replay(args: &ReplayArgs) -> Outcome {
         .is_some_and(|extension| extension == "json")
     {
         if args.until.is_some() || args.steps {
-            return Err(
-                "--until and --steps are for a bot's recording, `bot-….tape` beside the failure"
-                    .into(),
-            );
+            return Err("--until and --steps require a recording (`*.rec`)".into());
         }
         return failure(&args.file);
     }
     recording(args)
 }
 
-/// Plays a failure again; good when it fails in the same way.
+/// Reruns a failure, and returns `true` if it reproduces the same violation.
 fn failure(file: &Path) -> Outcome {
     let failure_file = FailureFile::read(file)?;
     let run = failure_file.run()?;
     for failure in &run.violations {
-        say!("{failure}");
+        outln!("{failure}");
     }
     let same = run
         .violations
         .first()
         .is_some_and(|failure| failure.to_string() == failure_file.message);
-    say!(
+    outln!(
         "{}",
         if same {
-            "the same failure as before"
+            "the failure reproduced"
         } else {
-            "not the failure of before"
+            "the failure did not reproduce"
         }
     );
     Ok(same)
 }
 
-/// Reads a recording, as far as it goes.
+/// Reads a recording, which may be truncated.
 pub(crate) fn read(file: &Path) -> Result<Recording, String> {
     let bytes = std::fs::read(file)
-        .map_err(|error| format!("{} cannot be read: {error}", file.display()))?;
+        .map_err(|error| format!("failed to read {}: {error}", file.display()))?;
     Recording::read(&bytes).map_err(|error| format!("{}: {error}", file.display()))
 }
 
-/// Runs a recording against this code; good when nothing differs.
+/// Replays a recording, and returns `true` if it does not diverge.
 fn recording(args: &ReplayArgs) -> Outcome {
     let mut replay = Replay::new(read(&args.file)?);
     let until = args
@@ -63,8 +60,8 @@ fn recording(args: &ReplayArgs) -> Outcome {
         .map(|seconds| Instant::from_nanos((seconds * 1e9) as u64));
     if until.is_none() && !args.steps {
         let outcome = replay.run();
-        say!("{outcome}");
-        return Ok(matches!(outcome, Played::Identical { .. }));
+        outln!("{outcome}");
+        return Ok(matches!(outcome, ReplayOutcome::Identical { .. }));
     }
     while replay
         .next_at()
@@ -72,9 +69,9 @@ fn recording(args: &ReplayArgs) -> Outcome {
     {
         let Some(step) = replay.step() else { break };
         if args.steps {
-            say!("{step}");
+            outln!("{step}");
         } else if let Some(divergence) = &step.divergence {
-            say!("{divergence}");
+            outln!("{divergence}");
         }
         if step.divergence.is_some() {
             return Ok(false);
@@ -86,6 +83,6 @@ fn recording(args: &ReplayArgs) -> Outcome {
             }
         }
     }
-    say!("the same as far as it went");
+    outln!("no divergence in the replayed inputs");
     Ok(true)
 }

@@ -1,4 +1,4 @@
-//! `run` and `soak`: scenarios, many seeds, and what to do when one fails.
+//! The `run` and `soak` commands, which search seeds for failures.
 
 use std::io::IsTerminal;
 use std::path::Path;
@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
 use interbot::sim::{
-    AdversarySpec, Attack, Faults, Invariant, Latency, PathConfig, PostWorkload, RunReport,
-    Scenario, SimTopology,
+    AdversarySpec, Attack, Invariant, Latency, PathConfig, PostWorkload, RunReport, Scenario,
+    SimTopology,
 };
 use serde_json::json;
 
@@ -17,10 +17,10 @@ use crate::failure::{self, FailureFile};
 use crate::json::parse;
 use crate::{Outcome, RunArgs, SoakArgs};
 
-/// Reads a scenario; what is wrong in it is said with its place.
+/// Reads and validates a scenario file.
 pub(crate) fn read(file: &Path) -> Result<Scenario, String> {
     let text = std::fs::read_to_string(file)
-        .map_err(|error| format!("{} cannot be read: {error}", file.display()))?;
+        .map_err(|error| format!("failed to read {}: {error}", file.display()))?;
     let scenario: Scenario =
         parse(&text).map_err(|error| format!("{}: {error}", file.display()))?;
     scenario
@@ -33,10 +33,11 @@ fn progress(len: u64, style: &str) -> ProgressBar {
     if !std::io::stderr().is_terminal() {
         return ProgressBar::hidden();
     }
-    ProgressBar::new(len).with_style(ProgressStyle::with_template(style).expect("a good template"))
+    ProgressBar::new(len)
+        .with_style(ProgressStyle::with_template(style).expect("valid progress template"))
 }
 
-/// Runs seeds on all cores until one fails; the first failing seed, or the last run.
+/// Runs the seeds on all cores until one fails, and returns the lowest failing seed found.
 fn first_failure(
     scenario: &Scenario,
     (from, to): (u64, u64),
@@ -95,7 +96,7 @@ pub(crate) fn run(args: &RunArgs) -> Outcome {
     if let Some(dir) = &args.record {
         failure::create_dir(dir)?;
     }
-    // A panic in a machine is a finding, told with its seed like any other.
+    // The simulator reports panics as violations, so silence the default hook.
     std::panic::set_hook(Box::new(|_| {}));
     let seeds = args.seeds.unwrap_or((args.seed, args.seed));
     let bar = progress(
@@ -108,20 +109,20 @@ pub(crate) fn run(args: &RunArgs) -> Outcome {
         let stats = run.stats;
         if args.json {
             let failures: Vec<String> = run.violations.iter().map(ToString::to_string).collect();
-            say!(
+            outln!(
                 "{}",
-                json!({ "seed": seed, "failures": failures, "published": stats.published,
-                        "delivered": stats.delivered, "links": stats.links_opened, "ends": stats.shutdowns,
-                        "from_nothing": stats.discarded_states })
+                json!({ "seed": seed, "violations": failures, "published": stats.published,
+                        "delivered": stats.delivered, "links_opened": stats.links_opened, "shutdowns": stats.shutdowns,
+                        "discarded_states": stats.discarded_states })
             );
         } else if single_seed {
-            say!(
-                "seed {seed}: {} posts, {} copies delivered",
+            outln!(
+                "seed {seed}: {} posts, {} deliveries",
                 stats.published,
                 stats.delivered
             );
-            say!(
-                "{} link ends opened, {} crashes and stops",
+            outln!(
+                "{} link-up events, {} crashes and stops",
                 stats.links_opened,
                 stats.shutdowns
             );
@@ -136,8 +137,8 @@ pub(crate) fn run(args: &RunArgs) -> Outcome {
                     .iter()
                     .map(|invariant| format!("{invariant:?}"))
                     .collect();
-                say!(
-                    "seeds {}..{}: every check held: {}",
+                outln!(
+                    "seeds {}..{}: all invariants held: {}",
                     seeds.0,
                     seeds.1,
                     invariants.join(", ")
@@ -152,7 +153,7 @@ pub(crate) fn run(args: &RunArgs) -> Outcome {
     }
 }
 
-/// Makes a failure small, keeps it, and says how to go on.
+/// Shrinks and prints a failure, and saves it if `record` is given.
 fn report_failure(
     scenario: &Scenario,
     seed: u64,
@@ -161,14 +162,14 @@ fn report_failure(
     let original = scenario.generate_schedule(seed);
     let schedule = scenario.shrink(seed, &original)?;
     let failure_file = FailureFile::new(scenario, seed, schedule)?;
-    say!("seed {seed} failed: {}", failure_file.message);
-    say!(
-        "the smallest schedule found, {} of {} steps:",
+    outln!("seed {seed} failed: {}", failure_file.message);
+    outln!(
+        "schedule shrunk to {} of {} steps:",
         failure_file.schedule.steps.len(),
         original.steps.len()
     );
     for step in &failure_file.schedule.steps {
-        say!("  {}", serde_json::to_string(step)?);
+        outln!("  {}", serde_json::to_string(step)?);
     }
     if let Some(dir) = record {
         failure::save(&failure_file, dir)?;
@@ -176,7 +177,7 @@ fn report_failure(
     Ok(())
 }
 
-/// A small generator of its own, so that a seed says everything (splitmix64).
+/// The SplitMix64 generator, which keeps scenarios stable across dependency updates.
 struct SplitMix64(u64);
 
 impl SplitMix64 {
@@ -193,12 +194,12 @@ impl SplitMix64 {
     }
 }
 
-/// A random community, with random faults and liars.
+/// Generates a scenario with a random topology, random faults and possibly an adversary.
 fn random_scenario(seed: u64) -> Scenario {
     let mut rng = SplitMix64(seed);
     let mut scenario = Scenario::new(2 + usize::try_from(rng.below(20)).unwrap_or(0));
     let bots = scenario.bots as u64;
-    scenario.description = format!("drawn from seed {seed}");
+    scenario.description = format!("generated from seed {seed}");
     scenario.topology = match rng.below(8) {
         0 => SimTopology::Star,
         1 => SimTopology::Chain,
@@ -223,27 +224,21 @@ fn random_scenario(seed: u64) -> Scenario {
             one_in: 50,
         },
     };
-    scenario.path = PathConfig {
-        latency,
-        ..PathConfig::default()
-    };
+    scenario.path = PathConfig::new(latency);
     scenario.disk_ms = rng.below(200);
-    scenario.posts = Some(PostWorkload {
-        count: rng.count(60),
-        bytes: usize::try_from(rng.below(2_000)).unwrap_or(0),
-    });
-    scenario.faults = Faults {
-        crashes: rng.count(8),
-        partitions: rng.count(3),
-        blocks: rng.count(3),
-        pauses: rng.count(3),
-        clock_jumps: rng.count(3),
-        drifts: rng.count(3),
-        rolling_restarts: rng.count(2),
-        one_way_partitions: rng.count(3),
-        link_breaks: rng.count(4),
-        ..Faults::default()
-    };
+    scenario.posts = Some(PostWorkload::new(
+        rng.count(60),
+        usize::try_from(rng.below(2_000)).unwrap_or(0),
+    ));
+    scenario.faults.crashes = rng.count(8);
+    scenario.faults.partitions = rng.count(3);
+    scenario.faults.blocks = rng.count(3);
+    scenario.faults.pauses = rng.count(3);
+    scenario.faults.clock_jumps = rng.count(3);
+    scenario.faults.drifts = rng.count(3);
+    scenario.faults.rolling_restarts = rng.count(2);
+    scenario.faults.one_way_partitions = rng.count(3);
+    scenario.faults.link_breaks = rng.count(4);
     let has_overlay = matches!(
         scenario.topology,
         SimTopology::Hub | SimTopology::PeerToPeer
@@ -273,16 +268,17 @@ fn random_scenario(seed: u64) -> Scenario {
             Attack::Sybil { links: 5 },
         ];
         let attack = attacks[usize::try_from(rng.below(attacks.len() as u64)).unwrap_or(0)];
-        scenario.adversaries.push(AdversarySpec {
-            bot: usize::try_from(rng.below(bots)).unwrap_or(0),
+        scenario.adversaries.push(AdversarySpec::new(
+            usize::try_from(rng.below(bots)).unwrap_or(0),
             attack,
-        });
+        ));
     }
-    // Clocks that jumped back must have time to catch up.
+    // Clocks that stepped back need time to catch up.
     if scenario.faults.clock_jumps > 0 {
         scenario.settle_seconds = 3600;
     }
-    // A replayer tells old news to bots that lost their records.
+    // Check the order only in static, cycle-free topologies without adversaries. A replayer, for
+    // example, can deliver old posts to a bot that lost its stored state.
     if !has_overlay
         && !matches!(scenario.topology, SimTopology::Ring)
         && scenario.adversaries.is_empty()
@@ -304,8 +300,8 @@ pub(crate) fn soak(args: &SoakArgs) -> Outcome {
             u64::from(u32::from_be_bytes(bytes))
         }
     };
-    say!(
-        "soak from seed {first} on, for {} min; the same with --seed {first}",
+    outln!(
+        "soaking for {} min; repeat with --seed {first}",
         args.minutes
     );
     let (start, duration) = (
@@ -326,13 +322,13 @@ pub(crate) fn soak(args: &SoakArgs) -> Outcome {
         seed = seed.wrapping_add(1);
         bar.set_position(start.elapsed().as_secs());
         bar.set_message(format!(
-            "{} runs, {deliveries} copies delivered",
+            "{} runs, {deliveries} deliveries",
             seed.wrapping_sub(first)
         ));
     }
     bar.finish_and_clear();
-    say!(
-        "{} runs, seeds {first}..{}, {deliveries} copies delivered: every check held",
+    outln!(
+        "{} runs, seeds {first}..{}, {deliveries} deliveries: all invariants held",
         seed - first,
         seed.wrapping_sub(1)
     );

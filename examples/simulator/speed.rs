@@ -1,4 +1,4 @@
-//! What a simulated bot costs.
+//! The `speed` command, which measures the cost of simulated bots.
 
 use std::time::Duration;
 
@@ -16,21 +16,18 @@ fn cpu_time() -> Duration {
     )
 }
 
-/// A tree of idle bots in which nothing was said yet.
+/// Builds a linked tree of `bots` bots that have published nothing.
 fn idle_tree(bots: usize) -> Network {
     let mut net = Network::new(1);
     net.enable_fast_mode();
     net.disable_event_history();
     net.set_crypto(InsecureCrypto);
-    net.set_default_path(PathConfig {
-        latency: Latency::Uniform {
-            min_ms: 10,
-            max_ms: 100,
-        },
-        ..PathConfig::default()
-    });
+    net.set_default_path(PathConfig::new(Latency::Uniform {
+        min_ms: 10,
+        max_ms: 100,
+    }));
     let ids = (0..bots).map(|index| Network::identity_of(index).id());
-    let config = Config::new(CommunityId::from_name("lab"), ids, Network::START_TIME);
+    let config = Config::new(CommunityId::from_name("speed"), ids, Network::START_TIME);
     for index in 0..bots {
         net.add_bot(config.clone());
         if index > 0 {
@@ -67,19 +64,20 @@ pub(crate) fn speed(bots: usize, posts: u32) -> Outcome {
         .map(|bot| net.node(bot).stats().broadcast.posts)
         .sum();
     let expected = u64::from(posts) * (bots as u64 - 1);
-    say!(
-        "{bots} bots in a tree of four, {posts} posts of 200 bytes, 10 to 100 ms, one every 4 s, toy crypto, one thread"
+    outln!(
+        "{bots} bots in a 4-ary tree, 10 to 100 ms latency, insecure crypto, one thread; \
+         {posts} posts of 200 bytes, one every 4 s"
     );
-    say!("delivered {delivered} of {expected}");
-    say!(
+    outln!("delivered {delivered} of {expected}");
+    outln!(
         "figure sim_cpu_us_per_copy {:.2}",
         busy.as_secs_f64() * 1e6 / delivered as f64
     );
-    say!(
+    outln!(
         "figure sim_idle_cpu_us_per_node_minute {:.1}",
         idle.as_secs_f64() * 1e6 / bots as f64
     );
-    say!(
+    outln!(
         "figure sim_bytes_per_idle_node {}",
         memory.bytes_current / i64::try_from(bots)?
     );

@@ -1,5 +1,5 @@
-//! Three bots in virtual time and a list of what happens to them, against the laboratory's checks and a model that knows
-//! from the list alone what each bot must and may be handed.
+//! Three bots in virtual time and a list of what happens to them, against the laboratory's checks
+//! and a model that knows from the list alone what each bot must and may be handed.
 #![no_main]
 
 use interbot::Event;
@@ -66,8 +66,8 @@ fn step(bytes: [u8; STEP], far_ms: u64) -> TimedStep {
     }
 }
 
-/// Half of all times are within half a minute, to the millisecond; the others, `far_ms` apart, within half an hour, so that
-/// links come back between what happens.
+/// Half of all times are within half a minute, to the millisecond; the others, `far_ms` apart,
+/// within half an hour, so that links come back between what happens.
 fn at_ms(time: u16, far_ms: u64) -> u64 {
     let (near, far) = (
         u64::from(time).min(0x8000),
@@ -117,10 +117,9 @@ fuzz_target!(|data: &[u8]| {
         Attack::FastClock,
     ];
     if let Some(lie) = lies.get(usize::from(liar / BOTS as u8) % 8) {
-        scenario.adversaries.push(AdversarySpec {
-            bot: usize::from(*liar) % BOTS,
-            attack: *lie,
-        });
+        scenario
+            .adversaries
+            .push(AdversarySpec::new(usize::from(*liar) % BOTS, *lie));
         // A liar that never rests makes each second of it dear.
         (scenario.settle_seconds, far_ms) = (150, 1);
     }

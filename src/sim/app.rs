@@ -22,7 +22,10 @@ use crate::time::Instant;
 ///
 /// Install an application with [`Network::set_app`] or
 /// [`Scenario::test_app`](super::Scenario::test_app).
-#[expect(unused_variables, reason = "the names are for readers")]
+#[expect(
+    unused_variables,
+    reason = "the parameter names appear in the documentation"
+)]
 pub trait App: Any + Send {
     /// Called after every start of the node. Set up state that the node does not persist here, such
     /// as registered commands.
@@ -97,7 +100,8 @@ impl AppSlot {
 
     pub(super) fn restart(&mut self) {
         self.app = (self.factory)(Some(&*self.app).filter(|_| self.has_disk));
-        (self.has_disk, self.needs_durable_callback) = (true, true);
+        self.has_disk = true;
+        self.needs_durable_callback = true;
     }
 
     pub(super) fn lose_disk(&mut self) {
@@ -161,7 +165,7 @@ impl Network {
     pub fn send_text(&mut self, bot: BotRef, text: &str) -> Option<String> {
         assert!(
             self.is_up(bot) && self.hosts[bot.0].app.is_some(),
-            "bot {} is down or has no program",
+            "bot {} is down or has no application",
             bot.0
         );
         let reply = self.with_app(bot.0, |app, node, now| app.handle_text(node, now, text));
@@ -189,7 +193,7 @@ impl Network {
             .app
             .as_ref()
             .and_then(|slot| (&*slot.app as &dyn Any).downcast_ref());
-        app.unwrap_or_else(|| panic!("bot {} has no such program", bot.0))
+        app.unwrap_or_else(|| panic!("bot {} has no application of the requested type", bot.0))
     }
 
     /// Runs one application callback and stores its reply. The caller must then drain the node.
@@ -206,27 +210,25 @@ impl Network {
         slot.needs_durable_callback = true;
         let reply = callback(&mut *slot.app, node, local_now)?;
         slot.replies.push((now, reply.clone()));
-        self.annotate(BotRef(bot), alloc::format!("says: {reply}"));
+        self.annotate(BotRef(bot), alloc::format!("reply: {reply}"));
         Some(reply)
     }
 
     /// Calls [`App::handle_durable`] if it is due, and returns `true` if it was called.
     pub(super) fn notify_app_durable(&mut self, bot: usize) -> bool {
-        let host = &mut self.hosts[bot];
-        if !host
+        let host = &self.hosts[bot];
+        let is_due = host
             .app
             .as_ref()
-            .is_some_and(|slot| slot.needs_durable_callback)
-            || !host.cold.pending_writes.is_empty()
-        {
+            .is_some_and(|slot| slot.needs_durable_callback);
+        if !is_due || !host.cold.pending_writes.is_empty() {
             return false;
         }
         self.with_app(bot, |app, node, now| app.handle_durable(node, now));
         // `with_app` set the flag again. Only a new write should trigger another call.
-        self.hosts[bot]
-            .app
-            .iter_mut()
-            .for_each(|slot| slot.needs_durable_callback = false);
+        if let Some(slot) = &mut self.hosts[bot].app {
+            slot.needs_durable_callback = false;
+        }
         true
     }
 
@@ -239,7 +241,7 @@ impl Network {
             self.with_app(bot, |app, node, now| app.handle_timeout(node, now));
             assert!(
                 !is_due(self),
-                "the program of bot {bot} was woken, and `wake_at` names a time that has passed"
+                "`App::wake_at` of bot {bot} returned a past deadline after `handle_timeout`"
             );
         }
     }
@@ -266,7 +268,7 @@ mod tests {
     impl App for TickingApp {
         fn handle_start(&mut self, _: &mut Node, now: Instant) -> Option<String> {
             self.next = Some(now + SECOND);
-            Some(alloc::format!("life {}", self.starts))
+            Some(alloc::format!("start {}", self.starts))
         }
 
         fn handle_event(&mut self, _: &mut Node, _: Instant, event: &Event) -> Option<String> {
@@ -309,7 +311,11 @@ mod tests {
         assert_eq!(app(&net), (1, 3, 1));
         net.crash(bots[0]);
         net.run_for(3 * SECOND);
-        assert_eq!(app(&net), (1, 3, 1), "as it was");
+        assert_eq!(
+            app(&net),
+            (1, 3, 1),
+            "the app must not run while the bot is down"
+        );
         net.restart(bots[0]);
         assert_eq!(app(&net), (2, 0, 0));
         net.run_for(60 * SECOND);
@@ -322,6 +328,6 @@ mod tests {
             .iter()
             .map(|(_, text)| text.as_str())
             .collect();
-        assert_eq!(replies, ["life 1", "life 2", "life 1"]);
+        assert_eq!(replies, ["start 1", "start 2", "start 1"]);
     }
 }

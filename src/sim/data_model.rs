@@ -51,7 +51,7 @@ impl DataKey {
 pub(super) fn namespaces() -> Namespaces {
     let own = Namespaces::default().declare("own", MergePolicy::PerAuthor, Quota::default());
     own.and_then(|own| own.declare("all", MergePolicy::LastWriterWins, Quota::default()))
-        .expect("two good names")
+        .expect("namespace names are valid and distinct")
 }
 
 /// A key, with its author if the namespace is per-author.
@@ -118,7 +118,7 @@ impl DataModel {
                     net,
                     Invariant::NoLostWrites,
                     bot,
-                    format!("it may not write {slot:?}: {error}"),
+                    format!("write to {slot:?} failed: {error}"),
                 );
             }
         }
@@ -147,12 +147,11 @@ impl DataModel {
     /// Returns the version of the bot's own entry for `key`, or `None` if the write crashed the
     /// bot.
     fn own_version(&self, net: &Network, bot: usize, key: DataKey) -> Option<EntryVersion> {
-        let (own, node) = (
-            net.id(BotRef(bot)),
-            Some(BotRef(bot))
-                .filter(|bot| net.is_up(*bot))
-                .map(|bot| net.node(bot))?,
-        );
+        if !net.is_up(BotRef(bot)) {
+            return None;
+        }
+        let own = net.id(BotRef(bot));
+        let node = net.node(BotRef(bot));
         let provenance =
             node.data()?
                 .provenance(UnixMillis(0), key.namespace(), Some(&own), &key.name())?;
@@ -196,10 +195,10 @@ impl DataModel {
                 key_author.as_ref(),
                 &key.name(),
             );
-            for entry in provenance
-                .into_iter()
-                .flat_map(|provenance| provenance.entries)
-            {
+            let Some(provenance) = provenance else {
+                continue;
+            };
+            for entry in provenance.entries {
                 let author = net.index_by_id.get(&entry.author()).copied();
                 let by_author = ids
                     .iter()
@@ -219,17 +218,20 @@ impl DataModel {
                             .or(first)
                     }
                 };
-                found.extend(
-                    id.copied()
-                        .filter(|id| has_all_blobs || self.blob_hash(*id).is_none()),
-                );
+                if let Some(&id) = id
+                    && (has_all_blobs || self.blob_hash(id).is_none())
+                {
+                    found.push(id);
+                }
             }
         }
         self.disks.entry(bot).or_default().stored.extend(found);
     }
 
     pub(super) fn observe_all(&mut self, net: &mut Network) {
-        net.bots().for_each(|bot| self.observe(net, bot.0));
+        for bot in net.bots() {
+            self.observe(net, bot.0);
+        }
     }
 
     /// Mirrors a backup of the bot's disk.
@@ -272,18 +274,18 @@ impl DataModel {
                 let (invariant, text) = match (self.read(net, *bot, *slot), expected) {
                     (Ok(Some(id)), _) if superseded.contains(&id) => (
                         Invariant::NoResurrection,
-                        self.describe(id, "is there again"),
+                        self.describe(id, "was superseded but is readable"),
                     ),
                     (Ok(Some(id)), _)
                         if stored.contains(&id) && !self.is_loaded(&loaded, *bot, id) =>
                     {
                         (
                             Invariant::NoLostWrites,
-                            self.describe(id, "did not come, though its entry did"),
+                            self.describe(id, "has an entry but its blob cannot be loaded"),
                         )
                     }
                     (Ok(None), Some(id)) => {
-                        (Invariant::NoLostWrites, self.describe(id, "is not there"))
+                        (Invariant::NoLostWrites, self.describe(id, "is missing"))
                     }
                     (Err(text), _) => (Invariant::NoLostWrites, text),
                     _ => continue,
@@ -311,7 +313,7 @@ impl DataModel {
                 net,
                 Invariant::DataConverges,
                 *bot,
-                format!("it has something else than bot {}", roots[0].0),
+                format!("Merkle root differs from that of bot {}", roots[0].0),
             );
         }
     }
@@ -323,37 +325,32 @@ impl DataModel {
         bots: &[usize],
         ids: impl Iterator<Item = &'a WriteId>,
     ) -> BTreeSet<(usize, ValueHash)> {
-        let (started, hashes) = (
-            net.now,
-            ids.filter_map(|id| self.blob_hash(*id)).collect::<Vec<_>>(),
-        );
-        for bot in bots {
-            net.with_node(BotRef(*bot), |node, now| {
-                hashes.iter().for_each(|hash| node.load_blob(now, *hash))
+        let started = net.now;
+        let hashes: Vec<ValueHash> = ids.filter_map(|id| self.blob_hash(*id)).collect();
+        for &bot in bots {
+            net.with_node(BotRef(bot), |node, now| {
+                for hash in &hashes {
+                    node.load_blob(now, *hash);
+                }
             });
         }
         net.run_for(BLOB_LOAD_TIMEOUT);
-        let loaded_by = |bot: &usize| {
-            let (bot, events) = (
-                *bot,
-                net.events(BotRef(*bot))
-                    .iter()
-                    .rev()
-                    .take_while(|(at, _)| *at >= started),
-            );
-            let found = events.filter_map(|(_, event)| match event {
-                Event::Data(event) => match &**event {
-                    DataEvent::Blob {
+
+        let mut loaded = BTreeSet::new();
+        for &bot in bots {
+            let events = net.events(BotRef(bot)).iter().rev();
+            for (_, event) in events.take_while(|(at, _)| *at >= started) {
+                if let Event::Data(event) = event
+                    && let DataEvent::Blob {
                         hash,
                         value: Some(_),
-                    } => Some(*hash),
-                    _ => None,
-                },
-                _ => None,
-            });
-            found.map(|hash| (bot, hash)).collect::<Vec<_>>()
-        };
-        bots.iter().flat_map(loaded_by).collect()
+                    } = &**event
+                {
+                    loaded.insert((bot, *hash));
+                }
+            }
+        }
+        loaded
     }
 
     fn is_loaded(&self, loaded: &BTreeSet<(usize, ValueHash)>, bot: usize, id: WriteId) -> bool {
@@ -379,7 +376,10 @@ impl DataModel {
     ) -> Result<Option<WriteId>, String> {
         let wall = net.hosts[bot].wall_clock(net.now);
         let id = key_author.map(|key_author| net.id(BotRef(key_author)));
-        let data = net.node(BotRef(bot)).data().ok_or("it shares no data")?;
+        let data = net
+            .node(BotRef(bot))
+            .data()
+            .ok_or("data replication is disabled")?;
         let Some(resolved) = data.get(wall, key.namespace(), id.as_ref(), &key.name()) else {
             return Ok(None);
         };
@@ -388,11 +388,12 @@ impl DataModel {
             .get(&(key_author, key))
             .into_iter()
             .flatten();
-        let word = ids
+        let write = ids
             .copied()
-            .find(|word| self.writes[*word].value.as_ref() == Some(&resolved.value));
-        word.map(Some)
-            .ok_or_else(|| format!("nobody ever said what is under {key:?} of {key_author:?}"))
+            .find(|write| self.writes[*write].value.as_ref() == Some(&resolved.value));
+        write.map(Some).ok_or_else(|| {
+            format!("{key:?} of author {key_author:?} has a value that was never written")
+        })
     }
 
     fn describe(&self, id: WriteId, problem: &str) -> String {
@@ -401,7 +402,7 @@ impl DataModel {
             slot: (_, key),
             ..
         } = &self.writes[id];
-        format!("value {id}, which bot {author} put under {key:?}, {problem}")
+        format!("write {id} of bot {author} to {key:?} {problem}")
     }
 
     fn report(&mut self, net: &Network, invariant: Invariant, bot: usize, text: impl ToString) {

@@ -174,11 +174,11 @@ mod tests {
         assert_ne!(run, arrivals(2, lossy));
         assert!(
             run.windows(2).all(|pair| pair[0].0 <= pair[1].0),
-            "in the order of their arrival"
+            "arrivals must be sorted by time"
         );
         assert!(
             run.windows(2).any(|pair| pair[0].1 > pair[1].1),
-            "not in that of their sending"
+            "some datagrams must be reordered"
         );
         let distinct: std::collections::BTreeSet<u8> = run.iter().map(|(_, n)| *n).collect();
         assert!((130..190).contains(&distinct.len()) && run.len() > distinct.len() + 10);

@@ -11,8 +11,9 @@ use super::adversary::Actor;
 use super::host::FaultPoint;
 use super::log::{LogEntry, frame_label};
 use super::network::{Network, SimEvent, closed_text};
+use super::random_index;
 use super::stream::{Pipe, Stream, StreamEnd};
-use super::timeline::Delivery;
+use super::timeline::{Delivery, Severity};
 use crate::node::{Action, Event, LinkId, Output};
 use crate::protocol::link::ChannelBinding;
 use crate::time::Instant;
@@ -35,7 +36,7 @@ impl Network {
             };
             assert!(
                 self.events_this_instant < MAX_EVENTS_PER_INSTANT,
-                "a machine makes its host spin at {:?}",
+                "livelock: virtual time does not advance beyond {:?}",
                 self.now
             );
             self.now = self.now.max(at);
@@ -93,7 +94,7 @@ impl Network {
         let len = item.value.len();
         let torn = self.hosts[bot].cold.crash_at == Some(FaultPoint::TornWrite);
         let bytes = if torn {
-            usize::try_from(self.rng.below(len as u64)).unwrap_or(0)
+            random_index(&mut self.rng, len)
         } else {
             len
         };
@@ -229,11 +230,11 @@ impl Network {
             // A stream does not preserve write boundaries, so split the segment at random.
             let len = segment.bytes.len();
             let cut = if self.split_reads {
-                self.rng.below(len as u64 + 1)
+                random_index(&mut self.rng, len + 1)
             } else {
                 0
             };
-            let (first, rest) = segment.bytes.split_at(usize::try_from(cut).unwrap_or(0));
+            let (first, rest) = segment.bytes.split_at(cut);
             if !first.is_empty() {
                 self.feed_bytes(to, first);
             }
@@ -253,7 +254,7 @@ impl Network {
         match &mut self.hosts[to.bot].actor {
             Some(Actor::Node(node)) => node
                 .handle_bytes(local_now, to.link, bytes)
-                .expect("every input is drained"),
+                .expect("the output queue is drained after every input"),
             Some(Actor::Adversary(adversary)) => adversary.handle_bytes(local_now, to.link, bytes),
             None => {}
         }
@@ -287,7 +288,9 @@ impl Network {
             return;
         };
         let ends = stream.ends;
-        stream.ends.iter_mut().for_each(|end| end.alive = false);
+        for end in &mut stream.ends {
+            end.alive = false;
+        }
         self.drop_stream_if_done(index);
         for end in ends.into_iter().filter(|end| end.alive) {
             self.hosts[end.bot].streams.remove(end.link);
@@ -465,21 +468,21 @@ impl Network {
         let now = self.now;
         match action {
             Action::Send { link, bytes } => {
-                let Some((at, side)) = self.hosts[bot].streams.get(link) else {
+                let Some((index, side)) = self.hosts[bot].streams.get(link) else {
                     return;
                 };
                 // The caller is already draining the writer.
-                let _ = self.pump(at, side, Some(bytes));
+                let _ = self.pump(index, side, Some(bytes));
             }
             Action::CloseLink { link } => {
                 self.hosts[bot]
                     .cold
                     .pending_dials
                     .retain(|(_, dialled, _)| *dialled != link);
-                let Some((at, side)) = self.hosts[bot].streams.remove(link) else {
+                let Some((index, side)) = self.hosts[bot].streams.remove(link) else {
                     return;
                 };
-                let Some(stream) = &mut self.streams[at] else {
+                let Some(stream) = &mut self.streams[index] else {
                     return;
                 };
                 stream.ends[side].alive = false;
@@ -489,8 +492,8 @@ impl Network {
                     .last_arrival
                     .max(now + pipe.path.latency.sample(&mut self.rng));
                 let when = pipe.last_arrival;
-                self.schedule(when, SimEvent::arrival(at, side));
-                self.drop_stream_if_done(at);
+                self.schedule(when, SimEvent::arrival(index, side));
+                self.drop_stream_if_done(index);
             }
             Action::Dial { link, address, .. } => {
                 // An outdated or unknown address maps to an invalid index, so the dial fails.
@@ -519,10 +522,9 @@ impl Network {
                     .map_or(now, |(at, ..)| *at);
                 let at = last.max(now + self.sample_disk_latency());
                 self.hosts[bot].cold.pending_writes.push((at, id, item));
-                self.hosts[bot]
-                    .app
-                    .iter_mut()
-                    .for_each(|program| program.needs_durable_callback = true);
+                if let Some(slot) = &mut self.hosts[bot].app {
+                    slot.needs_durable_callback = true;
+                }
                 self.schedule(at, SimEvent::write_done(bot));
                 if self.ack_before_durable {
                     self.ack_write(bot, id);
@@ -570,7 +572,7 @@ impl Network {
                     LogEntry::Note {
                         bot,
                         text: format!("{link:?} open with bot {peer}"),
-                        good: Some(true),
+                        severity: Severity::Success,
                     },
                 );
             }
@@ -581,7 +583,7 @@ impl Network {
                     LogEntry::Note {
                         bot,
                         text: closed_text(*link, reason),
-                        good: Some(false),
+                        severity: Severity::Error,
                     },
                 );
             }
@@ -592,7 +594,7 @@ impl Network {
                     LogEntry::Note {
                         bot,
                         text,
-                        good: None,
+                        severity: Severity::Info,
                     },
                 );
             }
@@ -617,11 +619,8 @@ impl Network {
             return;
         };
         let gap_nanos = before.as_nanos().saturating_sub(self.now.as_nanos());
-        let (bot, after) = (
-            rng.below(self.hosts.len() as u64),
-            rng.below(gap_nanos.max(1)),
-        );
-        let bot = usize::try_from(bot).unwrap_or(0);
+        let bot = random_index(rng, self.hosts.len());
+        let after = rng.below(gap_nanos.max(1));
         let local_now = self.hosts[bot]
             .clock
             .local_time(self.now + core::time::Duration::from_nanos(after));

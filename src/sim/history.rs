@@ -1,187 +1,96 @@
-//! Draws the log of a run as pictures.
-use alloc::collections::BTreeMap;
+//! Turns the log of a network into a timeline or a Mermaid diagram.
+
 use alloc::format;
 use alloc::string::{String, ToString};
-use alloc::vec::Vec;
+use core::ops::{Bound, RangeBounds};
 
-use super::log::{self, LogEntry};
-use super::network::Network;
-use super::timeline::{
-    self, EventKind, LinkSpan, Outage, Series, Severity, Timeline, TimelineEvent,
-};
-use crate::node::Event;
-use crate::protocol::broadcast::PostId;
+use super::log::LogEntry;
+use super::network::{BotRef, Network};
+use super::timeline::{EventKind, Timeline, TimelineEvent};
 use crate::time::Instant;
 
 impl Network {
-    /// The run so far as a story; empty unless a [log is kept](Network::enable_log).
+    /// Renders the logged events in the time range `range` as a [Mermaid] sequence diagram.
+    ///
+    /// The diagram is empty unless [`enable_log`](Self::enable_log) was called. Mermaid limits a
+    /// diagram to 50,000 characters, so choose a short range of a long run. Events that do not fit
+    /// are counted in a final note.
+    ///
+    /// [Mermaid]: https://mermaid.js.org/syntax/sequenceDiagram.html
     #[must_use]
-    pub fn timeline(&self, title: &str) -> Timeline {
+    pub fn mermaid(&self, title: &str, range: impl RangeBounds<Instant>) -> String {
+        let from = match range.start_bound() {
+            Bound::Included(at) => at.as_nanos(),
+            Bound::Excluded(at) => at.as_nanos().saturating_add(1),
+            Bound::Unbounded => 0,
+        };
+        let to = match range.end_bound() {
+            Bound::Included(at) => at.as_nanos(),
+            Bound::Excluded(at) => at.as_nanos().saturating_sub(1),
+            Bound::Unbounded => u64::MAX,
+        };
+        self.timeline(title)
+            .between(Instant::from_nanos(from), Instant::from_nanos(to))
+            .mermaid()
+    }
+
+    /// Returns the logged events as a timeline with one lane per bot.
+    #[must_use]
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn timeline(&self, title: &str) -> Timeline {
         let entries = self.log.iter().flat_map(|log| &log.entries);
-        let events = entries.map(|(at, entry)| TimelineEvent {
-            at: *at,
-            lane: lane(entry),
-            kind: event_kind(entry),
-        });
         Timeline {
             title: title.to_string(),
-            lanes: self.lanes(),
-            events: events.collect(),
+            lanes: self.bots().map(|bot| self.lane_name(bot)).collect(),
+            events: entries
+                .map(|(at, entry)| timeline_event(*at, entry))
+                .collect(),
         }
     }
 
-    /// Who was linked with whom, and when, as an SVG; empty unless a [log is kept](Network::enable_log).
+    /// Returns the lifetime of every logged link, once for each endpoint that saw it open.
+    #[cfg(feature = "internals")]
     #[must_use]
-    pub fn link_map(&self, title: &str) -> String {
-        let Some(log) = &self.log else {
-            return timeline::link_map(title, &self.lanes(), &[], &[], self.now);
-        };
-        // Both ends tell of a link: one story is enough, that of the end which saw it longer.
-        let mut spans: BTreeMap<(usize, usize, u64), LinkSpan> = BTreeMap::new();
-        for lifetime in &log.links {
-            let (a, b) = (
-                lifetime.bot.min(lifetime.peer),
-                lifetime.bot.max(lifetime.peer),
-            );
-            let second = lifetime.from.as_nanos() / 1_000_000_000;
-            let (to, end) = match &lifetime.to {
-                Some((to, reason)) => (Some(*to), reason.clone()),
-                None => (None, String::new()),
-            };
-            let key = (0..=1)
-                .map(|early| (a, b, second.saturating_sub(early)))
-                .find(|key| spans.contains_key(key));
-            let merged = spans
-                .entry(key.unwrap_or((a, b, second)))
-                .or_insert(LinkSpan {
-                    a,
-                    b,
-                    from: lifetime.from,
-                    to,
-                    close_reason: end.clone(),
-                });
-            if merged
-                .to
-                .is_some_and(|merged| to.is_none_or(|to| to > merged))
-            {
-                (merged.to, merged.close_reason) = (to, end);
-            }
-        }
-        let spans: Vec<LinkSpan> = spans.into_values().collect();
-        timeline::link_map(title, &self.lanes(), &spans, &outages(log), self.now)
+    pub fn link_lifetimes(&self) -> &[super::timeline::LinkLifetime] {
+        self.log.as_ref().map_or(&[], |log| &log.links)
     }
 
-    /// How fast posts spread, as an SVG: for each share of the time since its publishing, how much of the copies of all
-    /// posts had been handed over.
-    #[must_use]
-    pub fn convergence(&self, title: &str) -> String {
-        let mut published: BTreeMap<PostId, Instant> = BTreeMap::new();
-        let mut deliveries: Vec<(PostId, Instant)> = Vec::new();
-        for bot in self.bots() {
-            for (at, event) in self.events(bot) {
-                match event {
-                    Event::Published { id } => drop(published.entry(*id).or_insert(*at)),
-                    Event::Post { post, .. } => deliveries.push((post.id(), *at)),
-                    _ => {}
-                }
-            }
-        }
-        let mut delays: Vec<u64> = deliveries
-            .iter()
-            .filter_map(|(id, at)| {
-                Some(at.as_nanos().saturating_sub(published.get(id)?.as_nanos()))
-            })
-            .collect();
-        delays.sort_unstable();
-        let total = delays.len().max(1);
-        let mut points: Vec<(Instant, f64)> = [(Instant::ZERO, 0.0)].into();
-        for (number, delay) in delays.iter().enumerate() {
-            // A thousand steps are more than a picture has pixels.
-            if number % total.div_ceil(1000) == 0 || number + 1 == delays.len() {
-                points.push((
-                    Instant::from_nanos(*delay),
-                    (number + 1) as f64 / total as f64,
-                ));
-            }
-        }
-        let name = format!("{} copies of {} posts", delays.len(), published.len());
-        timeline::convergence(title, &[Series { name, points }])
-    }
-
-    fn lanes(&self) -> Vec<String> {
-        let name = |host: &super::host::SimHost, at: usize| match host.cold.attack {
-            Some(attack) => format!(
-                "bot {at}, {}",
-                format!("{attack:?}")
-                    .split(' ')
-                    .next()
-                    .unwrap_or("liar")
-                    .to_lowercase()
-            ),
-            None => format!("bot {at}"),
+    fn lane_name(&self, bot: BotRef) -> String {
+        let Some(attack) = self.attack(bot) else {
+            return format!("bot {}", bot.0);
         };
-        self.hosts
-            .iter()
-            .enumerate()
-            .map(|(at, host)| name(host, at))
-            .collect()
+        // Show the name of the variant without its fields.
+        let attack = format!("{attack:?}").to_lowercase();
+        let name = attack.split(' ').next().unwrap_or_default();
+        format!("bot {}, {name}", bot.0)
     }
 }
 
-fn lane(entry: &LogEntry) -> usize {
-    match entry {
-        LogEntry::Frames { from, .. } => *from,
-        LogEntry::Note { bot, .. } | LogEntry::Down(bot) | LogEntry::Up(bot) => *bot,
-    }
-}
-
-fn event_kind(entry: &LogEntry) -> EventKind {
-    match entry {
+fn timeline_event(at: Instant, entry: &LogEntry) -> TimelineEvent {
+    let (lane, kind) = match entry.clone() {
         LogEntry::Frames {
+            from,
             to,
             label,
             bytes,
             delivery,
-            ..
-        } => EventKind::Frame {
-            to: *to,
-            label: label.clone(),
-            bytes: *bytes,
-            delivery: *delivery,
-            retransmit: false,
-        },
-        LogEntry::Note { text, good, .. } => {
-            let severity = match good {
-                Some(true) => Severity::Success,
-                Some(false) => Severity::Error,
-                None => Severity::Info,
+        } => {
+            let kind = EventKind::Frame {
+                to,
+                label,
+                bytes,
+                delivery,
+                retransmit: false,
             };
-            EventKind::Note {
-                text: text.clone(),
-                severity,
-            }
+            (from, kind)
         }
-        LogEntry::Down(_) => EventKind::Down,
-        LogEntry::Up(_) => EventKind::Up,
-    }
-}
-
-fn outages(log: &log::Log) -> Vec<Outage> {
-    let mut outages: Vec<Outage> = Vec::new();
-    for (at, entry) in &log.entries {
-        match entry {
-            LogEntry::Down(lane) => outages.push(Outage {
-                lane: *lane,
-                from: *at,
-                to: None,
-            }),
-            LogEntry::Up(lane) => {
-                if let Some(outage) = outages.iter_mut().rev().find(|outage| outage.lane == *lane) {
-                    outage.to.get_or_insert(*at);
-                }
-            }
-            LogEntry::Frames { .. } | LogEntry::Note { .. } => {}
-        }
-    }
-    outages
+        LogEntry::Note {
+            bot,
+            text,
+            severity,
+        } => (bot, EventKind::Note { text, severity }),
+        LogEntry::Down(bot) => (bot, EventKind::Down),
+        LogEntry::Up(bot) => (bot, EventKind::Up),
+    };
+    TimelineEvent { at, lane, kind }
 }

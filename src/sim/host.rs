@@ -30,6 +30,7 @@ pub enum FaultPoint {
 
 /// The result of [`Network::restart`](super::Network::restart).
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum RestartOutcome {
     /// The node was restored from its stored state.
     Restored,
@@ -46,6 +47,7 @@ pub(super) struct SimHost {
     pub(super) clock: SimClock,
     /// The next deadline of the node or application, in true time.
     pub(super) wake_at: Option<Instant>,
+    /// The time of the timer event in the queue, which may be earlier than `wake_at`.
     pub(super) timer_at: Option<Instant>,
     pub(super) streams: StreamTable,
     /// Peers whose streams the host does not read.
@@ -77,7 +79,7 @@ pub(super) struct ColdState {
     pub(super) events: Vec<(Instant, Event)>,
     pub(super) paused_until: Instant,
     pub(super) crash_at: Option<FaultPoint>,
-    /// The true time that corresponds to `config.wall`.
+    /// The true time that corresponds to `config.wall_clock`.
     pub(super) wall_clock_base: Instant,
     /// Error of the wall clock in milliseconds.
     pub(super) clock_offset_ms: i64,

@@ -124,15 +124,7 @@ pub(super) fn check_invariants(
         .filter(|bot| net.attack(*bot).is_none())
         .collect();
     let components = connected_components(net, &honest);
-    let delivered: Vec<BTreeSet<PostId>> = net
-        .bots()
-        .map(|bot| {
-            net.posts(bot)
-                .iter()
-                .map(crate::protocol::broadcast::Post::id)
-                .collect()
-        })
-        .collect();
+    let delivered: Vec<BTreeSet<PostId>> = net.bots().map(|bot| delivered_ids(net, bot)).collect();
     for bot in &honest {
         for invariant in invariants {
             let is_final_state_check = matches!(
@@ -181,15 +173,20 @@ pub(super) fn check_invariants(
     violations
 }
 
+/// The time and description of a violation, or `None` if the invariant holds.
 type Finding = Option<(Instant, String)>;
 
-/// Checks each storage epoch separately, because deduplication depends on stored cursors.
+fn delivered_ids(net: &Network, bot: BotRef) -> BTreeSet<PostId> {
+    net.posts(bot).iter().map(Post::id).collect()
+}
+
+/// Checks for duplicate deliveries within each period in which the bot kept its stored state.
 fn check_at_most_once(net: &Network, bot: BotRef) -> Finding {
     net.storage_epochs(bot).find_map(|epoch| {
         let mut seen = BTreeSet::new();
         epoch.iter().find_map(|(at, event)| match event {
             Event::Post { post, .. } if !seen.insert(post.id()) => {
-                Some((*at, format!("{:?} came twice", post.id())))
+                Some((*at, format!("post {:?} was delivered twice", post.id())))
             }
             _ => None,
         })
@@ -209,7 +206,10 @@ fn check_fifo_order(net: &Network, bot: BotRef, published: &PublishHistory) -> F
                 .filter(|before| *before >= number)?;
             Some((
                 *at,
-                format!("post {number}, {:?}, came after {before}", post.id()),
+                format!(
+                    "post {number} ({:?}) was delivered after post {before}",
+                    post.id()
+                ),
             ))
         })
     })
@@ -219,7 +219,7 @@ fn check_unique_post_ids(net: &Network, bot: BotRef) -> Finding {
     let mut published_ids = BTreeSet::new();
     net.events(bot).iter().find_map(|(at, event)| match event {
         Event::Published { id } if !published_ids.insert(*id) => {
-            Some((*at, format!("two posts left as {id:?}")))
+            Some((*at, format!("two posts were sent with id {id:?}")))
         }
         _ => None,
     })
@@ -242,7 +242,10 @@ fn check_authentic(net: &Network, bot: BotRef, published: &PublishHistory) -> Fi
         is_forged.then(|| {
             (
                 *at,
-                format!("{:?} was never published like this", post.id()),
+                format!(
+                    "post {:?} was not published with the delivered body",
+                    post.id()
+                ),
             )
         })
     })
@@ -254,7 +257,7 @@ fn check_link_events(net: &Network, bot: BotRef) -> Finding {
         incarnation.iter().find_map(|(at, event)| {
             let message = match event {
                 Event::LinkUp { link, .. } if closed.contains(link) => {
-                    format!("{link:?} opened after its end")
+                    format!("{link:?} opened after it closed")
                 }
                 Event::LinkUp { link, peer, .. } => {
                     if open.values().any(|other| other == peer) {
@@ -269,10 +272,10 @@ fn check_link_events(net: &Network, bot: BotRef) -> Finding {
                     if closed.insert(*link) {
                         return None;
                     }
-                    format!("{link:?} ended twice")
+                    format!("{link:?} closed twice")
                 }
                 Event::Post { link, .. } if !open.contains_key(link) && !closed.contains(link) => {
-                    format!("a post came by {link:?}, which never was open")
+                    format!("a post arrived on {link:?}, which never opened")
                 }
                 _ => return None,
             };
@@ -293,7 +296,7 @@ fn check_links_lose_no_posts(
     bot: BotRef,
     delivered: &[BTreeSet<PostId>],
 ) -> Finding {
-    let is_honest = |at: usize| net.attack(BotRef(at)).is_none();
+    let is_honest = |index: usize| net.attack(BotRef(index)).is_none();
     // A bot that lost its stored state accepts replayed posts, which its peers rightly drop.
     let replayed = net
         .bots()
@@ -339,7 +342,7 @@ fn check_links_lose_no_posts(
                 return Some((
                     *at,
                     format!(
-                        "bot {peer_index} never got {id:?}, though the link with it stayed open"
+                        "bot {peer_index} did not deliver {id:?} although the link stayed open"
                     ),
                 ));
             }
@@ -387,7 +390,7 @@ fn open_since(net: &Network, bot: BotRef) -> BTreeMap<BotId, Instant> {
     open
 }
 
-/// Allows each link its rate and burst, plus the debt of four bursts at which it is closed.
+/// Checks that no link delivered more posts than its rate, its burst and four bursts of debt.
 fn check_rate_limit(net: &Network, bot: BotRef) -> Finding {
     let rate = net.hosts[bot.0].cold.config.limits.link_message_rate;
     net.incarnations(bot).find_map(|incarnation| {
@@ -406,7 +409,7 @@ fn check_rate_limit(net: &Network, bot: BotRef) -> Finding {
                     (
                         *at,
                         format!(
-                            "{count} posts in {seconds} s by {link:?}, at most {max} are allowed"
+                            "{link:?} delivered {count} posts in {seconds} s, but the limit is {max}"
                         ),
                     )
                 })
@@ -426,7 +429,12 @@ fn check_links_restored(net: &Network, bot: BotRef, dials: &[(BotRef, BotRef)]) 
     let missing = dials.iter().find(|(from, to)| {
         *from == bot && is_responsive(*to) && !net.peers(bot).contains(&net.id(*to))
     });
-    missing.map(|(_, to)| (net.now(), format!("no link to bot {}", to.0)))
+    missing.map(|(_, to)| {
+        (
+            net.now(),
+            format!("the link to bot {} was not restored", to.0),
+        )
+    })
 }
 
 fn check_probes_delivered(
@@ -438,21 +446,17 @@ fn check_probes_delivered(
     if published.rejected_probes.contains(&bot.0) {
         return Some((
             net.now(),
-            "it did not take its last post for publishing".into(),
+            "publishing failed after the network had settled".into(),
         ));
     }
-    let delivered: BTreeSet<PostId> = net
-        .posts(bot)
-        .iter()
-        .map(crate::protocol::broadcast::Post::id)
-        .collect();
+    let delivered = delivered_ids(net, bot);
     let missing = published.probes.iter().find(|(author, id)| {
         **author != bot.0 && components[**author] == components[bot.0] && !delivered.contains(*id)
     });
     missing.map(|(author, _)| {
         (
             net.now(),
-            format!("the last post of bot {author} did not come"),
+            format!("the probe post of bot {author} was not delivered"),
         )
     })
 }
@@ -463,20 +467,13 @@ fn check_complete_delivery(net: &Network, bot: BotRef, published: &PublishHistor
         .iter()
         .find(|(_, author, _)| *author == bot.0)
     {
-        return Some((
-            *at,
-            format!("a post was not taken for publishing: {reason}"),
-        ));
+        return Some((*at, format!("publishing failed: {reason}")));
     }
     let was_up = |bot: BotRef| net.is_up(bot) && net.incarnations(bot).count() == 1;
     if !was_up(bot) {
         return None;
     }
-    let delivered: BTreeSet<PostId> = net
-        .posts(bot)
-        .iter()
-        .map(crate::protocol::broadcast::Post::id)
-        .collect();
+    let delivered = delivered_ids(net, bot);
     let missing: Vec<_> = published
         .posts
         .keys()
@@ -484,20 +481,25 @@ fn check_complete_delivery(net: &Network, bot: BotRef, published: &PublishHistor
         .filter(|id| {
             net.index_by_id
                 .get(&id.author)
-                .is_some_and(|at| was_up(BotRef(*at)))
+                .is_some_and(|index| was_up(BotRef(*index)))
         })
         .collect();
     let first = missing.first()?;
     Some((
         net.now(),
-        format!("{} posts did not come, {first:?} first", missing.len()),
+        format!(
+            "{} posts were not delivered, starting with {first:?}",
+            missing.len()
+        ),
     ))
 }
 
 /// Maximum time for a HEAD to reach all bots. Anti-entropy runs at least every 72 s (H-15).
 const HEAD_PROPAGATION_SECS: u64 = 90;
-/// In hub mode: 2 × 3 children, a parent, 3 outbound and 4 inbound standby links (N-3, N-5). In p2p
-/// mode the limit of 2 × 6 neighbours is lower.
+/// Maximum number of links of a bot in a scenario's overlay (N-3, N-5).
+///
+/// In hub mode these are 2 × 3 children, a parent, and 3 outbound and 4 inbound standby links. The
+/// limit of 2 × 6 neighbours in p2p mode is lower.
 const MAX_LINKS: usize = 14;
 
 fn check_heads_converge(net: &Network, bot: BotRef, honest: &[BotRef]) -> Finding {
@@ -512,7 +514,7 @@ fn check_heads_converge(net: &Network, bot: BotRef, honest: &[BotRef]) -> Findin
                 && known_version != Some(own.head.version());
             let message = || {
                 format!(
-                    "of bot {} it has {known_version:?}, not {:?}",
+                    "the HEAD of bot {} has version {known_version:?}, expected {:?}",
                     other.0,
                     own.head.version()
                 )
@@ -528,7 +530,7 @@ fn check_single_root(net: &Network, bot: BotRef, honest: &[BotRef]) -> Finding {
         return Some((
             net.now(),
             format!(
-                "its root is {:?}, and {:?} that of bot {}",
+                "overlay root {:?} differs from root {:?} of bot {}",
                 root(bot),
                 root(*first),
                 first.0
@@ -545,12 +547,17 @@ fn check_single_root(net: &Network, bot: BotRef, honest: &[BotRef]) -> Finding {
             .map(BotRef)
             .filter(|parent| net.is_up(*parent))?;
     }
-    Some((net.now(), "its way up leads in a circle".into()))
+    Some((net.now(), "parent links form a cycle".into()))
 }
 
 fn check_bounded_degree(net: &Network, bot: BotRef) -> Finding {
     let links = net.peers(bot).len();
-    (links > MAX_LINKS).then(|| (net.now(), format!("it has {links} links")))
+    (links > MAX_LINKS).then(|| {
+        (
+            net.now(),
+            format!("{links} links are open, but the limit is {MAX_LINKS}"),
+        )
+    })
 }
 
 /// Labels each bot with the lowest index that it can reach through honest bots.
@@ -572,7 +579,9 @@ fn connected_components(net: &Network, honest: &[BotRef]) -> Vec<usize> {
                 .get(&peer)
                 .copied()
                 .filter(|peer| net.attack(BotRef(*peer)).is_none());
-            links.extend(peer.map(|peer| (bot.0, peer)));
+            if let Some(peer) = peer {
+                links.push((bot.0, peer));
+            }
         }
     }
     loop {

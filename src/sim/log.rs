@@ -1,10 +1,11 @@
 //! The log of a run, from which timelines are built.
+
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::timeline::Delivery;
+use super::timeline::{Delivery, LinkLifetime, Severity};
 use crate::node::LinkId;
 use crate::time::Instant;
 use crate::wire::FrameKind;
@@ -21,19 +22,10 @@ pub(super) enum LogEntry {
     Note {
         bot: usize,
         text: String,
-        good: Option<bool>,
+        severity: Severity,
     },
     Down(usize),
     Up(usize),
-}
-
-/// The lifetime of a link as one endpoint observed it. `to` includes the close reason.
-#[derive(Clone, Debug)]
-pub(super) struct LinkLifetime {
-    pub(super) bot: usize,
-    pub(super) peer: usize,
-    pub(super) from: Instant,
-    pub(super) to: Option<(Instant, String)>,
 }
 
 /// Log entries in chronological order, and the lifetimes of all links.
@@ -79,7 +71,7 @@ impl Log {
         let links: Vec<LinkId> = self
             .open
             .keys()
-            .filter(|(owner, _)| *owner == bot)
+            .filter(|(endpoint, _)| *endpoint == bot)
             .map(|(_, link)| *link)
             .collect();
         for link in links {
@@ -100,7 +92,7 @@ pub(super) fn frame_label(mut bytes: &[u8]) -> String {
             Some(FrameKind::Connect) => "CONNECT",
             Some(FrameKind::ConnectAck) => "CONNECT+ACK",
             Some(FrameKind::Ack) => "ACK",
-            Some(FrameKind::CleartextKo) => "clear KO",
+            Some(FrameKind::CleartextKo) => "cleartext KO",
             Some(FrameKind::Record) => "RECORD",
             None => "?",
         };

@@ -16,12 +16,19 @@ use super::app::{AppFactory, AppSlot};
 use super::host::{FaultPoint, RestartOutcome, SimHost};
 use super::log::{Log, LogEntry};
 use super::path::{Latency, PathConfig};
+use super::recordings::RecordingBuffer;
 use super::stream::Stream;
+use super::timeline::Severity;
 use crate::crypto::{CryptoProvider, InsecureCrypto, Random};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::node::{Config, Event, LinkId, Node, PublishError, StorageItem};
 use crate::protocol::broadcast::{Post, PostId};
 use crate::time::{Instant, UnixMillis};
+
+/// The RNG label, community name and software name of simulated runs.
+///
+/// Changing it changes the outcome of every seed.
+pub(super) const SIM_LABEL: &str = "lab";
 
 /// A handle to a bot in a [`Network`]. Bots are numbered from 0 in the order they were added.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -80,7 +87,7 @@ impl SimEvent {
 }
 
 fn to_u32(index: usize) -> u32 {
-    u32::try_from(index).expect("there are fewer bots and streams")
+    u32::try_from(index).expect("bot and stream indices fit in 32 bits")
 }
 
 /// A set of [`Node`]s with simulated connections, disks and clocks, running in virtual time.
@@ -127,7 +134,7 @@ impl Network {
     pub fn new(seed: u64) -> Self {
         Self {
             now: Instant::from_millis(1_000),
-            rng: Random::derive(&seed_bytes(0, seed), "lab"),
+            rng: Random::derive(&seed_bytes(0, seed), SIM_LABEL),
             crypto: Arc::new(InsecureCrypto),
             app_factory: None,
             hosts: Vec::new(),
@@ -178,10 +185,9 @@ impl Network {
     pub(super) fn set_latency_distribution(&mut self, latency: Latency) {
         self.default_path.latency = latency;
         for stream in self.streams.iter_mut().flatten() {
-            stream
-                .pipes
-                .iter_mut()
-                .for_each(|pipe| pipe.path.latency = latency);
+            for pipe in &mut stream.pipes {
+                pipe.path.latency = latency;
+            }
         }
     }
 
@@ -191,6 +197,7 @@ impl Network {
     }
 
     /// Calls [`Node::handle_timeout`] at random times, which must not change any output.
+    #[cfg(feature = "internals")]
     pub fn enable_spurious_wakeups(&mut self, seed: u64) {
         self.spurious_wakeup_rng = Some(Random::derive(&seed_bytes(1, seed), "early"));
     }
@@ -224,7 +231,7 @@ impl Network {
             .cold
             .recordings
             .iter()
-            .map(super::recordings::RecordingBuffer::bytes)
+            .map(RecordingBuffer::bytes)
             .collect()
     }
 
@@ -236,7 +243,7 @@ impl Network {
         (0..count).map(|_| self.add_bot(config.clone())).collect()
     }
 
-    /// Adds an honest bot. Its key is [`Network::identity_of`] its index.
+    /// Adds an honest bot, whose identity is given by [`Network::identity_of`].
     pub fn add_bot(&mut self, config: Config) -> BotRef {
         self.add_host(config, None)
     }
@@ -251,14 +258,11 @@ impl Network {
         let seed = *self.rng.secret();
         config.crypto = Arc::clone(&self.crypto);
         let own_identity = identity(index);
-        let recording = (self.recording_enabled && attack.is_none())
-            .then(super::recordings::RecordingBuffer::default);
+        let recording = (self.recording_enabled && attack.is_none()).then(RecordingBuffer::default);
         let mut initial_config = config.clone();
-        initial_config.monitors.extend(
-            recording
-                .as_ref()
-                .map(super::recordings::RecordingBuffer::recorder),
-        );
+        if let Some(recording) = &recording {
+            initial_config.monitors.push(recording.recorder());
+        }
         let actor = match attack {
             None => Actor::Node(Box::new(Node::new(
                 initial_config,
@@ -276,11 +280,11 @@ impl Network {
         };
         let mut host = SimHost::new(own_identity, seed, self.now, config, attack, actor);
         host.cold.recordings.extend(recording);
-        host.app = self
-            .app_factory
-            .clone()
-            .filter(|_| attack.is_none())
-            .map(|start| Box::new(AppSlot::new(start)));
+        if attack.is_none()
+            && let Some(factory) = &self.app_factory
+        {
+            host.app = Some(Box::new(AppSlot::new(Arc::clone(factory))));
+        }
         self.index_by_id.insert(host.cold.identity.id(), index);
         self.hosts.push(host);
         self.partitions.push(0);
@@ -317,7 +321,8 @@ impl Network {
 
     /// Returns the attack that `bot` carries out, or `None` if it is honest.
     #[must_use]
-    pub fn attack(&self, bot: BotRef) -> Option<Attack> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn attack(&self, bot: BotRef) -> Option<Attack> {
         self.hosts[bot.0].cold.attack
     }
 
@@ -330,7 +335,7 @@ impl Network {
     pub fn node(&self, bot: BotRef) -> &Node {
         match &self.hosts[bot.0].actor {
             Some(Actor::Node(node)) => node,
-            _ => panic!("bot {} is down or no node", bot.0),
+            _ => panic!("bot {} is down or an adversary", bot.0),
         }
     }
 
@@ -342,7 +347,9 @@ impl Network {
     pub fn dial(&mut self, from: BotRef, to: BotRef) {
         let (now, peer, address) = (self.local_time(from.0), self.id(to), self.address(to.0));
         match &mut self.hosts[from.0].actor {
-            Some(Actor::Node(node)) => node.dial(now, peer, address).expect("the peer is a member"),
+            Some(Actor::Node(node)) => node
+                .dial(now, peer, address)
+                .expect("the node rejected the dial request"),
             Some(Actor::Adversary(adversary)) => adversary.dial(now, peer, address),
             None => panic!("bot {} is down", from.0),
         }
@@ -377,7 +384,7 @@ impl Network {
     pub fn with_node<T>(&mut self, bot: BotRef, f: impl FnOnce(&mut Node, Instant) -> T) -> T {
         let now = self.local_time(bot.0);
         let Some(Actor::Node(node)) = &mut self.hosts[bot.0].actor else {
-            panic!("bot {} is down or no node", bot.0)
+            panic!("bot {} is down or an adversary", bot.0)
         };
         let result = f(node, now);
         self.drain(bot.0);
@@ -389,6 +396,7 @@ impl Network {
     /// # Panics
     ///
     /// Panics if `bot` is down or honest.
+    #[cfg(feature = "internals")]
     pub fn with_adversary<T>(
         &mut self,
         bot: BotRef,
@@ -396,7 +404,7 @@ impl Network {
     ) -> T {
         let now = self.local_time(bot.0);
         let Some(Actor::Adversary(adversary)) = &mut self.hosts[bot.0].actor else {
-            panic!("bot {} is no liar", bot.0)
+            panic!("bot {} is down or not an adversary", bot.0)
         };
         let result = f(adversary, now);
         self.drain(bot.0);
@@ -437,7 +445,7 @@ impl Network {
     }
 
     /// Resets each open stream with probability `percent` / 100, losing the bytes in flight.
-    pub fn break_links(&mut self, percent: u32) {
+    pub(super) fn break_links(&mut self, percent: u32) {
         for stream in 0..self.streams.len() {
             // A paused host could not be notified of the reset.
             let is_running =
@@ -451,6 +459,7 @@ impl Network {
     }
 
     /// Makes the host of `bot` stop or resume reading from `peer`, without notifying either node.
+    #[cfg(feature = "internals")]
     pub fn set_reads_paused(&mut self, bot: BotRef, peer: BotRef, paused: bool) {
         if paused {
             self.hosts[bot.0].reads_paused_from.insert(peer.0);
@@ -468,12 +477,13 @@ impl Network {
     pub fn pause(&mut self, bot: BotRef, duration: Duration) {
         let until = self.hosts[bot.0].cold.paused_until.max(self.now + duration);
         let host = &mut self.hosts[bot.0];
-        (host.paused, host.cold.paused_until) = (true, until);
+        host.paused = true;
+        host.cold.paused_until = until;
         self.schedule(until, SimEvent::resume(bot.0));
     }
 
-    /// Ends a pause early.
-    pub fn resume(&mut self, bot: BotRef) {
+    /// Resumes a suspended host before its pause is over.
+    pub(super) fn resume(&mut self, bot: BotRef) {
         if self.hosts[bot.0].paused {
             self.hosts[bot.0].cold.paused_until = self.now;
             self.schedule(self.now, SimEvent::resume(bot.0));
@@ -532,7 +542,7 @@ impl Network {
         host.cold.incarnation_starts.push(host.cold.events.len());
         let mut config = host.config(self.now);
         if !host.cold.recordings.is_empty() {
-            let recording = super::recordings::RecordingBuffer::default();
+            let recording = RecordingBuffer::default();
             config.monitors.push(recording.recorder());
             host.cold.recordings.push(recording);
         }
@@ -548,20 +558,23 @@ impl Network {
             ))),
             None => {
                 let items: Vec<StorageItem> = host.cold.disk.values().cloned().collect();
-                let node = Node::restore(config.clone(), own_identity, seed, now, items)
-                    .unwrap_or_else(|error| {
+                let node = match Node::restore(config.clone(), own_identity, seed, now, items) {
+                    Ok(node) => node,
+                    Err(error) => {
                         outcome = RestartOutcome::StateDiscarded(error);
-                        Node::new(config, own_identity, seed, now)
-                    });
-                if outcome != RestartOutcome::Restored {
-                    host.cold.disk.clear();
-                    host.begin_storage_epoch();
-                }
+                        let node = Node::new(config, own_identity, seed, now);
+                        host.cold.disk.clear();
+                        host.begin_storage_epoch();
+                        node
+                    }
+                };
                 Actor::Node(Box::new(node))
             }
         };
         host.actor = Some(actor);
-        host.app.iter_mut().for_each(|program| program.restart());
+        if let Some(slot) = &mut host.app {
+            slot.restart();
+        }
         self.append_log(LogEntry::Up(bot.0));
         self.with_app(bot.0, |app, node, now| app.handle_start(node, now));
         self.drain(bot.0);
@@ -615,19 +628,19 @@ impl Network {
             host.cold.backup.clone()
         };
         host.cold.disk_full_until = self.now;
-        host.app.iter_mut().for_each(|program| program.lose_disk());
+        if let Some(slot) = &mut host.app {
+            slot.lose_disk();
+        }
         host.begin_storage_epoch();
     }
 
     /// Gives a stopped bot a new address. Dials to its previous address fail.
-    pub fn change_address(&mut self, bot: BotRef) {
+    pub(super) fn change_address(&mut self, bot: BotRef) {
         self.hosts[bot.0].cold.address_changes += 1;
         let address = self.address(bot.0);
         let config = &mut self.hosts[bot.0].cold.config;
-        if let Some(overlay) = config
-            .overlay
-            .as_mut()
-            .filter(|overlay| overlay.address.is_some())
+        if let Some(overlay) = &mut config.overlay
+            && overlay.address.is_some()
         {
             overlay.address = Some(address.clone());
         }
@@ -671,17 +684,18 @@ impl Network {
     }
 
     /// Discards the event history and stops collecting it, to save memory in benchmarks.
+    #[cfg(feature = "internals")]
     pub fn disable_event_history(&mut self) {
         self.store_events = false;
         for host in &mut self.hosts {
             host.cold.events.clear();
-            (host.cold.incarnation_starts, host.cold.storage_epoch_starts) =
-                ([0].into(), [0].into());
+            host.cold.incarnation_starts = [0].into();
+            host.cold.storage_epoch_starts = [0].into();
         }
     }
 
     /// Returns the events of `bot`, with one slice per incarnation.
-    pub fn incarnations(&self, bot: BotRef) -> impl Iterator<Item = &[(Instant, Event)]> {
+    pub(super) fn incarnations(&self, bot: BotRef) -> impl Iterator<Item = &[(Instant, Event)]> {
         let cold = &self.hosts[bot.0].cold;
         split_at_offsets(&cold.events, &cold.incarnation_starts)
     }
@@ -723,6 +737,7 @@ impl Network {
     /// Returns the SHA-256 hash of all actions so far, or zeros in fast mode.
     ///
     /// Equal hashes show that two runs were identical.
+    #[cfg(feature = "internals")]
     #[must_use]
     pub fn transcript(&self) -> [u8; 32] {
         self.transcript
@@ -731,11 +746,11 @@ impl Network {
     }
 
     /// Adds a note on `bot` to the log, if logging is enabled.
-    pub fn annotate(&mut self, bot: BotRef, text: impl Into<String>) {
+    pub(super) fn annotate(&mut self, bot: BotRef, text: impl Into<String>) {
         self.append_log(LogEntry::Note {
             bot: bot.0,
             text: text.into(),
-            good: None,
+            severity: Severity::Info,
         });
     }
 
@@ -754,9 +769,9 @@ impl Network {
     /// Passes the host's wall-clock time to its node, as a host does after a resume or a clock
     /// change.
     pub(super) fn sync_wall_clock(&mut self, bot: usize) {
-        let (now, date) = (self.local_time(bot), self.hosts[bot].wall_clock(self.now));
+        let (now, wall) = (self.local_time(bot), self.hosts[bot].wall_clock(self.now));
         if let Some(Actor::Node(node)) = &mut self.hosts[bot].actor {
-            node.set_wall_clock(now, date);
+            node.set_wall_clock(now, wall);
             self.drain(bot);
         }
     }
@@ -808,11 +823,10 @@ fn identity(index: usize) -> Identity {
 
 /// Returns the identity that the adversary at `index` signs with.
 fn adversary_identity(index: usize, attack: Attack) -> Identity {
-    identity(if let Attack::DuplicateIdentity { of } = attack {
-        of
-    } else {
-        index
-    })
+    match attack {
+        Attack::DuplicateIdentity { of } => identity(of),
+        _ => identity(index),
+    }
 }
 
 /// Formats the log note for a closed link.

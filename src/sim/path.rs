@@ -63,6 +63,7 @@ impl Latency {
 /// The properties of the network path from one bot to another, in one direction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[non_exhaustive]
 pub struct PathConfig {
     /// One-way latency.
     pub latency: Latency,
@@ -91,15 +92,21 @@ impl Default for PathConfig {
 }
 
 impl PathConfig {
-    /// Returns the default path with a constant `latency`, rounded down to milliseconds.
+    /// Creates a path with the given latency, unlimited bandwidth and the default capacity.
     #[must_use]
-    pub fn fixed(latency: Duration) -> Self {
+    pub fn new(latency: Latency) -> Self {
         Self {
-            latency: Latency::Fixed {
-                ms: u64::try_from(latency.as_millis()).unwrap_or(u64::MAX),
-            },
+            latency,
             ..Self::default()
         }
+    }
+
+    /// Returns the default path with a constant `latency`, rounded down to milliseconds.
+    #[must_use]
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn fixed(latency: Duration) -> Self {
+        let ms = u64::try_from(latency.as_millis()).unwrap_or(u64::MAX);
+        Self::new(Latency::Fixed { ms })
     }
 
     /// Returns how long it takes to put `bytes` bytes on the path.

@@ -48,7 +48,7 @@ use crate::trace::{TraceEvent, Tracer};
 /// Number of recent inputs that a [`Divergence`] shows as context.
 const CONTEXT_INPUTS: usize = 8;
 
-/// A replay in progress.
+/// Replays a [`Recording`] on a new node, one input at a time.
 pub struct Replay {
     start: Box<RecordedStart>,
     player: Recorder,
@@ -90,7 +90,7 @@ impl fmt::Display for ReplayStep {
             write!(f, "\n            {line}")?;
         }
         if self.is_truncated {
-            f.write_str("\n            (the recording breaks off here)")?;
+            f.write_str("\n            (the recording is truncated here)")?;
         }
         match &self.divergence {
             Some(divergence) => write!(f, "\n{divergence}"),
@@ -131,7 +131,7 @@ impl fmt::Display for Divergence {
 
 /// The result of a complete replay.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[must_use = "a replay that diverged found something"]
+#[must_use = "the replay may have diverged"]
 #[non_exhaustive]
 pub enum ReplayOutcome {
     /// The node behaved as recorded.
@@ -149,7 +149,10 @@ impl fmt::Display for ReplayOutcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Identical { inputs, outputs } => {
-                write!(f, "the same: {inputs} inputs, {outputs} outputs")
+                write!(
+                    f,
+                    "replay matches the recording: {inputs} inputs, {outputs} outputs"
+                )
             }
             Self::Diverged(divergence) => divergence.fmt(f),
         }
@@ -181,11 +184,16 @@ impl Replay {
     ///
     /// Crypto results still come from the recording.
     #[must_use]
-    pub fn with_config(recording: Recording, change: impl FnOnce(&mut Config)) -> Self {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn with_config(recording: Recording, change: impl FnOnce(&mut Config)) -> Self {
         let Recording { mut start, entries } = recording;
         change(&mut start.config);
-        let (player, (sender, events)) = (Recorder::player(), mpsc::channel());
-        let tracer = Tracer::new(move |event| drop(sender.send(event)));
+        let player = Recorder::player();
+        let (sender, events) = mpsc::channel();
+        let tracer = Tracer::new(move |event| {
+            // Sending fails only while the replay is being dropped.
+            let _ = sender.send(event);
+        });
         start.config.monitors = vec![Arc::new(player.clone()), Arc::new(tracer)];
         Self {
             start,
@@ -265,7 +273,8 @@ impl Replay {
 
     /// Returns the time of the next input, or `None` at the end or after a divergence.
     #[must_use]
-    pub fn next_at(&mut self) -> Option<Instant> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn next_at(&mut self) -> Option<Instant> {
         if self.divergence.is_some() {
             return None;
         }
@@ -290,8 +299,10 @@ impl Replay {
         let may_be_truncated = self.entries.peek().is_none() && segment.lines.is_empty();
         self.player.load_responses(segment.crypto_results);
         match (&mut self.node, input) {
-            // The player captures the return value.
-            (Some(node), Some(input)) => drop(node.handle(step.at, input)),
+            (Some(node), Some(input)) => {
+                // The player captures the return value.
+                let _ = node.handle(step.at, input);
+            }
             (Some(_), None) => {}
             (None, _) => match start_node(&self.start) {
                 Ok(started) => self.node = Some(started),
@@ -301,7 +312,7 @@ impl Replay {
                     return self.diverge(
                         step,
                         "the node starts",
-                        format!("it does not start: {error}"),
+                        format!("the node fails to start: {error}"),
                     );
                 }
             },
@@ -312,8 +323,12 @@ impl Replay {
             .filter(|mismatch| !mismatch.has_unused_responses)
         {
             match &mismatch.recorded {
-                None if may_be_truncated => return step.is_truncated = true,
-                None => self.diverge(step, "no further question", mismatch.requested.clone()),
+                None if may_be_truncated => step.is_truncated = true,
+                None => self.diverge(
+                    step,
+                    "(no further crypto request)",
+                    mismatch.requested.clone(),
+                ),
                 Some(recorded) => self.diverge(step, recorded, mismatch.requested.clone()),
             }
             return;
@@ -323,7 +338,7 @@ impl Replay {
                 (Some(node), LineKind::Output) => output_line(&node.poll()),
                 _ => returned
                     .take()
-                    .unwrap_or_else(|| "(returns nothing)".into()),
+                    .unwrap_or_else(|| "(no return value)".into()),
             };
             if actual != expected {
                 return self.diverge(step, &expected, actual);
@@ -333,12 +348,12 @@ impl Replay {
         }
         if let Some(mismatch) = mismatch {
             let recorded = mismatch.recorded.unwrap_or_default();
-            self.diverge(step, &recorded, "(is not asked for)".into());
+            self.diverge(step, &recorded, "(not requested)".into());
         } else if let Some(actual) = returned {
             if may_be_truncated {
                 step.is_truncated = true;
             } else {
-                self.diverge(step, "(returns nothing)", actual);
+                self.diverge(step, "(no return value)", actual);
             }
         }
     }
@@ -387,13 +402,7 @@ fn format_input(number: u64, at: Instant, input: &str) -> String {
 fn start_node(start: &RecordedStart) -> Result<Node, RestoreError> {
     let (identity, config) = (Identity::without_secret(start.node), start.config.clone());
     match &start.items {
-        Some(records) => Node::restore(
-            config,
-            &identity,
-            [0; 32],
-            start.now,
-            records.iter().cloned(),
-        ),
+        Some(items) => Node::restore(config, &identity, [0; 32], start.now, items.iter().cloned()),
         None => Ok(Node::new(config, &identity, [0; 32], start.now)),
     }
 }

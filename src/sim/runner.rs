@@ -13,14 +13,17 @@ use bytes::Bytes;
 use super::data_model::{DataKey, DataModel, namespaces};
 use super::host::{FaultPoint, RestartOutcome};
 use super::invariants::{Invariant, PublishHistory, Violation, check_invariants};
-use super::log::LogEntry;
-use super::network::{BotRef, Network};
-use super::scenario::{InjectedBug, Scenario, ScenarioError};
+use super::network::{BotRef, Network, SIM_LABEL};
+use super::random_index;
+use super::scenario::{InjectedBug, Scenario};
 use super::schedule::{Schedule, ScheduleStep};
+use super::search::MAX_SHRINK_RUNS;
+use super::validate::ScenarioError;
 use super::voting_model::{VotingModel, is_current_member, is_member};
 use crate::crypto::{CryptoProvider, InsecureCrypto, RustCrypto};
 use crate::identity::{CommunityId, Identity};
 use crate::node::{Config, Event, Origin};
+use crate::protocol::broadcast::{MAX_POST_BODY, PostId};
 use crate::protocol::heads::BotInfo;
 use crate::protocol::ledger::Journal;
 use crate::protocol::link::Capabilities;
@@ -41,6 +44,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The result of running a [`Scenario`].
 #[derive(Debug)]
+#[non_exhaustive]
 pub struct RunReport {
     /// The network in its final state.
     pub net: Network,
@@ -97,38 +101,22 @@ impl Scenario {
         self.validate()?;
         self.validate_schedule(schedule)?;
         let mut runner = Runner::new(self, seed, prepare);
-        let mut violations = Vec::new();
         // Report a panic as a violation, so that it can be shrunk and its log survives.
         let result = catch_panic(|| {
             runner.warm_up();
             runner.apply_schedule(schedule);
             runner.settle();
-            let mut found = check_invariants(
-                &runner.net,
-                &self.invariants,
-                &runner.published,
-                &runner.dials,
-            );
-            let models = runner.data_model.violations.drain(..).chain(
-                runner
-                    .voting_model
-                    .iter_mut()
-                    .flat_map(|model| model.violations.drain(..)),
-            );
-            found.extend(models.filter(|violation| self.invariants.contains(&violation.invariant)));
-            found
+            runner.collect_violations()
         });
-        match result {
-            Ok(found) => violations.extend(found),
-            Err(text) => {
-                violations.push(Violation {
-                    invariant: Invariant::NoPanic,
-                    bot: 0,
-                    at: runner.net.now(),
-                    message: text,
-                });
-            }
-        }
+        let violations = result.unwrap_or_else(|message| {
+            let violation = Violation {
+                invariant: Invariant::NoPanic,
+                bot: 0,
+                at: runner.net.now(),
+                message,
+            };
+            [violation].into()
+        });
         Ok(runner.finish(violations))
     }
 
@@ -141,24 +129,27 @@ impl Scenario {
     ///
     /// Returns an error if the scenario or the schedule is invalid.
     pub fn shrink(&self, seed: u64, schedule: &Schedule) -> Result<Schedule, ScenarioError> {
-        let first = self
-            .run_schedule(seed, schedule, |_| {})?
+        let report = self.run_schedule(seed, schedule, |_| {})?;
+        let Some(invariant) = report
             .violations
             .first()
-            .map(|violation| violation.invariant);
-        Ok(schedule.shrink(300, |candidate| {
-            let run = self.run_schedule(seed, candidate, |_| {});
-            run.is_ok_and(|run| {
-                first.is_some()
-                    && run
+            .map(|violation| violation.invariant)
+        else {
+            return Ok(schedule.clone());
+        };
+        Ok(schedule.shrink(MAX_SHRINK_RUNS, |candidate| {
+            self.run_schedule(seed, candidate, |_| {})
+                .is_ok_and(|report| {
+                    report
                         .violations
                         .iter()
-                        .any(|violation| Some(violation.invariant) == first)
-            })
+                        .any(|other| other.invariant == invariant)
+                })
         }))
     }
 }
 
+/// The state of one run of a scenario.
 struct Runner<'a> {
     scenario: &'a Scenario,
     net: Network,
@@ -188,7 +179,7 @@ impl<'a> Runner<'a> {
         net.ack_before_durable = scenario.injected_bug == Some(InjectedBug::AckBeforeDurable);
         prepare(&mut net);
         let ids = (0..scenario.bots).map(|index| Network::identity_of(index).id());
-        let mut config = Config::new(CommunityId::from_name("lab"), ids, Network::START_TIME);
+        let mut config = Config::new(CommunityId::from_name(SIM_LABEL), ids, Network::START_TIME);
         config.capabilities = Capabilities::NONE;
         if let Some(per_second) = scenario.link_message_rate {
             config.limits.link_message_rate = Rate {
@@ -271,13 +262,14 @@ impl<'a> Runner<'a> {
 
     /// Lets the bots connect before the first step.
     fn warm_up(&mut self) {
-        (0..self.scenario.bots).for_each(|bot| self.configure_peers(bot, true));
-        self.net
-            .run_for(if self.scenario.topology.overlay_topology().is_some() {
-                OVERLAY_WARM_UP
-            } else {
-                WARM_UP
-            });
+        for bot in 0..self.scenario.bots {
+            self.configure_peers(bot, true);
+        }
+        let duration = match self.scenario.topology.overlay_topology() {
+            Some(_) => OVERLAY_WARM_UP,
+            None => WARM_UP,
+        };
+        self.net.run_for(duration);
         self.started = self.net.now();
     }
 
@@ -287,18 +279,16 @@ impl<'a> Runner<'a> {
     fn assign_contacts(&mut self) {
         let mut known = Vec::new();
         for bot in 0..self.scenario.bots {
-            let mut pick = || {
-                known.get(
-                    usize::try_from(self.net.rng.below(known.len().max(1) as u64)).unwrap_or(0),
-                )
-            };
+            let mut pick = || known.get(random_index(&mut self.net.rng, known.len()));
             if self.scenario.attack_of(bot).is_some() {
                 let targets: BTreeSet<BotRef> =
                     [pick(), pick()].into_iter().flatten().copied().collect();
                 self.dials
                     .extend(targets.into_iter().map(|to| (BotRef(bot), to)));
             } else {
-                self.contacts.extend(pick().map(|to| (bot, *to)));
+                if let Some(&to) = pick() {
+                    self.contacts.insert(bot, to);
+                }
                 known.push(BotRef(bot));
             }
         }
@@ -306,15 +296,12 @@ impl<'a> Runner<'a> {
 
     /// Gives a starting bot its dial targets, and its bootstrap peer if it has no stored addresses.
     fn configure_peers(&mut self, bot: usize, is_new: bool) {
-        for (from, to) in self
-            .dials
-            .clone()
-            .into_iter()
-            .filter(|(from, _)| from.0 == bot)
-        {
-            self.net.dial(from, to);
+        for &(from, to) in &self.dials {
+            if from.0 == bot {
+                self.net.dial(from, to);
+            }
         }
-        if let Some(to) = self.contacts.get(&bot).copied().filter(|_| is_new) {
+        if is_new && let Some(&to) = self.contacts.get(&bot) {
             self.add_peer_address(bot, to);
         }
     }
@@ -338,9 +325,8 @@ impl<'a> Runner<'a> {
             other.0 != bot && is_member(&self.net, *other) && !self.net.hosts[other.0].paused
         };
         let candidates: Vec<BotRef> = self.net.bots().filter(is_candidate).collect();
-        candidates
-            .get(usize::try_from(self.net.rng.below(candidates.len() as u64)).unwrap_or(0))
-            .copied()
+        let index = random_index(&mut self.net.rng, candidates.len());
+        candidates.get(index).copied()
     }
 
     fn apply_schedule(&mut self, schedule: &Schedule) {
@@ -387,8 +373,9 @@ impl<'a> Runner<'a> {
             return;
         };
         model.run_owners(&mut self.net);
-        let applicants = model.due_for_invitation(&self.net, &self.dead);
-        applicants.into_iter().for_each(|bot| self.invite(bot));
+        for bot in model.due_for_invitation(&self.net, &self.dead) {
+            self.invite(bot);
+        }
     }
 
     /// Restarts `bot` with an invitation from a random member.
@@ -413,7 +400,7 @@ impl<'a> Runner<'a> {
     fn apply_step(&mut self, step_index: usize, step: &ScheduleStep) {
         assert!(
             step_index < 2 || self.scenario.injected_bug != Some(InjectedBug::Panic),
-            "a planted panic"
+            "injected panic"
         );
         match step {
             // Skip faults that exceed what the ledger is designed to tolerate.
@@ -427,7 +414,7 @@ impl<'a> Runner<'a> {
             ScheduleStep::Publish { bot, bytes } => {
                 let mut body = format!("{step_index}:").into_bytes();
                 body.resize((*bytes).max(body.len()), b'.');
-                body.truncate(crate::protocol::broadcast::MAX_POST_BODY);
+                body.truncate(MAX_POST_BODY);
                 self.publish(*bot, body);
             }
             ScheduleStep::Crash { bot, point } => {
@@ -446,12 +433,8 @@ impl<'a> Runner<'a> {
                     .iter()
                     .map(|partition| partition.iter().map(|bot| BotRef(*bot)).collect())
                     .collect();
-                self.net.partition(
-                    &partitions
-                        .iter()
-                        .map(|partition| &partition[..])
-                        .collect::<Vec<_>>(),
-                );
+                let partitions: Vec<&[BotRef]> = partitions.iter().map(Vec::as_slice).collect();
+                self.net.partition(&partitions);
             }
             ScheduleStep::Block { from, to } => {
                 self.net.set_blocked(BotRef(*from), BotRef(*to), true)
@@ -473,13 +456,9 @@ impl<'a> Runner<'a> {
                 self.stats.shutdowns += 1;
             }
             ScheduleStep::BlockInbound { bots } => {
-                for (from, to) in self
-                    .net
-                    .bots()
-                    .flat_map(|from| bots.iter().map(move |to| (from, BotRef(*to))))
-                {
-                    if !bots.contains(&from.0) {
-                        self.net.set_blocked(from, to, true);
+                for from in self.net.bots().filter(|from| !bots.contains(&from.0)) {
+                    for to in bots {
+                        self.net.set_blocked(from, BotRef(*to), true);
                     }
                 }
             }
@@ -510,27 +489,22 @@ impl<'a> Runner<'a> {
                 self.stats.shutdowns += 1;
             }
             ScheduleStep::ChangeAddress { bot } => self.change_address(*bot),
-            ScheduleStep::Remove { bot } => self
-                .voting_model
-                .iter_mut()
-                .for_each(|model| model.request_removal(*bot)),
+            ScheduleStep::Remove { bot } => {
+                if let Some(model) = &mut self.voting_model {
+                    model.request_removal(*bot);
+                }
+            }
             ScheduleStep::Invite { bot } => {
-                self.voting_model
-                    .iter_mut()
-                    .for_each(|model| model.request_admission(*bot));
+                if let Some(model) = &mut self.voting_model {
+                    model.request_admission(*bot);
+                }
                 self.run_owners();
             }
         }
-        if let (false, Some(bot)) = (
-            matches!(step, ScheduleStep::Publish { .. }),
-            step.bots().first(),
-        ) {
-            let (bot, text) = (*bot, format!("{step:?}"));
-            self.net.append_log(LogEntry::Note {
-                bot,
-                text,
-                good: None,
-            });
+        if !matches!(step, ScheduleStep::Publish { .. })
+            && let Some(&bot) = step.bots().first()
+        {
+            self.net.annotate(BotRef(bot), format!("{step:?}"));
         }
     }
 
@@ -553,14 +527,14 @@ impl<'a> Runner<'a> {
         if was_up {
             self.restart(bot);
         }
-        for (from, to) in self.dials.clone().into_iter().filter(|(_, to)| to.0 == bot) {
-            if self.net.hosts[from.0].actor.is_some() {
+        for &(from, to) in &self.dials {
+            if to.0 == bot && self.net.hosts[from.0].actor.is_some() {
                 self.net.dial(from, to);
             }
         }
     }
 
-    fn publish(&mut self, bot: usize, body: Vec<u8>) -> Option<crate::protocol::broadcast::PostId> {
+    fn publish(&mut self, bot: usize, body: Vec<u8>) -> Option<PostId> {
         let host = &self.net.hosts[bot];
         if host.actor.is_none() || host.paused {
             return None;
@@ -605,10 +579,10 @@ impl<'a> Runner<'a> {
         if is_new || is_torn {
             self.data_model.replace_disk(bot, false);
         }
-        if self.replaced_disks.remove(&bot) || is_new && self.voting_model.is_some() {
-            self.random_member(bot)
-                .into_iter()
-                .for_each(|member| self.add_peer_address(bot, member));
+        let needs_address =
+            self.replaced_disks.remove(&bot) || (is_new && self.voting_model.is_some());
+        if needs_address && let Some(member) = self.random_member(bot) {
+            self.add_peer_address(bot, member);
         }
         self.stats.discarded_states += usize::from(is_new);
         self.configure_peers(bot, is_new);
@@ -649,14 +623,12 @@ impl<'a> Runner<'a> {
         }
         if !self.contacts.is_empty() && self.scenario.activity_windows.is_some() {
             // Every stored address may have become stale during a long outage.
-            for member in self
-                .net
-                .bots()
-                .filter(|bot| is_member(&self.net, *bot))
-                .take(2)
-                .collect::<Vec<_>>()
-            {
-                (0..self.scenario.bots).for_each(|bot| self.add_peer_address(bot, member));
+            let members = self.net.bots().filter(|bot| is_member(&self.net, *bot));
+            let members: Vec<BotRef> = members.take(2).collect();
+            for member in members {
+                for bot in 0..self.scenario.bots {
+                    self.add_peer_address(bot, member);
+                }
             }
         }
         if let Some(model) = &mut self.voting_model {
@@ -670,9 +642,9 @@ impl<'a> Runner<'a> {
             self.run_with_owners_until(
                 self.net.now() + Duration::from_secs(2 * voting.window_seconds),
             );
-            self.voting_model
-                .iter_mut()
-                .for_each(|model| model.check_final_state(&self.net, rules.clone(), &self.dead));
+            if let Some(model) = &mut self.voting_model {
+                model.check_final_state(&self.net, rules, &self.dead);
+            }
         }
         for bot in 0..self.scenario.bots {
             if self.scenario.attack_of(bot).is_some() || self.dead.contains(&bot) {
@@ -694,6 +666,18 @@ impl<'a> Runner<'a> {
         if self.scenario.writes.is_some() || self.scenario.namespaces.is_some() {
             self.data_model.compare_roots(&mut self.net);
         }
+    }
+
+    /// Checks the event history, and adds the selected violations that the models found.
+    fn collect_violations(&mut self) -> Vec<Violation> {
+        let selected = &self.scenario.invariants;
+        let mut violations = check_invariants(&self.net, selected, &self.published, &self.dials);
+        violations.append(&mut self.data_model.violations);
+        if let Some(model) = &mut self.voting_model {
+            violations.append(&mut model.violations);
+        }
+        violations.retain(|violation| selected.contains(&violation.invariant));
+        violations
     }
 
     fn finish(mut self, violations: Vec<Violation>) -> RunReport {
@@ -721,7 +705,7 @@ pub(super) fn catch_panic<T>(run: impl FnOnce() -> T) -> Result<T, String> {
     catch_unwind(AssertUnwindSafe(run)).map_err(|panic| {
         let text = panic.downcast_ref::<&str>().map(ToString::to_string);
         text.or_else(|| panic.downcast_ref::<String>().cloned())
-            .unwrap_or_else(|| "a panic".into())
+            .unwrap_or_else(|| "panic with a non-string payload".into())
     })
 }
 
@@ -729,7 +713,7 @@ pub(super) fn catch_panic<T>(run: impl FnOnce() -> T) -> Result<T, String> {
 fn with_overlay_discovery(config: Config, index: usize, topology: Topology) -> Config {
     let address = index.to_string();
     let info = BotInfo {
-        software: "lab".into(),
+        software: SIM_LABEL.into(),
         endpoints: [address.clone()].into(),
         ..BotInfo::default()
     };
@@ -741,6 +725,6 @@ fn with_overlay_discovery(config: Config, index: usize, topology: Topology) -> C
     };
     config
         .with_info(&info)
-        .expect("a short card")
+        .expect("the bot info is within the size limit")
         .with_overlay(overlay)
 }

@@ -1,7 +1,6 @@
 //! Declarative scenarios: a community, its workload, its faults and the invariants to check.
 
-use alloc::format;
-use alloc::string::{String, ToString};
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
@@ -10,6 +9,7 @@ use super::adversary::Attack;
 use super::data_model::DataKey;
 use super::invariants::Invariant;
 use super::path::{Latency, PathConfig};
+use super::random_index;
 use super::schedule::{ActivityWindows, Faults, Schedule, ScheduleStep, StepTimes};
 use super::voting_model::VotingConfig;
 use crate::crypto::Random;
@@ -65,6 +65,7 @@ impl SimTopology {
 /// Posts that random honest bots publish at random times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[non_exhaustive]
 pub struct PostWorkload {
     /// Total number of posts.
     pub count: u32,
@@ -72,9 +73,18 @@ pub struct PostWorkload {
     pub bytes: usize,
 }
 
+impl PostWorkload {
+    /// Creates a workload of `count` posts of `bytes` bytes each.
+    #[must_use]
+    pub const fn new(count: u32, bytes: usize) -> Self {
+        Self { count, bytes }
+    }
+}
+
 /// Puts and deletes that random honest bots make at random times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[non_exhaustive]
 pub struct WriteWorkload {
     /// Total number of writes. On average, one in three is a delete.
     pub count: u32,
@@ -84,9 +94,18 @@ pub struct WriteWorkload {
     pub bytes: usize,
 }
 
+impl WriteWorkload {
+    /// Creates a workload of `count` writes to `keys` keys, with values of up to `bytes` bytes.
+    #[must_use]
+    pub const fn new(count: u32, keys: u32, bytes: usize) -> Self {
+        Self { count, keys, bytes }
+    }
+}
+
 /// Messages that users send to the [`App`](super::App) of random honest bots at random times.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[non_exhaustive]
 pub struct ChatWorkload {
     /// Total number of messages.
     pub count: u32,
@@ -94,14 +113,32 @@ pub struct ChatWorkload {
     pub texts: Vec<String>,
 }
 
+impl ChatWorkload {
+    /// Creates a workload of `count` messages, each chosen at random from `texts`.
+    #[must_use]
+    pub fn new(count: u32, texts: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        let texts = texts.into_iter().map(Into::into).collect();
+        Self { count, texts }
+    }
+}
+
 /// Makes one bot of a [`Scenario`] Byzantine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[non_exhaustive]
 pub struct AdversarySpec {
     /// Index of the bot.
     pub bot: usize,
     /// The attack that the bot carries out.
     pub attack: Attack,
+}
+
+impl AdversarySpec {
+    /// Makes the bot with index `bot` carry out `attack`.
+    #[must_use]
+    pub const fn new(bot: usize, attack: Attack) -> Self {
+        Self { bot, attack }
+    }
 }
 
 /// A deliberate bug in the simulated hosts, used to test that the invariants detect it.
@@ -126,13 +163,14 @@ pub(super) enum InjectedBug {
 /// [module documentation](super) for examples.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[non_exhaustive]
 pub struct Scenario {
     /// A free-form description.
     #[serde(default)]
     pub description: String,
     /// Number of bots, including adversaries and applicants.
     pub bots: usize,
-    /// How the bots of a [`Scenario`] are connected.
+    /// How the bots are connected.
     pub topology: SimTopology,
     /// The network path between any two bots.
     #[serde(default)]
@@ -195,25 +233,7 @@ const fn default_settle_seconds() -> u64 {
     900
 }
 
-/// An invalid value in a [`Scenario`] or [`Schedule`].
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{key}` is {value}: {reason}")]
-#[non_exhaustive]
-pub struct ScenarioError {
-    /// Path of the field in the serialised form, such as `faults.crashes`.
-    pub key: String,
-    /// The invalid value.
-    pub value: String,
-    /// The constraint that the value violates.
-    pub reason: String,
-}
-
 impl Scenario {
-    /// Maximum number of bots. A million idle bots fit in 16 GiB of memory.
-    pub const MAX_BOTS: usize = 1_000_000;
-    /// Maximum length of a phase in seconds (366 days).
-    pub const MAX_SECONDS: u64 = 366 * 24 * 3600;
-
     /// Creates a fault-free scenario of `bots` honest bots in a binary tree.
     ///
     /// The bots publish 20 posts in 60 seconds, and [`Invariant::DEFAULT`] is checked.
@@ -227,10 +247,7 @@ impl Scenario {
             disk_ms: default_disk_ms(),
             seconds: 60,
             settle_seconds: default_settle_seconds(),
-            posts: Some(PostWorkload {
-                count: 20,
-                bytes: 100,
-            }),
+            posts: Some(PostWorkload::new(20, 100)),
             link_message_rate: None,
             writes: None,
             namespaces: None,
@@ -256,17 +273,26 @@ impl Scenario {
         let per_founder = u32::try_from(founders).unwrap_or(u32::MAX);
         let tenth = founders.div_ceil(10);
         Self {
-            description: "A year of ordinary owners: nothing that somebody wrote is lost, comes back, or is said twice, and nobody is out \
-                    without a vote."
-                .into(),
+            description: "One year of crashes, disk failures and membership changes.".into(),
             topology: SimTopology::Hub,
-            path: PathConfig { latency: Latency::Uniform { min_ms: 10, max_ms: 100 }, ..PathConfig::default() },
+            path: PathConfig::new(Latency::Uniform {
+                min_ms: 10,
+                max_ms: 100,
+            }),
             seconds: 365 * 24 * 3600,
             settle_seconds: 2 * 3600,
-            posts: Some(PostWorkload { count: 20 * per_founder, bytes: 100 }),
-            writes: Some(WriteWorkload { count: 30 * per_founder, keys: 4, bytes: 100 }),
-            voting: Some(VotingConfig { window_seconds: 1200, applicants: 2 * tenth, lost_keys: tenth, removals: tenth }),
-            activity_windows: Some(ActivityWindows { count: 60, seconds: 600 }),
+            posts: Some(PostWorkload::new(20 * per_founder, 100)),
+            writes: Some(WriteWorkload::new(30 * per_founder, 4, 100)),
+            voting: Some(VotingConfig {
+                window_seconds: 1200,
+                applicants: 2 * tenth,
+                lost_keys: tenth,
+                removals: tenth,
+            }),
+            activity_windows: Some(ActivityWindows {
+                count: 60,
+                seconds: 600,
+            }),
             faults: Faults {
                 crashes: 4 * per_founder,
                 partitions: 4,
@@ -302,6 +328,7 @@ impl Scenario {
     /// Voting is removed because the adversary never votes. In a small community that exhausts the
     /// fault tolerance, so one lost disk would stop the ledger.
     #[must_use]
+    #[cfg(feature = "internals")]
     pub fn with_byzantine_member(mut self) -> Self {
         self.bots = self.founders();
         self.voting = None;
@@ -311,341 +338,9 @@ impl Scenario {
                 Invariant::MembershipIsVoted | Invariant::LedgerProgress
             )
         });
-        self.adversaries.push(AdversarySpec {
-            bot: self.bots - 1,
-            attack: Attack::DataReplayer,
-        });
+        self.adversaries
+            .push(AdversarySpec::new(self.bots - 1, Attack::DataReplayer));
         self
-    }
-
-    /// Checks that all values are in range and consistent with each other.
-    ///
-    /// # Errors
-    ///
-    /// Returns a [`ScenarioError`] for the first invalid value.
-    pub fn validate(&self) -> Result<(), ScenarioError> {
-        let check_range = |key: &str, value: u64, min: u64, max: u64| {
-            let reason = || format!("allowed is {min} to {max}");
-            if (min..=max).contains(&value) {
-                Ok(())
-            } else {
-                Err(invalid(key, value, reason()))
-            }
-        };
-        let check_bot = |key: &str, value: usize| {
-            check_range(key, value as u64, 0, self.bots.saturating_sub(1) as u64)
-        };
-        check_range("bots", self.bots as u64, 1, Self::MAX_BOTS as u64)?;
-        check_range("seconds", self.seconds, 1, Self::MAX_SECONDS)?;
-        check_range("settle_seconds", self.settle_seconds, 0, Self::MAX_SECONDS)?;
-        check_range("disk_ms", self.disk_ms, 0, 60_000)?;
-        check_range(
-            "line.capacity_bytes",
-            self.path.capacity_bytes as u64,
-            1,
-            1 << 30,
-        )?;
-        validate_latency("line.latency", self.path.latency)?;
-        if let Some(rate) = self.path.bytes_per_second {
-            check_range(
-                "line.bytes_per_second",
-                u64::from(rate),
-                1,
-                u64::from(u32::MAX),
-            )?;
-        }
-        if let SimTopology::Tree { children } = self.topology {
-            check_range("shape.tree.children", children as u64, 1, 32)?;
-        }
-        if let (SimTopology::Star, true) = (self.topology, self.bots > 33) {
-            return Err(invalid(
-                "shape",
-                "star",
-                "a bot takes 32 children, so a star has at most 33 bots".to_string(),
-            ));
-        }
-        if let Some(posts) = self.posts {
-            check_range("posts.count", u64::from(posts.count), 0, 1_000_000)?;
-            check_range(
-                "posts.bytes",
-                posts.bytes as u64,
-                0,
-                crate::protocol::broadcast::MAX_POST_BODY as u64,
-            )?;
-        }
-        if let Some(writes) = self.writes {
-            check_range("writes.count", u64::from(writes.count), 0, 1_000_000)?;
-            check_range("writes.keys", u64::from(writes.keys), 1, 1_000)?;
-            check_range(
-                "writes.bytes",
-                writes.bytes as u64,
-                0,
-                crate::protocol::data::MAX_VALUE_LEN as u64,
-            )?;
-            if self.namespaces.is_some() {
-                return Err(invalid(
-                    "data",
-                    "given",
-                    "`writes` brings its own namespaces: leave out one of the two".into(),
-                ));
-            }
-        }
-        for invariant in &self.invariants {
-            let (is_applicable, requires) = match invariant {
-                Invariant::NoLostWrites | Invariant::NoResurrection => {
-                    (self.writes.is_some(), "`writes`")
-                }
-                Invariant::DataConverges => (
-                    self.writes.is_some() || self.namespaces.is_some(),
-                    "`data` or `writes`",
-                ),
-                Invariant::MembershipIsVoted | Invariant::LedgerProgress => {
-                    (self.voting.is_some(), "`votes`")
-                }
-                _ => continue,
-            };
-            if !is_applicable {
-                return Err(invalid(
-                    "checks",
-                    format!("{invariant:?}"),
-                    format!("this one takes {requires}"),
-                ));
-            }
-        }
-        if let Some(chat) = &self.chat {
-            check_range("chat.count", u64::from(chat.count), 0, 1_000_000)?;
-            check_range("chat.texts", chat.texts.len() as u64, 1, 1_000_000)?;
-        }
-        if let Some(voting) = self.voting {
-            if self.topology.overlay_topology().is_none() {
-                let reason =
-                    "with votes bots find their neighbours themselves: hub or peer_to_peer"
-                        .to_string();
-                return Err(invalid("shape", format!("{:?}", self.topology), reason));
-            }
-            check_range(
-                "votes.window_seconds",
-                voting.window_seconds,
-                1,
-                366 * 86_400,
-            )?;
-            check_range(
-                "votes.newcomers",
-                voting.applicants as u64,
-                0,
-                self.bots.saturating_sub(1) as u64,
-            )?;
-            check_range(
-                "votes.lost_keys",
-                voting.lost_keys as u64,
-                0,
-                voting.applicants as u64,
-            )?;
-            check_range("votes.removals", voting.removals as u64, 0, 10_000)?;
-        }
-        if let Some(activity_windows) = self.activity_windows {
-            check_range(
-                "sittings.count",
-                u64::from(activity_windows.count),
-                1,
-                10_000,
-            )?;
-            check_range("sittings.seconds", activity_windows.seconds, 1, 24 * 3600)?;
-        }
-        let faults = &self.faults;
-        for (name, count) in [
-            ("crashes", faults.crashes),
-            ("partitions", faults.partitions),
-            ("blocks", faults.blocks),
-            ("pauses", faults.pauses),
-            ("clock_jumps", faults.clock_jumps),
-            ("drifts", faults.drifts),
-            ("rolling_restarts", faults.rolling_restarts),
-            ("one_way", faults.one_way_partitions),
-            ("breaks", faults.link_breaks),
-            ("wrong_dates", faults.clock_offsets),
-            ("wrong_clocks", faults.temporary_clock_offsets),
-            ("holidays", faults.long_outages),
-            ("full_disks", faults.full_disks),
-            ("old_copies", faults.backup_restores),
-            ("lost_disks", faults.lost_disks),
-            ("moves", faults.address_changes),
-        ] {
-            check_range(&format!("faults.{name}"), u64::from(count), 0, 10_000)?;
-        }
-        check_range(
-            "faults.deaths",
-            u64::from(faults.permanent_crashes),
-            0,
-            self.bots.saturating_sub(1) as u64,
-        )?;
-        if let Some(rate) = self.link_message_rate {
-            check_range("posts_budget", u64::from(rate), 1, 1_000_000)?;
-        }
-        if self.invariants.is_empty() {
-            return Err(invalid(
-                "checks",
-                "empty",
-                "name at least one check, or nothing is looked at".to_string(),
-            ));
-        }
-        for (index, adversary) in self.adversaries.iter().enumerate() {
-            check_bot(&format!("liars[{index}].bot"), adversary.bot)?;
-            if adversary.bot >= self.founders() {
-                return Err(invalid(
-                    &format!("liars[{index}].bot"),
-                    adversary.bot,
-                    "liars are founders".to_string(),
-                ));
-            }
-            let key = |name: &str| format!("liars[{index}].lie.{name}");
-            match adversary.attack {
-                Attack::Flooder { posts_per_second } => {
-                    check_range(
-                        &key("flooder.posts_per_second"),
-                        u64::from(posts_per_second),
-                        1,
-                        10_000,
-                    )?;
-                }
-                Attack::SelectiveForwarder { drops_one_in } => {
-                    check_range(
-                        &key("selective_forwarder.drops_one_in"),
-                        u64::from(drops_one_in),
-                        1,
-                        u64::from(u32::MAX),
-                    )?;
-                }
-                Attack::ClockOffset { days } => {
-                    check_range(
-                        &key("wrong_date.days"),
-                        days.unsigned_abs().into(),
-                        0,
-                        10_000,
-                    )?;
-                }
-                Attack::DuplicateIdentity { of } => {
-                    check_bot(&key("second_life.of"), of)?;
-                    if self.attack_of(of).is_some() {
-                        let reason = "the first life is honest".to_string();
-                        return Err(invalid(&key("second_life.of"), of, reason));
-                    }
-                }
-                Attack::Sybil { links } => {
-                    check_range(&key("sybil.links"), links.into(), 1, 1_000)?
-                }
-                _ => {}
-            }
-            if self.adversaries[..index]
-                .iter()
-                .any(|other| other.bot == adversary.bot)
-            {
-                let reason = "a bot tells one lie".to_string();
-                return Err(invalid(
-                    &format!("liars[{index}].bot"),
-                    adversary.bot,
-                    reason,
-                ));
-            }
-        }
-        if self.adversaries.len() == self.bots {
-            return Err(invalid(
-                "liars",
-                self.bots,
-                "at least one bot is honest, or nothing can be checked".to_string(),
-            ));
-        }
-        self.validate_schedule(&self.schedule)
-    }
-
-    /// Checks that all steps of `schedule` are valid for this scenario.
-    pub fn validate_schedule(&self, schedule: &Schedule) -> Result<(), ScenarioError> {
-        for (index, step) in schedule.steps.iter().enumerate() {
-            let key = |name: &str| format!("schedule[{index}].{name}");
-            if step.at_ms > Self::MAX_SECONDS * 1000 {
-                return Err(invalid(
-                    &key("at_ms"),
-                    step.at_ms,
-                    format!("allowed is 0 to {}", Self::MAX_SECONDS * 1000),
-                ));
-            }
-            if let Some(bot) = step.step.bots().into_iter().find(|bot| *bot >= self.bots) {
-                let reason = format!("allowed is 0 to {}", self.bots.saturating_sub(1));
-                return Err(invalid(&key("do.bot"), bot, reason));
-            }
-            let check_magnitude = |name: &str, value: i64, max: i64| {
-                let reason = format!("allowed is {} to {max}", if value < 0 { -max } else { 0 });
-                if value.unsigned_abs() <= max.unsigned_abs() {
-                    Ok(())
-                } else {
-                    Err(invalid(&key(name), value, reason))
-                }
-            };
-            let max_ms = (Self::MAX_SECONDS * 1000).cast_signed();
-            let signed = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
-            match &step.step {
-                ScheduleStep::JumpClock { ms, .. } => {
-                    check_magnitude("do.jump_clock.ms", *ms, max_ms)?
-                }
-                // A dead clock battery can set the clock back by decades.
-                ScheduleStep::SetClockOffset { ms, .. } => {
-                    check_magnitude("do.misdate.ms", *ms, 50 * max_ms)?
-                }
-                ScheduleStep::BreakLinks { percent } => {
-                    check_magnitude("do.break.percent", i64::from(*percent), 100)?
-                }
-                ScheduleStep::SetDrift { ppm, .. } => {
-                    check_magnitude("do.drift.ppm", i64::from(*ppm), 900_000)?
-                }
-                ScheduleStep::Pause { ms, .. } => {
-                    check_magnitude("do.pause.ms", signed(*ms), max_ms)?
-                }
-                ScheduleStep::FillDisk { ms, .. } => {
-                    check_magnitude("do.fill.ms", signed(*ms), max_ms)?
-                }
-                ScheduleStep::Put { bytes, .. } => check_magnitude(
-                    "do.put.bytes",
-                    signed(*bytes as u64),
-                    crate::protocol::data::MAX_VALUE_LEN as i64,
-                )?,
-                ScheduleStep::SetDiskLatency { ms } => {
-                    check_magnitude("do.disk.ms", signed(*ms), 60_000)?
-                }
-                ScheduleStep::Block { from, to } if from == to => {
-                    return Err(invalid(
-                        &key("do.block.to"),
-                        to,
-                        "a bot has no line to itself".to_string(),
-                    ));
-                }
-                ScheduleStep::Partition { partitions } => {
-                    let mut seen = alloc::collections::BTreeSet::new();
-                    if let Some(duplicate) =
-                        partitions.iter().flatten().find(|bot| !seen.insert(**bot))
-                    {
-                        return Err(invalid(
-                            &key("do.partition"),
-                            duplicate,
-                            "a bot is in one partition".to_string(),
-                        ));
-                    }
-                }
-                ScheduleStep::SetLatency { latency } => {
-                    validate_latency(&key("do.latency.line"), *latency)?
-                }
-                ScheduleStep::Publish { bytes, .. }
-                    if *bytes > crate::protocol::broadcast::MAX_POST_BODY =>
-                {
-                    let reason = format!(
-                        "allowed is 0 to {}",
-                        crate::protocol::broadcast::MAX_POST_BODY
-                    );
-                    return Err(invalid(&key("do.publish.bytes"), bytes, reason));
-                }
-                _ => {}
-            }
-        }
-        Ok(())
     }
 
     /// Generates the schedule for `seed`: the fixed steps, plus the random workload and faults.
@@ -662,9 +357,11 @@ impl Scenario {
         let honest: Vec<usize> = (0..self.bots)
             .filter(|bot| self.attack_of(*bot).is_none())
             .collect();
-        if let (Some(posts), false) = (self.posts, honest.is_empty()) {
+        if let Some(posts) = self.posts
+            && !honest.is_empty()
+        {
             for _ in 0..posts.count {
-                let bot = honest[usize::try_from(rng.below(honest.len() as u64)).unwrap_or(0)];
+                let bot = honest[random_index(rng, honest.len())];
                 schedule.push(
                     times.sample(rng),
                     ScheduleStep::Publish {
@@ -680,33 +377,29 @@ impl Scenario {
                 .steps
                 .retain(|step| step.step.bots().iter().all(|bot| honest.contains(bot)));
             for _ in 0..writes.count {
-                let bot = honest[usize::try_from(rng.below(honest.len() as u64)).unwrap_or(0)];
+                let bot = honest[random_index(rng, honest.len())];
                 let number = u32::try_from(rng.below(writes.keys.into())).unwrap_or(0);
                 let key = if rng.below(2) == 0 {
                     DataKey::PerAuthor(number)
                 } else {
                     DataKey::Shared(number)
                 };
-                let bytes = usize::try_from(rng.below(writes.bytes as u64 + 1)).unwrap_or(0);
-                let act = if rng.below(3) == 0 {
+                let bytes = random_index(rng, writes.bytes + 1);
+                let step = if rng.below(3) == 0 {
                     ScheduleStep::Delete { bot, key }
                 } else {
                     ScheduleStep::Put { bot, key, bytes }
                 };
-                schedule.push(times.sample(rng), act);
+                schedule.push(times.sample(rng), step);
             }
         }
-        if let (Some(chat), false) = (&self.chat, honest.is_empty()) {
+        if let Some(chat) = &self.chat
+            && !honest.is_empty()
+        {
             for _ in 0..chat.count {
-                let [bot, text] = [honest.len(), chat.texts.len()]
-                    .map(|of| usize::try_from(rng.below(of as u64)).unwrap_or(0));
-                schedule.push(
-                    times.sample(rng),
-                    ScheduleStep::SendText {
-                        bot: honest[bot],
-                        text: chat.texts[text].clone(),
-                    },
-                );
+                let bot = honest[random_index(rng, honest.len())];
+                let text = chat.texts[random_index(rng, chat.texts.len())].clone();
+                schedule.push(times.sample(rng), ScheduleStep::SendText { bot, text });
             }
         }
         // An equivocator attacks only when it publishes.
@@ -757,10 +450,8 @@ impl Scenario {
 
     /// Returns the number of bots that are members from the start.
     pub(super) fn founders(&self) -> usize {
-        self.bots
-            - self
-                .voting
-                .map_or(0, |voting| voting.applicants.min(self.bots))
+        let applicants = self.voting.map_or(0, |voting| voting.applicants);
+        self.bots.saturating_sub(applicants)
     }
 
     pub(super) fn attack_of(&self, bot: usize) -> Option<Attack> {
@@ -769,37 +460,4 @@ impl Scenario {
             .find(|adversary| adversary.bot == bot)
             .map(|adversary| adversary.attack)
     }
-}
-
-fn invalid(key: &str, value: impl ToString, reason: String) -> ScenarioError {
-    ScenarioError {
-        key: key.to_string(),
-        value: value.to_string(),
-        reason,
-    }
-}
-
-fn validate_latency(key: &str, latency: Latency) -> Result<(), ScenarioError> {
-    const MAX_MS: u64 = 600_000;
-    let (values, ordered) = match latency {
-        Latency::Fixed { ms } => ([ms, 0], true),
-        Latency::Uniform { min_ms, max_ms } => ([min_ms, max_ms], min_ms <= max_ms),
-        Latency::LongTail {
-            ms,
-            rare_ms,
-            one_in,
-        } => ([ms, rare_ms], one_in > 0),
-    };
-    if let Some(ms) = values.into_iter().find(|ms| *ms > MAX_MS) {
-        return Err(invalid(
-            key,
-            format!("{ms} ms"),
-            format!("allowed is at most {MAX_MS} ms"),
-        ));
-    }
-    if !ordered {
-        let reason = "min_ms is at most max_ms, and one_in at least 1".to_string();
-        return Err(invalid(key, format!("{latency:?}"), reason));
-    }
-    Ok(())
 }

@@ -9,10 +9,12 @@ use serde::{Deserialize, Serialize};
 use super::data_model::DataKey;
 use super::host::FaultPoint;
 use super::path::Latency;
+use super::random_index;
 use super::voting_model::VotingConfig;
 use crate::crypto::Random;
 
-const DAY_MS: u64 = 24 * 3_600_000;
+const HOUR_MS: u64 = 3_600_000;
+const DAY_MS: u64 = 24 * HOUR_MS;
 
 /// An operation or fault that a [`Schedule`] applies to the network.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -219,6 +221,7 @@ pub struct TimedStep {
 /// The number of faults of each kind to inject at random times. All default to 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
 pub struct Faults {
     /// Crashes at a random [`FaultPoint`], each followed by a restart within 30 seconds.
     pub crashes: u32,
@@ -274,15 +277,13 @@ impl StepTimes {
         activity_windows: Option<ActivityWindows>,
         rng: &mut Random,
     ) -> Self {
-        let ActivityWindows { count, seconds } = activity_windows.unwrap_or(ActivityWindows {
-            count: 0,
-            seconds: 0,
-        });
-        let mut activity_windows: Vec<u64> = (0..count).map(|_| rng.below(duration_ms)).collect();
-        activity_windows.sort_unstable();
+        let ActivityWindows { count, seconds } =
+            activity_windows.unwrap_or(ActivityWindows::new(0, 0));
+        let mut window_starts: Vec<u64> = (0..count).map(|_| rng.below(duration_ms)).collect();
+        window_starts.sort_unstable();
         Self {
             duration_ms,
-            window_starts: activity_windows,
+            window_starts,
             window_ms: seconds * 1000,
         }
     }
@@ -291,7 +292,7 @@ impl StepTimes {
         if self.window_starts.is_empty() {
             return rng.below(self.duration_ms);
         }
-        let window = usize::try_from(rng.below(self.window_starts.len() as u64)).unwrap_or(0);
+        let window = random_index(rng, self.window_starts.len());
         self.window_starts[window] + rng.below(self.window_ms)
     }
 
@@ -310,11 +311,20 @@ impl StepTimes {
 /// Suspended hosts generate no events, which makes it cheap to simulate months.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[non_exhaustive]
 pub struct ActivityWindows {
     /// Number of windows, placed at random.
     pub count: u32,
     /// Length of a window in seconds. Hosts are suspended this long after the last step.
     pub seconds: u64,
+}
+
+impl ActivityWindows {
+    /// Creates `count` windows of `seconds` seconds each.
+    #[must_use]
+    pub const fn new(count: u32, seconds: u64) -> Self {
+        Self { count, seconds }
+    }
 }
 
 /// The steps of one run in chronological order.
@@ -343,7 +353,7 @@ impl Schedule {
         times: &StepTimes,
         rng: &mut Random,
     ) {
-        let random_bot = |rng: &mut Random| usize::try_from(rng.below(bots as u64)).unwrap_or(0);
+        let random_bot = |rng: &mut Random| random_index(rng, bots);
         for _ in 0..faults.crashes {
             let (bot, at) = (random_bot(rng), times.sample(rng));
             let points = [
@@ -352,7 +362,7 @@ impl Schedule {
                 FaultPoint::AfterPersist,
                 FaultPoint::TornWrite,
             ];
-            let point = points[usize::try_from(rng.below(4)).unwrap_or(0)];
+            let point = points[random_index(rng, points.len())];
             self.push(at, ScheduleStep::Crash { bot, point });
             self.push(at + rng.below(30_000), ScheduleStep::Restart { bot });
         }
@@ -413,13 +423,8 @@ impl Schedule {
         if faults.permanent_crashes > 0 {
             let (mut alive, at) = ((0..bots).collect::<Vec<_>>(), times.sample(rng));
             for _ in 0..faults.permanent_crashes {
-                let index = rng.below(alive.len() as u64);
-                self.push(
-                    at,
-                    ScheduleStep::Kill {
-                        bot: alive.swap_remove(usize::try_from(index).unwrap_or(0)),
-                    },
-                );
+                let bot = alive.swap_remove(random_index(rng, alive.len()));
+                self.push(at, ScheduleStep::Kill { bot });
             }
         }
         for _ in 0..faults.rolling_restarts {
@@ -454,12 +459,12 @@ impl Schedule {
             );
         }
         for _ in 0..faults.temporary_clock_offsets {
-            let (bot, at, hours) = (random_bot(rng), times.sample(rng), 3_600_000);
-            let max = [hours / 2, 14 * hours, 20 * 365 * 24 * hours]
-                [usize::try_from(rng.below(3)).unwrap_or(0)];
+            let (bot, at) = (random_bot(rng), times.sample(rng));
+            let magnitudes = [HOUR_MS / 2, 14 * HOUR_MS, 20 * 365 * DAY_MS];
+            let max = magnitudes[random_index(rng, magnitudes.len())];
             let ms = rng.below(max).cast_signed();
             // Offsets of years model a dead clock battery, which only sets a clock back.
-            let is_behind = max > 14 * hours || rng.below(2) == 0;
+            let is_behind = max > 14 * HOUR_MS || rng.below(2) == 0;
             self.push(
                 at,
                 ScheduleStep::SetClockOffset {
@@ -529,20 +534,17 @@ impl Schedule {
         rng: &mut Random,
     ) {
         let mut alive = honest.to_vec();
-        let random_index = |alive: &[usize], rng: &mut Random| {
-            usize::try_from(rng.below(alive.len() as u64)).unwrap_or(0)
-        };
         for (number, bot) in applicants.enumerate() {
             let at = times.sample(rng);
             if number < voting.lost_keys && alive.len() > 1 {
-                let lost = alive.swap_remove(random_index(&alive, rng));
+                let lost = alive.swap_remove(random_index(rng, alive.len()));
                 self.push(at, ScheduleStep::Kill { bot: lost });
                 self.push(at + rng.below(300_000), ScheduleStep::Remove { bot: lost });
             }
             self.push(at + rng.below(300_000), ScheduleStep::Invite { bot });
         }
         for _ in 0..voting.removals {
-            let (bot, at) = (alive[random_index(&alive, rng)], times.sample(rng));
+            let (bot, at) = (alive[random_index(rng, alive.len())], times.sample(rng));
             self.push(at, ScheduleStep::Remove { bot });
             let back_at = at + rng.below(28 * DAY_MS);
             self.push(
@@ -558,7 +560,7 @@ impl Schedule {
     /// Isolating Failure-Inducing Input", 2002), and then rounds the times. `fails` is called at
     /// most `max_runs` times.
     #[must_use]
-    pub fn shrink(&self, max_runs: usize, mut fails: impl FnMut(&Self) -> bool) -> Self {
+    pub(super) fn shrink(&self, max_runs: usize, mut fails: impl FnMut(&Self) -> bool) -> Self {
         let (mut best, mut runs_left) = (self.clone(), max_runs);
         let mut still_fails = |candidate: &Self, runs_left: &mut usize| {
             *runs_left = runs_left.saturating_sub(1);
@@ -622,9 +624,9 @@ mod tests {
             runs += 1;
             contains(schedule, 17) && contains(schedule, 83)
         });
-        let bytes: Vec<u64> = small.steps.iter().map(|step| step.at_ms).collect();
+        let times: Vec<u64> = small.steps.iter().map(|step| step.at_ms).collect();
         assert_eq!(
-            (small.steps.len(), bytes),
+            (small.steps.len(), times),
             (2, [0, 10_000].into()),
             "{small:?}"
         );
@@ -669,9 +671,9 @@ mod tests {
                 .flat_map(|step| step.step.bots())
                 .all(|bot| bot < 5)
         );
-        let text = serde_json::to_string(&generate(1)).expect("plain data");
+        let text = serde_json::to_string(&generate(1)).expect("schedule serialises");
         assert_eq!(
-            serde_json::from_str::<Schedule>(&text).expect("its own text"),
+            serde_json::from_str::<Schedule>(&text).expect("schedule round-trips"),
             generate(1)
         );
     }

@@ -13,7 +13,7 @@ use super::scenario::Scenario;
 use super::schedule::{Schedule, ScheduleStep};
 
 /// Maximum number of runs spent on shrinking one schedule.
-const MAX_SHRINK_RUNS: usize = 300;
+pub(super) const MAX_SHRINK_RUNS: usize = 300;
 
 /// A failing run found by [`Scenario::test_app`], with its shrunk schedule.
 ///
@@ -42,13 +42,13 @@ impl fmt::Display for Counterexample {
         } = self;
         write!(
             f,
-            "seed {seed}: {failure}\nthe shortest schedule found, {} of {original_steps} steps:",
+            "seed {seed}: {failure}\nschedule shrunk from {original_steps} to {} steps:",
             schedule.steps.len()
         )?;
-        schedule
-            .steps
-            .iter()
-            .try_for_each(|step| write!(f, "\n  {:>6} ms  {:?}", step.at_ms, step.step))
+        for timed in &schedule.steps {
+            write!(f, "\n  {:>6} ms  {:?}", timed.at_ms, timed.step)?;
+        }
+        Ok(())
     }
 }
 
@@ -86,17 +86,17 @@ impl Scenario {
         factory: impl Fn(Option<&A>) -> A + Send + Sync + 'static,
         property: impl Fn(&mut Network) -> Result<(), String>,
     ) -> Result<(), Counterexample> {
-        self.validate()
-            .unwrap_or_else(|error| panic!("the scenario makes no sense: {error}"));
+        if let Err(error) = self.validate() {
+            panic!("invalid scenario: {error}");
+        }
         let factory = app_factory(factory);
         let find_failure = |seed, schedule: &Schedule| -> Option<(Option<Invariant>, String)> {
             let run = self.run_schedule(seed, schedule, |net| {
                 net.app_factory = Some(Arc::clone(&factory))
             });
-            let mut run =
-                run.unwrap_or_else(|error| panic!("the scenario makes no sense: {error}"));
+            let mut run = run.unwrap_or_else(|error| panic!("invalid scenario: {error}"));
             match run.violations.first() {
-                Some(failure) => Some((Some(failure.invariant), failure.to_string())),
+                Some(violation) => Some((Some(violation.invariant), violation.to_string())),
                 // The property may call into the applications, which may panic.
                 None => match catch_panic(|| property(&mut run.net)) {
                     Ok(result) => result.err().map(|text| (None, text)),
@@ -118,8 +118,13 @@ impl Scenario {
             };
             let original_steps = schedule.steps.len();
             let schedule = schedule.shrink(MAX_SHRINK_RUNS, |candidate| {
-                let same = find_failure(seed, candidate).filter(|(other, _)| *other == kind);
-                same.map(|(_, text)| failure = text).is_some()
+                match find_failure(seed, candidate) {
+                    Some((other, message)) if other == kind => {
+                        failure = message;
+                        true
+                    }
+                    _ => false,
+                }
             });
             return Err(Counterexample {
                 seed,
@@ -139,7 +144,7 @@ mod tests {
     use super::*;
     use crate::node::Node;
     use crate::protocol::data::{MergePolicy, Namespaces, Quota};
-    use crate::sim::{ChatWorkload, Faults};
+    use crate::sim::ChatWorkload;
     use crate::time::{Instant, UnixMillis};
 
     /// Acknowledges a write before it is durable.
@@ -147,27 +152,22 @@ mod tests {
 
     impl App for EarlyAckApp {
         fn handle_text(&mut self, node: &mut Node, now: Instant, key: &str) -> Option<String> {
-            node.put(now, "facts", key, "so it is", None).ok()?;
+            node.put(now, "facts", key, "value", None).ok()?;
             Some(key.into())
         }
     }
 
     fn chat_scenario() -> Scenario {
-        let mut chat_scenario = Scenario::new(4);
+        let mut scenario = Scenario::new(4);
         let facts =
             Namespaces::default().declare("facts", MergePolicy::LastWriterWins, Quota::default());
-        chat_scenario.namespaces = Some(facts.expect("a good name"));
-        chat_scenario.chat = Some(ChatWorkload {
-            count: 20,
-            texts: (0..20).map(|n| format!("key{n}")).collect(),
-        });
-        chat_scenario.faults = Faults {
-            crashes: 10,
-            partitions: 2,
-            ..Faults::default()
-        };
-        (chat_scenario.posts, chat_scenario.settle_seconds) = (None, 120);
-        chat_scenario
+        scenario.namespaces = Some(facts.expect("valid namespace"));
+        scenario.chat = Some(ChatWorkload::new(20, (0..20).map(|n| format!("key{n}"))));
+        scenario.faults.crashes = 10;
+        scenario.faults.partitions = 2;
+        scenario.posts = None;
+        scenario.settle_seconds = 120;
+        scenario
     }
 
     #[test]
@@ -192,7 +192,7 @@ mod tests {
             },
         );
         let counterexample =
-            counterexample.expect_err("a crash comes between the promise and the disk");
+            counterexample.expect_err("some seed crashes a bot before its write is durable");
         let steps: Vec<&ScheduleStep> = counterexample
             .schedule
             .steps
@@ -208,9 +208,7 @@ mod tests {
             "{counterexample}"
         );
         assert!(
-            counterexample
-                .to_string()
-                .contains("the shortest schedule found, 2 of "),
+            counterexample.to_string().contains(" to 2 steps:"),
             "{counterexample}"
         );
     }
@@ -230,7 +228,7 @@ mod tests {
     fn app_panic_yields_counterexample() {
         let counterexample = chat_scenario()
             .test_app([1], |_| PanickingApp(0), |_| Ok(()))
-            .expect_err("there are 20 texts for 4 bots");
+            .expect_err("some bot receives three of the 20 messages");
         assert!(
             counterexample.failure.contains("one text too many")
                 && counterexample.schedule.steps.len() == 3,

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::invariants::{Invariant, Violation};
-use super::network::{BotRef, Network};
+use super::network::{BotRef, Network, SIM_LABEL};
 use crate::crypto::CryptoProvider;
 use crate::identity::{BotId, Identity};
 use crate::node::{Event, Node};
@@ -30,6 +30,7 @@ const INVITATION_LIFETIME: Duration = Duration::from_secs(3600);
 /// Join/leave voting in a [`Scenario`](super::Scenario), in place of a static member list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[non_exhaustive]
 pub struct VotingConfig {
     /// Voting period of a proposal in seconds.
     pub window_seconds: u64,
@@ -46,13 +47,24 @@ pub struct VotingConfig {
 }
 
 impl VotingConfig {
+    /// Creates a configuration with the given voting period and no membership changes.
+    #[must_use]
+    pub const fn new(window_seconds: u64) -> Self {
+        Self {
+            window_seconds,
+            applicants: 0,
+            lost_keys: 0,
+            removals: 0,
+        }
+    }
+
     /// Returns the genesis, signed by all founders.
     pub(super) fn genesis(&self, founders: &[Identity], crypto: &dyn CryptoProvider) -> Genesis {
         let params = Founding {
             rules: Rules::preset(Preset::Village)
                 .with_vote_window(Duration::from_secs(self.window_seconds)),
             nonce: [0; 16],
-            text: Bytes::from_static(b"lab"),
+            text: Bytes::from_static(SIM_LABEL.as_bytes()),
             founders: founders.iter().map(Identity::id).collect(),
         };
         let signatures: Vec<_> = founders
@@ -191,9 +203,9 @@ impl VotingModel {
             .chain(&self.applicants)
             .copied()
             .collect();
-        returning
-            .into_iter()
-            .for_each(|bot| self.request_admission(bot));
+        for bot in returning {
+            self.request_admission(bot);
+        }
     }
 
     /// Casts votes on open proposals, proposes pending removals, and checks new blocks.
@@ -213,7 +225,7 @@ impl VotingModel {
                 }
             }
         }
-        // Proposing one's own removal would leave without a vote, so pick another proposer.
+        // A proposal to remove oneself takes effect without a vote, so pick another proposer.
         if let Some(first) = members.iter().find(|bot| !self.to_remove.contains(&bot.0)) {
             self.propose_removal(net, *first);
         }
@@ -288,7 +300,7 @@ impl VotingModel {
                             net,
                             Invariant::MembershipIsVoted,
                             bot,
-                            format!("{key:?} is out, and no owner wanted that"),
+                            format!("{key:?} was removed against the owners' votes"),
                         );
                     }
                 }
@@ -296,7 +308,9 @@ impl VotingModel {
         }
         self.unproven_removals.retain(|(proposal, key)| {
             let mut proofs = ledgers().filter_map(|(_, ledger)| ledger.explain(proposal));
-            !proofs.any(|(_, why)| why.ask == Ask::Remove(*key) && why.tally.yes > why.tally.no)
+            !proofs.any(|(_, proof)| {
+                proof.ask == Ask::Remove(*key) && proof.tally.yes > proof.tally.no
+            })
         });
     }
 
@@ -373,7 +387,7 @@ impl VotingModel {
                     net,
                     Invariant::MembershipIsVoted,
                     *bot,
-                    "it never came in".into(),
+                    "the bot never joined".into(),
                 );
                 continue;
             };
@@ -383,7 +397,10 @@ impl VotingModel {
                     net,
                     Invariant::LedgerProgress,
                     *bot,
-                    format!("the last question is open: {:?}", ledger.questions()),
+                    format!(
+                        "the final amendment was not adopted; open proposals: {:?}",
+                        ledger.questions()
+                    ),
                 );
             }
             for other in honest
@@ -394,7 +411,7 @@ impl VotingModel {
                     net,
                     Invariant::MembershipIsVoted,
                     *bot,
-                    format!("bot {} is no member", other.0),
+                    format!("bot {} is not in the member list", other.0),
                 );
             }
             for gone in dead
@@ -414,7 +431,7 @@ impl VotingModel {
                 net,
                 Invariant::MembershipIsVoted,
                 BotRef(0),
-                format!("nobody can prove {proposal:?}, which put {key:?} out"),
+                format!("no member has a proof of proposal {proposal:?}, which removed {key:?}"),
             );
         }
     }
@@ -434,14 +451,14 @@ impl VotingModel {
                     net,
                     Invariant::LedgerProgress,
                     bot,
-                    "it knows two stories".to_string(),
+                    "the ledger forked".to_string(),
                 ),
                 LedgerEvent::Contradicted(author) if is_honest(author) => {
                     self.report(
                         net,
                         Invariant::MembershipIsVoted,
                         bot,
-                        format!("{author:?}, which is honest, contradicts itself"),
+                        format!("honest bot {author:?} equivocated"),
                     );
                 }
                 _ => {}

@@ -1,85 +1,82 @@
-//! A bot that learns facts, tested under crashes and partitions.
+//! How to test an application in the simulator: a factoid bot under crashes and partitions.
 
-use interbot::protocol::data::{MergePolicy, Quota, Value};
-use interbot::sim::{App, ChatWorkload, Counterexample, Faults, Network, Scenario};
-use interbot::{Instant, Namespaces, Node, UnixMillis};
+use interbot::protocol::data::Value;
+use interbot::sim::{App, ChatWorkload, Network, Scenario};
+use interbot::{Instant, MergePolicy, Namespaces, Node, Quota, UnixMillis};
 
-/// Learns from "learn tea = hot", and answers "what tea".
+/// Stores a fact on `learn tea = hot`, and replies with it on `what tea`.
 #[derive(Default)]
 struct Factoids {
-    /// Keys of facts that a power cut could still take away.
+    /// Keys that were written but are not durable yet.
     unconfirmed: Vec<String>,
 }
 
 impl App for Factoids {
     fn handle_text(&mut self, node: &mut Node, now: Instant, text: &str) -> Option<String> {
         if let Some(key) = text.strip_prefix("what ") {
-            let Value::Inline(fact) = node.data()?.get(UnixMillis(0), "facts", None, key)?.value
-            else {
-                return None;
-            };
-            return Some(String::from_utf8_lossy(&fact).into());
+            return lookup(node, key);
         }
         let (key, fact) = text.strip_prefix("learn ")?.split_once(" = ")?;
         if let Err(error) = node.put(now, "facts", key, fact.to_owned(), None) {
             return Some(error.to_string());
         }
-        self.unconfirmed.push(key.into());
+        // Do not confirm yet: a crash could still lose the write.
+        self.unconfirmed.push(key.to_owned());
         None
     }
 
     fn handle_durable(&mut self, _: &mut Node, _: Instant) -> Option<String> {
-        let learned = std::mem::take(&mut self.unconfirmed);
-        (!learned.is_empty()).then(|| format!("learned {}", learned.join(" ")))
+        if self.unconfirmed.is_empty() {
+            return None;
+        }
+        let keys = std::mem::take(&mut self.unconfirmed);
+        Some(format!("learned {}", keys.join(" ")))
     }
 }
 
-/// What one bot said that it learned, every bot knows in the end.
+fn lookup(node: &Node, key: &str) -> Option<String> {
+    // The time only matters for entries that expire, and these facts do not.
+    let entry = node.data()?.get(UnixMillis(0), "facts", None, key)?;
+    let Value::Inline(fact) = entry.value else {
+        return None;
+    };
+    Some(String::from_utf8_lossy(&fact).into_owned())
+}
+
+/// Checks that every bot can recall each fact that any bot confirmed.
 fn confirmed_facts_reach_all_bots(net: &mut Network) -> Result<(), String> {
-    let bots: Vec<_> = net.bots().collect();
-    let replies: Vec<String> = bots
-        .iter()
-        .flat_map(|bot| net.replies(*bot))
-        .map(|(_, text)| text.clone())
+    let confirmed: Vec<String> = net
+        .bots()
+        .flat_map(|bot| net.replies(bot))
+        .filter_map(|(_, reply)| reply.strip_prefix("learned "))
+        .flat_map(|keys| keys.split(' ').map(String::from))
         .collect();
-    for key in replies
-        .iter()
-        .filter_map(|text| text.strip_prefix("learned "))
-        .flat_map(|keys| keys.split(' '))
-    {
-        if let Some(bot) = bots
-            .iter()
-            .find(|bot| net.send_text(**bot, &format!("what {key}")).is_none())
-        {
-            return Err(format!(
-                "{key} was learned, and bot {} does not know it",
-                bot.index()
-            ));
+    for key in confirmed {
+        for bot in net.bots() {
+            if net.send_text(bot, &format!("what {key}")).is_none() {
+                return Err(format!("bot {} lacks confirmed fact {key}", bot.index()));
+            }
         }
     }
     Ok(())
 }
 
 #[test]
-fn confirmed_facts_survive_crashes_and_partitions() -> Result<(), Counterexample> {
+fn confirmed_facts_survive_crashes_and_partitions() -> Result<(), Box<dyn std::error::Error>> {
+    let policy = MergePolicy::LastWriterWins;
+    let messages = (0..20).map(|n| format!("learn key{n} = {n}"));
+
     let mut scenario = Scenario::new(5);
-    scenario.namespaces = Some(
-        Namespaces::default()
-            .declare("facts", MergePolicy::LastWriterWins, Quota::default())
-            .expect("a good name"),
-    );
-    scenario.chat = Some(ChatWorkload {
-        count: 20,
-        texts: (0..20).map(|n| format!("learn key{n} = {n}")).collect(),
-    });
-    scenario.faults = Faults {
-        crashes: 10,
-        partitions: 3,
-        ..Faults::default()
-    };
+    scenario.namespaces = Some(Namespaces::default().declare("facts", policy, Quota::default())?);
+    scenario.chat = Some(ChatWorkload::new(20, messages));
+    scenario.faults.crashes = 10;
+    scenario.faults.partitions = 3;
+
+    let seeds = 1..=20;
     scenario.test_app(
-        1..=20,
+        seeds,
         |_| Factoids::default(),
         confirmed_facts_reach_all_bots,
-    )
+    )?;
+    Ok(())
 }

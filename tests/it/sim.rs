@@ -1,4 +1,4 @@
-//! The laboratory itself: that faults strike where they are said to, that liars lie, and that checks can fail.
+//! Tests of the simulator: fault injection, adversaries, invariants and scenario validation.
 
 #[path = "../../examples/simulator/json.rs"]
 pub(crate) mod json;
@@ -11,7 +11,7 @@ use interbot::node::RestoreError;
 use interbot::protocol::data::{MergePolicy, Quota};
 use interbot::protocol::link::{PeerError, Side};
 use interbot::sim::{
-    AdversarySpec, Attack, BotRef, FaultPoint, Faults, InsecureCrypto, Invariant, Latency, Network,
+    AdversarySpec, Attack, BotRef, FaultPoint, InsecureCrypto, Invariant, Latency, Network,
     PathConfig, PostWorkload, RestartOutcome, RunReport, Scenario, Schedule, ScheduleStep,
     SimTopology, TimedStep, VotingConfig,
 };
@@ -25,13 +25,13 @@ const SECOND: Duration = Duration::from_secs(1);
 
 fn config(count: usize) -> Config {
     Config::new(
-        CommunityId::from_name("lab"),
+        CommunityId::from_name("test"),
         (0..count).map(|index| Network::identity_of(index).id()),
         Network::START_TIME,
     )
 }
 
-/// A star whose hub is the first bot; the last one lies.
+/// Builds a star around bot 0 in which the last bot is an adversary.
 fn star(seed: u64, count: usize, attack: Attack) -> (Network, Vec<BotRef>) {
     let mut net = Network::new(seed);
     let mut bots: Vec<BotRef> = (1..count).map(|_| net.add_bot(config(count))).collect();
@@ -53,7 +53,7 @@ fn close_reasons(net: &Network, bot: BotRef) -> Vec<CloseReason> {
 
 fn pair(seed: u64) -> (Network, Vec<BotRef>) {
     let mut net = Network::new(seed);
-    let bots = net.add_members("lab", 2);
+    let bots = net.add_members("test", 2);
     net.dial(bots[1], bots[0]);
     net.run_for(5 * SECOND);
     (net, bots)
@@ -63,12 +63,12 @@ fn pair(seed: u64) -> (Network, Vec<BotRef>) {
 fn crash_happens_at_fault_point() {
     for (point, next) in [
         (FaultPoint::Now, 2),
-        // The first post never was durable, so its number is free again, and nobody else has it.
+        // The lost post was never durable or sent, so its sequence number is reused.
         (FaultPoint::BeforePersist, 2),
         (FaultPoint::AfterPersist, 3),
     ] {
         let (mut net, bots) = pair(1);
-        net.publish(bots[1], b"first").expect("nothing is busy");
+        net.publish(bots[1], b"first").expect("publish succeeds");
         net.run_for(SECOND);
         net.crash_at(bots[1], point);
         if point != FaultPoint::Now {
@@ -79,8 +79,8 @@ fn crash_happens_at_fault_point() {
         assert_eq!(net.restart(bots[1]), RestartOutcome::Restored);
         net.dial(bots[1], bots[0]);
         net.run_for(30 * SECOND);
-        let id = net.publish(bots[1], b"after").expect("nothing is busy");
-        // The others wait for a post that never left.
+        let id = net.publish(bots[1], b"after").expect("publish succeeds");
+        // Allow for the reorder timeout, because the receiver waits for the lost post.
         net.run_for(5 * SECOND);
         assert_eq!(id.seq, next, "{point:?}");
         let bodies: Vec<_> = net.posts(bots[0]).iter().map(|post| post.body()).collect();
@@ -91,10 +91,10 @@ fn crash_happens_at_fault_point() {
 #[test]
 fn torn_write_is_detected_and_starts_new_post_stream() {
     let (mut net, bots) = pair(2);
-    let before = net.publish(bots[1], b"first").expect("nothing is busy");
+    let before = net.publish(bots[1], b"first").expect("publish succeeds");
     net.run_for(SECOND);
     net.crash_at(bots[1], FaultPoint::TornWrite);
-    net.publish(bots[1], b"lost").expect("nothing is busy");
+    net.publish(bots[1], b"lost").expect("publish succeeds");
     net.run_for(SECOND);
     assert_eq!(
         net.restart(bots[1]),
@@ -102,18 +102,18 @@ fn torn_write_is_detected_and_starts_new_post_stream() {
     );
     net.dial(bots[1], bots[0]);
     net.run_for(30 * SECOND);
-    let after = net.publish(bots[1], b"after").expect("nothing is busy");
+    let after = net.publish(bots[1], b"after").expect("publish succeeds");
     net.run_for(SECOND);
     assert!(after.incarnation != before.incarnation && after.seq == 1);
     assert_eq!(net.posts(bots[0]).len(), 2);
 }
 
-/// Two who share `facts`, where the newest word holds.
+/// Builds two linked bots that replicate the last-writer-wins namespace `facts`.
 fn replicating_pair(seed: u64) -> (Network, Vec<BotRef>) {
     let mut net = Network::new(seed);
     let facts = Namespaces::default()
         .declare("facts", MergePolicy::LastWriterWins, Quota::default())
-        .expect("a good name");
+        .expect("valid namespace");
     let config = config(2).with_namespaces(facts);
     let bots = vec![net.add_bot(config.clone()), net.add_bot(config)];
     net.dial(bots[1], bots[0]);
@@ -123,13 +123,13 @@ fn replicating_pair(seed: u64) -> (Network, Vec<BotRef>) {
 
 fn put(net: &mut Network, bot: BotRef, key: &str) {
     net.with_node(bot, |node, now| node.put(now, "facts", key, "text", None))
-        .expect("there is room");
+        .expect("put succeeds");
 }
 
 fn entries(net: &Network, bot: BotRef) -> usize {
     net.node(bot)
         .data()
-        .expect("it shares data")
+        .expect("replication is enabled")
         .list(UnixMillis(0), "facts")
         .count()
 }
@@ -160,7 +160,7 @@ fn wall_clock_is_set_on_restart_and_resume() {
     assert_eq!(
         entries(&net, bots[1]),
         1,
-        "a day's time that lies ahead would have to wait"
+        "with a stale wall clock the entry would be deferred"
     );
     net.set_clock_offset(bots[1], -3_600_000);
     net.pause(bots[1], 10 * SECOND);
@@ -175,8 +175,8 @@ fn wall_clock_is_set_on_restart_and_resume() {
 fn blocked_direction_delivers_after_unblock() {
     let (mut net, bots) = pair(3);
     net.set_blocked(bots[0], bots[1], true);
-    net.publish(bots[0], b"waits").expect("nothing is busy");
-    net.publish(bots[1], b"goes").expect("nothing is busy");
+    net.publish(bots[0], b"waits").expect("publish succeeds");
+    net.publish(bots[1], b"goes").expect("publish succeeds");
     net.run_for(SECOND);
     assert_eq!((net.posts(bots[0]).len(), net.posts(bots[1]).len()), (1, 0));
     net.set_blocked(bots[0], bots[1], false);
@@ -189,7 +189,8 @@ fn blocked_direction_delivers_after_unblock() {
 fn paused_host_keeps_links_only_after_short_pause() {
     let (mut net, bots) = pair(4);
     net.pause(bots[1], 20 * SECOND);
-    net.publish(bots[0], b"meanwhile").expect("nothing is busy");
+    net.publish(bots[0], b"meanwhile")
+        .expect("publish succeeds");
     net.run_for(19 * SECOND);
     assert_eq!(net.posts(bots[1]), []);
     net.run_for(2 * SECOND);
@@ -204,7 +205,11 @@ fn paused_host_keeps_links_only_after_short_pause() {
         close_reasons(&net, bots[0]),
         [PeerError::IdleTimeout.into()]
     );
-    assert_eq!(net.peers(bots[0]), [net.id(bots[1])], "and it comes back");
+    assert_eq!(
+        net.peers(bots[0]),
+        [net.id(bots[1])],
+        "the link must be restored"
+    );
 }
 
 #[test]
@@ -221,10 +226,10 @@ fn links_recover_from_clock_jumps_and_drift() {
     net.run_for(3600 * SECOND);
     assert_eq!(net.peers(bots[0]), [net.id(bots[1])]);
     net.publish(bots[0], b"still here")
-        .expect("nothing is busy");
+        .expect("publish succeeds");
     net.run_for(SECOND);
     assert_eq!(net.posts(bots[1]).len(), 1);
-    // An hour back, and the deadlines lie an hour ahead: the link may go quiet for so long, but not for ever.
+    // A backward step of an hour delays the timers by as much, so the link may time out.
     assert!(
         close_reasons(&net, bots[1]).len() <= 2,
         "{:?}",
@@ -235,14 +240,13 @@ fn links_recover_from_clock_jumps_and_drift() {
 #[test]
 fn bandwidth_limit_delays_delivery() {
     let mut net = Network::new(6);
-    net.set_default_path(PathConfig {
-        bytes_per_second: Some(1_000),
-        ..PathConfig::default()
-    });
-    let bots = net.add_members("lab", 2);
+    let mut path = PathConfig::default();
+    path.bytes_per_second = Some(1_000);
+    net.set_default_path(path);
+    let bots = net.add_members("test", 2);
     net.dial(bots[1], bots[0]);
     net.run_for(10 * SECOND);
-    net.publish(bots[1], &[7; 5_000]).expect("nothing is busy");
+    net.publish(bots[1], &[7; 5_000]).expect("publish succeeds");
     net.run_for(4 * SECOND);
     assert_eq!(net.posts(bots[0]), []);
     net.run_for(2 * SECOND);
@@ -254,8 +258,7 @@ fn equivocated_post_is_delivered_once_per_bot() {
     let (mut net, bots) = star(7, 4, Attack::Equivocator);
     net.dial(bots[3], bots[1]);
     net.run_for(5 * SECOND);
-    net.publish(bots[3], b"story")
-        .expect("a liar is never busy");
+    net.publish(bots[3], b"original").expect("publish succeeds");
     net.run_for(SECOND);
     let versions: BTreeSet<_> = bots[..3]
         .iter()
@@ -299,7 +302,7 @@ fn replayer_and_fast_clock_do_not_affect_honest_bots() {
     for attack in [Attack::Replayer, Attack::FastClock] {
         let (mut net, bots) = star(10, 4, attack);
         for n in 0..10u8 {
-            net.publish(bots[1], &[n]).expect("nothing is busy");
+            net.publish(bots[1], &[n]).expect("publish succeeds");
             net.run_for(SECOND);
         }
         net.run_for(20 * SECOND);
@@ -311,11 +314,11 @@ fn replayer_and_fast_clock_do_not_affect_honest_bots() {
         match attack {
             Attack::Replayer => assert!(
                 net.node(bots[0]).stats().broadcast.duplicates > 1_000,
-                "it tried"
+                "the adversary must have replayed posts"
             ),
             _ => assert!(
                 close_reasons(&net, bots[0]).len() > 2,
-                "it gave up again and again"
+                "the adversary must have timed out repeatedly"
             ),
         }
         assert!(net.peers(bots[0]).contains(&net.id(bots[1])));
@@ -331,11 +334,10 @@ fn selective_forwarder_drops_relayed_posts() {
     net.dial(first, middle);
     net.dial(last, middle);
     net.run_for(5 * SECOND);
-    net.publish(first, b"dropped").expect("nothing is busy");
+    net.publish(first, b"dropped").expect("publish succeeds");
     net.run_for(SECOND);
     assert_eq!(net.posts(last), []);
-    net.publish(middle, b"its own")
-        .expect("a liar is never busy");
+    net.publish(middle, b"its own").expect("publish succeeds");
     net.run_for(SECOND);
     assert_eq!(net.posts(last).len(), 1);
 }
@@ -361,7 +363,7 @@ fn flooder_is_rate_limited() {
     net.dial(bots[1], bots[0]);
     net.dial(bots[2], bots[0]);
     net.run_for(65 * SECOND);
-    net.publish(bots[1], b"mine").expect("nothing is busy");
+    net.publish(bots[1], b"mine").expect("publish succeeds");
     net.run_for(SECOND);
     let posts = net.posts(bots[0]);
     assert!(posts.iter().any(|post| post.id().author == net.id(bots[1])));
@@ -373,7 +375,7 @@ fn flooder_is_rate_limited() {
 fn scripted_adversary_sends_arbitrary_record() {
     let (mut net, bots) = star(13, 3, Attack::Scripted);
     let sent = net.with_adversary(bots[2], |adversary, now| {
-        let (link, _) = adversary.links().next().expect("a link");
+        let (link, _) = adversary.links().next().expect("an open link");
         adversary.send_record(now, link, &[99, 1, 2, 3])
     });
     assert!(sent);
@@ -381,13 +383,13 @@ fn scripted_adversary_sends_arbitrary_record() {
     assert_eq!(close_reasons(&net, bots[0]), [PeerError::BadFrame.into()]);
 }
 
-/// What a post looks like on a link, under another author's name.
+/// Returns the wire encoding of `post` with its author replaced.
 fn forged(post: &interbot::protocol::broadcast::Post, author: BotId) -> Vec<u8> {
     let (mut bytes, adversary) = (post.message().to_vec(), post.id().author);
     let index = bytes
         .windows(32)
         .position(|part| part == adversary.as_bytes())
-        .expect("the name of its author");
+        .expect("the post contains its author's id");
     bytes[index..index + 32].copy_from_slice(author.as_bytes());
     bytes
 }
@@ -395,19 +397,27 @@ fn forged(post: &interbot::protocol::broadcast::Post, author: BotId) -> Vec<u8> 
 #[test]
 fn forged_post_closes_link_and_does_not_consume_post_id() {
     let (mut net, bots) = star(14, 4, Attack::Scripted);
-    // In the name of each of the others that are linked there.
+    // Impersonate each of the hub's other peers.
     for author in [bots[1], bots[2]] {
         let author = net.id(author);
         let sent = net.with_adversary(bots[3], |adversary, now| {
             let forged = forged(&adversary.sign(b"not mine", false), author);
-            let (link, _) = adversary.links().next().expect("a link");
+            let (link, _) = adversary.links().next().expect("an open link");
             adversary.send_raw(now, link, &forged)
         });
         assert!(sent);
         net.run_for(10 * SECOND);
-        assert_eq!(net.peers(bots[3]), [], "it is left alone for a while");
+        assert_eq!(
+            net.peers(bots[3]),
+            [],
+            "the forger must be refused at first"
+        );
         net.run_for(1_500 * SECOND);
-        assert_eq!(net.peers(bots[3]), [net.id(bots[0])], "it comes back");
+        assert_eq!(
+            net.peers(bots[3]),
+            [net.id(bots[0])],
+            "the forger must be accepted again later"
+        );
     }
     let forgeries = |net: &Network| {
         close_reasons(net, bots[0])
@@ -416,25 +426,28 @@ fn forged_post_closes_link_and_does_not_consume_post_id() {
             .count()
     };
     assert_eq!(forgeries(&net), 2);
-    // A real post, altered on its way, before the others have it.
-    net.publish(bots[1], b"first").expect("nothing is busy");
+    // Forge the id of a real post that has not reached the hub yet.
+    net.publish(bots[1], b"first").expect("publish succeeds");
     net.run_for(SECOND);
     let first = net.posts(bots[2])[0].id();
     net.set_reads_paused(bots[0], bots[1], true);
     net.publish(bots[1], b"a real post")
-        .expect("nothing is busy");
+        .expect("publish succeeds");
     net.run_for(SECOND);
-    let received = net.posts(bots[3]).pop().expect("the first");
+    let received = net
+        .posts(bots[3])
+        .pop()
+        .expect("the first post was delivered");
     assert_eq!(received.id(), first);
     let mut bytes = received.message().to_vec();
-    // Its number is the second now, and its text another.
+    // Give the first post the sequence number of the second.
     let offset = bytes
         .windows(8)
         .position(|part| part == first.seq.to_be_bytes())
-        .expect("its number");
+        .expect("the post contains its sequence number");
     bytes[offset + 7] += 1;
     let sent = net.with_adversary(bots[3], |adversary, now| {
-        let (link, _) = adversary.links().next().expect("a link");
+        let (link, _) = adversary.links().next().expect("an open link");
         adversary.send_raw(now, link, &bytes)
     });
     assert!(sent);
@@ -454,13 +467,13 @@ fn forged_post_closes_link_and_does_not_consume_post_id() {
     assert_eq!(
         close_reasons(&net, bots[2]),
         [],
-        "nobody passes a forgery on"
+        "the hub must not forward forged posts"
     );
 }
 
 #[test]
 fn non_member_is_refused_and_its_posts_are_dropped() {
-    // Three members; the last of them, a liar, lets the stranger in.
+    // The third of three members is Byzantine, and accepts a link from a non-member.
     let mut net = Network::new(15);
     let honest = [net.add_bot(config(3)), net.add_bot(config(3))];
     let byzantine = net.add_adversary(config(4), Attack::Scripted);
@@ -473,7 +486,7 @@ fn non_member_is_refused_and_its_posts_are_dropped() {
     assert_eq!(
         close_reasons(&net, honest[0]),
         [CloseReason::Local(CloseCode::UnknownMember); 3],
-        "it tries every 5 s"
+        "the non-member redials every 5 s"
     );
     assert_eq!(
         (net.peers(non_member), net.peers(honest[0]).len()),
@@ -485,14 +498,14 @@ fn non_member_is_refused_and_its_posts_are_dropped() {
     };
     assert_eq!(close_reasons(&net, non_member), [expected; 3]);
     net.publish(honest[1], b"for members")
-        .expect("nothing is busy");
+        .expect("publish succeeds");
     net.publish(non_member, b"let me in")
-        .expect("a liar is never busy");
+        .expect("publish succeeds");
     net.run_for(SECOND);
     assert_eq!(
         net.posts(byzantine).len(),
         2,
-        "the traitor hears both, and passes both on"
+        "the Byzantine member must receive both posts"
     );
     assert_eq!(
         (net.posts(honest[0]).len(), net.posts(honest[1]).len()),
@@ -501,7 +514,7 @@ fn non_member_is_refused_and_its_posts_are_dropped() {
     assert_eq!(net.node(honest[0]).stats().broadcast.non_members, 1);
     assert!(
         net.peers(honest[0]).contains(&net.id(byzantine)),
-        "to hear a stranger is no fault"
+        "forwarding a non-member's post must not close the link"
     );
 }
 
@@ -510,18 +523,18 @@ fn mutual_dials_leave_one_link_per_pair_after_faults() {
     let pairs = [(0, 1), (1, 0), (0, 2), (2, 0), (1, 2), (2, 1)];
     for seed in 0..10 {
         let mut net = Network::new(200 + seed);
-        let bots = net.add_members("lab", 3);
+        let bots = net.add_members("test", 3);
         for (from, to) in pairs {
             net.dial(bots[from], bots[to]);
             net.run_for(Duration::from_millis(seed * 3));
         }
-        // Dials that cross are decided at once: no first retry comes so soon.
+        // Simultaneous dials must be resolved directly. No retry happens this early.
         net.run_for(SECOND / 4);
         for bot in &bots {
             assert_eq!(net.peers(*bot).len(), 2, "seed {seed}, bot {}", bot.index());
         }
         net.run_for(30 * SECOND);
-        let crashed = bots[usize::try_from(seed).expect("small") % 3];
+        let crashed = bots[usize::try_from(seed).expect("seed fits in usize") % 3];
         net.crash(crashed);
         net.run_for(Duration::from_millis(seed * 700));
         net.restart(crashed);
@@ -545,7 +558,7 @@ fn mutual_dials_leave_one_link_per_pair_after_faults() {
                 2,
                 "seed {seed}"
             );
-            net.publish(*bot, b"once").expect("nothing is busy");
+            net.publish(*bot, b"once").expect("publish succeeds");
         }
         net.run_for(SECOND);
         for bot in &bots {
@@ -558,28 +571,35 @@ fn mutual_dials_leave_one_link_per_pair_after_faults() {
 fn example_scenarios_pass_and_injected_bug_is_found() {
     let mut names = Vec::new();
     for file in std::fs::read_dir(Path::new(crate::ROOT).join("examples/simulator/scenarios"))
-        .expect("the folder")
+        .expect("scenario directory exists")
         .flatten()
     {
-        let text = std::fs::read_to_string(file.path()).expect("a file");
-        let scenario: Scenario = json::parse(&text).expect("a scenario");
-        let name = file.file_name().into_string().expect("a name");
-        if name == "planted.json" {
-            let seed =
-                (1..100).find(|seed| !scenario.run(*seed).expect("good").violations.is_empty());
-            let seed = seed.expect("found within a hundred seeds");
+        let text = std::fs::read_to_string(file.path()).expect("readable file");
+        let scenario: Scenario = json::parse(&text).expect("scenario parses");
+        let name = file.file_name().into_string().expect("UTF-8 file name");
+        if name == "injected_bug.json" {
+            let seed = (1..100).find(|seed| {
+                !scenario
+                    .run(*seed)
+                    .expect("valid scenario")
+                    .violations
+                    .is_empty()
+            });
+            let seed = seed.expect("the injected bug is found within 100 seeds");
             let shrunk = scenario
                 .shrink(seed, &scenario.generate_schedule(seed))
-                .expect("good");
+                .expect("valid scenario");
             assert!(shrunk.steps.len() <= 6, "{shrunk:?}");
-            let run = scenario.run_schedule(seed, &shrunk, |_| {}).expect("good");
+            let run = scenario
+                .run_schedule(seed, &shrunk, |_| {})
+                .expect("valid scenario");
             assert_eq!(
                 run.violations.first().map(|violation| violation.invariant),
                 Some(Invariant::AtMostOnce)
             );
         } else {
             for seed in 1..=2 {
-                let run = scenario.run(seed).expect("good");
+                let run = scenario.run(seed).expect("valid scenario");
                 assert_eq!(run.violations, [], "{name}, seed {seed}");
                 assert!(run.stats.delivered > 0, "{name}");
             }
@@ -589,46 +609,47 @@ fn example_scenarios_pass_and_injected_bug_is_found() {
     names.sort();
     let shipped = [
         "clock_jump",
+        "clock_offsets",
         "cold_start",
         "crash_storm",
         "equivocation",
-        "false_heads",
-        "false_parents",
         "flood",
-        "four_in_five_die",
-        "half_dies",
-        "lossy_links",
-        "one_way",
+        "forged_heads",
+        "host_pauses",
+        "link_resets",
+        "mass_crash_33_percent",
+        "mass_crash_50_percent",
+        "mass_crash_80_percent",
+        "one_way_partitions",
         "partition_and_heal",
         "rolling_restarts",
-        "sleepers",
-        "third_dies",
-        "wrong_dates",
+        "withholding_parents",
     ];
     assert_eq!(names, shipped.map(|name| format!("{name}.json")));
 }
 
 #[test]
 fn delivery_invariants_detect_violations() {
-    // A liar in the middle keeps everything from the ends of the chain.
+    // An adversary in the middle of the chain withholds all posts from both ends.
     let mut scenario = Scenario::new(3);
     scenario.topology = SimTopology::Chain;
     scenario.settle_seconds = 10;
-    scenario.adversaries = vec![AdversarySpec {
-        bot: 1,
-        attack: Attack::SelectiveForwarder { drops_one_in: 1 },
-    }];
+    scenario.adversaries = vec![AdversarySpec::new(
+        1,
+        Attack::SelectiveForwarder { drops_one_in: 1 },
+    )];
     scenario.invariants = vec![Invariant::CompleteDelivery];
-    let run = scenario.run(1).expect("good");
+    let run = scenario.run(1).expect("valid scenario");
     assert!(
         run.violations
             .iter()
             .all(|violation| violation.invariant == Invariant::CompleteDelivery)
             && run.violations.len() == 2
     );
-    // The root is down for so long that its children dial it rarely, and no time is left.
+    // The root is down for so long that its children back off, and there is no time to settle.
     let mut scenario = Scenario::new(4);
-    (scenario.seconds, scenario.settle_seconds) = (3_600, 0);
+    scenario.seconds = 3_600;
+    scenario.settle_seconds = 0;
     scenario.schedule.steps = vec![TimedStep {
         at_ms: 20_000,
         step: ScheduleStep::Crash {
@@ -637,7 +658,7 @@ fn delivery_invariants_detect_violations() {
         },
     }];
     scenario.invariants = vec![Invariant::Recovers];
-    let violations = scenario.run(1).expect("good").violations;
+    let violations = scenario.run(1).expect("valid scenario").violations;
     assert!(
         !violations.is_empty()
             && violations
@@ -647,25 +668,22 @@ fn delivery_invariants_detect_violations() {
     );
 }
 
-/// Bots that find each other, with some who lie; everything that can be asked of them holds.
+/// Runs nine honest bots and the given adversaries in an overlay, and asserts all overlay
+/// invariants.
 fn run_overlay_scenario(
     topology: SimTopology,
     adversaries: &[Attack],
     steps: &[TimedStep],
 ) -> RunReport {
     let mut scenario = Scenario::new(9 + adversaries.len());
-    scenario.posts = Some(PostWorkload {
-        count: 300,
-        bytes: 100,
-    });
-    (scenario.topology, scenario.seconds, scenario.settle_seconds) = (topology, 120, 60);
+    scenario.posts = Some(PostWorkload::new(300, 100));
+    scenario.topology = topology;
+    scenario.seconds = 120;
+    scenario.settle_seconds = 60;
     scenario.adversaries = adversaries
         .iter()
         .enumerate()
-        .map(|(index, attack)| AdversarySpec {
-            bot: 9 + index,
-            attack: *attack,
-        })
+        .map(|(index, attack)| AdversarySpec::new(9 + index, *attack))
         .collect();
     scenario.schedule.steps = steps.to_vec();
     scenario.invariants.extend([
@@ -674,7 +692,7 @@ fn run_overlay_scenario(
         Invariant::SingleRoot,
         Invariant::BoundedDegree,
     ]);
-    let run = scenario.run(1).expect("good");
+    let run = scenario.run(1).expect("valid scenario");
     assert_eq!(run.violations, [], "{adversaries:?}");
     run
 }
@@ -684,15 +702,16 @@ fn overlay_invariants_detect_violations() {
     let violated = |scenario: &Scenario| -> BTreeSet<Invariant> {
         scenario
             .run(1)
-            .expect("good")
+            .expect("valid scenario")
             .violations
             .iter()
             .map(|violation| violation.invariant)
             .collect()
     };
-    // Where a word takes ten minutes nobody finds anybody, nor knows of anybody.
+    // With ten minutes of latency, no handshake completes.
     let mut scenario = Scenario::new(3);
-    (scenario.topology, scenario.settle_seconds) = (SimTopology::Hub, 0);
+    scenario.topology = SimTopology::Hub;
+    scenario.settle_seconds = 0;
     scenario.path.latency = Latency::Fixed { ms: 600_000 };
     scenario.invariants = vec![
         Invariant::HeadsConverge,
@@ -703,9 +722,10 @@ fn overlay_invariants_detect_violations() {
         violated(&scenario),
         [Invariant::HeadsConverge, Invariant::SingleRoot].into()
     );
-    // A star's middle has a link with everybody.
+    // The centre of a star is linked to all 19 other bots.
     let mut scenario = Scenario::new(20);
-    (scenario.topology, scenario.settle_seconds) = (SimTopology::Star, 0);
+    scenario.topology = SimTopology::Star;
+    scenario.settle_seconds = 0;
     scenario.invariants = vec![Invariant::BoundedDegree];
     assert_eq!(violated(&scenario), [Invariant::BoundedDegree].into());
 }
@@ -729,16 +749,19 @@ fn validly_signed_heads_are_accepted_despite_clock_offset() {
     let mut bots = run.net.bots().take(9);
     let closed_for_forgery =
         |bot| close_reasons(&run.net, bot).contains(&PeerError::BadSignature.into());
-    assert!(bots.any(closed_for_forgery), "a forger loses its links");
+    assert!(
+        bots.any(closed_for_forgery),
+        "a forged HEAD must close a link"
+    );
 }
 
 #[test]
 fn duplicate_identity_is_reported_to_original_bot() {
-    let acts = [
+    let kinds = [
         ScheduleStep::Stop { bot: 9 },
         ScheduleStep::Restart { bot: 9 },
     ];
-    let steps = acts.map(|step| TimedStep { at_ms: 1_000, step });
+    let steps = kinds.map(|step| TimedStep { at_ms: 1_000, step });
     let run = run_overlay_scenario(
         SimTopology::PeerToPeer,
         &[Attack::DuplicateIdentity { of: 4 }],
@@ -756,15 +779,17 @@ fn duplicate_identity_is_reported_to_original_bot() {
     assert_eq!(detections, [0, 0, 0, 0, 1, 0, 0, 0, 0]);
     assert!(
         !run.net.peers(BotRef::from_index(9)).is_empty(),
-        "the second one has its links, too"
+        "the clone must be able to link too"
     );
 }
 
 #[test]
 fn idle_tree_opens_few_links() {
     let mut quiet = Scenario::new(25);
-    (quiet.topology, quiet.seconds, quiet.posts) = (SimTopology::Hub, 7_200, None);
-    let run = quiet.run(1).expect("a good scenario");
+    quiet.topology = SimTopology::Hub;
+    quiet.seconds = 7_200;
+    quiet.posts = None;
+    let run = quiet.run(1).expect("valid scenario");
     assert_eq!(run.violations, []);
     let dialled = |bot: BotRef| {
         let is_late = |index: &Instant| run.net.now().since(*index) < 3_600 * SECOND;
@@ -784,7 +809,7 @@ fn idle_tree_opens_few_links() {
             .count()
     };
     let dialled: Vec<usize> = run.net.bots().map(dialled).collect();
-    // One each 4 min, and some more as a community without posts may be one that keeps them back.
+    // One discovery link every 4 minutes, plus eclipse checks, because no posts arrive.
     assert!(
         dialled.iter().all(|links| (10..=25).contains(links)),
         "{dialled:?}"
@@ -835,17 +860,17 @@ fn withholding_parent_is_penalized_and_replaced() {
         {
             assert!(
                 overlay.penalized().all(|peer| adversaries.contains(&peer)),
-                "an honest bot is suspected"
+                "an honest bot was penalized"
             );
             assert!(
                 overlay
                     .parent()
                     .is_none_or(|parent| !adversaries.contains(&parent)),
-                "it stays with a liar"
+                "a bot kept an adversary as its parent"
             );
             penalized += overlay.penalized().count();
         }
-        assert!(penalized > 0, "nobody fell for it, or nobody found out");
+        assert!(penalized > 0, "no adversary was penalized");
     }
 }
 
@@ -854,91 +879,78 @@ fn invalid_scenario_error_names_key_value_and_constraint() {
     let error_for = |change: fn(&mut Scenario)| {
         let mut scenario = Scenario::new(5);
         change(&mut scenario);
-        scenario.run(1).expect_err("refused").to_string()
+        scenario.run(1).expect_err("invalid scenario").to_string()
     };
     assert_eq!(
         error_for(|s| s.bots = 0),
-        "`bots` is 0: allowed is 1 to 1000000"
+        "invalid `bots` (0): must be between 1 and 1000000"
     );
     assert_eq!(
         error_for(|s| s.seconds = u64::MAX),
-        "`seconds` is 18446744073709551615: allowed is 1 to 31622400"
+        "invalid `seconds` (18446744073709551615): must be between 1 and 31622400"
     );
     assert_eq!(
-        error_for(|s| s.adversaries = vec![AdversarySpec {
-            bot: 7,
-            attack: Attack::Silent
-        }]),
-        "`liars[0].bot` is 7: allowed is 0 to 4"
+        error_for(|s| s.adversaries = vec![AdversarySpec::new(7, Attack::Silent)]),
+        "invalid `adversaries[0].bot` (7): must be between 0 and 4"
     );
-    let duplicate = error_for(|s| {
-        s.adversaries = vec![
-            AdversarySpec {
-                bot: 1,
-                attack: Attack::Silent
-            };
-            2
-        ]
-    });
-    assert_eq!(duplicate, "`liars[1].bot` is 1: a bot tells one lie");
+    let duplicate = error_for(|s| s.adversaries = vec![AdversarySpec::new(1, Attack::Silent); 2]);
+    assert_eq!(
+        duplicate,
+        "invalid `adversaries[1].bot` (1): the bot is listed twice"
+    );
     assert_eq!(
         error_for(|s| s.path.latency = Latency::Uniform {
             min_ms: 9,
             max_ms: 3
         }),
-        "`line.latency` is Between { min_ms: 9, max_ms: 3 }: min_ms is at most max_ms, and one_in at least 1"
+        "invalid `path.latency` (Uniform { min_ms: 9, max_ms: 3 }): \
+         `min_ms` must not exceed `max_ms`"
     );
-    let votes = |s: &mut Scenario| {
-        s.voting = Some(VotingConfig {
-            window_seconds: 60,
-            applicants: 1,
-            lost_keys: 2,
-            removals: 0,
-        });
+    let too_many_lost_keys = |s: &mut Scenario| {
+        let mut voting = VotingConfig::new(60);
+        voting.applicants = 1;
+        voting.lost_keys = 2;
+        s.voting = Some(voting);
         s.topology = SimTopology::Hub;
     };
     assert_eq!(
-        error_for(votes),
-        "`votes.lost_keys` is 2: allowed is 0 to 1"
+        error_for(too_many_lost_keys),
+        "invalid `voting.lost_keys` (2): must be between 0 and 1"
     );
     let in_a_star = |s: &mut Scenario| {
-        s.voting = Some(VotingConfig {
-            window_seconds: 60,
-            applicants: 0,
-            lost_keys: 0,
-            removals: 0,
-        });
+        s.voting = Some(VotingConfig::new(60));
         s.topology = SimTopology::Star;
     };
     assert_eq!(
         error_for(in_a_star),
-        "`shape` is Star: with votes bots find their neighbours themselves: hub or peer_to_peer"
+        "invalid `topology` (Star): voting requires `hub` or `peer_to_peer`"
     );
     assert_eq!(
         error_for(|s| s.schedule.steps.push(TimedStep {
             at_ms: 0,
             step: ScheduleStep::Restart { bot: 5 }
         })),
-        "`schedule[0].do.bot` is 5: allowed is 0 to 4"
+        "invalid `schedule[0].do.bot` (5): must be between 0 and 4"
     );
-    let unknown =
-        json::parse::<Scenario>(r#"{"bots":3,"shape":"star","seconds":1,"checks":[],"botts":1}"#);
+    let unknown = json::parse::<Scenario>(
+        r#"{"bots":3,"topology":"star","seconds":1,"invariants":[],"botts":1}"#,
+    );
     assert!(
         unknown
-            .expect_err("refused")
-            .starts_with("`botts`: unknown field `botts`, expected one of `about`")
+            .expect_err("invalid scenario")
+            .starts_with("`botts`: unknown field `botts`, expected one of `description`")
     );
 }
 
 #[test]
 fn json_type_error_names_key_and_expected_type() {
     let error_for = |key: &str, value: &str| {
-        let mut json = serde_json::to_value(Scenario::new(3)).expect("plain data");
-        json[key] = serde_json::from_str(value).expect("a value");
-        let error = json::parse::<Scenario>(&json.to_string()).expect_err("refused");
+        let mut json = serde_json::to_value(Scenario::new(3)).expect("scenario serialises");
+        json[key] = serde_json::from_str(value).expect("valid JSON");
+        let error = json::parse::<Scenario>(&json.to_string()).expect_err("invalid scenario");
         error
             .rsplit_once(" at line 1 column ")
-            .expect("a place")
+            .expect("the error has a position")
             .0
             .to_string()
     };
@@ -964,14 +976,14 @@ fn json_type_error_names_key_and_expected_type() {
             "`faults.crashes`: invalid type: floating point `1000.0`, expected a whole number from 0 to 4294967295",
         ),
         (
-            "shape",
+            "topology",
             "7",
-            "`shape`: expected a name in quotes, or an object in { }",
+            "`topology`: expected a name in quotes, or an object in { }",
         ),
         (
-            "liars",
+            "adversaries",
             "{}",
-            "`liars`: invalid type: map, expected a list in [ ]",
+            "`adversaries`: invalid type: map, expected a list in [ ]",
         ),
         (
             "real_crypto",
@@ -984,9 +996,9 @@ fn json_type_error_names_key_and_expected_type() {
             r#"`schedule[0].do.jump_clock.ms`: invalid type: string "x", expected a whole number"#,
         ),
         (
-            "checks",
+            "invariants",
             r#"["often"]"#,
-            "`checks[0]`: unknown variant `often`, expected one of `once`, `in_order`, ",
+            "`invariants[0]`: unknown variant `often`, expected one of `at_most_once`, `fifo_order`",
         ),
     ] {
         let message = error_for(key, value);
@@ -999,7 +1011,7 @@ fn json_type_error_names_key_and_expected_type() {
         );
     }
     assert_eq!(
-        json::parse::<Scenario>("{").expect_err("refused"),
+        json::parse::<Scenario>("{").expect_err("invalid scenario"),
         "EOF while parsing an object at line 1 column 1"
     );
 }
@@ -1011,22 +1023,22 @@ fn vacuous_scenario_is_rejected() {
         change(&mut scenario);
         scenario
             .validate()
-            .expect_err("it makes no sense")
+            .expect_err("invalid scenario")
             .to_string()
     };
     assert_eq!(
         error_for(|s| s.invariants.clear()),
-        "`checks` is empty: name at least one check, or nothing is looked at"
+        "invalid `invariants` (empty): at least one invariant is required"
     );
     let all_adversaries = |s: &mut Scenario| {
         s.adversaries = (0..3)
-            .map(|bot| AdversarySpec {
-                bot,
-                attack: Attack::Silent,
-            })
+            .map(|bot| AdversarySpec::new(bot, Attack::Silent))
             .collect()
     };
-    assert!(error_for(all_adversaries).starts_with("`liars` is 3: at least one bot is honest"));
+    assert!(
+        error_for(all_adversaries)
+            .starts_with("invalid `adversaries` (3): at least one bot must be honest")
+    );
 }
 
 #[test]
@@ -1044,7 +1056,7 @@ fn out_of_range_step_is_rejected() {
                 bot: 1,
                 ms: i64::MAX,
             },
-            "do.jump_clock.ms` is 9223372036854775807",
+            "do.jump_clock.ms` (9223372036854775807)",
         ),
         (
             ScheduleStep::JumpClock { bot: 1, ms: -year },
@@ -1052,7 +1064,7 @@ fn out_of_range_step_is_rejected() {
                 bot: 1,
                 ms: i64::MIN,
             },
-            "allowed is -31622400000 to",
+            "must be between -31622400000 and",
         ),
         (
             ScheduleStep::SetDrift {
@@ -1063,7 +1075,7 @@ fn out_of_range_step_is_rejected() {
                 bot: 1,
                 ppm: i32::MIN,
             },
-            "do.drift.ppm` is -2147483648",
+            "do.set_drift.ppm` (-2147483648)",
         ),
         (
             ScheduleStep::Pause { bot: 1, ms: 5 },
@@ -1071,17 +1083,17 @@ fn out_of_range_step_is_rejected() {
                 bot: 1,
                 ms: u64::MAX,
             },
-            "do.pause.ms` is 9223372036854775807",
+            "do.pause.ms` (18446744073709551615)",
         ),
         (
             ScheduleStep::SetDiskLatency { ms: 60_000 },
             ScheduleStep::SetDiskLatency { ms: 60_001 },
-            "do.disk.ms` is 60001: allowed is 0 to 60000",
+            "do.set_disk_latency.ms` (60001): must be between 0 and 60000",
         ),
         (
             ScheduleStep::Block { from: 1, to: 2 },
             ScheduleStep::Block { from: 1, to: 1 },
-            "a bot has no line to itself",
+            "do.block.to` (1): must differ from `from`",
         ),
         (
             ScheduleStep::Partition {
@@ -1090,47 +1102,50 @@ fn out_of_range_step_is_rejected() {
             ScheduleStep::Partition {
                 partitions: vec![vec![0], vec![0, 1]],
             },
-            "do.partition` is 0: a bot is in one partition",
+            "do.partition` (0): the bot is listed twice",
         ),
     ] {
         assert_eq!(error_for(good), None);
-        let message = error_for(bad).expect("it is refused");
+        let message = error_for(bad).expect("the step is rejected");
         assert!(message.contains(expected), "{message}");
     }
     let mut flood = Scenario::new(3);
-    flood.adversaries.push(AdversarySpec {
-        bot: 2,
-        attack: Attack::Flooder {
+    flood.adversaries.push(AdversarySpec::new(
+        2,
+        Attack::Flooder {
             posts_per_second: 0,
         },
-    });
-    let message = flood.validate().expect_err("no flood").to_string();
+    ));
+    let message = flood
+        .validate()
+        .expect_err("a rate of 0 is rejected")
+        .to_string();
     assert_eq!(
         message,
-        "`liars[0].lie.flooder.posts_per_second` is 0: allowed is 1 to 10000"
+        "invalid `adversaries[0].attack.flooder.posts_per_second` (0): must be between 1 and 10000"
     );
 }
 
 #[test]
 fn panic_is_reported_as_violation_and_shrinks() {
-    let mut json = serde_json::to_value(Scenario::new(3)).expect("plain data");
-    json["planted"] = "panics".into();
-    let scenario: Scenario = json::parse(&json.to_string()).expect("a scenario");
+    let mut json = serde_json::to_value(Scenario::new(3)).expect("scenario serialises");
+    json["injected_bug"] = "panic".into();
+    let scenario: Scenario = json::parse(&json.to_string()).expect("scenario parses");
     let schedule = scenario.generate_schedule(1);
     let run = scenario
         .run_schedule(1, &schedule, |net| net.enable_log())
-        .expect("a good scenario");
+        .expect("valid scenario");
     let [violation] = &run.violations[..] else {
         panic!("{:?}", run.violations)
     };
     assert_eq!(
         (violation.invariant, violation.message.as_str()),
-        (Invariant::NoPanic, "a planted panic")
+        (Invariant::NoPanic, "injected panic")
     );
     assert_eq!(
         scenario
             .shrink(1, &schedule)
-            .expect("a good scenario")
+            .expect("valid scenario")
             .steps
             .len(),
         3
@@ -1143,7 +1158,7 @@ fn overlapping_pauses_end_at_latest_deadline() {
     net.pause(bots[1], 5 * SECOND);
     net.run_for(SECOND);
     net.pause(bots[1], 8 * SECOND);
-    net.publish(bots[0], b"hello").expect("nothing is busy");
+    net.publish(bots[0], b"hello").expect("publish succeeds");
     net.run_for(6 * SECOND);
     assert_eq!(net.posts(bots[1]).len(), 0, "paused until the ninth second");
     net.run_for(4 * SECOND);
@@ -1153,32 +1168,20 @@ fn overlapping_pauses_end_at_latest_deadline() {
 #[test]
 fn faulty_run_of_fifty_bots_is_deterministic() {
     let mut scenario = Scenario::new(50);
-    scenario.faults = Faults {
-        crashes: 10,
-        partitions: 2,
-        blocks: 2,
-        pauses: 3,
-        clock_jumps: 3,
-        drifts: 3,
-        ..Faults::default()
-    };
+    scenario.faults.crashes = 10;
+    scenario.faults.partitions = 2;
+    scenario.faults.blocks = 2;
+    scenario.faults.pauses = 3;
+    scenario.faults.clock_jumps = 3;
+    scenario.faults.drifts = 3;
     scenario.adversaries = vec![
-        AdversarySpec {
-            bot: 49,
-            attack: Attack::Replayer,
-        },
-        AdversarySpec {
-            bot: 48,
-            attack: Attack::FastClock,
-        },
-        AdversarySpec {
-            bot: 47,
-            attack: Attack::Equivocator,
-        },
+        AdversarySpec::new(49, Attack::Replayer),
+        AdversarySpec::new(48, Attack::FastClock),
+        AdversarySpec::new(47, Attack::Equivocator),
     ];
     scenario.settle_seconds = 300;
     let run = |seed| {
-        let run = scenario.run(seed).expect("good");
+        let run = scenario.run(seed).expect("valid scenario");
         let events: Vec<_> = run
             .net
             .bots()
@@ -1198,14 +1201,16 @@ fn manual_handshake_diagram_matches_simulation() {
     let bots = net.add_members("manual", 2);
     net.dial(bots[1], bots[0]);
     net.run_for(SECOND);
-    let diagram = net.timeline("").mermaid();
+    let diagram = net.mermaid("", ..);
     for flight in ["CONNECT, 91 B", "CONNECT+ACK, 225 B", "ACK + RECORD, 213 B"] {
         assert!(diagram.contains(flight), "{diagram}");
     }
     let file = Path::new(crate::ROOT).join("src/manual/protocol.md");
-    let page = std::fs::read_to_string(&file).expect("the manual");
-    let (before, rest) = page.split_once("```mermaid\n").expect("its picture");
-    let (documented, after) = rest.split_once("```").expect("the end of its picture");
+    let page = std::fs::read_to_string(&file).expect("the manual is readable");
+    let (before, rest) = page
+        .split_once("```mermaid\n")
+        .expect("the manual has a diagram");
+    let (documented, after) = rest.split_once("```").expect("the diagram is terminated");
     if std::env::var_os("INTERBOT_WRITE_GOLDEN").is_some() {
         std::fs::write(file, format!("{before}```mermaid\n{diagram}```{after}"))
             .expect("the manual can be written");
@@ -1252,11 +1257,13 @@ proptest! {
         if ring {
             scenario.topology = SimTopology::Ring;
         }
-        // Clocks that jumped back must have time to catch up.
-        (scenario.seconds, scenario.settle_seconds, scenario.posts) = (120, 4 * 3600, None::<PostWorkload>);
+        // Clocks that stepped back need time to catch up.
+        scenario.seconds = 120;
+        scenario.settle_seconds = 4 * 3600;
+        scenario.posts = None;
         let mut schedule = Schedule { steps };
         schedule.sort();
-        let run = scenario.run_schedule(seed, &schedule, |_| {}).expect("a good schedule");
+        let run = scenario.run_schedule(seed, &schedule, |_| {}).expect("valid schedule");
         prop_assert_eq!(run.violations, []);
     }
 }

@@ -1,23 +1,19 @@
-//! Years in the life of a community, in virtual time: lost keys, old backups, wrong clocks, and weeks away. These are the longest tests; by their name
-//! they start first.
+//! Soak tests that simulate a year of lost keys, restored backups, wrong clocks and long outages.
 
 use interbot::sim::{ActivityWindows, Scenario};
 
-/// Every second seed beside a member that lies about what all share.
+/// Runs the soak scenario for each seed, with a Byzantine member for even seeds.
 fn run_soak(bots: usize, seeds: u64) {
     for seed in 1..=seeds {
         let mut scenario = Scenario::soak(bots);
         if bots > 7 {
-            // With all of them one year takes three minutes: `.ci/long` has those.
-            scenario.activity_windows = Some(ActivityWindows {
-                count: 20,
-                seconds: 600,
-            });
+            // With all 60 windows, one seed takes three minutes. `.ci/long` runs that version.
+            scenario.activity_windows = Some(ActivityWindows::new(20, 600));
         }
         if seed % 2 == 0 {
             scenario = scenario.with_byzantine_member();
         }
-        let run = scenario.run(seed).expect("a good scenario");
+        let run = scenario.run(seed).expect("valid scenario");
         assert_eq!(run.violations, [], "seed {seed} of {bots} bots");
         assert!(
             run.stats.delivered > 0 && run.stats.shutdowns > bots,

@@ -1,4 +1,5 @@
 //! Attacks on data replication.
+
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
@@ -12,6 +13,7 @@ use crate::ids::LinkId;
 use crate::node::Config;
 use crate::protocol::data::replica::RootSummary;
 use crate::protocol::data::{DataAction, DataMessage, Members, Replica, SignedEntry};
+use crate::sim::random_index;
 use crate::time::{Instant, Now, UnixMillis};
 use crate::wire::MessageKind;
 
@@ -42,13 +44,11 @@ impl DataAdversary {
         now: Instant,
     ) -> Option<Self> {
         let namespaces = config.namespaces.clone()?;
-        let (clocks, seed) = (
-            Now {
-                instant: now,
-                wall: config.wall_clock,
-            },
-            Random::derive(seed, "hoard").secret(),
-        );
+        let clocks = Now {
+            instant: now,
+            wall: config.wall_clock,
+        };
+        let seed = Random::derive(seed, "data adversary").secret();
         let crypto = config.crypto.clone();
         let (mut replica, _) = Replica::restore(
             crypto,
@@ -72,7 +72,7 @@ impl DataAdversary {
             disk: BTreeMap::new(),
             received: Vec::new(),
             neighbour_roots: BTreeMap::new(),
-            rng: Random::derive(&seed, "hoarder"),
+            rng: Random::derive(&seed, "entry replay"),
         })
     }
 
@@ -120,7 +120,7 @@ impl DataAdversary {
 
     /// Returns a random received entry, even if it has since been overwritten or deleted.
     pub(super) fn replay_entry(&mut self) -> Option<Bytes> {
-        let index = usize::try_from(self.rng.below(self.received.len() as u64)).ok()?;
+        let index = random_index(&mut self.rng, self.received.len());
         self.received.get(index).cloned()
     }
 
@@ -136,11 +136,11 @@ impl DataAdversary {
             match action {
                 DataAction::HasMessages(link) => {
                     while let Some(message) = self.replica.next_message(now, link) {
-                        messages.extend(self.tamper(link, message).map(|message| {
+                        if let Some(message) = self.tamper(link, message) {
                             let mut bytes = BytesMut::new();
                             message.encode(&mut bytes);
-                            (link, bytes.freeze())
-                        }));
+                            messages.push((link, bytes.freeze()));
+                        }
                     }
                 }
                 DataAction::Persist { write, key, value } => {
@@ -171,10 +171,8 @@ impl DataAdversary {
             DataMessage::Status(summary) => Some(DataMessage::Status(
                 self.neighbour_roots.get(&to).copied().unwrap_or(summary),
             )),
-            DataMessage::Entry {
-                signed: ref header, ..
-            } => {
-                let author = SignedEntry::decode(header.clone()).ok()?.author();
+            DataMessage::Entry { ref signed, .. } => {
+                let author = SignedEntry::decode(signed.clone()).ok()?.author();
                 // Withhold the entries of about a third of the other authors.
                 (author == self.id || !author.as_bytes()[0].is_multiple_of(3)).then_some(message)
             }

@@ -16,6 +16,7 @@ use crate::node::Config;
 use crate::protocol::broadcast::{MessageId, Plumtree, PlumtreeAction, PlumtreeMessage, Post};
 use crate::protocol::heads::{Epoch, HeadAction, HeadMessage, Heads, RawHead, RelayedHead};
 use crate::protocol::overlay::{Contact, OverlayMessage, Position, Role, RootHeartbeat, ShortId};
+use crate::sim::random_index;
 use crate::time::{Instant, Now, UnixMillis};
 use crate::wire::MessageKind;
 
@@ -130,14 +131,14 @@ impl GossipAdversary {
                 id,
                 encoded(|out| OverlayMessage::Contacts(own.into_iter().collect()).encode(out)),
             ));
-            messages.extend(self.position_message().map(|position| (id, position)));
-            // Take a role on the link, so that the peer shares its contacts.
-            messages.extend(dialled.then(|| {
-                (
-                    id,
-                    encoded(|out| OverlayMessage::Role(Role::Standby).encode(out)),
-                )
-            }));
+            if let Some(position) = self.position_message() {
+                messages.push((id, position));
+            }
+            if dialled {
+                // Take a role on the link, so that the peer shares its contacts.
+                let role = OverlayMessage::Role(Role::Standby);
+                messages.push((id, encoded(|out| role.encode(out))));
+            }
         }
         messages
     }
@@ -186,7 +187,7 @@ impl GossipAdversary {
 
     /// Returns a message that presents a random received HEAD as fresh. One in eight is altered.
     pub(super) fn forge(&mut self) -> Option<Bytes> {
-        let index = usize::try_from(self.rng.below(self.received.len() as u64)).ok()?;
+        let index = random_index(&mut self.rng, self.received.len());
         let mut head = *self.received.get(index)?;
         if self.rng.below(8) == 0 {
             // Raise the sequence number, which invalidates the signature.
@@ -210,16 +211,17 @@ impl GossipAdversary {
         post: &Post,
         is_new: bool,
     ) -> Option<Outgoing> {
+        if !self.attracts_children() {
+            return None;
+        }
         let message_id = MessageId::from_signature(post.signature());
-        self.attracts_children().then(|| {
-            self.drive_plumtree(|plumtree| {
-                if is_new {
-                    plumtree.broadcast(now, Some(from), message_id, post.message());
-                } else {
-                    plumtree.handle_duplicate(now, from, message_id);
-                }
-            })
-        })
+        Some(self.drive_plumtree(|plumtree| {
+            if is_new {
+                plumtree.broadcast(now, Some(from), message_id, post.message());
+            } else {
+                plumtree.handle_duplicate(now, from, message_id);
+            }
+        }))
     }
 
     /// Returns `true` if the adversary tries to become a parent in order to withhold messages.
@@ -274,10 +276,9 @@ impl GossipAdversary {
             match action {
                 HeadAction::HasMessages(id) => {
                     while let Some(message) = self.heads.next_message(id) {
-                        messages.extend(
-                            self.censor(message)
-                                .map(|message| (id, encoded(|out| message.encode(out)))),
-                        );
+                        if let Some(message) = self.censor(message) {
+                            messages.push((id, encoded(|out| message.encode(out))));
+                        }
                     }
                 }
                 HeadAction::Persist { write, .. } => self.heads.handle_persisted(clocks, write),
@@ -311,10 +312,10 @@ impl GossipAdversary {
                     link: id,
                     mut message,
                 } => {
-                    if let PlumtreeMessage::IHave { ids } = &mut message {
-                        ids.retain(|_| {
-                            self.attack != Attack::SelectiveForwarder { drops_one_in: 1 }
-                        });
+                    let withholds_all =
+                        self.attack == Attack::SelectiveForwarder { drops_one_in: 1 };
+                    if withholds_all && let PlumtreeMessage::IHave { ids } = &mut message {
+                        ids.clear();
                     }
                     (id, encoded(|out| message.encode(out)))
                 }

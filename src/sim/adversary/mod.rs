@@ -92,7 +92,12 @@ impl Attack {
 
     /// Returns `true` if this attack withholds the messages of an author, given its first id byte.
     pub(super) fn withholds(self, first_id_byte: u8) -> bool {
-        matches!(self, Self::SelectiveForwarder { drops_one_in } if u32::from(first_id_byte) % drops_one_in.max(1) == 0)
+        match self {
+            Self::SelectiveForwarder { drops_one_in } => {
+                u32::from(first_id_byte) % drops_one_in.max(1) == 0
+            }
+            _ => false,
+        }
     }
 }
 
@@ -167,7 +172,7 @@ impl Adversary {
             params,
         );
         let counter = PostCounter {
-            incarnation: Random::derive(seed, "puppet stream").u64(),
+            incarnation: Random::derive(seed, "adversary incarnation").u64(),
             next_seq: 1,
         };
         let sequencers = || {
@@ -183,11 +188,13 @@ impl Adversary {
         };
         Self {
             attack,
-            handshake_config: Arc::new(handshake_config.expect("there are no credentials")),
+            handshake_config: Arc::new(
+                handshake_config.expect("default parameters are within the size limit"),
+            ),
             sequencers: [sequencers(), sequencers()],
             cursors: DeliveryCursors::default(),
             received: VecDeque::new(),
-            rng: Random::derive(seed, "puppet"),
+            rng: Random::derive(seed, "adversary"),
             challenges: ChallengeCache::default(),
             links: BTreeMap::new(),
             gossip: GossipAdversary::new(attack, &config, identity, seed, now),
@@ -300,7 +307,9 @@ impl Adversary {
     }
 
     pub(super) fn handle_accepted(&mut self, now: Instant, binding: ChannelBinding) -> LinkId {
-        let (id, seed, local_now) = (self.next_link(), *self.rng.secret(), self.local_time(now));
+        let id = self.next_link();
+        let seed = *self.rng.secret();
+        let local_now = self.local_time(now);
         let link = Link::accept(
             self.handshake_config.clone(),
             local_now,
@@ -321,19 +330,17 @@ impl Adversary {
         else {
             return;
         };
-        let (handshake_config, seed, local_now) = (
-            self.dial_handshake_config(),
-            *self.rng.secret(),
-            self.local_time(now),
-        );
-        let (expect, timeouts) = (peer, self.config.limits.link_timeouts);
+        let handshake_config = self.dial_handshake_config();
+        let seed = *self.rng.secret();
+        let local_now = self.local_time(now);
+        let timeouts = self.config.limits.link_timeouts;
         let link = Link::dial(
             handshake_config,
             local_now,
             seed,
             binding,
             LinkKind::Member,
-            expect,
+            peer,
             &mut self.challenges,
             timeouts,
         );
@@ -399,8 +406,10 @@ impl Adversary {
             let messages = self.gossip.handle_timeout(now);
             self.send_all(now, messages);
         }
-        let data = self.data.as_mut().filter(|data| data.wake_at() <= now);
-        if let Some(messages) = data.map(|data| data.handle_timeout(now)) {
+        if let Some(data) = &mut self.data
+            && data.wake_at() <= now
+        {
+            let messages = data.handle_timeout(now);
             self.send_all(now, messages);
         }
         if self.tick_at.is_some_and(|at| at <= now) {
@@ -466,7 +475,7 @@ impl Adversary {
             config.prefer_aes,
             PeerParams::default(),
         );
-        Arc::new(handshake_config.expect("there are no credentials"))
+        Arc::new(handshake_config.expect("default parameters are within the size limit"))
     }
 
     fn handle_link_up(&mut self, now: Instant, id: LinkId, dialled: bool) {
@@ -476,11 +485,10 @@ impl Adversary {
             .and_then(Option::as_ref)
             .and_then(|state| state.link.peer())
             .map(|peer| peer.peer);
-        if let Some(peer) = peer {
-            let messages = self.gossip.handle_link_up(now, id, peer, dialled);
-            self.send_all(now, messages);
-        }
-        if let (Some(data), Some(peer)) = (&mut self.data, peer) {
+        let Some(peer) = peer else { return };
+        let messages = self.gossip.handle_link_up(now, id, peer, dialled);
+        self.send_all(now, messages);
+        if let Some(data) = &mut self.data {
             let messages = data.handle_link_up(now, id, peer);
             self.send_all(now, messages);
         }
@@ -634,16 +642,14 @@ impl Adversary {
         }));
         for target in &mut self.dial_targets {
             if target.link == Some(id) {
-                (target.link, target.dial_at) = (None, now + REDIAL_INTERVAL);
+                target.link = None;
+                target.dial_at = now + REDIAL_INTERVAL;
             }
         }
         let messages = self.gossip.handle_link_down(now, id);
         self.send_all(now, messages);
-        if let Some(messages) = self
-            .data
-            .as_mut()
-            .map(|data| data.handle_link_down(now, id))
-        {
+        if let Some(data) = &mut self.data {
+            let messages = data.handle_link_down(now, id);
             self.send_all(now, messages);
         }
     }
@@ -667,8 +673,8 @@ impl Adversary {
 
 impl fmt::Debug for Adversary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Puppet")
-            .field("lie", &self.attack)
+        f.debug_struct("Adversary")
+            .field("attack", &self.attack)
             .field("links", &self.links.len())
             .finish_non_exhaustive()
     }

@@ -1,4 +1,4 @@
-//! A story as a Mermaid sequence diagram.
+//! Renders a timeline as a Mermaid sequence diagram.
 
 use alloc::format;
 use alloc::string::String;
@@ -10,13 +10,13 @@ use super::scene::{FanOut, Scene, SceneItem};
 use super::text::{byte_size, count, one_line, rounded_duration, shorten, wrap};
 use super::{Delivery, Severity, Timeline};
 
-/// Mermaid refuses more than 50,000 characters unless it is configured; the rest is for the note at the end.
+/// Mermaid's default limit of 50,000 UTF-16 code units, minus room for the final note.
 const MAX_CHARS: usize = 49_500;
 
-/// A text in the diagram is cut after so many characters: nobody reads more in a box.
+/// Maximum number of characters in one label or line.
 const MAX_TEXT_CHARS: usize = 200;
 
-/// Mermaid does not break lines itself.
+/// Width in pixels at which notes are wrapped, because Mermaid does not wrap text.
 const NOTE_WIDTH: f64 = 220.0;
 const NOTE_LINES: usize = 8;
 const LABEL_WIDTH: f64 = 360.0;
@@ -37,7 +37,7 @@ pub(super) fn render(timeline: &Timeline) -> String {
         let _ = writeln!(out, "    participant B{lane} as {name}");
     }
     let Some(last) = timeline.lanes.len().checked_sub(1) else {
-        out += "    participant B0 as nobody\n    Note over B0: There are no bots.\n";
+        out += "    participant B0 as none\n    Note over B0: No bots.\n";
         return out;
     };
     let all_lanes = if last == 0 {
@@ -70,11 +70,11 @@ pub(super) fn render(timeline: &Timeline) -> String {
     if omitted > 0 {
         let _ = writeln!(
             out,
-            "    Note over {all_lanes}: {} not drawn",
+            "    Note over {all_lanes}: {} omitted",
             count(omitted, "event")
         );
     } else if timeline.events.is_empty() {
-        let _ = writeln!(out, "    Note over {all_lanes}: Nothing happened.");
+        let _ = writeln!(out, "    Note over {all_lanes}: No events.");
     }
     out
 }
@@ -83,7 +83,7 @@ fn utf16_len(text: &str) -> usize {
     text.chars().map(char::len_utf16).sum()
 }
 
-/// When the last of an item happened: a pause is counted from there.
+/// Returns the time at which an item ends, from which the next idle period is measured.
 fn end_time(item: &SceneItem<'_>) -> crate::time::Instant {
     match item {
         SceneItem::Run { to, .. } => *to,
@@ -101,7 +101,7 @@ fn end_time(item: &SceneItem<'_>) -> crate::time::Instant {
     }
 }
 
-/// How many events an item stands for.
+/// Returns the number of timeline events that an item represents.
 fn event_count(item: &SceneItem<'_>) -> usize {
     match item {
         SceneItem::FanOut(fan) => fan.targets.len(),
@@ -189,9 +189,10 @@ fn frame_label(label: &str, bytes: usize) -> String {
     }
 }
 
-/// Text that means nothing to Mermaid: whatever is not a letter, a digit or harmless becomes an entity code.
+/// Escapes text by replacing all characters outside an allowlist with entity codes.
 ///
-/// A list of what is harmful would have to follow its grammar, which also looks for comments, directives and styles anywhere.
+/// A denylist would have to track Mermaid's grammar, which recognises comments, directives and
+/// styles anywhere in the input.
 fn escape(text: &str) -> String {
     let mut out = String::new();
     for (index, c) in one_line(text).chars().enumerate() {
@@ -201,7 +202,8 @@ fn escape(text: &str) -> String {
         }
         match c {
             c if c.is_control() => out.push(' '),
-            // Entity codes become this pair while Mermaid works, and the first character would pass as a letter.
+            // Mermaid uses this ligature internally to mark entity codes, and it counts as a
+            // letter.
             '\u{fb02}' => out += "fl",
             c if c.is_alphanumeric() || " .,_+-/=×→↔…–✓✗".contains(c) => out.push(c),
             c => {

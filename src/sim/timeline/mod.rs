@@ -1,164 +1,147 @@
-//! Pictures of a run: who sent what to whom, who was linked, when a post had reached everybody.
+//! Timelines of a run, and their rendering as Mermaid sequence diagrams.
 //!
-//! Pure functions from plain data to text: the same data give the same bytes, and nothing is read or written. Every text
-//! of the data is escaped. Whatever is too much for a picture is left out with a remark that says how much.
+//! A [`Timeline`] is plain data. Rendering is deterministic and escapes all text. Events that do
+//! not fit in a diagram are omitted and counted in a final note.
 //!
 //! ```
-//! use std::time::Duration;
 //! use interbot::Instant;
-//! use interbot::sim::draw::{Delivery, TimelineEvent, Severity, Story, What};
+//! use interbot::sim::timeline::{Delivery, EventKind, Timeline, TimelineEvent};
 //!
-//! let at = Instant::from_millis;
-//! let connect = What::Frame {
+//! let kind = EventKind::Frame {
 //!     to: 1,
 //!     label: "CONNECT".into(),
 //!     bytes: 91,
-//!     fate: Delivery::Arrived(at(10)),
+//!     delivery: Delivery::Arrived(Instant::from_millis(10)),
 //!     retransmit: false,
 //! };
-//! let story = Story {
+//! let timeline = Timeline {
 //!     title: "A dial".into(),
 //!     lanes: vec!["ann".into(), "bob".into()],
-//!     events: vec![
-//!         TimelineEvent { at: at(0), lane: 0, what: connect },
-//!         TimelineEvent { at: at(10), lane: 1, what: What::Note { text: "tag is good".into(), mood: Severity::Success } },
-//!     ],
+//!     events: vec![TimelineEvent { at: Instant::ZERO, lane: 0, kind }],
 //! };
 //! assert_eq!(
-//!     story.mermaid(),
-//!     "sequenceDiagram\n    title A dial\n    participant B0 as ann\n    participant B1 as bob\n    \
-//!      B0->>B1: CONNECT, 91 B\n    Note over B1: ✓ tag is good\n"
+//!     timeline.mermaid(),
+//!     "sequenceDiagram\n    title A dial\n    participant B0 as ann\n    \
+//!      participant B1 as bob\n    B0->>B1: CONNECT, 91 B\n"
 //! );
-//! assert!(story.html().starts_with("<!DOCTYPE html>"));
 //! ```
 
-mod axis;
-mod layout;
-mod link_map;
-mod marks;
+#[cfg(test)]
+mod fixtures;
 mod mermaid;
-mod pen;
-mod plot;
-mod scene;
-mod sequence;
-mod style;
+pub mod scene;
 #[cfg(test)]
 mod tests;
-mod text;
+pub mod text;
 
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::time::Instant;
 
-pub use link_map::{LinkSpan, Outage, link_map};
-pub use plot::{Series, convergence};
-
-/// What happened in a run, for people to look at.
+/// The events of a run, arranged in one lane per bot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Timeline {
-    /// What it is about; may be empty.
+    /// The title, which may be empty.
     pub title: String,
-    /// Names of the bots.
+    /// The name of each lane.
     pub lanes: Vec<String>,
-    /// What happened, in the order of its time; events of one instant in the order of cause and effect.
+    /// The events in chronological order. Simultaneous events are in causal order.
     pub events: Vec<TimelineEvent>,
 }
 
-/// One event of a story.
+/// One event of a [`Timeline`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TimelineEvent {
-    /// When it happened; for a frame, when it left.
+    /// The time of the event. For a frame, the time at which it was sent.
     pub at: Instant,
-    /// To which bot, as an index into [`Story::lanes`]. An event of a lane that does not exist is counted, not drawn.
+    /// An index into [`Timeline::lanes`]. Events with an invalid lane are counted but not drawn.
     pub lane: usize,
-    /// What.
+    /// The kind of event.
     pub kind: EventKind,
 }
 
-/// What can happen to a bot.
+/// The kinds of [`TimelineEvent`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum EventKind {
-    /// Bytes left for another lane.
+    /// The bot sent bytes to another lane.
     Frame {
-        /// Which lane they are for.
+        /// The receiving lane.
         to: usize,
-        /// What they are, such as `CONNECT`.
+        /// A description of the content, such as `CONNECT`.
         label: String,
-        /// How many they are.
+        /// Size in bytes.
         bytes: usize,
-        /// What became of them.
+        /// Whether and when the frame arrived.
         delivery: Delivery,
-        /// Whether the same was sent before.
+        /// Whether the frame is a retransmission.
         retransmit: bool,
     },
-    /// Something that a reader should know, beside its lane.
+    /// An annotation on the lane.
     Note {
-        /// In a few words; a long text is cut in the picture and whole in its hover title.
+        /// The text. A diagram may truncate it.
         text: String,
-        /// Whether that is good or bad.
+        /// Selects the icon and colour.
         severity: Severity,
     },
-    /// The bot stopped.
+    /// The bot crashed or stopped.
     Down,
-    /// The bot started again.
+    /// The bot restarted.
     Up,
 }
 
-/// What became of bytes that left.
-///
-/// Exhaustive: there is no fourth end.
+/// The outcome of sending a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Delivery {
-    /// They arrived; an arrival before the departure counts as one at once.
+    /// The frame arrived at this time. A time before the departure is treated as the departure.
     Arrived(Instant),
-    /// They were dropped, cut off or thrown away.
+    /// The frame was lost.
     Lost,
-    /// They are still on their way at the end.
+    /// The frame was still in flight at the end of the timeline.
     InFlight,
 }
 
-/// Whether a note tells something good.
-///
-/// Exhaustive: a picture has a sign and a colour for each.
+/// The severity of a note.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Severity {
-    /// As it should be.
+    /// A success, such as a link that opened.
     Success,
-    /// Neither.
+    /// Neutral information.
     #[default]
     Info,
-    /// A fault, a failure, a loss.
+    /// A fault or failure.
     Error,
 }
 
+/// The lifetime of a link as one of its endpoints observed it.
+#[derive(Clone, Debug)]
+pub struct LinkLifetime {
+    /// Index of the observing bot.
+    pub bot: usize,
+    /// Index of the bot at the other end.
+    pub peer: usize,
+    /// When the link opened.
+    pub from: Instant,
+    /// When and why the link closed, or `None` if it is still open.
+    pub to: Option<(Instant, String)>,
+}
+
 impl Timeline {
-    /// Draws the story as a Mermaid `sequenceDiagram`, for a README or a wiki.
+    /// Renders the timeline as a Mermaid `sequenceDiagram`.
     ///
-    /// Lost frames end in a cross, retransmissions are dotted, frames still under way have an open head, long quiet times
-    /// are a note. It stays below the 50,000 characters that Mermaid renders by default; what is left out is
-    /// counted in a note at the end.
+    /// Lost frames end in a cross, retransmissions are dotted, and frames in flight have an open
+    /// arrowhead. Idle periods become notes. The output stays below Mermaid's default limit of
+    /// 50,000 characters.
     #[must_use]
     pub fn mermaid(&self) -> String {
         mermaid::render(self)
     }
 
-    /// Draws the story as one HTML page that needs nothing else: a lane for each bot, time downwards.
+    /// Returns the part of the timeline from `from` to `to`, inclusive.
     ///
-    /// Time is not linear on paper: dense moments are spread until no label covers another, long quiet ones are folded and say
-    /// how long they were. Equal frames that repeat in a quiet time, such as keepalives, are folded into one arrow, `× 12`.
-    /// Exact times and sizes are in the hover titles. At most 2,000 frames and 2,000 other events are drawn, and the page
-    /// says how many are not: see [`between`](Self::between) and [`only`](Self::only).
-    #[must_use]
-    pub fn html(&self) -> String {
-        sequence::render(self)
-    }
-
-    /// The part of the story from one instant to another, both included.
-    ///
-    /// A frame belongs to the time when it left; one that arrives after `to` is under way. A bot that was down at `from`
-    /// goes down at `from`.
+    /// Frames are selected by departure time, and those that arrive after `to` become in flight. A
+    /// bot that is down at `from` gets an [`EventKind::Down`] event at that time.
     #[must_use]
     pub fn between(&self, from: Instant, to: Instant) -> Self {
         let mut down: Vec<bool> = self.lanes.iter().map(|_| false).collect();
@@ -197,9 +180,9 @@ impl Timeline {
         }
     }
 
-    /// The story of some lanes, in the order given: their notes and outages, and the frames among them.
+    /// Returns a timeline of the given lanes, in the given order, with the frames between them.
     ///
-    /// Lanes that do not exist, and a lane's second mention, are ignored.
+    /// Invalid and repeated lane indices are ignored.
     #[must_use]
     pub fn select_lanes(&self, lanes: &[usize]) -> Self {
         let mut indices: Vec<Option<usize>> = self.lanes.iter().map(|_| None).collect();

@@ -1,4 +1,6 @@
-//! Prepares a story for drawing: sorted, checked, with equal events merged, and no longer than people can read.
+//! Prepares a timeline for rendering: validates and sorts events, merges repetitions, and caps the
+//! size.
+
 use alloc::collections::BTreeMap;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -7,60 +9,77 @@ use core::time::Duration;
 use super::{Delivery, EventKind, Severity, Timeline, TimelineEvent};
 use crate::time::Instant;
 
-/// Chosen because a page of so many arrows still opens at once and is already dozens of screens long.
-pub(super) const MAX_FRAMES: usize = 2_000;
-/// The same for everything else.
-pub(super) const MAX_OTHER_EVENTS: usize = 2_000;
-/// So many equal frames in quiet time are one arrow; fewer are no pattern yet.
+/// Maximum number of arrows. A diagram of this size is dozens of screens long.
+pub const MAX_FRAMES: usize = 2_000;
+/// Maximum number of events other than frames.
+pub const MAX_OTHER_EVENTS: usize = 2_000;
+/// Minimum number of identical, widely spaced frames that are folded into one arrow.
 const MIN_RUN_LENGTH: usize = 4;
 
-/// Frames of one sender, equal but for where they go, that left at once.
+/// Identical frames that one bot sent to several lanes at the same instant.
 #[derive(Debug)]
-pub(super) struct FanOut<'a> {
-    pub(super) at: Instant,
-    pub(super) lane: usize,
-    pub(super) label: &'a str,
-    pub(super) bytes: usize,
-    pub(super) retransmit: bool,
-    pub(super) targets: Vec<(usize, Delivery)>,
+pub struct FanOut<'a> {
+    /// The departure time.
+    pub at: Instant,
+    /// The sender's lane.
+    pub lane: usize,
+    /// A description of the frame.
+    pub label: &'a str,
+    /// Size of each frame in bytes.
+    pub bytes: usize,
+    /// Whether the frames are retransmissions.
+    pub retransmit: bool,
+    /// The receiving lane and the outcome of each frame.
+    pub targets: Vec<(usize, Delivery)>,
 }
 
-/// Equal frames of one direction within a quiet time.
+/// A frame that was sent periodically from one lane to another.
 #[derive(Debug)]
-pub(super) struct RepeatedFrame<'a> {
-    pub(super) lane: usize,
-    pub(super) to: usize,
-    pub(super) label: &'a str,
-    pub(super) bytes: usize,
-    pub(super) count: usize,
+pub struct RepeatedFrame<'a> {
+    /// The sender's lane.
+    pub lane: usize,
+    /// The receiver's lane.
+    pub to: usize,
+    /// A description of the frame.
+    pub label: &'a str,
+    /// Size of each frame in bytes.
+    pub bytes: usize,
+    /// Number of times that the frame was sent.
+    pub count: usize,
 }
 
+/// One element of a diagram, which may stand for several timeline events.
 #[derive(Debug)]
-pub(super) enum SceneItem<'a> {
+#[allow(
+    missing_docs,
+    reason = "the fields mirror those of `TimelineEvent` and `EventKind`"
+)]
+pub enum SceneItem<'a> {
+    /// One frame, or several identical ones that were sent together.
     FanOut(FanOut<'a>),
+    /// A period that contains only periodic frames.
     Run {
         from: Instant,
         to: Instant,
         frames: Vec<RepeatedFrame<'a>>,
     },
+    /// An annotation on a lane.
     Note {
         at: Instant,
         lane: usize,
         text: &'a str,
         severity: Severity,
     },
-    Down {
-        at: Instant,
-        lane: usize,
-    },
-    Up {
-        at: Instant,
-        lane: usize,
-    },
+    /// A bot crashed or stopped.
+    Down { at: Instant, lane: usize },
+    /// A bot restarted.
+    Up { at: Instant, lane: usize },
 }
 
 impl SceneItem<'_> {
-    pub(super) fn at(&self) -> Instant {
+    /// Returns the time at which this item starts.
+    #[must_use]
+    pub fn at(&self) -> Instant {
         match self {
             Self::FanOut(FanOut { at, .. }) | Self::Run { from: at, .. } => *at,
             Self::Note { at, .. } | Self::Down { at, .. } | Self::Up { at, .. } => *at,
@@ -68,32 +87,40 @@ impl SceneItem<'_> {
     }
 }
 
-/// A story made ready for drawing.
+/// The items to draw for a [`Timeline`], and statistics that also cover omitted events.
 #[derive(Debug)]
-pub(super) struct Scene<'a> {
-    pub(super) items: Vec<SceneItem<'a>>,
-    /// How long frames usually are on their way: the measure of time on paper.
-    pub(super) typical_transit: Duration,
-    pub(super) frames: usize,
-    pub(super) bytes: u128,
-    pub(super) lost: usize,
-    pub(super) retransmitted: usize,
-    /// Of the frames, how many are too many to be drawn.
-    pub(super) frames_omitted: usize,
-    /// When the first of these left.
-    pub(super) first_omitted_at: Option<Instant>,
-    pub(super) others_omitted: usize,
-    /// Events of lanes that do not exist.
-    pub(super) invalid_lane_events: usize,
-    /// First and last instant of the story.
-    pub(super) range: Option<(Instant, Instant)>,
+pub struct Scene<'a> {
+    /// The items in chronological order.
+    pub items: Vec<SceneItem<'a>>,
+    /// The median transit time of a frame, which sets the time scale of the diagram.
+    pub typical_transit: Duration,
+    /// Total number of frames.
+    pub frames: usize,
+    /// Total size of all frames in bytes.
+    pub bytes: u128,
+    /// Number of lost frames.
+    pub lost: usize,
+    /// Number of retransmitted frames.
+    pub retransmitted: usize,
+    /// Number of frames omitted because of [`MAX_FRAMES`].
+    pub frames_omitted: usize,
+    /// The departure time of the first omitted frame.
+    pub first_omitted_at: Option<Instant>,
+    /// Number of events omitted because of [`MAX_OTHER_EVENTS`].
+    pub others_omitted: usize,
+    /// Number of events that refer to a lane that does not exist.
+    pub invalid_lane_events: usize,
+    /// The first and last instant of the timeline, or `None` if it has no valid events.
+    pub range: Option<(Instant, Instant)>,
 }
 
-/// A time without events that is longer than this many usual transit times is folded.
+/// Idle periods longer than this many typical transit times are folded.
 const IDLE_TRANSITS: u32 = 6;
 
 impl<'a> Scene<'a> {
-    pub(super) fn new(timeline: &'a Timeline) -> Self {
+    /// Builds the scene for `timeline`.
+    #[must_use]
+    pub fn new(timeline: &'a Timeline) -> Self {
         let lanes = timeline.lanes.len();
         let exists = |event: &&TimelineEvent| {
             event.lane < lanes && !matches!(event.kind, EventKind::Frame { to, .. } if to >= lanes)
@@ -121,8 +148,9 @@ impl<'a> Scene<'a> {
         scene
     }
 
-    /// A time without events that is longer is folded.
-    pub(super) fn idle_threshold(&self) -> Duration {
+    /// Returns the duration above which an idle period is folded.
+    #[must_use]
+    pub fn idle_threshold(&self) -> Duration {
         self.typical_transit.saturating_mul(IDLE_TRANSITS)
     }
 
@@ -223,7 +251,7 @@ impl<'a> Scene<'a> {
 }
 
 impl FanOut<'_> {
-    /// Whether another frame leaves together with these, for a lane that gets none of them yet.
+    /// Returns `true` if `other` is the same frame, sent at the same time to an additional lane.
     fn can_merge(&self, other: &FanOut<'_>) -> bool {
         let to = other.targets.first().map(|(to, _)| *to);
         (self.at, self.lane, self.label, self.bytes, self.retransmit)
@@ -239,7 +267,7 @@ impl FanOut<'_> {
     }
 }
 
-/// The median transit time; without one, the median time from event to event; one nanosecond at least.
+/// Returns the median transit time, falling back to the median gap between events and then 1 ns.
 fn typical_transit(events: &[&TimelineEvent]) -> Duration {
     let transit = |event: &&TimelineEvent| match event.kind {
         EventKind::Frame {
@@ -261,7 +289,8 @@ fn typical_transit(events: &[&TimelineEvent]) -> Duration {
 
 type FrameKey<'a> = (usize, usize, &'a str, usize);
 
-/// What a frame is, if it may be one of many: it came straight and at the first time.
+/// Returns the key by which a frame is grouped, or `None` unless it is a delivered first
+/// transmission.
 fn frame_key<'a>(event: &&'a TimelineEvent) -> Option<FrameKey<'a>> {
     match &event.kind {
         EventKind::Frame {
@@ -294,9 +323,10 @@ fn group_repeated<'a>(events: &[&'a TimelineEvent]) -> Vec<RepeatedFrame<'a>> {
     all
 }
 
-/// Stretches of events in which each frame is one of several equal ones that are far apart, as `from..to`.
+/// Returns the index ranges that consist only of periodic frames, such as keepalives.
 ///
-/// Cuts the events at every frame that is not, and looks at the pieces again, since a cut makes frames rarer.
+/// Splits the events at each non-periodic one and examines the pieces again, because a frame may be
+/// too rare within a piece to count as periodic.
 fn find_runs(events: &[&TimelineEvent], idle: Duration) -> Vec<(usize, usize)> {
     let mut found = Vec::new();
     let mut open = vec![(0, events.len())];

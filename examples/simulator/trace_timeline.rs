@@ -1,55 +1,50 @@
-//! The trace of one bot as a story: what came in and went out, whoever was at the other end.
-use alloc::collections::BTreeMap;
-use alloc::format;
-use alloc::string::{String, ToString};
-use alloc::vec::Vec;
+//! Builds a timeline from the trace of a single bot.
 
+use std::collections::BTreeMap;
+
+use interbot::sim::timeline::{Delivery, EventKind, Severity, Timeline, TimelineEvent};
+use interbot::trace::{TraceEvent, TraceKind};
 use serde_json::Value;
 
-use super::timeline::{Delivery, EventKind, Severity, Timeline, TimelineEvent};
-use crate::trace::{TraceEvent, TraceKind};
-
-impl Timeline {
-    /// The story of one bot, from its trace: a lane for the bot and one for each of its links. A trace knows one end only, so bytes arrive
-    /// in the picture at the moment at which they leave.
-    #[must_use]
-    pub fn from_trace(title: &str, events: &[TraceEvent]) -> Self {
-        let mut timeline = Self {
-            title: title.to_string(),
-            ..Self::default()
+/// Returns a timeline with one lane for the traced bot and one for each of its links.
+///
+/// A trace covers only one end of a link, so frames are drawn with zero transit time.
+pub(crate) fn from_trace(title: &str, events: &[TraceEvent]) -> Timeline {
+    let mut timeline = Timeline {
+        title: title.to_string(),
+        ..Timeline::default()
+    };
+    let Some(first) = events.first() else {
+        return timeline;
+    };
+    timeline.lanes.push(format!("{:?}", first.node));
+    let mut lanes: BTreeMap<u64, usize> = BTreeMap::new();
+    for event in events {
+        let Some(link) = event.link.map(|link| link.0) else {
+            continue;
         };
-        let Some(first) = events.first() else {
-            return timeline;
-        };
-        timeline.lanes.push(format!("{:?}", first.node));
-        let mut lanes: BTreeMap<u64, usize> = BTreeMap::new();
-        for event in events {
-            let Some(span) = event.link.map(|span| span.0) else {
-                continue;
-            };
-            let next = timeline.lanes.len();
-            let lane = *lanes.entry(span).or_insert(next);
-            if lane == next {
-                timeline.lanes.push(format!("link {span}"));
-            }
-            if let (Some(peer), Some(name)) = (event.peer, timeline.lanes.get_mut(lane)) {
-                *name = format!("link {span}: {peer:?}");
-            }
+        let next = timeline.lanes.len();
+        let lane = *lanes.entry(link).or_insert(next);
+        if lane == next {
+            timeline.lanes.push(format!("link {link}"));
         }
-        for event in events {
-            let lane = event.link.and_then(|span| lanes.get(&span.0).copied());
-            timeline.events.extend(timeline_event(event, lane));
+        if let (Some(peer), Some(name)) = (event.peer, timeline.lanes.get_mut(lane)) {
+            *name = format!("link {link}: {peer:?}");
         }
-        timeline
     }
+    for event in events {
+        let lane = event.link.and_then(|link| lanes.get(&link.0).copied());
+        timeline.events.extend(timeline_event(event, lane));
+    }
+    timeline
 }
 
 fn timeline_event(event: &TraceEvent, lane: Option<usize>) -> Option<TimelineEvent> {
-    let event_at = |lane, what| {
+    let event_at = |lane, kind| {
         Some(TimelineEvent {
             at: event.t_mono,
             lane,
-            kind: what,
+            kind,
         })
     };
     let frame = |to| {
@@ -75,7 +70,7 @@ fn timeline_event(event: &TraceEvent, lane: Option<usize>) -> Option<TimelineEve
                 TraceKind::LinkDown | TraceKind::Refused => Severity::Error,
                 _ => Severity::Info,
             };
-            let link = lane.map(|_| event.link.map_or(0, |span| span.0));
+            let link = lane.map(|_| event.link.map_or(0, |link| link.0));
             event_at(
                 0,
                 EventKind::Note {

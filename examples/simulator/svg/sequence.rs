@@ -1,22 +1,20 @@
-//! A story as a page of HTML: lanes side by side, time downwards.
+//! Renders a timeline as an HTML page, with one lane per bot and time running downwards.
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-use core::fmt::Write as _;
+use std::fmt::Write as _;
+
+use interbot::sim::timeline::scene::{Scene, SceneItem};
+use interbot::sim::timeline::{Delivery, Severity, Timeline};
 
 use super::layout::{Fold, Layout, Page};
-use super::marks::{
+use super::layout_builder::lay_out;
+use super::shapes::{
     LineEnd, arrow, class, frame, frame_label, note_box, note_text, outage_bar, severity_icon,
 };
-use super::pen::lay_out;
-use super::scene::{Scene, SceneItem};
 use super::style::{Colour, SHARED, css};
 use super::text::{
     Anchor, Point, Px, count, duration, escape_tooltip, escape_xml, exact_instant, grouped,
     instant, one_line, rounded_duration, shorten, width,
 };
-use super::{Delivery, Severity, Timeline};
 
 const COLOURS: [Colour; 17] = [
     (".lane", "stroke", "#b4bbc4", "#4d5661"),
@@ -38,7 +36,7 @@ const COLOURS: [Colour; 17] = [
     (".wrong .sign", "stroke", "#c0271d", "#ff7b72"),
 ];
 
-/// The halo keeps a label readable where a line crosses it.
+/// Theme-independent SVG styles. The halo keeps a label readable where a line crosses it.
 const SVG_CSS: &str = "\
 svg{display:block}
 .halo{paint-order:stroke;stroke-width:3.5px;stroke-linejoin:round}
@@ -82,11 +80,15 @@ body{color:#e4e8ec}
 @media print{.corner,.names,.times{position:static}}
 ";
 
-pub(super) fn render(timeline: &Timeline) -> String {
+/// Renders `timeline` as a self-contained HTML sequence diagram.
+///
+/// The time axis is not linear: busy moments are stretched until no labels overlap, and idle
+/// periods and periodic frames are folded. Tooltips show exact times and sizes.
+pub(crate) fn html(timeline: &Timeline) -> String {
     let scene = Scene::new(timeline);
     let layout = lay_out(&scene, timeline.lanes.len());
     let heading = if timeline.title.trim().is_empty() {
-        "A run".into()
+        "Simulation run".into()
     } else {
         escape_tooltip(&one_line(&timeline.title))
     };
@@ -110,7 +112,7 @@ pub(super) fn render(timeline: &Timeline) -> String {
     out
 }
 
-/// The halo has the colour of what is behind it.
+/// Returns the CSS that gives each halo the colour of its background.
 fn halo() -> String {
     css(
         "svg",
@@ -134,7 +136,7 @@ fn summary(timeline: &Timeline, scene: &Scene<'_>) -> String {
     }
     if scene.retransmitted > 0 {
         parts.push(format!(
-            "{} sent again",
+            "{} retransmitted",
             grouped(scene.retransmitted as u128)
         ));
     }
@@ -142,7 +144,7 @@ fn summary(timeline: &Timeline, scene: &Scene<'_>) -> String {
         parts.push(format!("{} lost", grouped(scene.lost as u128)));
     }
     parts.push(match scene.range {
-        None => "nothing happened".into(),
+        None => "no events".into(),
         Some((from, to)) if from == to => format!("all at {}", instant(from)),
         Some((from, to)) => format!("from {} to {}", instant(from), instant(to)),
     });
@@ -153,27 +155,27 @@ fn omission_notices(scene: &Scene<'_>) -> Vec<String> {
     let mut out = Vec::new();
     if let Some(from) = scene.first_omitted_at {
         out.push(format!(
-            "Not drawn: {}, all frames from {} on.",
+            "Omitted: {}, starting at {}.",
             count(scene.frames_omitted, "frame"),
             instant(from)
         ));
     }
     if scene.others_omitted > 0 {
         out.push(format!(
-            "Not drawn: {}, since there are too many.",
+            "Omitted: {} over the limit.",
             count(scene.others_omitted, "other event")
         ));
     }
     if scene.invalid_lane_events > 0 {
         out.push(format!(
-            "Not drawn: {} of bots that have no lane.",
+            "Omitted: {} with an invalid lane.",
             count(scene.invalid_lane_events, "event")
         ));
     }
     out
 }
 
-/// What the signs mean that occur.
+/// Returns a legend of the symbols that occur in the diagram.
 fn legend(scene: &Scene<'_>, layout: &Layout) -> String {
     let swatch = |width_px: u8, inside: &str, caption: &str| {
         format!("<li><svg width=\"{width_px}\" height=\"16\">{inside}</svg>{caption}</li>\n")
@@ -206,7 +208,7 @@ fn legend(scene: &Scene<'_>, layout: &Layout) -> String {
     if fans().any(|fan| fan.retransmit) {
         out += &sample(
             &arrow((2.0, 5.0), (42.0, 11.0), LineEnd::Arrived, true),
-            "sent again",
+            "retransmitted",
         );
     }
     if has(Delivery::Lost) {
@@ -218,20 +220,20 @@ fn legend(scene: &Scene<'_>, layout: &Layout) -> String {
     if has(Delivery::InFlight) {
         out += &sample(
             &arrow((2.0, 5.0), (36.0, 10.0), LineEnd::InFlight, false),
-            "under way at the end",
+            "in flight at the end",
         );
     }
     if layout.folds.iter().any(|fold| !fold.run) {
         out += &sample(
             "<rect class=\"fold\" x=\"1\" y=\"3\" width=\"42\" height=\"10\"/>",
-            "folded: nothing happened",
+            "folded: idle",
         );
     }
     if layout.folds.iter().any(|fold| fold.run) {
         let inside = "<rect class=\"fold\" x=\"1\" y=\"1\" width=\"42\" height=\"14\"/>";
         out += &sample(
             &(inside.to_owned() + &arrow((3.0, 8.0), (41.0, 8.0), LineEnd::Arrived, false)),
-            "folded: the same again and again",
+            "folded: periodic frames",
         );
     }
     if !layout.outages.is_empty() {
@@ -242,9 +244,9 @@ fn legend(scene: &Scene<'_>, layout: &Layout) -> String {
         );
     }
     for (severity, caption) in [
-        (Severity::Success, "good"),
+        (Severity::Success, "success"),
         (Severity::Info, "note"),
-        (Severity::Error, "bad"),
+        (Severity::Error, "error"),
     ] {
         if noted(severity) {
             let inside = format!(
@@ -373,14 +375,14 @@ fn lane_names(timeline: &Timeline, page: &Page) -> (String, f64) {
     (out, height)
 }
 
-/// From the back to the front: what is folded, lanes, boxes, arrows, texts.
+/// Draws the diagram back to front: folds, lanes, boxes, arrows and text.
 fn drawing(out: &mut String, timeline: &Timeline, scene: &Scene<'_>, layout: &Layout) {
     let page = &layout.page;
     for fold in &layout.folds {
         let caption = if fold.run {
-            "the same again and again for"
+            "periodic frames for"
         } else {
-            "nothing happened for"
+            "idle for"
         };
         let (area, length) = (fold.area(page.width), duration(fold.length));
         let _ = writeln!(
@@ -389,7 +391,7 @@ fn drawing(out: &mut String, timeline: &Timeline, scene: &Scene<'_>, layout: &La
         );
     }
     for (lane, name) in timeline.lanes.iter().enumerate() {
-        // Every fifth lane is stronger, for the eye to count along.
+        // Emphasise every fifth lane to help with counting.
         let fifth = if page.slanted && lane % 5 == 0 {
             " fifth"
         } else {
@@ -403,7 +405,7 @@ fn drawing(out: &mut String, timeline: &Timeline, scene: &Scene<'_>, layout: &La
         );
     }
     for fold in layout.folds.iter().filter(|fold| !fold.run) {
-        // The lanes are broken where time is.
+        // Mark the discontinuity in time on each lane.
         for lane in 0..timeline.lanes.len() {
             let from = Point(page.x(lane) - 4.0, (fold.top + fold.bottom) / 2.0);
             let _ = write!(out, "<path class=\"paper\" d=\"M{from}l8 -4v5l-8 4z\"/>");

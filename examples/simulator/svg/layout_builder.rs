@@ -1,35 +1,36 @@
-//! The pass that lays a scene out.
+//! Computes the layout of a scene in one chronological pass.
 //!
-//! In the order of time: `y` never goes back. Each step first takes the distance that its time deserves, then moves down
-//! until its text is free of all text above it; so labels cannot overlap, however dense the moment.
+//! The `y` coordinate never decreases. Each step first advances in proportion to the elapsed time,
+//! and then moves further down until its text overlaps no earlier text.
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-use core::time::Duration;
+use std::time::Duration;
+
+use interbot::Instant;
+use interbot::sim::timeline::Delivery;
+use interbot::sim::timeline::scene::{FanOut, Scene, SceneItem};
 
 use super::layout::{Area, Arrow, Fold, LabelBox, Layout, Note, OutageBar, Page, Tick};
-use super::scene::{FanOut, Scene, SceneItem};
-use super::{Delivery, text};
-use crate::time::Instant;
+use super::text;
 
-/// Distance on paper of the usual transit time.
+/// Vertical distance in pixels that represents the typical transit time.
 const TRANSIT: f64 = 30.0;
-/// A longer distance says no more.
+/// Maximum vertical distance between consecutive instants.
 const MAX_GAP: f64 = 84.0;
-/// Two instants are never closer, else they look like one.
+/// Minimum vertical distance between distinct instants.
 const MIN_GAP: f64 = 4.0;
-/// An arrow that takes time falls by so much at least, so that it points downwards.
+/// Minimum vertical drop of an arrow with a non-zero transit time.
 const MIN_DROP: f64 = 10.0;
-/// An arrow that never arrives falls by so much.
+/// Vertical drop of an arrow that does not arrive.
 const LOST_DROP: f64 = 16.0;
-/// Height of the mark of a folded time.
+/// Height of the band that marks an idle period.
 const BREAK: f64 = 16.0;
 const LINE: f64 = 14.0;
 const NOTE_LINES: usize = 4;
 const TICK_ROOM: f64 = 14.0;
 
-/// A step of the pass: the key is time, then arrivals of earlier frames before what happens next, then the order given.
+/// A layout step: time, `false` for the arrival of an earlier frame, item index and target index.
+///
+/// The tuple order is the processing order.
 type Step = (Instant, bool, usize, Option<usize>);
 
 fn steps(scene: &Scene<'_>) -> Vec<Step> {
@@ -82,12 +83,12 @@ struct LayoutBuilder {
     out: Layout,
     y: f64,
     clock: Option<Instant>,
-    /// Lowest point so far.
+    /// The largest `y` coordinate used so far.
     bottom: f64,
     texts: Vec<Area>,
     arrow_heads: Vec<Area>,
     tails: Vec<f64>,
-    /// With whether it is an event, which gets its time before an arrival does.
+    /// Tick candidates. Those of events (`true`) take precedence over those of arrivals.
     ticks: Vec<(f64, Instant, bool)>,
 }
 
@@ -135,13 +136,14 @@ impl LayoutBuilder {
             self.y += (transits * TRANSIT).clamp(MIN_GAP, MAX_GAP);
         }
         self.clock = Some(before.max(at));
-        // What ended above everything that can still come is not looked at again.
+        // Forget areas that lie too far up to collide with any later item.
         let horizon = self.y - 2.0 * LINE;
         self.texts.retain(|area| area.bottom > horizon);
         self.arrow_heads.retain(|area| area.bottom > horizon);
     }
 
-    /// Moves down until none of the areas meets a text, nor, for a text, the head of an arrow; gives the distance.
+    /// Returns how far `areas` must move down to clear all text, and all arrowheads if `text` is
+    /// set.
     fn clearance(&self, areas: &[Area], text: bool) -> f64 {
         let mut shift = 0.0;
         loop {
@@ -169,7 +171,7 @@ impl LayoutBuilder {
         }
     }
 
-    /// The last piece of an arrow, or its first: no text stands there.
+    /// Returns the area around one end of an arrow that must stay free of text.
     fn tip(&self, x: f64, y: f64, towards: f64, fall: f64) -> Area {
         let reach = (self.out.page.column * 0.4).clamp(10.0, 40.0);
         let (left, right) = if towards < x {
@@ -187,7 +189,7 @@ impl LayoutBuilder {
         }
     }
 
-    /// Where a label stands: over the tail of its arrow, on the side to which that goes, and within the page.
+    /// Places a label above the tail of its arrow, and returns `true` if it is right-aligned.
     fn label_area(&self, lane: usize, to: usize, text: &str) -> (Area, bool) {
         let (x, page) = (self.out.page.x(lane), &self.out.page);
         let width_px = text::width(text, page.font);
@@ -372,7 +374,7 @@ impl LayoutBuilder {
             .iter()
             .map(|line| text::width(line, page.font))
             .fold(0.0, f64::max);
-        // The sign of its mood stands before the text.
+        // Leave room for the severity icon.
         let (width_px, height_px) = (widest + 28.0, lines.len().max(1) as f64 * LINE + 6.0);
         let x = page.x(lane);
         let left = if x + 10.0 + width_px <= page.width - 2.0 {
@@ -396,7 +398,7 @@ impl LayoutBuilder {
         self.out.notes.push(Note { item, lines, area });
     }
 
-    /// The bot stops or starts.
+    /// Lays out a bot going down or coming up.
     fn state_change(&mut self, item: usize, lane: usize, at: Instant, up: bool) {
         let x = self.out.page.x(lane);
         let open = self
@@ -433,7 +435,7 @@ impl LayoutBuilder {
         self.ticks.push((self.y, at, true));
         match (up, open) {
             (true, Some(open)) => self.out.outages[open].to = (self.y, Some(at)),
-            // A bot that starts was down before, even if nobody said so.
+            // A restart without an earlier outage implies that the bot was down from the start.
             (true, None) if !has_earlier_outage => {
                 self.out.outages.push(OutageBar {
                     lane,
@@ -465,7 +467,7 @@ impl LayoutBuilder {
     }
 }
 
-/// In narrow columns only the hover title tells the size.
+/// Returns the label of a frame. In narrow columns the size appears only in the tooltip.
 fn frame_caption(label: &str, bytes: usize, narrow: bool) -> String {
     match (label.trim(), narrow) {
         ("", _) => text::byte_size(bytes),
@@ -474,7 +476,7 @@ fn frame_caption(label: &str, bytes: usize, narrow: bool) -> String {
     }
 }
 
-/// The times that are written at the axis: as many as there is room for, events before arrivals.
+/// Selects as many axis ticks as fit, preferring events to arrivals.
 fn ticks(wanted: &[(f64, Instant, bool)]) -> Vec<Tick> {
     let mut chosen: Vec<(f64, Instant)> = Vec::new();
     for (y, at, _) in wanted.iter().filter(|(_, _, event)| *event) {

@@ -1,9 +1,9 @@
-//! Who was linked with whom, when.
-use alloc::collections::BTreeMap;
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-use core::fmt::Write as _;
+//! Charts the lifetime of each link and the outages of each bot.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+
+use interbot::Instant;
 
 use super::axis::Axis;
 use super::plot::{open_svg, time_scale};
@@ -12,32 +12,31 @@ use super::text::{
     Anchor, Point, Px, Rect, count, duration, escape_tooltip, escape_xml, exact_instant, one_line,
     shorten, width,
 };
-use crate::time::Instant;
 
-/// A link's life.
+/// The lifetime of a link.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LinkSpan {
-    /// One end, as an index of a lane.
-    pub a: usize,
-    /// The other end.
-    pub b: usize,
-    /// When it was up.
-    pub from: Instant,
-    /// When it ended; none while it lasts.
-    pub to: Option<Instant>,
-    /// Why it ended; empty while it lasts.
-    pub close_reason: String,
+pub(crate) struct LinkSpan {
+    /// Lane index of one endpoint.
+    pub(crate) a: usize,
+    /// Lane index of the other endpoint.
+    pub(crate) b: usize,
+    /// When the link opened.
+    pub(crate) from: Instant,
+    /// When the link closed, or `None` if it is still open.
+    pub(crate) to: Option<Instant>,
+    /// The close reason. Empty if the link is still open.
+    pub(crate) close_reason: String,
 }
 
-/// A time in which a bot was down.
+/// A period in which a bot was down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Outage {
-    /// Which bot, as an index of a lane.
-    pub lane: usize,
-    /// When it stopped.
-    pub from: Instant,
-    /// When it started again; none if it did not.
-    pub to: Option<Instant>,
+pub(crate) struct Outage {
+    /// Lane index of the bot.
+    pub(crate) lane: usize,
+    /// When the bot went down.
+    pub(crate) from: Instant,
+    /// When the bot restarted, or `None` if it did not.
+    pub(crate) to: Option<Instant>,
 }
 
 const TOP: f64 = 72.0;
@@ -46,13 +45,13 @@ const BAR: f64 = 8.0;
 const TRACK: f64 = 14.0;
 const FONT: f64 = 11.0;
 const NAME_ROOM: f64 = 105.0;
-/// Chosen because a picture of so many rows is already 18 screens long.
+/// Maximum number of link rows.
 const MAX_ROWS: usize = 1_000;
-/// From this height on the times stand above as well.
+/// Charts taller than this repeat the time labels at the top.
 const TALL: f64 = 300.0;
 const LEGEND: &str =
-    "bar: linked · cross: ended, and why · wedge: still linked · shaded: one end was down";
-/// Spans and outages that are drawn, each.
+    "bar: link open · cross: closed, with reason · wedge: still open · shaded: endpoint down";
+/// Maximum number of link bars, and of outage bars.
 const MAX_BARS: usize = 5_000;
 
 const COLOURS: [Colour; 4] = [
@@ -62,20 +61,18 @@ const COLOURS: [Colour; 4] = [
     (".band", "fill", "#f6f7f9", "#1b1f24"),
 ];
 
-/// Bars of one link that are one above the other where they overlap.
+/// The bars of one pair of bots. Overlapping bars go on separate tracks.
 #[derive(Default)]
 struct LinkRow<'a> {
     tracks: Vec<Vec<&'a LinkSpan>>,
 }
 
-/// Draws a row for each link, with bars from its beginning to its end, as a self-contained SVG.
+/// Renders a self-contained SVG image with one row per pair of bots and one bar per link.
 ///
-/// A bar that ends in a cross has the reason beside it where there is room, and in its hover title; one that ends in a
-/// wedge lasts. Outages have rows of their own at the top, and shade the rows of the links of their bot. The order of a
-/// link's ends means nothing; spans of one link that overlap, such as the views of its two ends, stand one
-/// above the other. `end` is the end of the run.
+/// A closed link ends in a cross and its close reason, and an open link in a wedge. Outages get
+/// their own rows at the top, and shade the link rows of their bot. `end` is the end of the run.
 #[must_use]
-pub fn link_map(
+pub(crate) fn link_map(
     heading: &str,
     lanes: &[String],
     spans: &[LinkSpan],
@@ -116,7 +113,7 @@ pub fn link_map(
         .chain(down_lanes.iter().map(|lane| name_width(*lane) + 48.0))
         .fold(60.0, f64::max)
         + 20.0;
-    // A run begins at the origin of its clock, unless it is far from there.
+    // Start the axis at zero unless that would leave more than half of the chart empty.
     let first = instants().fold(end, Ord::min);
     let begin = if first.since(Instant::ZERO) <= last.since(first) {
         Instant::ZERO
@@ -231,7 +228,7 @@ pub fn link_map(
     let omitted = (spans.len() - drawn, outages.len() - down.len());
     if omitted != (0, 0) {
         let caption = format!(
-            "Not drawn: {}, {}",
+            "Omitted: {}, {}",
             count(omitted.0, "link"),
             count(omitted.1, "outage")
         );
@@ -304,7 +301,7 @@ fn outage_rect(
     );
 }
 
-/// Bars side by side, each with its end.
+/// Draws non-overlapping bars with their end markers.
 fn draw_track(
     out: &mut String,
     lanes: &[String],
@@ -366,7 +363,7 @@ fn draw_track(
             .map_or(axis.x(end), |next| axis.x(next.from))
             - 4.0;
         let short = shorten(&reason, 10.0, (next - begin).max(0.0));
-        // A reason of two letters and dots is worse than none: it is in the title.
+        // Omit a reason that is truncated beyond recognition. The tooltip has the full text.
         if link.to.is_some() && (short == reason || short.chars().count() >= 10) {
             let (anchor_point, caption) = (Anchor(begin, middle + 3.5), escape_xml(&short));
             let _ = write!(

@@ -1,16 +1,15 @@
-//! The single marks of a sequence picture: arrows, labels, notes, outages.
+//! The shapes of a sequence diagram: arrows, labels, notes and outage bars.
 
-use alloc::format;
-use alloc::string::String;
-use core::fmt::Write as _;
+use std::fmt::Write as _;
+
+use interbot::sim::timeline::scene::{FanOut, RepeatedFrame, Scene, SceneItem};
+use interbot::sim::timeline::{Delivery, Severity, Timeline};
 
 use super::layout::{Arrow, LabelBox, Note, OutageBar, Page};
-use super::scene::{FanOut, RepeatedFrame, Scene, SceneItem};
 use super::text::{
     Anchor, Point, Px, Rect, count, duration, escape_tooltip, escape_xml, exact_instant, one_line,
     shorten,
 };
-use super::{Delivery, Severity, Timeline};
 
 pub(super) fn outage_bar(out: &mut String, timeline: &Timeline, page: &Page, outage: &OutageBar) {
     let name = timeline
@@ -43,7 +42,7 @@ pub(super) fn class(severity: Severity) -> &'static str {
     }
 }
 
-/// A tick, a dash, a cross: moods differ without colour as well.
+/// Returns a tick, dash or cross, so that severities differ without colour.
 pub(super) fn severity_icon(severity: Severity, x: f64, y: f64) -> String {
     let (x, y, path) = match severity {
         Severity::Success => (x - 4.0, y, "l3 3.5l5.5 -7"),
@@ -110,7 +109,7 @@ pub(super) fn frame(out: &mut String, timeline: &Timeline, scene: &Scene<'_>, pl
     let Some(item) = scene.items.get(placed.item) else {
         return;
     };
-    let (end, again) = match item {
+    let (end, retransmit) = match item {
         SceneItem::FanOut(FanOut {
             targets: heads,
             retransmit,
@@ -122,7 +121,7 @@ pub(super) fn frame(out: &mut String, timeline: &Timeline, scene: &Scene<'_>, pl
         },
         _ => (LineEnd::Arrived, false),
     };
-    let drawn = arrow(placed.from, placed.to, end, again);
+    let drawn = arrow(placed.from, placed.to, end, retransmit);
     let _ = writeln!(
         out,
         "<g><title>{}</title>{drawn}</g>",
@@ -130,10 +129,10 @@ pub(super) fn frame(out: &mut String, timeline: &Timeline, scene: &Scene<'_>, pl
     );
 }
 
-/// A slanted line with its end: a head, a cross, or a ring.
+/// Returns a line that ends in an arrowhead, a cross or a ring.
 pub(super) fn arrow(from: (f64, f64), to: (f64, f64), end: LineEnd, retransmit: bool) -> String {
     let hook = from.0 == to.0;
-    // To itself: out and back.
+    // A frame to the sender's own lane is drawn as a loop.
     let path = if hook {
         format!("M{}h26V{}h-26", Point(from.0, from.1), Px(to.1))
     } else {
@@ -216,7 +215,7 @@ pub(super) fn frame_label(
     );
 }
 
-/// Everything about an item, for its hover title.
+/// Returns the full description of an item for its tooltip.
 fn item_tooltip(timeline: &Timeline, item: &SceneItem<'_>, head: Option<usize>) -> String {
     let name = |lane: usize| {
         timeline
@@ -234,7 +233,7 @@ fn item_tooltip(timeline: &Timeline, item: &SceneItem<'_>, head: Option<usize>) 
             retransmit,
             targets: heads,
         }) => {
-            let again = if *retransmit { ", sent again" } else { "" };
+            let again = if *retransmit { ", retransmitted" } else { "" };
             let (label, bytes, from) = (one_line(label), count(*bytes, "byte"), name(*lane));
             match head.and_then(|head| heads.get(head)) {
                 None => format!(
@@ -252,10 +251,10 @@ fn item_tooltip(timeline: &Timeline, item: &SceneItem<'_>, head: Option<usize>) 
                             )
                         }
                         Delivery::Lost => "lost".into(),
-                        Delivery::InFlight => "under way at the end".into(),
+                        Delivery::InFlight => "in flight at the end".into(),
                     };
                     format!(
-                        "{label}, {bytes}{again}\n{from} → {}\nleft at {}, {end}",
+                        "{label}, {bytes}{again}\n{from} → {}\nsent at {}, {end}",
                         name(*to),
                         exact_instant(*at)
                     )

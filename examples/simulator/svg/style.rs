@@ -1,15 +1,12 @@
-//! Colours for light and dark, and the look that all pictures share.
+//! Shared CSS for light and dark themes.
 //!
-//! Plain colours first and the dark ones in a media query, not variables, so that tools for print that know neither still
-//! draw the light picture.
+//! The dark colours are in a media query and no CSS variables are used, so that simple SVG
+//! converters still render the light theme.
 
-use alloc::format;
-use alloc::string::String;
-
-/// Selector, property, light, dark.
+/// A CSS selector and property, with the values for the light and the dark theme.
 pub(super) type Colour = (&'static str, &'static str, &'static str, &'static str);
 
-/// Wide on every system as in [`text::width`](super::text::width).
+/// Fonts that are no wider than `text::width` assumes.
 const FONT: &str = "Helvetica,Arial,\"Liberation Sans\",\"DejaVu Sans\",sans-serif";
 
 pub(super) const SHARED: [Colour; 10] = [
@@ -25,7 +22,7 @@ pub(super) const SHARED: [Colour; 10] = [
     (".line", "stroke", "#1f5fa8", "#6cb0f5"),
 ];
 
-/// Rules for everything inside of `scope`.
+/// Returns the CSS rules of `tables`, restricted to descendants of `scope`.
 pub(super) fn css(scope: &str, tables: &[&[Colour]]) -> String {
     let rules = |dark: bool| {
         let mut out = String::new();

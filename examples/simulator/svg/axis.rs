@@ -1,19 +1,17 @@
-//! A linear axis of time with round numbers.
+//! A linear time axis with ticks at round times.
 
-use alloc::string::String;
-use alloc::vec::Vec;
+use interbot::Instant;
 
 use super::text;
-use crate::time::Instant;
 
 const SECOND: u64 = 1_000_000_000;
 
-/// Steps that people count in, from a minute on.
+/// Tick intervals from one minute to five days, in seconds.
 const LONG: [u64; 14] = [
     60, 120, 300, 600, 900, 1_800, 3_600, 7_200, 10_800, 21_600, 43_200, 86_400, 172_800, 432_000,
 ];
 
-/// A stretch of time on a stretch of paper.
+/// Maps a time range to a range of x coordinates.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Axis {
     from: u64,
@@ -23,7 +21,7 @@ pub(super) struct Axis {
 }
 
 impl Axis {
-    /// Makes an axis; one instant gets a millisecond, so that it has a place.
+    /// Creates an axis. An empty time range is extended to one millisecond.
     pub(super) fn new(from: Instant, to: Instant, left: f64, width: f64) -> Self {
         let (from, to) = (from.as_nanos(), to.as_nanos());
         let to = if to > from {
@@ -44,7 +42,7 @@ impl Axis {
         self.left + self.width * (nanos as f64 / (self.to - self.from) as f64)
     }
 
-    /// Round instants, about so many at most, with their names.
+    /// Returns at most about `max` ticks with their labels.
     pub(super) fn ticks(&self, max: u64) -> Vec<(Instant, String)> {
         let step = steps()
             .find(|step| (self.to - self.from) / step < max.max(1))
@@ -60,7 +58,7 @@ impl Axis {
     }
 }
 
-/// 1, 2, 5, 10 … up to 20 s, then minutes, hours, and days in ones, twos and fives.
+/// Returns the candidate tick intervals in nanoseconds, in increasing order.
 fn steps() -> impl Iterator<Item = u64> {
     let round = |unit: u64| {
         let powers = (0..20).map_while(move |power| unit.checked_mul(10_u64.checked_pow(power)?));

@@ -1,22 +1,20 @@
-//! Deliveries over time as stepped curves.
+//! Plots the fraction of completed deliveries over time.
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-use core::fmt::Write as _;
+use std::fmt::Write as _;
+
+use interbot::Instant;
 
 use super::axis::Axis;
 use super::style::{Colour, SHARED, css};
 use super::text::{self, Anchor, Point, Px, escape_xml, width};
-use crate::time::Instant;
 
-/// A curve of [`convergence`].
+/// One curve of a [`convergence`] plot.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Series {
-    /// What it shows; stands at the end of the curve.
-    pub name: String,
-    /// From each instant on, which fraction, 0 to 1; other numbers are cut to that, and what is no number is left out.
-    pub points: Vec<(Instant, f64)>,
+pub(crate) struct Series {
+    /// The label at the end of the curve.
+    pub(crate) name: String,
+    /// The steps of the curve. Fractions are clamped to the range 0 to 1, and NaNs are skipped.
+    pub(crate) points: Vec<(Instant, f64)>,
 }
 
 const LEFT: f64 = 58.0;
@@ -25,12 +23,12 @@ const PLOT_WIDTH: f64 = 640.0;
 const PLOT_HEIGHT: f64 = 300.0;
 const NAME_LINE: f64 = 17.0;
 const NAME_ROOM: f64 = 190.0;
-/// Chosen because more names than that are a list, not a plot.
+/// Maximum number of curves.
 const MAX_SERIES: usize = 40;
-/// More steps than pixels cannot be told apart.
+/// Maximum number of steps per curve, which exceeds the horizontal resolution.
 const MAX_STEPS: usize = 2_000;
 
-/// Colours that people tell apart who see red and green alike; after Okabe and Ito, darkened or lightened for contrast.
+/// The colour-blind-safe Okabe–Ito palette, adjusted for contrast on light and dark backgrounds.
 const COLOURS: [Colour; 12] = [
     (".s0", "stroke", "#0b62a8", "#56b4e9"),
     (".s1", "stroke", "#b34700", "#ff9e4a"),
@@ -46,15 +44,15 @@ const COLOURS: [Colour; 12] = [
     (".t5", "fill", "#3c4650", "#c3ccd6"),
 ];
 const HUES: usize = 6;
-/// Dashes tell curves apart without colour.
+/// Dash patterns, which distinguish curves without colour.
 const DASHES: [&str; 5] = ["none", "7 3", "2 3", "9 3 2 3", "14 4"];
 
-/// Draws which fraction of the deliveries was made by when, as a self-contained SVG.
+/// Renders step curves as a self-contained SVG image.
 ///
-/// One stepped curve for each series, named at its end with when it was complete, or how far it came. Curves differ in
-/// colour and in dashes. At most 40 are drawn, and the picture says how many are not.
+/// Each curve is labelled with its completion time or its final value. Curves beyond [`MAX_SERIES`]
+/// are omitted and counted.
 #[must_use]
-pub fn convergence(title: &str, series: &[Series]) -> String {
+pub(crate) fn convergence(title: &str, series: &[Series]) -> String {
     let curves: Vec<Curve<'_>> = series.iter().take(MAX_SERIES).map(Curve::new).collect();
     let from = curves
         .iter()
@@ -68,7 +66,7 @@ pub fn convergence(title: &str, series: &[Series]) -> String {
         from.unwrap_or_default(),
         to.unwrap_or(Instant::from_millis(1_000)),
     );
-    // A little more than the last step, which would else be part of the frame.
+    // Add a margin so that the last step does not coincide with the border.
     let axis = Axis::new(from, to + to.since(from) / 25, LEFT, PLOT_WIDTH);
     let height_px = PLOT_HEIGHT.max(curves.len() as f64 * NAME_LINE);
     let names = curves
@@ -118,7 +116,7 @@ pub fn convergence(title: &str, series: &[Series]) -> String {
         let anchor_point = Anchor(LEFT + PLOT_WIDTH / 2.0, TOP + height_px / 2.0);
         let _ = writeln!(
             out,
-            "<text class=\"dim\" font-size=\"14\" text-anchor=\"middle\" {anchor_point}>nothing to show</text>"
+            "<text class=\"dim\" font-size=\"14\" text-anchor=\"middle\" {anchor_point}>no data</text>"
         );
     }
     if series.len() > MAX_SERIES {
@@ -126,7 +124,7 @@ pub fn convergence(title: &str, series: &[Series]) -> String {
         let anchor_point = Anchor(LEFT, TOP - 8.0);
         let _ = writeln!(
             out,
-            "<text class=\"badtext\" font-size=\"12\" {anchor_point}>Not drawn: {caption}</text>"
+            "<text class=\"badtext\" font-size=\"12\" {anchor_point}>Omitted: {caption}</text>"
         );
     }
     out + "</svg>\n"
@@ -157,14 +155,17 @@ impl<'a> Curve<'a> {
         let complete = points.iter().find(|(_, fraction)| *fraction >= 1.0);
         let progress = match (complete, points.last()) {
             (Some((at, _)), _) => {
-                format!("all at {}", text::rounded_duration(at.since(Instant::ZERO)))
+                format!(
+                    "complete at {}",
+                    text::rounded_duration(at.since(Instant::ZERO))
+                )
             }
             (None, Some((_, fraction))) => format!("{} %", percent(*fraction)),
-            (None, None) => "nothing".into(),
+            (None, None) => "no data".into(),
         };
         let caption = format!("{}: {progress}", text::shorten(name, 12.0, NAME_ROOM));
         let tooltip = match complete {
-            Some((at, _)) => format!("{name}: all at {}", text::exact_instant(*at)),
+            Some((at, _)) => format!("{name}: complete at {}", text::exact_instant(*at)),
             None => format!("{name}: {progress}"),
         };
         Self {
@@ -184,7 +185,7 @@ impl<'a> Curve<'a> {
             return;
         };
         let mut path = format!("M{}", Point(axis.x(*first), y(0.0, height_px)));
-        // Of steps within one pixel the last one counts, as it would on paper.
+        // Downsample, but always keep the last point.
         let every = self.points.len().div_ceil(MAX_STEPS).max(1);
         let last = self.points.len() - 1;
         for (_, (at, fraction)) in self
@@ -219,14 +220,14 @@ fn y(fraction: f64, height_px: f64) -> f64 {
     TOP + height_px * (1.0 - fraction)
 }
 
-/// Never `100` before the last.
+/// Formats a fraction as a percentage, rounded down so that only completion reads `100`.
 fn percent(fraction: f64) -> String {
-    // The millionth is for fractions that binary numbers miss by a hair.
+    // The epsilon compensates for fractions that have no exact binary representation.
     let tenths = (fraction * 1_000.0 + 0.000_001).floor();
     format!("{}", Px(tenths / 10.0))
 }
 
-/// Grid, numbers, and what they mean.
+/// Draws the grid and both axes.
 fn scales(out: &mut String, axis: &Axis, height_px: f64) {
     for percent in [0_u8, 25, 50, 75, 100] {
         let y = y(f64::from(percent) / 100.0, height_px);
@@ -240,7 +241,7 @@ fn scales(out: &mut String, axis: &Axis, height_px: f64) {
     time_scale(out, axis, TOP, TOP + height_px);
 }
 
-/// Vertical lines at round times, named at the bottom.
+/// Draws vertical grid lines with time labels below them.
 pub(super) fn time_scale(out: &mut String, axis: &Axis, top: f64, bottom: f64) {
     for (at, name) in axis.ticks(8) {
         let x = axis.x(at);
@@ -257,7 +258,7 @@ pub(super) fn time_scale(out: &mut String, axis: &Axis, top: f64, bottom: f64) {
     }
 }
 
-/// Begins a picture with its paper and its title.
+/// Returns the opening of an SVG image, with its styles, background and title.
 pub(super) fn open_svg(
     class: &str,
     title: &str,
@@ -277,7 +278,7 @@ pub(super) fn open_svg(
     )
 }
 
-/// Where names stand so that they do not overlap, each as near as it can be to the end of its curve.
+/// Returns non-overlapping `y` coordinates for the labels, each close to the end of its curve.
 fn label_positions(ends: &[f64], height_px: f64) -> Vec<f64> {
     let mut order: Vec<usize> = (0..ends.len()).collect();
     order.sort_by(|a, b| ends[*a].total_cmp(&ends[*b]));

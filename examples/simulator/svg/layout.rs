@@ -1,27 +1,26 @@
-//! The layout of a scene: where each thing is drawn.
+//! The geometry of a sequence diagram.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-use core::time::Duration;
+use std::time::Duration;
+
+use interbot::Instant;
 
 use super::text::Rect;
-use crate::time::Instant;
 
-/// Columns, as many as there are lanes.
+/// The horizontal geometry, with one column per lane.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Page {
     pub(super) column: f64,
     pub(super) left: f64,
     pub(super) width: f64,
     pub(super) font: f64,
-    /// Whether lane names stand slanted, since the columns are too narrow for them.
+    /// Whether lane names are rotated because the columns are too narrow for them.
     pub(super) slanted: bool,
 }
 
 impl Page {
     pub(super) fn new(lanes: usize) -> Self {
         let gaps = lanes.saturating_sub(1).max(1) as f64;
-        // 50 lanes just fit on a screen of 1,400 pixels; two are not farther apart than the eye likes.
+        // 50 lanes fit on a screen of 1,400 pixels, and two lanes are at most 400 pixels apart.
         let column = (1_100.0 / gaps).floor().clamp(24.0, 400.0);
         let slanted = column < 90.0;
         let left = if slanted {
@@ -73,7 +72,7 @@ impl Area {
 #[derive(Debug)]
 pub(super) struct Arrow {
     pub(super) item: usize,
-    /// Which head of a fan, or which frames of a run.
+    /// Index of the target within a fan-out, or of the frame within a run.
     pub(super) head: usize,
     pub(super) from: (f64, f64),
     pub(super) to: (f64, f64),
@@ -85,7 +84,7 @@ pub(super) struct LabelBox {
     pub(super) head: usize,
     pub(super) text: String,
     pub(super) area: Area,
-    /// Whether it stands left of its lane and so ends there.
+    /// Whether the label is to the left of its lane and aligned to it.
     pub(super) right_aligned: bool,
 }
 
@@ -103,18 +102,18 @@ pub(super) struct Tick {
     pub(super) text: String,
 }
 
-/// A folded time.
+/// A period that is drawn at a fixed height regardless of its length.
 #[derive(Debug)]
 pub(super) struct Fold {
     pub(super) top: f64,
     pub(super) bottom: f64,
     pub(super) length: Duration,
-    /// Whether it holds frames that repeat.
+    /// Whether the period contains repeated frames. Otherwise it is idle.
     pub(super) run: bool,
 }
 
 impl Fold {
-    /// It goes beyond both edges of a picture that is so wide.
+    /// Returns a rectangle that extends past both edges of an image of the given width.
     pub(super) const fn area(&self, width: f64) -> Rect {
         Rect(-5.0, self.top, width + 10.0, self.bottom - self.top)
     }
