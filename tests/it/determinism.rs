@@ -1,4 +1,5 @@
-//! The same seed and inputs give the same bytes: twice, in two processes, and with nothing in the core that could differ.
+//! The same seed and inputs give the same bytes: twice, in two processes, and with nothing in the
+//! core that could differ.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -14,7 +15,8 @@ use sha2::{Digest, Sha256};
 
 use crate::membership::{Town, rules};
 
-/// A busy run with faults, real crypto, and pieces cut at random; all that the bots put out, hashed.
+/// A busy run with faults, real crypto, and pieces cut at random; all that the bots put out,
+/// hashed.
 fn transcript() -> String {
     let mut net = Network::new(77);
     net.set_crypto(RustCrypto);
@@ -44,7 +46,8 @@ fn transcript() -> String {
         .collect()
 }
 
-/// The traces of a small run with posts, a fault, a restart and a link that stays down, as lines of JSON.
+/// The traces of a small run with posts, a fault, a restart and a link that stays down, as lines of
+/// JSON.
 fn traces() -> String {
     let mut net = Network::new(78);
     let config = Config::new(
@@ -83,8 +86,8 @@ fn traces() -> String {
     lines
 }
 
-/// Three founders and a fourth bot that they admit: what is on their disks, and all that happened to them, as their recorders
-/// wrote it down.
+/// Three founders and a fourth bot that they admit: what is on their disks, and all that happened
+/// to them, as their recorders wrote it down.
 fn admission() -> String {
     let recordings = recorded::Recordings::default();
     let all = recordings.clone();
@@ -236,7 +239,8 @@ const BANNED: [&str; 14] = [
     "dbg!",
 ];
 
-/// The lines that may name the standard library. The core has none: it is `no_std`, and its tests do not count.
+/// The lines that may name the standard library. The core has none: it is `no_std`, and its tests
+/// do not count.
 const STD_ALLOWLIST: [(&str, &[&str]); 8] = [
     // What a host's clock showed is converted, and no clock is read.
     (
@@ -261,17 +265,17 @@ const STD_ALLOWLIST: [(&str, &[&str]); 8] = [
         "src/trace/tracer.rs",
         &["use std::sync::{Mutex, MutexGuard, PoisonError};"],
     ),
-    ("src/lab/replay.rs", &["use std::sync::mpsc;"]),
+    ("src/sim/replay.rs", &["use std::sync::mpsc;"]),
     // What is remembered there makes verdicts faster, and changes none.
     ("src/crypto/known.rs", &["std::thread_local! {"]),
     // A run that panics is a failure of its checks.
     (
-        "src/lab/world.rs",
+        "src/sim/runner.rs",
         &["use std::panic::{AssertUnwindSafe, catch_unwind};"],
     ),
     // What the recorder writes to, in a simulated network.
     (
-        "src/lab/recordings.rs",
+        "src/sim/recordings.rs",
         &[
             "use std::io::{self, Write};",
             "use std::sync::{Mutex, PoisonError};",

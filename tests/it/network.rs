@@ -349,17 +349,13 @@ fn simultaneous_dials_keep_link_dialled_by_lower_id() {
 fn duplicate_link_is_refused_until_dead_link_times_out() {
     let mut net = Network::new(9);
     let bots = net.add_members("test", 2);
-    net.set_path(
-        bots[1],
-        bots[0],
-        PathConfig {
-            bytes_per_second: Some(1_000),
-            ..PathConfig::default()
-        },
-    );
+    let mut slow = PathConfig::default();
+    slow.bytes_per_second = Some(1_000);
+    net.set_path(bots[1], bots[0], slow);
     net.dial(bots[1], bots[0]);
     net.run_for(5 * SECOND);
-    // The child restarts so fast that its parent has not noticed: its old stream is stuck behind a long post, not closed.
+    // The child restarts so fast that its parent has not noticed: its old stream is stuck behind a
+    // long post, not closed.
     net.publish(bots[1], &[7; 60_000]).expect("nothing is busy");
     net.run_for(SECOND);
     net.crash(bots[1]);
@@ -444,7 +440,8 @@ fn stalled_peer_is_closed_without_loss_for_others() {
 fn bursty_reader_does_not_time_out() {
     let (mut net, bots) = tree(14, 3);
     let mut published = 0;
-    // Bot 1 reads in gulps, with eight seconds between them: answers to keepalives come late, behind all that is queued.
+    // Bot 1 reads in gulps, with eight seconds between them: answers to keepalives come late,
+    // behind all that is queued.
     for tick in 0..6000 {
         let is_reading = tick % 180 < 20;
         net.set_reads_paused(bots[1], bots[0], !is_reading);
@@ -473,11 +470,9 @@ fn saturated_slow_path_does_not_time_out() {
     for capacity_bytes in [16 * 1024, 128 * 1024] {
         let mut net = Network::new(5);
         let bots = net.add_members("slow line", 2);
-        let slow = PathConfig {
-            bytes_per_second: Some(8_000),
-            capacity_bytes,
-            ..PathConfig::default()
-        };
+        let mut slow = PathConfig::default();
+        slow.bytes_per_second = Some(8_000);
+        slow.capacity_bytes = capacity_bytes;
         net.set_path(bots[0], bots[1], slow);
         net.dial(bots[1], bots[0]);
         net.run_for(5 * SECOND);
@@ -571,7 +566,8 @@ fn backpressure_deadlock_in_ring_closes_one_link() {
             net.dial(bots[index], bots[(index + 1) % 6]);
         }
         net.run_for(5 * SECOND);
-        // Everybody's queues fill while nothing flows; then nobody reads because everybody's queues are full.
+        // Everybody's queues fill while nothing flows; then nobody reads because everybody's queues
+        // are full.
         let alone: Vec<[BotRef; 1]> = bots.iter().map(|bot| [*bot]).collect();
         net.partition(&alone.iter().map(|bot| &bot[..]).collect::<Vec<_>>());
         let mut published = 0;
@@ -595,7 +591,8 @@ fn backpressure_deadlock_in_ring_closes_one_link() {
     }
 }
 
-/// Milliseconds until posts of the second bot are at the third, each through the first; the slowest of thirty.
+/// Milliseconds until posts of the second bot are at the third, each through the first; the slowest
+/// of thirty.
 fn max_latency_millis(with_flooder: bool) -> u128 {
     let mut net = Network::new(21);
     net.set_crypto(InsecureCrypto);
@@ -813,15 +810,10 @@ fn pending_posts_counts_posts_not_yet_written_to_any_link() {
     net.dial(bots[0], bots[1]);
     net.run_for(5 * SECOND);
     assert_eq!((pending(&net), bodies(&net, bots[1])), (0, vec![0, 1, 2]));
-    net.set_path(
-        bots[0],
-        bots[1],
-        PathConfig {
-            bytes_per_second: Some(1_000),
-            capacity_bytes: 4_096,
-            ..PathConfig::default()
-        },
-    );
+    let mut slow = PathConfig::default();
+    slow.bytes_per_second = Some(1_000);
+    slow.capacity_bytes = 4_096;
+    net.set_path(bots[0], bots[1], slow);
     net.crash(bots[1]);
     net.restart(bots[1]);
     net.run_for(30 * SECOND);
@@ -967,10 +959,7 @@ fn call_completes_although_relay_withholds_envelopes() {
     let (mut net, bots) = unlinked(6, 4);
     // From the first to the last there are two ways, and HEADs come by the shorter one.
     for (from, to, millis) in [(0, 1, 5), (1, 3, 5), (0, 2, 80), (2, 3, 80)] {
-        let line = PathConfig {
-            latency: Latency::Fixed { ms: millis },
-            ..PathConfig::default()
-        };
+        let line = PathConfig::new(Latency::Fixed { ms: millis });
         net.set_path(bots[from], bots[to], line);
         net.set_path(bots[to], bots[from], line);
         net.dial(bots[from], bots[to]);

@@ -55,7 +55,7 @@ fn the_readme_quotes_the_test_of_a_bot() {
 
 #[test]
 fn the_picture_is_that_of_the_planted_defect() {
-    let text = read("examples/simulator/scenarios/planted.json");
+    let text = read("examples/simulator/scenarios/injected_bug.json");
     let scenario: Scenario = serde_json::from_str(&text).expect("a scenario");
     let seed = (1..100)
         .find(|seed| !scenario.run(*seed).expect("good").violations.is_empty())
