@@ -44,10 +44,12 @@ enum Command {
     /// Measure the CPU time and memory that simulated bots use.
     Speed {
         /// Number of bots.
-        #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(2..=1_000_000))]
+        #[arg(long, default_value_t = 1000)]
+        #[arg(value_parser = clap::value_parser!(u32).range(2..=1_000_000))]
         bots: u32,
         /// Number of posts, published by random bots.
-        #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+        #[arg(long, default_value_t = 100)]
+        #[arg(value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
         posts: u32,
     },
 }
@@ -58,7 +60,8 @@ struct RunArgs {
     #[arg(required_unless_present = "year")]
     scenario: Option<PathBuf>,
     /// Run the built-in one-year soak scenario with this many founders instead of a file.
-    #[arg(long, value_name = "BOTS", conflicts_with = "scenario", value_parser = clap::value_parser!(u16).range(2..=1000))]
+    #[arg(long, value_name = "BOTS", conflicts_with = "scenario")]
+    #[arg(value_parser = clap::value_parser!(u16).range(2..=1000))]
     year: Option<u16>,
     /// Make the last founder a Byzantine member that attacks data replication.
     #[arg(long, requires = "year")]

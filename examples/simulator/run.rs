@@ -109,12 +109,16 @@ pub(crate) fn run(args: &RunArgs) -> Outcome {
         let stats = run.stats;
         if args.json {
             let failures: Vec<String> = run.violations.iter().map(ToString::to_string).collect();
-            outln!(
-                "{}",
-                json!({ "seed": seed, "violations": failures, "published": stats.published,
-                        "delivered": stats.delivered, "links_opened": stats.links_opened, "shutdowns": stats.shutdowns,
-                        "discarded_states": stats.discarded_states })
-            );
+            let line = json!({
+                "seed": seed,
+                "violations": failures,
+                "published": stats.published,
+                "delivered": stats.delivered,
+                "links_opened": stats.links_opened,
+                "shutdowns": stats.shutdowns,
+                "discarded_states": stats.discarded_states,
+            });
+            outln!("{line}");
         } else if single_seed {
             outln!(
                 "seed {seed}: {} posts, {} deliveries",

@@ -409,7 +409,8 @@ fn check_rate_limit(net: &Network, bot: BotRef) -> Finding {
                     (
                         *at,
                         format!(
-                            "{link:?} delivered {count} posts in {seconds} s, but the limit is {max}"
+                            "{link:?} delivered {count} posts in {seconds} s, but the limit is \
+                             {max}"
                         ),
                     )
                 })

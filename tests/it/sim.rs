@@ -768,7 +768,10 @@ fn duplicate_identity_is_reported_to_original_bot() {
         &steps,
     );
     let detections = |bot: BotRef| {
-        let is_match = |event: &Event| matches!(event, Event::Head(event) if matches!(**event, HeadEvent::DuplicateIdentity { .. }));
+        let is_match = |event: &Event| match event {
+            Event::Head(event) => matches!(**event, HeadEvent::DuplicateIdentity { .. }),
+            _ => false,
+        };
         run.net
             .events(bot)
             .iter()
@@ -973,7 +976,8 @@ fn json_type_error_names_key_and_expected_type() {
         (
             "faults",
             r#"{"crashes":1e3}"#,
-            "`faults.crashes`: invalid type: floating point `1000.0`, expected a whole number from 0 to 4294967295",
+            "`faults.crashes`: invalid type: floating point `1000.0`, expected a whole number from \
+             0 to 4294967295",
         ),
         (
             "topology",
@@ -998,7 +1002,8 @@ fn json_type_error_names_key_and_expected_type() {
         (
             "invariants",
             r#"["often"]"#,
-            "`invariants[0]`: unknown variant `often`, expected one of `at_most_once`, `fifo_order`",
+            "`invariants[0]`: unknown variant `often`, expected one of `at_most_once`, \
+             `fifo_order`",
         ),
     ] {
         let message = error_for(key, value);
@@ -1229,19 +1234,40 @@ fn any_step() -> impl Strategy<Value = ScheduleStep> {
         Just(FaultPoint::AfterPersist),
         Just(FaultPoint::TornWrite)
     ];
+    let bot = || 0..6usize;
+    let publish =
+        (bot(), 0..2_000usize).prop_map(|(bot, bytes)| ScheduleStep::Publish { bot, bytes });
+    let crash = (bot(), point).prop_map(|(bot, point)| ScheduleStep::Crash { bot, point });
+    let partition =
+        proptest::sample::subsequence(vec![0, 1, 2, 3, 4, 5], 0..6).prop_map(|partition| {
+            ScheduleStep::Partition {
+                partitions: vec![partition],
+            }
+        });
+    let block = (bot(), 1..6usize).prop_map(|(from, by)| ScheduleStep::Block {
+        from,
+        to: (from + by) % 6,
+    });
+    let jump =
+        (bot(), -300_000..3_600_000i64).prop_map(|(bot, ms)| ScheduleStep::JumpClock { bot, ms });
+    let drift =
+        (bot(), -100_000..100_000i32).prop_map(|(bot, ppm)| ScheduleStep::SetDrift { bot, ppm });
     prop_oneof![
-        4 => (0..6usize, 0..2_000usize).prop_map(|(bot, bytes)| ScheduleStep::Publish { bot, bytes }),
-        2 => (0..6usize, point).prop_map(|(bot, point)| ScheduleStep::Crash { bot, point }),
-        2 => (0..6usize).prop_map(|bot| ScheduleStep::Restart { bot }),
-        1 => (0..6usize).prop_map(|bot| ScheduleStep::Stop { bot }),
-        1 => proptest::sample::subsequence(vec![0, 1, 2, 3, 4, 5], 0..6)
-            .prop_map(|partition| ScheduleStep::Partition { partitions: vec![partition] }),
-        1 => (0..6usize, 1..6usize).prop_map(|(from, by)| ScheduleStep::Block { from, to: (from + by) % 6 }),
+        4 => publish,
+        2 => crash,
+        2 => bot().prop_map(|bot| ScheduleStep::Restart { bot }),
+        1 => bot().prop_map(|bot| ScheduleStep::Stop { bot }),
+        1 => partition,
+        1 => block,
         1 => Just(ScheduleStep::Heal),
-        1 => (0..6usize, 0..90_000u64).prop_map(|(bot, ms)| ScheduleStep::Pause { bot, ms }),
-        1 => (0..6usize, -300_000..3_600_000i64).prop_map(|(bot, ms)| ScheduleStep::JumpClock { bot, ms }),
-        1 => (0..6usize, -100_000..100_000i32).prop_map(|(bot, ppm)| ScheduleStep::SetDrift { bot, ppm }),
+        1 => (bot(), 0..90_000u64).prop_map(|(bot, ms)| ScheduleStep::Pause { bot, ms }),
+        1 => jump,
+        1 => drift,
     ]
+}
+
+fn any_timed_step() -> impl Strategy<Value = TimedStep> {
+    (0..120_000u64, any_step()).prop_map(|(at_ms, step)| TimedStep { at_ms, step })
 }
 
 proptest! {
@@ -1250,7 +1276,7 @@ proptest! {
     #[test]
     fn default_invariants_hold_under_random_schedules(
         seed in 0..1_000u64,
-        steps in proptest::collection::vec((0..120_000u64, any_step()).prop_map(|(at_ms, step)| TimedStep { at_ms, step }), 0..60),
+        steps in proptest::collection::vec(any_timed_step(), 0..60),
         ring: bool,
     ) {
         let mut scenario = Scenario::new(6);

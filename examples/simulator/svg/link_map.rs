@@ -70,7 +70,8 @@ struct LinkRow<'a> {
 /// Renders a self-contained SVG image with one row per pair of bots and one bar per link.
 ///
 /// A closed link ends in a cross and its close reason, and an open link in a wedge. Outages get
-/// their own rows at the top, and shade the link rows of their bot. `end` is the end of the run.
+/// their own rows at the top, and are overlaid on the link rows of their bot. `end` is the end of
+/// the run.
 #[must_use]
 pub(crate) fn link_map(
     heading: &str,
@@ -184,7 +185,7 @@ pub(crate) fn link_map(
                 lanes,
                 outage,
                 &axis,
-                ("shade", last),
+                ("outage", last),
                 (y + 0.5, total_height - 1.0),
             );
         }
@@ -204,7 +205,8 @@ pub(crate) fn link_map(
         let anchor_point = Anchor(left + PLOT_WIDTH / 2.0, TOP + 24.0);
         let _ = writeln!(
             body,
-            "<text class=\"dim\" font-size=\"14\" text-anchor=\"middle\" {anchor_point}>no links</text>"
+            "<text class=\"dim\" font-size=\"14\" text-anchor=\"middle\" {anchor_point}>no \
+             links</text>"
         );
     }
     time_scale(&mut out, &axis, TOP, TOP + height_px);
@@ -212,7 +214,8 @@ pub(crate) fn link_map(
         let anchor_point = Anchor(axis.x(at), TOP - 8.0);
         let _ = writeln!(
             out,
-            "<text class=\"dim\" font-size=\"12\" text-anchor=\"middle\" {anchor_point}>{name}</text>"
+            "<text class=\"dim\" font-size=\"12\" text-anchor=\"middle\" \
+             {anchor_point}>{name}</text>"
         );
     }
     let _ = writeln!(
@@ -235,7 +238,8 @@ pub(crate) fn link_map(
         let anchor_point = Anchor(left + PLOT_WIDTH + 24.0, 44.0);
         let _ = writeln!(
             out,
-            "<text class=\"badtext\" font-size=\"12\" text-anchor=\"end\" {anchor_point}>{caption}</text>"
+            "<text class=\"badtext\" font-size=\"12\" text-anchor=\"end\" \
+             {anchor_point}>{caption}</text>"
         );
     }
     out + "</svg>\n"

@@ -104,9 +104,10 @@ pub(crate) fn convergence(title: &str, series: &[Series]) -> String {
         );
         let _ = write!(
             out,
-            "<path class=\"s{hue}\" fill=\"none\" d=\"M{end}L{begin}\"/><path class=\"s{hue}\" fill=\"none\" \
-             stroke-width=\"2\" stroke-dasharray=\"{}\" d=\"M{begin}h32\"/>\n\
-             <g><title>{}</title><text class=\"t{hue}\" font-size=\"12\" {anchor_point}>{}</text></g>\n",
+            "<path class=\"s{hue}\" fill=\"none\" d=\"M{end}L{begin}\"/>\
+             <path class=\"s{hue}\" fill=\"none\" stroke-width=\"2\" stroke-dasharray=\"{}\" \
+             d=\"M{begin}h32\"/>\n<g><title>{}</title><text class=\"t{hue}\" font-size=\"12\" \
+             {anchor_point}>{}</text></g>\n",
             dashes(index),
             text::escape_tooltip(&curve.tooltip),
             escape_xml(&curve.caption)
@@ -116,7 +117,8 @@ pub(crate) fn convergence(title: &str, series: &[Series]) -> String {
         let anchor_point = Anchor(LEFT + PLOT_WIDTH / 2.0, TOP + height_px / 2.0);
         let _ = writeln!(
             out,
-            "<text class=\"dim\" font-size=\"14\" text-anchor=\"middle\" {anchor_point}>no data</text>"
+            "<text class=\"dim\" font-size=\"14\" text-anchor=\"middle\" {anchor_point}>no \
+             data</text>"
         );
     }
     if series.len() > MAX_SERIES {
@@ -199,8 +201,8 @@ impl<'a> Curve<'a> {
         let _ = write!(path, "H{}", Px(LEFT + PLOT_WIDTH));
         let _ = writeln!(
             out,
-            "<g><title>{}</title><path class=\"s{}\" fill=\"none\" stroke-width=\"2\" stroke-linejoin=\"round\" \
-             stroke-dasharray=\"{}\" d=\"{path}\"/></g>",
+            "<g><title>{}</title><path class=\"s{}\" fill=\"none\" stroke-width=\"2\" \
+             stroke-linejoin=\"round\" stroke-dasharray=\"{}\" d=\"{path}\"/></g>",
             text::escape_tooltip(&format!(
                 "{}\n{}",
                 self.tooltip,
@@ -234,8 +236,9 @@ fn scales(out: &mut String, axis: &Axis, height_px: f64) {
         let (from, anchor_point) = (Point(LEFT, y), Anchor(LEFT - 8.0, y + 4.0));
         let _ = writeln!(
             out,
-            "<path class=\"grid\" d=\"M{from}h{PLOT_WIDTH}\"/><text class=\"dim\" font-size=\"12\" text-anchor=\"end\" \
-             {anchor_point}>{percent} %</text>"
+            "<path class=\"grid\" d=\"M{from}h{PLOT_WIDTH}\"/>\
+             <text class=\"dim\" font-size=\"12\" text-anchor=\"end\" {anchor_point}>{percent} \
+             %</text>"
         );
     }
     time_scale(out, axis, TOP, TOP + height_px);
@@ -247,8 +250,9 @@ pub(super) fn time_scale(out: &mut String, axis: &Axis, top: f64, bottom: f64) {
         let x = axis.x(at);
         let _ = writeln!(
             out,
-            "<path class=\"grid\" d=\"M{0} {1}V{2}\"/><path class=\"axis\" d=\"M{0} {2}v5\"/><text class=\"dim\" \
-             font-size=\"12\" text-anchor=\"middle\" x=\"{0}\" y=\"{3}\">{4}</text>",
+            "<path class=\"grid\" d=\"M{0} {1}V{2}\"/><path class=\"axis\" d=\"M{0} {2}v5\"/>\
+             <text class=\"dim\" font-size=\"12\" text-anchor=\"middle\" x=\"{0}\" \
+             y=\"{3}\">{4}</text>",
             Px(x),
             Px(top),
             Px(bottom),
@@ -267,8 +271,9 @@ pub(super) fn open_svg(
 ) -> String {
     let heading = text::shorten(title, 16.0, width_px - 32.0);
     format!(
-        "<svg xmlns=\"http://www.w3.org/2000/svg\" class=\"{class}\" width=\"{0}\" height=\"{1}\" viewBox=\"0 0 {0} \
-         {1}\">\n<title>{2}</title>\n<style>\n{3}</style>\n<rect class=\"paper\" width=\"{0}\" height=\"{1}\"/>\n\
+        "<svg xmlns=\"http://www.w3.org/2000/svg\" class=\"{class}\" width=\"{0}\" height=\"{1}\" \
+         viewBox=\"0 0 {0} {1}\">\n<title>{2}</title>\n<style>\n{3}</style>\n\
+         <rect class=\"paper\" width=\"{0}\" height=\"{1}\"/>\n\
          <text font-size=\"16\" font-weight=\"bold\" x=\"16\" y=\"26\">{4}</text>\n",
         Px(width_px),
         Px(total_height),

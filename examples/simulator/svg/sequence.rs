@@ -53,7 +53,7 @@ svg{display:block}
 .plain .box{stroke-dasharray:3 2}
 .wrong .box{stroke-width:2px}
 .sign{fill:none;stroke-width:1.8px;stroke-linecap:round}
-.shade{stroke-dasharray:3 2}
+.outage{stroke-dasharray:3 2}
 .tick{stroke-width:1px}
 ";
 
@@ -94,8 +94,9 @@ pub(crate) fn html(timeline: &Timeline) -> String {
     };
     let mut out = format!(
         "<!DOCTYPE html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\
-         <meta name=\"viewport\" content=\"width=device-width\">\n<title>{heading}</title>\n<style>\n{PAGE_CSS}{}{}\
-         </style>\n</head>\n<body>\n<header>\n<h1>{heading}</h1>\n<p>{}</p>\n",
+         <meta name=\"viewport\" content=\"width=device-width\">\n<title>{heading}</title>\n\
+         <style>\n{PAGE_CSS}{}{}</style>\n</head>\n<body>\n<header>\n<h1>{heading}</h1>\n\
+         <p>{}</p>\n",
         css("svg", &[&SHARED, &COLOURS]),
         halo() + SVG_CSS,
         summary(timeline, &scene)
@@ -239,7 +240,7 @@ fn legend(scene: &Scene<'_>, layout: &Layout) -> String {
     if !layout.outages.is_empty() {
         out += &swatch(
             12,
-            "<rect class=\"shade\" x=\"1\" y=\"1\" width=\"10\" height=\"14\"/>",
+            "<rect class=\"outage\" x=\"1\" y=\"1\" width=\"10\" height=\"14\"/>",
             "down",
         );
     }
@@ -250,7 +251,8 @@ fn legend(scene: &Scene<'_>, layout: &Layout) -> String {
     ] {
         if noted(severity) {
             let inside = format!(
-                "<g class=\"{}\"><rect class=\"box\" x=\"1\" y=\"1\" width=\"22\" height=\"14\" rx=\"3\"/>{}</g>",
+                "<g class=\"{}\"><rect class=\"box\" x=\"1\" y=\"1\" width=\"22\" height=\"14\" \
+                 rx=\"3\"/>{}</g>",
                 class(severity),
                 severity_icon(severity, 12.0, 8.0)
             );
@@ -277,8 +279,8 @@ fn chart(timeline: &Timeline, scene: &Scene<'_>, layout: &Layout) -> String {
     let axis = texts.fold(40.0, f64::max) + 20.0;
     let (names, height) = lane_names(timeline, page);
     let mut out = format!(
-        "<div class=\"chart\" style=\"grid-template-columns:{}px {}px\">\n<div class=\"corner\"></div>\n\
-         <div class=\"names\">{}{names}</svg></div>\n<div class=\"times\">{}",
+        "<div class=\"chart\" style=\"grid-template-columns:{}px {}px\">\n<div class=\"corner\">\
+         </div>\n<div class=\"names\">{}{names}</svg></div>\n<div class=\"times\">{}",
         Px(axis),
         Px(page.width),
         open_svg(page.width, height),
@@ -291,8 +293,8 @@ fn chart(timeline: &Timeline, scene: &Scene<'_>, layout: &Layout) -> String {
         );
         let _ = writeln!(
             out,
-            "<rect class=\"fold\" {area}/><text class=\"dim halo\" font-size=\"11\" font-style=\"italic\" \
-             text-anchor=\"end\" {anchor_point}>{}</text>",
+            "<rect class=\"fold\" {area}/><text class=\"dim halo\" font-size=\"11\" \
+             font-style=\"italic\" text-anchor=\"end\" {anchor_point}>{}</text>",
             fold_text(fold)
         );
     }
@@ -301,8 +303,9 @@ fn chart(timeline: &Timeline, scene: &Scene<'_>, layout: &Layout) -> String {
         let (from, anchor_point) = (Point(axis - 7.0, tick.y), Anchor(axis - 12.0, tick.y + 4.0));
         let _ = writeln!(
             out,
-            "<g><title>{tooltip}</title><path class=\"axis tick\" d=\"M{from}h6\"/><text class=\"dim halo\" \
-             font-size=\"11\" text-anchor=\"end\" {anchor_point}>{caption}</text></g>"
+            "<g><title>{tooltip}</title><path class=\"axis tick\" d=\"M{from}h6\"/>\
+             <text class=\"dim halo\" font-size=\"11\" text-anchor=\"end\" \
+             {anchor_point}>{caption}</text></g>"
         );
     }
     let narrow = if page.slanted {
@@ -400,7 +403,8 @@ fn drawing(out: &mut String, timeline: &Timeline, scene: &Scene<'_>, layout: &La
         let path = format!("d=\"M{} 0V{}\"", Px(page.x(lane)), Px(layout.height));
         let _ = writeln!(
             out,
-            "<g><title>{}</title><path class=\"lane{fifth}\" {path}/><path class=\"hit\" {path}/></g>",
+            "<g><title>{}</title><path class=\"lane{fifth}\" {path}/><path class=\"hit\" {path}/>\
+             </g>",
             escape_tooltip(name)
         );
     }

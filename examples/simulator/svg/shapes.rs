@@ -30,7 +30,7 @@ pub(super) fn outage_bar(out: &mut String, timeline: &Timeline, page: &Page, out
     let tooltip = escape_tooltip(&format!("{name} was down from {from} to {to}"));
     let _ = writeln!(
         out,
-        "<rect class=\"shade\" {area}><title>{tooltip}</title></rect>"
+        "<rect class=\"outage\" {area}><title>{tooltip}</title></rect>"
     );
 }
 
@@ -175,7 +175,8 @@ pub(super) fn arrow(from: (f64, f64), to: (f64, f64), end: LineEnd, retransmit: 
         (LineEnd::Arrived, true) => "line again",
     };
     format!(
-        "<g class=\"arrow {class}\"><path class=\"hit\" d=\"{path}\"/><path d=\"{path}\"/>{end_path}</g>"
+        "<g class=\"arrow {class}\"><path class=\"hit\" d=\"{path}\"/>\
+         <path d=\"{path}\"/>{end_path}</g>"
     )
 }
 
@@ -211,7 +212,8 @@ pub(super) fn frame_label(
     );
     let _ = writeln!(
         out,
-        "<g><title>{tooltip}</title><text class=\"{class}\" font-size=\"{font}\"{anchor} {anchor_point}>{caption}</text></g>"
+        "<g><title>{tooltip}</title><text class=\"{class}\" font-size=\"{font}\"{anchor} \
+         {anchor_point}>{caption}</text></g>"
     );
 }
 

@@ -17,8 +17,8 @@ pub(super) const SHARED: [Colour; 10] = [
     (".axis", "stroke", "#8b949e", "#6b7580"),
     (".bad", "stroke", "#c0271d", "#ff7b72"),
     (".badtext", "fill", "#b3231a", "#ff8f87"),
-    (".shade", "fill", "#d5d9de", "#3c434b"),
-    (".shade", "stroke", "#8b949e", "#7d8792"),
+    (".outage", "fill", "#d5d9de", "#3c434b"),
+    (".outage", "stroke", "#8b949e", "#7d8792"),
     (".line", "stroke", "#1f5fa8", "#6cb0f5"),
 ];
 

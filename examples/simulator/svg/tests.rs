@@ -173,34 +173,75 @@ fn extreme_instants_render() {
     }
 }
 
+/// Generates an event at `at` milliseconds. Frames may also go to a lane that does not exist.
+fn any_event_kind(at: u64, lanes: usize) -> impl Strategy<Value = EventKind> {
+    let delivery = prop_oneof![
+        4 => (0..40_u64).prop_map(move |later| Delivery::Arrived(ms(at + later))),
+        1 => Just(Delivery::Lost),
+        1 => Just(Delivery::InFlight),
+    ];
+    let frame = (
+        0..lanes + 1,
+        "[A-Z+ ]{0,24}",
+        0..9_999_999_usize,
+        delivery,
+        any::<bool>(),
+    )
+        .prop_map(
+            |(to, label, bytes, delivery, retransmit)| EventKind::Frame {
+                to,
+                label,
+                bytes,
+                delivery,
+                retransmit,
+            },
+        );
+    let note = "[a-z é]{0,90}".prop_map(|text| EventKind::Note {
+        text,
+        severity: Severity::Info,
+    });
+    prop_oneof![8 => frame, 2 => note, 1 => Just(EventKind::Down), 1 => Just(EventKind::Up)]
+}
+
 fn any_timeline() -> impl Strategy<Value = Timeline> {
-    let delivery = |at: u64| {
-        prop_oneof![
-            4 => (0..40_u64).prop_map(move |later| Delivery::Arrived(ms(at + later))),
-            1 => Just(Delivery::Lost),
-            1 => Just(Delivery::InFlight),
-        ]
-    };
     let lanes = prop_oneof![Just(1_usize), Just(2), Just(3), Just(12), Just(50)];
-    lanes.prop_flat_map(move |lanes| {
-        let kind = move |at: u64| {
-            prop_oneof![
-                8 => (0..lanes + 1, "[A-Z+ ]{0,24}", 0..9_999_999_usize, delivery(at), any::<bool>())
-                    .prop_map(|(to, label, bytes, delivery, retransmit)| EventKind::Frame { to, label, bytes, delivery, retransmit }),
-                2 => "[a-z é]{0,90}".prop_map(|text| EventKind::Note { text, severity: Severity::Info }),
-                1 => Just(EventKind::Down),
-                1 => Just(EventKind::Up),
-            ]
-        };
+    lanes.prop_flat_map(|lanes| {
         let time = prop_oneof![8 => 0..60_u64, 1 => Just(100_000_u64)];
         let event = time.prop_flat_map(move |at| {
-            (0..lanes, kind(at)).prop_map(move |(lane, kind)| TimelineEvent { at: ms(at), lane, kind })
+            (0..lanes, any_event_kind(at, lanes))
+                .prop_map(move |(lane, kind)| event_at(at, lane, kind))
         });
-        prop::collection::vec(event, 0..120).prop_map(move |events| {
-            let lanes = (0..lanes).map(|lane| format!("bot {lane} with a long name")).collect();
-            Timeline { title: String::new(), lanes, events }
+        prop::collection::vec(event, 0..120).prop_map(move |events| Timeline {
+            title: String::new(),
+            lanes: (0..lanes)
+                .map(|lane| format!("bot {lane} with a long name"))
+                .collect(),
+            events,
         })
     })
+}
+
+/// Asserts that no text overlaps other text or an idle fold, and that time runs downwards.
+fn assert_valid_layout(layout: &Layout) {
+    let labels = layout.labels.iter().map(|label| label.area);
+    let texts: Vec<Area> = labels
+        .chain(layout.notes.iter().map(|note| note.area))
+        .collect();
+    for (index, text) in texts.iter().enumerate() {
+        assert!(text.left >= 0.0 && text.right <= layout.page.width);
+        assert!(text.bottom <= layout.height);
+        assert!(
+            texts[..index].iter().all(|other| !other.intersects(text)),
+            "{text:?}"
+        );
+        for fold in layout.folds.iter().filter(|fold| !fold.run) {
+            assert!(text.bottom <= fold.top || text.top >= fold.bottom);
+        }
+    }
+    for pair in layout.ticks.windows(2) {
+        assert!(pair[0].y < pair[1].y && pair[0].at <= pair[1].at);
+    }
+    assert!(layout.arrows.iter().all(|arrow| arrow.from.1 <= arrow.to.1));
 }
 
 proptest! {
@@ -210,19 +251,7 @@ proptest! {
     fn layout_has_no_overlaps_and_monotonic_time(timeline in any_timeline()) {
         assert_well_formed(&html(&timeline));
         prop_assert_eq!(html(&timeline), html(&timeline.clone()));
-        laid_out(&timeline, |_, layout| {
-            let labels = layout.labels.iter().map(|label| label.area);
-            let texts: Vec<Area> = labels.chain(layout.notes.iter().map(|note| note.area)).collect();
-            for (index, text) in texts.iter().enumerate() {
-                assert!(text.left >= 0.0 && text.right <= layout.page.width && text.bottom <= layout.height);
-                assert!(texts[..index].iter().all(|other| !other.intersects(text)), "{text:?}");
-            }
-            assert!(layout.ticks.windows(2).all(|pair| pair[0].y < pair[1].y && pair[0].at <= pair[1].at));
-            assert!(layout.arrows.iter().all(|arrow| arrow.from.1 <= arrow.to.1));
-            assert!(layout.folds.iter().all(|fold| texts.iter().all(|text| {
-                fold.run || text.bottom <= fold.top || text.top >= fold.bottom
-            })));
-        });
+        laid_out(&timeline, |_, layout| assert_valid_layout(layout));
     }
 }
 
@@ -350,7 +379,7 @@ fn up_event_without_down_implies_initial_outage() {
     assert!(page.contains("bob was down from the beginning to 5ms"));
     assert!(page.contains("ann was down from 9ms to the end"));
     assert_eq!(
-        page.matches("<rect class=\"shade\"").count(),
+        page.matches("<rect class=\"outage\"").count(),
         3,
         "two outages and one legend entry"
     );
@@ -415,7 +444,7 @@ fn link_map_shows_one_row_per_pair_with_close_reason() {
     );
     assert_eq!(
         (
-            map.matches("class=\"shade\"").count(),
+            map.matches("class=\"outage\"").count(),
             map.matches("class=\"downbar\"").count()
         ),
         (2, 1)

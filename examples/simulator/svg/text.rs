@@ -74,14 +74,14 @@ pub(super) fn instant(at: Instant) -> String {
 pub(super) fn tick_labels(instants: &[Instant]) -> Vec<String> {
     let mut base: Option<(String, Instant)> = None;
     let name = |at: &Instant| {
-        let words = instant(*at);
+        let label = instant(*at);
         match &base {
-            Some((before, from)) if *before == words && at > from => {
+            Some((before, from)) if *before == label && at > from => {
                 format!("+{}", duration(at.since(*from)))
             }
             _ => {
-                base = Some((words.clone(), *at));
-                words
+                base = Some((label.clone(), *at));
+                label
             }
         }
     };
