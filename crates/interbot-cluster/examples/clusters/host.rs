@@ -411,7 +411,7 @@ impl Host {
             match step {
                 LinkStep::NeedMore => break,
                 LinkStep::ConnectReceived => {
-                    // On failure the link closes itself, and the next step reports that.
+                    // If this fails, the link closes itself.
                     let _ = connection.link.send_connect_ack();
                 }
                 LinkStep::PeerAuthenticated => self.authorize(now, stream_id),
