@@ -4,9 +4,10 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use interbot::crypto::{CryptoProvider, Random, RustCrypto};
+use interbot_testkit::network::Simulation;
 
 use super::SECOND;
-use super::world::{ClusterNetwork, RELAY, message_number};
+use super::harness::{ClusterNetwork, RELAY, message_number};
 use crate::directory::{DirectoryVersion, SignedDirectory, signing_input};
 use crate::links::LinkPurpose;
 use crate::message::ClusterMessage;
@@ -19,7 +20,7 @@ fn backup_takes_over_after_controller_fails() {
     let mut net = ClusterNetwork::new(30 * SECOND);
     let members = net.add_members(5);
     let (old, backup) = (net.controller(members[0]), net.backup(members[0]));
-    net.kill(old);
+    net.crash(old);
     let elapsed = net
         .run_until(60 * SECOND, |net| !net.lease_holders().is_empty())
         .expect("a member holds the lease");
@@ -74,7 +75,7 @@ fn failover_appoints_backup_and_demotes_old_controller() {
     let mut net = ClusterNetwork::new(2 * SECOND);
     let members = net.add_members(5);
     let (first, second) = (net.controller(members[0]), net.backup(members[0]));
-    net.kill(first);
+    net.crash(first);
     net.run_until(5 * SECOND, |net| net.lease_holders() == [second])
         .expect("the backup holds the lease");
     let third = net.backup(second);
@@ -99,7 +100,7 @@ fn member_is_elected_if_controller_and_backup_fail() {
     let members = net.add_members(7);
     let failed = [net.controller(members[0]), net.backup(members[0])];
     for bot in failed {
-        net.kill(bot);
+        net.crash(bot);
     }
     let remaining: Vec<usize> = members
         .into_iter()
@@ -128,13 +129,10 @@ fn new_controller_links_to_relay_and_admits_applicants() {
     let mut net = ClusterNetwork::new(2 * SECOND);
     let members = net.add_members(4);
     let old = net.controller(members[0]);
-    net.kill(old);
+    net.crash(old);
     net.run_for(5 * SECOND);
     let new = net.lease_holders()[0];
-    let relay = net.bots[RELAY]
-        .cluster
-        .as_ref()
-        .expect("the bot is running");
+    let relay = net.cluster(RELAY);
     let linked: Vec<_> = relay
         .links_of(LinkPurpose::Controller)
         .into_iter()
@@ -150,7 +148,7 @@ fn join_is_retried_until_relay_returns() {
     let mut net = ClusterNetwork::new(30 * SECOND);
     net.add_members(3);
     let applicant = net.add();
-    net.kill(RELAY);
+    net.crash(RELAY);
     net.join(applicant);
     net.run_for(20 * SECOND);
     net.start(RELAY);
@@ -170,11 +168,11 @@ fn relay_failure_does_not_affect_members() {
     let mut net = ClusterNetwork::new(2 * SECOND);
     net.max_members = 3;
     let members = net.add_members(6);
-    net.kill(RELAY);
+    net.crash(RELAY);
     let old = net.controller(members[0]);
     net.run_for(60 * SECOND);
     assert!(net.lease_holders().contains(&old) && net.lease_holders().len() == 2);
-    net.kill(old);
+    net.crash(old);
     net.run_for(10 * SECOND);
     assert_eq!(net.lease_holders().len(), 2);
     assert!(members.iter().all(|bot| {
@@ -189,10 +187,10 @@ fn relay_failure_does_not_affect_members() {
 fn partitioned_pair_has_no_lease_holder() {
     let mut net = ClusterNetwork::new(2 * SECOND);
     let members = net.add_members(2);
-    net.cut(&members[..1], &members[1..], true);
+    net.partition(&members[..1], &members[1..]);
     net.run_for(10 * SECOND);
     assert!(net.lease_holders().is_empty());
-    net.cut(&members[..1], &members[1..], false);
+    net.env.heal(&members[..1], &members[1..]);
     net.run_for(8 * SECOND);
     assert_eq!(net.lease_holders().len(), 1);
 }
@@ -201,9 +199,9 @@ fn partitioned_pair_has_no_lease_holder() {
 fn leaderless_member_leaves_and_contacts_relay() {
     let mut net = ClusterNetwork::new(2 * SECOND);
     let members = net.add_members(2);
-    net.kill(net.controller(members[0]));
+    net.crash(net.controller(members[0]));
     net.run_for(40 * SECOND);
-    let remaining = if net.bots[members[0]].cluster.is_some() {
+    let remaining = if net.env.is_up(members[0]) {
         members[0]
     } else {
         members[1]
@@ -224,7 +222,7 @@ fn leaderless_member_leaves_and_contacts_relay() {
 fn left_cluster_is_emitted_once() {
     let mut net = ClusterNetwork::new(2 * SECOND);
     let members = net.add_members(3);
-    net.kill(RELAY);
+    net.crash(RELAY);
     net.with(members[2], |cluster, _| cluster.leave_cluster());
     net.run_for(30 * SECOND);
     let events = net.bots[members[2]]
@@ -239,7 +237,7 @@ fn directory_follows_member_address_change() {
     let mut net = ClusterNetwork::new(2 * SECOND);
     let members = net.add_members(5);
     let moved = members[3];
-    net.kill(moved);
+    net.crash(moved);
     net.bots[moved].ip = [10, 9, 9, 9].into();
     net.start(moved);
     net.run_for(5 * SECOND);
@@ -250,10 +248,7 @@ fn directory_follows_member_address_change() {
             .expect("the directory lists the bot");
         assert_eq!(entry.address.ip(), net.bots[moved].ip);
     }
-    let cluster = net.bots[moved]
-        .cluster
-        .as_ref()
-        .expect("the bot is running");
+    let cluster = net.cluster(moved);
     assert_eq!(
         cluster.address.map(|address| address.ip()),
         Some(net.bots[moved].ip)
@@ -266,10 +261,7 @@ fn directory_is_not_sent_before_it_is_durable() {
     let members = net.add_members(3);
     let (controller, peer) = (net.controller(members[0]), net.id(members[2]));
     let now = net.clock(controller);
-    let cluster = net.bots[controller]
-        .cluster
-        .as_mut()
-        .expect("the bot is running");
+    let cluster = net.cluster_mut(controller);
     let link = cluster
         .link_with(&peer, LinkPurpose::Member)
         .expect("the link is open");
@@ -307,7 +299,7 @@ fn suspended_controller_loses_its_lease() {
     let members = net.add_members(5);
     let old = net.controller(members[0]);
     // The monotonic clock stops, so by that clock the lease is still valid on resume.
-    net.suspend(old, 20 * SECOND);
+    net.env.suspend(old, 20 * SECOND);
     net.run_for(30 * SECOND);
     assert_eq!(net.lease_holders().len(), 1);
     assert_ne!(net.lease_holders(), [old]);
@@ -325,7 +317,7 @@ fn cluster_recovers_after_all_members_restart() {
             .keys(),
     );
     for bot in &members {
-        net.kill(*bot);
+        net.crash(*bot);
     }
     net.run_for(30 * SECOND);
     for bot in &members {
@@ -349,11 +341,11 @@ fn controller_restored_from_old_state_catches_up() {
     let mut net = ClusterNetwork::new(2 * SECOND);
     let members = net.add_members(4);
     let controller = net.controller(members[0]);
-    let old = net.bots[controller].stored_items.clone();
+    let old = net.env.disk(controller).items.clone();
     net.add_members(2);
     let newest = net.directory(controller).cloned();
-    net.kill(controller);
-    net.bots[controller].stored_items = old;
+    net.crash(controller);
+    net.env.disk_mut(controller).items = old;
     net.start(controller);
     // An applicant arrives right after the restart.
     let applicant = net.add();
@@ -384,8 +376,8 @@ fn controller_state_loss_does_not_dissolve_cluster() {
     let mut net = ClusterNetwork::new(2 * SECOND);
     let members = net.add_members(5);
     let controller = net.controller(members[0]);
-    net.kill(controller);
-    net.bots[controller].stored_items.clear();
+    net.crash(controller);
+    net.env.disk_mut(controller).items.clear();
     net.start(controller);
     net.join(controller);
     net.run_for(30 * SECOND);
@@ -414,18 +406,18 @@ fn leases_never_overlap_under_random_faults() {
         for _ in 0..40 {
             let (bot_index, split) = (members[draw(5)], draw(5));
             match draw(6) {
-                0 if net.bots[bot_index].cluster.is_some() => net.kill(bot_index),
-                1 => net.suspend(bot_index, SECOND * (1 + draw(5) as u32)),
-                2 => net.cut(&members[..split], &members[split..], true),
-                3 | 4 => net.cut(&members, &members, false),
-                _ if net.bots[bot_index].cluster.is_none() => net.start(bot_index),
+                0 if net.env.is_up(bot_index) => net.crash(bot_index),
+                1 => net.env.suspend(bot_index, SECOND * (1 + draw(5) as u32)),
+                2 => net.partition(&members[..split], &members[split..]),
+                3 | 4 => net.env.heal(&members, &members),
+                _ if !net.env.is_up(bot_index) => net.start(bot_index),
                 _ => {}
             }
             net.run_for(Duration::from_millis(200 + 100 * draw(40) as u64));
         }
-        net.cut(&members, &members, false);
+        net.env.heal(&members, &members);
         for bot in &members {
-            if net.bots[*bot].cluster.is_none() {
+            if !net.env.is_up(*bot) {
                 net.start(*bot);
             }
         }

@@ -8,9 +8,10 @@ use bytes::Bytes;
 use interbot::crypto::{self, Random, RustCrypto};
 use interbot::protocol::link::CloseCode;
 use interbot::{BotId, Identity};
+use interbot_testkit::network::Simulation;
 
 use super::SECOND;
-use super::world::{ClusterNetwork, RELAY};
+use super::harness::{ClusterNetwork, RELAY};
 use crate::friends::FriendMessage;
 use crate::links::LinkPurpose;
 use crate::message::ClusterMessage;
@@ -69,12 +70,7 @@ fn is_connected(net: &ClusterNetwork, bot: usize, friend: usize, is_direct: bool
 
 /// Returns the password that `bot` currently expects from `friend`.
 fn password(net: &ClusterNetwork, bot: usize, friend: usize) -> [u8; 16] {
-    net.bots[bot]
-        .cluster
-        .as_ref()
-        .expect("the bot is running")
-        .sessions[&net.id(friend)]
-        .password
+    net.cluster(bot).sessions[&net.id(friend)].password
 }
 
 fn look_up(
@@ -114,10 +110,10 @@ fn identity_and_friends_survive_restart() {
     let (mut net, ann, bob) = new_network();
     befriend(&mut net, ann, bob);
     net.run_for(SECOND);
-    net.kill(ann);
+    net.crash(ann);
     net.start(ann);
     net.run_for(5 * SECOND);
-    let cluster = net.bots[ann].cluster.as_ref().expect("the bot is running");
+    let cluster = net.cluster(ann);
     assert_eq!(
         cluster.friends().copied().collect::<Vec<_>>(),
         [net.id(bob)]
@@ -281,7 +277,7 @@ fn password_is_valid_for_one_friend_and_one_call() {
     );
     // Three wrong passwords invalidate the correct one.
     let (other, friend) = (net.id(ann), net.bots[ann].ip);
-    net.kill(ann);
+    net.crash(ann);
     net.run_for(SECOND);
     call(&mut net, bob, ann);
     for _ in 0..3 {
@@ -311,7 +307,7 @@ fn callee_calls_back_if_caller_is_behind_nat() {
 fn texts_are_routed_if_no_direct_link_is_possible() {
     let (mut net, ann, bob) = new_network();
     befriend(&mut net, ann, bob);
-    net.cut(&[ann], &[bob], true);
+    net.partition(&[ann], &[bob]);
     call(&mut net, ann, bob);
     net.run_for(5 * SECOND);
     assert!(is_connected(&net, ann, bob, false) && is_connected(&net, bob, ann, false));
@@ -347,7 +343,7 @@ fn texts_are_routed_if_no_direct_link_is_possible() {
 /// Starts a call, and returns its sealed box instead of sending it.
 fn intercept_call(net: &mut ClusterNetwork, from: usize, to: usize) -> Bytes {
     let (friend, now) = (net.id(to), net.clock(from));
-    let cluster = net.bots[from].cluster.as_mut().expect("the bot is running");
+    let cluster = net.cluster_mut(from);
     cluster.call(now, friend).expect("the callee is a friend");
     let intercepted = core::iter::from_fn(|| cluster.poll()).find_map(|action| match action {
         ClusterAction::Send { bytes, .. } => ClusterMessage::decode(&bytes).ok(),
@@ -372,7 +368,9 @@ fn replayed_call_is_ignored() {
     for is_routed in [false, true] {
         let (mut net, ann, bob) = new_network();
         befriend(&mut net, ann, bob);
-        net.cut(&[ann], &[bob], is_routed);
+        if is_routed {
+            net.partition(&[ann], &[bob]);
+        }
         let (caller, old) = (net.id(ann), intercept_call(&mut net, ann, bob));
         deliver(&mut net, bob, &old);
         net.run_for(5 * SECOND);
@@ -383,17 +381,13 @@ fn replayed_call_is_ignored() {
                 0 => {}
                 1 => net.with(bob, |cluster, _| cluster.lose_session(caller)),
                 _ => {
-                    net.kill(bob);
+                    net.crash(bob);
                     net.start(bob);
                 }
             }
             net.run_for(5 * SECOND);
             net.bots[bob].events.clear();
-            let links = net.bots[bob]
-                .cluster
-                .as_ref()
-                .expect("the bot is running")
-                .last_link;
+            let links = net.cluster(bob).last_link;
             deliver(&mut net, bob, &old);
             if round == 0 {
                 send_text(&mut net, ann, bob, b"1");
@@ -401,11 +395,7 @@ fn replayed_call_is_ignored() {
             }
             net.run_for(70 * SECOND);
             assert_eq!(
-                net.bots[bob]
-                    .cluster
-                    .as_ref()
-                    .expect("the bot is running")
-                    .last_link,
+                net.cluster(bob).last_link,
                 links,
                 "a replay must not cause a dial"
             );
@@ -432,7 +422,9 @@ fn delayed_call_neither_opens_nor_ends_session() {
             net.bots[bob].events.iter().filter(is_connect_event).count(),
             0
         );
-        net.cut(&[ann], &[bob], is_routed);
+        if is_routed {
+            net.partition(&[ann], &[bob]);
+        }
         let late = intercept_call(&mut net, ann, bob);
         // Deliver the delayed call after a newer call in each direction.
         for (from, to) in [(ann, bob), (bob, ann)] {
@@ -484,7 +476,7 @@ fn friends_connect_despite_wrong_clocks() {
         reach(&mut net, bob, ann, true);
         (net.bots[ann].epoch, net.bots[bob].epoch) = (50 * YEAR, 50 * YEAR);
         for bot in [ann, bob] {
-            net.kill(bot);
+            net.crash(bot);
             net.start(bot);
         }
         net.run_for(5 * SECOND);
@@ -522,9 +514,11 @@ fn delayed_call_does_not_disrupt_next_call() {
         befriend(&mut net, ann, bob);
         let late = intercept_call(&mut net, ann, bob);
         net.run_for(70 * SECOND);
-        net.cut(&[ann], &[bob], is_partitioned);
+        if is_partitioned {
+            net.partition(&[ann], &[bob]);
+        }
         if is_offline {
-            net.kill(ann);
+            net.crash(ann);
         }
         call(&mut net, bob, ann);
         deliver(&mut net, bob, &late);
@@ -559,18 +553,12 @@ fn call_after_crash_is_not_treated_as_replay() {
     // The clock goes back, and the next call is not persisted before the crash.
     net.bots[ann].epoch = 0;
     let first = intercept_call(&mut net, ann, bob);
-    net.kill(ann);
+    net.crash(ann);
     net.start(ann);
     net.run_for(5 * SECOND);
     let second = intercept_call(&mut net, ann, bob);
     for call in [first, second] {
-        let links = |net: &ClusterNetwork| {
-            net.bots[bob]
-                .cluster
-                .as_ref()
-                .expect("the bot is running")
-                .last_link
-        };
+        let links = |net: &ClusterNetwork| net.cluster(bob).last_link;
         let before = links(&net);
         deliver(&mut net, bob, &call);
         assert!(links(&net) > before, "the friend is dialled");
@@ -586,7 +574,7 @@ fn call_persists_only_the_calling_friend() {
     }
     net.run_for(SECOND);
     let (call, now) = (intercept_call(&mut net, ann, bob), net.clock(bob));
-    let cluster = net.bots[bob].cluster.as_mut().expect("the bot is running");
+    let cluster = net.cluster_mut(bob);
     cluster.handle_timeout(now);
     cluster.handle_sealed(&call);
     let written = core::iter::from_fn(|| cluster.poll()).filter_map(|action| match action {
@@ -617,11 +605,7 @@ fn new_call_replaces_lost_friend_link() {
         ),
         (1, 1)
     );
-    let links = net.bots[bob]
-        .cluster
-        .as_ref()
-        .expect("the bot is running")
-        .links_of(LinkPurpose::Friend);
+    let links = net.cluster(bob).links_of(LinkPurpose::Friend);
     assert_eq!(links.len(), 1);
 }
 
@@ -635,10 +619,7 @@ fn flood_with_lookup_password_does_not_block_voters() {
         .handle();
     net.with(ann, |cluster, now| cluster.look_up_key(now, &handle))
         .expect("no other lookup is in progress");
-    let lookup = net.bots[ann]
-        .cluster
-        .as_ref()
-        .and_then(|cluster| cluster.lookup.as_ref());
+    let lookup = net.cluster(ann).lookup.as_ref();
     let (password, ip) = (
         lookup.expect("the lookup is in progress").password,
         net.bots[RELAY].ip,
@@ -652,11 +633,7 @@ fn flood_with_lookup_password_does_not_block_voters() {
             let _ = net.connect_as(ann, key, ip, &password);
         }
     }
-    let links = net.bots[ann]
-        .cluster
-        .as_ref()
-        .expect("the bot is running")
-        .links_of(LinkPurpose::Voter);
+    let links = net.cluster(ann).links_of(LinkPurpose::Voter);
     assert_eq!(links.len(), 4);
     net.run_for(11 * SECOND);
     let key = ClusterEvent::KeyLookupFinished {
@@ -684,11 +661,7 @@ fn simultaneous_calls_result_in_one_link() {
         ),
         (1, 1)
     );
-    let links = net.bots[ann]
-        .cluster
-        .as_ref()
-        .expect("the bot is running")
-        .links_of(LinkPurpose::Friend);
+    let links = net.cluster(ann).links_of(LinkPurpose::Friend);
     assert_eq!(links.len(), 1);
 }
 
@@ -703,7 +676,7 @@ fn key_lookup_requires_majority_of_cluster() {
     let voters: Vec<usize> = (1..13)
         .filter(|index| net.controller(*index) == controller && *index != bob)
         .collect();
-    net.cut(&voters[..2], &[ann], true);
+    net.partition(&voters[..2], &[ann]);
     assert_eq!(look_up(&mut net, ann, bob), (None, (2, 4)));
 }
 
@@ -715,7 +688,7 @@ fn key_lookup_of_offline_member_gets_no_ballots() {
         .and_then(|directory| directory.get(&net.id(bob)))
         .expect("the directory lists the bot")
         .handle();
-    net.kill(bob);
+    net.crash(bob);
     net.with(ann, |cluster, now| cluster.look_up_key(now, &handle))
         .expect("no other lookup is in progress");
     assert_eq!(
@@ -756,13 +729,7 @@ fn call_to_friend_needs_no_further_key_lookup() {
         })
         .expect("the friend list is not full");
     }
-    let code = |bot: usize, friend| {
-        net.bots[bot]
-            .cluster
-            .as_ref()
-            .expect("the bot is running")
-            .safety_code(&net.id(friend))
-    };
+    let code = |bot: usize, friend| net.cluster(bot).safety_code(&net.id(friend));
     assert!(
         code(ann, bob) == code(bob, ann)
             && code(ann, bob) != code(ann, 1)

@@ -6,9 +6,10 @@ use core::net::{IpAddr, Ipv4Addr, SocketAddr};
 use interbot::crypto::{CryptoProvider, RustCrypto};
 use interbot::protocol::link::{CloseCode, PeerError};
 use interbot::{BotId, Identity};
+use interbot_testkit::network::Simulation;
 
 use super::SECOND;
-use super::world::{ClusterNetwork, RELAY};
+use super::harness::{ClusterNetwork, RELAY};
 use crate::directory::{ClusterMember, DirectoryVersion, SignedDirectory, signing_input};
 use crate::links::LinkPurpose;
 use crate::message::{Applicant, ClusterMessage, KeyLookup};
@@ -68,20 +69,13 @@ fn join_request_flood_is_bounded_at_relay() {
             .expect("the message is valid");
         }
     }
-    let relay = net.bots[RELAY]
-        .cluster
-        .as_ref()
-        .expect("the bot is running");
+    let relay = net.cluster(RELAY);
     // Seven keys connected twice, and have one link each.
     assert_eq!(relay.links_of(LinkPurpose::JoinRequest).len(), 512 - 7);
     net.run_for(SECOND);
     // The first eight connections did not send JOIN.
     assert_eq!(net.traffic[&AVAILABILITY].0, 504);
-    let membership = net.bots[members[0]]
-        .cluster
-        .as_ref()
-        .and_then(|cluster| cluster.membership.as_ref())
-        .expect("the bot is in a cluster");
+    let membership = net.membership(members[0]).expect("the bot is in a cluster");
     assert_eq!(membership.expected.len(), 64);
     // Once the relay's rate limit has recovered, the absent applicants do not block a real one.
     net.run_for(16 * SECOND);
@@ -137,10 +131,9 @@ fn byzantine_relay_cannot_exhaust_memory_or_admit_members() {
     let mut net = ClusterNetwork::new(30 * SECOND);
     let members = net.add_members(5);
     let (relay, controller) = (net.id(RELAY), net.controller(members[0]));
-    let link = net.bots[controller]
-        .cluster
-        .as_ref()
-        .and_then(|cluster| cluster.link_with(&relay, LinkPurpose::Relay));
+    let link = net
+        .cluster(controller)
+        .link_with(&relay, LinkPurpose::Relay);
     net.traffic.clear();
     for number in 0..3_000 {
         let (key, ip) = outsider(number);
@@ -152,11 +145,7 @@ fn byzantine_relay_cannot_exhaust_memory_or_admit_members() {
     }
     net.run_for(SECOND);
     for bot in &members {
-        let membership = net.bots[*bot]
-            .cluster
-            .as_ref()
-            .and_then(|cluster| cluster.membership.as_ref())
-            .expect("the bot is in a cluster");
+        let membership = net.membership(*bot).expect("the bot is in a cluster");
         assert!(membership.expected.len() <= 64 && membership.signed.directory.members.len() == 5);
     }
     assert_eq!(
@@ -178,10 +167,9 @@ fn foreign_controller_cannot_admit_applicant() {
         net.bots[controller].config.network,
     );
     // A Byzantine relay colludes with a bot that claims to be a controller.
-    let link = net.bots[controller]
-        .cluster
-        .as_ref()
-        .and_then(|cluster| cluster.link_with(&relay, LinkPurpose::Relay));
+    let link = net
+        .cluster(controller)
+        .link_with(&relay, LinkPurpose::Relay);
     let request = availability(key, outsider(2).1);
     net.with(controller, |cluster, now| {
         cluster.handle_message(now, link.expect("the link is open"), &request)
@@ -261,11 +249,7 @@ fn controller_links_are_limited_per_address() {
         cluster.handle_controllers([other].into());
         cluster.handle_timeout(now);
     });
-    let links = &net.bots[controller]
-        .cluster
-        .as_ref()
-        .expect("the bot is running")
-        .links;
+    let links = &net.cluster(controller).links;
     assert!(
         links
             .values()
@@ -429,10 +413,8 @@ fn equivocating_controller_is_convicted() {
 fn invalid_equivocation_proof_is_ignored() {
     let mut net = ClusterNetwork::new(2 * SECOND);
     let (members, controller) = cluster_of_five(&mut net);
-    let signed_directory = net.bots[members[1]]
-        .cluster
-        .as_ref()
-        .and_then(|cluster| cluster.membership.as_ref())
+    let signed_directory = net
+        .membership(members[1])
         .expect("the bot is in a cluster")
         .signed
         .clone();
@@ -518,10 +500,8 @@ fn malformed_or_forged_message_closes_link() {
     }
     // A member may send any message at any time, but an invalid signature closes its link.
     let controller = net.controller(members[0]);
-    let mut signed_directory = net.bots[members[2]]
-        .cluster
-        .as_ref()
-        .and_then(|cluster| cluster.membership.as_ref())
+    let mut signed_directory = net
+        .membership(members[2])
         .expect("the bot is in a cluster")
         .signed
         .clone();
@@ -602,7 +582,7 @@ fn removed_member_cannot_reuse_arrival_signature() {
     );
     let arrival = net.with(members[3], |cluster, _| cluster.sign_arrival(&controller));
     // After its removal, the old arrival signature does not admit it again.
-    net.kill(members[3]);
+    net.crash(members[3]);
     net.run_for(200 * SECOND);
     let directory = net.directory(members[0]).expect("the bot is in a cluster");
     assert!(directory.get(&applicant).is_none(), "{directory:?}");

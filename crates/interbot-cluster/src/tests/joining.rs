@@ -5,9 +5,10 @@ use alloc::vec::Vec;
 
 use interbot::BotId;
 use interbot::protocol::link::CloseCode;
+use interbot_testkit::network::Simulation;
 
 use super::SECOND;
-use super::world::{ClusterNetwork, RELAY};
+use super::harness::{ClusterNetwork, RELAY};
 use crate::joining::JoinState;
 use crate::links::LinkPurpose;
 use crate::message::ClusterMessage;
@@ -34,10 +35,7 @@ fn two_clusters() -> (ClusterNetwork, Vec<usize>) {
 }
 
 fn is_expected(net: &ClusterNetwork, index: usize, applicant: usize) -> bool {
-    let membership = net.bots[index]
-        .cluster
-        .as_ref()
-        .and_then(|cluster| cluster.membership.as_ref());
+    let membership = net.membership(index);
     membership.is_some_and(|membership| membership.expected.contains_key(&net.id(applicant)))
 }
 
@@ -110,10 +108,7 @@ fn every_member_has_the_full_directory() {
 #[test]
 fn only_controllers_stay_linked_to_the_relay() {
     let (net, members) = two_clusters();
-    let relay = net.bots[RELAY]
-        .cluster
-        .as_ref()
-        .expect("the bot is running");
+    let relay = net.cluster(RELAY);
     let linked: BTreeSet<BotId> = relay
         .links
         .values()
@@ -185,12 +180,7 @@ fn controller_is_entry_point_only_when_alone() {
         let (applicant, entry_point) = start_joining(&mut net);
         assert_ne!(entry_point, founder);
         // The applicant has further entry points to fall back on.
-        let JoinState::Entering { entry_points, .. } = &net.bots[applicant]
-            .cluster
-            .as_ref()
-            .expect("the bot is running")
-            .join_state
-        else {
+        let JoinState::Entering { entry_points, .. } = &net.cluster(applicant).join_state else {
             panic!("the applicant is not dialling an entry point")
         };
         assert_eq!(1 + entry_points.len(), others.min(3));
@@ -230,7 +220,7 @@ fn applicant_falls_back_to_next_entry_point() {
     let mut net = new_network();
     net.add_members(5);
     let (applicant, entry_point) = start_joining(&mut net);
-    net.kill(entry_point);
+    net.crash(entry_point);
     net.run_for(3 * SECOND);
     assert_eq!(
         net.directory(applicant)
@@ -264,7 +254,7 @@ fn applicant_with_wrong_address_key_or_signature_is_refused() {
         .iter()
         .map(|bot| arrival(&mut net, applicant, *bot))
         .collect();
-    net.kill(applicant);
+    net.crash(applicant);
     net.run_for(SECOND);
     net.traffic.clear();
     let thief = net.add();
@@ -308,7 +298,7 @@ fn forged_join_status_admits_no_member() {
     let mut net = new_network();
     let members = net.add_members(4);
     let (applicant, _) = start_joining(&mut net);
-    net.kill(applicant);
+    net.crash(applicant);
     let (byzantine, controller) = (members[3], net.id(net.controller(members[0])));
     // Report an expected applicant that has signed nothing, and a bot that is not expected.
     let signature = Some(arrival(&mut net, byzantine, byzantine));
@@ -373,9 +363,9 @@ fn replayed_arrival_does_not_block_applicant() {
         signature,
     };
     // The member is removed, and then applies to the other cluster.
-    net.kill(applicant);
+    net.crash(applicant);
     net.run_for(200 * SECOND);
-    net.bots[applicant].stored_items.clear();
+    net.env.disk_mut(applicant).items.clear();
     net.start(applicant);
     net.with(first, |cluster, _| cluster.config.max_members = 1);
     net.join(applicant);
@@ -400,7 +390,7 @@ fn replayed_arrival_does_not_block_applicant() {
 fn absent_applicant_expires_after_one_minute() {
     let (mut net, members) = two_clusters();
     let (applicant, _) = start_joining(&mut net);
-    net.kill(applicant);
+    net.crash(applicant);
     net.run_for(58 * SECOND);
     assert!(members.iter().all(|bot| is_expected(&net, *bot, applicant)));
     net.traffic.clear();
@@ -436,8 +426,8 @@ fn member_rejoins_after_state_loss() {
     let mut net = new_network();
     let members = net.add_members(5);
     for wiped in [members[4], net.backup(members[0])] {
-        net.kill(wiped);
-        net.bots[wiped].stored_items.clear();
+        net.crash(wiped);
+        net.env.disk_mut(wiped).items.clear();
         net.start(wiped);
         net.join(wiped);
         net.run_for(5 * SECOND);

@@ -3,11 +3,11 @@
 
 mod election;
 mod friends;
+mod harness;
 mod hostile;
 mod joining;
 mod model;
 mod scale;
-mod world;
 
 use core::time::Duration;
 

@@ -11,8 +11,10 @@ use core::net::SocketAddr;
 use core::time::Duration;
 use std::println;
 
+use interbot_testkit::network::Simulation;
+
 use super::SECOND;
-use super::world::{ClusterNetwork, LATENCY};
+use super::harness::{ClusterNetwork, LATENCY};
 use crate::directory::SignedDirectory;
 use crate::{ClusterEvent, ClusterId, ClusterMember, Directory, DirectoryVersion, Term};
 
@@ -164,7 +166,7 @@ fn failover_time_is_bounded() {
             // round.
             net.run_for(2 * lease + lease / 3 * phase / 100);
             let old = net.lease_holders()[0];
-            net.kill(old);
+            net.crash(old);
             let elapsed = net
                 .run_until(2 * lease, |net| !net.lease_holders().is_empty())
                 .expect("a member holds the lease");

@@ -1,0 +1,494 @@
+//! Runs [`Cluster`] state machines on the shared [`TestNetwork`].
+//!
+//! Links behave like real ones: a handshake of two round trips presents the dialler's key and
+//! credentials, and messages then arrive in order.
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::net::{IpAddr, Ipv4Addr, SocketAddr};
+use core::time::Duration;
+
+use bytes::Bytes;
+use interbot::crypto::RustCrypto;
+use interbot::protocol::link::{CloseCode, PeerError};
+use interbot::{BotId, CommunityId, Identity, Instant, LinkId, Now, UnixMillis};
+use interbot_testkit::network::{Input, Link, LinkConfig, Payload, Simulation, TestNetwork};
+
+use crate::membership::ClusterMembership;
+use crate::{Cluster, ClusterAction, ClusterConfig, ClusterEvent, Directory, Incoming};
+
+/// The index of the relay. All other bots follow it.
+pub(super) const RELAY: usize = 0;
+const PORT: u16 = 7700;
+/// The IPv4 address of bot 0. Each further bot starts with the next address.
+const FIRST_IP: u32 = 0x0a00_0001;
+/// The one-way latency between any two bots.
+pub(super) const LATENCY: Duration = Duration::from_millis(40);
+const DISK_LATENCY: Duration = Duration::from_millis(5);
+/// How long a dial to an unreachable address takes to fail.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// What one bot sends to another.
+pub(super) enum Frame {
+    /// The third message of a handshake, in which the dialler proves its key.
+    Handshake(Handshake),
+    /// A protocol message on an open link.
+    Message(Bytes),
+}
+
+impl Payload for Frame {}
+
+/// A dial in progress.
+pub(super) struct Handshake {
+    /// The dialler's incarnation, to which `link_id` belongs.
+    incarnation: u64,
+    link_id: LinkId,
+    expected_peer: BotId,
+    credentials: Bytes,
+}
+
+/// The result of a dial, when it reaches the dialler.
+pub(super) enum DialResult {
+    Accepted(LinkId),
+    Failed(LinkId, Option<CloseCode>),
+}
+
+/// One simulated bot, with the events that it has emitted.
+pub(super) struct ClusterBot {
+    pub(super) identity: Identity,
+    pub(super) config: ClusterConfig,
+    pub(super) ip: IpAddr,
+    /// The source address of the bot's outbound links, if it is not `ip`.
+    pub(super) seen_from: Option<IpAddr>,
+    /// The bot's wall clock at the start of the test, in Unix milliseconds.
+    pub(super) epoch: u64,
+    /// Whether all dials to this bot fail.
+    pub(super) is_behind_nat: bool,
+    /// The state machine, or `None` while the bot is down.
+    pub(super) cluster: Option<Cluster>,
+    pub(super) events: Vec<ClusterEvent>,
+    /// The protocol violations by peers that the bot has detected.
+    pub(super) faults: Vec<PeerError>,
+    /// The network's link for each link id of the state machine.
+    links: BTreeMap<LinkId, Link>,
+    /// The inverse of `links`.
+    link_ids: BTreeMap<Link, LinkId>,
+}
+
+impl ClusterBot {
+    fn add_link(&mut self, link_id: LinkId, link: Link) {
+        self.links.insert(link_id, link);
+        self.link_ids.insert(link, link_id);
+    }
+
+    fn remove_link(&mut self, link_id: LinkId) -> Option<Link> {
+        let link = self.links.remove(&link_id)?;
+        self.link_ids.remove(&link);
+        Some(link)
+    }
+
+    fn listens_on(&self, address: SocketAddr) -> bool {
+        !self.is_behind_nat && SocketAddr::new(self.ip, self.config.port) == address
+    }
+}
+
+/// A relay and any number of bots on a simulated network.
+pub(super) struct ClusterNetwork {
+    /// The simulated links, clocks and disks.
+    pub(super) env: TestNetwork<Frame, DialResult>,
+    pub(super) bots: Vec<ClusterBot>,
+    lease: Duration,
+    /// The cluster size limit of the bots that are added from now on.
+    pub(super) max_members: usize,
+    /// The count and the total size of the delivered messages, by message number.
+    pub(super) traffic: BTreeMap<u8, (usize, usize)>,
+    /// Whether to check for overlapping leases after every input. It is slow with thousands of
+    /// bots.
+    pub(super) is_checked: bool,
+}
+
+/// Returns the message number, which is the first item of a message's CBOR array.
+pub(super) fn message_number(bytes: &[u8]) -> u8 {
+    if bytes[1] == 0x18 { bytes[2] } else { bytes[1] }
+}
+
+impl ClusterNetwork {
+    /// Creates a network that consists of the relay only.
+    pub(super) fn new(lease: Duration) -> Self {
+        let mut env = TestNetwork::new(0, 0);
+        env.disk_latency = Some(DISK_LATENCY);
+        let mut net = Self {
+            env,
+            bots: Vec::new(),
+            lease,
+            max_members: 8,
+            traffic: BTreeMap::new(),
+            is_checked: true,
+        };
+        net.add();
+        net
+    }
+
+    /// Adds and starts a bot that does not try to join yet, and returns its index.
+    pub(super) fn add(&mut self) -> usize {
+        let index = self.env.add_node();
+        let mut seed = [7; 32];
+        seed[..8].copy_from_slice(&(index as u64).to_be_bytes());
+        let relay = self
+            .bots
+            .first()
+            .map(|relay| (relay.identity.id(), SocketAddr::new(relay.ip, PORT)));
+        let network = CommunityId::from_name("test");
+        let mut config = ClusterConfig::new(network, relay, &format!("bot{index}"), PORT);
+        config.lease = self.lease;
+        config.max_members = self.max_members;
+        self.bots.push(ClusterBot {
+            identity: Identity::from_seed(seed),
+            config,
+            ip: IpAddr::V4(Ipv4Addr::from(FIRST_IP + index as u32)),
+            seen_from: None,
+            epoch: 1_700_000_000_000,
+            is_behind_nat: false,
+            cluster: None,
+            events: Vec::new(),
+            faults: Vec::new(),
+            links: BTreeMap::new(),
+            link_ids: BTreeMap::new(),
+        });
+        self.start(index);
+        index
+    }
+
+    /// Adds a bot and runs until it is a member. It creates a cluster if none has capacity.
+    pub(super) fn add_member(&mut self) -> usize {
+        let bot = self.add();
+        self.join(bot);
+        let is_refused = |net: &Self| net.bots[bot].events.contains(&ClusterEvent::NoCapacity);
+        self.run_until(Duration::from_secs(60), |net| {
+            net.directory(bot).is_some() || is_refused(net)
+        })
+        .expect("the bot joins or is refused");
+        if is_refused(self) {
+            self.with(bot, |cluster, now| cluster.create(now))
+                .expect("no cluster had capacity");
+        }
+        self.run_for(Duration::from_secs(1));
+        bot
+    }
+
+    /// Adds `count` members one after another, and then runs for one lease duration.
+    pub(super) fn add_members(&mut self, count: usize) -> Vec<usize> {
+        let members = (0..count).map(|_| self.add_member()).collect();
+        self.run_for(self.lease);
+        members
+    }
+
+    /// Lets a bot start joining a cluster.
+    pub(super) fn join(&mut self, bot: usize) {
+        self.with(bot, |cluster, now| cluster.join(now));
+    }
+
+    /// Runs a closure on a bot's state machine, and then performs the resulting actions.
+    pub(super) fn with<T>(&mut self, bot: usize, change: impl FnOnce(&mut Cluster, Now) -> T) -> T {
+        let now = self.clock(bot);
+        let result = change(self.cluster_mut(bot), now);
+        self.flush(bot);
+        result
+    }
+
+    /// Presents a handshake to `bot` from a peer outside the simulation, and returns the verdict.
+    pub(super) fn connect_as(
+        &mut self,
+        bot: usize,
+        key: BotId,
+        ip: IpAddr,
+        credentials: &[u8],
+    ) -> Result<LinkId, CloseCode> {
+        let incoming = Incoming {
+            key,
+            ip,
+            credentials: Bytes::copy_from_slice(credentials),
+            round_trip: LATENCY,
+        };
+        self.with(bot, |cluster, now| cluster.handle_incoming(now, &incoming))
+    }
+
+    pub(super) fn id(&self, bot: usize) -> BotId {
+        self.bots[bot].identity.id()
+    }
+
+    /// Returns the index of the bot with this key.
+    pub(super) fn index_of(&self, key: &BotId) -> usize {
+        let index = self.bots.iter().position(|bot| bot.identity.id() == *key);
+        index.expect("the key belongs to one of the bots")
+    }
+
+    /// Returns the time on a bot's own clocks.
+    pub(super) fn clock(&self, bot: usize) -> Now {
+        Now {
+            instant: Instant::ZERO + self.env.monotonic_clock(bot),
+            wall: UnixMillis(self.env.wall_clock_ms(bot, self.bots[bot].epoch)),
+        }
+    }
+
+    /// Returns a bot's state machine. Panics if the bot is down.
+    pub(super) fn cluster(&self, bot: usize) -> &Cluster {
+        self.bots[bot].cluster.as_ref().expect("the bot is running")
+    }
+
+    /// Returns a bot's state machine, whose actions the caller must poll or flush. Panics if the
+    /// bot is down.
+    pub(super) fn cluster_mut(&mut self, bot: usize) -> &mut Cluster {
+        self.bots[bot].cluster.as_mut().expect("the bot is running")
+    }
+
+    /// Returns a bot's membership state, or `None` if it is down or not in a cluster.
+    pub(super) fn membership(&self, bot: usize) -> Option<&ClusterMembership> {
+        self.bots[bot].cluster.as_ref()?.membership.as_deref()
+    }
+
+    /// Returns a bot's directory, or `None` if it is down or not in a cluster.
+    pub(super) fn directory(&self, bot: usize) -> Option<&Directory> {
+        self.bots[bot].cluster.as_ref()?.directory()
+    }
+
+    /// Returns the controller according to the directory of `bot`.
+    pub(super) fn controller(&self, bot: usize) -> usize {
+        self.index_of(
+            &self
+                .directory(bot)
+                .expect("the bot is in a cluster")
+                .controller,
+        )
+    }
+
+    /// Returns the backup according to the directory of `bot`.
+    pub(super) fn backup(&self, bot: usize) -> usize {
+        let backup = self.directory(bot).and_then(|directory| directory.backup);
+        self.index_of(&backup.expect("the cluster has a backup"))
+    }
+
+    /// Returns the running bots that hold a lease according to their own clocks.
+    pub(super) fn lease_holders(&self) -> Vec<usize> {
+        let has_lease = |bot: &usize| {
+            let now = self.clock(*bot).instant;
+            !self.env.is_suspended(*bot)
+                && self
+                    .membership(*bot)
+                    .is_some_and(|membership| membership.election.has_lease(now))
+        };
+        (0..self.bots.len()).filter(has_lease).collect()
+    }
+
+    /// Creates a bot's state machine from the items on its disk.
+    fn handle_start(&mut self, index: usize) {
+        let mut seed = [self.env.incarnation(index) as u8 - 1; 32];
+        seed[1..9].copy_from_slice(&(index as u64).to_be_bytes());
+        let now = self.clock(index);
+        let items = self.env.disk(index).items.clone();
+        let bot = &mut self.bots[index];
+        let crypto = Arc::new(RustCrypto);
+        bot.cluster = Some(Cluster::new(
+            bot.config.clone(),
+            crypto,
+            &bot.identity,
+            seed,
+            now,
+            items,
+        ));
+    }
+
+    /// Starts a handshake with the bot that listens on `address`, if it can be reached.
+    fn dial(&mut self, from: usize, address: SocketAddr, handshake: Handshake) {
+        let IpAddr::V4(ip) = address.ip() else {
+            panic!("the simulation uses only IPv4");
+        };
+        // Most bots keep their initial address, which avoids a linear search.
+        let initial_owner = u32::from(ip).wrapping_sub(FIRST_IP) as usize;
+        let listener = match self.bots.get(initial_owner) {
+            Some(bot) if bot.listens_on(address) => Some(initial_owner),
+            _ => self.bots.iter().position(|bot| bot.listens_on(address)),
+        };
+        match listener {
+            Some(to) if !self.env.is_partitioned(from, to) => {
+                self.env
+                    .send_datagram(from, to, 3 * LATENCY, Frame::Handshake(handshake));
+            }
+            _ => self.env.schedule(
+                from,
+                DIAL_TIMEOUT,
+                DialResult::Failed(handshake.link_id, None),
+            ),
+        }
+    }
+
+    /// Returns `true` if `from` has not crashed since it started the handshake.
+    fn is_still_dialling(&self, from: usize, handshake: &Handshake) -> bool {
+        self.env.is_up(from) && self.env.incarnation(from) == handshake.incarnation
+    }
+
+    /// Lets `bot` accept or refuse a handshake, and sends the result to the dialler.
+    fn handle_handshake(&mut self, bot: usize, from: usize, handshake: Handshake) {
+        if !self.is_still_dialling(from, &handshake) {
+            return;
+        }
+        let link_id = handshake.link_id;
+        if self.id(bot) != handshake.expected_peer {
+            self.env
+                .schedule(from, LATENCY, DialResult::Failed(link_id, None));
+            return;
+        }
+        let incoming = Incoming {
+            key: self.id(from),
+            ip: self.bots[from].seen_from.unwrap_or(self.bots[from].ip),
+            credentials: handshake.credentials,
+            round_trip: 2 * LATENCY,
+        };
+        let now = self.clock(bot);
+        let result = match self.cluster_mut(bot).handle_incoming(now, &incoming) {
+            Ok(accepted_id) => {
+                let config = LinkConfig {
+                    crash_detection: LATENCY,
+                    ..LinkConfig::new(LATENCY)
+                };
+                let link = self.env.open(from, bot, config);
+                self.bots[bot].add_link(accepted_id, link);
+                self.bots[from].add_link(link_id, link);
+                DialResult::Accepted(link_id)
+            }
+            Err(code) => DialResult::Failed(link_id, Some(code)),
+        };
+        self.env.schedule(from, LATENCY, result);
+    }
+
+    /// Delivers a message, and closes the link if the message violates the protocol.
+    fn handle_message(&mut self, bot: usize, link: Link, bytes: &Bytes) {
+        let link_id = self.bots[bot].link_ids[&link];
+        let (count, size) = self.traffic.entry(message_number(bytes)).or_default();
+        *count += 1;
+        *size += bytes.len();
+        if let Err(error) = self.with(bot, |cluster, now| {
+            cluster.handle_message(now, link_id, bytes)
+        }) {
+            self.bots[bot].faults.push(error);
+            self.close(bot, link_id);
+            self.with(bot, |cluster, now| {
+                cluster.handle_link_down(now, link_id, None)
+            });
+        }
+    }
+
+    fn close(&mut self, bot: usize, link_id: LinkId) {
+        if let Some(link) = self.bots[bot].remove_link(link_id) {
+            self.env.close(bot, link);
+        }
+    }
+}
+
+impl Simulation for ClusterNetwork {
+    type Message = Frame;
+    type Event = DialResult;
+
+    fn network(&mut self) -> &mut TestNetwork<Frame, DialResult> {
+        &mut self.env
+    }
+
+    fn handle(&mut self, bot: usize, input: Input<Frame, DialResult>) {
+        let now = self.clock(bot);
+        match input {
+            Input::Start => self.handle_start(bot),
+            Input::Crash => {
+                let bot = &mut self.bots[bot];
+                bot.cluster = None;
+                bot.links.clear();
+                bot.link_ids.clear();
+            }
+            Input::Timeout => self.cluster_mut(bot).handle_timeout(now),
+            Input::Persisted { write } => self.cluster_mut(bot).handle_persisted(now, write),
+            Input::Datagram {
+                from,
+                message: Frame::Handshake(handshake),
+            } => self.handle_handshake(bot, from, handshake),
+            Input::Undeliverable {
+                message: Frame::Handshake(handshake),
+                ..
+            } => {
+                if self.is_still_dialling(bot, &handshake) {
+                    self.env
+                        .schedule(bot, LATENCY, DialResult::Failed(handshake.link_id, None));
+                }
+            }
+            Input::Event(DialResult::Accepted(link_id)) => {
+                // The link may have closed while the last handshake message was in flight.
+                if self.bots[bot].links.contains_key(&link_id) {
+                    self.cluster_mut(bot)
+                        .handle_link_up(now, link_id, 2 * LATENCY);
+                }
+            }
+            Input::Event(DialResult::Failed(link_id, code)) => {
+                self.cluster_mut(bot).handle_link_down(now, link_id, code)
+            }
+            Input::Message {
+                link,
+                message: Frame::Message(bytes),
+            } => self.handle_message(bot, link, &bytes),
+            Input::LinkDown { link } => {
+                let link_id = self.bots[bot].link_ids[&link];
+                self.bots[bot].remove_link(link_id);
+                self.cluster_mut(bot).handle_link_down(now, link_id, None);
+            }
+            _ => unreachable!("this harness causes no other input"),
+        }
+    }
+
+    fn poll(&mut self, bot: usize) -> Option<Duration> {
+        while let Some(action) = self.cluster_mut(bot).poll() {
+            match action {
+                ClusterAction::Send { link, bytes } => {
+                    if let Some(link) = self.bots[bot].links.get(&link) {
+                        self.env.send(bot, *link, Frame::Message(bytes));
+                    }
+                }
+                ClusterAction::Dial {
+                    link,
+                    peer,
+                    address,
+                    credentials,
+                } => {
+                    let handshake = Handshake {
+                        incarnation: self.env.incarnation(bot),
+                        link_id: link,
+                        expected_peer: peer,
+                        credentials,
+                    };
+                    self.dial(bot, address, handshake);
+                }
+                ClusterAction::Close { link, .. } => self.close(bot, link),
+                ClusterAction::Persist { write, key, value } => {
+                    self.env.persist(bot, write, key, value)
+                }
+                ClusterAction::Notify(event) => self.bots[bot].events.push(event),
+            }
+        }
+        Some(self.cluster(bot).wake_at()?.since(Instant::ZERO))
+    }
+
+    /// Asserts that no cluster has two lease holders.
+    fn check_invariants(&self) {
+        if !self.is_checked {
+            return;
+        }
+        let mut holders = BTreeMap::new();
+        for bot in self.lease_holders() {
+            let cluster = self
+                .directory(bot)
+                .expect("a lease holder is in a cluster")
+                .cluster;
+            if let Some(other) = holders.insert(cluster, bot) {
+                panic!("bots {other} and {bot} both hold a lease");
+            }
+        }
+    }
+}
