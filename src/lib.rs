@@ -1,181 +1,185 @@
-//! A community of chat bots that nobody owns: bots authenticate each other over encrypted links and carry each other's
-//! signed posts to everybody, vote on who is a member, and share data, as pure state machines that any program can host.
+//! A sans-IO implementation of a peer-to-peer protocol for communities of chat bots that have no
+//! central server or administrator.
 //!
-//! **Sans-IO**: events in, actions out. The core opens no socket, reads no clock, draws no randomness, starts no thread. A
-//! [`Node`] is one bot with all its links; the host tells it what happened and does what it asks. The same inputs
-//! give the same outputs, byte for byte, so a community can be simulated, replayed and fuzzed (feature `sim`: `lab`).
+//! Members authenticate each other with a handshake that includes a reversed-string challenge, and
+//! monitor their links with keepalives. They learn each other's state through HEAD gossip,
+//! broadcast signed posts, replicate a key-value store with Merkle-tree data sync, call each
+//! other's commands, and admit and remove members by join/leave voting.
 //!
-//! # The contract
-//! - Methods `handle_…` tell what happened, plain verbs are requests, [`poll`](node::Node::poll) says what to do until it is idle, and
-//!   then gives a deadline.
-//! - Work happens on input. Polling is needed for progress, not correctness.
-//! - A promise leaves only after its record is durable ([`persisted`](node::Node::persisted)).
-//! - Everything that a stranger can create has a cap and a deadline ([`Limits`]).
-//! - The host's mistakes are `Err` and change nothing; a peer's faults close its link, with one
-//!   [`Closed`](node::Event::Closed) each; neither panics.
+//! This crate contains only deterministic state machines: events go in and actions come out. It
+//! opens no sockets, reads no clock and starts no threads. The program that drives it, the *host*,
+//! provides connections, timers, storage and randomness. The same inputs always produce the same
+//! outputs, so a whole community can be simulated, replayed and fuzzed. If you only want to run a
+//! bot on tokio, use the `interbot-host` crate.
 //!
-//! # Two bots in one loop
-//! No sockets: what one bot sends is handed to the other.
+//! # Where to start
+//!
+//! - [`Node`] is one bot, and the entry point of this crate. [`Config`] describes its community.
+//! - [`Action`] lists what a host must do, and [`Event`] what the application learns.
+//! - [`data`], [`commands`], [`membership`], [`heads`] and [`overlay`] contain the types of the
+//!   respective `Node` methods.
+//! - Three parts are useful without a node: the [`link`], the [`merkle`] tree with its sync
+//!   session, and the verification of a [`membership::Proof`].
+//! - The [`manual`] has the [protocol overview](manual::overview), the specification, the
+//!   [host guide](manual::host) and a [map of the code](manual::architecture).
+//!
+//! # The sans-IO contract
+//!
+//! - Methods named `handle_*` report that something happened. Methods named with a plain verb are
+//!   requests. Both take the current time as their first argument.
+//! - After each call, the host calls [`Node::poll`] and performs the actions in order, until it
+//!   returns [`Output::Idle`] with the next deadline. Polling is required for progress, but never
+//!   for correctness.
+//! - A message that must not be contradicted is sent only after the host has confirmed with
+//!   [`Node::handle_persisted`] that it is durable.
+//! - All state that a peer can create is bounded in size and lifetime (see [`Limits`]).
+//! - A host's mistake returns an error and changes nothing. A peer's protocol violation closes its
+//!   link and emits [`Event::LinkDown`]. Neither causes a panic.
+//!
+//! # Examples
+//!
+//! Two nodes in one loop, without sockets. The bytes that one node sends are passed to the other.
 //!
 //! ```
-//! use interbot::{Action, ChannelBinding, CommunityId, Config, Event, Identity, Instant, Node, Output, UnixMillis};
+//! use interbot::{
+//!     Action, ChannelBinding, CommunityId, Config, Event, Identity, Instant, Node, Output,
+//!     UnixMillis,
+//! };
 //!
-//! let (ann, bob) = (Identity::from_seed([1; 32]), Identity::from_seed([2; 32]));
-//! let config = Config::new(CommunityId::from_name("example"), vec![ann.id(), bob.id()], UnixMillis(1_700_000_000_000));
+//! // A real host takes all four seeds from the operating system's random number generator.
+//! let alice = Identity::from_seed([1; 32]);
+//! let bob = Identity::from_seed([2; 32]);
+//! let config = Config::new(
+//!     CommunityId::from_name("example"),
+//!     [alice.id(), bob.id()],
+//!     UnixMillis(1_700_000_000_000),
+//! );
 //! let now = Instant::ZERO;
-//! let mut nodes = [Node::new(config.clone(), &ann, [3; 32], now), Node::new(config, &bob, [4; 32], now)];
+//! let mut nodes = [
+//!     Node::new(config.clone(), &alice, [3; 32], now),
+//!     Node::new(config, &bob, [4; 32], now),
+//! ];
 //! let mut links = [None, None];
-//! let mut heard = Vec::new();
+//! let mut received = Vec::new();
 //!
-//! nodes[0].dial(now, bob.id(), "bob's address")?;
-//! loop {
-//!     let mut idle = true;
-//!     for me in 0..2 {
-//!         while let Output::Do(action) = nodes[me].poll() {
-//!             idle = false;
+//! nodes[0].dial(now, bob.id(), "bob.example:7700")?;
+//! let mut busy = true;
+//! while busy {
+//!     busy = false;
+//!     for (local, remote) in [(0, 1), (1, 0)] {
+//!         while let Output::Do(action) = nodes[local].poll() {
+//!             busy = true;
 //!             match action {
 //!                 Action::Dial { link, .. } => {
-//!                     links = [Some(link), Some(nodes[1].handle_accepted(now, ChannelBinding::None)?)];
-//!                     nodes[0].handle_dialled(now, link, ChannelBinding::None);
+//!                     let accepted = nodes[remote].handle_accepted(now, ChannelBinding::None)?;
+//!                     nodes[local].handle_dialled(now, link, ChannelBinding::None);
+//!                     links[local] = Some(link);
+//!                     links[remote] = Some(accepted);
 //!                 }
 //!                 Action::Send { link, bytes } => {
-//!                     if let Some(theirs) = links[1 - me] {
-//!                         nodes[1 - me].handle_bytes(now, theirs, &bytes)?;
+//!                     if let Some(remote_link) = links[remote] {
+//!                         nodes[remote].handle_bytes(now, remote_link, &bytes)?;
 //!                     }
-//!                     nodes[me].handle_written(now, link, bytes.len());
+//!                     nodes[local].handle_written(now, link, bytes.len());
 //!                 }
-//!                 Action::Persist { id, .. } => nodes[me].persisted(now, id),
-//!                 Action::Notify(Event::LinkUp { peer, .. }) if me == 1 => {
-//!                     assert_eq!(peer, ann.id());
-//!                     nodes[1].publish(now, b"hello")?;
+//!                 // A real host writes the item to disk first.
+//!                 Action::Persist { id, .. } => nodes[local].handle_persisted(now, id),
+//!                 Action::Notify(Event::LinkUp { peer, .. }) if peer == alice.id() => {
+//!                     nodes[local].publish(now, b"hello")?;
 //!                 }
-//!                 Action::Notify(Event::Post { post, .. }) => heard.push((me, post.body())),
-//!                 Action::Notify(_) => {}
-//!                 Action::CloseLink { .. } | Action::PauseReading { .. } | Action::ResumeReading { .. } => {}
-//!                 Action::Load { .. } => {} // for bots that share data
+//!                 Action::Notify(Event::Post { post, .. }) => received.push((local, post.body())),
+//!                 // The other actions do not occur here. A real host must perform all of them.
+//!                 _ => {}
 //!             }
 //!         }
 //!     }
-//!     if idle {
-//!         break;
-//!     }
 //! }
-//! assert_eq!(heard, [(0, "hello".into())]);
+//! assert_eq!(received, [(0, "hello".into())]);
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! # A blocking host
-//! One thread that owns the node, and a channel for what happened; `examples/two_bots_std.rs` is this with sockets.
+//! A blocking host has one thread that owns the node and waits for I/O or the next deadline.
+//! `examples/two_bots_std.rs` is a complete version with sockets.
 //!
 //! ```
 //! use std::sync::mpsc::{Receiver, RecvTimeoutError};
 //! use std::time::Duration;
+//!
 //! use interbot::{Action, Instant, LinkId, Node, Output};
 //!
-//! enum Input {
-//!     Bytes(LinkId, Vec<u8>),
-//!     Ended(LinkId),
+//! enum IoEvent {
+//!     Received(LinkId, Vec<u8>),
+//!     Disconnected(LinkId),
 //! }
 //!
-//! fn run(mut node: Node, inputs: Receiver<Input>, mut act: impl FnMut(&mut Node, Action)) {
+//! fn run(mut node: Node, io: Receiver<IoEvent>, mut perform: impl FnMut(&mut Node, Action)) {
 //!     let start = std::time::Instant::now();
 //!     let now = || Instant::from_nanos(start.elapsed().as_nanos() as u64);
 //!     loop {
 //!         let wake_at = loop {
 //!             match node.poll() {
-//!                 Output::Do(action) => act(&mut node, action),
+//!                 Output::Do(action) => perform(&mut node, action),
 //!                 Output::Idle { wake_at } => break wake_at,
 //!             }
 //!         };
-//!         let wait = wake_at.map_or(Duration::from_secs(3600), |at| at.since(now()));
-//!         match inputs.recv_timeout(wait) {
-//!             Ok(Input::Bytes(link, bytes)) => {
-//!                 node.handle_bytes(now(), link, &bytes).expect("it was drained");
-//!             }
-//!             Ok(Input::Ended(link)) => node.handle_disconnected(now(), link),
+//!         let timeout = wake_at.map_or(Duration::MAX, |deadline| deadline.since(now()));
+//!         match io.recv_timeout(timeout) {
+//!             Ok(IoEvent::Received(link, bytes)) => node
+//!                 .handle_bytes(now(), link, &bytes)
+//!                 .expect("the output queue was drained above"),
+//!             Ok(IoEvent::Disconnected(link)) => node.handle_disconnected(now(), link),
 //!             Err(RecvTimeoutError::Timeout) => node.handle_timeout(now()),
 //!             Err(RecvTimeoutError::Disconnected) => return,
 //!         }
 //!     }
 //! }
-//! # let (to, inputs) = std::sync::mpsc::channel::<Input>();
-//! # drop(to);
+//! # let (_, io) = std::sync::mpsc::channel();
 //! # let identity = interbot::Identity::from_seed([1; 32]);
-//! # let config = interbot::node::Config::new(interbot::CommunityId::from_name("x"), vec![], interbot::UnixMillis(1_700_000_000_000));
-//! # run(Node::new(config, &identity, [2; 32], Instant::ZERO), inputs, |_, _| {});
+//! # let community = interbot::CommunityId::from_name("example");
+//! # let config = interbot::Config::new(community, [], interbot::UnixMillis(1_700_000_000_000));
+//! # run(Node::new(config, &identity, [2; 32], Instant::ZERO), io, |_, _| {});
 //! ```
 //!
-//! # A loop with a tick
-//! For games, firmware and plugins: nothing blocks; see `examples/own_event_loop.rs`.
+//! A game, firmware or plugin that must not block can instead drive the node from a fixed tick, as
+//! in `examples/own_event_loop.rs`.
 //!
 //! ```
 //! use interbot::{Action, Instant, Node, Output};
 //!
-//! fn tick(node: &mut Node, now: Instant, mut act: impl FnMut(Action)) {
+//! fn tick(node: &mut Node, now: Instant, mut perform: impl FnMut(Action)) {
 //!     node.handle_timeout(now);
 //!     while let Output::Do(action) = node.poll() {
-//!         act(action);
+//!         perform(action);
 //!     }
 //! }
 //! # let identity = interbot::Identity::from_seed([1; 32]);
-//! # let config = interbot::node::Config::new(interbot::CommunityId::from_name("x"), vec![], interbot::UnixMillis(1_700_000_000_000));
+//! # let community = interbot::CommunityId::from_name("example");
+//! # let config = interbot::Config::new(community, [], interbot::UnixMillis(1_700_000_000_000));
 //! # let mut node = Node::new(config, &identity, [2; 32], Instant::ZERO);
-//! # for frame in 0..3 { tick(&mut node, Instant::from_millis(frame * 16), |_| {}); }
+//! # tick(&mut node, Instant::from_millis(16), |_| {});
 //! ```
 //!
-//! # Where to read on
-//! [`manual`]: the wire protocol and the ledger, byte for byte; a guide for owners; the threat model; the host's
-//! duties; bots in other languages.
-//!
-//! # Architecture
-//! Each call of a [`Node`]'s methods is an [`Input`]. The node hands it to one of its state machines, and a loop turns what these ask
-//! for into messages, outputs, and inputs of other machines; none polls another. All are in [`protocol`], and each can be used
-//! and tested alone:
-//!
-//! | machine | what it decides |
-//! | --- | --- |
-//! | [`link`] | whether a peer is who it says, and still there |
-//! | [`join`] | how a newcomer comes in, at both ends |
-//! | [`live`] | which way posts and letters go, each at most once |
-//! | [`ledger`] | who is a member, by vote |
-//! | [`data`] | what is stored, and whether all have the same |
-//! | [`heads`] | each member's own status report |
-//! | [`neighbours`] | whom to be linked with |
-//! | [`commands`] | what others may run here, once |
-//!
-//! | where | in `src/` |
-//! | --- | --- |
-//! | a message is decoded | `hear` in `node/machines/mod.rs` |
-//! | a vote is counted | `tally` in `protocol/ledger/next.rs` |
-//! | a HEAD is refused | `handle_heads` in `protocol/heads/take.rs` |
-//! | a limit bites | `protocol/link_table/limits.rs` has those of [`Limits`], with the file that applies each |
-//!
-//! [`node`] follows a post from the stream to its event, and `src/node/machines/README.md` says how to add a machine.
-//! [`protocol::cluster`] stands beside the node: with it many communities make one network, which newcomers enter by themselves.
-//!
 //! # Features
-//! - `std` (default): standard errors and buffers, and tables for each thread that halve the cost of frequent signers' signatures, 2.7 MB at most;
-//!   the core is `no_std` with `alloc`.
-//! - `serde`: serialises what a host stores, its configuration, invitations, and every input and output, events among them. What is signed keeps
-//!   its bytes; only a genesis has its signatures checked again when it is read.
-//! - `sim`: `lab`, whole networks in virtual time; brings `trace`.
-//! - `trace`: `trace`, what a node did as events for tools, and `tape`, a recorder whose recordings `sim::replay` runs again;
-//!   without it nothing of them is compiled.
-//! - `tracing`: those events for the crate of that name.
-//! - `tokio`: `host`, a ready host with sockets, TLS, clocks and a disk.
-//! - `cli`, `watch`, `logs`: the program `interbot`, its looks at the community, and its option `--log`.
-//! - `microblog`, `ptpchat`, `ws2p`: protocols of other software, in `dialect`.
+//!
+//! | feature | effect |
+//! | --- | --- |
+//! | `std` (default) | Adds conversions from `std` types. Without it the crate needs only `alloc`. |
+//! | `serde` | Implements `Serialize` and `Deserialize` for configuration, inputs, outputs and storage items. |
+//! | `tracing` | Logs dropped messages and closed links through the `tracing` crate. |
+//! | `trace` | Adds the modules `trace` (structured events for tools) and `recording` (a flight recorder). |
+//! | `sim` | Adds the module `sim`, a deterministic network simulator with fault injection. Implies `trace`. |
+//! | `internals` | Exposes the individual state machines and their wire formats. These are exempt from semantic versioning. |
 #![cfg_attr(not(feature = "std"), no_std)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 extern crate alloc;
 
-/// Asserts what this library owes itself: in debug builds, in its tests, and with the laboratory, whose runs are to find where it fails.
+/// Asserts an internal invariant in debug builds, in unit tests and with the feature `sim`.
 macro_rules! invariant {
-    ($holds:expr, $what:literal) => {
+    ($condition:expr, $message:literal) => {
         assert!(
-            !cfg!(any(debug_assertions, test, feature = "sim")) || $holds,
-            $what
+            !cfg!(any(debug_assertions, test, feature = "sim")) || $condition,
+            $message
         )
     };
 }
@@ -186,39 +190,160 @@ mod ids;
 #[doc(hidden)]
 pub mod macros;
 pub mod manual;
-pub mod node;
-pub mod protocol;
 #[cfg(feature = "trace")]
-#[cfg_attr(docsrs, doc(cfg(feature = "trace")))]
 pub mod recording;
 #[cfg(feature = "sim")]
-#[cfg_attr(docsrs, doc(cfg(feature = "sim")))]
 pub mod sim;
-pub mod storage;
 mod time;
 #[cfg(feature = "trace")]
-#[cfg_attr(docsrs, doc(cfg(feature = "trace")))]
 pub mod trace;
-pub mod util;
-pub mod wire;
 
-// What a host needs, by topic: who is who and when; the node; links and posts; what members say, share and vote on.
+// These modules are public only with the feature `internals`. The lints for unused items run in
+// that configuration, because some items exist only for the companion crates.
+#[cfg(feature = "internals")]
+pub mod node;
+#[cfg(not(feature = "internals"))]
+#[allow(dead_code, unreachable_pub, unused_imports)]
+mod node;
+#[cfg(feature = "internals")]
+pub mod protocol;
+#[cfg(not(feature = "internals"))]
+#[allow(dead_code, unreachable_pub, unused_imports)]
+mod protocol;
+#[cfg(feature = "internals")]
+pub mod storage;
+#[cfg(not(feature = "internals"))]
+#[allow(dead_code, unreachable_pub, unused_imports)]
+mod storage;
+#[cfg(feature = "internals")]
+pub mod util;
+#[cfg(not(feature = "internals"))]
+#[allow(dead_code, unreachable_pub, unused_imports)]
+mod util;
+#[cfg(feature = "internals")]
+pub mod wire;
+#[cfg(not(feature = "internals"))]
+#[allow(dead_code, unreachable_pub, unused_imports)]
+mod wire;
+
 pub use identity::{BotId, CommunityId, IdError, Identity};
 pub use ids::LinkId;
 pub use node::{
-    Action, Config, Event, Input, JoinState, Limits, Node, Output, PersistId, StorageItem,
+    AcceptError, Action, Config, DialError, Event, Input, Limits, LinkInfo, Node, Output,
+    OutputQueueFull, PersistId, PublishError, RestoreError, Stats, StorageItem,
 };
-pub use protocol::broadcast::{Post, PostId};
-pub use protocol::commands::{
-    CallRequest, CallStatus, CallTarget, CommandEvent, CommandName, CommandScope, HandlerResult,
-    Principal,
-};
-pub use protocol::data::replica::SyncState;
-pub use protocol::data::store::StoreEvent;
-pub use protocol::data::{DataEvent, MergePolicy, Namespaces, Quota};
-pub use protocol::heads::{BotInfo, HeadEvent};
-pub use protocol::join::Invitation;
-pub use protocol::ledger::{Ask, Genesis, LedgerEvent, Vote};
-pub use protocol::link::{ChannelBinding, CloseCode, CloseReason};
-pub use protocol::overlay::OverlayConfig;
+pub use protocol::broadcast::{MAX_POST_BODY, Post, PostId};
 pub use time::{Instant, Now, UnixMillis};
+pub use util::token_bucket::Rate;
+pub use wire::DecodeError;
+
+// The types of the topic modules that most hosts need.
+#[doc(no_inline)]
+pub use {
+    commands::{
+        CallRequest, CallStatus, CallTarget, CommandEvent, CommandName, CommandScope,
+        HandlerResult, Principal,
+    },
+    data::{DataEvent, MergePolicy, Namespaces, Quota, StoreEvent, SyncState},
+    heads::{BotInfo, HeadEvent},
+    link::{ChannelBinding, CloseCode, CloseReason},
+    membership::{Ask, Genesis, Invitation, JoinState, LedgerEvent, Vote},
+    overlay::OverlayConfig,
+};
+
+/// Commands: at-most-once remote procedure calls between members.
+///
+/// A bot announces a command with [`Node::register_command`], permits callers with
+/// [`Node::grant`], and responds to each [`Invocation`](commands::Invocation) with
+/// [`Node::respond`]. Other members invoke it with [`Node::call`]. Rules K-1 to K-8 of the
+/// [specification](manual::network) define the protocol.
+pub mod commands {
+    pub use crate::protocol::commands::{
+        CallError, CallId, CallRequest, CallStatus, CallTarget, CommandEvent, CommandName,
+        CommandScope, HandlerResult, InvalidCommandName, Invocation, InvocationId, Principal,
+        RespondError, ShortText,
+    };
+}
+
+/// Shared data: a signed key-value store that is replicated to all members.
+///
+/// Declare [`Namespaces`] with [`Config::with_namespaces`], write with [`Node::put`] and
+/// [`Node::delete`], and read through [`Node::data`]. Each namespace resolves concurrent writes
+/// with a [`MergePolicy`]. The [specification](manual::data) defines the protocol.
+pub mod data {
+    pub use crate::protocol::data::replica::{DataEvent, DataStatus, SyncState};
+    pub use crate::protocol::data::store::{
+        EntryStore, Provenance, ResolvedValue, StoreEvent, ValueSource, WriteError,
+    };
+    pub use crate::protocol::data::{
+        LocalPolicy, MAX_KEY_LEN, MAX_VALUE_LEN, MergePolicy, NamespaceError, Namespaces, Quota,
+        SignedEntry, Value, ValueHash,
+    };
+}
+
+/// HEAD gossip: the signed status reports through which members learn who is online.
+///
+/// A bot takes part once it has a [`BotInfo`] (see [`Config::with_info`]). [`Node::heads`] returns
+/// the latest HEAD of each member. Rules H-1 to H-15 of the [specification](manual::network)
+/// define the protocol.
+pub mod heads {
+    pub use crate::protocol::heads::{
+        BotInfo, BotInfoError, CommandInfo, Freshness, HeadEntry, HeadEvent, Heads,
+    };
+}
+
+/// An authenticated, encrypted session between two bots over one byte stream.
+///
+/// A [`Link`](link::Link) performs a SIGMA-I handshake with a reversed-string challenge, and then
+/// exchanges AEAD-protected messages and keepalives. A [`Node`] manages its links itself. Use
+/// `Link` directly to carry a protocol of your own. Rules L-1 to L-61 of the
+/// [specification](manual::protocol) define the protocol.
+pub mod link {
+    pub use crate::protocol::link::{
+        AuthenticatedPeer, Capabilities, ChallengeCache, ChannelBinding, CloseCode, CloseReason,
+        CredentialsTooLong, HandshakeConfig, KeepaliveConfig, Link, LinkKind, LinkStep,
+        LinkTimeouts, MAX_MESSAGE_LEN, PeerError, PeerParams, Side,
+    };
+}
+
+/// Join/leave voting: invitations, proposals, votes and proofs of decisions.
+///
+/// The member list is the result of a hash-chained ledger that starts with a [`Genesis`] and is
+/// extended by Byzantine fault-tolerant consensus. Use [`Node::invite`], [`Node::propose`] and
+/// [`Node::vote`] to take part. A [`Proof`](membership::Proof) of a decision can be verified
+/// offline, without a node. The [specification](manual::ledger) defines the protocol.
+pub mod membership {
+    pub use crate::protocol::join::{
+        Invitation, InvitationError, InvitationExpired, InviteError, InviteWishError, JoinState,
+        Origin,
+    };
+    pub use crate::protocol::ledger::{
+        Application, Ask, Explanation, Founding, Genesis, GenesisError, Health, Journal, Ledger,
+        LedgerEvent, LedgerState, Preset, Proof, ProofError, Question, Rules, RulesError,
+        StatementId, Vote, WishError,
+    };
+}
+
+/// A Merkle tree of versioned keys, and a protocol that reconciles two such trees.
+///
+/// The root of a [`Tree`](merkle::Tree) depends only on its contents. A
+/// [`SyncInitiator`](merkle::SyncInitiator) finds the entries that a remote tree has and the local
+/// one lacks, using subtree hashes and invertible Bloom lookup tables. The remote side calls the
+/// stateless function [`respond`](merkle::respond). A [`Node`] does all this itself. Rules T-n and
+/// D-n of the [specification](manual::data) define the protocol.
+pub mod merkle {
+    pub use crate::protocol::data::sync::{
+        MAX_SYNC_MESSAGE_LEN, ReceivedEntry, SyncInitiator, SyncOutcome, SyncProgress, SyncStore,
+        respond,
+    };
+    pub use crate::protocol::data::tree::{Insertion, Root, Tree, TreeEntry};
+    pub use crate::protocol::data::{EntryHash, EntryVersion, TreeKey};
+}
+
+/// Overlay maintenance: the automatic choice of neighbours, in hub mode or p2p mode.
+///
+/// Enable it with [`Config::with_overlay`], and inspect it through [`Node::overlay`]. Rules N-1 to
+/// N-8 of the [specification](manual::network) define the protocol.
+pub mod overlay {
+    pub use crate::protocol::overlay::{Neighbour, Overlay, OverlayConfig, Role, Topology};
+}
