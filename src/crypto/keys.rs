@@ -1,5 +1,7 @@
 //! Which bytes are a public key.
 
+use curve25519_dalek::Scalar;
+
 /// y of the eight points of small order, sign bit cleared: 0, 1, −1, and the two of order 8.
 const SMALL_ORDER: [[u8; 32]; 5] = [
     [0; 32],
@@ -24,7 +26,8 @@ const SMALL_ORDER: [[u8; 32]; 5] = [
     ],
 ];
 
-/// Whether y < 2^255 − 19; with it, only the keys of small order have a second encoding, and those are refused as weak.
+/// Whether y < 2^255 − 19; with it, only the keys of small order have a second encoding, and those
+/// are refused as weak.
 #[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) fn is_canonical(bytes: &[u8; 32]) -> bool {
     let top = bytes[31] & 0x7f;
@@ -45,9 +48,17 @@ pub(crate) fn is_wire_key(bytes: &[u8; 32]) -> bool {
     is_canonical(bytes) && !is_small_order(bytes)
 }
 
-/// Whether a key and the first half of a signature, R, are canonical and not of small order. The strict rule asks this beside the
-/// equation, and libraries that only check the equation do not.
+/// Checks the conditions of rule L-9 that precede the Ed25519 verification equation.
+///
+/// Returns `true` if `key` and the signature's R are canonical and not of small order, and the
+/// signature's s is less than the group order ℓ. Ed25519 libraries differ in which of these checks
+/// they make, so a [`CryptoProvider`](super::CryptoProvider) should call this function first.
 #[must_use]
 pub fn passes_strict_checks(key: &[u8; 32], signature: &[u8; 64]) -> bool {
-    is_wire_key(key) && signature.first_chunk().is_some_and(is_wire_key)
+    let (Some(r), Some(s)) = (signature.first_chunk(), signature.last_chunk()) else {
+        return false;
+    };
+    // `ed25519-dalek` accepts s ≥ ℓ if any crate in the build enables `legacy_compatibility`.
+    let is_s_canonical = bool::from(Scalar::from_canonical_bytes(*s).is_some());
+    is_wire_key(key) && is_wire_key(r) && is_s_canonical
 }

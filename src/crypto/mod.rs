@@ -1,14 +1,14 @@
 //! The crypto provider: one small trait, passed as a value.
 //!
-//! [`RustCrypto`] is the default, in Rust alone. `benches/peers/src/aws_lc.rs` is another one, on aws-lc-rs, to copy from: its handshakes
-//! are faster, and it builds C and assembly. Hashes and key derivation are not part of it: SHA-256 and HKDF-SHA-256 are the
-//! protocol's, never negotiated.
+//! [`RustCrypto`] is the default, in Rust alone. `benches/peers/src/aws_lc.rs` is another one, on
+//! aws-lc-rs, to copy from: its handshakes are faster, and it builds C and assembly. Hashes and key
+//! derivation are not part of it: SHA-256 and HKDF-SHA-256 are the protocol's, never negotiated.
 
 #[cfg(any(test, feature = "sim"))]
 mod insecure;
-mod keys;
 #[cfg(feature = "std")]
-mod known;
+mod key_cache;
+mod keys;
 mod rust_crypto;
 mod sealed_box;
 
@@ -27,6 +27,8 @@ use zeroize::Zeroizing;
 pub use insecure::InsecureCrypto;
 #[cfg(test)]
 pub(crate) use insecure::{InsecureSigner, tests::CountingCrypto};
+#[cfg(feature = "std")]
+pub use key_cache::CachingRustCrypto;
 pub use keys::passes_strict_checks;
 #[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) use keys::{is_canonical, is_small_order, is_wire_key};
@@ -86,13 +88,13 @@ pub trait CryptoProvider: fmt::Debug + Send + Sync {
     fn ephemeral(&self, secret: Zeroizing<[u8; 32]>) -> Box<dyn Ephemeral>;
     /// Prepares an Ed25519 key for signing.
     fn signer(&self, seed: &[u8; 32]) -> Box<dyn Signer>;
-    /// Checks an Ed25519 signature by the one strict rule: key canonical and not of small order, R canonical and not of small
-    /// order, s < ℓ, and the equation without cofactor.
+    /// Checks an Ed25519 signature by the one strict rule: key canonical and not of small order, R
+    /// canonical and not of small order, s < ℓ, and the equation without cofactor.
     fn verify(&self, key: &[u8; 32], message: &[u8], signature: &[u8; 64]) -> bool;
     /// Prepares a key for sealing and opening.
     fn aead(&self, suite: CipherSuite, key: &[u8; 32]) -> Box<dyn Aead>;
-    /// Sees random or derived bytes that are not secret. Keep the default, which does nothing: recordings note the bytes here, and
-    /// replays restore them.
+    /// Sees random or derived bytes that are not secret. Keep the default, which does nothing:
+    /// recordings note the bytes here, and replays restore them.
     fn observe_random(&self, _bytes: &mut [u8]) {}
     /// The same of a comparison with a secret.
     fn observe_comparison(&self, is_equal: bool) -> bool {
@@ -137,7 +139,8 @@ pub trait Signer: Send + Sync {
 pub trait Aead: Send {
     /// Encrypts `text` in place and returns its tag.
     fn seal(&self, counter: u64, associated: &[u8], text: &mut [u8]) -> [u8; TAG_LEN];
-    /// Decrypts a text with its tag at the end, in place, and returns the text; nothing when the tag does not match.
+    /// Decrypts a text with its tag at the end, in place, and returns the text; nothing when the
+    /// tag does not match.
     fn open<'a>(
         &self,
         counter: u64,
@@ -177,8 +180,8 @@ pub(crate) fn expand(prk: &[u8; 32], info: &[&[u8]], out: &mut [u8]) {
         .expect("callers ask for less than 255 hashes");
 }
 
-/// A generator with a purpose: each machine draws from a child stream of the host's seed, so that one machine's draws never
-/// shift another's.
+/// A generator with a purpose: each machine draws from a child stream of the host's seed, so that
+/// one machine's draws never shift another's.
 #[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) struct Random {
     stream: ChaCha20Rng,

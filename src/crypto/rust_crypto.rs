@@ -9,8 +9,6 @@ use ed25519_dalek::{Signature, Signer as _, SigningKey, Verifier as _, Verifying
 use x25519_dalek::{PublicKey, StaticSecret};
 use zeroize::Zeroizing;
 
-#[cfg(feature = "std")]
-use super::known;
 use super::{
     Aead, CipherSuite, CryptoProvider, Ephemeral, Signer, TAG_LEN, nonce, passes_strict_checks,
 };
@@ -31,17 +29,7 @@ impl CryptoProvider for RustCrypto {
     }
 
     fn verify(&self, key: &[u8; 32], message: &[u8], signature: &[u8; 64]) -> bool {
-        if !passes_strict_checks(key, signature) {
-            return false;
-        }
-        #[cfg(feature = "std")]
-        if let Some(verdict) = known::verify(key, message, signature) {
-            return verdict;
-        }
-        VerifyingKey::from_bytes(key).is_ok_and(|key| {
-            key.verify(message, &Signature::from_bytes(signature))
-                .is_ok()
-        })
+        VerifyingKey::from_bytes(key).is_ok_and(|key| verify_with_key(&key, message, signature))
     }
 
     fn aead(&self, suite: CipherSuite, key: &[u8; 32]) -> Box<dyn Aead> {
@@ -50,6 +38,15 @@ impl CryptoProvider for RustCrypto {
             CipherSuite::ChaCha20Poly1305 => Box::new(AeadKey(ChaCha20Poly1305::new(key.into()))),
         }
     }
+}
+
+/// Verifies a signature by rule L-9, with a key that is already decompressed.
+pub(super) fn verify_with_key(key: &VerifyingKey, message: &[u8], signature: &[u8; 64]) -> bool {
+    // `verify` evaluates the cofactorless equation and compares the encoding of R.
+    passes_strict_checks(key.as_bytes(), signature)
+        && key
+            .verify(message, &Signature::from_bytes(signature))
+            .is_ok()
 }
 
 struct KeyPair {

@@ -1,7 +1,7 @@
 //! The crypto provider against the strict check of the library below: one verdict.
 
 use ed25519_dalek::{Signature, VerifyingKey};
-use interbot::crypto::{CryptoProvider, RustCrypto};
+use interbot::crypto::{CachingRustCrypto, CryptoProvider, RustCrypto, passes_strict_checks};
 use interbot::{BotId, Identity};
 use proptest::prelude::*;
 
@@ -63,6 +63,8 @@ fn weak_key_or_weak_r_is_rejected() {
     let good = *identity.id().as_bytes();
     let signature = RustCrypto.signer(&[1; 32]).sign(b"message");
     assert!(RustCrypto.verify(&good, b"message", &signature));
+    let caching = CachingRustCrypto::default();
+    assert!(caching.verify(&good, b"message", &signature));
     for point in small_order_encodings() {
         for s in [[0; 32], *signature.last_chunk().expect("s")] {
             let mut forged = [0; 64];
@@ -74,6 +76,7 @@ fn weak_key_or_weak_r_is_rejected() {
                     "{key:x?} {point:x?}"
                 );
                 assert!(!reference_verify(&key, b"message", &forged));
+                assert!(!caching.verify(&key, b"message", &forged));
             }
         }
         assert!(!RustCrypto.verify(&point, b"message", &signature));
@@ -81,22 +84,43 @@ fn weak_key_or_weak_r_is_rejected() {
     }
 }
 
-#[test]
-fn non_canonical_scalar_is_rejected() {
-    let good = *Identity::from_seed([1; 32]).id().as_bytes();
-    let signature = RustCrypto.signer(&[1; 32]).sign(b"message");
-    // s + ℓ is the same number modulo the order, and a second encoding.
+/// Returns the signature with s + ℓ in place of s, which still satisfies the verification equation.
+fn add_group_order(mut signature: [u8; 64]) -> [u8; 64] {
     let order = [
         0xed, 0xd3, 0xf5, 0x5c, 0x1a, 0x63, 0x12, 0x58, 0xd6, 0x9c, 0xf7, 0xa2, 0xde, 0xf9, 0xde,
         0x14, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0x10,
     ];
-    let (mut again, mut carry) = (signature, 0u16);
-    for index in 0..32 {
-        let sum = u16::from(signature[32 + index]) + order[index] + carry;
-        again[32 + index] = (sum & 0xff) as u8;
+    let mut carry = 0u16;
+    for (byte, addend) in signature[32..].iter_mut().zip(order) {
+        let sum = u16::from(*byte) + addend + carry;
+        *byte = (sum & 0xff) as u8;
         carry = sum >> 8;
     }
-    assert!(!RustCrypto.verify(&good, b"message", &again));
+    signature
+}
+
+#[test]
+fn non_canonical_scalar_is_rejected() {
+    let key = *Identity::from_seed([1; 32]).id().as_bytes();
+    let signature = RustCrypto.signer(&[1; 32]).sign(b"message");
+    let malleated = add_group_order(signature);
+    assert!(!RustCrypto.verify(&key, b"message", &malleated));
+
+    // Before and after the key is cached.
+    let caching = CachingRustCrypto::default();
+    for _ in 0..2 {
+        assert!(!caching.verify(&key, b"message", &malleated));
+        assert!(caching.verify(&key, b"message", &signature));
+    }
+}
+
+/// The feature `legacy_compatibility` of `ed25519-dalek` must not affect verification.
+#[test]
+fn strict_checks_reject_non_canonical_scalar_without_dalek() {
+    let key = *Identity::from_seed([1; 32]).id().as_bytes();
+    let signature = RustCrypto.signer(&[1; 32]).sign(b"message");
+    assert!(passes_strict_checks(&key, &signature));
+    assert!(!passes_strict_checks(&key, &add_group_order(signature)));
 }
 
 #[test]
@@ -120,11 +144,16 @@ proptest! {
         let key = *Identity::from_seed(seed).id().as_bytes();
         let signature = RustCrypto.signer(&seed).sign(&message);
         let (mut key, mut changed) = (key, signature);
-        // A key that came often is checked another way.
-        for _ in 0..24 {
-            prop_assert!(RustCrypto.verify(&key, &message, &changed));
+        let caching = CachingRustCrypto::default();
+        prop_assert!(RustCrypto.verify(&key, &message, &signature));
+        prop_assert!(caching.verify(&key, &message, &signature));
+        if bit < 512 {
+            changed[bit / 8] ^= 1 << (bit % 8);
+        } else {
+            key[bit / 8 % 32] ^= 1 << (bit % 8);
         }
-        if bit < 512 { changed[bit / 8] ^= 1 << (bit % 8) } else { key[bit / 8 % 32] ^= 1 << (bit % 8) }
-        prop_assert_eq!(RustCrypto.verify(&key, &message, &changed), reference_verify(&key, &message, &changed));
+        let expected = reference_verify(&key, &message, &changed);
+        prop_assert_eq!(RustCrypto.verify(&key, &message, &changed), expected);
+        prop_assert_eq!(caching.verify(&key, &message, &changed), expected);
     }
 }

@@ -266,8 +266,11 @@ const STD_ALLOWLIST: [(&str, &[&str]); 8] = [
         &["use std::sync::{Mutex, MutexGuard, PoisonError};"],
     ),
     ("src/sim/replay.rs", &["use std::sync::mpsc;"]),
-    // What is remembered there makes verdicts faster, and changes none.
-    ("src/crypto/known.rs", &["std::thread_local! {"]),
+    // The key cache is behind a mutex. It never affects the result of a verification.
+    (
+        "src/crypto/key_cache.rs",
+        &["use std::sync::{Mutex, MutexGuard, PoisonError};"],
+    ),
     // A run that panics is a failure of its checks.
     (
         "src/sim/runner.rs",

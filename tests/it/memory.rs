@@ -1,11 +1,12 @@
-//! How much a node can be made to remember: what is left of it in memory after each attack, against what its limits allow.
+//! How much a node can be made to remember: what is left of it in memory after each attack, against
+//! what its limits allow.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use allocation_counter::measure;
 use bytes::Bytes;
-use interbot::crypto::{CryptoProvider, RustCrypto};
+use interbot::crypto::RustCrypto;
 use interbot::node::Limits;
 use interbot::protocol::broadcast::{DeliveryCursors, PostCounter, PostSequencer};
 use interbot::protocol::link::{
@@ -42,10 +43,6 @@ fn node() -> Node {
 
 /// Bytes that the node holds once the attack is over; the attacker's own are gone by then.
 fn retained_bytes(attack: impl FnOnce(&mut Node)) -> i64 {
-    // What a thread remembers of the members' keys is no node's.
-    for member in [1, 2, 3].map(|seed| identity(seed).id()) {
-        assert!((0..24).all(|_| !RustCrypto.verify(member.as_bytes(), b"", &[9; 64])));
-    }
     let mut kept = None;
     let counted = measure(|| {
         let mut node = node();
@@ -145,7 +142,8 @@ fn encoded_post(posts: &mut PostSequencer, body: &[u8]) -> Bytes {
     posts.publish(body).message().clone()
 }
 
-/// Prints what was measured, and holds it to its bound from above and, so that the bound means something, from below.
+/// Prints what was measured, and holds it to its bound from above and, so that the bound means
+/// something, from below.
 fn assert_bound(name: &str, bytes: i64, bound: i64) {
     println!("{name}: {bytes} bytes, bound {bound}");
     assert!(
@@ -283,7 +281,8 @@ fn ping_flood_with_unread_echoes_closes_link() {
         let mut echo_bytes = 0i64;
         for n in 0..100_000u64 {
             let now = T0 + Duration::from_micros(n);
-            // A probe that is answered by nobody is asked once; one of each instant needs the last to be over.
+            // A probe that is answered by nobody is asked once; one of each instant needs the last
+            // to be over.
             link.probe(now);
             let sealed = link.take_output();
             if sealed.is_empty() {

@@ -154,7 +154,8 @@ fn handshake(index: u8, case: HandshakeCase) -> Value {
         .expect("short credentials")
     });
     let seeds = [[0x30 + index; 32], [0x40 + index; 32]];
-    // What each side is going to draw: the string (client only), the ephemeral secret, the challenge.
+    // What each side is going to draw: the string (client only), the ephemeral secret, the
+    // challenge.
     let mut draws = seeds.map(|seed| Random::from_seed(&seed));
     let string = generate_challenge_string(&mut draws[0]);
     let secrets: [[u8; 32]; 2] = draws.each_mut().map(|random| *random.secret());
@@ -535,12 +536,14 @@ fn text_of(prefix: &str, data: &[u8]) -> String {
         .expect("short")
 }
 
-/// Signatures at the edge of the strict rule. They were made by a program that could reach the scalars and the torsion
-/// points, so they are not computed here but taken from the file, and judged.
+/// Signatures at the edge of the strict rule. They were made by a program that could reach the
+/// scalars and the torsion points, so they are not computed here but taken from the file, and
+/// judged.
 fn signatures() -> Vec<Value> {
     let committed = committed("ids.json");
     let list = committed["signatures"].as_array().expect("a list");
     assert!(list.len() >= 17, "some signatures were lost");
+    let caching = crate::crypto::CachingRustCrypto::default();
     for one in list {
         let field = |name: &str| one[name].as_str().expect("a text");
         let (key, message, signature) = (
@@ -548,11 +551,17 @@ fn signatures() -> Vec<Value> {
             unhex(field("message")),
             array(field("signature")),
         );
-        // A key that came before is checked another way.
-        for _ in 0..3 {
+        let expected = one["valid"].as_bool();
+        assert_eq!(
+            Some(RustCrypto.verify(&key, &message, &signature)),
+            expected,
+            "{one}"
+        );
+        // The second iteration uses the cached key if the first one succeeded.
+        for _ in 0..2 {
             assert_eq!(
-                Some(RustCrypto.verify(&key, &message, &signature)),
-                one["valid"].as_bool(),
+                Some(caching.verify(&key, &message, &signature)),
+                expected,
                 "{one}"
             );
         }
