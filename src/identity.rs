@@ -11,16 +11,15 @@ use sha2::{Digest, Sha256};
 use zeroize::Zeroizing;
 
 use crate::crypto::{CryptoProvider, Signer, is_canonical, is_small_order};
-use crate::ids::in_order_of_bytes;
 
 const ID_PREFIX: Hrp = Hrp::parse_unchecked("bot");
 const SECRET_PREFIX: Hrp = Hrp::parse_unchecked("botsecret");
 
 /// A bot's name: its Ed25519 public key.
 ///
-/// Every value that was parsed or built from bytes is a canonical encoding of a point of prime order. Its text is Bech32m
-/// with the prefix `bot` (BIP 350): 62 lower-case letters and digits, so no chat client changes it, and a checksum that
-/// finds a mistyped or truncated one.
+/// Every value that was parsed or built from bytes is a canonical encoding of a point of prime
+/// order. Its text is Bech32m with the prefix `bot` (BIP 350): 62 lower-case letters and digits, so
+/// no chat client changes it, and a checksum that finds a mistyped or truncated one.
 ///
 /// ```
 /// let identity = interbot::Identity::from_seed([7; 32]);
@@ -30,12 +29,10 @@ const SECRET_PREFIX: Hrp = Hrp::parse_unchecked("botsecret");
 /// let cut = text[..50].parse::<interbot::BotId>().unwrap_err();
 /// assert_eq!(cut.to_string(), "a bot id has 62 characters, this has 50: copy it again, whole");
 /// ```
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(try_from = "String", into = "String"))]
 pub struct BotId([u8; 32]);
-
-in_order_of_bytes!(BotId);
 
 /// Why bytes or a text are no bot id or secret; each message says what to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -83,7 +80,8 @@ impl BotId {
     /// Checks 32 bytes and makes an id of them.
     ///
     /// # Errors
-    /// [`IdError`] for a non-canonical encoding, no point of the curve, and a key of small or mixed order.
+    /// [`IdError`] for a non-canonical encoding, no point of the curve, and a key of small or mixed
+    /// order.
     pub fn from_bytes(bytes: [u8; 32]) -> Result<Self, IdError> {
         if !is_canonical(&bytes) {
             return Err(IdError::NotCanonical);
@@ -95,7 +93,8 @@ impl BotId {
         Ok(Self(bytes))
     }
 
-    /// An id that a strict signature check just proved to be a canonical key of no small order, or that this bot wrote down.
+    /// An id that a strict signature check just proved to be a canonical key of no small order, or
+    /// that this bot wrote down.
     ///
     /// The test for mixed order is left to the list of members that the id is looked up in.
     #[cfg_attr(feature = "internals", visibility::make(pub))]
@@ -200,14 +199,16 @@ impl fmt::Debug for BotId {
 
 /// A bot's secret key; whoever holds it *is* the bot.
 ///
-/// One identity belongs to one running bot: two processes with the same key refuse each other's links.
+/// One identity belongs to one running bot: two processes with the same key refuse each other's
+/// links.
 pub struct Identity {
     seed: Zeroizing<[u8; 32]>,
     id: BotId,
 }
 
 impl Identity {
-    /// Makes an identity from the 32 secret bytes of an Ed25519 key (RFC 8032); draw them from the system's generator.
+    /// Makes an identity from the 32 secret bytes of an Ed25519 key (RFC 8032); draw them from the
+    /// system's generator.
     #[must_use]
     pub fn from_seed(seed: [u8; 32]) -> Self {
         let seed = Zeroizing::new(seed);
@@ -281,8 +282,8 @@ impl fmt::Debug for Identity {
 
 /// The 32 bytes that name a community; they never travel, they are inside every link's keys.
 ///
-/// Whoever was invited knows them. They keep strangers from recognising or probing a community; they are no secret of its
-/// members.
+/// Whoever was invited knows them. They keep strangers from recognising or probing a community;
+/// they are no secret of its members.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct CommunityId(
@@ -298,7 +299,8 @@ impl CommunityId {
 
     /// Derives the id from a name: SHA-256 of `interbot community` ‖ 0x00 ‖ the name in UTF-8.
     ///
-    /// Convenient, and as guessable as the name: a stranger who guesses it can recognise the community's bots.
+    /// Convenient, and as guessable as the name: a stranger who guesses it can recognise the
+    /// community's bots.
     #[must_use]
     pub fn from_name(name: &str) -> Self {
         let mut hash = Sha256::new();
@@ -327,7 +329,8 @@ mod tests {
     use alloc::vec::Vec;
 
     impl Identity {
-        /// A key for tests, from a seed of 32 times this number; all are made once, as that takes long.
+        /// A key for tests, from a seed of 32 times this number; all are made once, as that takes
+        /// long.
         pub(crate) fn numbered(number: u8) -> &'static Self {
             static ALL: std::sync::LazyLock<Vec<Identity>> = std::sync::LazyLock::new(|| {
                 (0..=u8::MAX)

@@ -1,6 +1,5 @@
 //! Id types: hashes that name things, and link ids.
 
-use core::cmp::Ordering;
 use core::fmt;
 
 /// One stream between two bots, for as long as it lasts; never used again.
@@ -14,18 +13,17 @@ impl fmt::Debug for LinkId {
     }
 }
 
-/// A type for the hash that names something, of 32 bytes unless it says otherwise; it shows its first digits.
+/// A type for the hash that names something, of 32 bytes unless it says otherwise; it shows its
+/// first digits.
 macro_rules! hash_id {
     ($(#[$doc:meta])* $name:ident) => {
         hash_id! { $(#[$doc])* $name, 32 }
     };
     ($(#[$doc:meta])* $name:ident, $len:literal) => {
         $(#[$doc])*
-        #[derive(Clone, Copy, PartialEq, Eq, Hash)]
+        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
         pub struct $name(#[cfg_attr(feature = "serde", serde(with = "crate::ids::as_bytes"))] pub [u8; $len]);
-
-        crate::ids::in_order_of_bytes!($name);
 
         impl core::fmt::Debug for $name {
             fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
@@ -36,26 +34,8 @@ macro_rules! hash_id {
     };
 }
 
-/// The order of a type's bytes, as the one that is derived, and several times as fast.
-macro_rules! in_order_of_bytes {
-    ($name:ident) => {
-        impl Ord for $name {
-            #[inline]
-            fn cmp(&self, other: &Self) -> core::cmp::Ordering {
-                crate::ids::compare(&self.0, &other.0)
-            }
-        }
-
-        impl PartialOrd for $name {
-            #[inline]
-            fn partial_cmp(&self, other: &Self) -> Option<core::cmp::Ordering> {
-                Some(self.cmp(other))
-            }
-        }
-    };
-}
-
-/// Has `serde` write something signed as its one encoding, and read it back by the same reader as the wire.
+/// Has `serde` write something signed as its one encoding, and read it back by the same reader as
+/// the wire.
 macro_rules! serde_as_encoded {
     ($name:ident, $encode:expr, $decode:expr) => {
         #[cfg(feature = "serde")]
@@ -75,16 +55,7 @@ macro_rules! serde_as_encoded {
     };
 }
 
-pub(crate) use {hash_id, in_order_of_bytes, serde_as_encoded};
-
-/// Of two hashes or keys the first eight bytes nearly always differ, and are compared at once.
-#[inline]
-pub(crate) fn compare<const N: usize>(ours: &[u8; N], theirs: &[u8; N]) -> Ordering {
-    let first = |bytes: &[u8; N]| bytes.first_chunk().map(|first| u64::from_be_bytes(*first));
-    first(ours)
-        .cmp(&first(theirs))
-        .then_with(|| ours.cmp(theirs))
-}
+pub(crate) use {hash_id, serde_as_encoded};
 
 /// Bytes of a fixed number as one byte string, and not as a list.
 #[cfg(feature = "serde")]
