@@ -1,75 +1,70 @@
-//! Deadlines by key; the earliest is always known.
+//! A set of timers, addressed by key.
 
-use alloc::vec::Vec;
+use alloc::collections::{BTreeMap, BTreeSet};
 
 use crate::time::Instant;
 
-/// When each of several things is due. Asking for the earliest costs nothing; a change of another one than the earliest, next
-/// to nothing.
+/// A map from keys to deadlines that can return the earliest deadline in logarithmic time.
 #[derive(Clone, Debug)]
 pub struct Deadlines<K> {
-    /// By key; 16 bytes each where the key is a number, so that many lie in one cache line.
-    all: Vec<(K, Instant)>,
-    earliest: Option<Instant>,
+    by_key: BTreeMap<K, Instant>,
+    /// The entries of `by_key`, ordered by deadline.
+    by_time: BTreeSet<(Instant, K)>,
 }
 
 impl<K> Default for Deadlines<K> {
     fn default() -> Self {
         Self {
-            all: Vec::new(),
-            earliest: None,
+            by_key: BTreeMap::new(),
+            by_time: BTreeSet::new(),
         }
     }
 }
 
 impl<K: Copy + Ord> Deadlines<K> {
-    /// Sets, moves or (with `None`) removes the deadline of a key.
-    pub fn set(&mut self, key: K, at: Option<Instant>) {
-        let place = self.all.binary_search_by(|(other, _)| other.cmp(&key));
-        let old = place.ok().map(|place| self.all[place].1);
-        match (place, at) {
-            (Ok(place), Some(at)) => self.all[place].1 = at,
-            (Ok(place), None) => {
-                self.all.remove(place);
-            }
-            (Err(place), Some(at)) => self.all.insert(place, (key, at)),
-            (Err(_), None) => {}
+    /// Sets the deadline of `key`, or removes it if `deadline` is `None`.
+    pub fn set(&mut self, key: K, deadline: Option<Instant>) {
+        let previous = match deadline {
+            Some(deadline) => self.by_key.insert(key, deadline),
+            None => self.by_key.remove(&key),
+        };
+        if previous == deadline {
+            return;
         }
-        if at.is_some() && (self.earliest.is_none() || at <= self.earliest) {
-            self.earliest = at;
-        } else if old.is_some() && old == self.earliest {
-            self.earliest = self.all.iter().map(|(_, at)| *at).min();
+        if let Some(previous) = previous {
+            self.by_time.remove(&(previous, key));
+        }
+        if let Some(deadline) = deadline {
+            self.by_time.insert((deadline, key));
         }
     }
 
-    /// The deadline of a key.
+    /// Returns the deadline of `key`, or `None` if it has none.
     pub fn get(&self, key: K) -> Option<Instant> {
-        self.all
-            .binary_search_by(|(other, _)| other.cmp(&key))
-            .ok()
-            .map(|place| self.all[place].1)
+        self.by_key.get(&key).copied()
     }
 
-    /// The earliest of all.
+    /// Returns the earliest deadline, or `None` if no deadline is set.
     #[must_use]
-    pub const fn earliest(&self) -> Option<Instant> {
-        self.earliest
+    pub fn earliest(&self) -> Option<Instant> {
+        self.by_time.first().map(|(deadline, _)| *deadline)
     }
 
-    /// What is due now, in the order of the keys.
+    /// Returns the keys whose deadline is at or before `now`, in key order.
     pub fn due(&self, now: Instant) -> impl Iterator<Item = K> {
-        let any = self.earliest.is_some_and(|at| at <= now);
-        let all = if any { &self.all[..] } else { &[] };
-        all.iter()
-            .filter(move |(_, at)| *at <= now)
-            .map(|(key, _)| *key)
+        let keys: BTreeSet<K> = self
+            .by_time
+            .iter()
+            .take_while(|(deadline, _)| *deadline <= now)
+            .map(|(_, key)| *key)
+            .collect();
+        keys.into_iter()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use alloc::collections::BTreeMap;
     use proptest::prelude::*;
 
     proptest! {
