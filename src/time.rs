@@ -1,4 +1,5 @@
-//! The times that a host passes in: a monotonic `Instant`, the wall clock's `UnixMillis`, and both as `Now`.
+//! The times that a host passes in: a monotonic `Instant`, the wall clock's `UnixMillis`, and both
+//! as `Now`.
 
 use core::fmt;
 use core::ops::Add;
@@ -6,8 +7,9 @@ use core::time::Duration;
 
 /// A point on the host's monotonic clock, in nanoseconds since an origin that the host chooses.
 ///
-/// The node never reads a clock. It takes an `Instant` with each input and hands one back as its next deadline, so a run can
-/// be replayed, simulated, or driven from a game loop. `std::time::Instant` cannot be built from a number; this can.
+/// The node never reads a clock. It takes an `Instant` with each input and hands one back as its
+/// next deadline, so a run can be replayed, simulated, or driven from a game loop.
+/// `std::time::Instant` cannot be built from a number; this can.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Instant(u64);
@@ -47,27 +49,8 @@ impl Add<Duration> for Instant {
 
     /// Saturates: a deadline past the end of the clock never comes.
     #[inline]
-    fn add(self, span: Duration) -> Self {
-        self + Span::from(span)
-    }
-}
-
-/// A duration in one word, for what is kept by the thousand and added often; saturates.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Span(u64);
-
-impl From<Duration> for Span {
-    #[inline]
-    fn from(duration: Duration) -> Self {
-        Self(u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX))
-    }
-}
-
-impl Add<Span> for Instant {
-    type Output = Self;
-
-    #[inline]
-    fn add(self, Span(nanos): Span) -> Self {
+    fn add(self, duration: Duration) -> Self {
+        let nanos = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
         Self(self.0.saturating_add(nanos))
     }
 }
@@ -78,7 +61,8 @@ impl fmt::Debug for Instant {
     }
 }
 
-/// A time of the wall clock: milliseconds since 1970-01-01 00:00 UTC. Only where the protocol carries it, and in traces.
+/// A time of the wall clock: milliseconds since 1970-01-01 00:00 UTC. Only where the protocol
+/// carries it, and in traces.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct UnixMillis(pub u64);

@@ -5,7 +5,7 @@ use core::time::Duration;
 
 use super::close::PeerError;
 use super::handshake::Side;
-use crate::time::{Instant, Span};
+use crate::time::Instant;
 
 /// When a quiet link is asked for a sign of life, and when it is given up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,26 +50,16 @@ impl KeepaliveConfig {
     }
 }
 
-/// Questions that may be open at once; a peer that sends data but never answers reaches it. More than five minutes of them:
-/// nobody honest is that far behind.
+/// Questions that may be open at once; a peer that sends data but never answers reaches it. More
+/// than five minutes of them: nobody honest is that far behind.
 const MAX_OUTSTANDING_PINGS: usize = 32;
-/// A timer that fires later than this says that this side was away, and proves nothing about the peer; busy machines are late
-/// by less.
+/// A timer that fires later than this says that this side was away, and proves nothing about the
+/// peer; busy machines are late by less.
 const LATE_TIMER_THRESHOLD: Duration = Duration::from_secs(1);
-
-/// The times as one end needs them.
-#[derive(Debug)]
-struct Spans {
-    /// Quiet time after which the server asks, and the client gives up.
-    quiet: Span,
-    answer: Span,
-    probe: Span,
-    misses: u8,
-}
 
 #[derive(Debug)]
 pub(super) struct Keepalive {
-    spans: Spans,
+    config: KeepaliveConfig,
     side: Side,
     last_received: Instant,
     /// When this side last sealed something: a client that only sends must hear something too.
@@ -80,24 +70,15 @@ pub(super) struct Keepalive {
     probe_deadline: Option<Instant>,
     /// While the host does not read, or much waits to be written, silence proves nothing.
     paused: bool,
-    /// Whether a late timer was forgiven since the last sign of life: once is an accident, always is a host that ticks slowly.
+    /// Whether a late timer was forgiven since the last sign of life: once is an accident, always
+    /// is a host that ticks slowly.
     late_timer_ignored: bool,
 }
 
 impl Keepalive {
-    pub(super) fn new(timeouts: KeepaliveConfig, side: Side, now: Instant) -> Self {
-        let quiet = if side == Side::Client {
-            timeouts.client_idle_timeout
-        } else {
-            timeouts.interval
-        };
+    pub(super) fn new(config: KeepaliveConfig, side: Side, now: Instant) -> Self {
         Self {
-            spans: Spans {
-                quiet: quiet.into(),
-                answer: timeouts.timeout.into(),
-                probe: timeouts.probe_timeout.into(),
-                misses: timeouts.max_missed,
-            },
+            config,
             side,
             last_received: now,
             last_sent: now,
@@ -129,9 +110,11 @@ impl Keepalive {
 
     /// Begins a probe; false when one is under way.
     pub(super) fn start_probe(&mut self, now: Instant) -> bool {
-        let idle = self.probe_deadline.is_none();
-        self.probe_deadline.get_or_insert(now + self.spans.probe);
-        idle
+        if self.probe_deadline.is_some() {
+            return false;
+        }
+        self.probe_deadline = Some(now + self.config.probe_timeout);
+        true
     }
 
     pub(super) fn handle_echo(&mut self, nonce: &[u8; 16]) -> Result<(), PeerError> {
@@ -152,13 +135,14 @@ impl Keepalive {
     pub(super) fn wake_at(&self) -> Option<Instant> {
         if self.paused {
             // The other side is to hear something all the same.
-            let asks = self.side == Side::Server && self.outstanding.len() < MAX_OUTSTANDING_PINGS;
-            return asks.then(|| self.last_sent + self.spans.quiet);
+            let may_ping =
+                self.side == Side::Server && self.outstanding.len() < MAX_OUTSTANDING_PINGS;
+            return may_ping.then(|| self.last_sent + self.config.interval);
         }
         let regular = match (self.side, self.ping_sent_at) {
-            (Side::Client, _) => self.last_received + self.spans.quiet,
-            (Side::Server, None) => self.last_received.min(self.last_sent) + self.spans.quiet,
-            (Side::Server, Some(asked)) => asked + self.spans.answer,
+            (Side::Client, _) => self.last_received + self.config.client_idle_timeout,
+            (Side::Server, None) => self.last_received.min(self.last_sent) + self.config.interval,
+            (Side::Server, Some(sent_at)) => sent_at + self.config.timeout,
         };
         Some(
             self.probe_deadline
@@ -194,7 +178,7 @@ impl Keepalive {
             (Side::Server, None) => Ok(true),
             (Side::Server, Some(_)) => {
                 self.missed += 1;
-                if self.missed >= self.spans.misses {
+                if self.missed >= self.config.max_missed {
                     Err(PeerError::IdleTimeout)
                 } else {
                     Ok(true)
@@ -208,7 +192,7 @@ impl Keepalive {
         self.last_received = now;
         self.last_sent = now;
         self.ping_sent_at = self.ping_sent_at.map(|_| now);
-        self.probe_deadline = self.probe_deadline.map(|_| now + self.spans.probe);
+        self.probe_deadline = self.probe_deadline.map(|_| now + self.config.probe_timeout);
     }
 }
 

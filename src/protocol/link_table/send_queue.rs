@@ -1,4 +1,5 @@
-//! A link's send queue, with backpressure: messages are sealed only as fast as the stream takes them.
+//! A link's send queue, with backpressure: messages are sealed only as fast as the stream takes
+//! them.
 
 use alloc::collections::VecDeque;
 use core::time::Duration;
@@ -9,7 +10,7 @@ use super::limits::Limits;
 use crate::crypto::Random;
 use crate::protocol::broadcast::Post;
 use crate::protocol::link::Link;
-use crate::time::{Instant, Span};
+use crate::time::Instant;
 
 /// How a link's output leaves, and what waits for it.
 pub(crate) struct SendQueue {
@@ -23,8 +24,9 @@ pub(crate) struct SendQueue {
     /// Bytes written since then.
     written_since_check: usize,
     /// How often the queue must show that it moves.
-    stall_timeout: Span,
-    /// Whether a late timer was forgiven since the queue last moved: once is an accident, always is a host that ticks slowly.
+    stall_timeout: Duration,
+    /// Whether a late timer was forgiven since the queue last moved: once is an accident, always is
+    /// a host that ticks slowly.
     late_timer_ignored: bool,
     /// Whether the queue keeps others from being read.
     pub(crate) congested: bool,
@@ -37,23 +39,22 @@ pub(crate) struct SendQueue {
     pub(crate) more_to_send: bool,
     /// Bytes written since the link began.
     total_written: u64,
-    /// Own posts that are sealed and not written, by number, and how many bytes are written once they are.
+    /// Own posts that are sealed and not written, by number, and how many bytes are written once
+    /// they are.
     own_posts: VecDeque<(u64, u64)>,
 }
 
 impl SendQueue {
     pub(crate) fn new(limits: &Limits, random: &mut Random) -> Self {
-        let more = u64::try_from(limits.stall_timeout.as_nanos() / 2).unwrap_or(u64::MAX);
+        let max_jitter = u64::try_from(limits.stall_timeout.as_nanos() / 2).unwrap_or(u64::MAX);
+        let jitter = Duration::from_nanos(random.below(max_jitter.max(1)));
         Self {
             in_flight: 0,
             queue: VecDeque::new(),
             queued_bytes: 0,
             queued_since: None,
             written_since_check: 0,
-            stall_timeout: limits
-                .stall_timeout
-                .saturating_add(Duration::from_nanos(random.below(more.max(1))))
-                .into(),
+            stall_timeout: limits.stall_timeout.saturating_add(jitter),
             late_timer_ignored: false,
             congested: false,
             counted_as_congested: false,
@@ -65,7 +66,8 @@ impl SendQueue {
         }
     }
 
-    /// Sends a message now if the window allows, else queues it. Whether a long queue keeps others from being read is the caller's affair.
+    /// Sends a message now if the window allows, else queues it. Whether a long queue keeps others
+    /// from being read is the caller's affair.
     pub(crate) fn enqueue(
         &mut self,
         now: Instant,
@@ -128,8 +130,8 @@ impl SendQueue {
         !moved && (!late || forgiven)
     }
 
-    /// While messages are queued, the stall rule judges the peer, and its silence proves nothing: an answer to a question
-    /// would be behind all that is queued.
+    /// While messages are queued, the stall rule judges the peer, and its silence proves nothing:
+    /// an answer to a question would be behind all that is queued.
     pub(crate) const fn has_backlog(&self) -> bool {
         self.queued_since.is_some()
     }
