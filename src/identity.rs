@@ -27,7 +27,7 @@ const SECRET_PREFIX: Hrp = Hrp::parse_unchecked("botsecret");
 /// assert_eq!(text.len(), 62);
 /// assert_eq!(text.parse::<interbot::BotId>(), Ok(identity.id()));
 /// let cut = text[..50].parse::<interbot::BotId>().unwrap_err();
-/// assert_eq!(cut.to_string(), "a bot id has 62 characters, this has 50: copy it again, whole");
+/// assert_eq!(cut.to_string(), "a bot id must have 62 characters, found 50");
 /// ```
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
@@ -39,7 +39,7 @@ pub struct BotId([u8; 32]);
 #[non_exhaustive]
 pub enum IdError {
     /// The text has another length than an id or a secret.
-    #[error("{what} has {expected} characters, this has {found}: copy it again, whole")]
+    #[error("{what} must have {expected} characters, found {found}")]
     InvalidLength {
         /// What was being read.
         what: &'static str,
@@ -49,7 +49,7 @@ pub enum IdError {
         found: usize,
     },
     /// The text starts with another prefix.
-    #[error("{what} starts with `{prefix}1`: this is something else")]
+    #[error("{what} must start with `{prefix}1`")]
     InvalidPrefix {
         /// What was being read.
         what: &'static str,
@@ -57,19 +57,19 @@ pub enum IdError {
         prefix: &'static str,
     },
     /// The checksum or an alphabet character is wrong.
-    #[error("the checksum of {what} does not match: a character was mistyped, copy it again")]
+    #[error("invalid character or checksum in {what}")]
     InvalidChecksum {
         /// What was being read.
         what: &'static str,
     },
     /// The bytes are another encoding of a key that has a canonical one.
-    #[error("the key is not canonically encoded: ask its owner for the id that the bot prints")]
+    #[error("Ed25519 public key is not canonically encoded")]
     NotCanonical,
     /// The bytes are no point of the curve.
-    #[error("the bytes are no Ed25519 public key: ask the owner for the id that the bot prints")]
+    #[error("Ed25519 public key is not a point on the curve")]
     NotOnCurve,
     /// The key is of small or mixed order, so that a signature does not tie it to one holder.
-    #[error("the key is weak (small or mixed order): no honest bot has it, do not admit it")]
+    #[error("Ed25519 public key has small or mixed order")]
     WeakKey,
 }
 

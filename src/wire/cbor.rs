@@ -7,19 +7,19 @@ use bytes::{BufMut, BytesMut};
 #[non_exhaustive]
 pub enum CborError {
     /// The bytes end inside an item.
-    #[error("the message ends too early")]
+    #[error("unexpected end of CBOR input")]
     UnexpectedEnd,
     /// An item of another type than expected.
-    #[error("the message has an item of another type")]
+    #[error("unexpected CBOR type")]
     TypeMismatch,
     /// A length or number that is not in its shortest form, or of indefinite length.
-    #[error("the message is not in its shortest form")]
+    #[error("non-canonical CBOR encoding")]
     NonCanonical,
     /// A number or length outside its range.
-    #[error("the message has a value out of range")]
+    #[error("CBOR value or length is out of range")]
     OutOfRange,
     /// Bytes are left behind the message.
-    #[error("the message has trailing bytes")]
+    #[error("trailing bytes after CBOR message")]
     TrailingBytes,
 }
 

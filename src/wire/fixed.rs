@@ -2,7 +2,7 @@
 
 /// Bytes that do not fill their layout exactly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the bytes do not fill their layout exactly")]
+#[error("malformed binary encoding")]
 pub struct DecodeError;
 
 /// Reads a fixed layout from the front; nothing may be left at the [end](Self::end).

@@ -8,7 +8,8 @@ pub const HEADER_LEN: usize = 5;
 /// Longest plaintext of a record: 64 KiB (design of the link, section 7).
 pub const MAX_PLAINTEXT: usize = 64 * 1024;
 
-/// A body's memory may be greater by so much, for the sake of the next one, and twice as big as that.
+/// A body's memory may be greater by so much, for the sake of the next one, and twice as big as
+/// that.
 const MAX_SLACK: usize = 1024;
 
 /// What a frame is, by its number on the wire.
@@ -58,7 +59,7 @@ impl FrameKind {
 #[non_exhaustive]
 pub enum FrameError {
     /// The length is zero or above the limit of its kind; nothing was allocated for it.
-    #[error("a frame of kind {kind} cannot be {length} bytes long")]
+    #[error("invalid length {length} for frame kind {kind}")]
     InvalidLength {
         /// Kind as received.
         kind: u8,
@@ -66,7 +67,7 @@ pub enum FrameError {
         length: u32,
     },
     /// No such kind, or not at this point of the link.
-    #[error("no frame of kind {0} is expected here")]
+    #[error("unexpected frame kind {0}")]
     UnexpectedKind(u8),
 }
 
@@ -94,11 +95,13 @@ pub struct FrameReader {
 }
 
 impl FrameReader {
-    /// Takes from the front of `input` what the next frame needs, and returns the frame once it is whole.
+    /// Takes from the front of `input` what the next frame needs, and returns the frame once it is
+    /// whole.
     ///
-    /// `limit` says how long a body of this kind may be now, or that none is expected; it is asked as soon as the header is
-    /// there, before memory is reserved, and never allows more than [`FrameKind::max_body`]. Bytes behind the frame stay in
-    /// `input`. The body is the caller's to take; what it leaves is dropped by the next call.
+    /// `limit` says how long a body of this kind may be now, or that none is expected; it is asked
+    /// as soon as the header is there, before memory is reserved, and never allows more than
+    /// [`FrameKind::max_body`]. Bytes behind the frame stay in `input`. The body is the caller's to
+    /// take; what it leaves is dropped by the next call.
     ///
     /// # Errors
     /// [`FrameError`]; the reader must not be used after it.

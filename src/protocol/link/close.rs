@@ -85,56 +85,58 @@ impl CloseCode {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum PeerError {
-    /// A frame or record that is malformed, too long, of an unknown kind, or not expected at this point.
-    #[error("bad frame")]
+    /// A frame or record that is malformed, too long, of an unknown kind, or not expected at this
+    /// point.
+    #[error("malformed or unexpected frame")]
     BadFrame,
     /// The CONNECT is not of this community, or the two hosts disagree about the channel binding.
-    #[error("not of this community")]
+    #[error("wrong community or channel binding")]
     BadTag,
     /// Versions or suites that were not offered, or cannot be chosen.
-    #[error("bad offer")]
+    #[error("version or cipher suite negotiation failed")]
     BadOffer,
     /// A sealed box or record does not open: altered, replayed, reordered, or of another community.
-    #[error("bad box")]
+    #[error("decryption failed")]
     DecryptFailed,
     /// A signature does not verify under the strict rule, or its key is weak.
     #[error("bad signature")]
     BadSignature,
     /// The X25519 exchange gave zero.
-    #[error("low order")]
+    #[error("ephemeral key has low order")]
     LowOrderPoint,
     /// Another key than the dialled one answered.
-    #[error("wrong peer")]
+    #[error("peer id differs from the dialled id")]
     WrongPeer,
     /// The peer proved our own key.
-    #[error("self")]
+    #[error("peer has our own id")]
     SelfConnection,
-    /// The challenge string is empty, too long, no UTF-8, a palindrome, or was used before; or it came back wrong.
-    #[error("bad challenge")]
+    /// The challenge string is empty, too long, no UTF-8, a palindrome, or was used before; or it
+    /// came back wrong.
+    #[error("invalid challenge string")]
     BadChallenge,
     /// A keepalive came back changed, or unasked.
-    #[error("bad echo")]
+    #[error("unexpected keepalive echo")]
     BadEcho,
     /// Nothing valid was heard for too long.
-    #[error("silence")]
+    #[error("idle timeout")]
     IdleTimeout,
     /// The handshake was not done in time.
     #[error("handshake timeout")]
     HandshakeTimeout,
     /// A key sealed more records than it may.
-    #[error("key overused")]
+    #[error("record limit of the key exceeded")]
     KeyLimitExceeded,
     /// A message inside a good record is malformed or breaks a rule of the protocol.
     #[error("bad message")]
     BadMessage,
     /// The peer reads too slowly: what waits for it stayed above the limit for too long.
-    #[error("stalled")]
+    #[error("send queue stalled")]
     Stalled,
     /// The peer sends more than it may, and its host-side stream was not paused.
-    #[error("over budget")]
+    #[error("rate limit exceeded")]
     RateLimitExceeded,
     /// The peer keeps live messages back.
-    #[error("keeps messages back")]
+    #[error("peer withholds broadcasts")]
     Withholding,
 }
 
@@ -144,7 +146,7 @@ pub enum PeerError {
 #[non_exhaustive]
 pub enum CloseReason {
     /// This side closed, and told the peer this code where it could.
-    #[error("closed here: {0}")]
+    #[error("closed locally: {0}")]
     Local(CloseCode),
     /// The peer closed or refused, under the link's keys.
     #[error("closed by the peer: {code}")]
@@ -155,7 +157,7 @@ pub enum CloseReason {
         retry_after: Duration,
     },
     /// A refusal in clear, which anybody on the path can forge: a hint to wait, nothing else.
-    #[error("refused in clear: {code}")]
+    #[error("refused without authentication: {code}")]
     UnauthenticatedReject {
         /// What it said.
         code: CloseCode,
@@ -163,7 +165,7 @@ pub enum CloseReason {
         retry_after: Duration,
     },
     /// The peer broke a rule.
-    #[error("the peer's fault: {0}")]
+    #[error("peer error: {0}")]
     PeerError(PeerError),
     /// The host reported the end of the stream.
     #[error("the stream ended")]

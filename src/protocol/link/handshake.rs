@@ -1,4 +1,5 @@
-//! The handshake: four messages, and a type for each state. A step consumes its state, so after a failure nothing goes on.
+//! The handshake: four messages, and a type for each state. A step consumes its state, so after a
+//! failure nothing goes on.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -44,14 +45,14 @@ pub struct HandshakeConfig {
 
 /// Credentials that are too long for a handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("credentials have at most {MAX_CREDENTIALS_LEN} bytes, these have {0}")]
+#[error("credentials have {0} bytes, the limit is {MAX_CREDENTIALS_LEN}")]
 pub struct CredentialsTooLong(pub usize);
 
 impl HandshakeConfig {
     /// Prepares a bot's side of its handshakes.
     ///
-    /// `aes` tells that this machine has AES instructions: AES-256-GCM is then the first choice. Nothing is detected here,
-    /// so that a recorded run replays on any machine.
+    /// `aes` tells that this machine has AES instructions: AES-256-GCM is then the first choice.
+    /// Nothing is detected here, so that a recorded run replays on any machine.
     ///
     /// # Errors
     /// [`CredentialsTooLong`].
@@ -400,7 +401,8 @@ pub(super) struct ConnectReceived {
 }
 
 impl ConnectReceived {
-    /// Takes CONNECT. Nothing dear is computed before the tag is known to be good, and nothing is answered if it is not.
+    /// Takes CONNECT. Nothing dear is computed before the tag is known to be good, and nothing is
+    /// answered if it is not.
     ///
     /// The inner result is the code to refuse a known community's bot with.
     pub(super) fn handle_connect(

@@ -14,7 +14,7 @@ use crate::time::Instant;
 
 /// The outbox is full: poll until idle, then try again; nothing changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("outputs wait to be polled: poll until idle, then try again")]
+#[error("output queue is full")]
 pub struct OutputQueueFull;
 
 /// Why a stream that somebody opened is not taken; nothing changed, close it.
@@ -25,10 +25,10 @@ pub enum AcceptError {
     #[error(transparent)]
     OutputQueueFull(#[from] OutputQueueFull),
     /// This bot declared itself client-only: do not listen.
-    #[error("this bot is client-only: do not listen")]
+    #[error("client-only node cannot accept connections")]
     ClientOnly,
     /// There are no slots for streams that are no links yet ([`Limits::half_open`]).
-    #[error("there is no slot for a handshake: close the stream")]
+    #[error("too many pending handshakes")]
     TooManyHandshakes,
 }
 
@@ -37,21 +37,22 @@ pub enum AcceptError {
 #[non_exhaustive]
 pub enum DialError {
     /// It is this bot itself.
-    #[error("this is the bot's own id: dial another bot")]
+    #[error("cannot dial the local bot's own id")]
     SelfConnection,
     /// It is not among the members.
-    #[error("{0} is not among the members: add it to the list of members first")]
+    #[error("cannot dial {0}: not a member")]
     NotAMember(BotId),
     /// The outbox is full: poll until idle.
     #[error(transparent)]
     OutputQueueFull(#[from] OutputQueueFull),
     /// Too many peers are dialled already.
-    #[error("at most {0} bots are dialled: forget one first")]
+    #[error("limit of {0} dial targets reached")]
     TooManyTargets(usize),
 }
 
 impl LinkTable {
-    /// Asks for a link with a peer at this address, now and whenever it is lost. A new target needs room in the outbox.
+    /// Asks for a link with a peer at this address, now and whenever it is lost. A new target needs
+    /// room in the outbox.
     pub(crate) fn add_target(
         &mut self,
         now: Instant,
@@ -102,8 +103,8 @@ impl LinkTable {
         self.insert(LinkEntry::new(stage, Some(peer), limits, random, now))
     }
 
-    /// This link serves the target that its peer is, whoever dialled; what it was tied to before may end without a
-    /// retry.
+    /// This link serves the target that its peer is, whoever dialled; what it was tied to before
+    /// may end without a retry.
     pub(crate) fn bind_target(&mut self, id: LinkId) {
         // An applicant's link serves no target, except at the applicant itself.
         let entry = self
@@ -128,7 +129,8 @@ impl LinkTable {
         }
     }
 
-    /// Counts what came on the link of somebody who applies here, signs of life included; whether it is too much.
+    /// Counts what came on the link of somebody who applies here, signs of life included; whether
+    /// it is too much.
     pub(crate) fn charge_applicant(&mut self, id: LinkId, bytes: usize) -> bool {
         let Some(entry) = self.get_mut(id).filter(|entry| entry.dialled.is_none()) else {
             return false;

@@ -110,10 +110,7 @@ fn invalid_host_requests_fail_without_side_effects() {
         .dial(T0, id(8), "stranger")
         .expect_err("no member")
         .to_string();
-    assert!(
-        error.ends_with("is not among the members: add it to the list of members first"),
-        "{error}"
-    );
+    assert!(error.ends_with(": not a member"), "{error}");
     assert_eq!(
         node.publish(T0, &vec![0; MAX_POST_BODY + 1]),
         Err(PublishError::TooLong(MAX_POST_BODY + 1))

@@ -270,7 +270,8 @@ fn posts(expected: &[(&String, &str)]) -> BTreeMap<(String, String), u32> {
         .collect()
 }
 
-/// What one puts, all have; whoever was killed has what it was told was put, and catches up with the rest.
+/// What one puts, all have; whoever was killed has what it was told was put, and catches up with
+/// the rest.
 #[test]
 fn three_bots_share_data_across_kills() {
     let place = Place::new("data");
@@ -302,7 +303,8 @@ fn three_bots_share_data_across_kills() {
         long.trim()
     );
 
-    // Killed while it writes: all that it said was put is there when it starts again, and reaches the others.
+    // Killed while it writes: all that it said was put is there when it starts again, and reaches
+    // the others.
     let mut put = 0;
     for round in 0..3 {
         for number in 0..40 {
@@ -397,7 +399,8 @@ fn three_bots_share_data_across_kills() {
     );
 }
 
-/// Everybody knows how everybody is, and what each offers; a call runs once, also at one that was paused when it came.
+/// Everybody knows how everybody is, and what each offers; a call runs once, also at one that was
+/// paused when it came.
 #[test]
 fn members_know_each_other_and_run_commands_on_each_other() {
     let place = Place::new("calls");
@@ -504,7 +507,8 @@ fn talk(bots: &mut [Running], from: usize, text: &str) {
     }
 }
 
-/// All know one address, and who has it dies; then each dies and comes back, and one stands still until the others give it up.
+/// All know one address, and who has it dies; then each dies and comes back, and one stands still
+/// until the others give it up.
 #[test]
 fn bots_that_find_each_other_stay_together_whoever_dies_or_stands_still() {
     let place = Place::new("find");
@@ -822,7 +826,7 @@ fn bots_that_were_started_differently_are_told_how() {
         assert!(closed.to_string().contains(expected), "{closed}");
     }
     let came = tls.wait_for("closed", |closed| {
-        closed["reason"] == "the peer's fault: not of this community"
+        closed["reason"] == "peer error: wrong community or channel binding"
     });
     assert!(
         came["says"]
@@ -942,7 +946,10 @@ fn a_stranger_and_a_second_bot_with_one_key_are_refused() {
     let closed = hub.wait_for("closed", |_| true);
     assert_eq!(
         (&closed["reason"], &closed["peer"]),
-        (&"closed here: unknown member".into(), &stranger_id.into())
+        (
+            &"closed locally: unknown member".into(),
+            &stranger_id.into()
+        )
     );
 
     let leaf = ["--no-listen", "--dial", &dial];
@@ -1183,14 +1190,14 @@ fn a_bot_that_does_not_start_says_why_and_what_to_do() {
             "cut.key",
             "members.txt",
             &listen,
-            "cut.key:2: a bot's secret key has 68 characters, this has 14: copy it",
+            "cut.key:2: a bot's secret key must have 68 characters, found 14",
         ),
         (
             2,
             "public.key",
             "members.txt",
             &listen,
-            "public.key:1: a bot's secret key starts with `botsecret1`",
+            "public.key:1: a bot's secret key must start with `botsecret1`",
         ),
         (
             2,
@@ -1211,7 +1218,7 @@ fn a_bot_that_does_not_start_says_why_and_what_to_do() {
             "ann.key",
             "cut.txt",
             &listen,
-            "cut.txt:3: a bot id has 62 characters, this has 50: copy it again, whole",
+            "cut.txt:3: a bot id must have 62 characters, found 50",
         ),
         (2, "ann.key", "members.txt", &[], "--listen <ADDR>"),
         (
@@ -1226,7 +1233,7 @@ fn a_bot_that_does_not_start_says_why_and_what_to_do() {
             "ann.key",
             "members.txt",
             &dial(&cut),
-            "a bot id has 62 characters, this has 50: copy it again, whole",
+            "a bot id must have 62 characters, found 50",
         ),
         (
             2,
@@ -1247,7 +1254,7 @@ fn a_bot_that_does_not_start_says_why_and_what_to_do() {
             "ann.key",
             "members.txt",
             &dial(&itself),
-            "this is the bot's own id: dial another bot",
+            "cannot dial the local bot's own id",
         ),
         (
             2,
@@ -1321,7 +1328,8 @@ fn a_bot_that_does_not_start_says_why_and_what_to_do() {
 /// The week of communities that vote; a day is a second.
 const WEEK: &str = "7s";
 
-/// Founds a community, lets the others in, and waits until all of them vote. Who founded alone decides alone at first.
+/// Founds a community, lets the others in, and waits until all of them vote. Who founded alone
+/// decides alone at first.
 fn village(place: &Place, names: &[&'static str], week: &str) -> Vec<Running> {
     let mut bots = vec![place.settle(
         names[0],
@@ -1388,7 +1396,8 @@ fn seven_bots_found_a_community_join_it_and_remove_one() {
     let came: Vec<(usize, usize)> = heights
         .map(|it| (count(it, "admitted"), count(it, "votes_now")))
         .collect();
-    // Each was let in by the founder alone; of two voters, one that is gone would block the other, so two get their vote first.
+    // Each was let in by the founder alone; of two voters, one that is gone would block the other,
+    // so two get their vote first.
     assert_eq!(
         came,
         [&[(1, 0); 6][..], &[(0, 2), (0, 1), (0, 1), (0, 1), (0, 1)]].concat()
@@ -1572,7 +1581,8 @@ fn seven_bots_found_a_community_join_it_and_remove_one() {
     );
 }
 
-/// The lines of JSON that `examples/README.md` shows: each one's event, and the names of its fields.
+/// The lines of JSON that `examples/README.md` shows: each one's event, and the names of its
+/// fields.
 fn shown_in_the_examples() -> Vec<(String, Vec<String>)> {
     let text = std::fs::read_to_string(Path::new(crate::ROOT).join("examples/README.md")).unwrap();
     let line = |rest: &str| {
