@@ -1,0 +1,71 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  schedule:
+    # Weekly, so that new advisories are noticed without a commit.
+    - cron: "17 4 * * 1"
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.ref }}
+  cancel-in-progress: true
+
+jobs:
+  checks:
+    name: All checks
+    runs-on: ubuntu-latest
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+      - uses: dtolnay/rust-toolchain@stable
+        with:
+          components: clippy, rustfmt
+          targets: thumbv7em-none-eabihf, wasm32-unknown-unknown
+      - uses: actions/cache@v4
+        with:
+          path: ~/.cache/interbot-tools
+          key: tools-${{ hashFiles('.ci/run', '.ci/lib.sh') }}
+      # The script installs Debian packages itself only if it runs as root.
+      - run: |
+          sudo apt-get update
+          sudo apt-get install -y --no-install-recommends eggdrop libssl-dev ngircd pkg-config
+      - run: bash .ci/run
+
+  msrv:
+    name: Minimum supported Rust version
+    runs-on: ubuntu-latest
+    steps:
+      - uses: actions/checkout@v4
+      - uses: dtolnay/rust-toolchain@master
+        with:
+          toolchain: "1.90" # Keep equal to rust-version in Cargo.toml.
+      - run: cargo check --locked --all-features
+
+  platforms:
+    name: Build on ${{ matrix.os }}
+    runs-on: ${{ matrix.os }}
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [macos-latest, windows-latest]
+    steps:
+      - uses: actions/checkout@v4
+      - uses: dtolnay/rust-toolchain@stable
+      - run: cargo build --locked --all-features -p interbot -p interbot-host -p interbot-cli
+      - run: >-
+          cargo build --locked --lib --no-default-features
+          -p interbot-cluster -p interbot-microblog -p interbot-ptpchat -p interbot-ws2p
+
+  advisories:
+    name: Security advisories
+    runs-on: ubuntu-latest
+    steps:
+      - uses: actions/checkout@v4
+      - uses: EmbarkStudios/cargo-deny-action@v2
+        with:
+          command: check advisories
