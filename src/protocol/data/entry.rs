@@ -30,6 +30,7 @@ pub const MAX_ENTRY_LEN: usize =
 const FIXED_FIELDS_LEN: usize = 1 + 32 + 8 + 8 + 8;
 const SIGNATURE_LEN: usize = 64;
 
+const FLAG_BLOB: u8 = 0;
 const FLAG_TOMBSTONE: u8 = 1;
 const FLAG_INLINE: u8 = 2;
 
@@ -106,20 +107,14 @@ impl UnsignedEntry<'_> {
         let mut out = Vec::with_capacity(MAX_ENTRY_LEN);
         let flags = match self.value {
             Some(Value::Inline(_)) => FLAG_INLINE,
-            Some(Value::Blob { .. }) => 0,
+            Some(Value::Blob { .. }) => FLAG_BLOB,
             None => FLAG_TOMBSTONE,
         };
         out.push(flags);
         out.extend(self.author.as_bytes());
-        out.extend(
-            [
-                self.version.0,
-                self.since.0,
-                self.expiry.map_or(0, |expiry| expiry.0),
-            ]
-            .map(u64::to_be_bytes)
-            .as_flattened(),
-        );
+        out.extend(self.version.0.to_be_bytes());
+        out.extend(self.since.0.to_be_bytes());
+        out.extend(self.expiry.map_or(0, |expiry| expiry.0).to_be_bytes());
         for name in [self.namespace, self.key] {
             out.push(u8::try_from(name.len()).expect("names are short"));
             out.extend(name.as_bytes());
@@ -191,7 +186,7 @@ impl SignedEntry {
             && is_valid_namespace(namespace)
             && core::str::from_utf8(key).is_ok_and(is_valid_key);
         match flags {
-            0 => {
+            FLAG_BLOB => {
                 let length = r.u32()? as usize;
                 r.bytes(32)?;
                 if !(MAX_INLINE_LEN + 1..=MAX_VALUE_LEN).contains(&length) {
@@ -269,7 +264,7 @@ impl SignedEntry {
         let (namespace, key) = self.namespace_and_key();
         let rest = &self.0[FIXED_FIELDS_LEN + 2 + namespace.len() + key.len()..];
         match self.0[0] {
-            0 => {
+            FLAG_BLOB => {
                 let (length, hash) = rest
                     .split_first_chunk()
                     .expect("the layout was checked on reading");

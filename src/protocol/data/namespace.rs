@@ -146,11 +146,11 @@ impl TryFrom<Vec<(String, MergePolicy, Quota)>> for Namespaces {
     type Error = NamespaceError;
 
     fn try_from(declared: Vec<(String, MergePolicy, Quota)>) -> Result<Self, NamespaceError> {
-        declared
-            .into_iter()
-            .try_fold(Self::default(), |all, (name, merge_policy, quota)| {
-                all.declare(&name, merge_policy, quota)
-            })
+        let mut namespaces = Self::default();
+        for (name, merge_policy, quota) in declared {
+            namespaces = namespaces.declare(&name, merge_policy, quota)?;
+        }
+        Ok(namespaces)
     }
 }
 
@@ -190,8 +190,9 @@ impl Namespaces {
 
     /// Iterates over the name, merge policy and quota of each declared namespace, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, MergePolicy, Quota)> {
-        let config = self.ids().map(|ns| self.config(ns));
-        config.map(|config| (&config.name[..], config.merge_policy, config.quota))
+        self.ids()
+            .map(|ns| self.config(ns))
+            .map(|config| (&config.name[..], config.merge_policy, config.quota))
     }
 
     /// Iterates over the ids of all namespaces except the reserved [`FLOOR_NAMESPACE`].

@@ -157,15 +157,13 @@ impl Replica {
         };
         peer.summary = Some(summary);
         if roots_match {
-            (
-                peer.sync_at,
-                peer.diverged_since,
-                peer.divergence_reported,
-                peer.unproductive_sessions,
-            ) = (None, None, false, 0);
-            let key = peer.id;
+            peer.sync_at = None;
+            peer.diverged_since = None;
+            peer.divergence_reported = false;
+            peer.unproductive_sessions = 0;
+            let peer_id = peer.id;
             if !self.is_idle() {
-                self.round.outcomes.insert(key, SyncOutcome::Converged);
+                self.round.outcomes.insert(peer_id, SyncOutcome::Converged);
             }
             return;
         }
@@ -232,16 +230,14 @@ impl Replica {
             self.next_status_at = now + STATUS_INTERVAL;
             self.announce_status();
         }
-        for peer in self
-            .peers
-            .values_mut()
-            .filter(|peer| !peer.divergence_reported && peer.unproductive_sessions > 1)
-        {
-            let remote_root = peer.summary.and_then(|summary| summary.root);
-            if let Some(remote_root) = remote_root.filter(|_| {
-                peer.diverged_since
-                    .is_some_and(|since| now.since(since) >= DIVERGENCE_REPORT_DELAY)
-            }) {
+        for peer in self.peers.values_mut() {
+            if peer.divergence_reported || peer.unproductive_sessions <= 1 {
+                continue;
+            }
+            if let Some(remote_root) = peer.summary.and_then(|summary| summary.root)
+                && let Some(since) = peer.diverged_since
+                && now.since(since) >= DIVERGENCE_REPORT_DELAY
+            {
                 peer.divergence_reported = true;
                 let divergence = Divergence {
                     peer: peer.id,

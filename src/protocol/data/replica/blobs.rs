@@ -129,8 +129,13 @@ pub(super) struct BlobIndex {
 impl BlobIndex {
     /// Indexes a storage item if it is a blob. Returns `false` for any other item.
     pub(super) fn restore(&mut self, key: &[u8], value: &[u8]) -> bool {
-        let id = parse_storage_key(key).filter(|_| !value.is_empty());
-        id.is_some_and(|id| self.stored.insert(id) || key.starts_with(BLOB_PREFIX.as_bytes()))
+        match parse_storage_key(key) {
+            Some(id) if !value.is_empty() => {
+                self.stored.insert(id);
+                true
+            }
+            _ => false,
+        }
     }
 
     pub(super) fn has(&self, hash: &ValueHash) -> bool {
@@ -152,10 +157,10 @@ impl BlobIndex {
 
     /// Stops tracking a blob as missing, and returns the tree keys of the entries that refer to it.
     fn remove_missing(&mut self, hash: &ValueHash) -> Vec<TreeKey> {
-        let blobs: Vec<BlobRef> = self.missing_of(hash).map(|(blobs, _)| *blobs).collect();
+        let blobs: Vec<BlobRef> = self.missing_of(hash).map(|(blob, _)| *blob).collect();
         blobs
             .iter()
-            .filter_map(|blobs| self.missing.remove(blobs))
+            .filter_map(|blob| self.missing.remove(blob))
             .map(|missing| missing.entry)
             .collect()
     }
@@ -218,16 +223,17 @@ impl BlobTransfers {
     /// Returns the next fragment to send.
     pub(super) fn next(&mut self) -> Option<DataMessage> {
         let (value, bytes) = self.outgoing.front()?.clone();
-        let (offset, outcome) = (self.sent, bytes.len().min(self.sent + MAX_PAYLOAD_LEN));
-        self.sent = outcome;
-        if outcome == bytes.len() {
+        let offset = self.sent;
+        let end = bytes.len().min(offset + MAX_PAYLOAD_LEN);
+        self.sent = end;
+        if end == bytes.len() {
             self.outgoing.pop_front();
             self.sent = 0;
         }
         Some(DataMessage::BlobFragment {
             value,
             offset: u32::try_from(offset).unwrap_or(u32::MAX),
-            bytes: bytes.slice(offset..outcome),
+            bytes: bytes.slice(offset..end),
         })
     }
 
@@ -240,8 +246,11 @@ impl BlobTransfers {
 
     /// Removes the request at `index`, and restarts the timeout if others remain.
     fn complete_request(&mut self, index: usize, now: Instant) {
-        let closed = self.requested.remove(index).map(|(hash, _)| hash);
-        self.incoming.take_if(|(hash, _)| Some(*hash) == closed);
+        if let Some((closed, _)) = self.requested.remove(index)
+            && matches!(&self.incoming, Some((hash, _)) if *hash == closed)
+        {
+            self.incoming = None;
+        }
         self.deadline = (!self.requested.is_empty()).then(|| now + BLOB_TIMEOUT);
     }
 
@@ -399,7 +408,8 @@ impl Replica {
                     .saturating_mul(1 << missing.failed_rounds.min(10))
                     .min(MAX_FETCH_BACKOFF);
                 missing.retry_at = Some(self.now.instant + backoff);
-                (missing.peers_tried, missing.failed_rounds) = (0, missing.failed_rounds + 1);
+                missing.peers_tried = 0;
+                missing.failed_rounds += 1;
                 self.fail_fetch(blob);
                 continue;
             };
@@ -436,17 +446,19 @@ impl Replica {
         if self.blobs.awaited.remove(&hash) {
             self.notify(DataEvent::Blob { hash, value: None });
         }
-        let requesters = self.peers.iter_mut().filter_map(|(link, peer)| {
-            let before = peer.transfers.inbound_requests.len();
-            peer.transfers
-                .inbound_requests
-                .retain(|request| request.hash != hash);
-            (peer.transfers.inbound_requests.len() < before).then_some(*link)
-        });
-        requesters
-            .collect::<Vec<_>>()
-            .into_iter()
-            .for_each(|link| self.send_blob_absent(link, hash));
+        let mut requesters = Vec::new();
+        for (link, peer) in &mut self.peers {
+            let transfers = &mut peer.transfers;
+            if transfers.peer_wants(&hash) {
+                transfers
+                    .inbound_requests
+                    .retain(|request| request.hash != hash);
+                requesters.push(*link);
+            }
+        }
+        for link in requesters {
+            self.send_blob_absent(link, hash);
+        }
     }
 
     fn send_blob_absent(&mut self, link: LinkId, hash: ValueHash) {
@@ -567,9 +579,9 @@ impl Replica {
                 .inbound_requests
                 .retain(|request| request.hash != hash);
         }
-        wrong_length
-            .into_iter()
-            .for_each(|link| self.send_blob_absent(link, hash));
+        for link in wrong_length {
+            self.send_blob_absent(link, hash);
+        }
     }
 
     /// Queues a missing blob to be requested from the next neighbour.
@@ -603,12 +615,12 @@ impl Replica {
                 is_stored
             });
         }
-        timed_out
-            .into_iter()
-            .for_each(|blob| self.try_next_peer(blob));
-        absent
-            .into_iter()
-            .for_each(|(link, hash)| self.send_blob_absent(link, hash));
+        for blob in timed_out {
+            self.try_next_peer(blob);
+        }
+        for (link, hash) in absent {
+            self.send_blob_absent(link, hash);
+        }
         for (blob, missing) in &mut self.blobs.missing {
             if missing.retry_at.is_some_and(|retry_at| retry_at <= now) {
                 missing.retry_at = None;
@@ -629,10 +641,9 @@ impl Replica {
 
     /// Moves the outstanding requests of a closed link to other neighbours.
     pub(super) fn reassign_requests(&mut self, transfers: BlobTransfers) {
-        transfers
-            .requested
-            .into_iter()
-            .for_each(|blob| self.try_next_peer(blob));
+        for blob in transfers.requested {
+            self.try_next_peer(blob);
+        }
     }
 
     /// Stops counting an own blob as pending if `message` carries its last byte.
@@ -657,7 +668,9 @@ impl Replica {
             }
             _ => None,
         };
-        sent.and_then(|sent| self.blobs.pending.remove(&sent));
+        if let Some(blob) = sent {
+            self.blobs.pending.remove(&blob);
+        }
     }
 
     // ---- Serving blobs ----
@@ -668,14 +681,15 @@ impl Replica {
             .store
             .signed_entry(&entry)
             .and_then(|signed| blob_ref(&signed))
-            .filter(|(blob, _)| *blob == hash);
+            .filter(|(blob_hash, _)| *blob_hash == hash);
         let Some(peer) = self.peers.get_mut(&link) else {
             return;
         };
         let Some((_, length)) =
             blob.filter(|_| peer.transfers.inbound_requests.len() < MAX_INBOUND_REQUESTS)
         else {
-            return self.send_blob_absent(link, hash);
+            self.send_blob_absent(link, hash);
+            return;
         };
         if !peer.transfers.peer_wants(&hash) {
             peer.transfers.inbound_requests.push(InboundRequest {
@@ -691,20 +705,23 @@ impl Replica {
 
     /// Loads the requested blobs that fit in the neighbours' send queues.
     pub(super) fn load_requested_blobs(&mut self) {
-        let request = self.peers.values().flat_map(|peer| {
-            let mut length = 0;
-            let is_stored = |request: &&InboundRequest| self.blobs.has(&request.hash);
-            peer.transfers
-                .inbound_requests
-                .iter()
-                .filter(is_stored)
-                .take_while(move |request| {
-                    length += request.length as usize;
-                    peer.transfers.can_send(length)
-                })
-        });
-        let request: Vec<ValueHash> = request.map(|request| request.hash).collect();
-        request.iter().for_each(|hash| self.load_from_storage(hash));
+        let mut to_load = Vec::new();
+        for peer in self.peers.values() {
+            let mut total_length = 0;
+            for request in &peer.transfers.inbound_requests {
+                if !self.blobs.has(&request.hash) {
+                    continue;
+                }
+                total_length += request.length as usize;
+                if !peer.transfers.can_send(total_length) {
+                    break;
+                }
+                to_load.push(request.hash);
+            }
+        }
+        for hash in &to_load {
+            self.load_from_storage(hash);
+        }
     }
 
     fn load_from_storage(&mut self, hash: &ValueHash) {
@@ -735,18 +752,21 @@ impl Replica {
     pub(super) fn load_for_application(&mut self, hash: ValueHash) {
         if self.blobs.has(&hash) {
             self.blobs.awaited.insert(hash);
-            return self.load_from_storage(&hash);
+            self.load_from_storage(&hash);
+            return;
         }
         if self.blobs.missing_of(&hash).next().is_none() {
-            return self.notify(DataEvent::Blob { hash, value: None });
+            self.notify(DataEvent::Blob { hash, value: None });
+            return;
         }
         self.blobs.awaited.insert(hash);
         // A request from the application skips the backoff.
-        let backed_off = self
-            .blobs
-            .missing_of(&hash)
-            .filter_map(|(blob, missing)| missing.retry_at.take().map(|_| *blob));
-        let backed_off: Vec<BlobRef> = backed_off.collect();
+        let mut backed_off = Vec::new();
+        for (blob, missing) in self.blobs.missing_of(&hash) {
+            if missing.retry_at.take().is_some() {
+                backed_off.push(*blob);
+            }
+        }
         self.blobs.ready.extend(backed_off);
     }
 }

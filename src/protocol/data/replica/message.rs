@@ -129,17 +129,16 @@ fn decode_fixed<T>(
     read: impl FnOnce(&mut FixedReader<'_>) -> Result<T, DecodeError>,
 ) -> Result<T, CborError> {
     let mut r = FixedReader::new(bytes);
-    let read = read(&mut r).map_err(|_| CborError::OutOfRange)?;
-    r.end().map_or(Err(CborError::OutOfRange), |()| Ok(read))
+    let value = read(&mut r).map_err(|_| CborError::OutOfRange)?;
+    r.end().map_err(|_| CborError::OutOfRange)?;
+    Ok(value)
 }
 
 /// Reads the byte string of a sync request or response, and checks its length.
 fn read_sync_message<'a>(r: &mut CborReader<'a>) -> Result<&'a [u8], CborError> {
-    r.bytes().and_then(|bytes| {
-        if (1..=MAX_SYNC_MESSAGE_LEN).contains(&bytes.len()) {
-            Ok(bytes)
-        } else {
-            Err(CborError::OutOfRange)
-        }
-    })
+    let bytes = r.bytes()?;
+    if !(1..=MAX_SYNC_MESSAGE_LEN).contains(&bytes.len()) {
+        return Err(CborError::OutOfRange);
+    }
+    Ok(bytes)
 }

@@ -284,43 +284,26 @@ impl Replica {
     /// Returns when [`handle_timeout`](Self::handle_timeout) should next be called.
     #[must_use]
     pub fn wake_at(&self) -> Instant {
-        let status_at = if self.session.is_none() {
-            Some(self.next_status_at)
-        } else {
-            None
+        let session_or_status = match &self.session {
+            Some(session) => session.wake_at(self.now.instant),
+            None => self.next_status_at,
         };
-        let may_sync = self.session.is_none() && self.is_idle();
-        let sync_at = self
-            .peers
-            .values()
-            .filter_map(|peer| peer.sync_at)
-            .filter(|_| may_sync);
-        let transfers = self
-            .peers
-            .values()
-            .filter_map(|peer| peer.transfers.wake_at());
-        let requests = self.peers.values().filter_map(DataPeer::unthrottle_at);
         let store = self.store.wake_at().map(|wall| {
             self.now.instant + Duration::from_millis(wall.0.saturating_sub(self.now.wall.0))
         });
-        let next = (self.round.wake_at().into_iter())
-            .chain(
-                self.session
-                    .as_ref()
-                    .map(|session| session.wake_at(self.now.instant)),
-            )
-            .chain(status_at)
-            .chain(sync_at)
-            .chain(transfers)
-            .chain(requests)
-            .chain(self.blobs.wake_at())
-            .chain(store)
-            .min();
+        let may_sync = self.session.is_none() && self.is_idle();
+        let peer_deadlines = self.peers.values().flat_map(|peer| {
+            let sync_at = if may_sync { peer.sync_at } else { None };
+            [sync_at, peer.transfers.wake_at(), peer.unthrottle_at()]
+        });
+        let next = [self.round.wake_at(), self.blobs.wake_at(), store]
+            .into_iter()
+            .chain(peer_deadlines)
+            .flatten()
+            .fold(session_or_status, Instant::min);
         // A deadline in the past was handled by the last input or waits for another event, so do
         // not spin on it.
-        next.map_or(self.now.instant + MAX_SLEEP, |next| {
-            next.clamp(self.now.instant + MIN_SLEEP, self.now.instant + MAX_SLEEP)
-        })
+        next.clamp(self.now.instant + MIN_SLEEP, self.now.instant + MAX_SLEEP)
     }
 
     // ---- Application requests ----
@@ -590,12 +573,10 @@ impl Replica {
     }
 
     fn send_to_all(&mut self, message: &DataMessage, except: Option<LinkId>) {
-        for (_, peer) in self
-            .peers
-            .iter_mut()
-            .filter(|(link, _)| Some(**link) != except)
-        {
-            peer.enqueue(message.clone(), self.push_queue.end(), self.last_own_write);
+        for (link, peer) in &mut self.peers {
+            if Some(*link) != except {
+                peer.enqueue(message.clone(), self.push_queue.end(), self.last_own_write);
+            }
         }
     }
 
@@ -693,9 +674,11 @@ impl StateMachine for Replica {
     }
 
     fn next_message(&mut self, now: Now, link: LinkId, out: &mut BytesMut) -> bool {
-        self.next_message(now.instant, link)
-            .inspect(|message| message.encode(out))
-            .is_some()
+        let Some(message) = self.next_message(now.instant, link) else {
+            return false;
+        };
+        message.encode(out);
+        true
     }
 
     fn wake_at(&self, _: Now) -> Option<Instant> {

@@ -200,16 +200,19 @@ impl DataPeer {
             return false;
         }
         let mut cursor = self.cursor;
-        self.host_notified = push_queue.next(&mut cursor, link, durable) != Outgoing::Idle
-            || self.control.front().is_some_and(|queued| {
-                queued.after_cursor <= cursor && queued.needs_write <= durable
-            })
-            || self
-                .responses
-                .front()
-                .is_some_and(|(needs_write, _)| *needs_write <= durable)
-            || !self.requests.is_empty() && self.throttled_until.is_none_or(|until| until <= now)
-            || self.transfers.has_next();
+        let has_entry = push_queue.next(&mut cursor, link, durable) != Outgoing::Idle;
+        let has_control = self
+            .control
+            .front()
+            .is_some_and(|queued| queued.after_cursor <= cursor && queued.needs_write <= durable);
+        let has_response = self
+            .responses
+            .front()
+            .is_some_and(|(needs_write, _)| *needs_write <= durable);
+        let has_request =
+            !self.requests.is_empty() && self.throttled_until.is_none_or(|until| until <= now);
+        self.host_notified =
+            has_entry || has_control || has_response || has_request || self.transfers.has_next();
         self.host_notified
     }
 
@@ -236,9 +239,10 @@ impl DataPeer {
     }
 
     fn next_response(&mut self, durable: u64) -> Option<DataMessage> {
-        self.responses
-            .front()
-            .filter(|(needs_write, _)| *needs_write <= durable)?;
+        let (needs_write, _) = self.responses.front()?;
+        if *needs_write > durable {
+            return None;
+        }
         let (_, response) = self.responses.pop_front()?;
         self.response_bytes -= response.len();
         Some(DataMessage::SyncResponse(response))
@@ -258,11 +262,9 @@ impl DataPeer {
         let is_ready = self.control.front().is_some_and(|queued| {
             queued.after_cursor <= self.cursor && queued.needs_write <= durable
         });
-        let queued = if is_ready {
-            self.control.pop_front()
-        } else {
-            None
-        };
-        queued.map_or(Outgoing::Idle, |queued| Outgoing::Message(queued.message))
+        if is_ready && let Some(queued) = self.control.pop_front() {
+            return Outgoing::Message(queued.message);
+        }
+        Outgoing::Idle
     }
 }

@@ -8,8 +8,7 @@ use super::root_query::{RootQuery, RootQueryId};
 use crate::crypto::sha256;
 use crate::identity::BotId;
 use crate::ids::LinkId;
-use crate::time::Instant;
-use crate::time::Now;
+use crate::time::{Instant, Now};
 
 /// Lifetime of a query's reverse path. It is longer than any requester waits for reports.
 const ROUTE_LIFETIME: Duration = Duration::from_secs(60);

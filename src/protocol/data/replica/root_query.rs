@@ -39,23 +39,21 @@ pub struct RootSummary {
 
 impl RootSummary {
     pub(super) fn to_bytes(self) -> Vec<u8> {
-        let flags = [
-            (self.is_synchronised, IS_SYNCHRONISED),
-            (self.root.is_some(), HAS_ROOT),
-            (self.has_newer_entries, HAS_NEWER_ENTRIES),
-        ];
-        let flags: u8 = flags
-            .iter()
-            .filter(|(is_set, _)| *is_set)
-            .map(|(_, flag)| flag)
-            .sum();
+        let mut flags = 0;
+        if self.is_synchronised {
+            flags |= IS_SYNCHRONISED;
+        }
+        if self.root.is_some() {
+            flags |= HAS_ROOT;
+        }
+        if self.has_newer_entries {
+            flags |= HAS_NEWER_ENTRIES;
+        }
         let mut out = alloc::vec![flags];
         out.extend(self.root.map_or([0; 32], |root| root.0));
-        out.extend(
-            [self.cutoff.0, self.entries, self.newest.0]
-                .map(u64::to_be_bytes)
-                .as_flattened(),
-        );
+        out.extend(self.cutoff.0.to_be_bytes());
+        out.extend(self.entries.to_be_bytes());
+        out.extend(self.newest.0.to_be_bytes());
         out
     }
 

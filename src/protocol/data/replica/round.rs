@@ -178,12 +178,11 @@ impl Replica {
             self.round.phase = Phase::Idle {
                 until: self.now.instant + ROUND_INTERVAL,
             };
-            self.round.confirmations = if self.has_other_members() {
-                None
+            if self.has_other_members() {
+                self.round.confirmations = None;
             } else {
-                Some(0)
-            };
-            if self.round.confirmations.is_some() {
+                // The only member is synchronised by definition.
+                self.round.confirmations = Some(0);
                 self.store.collect_garbage(self.now.wall);
             }
             return;
@@ -445,14 +444,12 @@ impl Replica {
     /// Returns `true` if the neighbour is catching up and has fewer entries, so that it initiates
     /// the session.
     fn peer_should_initiate(&self, link: LinkId) -> bool {
+        let Some(peer) = self.peers.get(&link) else {
+            return false;
+        };
         let local = (self.store.len() as u64, self.local_id);
-        let catching_up = self.peers.get(&link).and_then(|peer| {
-            Some((
-                peer.summary.filter(|summary| !summary.is_synchronised)?,
-                peer.id,
-            ))
-        });
-        catching_up.is_some_and(|(summary, key)| (summary.entries, key) < local)
+        peer.summary
+            .is_some_and(|summary| !summary.is_synchronised && (summary.entries, peer.id) < local)
     }
 
     /// Returns `true` if a neighbour is syncing from this bot, and [`MAX_SERVING_WAIT`] has not
@@ -518,7 +515,8 @@ impl Replica {
         if tally.is_weakly_confirmed()
             || (tally.matching > 0 && self.round.unconfirmed_rounds >= MAX_UNCONFIRMED_ROUNDS)
         {
-            return self.become_synchronised(tally);
+            self.become_synchronised(tally);
+            return;
         }
         self.round.confirmations = None;
         self.round.mismatches = tally.inconclusive + tally.mismatching;

@@ -115,7 +115,9 @@ impl Replica {
             return;
         };
         let (peer_id, now) = (peer.id, self.now.instant);
-        (peer.sync_at, peer.last_session_at, peer.first_rejected) = (None, Some(now), None);
+        peer.sync_at = None;
+        peer.last_session_at = Some(now);
+        peer.first_rejected = None;
         peer.clear_unsent_requests();
         let diff_estimate = peer.summary.map_or(0, |summary| {
             summary.entries.abs_diff(self.store.len() as u64)
@@ -158,9 +160,9 @@ impl Replica {
     }
 
     fn send_sync_requests(&mut self, link: LinkId, requests: Vec<Bytes>) {
-        requests
-            .into_iter()
-            .for_each(|request| self.send(link, DataMessage::SyncRequest(request)));
+        for request in requests {
+            self.send(link, DataMessage::SyncRequest(request));
+        }
     }
 
     /// Handles a sync response from the neighbour on `link`.
@@ -233,13 +235,9 @@ impl Replica {
     ) -> Result<MergeSummary, DataMessageError> {
         let mut merged = MergeSummary::default();
         let settled = self.settled_version();
-        for ReceivedEntry {
-            entry,
-            payload: signed,
-        } in received
-        {
+        for ReceivedEntry { entry, payload } in received {
             let signed =
-                SignedEntry::decode(signed.clone()).map_err(|_| DataMessageError::Malformed)?;
+                SignedEntry::decode(payload.clone()).map_err(|_| DataMessageError::Malformed)?;
             let outcome = self.store.merge(self.now.wall, &signed);
             self.report.count(&outcome);
             match outcome {
@@ -300,24 +298,19 @@ impl Replica {
     }
 
     pub(super) fn drop_session(&mut self, link: LinkId) {
-        self.session.take_if(|session| session.link == link);
+        if self
+            .session
+            .as_ref()
+            .is_some_and(|session| session.link == link)
+        {
+            self.session = None;
+        }
     }
 
     /// Aborts the session if the responder is silent or too slow (D-14).
     pub(super) fn check_session_timeout(&mut self) {
         let now = self.now.instant;
-        if self
-            .session
-            .as_ref()
-            .is_some_and(|session| session.expires_at() <= now)
-        {
-            return self.finish_session(SyncOutcome::Aborted);
-        }
-        let Some(session) = self
-            .session
-            .as_ref()
-            .filter(|session| session.deadline(CONTENDED_SESSION_TIMEOUT) <= now)
-        else {
+        let Some(session) = &self.session else {
             return;
         };
         let is_waiting = |peer: &DataPeer| {
@@ -325,7 +318,9 @@ impl Replica {
                 && peer.summary.is_some()
                 && !self.round.outcomes.contains_key(&peer.id)
         };
-        if self.peers.values().any(is_waiting) {
+        let is_contended = session.deadline(CONTENDED_SESSION_TIMEOUT) <= now
+            && self.peers.values().any(is_waiting);
+        if session.expires_at() <= now || is_contended {
             self.finish_session(SyncOutcome::Aborted);
         }
     }
@@ -344,18 +339,18 @@ impl Replica {
         };
         if sync::expects_response(&request).map_err(|_| DataMessageError::Malformed)? {
             peer.last_request_at = Some(self.now.instant);
-            return if peer.enqueue_request(request) {
-                Ok(())
-            } else {
-                Err(DataMessageError::Dropped)
-            };
+            if !peer.enqueue_request(request) {
+                return Err(DataMessageError::Dropped);
+            }
+            return Ok(());
         }
         let received = sync::respond(&mut self.store, &request, &mut Vec::new())
             .map_err(|_| DataMessageError::Malformed)?;
         if !peer.charge_upload(self.now.instant, received.len()) {
             return Err(DataMessageError::Dropped);
         }
-        self.merge_received(link, &received).map(drop)
+        self.merge_received(link, &received)?;
+        Ok(())
     }
 
     /// Responds to the neighbour's next queued request, unless it is throttled or too many
@@ -369,8 +364,9 @@ impl Replica {
         };
         let mut out = Vec::new();
         if sync::respond(&mut self.store, &request, &mut out).is_ok() {
-            out.into_iter()
-                .for_each(|response| peer.enqueue_response(response, self.last_own_write));
+            for response in out {
+                peer.enqueue_response(response, self.last_own_write);
+            }
         }
     }
 }

@@ -47,8 +47,9 @@ impl DeferredEntries {
     pub(super) fn insert(&mut self, id: DeferredId, deferred: DeferredEntry) -> Option<DeferredId> {
         let signed = SignedEntry::deep_clone(&deferred.signed);
         self.0.insert(id, DeferredEntry { signed, ..deferred });
-        let evicted = self.releasable(&id.0).nth(MAX_DEFERRED_PER_AUTHOR).copied();
-        evicted.inspect(|evicted| drop(self.0.remove(evicted)))
+        let evicted = *self.releasable(&id.0).nth(MAX_DEFERRED_PER_AUTHOR)?;
+        self.0.remove(&evicted);
+        Some(evicted)
     }
 
     /// Iterates over `author`'s entries that will be merged when due.

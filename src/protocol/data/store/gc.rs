@@ -77,9 +77,9 @@ impl EntryStore {
         let below: Vec<TreeKey> = below
             .map(|signed| self.index.hasher.tree_key_of(signed))
             .collect();
-        below
-            .iter()
-            .for_each(|tree_key| self.remove(tree_key, cause));
+        for tree_key in &below {
+            self.remove(tree_key, cause);
+        }
     }
 
     /// Collects this bot's obsolete entries. Does nothing if the last collection was less than a
@@ -95,9 +95,9 @@ impl EntryStore {
         }
         self.last_gc = now;
         let namespace_ids: Vec<NamespaceId> = self.index.namespaces.ids().collect();
-        namespace_ids
-            .into_iter()
-            .for_each(|ns| self.collect_namespace(now, ns));
+        for ns in namespace_ids {
+            self.collect_namespace(now, ns);
+        }
     }
 
     fn collect_namespace(&mut self, now: UnixMillis, ns: NamespaceId) {

@@ -117,13 +117,13 @@ impl EntryStore {
     pub fn set_members(&mut self, members: Members) {
         self.members = members;
         let mut purged: BTreeMap<BotId, u32> = BTreeMap::new();
-        let tree_keys: Vec<TreeKey> = (self.index.iter())
-            .filter(|stored| !self.is_authorized(&stored.author(), stored.version()))
-            .map(|stored| {
+        let mut tree_keys = Vec::new();
+        for stored in self.index.iter() {
+            if !self.is_authorized(&stored.author(), stored.version()) {
                 *purged.entry(stored.author()).or_default() += 1;
-                self.index.hasher.tree_key_of(stored)
-            })
-            .collect();
+                tree_keys.push(self.index.hasher.tree_key_of(stored));
+            }
+        }
         for tree_key in tree_keys {
             // Keep the storage item: the member list may be temporarily wrong, and a removed member
             // may rejoin.
@@ -188,10 +188,12 @@ impl EntryStore {
     /// reports expired ones.
     pub fn handle_timeout(&mut self, now: UnixMillis) {
         self.repair_future_writes(now);
-        let due: Vec<_> = (self.deferred.iter())
-            .filter(|((_, version, _), _)| !is_future(now, *version))
+        let mut due: Vec<_> = self
+            .deferred
+            .iter()
+            .map(|(id, _)| *id)
+            .filter(|(_, version, _)| !is_future(now, *version))
             .collect();
-        let mut due: Vec<_> = due.into_iter().map(|(id, _)| *id).collect();
         due.sort_unstable_by_key(|(_, version, hash)| (*version, *hash));
         for id in due {
             if let Some(deferred) = self.remove_deferred(&id) {
@@ -399,7 +401,8 @@ impl EntryStore {
     /// overwritten it.
     fn release(&mut self, now: UnixMillis, deferred: &DeferredEntry) {
         if deferred.is_superseded {
-            return self.supersede(now, &deferred.signed);
+            self.supersede(now, &deferred.signed);
+            return;
         }
         if matches!(
             self.merge(now, &deferred.signed),
@@ -423,9 +426,9 @@ impl EntryStore {
             .map(SignedEntry::deep_clone)
             .collect();
         self.expired_until = now.max(since);
-        expired
-            .into_iter()
-            .for_each(|signed| self.notify(StoreEvent::Expired(signed)));
+        for signed in expired {
+            self.notify(StoreEvent::Expired(signed));
+        }
     }
 }
 

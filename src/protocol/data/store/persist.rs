@@ -200,10 +200,15 @@ impl EntryStore {
             body.extend_from_slice(text.as_bytes());
         }
         body.push(u8::from(author.is_some()));
-        body.extend(author.iter().flat_map(|author| author.as_bytes()));
+        if let Some(author) = author {
+            body.extend(author.as_bytes());
+        }
         let item_key = storage_key(OVERRIDE_PREFIX, &sha256(&[&body]));
         match value {
-            None => return self.unpersist(item_key),
+            None => {
+                self.unpersist(item_key);
+                return;
+            }
             Some(None) => body.push(0),
             Some(Some(Value::Inline(bytes))) => {
                 body.push(1);

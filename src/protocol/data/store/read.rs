@@ -145,7 +145,9 @@ impl EntryStore {
         if !is_valid_key(key) {
             return Err(WriteError::InvalidKey);
         }
-        value.as_ref().map_or(Ok(()), check_value)?;
+        if let Some(value) = &value {
+            check_value(value)?;
+        }
         let override_key = (ns, key.into(), author.copied());
         self.persist_override(&override_key, Some(&value));
         self.overrides.insert(override_key, value);

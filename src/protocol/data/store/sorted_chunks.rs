@@ -110,7 +110,11 @@ impl<T: Copy> SortedChunks<T> {
     /// Removes and returns the item after `position`.
     pub(super) fn remove(&mut self, position: Position) -> Option<T> {
         let chunk = self.0.get_mut(position.chunk)?;
-        let item = (position.offset < chunk.len()).then(|| chunk.remove(position.offset));
+        let item = if position.offset < chunk.len() {
+            Some(chunk.remove(position.offset))
+        } else {
+            None
+        };
         if chunk.is_empty() {
             self.0.remove(position.chunk);
         }

@@ -14,11 +14,11 @@ impl SyncStore for EntryStore {
     }
 
     fn encode_entry(&self, entry: &TreeEntry) -> Option<Bytes> {
-        Self::signed_entry(self, &entry.key).map(|signed| signed.bytes().clone())
+        self.signed_entry(&entry.key).map(|signed| signed.bytes().clone())
     }
 
-    fn decode_entry(&self, signed_entries: &[u8]) -> Option<ReceivedEntry> {
-        let signed = SignedEntry::decode_first(signed_entries).ok()?;
+    fn decode_entry(&self, bytes: &[u8]) -> Option<ReceivedEntry> {
+        let signed = SignedEntry::decode_first(bytes).ok()?;
         Some(ReceivedEntry {
             entry: self.tree_entry(&signed),
             payload: signed.bytes().clone(),

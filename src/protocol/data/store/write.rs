@@ -34,7 +34,7 @@ impl EntryStore {
     ) -> Result<SignedEntry, WriteError> {
         let ns = self.check_writable(now, namespace, key)?;
         check_value(&value)?;
-        if expiry.is_some_and(|end| end <= now) {
+        if expiry.is_some_and(|expiry| expiry <= now) {
             return Err(WriteError::AlreadyExpired);
         }
         let quota = self.index.namespaces.config(ns).quota;
@@ -44,10 +44,8 @@ impl EntryStore {
         let live = usage.entries - usage.tombstones + u32::from(!exists);
         let bytes =
             usage.bytes - old.as_ref().map_or(0, SignedEntry::value_length) + value.length() as u64;
-        let (total, max) = (
-            usage.entries + u32::from(old.is_none()),
-            self.index.namespaces.max_entries(ns),
-        );
+        let total = usage.entries + u32::from(old.is_none());
+        let max = self.index.namespaces.max_entries(ns);
         if live > quota.entries {
             return Err(WriteError::EntryQuotaExceeded(quota.entries));
         }
@@ -201,12 +199,10 @@ impl EntryStore {
             return false;
         }
         let mut others: BTreeMap<BotId, bool> = BTreeMap::new();
-        for (ns, author) in self
-            .index
-            .authors()
-            .into_iter()
-            .filter(|(_, author)| *author != self.local_id)
-        {
+        for (ns, author) in self.index.authors() {
+            if author == self.local_id {
+                continue;
+            }
             *others.entry(author).or_default() |=
                 is_future(now, self.index.newest_version(ns, &author));
         }
@@ -249,9 +245,9 @@ impl EntryStore {
             deferred.is_superseded = true;
             changed.push((*id, deferred.clone()));
         }
-        changed
-            .iter()
-            .for_each(|(id, deferred)| self.persist_deferred(id, deferred));
+        for (id, deferred) in &changed {
+            self.persist_deferred(id, deferred);
+        }
     }
 
     /// Returns `true` if this bot has overwritten the entry after a clock change.
@@ -323,7 +319,8 @@ impl EntryStore {
     ) -> Result<(), WriteError> {
         let (since, count) = self.write_windows.entry(ns).or_insert((now, 0));
         if !(since.0..since.0.saturating_add(HOUR_MS)).contains(&now.0) {
-            (*since, *count) = (now, 0);
+            *since = now;
+            *count = 0;
         }
         if *count >= max {
             return Err(WriteError::WriteRateExceeded(max));

@@ -329,11 +329,14 @@ impl SyncInitiator {
         let local_count = self.local_hash(store, &task.prefix).count();
         let larger_count = task.remote_count.max(local_count);
         if task.sketch_unreliable {
-            return if larger_count > MAX_LIST_LEN {
-                self.split(&task, 5, 1)
+            // Collisions hid entries from the sketch. Try single cells of smaller subtrees, or a
+            // list.
+            if larger_count > MAX_LIST_LEN {
+                self.split(&task, 5, 1);
             } else {
-                self.send_request(store, task, None, out)
-            };
+                self.send_request(store, task, None, out);
+            }
+            return;
         }
         // T-5: all keys in a subtree of depth 32 or more have the same fingerprint, so it has no
         // sketch.
@@ -380,7 +383,8 @@ impl SyncInitiator {
     fn split(&mut self, task: &SubtreeTask, bits: u32, diff_estimate: u32) {
         if u32::from(task.prefix.bits()) + bits > 255 {
             // No honest tree has this many entries with such a long common prefix.
-            return self.finish(SyncOutcome::Aborted);
+            self.finish(SyncOutcome::Aborted);
+            return;
         }
         let children = descendants(&task.prefix, bits)
             .map(|prefix| SubtreeTask::new(prefix, (task.remote_count >> bits) + 1, diff_estimate));
@@ -396,7 +400,8 @@ impl SyncInitiator {
         out: &mut Vec<Bytes>,
     ) {
         if self.requests_sent == MAX_REQUESTS {
-            return self.finish(SyncOutcome::Aborted);
+            self.finish(SyncOutcome::Aborted);
+            return;
         }
         self.requests_sent += 1;
         let (prefix, local_hash) = (task.prefix, self.local_hash(store, &task.prefix));

@@ -189,7 +189,7 @@ fn descendants(prefix: &Prefix, bits: u32) -> impl Iterator<Item = Prefix> + use
         (0..bits).rev().fold(prefix, |prefix, bit| {
             prefix
                 .children()
-                .map_or(prefix, |halves| halves[(index >> bit & 1) as usize])
+                .map_or(prefix, |children| children[(index >> bit & 1) as usize])
         })
     })
 }
@@ -199,8 +199,9 @@ type DiffEstimator = [u8; 256];
 
 fn diff_estimator(estimator_cells: &EstimatorCells) -> DiffEstimator {
     core::array::from_fn(|index| {
-        (estimator_cells[2 * index] >> 16 & 0xf0 | estimator_cells[2 * index + 1] >> 20 & 0x0f)
-            as u8
+        let high = (estimator_cells[2 * index] >> 20) & 0x0f;
+        let low = (estimator_cells[2 * index + 1] >> 20) & 0x0f;
+        ((high << 4) | low) as u8
     })
 }
 

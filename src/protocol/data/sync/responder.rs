@@ -45,12 +45,13 @@ pub fn respond(
     };
     let hash = store.tree().subtree_hash(&prefix);
     let count = hash.count();
-    let count_suffices = |cells: usize| {
-        cells == 0 || cells == 1 && SMALL_COUNT_GAP.contains(&count.abs_diff(remote_count))
-    };
+    // D-5, D-6: an estimator is sent only for a sketch of the whole tree, and only if the entry
+    // counts do not explain the failure.
+    let count_suffices = cells.is_empty()
+        || (cells.len() == 1 && SMALL_COUNT_GAP.contains(&count.abs_diff(remote_count)));
     let response = if let Some(response) = difference(store, &prefix, hash, &cells) {
         response
-    } else if prefix != Prefix::ALL || count_suffices(cells.len()) {
+    } else if prefix != Prefix::ALL || count_suffices {
         SyncResponse::TooManyDifferences { count }
     } else {
         SyncResponse::Estimate {
@@ -83,10 +84,8 @@ fn difference(
         if !tree.has_cached_sketch(prefix) && hash.count() > MAX_UNCACHED_SKETCH_ENTRIES {
             return None;
         }
-        let (codec, shape) = (
-            tree.sketch_codec(prefix),
-            SketchShape::with_cells(cells.len())?,
-        );
+        let codec = tree.sketch_codec(prefix);
+        let shape = SketchShape::with_cells(cells.len())?;
         let local = tree.sketch_cells(prefix, shape);
         let difference = local
             .iter()

@@ -104,10 +104,8 @@ impl SyncInitiator {
             return;
         }
         // Treat a list that was too long like the longest sketch, so that the subtree is split.
-        let (capacity, count_gap) = (
-            shape.unwrap_or(SketchShape::LONGEST).capacity(),
-            remote_count.abs_diff(local_count),
-        );
+        let capacity = shape.unwrap_or(SketchShape::LONGEST).capacity();
+        let count_gap = remote_count.abs_diff(local_count);
         // If the gap between the counts is at least 80 % of the estimate, it is the better
         // estimate.
         let gap_explains_estimate = task.diff_estimate - task.diff_estimate / 5 <= count_gap;
@@ -143,13 +141,12 @@ impl SyncInitiator {
         let Some(hash) = self.remote_hash.filter(|_| !self.staged.is_empty()) else {
             return Vec::new();
         };
-        let (absent, entries) = (Vec::new(), Vec::new());
         let empty_delta = SubtreeDelta {
             prefix: Prefix::ALL,
             hash,
             is_list: false,
-            absent,
-            entries,
+            absent: Vec::new(),
+            entries: Vec::new(),
         };
         self.verify_delta(store, &empty_delta, out)
             .unwrap_or_default()
@@ -182,10 +179,12 @@ impl SyncInitiator {
         }
         for fingerprint in &delta.absent {
             let fingerprint_prefix = fingerprint.prefix();
-            remote
+            let staged = remote
                 .range_mut(*fingerprint_prefix.first()..)
-                .take_while(|(key, _)| fingerprint_prefix.contains(key))
-                .for_each(|(_, received)| *received = None);
+                .take_while(|(key, _)| fingerprint_prefix.contains(key));
+            for (_, received) in staged {
+                *received = None;
+            }
             remote.extend(
                 tree.iter_prefix(&fingerprint_prefix)
                     .map(|entry| (entry.key, None)),
@@ -228,7 +227,8 @@ impl SyncInitiator {
                     received.push(remote)
                 }
                 (Some(local), _) => to_upload.push(local),
-                (None, remote) => received.extend(remote),
+                (None, Some(remote)) => received.push(remote),
+                (None, None) => {}
             }
         }
         // Empty subtrees are not progress: a responder that inflates its counts could supply them
@@ -250,8 +250,9 @@ impl SyncInitiator {
         } else if has_changed {
             // The local subtree changed after the request, so retry it. The whole tree is compared
             // again anyway.
-            self.tasks
-                .extend(Some(task).filter(|task| task.prefix != Prefix::ALL));
+            if task.prefix != Prefix::ALL {
+                self.tasks.push(task);
+            }
         } else {
             // Two entries share their cells, or two versions have the same weight. Descend into
             // smaller subtrees.
@@ -277,10 +278,11 @@ fn estimate_differences(local: &DiffEstimator, remote: &DiffEstimator) -> u32 {
         .sum::<u32>();
     // Correct for the 1 in 16 differing cells whose four bits are equal by chance.
     let occupied = (differing_cells * 16 / 15).min(511);
-    (0..occupied)
+    // Sum in fixed point with 8 fractional bits.
+    let estimate: u32 = (0..occupied)
         .map(|filled| (512 << 8) / (512 - filled))
-        .sum::<u32>()
-        >> 8
+        .sum();
+    estimate >> 8
 }
 
 impl SubtreeDelta {

@@ -97,7 +97,7 @@ impl SubtreeHash {
         if count == 0 {
             return Self::EMPTY;
         }
-        let blocks = &mut blocks[..self::bucket_blocks(count)];
+        let blocks = &mut blocks[..bucket_blocks(count)];
         pad(blocks.as_flattened_mut(), 16 + count * TreeEntry::LEN);
         Self::new(sha256(blocks), count as u32)
     }

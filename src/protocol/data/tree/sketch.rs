@@ -236,19 +236,18 @@ impl SketchCodec {
             if !prefix.contains(fingerprint.prefix().first())
                 || !shape
                     .cell_indices(self, fingerprint)
-                    .any(|place| place == index)
+                    .any(|cell| cell == index)
             {
                 continue;
             }
             // A sum of several symbols can look pure. Its other cells then yield the same
             // fingerprint again, which cancels it. Ignore a third occurrence, which would restart
             // the cycle.
-            if decoded
+            let occurrences = decoded
                 .iter()
                 .filter(|other| **other == fingerprint)
-                .count()
-                == 2
-            {
+                .count();
+            if occurrences == 2 {
                 continue;
             }
             // In an honest sketch, each extracted key empties one cell permanently.
@@ -293,10 +292,8 @@ impl SketchCodec {
         mixed ^= mixed >> 31;
         let scale = |limit: usize, shift: u32| (limit * usize::from((mixed >> shift) as u16)) >> 16;
         [48, 16].map(|shift| {
-            let (first, step) = (
-                scale(MAX_ROW_LEN, shift),
-                scale(MAX_ROW_LEN / 6 * 5, shift - 16),
-            );
+            let first = scale(MAX_ROW_LEN, shift);
+            let step = scale(MAX_ROW_LEN / 6 * 5, shift - 16);
             [first, (first + step + step / 5 + 1) % MAX_ROW_LEN]
         })
     }
@@ -400,11 +397,14 @@ impl SketchCache {
             ]);
         }
         let mut sum = alloc::vec![0; shape.cells()];
-        self.cells
+        let sketches = self
+            .cells
             .chunks_exact(MAX_CELLS)
             .skip(first)
-            .take(1 << extra_bits)
-            .for_each(|cells| shape.fold(cells, &mut sum));
+            .take(1 << extra_bits);
+        for cells in sketches {
+            shape.fold(cells, &mut sum);
+        }
         Some(sum)
     }
 

@@ -100,6 +100,7 @@ fn apply_changes<'a>(
         while let Some(entry) = entries.next_if(|entry| entry.key < *change.key()) {
             merged.push(entry);
         }
+        // Skip the entry that this change replaces or removes.
         entries.next_if(|entry| entry.key == *change.key());
         if let TreeChange::Put(entry) = change {
             merged.push(*entry);

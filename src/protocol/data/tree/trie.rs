@@ -170,10 +170,8 @@ impl Trie {
         let slot = self.find(key).slot?;
         // Rebuild the highest subtree that fits in a bucket after the removal.
         let (mut id, mut depth) = (NodeId::ROOT, 0);
-        while let Some(branch) = self
-            .node(id)
-            .branch()
-            .filter(|_| self.node(id).count as usize > MAX_BUCKET_LEN + 1)
+        while let Some(branch) = self.node(id).branch()
+            && self.node(id).count as usize > MAX_BUCKET_LEN + 1
         {
             id = NodeId::new(branch, key_bit(key, depth));
             depth += 1;

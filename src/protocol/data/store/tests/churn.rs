@@ -115,9 +115,9 @@ impl StoreGroup {
     /// Exchanges all entries between the members in the bit mask `online`.
     fn exchange_all(&mut self, online: u8) {
         let online: Vec<usize> = (0..4).filter(|bot| online & 1 << bot != 0).collect();
-        online
-            .iter()
-            .for_each(|bot| self.stores[*bot].set_members(self.members.clone()));
+        for bot in &online {
+            self.stores[*bot].set_members(self.members.clone());
+        }
         for _ in 0..2 {
             for (from, to) in online
                 .iter()
@@ -148,17 +148,20 @@ impl StoreGroup {
                 }
                 _ => true,
             });
-            operations.for_each(|operation| self.apply(operation));
+            for operation in operations {
+                self.apply(operation);
+            }
             self.now.0 += DAY / 2;
             self.exchange_all(*online);
             let is_member =
                 |bot: &usize| self.members.status(&id(*bot as u8 + 1)) == AuthorStatus::Member;
-            let bot: Vec<usize> = (0..4)
+            let online_members: Vec<usize> = (0..4)
                 .filter(|bot| is_online(&(*bot as u8)) && is_member(bot))
                 .collect();
-            if 2 * bot.len() > self.members.current().count() {
-                bot.iter()
-                    .for_each(|bot| self.stores[*bot].collect_garbage(clock(self.now, *bot)));
+            if 2 * online_members.len() > self.members.current().count() {
+                for bot in online_members {
+                    self.stores[bot].collect_garbage(clock(self.now, bot));
+                }
             }
         }
     }
@@ -172,11 +175,11 @@ impl StoreGroup {
             .filter(|signed| signed.namespace() != "floor")
         {
             let author = (signed.namespace() == "notes").then(|| signed.author());
-            let key = newest
+            let winner = newest
                 .entry((author, signed.key().into()))
                 .or_insert(signed);
-            if (key.since(), key.author()) < (signed.since(), signed.author()) {
-                *key = signed;
+            if (winner.since(), winner.author()) < (signed.since(), signed.author()) {
+                *winner = signed;
             }
         }
         let read = |signed: &SignedEntry| match signed.value()? {

@@ -104,9 +104,9 @@ fn deferred_entries_are_capped_per_author() {
     for action in drain(&mut store) {
         if let StoreAction::Persist { key, value } = action {
             if value.is_empty() {
-                drop(items.remove(&key))
+                items.remove(&key);
             } else {
-                drop(items.insert(key, value))
+                items.insert(key, value);
             }
         }
     }
@@ -267,7 +267,7 @@ fn clock_rollback_does_not_resurrect_deleted_value() {
 
 #[test]
 fn lww_tombstone_survives_clock_rollback() {
-    let mut owner = store(1);
+    let mut store = store(1);
     for author in [3, 4] {
         // Most authors have only old entries, so E-7.4 does not detect the slow clock.
         let old = signed_at(
@@ -277,23 +277,23 @@ fn lww_tombstone_survives_clock_rollback() {
             "key",
             &some_inline("old"),
         );
-        assert_eq!(owner.merge(T0, &old), MergeOutcome::New);
+        assert_eq!(store.merge(T0, &old), MergeOutcome::New);
     }
     assert_eq!(
-        owner.merge(
+        store.merge(
             T0,
             &signed_at(2, T0, "topics", "key", &some_inline("theirs"))
         ),
         MergeOutcome::New
     );
-    owner
+    store
         .delete(after(2 * MINUTE), "topics", "key")
         .expect("it is there");
-    owner.handle_timeout(UnixMillis(T0.0 - 30 * MINUTE));
+    store.handle_timeout(UnixMillis(T0.0 - 30 * MINUTE));
     let right = after(DAY);
-    owner.handle_timeout(right);
-    assert_eq!(text(owner.get(right, "topics", None, "key")), None);
-    assert_consistent(&owner);
+    store.handle_timeout(right);
+    assert_eq!(text(store.get(right, "topics", None, "key")), None);
+    assert_consistent(&store);
 }
 
 /// A key is written twice with a fast clock. The peer defers both entries, and the first becomes

@@ -15,14 +15,14 @@ proptest! {
     }
 
     #[test]
-    fn decoded_entry_is_canonical(mut bytes in any_entry().prop_map(|header| header.bytes().to_vec()), index: prop::sample::Index, byte: u8) {
+    fn decoded_entry_is_canonical(mut bytes in any_entry().prop_map(|entry| entry.bytes().to_vec()), index: prop::sample::Index, byte: u8) {
         let index = index.index(bytes.len());
         bytes[index] = byte;
-        if let Ok(header) = SignedEntry::decode(bytes.clone().into()) {
-            let signed = header.signed_bytes(&community());
+        if let Ok(entry) = SignedEntry::decode(bytes.clone().into()) {
+            let signed = entry.signed_bytes(&community());
             prop_assert_eq!(&signed[49..], &bytes[..bytes.len() - 64]);
-            let (author, version, since, expiry) = (header.author(), header.version(), header.since(), header.expiry());
-            let (namespace, key, value) = (header.namespace(), header.key(), header.value());
+            let (author, version, since, expiry) = (entry.author(), entry.version(), entry.since(), entry.expiry());
+            let (namespace, key, value) = (entry.namespace(), entry.key(), entry.value());
             let unsigned = UnsignedEntry { author, version, since, expiry, namespace, key, value: value.as_ref() };
             let again = unsigned.sign(&community(), &*InsecureCrypto.signer(&[1; 32]));
             prop_assert_eq!(&again.bytes()[..bytes.len() - 64], &bytes[..bytes.len() - 64]);

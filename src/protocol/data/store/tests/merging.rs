@@ -57,7 +57,9 @@ proptest! {
     #[test]
     fn merge_is_order_independent_union((signed_entries, all, some) in deliveries()) {
         let mut stores = [store(1), store(2)];
-        stores.iter_mut().for_each(|store| store.set_members(members()));
+        for store in &mut stores {
+            store.set_members(members());
+        }
         let [one, other] = &mut stores;
         merge_in_order(one, &signed_entries, &all);
         merge_in_order(other, &signed_entries, &some);

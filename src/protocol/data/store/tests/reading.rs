@@ -352,9 +352,9 @@ fn root_at_recent_cutoff_matches_past_root() {
     // Arrival order across keys does not matter. The versions of each key arrive in order.
     for order in [[0, 1, 2, 3, 4], [4, 0, 2, 3, 1], [0, 4, 2, 1, 3]] {
         let mut later = store(1);
-        order
-            .iter()
-            .for_each(|at| merge(&mut later, &signed_entries[*at..=*at]));
+        for index in order {
+            merge(&mut later, &signed_entries[index..=index]);
+        }
         for count in 0..=signed_entries.len() {
             let mut store = store(1);
             merge(&mut store, &signed_entries[..count]);
@@ -386,9 +386,9 @@ fn sync_store_encodes_current_entry_for_key() {
     let [old, new] = [(0, "x"), (9, "y")]
         .map(|(ms, value)| signed_at(2, after(ms), "notes", "key", &some_inline(value)));
     merge(&mut store, &[old.clone(), new.clone()]);
-    let [gone, there] = [&old, &new].map(|signed| store.tree_entry(signed));
+    let [replaced, current] = [&old, &new].map(|signed| store.tree_entry(signed));
     // A request for the replaced entry yields its replacement.
-    for entry in [gone, there] {
+    for entry in [replaced, current] {
         assert_eq!(
             SyncStore::encode_entry(&store, &entry).as_ref(),
             Some(new.bytes())
@@ -398,7 +398,7 @@ fn sync_store_encodes_current_entry_for_key() {
     assert_eq!(
         store.decode_entry(&two),
         Some(ReceivedEntry {
-            entry: there,
+            entry: current,
             payload: new.bytes().clone()
         })
     );

@@ -26,9 +26,9 @@ fn apply_actions(
                             .all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || *c == b'/')
                 );
                 if value.is_empty() {
-                    drop(disk.remove(&key))
+                    disk.remove(&key);
                 } else {
-                    drop(disk.insert(key, value))
+                    disk.insert(key, value);
                 }
             }
             StoreAction::Announce(signed) => announcements.push(signed),
@@ -106,7 +106,7 @@ fn snapshot(store: &mut EntryStore) -> impl PartialEq + core::fmt::Debug + use<>
     let deferred: Vec<_> = store
         .deferred
         .iter()
-        .map(|(ticket, deferred)| (*ticket, deferred.signed.clone(), deferred.is_superseded))
+        .map(|(id, deferred)| (*id, deferred.signed.clone(), deferred.is_superseded))
         .collect();
     let provenance = ["notes", "topics", "bans"].map(|name| {
         (
@@ -138,15 +138,15 @@ fn restore_accepts_items_in_any_order() {
 fn restore_reports_corrupted_items_and_keeps_the_rest() {
     let (store, disk) = populated_store();
     for (key, value) in &disk {
-        for at in 0..value.len() {
+        for offset in 0..value.len() {
             let (mut disk, mut bytes) = (disk.clone(), value.to_vec());
-            bytes[at] ^= 0x40;
+            bytes[offset] ^= 0x40;
             disk.insert(key.clone(), bytes.into());
             let (reloaded, corrupted) = restored(1, disk);
             assert_eq!(
                 corrupted,
                 [String::from_utf8(key.to_vec()).expect("text")],
-                "byte {at}"
+                "byte {offset}"
             );
             assert!(reloaded.len() + 1 >= store.len());
         }
@@ -211,9 +211,9 @@ proptest! {
     fn announced_entries_survive_crash_after_any_write(signed_entries in vec(any_entry(), 1..20), own in vec((0..20_usize, 0..4_u8), 0..6)) {
         let (mut store, mut disk) = (store(1), StoreDisk::new());
         let mut announcements: Vec<SignedEntry> = Vec::new();
-        for (at, signed) in signed_entries.iter().enumerate() {
+        for (step, signed) in signed_entries.iter().enumerate() {
             let _ = store.merge(T0, signed);
-            for (_, key) in own.iter().filter(|(when, _)| *when == at) {
+            for (_, key) in own.iter().filter(|(when, _)| *when == step) {
                 let _ = store.write(T0, "notes", &alloc::format!("own {key}"), inline("x"), None);
             }
             for action in drain(&mut store) {

@@ -209,7 +209,7 @@ fn invalid_entries() -> Vec<Json> {
     let vectors = cases.map(|(name, bytes)| {
         let reason = match SignedEntry::decode(bytes.clone().into()) {
             Err(_) => "layout",
-            Ok(header) if !header.verify(&community(), &RustCrypto) => "signature",
+            Ok(entry) if !entry.verify(&community(), &RustCrypto) => "signature",
             Ok(_) => panic!("{name} is fine"),
         };
         json!({ "name": name, "header": hex(&bytes), "reason": reason })

@@ -204,10 +204,10 @@ fn any_response() -> impl Strategy<Value = SyncResponse> {
         prop::collection::vec(any::<([u8; 32], u64, [u8; 32])>(), 0..20).prop_map(|entries| {
             let entries = entries
                 .into_iter()
-                .map(|(key, version, payload)| TreeEntry {
+                .map(|(key, version, hash)| TreeEntry {
                     key: TreeKey(key),
                     version: EntryVersion(version),
-                    hash: EntryHash(payload),
+                    hash: EntryHash(hash),
                 });
             encode_entries(
                 &TestStore::new([]),

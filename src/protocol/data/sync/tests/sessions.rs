@@ -248,8 +248,14 @@ proptest! {
                 match events.next() {
                     // The link fails.
                     Some((0, _)) => break 'over,
-                    Some((1, entry)) => drop((responder.tree.insert(entry), written.push(entry))),
-                    Some((2, entry)) => drop((initiator.tree.insert(entry), written.push(entry))),
+                    Some((1, entry)) => {
+                        responder.tree.insert(entry);
+                        written.push(entry);
+                    }
+                    Some((2, entry)) => {
+                        initiator.tree.insert(entry);
+                        written.push(entry);
+                    }
                     _ => {}
                 }
                 let uploaded = respond(&mut responder, &request, &mut inbound).expect("honest");

@@ -144,7 +144,7 @@ fn upload_vector() -> Value {
 
 fn invalid_requests() -> Vec<Value> {
     let count = [0, 0, 0, 7];
-    let request = |prefixes: &[&[u8]]| prefixes.concat();
+    let request = |fields: &[&[u8]]| fields.concat();
     [
         ("nothing", vec![]),
         ("kind 0", request(&[&[0, 0], &count])),

@@ -50,8 +50,12 @@ impl Model {
 
     fn apply(&mut self, change: TreeChange) {
         match change {
-            TreeChange::Put(entry) => drop(self.0.insert(entry.key, entry)),
-            TreeChange::Remove(key) => drop(self.0.remove(&key)),
+            TreeChange::Put(entry) => {
+                self.0.insert(entry.key, entry);
+            }
+            TreeChange::Remove(key) => {
+                self.0.remove(&key);
+            }
         }
     }
 
@@ -178,7 +182,9 @@ proptest! {
                 TreeStep::Root => prop_assert_eq!(tree.root(), model.root()),
                 TreeStep::HashAfter(bits, mut changes) => {
                     let mut changed = model.clone();
-                    changes.iter().for_each(|change| changed.apply(*change));
+                    for change in &changes {
+                        changed.apply(*change);
+                    }
                     prop_assert_eq!(tree.root_after(&changes), changed.root());
 
                     let prefix = changes.first().map_or(Prefix::ALL, |first| Prefix::new(first.key(), bits));

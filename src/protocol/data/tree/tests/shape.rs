@@ -117,8 +117,9 @@ fn deepest_tree_fits_small_stack() {
             tree.root_after(&[TreeChange::Remove(base), TreeChange::Put(with_key(base))]),
             root
         );
-        all.iter()
-            .for_each(|entry| assert_eq!(tree.remove(&entry.key), Some(*entry)));
+        for entry in &all {
+            assert_eq!(tree.remove(&entry.key), Some(*entry));
+        }
         assert!(tree.is_empty());
     };
     let thread = std::thread::Builder::new()
@@ -308,16 +309,16 @@ fn subtree_hash_rejects_unsorted_duplicate_or_foreign_entries() {
 
 #[test]
 fn compact_vec_releases_memory_on_pop() {
-    let mut rows = super::super::compact_vec::CompactVec::new();
-    let pushed: Vec<u32> = (0..5_000).map(|item| rows.push(item)).collect();
+    let mut items = super::super::compact_vec::CompactVec::new();
+    let pushed: Vec<u32> = (0..5_000).map(|item| items.push(item)).collect();
     assert_eq!(pushed, (0..5_000).collect::<Vec<_>>());
-    assert!((0..5_000).all(|number| rows[number] == number));
-    rows[4_000] = 7;
-    assert_eq!((rows.len(), rows[4_000]), (5_000, 7));
-    assert!(rows.capacity() < 5_000 * 9 / 8 + 5, "{}", rows.capacity());
-    let popped: Vec<u32> = core::iter::from_fn(|| rows.pop()).collect();
-    assert_eq!((popped.len(), popped[999], rows.len()), (5_000, 7, 0));
-    assert!(rows.capacity() <= 16, "{}", rows.capacity());
+    assert!((0..5_000).all(|number| items[number] == number));
+    items[4_000] = 7;
+    assert_eq!((items.len(), items[4_000]), (5_000, 7));
+    assert!(items.capacity() < 5_000 * 9 / 8 + 5, "{}", items.capacity());
+    let popped: Vec<u32> = core::iter::from_fn(|| items.pop()).collect();
+    assert_eq!((popped.len(), popped[999], items.len()), (5_000, 7, 0));
+    assert!(items.capacity() <= 16, "{}", items.capacity());
 }
 
 #[test]

@@ -35,11 +35,11 @@ fn sketch((count, bits): (u64, u16)) -> Value {
 #[test]
 fn tree_vectors_are_current() {
     let trees = [0, 1, 16, 17, 1_000, 100_000].map(tree);
-    let (codec, sketches) = (
+    let (symbols, sketches) = (
         [0, 1, 2, 99_999].map(symbol),
         [(1_000, 0), (100_000, 3), (100_000, 11)].map(sketch),
     );
     let value =
-        json!({ "seed": hex(&SEED), "symbols": codec, "trees": trees, "sketches": sketches });
+        json!({ "seed": hex(&SEED), "symbols": symbols, "trees": trees, "sketches": sketches });
     check("data-tree.json", &value);
 }
