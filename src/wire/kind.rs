@@ -48,7 +48,8 @@ table! {
     Receipt receipt { RECEIPT = 23 }
     /// Shared data.
     Data data {
-        HERE = 41 ENTRY = 42 POLL = 43 CLAIM = 44 ASK = 45 ANSWER = 46 WANT = 47 VALUE = 48
+        STATUS = 41 ENTRY = 42 ROOT_QUERY = 43 ROOT_REPORT = 44
+        SYNC_REQUEST = 45 SYNC_RESPONSE = 46 BLOB_REQUEST = 47 BLOB_FRAGMENT = 48
     }
     /// HEADs, and the cards that they name.
     Head head { HEADS = 51 COMPARE = 52 PARTS = 53 HAVE = 54 ASK = 55 PROOF = 56 ASK_CARDS = 57 CARD = 58 }

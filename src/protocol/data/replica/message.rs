@@ -5,7 +5,10 @@ use bytes::{Bytes, BytesMut};
 use super::root_query::{RootQuery, RootReport, RootSummary};
 use crate::protocol::data::sync::MAX_SYNC_MESSAGE_LEN;
 use crate::protocol::data::{TreeKey, ValueHash};
-use crate::wire::number::data::{ANSWER, ASK, CLAIM, ENTRY, HERE, POLL, VALUE, WANT};
+use crate::wire::number::data::{
+    BLOB_FRAGMENT, BLOB_REQUEST, ENTRY, ROOT_QUERY, ROOT_REPORT, STATUS, SYNC_REQUEST,
+    SYNC_RESPONSE,
+};
 use crate::wire::{CborError, CborReader, CborWriter, DecodeError, FixedReader};
 
 /// Maximum length of an encoded message (16 KiB). It keeps a blob on a slow link from delaying
@@ -68,20 +71,20 @@ impl DataMessage {
         let mut r = CborReader::new(bytes);
         let (items, kind) = (r.array()?, r.uint()?);
         let message = match (kind, items) {
-            (HERE, 2) => Self::Status(decode_fixed(r.bytes()?, RootSummary::decode)?),
+            (STATUS, 2) => Self::Status(decode_fixed(r.bytes()?, RootSummary::decode)?),
             (ENTRY, 3) => Self::Entry {
                 signed: bytes.slice_ref(r.bytes()?),
                 value: bytes.slice_ref(r.bytes()?),
             },
-            (POLL, 2) => Self::RootQuery(decode_fixed(r.bytes()?, RootQuery::decode)?),
-            (CLAIM, 2) => Self::RootReport(decode_fixed(r.bytes()?, RootReport::decode)?),
-            (ASK, 2) => Self::SyncRequest(bytes.slice_ref(read_sync_message(&mut r)?)),
-            (ANSWER, 2) => Self::SyncResponse(bytes.slice_ref(read_sync_message(&mut r)?)),
-            (WANT, 3) => Self::BlobRequest {
+            (ROOT_QUERY, 2) => Self::RootQuery(decode_fixed(r.bytes()?, RootQuery::decode)?),
+            (ROOT_REPORT, 2) => Self::RootReport(decode_fixed(r.bytes()?, RootReport::decode)?),
+            (SYNC_REQUEST, 2) => Self::SyncRequest(bytes.slice_ref(read_sync_message(&mut r)?)),
+            (SYNC_RESPONSE, 2) => Self::SyncResponse(bytes.slice_ref(read_sync_message(&mut r)?)),
+            (BLOB_REQUEST, 3) => Self::BlobRequest {
                 entry: TreeKey(*r.byte_array()?),
                 value: ValueHash(*r.byte_array()?),
             },
-            (VALUE, 4) => {
+            (BLOB_FRAGMENT, 4) => {
                 let value = ValueHash(*r.byte_array()?);
                 let offset = u32::try_from(r.uint()?).map_err(|_| CborError::OutOfRange)?;
                 Self::BlobFragment {
@@ -100,22 +103,24 @@ impl DataMessage {
     pub fn encode(&self, out: &mut BytesMut) {
         let mut w = CborWriter(out);
         match self {
-            Self::Status(summary) => w.array(2).uint(HERE).bytes(&summary.to_bytes()),
+            Self::Status(summary) => w.array(2).uint(STATUS).bytes(&summary.to_bytes()),
             Self::Entry { signed, value } => w.array(3).uint(ENTRY).bytes(signed).bytes(value),
-            Self::RootQuery(query) => w.array(2).uint(POLL).bytes(&query.to_bytes()),
-            Self::RootReport(report) => w.array(2).uint(CLAIM).bytes(&report.to_bytes()),
-            Self::SyncRequest(request) => w.array(2).uint(ASK).bytes(request),
-            Self::SyncResponse(response) => w.array(2).uint(ANSWER).bytes(response),
-            Self::BlobRequest { entry, value } => {
-                w.array(3).uint(WANT).bytes(&entry.0).bytes(&value.0)
-            }
+            Self::RootQuery(query) => w.array(2).uint(ROOT_QUERY).bytes(&query.to_bytes()),
+            Self::RootReport(report) => w.array(2).uint(ROOT_REPORT).bytes(&report.to_bytes()),
+            Self::SyncRequest(request) => w.array(2).uint(SYNC_REQUEST).bytes(request),
+            Self::SyncResponse(response) => w.array(2).uint(SYNC_RESPONSE).bytes(response),
+            Self::BlobRequest { entry, value } => w
+                .array(3)
+                .uint(BLOB_REQUEST)
+                .bytes(&entry.0)
+                .bytes(&value.0),
             Self::BlobFragment {
                 value,
                 offset,
                 bytes,
             } => w
                 .array(4)
-                .uint(VALUE)
+                .uint(BLOB_FRAGMENT)
                 .bytes(&value.0)
                 .uint((*offset).into())
                 .bytes(bytes),

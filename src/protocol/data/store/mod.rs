@@ -119,7 +119,7 @@ impl EntryStore {
         let mut purged: BTreeMap<BotId, u32> = BTreeMap::new();
         let mut tree_keys = Vec::new();
         for stored in self.index.iter() {
-            if !self.is_authorized(&stored.author(), stored.version()) {
+            if !self.is_authorised(&stored.author(), stored.version()) {
                 *purged.entry(stored.author()).or_default() += 1;
                 tree_keys.push(self.index.hasher.tree_key_of(stored));
             }
@@ -282,12 +282,12 @@ impl EntryStore {
         };
         let is_floor = || gc::validate_floor(signed).is_some() && names_declared_namespace();
         let is_valid = signed.version() < VERSION_LIMIT
-            && self.is_authorized(&signed.author(), signed.version())
+            && self.is_authorised(&signed.author(), signed.version())
             && (signed.namespace() != FLOOR_NAMESPACE || is_floor());
         is_valid.then_some(ns)
     }
 
-    fn is_authorized(&self, author: &BotId, version: EntryVersion) -> bool {
+    fn is_authorised(&self, author: &BotId, version: EntryVersion) -> bool {
         match self.members.status(author) {
             AuthorStatus::Member => true,
             AuthorStatus::Former { until } => {

@@ -10,7 +10,7 @@ use super::*;
 pub(super) fn expected_tree(seen: &[SignedEntry], members: &Members) -> Vec<TreeEntry> {
     let hasher = TreeKeyHasher::new(&community());
     let mut newest: BTreeMap<TreeKey, &SignedEntry> = BTreeMap::new();
-    for signed in seen.iter().filter(|signed| is_authorized(signed, members)) {
+    for signed in seen.iter().filter(|signed| is_authorised(signed, members)) {
         let winner = newest.entry(hasher.tree_key_of(signed)).or_insert(signed);
         if (winner.version(), winner.hash(&community()))
             < (signed.version(), signed.hash(&community()))
@@ -46,7 +46,7 @@ pub(super) fn expected_tree(seen: &[SignedEntry], members: &Members) -> Vec<Tree
     newest.into_iter().map(entry).collect()
 }
 
-fn is_authorized(signed: &SignedEntry, members: &Members) -> bool {
+fn is_authorised(signed: &SignedEntry, members: &Members) -> bool {
     match members.status(&signed.author()) {
         AuthorStatus::Member => true,
         AuthorStatus::Former { until } => {
