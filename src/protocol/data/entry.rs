@@ -136,6 +136,7 @@ impl UnsignedEntry<'_> {
     }
 }
 
+/// Domain separation string for the signature and the hash of an entry.
 const ENTRY_DOMAIN: &[u8] = b"interbot entry 1\0";
 
 /// One write or deletion of a key, signed by its author.
@@ -328,6 +329,7 @@ impl SignedEntry {
         self.value().map_or(0, |value| value.length() as u64)
     }
 
+    /// Returns `true` if the entry is a deletion.
     pub(super) fn is_tombstone(&self) -> bool {
         self.0[0] == FLAG_TOMBSTONE
     }
@@ -343,10 +345,12 @@ impl SignedEntry {
         (self.since(), self.author())
     }
 
+    /// Returns the encoded entry without its signature.
     fn unsigned(&self) -> &[u8] {
         &self.0[..self.0.len() - SIGNATURE_LEN]
     }
 
+    /// Returns the `N` bytes at `offset`, which the entry format guarantees to exist.
     fn array<const N: usize>(&self, offset: usize) -> [u8; N] {
         *self.0[offset..]
             .first_chunk()

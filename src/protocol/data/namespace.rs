@@ -173,6 +173,7 @@ impl Namespaces {
         let Err(index) = self.search(name) else {
             return Err(NamespaceError::AlreadyDeclared);
         };
+        // The list also contains the reserved namespace.
         if self.0.len() > MAX_NAMESPACES {
             return Err(NamespaceError::TooMany);
         }
@@ -210,6 +211,7 @@ impl Namespaces {
         }
     }
 
+    /// Returns the id of the namespace `name`, or `None` if it is not declared.
     pub(super) fn find(&self, name: &str) -> Option<NamespaceId> {
         Some(NamespaceId(
             u8::try_from(self.search(name).ok()?).expect("there are few"),

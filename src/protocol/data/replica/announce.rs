@@ -49,6 +49,7 @@ const DIVERGENCE_REPORT_DELAY: Duration = Duration::from_secs(300);
 const MAX_CUTOFF_AHEAD_MS: u64 = crate::protocol::data::MAX_AHEAD_MS / 2;
 
 impl MergeReport {
+    /// Adds one merged entry to the counter for its outcome.
     pub(super) fn count(&mut self, outcome: &MergeOutcome) {
         match outcome {
             MergeOutcome::New => self.added += 1,
@@ -106,6 +107,7 @@ impl Replica {
             && summary.root == self.root_at(summary.cutoff)
     }
 
+    /// Returns the local root at `cutoff`, or `None` if the undo log does not reach back that far.
     pub(super) fn root_at(&mut self, cutoff: EntryVersion) -> Option<Root> {
         if cutoff >= self.store.newest() {
             Some(self.store.root())
@@ -120,6 +122,7 @@ impl Replica {
         self.send_status_at(link, self.max_cutoff());
     }
 
+    /// Sends a STATUS with the local root at `cutoff`, and remembers which root was announced.
     fn send_status_at(&mut self, link: LinkId, cutoff: EntryVersion) {
         let summary = self.root_summary(cutoff);
         if let Some(peer) = self.peers.get_mut(&link) {

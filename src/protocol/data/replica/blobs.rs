@@ -52,6 +52,7 @@ const MAX_FAILED_ROUNDS: u32 = 3;
 const FETCH_BACKOFF: Duration = Duration::from_secs(5);
 const MAX_FETCH_BACKOFF: Duration = Duration::from_secs(120);
 
+/// The leading bytes of a blob's hash, which identify it in storage.
 type BlobId = [u8; BLOB_ID_LEN];
 
 fn blob_id(hash: &ValueHash) -> BlobId {
@@ -62,6 +63,7 @@ pub(super) fn storage_key(hash: &ValueHash) -> Bytes {
     storage::item_key(BLOB_PREFIX, &blob_id(hash))
 }
 
+/// Returns the blob id in a storage key, or `None` if the key is not that of a blob.
 fn parse_storage_key(key: &[u8]) -> Option<BlobId> {
     let digits = core::str::from_utf8(key).ok()?.strip_prefix(BLOB_PREFIX)?;
     let mut id = [0; BLOB_ID_LEN];
@@ -317,6 +319,7 @@ impl Replica {
         self.blobs.remove_missing(&hash);
     }
 
+    /// Schedules the fetch of a blob, or marks the store for a later scan if too many are missing.
     fn add_missing(&mut self, entry: TreeKey, blob: BlobRef, source: Option<LinkId>) {
         if self.blobs.missing.len() >= MAX_MISSING {
             if !self.blobs.missing_overflowed {
@@ -461,6 +464,7 @@ impl Replica {
         }
     }
 
+    /// Sends an empty fragment, which means that this bot cannot supply the blob.
     fn send_blob_absent(&mut self, link: LinkId, hash: ValueHash) {
         self.send(
             link,
@@ -550,6 +554,8 @@ impl Replica {
         self.deliver_blob(hash, value);
     }
 
+    /// Passes a blob to the application if it is waiting, and queues it for each neighbour that
+    /// requested it.
     fn deliver_blob(&mut self, hash: ValueHash, value: &Bytes) {
         if self.blobs.awaited.remove(&hash) {
             self.notify(DataEvent::Blob {
@@ -731,6 +737,7 @@ impl Replica {
         }
     }
 
+    /// Verifies a blob that the host has read from storage, and delivers it.
     pub(super) fn accept_loaded_blob(&mut self, key: &Bytes, value: Option<Bytes>) {
         if !self.blobs.loading.remove(key) {
             return;

@@ -462,6 +462,7 @@ impl Replica {
         self.watermark.advance(instant, self.store.newest());
     }
 
+    /// Charges a message to the neighbour's work limit, and passes it to its handler.
     fn dispatch_message(
         &mut self,
         link: LinkId,
@@ -517,6 +518,7 @@ impl Replica {
         value: &Bytes,
     ) -> Result<(), DataMessageError> {
         let signed = SignedEntry::decode(signed).map_err(|_| DataMessageError::Malformed)?;
+        // an attached blob must match the entry's length and hash.
         if !value.is_empty() {
             let matches_entry = blobs::blob_ref(&signed).is_some_and(|(hash, length)| {
                 value.len() == length as usize && *blake3::hash(value).as_bytes() == hash.0
@@ -549,6 +551,7 @@ impl Replica {
         }
     }
 
+    /// Returns `true` if `author` has not exhausted its rate limit for pushed entries.
     fn is_within_author_rate(&mut self, author: BotId) -> bool {
         let now = self.now.instant;
         self.author_bucket(author).consume(now, 0).is_none()

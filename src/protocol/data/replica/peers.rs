@@ -248,6 +248,8 @@ impl DataPeer {
         Some(DataMessage::SyncResponse(response))
     }
 
+    /// Returns the next pushed entry or control message, in the order in which they were queued
+    ///
     fn next_in_order(&mut self, link: LinkId, push_queue: &PushQueue, durable: u64) -> Outgoing {
         if self
             .control

@@ -27,6 +27,7 @@ pub(super) const SAMPLING_THRESHOLD: usize = 32;
 const SAMPLE_SIZE: u64 = 24;
 
 #[derive(Debug)]
+/// The reverse path of one root query.
 struct QueryRoute {
     requester: BotId,
     /// The link on which the query arrived, or `None` for this bot's own query.
@@ -36,6 +37,7 @@ struct QueryRoute {
 }
 
 #[derive(Debug)]
+/// The newest root query and the rate limit state of one member.
 struct Requester {
     newest: RootQuery,
     /// Arrival times of the last two fresh queries. Stale ones are counted separately, so that
@@ -71,6 +73,7 @@ fn is_fresh(now: Now, query: &RootQuery) -> bool {
 }
 
 impl QueryRouter {
+    /// Runs the checks on a received query, without changing any state.
     pub(super) fn check(&self, now: Now, query: &RootQuery) -> QueryCheck {
         let requester = self.requesters.get(&query.requester);
         if self.routes.contains_key(&query.id())
@@ -156,6 +159,7 @@ impl QueryRouter {
         self.requesters.retain(|requester, _| is_member(requester));
     }
 
+    /// Removes expired routes, and the oldest route if the table is full.
     fn expire_routes(&mut self, now: Instant) {
         let is_old = |(at, _): &(Instant, RootQueryId)| now.since(*at) >= ROUTE_LIFETIME;
         while self.order.front().is_some_and(is_old) || self.order.len() >= MAX_ROUTES {

@@ -387,6 +387,8 @@ impl Replica {
         Ok(())
     }
 
+    /// Stores a report for the local bot's latest query. Once all neighbours have reported,
+    /// shortens the wait for the others.
     fn count_report(&mut self, report: &RootReport) {
         if self
             .round
@@ -409,6 +411,7 @@ impl Replica {
 
     // ---- Evaluation ----
 
+    /// Counts the members that match and mismatch the local root.
     fn tally(&mut self) -> RoundTally {
         let mut tally = RoundTally::default();
         let Some((_, cutoff)) = self.round.query else {
@@ -500,6 +503,7 @@ impl Replica {
             };
             return;
         }
+        // if a session delivered entries, query again before trying further neighbours.
         let has_changed = self.round.data_changed && self.round.queries_sent < 2;
         if !has_changed && self.sync_with_best_neighbour() {
             return;
@@ -546,6 +550,7 @@ impl Replica {
             .map(|(link, _)| link)
     }
 
+    /// Ends the round successfully, schedules the next one, and collects garbage if that is safe.
     fn become_synchronised(&mut self, tally: RoundTally) {
         self.round.confirmations = Some(tally.matching);
         self.round.mismatches = tally.inconclusive + tally.mismatching;

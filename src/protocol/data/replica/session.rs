@@ -50,6 +50,7 @@ pub(super) struct SyncSession {
 }
 
 impl SyncSession {
+    /// Returns the session's time limit: `base` plus [`TIME_PER_ENTRY`] for each accepted entry.
     fn deadline(&self, base: Duration) -> Instant {
         self.started_at
             + base
@@ -188,6 +189,8 @@ impl Replica {
         self.apply_progress(link, progress)
     }
 
+    /// Merges the entries from one response, reports progress, and ends the session if it has an
+    /// outcome.
     fn apply_progress(
         &mut self,
         link: LinkId,
@@ -218,6 +221,7 @@ impl Replica {
             self.mark_unsynchronised();
         }
         match progress.outcome {
+            // a session counts as a match only if every entry was accepted.
             Some(SyncOutcome::Converged) if has_rejected => {
                 self.finish_session(SyncOutcome::Diverged)
             }
@@ -262,6 +266,8 @@ impl Replica {
         Ok(merged)
     }
 
+    /// Ends the current session, and stores its outcome for the round and for the neighbour's
+    /// backoff.
     fn finish_session(&mut self, outcome: SyncOutcome) {
         let Some(SyncSession {
             peer: peer_id,

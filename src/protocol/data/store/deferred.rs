@@ -23,6 +23,7 @@ pub(super) struct DeferredEntry {
 #[derive(Clone, Debug, Default)]
 pub(super) struct DeferredEntries(BTreeMap<DeferredId, DeferredEntry>);
 
+/// Identifies a deferred entry by its author, version and hash.
 pub(super) type DeferredId = (BotId, EntryVersion, EntryHash);
 
 pub(super) fn deferred_id(signed: &SignedEntry, hash: EntryHash) -> DeferredId {

@@ -100,6 +100,8 @@ impl EntryStore {
         }
     }
 
+    /// Raises the local bot's GC floor in one namespace, or renews old entries so that a later call
+    /// can.
     fn collect_namespace(&mut self, now: UnixMillis, ns: NamespaceId) {
         let own = self.index.by_author(ns, &self.local_id);
         let (needed, garbage): (Vec<&SignedEntry>, Vec<&SignedEntry>) =
@@ -120,6 +122,7 @@ impl EntryStore {
                 self.sign_and_insert(now, floors, &key, Some(&value), None, None);
             }
         } else if garbage.len() > RENEWAL_THRESHOLD.max(needed.len() / 2) {
+            // E-8: old entries that are still needed block the floor, so renew the oldest quarter.
             let max_writes = self.index.namespaces.config(ns).quota.writes_per_hour as usize;
             let oldest = needed.iter().take((needed.len() / 4 + 1).min(max_writes));
             for old in oldest.map(|stored| stored.deep_clone()).collect::<Vec<_>>() {

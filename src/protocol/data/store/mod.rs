@@ -153,6 +153,7 @@ impl EntryStore {
         if old == Some(entry) {
             return MergeOutcome::Duplicate;
         }
+        // T-1 and E-9.1.
         let is_older = old.is_some_and(|old| (old.version, old.hash) > (entry.version, entry.hash));
         if is_older || self.is_below_floor(ns, &signed.author(), entry.version) {
             return MergeOutcome::Superseded;
@@ -165,9 +166,11 @@ impl EntryStore {
             return MergeOutcome::Superseded;
         }
         if is_future(now, entry.version) {
+            // E-6.
             return self.defer(signed, &entry);
         }
         if old.is_none() && !self.fits_quota(ns, &entry.key, &signed.author()) {
+            // E-4.2.
             return MergeOutcome::Rejected;
         }
         if !self.verify(signed) {
@@ -287,6 +290,7 @@ impl EntryStore {
         is_valid.then_some(ns)
     }
 
+    /// Returns `true` if an entry of `author` with this version is authorised (E-3.1).
     fn is_authorised(&self, author: &BotId, version: EntryVersion) -> bool {
         match self.members.status(author) {
             AuthorStatus::Member => true,
@@ -375,8 +379,10 @@ impl EntryStore {
 
     // ---- Deferred entries and expiry ----
 
+    /// Verifies a future entry and keeps it until it is due, if its author's limit allows (E-6).
     fn defer(&mut self, signed: &SignedEntry, entry: &TreeEntry) -> MergeOutcome {
         if signed.namespace() == FLOOR_NAMESPACE {
+            // E-9.2: a future floor is dropped instead of deferred.
             return MergeOutcome::Rejected;
         }
         let id = deferred_id(signed, entry.hash);
@@ -412,6 +418,7 @@ impl EntryStore {
         }
     }
 
+    /// Emits [`StoreEvent::Expired`] for the entries that have expired since the last call.
     fn expire(&mut self, now: UnixMillis) {
         // Entries that expired before startup were never effective in this run, so they emit no
         // event.

@@ -45,6 +45,7 @@ impl EntryStore {
         let is_per_author = ns.is_some_and(|ns| {
             self.index.namespaces.config(ns).merge_policy == MergePolicy::PerAuthor
         });
+        // Group the entries by key. In a per-author namespace, each entry is its own group.
         let by_key = core::iter::from_fn(move || {
             let first = all.next()?;
             let mut entries = Vec::from([first]);
@@ -61,6 +62,7 @@ impl EntryStore {
             };
             Some((author, first.key(), resolved?))
         });
+        // Append the overrides of keys that have no entries.
         let overrides = ns
             .into_iter()
             .flat_map(|ns| self.overrides.range((ns, String::new(), None)..));
@@ -187,6 +189,8 @@ impl EntryStore {
         self.deferred.iter().map(|(_, deferred)| &deferred.signed)
     }
 
+    /// Returns the local override of `key` if there is one, and otherwise the result of the merge
+    /// policy.
     pub(super) fn resolve(
         &self,
         now: UnixMillis,
@@ -212,6 +216,8 @@ impl EntryStore {
         self.index.find(&tree_key).into_iter().collect()
     }
 
+    /// Resolves the `entries` for one key by the namespace's merge policy, ignoring local
+    /// overrides.
     fn apply_merge_policy(
         &self,
         now: UnixMillis,

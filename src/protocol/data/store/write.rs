@@ -275,6 +275,7 @@ impl EntryStore {
         ))
     }
 
+    /// Runs the checks that writes and deletions share, and returns the id of the namespace.
     fn check_writable(
         &self,
         now: UnixMillis,
@@ -311,6 +312,8 @@ impl EntryStore {
             && self.index.by_key(ns, key).any(is_future_write)
     }
 
+    /// Counts a local write in the namespace's one-hour window. Fails if the window already has
+    /// `max` writes.
     fn count_write(
         &mut self,
         now: UnixMillis,
@@ -330,6 +333,7 @@ impl EntryStore {
     }
 }
 
+/// Checks that an inline value has at most 32 bytes, and that a blob has 33 to 65,024.
 pub(super) fn check_value(value: &Value) -> Result<(), WriteError> {
     let is_valid = match value {
         Value::Inline(bytes) => bytes.len() <= MAX_INLINE_LEN,

@@ -214,6 +214,7 @@ pub(super) fn upload(store: &impl SyncStore, entries: &[TreeEntry], out: &mut Ve
     }
 }
 
+/// Decodes a subtree prefix, rejecting set bits after its end.
 fn decode_prefix(r: &mut FixedReader<'_>) -> Result<Prefix, DecodeError> {
     let bits = u16::from(r.u8()?);
     let mut first = TreeKey([0; 32]);
@@ -227,6 +228,7 @@ fn decode_prefix(r: &mut FixedReader<'_>) -> Result<Prefix, DecodeError> {
     }
 }
 
+/// Decodes the rest of a request as a sketch, which must be empty or have a valid length (T-8).
 fn decode_cells(r: FixedReader<'_>) -> Result<Vec<u64>, DecodeError> {
     let (cells, rest) = r.rest().as_chunks();
     if !rest.is_empty() || (!cells.is_empty() && SketchShape::with_cells(cells.len()).is_none()) {

@@ -224,6 +224,7 @@ impl SyncInitiator {
         self.unmerged
             .extend(received.iter().map(|received| received.entry));
         let hash = self.local_hash(store, &Prefix::ALL);
+        // D-13: only equal hashes of the whole trees prove convergence.
         if self.staged.is_empty() && self.remote_hash == Some(hash) {
             self.finish(SyncOutcome::Converged);
         } else if self.previous_round == Some((self.remote_hash, hash)) || self.rounds == MAX_ROUNDS
@@ -232,6 +233,7 @@ impl SyncInitiator {
             // changing.
             self.finish(SyncOutcome::Diverged);
         } else {
+            // D-12: compare the whole tree again to confirm the uploads.
             self.previous_round = Some((self.remote_hash, hash));
             self.rounds += 1;
             self.request_root(store, 0, out);
@@ -297,6 +299,7 @@ impl SyncInitiator {
 
     // ---- Requests ----
 
+    /// Sends a sketch of the whole tree that is sized for `diff_estimate`.
     fn request_root(
         &mut self,
         store: &mut impl SyncStore,
@@ -320,6 +323,7 @@ impl SyncInitiator {
         }
     }
 
+    /// Sends a list request or a sketch for one subtree, or splits the task if neither would fit.
     fn request_subtree(
         &mut self,
         store: &mut impl SyncStore,
@@ -392,6 +396,8 @@ impl SyncInitiator {
             .extend(children.collect::<Vec<_>>().into_iter().rev());
     }
 
+    /// Sends a Compare request with a sketch of the given shape, or a list request if `shape` is
+    /// `None`.
     fn send_request(
         &mut self,
         store: &mut impl SyncStore,

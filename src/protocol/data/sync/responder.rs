@@ -100,6 +100,7 @@ fn difference(
             }
         }
     }
+    // D-6: 64 bytes cover the tag, the kind, the subtree hash and the fingerprint count.
     let max_len = MAX_SYNC_MESSAGE_LEN - 64 - absent.len() * 4;
     Some(SyncResponse::Difference {
         hash,

@@ -30,6 +30,7 @@ struct SubtreeDelta {
 }
 
 impl SyncInitiator {
+    /// Applies the response to an outstanding request, and returns the entries that it verified.
     pub(super) fn process_response(
         &mut self,
         store: &mut impl SyncStore,
@@ -58,6 +59,7 @@ impl SyncInitiator {
                     [hash.count(), local_hash.count()],
                 );
             }
+            // D-9: an estimator is valid only for the whole tree.
             SyncResponse::Estimate { .. } => return Err(DecodeError),
             SyncResponse::Difference {
                 hash,
@@ -168,6 +170,7 @@ impl SyncInitiator {
             .staged
             .range(*prefix.first()..)
             .take_while(|(key, _)| prefix.contains(key));
+        // The responder's entry, or `None`, for each key at which it claims to differ.
         let mut remote: BTreeMap<TreeKey, Option<ReceivedEntry>> = staged
             .map(|(key, received)| (*key, received.clone()))
             .collect();
@@ -286,6 +289,8 @@ fn estimate_differences(local: &DiffEstimator, remote: &DiffEstimator) -> u32 {
 }
 
 impl SubtreeDelta {
+    /// Checks that the entries are strictly ascending, that all keys lie in the subtree, and that a
+    /// list names no absent fingerprints (D-9).
     fn validate(&self) -> Result<(), DecodeError> {
         let is_sorted = self.entries.is_sorted_by(|a, b| a.entry.key < b.entry.key);
         let in_subtree = self

@@ -31,6 +31,7 @@ const LARGE_TREE_LEN: usize = 4_096;
 /// The single-cell sketches of all subtrees of depth [`ESTIMATOR_BITS`]. A cell almost certainly
 /// differs between two trees if its subtree does.
 pub(crate) type EstimatorCells = [u64; 1 << ESTIMATOR_BITS];
+/// Depth of the subtrees that the set-difference estimator distinguishes.
 const ESTIMATOR_BITS: u32 = 9;
 
 /// The dimensions of a sketch: either a single cell, or two rows in each of which an entry maps to
@@ -299,6 +300,7 @@ impl SketchCodec {
     }
 }
 
+/// The increment of SplitMix64, which is the constant `c` in the specification.
 const GOLDEN_GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// Returns `weight × (2^48 + fingerprint)`, from which [`decode_pure_cell`] recovers both factors.
@@ -350,6 +352,7 @@ impl SketchCache {
         len: usize,
     ) -> bool {
         self.add(old, new);
+        // The hysteresis avoids repeated rebuilds of a tree whose size is near the threshold.
         if self.is_large() {
             len < LARGE_TREE_LEN / 2
         } else {

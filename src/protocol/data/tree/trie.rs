@@ -46,6 +46,7 @@ struct TrieNode {
 
 /// Flag for a node whose hash must be recomputed.
 const STALE: u32 = 1 << 31;
+/// Flag for a node that is a branch instead of a bucket.
 const BRANCH: u32 = 1 << 30;
 
 impl TrieNode {
@@ -278,6 +279,7 @@ impl Trie {
             .filter(move |entry| prefix.contains(&entry.key))
     }
 
+    /// Iterates over the indices of the entries below a node, in key order.
     fn walk(&self, id: NodeId) -> impl Iterator<Item = u32> + use<'_> {
         let mut stack = vec![id];
         let buckets = core::iter::from_fn(move || {
@@ -291,6 +293,7 @@ impl Trie {
         buckets.flatten().copied()
     }
 
+    /// Descends to the bucket for `key`, and locates the key in it.
     fn find(&self, key: &TreeKey) -> KeyPosition {
         let (mut id, mut depth) = (NodeId::ROOT, 0);
         while let Some(branch) = self.node(id).branch() {
