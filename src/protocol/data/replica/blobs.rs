@@ -14,6 +14,7 @@ use bytes::{Bytes, BytesMut};
 use super::message::{DataMessage, MAX_PAYLOAD_LEN};
 use super::{DataAction, DataEvent, DataMessageError, Replica};
 use crate::ids::LinkId;
+use crate::macros::{debug, trace};
 use crate::protocol::data::sync::SyncStore;
 use crate::protocol::data::{SignedEntry, TreeKey, Value, ValueHash};
 use crate::storage;
@@ -492,6 +493,12 @@ impl Replica {
             .iter()
             .position(|(requested, _)| *requested == hash)
         else {
+            //
+            trace!(
+                ?link,
+                ?hash,
+                "dropping fragment of a blob that was not requested"
+            );
             return Ok(());
         };
         let requested = transfers.requested[index];
@@ -504,6 +511,11 @@ impl Replica {
         if offset == 0 {
             // a sender that could restart a blob could evade the timeout forever.
             if transfers.incoming.is_some() {
+                debug!(
+                    ?link,
+                    ?hash,
+                    "rejecting blob fragment: the previous blob is incomplete"
+                );
                 return Err(DataMessageError::Malformed);
             }
             transfers.incoming = Some((hash, BytesMut::new()));
@@ -514,11 +526,23 @@ impl Replica {
             .filter(|(other, bytes)| *other == hash && bytes.len() == offset as usize);
         // Ignore the remainder of a transfer that has timed out.
         let Some((_, bytes)) = partial else {
+            trace!(
+                ?link,
+                ?hash,
+                offset,
+                "dropping blob fragment that continues no transfer"
+            );
             return Ok(());
         };
         // fragments must have the maximum length, so a sender cannot trickle a blob byte by
         // byte.
         if fragment.len() != MAX_PAYLOAD_LEN.min(length - bytes.len()) {
+            debug!(
+                ?link,
+                ?hash,
+                len = fragment.len(),
+                "rejecting blob fragment of wrong length"
+            );
             return Err(DataMessageError::Malformed);
         }
         bytes.extend_from_slice(fragment);
@@ -529,6 +553,7 @@ impl Replica {
         let value = core::mem::take(bytes).freeze();
         transfers.complete_request(index, self.now.instant);
         if *blake3::hash(&value).as_bytes() != hash.0 {
+            debug!(?link, ?hash, "rejecting blob that does not match its hash");
             self.try_next_peer(requested);
             return Err(DataMessageError::InvalidSignature);
         }
@@ -605,6 +630,7 @@ impl Replica {
         for (link, peer) in &mut self.peers {
             let transfers = &mut peer.transfers;
             if transfers.deadline.is_some_and(|deadline| deadline <= now) {
+                debug!(?link, "blob requests timed out");
                 transfers.deadline = None;
                 transfers.incoming = None;
                 timed_out.extend(transfers.requested.drain(..));
@@ -750,6 +776,7 @@ impl Replica {
             self.deliver_blob(ValueHash(*blake3::hash(&value).as_bytes()), &value);
         } else {
             // The item is missing or corrupted, so fetch the blob again.
+            debug!(?key, "stored blob is missing or corrupted");
             self.blobs.stored.remove(&id);
             self.sweep_blobs();
         }

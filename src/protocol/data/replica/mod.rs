@@ -50,7 +50,7 @@ use super::{AuthorStatus, LocalPolicy, Members, Namespaces, SignedEntry, Value, 
 use crate::crypto::{CryptoProvider, Random, Signer};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::ids::LinkId;
-use crate::macros::redacted_debug;
+use crate::macros::{debug, redacted_debug, trace};
 use crate::protocol::{OpenLink, StateMachine};
 use crate::time::{Instant, Now, UnixMillis};
 use crate::util::token_bucket::{Rate, TokenBucket};
@@ -276,7 +276,13 @@ impl Replica {
                     return Some(message);
                 }
                 Outgoing::Idle => return None,
-                Outgoing::Lagged => self.send_status(link),
+                Outgoing::Lagged => {
+                    debug!(
+                        ?link,
+                        "neighbour fell behind the push queue; sending STATUS"
+                    );
+                    self.send_status(link);
+                }
             }
         }
     }
@@ -469,6 +475,7 @@ impl Replica {
         message: DataMessage,
     ) -> Result<(), DataMessageError> {
         let Some(peer) = self.peers.get_mut(&link) else {
+            trace!(?link, "dropping data message from an unknown link");
             return Ok(());
         };
         let cost = match &message {
@@ -484,6 +491,7 @@ impl Replica {
             DataMessage::RootQuery(_) => 10,
         };
         if cost > 0 && peer.work_bucket.consume(self.now.instant, 0).is_some() {
+            debug!(?link, "dropping data message: work limit exceeded");
             return Err(DataMessageError::Dropped);
         }
         peer.work_bucket.consume(self.now.instant, cost);
@@ -517,23 +525,29 @@ impl Replica {
         signed: Bytes,
         value: &Bytes,
     ) -> Result<(), DataMessageError> {
-        let signed = SignedEntry::decode(signed).map_err(|_| DataMessageError::Malformed)?;
+        let Ok(signed) = SignedEntry::decode(signed) else {
+            debug!(?link, "rejecting malformed entry");
+            return Err(DataMessageError::Malformed);
+        };
         // an attached blob must match the entry's length and hash.
         if !value.is_empty() {
             let matches_entry = blobs::blob_ref(&signed).is_some_and(|(hash, length)| {
                 value.len() == length as usize && *blake3::hash(value).as_bytes() == hash.0
             });
             if !matches_entry {
+                debug!(?link, "rejecting entry whose attached blob does not match");
                 return Err(DataMessageError::Malformed);
             }
         }
         let (author, now) = (signed.author(), self.now.instant);
         if self.members.status(&author) == AuthorStatus::Unknown {
+            debug!(?link, %author, "dropping entry of a non-member");
             return Err(DataMessageError::Dropped);
         }
         if !self.is_within_author_rate(author) {
             // the next sync session delivers the entry, so a flooding author changes the
             // replicas only in batches.
+            debug!(?link, %author, "dropping entry: author rate limit exceeded");
             return Err(DataMessageError::Dropped);
         }
         match self.store.merge(self.now.wall, &signed) {
@@ -545,9 +559,18 @@ impl Replica {
                     .push(signed, value, Some(link), self.last_own_write);
                 Ok(())
             }
-            MergeOutcome::Duplicate | MergeOutcome::Superseded => Ok(()),
-            MergeOutcome::InvalidSignature => Err(DataMessageError::InvalidSignature),
-            MergeOutcome::Deferred | MergeOutcome::Rejected => Err(DataMessageError::Dropped),
+            MergeOutcome::Duplicate | MergeOutcome::Superseded => {
+                trace!(?link, %author, "dropping duplicate or superseded entry");
+                Ok(())
+            }
+            MergeOutcome::InvalidSignature => {
+                debug!(?link, %author, "rejecting entry with invalid signature");
+                Err(DataMessageError::InvalidSignature)
+            }
+            outcome @ (MergeOutcome::Deferred | MergeOutcome::Rejected) => {
+                debug!(?link, %author, ?outcome, "not forwarding inadmissible entry");
+                Err(DataMessageError::Dropped)
+            }
         }
     }
 
@@ -610,6 +633,7 @@ impl Replica {
         self.drain_store();
         let state = self.state();
         if state != self.reported_state {
+            debug!(?state, "data synchronisation state changed");
             self.reported_state = state;
             self.notify(DataEvent::State(state));
         }

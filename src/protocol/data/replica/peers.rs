@@ -10,6 +10,7 @@ use super::push::{Outgoing, PushQueue};
 use super::root_query::RootSummary;
 use crate::identity::BotId;
 use crate::ids::LinkId;
+use crate::macros::debug;
 use crate::protocol::data::{Root, TreeKey};
 use crate::time::Instant;
 use crate::util::token_bucket::{Rate, TokenBucket};
@@ -128,6 +129,8 @@ impl DataPeer {
                 needs_write,
                 message,
             });
+        } else {
+            debug!(peer = %self.id, "dropping outgoing data message: queue is full");
         }
     }
 

@@ -15,6 +15,7 @@ use super::root_query::{RootQuery, RootQueryId, RootReport, RootSummary};
 use super::{DataMessageError, Replica, SyncState};
 use crate::identity::BotId;
 use crate::ids::LinkId;
+use crate::macros::{debug, trace};
 use crate::protocol::data::EntryVersion;
 use crate::protocol::data::sync::SyncOutcome;
 use crate::time::{Instant, UnixMillis};
@@ -312,18 +313,27 @@ impl Replica {
         query: &RootQuery,
     ) -> Result<(), DataMessageError> {
         if !self.is_member(&query.requester) {
+            debug!(?link, requester = %query.requester, "dropping root query of a non-member");
             return Err(DataMessageError::Dropped);
         }
         match self.query_router.check(self.now, query) {
             QueryCheck::New => {}
-            QueryCheck::Duplicate => return Ok(()),
+            QueryCheck::Duplicate => {
+                trace!(?link, requester = %query.requester, "dropping duplicate root query");
+                return Ok(());
+            }
             QueryCheck::Superseded(newer) => {
+                debug!(?link, requester = %query.requester, "dropping superseded root query");
                 self.send(link, DataMessage::RootQuery(newer));
                 return Ok(());
             }
-            QueryCheck::RateLimited => return Err(DataMessageError::Dropped),
+            QueryCheck::RateLimited => {
+                debug!(?link, requester = %query.requester, "dropping root query: rate limit exceeded");
+                return Err(DataMessageError::Dropped);
+            }
         }
         if !query.verify(&self.community, &*self.crypto) {
+            debug!(?link, "rejecting root query with invalid signature");
             return Err(DataMessageError::InvalidSignature);
         }
         self.query_router.insert(self.now, query, Some(link));
@@ -358,6 +368,7 @@ impl Replica {
             .query_router
             .report_next_hop(&report.query, &report.member)
         else {
+            trace!(?link, member = %report.member, "dropping duplicate or unroutable root report");
             return Ok(());
         };
         // only the requester's neighbours may report without being sampled. Otherwise
@@ -373,9 +384,11 @@ impl Replica {
             self.members.current().count(),
         );
         if !self.is_member(&report.member) || !(is_neighbour || in_sample) {
+            debug!(?link, member = %report.member, "dropping root report of an ineligible reporter");
             return Err(DataMessageError::Dropped);
         }
         if !report.verify(&self.community, &*self.crypto) {
+            debug!(?link, "rejecting root report with invalid signature");
             return Err(DataMessageError::InvalidSignature);
         }
         self.query_router
@@ -395,6 +408,7 @@ impl Replica {
             .query
             .is_none_or(|(id, cutoff)| id != report.query || cutoff != report.summary.cutoff)
         {
+            trace!(member = %report.member, "dropping root report that does not match the latest query");
             return;
         }
         self.round.reports.insert(report.member, report.summary);

@@ -14,6 +14,7 @@ use super::peers::DataPeer;
 use super::{DataMessageError, Replica};
 use crate::identity::BotId;
 use crate::ids::LinkId;
+use crate::macros::{debug, trace};
 use crate::protocol::data::SignedEntry;
 use crate::protocol::data::store::MergeOutcome;
 use crate::protocol::data::sync::{self, ReceivedEntry, SyncInitiator, SyncOutcome, SyncProgress};
@@ -174,6 +175,7 @@ impl Replica {
     ) -> Result<(), DataMessageError> {
         // D-8: without a session on this link, the response belongs to one that has ended.
         let Some(session) = self.session.as_mut().filter(|session| session.link == link) else {
+            trace!(?link, "dropping sync response without a session");
             return Ok(());
         };
         session.last_activity = self.now.instant;
@@ -182,6 +184,7 @@ impl Replica {
             .initiator
             .handle_response(&mut self.store, response, &mut out)
         else {
+            debug!(?link, "rejecting invalid sync response");
             self.finish_session(SyncOutcome::Aborted);
             return Err(DataMessageError::Malformed);
         };
@@ -252,9 +255,13 @@ impl Replica {
                     self.store_or_fetch_blob(&signed, &Bytes::new(), Some(link));
                     self.push_synced_entry(signed, link);
                 }
-                MergeOutcome::InvalidSignature => return Err(DataMessageError::InvalidSignature),
+                MergeOutcome::InvalidSignature => {
+                    debug!(?link, "rejecting synced entry with invalid signature");
+                    return Err(DataMessageError::InvalidSignature);
+                }
                 MergeOutcome::Duplicate | MergeOutcome::Superseded => {}
                 MergeOutcome::Deferred | MergeOutcome::Rejected => {
+                    trace!(?link, ?outcome, "synced entry is not admissible");
                     merged.has_rejected = true;
                     if let Some(peer) = self.peers.get_mut(&link) {
                         peer.first_rejected.get_or_insert(entry.key);
@@ -278,6 +285,7 @@ impl Replica {
         else {
             return;
         };
+        debug!(?link, ?outcome, accepted, "sync session ended");
         self.round.outcomes.insert(peer_id, outcome);
         if accepted > 0 {
             // Entries from a session are not in flight, so the cutoff can include them at once.
@@ -343,16 +351,28 @@ impl Replica {
         let Some(peer) = self.peers.get_mut(&link) else {
             return Ok(());
         };
-        if sync::expects_response(&request).map_err(|_| DataMessageError::Malformed)? {
+        let Ok(expects_response) = sync::expects_response(&request) else {
+            debug!(?link, "rejecting malformed sync request");
+            return Err(DataMessageError::Malformed);
+        };
+        if expects_response {
             peer.last_request_at = Some(self.now.instant);
             if !peer.enqueue_request(request) {
+                debug!(?link, "dropping sync request: queue is full");
                 return Err(DataMessageError::Dropped);
             }
             return Ok(());
         }
-        let received = sync::respond(&mut self.store, &request, &mut Vec::new())
-            .map_err(|_| DataMessageError::Malformed)?;
+        let Ok(received) = sync::respond(&mut self.store, &request, &mut Vec::new()) else {
+            debug!(?link, "rejecting upload with a malformed entry");
+            return Err(DataMessageError::Malformed);
+        };
         if !peer.charge_upload(self.now.instant, received.len()) {
+            debug!(
+                ?link,
+                entries = received.len(),
+                "dropping upload: work limit exceeded"
+            );
             return Err(DataMessageError::Dropped);
         }
         self.merge_received(link, &received)?;

@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::encoding::{RequestTag, SyncRequest, SyncResponse};
 use super::{DiffEstimator, ReceivedEntry, SyncStore, descendants, diff_estimator};
+use crate::macros::trace;
 use crate::protocol::data::TreeKey;
 use crate::protocol::data::tree::{
     MAX_CELLS, Prefix, SketchShape, SubtreeHash, TreeChange, TreeEntry,
@@ -170,6 +171,7 @@ impl SyncInitiator {
         let (tag, response) = SyncResponse::decode(response)?;
         let Some(request) = self.outstanding.get(&tag).copied() else {
             // D-8: the response belongs to a session that has ended.
+            trace!(?tag, "dropping sync response that matches no request");
             return Ok(self.progress(Vec::new()));
         };
         let mut received = self.process_response(store, request, response, out)?;
