@@ -116,7 +116,7 @@ impl UnsignedEntry<'_> {
         out.extend(self.since.0.to_be_bytes());
         out.extend(self.expiry.map_or(0, |expiry| expiry.0).to_be_bytes());
         for name in [self.namespace, self.key] {
-            out.push(u8::try_from(name.len()).expect("names are short"));
+            out.push(u8::try_from(name.len()).expect("namespace and key lengths were validated"));
             out.extend(name.as_bytes());
         }
         match self.value {
@@ -268,10 +268,10 @@ impl SignedEntry {
             FLAG_BLOB => {
                 let (length, hash) = rest
                     .split_first_chunk()
-                    .expect("the layout was checked on reading");
+                    .expect("entry format was validated when decoding");
                 let hash = *hash
                     .first_chunk()
-                    .expect("the layout was checked on reading");
+                    .expect("entry format was validated when decoding");
                 Some(Value::Blob {
                     length: u32::from_be_bytes(*length),
                     hash: ValueHash(hash),
@@ -354,12 +354,12 @@ impl SignedEntry {
     fn array<const N: usize>(&self, offset: usize) -> [u8; N] {
         *self.0[offset..]
             .first_chunk()
-            .expect("the layout was checked on reading")
+            .expect("entry format was validated when decoding")
     }
 }
 
 fn validated_str(name: &[u8]) -> &str {
-    core::str::from_utf8(name).expect("the text was checked on reading")
+    core::str::from_utf8(name).expect("UTF-8 was validated when decoding")
 }
 
 impl fmt::Debug for SignedEntry {
@@ -424,6 +424,6 @@ impl TreeKeyHasher {
 
 impl fmt::Debug for TreeKeyHasher {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Places(…)")
+        f.write_str("TreeKeyHasher(…)")
     }
 }

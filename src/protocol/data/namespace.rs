@@ -71,13 +71,13 @@ pub enum LocalPolicy {
 #[non_exhaustive]
 pub enum NamespaceError {
     /// The name is not 1 to 32 lower-case ASCII letters, digits and `-`.
-    #[error("a namespace's name has 1 to 32 lower-case letters, digits and `-`")]
+    #[error("invalid namespace name: expected 1 to 32 lower-case letters, digits or `-`")]
     InvalidName,
     /// The name is already declared, or is the reserved name `floor`.
-    #[error("this namespace is there already")]
+    #[error("namespace is already declared or reserved")]
     AlreadyDeclared,
     /// The limit of 200 namespaces has been reached.
-    #[error("a community has at most 200 namespaces")]
+    #[error("limit of 200 namespaces reached")]
     TooMany,
 }
 
@@ -214,7 +214,7 @@ impl Namespaces {
     /// Returns the id of the namespace `name`, or `None` if it is not declared.
     pub(super) fn find(&self, name: &str) -> Option<NamespaceId> {
         Some(NamespaceId(
-            u8::try_from(self.search(name).ok()?).expect("there are few"),
+            u8::try_from(self.search(name).ok()?).expect("namespace index fits in a u8"),
         ))
     }
 

@@ -57,7 +57,10 @@ const MAX_FETCH_BACKOFF: Duration = Duration::from_secs(120);
 type BlobId = [u8; BLOB_ID_LEN];
 
 fn blob_id(hash: &ValueHash) -> BlobId {
-    *hash.0.first_chunk().expect("32 is more than 24")
+    *hash
+        .0
+        .first_chunk()
+        .expect("a hash is longer than a blob id")
 }
 
 pub(super) fn storage_key(hash: &ValueHash) -> Bytes {

@@ -66,14 +66,14 @@ const MAX_SLEEP: Duration = Duration::from_secs(3_600);
 #[non_exhaustive]
 pub enum DataMessageError {
     /// A signature or blob hash is invalid. Honest bots never forward such data, so close the link.
-    #[error("a signature does not verify")]
+    #[error("data message has an invalid signature or blob hash")]
     InvalidSignature,
     /// The message violates the encoding or the protocol. Close the link.
-    #[error("the bytes are no entry")]
+    #[error("malformed data message")]
     Malformed,
     /// The message was dropped, for example because of an unknown author or a rate limit. The peer
     /// is not at fault, so keep the link.
-    #[error("it does not count here")]
+    #[error("data message dropped: inadmissible or rate limited")]
     Dropped,
 }
 

@@ -120,7 +120,11 @@ impl RootQuery {
 
     pub(super) fn id(&self) -> RootQueryId {
         let hash = sha256(&[ROOT_QUERY_DOMAIN, &self.to_bytes()]);
-        RootQueryId(*hash.first_chunk().expect("32 is more than 16"))
+        RootQueryId(
+            *hash
+                .first_chunk()
+                .expect("a hash is longer than a query id"),
+        )
     }
 
     pub(super) fn verify(&self, community: &CommunityId, crypto: &dyn CryptoProvider) -> bool {

@@ -10,7 +10,7 @@ use crate::protocol::data::{EntryVersion, MergePolicy, SignedEntry, Value};
 /// The result of merging a received entry. The enum is exhaustive, because callers must handle
 /// every case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[must_use = "a new entry is to be passed on"]
+#[must_use = "an accepted entry must be forwarded"]
 pub enum MergeOutcome {
     /// The entry was inserted under a new tree key. Forward it.
     New,
@@ -35,71 +35,61 @@ pub enum MergeOutcome {
 #[non_exhaustive]
 pub enum WriteError {
     /// The namespace is not declared. Declare it on every bot of the community.
-    #[error("the namespace is not declared: declare it in every bot")]
+    #[error("namespace is not declared")]
     UnknownNamespace,
     /// The key is empty, is longer than 128 bytes, or contains a control character.
-    #[error("a key is 1 to 128 bytes of text without control characters")]
+    #[error("invalid key: expected 1 to 128 bytes without control characters")]
     InvalidKey,
     /// This bot is not a current member of the community.
-    #[error("only members write")]
+    #[error("cannot write: this bot is not a member of the community")]
     NotAMember,
     /// The value is longer than 65,024 bytes. Split it across several keys.
-    #[error("a value has at most 65,024 bytes: cut it into several")]
+    #[error("value exceeds the limit of 65,024 bytes")]
     ValueTooLarge,
     /// The expiry time is not in the future.
-    #[error("the value would have ended already: choose a later end")]
+    #[error("expiry time is not in the future")]
     AlreadyExpired,
     /// The local clock is so far behind that the write would have no effect. Correct the clock.
     ///
     /// Either another member's write to the key is more than 10 minutes ahead, or the current time
     /// is below this bot's GC floor.
-    #[error("this bot's clock is behind earlier entries: set it right")]
+    #[error("local clock is behind the timestamps of existing entries")]
     ClockBehind,
     /// The key to delete has no value.
-    #[error("there is nothing to delete")]
+    #[error("key to delete does not exist")]
     NotFound,
     /// This bot already has as many keys in the namespace as
     /// [`Quota::entries`](crate::protocol::data::Quota::entries) allows. The field is that limit.
     ///
     /// Delete some keys, or raise the quota on every bot.
-    #[error(
-        "this bot has {0} keys here, as many as it may: delete some, or declare a quota with more `entries` in every bot"
-    )]
+    #[error("namespace quota of {0} entries reached")]
     EntryQuotaExceeded(u32),
     /// This bot's values in the namespace would exceed
     /// [`Quota::bytes`](crate::protocol::data::Quota::bytes). The field is that limit.
     ///
     /// Delete some keys, or raise the quota on every bot.
-    #[error(
-        "this bot's values here may have {0} bytes together: delete some, or declare a quota with more `bytes` in every bot"
-    )]
+    #[error("namespace quota of {0} bytes exceeded")]
     ByteQuotaExceeded(u64),
     /// This bot's keys and tombstones in the namespace have reached twice
     /// [`Quota::entries`](crate::protocol::data::Quota::entries). The field is that doubled limit.
     ///
     /// Tombstones are collected after a few days, provided that more than half of the members are
     /// online. Wait for that, or raise the quota on every bot.
-    #[error(
-        "this bot has {0} keys here with those that it deleted, as many as the others bear: wait some days until these are forgotten, or \
-         declare a quota with more `entries` in every bot"
-    )]
+    #[error("namespace limit of {0} entries reached (including tombstones)")]
     TombstoneQuotaExceeded(u32),
     /// This bot has used up
     /// [`Quota::writes_per_hour`](crate::protocol::data::Quota::writes_per_hour) in the namespace.
     /// The field is the limit, which is doubled for deletions.
     ///
     /// Retry later, or raise the quota on every bot.
-    #[error(
-        "this bot has written here {0} times within an hour, as often as it may: wait, or declare a quota with more `writes_per_hour` in \
-         every bot"
-    )]
+    #[error("namespace limit of {0} writes per hour reached")]
     WriteRateExceeded(u32),
 }
 
 /// An action that the caller of [`EntryStore::poll`](super::EntryStore::poll) must perform. The
 /// enum is exhaustive, because no action may be ignored.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[must_use = "what is not persisted is lost at the next start"]
+#[must_use = "changes that are not persisted are lost on restart"]
 pub enum StoreAction {
     /// Write a storage item, or delete it if `value` is empty.
     Persist {

@@ -63,7 +63,7 @@ impl EntryIndex {
     fn get(&self, slot: EntrySlot) -> &SignedEntry {
         self.slots[slot.0 as usize]
             .as_ref()
-            .expect("a slot is named as long as it is in use")
+            .expect("indices refer only to occupied slots")
     }
 
     pub(super) fn find(&self, tree_key: &TreeKey) -> Option<&SignedEntry> {
@@ -84,9 +84,7 @@ impl EntryIndex {
         self.remove(tree_key);
         let slot = self.free.pop().unwrap_or_else(|| {
             self.slots.push(None);
-            EntrySlot(
-                u32::try_from(self.slots.len() - 1).expect("memory ends before the numbers do"),
-            )
+            EntrySlot(u32::try_from(self.slots.len() - 1).expect("slot count fits in a u32"))
         });
         self.slots[slot.0 as usize] = Some(signed.deep_clone());
         let author = signed.author();

@@ -196,7 +196,7 @@ impl EntryStore {
     ) {
         let mut body = Vec::new();
         for text in [self.index.namespaces.name(*ns), key] {
-            body.push(u8::try_from(text.len()).expect("names are short"));
+            body.push(u8::try_from(text.len()).expect("namespace and key lengths were validated"));
             body.extend_from_slice(text.as_bytes());
         }
         body.push(u8::from(author.is_some()));

@@ -16,7 +16,7 @@ use crate::wire::DecodeError;
 
 /// The result of handling one response in a sync session.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[must_use = "what was found is not handed out again, and the end is told once"]
+#[must_use = "received entries and the outcome are reported only once"]
 pub struct SyncProgress {
     /// Entries that are new or newer at the responder, verified against its subtree hashes.
     ///

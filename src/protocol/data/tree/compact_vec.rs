@@ -19,8 +19,7 @@ impl<T> CompactVec<T> {
 
     /// Appends an item and returns its index.
     pub(super) fn push(&mut self, item: T) -> u32 {
-        let index =
-            u32::try_from(self.len()).expect("memory ends before four thousand million entries");
+        let index = u32::try_from(self.len()).expect("entry count fits in a u32");
         if self.len() == self.0.capacity() {
             self.0.reserve_exact(self.headroom());
         }

@@ -40,12 +40,16 @@ impl TreeEntry {
     /// valid.
     #[must_use]
     pub fn from_bytes(bytes: &[u8; Self::LEN]) -> Self {
-        let (key, rest) = bytes.split_first_chunk().expect("72 is more than 32");
-        let (version, hash) = rest.split_first_chunk().expect("40 is more than 8");
+        let (key, rest) = bytes
+            .split_first_chunk()
+            .expect("an encoded entry contains a key");
+        let (version, hash) = rest
+            .split_first_chunk()
+            .expect("an encoded entry contains a version");
         Self {
             key: TreeKey(*key),
             version: EntryVersion(u64::from_be_bytes(*version)),
-            hash: EntryHash(hash.try_into().expect("72 = 32 + 8 + 32")),
+            hash: EntryHash(hash.try_into().expect("the last 32 bytes are the hash")),
         }
     }
 

@@ -150,7 +150,7 @@ impl BranchHasher {
 impl fmt::Debug for SubtreeHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let short = u32::from_be_bytes([self.0[0], self.0[1], self.0[2], self.0[3]]);
-        write!(f, "Label({short:08x}…, {})", self.count())
+        write!(f, "SubtreeHash({short:08x}…, {})", self.count())
     }
 }
 

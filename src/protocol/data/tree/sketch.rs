@@ -489,7 +489,7 @@ mod tests {
         let new = (2..1 << 20)
             .map(|version| entry(1, version))
             .find(twin)
-            .expect("one in 32,768");
+            .expect("one in 32,768 versions has the same weight");
         let below = codec.for_subtree(&Prefix::new(&old.key, 9));
         assert_ne!(below.weight(&new), below.weight(&old));
     }

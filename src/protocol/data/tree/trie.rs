@@ -105,8 +105,7 @@ pub(super) struct Trie {
 impl Trie {
     /// Builds a trie from entries whose keys are strictly ascending.
     pub(super) fn build(entries: Vec<TreeEntry>) -> Self {
-        let count =
-            u32::try_from(entries.len()).expect("memory ends before four thousand million entries");
+        let count = u32::try_from(entries.len()).expect("entry count fits in a u32");
         let mut trie = Self {
             branches: CompactVec::from(vec![[TrieNode::EMPTY; 2]]),
             hashes: CompactVec::from(vec![ChildHashes([SubtreeHash::EMPTY; 2])]),

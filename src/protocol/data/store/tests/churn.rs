@@ -183,7 +183,7 @@ impl StoreGroup {
             }
         }
         let read = |signed: &SignedEntry| match signed.value()? {
-            Value::Inline(bytes) => Some(String::from_utf8(bytes.to_vec()).expect("text")),
+            Value::Inline(bytes) => Some(String::from_utf8(bytes.to_vec()).expect("valid UTF-8")),
             Value::Blob { .. } => None,
         };
         newest
@@ -197,7 +197,10 @@ impl StoreGroup {
             self.stores[bot]
                 .list(clock(self.now, bot), namespace)
                 .map(|(author, key, resolved)| {
-                    ((author, key.into()), text(Some(resolved)).expect("a value"))
+                    (
+                        (author, key.into()),
+                        text(Some(resolved)).expect("key has a value"),
+                    )
                 })
         };
         of("notes").chain(of("topics")).collect()

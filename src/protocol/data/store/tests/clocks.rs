@@ -38,7 +38,7 @@ fn future_entry_is_deferred_until_due() {
     assert_eq!(
         events(&mut store),
         [StoreEvent::Deferred(signed.clone())],
-        "once"
+        "a duplicate must not emit a second event"
     );
     assert!(store.is_empty() && store.deferred().eq([&signed]));
     let due = UnixMillis(tomorrow.0 - crate::protocol::data::MAX_AHEAD_MS);
@@ -66,10 +66,10 @@ fn entry_within_skew_limit_is_accepted() {
     assert_eq!(store.merge(T0, &too_late), MergeOutcome::Deferred);
     let own = store
         .write(T0, "notes", "mine", inline("x"), None)
-        .expect("within its budget");
+        .expect("write is within the quota");
     assert!(
         own.version() > EntryVersion::at(last),
-        "what this bot writes is newer than all that it has seen"
+        "a local write must be newer than every accepted entry"
     );
 }
 
@@ -94,7 +94,7 @@ fn deferred_entries_are_capped_per_author() {
     assert_eq!(
         first.first(),
         Some(&after(DAY)),
-        "the first ones to be due stay"
+        "the earliest deferred entries must be kept"
     );
     let honest = signed_at(3, after(DAY), "notes", "key", &some_inline("x"));
     assert_eq!(store.merge(T0, &honest), MergeOutcome::Deferred);
@@ -120,13 +120,13 @@ fn corrected_clock_rewrites_future_entries() {
     let wrong_time = after(DAY);
     author
         .write(wrong_time, "notes", "changed", inline("old"), None)
-        .expect("within its budget");
+        .expect("write is within the quota");
     author
         .write(wrong_time, "notes", "kept", inline("same"), None)
-        .expect("within its budget");
+        .expect("write is within the quota");
     author
         .write(wrong_time, "notes", "deleted", inline("gone"), None)
-        .expect("within its budget");
+        .expect("write is within the quota");
     assert_eq!(
         transfer(T0, &mut author, &mut other),
         [MergeOutcome::Deferred; 3]
@@ -140,8 +140,8 @@ fn corrected_clock_rewrites_future_entries() {
     );
     author
         .write(now, "notes", "changed", inline("new"), None)
-        .expect("within its budget");
-    author.delete(now, "notes", "deleted").expect("it is there");
+        .expect("write is within the quota");
+    author.delete(now, "notes", "deleted").expect("key exists");
     assert_eq!(
         transfer(now, &mut author, &mut other),
         [MergeOutcome::Replaced; 2]
@@ -176,14 +176,14 @@ fn write_after_clock_correction_replaces_future_entry() {
     let (mut author, mut other) = (store(1), store(2));
     author
         .write(after(DAY), "notes", "key", inline("old"), None)
-        .expect("within its budget");
+        .expect("write is within the quota");
     assert_eq!(
         transfer(T0, &mut author, &mut other),
         [MergeOutcome::Deferred]
     );
     author
         .write(T0, "notes", "key", inline("new"), None)
-        .expect("within its budget");
+        .expect("write is within the quota");
     assert_eq!(transfer(T0, &mut author, &mut other), [MergeOutcome::New]);
     assert_eq!(
         (read(&author, T0, "key"), author.root()),
@@ -236,7 +236,7 @@ fn clock_reset_to_epoch_leaves_store_unchanged() {
     );
     store
         .write(T0, "notes", "mine", inline("x"), None)
-        .expect("within its budget");
+        .expect("write is within the quota");
     let (root, _) = (store.root(), drain(&mut store));
     store.handle_timeout(UnixMillis(1000));
     assert_eq!((store.root(), drain(&mut store)), (root, Vec::new()));
@@ -247,16 +247,16 @@ fn clock_rollback_does_not_resurrect_deleted_value() {
     let mut author = store(1);
     let first = author
         .write(T0, "notes", "key", inline("first"), None)
-        .expect("within its budget");
+        .expect("write is within the quota");
     author
         .delete(after(DAY), "notes", "key")
-        .expect("it is there");
+        .expect("key exists");
     // The clock jumps back by years, and the author keeps writing.
     let wrong_time = UnixMillis(T0.0 / 2);
     author.handle_timeout(wrong_time);
     author
         .write(wrong_time, "notes", "key", inline("last"), None)
-        .expect("within its budget");
+        .expect("write is within the quota");
     // A peer replays the deleted value.
     assert_eq!(author.merge(wrong_time, &first), MergeOutcome::Superseded);
     let right = after(2 * DAY);
@@ -288,7 +288,7 @@ fn lww_tombstone_survives_clock_rollback() {
     );
     store
         .delete(after(2 * MINUTE), "topics", "key")
-        .expect("it is there");
+        .expect("key exists");
     store.handle_timeout(UnixMillis(T0.0 - 30 * MINUTE));
     let right = after(DAY);
     store.handle_timeout(right);
@@ -310,7 +310,7 @@ fn every_future_write_is_superseded_when_due() {
                 inline(&alloc::format!("{hour}")),
                 None,
             )
-            .expect("good");
+            .expect("input is valid");
         assert_eq!(
             transfer(T0, &mut author, &mut other),
             [MergeOutcome::Deferred]
@@ -319,7 +319,7 @@ fn every_future_write_is_superseded_when_due() {
     author.handle_timeout(T0);
     author
         .write(after(MINUTE), "notes", "key", inline("right"), None)
-        .expect("within its budget");
+        .expect("write is within the quota");
     transfer(after(MINUTE), &mut author, &mut other);
     for hour in 0..3 {
         let now = after(DAY + hour * 60 * MINUTE);
@@ -348,7 +348,7 @@ fn fast_clock_is_repaired_when_one_peer_was_also_fast() {
     let wrong_time = after(3 * DAY);
     author
         .write(wrong_time, "notes", "key", inline("mine"), None)
-        .expect("within its budget");
+        .expect("write is within the quota");
     assert_eq!(
         author.merge(
             wrong_time,

@@ -11,7 +11,7 @@ fn gc_bounds_tombstones_and_keeps_live_values() {
     };
     let namespaces = Namespaces::default()
         .declare("notes", MergePolicy::PerAuthor, quota)
-        .expect("a good name");
+        .expect("arguments are valid");
     let crypto = Arc::new(InsecureCrypto);
     let [mut author, mut other] = [1, 2].map(|seed| {
         let mut store = EntryStore::new(
@@ -31,7 +31,7 @@ fn gc_bounds_tombstones_and_keeps_live_values() {
                 // Delete the oldest keys, so that 90 remain.
                 author
                     .delete(now, "notes", &alloc::format!("{}", key - 90 + 20))
-                    .expect("it is there");
+                    .expect("key exists");
             }
             author
                 .write(
@@ -41,12 +41,12 @@ fn gc_bounds_tombstones_and_keeps_live_values() {
                     inline("x"),
                     None,
                 )
-                .expect("there is room");
+                .expect("write is within the quota");
         }
         if day == 0 {
             author
                 .write(now, "notes", "first", inline("x"), None)
-                .expect("there is room");
+                .expect("write is within the quota");
         }
         author.collect_garbage(now);
         for signed in announced(&mut author) {
@@ -66,7 +66,7 @@ fn gc_bounds_tombstones_and_keeps_live_values() {
         (91, Some("x".into()))
     );
     // A replayed entry from below the floor is not resurrected.
-    let first = first.expect("much was written");
+    let first = first.expect("entries were announced");
     assert_eq!(
         (other.merge(now, &first), author.merge(now, &first)),
         (MergeOutcome::Superseded, MergeOutcome::Superseded)
@@ -79,7 +79,7 @@ fn gc_keeps_tombstone_that_hides_other_authors_value() {
     let mut store = store(1);
     let old = signed_at(2, T0, "topics", "a", &some_inline("old"));
     assert_eq!(store.merge(T0, &old), MergeOutcome::New);
-    store.delete(after(1), "topics", "a").expect("it is there");
+    store.delete(after(1), "topics", "a").expect("key exists");
     store.collect_garbage(after(3 * DAY));
     assert_eq!(
         (store.len(), store.get(after(3 * DAY), "topics", None, "a")),
@@ -93,7 +93,11 @@ fn gc_keeps_tombstone_that_hides_other_authors_value() {
         MergeOutcome::Replaced
     );
     store.collect_garbage(after(5 * DAY));
-    assert_eq!(store.len(), 2, "the floor, and the other one's deletion");
+    assert_eq!(
+        store.len(),
+        2,
+        "only the floor and the other author's tombstone must remain"
+    );
 }
 
 #[test]
@@ -136,8 +140,8 @@ fn write_below_own_floor_fails_with_clock_behind() {
     let mut store = store(1);
     store
         .write(T0, "notes", "a", inline("x"), None)
-        .expect("there is room");
-    store.delete(T0, "notes", "a").expect("it is there");
+        .expect("write is within the quota");
+    store.delete(T0, "notes", "a").expect("key exists");
     store.collect_garbage(after(3 * DAY));
     assert_eq!(
         store.write(UnixMillis(T0.0 - DAY), "notes", "a", inline("x"), None),

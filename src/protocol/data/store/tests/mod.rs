@@ -55,7 +55,7 @@ pub(super) fn namespaces() -> Namespaces {
     let all = all.and_then(|all| all.declare("topics", MergePolicy::LastWriterWins, SMALL_QUOTA));
     let all = all.and_then(|all| all.declare("marks", MergePolicy::Threshold(1), SMALL_QUOTA));
     all.and_then(|all| all.declare("bans", MergePolicy::Threshold(2), SMALL_QUOTA))
-        .expect("good names")
+        .expect("namespace names are valid")
 }
 
 pub(super) fn store_with(seed: u8, crypto: Arc<dyn CryptoProvider>, members: &[u8]) -> EntryStore {
@@ -118,8 +118,8 @@ pub(super) fn renewed(
 /// Returns a copy of the entry with one bit of its signature flipped.
 pub(super) fn forged(signed: &SignedEntry) -> SignedEntry {
     let mut bytes = signed.bytes().to_vec();
-    *bytes.last_mut().expect("a signature") ^= 1;
-    SignedEntry::decode(bytes.into()).expect("a good layout")
+    *bytes.last_mut().expect("entry is not empty") ^= 1;
+    SignedEntry::decode(bytes.into()).expect("entry is well-formed")
 }
 
 /// Signs an entry that sets bot `seed`'s GC floor for `namespace`.
@@ -173,7 +173,7 @@ fn remote_write_emits_changed_unless_namespace_is_ignored() {
     ));
     store
         .write(T0, "topics", "mine", inline("text"), None)
-        .expect("a good wish");
+        .expect("write is valid");
     assert!(
         !drain(&mut store)
             .iter()
@@ -202,13 +202,13 @@ pub(super) fn assert_consistent(store: &EntryStore) {
         .collect();
     assert!(
         store.tree.iter().eq(indexed),
-        "the tree has what is in the index"
+        "tree and index must contain the same entries"
     );
 }
 
 pub(super) fn text(resolved: Option<ResolvedValue>) -> Option<String> {
     let Value::Inline(bytes) = resolved?.value else {
-        panic!("a short value")
+        panic!("expected an inline value")
     };
-    Some(String::from_utf8(bytes.to_vec()).expect("text"))
+    Some(String::from_utf8(bytes.to_vec()).expect("valid UTF-8"))
 }

@@ -36,7 +36,7 @@ fn author_flood_is_capped_identically_in_any_order() {
         assert_eq!(store.len(), 1 + 2 * SMALL_QUOTA.entries as usize);
         assert!(
             crypto.verifications() < 60,
-            "most are refused before their signature costs anything: {}",
+            "most entries must be rejected before verification, but {} were verified",
             crypto.verifications()
         );
         assert_consistent(&store);
@@ -49,7 +49,7 @@ fn author_flood_is_capped_identically_in_any_order() {
 fn local_writes_respect_quota() {
     let mut store = store(1);
     let write = |store: &mut EntryStore, key: &str, length: usize| {
-        let value = Value::from_bytes(&alloc::vec![7; length]).expect("short");
+        let value = Value::from_bytes(&alloc::vec![7; length]).expect("length is within the limit");
         store.write(T0, "notes", key, value, None).map(|_| ())
     };
     for key in ["a", "b", "c", "d"] {
@@ -66,14 +66,14 @@ fn local_writes_respect_quota() {
         Err(WriteError::ByteQuotaExceeded(400))
     );
     for (deleted, key) in ["a", "b", "c", "d"].into_iter().zip(["e", "f", "g", "h"]) {
-        store.delete(T0, "notes", deleted).expect("it is there");
+        store.delete(T0, "notes", deleted).expect("key exists");
         assert_eq!(write(&mut store, key, 50), Ok(()));
     }
-    store.delete(T0, "notes", "e").expect("it is there");
+    store.delete(T0, "notes", "e").expect("key exists");
     assert_eq!(
         write(&mut store, "i", 1),
         Err(WriteError::TombstoneQuotaExceeded(8)),
-        "what was deleted is still carried"
+        "tombstones must count towards the limit"
     );
     assert_eq!(write(&mut store, "a", 1), Ok(()));
     assert_eq!(store.len(), 2 * SMALL_QUOTA.entries as usize);
@@ -89,7 +89,7 @@ fn write_rate_limit_resets_hourly() {
             ..SMALL_QUOTA
         },
     );
-    let namespaces = namespaces.expect("a good name");
+    let namespaces = namespaces.expect("arguments are valid");
     let mut store = EntryStore::new(
         Arc::new(InsecureCrypto),
         identity(1),
@@ -172,8 +172,9 @@ fn failed_write_leaves_store_unchanged() {
 #[test]
 fn blobs_are_not_wanted_above_twice_byte_quota() {
     let mut store = store(1);
-    let value =
-        |byte: u8, length| Some(Value::from_bytes(&alloc::vec![byte; length]).expect("short"));
+    let value = |byte: u8, length| {
+        Some(Value::from_bytes(&alloc::vec![byte; length]).expect("length is within the limit"))
+    };
     let some = signed_at(2, T0, "notes", "some", &value(1, 500));
     let more = signed_at(2, T0, "notes", "more", &value(2, 300));
     assert_eq!(store.merge(T0, &some), MergeOutcome::New);

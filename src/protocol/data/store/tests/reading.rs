@@ -68,11 +68,11 @@ fn last_writer_wins_by_original_write_time() {
     assert_eq!(
         read(&store),
         None,
-        "who signs again what it said before overrules nobody"
+        "a renewal must not override a later deletion"
     );
     let provenance = store
         .provenance(T0, "topics", None, "topic")
-        .expect("much was said");
+        .expect("key has entries");
     let writes: Vec<_> = provenance
         .entries
         .iter()
@@ -94,7 +94,7 @@ fn threshold_value_needs_enough_current_members() {
         &mut store,
         &[signed_at(2, T0, "bans", "troll", &some_inline("a day"))],
     );
-    assert_eq!(read(&store), None, "two say different things");
+    assert_eq!(read(&store), None, "different values must not add up");
     merge(
         &mut store,
         &[signed_at(3, T0, "bans", "troll", &some_inline("a week"))],
@@ -115,7 +115,7 @@ fn threshold_value_needs_enough_current_members() {
     assert_eq!(
         read(&store).map(|resolved| resolved.value),
         smallest,
-        "two and two"
+        "a tie must go to the smallest hash"
     );
     merge(
         &mut store,
@@ -130,7 +130,7 @@ fn threshold_value_needs_enough_current_members() {
     assert_eq!(
         (read(&store), store.len()),
         (None, 4),
-        "a former member's word does not count for it"
+        "a former member must not count towards the threshold"
     );
 }
 
@@ -157,7 +157,7 @@ fn per_author_keys_are_independent() {
     authors.sort_unstable();
     let all: Vec<_> = store
         .list(T0, "notes")
-        .map(|(author, key, _)| (author.expect("each has one"), key))
+        .map(|(author, key, _)| (author.expect("per-author values have an author"), key))
         .collect();
     assert_eq!(all, [(id(2), "a"), (authors[0], "b"), (authors[1], "b")]);
 }
@@ -192,7 +192,7 @@ fn expired_value_emits_one_event() {
     assert_eq!(
         store.get(expiry, "topics", None, "topic"),
         None,
-        "what it has taken the place of does not come back"
+        "expiry must not reveal the older value"
     );
     assert_eq!(store.wake_at(), Some(expiry));
     drain(&mut store);
@@ -217,10 +217,10 @@ fn local_override_hides_replicated_value() {
     let before = store.root();
     store
         .set_override("topics", None, "topic", Some(inline("mine")))
-        .expect("a good name");
+        .expect("arguments are valid");
     store
         .set_override("topics", None, "other", Some(inline("alone")))
-        .expect("a good name");
+        .expect("arguments are valid");
     let mine = |value| ResolvedValue {
         value: inline(value),
         source: ValueSource::LocalOverride,
@@ -242,14 +242,14 @@ fn local_override_hides_replicated_value() {
     );
     let provenance = store
         .provenance(T0, "topics", None, "topic")
-        .expect("it is there");
+        .expect("key exists");
     assert_eq!(
         (provenance.effective, provenance.replicated),
         (Some(mine("mine")), Some(remote.clone()))
     );
     store
         .set_override("topics", None, "topic", None)
-        .expect("a good name");
+        .expect("arguments are valid");
     assert_eq!(
         (
             store.get(T0, "topics", None, "topic"),
@@ -259,7 +259,7 @@ fn local_override_hides_replicated_value() {
     );
     store.clear_override("topics", None, "topic");
     assert_eq!(store.get(T0, "topics", None, "topic"), Some(remote));
-    assert_eq!(store.root(), before, "nobody else sees it");
+    assert_eq!(store.root(), before, "overrides must not affect the root");
     assert_eq!(
         store.set_override("nowhere", None, "topic", None),
         Err(WriteError::UnknownNamespace)
@@ -315,7 +315,7 @@ fn provenance_lists_signed_and_deferred_entries() {
     assert_eq!(store.merge(T0, &early), MergeOutcome::Deferred);
     let provenance = store
         .provenance(T0, "notes", Some(&id(2)), "key")
-        .expect("it is there");
+        .expect("key exists");
     assert_eq!(
         (
             provenance.merge_policy,
@@ -332,10 +332,10 @@ fn provenance_lists_signed_and_deferred_entries() {
     assert_eq!(store.provenance(T0, "notes", Some(&id(3)), "key"), None);
     let own = store
         .write(T0, "notes", "mine", inline("x"), None)
-        .expect("within its budget");
+        .expect("write is within the quota");
     let provenance = store
         .provenance(T0, "notes", Some(&id(1)), "mine")
-        .expect("it is there");
+        .expect("key exists");
     assert_eq!(provenance.entries, [own]);
 }
 

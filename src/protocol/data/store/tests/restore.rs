@@ -48,7 +48,7 @@ fn restored(
     assert_eq!(
         drain(&mut store),
         [],
-        "a restart writes nothing when nothing was cut off"
+        "restoring a consistent store must not write"
     );
     store.set_members(Members::new([1, 2, 3, 4].map(id)));
     (store, corrupted)
@@ -70,7 +70,7 @@ fn populated_store() -> (EntryStore, StoreDisk) {
     }
     store
         .write(T0, "notes", "mine", inline("x"), None)
-        .expect("within its budget");
+        .expect("write is within the quota");
     store
         .write(
             after(DAY),
@@ -79,24 +79,24 @@ fn populated_store() -> (EntryStore, StoreDisk) {
             inline("x"),
             Some(after(9 * DAY)),
         )
-        .expect("within its budget");
+        .expect("write is within the quota");
     store
         .write(T0, "notes", "early", inline("now"), None)
-        .expect("within its budget");
+        .expect("write is within the quota");
     store
         .set_override(
             "notes",
             Some(&id(2)),
             "key",
-            Some(Value::from_bytes(&[7; 40]).expect("short")),
+            Some(Value::from_bytes(&[7; 40]).expect("length is within the limit")),
         )
-        .expect("a good name");
+        .expect("arguments are valid");
     store
         .set_override("topics", None, "key", None)
-        .expect("a good name");
+        .expect("arguments are valid");
     store
         .set_override("topics", None, "own", Some(inline("x")))
-        .expect("a good name");
+        .expect("arguments are valid");
     store.handle_timeout(T0);
     apply_actions(&mut disk, drain(&mut store));
     (store, disk)
@@ -145,7 +145,7 @@ fn restore_reports_corrupted_items_and_keeps_the_rest() {
             let (reloaded, corrupted) = restored(1, disk);
             assert_eq!(
                 corrupted,
-                [String::from_utf8(key.to_vec()).expect("text")],
+                [String::from_utf8(key.to_vec()).expect("valid UTF-8")],
                 "byte {offset}"
             );
             assert!(reloaded.len() + 1 >= store.len());
@@ -179,7 +179,7 @@ fn restore_enforces_reduced_quota() {
                 ..SMALL_QUOTA
             },
         )
-        .expect("a good name");
+        .expect("arguments are valid");
     let (crypto, me) = (Arc::new(InsecureCrypto), identity(1));
     let (mut reloaded, _) = EntryStore::restore(crypto, me, community(), smaller, disk.clone());
     assert_eq!(
@@ -222,7 +222,7 @@ proptest! {
                 prop_assert_eq!(corrupted, Vec::<String>::new());
                 for signed in &announcements {
                     let entry = reloaded.tree_entry(signed);
-                    let found = reloaded.tree.get(&entry.key).expect("it was promised");
+                    let found = reloaded.tree.get(&entry.key).expect("announced entry was persisted");
                     prop_assert!(found.version >= entry.version);
                 }
             }

@@ -44,8 +44,8 @@ fn outcome_name(outcome: MergeOutcome) -> &'static str {
 impl Scenario {
     fn step(mut self, ms: u64, action: &str, fields: Json) -> Self {
         let mut step = json!({ "now": at(ms).0, "does": action });
-        let all = step.as_object_mut().expect("it is one");
-        all.extend(fields.as_object().expect("it is one").clone());
+        let all = step.as_object_mut().expect("value is a JSON object");
+        all.extend(fields.as_object().expect("value is a JSON object").clone());
         all.insert("entries".into(), self.store.len().into());
         drain(&mut self.store);
         self.steps.push(step);
@@ -94,7 +94,7 @@ impl Scenario {
         let signed = self
             .store
             .write(at(ms), "notes", "own", inline("x"), None)
-            .expect("within its budget");
+            .expect("write is within the quota");
         assert_eq!(signed.version(), version, "{}", self.name);
         self.step(
             ms,
@@ -156,7 +156,7 @@ fn last_writer_wins() -> Scenario {
     let larger = [2, 3]
         .into_iter()
         .max_by_key(|seed| id(*seed))
-        .expect("two");
+        .expect("array is not empty");
     let first = if larger == 2 { "two" } else { "three" };
     let renewed = sign_renewed(
         4,
@@ -204,7 +204,7 @@ fn last_writer_wins_expiry_and_tie() -> Scenario {
     let text = texts
         .into_iter()
         .find(|text| has_less(text))
-        .expect("one of some");
+        .expect("some value has a smaller hash");
     scenario("shared, ended and at once")
         .merge(9, &entry(3, 0, a, &some_inline("old")), "taken")
         .merge(
@@ -234,7 +234,7 @@ fn threshold_of_one() -> Scenario {
     let [low, high] = pairs
         .into_iter()
         .find(|[low, high]| inline(high).hash() < inline(low).hash())
-        .expect("a pair");
+        .expect("some pair hashes in reverse order");
     scenario("threshold 1")
         .merge(9, &entry(2, 0, key, &some_inline(&low)), "taken")
         .read(9, key, None, Some(&low))
@@ -249,7 +249,7 @@ fn threshold() -> Scenario {
     let smallest = ["x", "y"]
         .into_iter()
         .min_by_key(|text| inline(text).hash())
-        .expect("two");
+        .expect("array is not empty");
     scenario("threshold 2")
         .merge(9, &entry(2, 0, key, &some_inline("x")), "taken")
         .merge(9, &entry(4, 0, key, &some_inline("x")), "taken")

@@ -120,7 +120,7 @@ fn invalid_entries() -> Vec<Json> {
     let of = |name: &str| {
         all.iter()
             .find(|(other, _)| *other == name)
-            .expect("one of them")
+            .expect("vector with this name exists")
             .1
             .bytes()
             .to_vec()
@@ -141,13 +141,14 @@ fn invalid_entries() -> Vec<Json> {
         signed(&[&body[..offset], patch, &body[offset + patch.len()..]].concat())
     };
     let named = |namespace: &[u8], key: &[u8]| {
-        let lengths = [namespace, key].map(|name| u8::try_from(name.len()).expect("short"));
+        let lengths = [namespace, key]
+            .map(|name| u8::try_from(name.len()).expect("length is within the limit"));
         let names = [&lengths[..1], namespace, &lengths[1..], key].concat();
         signed(&[&unsigned(&short)[..57], &names, &[0][..]].concat())
     };
     assert!(SignedEntry::decode(named(b"notes", b"key").into()).is_ok());
     let mut last = short.clone();
-    *last.last_mut().expect("a signature") ^= 1;
+    *last.last_mut().expect("entry is not empty") ^= 1;
     let elsewhere = {
         let message = [
             b"interbot entry 1\0",
@@ -210,7 +211,7 @@ fn invalid_entries() -> Vec<Json> {
         let reason = match SignedEntry::decode(bytes.clone().into()) {
             Err(_) => "layout",
             Ok(entry) if !entry.verify(&community(), &RustCrypto) => "signature",
-            Ok(_) => panic!("{name} is fine"),
+            Ok(_) => panic!("invalid entry was accepted: {name}"),
         };
         json!({ "name": name, "header": hex(&bytes), "reason": reason })
     });

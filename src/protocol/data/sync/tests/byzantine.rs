@@ -21,12 +21,15 @@ fn run_against(
         let mut inbound = Vec::new();
         for bytes in core::mem::take(&mut outbound) {
             requests += 1;
-            let request = SyncRequest::decode(&bytes).expect("honest");
+            let request =
+                SyncRequest::decode(&bytes).expect("message from an honest peer is valid");
             let mut honest = Vec::new();
-            let uploaded = respond(&mut responder, &bytes, &mut honest).expect("honest");
+            let uploaded = respond(&mut responder, &bytes, &mut honest)
+                .expect("message from an honest peer is valid");
             responder.merge(uploaded);
             for honest in honest {
-                let (tag, honest) = SyncResponse::decode(&honest).expect("honest");
+                let (tag, honest) =
+                    SyncResponse::decode(&honest).expect("message from an honest peer is valid");
                 inbound.push(tamper(&request, honest).encode(tag));
             }
         }
@@ -118,7 +121,7 @@ fn session_with_byzantine_responder_terminates() {
         run_against(hidden),
     ];
     for (index, (outcome, requests, _)) in outcomes.iter().enumerate() {
-        std::println!("test liar {index}: {outcome:?} after {requests}");
+        std::println!("attack {index}: {outcome:?} after {requests} requests");
         assert!(*requests < 3_000, "{index}: {outcome:?} after {requests}");
     }
 }
@@ -214,7 +217,7 @@ fn any_response() -> impl Strategy<Value = SyncResponse> {
                 &entries.collect::<Vec<_>>(),
                 MAX_SYNC_MESSAGE_LEN,
             )
-            .expect("few")
+            .expect("size is within the limit")
         })
     };
     let fingerprints = prop::collection::btree_set(any::<u32>(), 0..20);
@@ -222,7 +225,7 @@ fn any_response() -> impl Strategy<Value = SyncResponse> {
         any::<u32>().prop_map(|count| SyncResponse::TooManyDifferences { count }),
         (hash.clone(), any::<[[u8; 32]; 8]>()).prop_map(|(hash, bytes)| SyncResponse::Estimate {
             hash,
-            estimator: bytes.concat().try_into().expect("256"),
+            estimator: bytes.concat().try_into().expect("estimator has 256 bytes"),
         }),
         (hash, fingerprints, entries()).prop_map(|(hash, absent, entries)| {
             SyncResponse::Difference {
@@ -267,7 +270,7 @@ proptest! {
         session.start(&mut initiator, 0, &mut outbound);
         for _ in 0..200 {
             let Some(request) = outbound.pop() else { break };
-            let response = responses.next().expect("a cycle");
+            let response = responses.next().expect("a cycle never ends");
             if let Ok(progress) = session.handle_response(&mut initiator, &response.encode(RequestTag::of(&request)), &mut outbound) {
                 prop_assert_eq!(progress.received, Vec::new());
             }

@@ -120,7 +120,7 @@ fn finish_session(
                     }
             );
             cost.request_bytes += request.len();
-            let uploaded = respond(responder, &request, &mut inbound).expect("an honest asker");
+            let uploaded = respond(responder, &request, &mut inbound).expect("request is valid");
             responder.merge(uploaded);
         }
         for response in inbound {
@@ -128,7 +128,7 @@ fn finish_session(
             cost.response_bytes += response.len();
             let progress = session
                 .handle_response(initiator, &response, &mut outbound)
-                .expect("an honest holder");
+                .expect("response is valid");
             cost.received += progress.received.len();
             initiator.merge(progress.received);
             if let Some(outcome) = progress.outcome {
@@ -136,5 +136,5 @@ fn finish_session(
             }
         }
     }
-    panic!("no end: {session:?}");
+    panic!("session did not terminate: {session:?}");
 }

@@ -124,7 +124,8 @@ fn interrupted_session_is_completed_by_next_session() {
                     break 'cut;
                 }
                 remaining -= 1;
-                let uploaded = respond(&mut responder, &request, &mut inbound).expect("honest");
+                let uploaded = respond(&mut responder, &request, &mut inbound)
+                    .expect("message from an honest peer is valid");
                 responder.merge(uploaded);
             }
             for response in inbound {
@@ -134,7 +135,7 @@ fn interrupted_session_is_completed_by_next_session() {
                 remaining -= 1;
                 let progress = session
                     .handle_response(&mut initiator, &response, &mut outbound)
-                    .expect("honest");
+                    .expect("message from an honest peer is valid");
                 initiator.merge(progress.received);
                 finished |= progress.outcome.is_some();
             }
@@ -143,7 +144,7 @@ fn interrupted_session_is_completed_by_next_session() {
         assert_eq!(
             initiator.entries(),
             union.entries(),
-            "cut after {messages} messages"
+            "interrupted after {messages} messages"
         );
         if finished {
             break;
@@ -171,7 +172,8 @@ fn session_catches_up_despite_concurrent_writes() {
     let outcome = 'end: loop {
         let mut inbound = Vec::new();
         for request in core::mem::take(&mut outbound) {
-            let uploaded = respond(&mut responder, &request, &mut inbound).expect("honest");
+            let uploaded = respond(&mut responder, &request, &mut inbound)
+                .expect("message from an honest peer is valid");
             responder.merge(uploaded);
             // The responder gains new entries while the initiator updates existing ones.
             next += 1;
@@ -181,7 +183,7 @@ fn session_catches_up_despite_concurrent_writes() {
         for response in inbound {
             let progress = session
                 .handle_response(&mut initiator, &response, &mut outbound)
-                .expect("honest");
+                .expect("message from an honest peer is valid");
             initiator.merge(progress.received);
             if let Some(outcome) = progress.outcome {
                 break 'end outcome;
@@ -194,7 +196,7 @@ fn session_catches_up_despite_concurrent_writes() {
     );
     assert!(
         (0..3_500).all(|number| initiator.tree.get(&entry(number, 1).key).is_some()),
-        "all that was there at the beginning"
+        "all initial entries must have been received"
     );
     assert_converges(&mut initiator, &mut responder, 0);
 }
@@ -258,11 +260,11 @@ proptest! {
                     }
                     _ => {}
                 }
-                let uploaded = respond(&mut responder, &request, &mut inbound).expect("honest");
+                let uploaded = respond(&mut responder, &request, &mut inbound).expect("message from an honest peer is valid");
                 responder.merge(uploaded);
             }
             for response in inbound {
-                let progress = session.handle_response(&mut initiator, &response, &mut outbound).expect("honest");
+                let progress = session.handle_response(&mut initiator, &response, &mut outbound).expect("message from an honest peer is valid");
                 initiator.merge(progress.received);
                 if progress.outcome.is_some() {
                     break 'over;

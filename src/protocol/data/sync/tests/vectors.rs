@@ -134,7 +134,8 @@ fn exchanges() -> Vec<Value> {
 fn upload_vector() -> Value {
     let (entries, mut uploads) = ([numbered(8), numbered(7)], Vec::new());
     super::super::encoding::upload(&responder_store(), &entries, &mut uploads);
-    let uploaded = respond(&mut responder_store(), &uploads[0], &mut Vec::new()).expect("good");
+    let uploaded =
+        respond(&mut responder_store(), &uploads[0], &mut Vec::new()).expect("input is valid");
     assert_eq!(
         (uploaded.len(), uploaded[0].entry, uploaded[1].entry),
         (2, entries[0], entries[1])
@@ -174,7 +175,8 @@ fn invalid_requests() -> Vec<Value> {
 fn invalid_responses() -> Vec<Value> {
     let hash = SubtreeHash([7; 32]);
     let difference = |absent, entries: &[TreeEntry]| {
-        let entries = encode_entries(&responder_store(), entries, 1_000).expect("few");
+        let entries =
+            encode_entries(&responder_store(), entries, 1_000).expect("size is within the limit");
         SyncResponse::Difference {
             hash,
             absent,

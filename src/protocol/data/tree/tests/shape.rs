@@ -125,8 +125,8 @@ fn deepest_tree_fits_small_stack() {
     let thread = std::thread::Builder::new()
         .stack_size(512 * 1024)
         .spawn(work)
-        .expect("a thread");
-    thread.join().expect("it ends well");
+        .expect("thread can be spawned");
+    thread.join().expect("thread does not panic");
 }
 
 #[test]
@@ -327,7 +327,7 @@ fn branch_hash_is_domain_separated_and_commits_to_counts() {
     let mut tree = Tree::build(SEED, all.clone());
     let [left, right] = Prefix::ALL
         .children()
-        .expect("it has some")
+        .expect("the root prefix has children")
         .map(|child| tree.subtree_hash(&child));
     let root_hash = tree.subtree_hash(&Prefix::ALL);
     let hashed = |kind: &[u8], body: &[u8]| {
@@ -336,7 +336,7 @@ fn branch_hash_is_domain_separated_and_commits_to_counts() {
             [&hash[..28], &17_u32.to_be_bytes()]
                 .concat()
                 .try_into()
-                .expect("28 and 4"),
+                .expect("hash and count total 32 bytes"),
         )
     };
     let (hashes, entries) = (

@@ -6,7 +6,7 @@ use super::*;
 fn sketch_difference_decodes_missing_entries() {
     let local = Tree::build(SEED, entries(0..1_000));
     let remote = Tree::build(SEED, entries(20..1_000));
-    let shape = SketchShape::for_differences(20).expect("few");
+    let shape = SketchShape::for_differences(20).expect("size is within the limit");
     let cells = |tree: &Tree| tree.sketch_cells(&Prefix::ALL, shape);
     let difference = cells(&local)
         .into_iter()
