@@ -34,16 +34,16 @@ fn entry(seed: u8, ms: u64, names: [&str; 2], value: &Option<Value>) -> SignedEn
 
 fn outcome_name(outcome: MergeOutcome) -> &'static str {
     match outcome {
-        MergeOutcome::New | MergeOutcome::Replaced => "taken",
-        MergeOutcome::Duplicate | MergeOutcome::Superseded => "old",
-        MergeOutcome::Deferred => "waits",
-        MergeOutcome::Rejected | MergeOutcome::InvalidSignature => "refused",
+        MergeOutcome::New | MergeOutcome::Replaced => "accepted",
+        MergeOutcome::Duplicate | MergeOutcome::Superseded => "stale",
+        MergeOutcome::Deferred => "deferred",
+        MergeOutcome::Rejected | MergeOutcome::InvalidSignature => "rejected",
     }
 }
 
 impl Scenario {
     fn step(mut self, ms: u64, action: &str, fields: Json) -> Self {
-        let mut step = json!({ "now": at(ms).0, "does": action });
+        let mut step = json!({ "now": at(ms).0, "action": action });
         let all = step.as_object_mut().expect("value is a JSON object");
         all.extend(fields.as_object().expect("value is a JSON object").clone());
         all.insert("entries".into(), self.store.len().into());
@@ -61,8 +61,8 @@ impl Scenario {
         );
         self.step(
             ms,
-            "hear",
-            json!({ "header": hex(signed.bytes()), "verdict": outcome }),
+            "merge",
+            json!({ "entry": hex(signed.bytes()), "outcome": outcome }),
         )
     }
 
@@ -86,7 +86,7 @@ impl Scenario {
         self.step(
             ms,
             "read",
-            json!({ "namespace": namespace, "key": key, "of": author, "value": value }),
+            json!({ "namespace": namespace, "key": key, "author": author, "value": value }),
         )
     }
 
@@ -123,16 +123,16 @@ fn per_author() -> Scenario {
         key,
         &some_inline("three"),
     );
-    scenario("own")
-        .merge(1, &entry(2, 0, key, &some_inline("two")), "taken")
-        .merge(1, &expiring, "taken")
-        .merge(1, &entry(4, 0, key, &some_inline("four")), "taken")
+    scenario("per-author")
+        .merge(1, &entry(2, 0, key, &some_inline("two")), "accepted")
+        .merge(1, &expiring, "accepted")
+        .merge(1, &entry(4, 0, key, &some_inline("four")), "accepted")
         .read(1, key, Some(2), Some("two"))
         .read(4, key, Some(3), Some("three"))
         .read(5, key, Some(3), None)
         // A former member's value remains effective.
         .read(1, key, Some(4), Some("four"))
-        .merge(2, &entry(2, 1, key, &None), "taken")
+        .merge(2, &entry(2, 1, key, &None), "accepted")
         .read(2, key, Some(2), None)
         // An empty value is a value. The greater `version` replaces the tombstone, although `since`
         // is older.
@@ -145,9 +145,9 @@ fn per_author() -> Scenario {
                 key,
                 &some_inline(""),
             ),
-            "taken",
+            "accepted",
         )
-        .merge(3, &entry(2, 1, key, &some_inline("between")), "old")
+        .merge(3, &entry(2, 1, key, &some_inline("between")), "stale")
         .read(3, key, Some(2), Some(""))
 }
 
@@ -165,16 +165,16 @@ fn last_writer_wins() -> Scenario {
         key,
         &some_inline("four"),
     );
-    scenario("shared")
-        .merge(9, &entry(4, 0, key, &some_inline("four")), "taken")
+    scenario("last-writer-wins")
+        .merge(9, &entry(4, 0, key, &some_inline("four")), "accepted")
         .read(9, key, None, Some("four"))
-        .merge(9, &entry(2, 1, key, &some_inline("two")), "taken")
-        .merge(9, &entry(3, 1, key, &some_inline("three")), "taken")
+        .merge(9, &entry(2, 1, key, &some_inline("two")), "accepted")
+        .merge(9, &entry(3, 1, key, &some_inline("three")), "accepted")
         .read(9, key, None, Some(first))
         // The renewal has the newest version, but its `since` is older than the other writes.
-        .merge(9, &renewed, "taken")
+        .merge(9, &renewed, "accepted")
         .read(9, key, None, Some(first))
-        .merge(9, &entry(3, 3, key, &None), "taken")
+        .merge(9, &entry(3, 3, key, &None), "accepted")
         .read(9, key, None, None)
         .merge(
             9,
@@ -185,7 +185,7 @@ fn last_writer_wins() -> Scenario {
                 key,
                 &some_inline("two"),
             ),
-            "taken",
+            "accepted",
         )
         .read(9, key, None, Some("two"))
         .read(10, key, None, None)
@@ -205,8 +205,8 @@ fn last_writer_wins_expiry_and_tie() -> Scenario {
         .into_iter()
         .find(|text| has_less(text))
         .expect("some value has a smaller hash");
-    scenario("shared, ended and at once")
-        .merge(9, &entry(3, 0, a, &some_inline("old")), "taken")
+    scenario("last-writer-wins with expiry and tie")
+        .merge(9, &entry(3, 0, a, &some_inline("old")), "accepted")
         .merge(
             9,
             &sign(
@@ -216,12 +216,12 @@ fn last_writer_wins_expiry_and_tie() -> Scenario {
                 a,
                 &some_inline("new"),
             ),
-            "taken",
+            "accepted",
         )
         .read(9, a, None, Some("new"))
         .read(10, a, None, None)
-        .merge(10, &other, "taken")
-        .merge(10, &entry(larger, 1, b, &some_inline(&text)), "taken")
+        .merge(10, &other, "accepted")
+        .merge(10, &entry(larger, 1, b, &some_inline(&text)), "accepted")
         .read(10, b, None, Some(&text))
 }
 
@@ -236,11 +236,11 @@ fn threshold_of_one() -> Scenario {
         .find(|[low, high]| inline(high).hash() < inline(low).hash())
         .expect("some pair hashes in reverse order");
     scenario("threshold 1")
-        .merge(9, &entry(2, 0, key, &some_inline(&low)), "taken")
+        .merge(9, &entry(2, 0, key, &some_inline(&low)), "accepted")
         .read(9, key, None, Some(&low))
-        .merge(9, &entry(3, 0, key, &some_inline(&high)), "taken")
+        .merge(9, &entry(3, 0, key, &some_inline(&high)), "accepted")
         .read(9, key, None, Some(&high))
-        .merge(9, &entry(1, 0, key, &some_inline(&low)), "taken")
+        .merge(9, &entry(1, 0, key, &some_inline(&low)), "accepted")
         .read(9, key, None, Some(&low))
 }
 
@@ -251,14 +251,14 @@ fn threshold() -> Scenario {
         .min_by_key(|text| inline(text).hash())
         .expect("array is not empty");
     scenario("threshold 2")
-        .merge(9, &entry(2, 0, key, &some_inline("x")), "taken")
-        .merge(9, &entry(4, 0, key, &some_inline("x")), "taken")
+        .merge(9, &entry(2, 0, key, &some_inline("x")), "accepted")
+        .merge(9, &entry(4, 0, key, &some_inline("x")), "accepted")
         .read(9, key, None, None)
-        .merge(9, &entry(3, 0, key, &some_inline("x")), "taken")
+        .merge(9, &entry(3, 0, key, &some_inline("x")), "accepted")
         .read(9, key, None, Some("x"))
-        .merge(9, &entry(3, 1, key, &some_inline("y")), "taken")
+        .merge(9, &entry(3, 1, key, &some_inline("y")), "accepted")
         .read(9, key, None, None)
-        .merge(9, &entry(1, 1, key, &some_inline(smallest)), "taken")
+        .merge(9, &entry(1, 1, key, &some_inline(smallest)), "accepted")
         .read(9, key, None, Some(smallest))
         // An expired entry no longer counts towards the threshold.
         .merge(
@@ -270,12 +270,12 @@ fn threshold() -> Scenario {
                 key,
                 &some_inline("z"),
             ),
-            "taken",
+            "accepted",
         )
         .merge(
             9,
             &sign(3, EntryVersion::at(at(2)), None, key, &some_inline("z")),
-            "taken",
+            "accepted",
         )
         .read(9, key, None, Some("z"))
         .read(10, key, None, None)
@@ -292,13 +292,13 @@ fn versions() -> Scenario {
         .merge(
             0,
             &entry(2, ahead + 1, ["notes", "b"], &some_inline("x")),
-            "waits",
+            "deferred",
         )
         .write(0, EntryVersion(EntryVersion::at(at(0)).0 + 3))
         .merge(
             0,
             &sign(2, last, None, ["notes", "a"], &some_inline("x")),
-            "taken",
+            "accepted",
         )
         .write(0, next(last))
         .wait(0)
@@ -313,7 +313,7 @@ fn versions() -> Scenario {
                 ["notes", "c"],
                 &some_inline("x"),
             ),
-            "refused",
+            "rejected",
         )
         .merge(
             1,
@@ -324,7 +324,7 @@ fn versions() -> Scenario {
                 ["notes", "c"],
                 &some_inline("x"),
             ),
-            "waits",
+            "deferred",
         )
 }
 
@@ -338,13 +338,13 @@ fn deleted() -> Scenario {
         entry(2, 0, key, &some_inline("old")),
         entry(2, 1, key, &None),
     );
-    scenario("deleted")
-        .merge(2, &old, "taken")
-        .merge(2, &gone, "taken")
-        .merge(400 * DAY, &old, "old")
-        .merge(400 * DAY, &gone, "old")
+    scenario("tombstones do not age out")
+        .merge(2, &old, "accepted")
+        .merge(2, &gone, "accepted")
+        .merge(400 * DAY, &old, "stale")
+        .merge(400 * DAY, &gone, "stale")
         .read(400 * DAY, key, Some(2), None)
-        .merge(400 * DAY, &late, "taken")
+        .merge(400 * DAY, &late, "accepted")
         .read(400 * DAY, ["notes", "late"], Some(3), Some("late"))
 }
 
@@ -371,10 +371,10 @@ fn floors() -> Scenario {
         ["floor", "notes"],
         &Some(u64_value(version(0).0)),
     );
-    scenario("floors")
-        .merge(9, &a, "taken")
-        .merge(9, &b, "taken")
-        .merge(9, &renewed, "taken")
+    scenario("GC floors")
+        .merge(9, &a, "accepted")
+        .merge(9, &b, "accepted")
+        .merge(9, &renewed, "accepted")
         .merge(
             9,
             &sign(
@@ -384,58 +384,62 @@ fn floors() -> Scenario {
                 ["notes", "d"],
                 &some_inline("d"),
             ),
-            "taken",
+            "accepted",
         )
         .merge(
             9,
             &entry(2, 0, ["topics", "a"], &some_inline("topic")),
-            "taken",
+            "accepted",
         )
         .merge(
             9,
             &entry(3, 0, ["notes", "a"], &some_inline("three")),
-            "taken",
+            "accepted",
         )
         // Invalid floors: one millisecond too recent, for an undeclared namespace, for `floor`
         // itself, seven bytes long, a tombstone, with an expiry, and dated in the future.
         .merge(
             2 * DAY,
             &floor(2 * DAY, "notes", version(0).0 + (1 << 16)),
-            "refused",
+            "rejected",
         )
-        .merge(2 * DAY, &floor(2 * DAY, "nowhere", version(0).0), "refused")
-        .merge(2 * DAY, &floor(2 * DAY, "floor", version(0).0), "refused")
+        .merge(
+            2 * DAY,
+            &floor(2 * DAY, "nowhere", version(0).0),
+            "rejected",
+        )
+        .merge(2 * DAY, &floor(2 * DAY, "floor", version(0).0), "rejected")
         .merge(
             2 * DAY,
             &entry(2, 2 * DAY, ["floor", "notes"], &some_inline("1234567")),
-            "refused",
+            "rejected",
         )
         .merge(
             2 * DAY,
             &entry(2, 2 * DAY, ["floor", "notes"], &None),
-            "refused",
+            "rejected",
         )
-        .merge(2 * DAY, &expiring, "refused")
+        .merge(2 * DAY, &expiring, "rejected")
         .merge(
             2 * DAY,
             &floor(2 * DAY + 10 * MINUTE + 1, "notes", version(0).0),
-            "refused",
+            "rejected",
         )
         // A valid floor removes the entries up to its version, but not those that were renewed
         // later.
-        .merge(2 * DAY, &floor(2 * DAY, "notes", version(0).0), "taken")
+        .merge(2 * DAY, &floor(2 * DAY, "notes", version(0).0), "accepted")
         .read(2 * DAY, ["notes", "a"], Some(2), None)
         .read(2 * DAY, ["notes", "b"], Some(2), Some("b"))
         .read(2 * DAY, ["notes", "d"], Some(2), Some("d"))
         .read(2 * DAY, ["notes", "c"], Some(2), Some("c"))
         .read(2 * DAY, ["notes", "a"], Some(3), Some("three"))
         .read(2 * DAY, ["topics", "a"], None, Some("topic"))
-        .merge(2 * DAY, &a, "old")
-        .merge(3 * DAY, &floor(3 * DAY, "notes", version(1).0), "taken")
-        .merge(3 * DAY, &b, "old")
+        .merge(2 * DAY, &a, "stale")
+        .merge(3 * DAY, &floor(3 * DAY, "notes", version(1).0), "accepted")
+        .merge(3 * DAY, &b, "stale")
         // The author lowers the floor again.
-        .merge(4 * DAY, &floor(4 * DAY, "notes", 0), "taken")
-        .merge(4 * DAY, &b, "taken")
+        .merge(4 * DAY, &floor(4 * DAY, "notes", 0), "accepted")
+        .merge(4 * DAY, &b, "accepted")
 }
 
 pub(super) fn scenarios() -> Vec<Json> {

@@ -51,19 +51,16 @@ fn entries() -> Vec<(&'static str, SignedEntry)> {
     [
         ("empty value", sign(1, version, None, names, &value(0))),
         (
-            "value with an end",
+            "value with expiry",
             sign(1, version, expiry, names, &value(5)),
         ),
         (
-            "longest value inside",
+            "longest inline value",
             sign(2, EntryVersion(0), None, ["a", "b"], &value(32)),
         ),
+        ("shortest blob", sign(2, version, expiry, names, &value(33))),
         (
-            "shortest value outside",
-            sign(2, version, expiry, names, &value(33)),
-        ),
-        (
-            "longest of all",
+            "all fields at their maximum",
             sign(
                 3,
                 EntryVersion((1 << 63) - 1),
@@ -72,7 +69,7 @@ fn entries() -> Vec<(&'static str, SignedEntry)> {
                 &value(65_024),
             ),
         ),
-        ("deleted", sign(1, version, None, names, &None)),
+        ("tombstone", sign(1, version, None, names, &None)),
         (
             "renewed",
             sign_renewed(
@@ -99,17 +96,17 @@ fn entry_vector((name, signed): &(&str, SignedEntry)) -> Json {
     assert!(signed.verify(&community(), &RustCrypto), "{name}");
     json!({
         "name": name,
-        "header": hex(signed.bytes()),
+        "entry": hex(signed.bytes()),
         "author": hex(signed.author().as_bytes()),
         "version": signed.version().0,
         "since": signed.since().0,
-        "end": signed.expiry().map(|expiry| expiry.0),
+        "expiry": signed.expiry().map(|expiry| expiry.0),
         "namespace": signed.namespace(),
         "key": signed.key(),
         "value": value,
         "signed": hex(&signed.signed_bytes(&community())),
         "hash": hex(&signed.hash(&community()).0),
-        "place": hex(&TreeKeyHasher::new(&community()).tree_key_of(signed).0),
+        "tree_key": hex(&TreeKeyHasher::new(&community()).tree_key_of(signed).0),
     })
 }
 
@@ -126,9 +123,9 @@ fn invalid_entries() -> Vec<Json> {
             .to_vec()
     };
     let (short, blob, deleted) = (
-        of("value with an end"),
-        of("shortest value outside"),
-        of("deleted"),
+        of("value with expiry"),
+        of("shortest blob"),
+        of("tombstone"),
     );
     // In these entries the namespace is at 58..63, the key at 64..67, and the value starts at 67.
     let signed = |body: &[u8]| {
@@ -165,55 +162,52 @@ fn invalid_entries() -> Vec<Json> {
     let mut wrong_author = short.clone();
     wrong_author[1..33].copy_from_slice(id(2).as_bytes());
     let cases = [
-        ("nothing", Vec::new()),
+        ("empty input", Vec::new()),
         ("one byte short", short[..short.len() - 1].to_vec()),
         ("trailing byte", [&short[..], &[0]].concat()),
         ("flags 3", with(&short, 0, &[3])),
         ("flags 4", with(&deleted, 0, &[4])),
         ("flags 5", with(&deleted, 0, &[5])),
         (
-            "first said after its version",
+            "since greater than version",
             with(&short, 41, &((BASE_MS << 16) + 4).to_be_bytes()),
         ),
         (
-            "deleted with an end",
+            "tombstone with expiry",
             with(&deleted, 49, &1_u64.to_be_bytes()),
         ),
         (
-            "deleted with a value",
+            "tombstone with value",
             signed(&[unsigned(&deleted), [0].into()].concat()),
         ),
+        ("blob of 32 bytes", with(&blob, 67, &32_u32.to_be_bytes())),
         (
-            "a short value outside",
-            with(&blob, 67, &32_u32.to_be_bytes()),
-        ),
-        (
-            "a value of 65,025 bytes",
+            "blob of 65,025 bytes",
             with(&blob, 67, &65_025_u32.to_be_bytes()),
         ),
         (
-            "33 bytes inside",
+            "inline value of 33 bytes",
             signed(&[&unsigned(&short)[..67], &[33], &[7; 33][..]].concat()),
         ),
-        ("no namespace", named(b"", b"key")),
+        ("empty namespace", named(b"", b"key")),
         ("a namespace of 33 bytes", named(&[b'a'; 33], b"key")),
         ("a namespace in upper case", named(b"Notes", b"key")),
-        ("no key", named(b"notes", b"")),
+        ("empty key", named(b"notes", b"")),
         ("a key of 129 bytes", named(b"notes", &[b'k'; 129])),
-        ("a key with a line end", named(b"notes", b"a\nb")),
+        ("a key with a newline", named(b"notes", b"a\nb")),
         ("a key with U+0085", named(b"notes", "a\u{85}b".as_bytes())),
-        ("a key that is no UTF-8", named(b"notes", &[0xff])),
+        ("a key that is not UTF-8", named(b"notes", &[0xff])),
         ("a bit of the signature flipped", last),
         ("signed for another community", elsewhere),
-        ("another author", wrong_author),
+        ("wrong author", wrong_author),
     ];
     let vectors = cases.map(|(name, bytes)| {
         let reason = match SignedEntry::decode(bytes.clone().into()) {
-            Err(_) => "layout",
+            Err(_) => "malformed",
             Ok(entry) if !entry.verify(&community(), &RustCrypto) => "signature",
             Ok(_) => panic!("invalid entry was accepted: {name}"),
         };
-        json!({ "name": name, "header": hex(&bytes), "reason": reason })
+        json!({ "name": name, "entry": hex(&bytes), "reason": reason })
     });
     vectors.into()
 }
@@ -288,16 +282,16 @@ fn unions() -> Vec<Json> {
     let former = UnixMillis(BASE_MS + DAY);
     let members = Members::new([1, 2, 3].map(id)).with_former(id(4), former);
     [
-        ("nothing", [].into()),
-        ("some", some.to_vec()),
-        ("one version twice", ties.to_vec()),
-        ("ten keys", flood),
+        ("empty store", [].into()),
+        ("writes and a tombstone", some.to_vec()),
+        ("two entries with equal versions", ties.to_vec()),
+        ("ten keys exceed the entry limit", flood),
         (
             "ten keys of two authors in two namespaces, three deleted",
             many,
         ),
         (
-            "a floor",
+            "GC floor",
             some.iter()
                 .cloned()
                 .chain([
@@ -308,8 +302,14 @@ fn unions() -> Vec<Json> {
                 .collect(),
         ),
         ("a former member", left.to_vec()),
-        ("a former member, a day after it left", last.to_vec()),
-        ("a former member, within that millisecond", [counted].into()),
+        (
+            "a former member, at and after the end of the grace period",
+            last.to_vec(),
+        ),
+        (
+            "a former member, in the last millisecond of the grace period",
+            [counted].into(),
+        ),
     ]
     .into_iter()
     .map(|(name, signed_entries): (&str, Vec<SignedEntry>)| {
@@ -333,7 +333,7 @@ fn unions() -> Vec<Json> {
             .iter()
             .map(|signed| hex(signed.bytes()))
             .collect();
-        json!({ "name": name, "headers": signed_entries, "entries": entries, "root": hex(&root.0) })
+        json!({ "name": name, "inputs": signed_entries, "entries": entries, "root": hex(&root.0) })
     })
     .collect()
 }
@@ -347,8 +347,8 @@ fn entry_vectors_are_current() {
             "com": hex(community().as_bytes()),
             "entries": entries,
             "refused": invalid_entries(),
-            "unions": { "until": BASE_MS + DAY, "most": 2 * SMALL_QUOTA.entries, "cases": unions() },
-            "stories": super::scenarios::scenarios(),
+            "unions": { "until": BASE_MS + DAY, "max_entries": 2 * SMALL_QUOTA.entries, "cases": unions() },
+            "scenarios": super::scenarios::scenarios(),
         }),
     );
 }

@@ -38,7 +38,7 @@ fn exchange(name: &str, responder: &mut TestStore, request: &SyncRequest) -> Val
     let (bytes, mut responses) = (request.encode(), Vec::new());
     assert_eq!(SyncRequest::decode(&bytes).as_ref(), Ok(request));
     assert_eq!(respond(responder, &bytes, &mut responses), Ok(Vec::new()));
-    json!({ "name": name, "question": hex(&bytes), "answer": hex(&responses[0]) })
+    json!({ "name": name, "request": hex(&bytes), "response": hex(&responses[0]) })
 }
 
 fn exchanges() -> Vec<Value> {
@@ -74,7 +74,7 @@ fn exchanges() -> Vec<Value> {
     let responder = &mut responder_store();
     vec![
         exchange(
-            "all the same",
+            "equal trees",
             responder,
             &compare(&mut responder.clone(), prefix(0), 1),
         ),
@@ -84,17 +84,17 @@ fn exchanges() -> Vec<Value> {
             &compare(&mut missing_one, prefix(0), 1),
         ),
         exchange(
-            "too few cells, and the numbers say why",
+            "single cell fails, entry counts differ slightly",
             responder,
             &compare(&mut first, prefix(0), 1),
         ),
         exchange(
-            "too few cells, and the numbers do not say why",
+            "single cell fails, entry counts are equal",
             responder,
             &compare(&mut initiator, prefix(0), 1),
         ),
         exchange(
-            "too few cells a second time",
+            "sketch of 12 cells is too short",
             responder,
             &compare(&mut first, prefix(0), 12),
         ),
@@ -104,27 +104,27 @@ fn exchanges() -> Vec<Value> {
             &compare(&mut initiator, prefix(0), 24),
         ),
         exchange(
-            "a part in which nothing differs",
+            "equal subtree",
             responder,
             &compare(&mut initiator, prefix(2), 12),
         ),
         exchange(
-            "a part in which something differs",
+            "differing subtree",
             responder,
             &compare(&mut initiator, prefix(1), 18),
         ),
         exchange(
-            "a part with too few cells",
+            "subtree sketch is too short",
             responder,
             &compare(&mut TestStore::new([]), prefix(2), 12),
         ),
         exchange(
-            "all of a part",
+            "list of a subtree",
             responder,
             &compare(&mut first, prefix(2), 0),
         ),
         exchange(
-            "too much for a list",
+            "list too long",
             &mut TestStore::new((0..1_000).map(numbered)),
             &compare(&mut initiator, prefix(0), 0),
         ),
@@ -147,18 +147,18 @@ fn invalid_requests() -> Vec<Value> {
     let count = [0, 0, 0, 7];
     let request = |fields: &[&[u8]]| fields.concat();
     [
-        ("nothing", vec![]),
+        ("empty", vec![]),
         ("kind 0", request(&[&[0, 0], &count])),
         ("kind 3", request(&[&[3, 0], &count])),
-        ("a short number", request(&[&[1, 0], &count[1..]])),
+        ("truncated entry count", request(&[&[1, 0], &count[1..]])),
         ("half a cell", request(&[&[1, 0], &count, &[1; 12]])),
         ("two cells", request(&[&[1, 0], &count, &[1; 8 * 2]])),
         (
-            "a prefix with a bit too many",
+            "prefix with a set padding bit",
             request(&[&[1, 3, 0b1011_0000], &count]),
         ),
         ("a prefix that is too short", request(&[&[1, 9, 0xff]])),
-        ("a gift of half an entry", vec![2; 37]),
+        ("upload of a truncated entry", vec![2; 37]),
     ]
     .map(|(name, bytes)| {
         let mut out = Vec::new();
@@ -166,7 +166,7 @@ fn invalid_requests() -> Vec<Value> {
             respond(&mut responder_store(), &bytes, &mut out).is_err() && out.is_empty(),
             "{name}"
         );
-        json!({ "name": name, "question": hex(&bytes) })
+        json!({ "name": name, "request": hex(&bytes) })
     })
     .into()
 }
@@ -191,22 +191,25 @@ fn invalid_responses() -> Vec<Value> {
     let mut session = SyncInitiator::default();
     session.start(&mut initiator, 0, &mut outbound);
     let invalid = [
-        ("nothing", vec![]),
+        ("empty", vec![]),
         ("kind 4", vec![4]),
-        ("too much, with a byte behind it", vec![1, 0, 0, 0, 9, 0]),
-        ("half an overview", vec![2; 100]),
         (
-            "lacking spots out of order",
+            "TooManyDifferences with a trailing byte",
+            vec![1, 0, 0, 0, 9, 0],
+        ),
+        ("truncated Estimate", vec![2; 100]),
+        (
+            "absent fingerprints out of order",
             difference(vec![KeyFingerprint(2), KeyFingerprint(1)], &[]),
         ),
         (
-            "a lacking spot twice",
+            "duplicate absent fingerprint",
             difference(vec![KeyFingerprint(1), KeyFingerprint(1)], &[]),
         ),
         ("entries out of order", difference(vec![], &two)),
-        ("an entry twice", difference(vec![], &[two[0], two[0]])),
+        ("duplicate entry", difference(vec![], &[two[0], two[0]])),
         (
-            "half an entry",
+            "truncated entry",
             [&difference(vec![], &[])[..], &[1; 36]].concat(),
         ),
     ];
@@ -221,18 +224,18 @@ fn invalid_responses() -> Vec<Value> {
             "{name}"
         );
         assert_eq!(outbound, before);
-        json!({ "name": name, "answer": hex(&response) })
+        json!({ "name": name, "response": hex(&response) })
     });
-    vec![json!({ "question": hex(&outbound[0]), "answers": invalid })]
+    vec![json!({ "request": hex(&outbound[0]), "responses": invalid })]
 }
 
 #[test]
 fn sync_vectors_are_current() {
     let value = json!({
         "exchanges": exchanges(),
-        "gift": upload_vector(),
-        "refused_questions": invalid_requests(),
-        "refused_answers": invalid_responses(),
+        "upload": upload_vector(),
+        "refused_requests": invalid_requests(),
+        "refused_responses": invalid_responses(),
     });
     check("data-sync.json", &value);
 }

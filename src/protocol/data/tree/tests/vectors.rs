@@ -8,7 +8,7 @@ use interbot_testkit::vectors::{check, hex};
 fn tree(count: u64) -> Value {
     let mut tree = Tree::build(SEED, entries(0..count));
     let (hash, root) = (tree.subtree_hash(&Prefix::ALL), tree.root());
-    json!({ "entries": count, "label": hex(&hash.0), "root": hex(&root.0) })
+    json!({ "entries": count, "hash": hex(&hash.0), "root": hex(&root.0) })
 }
 
 fn symbol(number: u64) -> Value {
@@ -19,7 +19,7 @@ fn symbol(number: u64) -> Value {
         .filter(|index| cells[*index] != 0)
         .collect();
     let value = hex(&cells[occupied[0]].to_be_bytes());
-    json!({ "entry": hex(&entry.to_bytes()), "weight": tree.sketch_codec(&Prefix::ALL).weight(&entry), "value": value, "cells": occupied })
+    json!({ "entry": hex(&entry.to_bytes()), "weight": tree.sketch_codec(&Prefix::ALL).weight(&entry), "symbol": value, "cells": occupied })
 }
 
 fn sketch((count, bits): (u64, u16)) -> Value {
