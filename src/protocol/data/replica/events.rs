@@ -81,7 +81,7 @@ impl DataEvent {
             Self::State(_) => "state",
             Self::Progress { .. } => "progress",
             Self::Merged(_) => "merged",
-            Self::Blob { .. } => "value",
+            Self::Blob { .. } => "blob",
             Self::Diverged(_) => "diverged",
         }
     }
@@ -118,8 +118,8 @@ impl SyncState {
     #[must_use]
     pub const fn name(&self) -> &'static str {
         match self {
-            Self::NoPeers => "alone",
-            Self::Querying => "polling",
+            Self::NoPeers => "no_peers",
+            Self::Querying => "querying",
             Self::Fetching { .. } => "fetching",
             Self::Confirming => "confirming",
             Self::Synchronised { .. } => "synchronised",
