@@ -1,4 +1,5 @@
-//! Entries as strangers send them: each has one encoding, and a store comes to the same from them in any order, and after a restart.
+//! Entries as strangers send them: each has one encoding, and a store comes to the same from them
+//! in any order, and after a restart.
 #![no_main]
 
 use std::sync::Arc;
@@ -89,11 +90,7 @@ fn many(mut bytes: &[u8]) -> Vec<SignedEntry> {
 }
 
 fn namespaces() -> Namespaces {
-    let budget = Quota {
-        entries: 2,
-        bytes: 100,
-        writes_per_hour: 10,
-    };
+    let budget = Quota::new(2, 100, 10);
     let all = Namespaces::default().declare("notes", MergePolicy::PerAuthor, budget);
     let all = all.and_then(|all| all.declare("topics", MergePolicy::LastWriterWins, budget));
     all.and_then(|all| all.declare("bans", MergePolicy::Threshold(2), budget))

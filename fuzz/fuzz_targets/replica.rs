@@ -184,11 +184,7 @@ fn part(hash: &[u8], at: u64, bytes: &[u8]) -> Vec<u8> {
 }
 
 fn namespaces() -> Namespaces {
-    let budget = Quota {
-        entries: 20,
-        bytes: 1 << 20,
-        writes_per_hour: 1_000,
-    };
+    let budget = Quota::new(20, 1 << 20, 1_000);
     Namespaces::default()
         .declare("notes", MergePolicy::PerAuthor, budget)
         .expect("a good name")

@@ -1143,11 +1143,7 @@ fn backlog_published_while_isolated_is_delivered_completely() {
 fn mass_garbage_collection_uses_at_most_half_of_output_queue() {
     const START: u64 = 1_800_000_000_000;
     let identity = Identity::from_seed([1; 32]);
-    let quota = Quota {
-        entries: 3_000,
-        bytes: 1 << 20,
-        writes_per_hour: 6_000,
-    };
+    let quota = Quota::new(3_000, 1 << 20, 6_000);
     let namespaces = Namespaces::default()
         .declare("own", MergePolicy::PerAuthor, quota)
         .expect("a good name");

@@ -144,15 +144,13 @@ enum Home {
 
 type Configure = Box<dyn FnOnce(Config) -> Config + Send>;
 
-/// What each bot may write in one of the usual namespaces: lists that somebody pastes fit, and a hundred such bots are no burden to a disk.
-pub const USUAL_QUOTA: Quota = Quota {
-    entries: 10_000,
-    bytes: 16 * 1024 * 1024,
-    writes_per_hour: 100_000,
-};
+/// What each bot may write in one of the usual namespaces: lists that somebody pastes fit, and a
+/// hundred such bots are no burden to a disk.
+pub const USUAL_QUOTA: Quota = Quota::new(10_000, 16 * 1024 * 1024, 100_000);
 
-/// The namespaces of communities whose bots have nothing special: `all`, where the newest word holds, `own`, where each bot has keys of its own,
-/// and [`bans`](BANS), where a value holds once two members say it.
+/// The namespaces of communities whose bots have nothing special: `all`, where the newest word
+/// holds, `own`, where each bot has keys of its own, and [`bans`](BANS), where a value holds once
+/// two members say it.
 ///
 /// # Panics
 /// Never: the names are good.
@@ -221,20 +219,23 @@ impl CommunityBuilder {
         self
     }
 
-    /// Says where others reach this bot, such as `example.org:7700`, where that is not where it listens: behind a router, or in a container.
-    /// Its card and its invitations follow. Without it that is this machine's own address, and the port at which it listens.
+    /// Says where others reach this bot, such as `example.org:7700`, where that is not where it
+    /// listens: behind a router, or in a container. Its card and its invitations follow. Without it
+    /// that is this machine's own address, and the port at which it listens.
     pub fn address(mut self, address: impl Into<String>) -> Self {
         self.address = Some(address.into());
         self
     }
 
-    /// Shares a namespace in which all write and the newest word holds. All bots of a community share the same namespaces.
+    /// Shares a namespace in which all write and the newest word holds. All bots of a community
+    /// share the same namespaces.
     pub fn share(self, namespace: impl Into<String>) -> Self {
         self.share_by(namespace, MergePolicy::LastWriterWins, Quota::default())
     }
 
-    /// The same with another rule on whose word holds, and on how much a member may write: a [`Quota`] with more `entries` is for a large
-    /// import. All bots of a community declare the same.
+    /// The same with another rule on whose word holds, and on how much a member may write: a
+    /// [`Quota`] with more `entries` is for a large import. All bots of a community declare the
+    /// same.
     pub fn share_by(
         mut self,
         namespace: impl Into<String>,
@@ -245,8 +246,9 @@ impl CommunityBuilder {
         self
     }
 
-    /// Shares the [namespaces that the program `interbot` has](usual_namespaces), too: bots in all languages fit into one community then, and
-    /// [`ChatCommands`](super::ChatCommands) find what they need.
+    /// Shares the [namespaces that the program `interbot` has](usual_namespaces), too: bots in all
+    /// languages fit into one community then, and [`ChatCommands`](super::ChatCommands) find what
+    /// they need.
     pub fn share_usual(self) -> Self {
         usual_namespaces()
             .iter()
@@ -261,7 +263,8 @@ impl CommunityBuilder {
         self
     }
 
-    /// Joins with an invitation, also after this bot was removed. An invitation that was used does no harm.
+    /// Joins with an invitation, also after this bot was removed. An invitation that was used does
+    /// no harm.
     pub fn join(mut self, invitation: impl Into<String>) -> Self {
         self.beginning = FirstRun::Join(invitation.into());
         self
@@ -282,8 +285,8 @@ impl CommunityBuilder {
         }
     }
 
-    /// Names all members of a community in which nobody votes; this bot may be among them. Every bot has the same list and the same name, at
-    /// each start.
+    /// Names all members of a community in which nobody votes; this bot may be among them. Every
+    /// bot has the same list and the same name, at each start.
     pub fn members(mut self, community: &str, members: impl IntoIterator<Item = BotId>) -> Self {
         self.beginning = FirstRun::List(
             CommunityId::from_name(community),
@@ -292,13 +295,15 @@ impl CommunityBuilder {
         self
     }
 
-    /// Says where a member is, such as `example.org:7700`: without an invitation, a bot needs one such address.
+    /// Says where a member is, such as `example.org:7700`: without an invitation, a bot needs one
+    /// such address.
     pub fn knows(mut self, member: BotId, address: impl Into<String>) -> Self {
         self.known.push((member, address.into()));
         self
     }
 
-    /// The rules of a community that is founded, such as [`Preset::Seed`]: the village's, where nothing else is said.
+    /// The rules of a community that is founded, such as [`Preset::Seed`]: the village's, where
+    /// nothing else is said.
     pub fn rules(mut self, rules: impl Into<Rules>) -> Self {
         self.rules = rules.into();
         self
@@ -310,14 +315,16 @@ impl CommunityBuilder {
         self
     }
 
-    /// Stops cleanly when the process is interrupted or terminated, or its terminal is closed. These signals never end the process by themselves
-    /// any more: it is to end when [`Community::next`] has nothing more.
+    /// Stops cleanly when the process is interrupted or terminated, or its terminal is closed.
+    /// These signals never end the process by themselves any more: it is to end when
+    /// [`Community::next`] has nothing more.
     pub fn stop_on_signals(mut self) -> Self {
         self.stops_on_signals = true;
         self
     }
 
-    /// Changes what the node is made from, whatever this builder has no method for: limits, another crypto provider, a recorder.
+    /// Changes what the node is made from, whatever this builder has no method for: limits, another
+    /// crypto provider, a recorder.
     pub fn configure(mut self, change: impl FnOnce(Config) -> Config + Send + 'static) -> Self {
         self.configure = Some(Box::new(change));
         self

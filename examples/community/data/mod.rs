@@ -1,5 +1,6 @@
-//! Bots share data: one has a store, others join and fetch it, two halves that were cut off from each other merge, and a liar
-//! gets nowhere. Real nodes on real sockets; every line is printed once it has happened and was checked.
+//! Bots share data: one has a store, others join and fetch it, two halves that were cut off from
+//! each other merge, and a liar gets nowhere. Real nodes on real sockets; every line is printed
+//! once it has happened and was checked.
 
 mod liar;
 
@@ -310,11 +311,7 @@ impl Story {
     // ---- doing ----
 
     fn start(&mut self, who: Who, parent: Option<Who>) -> Done {
-        let budget = Quota {
-            entries: 2_000_000,
-            bytes: 1 << 30,
-            writes_per_hour: u32::MAX,
-        };
+        let budget = Quota::new(2_000_000, 1 << 30, u32::MAX);
         let namespaces =
             Namespaces::default().declare(SPACE, MergePolicy::LastWriterWins, budget)?;
         let members: Vec<BotId> = Who::ALL.map(|who| self.cast.id(who)).into();

@@ -30,6 +30,7 @@ pub enum MergePolicy {
 /// which leaves room for tombstones and for differences in accounting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
 pub struct Quota {
     /// Maximum number of keys that have a value. Defaults to 10,000.
     pub entries: u32,
@@ -37,6 +38,18 @@ pub struct Quota {
     pub bytes: u64,
     /// Maximum number of writes per hour. Defaults to 10,000.
     pub writes_per_hour: u32,
+}
+
+impl Quota {
+    /// Creates a quota of `entries` keys, `bytes` bytes of values and `writes_per_hour` writes.
+    #[must_use]
+    pub const fn new(entries: u32, bytes: u64, writes_per_hour: u32) -> Self {
+        Self {
+            entries,
+            bytes,
+            writes_per_hour,
+        }
+    }
 }
 
 impl Default for Quota {
@@ -97,6 +110,18 @@ pub(super) struct NamespaceId(pub(super) u8);
 ///
 /// All members must declare the same namespaces. A bot drops entries in namespaces that it has not
 /// declared, so its root would never match the others'. The default is an empty set.
+///
+/// # Examples
+///
+/// ```
+/// use interbot::{MergePolicy, Namespaces, Quota};
+///
+/// let namespaces = Namespaces::default()
+///     .declare("facts", MergePolicy::LastWriterWins, Quota::default())?
+///     .declare("bans", MergePolicy::Threshold(2), Quota::new(1_000, 64 * 1024, 100))?;
+/// assert_eq!(namespaces.iter().count(), 2);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(

@@ -11,11 +11,7 @@ use super::{BODY, Folder, Heard, OTHERS, PATIENCE, Side};
 pub(super) async fn put_many() -> f64 {
     const ENTRIES: u32 = 50_000;
     let records = Folder::new("many");
-    let quota = Quota {
-        entries: ENTRIES,
-        bytes: 1 << 30,
-        writes_per_hour: ENTRIES,
-    };
+    let quota = Quota::new(ENTRIES, 1 << 30, ENTRIES);
     let open =
         Community::open(records.path()).share_by("facts", MergePolicy::LastWriterWins, quota);
     let bot = open.found().start().await.expect("a new folder");

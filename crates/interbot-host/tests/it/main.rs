@@ -317,10 +317,7 @@ async fn much_moves_in_at_once_and_a_full_quota_says_which_number_to_raise() {
     let ann = place.bot("ann").share_by(
         "old",
         MergePolicy::LastWriterWins,
-        Quota {
-            entries: 3_000,
-            ..Quota::default()
-        },
+        Quota::new(3_000, 10 * 1024 * 1024, 10_000),
     );
     let ann = ann.found().start().await.expect("it founds");
     let facts = |count: usize| (0..count).map(|n| (format!("key {n}"), format!("value {n}")));
