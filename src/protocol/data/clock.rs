@@ -11,7 +11,7 @@ use crate::time::UnixMillis;
 ///
 /// Entries further ahead are deferred (E-6). The limit allows for a computer without NTP, whose
 /// clock drifts by minutes per month.
-pub const MAX_AHEAD_MS: u64 = 10 * 60 * 1000;
+pub(crate) const MAX_AHEAD_MS: u64 = 10 * 60 * 1000;
 
 /// Exclusive upper bound for versions. The top bit is reserved (E-5).
 pub(super) const VERSION_LIMIT: EntryVersion = EntryVersion(1 << 63);

@@ -13,7 +13,7 @@ use crate::time::UnixMillis;
 use crate::wire::{DecodeError, FixedReader};
 
 /// Maximum length of a namespace name, in bytes.
-pub const MAX_NAMESPACE_LEN: usize = 32;
+const MAX_NAMESPACE_LEN: usize = 32;
 /// Maximum length of a key, in bytes.
 pub const MAX_KEY_LEN: usize = 128;
 /// Maximum length of an inline value, in bytes. It equals the length of the hash that would replace
@@ -23,7 +23,7 @@ pub const MAX_INLINE_LEN: usize = 32;
 /// KiB.
 pub const MAX_VALUE_LEN: usize = 64 * 1024 - 512;
 /// Maximum length of an encoded [`SignedEntry`], in bytes.
-pub const MAX_ENTRY_LEN: usize =
+const MAX_ENTRY_LEN: usize =
     FIXED_FIELDS_LEN + 2 + MAX_NAMESPACE_LEN + MAX_KEY_LEN + 4 + 32 + SIGNATURE_LEN;
 
 /// Total length of the fields `flags`, `author`, `version`, `since` and `expiry`.

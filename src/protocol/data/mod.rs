@@ -24,10 +24,9 @@ pub mod store;
 pub mod sync;
 pub mod tree;
 
-pub use clock::MAX_AHEAD_MS;
+pub(crate) use clock::MAX_AHEAD_MS;
 pub use entry::{
-    MAX_ENTRY_LEN, MAX_INLINE_LEN, MAX_KEY_LEN, MAX_NAMESPACE_LEN, MAX_VALUE_LEN, SignedEntry,
-    TreeKeyHasher, Value, is_valid_key,
+    MAX_INLINE_LEN, MAX_KEY_LEN, MAX_VALUE_LEN, SignedEntry, TreeKeyHasher, Value, is_valid_key,
 };
 pub use ids::{EntryHash, EntryVersion, TreeKey, ValueHash};
 pub use namespace::{

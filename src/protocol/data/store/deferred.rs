@@ -9,7 +9,7 @@ use crate::protocol::data::{EntryHash, EntryVersion, SignedEntry};
 ///
 /// An author with a correct clock has none. Entries that do not fit are delivered again by a later
 /// sync session.
-pub const MAX_DEFERRED_PER_AUTHOR: usize = 32;
+pub(super) const MAX_DEFERRED_PER_AUTHOR: usize = 32;
 
 #[derive(Clone, Debug)]
 pub(super) struct DeferredEntry {

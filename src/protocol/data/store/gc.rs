@@ -87,7 +87,7 @@ impl EntryStore {
     ///
     /// Call this only while more than half of the members have the same root (E-10). Otherwise the
     /// new floor could void own entries that this bot has lost locally.
-    pub fn collect_garbage(&mut self, now: UnixMillis) {
+    pub(crate) fn collect_garbage(&mut self, now: UnixMillis) {
         if self.last_gc.0.abs_diff(now.0) < DAY_MS
             || self.members.status(&self.local_id) != AuthorStatus::Member
         {

@@ -28,7 +28,6 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-pub use deferred::MAX_DEFERRED_PER_AUTHOR;
 pub use events::{
     MergeOutcome, Provenance, ResolvedValue, StoreAction, StoreEvent, ValueSource, WriteError,
 };
@@ -52,12 +51,13 @@ use crate::time::UnixMillis;
 ///
 /// One day lets all bots learn of the removal. A shorter period would gain nothing, because the
 /// former member can backdate its entries.
-pub const FORMER_MEMBER_GRACE_MS: u64 = 24 * 60 * 60 * 1000;
+const FORMER_MEMBER_GRACE_MS: u64 = 24 * 60 * 60 * 1000;
 
 /// One bot's copy of the community's signed entries.
 ///
-/// Methods queue their side effects as [`StoreAction`]s, which [`poll`](Self::poll) returns in
-/// order.
+/// Read values with [`get`](Self::get) and [`list`](Self::list), and find out who wrote them with
+/// [`provenance`](Self::provenance). Writes go through the [`Node`](crate::Node), which also
+/// replicates them.
 pub struct EntryStore {
     local_id: BotId,
     community: CommunityId,
@@ -86,7 +86,8 @@ impl EntryStore {
     /// Creates an empty store. It accepts no entries until [`set_members`](Self::set_members) is
     /// called.
     #[must_use]
-    pub fn new(
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn new(
         crypto: Arc<dyn CryptoProvider>,
         identity: &Identity,
         community: CommunityId,
@@ -114,7 +115,8 @@ impl EntryStore {
 
     /// Replaces the set of authorised authors, and purges the entries that are no longer authorised
     /// (E-3).
-    pub fn set_members(&mut self, members: Members) {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn set_members(&mut self, members: Members) {
         self.members = members;
         let mut purged: BTreeMap<BotId, u32> = BTreeMap::new();
         let mut tree_keys = Vec::new();
@@ -137,14 +139,15 @@ impl EntryStore {
     }
 
     /// Sets the local policy of a namespace. Does nothing if the namespace is not declared.
-    pub fn set_local_policy(&mut self, namespace: &str, policy: LocalPolicy) {
+    pub(crate) fn set_local_policy(&mut self, namespace: &str, policy: LocalPolicy) {
         self.index.namespaces.set_local_policy(namespace, policy);
     }
 
     /// Validates an entry received from a peer, and inserts it if it is new.
     ///
     /// The signature is verified last, so duplicates and inadmissible entries are cheap.
-    pub fn merge(&mut self, now: UnixMillis, signed: &SignedEntry) -> MergeOutcome {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn merge(&mut self, now: UnixMillis, signed: &SignedEntry) -> MergeOutcome {
         let Some(ns) = self.validate(signed) else {
             return MergeOutcome::Rejected;
         };
@@ -189,7 +192,7 @@ impl EntryStore {
 
     /// Runs the timers that are due: repairs own future entries, releases deferred entries and
     /// reports expired ones.
-    pub fn handle_timeout(&mut self, now: UnixMillis) {
+    pub(crate) fn handle_timeout(&mut self, now: UnixMillis) {
         self.repair_future_writes(now);
         let mut due: Vec<_> = self
             .deferred
@@ -209,7 +212,7 @@ impl EntryStore {
     /// Returns when [`handle_timeout`](Self::handle_timeout) should next be called, or `None` if no
     /// timer is pending.
     #[must_use]
-    pub fn wake_at(&self) -> Option<UnixMillis> {
+    pub(crate) fn wake_at(&self) -> Option<UnixMillis> {
         let due = self
             .deferred
             .iter()
@@ -218,7 +221,8 @@ impl EntryStore {
     }
 
     /// Returns the next action, or `None` if there is none.
-    pub fn poll(&mut self) -> Option<StoreAction> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn poll(&mut self) -> Option<StoreAction> {
         self.outbox.pop_front()
     }
 
@@ -236,14 +240,15 @@ impl EntryStore {
 
     /// Returns the Merkle root. Two stores have the same root exactly if they hold the same
     /// entries.
-    pub fn root(&mut self) -> Root {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn root(&mut self) -> Root {
         self.tree.root()
     }
 
     /// Returns the Merkle root without the changes newer than `cutoff`.
     ///
     /// Returns `None` if the undo log, which holds 4,096 changes, does not reach back that far.
-    pub fn root_at(&mut self, cutoff: EntryVersion) -> Option<Root> {
+    pub(crate) fn root_at(&mut self, cutoff: EntryVersion) -> Option<Root> {
         let undo = self.log.undo(cutoff)?;
         Some(if undo.is_empty() {
             self.tree.root()
@@ -254,13 +259,14 @@ impl EntryStore {
 
     /// Returns the newest version that the store has accepted.
     #[must_use]
-    pub fn newest(&self) -> EntryVersion {
+    pub(crate) fn newest(&self) -> EntryVersion {
         self.newest[0].max(self.newest[1])
     }
 
     /// Computes the tree entry (tree key, version and hash) of a signed entry.
     #[must_use]
-    pub fn tree_entry(&self, signed: &SignedEntry) -> TreeEntry {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn tree_entry(&self, signed: &SignedEntry) -> TreeEntry {
         TreeEntry {
             key: self.index.hasher.tree_key_of(signed),
             version: signed.version(),
@@ -270,7 +276,8 @@ impl EntryStore {
 
     /// Returns a copy of the entry under `tree_key`, or `None` if there is none.
     #[must_use]
-    pub fn signed_entry(&self, tree_key: &TreeKey) -> Option<SignedEntry> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn signed_entry(&self, tree_key: &TreeKey) -> Option<SignedEntry> {
         self.index.find(tree_key).map(SignedEntry::deep_clone)
     }
 

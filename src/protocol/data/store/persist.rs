@@ -41,7 +41,8 @@ impl EntryStore {
     /// should delete them. Other members can restore their content, except for local overrides and
     /// own entries that were never sent.
     #[must_use]
-    pub fn restore(
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn restore(
         crypto: alloc::sync::Arc<dyn CryptoProvider>,
         identity: &Identity,
         community: CommunityId,

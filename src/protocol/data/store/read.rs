@@ -132,7 +132,7 @@ impl EntryStore {
     ///
     /// Returns [`WriteError`], and changes nothing, if the namespace is unknown, the key is invalid
     /// or the value is too large.
-    pub fn set_override(
+    pub(crate) fn set_override(
         &mut self,
         namespace: &str,
         author: Option<&BotId>,
@@ -157,7 +157,7 @@ impl EntryStore {
     }
 
     /// Removes the local override of `key`, if there is one.
-    pub fn clear_override(&mut self, namespace: &str, author: Option<&BotId>, key: &str) {
+    pub(crate) fn clear_override(&mut self, namespace: &str, author: Option<&BotId>, key: &str) {
         let Some(ns) = self.index.namespaces.find(namespace) else {
             return;
         };
@@ -172,7 +172,7 @@ impl EntryStore {
     /// Blobs are skipped in ignored namespaces, and if the author declares more than twice its byte
     /// quota (E-4.3).
     #[must_use]
-    pub fn wants_blob(&self, signed: &SignedEntry) -> bool {
+    pub(crate) fn wants_blob(&self, signed: &SignedEntry) -> bool {
         let Some(ns) = self.index.namespaces.find(signed.namespace()) else {
             return false;
         };

@@ -24,7 +24,7 @@ impl EntryStore {
     ///
     /// Returns [`WriteError`], and changes nothing, if an argument is invalid, the quota is
     /// exhausted, or this bot cannot write at present.
-    pub fn write(
+    pub(crate) fn write(
         &mut self,
         now: UnixMillis,
         namespace: &str,
@@ -65,7 +65,7 @@ impl EntryStore {
     ///
     /// Returns [`WriteError::NotFound`] if the key has no value, and other variants as for
     /// [`write`](Self::write). Nothing is changed.
-    pub fn delete(
+    pub(crate) fn delete(
         &mut self,
         now: UnixMillis,
         namespace: &str,

@@ -1,6 +1,7 @@
 //! Clock skew and clock corrections (E-5 to E-7).
 
 use super::*;
+use crate::protocol::data::store::deferred::MAX_DEFERRED_PER_AUTHOR;
 
 /// Merges the entries that `from` has announced into `to`, and returns the outcomes.
 fn transfer(now: UnixMillis, from: &mut EntryStore, to: &mut EntryStore) -> Vec<MergeOutcome> {
