@@ -9,14 +9,14 @@ use core::{fmt, mem};
 
 use super::message::{Post, PostId};
 use super::plumtree::MessageId;
-use crate::crypto::{CryptoProvider, Signer, sha256};
+use crate::crypto::{CryptoProvider, Signer};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::ids::LinkId;
 use crate::macros::redacted_debug;
 use crate::time::Instant;
 
-/// Most posts and bytes of one author that wait for an earlier one: as many as neighbours name when a link opens, and half of what
-/// they keep.
+/// Most posts and bytes of one author that wait for an earlier one: as many as neighbours name when
+/// a link opens, and half of what they keep.
 const MAX_BUFFERED_PER_AUTHOR: Usage = Usage {
     posts: 512,
     bytes: 2 << 20,
@@ -42,8 +42,8 @@ pub struct PostCounter {
 }
 
 impl PostCounter {
-    /// That of a start in this second since 1970. It goes on from what is known of the last one; if that is too
-    /// old, its names are new all the same.
+    /// That of a start in this second since 1970. It goes on from what is known of the last one; if
+    /// that is too old, its names are new all the same.
     #[must_use]
     pub fn resume(last: Option<Self>, now_secs: u64) -> Self {
         let (min_incarnation, next_seq) = last.map_or((0, 1), |last| {
@@ -59,7 +59,8 @@ impl PostCounter {
 /// What a post that came is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PostVerdict {
-    /// It is new: [take](ReorderBuffer::take) it, and pass it on to every link but the one it came from.
+    /// It is new: [take](ReorderBuffer::take) it, and pass it on to every link but the one it came
+    /// from.
     New,
     /// It was taken before, came too late, or is this bot's own.
     Duplicate,
@@ -93,9 +94,6 @@ impl PostSequencer {
         cursors: DeliveryCursors,
     ) -> Self {
         let signer = crypto.signer(identity.seed());
-        let secret = sha256(&[b"interbot marks\0", identity.seed()]);
-        let (words, _) = secret.as_chunks::<8>();
-        let cursors = cursors.with_secret([words[0], words[1]].map(u64::from_le_bytes));
         Self {
             local_id: identity.id(),
             community,
@@ -117,7 +115,8 @@ impl PostSequencer {
         &self.members
     }
 
-    /// A name for an own post. A recording lacks this bot's signatures, but neighbours ask by how they begin.
+    /// A name for an own post. A recording lacks this bot's signatures, but neighbours ask by how
+    /// they begin.
     pub(super) fn own_message_id(&self, post: &Post) -> MessageId {
         let mut signature = *post.signature();
         self.crypto.observe_random(&mut signature[..8]);
@@ -210,7 +209,8 @@ struct AuthorGap {
     buffered: Usage,
 }
 
-/// Puts the posts of each author in order, and keeps them until it is written down that they were taken.
+/// Puts the posts of each author in order, and keeps them until it is written down that they were
+/// taken.
 pub struct ReorderBuffer {
     cursors: DeliveryCursors,
     /// Posts behind a gap.
@@ -224,8 +224,8 @@ pub struct ReorderBuffer {
 }
 
 impl ReorderBuffer {
-    /// How long a post waits for those before it, since the last of them came: for a neighbour that is asked and is gone, and for the
-    /// next one.
+    /// How long a post waits for those before it, since the last of them came: for a neighbour that
+    /// is asked and is gone, and for the next one.
     pub const REORDER_TIMEOUT: Duration = Duration::from_secs(3);
 
     fn new(cursors: DeliveryCursors) -> Self {
@@ -246,7 +246,8 @@ impl ReorderBuffer {
             || self.out_of_order.contains_key(id)
     }
 
-    /// Takes a post that is [new](PostVerdict::New); it is handed over when its turn has come, and that is written down.
+    /// Takes a post that is [new](PostVerdict::New); it is handed over when its turn has come, and
+    /// that is written down.
     pub fn insert(&mut self, now: Instant, from: LinkId, post: Post) {
         let (id, author) = (post.id(), post.id().author);
         let received = ReceivedPost {
@@ -293,8 +294,8 @@ impl ReorderBuffer {
             .min()
     }
 
-    /// What is to be written down next: the last post taken of each author of whom some wait. Nothing while a write is under way,
-    /// so that the next one covers all that came meanwhile.
+    /// What is to be written down next: the last post taken of each author of whom some wait.
+    /// Nothing while a write is under way, so that the next one covers all that came meanwhile.
     #[must_use = "posts wait for this write"]
     pub fn begin_write(&mut self) -> Vec<PostId> {
         if self.in_flight > 0 || self.ready.is_empty() {
@@ -312,7 +313,8 @@ impl ReorderBuffer {
             .collect()
     }
 
-    /// Tells that what [`ReorderBuffer::write`] gave last is durable: these are the application's now, and where each came from.
+    /// Tells that what [`ReorderBuffer::write`] gave last is durable: these are the application's
+    /// now, and where each came from.
     #[must_use = "these posts come once"]
     pub fn finish_write(&mut self) -> impl Iterator<Item = (Post, LinkId)> {
         let usage = &mut self.ready_usage;
@@ -408,83 +410,34 @@ impl fmt::Debug for ReorderBuffer {
     }
 }
 
-/// The last post that was taken of each author. Everything up to it is over, whether it ever came or not.
+/// The delivery cursor of each author: the id of the last post accepted from that author (P-7).
 ///
-/// A hash table, because every post that comes is looked up in it, and most come more than once. Its order shows nowhere.
-#[derive(Clone, Default)]
-pub struct DeliveryCursors {
-    /// As many as a power of two, at most three quarters of them taken; an author is at the place that its hash says, or at
-    /// the next free one.
-    places: Vec<Option<PostId>>,
-    authors: usize,
-    secret: [u64; 2],
-}
+/// Posts at or below an author's cursor are never delivered again, even if they were never
+/// received.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct DeliveryCursors(BTreeMap<BotId, PostId>);
 
 impl DeliveryCursors {
-    /// The same, with places that nobody who does not know the secret can foresee, so that authors cannot choose ids that
-    /// all want the same.
-    pub(super) fn with_secret(mut self, secret: [u64; 2]) -> Self {
-        self.secret = secret;
-        let places = self.places.len();
-        self.spread_over(places);
-        self
-    }
-
-    /// The last post that was taken of this author.
+    /// Returns the cursor of `author`, or `None` if no post of that author was accepted.
     #[must_use]
     pub fn get(&self, author: &BotId) -> Option<PostId> {
-        self.places.get(self.place(author)).copied().flatten()
+        self.0.get(author).copied()
     }
 
-    /// Takes a post; false, and no change, when it is not after the last one of its author.
+    /// Moves the cursor of `id.author` forward to `id`.
+    ///
+    /// Returns `false` and changes nothing if the cursor is already at or beyond `id`.
     pub fn advance(&mut self, id: PostId) -> bool {
-        let mut place = self.place(&id.author);
-        if let Some(last) = self.places.get_mut(place).and_then(Option::as_mut) {
-            let is_new = id > *last;
-            *last = id.max(*last);
-            return is_new;
+        let is_newer = self.get(&id.author).is_none_or(|cursor| id > cursor);
+        if is_newer {
+            self.0.insert(id.author, id);
         }
-        if (self.authors + 1) * 4 > self.places.len() * 3 {
-            self.spread_over((self.places.len() * 2).max(8));
-            place = self.place(&id.author);
-        }
-        self.authors += 1;
-        self.places[place] = Some(id);
-        true
+        is_newer
     }
 
-    /// All of them, by author.
+    /// Iterates over all cursors, ordered by author id.
     pub fn iter(&self) -> impl Iterator<Item = PostId> {
-        let mut all: Vec<PostId> = self.places.iter().copied().flatten().collect();
-        all.sort_unstable();
-        all.into_iter()
-    }
-
-    /// Where an author is, or would be.
-    fn place(&self, id: &BotId) -> usize {
-        let (words, _) = id.as_bytes().as_chunks::<8>();
-        let word = |at: usize| u64::from_le_bytes(words[at]) ^ self.secret[at];
-        let product = u128::from(word(0)) * u128::from(word(1));
-        let last = self.places.len().wrapping_sub(1);
-        let mut place = (product as u64 ^ (product >> 64) as u64) as usize & last;
-        while self
-            .places
-            .get(place)
-            .copied()
-            .flatten()
-            .is_some_and(|last| last.author != *id)
-        {
-            place = (place + 1) & last;
-        }
-        place
-    }
-
-    fn spread_over(&mut self, places: usize) {
-        let authors = mem::replace(&mut self.places, (0..places).map(|_| None).collect());
-        for last in authors.into_iter().flatten() {
-            let place = self.place(&last.author);
-            self.places[place] = Some(last);
-        }
+        self.0.values().copied()
     }
 }
 
@@ -493,14 +446,6 @@ impl fmt::Debug for DeliveryCursors {
         f.debug_set().entries(self.iter()).finish()
     }
 }
-
-impl PartialEq for DeliveryCursors {
-    fn eq(&self, other: &Self) -> bool {
-        self.iter().eq(other.iter())
-    }
-}
-
-impl Eq for DeliveryCursors {}
 
 impl FromIterator<PostId> for DeliveryCursors {
     fn from_iter<T: IntoIterator<Item = PostId>>(posts: T) -> Self {

@@ -341,7 +341,8 @@ fn post_ids_stay_unique_after_restart_or_rollback() {
     let (mut ann, mut bob) = (sequencer(1, &[1, 2]), sequencer(2, &[1, 2]));
     let old = publish_many(&mut ann, 5);
     old.iter().for_each(|post| receive(&mut bob, 0, post));
-    // A copy that knows of two, and then nothing at all: what comes now is new, and what came before is not.
+    // A copy that knows of two, and then nothing at all: what comes now is new, and what came
+    // before is not.
     for (last, second) in [(Some(counter(1, 3)), 700), (None, 800)] {
         ann.counter = PostCounter::resume(last, second);
         publish_many(&mut ann, 3)
@@ -358,7 +359,8 @@ fn post_ids_stay_unique_after_restart_or_rollback() {
 
 #[test]
 fn cursors_distinguish_authors_with_common_prefix() {
-    // Nothing but the last byte differs in each half of them, and the place follows from the first sixteen.
+    // Nothing but the last byte differs in each half of them, and the place follows from the first
+    // sixteen.
     let author = |n: u8| {
         BotId::from_bytes_unchecked(core::array::from_fn(
             |at| if at == 31 { n } else { n / 100 },
@@ -377,16 +379,14 @@ fn cursors_distinguish_authors_with_common_prefix() {
             "author {n}"
         );
     }
-    let keyed = cursors.clone().with_secret([3, 4]);
-    assert_eq!(keyed, cursors);
     assert_eq!(cursors.iter().collect::<DeliveryCursors>(), cursors);
     for n in 0..200 {
         assert!(
-            !cursors.advance(id(n, 1)) && keyed.get(&author(n)) == Some(id(n, 2)),
+            !cursors.advance(id(n, 1)) && cursors.get(&author(n)) == Some(id(n, 2)),
             "author {n}"
         );
     }
-    let authors: Vec<BotId> = keyed.iter().map(|last| last.author).collect();
+    let authors: Vec<BotId> = cursors.iter().map(|last| last.author).collect();
     assert!(authors.len() == 200 && authors.is_sorted());
 }
 

@@ -12,7 +12,8 @@ use crate::time::Instant;
 
 /// Names that one link may owe: what comes in a third of a second, at most.
 const MAX_OUTSTANDING: u16 = 512;
-/// Neighbours are asked in bursts, so that nobody has to ask one of them more often than is allowed.
+/// Neighbours are asked in bursts, so that nobody has to ask one of them more often than is
+/// allowed.
 const MIN_GRAFT_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Clone, Copy, Debug)]
@@ -31,8 +32,7 @@ pub(super) struct MissingMessage {
 
 #[derive(Debug, Default)]
 pub(super) struct MissingSet {
-    /// By name. Mostly there are none, or one or two.
-    entries: Vec<(MessageId, MissingMessage)>,
+    entries: BTreeMap<MessageId, MissingMessage>,
     /// Nobody is to be asked earlier.
     request_at: Option<Instant>,
     /// Those that nobody gave.
@@ -49,10 +49,10 @@ impl MissingSet {
         peers: &mut PeerSlots,
     ) {
         let holders = PeerSet::single(slot);
-        let at = match self.position(message_id) {
-            Ok(at) => return self.entries[at].1.holders.insert(holders),
-            Err(at) => at,
-        };
+        if let Some(missing) = self.entries.get_mut(&message_id) {
+            missing.holders.insert(holders);
+            return;
+        }
         let Some(peer) = peers
             .get_mut(slot)
             .filter(|peer| peer.score.outstanding < MAX_OUTSTANDING)
@@ -69,12 +69,12 @@ impl MissingSet {
             requested_at: None,
             request_at,
         };
-        self.entries.insert(at, (message_id, missing));
+        self.entries.insert(message_id, missing);
         self.request_at = Some(self.request_at.map_or(request_at, |at| at.min(request_at)));
     }
 
     pub(super) fn contains(&self, message_id: MessageId) -> bool {
-        self.position(message_id).is_ok()
+        self.entries.contains_key(&message_id)
     }
 
     /// It came.
@@ -83,12 +83,14 @@ impl MissingSet {
         message_id: MessageId,
         peers: &mut PeerSlots,
     ) -> Option<MissingMessage> {
-        let (_, missing) = self.entries.remove(self.position(message_id).ok()?);
+        let missing = self.entries.remove(&message_id)?;
         if let Some(peer) = peers.get_mut(missing.first_announcer) {
             peer.score.outstanding -= 1;
         }
         if self.entries.is_empty() {
-            (self.entries, self.request_at) = (Vec::new(), None);
+            // An emptied `BTreeMap` keeps its root node, and the set is empty most of the time.
+            self.entries = BTreeMap::new();
+            self.request_at = None;
         }
         Some(missing)
     }
@@ -113,7 +115,7 @@ impl MissingSet {
             return requests;
         }
         let missed = &mut self.missed;
-        self.entries.retain_mut(|(message_id, missing)| {
+        self.entries.retain(|message_id, missing| {
             if now < missing.request_at {
                 return true;
             }
@@ -138,8 +140,8 @@ impl MissingSet {
         });
         self.request_at = self
             .entries
-            .iter()
-            .map(|(_, missing)| missing.request_at)
+            .values()
+            .map(|missing| missing.request_at)
             .min()
             .map(|at| at.max(now + MIN_GRAFT_INTERVAL));
         requests
@@ -147,7 +149,7 @@ impl MissingSet {
 
     /// A link is no more: what it alone told is given up, for the rest another one answers.
     pub(super) fn remove_peer(&mut self, slot: usize, peers: &mut PeerSlots) {
-        self.entries.retain_mut(|(_, missing)| {
+        self.entries.retain(|_, missing| {
             missing.holders.remove(PeerSet::single(slot));
             missing.requested_from.remove(PeerSet::single(slot));
             if missing.first_announcer == slot {
@@ -163,11 +165,6 @@ impl MissingSet {
         });
     }
 
-    fn position(&self, message_id: MessageId) -> Result<usize, usize> {
-        self.entries
-            .binary_search_by_key(&message_id, |(message_id, _)| *message_id)
-    }
-
     #[cfg(test)]
     pub(super) fn len(&self) -> usize {
         self.entries.len()
@@ -179,7 +176,8 @@ impl MissingSet {
 }
 
 impl MissingMessage {
-    /// The link that alone told of it, if it is new and others are not: all neighbours lack the message, or keep it back.
+    /// The link that alone told of it, if it is new and others are not: all neighbours lack the
+    /// message, or keep it back.
     pub(super) fn sole_new_announcer(&self, now: Instant, peers: &PeerSlots) -> Option<LinkId> {
         let has_old = peers.iter().any(|(_, peer)| !peer.is_new(now));
         let announcer = peers
