@@ -1,4 +1,4 @@
-//! Writes this bot's letters, and remembers those that it has seen.
+//! Signs outgoing envelopes, and applies replay protection and rate limits to incoming ones (S-7).
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -11,30 +11,39 @@ use crate::time::Instant;
 use crate::util::replay_window::ReplayWindow;
 use crate::util::token_bucket::{Rate, TokenBucket};
 
-/// Letters to all of one author: each is a call, and everybody answers.
+/// Rate limit for one author's envelopes to all members (S-7.6).
+///
+/// The limit is low because each such envelope is a call to which every member responds.
 const BROADCAST_RATE: Rate = Rate {
     per_second: 2,
     burst: 40,
 };
-/// Own letters that are known when they are said again: as many as calls that may wait.
+/// Number of recently sent envelope bodies that are tracked to recognise retransmissions.
+///
+/// Equals the maximum number of pending command calls.
 const MAX_TRACKED_SENDS: usize = 256;
 
-/// An author's letters since its last start: nobody else can make this bot forget them, so none goes in circles.
+/// Replay window and rate limit for the envelopes of one author's latest incarnation.
+///
+/// The state is kept per author so that no other member can evict it, which would let an envelope
+/// circulate forever.
 struct AuthorState {
     incarnation: u64,
     seen: ReplayWindow,
     broadcast_limit: TokenBucket,
 }
 
+/// Signing key and counter for outgoing envelopes, and per-author state for incoming envelopes.
 pub(super) struct EnvelopeState {
     local_id: BotId,
     community: CommunityId,
     crypto: Arc<dyn CryptoProvider>,
     signer: Box<dyn Signer>,
-    /// How many this bot wrote.
+    /// Number of envelopes that this bot has signed since startup.
     sent_count: u32,
     authors: BTreeMap<BotId, AuthorState>,
-    /// To whom this bot wrote what, the first bytes of a hash, and how often.
+    /// Truncated hash of recipient and body, and retransmission count, of recent envelopes. Newest
+    /// first.
     recent_sends: VecDeque<([u8; 8], usize)>,
 }
 
@@ -57,7 +66,9 @@ impl EnvelopeState {
         }
     }
 
-    /// Signs a letter, and tells how often this bot said the same before.
+    /// Signs an envelope for `to`, or for all members if `to` is `None`.
+    ///
+    /// Also returns how many times the same body was recently sent to the same recipient.
     pub(super) fn sign(
         &mut self,
         (incarnation, head_seq): (u64, u32),
@@ -81,6 +92,7 @@ impl EnvelopeState {
         (envelope, to.map_or(0, |to| self.count_retries(&to, body)))
     }
 
+    /// Registers a send of `body` to `to`, and returns the number of identical earlier sends.
     fn count_retries(&mut self, to: &BotId, body: &[u8]) -> usize {
         let hash = sha256(&[to.as_bytes(), body])
             .first_chunk()
@@ -99,11 +111,12 @@ impl EnvelopeState {
         0
     }
 
+    /// Returns `true` if the envelope carries a valid signature of its author.
     pub(super) fn verify(&self, envelope: &Envelope) -> bool {
         envelope.verify(&self.community, &*self.crypto)
     }
 
-    /// Whether a letter was here before.
+    /// Returns `true` if the envelope was already seen or is too old for the replay window (S-7.3).
     pub(super) fn is_replay(&self, envelope: &Envelope) -> bool {
         let envelope_seq = envelope.seq();
         let is_old = |author: &AuthorState| {
@@ -114,7 +127,9 @@ impl EnvelopeState {
         self.authors.get(&envelope.author()).is_some_and(is_old)
     }
 
-    /// Notes a letter; whether its author may write so many to all.
+    /// Adds a verified envelope to its author's replay window.
+    ///
+    /// Returns `false` if the envelope is for all members and exceeds [`BROADCAST_RATE`].
     pub(super) fn mark_seen(&mut self, now: Instant, envelope: &Envelope) -> bool {
         let EnvelopeSeq {
             incarnation, count, ..
@@ -132,6 +147,7 @@ impl EnvelopeState {
         envelope.recipient().is_some() || author.broadcast_limit.try_consume(now)
     }
 
+    /// Discards the replay state of authors that are not in `members`.
     pub(super) fn retain_members(&mut self, members: &BTreeSet<BotId>) {
         self.authors.retain(|author, _| members.contains(author));
     }

@@ -1,5 +1,4 @@
-//! Posts and letters, and their encoding. Both are bytes under their author's signature; a letter
-//! is for one member, or for all.
+//! Wire format and signatures of posts (P-2) and envelopes (S-7).
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -15,7 +14,9 @@ use crate::wire::number::letter::LETTER;
 use crate::wire::number::post::POST;
 use crate::wire::{CborError, CborReader, CborWriter};
 
-/// Most bytes of a post's body: 63 KiB, so that a post with everything around it fits a record.
+/// Maximum size of a post's body in bytes (63 KiB).
+///
+/// A post of this size still fits in one link-layer record together with its header and signature.
 pub const MAX_POST_BODY: usize = 63 * 1024;
 
 const POST_KIND: SignedKind = SignedKind {
@@ -25,16 +26,21 @@ const POST_KIND: SignedKind = SignedKind {
     max_body: MAX_POST_BODY,
 };
 
-/// A post's name, and its place in its author's order: by start, then by number.
+/// Unique identifier of a post.
+///
+/// The posts of one author are ordered by `incarnation`, then by `seq`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct PostId {
-    /// Who wrote it.
+    /// The member that signed the post.
     pub author: BotId,
-    /// When the author started, in seconds since 1970, as in its HEADs, or one more than the last
-    /// time: later starts have greater ones, whatever became of its records.
+    /// The run of the author in which the post was signed.
+    ///
+    /// This is the author's start time in Unix seconds, or its previous incarnation plus one if
+    /// that is greater. It increases with every restart, even if the author's stored state was
+    /// lost.
     pub incarnation: u64,
-    /// Counts the author's posts, from 1; it goes on after the next start.
+    /// Sequence number among the author's posts. Starts at 1 and continues across restarts.
     pub seq: u64,
 }
 
@@ -44,15 +50,16 @@ impl fmt::Debug for PostId {
     }
 }
 
-/// A signed post: what its author said, and the proof.
+/// An application message that its author has signed and broadcast to all members.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Post {
     id: PostId,
-    /// origin ‖ boot ‖ seq ‖ body.
+    /// The encoded post. Its payload is `author ‖ incarnation ‖ seq ‖ body`.
     signed: SignedMessage,
 }
 
 impl Post {
+    /// Encodes and signs a post with the given id and body.
     pub(super) fn new(
         id: PostId,
         body: &[u8],
@@ -70,11 +77,11 @@ impl Post {
         }
     }
 
-    /// Reads a message that is a post, in its one encoding, and shares its memory. The signature is
-    /// checked later.
+    /// Decodes a canonically encoded POST message without copying it or verifying its signature.
     ///
     /// # Errors
-    /// [`CborError`], also for another message.
+    ///
+    /// Returns [`CborError`] if `message` is malformed or is not a POST.
     pub fn decode(message: &Bytes) -> Result<Self, CborError> {
         let signed = SignedMessage::decode(&POST_KIND, message)?;
         let number = |offset| u64::from_be_bytes(signed.bytes_at(offset));
@@ -86,36 +93,37 @@ impl Post {
         Ok(Self { id, signed })
     }
 
-    /// The message that carries it, the same on all its way.
+    /// Returns the encoded POST message, which relays forward unchanged.
     #[must_use]
     pub const fn message(&self) -> &Bytes {
         self.signed.message()
     }
 
-    /// Its name.
+    /// Returns the unique id of the post.
     #[must_use]
     pub const fn id(&self) -> PostId {
         self.id
     }
 
-    /// What the author said: at most [`MAX_POST_BODY`] bytes, opaque to the protocol.
+    /// Returns the application payload of the post, at most [`MAX_POST_BODY`] bytes.
     #[must_use]
     pub fn body(&self) -> Bytes {
         self.signed.body(&POST_KIND)
     }
 
-    /// The author's Ed25519 signature.
+    /// Returns the author's Ed25519 signature of the post.
     #[must_use]
     pub fn signature(&self) -> &[u8; 64] {
         self.signed.signature()
     }
 
-    /// The bytes that the author signed, for somebody who wants to check again.
+    /// Returns the bytes that the post's signature covers, so that a third party can verify it.
     #[must_use]
     pub fn signed_bytes(&self, community: &CommunityId) -> Vec<u8> {
         self.signed.signed_bytes(&POST_KIND, community)
     }
 
+    /// Returns `true` if the post carries a valid signature of its author for `community`.
     pub(super) fn verify(&self, community: &CommunityId, crypto: &dyn CryptoProvider) -> bool {
         self.signed.verify(&POST_KIND, community, crypto)
     }
@@ -124,7 +132,7 @@ impl Post {
 redacted_debug!(Post: id);
 serde_as_encoded!(Post, Self::message, |bytes| Self::decode(&bytes));
 
-/// Most bytes of a letter's body: 17 KiB, a command's arguments and what stands around them.
+/// Maximum size of an envelope's body in bytes (17 KiB), enough for the largest command message.
 pub const MAX_ENVELOPE_BODY: usize = 17 * 1024;
 
 const ENVELOPE_KIND: SignedKind = SignedKind {
@@ -134,23 +142,31 @@ const ENVELOPE_KIND: SignedKind = SignedKind {
     max_body: MAX_ENVELOPE_BODY,
 };
 
-/// When a letter was written, by its author's HEADs: old ones are known without a clock.
+/// Sequence number of an envelope.
+///
+/// Contains the version of the author's latest HEAD, so that receivers can recognise stale
+/// envelopes without relying on a clock (S-7.2).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct EnvelopeSeq {
-    /// The author's start.
+    /// The incarnation of the author's latest HEAD.
     pub incarnation: u64,
-    /// Its HEADs since then.
+    /// The sequence number of the author's latest HEAD.
     pub head_seq: u32,
-    /// Its letters since then: one that says the same again is another one.
+    /// Number of the envelope since the author's start. A retransmission gets a new number.
     pub count: u32,
 }
 
-/// A signed letter: from ‖ boot ‖ seq ‖ count ‖ to, zeros for all ‖ body.
+/// A signed message that carries a command message to one member or to all members.
+///
+/// The payload is `author ‖ incarnation ‖ head_seq ‖ count ‖ recipient ‖ body`, with a `recipient`
+/// of zeros for all members.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Envelope(SignedMessage);
 
 impl Envelope {
-    /// Writes a letter with a body of at most [`MAX_ENVELOPE_BODY`] bytes.
+    /// Encodes and signs an envelope for `recipient`, or for all members if that is `None`.
+    ///
+    /// Receivers reject the envelope if `body` exceeds [`MAX_ENVELOPE_BODY`] bytes.
     #[must_use]
     pub fn new(
         author: BotId,
@@ -179,13 +195,13 @@ impl Envelope {
         ))
     }
 
-    /// Who wrote it.
+    /// Returns the member that the envelope names as its author.
     #[must_use]
     pub fn author(&self) -> BotId {
         self.0.author()
     }
 
-    /// When.
+    /// Returns the sequence number of the envelope.
     #[must_use]
     pub fn seq(&self) -> EnvelopeSeq {
         let number = |offset| u32::from_be_bytes(self.0.bytes_at(offset));
@@ -196,7 +212,7 @@ impl Envelope {
         }
     }
 
-    /// Whom it is for; nothing for everybody.
+    /// Returns the member to which the envelope is addressed, or `None` if it is for all members.
     #[must_use]
     pub fn recipient(&self) -> Option<BotId> {
         Some(self.0.bytes_at(48))
@@ -204,33 +220,35 @@ impl Envelope {
             .map(BotId::from_bytes_unchecked)
     }
 
-    /// What it says.
+    /// Returns the body of the envelope, an encoded command message.
     #[must_use]
     pub fn body(&self) -> Bytes {
         self.0.body(&ENVELOPE_KIND)
     }
 
-    /// Its short name.
+    /// Returns the id under which Plumtree announces the envelope.
     #[must_use]
     pub fn message_id(&self) -> MessageId {
         self.0.message_id()
     }
 
-    /// Whether the signature is its author's.
+    /// Returns `true` if the envelope carries a valid signature of its author for `community`.
     #[must_use]
     pub fn verify(&self, community: &CommunityId, crypto: &dyn CryptoProvider) -> bool {
         self.0.verify(&ENVELOPE_KIND, community, crypto)
     }
 
-    /// Reads a letter in its one encoding, and shares its memory. The signature is checked later.
+    /// Decodes a canonically encoded ENVELOPE message without copying it or verifying its
+    /// signature.
     ///
     /// # Errors
-    /// [`CborError`].
+    ///
+    /// Returns [`CborError`] if `message` is malformed or is not an ENVELOPE.
     pub fn decode(message: &Bytes) -> Result<Self, CborError> {
         SignedMessage::decode(&ENVELOPE_KIND, message).map(Self)
     }
 
-    /// The message that carries it, the same on all its way.
+    /// Returns the encoded ENVELOPE message, which relays forward unchanged.
     #[must_use]
     pub const fn message(&self) -> &Bytes {
         self.0.message()
@@ -239,33 +257,34 @@ impl Envelope {
 
 redacted_debug!(Envelope: author(), recipient(), seq());
 
-/// A kind of live message.
+/// The encoding parameters in which posts and envelopes differ.
 struct SignedKind {
-    /// With which it begins on the wire.
+    /// Message number, the first item of the CBOR array.
     number: u64,
-    /// What stands under the signature before the community.
+    /// Domain separation string that precedes the community id in the signed bytes.
     domain: &'static [u8],
-    /// Bytes before the body.
+    /// Length in bytes of the fixed header that precedes the body.
     header_len: usize,
-    /// Most bytes of the body.
+    /// Maximum length of the body in bytes.
     max_body: usize,
 }
 
-/// A live message as it travels. Nobody on its way changes it.
+/// An encoded post or envelope: the CBOR array `[number, payload, signature]`.
 #[derive(Clone, PartialEq, Eq)]
 struct SignedMessage {
     message: Bytes,
-    /// Where in it the signed bytes begin: the author's id, the rest of the head, and the body.
+    /// Offset in `message` of the payload, which is a header followed by the body. The header
+    /// starts with the author's id.
     payload_start: usize,
 }
 
 impl SignedMessage {
-    /// The signature, and the head of its byte string: they end each message.
+    /// Length of the encoded signature that ends each message: a 2-byte CBOR header and 64 bytes.
     const TRAILER_LEN: usize = 2 + 64;
 
     fn new(kind: &SignedKind, signed: &[u8], community: &CommunityId, signer: &dyn Signer) -> Self {
         let signature = signer.sign(&[kind.domain, community.as_bytes(), signed].concat());
-        // The heads of the first items take some bytes less.
+        // 8 bytes are enough for the CBOR headers that precede the payload.
         let mut message = BytesMut::with_capacity(signed.len() + Self::TRAILER_LEN + 8);
         CborWriter(&mut message)
             .array(3)
@@ -278,7 +297,8 @@ impl SignedMessage {
         }
     }
 
-    /// Reads a message in its one encoding, and shares its memory.
+    /// Checks that `message` is a canonically encoded message of the given kind, and wraps it
+    /// without copying.
     fn decode(kind: &SignedKind, message: &Bytes) -> Result<Self, CborError> {
         let mut r = CborReader::new(message);
         if (r.array()?, r.uint()?) != (3, kind.number) {
@@ -300,6 +320,7 @@ impl SignedMessage {
         &self.message
     }
 
+    /// Returns `N` bytes of the payload's header, starting at `offset`.
     fn bytes_at<const N: usize>(&self, offset: usize) -> [u8; N] {
         *self.payload()[offset..]
             .first_chunk()
@@ -329,8 +350,9 @@ impl SignedMessage {
         [kind.domain, community.as_bytes(), self.payload()].concat()
     }
 
-    /// Whether the signature is the author's. The usual short message is put together on the stack,
-    /// which is in the cache.
+    /// Returns `true` if the message carries a valid signature of its author.
+    ///
+    /// The signed bytes of a short message are assembled on the stack to avoid an allocation.
     fn verify(
         &self,
         kind: &SignedKind,

@@ -1,8 +1,17 @@
-//! Signed messages for the members that are online: posts to everybody, and letters, which carry commands, to one member or to all.
+//! Authenticated broadcast to the members that are online.
 //!
-//! [`Live`] is the machine. Its [`PostSequencer`] numbers and signs this bot's posts, checks those of others, and hands each over once, in its author's
-//! order, when that is written down. Its [`Spread`] sees to it that one copy reaches everybody. A letter to one goes the way that its HEAD
-//! came.
+//! There are two kinds of message, both signed by their author:
+//!
+//! - A [`Post`] goes to all members. Delivery is at most once and FIFO per author, also across
+//!   restarts, because the author's delivery cursor is persisted before the post is delivered.
+//! - An [`Envelope`] carries a command to one member or to all. Delivery is best effort.
+//!
+//! [`Plumtree`] disseminates broadcasts. An envelope for one member uses the direct link if there
+//! is one, and otherwise the reverse path of that member's latest HEAD.
+//!
+//! The entry point is [`Broadcast`]. Rules S-1 to S-10 of the [network
+//! specification](crate::manual::network) define dissemination and envelopes. Rules P-2 to P-8 and
+//! P-15 of the [wire protocol](crate::manual::protocol) define posts.
 
 mod envelope;
 mod message;
@@ -38,92 +47,102 @@ use crate::protocol::link::PeerError;
 use crate::protocol::{OpenLink, StateMachine};
 use crate::time::{Instant, Now};
 
-/// By how many HEADs of its author a letter may be behind: half an hour, or some seconds of one whose state changes all the time.
+/// Maximum number of HEADs that an envelope may lag behind its author's latest HEAD (S-7.2).
+///
+/// Six HEADs take about half an hour, or a few seconds if the author's state changes constantly.
 const MAX_HEAD_LAG: u32 = 6;
 
-/// What to do. Exhaustive on purpose: each is an obligation.
+/// An output of [`Broadcast`]. The enum is exhaustive because the caller must handle every variant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BroadcastAction {
-    /// What [`Spread`] asks for.
+    /// Perform an action of the [`Plumtree`] layer.
     Plumtree(PlumtreeAction),
-    /// Ask for this peer's messages with [`Live::next_message`] as long as its link has room.
+    /// Posts are waiting for this link. Call [`Broadcast::next_message`] while the link has
+    /// capacity.
     HasMessages(LinkId),
-    /// Store the value in place of an older one with its key, then call [`Live::persisted`].
+    /// Store `value` under `key`, replacing any previous value, then call
+    /// [`Broadcast::handle_persisted`].
     Persist {
-        /// Names this write; they grow.
+        /// Id of the write, to pass to [`Broadcast::handle_persisted`]. Ids increase with each
+        /// write.
         write: u64,
-        /// The key.
+        /// Key of the storage item.
         key: Bytes,
-        /// The value.
+        /// Value of the storage item.
         value: Bytes,
     },
-    /// An own post is durable, and leaves.
+    /// The sequence number of a local post is durable, and the post is now being broadcast.
     Published(PostId),
-    /// Hand a post of another member to the application, and tell by which link it came.
+    /// Deliver another member's post to the application. Includes the link on which the post
+    /// arrived.
     Post(Post, LinkId),
-    /// A member wrote to this bot, or to all.
+    /// Deliver the body of an envelope that is addressed to this bot or to all members.
     Envelope {
-        /// Who.
+        /// The author of the envelope.
         from: BotId,
-        /// What.
+        /// The body of the envelope, an encoded command message.
         body: Bytes,
     },
-    /// A live message spreads: this bot's own, or another one's.
+    /// A new message is being broadcast. The overlay uses this signal for eclipse detection (N-7).
     Activity {
-        /// Whether it is this bot's.
+        /// `true` if this bot is the author of the message.
         is_local: bool,
     },
 }
 
-/// Counters since the start; they only grow.
+/// Cumulative counters of the broadcast protocol since startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct BroadcastStats {
-    /// Posts of others handed to the application.
+    /// Number of posts from other members that were delivered to the application.
     pub posts: u64,
-    /// Posts that came again, or were this bot's own; dropped.
+    /// Number of posts that were dropped because they were duplicates or this bot's own posts.
     pub duplicates: u64,
-    /// Posts of authors who are no members here; dropped.
+    /// Number of posts that were dropped because their author is not a known member.
     pub non_members: u64,
-    /// Posts beyond an author's [`Limits::author_posts`](crate::node::Limits::author_posts), and letters to all beyond its limit; dropped.
+    /// Number of posts and envelopes that were dropped because their author exceeded a rate limit.
     pub rate_limited: u64,
-    /// What neighbours told of and none of them gave.
+    /// Number of messages that neighbours announced but did not supply on request.
     pub missed: u64,
 }
 
-/// Why a post is not published; nothing changed.
+/// The reason why a post was not published. A failed attempt has no effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum PublishError {
-    /// The body is too long.
+    /// The body, whose length in bytes is given, exceeds [`MAX_POST_BODY`]. Split it into several
+    /// posts.
     #[error("a post has at most {MAX_POST_BODY} bytes, this has {0}: split it")]
     TooLong(usize),
-    /// Links or the disk are behind, or this bot said as much as it may for now ([`Limits::author_posts`](crate::node::Limits::author_posts)): wait for
-    /// [`Event::Ready`](crate::Event::Ready).
+    /// Links are congested, storage is lagging, or this bot has reached its rate limit for posts.
+    ///
+    /// Retry after [`Event::PublishReady`](crate::Event::PublishReady).
     #[error("links or the disk are busy: wait until the node is ready again")]
     Busy,
 }
 
-/// An open link with a member.
+/// Broadcast state of an open link to a member.
 struct MemberLink {
     peer: BotId,
-    /// The number of the last own post that it was given because nobody will ask for it.
+    /// Sequence number of the last backlog post that [`Broadcast::next_message`] returned for this
+    /// link.
     last_backlog_seq: u64,
 }
 
-/// One bot's part in what is live.
+/// State machine that publishes, validates, forwards and delivers posts and envelopes.
 pub struct Broadcast {
     local_id: BotId,
     sequencer: PostSequencer,
     plumtree: Plumtree,
     envelopes: EnvelopeState,
     author_rates: AuthorRates,
-    /// What is taken of one author in ten seconds.
+    /// Maximum cost of one author's messages per [`RATE_WINDOW`] (P-15).
     author_rate_limit: usize,
     links: BTreeMap<LinkId, MemberLink>,
     outgoing: OutgoingPosts,
-    /// The write that posts of others wait for.
+    /// Id of the in-flight write of delivery cursors. Received posts are delivered once it is
+    /// durable.
     cursor_write: Option<u64>,
     last_write: u64,
     stats: BroadcastStats,
@@ -131,8 +150,10 @@ pub struct Broadcast {
 }
 
 impl Broadcast {
-    /// Begins without records, with one provider for all. `boot` is when this bot started, by its HEADs; `author_posts` is what is taken of one
-    /// author in ten seconds.
+    /// Creates a broadcast state machine without stored state.
+    ///
+    /// `incarnation` is the incarnation in this bot's HEADs. `author_rate_limit` is the number of
+    /// messages accepted per author in 10 seconds, where each full KiB counts as one more message.
     #[must_use]
     pub fn new(
         crypto: Arc<dyn CryptoProvider>,
@@ -152,10 +173,14 @@ impl Broadcast {
         .expect("without records none is damaged")
     }
 
-    /// Goes on from the records that the host stored, in any order; those with other keys are ignored. `boot` is when this bot started, by its HEADs; `author_posts` is what is taken of one author in ten seconds.
+    /// Restores a broadcast state machine from storage items, which may be in any order.
+    ///
+    /// Items with unrelated keys are ignored. See [`Broadcast::new`] for the other arguments.
     ///
     /// # Errors
-    /// The key of a record that is damaged or another bot's.
+    ///
+    /// Returns the key of the first item that is corrupted or belongs to another bot, with the
+    /// cause.
     pub(crate) fn restore(
         crypto: CryptoProviders,
         identity: &Identity,
@@ -189,9 +214,8 @@ impl Broadcast {
         })
     }
 
-    // ---- what happened ----
-
-    /// Tells that a link to a member is open, and how long its first answer took.
+    /// Handles a newly opened link to the member `peer`. `rtt` is the round-trip time of the
+    /// handshake.
     pub fn handle_link_up(&mut self, now: Instant, link: LinkId, peer: BotId, rtt: Duration) {
         self.plumtree.handle_link_up(now, link, rtt);
         self.links.insert(
@@ -206,17 +230,20 @@ impl Broadcast {
         }
     }
 
-    /// Tells that a link is closed.
+    /// Handles the closing of a link by discarding its broadcast state.
     pub fn handle_link_down(&mut self, now: Instant, link: LinkId) {
         self.plumtree.handle_link_down(now, link);
         self.links.remove(&link);
     }
 
-    /// Takes a post that came by a link.
+    /// Validates a post received on `link` (P-6). A new post is forwarded and queued for delivery.
+    ///
+    /// The caller must close the link if the result is [`PostVerdict::Forged`].
     pub fn handle_post(&mut self, now: Instant, link: LinkId, post: Post) -> PostVerdict {
         let message_id = MessageId::from_signature(post.signature());
         match self.sequencer.classify(&post) {
-            // Only what was passed over is new though it came before.
+            // A rate-limited post does not advance the delivery cursor, so only the Plumtree cache
+            // can recognise a second copy of it.
             PostVerdict::New
                 if self.stats.rate_limited == 0 || !self.plumtree.is_cached(message_id) =>
             {
@@ -235,12 +262,13 @@ impl Broadcast {
             }
             verdict @ (PostVerdict::New | PostVerdict::Duplicate) => {
                 self.stats.duplicates += 1;
-                // One that was taken before this start: whoever told of it was asked for it. A new one was passed over, as its author said
-                // too much.
+                // A post that was delivered before a restart is not in the cache, so Plumtree
+                // requests it when a neighbour announces it. That copy must not prune the link.
                 let was_requested =
                     verdict == PostVerdict::Duplicate && self.plumtree.is_missing(message_id);
                 if was_requested && self.sequencer.verify(&post) {
-                    // Passed on, it would be served anew by each bot that starts again, and go round for long.
+                    // Do not forward the post. Otherwise each restarted bot would renew its
+                    // lifetime in the caches, and it could circulate indefinitely.
                     self.plumtree.ignore(now, message_id);
                 } else {
                     self.plumtree.handle_duplicate(now, link, message_id);
@@ -256,10 +284,12 @@ impl Broadcast {
         }
     }
 
-    /// Checks a letter, cheapest test first, hands it over if it is for this bot, and passes it on if it is for others.
+    /// Validates an envelope received on `link` (S-7), then delivers it, forwards it, or both.
     ///
     /// # Errors
-    /// [`PeerError::BadSignature`]: close the link.
+    ///
+    /// Returns [`PeerError::BadSignature`] if the signature is invalid. The caller must close the
+    /// link.
     pub fn handle_envelope(
         &mut self,
         now: Instant,
@@ -278,10 +308,12 @@ impl Broadcast {
             }
             return Ok(());
         }
+        // S-7.1, S-7.2: the author must be a member, and the envelope must not be stale.
         if !is_current(heads, from, envelope.seq()) {
             self.plumtree.handle_premature(now, link);
             return Ok(());
         }
+        // S-7.3: replay protection.
         if self.envelopes.is_replay(envelope) {
             if to.is_none() {
                 self.plumtree.handle_duplicate(now, link, message_id);
@@ -292,9 +324,10 @@ impl Broadcast {
             return Err(PeerError::BadSignature);
         }
         if to.is_some_and(|to| to != self.local_id && !self.sequencer.members().contains(&to)) {
-            // There is no way to a stranger, so it would go everywhere.
+            // S-7.5: there is no route to a non-member, so forwarding would flood the envelope.
             return Ok(());
         }
+        // S-7.6: rate limits.
         let within_rate = self.envelopes.mark_seen(now, envelope);
         if !within_rate
             || self
@@ -318,19 +351,24 @@ impl Broadcast {
         Ok(())
     }
 
-    /// Takes a neighbour's message about what is live.
+    /// Handles a Plumtree control message (GRAFT, PRUNE or IHAVE) received on `link`.
     pub fn handle_message(&mut self, now: Instant, link: LinkId, message: PlumtreeMessage) {
         self.plumtree.handle_message(now, link, message);
     }
 
-    /// Tells the time. Early and repeated calls do no harm.
+    /// Runs the reorder and Plumtree timers that are due at `now`. Early or repeated calls are
+    /// harmless.
     pub fn handle_timeout(&mut self, now: Instant) {
         self.sequencer.reorder.handle_timeout(now);
         self.plumtree.handle_timeout(now);
     }
 
-    /// Tells that this write, and all before it, are durable: own posts leave, and those of others are shown.
+    /// Handles confirmation that the write with id `write` and all earlier writes are durable.
+    ///
+    /// Broadcasts the local posts and delivers the received posts that were waiting for those
+    /// writes.
     pub fn handle_persisted(&mut self, now: Instant, write: u64) {
+        // P-4: a post is sent only after its sequence number is durable.
         while let Some(post) = self.outgoing.pop_durable(now, write) {
             self.outbox.push_back(BroadcastAction::Published(post.id()));
             let message_id = self.sequencer.own_message_id(&post);
@@ -348,35 +386,40 @@ impl Broadcast {
         }
     }
 
-    /// Tells that a link has carried the own post with this number.
+    /// Handles confirmation that the local post with sequence number `seq` was sent on some link.
     pub fn handle_post_sent(&mut self, seq: u64) {
         self.outgoing.mark_sent(seq);
     }
 
-    /// Tells who is a member now.
+    /// Replaces the set of members whose posts and envelopes are accepted.
     pub fn set_members(&mut self, members: Arc<BTreeSet<BotId>>) {
         self.envelopes.retain_members(&members);
         self.sequencer.set_members(members);
     }
 
-    /// Tells that this bot does not know what it heard before its start: it asks for none of that.
+    /// Stops requesting messages that were broadcast before this bot started (S-9).
+    ///
+    /// Call this after state loss, when the delivery cursors cannot prevent a second delivery.
     pub fn skip_backlog(&mut self, now: Instant) {
         self.plumtree.skip_backlog(now);
     }
 
-    /// Sends live messages themselves on a link, or only their names.
+    /// Makes `link` eager (it carries full messages) or lazy (it carries only message ids).
     pub fn set_eager(&mut self, now: Instant, link: LinkId, is_eager: bool) {
         self.plumtree.set_eager(now, link, is_eager);
     }
 
-    /// What to do next; nothing when all is done.
+    /// Returns the next broadcast action, or `None` if there is none.
     pub fn poll(&mut self) -> Option<BroadcastAction> {
         self.outbox
             .pop_front()
             .or_else(|| self.plumtree.poll().map(BroadcastAction::Plumtree))
     }
 
-    /// The next message for a peer whose link has room: an own post from the time when nobody was there, which nobody will ask for.
+    /// Returns the next backlog post to send on `link`, or `None` if there is none.
+    ///
+    /// Backlog posts are local posts that were never sent and are too old to be announced by IHAVE,
+    /// so no neighbour would request them (P-5).
     pub fn next_message(&mut self, now: Instant, link: LinkId) -> Option<Post> {
         let member_link = self.links.get_mut(&link)?;
         let post = self
@@ -389,8 +432,11 @@ impl Broadcast {
         Some(post)
     }
 
-    /// Writes down up to where posts were taken, once for all that came since the last time: call it when an input is worked off. Whether
-    /// there is something to poll.
+    /// Starts one batched write of the delivery cursors that have advanced, unless such a write is
+    /// in flight.
+    ///
+    /// Call this after processing each input. Returns `true` if there are actions to
+    /// [`poll`](Self::poll).
     pub fn persist_cursors(&mut self) -> bool {
         for cursor in self.sequencer.reorder.begin_write() {
             self.cursor_write = Some(self.persist(persist::cursor_item(&self.local_id, cursor)));
@@ -398,7 +444,7 @@ impl Broadcast {
         !self.outbox.is_empty()
     }
 
-    /// When to tell the time again.
+    /// Returns when [`Broadcast::handle_timeout`] is next due, or `None` if no timer is running.
     #[must_use]
     pub fn wake_at(&self) -> Option<Instant> {
         self.sequencer
@@ -409,12 +455,13 @@ impl Broadcast {
             .min()
     }
 
-    // ---- what the owner wants ----
-
-    /// Signs a post of at most [`MAX_POST_BODY`] bytes. It leaves once its number is durable.
+    /// Signs a post, which is broadcast once its sequence number is durable (P-4).
+    ///
+    /// `body` must not exceed [`MAX_POST_BODY`] bytes. `incarnation` is the incarnation in this
+    /// bot's latest HEAD.
     pub fn publish(&mut self, now: Instant, body: &[u8], incarnation: u64) -> PostId {
         self.author_rates.charge(now, self.local_id, body.len());
-        // It may have learned from others that its records are old.
+        // H-8: the incarnation increases at run time if the bot detects that it lost its state.
         self.sequencer.raise_incarnation(incarnation);
         let post = self.sequencer.publish(body);
         let id = post.id();
@@ -426,7 +473,9 @@ impl Broadcast {
         id
     }
 
-    /// Sends the own posts of which neighbours have only heard the names: this bot will be gone when they ask.
+    /// Pushes local posts that have so far only been announced to all neighbours (S-2.3).
+    ///
+    /// Call this before shutdown, because a stopped bot cannot serve GRAFT requests.
     pub fn flush_own_posts(&mut self) {
         if !self.links.is_empty() {
             let ids: Vec<MessageId> = self
@@ -438,7 +487,8 @@ impl Broadcast {
         }
     }
 
-    /// Signs a letter and sends it off; it may get lost.
+    /// Signs and sends an envelope to `to`, or to all members if `to` is `None`. Delivery is best
+    /// effort.
     pub fn send_envelope(&mut self, now: Instant, to: Option<BotId>, body: &[u8], heads: &Heads) {
         let HeadVersion { incarnation, seq } = heads.version();
         let (envelope, retries) = self.envelopes.sign((incarnation, seq), to, body);
@@ -446,41 +496,44 @@ impl Broadcast {
         self.route_envelope(now, None, &envelope, retries, heads);
     }
 
-    // ---- what it knows ----
-
-    /// Whether live messages themselves go over this link.
+    /// Returns `true` if `link` is open and carries full broadcast messages, not only their ids.
     #[must_use]
     pub fn is_eager(&self, link: LinkId) -> bool {
         self.plumtree.is_eager(link)
     }
 
-    /// Whether so much waits for the disk that links are not to be read.
+    /// Returns `true` if so many received posts are waiting for storage that the caller should stop
+    /// reading from links.
     #[must_use]
     pub const fn is_full(&self) -> bool {
         self.sequencer.reorder.is_full()
     }
 
-    /// How many own posts wait for the disk, and the bytes of their bodies.
+    /// Returns the number and total body size in bytes of the local posts that are waiting for
+    /// storage.
     #[must_use]
     pub fn unpersisted_posts(&self) -> (usize, usize) {
         self.outgoing.unpersisted()
     }
 
-    /// How many own posts no link has carried yet.
+    /// Returns the number of durable local posts that have not been sent on any link.
     #[must_use]
     pub fn pending_posts(&self) -> usize {
         self.outgoing.unsent().len()
     }
 
-    /// When this bot, which said as much as it may, can go on. Others count in spans of their own, of which each meets two of
-    /// this bot's: so it says half of what they take, and nothing is lost.
+    /// Returns when this bot may publish again, or `None` if it is not rate limited.
+    ///
+    /// Receivers enforce the per-author limit in fixed 10-second windows. Their windows are not
+    /// aligned with ours, so one of theirs can overlap two of ours. We therefore send at most half
+    /// of the limit per window, which keeps receivers from dropping our posts (P-15).
     #[must_use]
     pub fn rate_limited_until(&self, now: Instant) -> Option<Instant> {
         self.author_rates
             .limited_until(now, &self.local_id, self.author_rate_limit / 2)
     }
 
-    /// Counters.
+    /// Returns the cumulative broadcast counters.
     #[must_use]
     pub const fn stats(&self) -> BroadcastStats {
         BroadcastStats {
@@ -489,15 +542,14 @@ impl Broadcast {
         }
     }
 
-    /// The posts.
+    /// Returns the sequencer, which holds the local post counter and the delivery cursors.
     #[must_use]
     pub const fn sequencer(&self) -> &PostSequencer {
         &self.sequencer
     }
 
-    // ---- inside ----
-
-    /// Spreads a live message that is new here.
+    /// Passes a new message to Plumtree. `from` is the link on which it arrived, or `None` for a
+    /// local message.
     fn disseminate(
         &mut self,
         now: Instant,
@@ -511,6 +563,7 @@ impl Broadcast {
         });
     }
 
+    /// Queues a write of a storage item, and returns the id of the write.
     fn persist(&mut self, (key, value): (Bytes, Bytes)) -> u64 {
         self.last_write += 1;
         self.outbox.push_back(BroadcastAction::Persist {
@@ -521,8 +574,10 @@ impl Broadcast {
         self.last_write
     }
 
-    /// To all along the tree; to one the way that its HEAD came, and where none is known, along the tree too. What was said
-    /// `times` before was perhaps kept back on that way, and takes another one besides.
+    /// Sends an envelope towards its recipient (S-8).
+    ///
+    /// `from` is the link on which the envelope arrived, or `None` for a local one. `retries` is
+    /// the number of earlier transmissions of the same body.
     fn route_envelope(
         &mut self,
         now: Instant,
@@ -533,6 +588,7 @@ impl Broadcast {
     ) {
         let bytes = envelope.message();
         let Some(to) = envelope.recipient() else {
+            // S-8.1: an envelope for all members is broadcast.
             return self.disseminate(now, from, envelope.message_id(), bytes);
         };
         let links = || self.links.iter().filter(|(link, _)| Some(**link) != from);
@@ -541,6 +597,8 @@ impl Broadcast {
                 .find(|(_, member_link)| member_link.peer == peer)
                 .map(|(link, _)| *link)
         };
+        // S-8.2: prefer the direct link, then the reverse path of the recipient's HEAD, then all
+        // eager links.
         let direct = link_to(to);
         let via = heads.get(&to).and_then(|entry| entry.via);
         let mut targets: Vec<LinkId> = match direct.or_else(|| link_to(via?)) {
@@ -550,6 +608,7 @@ impl Broadcast {
                 .filter(|link| self.plumtree.is_eager(*link))
                 .collect(),
         };
+        // S-8.3: a member on the usual route may be withholding, so try one more link.
         if retries > 0 && direct.is_none() {
             let others: Vec<LinkId> = self
                 .links
@@ -570,10 +629,12 @@ impl Broadcast {
     }
 }
 
-/// For which time an author's words are counted.
+/// Length of the fixed window in which each author's messages are counted (P-15).
 const RATE_WINDOW: Duration = Duration::from_secs(10);
 
-/// What each author said in the span that runs: every post and letter counts one, and one more for every KiB of it.
+/// Fixed-window rate counters for the posts and envelopes of each author.
+///
+/// A message costs 1, plus 1 for each full KiB of its size.
 #[derive(Debug, Default)]
 struct AuthorRates {
     window_end: Instant,
@@ -581,7 +642,8 @@ struct AuthorRates {
 }
 
 impl AuthorRates {
-    /// Counts a post or a letter, and tells how much its author said with it.
+    /// Charges `author` for a message of `bytes` bytes, and returns the author's total cost in the
+    /// current window.
     fn charge(&mut self, now: Instant, author: BotId, bytes: usize) -> usize {
         if now >= self.window_end {
             *self = Self {
@@ -594,7 +656,8 @@ impl AuthorRates {
         *usage
     }
 
-    /// When an author who said so much may go on.
+    /// Returns the end of the current window if `author` has reached `limit` in it, and `None`
+    /// otherwise.
     fn limited_until(&self, now: Instant, author: &BotId, limit: usize) -> Option<Instant> {
         let is_full =
             now < self.window_end && self.usage.get(author).is_some_and(|usage| *usage >= limit);
@@ -602,7 +665,8 @@ impl AuthorRates {
     }
 }
 
-/// Whether an author is a member and wrote this not long ago, going by its HEADs.
+/// Returns `true` if `from` is a member and its envelope is at most [`MAX_HEAD_LAG`] HEADs old
+/// (S-7.2).
 fn is_current(heads: &Heads, from: BotId, envelope_seq: EnvelopeSeq) -> bool {
     let latest = heads
         .get(&from)

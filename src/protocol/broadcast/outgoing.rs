@@ -1,4 +1,4 @@
-//! This bot's posts on their way out: first to the disk, then to a link.
+//! Queues for local posts that are not durable yet or have not been sent yet.
 
 use alloc::collections::{BTreeMap, VecDeque};
 
@@ -6,27 +6,36 @@ use super::message::Post;
 use super::plumtree::ANNOUNCE_PERIOD;
 use crate::time::Instant;
 
-/// Posts that nobody was sent, and their bytes, are kept up to here: half of what may wait for a link.
+/// Maximum number of unsent local posts. Above it, the oldest are dropped.
 const MAX_UNSENT: usize = 8_192;
+/// Maximum total body size of unsent local posts: half the capacity of a link's send queue.
 const MAX_UNSENT_BYTES: usize = 512 * 1024;
 
+/// Local posts between publication and their first transmission.
 #[derive(Default)]
 pub(super) struct OutgoingPosts {
-    /// They wait for the write that covers their number.
+    /// Posts whose sequence number is not durable yet, each with the id of the write that it waits
+    /// for.
     unpersisted: VecDeque<(u64, Post)>,
     unpersisted_bytes: usize,
-    /// No link has carried them yet: by number, and when they were published.
+    /// Durable posts that no link has carried, by sequence number, each with the time at which it
+    /// became durable.
     unsent: BTreeMap<u64, (Instant, Post)>,
     unsent_bytes: usize,
 }
 
 impl OutgoingPosts {
+    /// Queues a post that may be sent once the write with id `write` is durable.
     pub(super) fn push(&mut self, write: u64, post: Post) {
         self.unpersisted_bytes += post.body().len();
         self.unpersisted.push_back((write, post));
     }
 
-    /// The next post whose number is durable; it may leave.
+    /// Marks the oldest unpersisted post as durable and returns it, if its write id is at most
+    /// `durable`.
+    ///
+    /// The post is retained until [`Self::mark_sent`] is called or the limits for unsent posts
+    /// evict it.
     pub(super) fn pop_durable(&mut self, now: Instant, durable: u64) -> Option<Post> {
         self.unpersisted
             .front()
@@ -43,14 +52,15 @@ impl OutgoingPosts {
         Some(post)
     }
 
-    /// A link has carried the post with this number.
+    /// Removes the post with sequence number `seq` from the unsent posts.
     pub(super) fn mark_sent(&mut self, seq: u64) {
         if let Some((_, post)) = self.unsent.remove(&seq) {
             self.unsent_bytes -= post.body().len();
         }
     }
 
-    /// The first one behind this number that was published longer ago than names are told: nobody will ask for it.
+    /// Returns the first unsent post after `after_seq` that is too old to be announced on a new
+    /// link (P-5).
     pub(super) fn next_backlog(&self, now: Instant, after_seq: u64) -> Option<&Post> {
         let rest = self.unsent.range(after_seq + 1..);
         rest.map(|(_, (published_at, post))| (published_at, post))
@@ -58,11 +68,12 @@ impl OutgoingPosts {
             .map(|(_, post)| post)
     }
 
-    /// How many wait for the disk, and their bytes.
+    /// Returns the number and total body size in bytes of the posts that are waiting for storage.
     pub(super) fn unpersisted(&self) -> (usize, usize) {
         (self.unpersisted.len(), self.unpersisted_bytes)
     }
 
+    /// Iterates over the durable posts that no link has carried, oldest first.
     pub(super) fn unsent(&self) -> impl ExactSizeIterator<Item = &Post> {
         self.unsent.values().map(|(_, post)| post)
     }

@@ -1,4 +1,5 @@
-//! What is kept of posts across restarts: this bot's counter, and a mark for each author.
+//! Storage items of the broadcast protocol: the local post counter and one delivery cursor per
+//! author.
 
 use alloc::string::String;
 
@@ -10,13 +11,15 @@ use crate::identity::BotId;
 use crate::storage::{self, ItemError};
 use crate::wire::{DecodeError, FixedReader};
 
+/// Storage key of the local [`PostCounter`].
 const COUNTER_KEY: &[u8] = b"posts/counter";
-/// How the keys of marks begin; the first 16 bytes of the author's id follow.
+/// Storage key prefix of delivery cursors. The first 16 bytes of the author's id follow it.
 const CURSOR_PREFIX: &str = "posts/cursor/";
 
-/// A record: its key, and its value.
+/// The key and value of a storage item.
 pub(super) type KeyValue = (Bytes, Bytes);
 
+/// Encodes the local post counter as a storage item with the body `incarnation ‖ next_seq`.
 pub(super) fn counter_item(local_id: &BotId, counter: PostCounter) -> KeyValue {
     let body = [
         counter.incarnation.to_be_bytes(),
@@ -29,6 +32,7 @@ pub(super) fn counter_item(local_id: &BotId, counter: PostCounter) -> KeyValue {
     )
 }
 
+/// Encodes a delivery cursor as a storage item with the body `author ‖ incarnation ‖ seq`.
 pub(super) fn cursor_item(local_id: &BotId, last: PostId) -> KeyValue {
     let author = last.author.as_bytes();
     let key = storage::item_key(CURSOR_PREFIX, &author[..16]);
@@ -42,10 +46,12 @@ pub(super) fn cursor_item(local_id: &BotId, last: PostId) -> KeyValue {
     (key, value)
 }
 
-/// Why posts cannot go on from their records: the key, and what is wrong with it.
+/// The key of a storage item that could not be restored, and the cause of the failure.
 pub(crate) type BadStorageItem = (String, ItemError);
 
-/// Reads records; those with other keys are ignored.
+/// Restores the post counter and the delivery cursors from storage items, ignoring unrelated keys.
+///
+/// The counter is `None` if no post was ever published.
 pub(super) fn read(
     local_id: &BotId,
     items: impl IntoIterator<Item = KeyValue>,
@@ -72,7 +78,7 @@ fn read_counter(body: &[u8]) -> Result<PostCounter, DecodeError> {
     let mut r = FixedReader::new(body);
     let (incarnation, next_seq) = (r.u64()?, r.u64()?);
     r.end()?;
-    // Neither can have been written: numbers start at 1, and no bot writes 2^63 posts.
+    // Sequence numbers start at 1 and cannot realistically reach 2^63.
     if (1..1 << 63).contains(&next_seq) {
         Ok(PostCounter {
             incarnation,
@@ -85,8 +91,8 @@ fn read_counter(body: &[u8]) -> Result<PostCounter, DecodeError> {
 
 fn read_cursor(body: &[u8]) -> Result<PostId, DecodeError> {
     let mut r = FixedReader::new(body);
-    // This bot wrote it down of a member, and the record is whole: looking at the key again takes
-    // longer than all the rest.
+    // The id was validated before it was stored and the checksum is intact. Validating the curve
+    // point again would dominate the startup time.
     let author = BotId::from_bytes_unchecked(*r.array()?);
     let last = PostId {
         author,

@@ -1,4 +1,4 @@
-//! Posts: numbered, signed, checked, and shown once, in their author's order.
+//! Numbers and signs local posts (P-3, P-4), and validates received posts (P-6).
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -15,35 +15,40 @@ use crate::ids::LinkId;
 use crate::macros::redacted_debug;
 use crate::time::Instant;
 
-/// Most posts and bytes of one author that wait for an earlier one: as many as neighbours name when
-/// a link opens, and half of what they keep.
+/// Limit for one author's out-of-order posts. Above it, the author's oldest gap is skipped.
+///
+/// The count matches the ids announced on a new link, and the size is half of Plumtree's cache.
 const MAX_BUFFERED_PER_AUTHOR: Usage = Usage {
     posts: 512,
     bytes: 2 << 20,
 };
-/// The same of all authors.
+/// Limit for the out-of-order posts of all authors together. Above it, gaps are skipped.
 const MAX_BUFFERED_TOTAL: Usage = Usage {
     posts: 4_096,
     bytes: 8 << 20,
 };
-/// Most posts and bytes that wait for the disk; with more, links are not read.
+/// Limit for in-order posts that are waiting for storage. Above it, the node stops reading from
+/// links.
 const MAX_READY: Usage = Usage {
     posts: 8_192,
     bytes: 4 << 20,
 };
 
-/// What this bot must remember of its own posts, so that it never signs two with one name.
+/// The persistent state that keeps this bot from signing two posts with the same id (P-4).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PostCounter {
-    /// When the author started: see [`PostId::boot`].
+    /// The incarnation with which new posts are signed. See [`PostId::incarnation`].
     pub incarnation: u64,
-    /// The number of the next post.
+    /// The sequence number of the next local post.
     pub next_seq: u64,
 }
 
 impl PostCounter {
-    /// That of a start in this second since 1970. It goes on from what is known of the last one; if
-    /// that is too old, its names are new all the same.
+    /// Returns the post counter for a start at Unix time `now_secs`, continuing from the stored
+    /// counter `last` (P-3).
+    ///
+    /// The incarnation is at least `now_secs`, so post ids stay unique even if `last` is outdated
+    /// or missing.
     #[must_use]
     pub fn resume(last: Option<Self>, now_secs: u64) -> Self {
         let (min_incarnation, next_seq) = last.map_or((0, 1), |last| {
@@ -56,21 +61,20 @@ impl PostCounter {
     }
 }
 
-/// What a post that came is.
+/// The result of validating a received post (P-6).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PostVerdict {
-    /// It is new: [take](ReorderBuffer::take) it, and pass it on to every link but the one it came
-    /// from.
+    /// The post is valid and new. [Insert](ReorderBuffer::insert) it for delivery and forward it.
     New,
-    /// It was taken before, came too late, or is this bot's own.
+    /// The post was already accepted, is below its author's delivery cursor, or is this bot's own.
     Duplicate,
-    /// Its author is no member that this bot knows.
+    /// The post's author is not a known member.
     NonMember,
-    /// Its signature does not verify: no honest bot passes such a post on.
+    /// The post's signature is invalid. An honest peer never forwards such a post.
     Forged,
 }
 
-/// The posts of one bot and of those it hears from.
+/// Numbers and signs local posts, and validates and orders the posts of other members.
 pub struct PostSequencer {
     local_id: BotId,
     pub(super) community: CommunityId,
@@ -78,12 +82,14 @@ pub struct PostSequencer {
     signer: Box<dyn Signer>,
     members: Arc<BTreeSet<BotId>>,
     pub(super) counter: PostCounter,
-    /// Where the posts of others wait for their turn.
+    /// Received posts that are waiting for earlier posts or for their delivery cursor to be
+    /// persisted.
     pub reorder: ReorderBuffer,
 }
 
 impl PostSequencer {
-    /// Starts with a counter, new or kept, and the marks that were written down.
+    /// Creates a sequencer that accepts posts from `members`, with a new or restored counter and
+    /// delivery cursors.
     #[must_use]
     pub fn new(
         crypto: Arc<dyn CryptoProvider>,
@@ -105,30 +111,34 @@ impl PostSequencer {
         }
     }
 
-    /// Takes posts of these authors from now on.
+    /// Replaces the set of authors whose posts are accepted.
     pub fn set_members(&mut self, members: Arc<BTreeSet<BotId>>) {
         self.members = members;
     }
 
-    /// Whose posts are taken.
+    /// Returns the set of authors whose posts are accepted.
     pub(super) fn members(&self) -> &BTreeSet<BotId> {
         &self.members
     }
 
-    /// A name for an own post. A recording lacks this bot's signatures, but neighbours ask by how
-    /// they begin.
+    /// Returns the Plumtree message id of a local post.
+    ///
+    /// A recording does not contain local signatures, but recorded GRAFTs refer to their prefixes.
+    /// The id is therefore passed through the crypto provider like random bytes, so that a replay
+    /// can restore it.
     pub(super) fn own_message_id(&self, post: &Post) -> MessageId {
         let mut signature = *post.signature();
         self.crypto.observe_random(&mut signature[..8]);
         MessageId::from_signature(&signature)
     }
 
-    /// Tells that this bot is to count as started later than it thought.
+    /// Raises the incarnation of future posts to `incarnation`. A lower value has no effect.
     pub fn raise_incarnation(&mut self, incarnation: u64) {
         self.counter.incarnation = self.counter.incarnation.max(incarnation);
     }
 
-    /// Numbers and signs a post; it may leave once [`PostSequencer::counter`] is durable.
+    /// Numbers and signs a post. The caller must persist [`PostSequencer::counter`] before sending
+    /// it (P-4).
     pub fn publish(&mut self, body: &[u8]) -> Post {
         let id = PostId {
             author: self.local_id,
@@ -139,12 +149,12 @@ impl PostSequencer {
         Post::new(id, body, &self.community, &*self.signer)
     }
 
-    /// Whether a post is its author's own, by its signature.
+    /// Returns `true` if the post carries a valid signature of its author.
     pub(super) fn verify(&self, post: &Post) -> bool {
         post.verify(&self.community, &*self.crypto)
     }
 
-    /// Checks a post, cheapest test first.
+    /// Validates a received post without changing state, running the cheapest checks first (P-6).
     #[must_use]
     pub fn classify(&self, post: &Post) -> PostVerdict {
         let id = post.id();
@@ -159,13 +169,13 @@ impl PostSequencer {
         }
     }
 
-    /// What must be durable before the posts that were published leave.
+    /// Returns the post counter, which must be durable before any published post is sent.
     #[must_use]
     pub const fn counter(&self) -> PostCounter {
         self.counter
     }
 
-    /// The last post taken of each author.
+    /// Returns the id of the last accepted post of each author.
     #[must_use]
     pub const fn cursors(&self) -> &DeliveryCursors {
         &self.reorder.cursors
@@ -174,6 +184,7 @@ impl PostSequencer {
 
 redacted_debug!(PostSequencer: local_id, counter);
 
+/// A number of posts and the total size of their bodies in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 struct Usage {
     posts: usize,
@@ -196,36 +207,42 @@ impl Usage {
     }
 }
 
+/// A validated post, with the link and the time at which it arrived.
 struct ReceivedPost {
     post: Post,
     from: LinkId,
     received_at: Instant,
 }
 
-/// What is missing of an author.
+/// State of an author that has out-of-order posts in the reorder buffer.
 struct AuthorGap {
-    /// When something came last that others had waited for.
+    /// When the gap opened, or when a post last arrived that precedes a buffered one.
     progress_at: Instant,
     buffered: Usage,
 }
 
-/// Puts the posts of each author in order, and keeps them until it is written down that they were
-/// taken.
+/// Per-author FIFO reorder buffer for received posts (P-7).
+///
+/// Holds each post until its predecessors have arrived or timed out, and then until its author's
+/// delivery cursor is durable.
 pub struct ReorderBuffer {
     cursors: DeliveryCursors,
-    /// Posts behind a gap.
+    /// Posts that are waiting for an earlier post of the same author.
     out_of_order: BTreeMap<PostId, ReceivedPost>,
     gaps: BTreeMap<BotId, AuthorGap>,
     out_of_order_usage: Usage,
-    /// In order; the first of them are covered by the write that is under way.
+    /// In-order posts that are waiting for their delivery cursors to be persisted.
     ready: VecDeque<ReceivedPost>,
     ready_usage: Usage,
+    /// Number of posts at the front of `ready` that the in-flight cursor write covers.
     in_flight: usize,
 }
 
 impl ReorderBuffer {
-    /// How long a post waits for those before it, since the last of them came: for a neighbour that
-    /// is asked and is gone, and for the next one.
+    /// How long a post waits for its predecessors, measured from the last progress in filling the
+    /// gap (P-7).
+    ///
+    /// This allows for one GRAFT that times out and a retry with another neighbour.
     pub const REORDER_TIMEOUT: Duration = Duration::from_secs(3);
 
     fn new(cursors: DeliveryCursors) -> Self {
@@ -240,14 +257,18 @@ impl ReorderBuffer {
         }
     }
 
+    /// Returns `true` if `id` is buffered, is at or below its author's cursor, or has the invalid
+    /// sequence number 0.
     fn is_seen(&self, id: &PostId) -> bool {
         id.seq == 0
             || self.cursors.get(&id.author).is_some_and(|last| *id <= last)
             || self.out_of_order.contains_key(id)
     }
 
-    /// Takes a post that is [new](PostVerdict::New); it is handed over when its turn has come, and
-    /// that is written down.
+    /// Buffers a post that was classified as [new](PostVerdict::New) and arrived on link `from`.
+    ///
+    /// [`ReorderBuffer::finish_write`] yields the post once it is in order and
+    /// its cursor is durable.
     pub fn insert(&mut self, now: Instant, from: LinkId, post: Post) {
         let (id, author) = (post.id(), post.id().author);
         let received = ReceivedPost {
@@ -275,7 +296,7 @@ impl ReorderBuffer {
         self.release(now, author);
     }
 
-    /// Tells the time: what did not come by now is given up. Early and repeated calls do no harm.
+    /// Skips the gaps whose reorder timeout has expired. Early or repeated calls are harmless.
     pub fn handle_timeout(&mut self, now: Instant) {
         if self.wake_at().is_some_and(|at| at <= now) {
             let authors: Vec<BotId> = self.gaps.keys().copied().collect();
@@ -285,7 +306,8 @@ impl ReorderBuffer {
         }
     }
 
-    /// When to tell the time again.
+    /// Returns when the next reorder timeout expires, or `None` if no post is waiting for a
+    /// predecessor.
     #[must_use]
     pub fn wake_at(&self) -> Option<Instant> {
         self.gaps
@@ -294,8 +316,11 @@ impl ReorderBuffer {
             .min()
     }
 
-    /// What is to be written down next: the last post taken of each author of whom some wait.
-    /// Nothing while a write is under way, so that the next one covers all that came meanwhile.
+    /// Starts a cursor write that covers all in-order posts, and returns the delivery cursors to
+    /// persist.
+    ///
+    /// Returns an empty list if no post is ready or a write is already in flight. The next write
+    /// then covers all posts that arrived in the meantime.
     #[must_use = "posts wait for this write"]
     pub fn begin_write(&mut self) -> Vec<PostId> {
         if self.in_flight > 0 || self.ready.is_empty() {
@@ -313,8 +338,8 @@ impl ReorderBuffer {
             .collect()
     }
 
-    /// Tells that what [`ReorderBuffer::write`] gave last is durable: these are the application's
-    /// now, and where each came from.
+    /// Completes the write started by [`ReorderBuffer::begin_write`], and yields the posts to
+    /// deliver with their arrival links.
     #[must_use = "these posts come once"]
     pub fn finish_write(&mut self) -> impl Iterator<Item = (Post, LinkId)> {
         let usage = &mut self.ready_usage;
@@ -326,13 +351,17 @@ impl ReorderBuffer {
         )
     }
 
-    /// Whether so much waits for the disk that links are not to be read.
+    /// Returns `true` if so many posts are waiting for storage that the caller should stop reading
+    /// from links.
     #[must_use]
     pub const fn is_full(&self) -> bool {
         self.ready_usage.exceeds(&MAX_READY)
     }
 
-    /// An author that lost its records counts from 1 again.
+    /// Returns `true` if the post `id` does not have to wait for a predecessor.
+    ///
+    /// That includes sequence number 1, with which an author restarts after losing its stored
+    /// state.
     fn is_next(&self, id: &PostId) -> bool {
         id.seq == 1
             || self
@@ -341,7 +370,7 @@ impl ReorderBuffer {
                 .is_some_and(|last| id.seq == last.seq.saturating_add(1))
     }
 
-    /// What waits of an author, in its order.
+    /// Iterates over the ids of the out-of-order posts of `author`, in ascending order.
     fn buffered_ids(&self, author: &BotId) -> impl DoubleEndedIterator<Item = &PostId> {
         let bound = |number| PostId {
             author: *author,
@@ -353,7 +382,8 @@ impl ReorderBuffer {
             .map(|(id, _)| id)
     }
 
-    /// When this post, the first that waits of its author, is not to wait any longer.
+    /// Returns when to stop waiting for the predecessors of `first`, an author's lowest buffered
+    /// post.
     fn deadline(&self, first: &PostId, gap: &AuthorGap) -> Option<Instant> {
         Some(
             self.out_of_order
@@ -364,7 +394,8 @@ impl ReorderBuffer {
         )
     }
 
-    /// Accepts what waits for nothing any more.
+    /// Marks the buffered posts of `author` as ready while they are in order, timed out or above a
+    /// buffer limit.
     fn release(&mut self, now: Instant, author: BotId) {
         while let Some(gap) = self.gaps.get(&author) {
             let Some(first) = self.buffered_ids(&author).next().copied() else {
@@ -392,6 +423,7 @@ impl ReorderBuffer {
         }
     }
 
+    /// Advances the author's cursor to a post, and queues the post for the next cursor write.
     fn mark_ready(&mut self, received: ReceivedPost) {
         self.cursors.advance(received.post.id());
         self.ready_usage.add(&received.post);

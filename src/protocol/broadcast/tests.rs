@@ -1,4 +1,4 @@
-//! The feeds alone, and two whole machines.
+//! Tests of post validation, ordering and encoding, and of two linked broadcast state machines.
 
 mod model;
 
@@ -10,6 +10,7 @@ use super::*;
 use crate::crypto::RustCrypto;
 use crate::wire::CborError;
 
+/// Creates a post sequencer whose identity and members are derived from the given key seeds.
 fn sequencer(seed: u8, members: &[u8]) -> PostSequencer {
     let identity = |seed| Identity::from_seed([seed; 32]);
     let members = Arc::new(members.iter().map(|seed| identity(*seed).id()).collect());
@@ -28,11 +29,12 @@ fn sequencer(seed: u8, members: &[u8]) -> PostSequencer {
     )
 }
 
-/// What a feeds makes of a message's bytes.
+/// Decodes `bytes` as a post and returns the sequencer's verdict on it.
 fn classify_bytes(sequencer: &PostSequencer, bytes: &Bytes) -> Result<PostVerdict, CborError> {
     Post::decode(bytes).map(|post| sequencer.classify(&post))
 }
 
+/// Asserts that `post` is new, and inserts it into the reorder buffer at time `second`.
 fn receive(sequencer: &mut PostSequencer, second: u64, post: &Post) {
     assert_eq!(sequencer.classify(post), PostVerdict::New);
     sequencer
@@ -44,7 +46,7 @@ const fn at(second: u64) -> Instant {
     Instant::from_millis(second * 1_000)
 }
 
-/// What the application gets once all that is to be written is.
+/// Completes all cursor writes, and returns the bodies of the posts that are then delivered.
 fn delivered(sequencer: &mut PostSequencer) -> Vec<Bytes> {
     let mut all = Vec::new();
     while !sequencer.reorder.begin_write().is_empty() {
@@ -62,7 +64,8 @@ fn publish_many(sequencer: &mut PostSequencer, count: u8) -> Vec<Post> {
     (1..=count).map(|n| sequencer.publish(&[n])).collect()
 }
 
-/// Does what a machine asks for: the posts that it sends, and those that it shows.
+/// Runs all broadcast actions with instant storage, and returns the forwarded messages and the
+/// delivered bodies.
 fn drain(broadcast: &mut Broadcast, now: Instant) -> [Vec<Bytes>; 2] {
     let (mut sent, mut delivered) = (Vec::new(), Vec::new());
     while let Some(action) = broadcast.poll().or_else(|| {
@@ -175,7 +178,7 @@ fn non_member_or_altered_post_is_not_accepted() {
     for byte in 0..good.len() {
         let mut changed = good.to_vec();
         changed[byte] ^= 1;
-        // All of it is signed or has one encoding.
+        // Every byte is either signed or fixed by the canonical encoding.
         assert_ne!(
             classify_bytes(&bob, &changed.into()),
             Ok(PostVerdict::New),
@@ -234,7 +237,7 @@ fn delivery_waits_for_batched_cursor_write() {
     let posts = publish_many(&mut ann, 100);
     receive(&mut bob, 0, &posts[0]);
     assert_eq!(bob.reorder.begin_write(), [posts[0].id()]);
-    // While the disk works, the rest comes.
+    // The remaining posts arrive while the first write is in flight.
     posts[1..]
         .iter()
         .for_each(|post| receive(&mut bob, 0, post));
@@ -275,7 +278,7 @@ fn out_of_order_post_is_buffered_until_reorder_timeout() {
         assert_eq!(bob.classify(&posts[post]), PostVerdict::Duplicate);
     }
     assert_eq!(delivered(&mut bob), body(&[1]));
-    // As long as some still come, the others have time.
+    // Each post that narrows the gap restarts the reorder timeout.
     bob.reorder.handle_timeout(at(4));
     assert_eq!(
         (delivered(&mut bob), bob.reorder.wake_at()),
@@ -341,15 +344,14 @@ fn post_ids_stay_unique_after_restart_or_rollback() {
     let (mut ann, mut bob) = (sequencer(1, &[1, 2]), sequencer(2, &[1, 2]));
     let old = publish_many(&mut ann, 5);
     old.iter().for_each(|post| receive(&mut bob, 0, post));
-    // A copy that knows of two, and then nothing at all: what comes now is new, and what came
-    // before is not.
+    // Restart from a backup taken after two posts, then without any state. Both produce new ids.
     for (last, second) in [(Some(counter(1, 3)), 700), (None, 800)] {
         ann.counter = PostCounter::resume(last, second);
         publish_many(&mut ann, 3)
             .iter()
             .for_each(|post| receive(&mut bob, 0, post));
     }
-    // They wait for the numbers between, which were never there.
+    // The posts after the rollback wait for a predecessor that never existed.
     bob.reorder.handle_timeout(at(3));
     assert_eq!(delivered(&mut bob).len(), 5 + 3 + 3);
     for post in old {
@@ -359,8 +361,7 @@ fn post_ids_stay_unique_after_restart_or_rollback() {
 
 #[test]
 fn cursors_distinguish_authors_with_common_prefix() {
-    // Nothing but the last byte differs in each half of them, and the place follows from the first
-    // sixteen.
+    // The ids form two groups of 100 that differ only in their last byte.
     let author = |n: u8| {
         BotId::from_bytes_unchecked(core::array::from_fn(
             |at| if at == 31 { n } else { n / 100 },
@@ -417,7 +418,7 @@ fn largest_post_fits_in_one_record() {
     assert_eq!(Post::decode(post.message()), Err(CborError::OutOfRange));
 }
 
-/// The messages of `tests/vectors/posts.json`, made from fixed keys.
+/// Generates the contents of `tests/vectors/posts.json` from fixed keys.
 #[cfg(feature = "std")]
 fn post_vectors() -> serde_json::Value {
     use serde_json::json;

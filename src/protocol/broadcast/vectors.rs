@@ -1,4 +1,5 @@
-//! The committed vectors of letters and of what neighbours say; what stands in them is said in the manual's page on the network.
+//! Generates and checks `tests/vectors/network.json`: envelopes, Plumtree messages and overlay
+//! messages.
 
 use alloc::string::ToString;
 use alloc::vec::Vec;
@@ -44,7 +45,7 @@ fn envelopes() -> Vec<Value> {
     cases.into_iter().map(to_json).collect()
 }
 
-/// Another library finds one value in it, and nothing behind.
+/// Returns `true` if ciborium parses `bytes` as exactly one CBOR value.
 fn is_cbor(bytes: &[u8]) -> bool {
     let mut rest = bytes;
     ciborium::from_reader::<ciborium::Value, _>(&mut rest).is_ok() && rest.is_empty()

@@ -1,4 +1,5 @@
-//! The live messages of the last three minutes: what neighbours may ask for, and who has it.
+//! Plumtree's message cache: recent messages for serving GRAFTs, and the peers that have each
+//! (S-5).
 
 use alloc::collections::VecDeque;
 use core::time::Duration;
@@ -8,23 +9,31 @@ use bytes::Bytes;
 use super::message::MessageId;
 use crate::time::Instant;
 
-/// How long a new neighbour is told of a message: longer than it takes to find that a link is gone, and to have another one.
+/// How long a cached message is announced on newly opened links (S-1, S-5).
+///
+/// This exceeds the time needed to detect a dead link and replace it.
 pub(crate) const ANNOUNCE_PERIOD: Duration = Duration::from_secs(120);
-/// How long it is known: longer than anybody tells of it.
+/// How long a message stays cached. Exceeds [`ANNOUNCE_PERIOD`], so that announced ids are still
+/// recognised.
 const CACHE_TTL: Duration = Duration::from_secs(180);
-/// Old ones are forgotten together, no more often than this: to look at the oldest with each message costs more than it.
+/// Minimum interval between evictions of expired messages, which are batched to amortise their
+/// cost.
 const MIN_EVICTION_INTERVAL: Duration = Duration::from_secs(30);
-/// Most bytes kept.
+/// Maximum total size of cached messages in bytes (S-5.2). Above it, the oldest are reduced to
+/// their ids.
 pub(super) const MAX_CACHE_BYTES: usize = 4 << 20;
-/// Most messages known: as many as fit in [`MAX_BYTES`] with 500 bytes each.
+/// Maximum number of cache entries: about as many 500-byte messages as fit in [`MAX_CACHE_BYTES`].
 const MAX_CACHE_ENTRIES: usize = 8_192;
 
-/// Links, by their places.
+/// A set of peers, stored as a bit mask of their slots in [`PeerSlots`](super::peer::PeerSlots).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct PeerSet(u128);
 
 impl PeerSet {
-    /// One place. Those beyond the 128th are in no set: what is remembered of other links to save bytes is not of them.
+    /// Returns the set that contains only the peer in `slot`.
+    ///
+    /// Slots from 128 upwards yield the empty set, so such peers are never tracked and may receive
+    /// redundant messages.
     pub(super) fn single(slot: usize) -> Self {
         Self(
             u32::try_from(slot)
@@ -34,6 +43,7 @@ impl PeerSet {
         )
     }
 
+    /// Returns the lowest slot in the set, or `None` if the set is empty.
     pub(super) fn first(self) -> Option<usize> {
         usize::try_from(self.0.trailing_zeros())
             .ok()
@@ -55,38 +65,44 @@ impl PeerSet {
     }
 }
 
+/// A cached broadcast message and the peers that are known to have it.
 #[derive(Debug)]
 pub(super) struct CacheEntry {
     accepted_at: Instant,
-    /// Links whose other end has it or will have it.
+    /// Peers that have sent or announced the message, or to which it was sent.
     pub(super) holders: PeerSet,
-    /// Empty when it goes nowhere.
+    /// The encoded message. Empty if the message is ignored or its bytes were evicted.
     pub(super) bytes: Bytes,
 }
 
 impl CacheEntry {
-    /// Whether a new neighbour is told of it.
+    /// Returns `true` if the message is recent enough to be announced on a new link.
     pub(super) fn is_announceable(&self, now: Instant) -> bool {
         now.since(self.accepted_at) < ANNOUNCE_PERIOD
     }
 }
 
+/// A FIFO cache of broadcast messages, bounded by age, count and total size.
 #[derive(Debug, Default)]
 pub(super) struct MessageCache {
-    /// In the order in which they were accepted. Names stand apart, as all of them are looked through for one that is told: a few cache
-    /// lines, where a map would take as many, and work with each message.
+    /// Message ids in order of acceptance, parallel to `entries`.
+    ///
+    /// The ids are stored separately so that a lookup scans only a few cache lines.
     ids: VecDeque<MessageId>,
     entries: VecDeque<CacheEntry>,
-    /// How many there are from the first on of which lazy links are to be told.
+    /// Number of entries, counted from the newest, that may still have to be announced on lazy
+    /// links.
     pub(super) unannounced: usize,
+    /// Total size of the cached messages in bytes.
     bytes: usize,
-    /// How many of the first are known by name only, as there were too many bytes.
+    /// Number of entries, counted from the oldest, whose bytes were evicted to respect
+    /// [`MAX_CACHE_BYTES`].
     stripped: usize,
     evict_at: Option<Instant>,
 }
 
 impl MessageCache {
-    /// Adds a message that is not known.
+    /// Adds a message that is not in the cache yet, after evicting expired and excess entries.
     pub(super) fn insert(
         &mut self,
         now: Instant,
@@ -115,7 +131,11 @@ impl MessageCache {
             .and_then(|index| self.entries.get_mut(index))
     }
 
-    /// Notes that a link's other end has a message, if that is known. Once all were told of it, nothing depends on that.
+    /// Notes that the peers in `slot` announced a message, and returns `true` if the message is
+    /// cached.
+    ///
+    /// The holders are updated only while the message is unannounced, because they serve to
+    /// suppress IHAVEs.
     pub(super) fn add_holder(&mut self, message_id: MessageId, slot: PeerSet) -> bool {
         let index = self.position(message_id);
         if let Some(entry) = index
@@ -127,7 +147,9 @@ impl MessageCache {
         index.is_some()
     }
 
-    /// Those of the newest so many that are meant, the oldest first, but for those that go nowhere.
+    /// Returns the ids of those of the newest `count` entries that match `filter`, oldest first.
+    ///
+    /// Entries without message bytes are skipped, because they cannot be served.
     pub(super) fn newest(
         &self,
         count: usize,
@@ -140,7 +162,7 @@ impl MessageCache {
             .map(|(message_id, _)| *message_id)
     }
 
-    /// A link's place is free for another one.
+    /// Removes the peers in `slot` from the holders of all entries, so that the slot can be reused.
     pub(super) fn remove_holder(&mut self, slot: PeerSet) {
         self.entries
             .iter_mut()
@@ -157,12 +179,13 @@ impl MessageCache {
         self.bytes
     }
 
-    /// When there is something to forget.
+    /// Returns when expired messages are next due for eviction, or `None` if the cache is empty.
     pub(super) const fn evict_at(&self) -> Option<Instant> {
         self.evict_at
     }
 
-    /// Forgets what is old or too much.
+    /// Evicts expired messages if that is due, and the oldest messages if the cache exceeds a
+    /// limit.
     pub(super) fn evict(&mut self, now: Instant) {
         let is_due = self.evict_at.is_some_and(|at| at <= now);
         if !is_due && self.entries.len() < MAX_CACHE_ENTRIES && self.bytes <= MAX_CACHE_BYTES {
@@ -185,7 +208,7 @@ impl MessageCache {
             self.stripped += 1;
         }
         if self.entries.len() < self.entries.capacity() / 4 {
-            // What a flood took is given back.
+            // Release the memory that a burst of messages allocated.
             self.entries.shrink_to(self.entries.len() * 2);
             self.ids.shrink_to(self.entries.len() * 2);
         }
@@ -198,7 +221,7 @@ impl MessageCache {
     }
 
     fn position(&self, message_id: MessageId) -> Option<usize> {
-        // Most names are told of what just came.
+        // Search from the back, because most lookups are for recent messages.
         self.ids.iter().rposition(|known| *known == message_id)
     }
 }

@@ -1,4 +1,4 @@
-//! Messages about the spreading of live messages: GRAFT, PRUNE and TOLD.
+//! Plumtree's control messages (GRAFT, PRUNE and IHAVE) and their encoding.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -9,20 +9,21 @@ use smallvec::SmallVec;
 use crate::wire::number::spread::{GRAFT, PRUNE, TOLD};
 use crate::wire::{CborError, CborReader, CborWriter};
 
-/// Most names in one message: half a kilobyte.
+/// Maximum number of message ids in one GRAFT or IHAVE.
 pub const MAX_IDS: usize = 64;
 
-/// The short name of a signed live message: the first 8 bytes of its signature.
+/// Identifier of a broadcast message: the first 8 bytes of its signature.
 ///
-/// They cost nothing to find, and are those of a random point: nobody can make a message that has the name of another one.
+/// The bytes come from the pseudorandom point R of the Ed25519 signature, so the id needs no extra
+/// hashing.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MessageId(u64);
 
 impl MessageId {
-    /// As many bytes of the signature are the name.
+    /// Length of an encoded message id in bytes.
     pub const LEN: usize = 8;
 
-    /// The name of the message with this signature.
+    /// Returns the id of the broadcast message that has this signature.
     #[must_use]
     pub fn from_signature(signature: &[u8; 64]) -> Self {
         signature
@@ -37,41 +38,47 @@ impl fmt::Debug for MessageId {
     }
 }
 
-/// How often the ends of a link made it eager or lazy: of two changes the later one holds, and of two at once the graft.
+/// Version counter of a link's eager or lazy mode, which resolves concurrent changes (S-4).
+///
+/// The change with the greater version wins. If the versions are equal, GRAFT wins over PRUNE.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ModeVersion(pub u32);
 
-/// A message about the spreading of others.
+/// A Plumtree control message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum PlumtreeMessage {
-    /// The link is eager from now on; and the sender lacks these.
+    /// GRAFT: makes the link eager and requests missing messages.
     Graft {
-        /// The change.
+        /// The link's mode version after the GRAFT.
         version: ModeVersion,
-        /// At most [`MAX_NAMES`]; may be empty.
+        /// Ids of the requested messages: at most [`MAX_IDS`], possibly none.
         ids: Vec<MessageId>,
     },
-    /// The link is lazy from now on.
+    /// PRUNE: makes the link lazy.
     Prune {
-        /// The change.
+        /// The link's mode version after the PRUNE.
         version: ModeVersion,
-        /// The message that came twice, if the sender had sent it on this link too.
+        /// Id of the duplicate that caused the PRUNE, if the sender had also sent that message on
+        /// this link.
         duplicate: Option<MessageId>,
     },
-    /// The sender has these. The first message on a link is one, perhaps without names: whoever never sends it knows only
-    /// the live messages themselves.
+    /// IHAVE: announces messages that the sender can supply.
+    ///
+    /// The first control message on a link is an IHAVE, possibly empty. A peer that never sends a
+    /// control message is assumed to support only flooding (S-1).
     IHave {
-        /// At most [`MAX_NAMES`].
+        /// Ids of the announced messages: at most [`MAX_IDS`].
         ids: SmallVec<[MessageId; 2]>,
     },
 }
 
 impl PlumtreeMessage {
-    /// Reads a message in its one encoding.
+    /// Decodes a canonically encoded Plumtree control message.
     ///
     /// # Errors
-    /// [`CborError`], also for a message of another kind.
+    ///
+    /// Returns [`CborError`] if `bytes` is malformed or is another kind of message.
     pub fn decode(bytes: &[u8]) -> Result<Self, CborError> {
         let mut r = CborReader::new(bytes);
         let message = match (r.array()?, r.uint()?) {
@@ -92,7 +99,7 @@ impl PlumtreeMessage {
         Ok(message)
     }
 
-    /// Writes the message at the end of `out`.
+    /// Appends the encoded control message to `out`.
     pub fn encode(&self, out: &mut BytesMut) {
         let mut w = CborWriter(out);
         match self {

@@ -1,4 +1,4 @@
-//! Live messages that neighbours named and that did not come yet.
+//! Tracks messages that were announced but not received, and schedules GRAFTs for them (S-3.2).
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -10,37 +10,43 @@ use super::peer::PeerSlots;
 use crate::ids::LinkId;
 use crate::time::Instant;
 
-/// Names that one link may owe: what comes in a third of a second, at most.
+/// Maximum number of missing messages per first announcer. Further new ids from that peer are
+/// ignored.
 const MAX_OUTSTANDING: u16 = 512;
-/// Neighbours are asked in bursts, so that nobody has to ask one of them more often than is
-/// allowed.
+/// Minimum interval between batches of GRAFTs, which keeps them within the peers' rate limit
+/// (S-5.1).
 const MIN_GRAFT_INTERVAL: Duration = Duration::from_millis(50);
 
+/// A message that was announced by IHAVE and has not been received.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct MissingMessage {
-    /// When its name came first, and on which link.
+    /// When the message was first announced.
     pub(super) announced_at: Instant,
+    /// Slot of the peer that announced the message first.
     pub(super) first_announcer: usize,
-    /// Who has it.
+    /// Peers that announced the message.
     pub(super) holders: PeerSet,
-    /// Who of them was asked for it, and when the last one was.
+    /// Peers from which the message has been requested with GRAFT.
     requested_from: PeerSet,
+    /// When the last GRAFT for the message was sent, or `None` if there was none.
     pub(super) requested_at: Option<Instant>,
-    /// When the next one is asked.
+    /// When the next GRAFT for the message is due.
     request_at: Instant,
 }
 
+/// The messages that peers have announced and that this bot has not received.
 #[derive(Debug, Default)]
 pub(super) struct MissingSet {
     entries: BTreeMap<MessageId, MissingMessage>,
-    /// Nobody is to be asked earlier.
+    /// When the next batch of GRAFTs is due, or `None` if no message is missing.
     request_at: Option<Instant>,
-    /// Those that nobody gave.
+    /// Number of messages that were abandoned because no announcer supplied them.
     pub(super) missed: u64,
 }
 
 impl MissingSet {
-    /// Notes that a neighbour has a message that did not come yet.
+    /// Handles the announcement of an unknown message by the peer in `slot`, starting the GRAFT
+    /// timer if it is the first.
     pub(super) fn handle_announcement(
         &mut self,
         now: Instant,
@@ -77,7 +83,7 @@ impl MissingSet {
         self.entries.contains_key(&message_id)
     }
 
-    /// It came.
+    /// Removes a message that has arrived, and returns its entry, or `None` if it was not missing.
     pub(super) fn remove(
         &mut self,
         message_id: MessageId,
@@ -95,7 +101,7 @@ impl MissingSet {
         Some(missing)
     }
 
-    /// None of them is wanted any more.
+    /// Abandons all missing messages without counting them as missed.
     pub(super) fn clear(&mut self, peers: &mut PeerSlots) {
         self.entries.clear();
         self.request_at = None;
@@ -104,7 +110,9 @@ impl MissingSet {
             .for_each(|(_, peer)| peer.score.outstanding = 0);
     }
 
-    /// Whom to ask for what by now. What nobody has who was not asked is given up.
+    /// Returns the message ids to request with GRAFT at `now`, by peer slot.
+    ///
+    /// A message is abandoned once all its announcers have been asked and have timed out.
     pub(super) fn due_requests(
         &mut self,
         now: Instant,
@@ -147,7 +155,10 @@ impl MissingSet {
         requests
     }
 
-    /// A link is no more: what it alone told is given up, for the rest another one answers.
+    /// Removes the peer in `slot` as an announcer.
+    ///
+    /// Messages that only this peer announced are abandoned. Those that it announced first pass to
+    /// another announcer.
     pub(super) fn remove_peer(&mut self, slot: usize, peers: &mut PeerSlots) {
         self.entries.retain(|_, missing| {
             missing.holders.remove(PeerSet::single(slot));
@@ -176,8 +187,11 @@ impl MissingSet {
 }
 
 impl MissingMessage {
-    /// The link that alone told of it, if it is new and others are not: all neighbours lack the
-    /// message, or keep it back.
+    /// Returns the link of the only announcer, if that link is new and at least one other link is
+    /// not.
+    ///
+    /// In that case all established neighbours lack the
+    /// message or are withholding it (N-6.5).
     pub(super) fn sole_new_announcer(&self, now: Instant, peers: &PeerSlots) -> Option<LinkId> {
         let has_old = peers.iter().any(|(_, peer)| !peer.is_new(now));
         let announcer = peers
@@ -188,7 +202,8 @@ impl MissingMessage {
             .map(|(_, peer)| peer.id)
     }
 
-    /// The first one who told of it, then the nearest.
+    /// Returns the slot of the peer to ask next: the first announcer, then the unasked one with the
+    /// lowest GRAFT timeout.
     fn next_candidate(&self, peers: &PeerSlots) -> Option<usize> {
         if self.requested_at.is_none() {
             return Some(self.first_announcer);

@@ -1,9 +1,19 @@
-//! Broadcast of live messages: everybody gets one copy.
+//! Plumtree: epidemic broadcast trees (Leitão, Pereira and Rodrigues, SRDS 2007).
 //!
-//! Links are *eager* or *lazy*, the same at both ends. Live messages themselves go over the eager ones, which come to form a
-//! tree: whoever gets a message twice makes the later link lazy. Over the lazy ones go only names; who hears of a message that
-//! does not come asks for it, and the link that has it is eager again. This is Plumtree (Leitão, Pereira and Rodrigues, 2007) with
-//! patience measured for each link.
+//! Each link is *eager* or *lazy*, with the same mode at both ends. Eager links carry messages, and
+//! lazy links carry only their ids (IHAVE). A duplicate makes a link lazy (PRUNE), so the eager
+//! links converge to a spanning tree. If an announced message does not arrive in time, the bot
+//! requests it and makes that link eager (GRAFT).
+//!
+//! This implementation differs from the paper as follows:
+//!
+//! - Link modes are versioned, so that both ends agree after concurrent changes (S-4).
+//! - The GRAFT timeout derives from each link's round-trip time (S-3.2).
+//! - Tree optimisation compares arrival times instead of hop counts (S-10).
+//! - Peers that withhold messages are detected and reported (S-6).
+//!
+//! The entry point is [`Plumtree`]. The caller validates and deduplicates messages. The rule
+//! numbers refer to the [specification](crate::manual::network).
 
 mod cache;
 mod message;
@@ -28,80 +38,88 @@ use peer::{PeerSlots, PlumtreePeer};
 use crate::ids::LinkId;
 use crate::time::Instant;
 
-/// Names are told at once, and then no sooner than after this: what comes in between goes in one message.
+/// Minimum interval between batches of IHAVEs. The first id after a pause is announced immediately
+/// (S-2.2).
 const IHAVE_INTERVAL: Duration = Duration::from_millis(50);
-/// How much earlier a name has to come than its message for the link to take its place.
+/// Lead of an IHAVE over its message above which the lazy link replaces the eager one (S-10).
 const OPTIMIZATION_THRESHOLD: Duration = Duration::from_millis(50);
-/// Most bytes that one question brings, give or take a message; the rest is told again (INV12).
+/// Size at which the response to one GRAFT stops, to limit amplification. The remaining ids are
+/// announced again (S-3.4).
 const MAX_GRAFT_RESPONSE_BYTES: usize = 64 * 1024;
 
-/// Most names that are told when a link opens: as many as a peer may owe.
+/// Maximum number of ids announced on a new link (S-1.2). Equals the number that a peer tracks per
+/// announcer.
 const MAX_INITIAL_IDS: usize = 512;
 
-/// What to do. Exhaustive on purpose: each is an obligation.
+/// An output of [`Plumtree`]. The enum is exhaustive because the caller must handle every variant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use = "a message that is not sent reaches nobody behind that link"]
 pub enum PlumtreeAction {
-    /// Send a live message on, as it was accepted.
+    /// Send an encoded post or envelope unchanged.
     Forward {
-        /// To whom.
+        /// The link on which to send the post or envelope.
         link: LinkId,
-        /// The message.
+        /// The encoded post or envelope.
         bytes: Bytes,
     },
-    /// Send a message of this machine.
+    /// Send a Plumtree control message.
     Send {
-        /// To whom.
+        /// The link on which to send the control message.
         link: LinkId,
-        /// The message.
+        /// The GRAFT, PRUNE or IHAVE to send.
         message: PlumtreeMessage,
     },
-    /// Live messages take another way now: HEADs are to follow them, and links that carry them are to be kept.
+    /// A link became eager or lazy. HEAD gossip follows eager links, and the overlay avoids closing
+    /// them.
     ModeChanged {
-        /// On which link.
+        /// The link whose mode changed.
         link: LinkId,
-        /// Whether the messages themselves go over it, and not only their names.
+        /// `true` if the link now carries full messages, `false` if it carries only their ids.
         is_eager: bool,
     },
-    /// The peer, whose link is new, named the latest live messages that it has.
+    /// The peer on a newly opened link announced its recent messages (N-6.4, N-7.1).
     BacklogAnnounced {
-        /// Who.
+        /// The link on which the IHAVE arrived.
         link: LinkId,
-        /// Whether this bot lacks one: then the link is to stay until it came.
+        /// `true` if this bot lacks an announced message, so the link should stay open until it
+        /// arrives.
         has_missing: bool,
     },
-    /// The peer, whose link is new, gave a live message that no other told of: all neighbours are cut off, or keep it back.
+    /// The peer on a newly opened link supplied a message that no other peer announced (N-6.5).
+    ///
+    /// This suggests that the established neighbours are partitioned from the author or are
+    /// withholding messages.
     SoleSource {
-        /// Who.
+        /// The link on which the message arrived.
         link: LinkId,
     },
-    /// The peer kept a live message back: let somebody else take its place.
+    /// A peer was caught withholding a message, and the overlay should replace it (S-6).
     Withholding {
-        /// Who.
+        /// The link to the withholding peer.
         link: LinkId,
-        /// How often it did, on this link.
+        /// Number of times that withholding has been detected on this link.
         offences: u8,
     },
 }
 
-/// One bot's part in the spreading of live messages.
+/// State machine for one bot's part of a Plumtree broadcast tree.
 #[derive(Debug, Default)]
 pub struct Plumtree {
     now: Instant,
     peers: PeerSlots,
     cache: MessageCache,
     missing: MissingSet,
-    /// When names were told last.
+    /// When the last batch of IHAVEs was sent.
     last_ihave_at: Option<Instant>,
-    /// Until nobody has anything any more from before this bot's start, if it does not know what it heard then.
+    /// Until this time, ids announced on new links are not requested (S-9).
     skip_backlog_until: Instant,
     outbox: VecDeque<PlumtreeAction>,
 }
 
 impl Plumtree {
-    // ---- what happened ----
-
-    /// Tells that a link to a member is open, and how long its first answer took.
+    /// Adds a link in eager mode and announces the recent messages on it (S-1).
+    ///
+    /// `rtt` is the initial round-trip time sample, from the handshake.
     pub fn handle_link_up(&mut self, now: Instant, link_id: LinkId, rtt: Duration) {
         self.advance_time(now);
         let slot = self.peers.insert(PlumtreePeer::new(link_id, self.now, rtt));
@@ -111,14 +129,14 @@ impl Plumtree {
             .cache
             .newest(MAX_INITIAL_IDS, |entry| entry.is_announceable(self.now))
             .collect();
-        // The first message shows that this bot knows more than live messages, and may be empty.
+        // S-1.2: the first IHAVE signals Plumtree support, so it is sent even if it is empty.
         let (first, rest) = ids.split_at(ids.len().min(MAX_IDS));
         for ids in core::iter::once(first).chain(rest.chunks(MAX_IDS)) {
             self.send(link_id, PlumtreeMessage::IHave { ids: ids.into() });
         }
     }
 
-    /// Tells that a link is closed.
+    /// Removes a closed link, and abandons the missing messages that only its peer announced.
     pub fn handle_link_down(&mut self, now: Instant, link_id: LinkId) {
         self.advance_time(now);
         if let Some(slot) = self.peers.remove(link_id) {
@@ -126,7 +144,7 @@ impl Plumtree {
         }
     }
 
-    /// Takes a peer's message.
+    /// Handles a GRAFT, PRUNE or IHAVE received on a link. Messages on unknown links are ignored.
     pub fn handle_message(&mut self, now: Instant, link_id: LinkId, message: PlumtreeMessage) {
         self.advance_time(now);
         let Some(slot) = self.peers.slot_of(link_id) else {
@@ -155,6 +173,7 @@ impl Plumtree {
                         is_eager: false,
                     });
                 }
+                // S-6: the peer claims to have sent a message that never arrived from it.
                 if let Some(offences) =
                     duplicate.and_then(|message_id| peer.confirm_withholding(message_id))
                 {
@@ -197,7 +216,7 @@ impl Plumtree {
         }
     }
 
-    /// Tells that a live message came that was there before: the link is not the usual way of what is live.
+    /// Handles a duplicate broadcast message by pruning the link on which it arrived (S-3.1).
     pub fn handle_duplicate(&mut self, now: Instant, link_id: LinkId, message_id: MessageId) {
         self.advance_time(now);
         let Some(slot) = self.peers.slot_of(link_id) else {
@@ -206,17 +225,21 @@ impl Plumtree {
         if let Some(peer) = self.peers.get_mut(slot) {
             peer.clear_suspicion(message_id);
         }
-        // An author who signed two messages as one gave each half of the community another: that shows nothing about this link.
+        // If the id is unknown, the author may have signed two posts with the same post id. That
+        // does not make this link redundant.
         let Some(entry) = self.cache.get_mut(message_id) else {
             return;
         };
-        // What was ignored went nowhere.
+        // An ignored message lists all peers as holders, but was never sent.
         let was_sent = !entry.bytes.is_empty() && entry.holders.intersects(PeerSet::single(slot));
         self.prune(slot, was_sent.then_some(message_id));
     }
 
-    /// Tells that a live message came which this bot does not take, though it may later: its author is no member here yet, or its
-    /// time has not come. The neighbour keeps nothing back when that message comes from somebody else.
+    /// Handles a message that was dropped but might become acceptable, such as one from an unknown
+    /// member.
+    ///
+    /// Exempts the sender from withholding detection, because the same message may later be
+    /// accepted from another peer (S-6.3).
     pub fn handle_premature(&mut self, now: Instant, link_id: LinkId) {
         self.advance_time(now);
         if let Some(peer) = self
@@ -228,15 +251,17 @@ impl Plumtree {
         }
     }
 
-    /// Tells that this bot does not know what it heard before its start. So nothing comes twice, it asks for none of what neighbours
-    /// have from before.
+    /// Stops requesting messages that were broadcast before this bot started (S-9).
+    ///
+    /// This prevents a second delivery after the bot has lost its delivery cursors.
     pub fn skip_backlog(&mut self, now: Instant) {
         self.advance_time(now);
         self.skip_backlog_until = self.now + ANNOUNCE_PERIOD;
         self.missing.clear(&mut self.peers);
     }
 
-    /// Makes a link eager or lazy, for reasons of the host's own.
+    /// Makes a link eager (GRAFT) or lazy (PRUNE) at the caller's request. Does nothing if the peer
+    /// supports only flooding.
     pub fn set_eager(&mut self, now: Instant, link_id: LinkId, is_eager: bool) {
         self.advance_time(now);
         let Some(slot) = self.peers.slot_of(link_id) else {
@@ -249,7 +274,8 @@ impl Plumtree {
         }
     }
 
-    /// Tells the time. Early and repeated calls do no harm.
+    /// Sends the GRAFTs and IHAVEs that are due and evicts expired messages. Early or repeated
+    /// calls are harmless.
     pub fn handle_timeout(&mut self, now: Instant) {
         self.advance_time(now);
         for (slot, ids) in self.missing.due_requests(self.now, &mut self.peers) {
@@ -259,9 +285,10 @@ impl Plumtree {
         self.cache.evict(self.now);
     }
 
-    // ---- what the router wants ----
-
-    /// Spreads a live message that is new and genuine, this bot's own ones too: `bytes` as they are to be passed on.
+    /// Forwards a new, validated message on eager links and announces it on lazy links (S-2).
+    ///
+    /// `from` is the link on which the message arrived, or `None` if this bot is the author.
+    /// `bytes` is forwarded unchanged.
     pub fn broadcast(
         &mut self,
         now: Instant,
@@ -294,6 +321,7 @@ impl Plumtree {
             }
             if peer.is_eager() {
                 holders.insert(slot);
+                // S-6: if this eager peer already had the message, it should have sent it.
                 if was_requested {
                     peer.suspect(self.now, message_id);
                 }
@@ -316,7 +344,9 @@ impl Plumtree {
         }
     }
 
-    /// Gives these live messages to all who do not have them, as if they had asked: 64 KiB to each, and names for the rest.
+    /// Sends the given cached messages to every peer that lacks them, as if each had sent GRAFT.
+    ///
+    /// Each peer receives about 64 KiB at most, and an IHAVE for the remaining messages.
     pub fn push_to_all(&mut self, ids: &[MessageId]) {
         let peers: Vec<(usize, LinkId)> = self
             .peers
@@ -328,7 +358,7 @@ impl Plumtree {
             .for_each(|(slot, link_id)| self.serve(slot, link_id, ids));
     }
 
-    /// Takes note of a live message that is not to spread: nobody is asked for it again, and nobody gets it from here.
+    /// Marks a message as known without forwarding it, so that it is neither requested nor served.
     pub fn ignore(&mut self, now: Instant, message_id: MessageId) {
         self.advance_time(now);
         self.missing.remove(message_id, &mut self.peers);
@@ -336,30 +366,30 @@ impl Plumtree {
             .insert(self.now, message_id, Bytes::new(), PeerSet::ALL);
     }
 
-    /// Whether neighbours told of a live message that did not come yet.
+    /// Returns `true` if a peer has announced the message and it has not been received.
     #[must_use]
     pub fn is_missing(&self, message_id: MessageId) -> bool {
         self.missing.contains(message_id)
     }
 
-    /// Whether this message was accepted or ignored in the last minutes.
+    /// Returns `true` if the message was broadcast or ignored recently enough to still be cached.
     #[must_use]
     pub fn is_cached(&self, message_id: MessageId) -> bool {
         self.cache.contains(message_id)
     }
 
-    /// Live messages that neighbours told of and none of them gave.
+    /// Returns the number of announced messages that no announcer supplied on request.
     #[must_use]
     pub const fn missed(&self) -> u64 {
         self.missing.missed
     }
 
-    /// What to do next; nothing when all is done.
+    /// Returns the next Plumtree action, or `None` if there is none.
     pub fn poll(&mut self) -> Option<PlumtreeAction> {
         self.outbox.pop_front()
     }
 
-    /// When to tell the time again.
+    /// Returns when [`Plumtree::handle_timeout`] is next due, or `None` if no timer is running.
     #[must_use]
     pub fn wake_at(&self) -> Option<Instant> {
         let ihave_at = self
@@ -372,7 +402,7 @@ impl Plumtree {
             .min()
     }
 
-    /// Whether live messages themselves go over this link.
+    /// Returns `true` if the link is open and carries full messages, not only their ids.
     #[must_use]
     pub fn is_eager(&self, link_id: LinkId) -> bool {
         self.peers
@@ -380,8 +410,8 @@ impl Plumtree {
             .any(|(_, peer)| peer.id == link_id && peer.is_eager())
     }
 
-    // ---- eager and lazy ----
-
+    /// Makes the link in `slot` eager and requests `ids` on it, sending GRAFT only if necessary
+    /// (S-3.3).
     fn graft(&mut self, slot: usize, ids: Vec<MessageId>) {
         let Some(peer) = self.peers.get_mut(slot) else {
             return;
@@ -403,6 +433,8 @@ impl Plumtree {
         }
     }
 
+    /// Makes the link in `slot` lazy and sends PRUNE, unless it is already lazy or the peer
+    /// supports only flooding.
     fn prune(&mut self, slot: usize, duplicate: Option<MessageId>) {
         let Some(peer) = self.peers.get_mut(slot) else {
             return;
@@ -417,7 +449,11 @@ impl Plumtree {
         }
     }
 
-    /// A lazy link was clearly faster than the eager one: they change places.
+    /// Updates the tree after a previously announced message has arrived from the peer in slot
+    /// `from`.
+    ///
+    /// A response to GRAFT yields a round-trip sample. An unrequested message that arrived well
+    /// after its IHAVE makes the two links swap modes (S-10).
     fn optimize_tree(&mut self, from: usize, missing: MissingMessage) {
         if let Some(requested_at) = missing.requested_at {
             if let Some(peer) = self
@@ -438,8 +474,8 @@ impl Plumtree {
         }
     }
 
-    // ---- names ----
-
+    /// Sends the cached messages among `ids` to the peer in `slot`, up to
+    /// [`MAX_GRAFT_RESPONSE_BYTES`] (S-3.4).
     fn serve(&mut self, slot: usize, link_id: LinkId, ids: &[MessageId]) {
         let mut remaining = MAX_GRAFT_RESPONSE_BYTES;
         let mut rest = Vec::new();
@@ -452,7 +488,7 @@ impl Plumtree {
                 continue;
             };
             if entry.holders.intersects(PeerSet::single(slot)) {
-                // It is on its way already.
+                // The peer has the message, or it is already in flight.
                 continue;
             }
             if remaining == 0 {
@@ -472,6 +508,8 @@ impl Plumtree {
         }
     }
 
+    /// Announces unannounced messages to the peers that lack them, at most once per
+    /// [`IHAVE_INTERVAL`] (S-2.2).
     fn flush_ihaves(&mut self) {
         if self.cache.unannounced == 0
             || self
@@ -512,6 +550,7 @@ impl Plumtree {
         });
     }
 
+    /// Advances Plumtree's clock to `now`, never moving it backwards.
     fn advance_time(&mut self, now: Instant) {
         self.now = self.now.max(now);
     }

@@ -1,4 +1,4 @@
-//! The state of one link: whether it is eager, its delay, and what the peer owes.
+//! Per-link Plumtree state: mode, round-trip time, rate limits and withholding detection.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -8,45 +8,56 @@ use super::message::{MessageId, ModeVersion};
 use crate::ids::LinkId;
 use crate::time::Instant;
 
-/// Names that a peer may tell in a second, and times that it may ask: far above what an honest one needs.
+/// Maximum number of ids that a peer may announce per second (S-5.1).
 const MAX_IDS_PER_SECOND: u16 = 1_000;
+/// Maximum number of GRAFTs with requests that are served per peer and second (S-5.1).
 const MAX_GRAFTS_PER_SECOND: u16 = 20;
-/// How long it may say that it had sent what this bot did not take at first: it serves messages for two minutes.
+/// How long a peer is exempt from withholding detection after it sent a premature message (S-6.3).
+///
+/// This exceeds the two minutes for which other peers announce that message.
 const EXEMPTION_PERIOD: Duration = Duration::from_secs(180);
-/// How long a link is new: longer than most visits last.
+/// How long a link counts as new. Most discovery links are closed within this period.
 const NEW_LINK_PERIOD: Duration = Duration::from_secs(10);
-/// Bounds of the time that a message may come later on its usual way than its name on a shorter one.
+/// Lower and upper bound of the wait between an IHAVE and the GRAFT for its message (S-3.2).
 const GRAFT_TIMEOUT_BOUNDS: (Duration, Duration) =
     (Duration::from_millis(60), Duration::from_secs(2));
 
-/// A link. All are looked through with each message, so what only some messages are about stands apart.
+/// Plumtree state of one link.
+///
+/// Every broadcast iterates over all peers, so the rarely used state is boxed in [`PeerScore`].
 #[derive(Debug)]
 pub(super) struct PlumtreePeer {
     pub(super) id: LinkId,
     opened_at: Instant,
     counters: RateCounters,
-    /// The last change; both ends come to hold the greatest that either of them made.
+    /// The link's mode version and whether the link is eager. Both ends converge to the greatest
+    /// pair (S-4).
     mode: (ModeVersion, bool),
-    /// Whether the peer showed that it knows more than live messages: one that does not is never lazy.
+    /// `true` once the peer has sent a Plumtree control message. Until then the link stays eager
+    /// (S-1.3).
     pub(super) supports_lazy_push: bool,
     pub(super) score: Box<PeerScore>,
 }
 
-/// How a peer behaves.
+/// Latency and misbehaviour measurements of one Plumtree peer.
 #[derive(Debug, Default)]
 pub(super) struct PeerScore {
     pub(super) rtt: RttEstimator,
-    /// Names told that did not come yet.
+    /// Number of missing messages that this peer announced first.
     pub(super) outstanding: u16,
-    /// The last message sent to it that had to be asked for elsewhere. If it says that it had sent that here, it kept it back: what
-    /// a link carries stays in order.
+    /// The last message that was forwarded to this peer after this bot had to request it elsewhere.
+    ///
+    /// Links are FIFO, so a PRUNE that cites this message without a preceding copy proves that the
+    /// peer withheld it (S-6).
     suspected: Option<MessageId>,
-    /// Until then it is not suspected.
+    /// Until this time, the peer is not suspected of withholding (S-6.3).
     exempt_until: Instant,
+    /// Number of times that the peer was caught withholding a message.
     offences: u8,
 }
 
-/// What a peer used in the second that runs: a bucket for each would be five times as big as all the rest of a link.
+/// A peer's announced ids and GRAFTs in the current second. Much smaller than a pair of token
+/// buckets.
 #[derive(Debug, Default)]
 struct RateCounters {
     second: u32,
@@ -68,26 +79,30 @@ impl PlumtreePeer {
         }
     }
 
-    /// It is sent a message that had to be asked for elsewhere.
+    /// Notes that a message which had to be requested elsewhere is being forwarded to this peer,
+    /// unless the peer is exempt.
     pub(super) fn suspect(&mut self, now: Instant, message_id: MessageId) {
         if now >= self.score.exempt_until {
             self.score.suspected = Some(message_id);
         }
     }
 
-    /// It sent something that this bot did not take, and may take from others later.
+    /// Exempts the peer from new suspicions of withholding for [`EXEMPTION_PERIOD`].
     pub(super) fn exempt(&mut self, now: Instant) {
         self.score.exempt_until = now + EXEMPTION_PERIOD;
     }
 
-    /// It sent a message.
+    /// Clears the suspicion that the peer withheld `message_id`, because the peer has now sent it.
     pub(super) fn clear_suspicion(&mut self, message_id: MessageId) {
         self.score
             .suspected
             .take_if(|suspected| *suspected == message_id);
     }
 
-    /// It says that it had sent a message; how often it showed then that it keeps some back, if it does.
+    /// Handles the peer's claim, in a PRUNE, that it sent `message_id` on this link.
+    ///
+    /// Returns the peer's new offence count if that message is under suspicion, and `None`
+    /// otherwise.
     pub(super) fn confirm_withholding(&mut self, message_id: MessageId) -> Option<u8> {
         self.score
             .suspected
@@ -96,11 +111,12 @@ impl PlumtreePeer {
         Some(self.score.offences)
     }
 
-    /// Whether it may be a visit, which is soon over.
+    /// Returns `true` if the link opened so recently that it may be a short-lived discovery link.
     pub(super) fn is_new(&self, now: Instant) -> bool {
         now < self.opened_at + NEW_LINK_PERIOD
     }
 
+    /// Returns `true` if the peer has never been caught withholding a message on this link.
     pub(super) const fn is_reliable(&self) -> bool {
         self.score.offences == 0
     }
@@ -109,7 +125,8 @@ impl PlumtreePeer {
         self.mode.1
     }
 
-    /// Whether the peer may tell so many more names.
+    /// Counts `id_count` announced ids, and returns `true` if the peer is still within
+    /// [`MAX_IDS_PER_SECOND`].
     pub(super) fn allow_ihave(&mut self, now: Instant, id_count: usize) -> bool {
         let counters = self.counters_at(now);
         counters.ids = counters
@@ -118,15 +135,16 @@ impl PlumtreePeer {
         counters.ids <= MAX_IDS_PER_SECOND
     }
 
-    /// Whether the peer may ask once more.
+    /// Counts one GRAFT, and returns `true` if the peer is still within [`MAX_GRAFTS_PER_SECOND`].
     pub(super) fn allow_graft(&mut self, now: Instant) -> bool {
         let counters = self.counters_at(now);
         counters.grafts = counters.grafts.saturating_add(1);
         counters.grafts <= MAX_GRAFTS_PER_SECOND
     }
 
+    /// Returns the peer's rate counters, after resetting them if a new second has begun.
     fn counters_at(&mut self, now: Instant) -> &mut RateCounters {
-        // Any second that is not this one will do.
+        // Truncation is harmless, because the value is only compared for equality.
         let second = (now.as_nanos() / 1_000_000_000) as u32;
         if self.counters.second != second {
             self.counters = RateCounters {
@@ -141,32 +159,38 @@ impl PlumtreePeer {
         self.mode.0
     }
 
-    /// Makes it eager or lazy here; the peer is to be told.
+    /// Changes the link's mode locally, and returns the new mode version to send to the peer.
     pub(super) fn set_mode(&mut self, is_eager: bool) -> ModeVersion {
         let version = ModeVersion(self.mode.0.0.saturating_add(1));
         self.mode = (version, is_eager);
         version
     }
 
-    /// How long to wait for a message whose name came on this link.
+    /// Returns how long to wait for a message that this peer announced before requesting it.
     pub(super) fn graft_timeout(&self) -> Duration {
         self.score.rtt.graft_timeout()
     }
 
-    /// The peer made it eager or lazy, unless a later change holds: whether that is news.
+    /// Applies a mode change from the peer unless a later change supersedes it (S-4).
+    ///
+    /// Returns `true` if the link switched between eager and lazy.
     pub(super) fn merge_mode(&mut self, version: ModeVersion, is_eager: bool) -> bool {
         let before = self.mode;
+        // `true > false`, so GRAFT wins if the versions are equal.
         self.mode = before.max((version, is_eager));
         self.mode.1 != before.1
     }
 }
 
-/// The open links, each at its place for as long as it lasts.
+/// The Plumtree peers, each in a slot that is stable while its link is open.
+///
+/// Slots are the bit positions of [`PeerSet`](super::cache::PeerSet), so the lowest free one is
+/// always reused.
 #[derive(Debug, Default)]
 pub(super) struct PeerSlots(Vec<Option<PlumtreePeer>>);
 
 impl PeerSlots {
-    /// Gives a link the first free place.
+    /// Stores a peer in the lowest free slot, and returns that slot.
     pub(super) fn insert(&mut self, peer: PlumtreePeer) -> usize {
         let free = self
             .0
@@ -180,6 +204,8 @@ impl PeerSlots {
         free
     }
 
+    /// Removes the peer on link `id`, and returns its former slot, or `None` if the link is
+    /// unknown.
     pub(super) fn remove(&mut self, id: LinkId) -> Option<usize> {
         let slot = self.slot_of(id)?;
         self.0[slot] = None;
@@ -213,7 +239,7 @@ impl PeerSlots {
     }
 }
 
-/// How long an answer takes, as TCP reckons it (RFC 6298), in microseconds.
+/// Smoothed round-trip time and its mean deviation as in RFC 6298, in microseconds.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct RttEstimator {
     smoothed: u32,
@@ -221,6 +247,7 @@ pub(super) struct RttEstimator {
 }
 
 impl RttEstimator {
+    /// Adds a round-trip sample to the estimate, clamping it to between 1 µs and 60 s.
     pub(super) fn update(&mut self, sample: Duration) {
         let sample = u32::try_from(sample.as_micros())
             .unwrap_or(u32::MAX)
@@ -234,9 +261,11 @@ impl RttEstimator {
         }
     }
 
+    /// Returns three round-trip times plus four deviations, clamped to [`GRAFT_TIMEOUT_BOUNDS`]
+    /// (S-3.2).
     fn graft_timeout(self) -> Duration {
         let micros = match self.smoothed {
-            // As for 100 ms: nothing was measured.
+            // Without a sample, assume a round-trip time of 100 ms.
             0 => 300_000,
             smoothed => 3 * u64::from(smoothed) + 4 * u64::from(self.deviation),
         };

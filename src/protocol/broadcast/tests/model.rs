@@ -1,4 +1,4 @@
-//! A model of a reader of posts, checked exhaustively by stateright over the machine itself.
+//! Exhaustive model check of post delivery with stateright, running the real sequencer.
 
 use alloc::vec;
 
@@ -7,14 +7,15 @@ use stateright::{Checker, Model, Property};
 use super::*;
 use crate::crypto::InsecureCrypto;
 
-/// Posts of two lives of one author come in any order, also again, and the reader may lose its power at any time.
+/// Posts from two incarnations of one author arrive in any order and with duplicates, while the
+/// receiver may crash at any step.
 #[test]
 fn delivery_is_fifo_and_at_most_once_across_crashes() {
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
     enum Step {
         Post(usize),
         Durable,
-        /// Everything that came in time is here.
+        /// The reorder timeout elapses.
         ReorderTimeout,
         CrashBeforeWrite,
         CrashAfterWrite,
@@ -27,7 +28,8 @@ fn delivery_is_fifo_and_at_most_once_across_crashes() {
     }
     type State = Vec<Step>;
     impl Receiver {
-        /// Numbers of what is shown, in order.
+        /// Replays `steps`, and returns the sequence numbers of the delivered posts in delivery
+        /// order.
         fn delivered(&self, steps: &State) -> Vec<u64> {
             let start = |cursors: DeliveryCursors| {
                 let (members, counter) = (self.members.clone(), PostCounter::resume(None, 1));

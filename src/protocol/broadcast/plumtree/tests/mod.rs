@@ -1,4 +1,4 @@
-//! The machine alone, then many of them.
+//! Plumtree tests: a single state machine, a simulated network, and the wire format.
 
 mod network;
 mod steps;
@@ -6,7 +6,7 @@ mod wire;
 
 use super::*;
 
-/// A message's name and bytes, by its number.
+/// Returns the id and bytes of a fake broadcast message derived from `number`.
 fn test_message(number: u64) -> (MessageId, Bytes) {
     let mut signature = [0; 64];
     signature[..8].copy_from_slice(&number.to_be_bytes());

@@ -1,4 +1,4 @@
-//! One machine, and whole lists of what it asks.
+//! Tests that drive one Plumtree state machine and assert its complete action lists.
 
 use alloc::vec;
 
@@ -9,7 +9,7 @@ const BOB: LinkId = LinkId(2);
 const EVE: LinkId = LinkId(3);
 const RTT: Duration = Duration::from_millis(40);
 
-/// What is said, and who keeps things back.
+/// Drains all Plumtree actions, omitting `ModeChanged` and `BacklogAnnounced`.
 fn actions(plumtree: &mut Plumtree) -> Vec<PlumtreeAction> {
     let all = core::iter::from_fn(|| plumtree.poll());
     all.filter(|action| {
@@ -21,7 +21,7 @@ fn actions(plumtree: &mut Plumtree) -> Vec<PlumtreeAction> {
     .collect()
 }
 
-/// Links that became eager or lazy, and which.
+/// Drains all Plumtree actions, and returns the link and `is_eager` of each mode change.
 fn mode_changes(plumtree: &mut Plumtree) -> Vec<(LinkId, bool)> {
     let mode_change = |action| {
         if let PlumtreeAction::ModeChanged { link, is_eager } = action {
@@ -64,7 +64,7 @@ fn broadcast(plumtree: &mut Plumtree, at: u64, from: Option<LinkId>, number: u64
     plumtree.broadcast(ms(at), from, id, &bytes);
 }
 
-/// Linked with these, who know all messages.
+/// Creates a Plumtree with eager links whose peers all support lazy push.
 fn linked(links: &[LinkId]) -> Plumtree {
     let mut plumtree = Plumtree::default();
     for link in links {
@@ -75,7 +75,7 @@ fn linked(links: &[LinkId]) -> Plumtree {
     plumtree
 }
 
-/// The same, and these links are lazy.
+/// Creates a Plumtree with the given `links`, of which those in `lazy` have been pruned.
 fn lazy(links: &[LinkId], lazy: &[LinkId]) -> Plumtree {
     let mut plumtree = linked(links);
     for link in lazy {
@@ -163,7 +163,7 @@ fn skip_backlog_suppresses_grafts_for_old_messages() {
     plumtree.handle_message(ms(3), ANN, ihave(&[8]));
     plumtree.handle_timeout(ms(9_000));
     assert_eq!(actions(&mut plumtree), []);
-    // Later it is of now, and comes soon.
+    // The link is no longer new, so this id is not part of the backlog.
     plumtree.handle_message(ms(11_000), ANN, ihave(&[9]));
     plumtree.handle_timeout(ms(11_200));
     assert_eq!(actions(&mut plumtree), [send(ANN, graft(0, &[9]))]);
@@ -174,7 +174,7 @@ fn missing_message_is_requested_from_each_announcer_in_order() {
     let mut plumtree = lazy(&[ANN, BOB, EVE], &[BOB, EVE]);
     plumtree.handle_message(ms(100), BOB, ihave(&[7]));
     plumtree.handle_message(ms(101), EVE, ihave(&[7]));
-    // Three round trips of 40 ms and four deviations of 20.
+    // The GRAFT timeout is 3 × 40 ms plus 4 × 20 ms of deviation.
     assert_eq!(
         (actions(&mut plumtree), plumtree.wake_at()),
         (vec![], Some(ms(300)))
@@ -357,7 +357,7 @@ fn withholding_peer_is_detected_but_slow_peer_is_not() {
     let mut plumtree = linked(&[ANN, BOB]);
     let mut run_round = |number: u64, is_late: bool| {
         let at = number * 10_000;
-        // Ann tells of a message that does not come from Bob.
+        // Ann announces a message that Bob, an eager peer, has not forwarded.
         plumtree.handle_message(ms(at), ANN, ihave(&[number]));
         plumtree.handle_timeout(ms(at + 5_000));
         broadcast(&mut plumtree, at + 5_100, Some(ANN), number);

@@ -1,4 +1,4 @@
-//! Every message has one encoding.
+//! Tests of the canonical encoding of Plumtree control messages.
 
 use alloc::vec;
 
