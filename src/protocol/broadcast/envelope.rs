@@ -54,15 +54,14 @@ impl EnvelopeState {
         community: CommunityId,
     ) -> Self {
         let signer = identity.signer(&*crypto);
-        let (authors, recent_sends) = (BTreeMap::new(), VecDeque::new());
         Self {
             local_id: identity.id(),
             community,
             crypto,
             signer,
             sent_count: 0,
-            authors,
-            recent_sends,
+            authors: BTreeMap::new(),
+            recent_sends: VecDeque::new(),
         }
     }
 
@@ -141,7 +140,8 @@ impl EnvelopeState {
         };
         let author = self.authors.entry(envelope.author()).or_insert_with(new);
         if incarnation > author.incarnation {
-            (author.incarnation, author.seen) = (incarnation, ReplayWindow::default());
+            author.incarnation = incarnation;
+            author.seen = ReplayWindow::default();
         }
         author.seen.insert(u64::from(count) + 1);
         envelope.recipient().is_some() || author.broadcast_limit.try_consume(now)

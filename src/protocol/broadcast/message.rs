@@ -282,17 +282,23 @@ impl SignedMessage {
     /// Length of the encoded signature that ends each message: a 2-byte CBOR header and 64 bytes.
     const TRAILER_LEN: usize = 2 + 64;
 
-    fn new(kind: &SignedKind, signed: &[u8], community: &CommunityId, signer: &dyn Signer) -> Self {
-        let signature = signer.sign(&[kind.domain, community.as_bytes(), signed].concat());
+    /// Signs `payload` and encodes it as a message of the given kind.
+    fn new(
+        kind: &SignedKind,
+        payload: &[u8],
+        community: &CommunityId,
+        signer: &dyn Signer,
+    ) -> Self {
+        let signature = signer.sign(&[kind.domain, community.as_bytes(), payload].concat());
         // 8 bytes are enough for the CBOR headers that precede the payload.
-        let mut message = BytesMut::with_capacity(signed.len() + Self::TRAILER_LEN + 8);
+        let mut message = BytesMut::with_capacity(payload.len() + Self::TRAILER_LEN + 8);
         CborWriter(&mut message)
             .array(3)
             .uint(kind.number)
-            .bytes(signed)
+            .bytes(payload)
             .bytes(&signature);
         Self {
-            payload_start: message.len() - Self::TRAILER_LEN - signed.len(),
+            payload_start: message.len() - Self::TRAILER_LEN - payload.len(),
             message: message.freeze(),
         }
     }
@@ -304,14 +310,14 @@ impl SignedMessage {
         if (r.array()?, r.uint()?) != (3, kind.number) {
             return Err(CborError::OutOfRange);
         }
-        let signed = r.bytes()?;
+        let payload = r.bytes()?;
         r.byte_array::<64>()?;
         r.end()?;
-        if !(kind.header_len..=kind.header_len + kind.max_body).contains(&signed.len()) {
+        if !(kind.header_len..=kind.header_len + kind.max_body).contains(&payload.len()) {
             return Err(CborError::OutOfRange);
         }
         Ok(Self {
-            payload_start: message.len() - Self::TRAILER_LEN - signed.len(),
+            payload_start: message.len() - Self::TRAILER_LEN - payload.len(),
             message: message.clone(),
         })
     }
@@ -324,7 +330,7 @@ impl SignedMessage {
     fn bytes_at<const N: usize>(&self, offset: usize) -> [u8; N] {
         *self.payload()[offset..]
             .first_chunk()
-            .expect("the length was checked on reading")
+            .expect("payload contains a complete header")
     }
 
     fn author(&self) -> BotId {
@@ -339,7 +345,7 @@ impl SignedMessage {
     fn signature(&self) -> &[u8; 64] {
         self.message
             .last_chunk()
-            .expect("each message ends with it")
+            .expect("message ends with a signature")
     }
 
     fn message_id(&self) -> MessageId {
@@ -360,7 +366,8 @@ impl SignedMessage {
         crypto: &dyn CryptoProvider,
     ) -> bool {
         let parts = [kind.domain, community.as_bytes(), self.payload()];
-        let (length, mut buffer) = (parts.iter().map(|part| part.len()).sum::<usize>(), [0; 512]);
+        let length: usize = parts.iter().map(|part| part.len()).sum();
+        let mut buffer = [0; 512];
         let Some(signed) = buffer.get_mut(..length) else {
             return crypto.verify(
                 self.author().as_bytes(),
@@ -369,7 +376,9 @@ impl SignedMessage {
             );
         };
         let mut rest = &mut *signed;
-        parts.iter().for_each(|part| rest.put_slice(part));
+        for part in parts {
+            rest.put_slice(part);
+        }
         crypto.verify(self.author().as_bytes(), signed, self.signature())
     }
 

@@ -41,7 +41,7 @@ pub use sequencer::{DeliveryCursors, PostCounter, PostSequencer, PostVerdict, Re
 use crate::crypto::{CryptoProvider, CryptoProviders};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::ids::LinkId;
-use crate::macros::redacted_debug;
+use crate::macros::{redacted_debug, debug, trace};
 use crate::protocol::heads::{HeadVersion, Heads};
 use crate::protocol::link::PeerError;
 use crate::protocol::{OpenLink, StateMachine};
@@ -113,12 +113,12 @@ pub struct BroadcastStats {
 pub enum PublishError {
     /// The body, whose length in bytes is given, exceeds [`MAX_POST_BODY`]. Split it into several
     /// posts.
-    #[error("a post has at most {MAX_POST_BODY} bytes, this has {0}: split it")]
+    #[error("post body of {0} bytes exceeds the limit of {MAX_POST_BODY} bytes")]
     TooLong(usize),
     /// Links are congested, storage is lagging, or this bot has reached its rate limit for posts.
     ///
     /// Retry after [`Event::PublishReady`](crate::Event::PublishReady).
-    #[error("links or the disk are busy: wait until the node is ready again")]
+    #[error("cannot publish: backpressure from links, storage or the rate limit")]
     Busy,
 }
 
@@ -170,7 +170,7 @@ impl Broadcast {
             author_rate_limit,
             [],
         )
-        .expect("without records none is damaged")
+        .expect("restoring from no storage items cannot fail")
     }
 
     /// Restores a broadcast state machine from storage items, which may be in any order.
@@ -241,17 +241,17 @@ impl Broadcast {
     /// The caller must close the link if the result is [`PostVerdict::Forged`].
     pub fn handle_post(&mut self, now: Instant, link: LinkId, post: Post) -> PostVerdict {
         let message_id = MessageId::from_signature(post.signature());
+        let author = post.id().author;
         match self.sequencer.classify(&post) {
             // A rate-limited post does not advance the delivery cursor, so only the Plumtree cache
             // can recognise a second copy of it.
             PostVerdict::New
                 if self.stats.rate_limited == 0 || !self.plumtree.is_cached(message_id) =>
             {
-                if self
-                    .author_rates
-                    .charge(now, post.id().author, post.body().len())
-                    > self.author_rate_limit
-                {
+                let usage = self.author_rates.charge(now, author, post.body().len());
+                if usage > self.author_rate_limit {
+                    // P-15: drop posts above the author's limit.
+                    debug!(?link, %author, "dropping post: author exceeds rate limit");
                     self.stats.rate_limited += 1;
                     self.plumtree.ignore(now, message_id);
                 } else {
@@ -261,6 +261,7 @@ impl Broadcast {
                 PostVerdict::New
             }
             verdict @ (PostVerdict::New | PostVerdict::Duplicate) => {
+                trace!(?link, %author, "dropping duplicate post");
                 self.stats.duplicates += 1;
                 // A post that was delivered before a restart is not in the cache, so Plumtree
                 // requests it when a neighbour announces it. That copy must not prune the link.
@@ -276,11 +277,15 @@ impl Broadcast {
                 PostVerdict::Duplicate
             }
             PostVerdict::NonMember => {
+                debug!(?link, %author, "dropping post from non-member");
                 self.stats.non_members += 1;
                 self.plumtree.handle_premature(now, link);
                 PostVerdict::NonMember
             }
-            PostVerdict::Forged => PostVerdict::Forged,
+            PostVerdict::Forged => {
+                debug!(?link, %author, "rejecting post with invalid signature");
+                PostVerdict::Forged
+            }
         }
     }
 
@@ -297,12 +302,12 @@ impl Broadcast {
         envelope: &Envelope,
         heads: &Heads,
     ) -> Result<(), PeerError> {
-        let (from, to, message_id) = (
-            envelope.author(),
-            envelope.recipient(),
-            envelope.message_id(),
-        );
+        let from = envelope.author();
+        let to = envelope.recipient();
+        let message_id = envelope.message_id();
+        // S-7.1: the author must be another member.
         if from == self.local_id {
+            trace!(?link, "dropping own envelope");
             if to.is_none() {
                 self.plumtree.handle_duplicate(now, link, message_id);
             }
@@ -310,21 +315,25 @@ impl Broadcast {
         }
         // S-7.1, S-7.2: the author must be a member, and the envelope must not be stale.
         if !is_current(heads, from, envelope.seq()) {
+            debug!(?link, %from, "dropping stale or non-member envelope");
             self.plumtree.handle_premature(now, link);
             return Ok(());
         }
         // S-7.3: replay protection.
         if self.envelopes.is_replay(envelope) {
+            trace!(?link, %from, "dropping duplicate envelope");
             if to.is_none() {
                 self.plumtree.handle_duplicate(now, link, message_id);
             }
             return Ok(());
         }
         if !self.envelopes.verify(envelope) {
+            debug!(?link, %from, "rejecting envelope with invalid signature");
             return Err(PeerError::BadSignature);
         }
         if to.is_some_and(|to| to != self.local_id && !self.sequencer.members().contains(&to)) {
             // S-7.5: there is no route to a non-member, so forwarding would flood the envelope.
+            debug!(?link, %from, "dropping envelope addressed to non-member");
             return Ok(());
         }
         // S-7.6: rate limits.
@@ -335,6 +344,7 @@ impl Broadcast {
                 .charge(now, from, envelope.message().len())
                 > self.author_rate_limit
         {
+            debug!(?link, %from, "dropping envelope: author exceeds rate limit");
             self.stats.rate_limited += 1;
             self.plumtree.ignore(now, message_id);
             return Ok(());
@@ -374,11 +384,9 @@ impl Broadcast {
             let message_id = self.sequencer.own_message_id(&post);
             self.disseminate(now, None, message_id, post.message());
         }
-        if self
-            .cursor_write
-            .take_if(|cursor_write| *cursor_write <= write)
-            .is_some()
-        {
+        // P-7: a post is delivered only after its author's cursor is durable.
+        if self.cursor_write.is_some_and(|pending| pending <= write) {
+            self.cursor_write = None;
             for (post, link) in self.sequencer.reorder.finish_write() {
                 self.stats.posts += 1;
                 self.outbox.push_back(BroadcastAction::Post(post, link));
@@ -447,12 +455,8 @@ impl Broadcast {
     /// Returns when [`Broadcast::handle_timeout`] is next due, or `None` if no timer is running.
     #[must_use]
     pub fn wake_at(&self) -> Option<Instant> {
-        self.sequencer
-            .reorder
-            .wake_at()
-            .into_iter()
-            .chain(self.plumtree.wake_at())
-            .min()
+        let deadlines = [self.sequencer.reorder.wake_at(), self.plumtree.wake_at()];
+        deadlines.into_iter().flatten().min()
     }
 
     /// Signs a post, which is broadcast once its sequence number is durable (P-4).
@@ -687,9 +691,11 @@ impl StateMachine for Broadcast {
     }
 
     fn next_message(&mut self, now: Now, link: LinkId, out: &mut BytesMut) -> bool {
-        self.next_message(now.instant, link)
-            .inspect(|post| out.extend_from_slice(post.message()))
-            .is_some()
+        let Some(post) = self.next_message(now.instant, link) else {
+            return false;
+        };
+        out.extend_from_slice(post.message());
+        true
     }
 
     fn wake_at(&self, _: Now) -> Option<Instant> {

@@ -4,6 +4,7 @@ use alloc::collections::{BTreeMap, VecDeque};
 
 use super::message::Post;
 use super::plumtree::ANNOUNCE_PERIOD;
+use crate::macros::debug;
 use crate::time::Instant;
 
 /// Maximum number of unsent local posts. Above it, the oldest are dropped.
@@ -37,9 +38,10 @@ impl OutgoingPosts {
     /// The post is retained until [`Self::mark_sent`] is called or the limits for unsent posts
     /// evict it.
     pub(super) fn pop_durable(&mut self, now: Instant, durable: u64) -> Option<Post> {
-        self.unpersisted
-            .front()
-            .filter(|(write, _)| *write <= durable)?;
+        let (write, _) = self.unpersisted.front()?;
+        if *write > durable {
+            return None;
+        }
         let (_, post) = self.unpersisted.pop_front()?;
         self.unpersisted_bytes -= post.body().len();
         self.unsent_bytes += post.body().len();
@@ -47,6 +49,10 @@ impl OutgoingPosts {
         while (self.unsent.len() > MAX_UNSENT || self.unsent_bytes > MAX_UNSENT_BYTES)
             && let Some((_, (_, evicted))) = self.unsent.pop_first()
         {
+            debug!(
+                seq = evicted.id().seq,
+                "dropping unsent post: backlog is full"
+            );
             self.unsent_bytes -= evicted.body().len();
         }
         Some(post)
@@ -62,10 +68,10 @@ impl OutgoingPosts {
     /// Returns the first unsent post after `after_seq` that is too old to be announced on a new
     /// link (P-5).
     pub(super) fn next_backlog(&self, now: Instant, after_seq: u64) -> Option<&Post> {
-        let rest = self.unsent.range(after_seq + 1..);
-        rest.map(|(_, (published_at, post))| (published_at, post))
-            .find(|(published_at, _)| now.since(**published_at) >= ANNOUNCE_PERIOD)
-            .map(|(_, post)| post)
+        self.unsent
+            .range(after_seq + 1..)
+            .find(|(_, (published_at, _))| now.since(*published_at) >= ANNOUNCE_PERIOD)
+            .map(|(_, (_, post))| post)
     }
 
     /// Returns the number and total body size in bytes of the posts that are waiting for storage.

@@ -59,16 +59,16 @@ pub(super) fn read(
     let (mut counter, mut cursors) = (None, DeliveryCursors::default());
     for (key, value) in items {
         let bad = |reason| (String::from_utf8_lossy(&key).into_owned(), reason);
-        let damaged = |DecodeError| bad(ItemError::Corrupted);
+        let corrupted = |DecodeError| bad(ItemError::Corrupted);
         let is_counter = key == COUNTER_KEY;
         if !is_counter && !key.starts_with(CURSOR_PREFIX.as_bytes()) {
             continue;
         }
         let body = storage::decode_item(local_id, &key, &value).map_err(bad)?;
         if is_counter {
-            counter = Some(read_counter(&body).map_err(damaged)?);
+            counter = Some(read_counter(&body).map_err(corrupted)?);
         } else {
-            cursors.advance(read_cursor(&body).map_err(damaged)?);
+            cursors.advance(read_cursor(&body).map_err(corrupted)?);
         }
     }
     Ok((counter, cursors))
@@ -133,7 +133,7 @@ mod tests {
             unknown,
             cursor_item(&local_id, last),
         ];
-        let (restored, cursors) = read(&local_id, items).expect("good records");
+        let (restored, cursors) = read(&local_id, items).expect("valid storage items");
         assert_eq!((restored, cursors.get(&other)), (Some(counter), Some(last)));
     }
 
@@ -169,17 +169,17 @@ mod tests {
             },
         );
         for offset in 0..value.len() {
-            let damaged = Err(("posts/counter".into(), ItemError::Corrupted));
+            let expected = Err(("posts/counter".into(), ItemError::Corrupted));
             assert_eq!(
                 read(&local_id, [(key.clone(), value.slice(..offset))]),
-                damaged,
-                "cut {offset}"
+                expected,
+                "truncated at {offset}"
             );
             let mut corrupted = value.to_vec();
             corrupted[offset] ^= 1;
             assert_eq!(
                 read(&local_id, [(key.clone(), corrupted.into())]),
-                damaged,
+                expected,
                 "byte {offset}"
             );
         }

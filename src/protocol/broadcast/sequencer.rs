@@ -300,9 +300,9 @@ impl ReorderBuffer {
     pub fn handle_timeout(&mut self, now: Instant) {
         if self.wake_at().is_some_and(|at| at <= now) {
             let authors: Vec<BotId> = self.gaps.keys().copied().collect();
-            authors
-                .into_iter()
-                .for_each(|author| self.release(now, author));
+            for author in authors {
+                self.release(now, author);
+            }
         }
     }
 
@@ -321,7 +321,7 @@ impl ReorderBuffer {
     ///
     /// Returns an empty list if no post is ready or a write is already in flight. The next write
     /// then covers all posts that arrived in the meantime.
-    #[must_use = "posts wait for this write"]
+    #[must_use = "posts are not delivered until these cursors are persisted"]
     pub fn begin_write(&mut self) -> Vec<PostId> {
         if self.in_flight > 0 || self.ready.is_empty() {
             return Vec::new();
@@ -340,7 +340,7 @@ impl ReorderBuffer {
 
     /// Completes the write started by [`ReorderBuffer::begin_write`], and yields the posts to
     /// deliver with their arrival links.
-    #[must_use = "these posts come once"]
+    #[must_use = "these posts are yielded only once"]
     pub fn finish_write(&mut self) -> impl Iterator<Item = (Post, LinkId)> {
         let usage = &mut self.ready_usage;
         self.ready.drain(..mem::take(&mut self.in_flight)).map(
@@ -385,13 +385,8 @@ impl ReorderBuffer {
     /// Returns when to stop waiting for the predecessors of `first`, an author's lowest buffered
     /// post.
     fn deadline(&self, first: &PostId, gap: &AuthorGap) -> Option<Instant> {
-        Some(
-            self.out_of_order
-                .get(first)?
-                .received_at
-                .max(gap.progress_at)
-                + Self::REORDER_TIMEOUT,
-        )
+        let received_at = self.out_of_order.get(first)?.received_at;
+        Some(received_at.max(gap.progress_at) + Self::REORDER_TIMEOUT)
     }
 
     /// Marks the buffered posts of `author` as ready while they are in order, timed out or above a
@@ -404,12 +399,11 @@ impl ReorderBuffer {
             };
             let is_full = gap.buffered.exceeds(&MAX_BUFFERED_PER_AUTHOR)
                 || self.out_of_order_usage.exceeds(&MAX_BUFFERED_TOTAL);
-            if !is_full
-                && !self.is_next(&first)
+            let is_waiting = !self.is_next(&first)
                 && self
                     .deadline(&first, gap)
-                    .is_some_and(|deadline| now < deadline)
-            {
+                    .is_some_and(|deadline| now < deadline);
+            if is_waiting && !is_full {
                 return;
             }
             let Some(received) = self.out_of_order.remove(&first) else {
@@ -433,12 +427,10 @@ impl ReorderBuffer {
 
 impl fmt::Debug for ReorderBuffer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{} posts behind gaps, {} for the disk",
-            self.out_of_order.len(),
-            self.ready.len()
-        )
+        f.debug_struct("ReorderBuffer")
+            .field("out_of_order", &self.out_of_order.len())
+            .field("ready", &self.ready.len())
+            .finish_non_exhaustive()
     }
 }
 

@@ -68,12 +68,12 @@ fn publish_many(sequencer: &mut PostSequencer, count: u8) -> Vec<Post> {
 /// delivered bodies.
 fn drain(broadcast: &mut Broadcast, now: Instant) -> [Vec<Bytes>; 2] {
     let (mut sent, mut delivered) = (Vec::new(), Vec::new());
-    while let Some(action) = broadcast.poll().or_else(|| {
-        broadcast
-            .persist_cursors()
-            .then(|| broadcast.poll())
-            .flatten()
-    }) {
+    loop {
+        let mut action = broadcast.poll();
+        if action.is_none() && broadcast.persist_cursors() {
+            action = broadcast.poll();
+        }
+        let Some(action) = action else { break };
         match action {
             BroadcastAction::Persist { write, .. } => broadcast.handle_persisted(now, write),
             BroadcastAction::Plumtree(PlumtreeAction::Forward { bytes, .. }) => sent.push(bytes),
@@ -110,7 +110,7 @@ fn published_post_is_delivered_to_peer() {
     assert_eq!(sent.len(), 1);
     for bytes in &sent {
         assert_eq!(
-            bob.handle_post(at(1), LinkId(1), Post::decode(bytes).expect("a post")),
+            bob.handle_post(at(1), LinkId(1), Post::decode(bytes).expect("valid post")),
             PostVerdict::New
         );
     }
@@ -192,7 +192,7 @@ fn forged_post_does_not_mark_valid_post_as_seen() {
     let (mut ann, mut bob) = (sequencer(1, &[1, 2]), sequencer(2, &[1, 2]));
     let valid = ann.publish(b"hello");
     let mut forged = valid.message().to_vec();
-    *forged.last_mut().expect("a signature") ^= 1;
+    *forged.last_mut().expect("non-empty message") ^= 1;
     assert_eq!(
         classify_bytes(&bob, &forged.into()),
         Ok(PostVerdict::Forged)
@@ -212,18 +212,20 @@ fn post_from_other_community_fails_verification() {
 
 #[test]
 fn flooding_terminates_in_cycle_of_three() {
-    let mut feeds = [
+    let mut sequencers = [
         sequencer(1, &[1, 2, 3]),
         sequencer(2, &[1, 2, 3]),
         sequencer(3, &[1, 2, 3]),
     ];
-    let post = feeds[0].publish(b"round");
+    let post = sequencers[0].publish(b"round");
     let (mut accepted, mut sent) = ([1, 0, 0], 0);
     let mut in_flight: Vec<_> = [1, 2].map(|to| (0, to)).into();
     while let Some((from, to)) = in_flight.pop() {
         sent += 1;
-        if feeds[to].classify(&post) == PostVerdict::New {
-            feeds[to].reorder.insert(at(0), LinkId(0), post.clone());
+        if sequencers[to].classify(&post) == PostVerdict::New {
+            sequencers[to]
+                .reorder
+                .insert(at(0), LinkId(0), post.clone());
             accepted[to] += 1;
             in_flight.push((to, 3 - from - to));
         }
@@ -238,9 +240,9 @@ fn delivery_waits_for_batched_cursor_write() {
     receive(&mut bob, 0, &posts[0]);
     assert_eq!(bob.reorder.begin_write(), [posts[0].id()]);
     // The remaining posts arrive while the first write is in flight.
-    posts[1..]
-        .iter()
-        .for_each(|post| receive(&mut bob, 0, post));
+    for post in &posts[1..] {
+        receive(&mut bob, 0, post);
+    }
     assert_eq!(bob.reorder.begin_write(), []);
     assert_eq!(
         bob.reorder.finish_write().collect::<Vec<_>>(),
@@ -304,7 +306,7 @@ fn sequence_gaps_delay_only_their_author() {
     let (mut eve, mut bob) = (sequencer(1, &[1, 2, 3]), sequencer(2, &[1, 2, 3]));
     for n in 1..=2_000 {
         eve.counter.next_seq = 2 * n;
-        receive(&mut bob, 0, &eve.publish(b"hole after hole"));
+        receive(&mut bob, 0, &eve.publish(b"after a gap"));
     }
     assert_eq!(delivered(&mut bob).len(), 2_000 - 512);
     receive(&mut bob, 0, &sequencer(3, &[]).publish(b"hello"));
@@ -327,9 +329,9 @@ fn reorder_buffer_is_full_when_storage_lags() {
 
 #[test]
 fn post_ids_stay_unique_after_restart_or_rollback() {
-    let counter = |incarnation, next| PostCounter {
+    let counter = |incarnation, next_seq| PostCounter {
         incarnation,
-        next_seq: next,
+        next_seq,
     };
     assert_eq!(PostCounter::resume(None, 500), counter(500, 1));
     assert_eq!(
@@ -339,17 +341,19 @@ fn post_ids_stay_unique_after_restart_or_rollback() {
     assert_eq!(
         PostCounter::resume(Some(counter(500, 8)), 400),
         counter(501, 8),
-        "the clock went back"
+        "the incarnation should increase even if the clock went back"
     );
     let (mut ann, mut bob) = (sequencer(1, &[1, 2]), sequencer(2, &[1, 2]));
     let old = publish_many(&mut ann, 5);
-    old.iter().for_each(|post| receive(&mut bob, 0, post));
+    for post in &old {
+        receive(&mut bob, 0, post);
+    }
     // Restart from a backup taken after two posts, then without any state. Both produce new ids.
     for (last, second) in [(Some(counter(1, 3)), 700), (None, 800)] {
         ann.counter = PostCounter::resume(last, second);
-        publish_many(&mut ann, 3)
-            .iter()
-            .for_each(|post| receive(&mut bob, 0, post));
+        for post in publish_many(&mut ann, 3) {
+            receive(&mut bob, 0, &post);
+        }
     }
     // The posts after the rollback wait for a predecessor that never existed.
     bob.reorder.handle_timeout(at(3));
@@ -364,7 +368,7 @@ fn cursors_distinguish_authors_with_common_prefix() {
     // The ids form two groups of 100 that differ only in their last byte.
     let author = |n: u8| {
         BotId::from_bytes_unchecked(core::array::from_fn(
-            |at| if at == 31 { n } else { n / 100 },
+            |index| if index == 31 { n } else { n / 100 },
         ))
     };
     let id = |n, seq| PostId {
@@ -395,16 +399,22 @@ fn cursors_distinguish_authors_with_common_prefix() {
 fn post_decode_rejects_malformed_input() {
     let good = sequencer(1, &[1]).publish(&[7; 300]).message().clone();
     assert!(Post::decode(&good).is_ok());
-    for cut in 0..good.len() {
-        assert!(Post::decode(&good.slice(..cut)).is_err(), "cut {cut}");
+    for len in 0..good.len() {
+        assert!(
+            Post::decode(&good.slice(..len)).is_err(),
+            "truncated to {len} bytes"
+        );
     }
     let mut longer = good.to_vec();
     longer.push(0);
     assert_eq!(Post::decode(&longer.into()), Err(CborError::TrailingBytes));
-    for (at, value) in [(0, 0x82), (0, 0x84), (1, 0), (1, 2), (0, 0xa4)] {
+    for (index, value) in [(0, 0x82), (0, 0x84), (1, 0), (1, 2), (0, 0xa4)] {
         let mut changed = good.to_vec();
-        changed[at] = value;
-        assert!(Post::decode(&changed.into()).is_err(), "{at} {value:x}");
+        changed[index] = value;
+        assert!(
+            Post::decode(&changed.into()).is_err(),
+            "byte {index} set to {value:#x}"
+        );
     }
     assert!(ciborium::from_reader::<ciborium::Value, _>(&good[..]).is_ok());
 }
@@ -421,19 +431,15 @@ fn largest_post_fits_in_one_record() {
 /// Generates the contents of `tests/vectors/posts.json` from fixed keys.
 #[cfg(feature = "std")]
 fn post_vectors() -> serde_json::Value {
+    use interbot_testkit::vectors::hex;
     use serde_json::json;
-    let hex = |bytes: &[u8]| {
-        bytes
-            .iter()
-            .map(|b| alloc::format!("{b:02x}"))
-            .collect::<alloc::string::String>()
-    };
+
     let community = CommunityId::from_name("test");
     let mut good = Vec::new();
     for (name, body) in [
         ("text", &b"hello"[..]),
         ("empty body", b""),
-        ("a long one", &[0xff; 300]),
+        ("300-byte body", &[0xff; 300]),
     ] {
         let mut ann = sequencer(1, &[1, 2]);
         ann.counter = PostCounter {
@@ -443,9 +449,15 @@ fn post_vectors() -> serde_json::Value {
         let post = ann.publish(body);
         let signed = post.signed_bytes(&community);
         good.push(json!({
-            "name": name, "seed": hex(&[1; 32]), "community": hex(community.as_bytes()),
-            "boot": 0x0102_0304_0506_0708_u64, "seq": 300, "body": hex(body), "signed": hex(&signed),
-            "signature": hex(post.signature()), "message": hex(post.message()),
+            "name": name,
+            "seed": hex(&[1; 32]),
+            "community": hex(community.as_bytes()),
+            "incarnation": 0x0102_0304_0506_0708_u64,
+            "seq": 300,
+            "body": hex(body),
+            "signed": hex(&signed),
+            "signature": hex(post.signature()),
+            "message": hex(post.message()),
         }));
     }
     let good_post = sequencer(1, &[1]).publish(b"hello");
@@ -456,17 +468,18 @@ fn post_vectors() -> serde_json::Value {
     };
     let refused = [
         edit("four items", "bad message", &|b| b[0] = 0x84),
-        edit("a map", "bad message", &|b| b[0] = 0xa3),
-        edit("unknown number", "bad message", &|b| b[1] = 3),
-        edit("a length in a longer form", "bad message", &|b| {
-            drop(b.splice(2..3, [0x59, 0]))
+        edit("map instead of array", "bad message", &|b| b[0] = 0xa3),
+        edit("unknown message number", "bad message", &|b| b[1] = 3),
+        edit("non-minimal length encoding", "bad message", &|b| {
+            b[2] = 0x59;
+            b.insert(3, 0);
         }),
         edit("indefinite array", "bad message", &|b| {
             b[0] = 0x9f;
             b.push(0xff);
         }),
         edit("trailing byte", "bad message", &|b| b.push(0)),
-        edit("cut", "bad message", &|b| b.truncate(b.len() - 1)),
+        edit("truncated", "bad message", &|b| b.truncate(b.len() - 1)),
         edit("post of 47 bytes", "bad message", &|b| {
             b[3] = 47;
             b.drain(4..4 + 6);
@@ -474,7 +487,7 @@ fn post_vectors() -> serde_json::Value {
         edit("signature altered", "bad signature", &|b| b[70] ^= 1),
         edit("body altered", "bad signature", &|b| b[4 + 48] ^= 1),
         edit("seq 0", "dropped", &|b| b[4 + 47] = 0),
-        edit("stranger", "dropped", &|b| b[4] ^= 1),
+        edit("non-member author", "dropped", &|b| b[4] ^= 1),
     ];
     json!({ "posts": good, "refused": refused })
 }
@@ -482,37 +495,24 @@ fn post_vectors() -> serde_json::Value {
 #[test]
 #[cfg(feature = "std")]
 fn posts_match_test_vectors() {
-    let generated = post_vectors();
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/vectors/posts.json");
-    if std::env::var_os("INTERBOT_WRITE_VECTORS").is_some() {
-        let text = alloc::format!(
-            "{}\n",
-            serde_json::to_string_pretty(&generated).expect("JSON")
-        );
-        std::fs::write(path, text).expect("the vectors can be written");
-    }
-    let committed: serde_json::Value =
-        serde_json::from_slice(&std::fs::read(path).expect("vectors")).expect("JSON");
-    assert_eq!(generated, committed);
-    let bytes = |value: &serde_json::Value| -> Bytes {
-        let text = value.as_str().expect("hex");
-        (0..text.len() / 2)
-            .map(|at| u8::from_str_radix(&text[2 * at..2 * at + 2], 16).expect("hex"))
-            .collect()
-    };
-    for case in committed["posts"].as_array().expect("a list") {
+    use interbot_testkit::vectors::{check, committed, unhex};
+
+    check("posts.json", &post_vectors());
+    let committed = committed("posts.json");
+    let bytes = |value: &serde_json::Value| Bytes::from(unhex(value.as_str().expect("hex string")));
+    for case in committed["posts"].as_array().expect("JSON array") {
         assert_eq!(
             classify_bytes(&sequencer(2, &[1, 2]), &bytes(&case["message"])),
             Ok(PostVerdict::New),
             "{case}"
         );
     }
-    for case in committed["refused"].as_array().expect("a list") {
+    for case in committed["refused"].as_array().expect("JSON array") {
         let reason = match classify_bytes(&sequencer(2, &[1, 2]), &bytes(&case["message"])) {
             Err(_) => "bad message",
             Ok(PostVerdict::Forged) => "bad signature",
             Ok(PostVerdict::Duplicate | PostVerdict::NonMember) => "dropped",
-            Ok(PostVerdict::New) => "taken",
+            Ok(PostVerdict::New) => "accepted",
         };
         assert_eq!(case["reason"], reason, "{case}");
     }

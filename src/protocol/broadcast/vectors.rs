@@ -5,6 +5,7 @@ use alloc::string::ToString;
 use alloc::vec::Vec;
 
 use bytes::BytesMut;
+use interbot_testkit::vectors::{check, hex};
 use serde_json::{Value, json};
 use smallvec::SmallVec;
 
@@ -12,20 +13,17 @@ use super::*;
 use crate::crypto::RustCrypto;
 use crate::protocol::overlay::{Contact, OverlayMessage, Position, Role, RootHeartbeat, ShortId};
 use crate::wire::CborWriter;
-use interbot_testkit::vectors::{check, hex};
 
 fn id(seed: u8) -> BotId {
     Identity::from_seed([seed; 32]).id()
 }
 
 fn envelopes() -> Vec<Value> {
-    let (community, signer) = (
-        CommunityId::from_name("test"),
-        Identity::from_seed([1; 32]).signer(&RustCrypto),
-    );
+    let community = CommunityId::from_name("test");
+    let signer = Identity::from_seed([1; 32]).signer(&RustCrypto);
     let cases = [
-        ("to one", Some(id(2)), &b"hello"[..]),
-        ("to all", None, b""),
+        ("for one member", Some(id(2)), &b"hello"[..]),
+        ("for all members", None, b""),
     ];
     let to_json = |(name, to, body): (&str, Option<BotId>, &[u8])| {
         let envelope_seq = EnvelopeSeq {
@@ -38,8 +36,14 @@ fn envelopes() -> Vec<Value> {
         assert_eq!(Envelope::decode(message).as_ref(), Ok(&envelope));
         assert!(is_cbor(message) && envelope.verify(&community, &RustCrypto));
         json!({
-            "name": name, "seed": 1, "to": to.map_or(Value::Null, |to| hex(to.as_bytes()).into()),
-            "boot": envelope_seq.incarnation, "seq": envelope_seq.head_seq, "count": envelope_seq.count, "body": hex(body), "message": hex(message),
+            "name": name,
+            "seed": 1,
+            "recipient": to.map(|to| hex(to.as_bytes())),
+            "incarnation": envelope_seq.incarnation,
+            "head_seq": envelope_seq.head_seq,
+            "count": envelope_seq.count,
+            "body": hex(body),
+            "message": hex(message),
         })
     };
     cases.into_iter().map(to_json).collect()
@@ -66,7 +70,7 @@ fn messages() -> Vec<Value> {
             },
         ),
         (
-            "GRAFT without names",
+            "GRAFT without ids",
             PlumtreeMessage::Graft {
                 version: ModeVersion(u32::MAX),
                 ids: Vec::new(),
@@ -80,20 +84,20 @@ fn messages() -> Vec<Value> {
             },
         ),
         (
-            "PRUNE with the message that came twice",
+            "PRUNE citing a duplicate",
             PlumtreeMessage::Prune {
                 version: ModeVersion(4),
                 duplicate: Some(ids(1)[0]),
             },
         ),
         (
-            "TOLD of nothing",
+            "IHAVE without ids",
             PlumtreeMessage::IHave {
                 ids: SmallVec::new(),
             },
         ),
         (
-            "TOLD",
+            "IHAVE with 64 ids",
             PlumtreeMessage::IHave {
                 ids: ids(64).into(),
             },
@@ -105,15 +109,13 @@ fn messages() -> Vec<Value> {
         free_slots: seed,
     };
     let path = [1, 2].map(|seed| ShortId::from(&id(seed))).to_vec();
-    let (community, signer) = (
-        CommunityId::from_name("test"),
-        Identity::from_seed([1; 32]).signer(&RustCrypto),
-    );
+    let community = CommunityId::from_name("test");
+    let signer = Identity::from_seed([1; 32]).signer(&RustCrypto);
     let heartbeat = RootHeartbeat::new(id(1), 9).signed(&community, &*signer);
     assert!(heartbeat.verify(&community, &RustCrypto));
     let overlay = [
         (
-            "PLACE in a tree",
+            "POSITION in hub mode",
             OverlayMessage::Position(Position {
                 heartbeat,
                 path,
@@ -121,23 +123,20 @@ fn messages() -> Vec<Value> {
             }),
         ),
         (
-            "PLACE among equals",
+            "POSITION in p2p mode",
             OverlayMessage::Position(Position {
                 heartbeat: RootHeartbeat::new(id(1), 0),
                 path: Vec::new(),
                 free_slots: 0,
             }),
         ),
-        (
-            "ROLE: you are my parent",
-            OverlayMessage::Role(Role::Parent),
-        ),
-        (
-            "ROLE: you are nothing to me",
-            OverlayMessage::Role(Role::Discovery),
-        ),
+        ("ROLE: parent", OverlayMessage::Role(Role::Parent)),
+        ("ROLE: none", OverlayMessage::Role(Role::Discovery)),
         ("REFUSE", OverlayMessage::Refuse),
-        ("CONTACTS: none", OverlayMessage::Contacts(Vec::new())),
+        (
+            "CONTACTS without entries",
+            OverlayMessage::Contacts(Vec::new()),
+        ),
         (
             "CONTACTS",
             OverlayMessage::Contacts([contact(1, "a.example:7"), contact(2, "[::1]:7")].into()),
@@ -165,51 +164,51 @@ fn messages() -> Vec<Value> {
 fn rejected() -> Vec<Value> {
     type Write = fn(&mut CborWriter<'_>);
     let cases: [(&str, u64, u64, Write); 13] = [
-        ("a LETTER cut short", 3, 2, |w| {
+        ("ENVELOPE with a truncated header", 3, 2, |w| {
             w.bytes(&[0; 79]).bytes(&[0; 64]);
         }),
-        ("a LETTER that is too long", 3, 2, |w| {
+        ("ENVELOPE with an oversized body", 3, 2, |w| {
             w.bytes(&[0; 17_489]).bytes(&[0; 64]);
         }),
-        ("GRAFT with a turn of 2^32", 3, 60, |w| {
+        ("GRAFT with a mode version of 2^32", 3, 60, |w| {
             w.uint(1 << 32).bytes(&[]);
         }),
-        ("TOLD of a name cut short", 2, 62, |w| {
+        ("IHAVE with a truncated id", 2, 62, |w| {
             w.bytes(&[0; 7]);
         }),
-        ("TOLD of 65 names", 2, 62, |w| {
+        ("IHAVE with 65 ids", 2, 62, |w| {
             w.bytes(&[0; 520]);
         }),
-        ("PLACE at the end of 33 others", 6, 63, |w| {
+        ("POSITION with a path of 33 entries", 6, 63, |w| {
             w.bytes(&[1; 32])
                 .uint(1)
                 .bytes(&[0; 64])
                 .bytes(&[0; 264])
                 .uint(0);
         }),
-        ("PLACE with 256 free", 6, 63, |w| {
+        ("POSITION with 256 free slots", 6, 63, |w| {
             w.bytes(&[1; 32])
                 .uint(1)
                 .bytes(&[0; 64])
                 .bytes(&[])
                 .uint(256);
         }),
-        ("PLACE with beat 1 that nobody signed", 6, 63, |w| {
+        ("POSITION with unsigned heartbeat 1", 6, 63, |w| {
             w.bytes(&[1; 32]).uint(1).bytes(&[]).bytes(&[]).uint(0);
         }),
-        ("PLACE with beat 0 that somebody signed", 6, 63, |w| {
+        ("POSITION with signed heartbeat 0", 6, 63, |w| {
             w.bytes(&[1; 32]).uint(0).bytes(&[0; 64]).bytes(&[]).uint(0);
         }),
         ("ROLE 4", 2, 64, |w| {
             w.uint(4);
         }),
-        ("REFUSE with a reason", 2, 65, |w| {
+        ("REFUSE with an extra item", 2, 65, |w| {
             w.uint(1);
         }),
-        ("CONTACTS without an address", 4, 66, |w| {
+        ("CONTACTS with an empty address", 4, 66, |w| {
             w.bytes(&[1; 32]).bytes(&[]).uint(0);
         }),
-        ("CONTACTS whose address is no text", 4, 66, |w| {
+        ("CONTACTS with invalid UTF-8 in an address", 4, 66, |w| {
             w.bytes(&[1; 32]).bytes(&[0xff]).uint(0);
         }),
     ];
@@ -232,6 +231,6 @@ fn rejected() -> Vec<Value> {
 fn network_messages_match_test_vectors() {
     check(
         "network.json",
-        &json!({ "letters": envelopes(), "messages": messages(), "refused": rejected() }),
+        &json!({ "envelopes": envelopes(), "messages": messages(), "refused": rejected() }),
     );
 }

@@ -111,7 +111,9 @@ impl MessageCache {
         holders: PeerSet,
     ) {
         self.evict(now);
-        self.unannounced += usize::from(self.unannounced > 0);
+        if self.unannounced > 0 {
+            self.unannounced += 1;
+        }
         self.bytes += bytes.len();
         self.ids.push_back(message_id);
         self.entries.push_back(CacheEntry {
@@ -164,9 +166,9 @@ impl MessageCache {
 
     /// Removes the peers in `slot` from the holders of all entries, so that the slot can be reused.
     pub(super) fn remove_holder(&mut self, slot: PeerSet) {
-        self.entries
-            .iter_mut()
-            .for_each(|entry| entry.holders.remove(slot));
+        for entry in &mut self.entries {
+            entry.holders.remove(slot);
+        }
     }
 
     #[cfg(test)]

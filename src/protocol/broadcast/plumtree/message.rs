@@ -132,7 +132,7 @@ fn read_optional_id(r: &mut CborReader<'_>) -> Result<Option<MessageId>, CborErr
     }
 }
 
-fn read_ids<Names: FromIterator<MessageId>>(r: &mut CborReader<'_>) -> Result<Names, CborError> {
+fn read_ids<Ids: FromIterator<MessageId>>(r: &mut CborReader<'_>) -> Result<Ids, CborError> {
     let (ids, rest) = r.bytes()?.as_chunks();
     if rest.is_empty() && ids.len() <= MAX_IDS {
         Ok(ids

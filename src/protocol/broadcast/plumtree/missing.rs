@@ -8,6 +8,7 @@ use super::cache::PeerSet;
 use super::message::{MAX_IDS, MessageId};
 use super::peer::PeerSlots;
 use crate::ids::LinkId;
+use crate::macros::debug;
 use crate::time::Instant;
 
 /// Maximum number of missing messages per first announcer. Further new ids from that peer are
@@ -63,6 +64,10 @@ impl MissingSet {
             .get_mut(slot)
             .filter(|peer| peer.score.outstanding < MAX_OUTSTANDING)
         else {
+            debug!(
+                ?message_id,
+                "ignoring announced id: too many outstanding for this peer"
+            );
             return;
         };
         peer.score.outstanding += 1;
@@ -105,9 +110,9 @@ impl MissingSet {
     pub(super) fn clear(&mut self, peers: &mut PeerSlots) {
         self.entries.clear();
         self.request_at = None;
-        peers
-            .iter_mut()
-            .for_each(|(_, peer)| peer.score.outstanding = 0);
+        for (_, peer) in peers.iter_mut() {
+            peer.score.outstanding = 0;
+        }
     }
 
     /// Returns the message ids to request with GRAFT at `now`, by peer slot.
@@ -131,6 +136,7 @@ impl MissingSet {
                 if let Some(peer) = peers.get_mut(missing.first_announcer) {
                     peer.score.outstanding -= 1;
                 }
+                debug!(?message_id, "abandoning message that no announcer supplied");
                 *missed += 1;
                 return false;
             };
@@ -139,10 +145,10 @@ impl MissingSet {
                 ids.push(*message_id);
                 missing.requested_from.insert(PeerSet::single(slot));
                 missing.requested_at = Some(now);
-                missing.request_at = now
-                    + peers
-                        .get_mut(slot)
-                        .map_or(MIN_GRAFT_INTERVAL, |peer| peer.graft_timeout());
+                let timeout = peers
+                    .get_mut(slot)
+                    .map_or(MIN_GRAFT_INTERVAL, |peer| peer.graft_timeout());
+                missing.request_at = now + timeout;
             }
             true
         });

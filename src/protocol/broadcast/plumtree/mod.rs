@@ -36,6 +36,7 @@ use missing::{MissingMessage, MissingSet};
 use peer::{PeerSlots, PlumtreePeer};
 
 use crate::ids::LinkId;
+use crate::macros::debug;
 use crate::time::Instant;
 
 /// Minimum interval between batches of IHAVEs. The first id after a pause is announced immediately
@@ -53,7 +54,7 @@ const MAX_INITIAL_IDS: usize = 512;
 
 /// An output of [`Plumtree`]. The enum is exhaustive because the caller must handle every variant.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[must_use = "a message that is not sent reaches nobody behind that link"]
+#[must_use = "ignoring an action can prevent a broadcast from reaching other members"]
 pub enum PlumtreeAction {
     /// Send an encoded post or envelope unchanged.
     Forward {
@@ -162,8 +163,14 @@ impl Plumtree {
                         is_eager: true,
                     });
                 }
-                if !ids.is_empty() && peer.allow_graft(self.now) {
+                if ids.is_empty() {
+                    return;
+                }
+                // S-5.1: the mode change applies even if the requests are rate limited.
+                if peer.allow_graft(self.now) {
                     self.serve(slot, link_id, &ids);
+                } else {
+                    debug!(?link_id, "ignoring GRAFT requests above the rate limit");
                 }
             }
             PlumtreeMessage::Prune { version, duplicate } => {
@@ -177,6 +184,7 @@ impl Plumtree {
                 if let Some(offences) =
                     duplicate.and_then(|message_id| peer.confirm_withholding(message_id))
                 {
+                    debug!(?link_id, offences, "peer withheld a message");
                     self.outbox.push_back(PlumtreeAction::Withholding {
                         link: link_id,
                         offences,
@@ -184,14 +192,19 @@ impl Plumtree {
                 }
             }
             PlumtreeMessage::IHave { ids } => {
-                let (has_ids, mut has_missing) = (!ids.is_empty(), false);
+                let has_ids = !ids.is_empty();
+                // S-5.1: limit the number of announced ids per second.
                 if !peer.allow_ihave(self.now, ids.len()) {
+                    debug!(?link_id, "dropping IHAVE above the rate limit");
                     return;
                 }
-                let is_backlog = self.now < self.skip_backlog_until && peer.is_new(self.now);
+                let is_new_link = peer.is_new(self.now);
+                // S-9: messages from before startup may already have been delivered.
+                let skip_backlog = is_new_link && self.now < self.skip_backlog_until;
+                let mut has_missing = false;
                 for message_id in ids {
-                    // What is from before this start was perhaps heard.
-                    if !self.cache.add_holder(message_id, PeerSet::single(slot)) && !is_backlog {
+                    let is_cached = self.cache.add_holder(message_id, PeerSet::single(slot));
+                    if !is_cached && !skip_backlog {
                         has_missing = true;
                         self.missing.handle_announcement(
                             self.now,
@@ -201,12 +214,7 @@ impl Plumtree {
                         );
                     }
                 }
-                if has_ids
-                    && self
-                        .peers
-                        .get_mut(slot)
-                        .is_some_and(|peer| peer.is_new(self.now))
-                {
+                if has_ids && is_new_link {
                     self.outbox.push_back(PlumtreeAction::BacklogAnnounced {
                         link: link_id,
                         has_missing,
@@ -300,15 +308,18 @@ impl Plumtree {
         let from = from.and_then(|link_id| self.peers.slot_of(link_id));
         let missing = self.missing.remove(message_id, &mut self.peers);
         let mut holders = missing.map(|missing| missing.holders).unwrap_or_default();
-        from.into_iter()
-            .for_each(|from| holders.insert(PeerSet::single(from)));
+        if let Some(from) = from {
+            holders.insert(PeerSet::single(from));
+        }
         let was_requested = missing.is_some_and(|missing| missing.requested_at.is_some());
-        let served_by_announcer =
-            missing.filter(|missing| was_requested && from == Some(missing.first_announcer));
-        let sole_source = served_by_announcer
-            .and_then(|missing| missing.sole_new_announcer(self.now, &self.peers));
-        self.outbox
-            .extend(sole_source.map(|link_id| PlumtreeAction::SoleSource { link: link_id }));
+        // N-6.5: report a new link that was the only source of the message.
+        if was_requested
+            && let Some(missing) = missing
+            && from == Some(missing.first_announcer)
+            && let Some(link) = missing.sole_new_announcer(self.now, &self.peers)
+        {
+            self.outbox.push_back(PlumtreeAction::SoleSource { link });
+        }
         let mut sent_to_all = true;
         for (slot, peer) in self
             .peers
@@ -353,9 +364,9 @@ impl Plumtree {
             .iter()
             .map(|(slot, peer)| (slot, peer.id))
             .collect();
-        peers
-            .into_iter()
-            .for_each(|(slot, link_id)| self.serve(slot, link_id, ids));
+        for (slot, link_id) in peers {
+            self.serve(slot, link_id, ids);
+        }
     }
 
     /// Marks a message as known without forwarding it, so that it is neither requested nor served.

@@ -94,9 +94,9 @@ impl PlumtreePeer {
 
     /// Clears the suspicion that the peer withheld `message_id`, because the peer has now sent it.
     pub(super) fn clear_suspicion(&mut self, message_id: MessageId) {
-        self.score
-            .suspected
-            .take_if(|suspected| *suspected == message_id);
+        if self.score.suspected == Some(message_id) {
+            self.score.suspected = None;
+        }
     }
 
     /// Handles the peer's claim, in a PRUNE, that it sent `message_id` on this link.
@@ -104,9 +104,10 @@ impl PlumtreePeer {
     /// Returns the peer's new offence count if that message is under suspicion, and `None`
     /// otherwise.
     pub(super) fn confirm_withholding(&mut self, message_id: MessageId) -> Option<u8> {
-        self.score
-            .suspected
-            .take_if(|suspected| *suspected == message_id)?;
+        if self.score.suspected != Some(message_id) {
+            return None;
+        }
+        self.score.suspected = None;
         self.score.offences = self.score.offences.saturating_add(1);
         Some(self.score.offences)
     }
@@ -209,7 +210,9 @@ impl PeerSlots {
     pub(super) fn remove(&mut self, id: LinkId) -> Option<usize> {
         let slot = self.slot_of(id)?;
         self.0[slot] = None;
-        while self.0.pop_if(|peer| peer.is_none()).is_some() {}
+        while self.0.last().is_some_and(Option::is_none) {
+            self.0.pop();
+        }
         self.0.shrink_to_fit();
         Some(slot)
     }
@@ -253,7 +256,8 @@ impl RttEstimator {
             .unwrap_or(u32::MAX)
             .clamp(1, 60_000_000);
         if self.smoothed == 0 {
-            (self.smoothed, self.deviation) = (sample, sample / 2);
+            self.smoothed = sample;
+            self.deviation = sample / 2;
         } else {
             self.deviation =
                 self.deviation - self.deviation / 4 + sample.abs_diff(self.smoothed) / 4;

@@ -42,12 +42,10 @@ fn delivery_is_fifo_and_at_most_once_across_crashes() {
                     cursors,
                 )
             };
-            let (mut disk, mut sequencer, mut now, mut delivered) = (
-                DeliveryCursors::default(),
-                start(DeliveryCursors::default()),
-                Instant::ZERO,
-                Vec::new(),
-            );
+            let mut disk = DeliveryCursors::default();
+            let mut sequencer = start(DeliveryCursors::default());
+            let mut now = Instant::ZERO;
+            let mut delivered = Vec::new();
             let mut in_flight = Vec::new();
             for step in steps {
                 match step {
@@ -110,7 +108,7 @@ fn delivery_is_fifo_and_at_most_once_across_crashes() {
         fn properties(&self) -> Vec<Property<Self>> {
             vec![
                 Property::always(
-                    "each is shown once, and after those before it",
+                    "posts are delivered at most once and in order",
                     |receiver: &Self, state: &State| {
                         receiver
                             .delivered(state)
@@ -118,7 +116,7 @@ fn delivery_is_fifo_and_at_most_once_across_crashes() {
                     },
                 ),
                 Property::sometimes(
-                    "all are shown, though they came in another order",
+                    "all posts are delivered despite reordering",
                     |receiver: &Self, state: &State| {
                         receiver.delivered(state).len() == 3 && state[0] == Step::Post(1)
                     },

@@ -100,7 +100,7 @@ fn new_message_is_forwarded_to_all_peers_except_sender() {
     assert_eq!(
         plumtree.wake_at(),
         Some(ms(180_001)),
-        "nobody is to be told of it"
+        "only cache eviction should be scheduled"
     );
 }
 
@@ -111,7 +111,7 @@ fn duplicate_prunes_link_once() {
     assert_eq!(
         actions(&mut plumtree),
         [],
-        "its author said something else here"
+        "an uncached id should not prune the link"
     );
     broadcast(&mut plumtree, 1, Some(ANN), 3);
     plumtree.handle_duplicate(ms(1), BOB, message_id(3));
@@ -142,7 +142,7 @@ fn burst_is_announced_in_one_ihave() {
     assert_eq!(
         plumtree.wake_at(),
         Some(ms(180_010)),
-        "they are forgotten then"
+        "cache eviction should be scheduled"
     );
 }
 
@@ -188,7 +188,7 @@ fn missing_message_is_requested_from_each_announcer_in_order() {
     assert_eq!(
         (actions(&mut plumtree), plumtree.wake_at()),
         (vec![], None),
-        "nobody else has it"
+        "no announcer should be left to ask"
     );
 }
 
@@ -206,12 +206,16 @@ fn repeated_graft_is_served_once() {
 #[test]
 fn new_link_receives_ihave_for_recent_messages() {
     let mut plumtree = linked(&[ANN]);
-    (1..=3).for_each(|number| broadcast(&mut plumtree, number * 1_000, Some(ANN), number));
+    for number in 1..=3 {
+        broadcast(&mut plumtree, number * 1_000, Some(ANN), number);
+    }
     broadcast(&mut plumtree, 122_000, Some(ANN), 4);
     plumtree.handle_link_up(ms(122_000), BOB, RTT);
     assert_eq!(actions(&mut plumtree), [send(BOB, ihave(&[3, 4]))]);
 
-    (5..700).for_each(|number| broadcast(&mut plumtree, 123_000, Some(ANN), number));
+    for number in 5..700 {
+        broadcast(&mut plumtree, 123_000, Some(ANN), number);
+    }
     actions(&mut plumtree);
     plumtree.handle_link_up(ms(123_000), EVE, RTT);
     let newest: Vec<u64> = (188..700).collect();
@@ -238,7 +242,9 @@ fn ignored_message_is_neither_requested_nor_announced() {
 fn unanswered_graft_counts_as_missed() {
     let mut plumtree = lazy(&[ANN, BOB], &[ANN, BOB]);
     plumtree.handle_message(ms(1), ANN, ihave(&[7, 8]));
-    (1..10).for_each(|second| plumtree.handle_timeout(ms(second * 1_000)));
+    for second in 1..10 {
+        plumtree.handle_timeout(ms(second * 1_000));
+    }
     assert_eq!(actions(&mut plumtree), [send(ANN, graft(2, &[7, 8]))]);
     assert_eq!(plumtree.missed(), 2);
 }
@@ -322,7 +328,7 @@ fn ihave_flood_leaves_missing_set_bounded() {
         assert!(plumtree.missing.len() <= 512);
     }
     let requests = actions(&mut plumtree).len();
-    assert!(requests <= 200, "{requests}: at most 20 a second");
+    assert!(requests <= 200, "{requests} GRAFTs exceed 20 per second");
     plumtree.handle_timeout(ms(20_000));
     plumtree.handle_timeout(ms(30_000));
     assert_eq!((plumtree.missing.len(), plumtree.wake_at()), (0, None));
@@ -377,8 +383,8 @@ fn withholding_peer_is_detected_but_slow_peer_is_not() {
             .find_map(|action| match action {
                 PlumtreeAction::Withholding {
                     link: BOB,
-                    offences: times,
-                } => Some(times),
+                    offences,
+                } => Some(offences),
                 _ => None,
             })
     };
@@ -482,13 +488,16 @@ fn sole_source_is_reported_only_for_new_link() {
     assert!(is_sole_source(59_900, &[EVE], EVE));
     assert!(
         !is_sole_source(59_900, &[EVE, BOB], EVE),
-        "a neighbour has it, too"
+        "an established neighbour also announced the message"
     );
     assert!(
         !is_sole_source(59_900, &[EVE], ANN),
-        "a neighbour was only slow"
+        "an established neighbour delivered the message"
     );
-    assert!(!is_sole_source(59_900, &[ANN], ANN), "an old link");
+    assert!(
+        !is_sole_source(59_900, &[ANN], ANN),
+        "the announcer's link is not new"
+    );
     assert!(!is_sole_source(10_000, &[EVE], EVE));
 }
 
@@ -514,5 +523,5 @@ fn ihave_on_new_link_reports_backlog() {
         })
     );
     plumtree.handle_message(ms(10_001), ANN, ihave(&[9]));
-    assert_eq!(plumtree.poll(), None, "an old link");
+    assert_eq!(plumtree.poll(), None, "the link is no longer new");
 }
