@@ -13,11 +13,13 @@
 //! specification](crate::manual::network) define dissemination and envelopes. Rules P-2 to P-8 and
 //! P-15 of the [wire protocol](crate::manual::protocol) define posts.
 
+mod cursors;
 mod envelope;
 mod message;
 mod outgoing;
 mod persist;
 mod plumtree;
+mod reorder;
 mod sequencer;
 #[cfg(test)]
 mod tests;
@@ -31,12 +33,14 @@ use core::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 
+pub use cursors::DeliveryCursors;
 use envelope::EnvelopeState;
 pub use message::{Envelope, EnvelopeSeq, MAX_ENVELOPE_BODY, MAX_POST_BODY, Post, PostId};
 use outgoing::OutgoingPosts;
 pub(crate) use persist::BadStorageItem;
 pub use plumtree::{MAX_IDS, MessageId, ModeVersion, Plumtree, PlumtreeAction, PlumtreeMessage};
-pub use sequencer::{DeliveryCursors, PostCounter, PostSequencer, PostVerdict, ReorderBuffer};
+pub use reorder::ReorderBuffer;
+pub use sequencer::{PostCounter, PostSequencer, PostVerdict};
 
 use crate::crypto::{CryptoProvider, CryptoProviders};
 use crate::identity::{BotId, CommunityId, Identity};

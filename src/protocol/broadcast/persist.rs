@@ -5,8 +5,9 @@ use alloc::string::String;
 
 use bytes::Bytes;
 
+use super::cursors::DeliveryCursors;
 use super::message::PostId;
-use super::sequencer::{DeliveryCursors, PostCounter};
+use super::sequencer::PostCounter;
 use crate::identity::BotId;
 use crate::storage::{self, ItemError};
 use crate::wire::{DecodeError, FixedReader};

@@ -1,0 +1,54 @@
+//! Per-author delivery cursors, which make the delivery of posts at most once (P-7).
+
+use alloc::collections::BTreeMap;
+use core::fmt;
+
+use super::message::PostId;
+use crate::identity::BotId;
+
+/// The delivery cursor of each author: the id of the last post accepted from that author (P-7).
+///
+/// Posts at or below an author's cursor are never delivered again, even if they were never
+/// received.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct DeliveryCursors(BTreeMap<BotId, PostId>);
+
+impl DeliveryCursors {
+    /// Returns the cursor of `author`, or `None` if no post of that author was accepted.
+    #[must_use]
+    pub fn get(&self, author: &BotId) -> Option<PostId> {
+        self.0.get(author).copied()
+    }
+
+    /// Moves the cursor of `id.author` forward to `id`.
+    ///
+    /// Returns `false` and changes nothing if the cursor is already at or beyond `id`.
+    pub fn advance(&mut self, id: PostId) -> bool {
+        let is_newer = self.get(&id.author).is_none_or(|cursor| id > cursor);
+        if is_newer {
+            self.0.insert(id.author, id);
+        }
+        is_newer
+    }
+
+    /// Iterates over all cursors, ordered by author id.
+    pub fn iter(&self) -> impl Iterator<Item = PostId> {
+        self.0.values().copied()
+    }
+}
+
+impl fmt::Debug for DeliveryCursors {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_set().entries(self.iter()).finish()
+    }
+}
+
+impl FromIterator<PostId> for DeliveryCursors {
+    fn from_iter<T: IntoIterator<Item = PostId>>(posts: T) -> Self {
+        let mut cursors = Self::default();
+        for post in posts {
+            cursors.advance(post);
+        }
+        cursors
+    }
+}

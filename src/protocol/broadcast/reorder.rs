@@ -1,0 +1,283 @@
+//! The reorder buffer, which delivers each author's posts in order and only after they are durably
+//! marked as delivered (P-7).
+
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::vec::Vec;
+use core::time::Duration;
+use core::{fmt, mem};
+
+use super::cursors::DeliveryCursors;
+use super::message::{Post, PostId};
+use crate::identity::BotId;
+use crate::ids::LinkId;
+use crate::time::Instant;
+
+/// Limit for one author's out-of-order posts. Above it, the author's oldest gap is skipped.
+///
+/// The count matches the ids announced on a new link, and the size is half of Plumtree's cache.
+const MAX_BUFFERED_PER_AUTHOR: Usage = Usage {
+    posts: 512,
+    bytes: 2 << 20,
+};
+/// Limit for the out-of-order posts of all authors together. Above it, gaps are skipped.
+const MAX_BUFFERED_TOTAL: Usage = Usage {
+    posts: 4_096,
+    bytes: 8 << 20,
+};
+/// Limit for in-order posts that are waiting for storage. Above it, the node stops reading from
+/// links.
+const MAX_READY: Usage = Usage {
+    posts: 8_192,
+    bytes: 4 << 20,
+};
+
+/// A number of posts and the total size of their bodies in bytes.
+#[derive(Clone, Copy, Debug, Default)]
+struct Usage {
+    posts: usize,
+    bytes: usize,
+}
+
+impl Usage {
+    fn add(&mut self, post: &Post) {
+        self.posts += 1;
+        self.bytes += post.body().len();
+    }
+
+    fn remove(&mut self, post: &Post) {
+        self.posts -= 1;
+        self.bytes -= post.body().len();
+    }
+
+    const fn exceeds(&self, limit: &Self) -> bool {
+        self.posts > limit.posts || self.bytes > limit.bytes
+    }
+}
+
+/// A validated post, with the link and the time at which it arrived.
+struct ReceivedPost {
+    post: Post,
+    from: LinkId,
+    received_at: Instant,
+}
+
+/// State of an author that has out-of-order posts in the reorder buffer.
+struct AuthorGap {
+    /// When the gap opened, or when a post last arrived that precedes a buffered one.
+    progress_at: Instant,
+    buffered: Usage,
+}
+
+/// Per-author FIFO reorder buffer for received posts (P-7).
+///
+/// Holds each post until its predecessors have arrived or timed out, and then until its author's
+/// delivery cursor is durable.
+pub struct ReorderBuffer {
+    pub(super) cursors: DeliveryCursors,
+    /// Posts that are waiting for an earlier post of the same author.
+    out_of_order: BTreeMap<PostId, ReceivedPost>,
+    gaps: BTreeMap<BotId, AuthorGap>,
+    out_of_order_usage: Usage,
+    /// In-order posts that are waiting for their delivery cursors to be persisted.
+    ready: VecDeque<ReceivedPost>,
+    ready_usage: Usage,
+    /// Number of posts at the front of `ready` that the in-flight cursor write covers.
+    in_flight: usize,
+}
+
+impl ReorderBuffer {
+    /// How long a post waits for its predecessors, measured from the last progress in filling the
+    /// gap (P-7).
+    ///
+    /// This allows for one GRAFT that times out and a retry with another neighbour.
+    pub const REORDER_TIMEOUT: Duration = Duration::from_secs(3);
+
+    pub(super) fn new(cursors: DeliveryCursors) -> Self {
+        Self {
+            cursors,
+            out_of_order: BTreeMap::new(),
+            gaps: BTreeMap::new(),
+            out_of_order_usage: Usage::default(),
+            ready: VecDeque::new(),
+            ready_usage: Usage::default(),
+            in_flight: 0,
+        }
+    }
+
+    /// Returns `true` if `id` is buffered, is at or below its author's cursor, or has the invalid
+    /// sequence number 0.
+    pub(super) fn is_seen(&self, id: &PostId) -> bool {
+        id.seq == 0
+            || self.cursors.get(&id.author).is_some_and(|last| *id <= last)
+            || self.out_of_order.contains_key(id)
+    }
+
+    /// Buffers a post that was classified as [new](super::PostVerdict::New) and arrived on link
+    /// `from`.
+    ///
+    /// [`ReorderBuffer::finish_write`] yields the post once it is in order and
+    /// its cursor is durable.
+    pub fn insert(&mut self, now: Instant, from: LinkId, post: Post) {
+        let (id, author) = (post.id(), post.id().author);
+        let received = ReceivedPost {
+            post,
+            from,
+            received_at: now,
+        };
+        if !self.gaps.contains_key(&author) && self.is_next(&id) {
+            return self.mark_ready(received);
+        }
+        let fills_gap = self
+            .buffered_ids(&author)
+            .next_back()
+            .is_some_and(|last| id < *last);
+        let gap = self.gaps.entry(author).or_insert(AuthorGap {
+            progress_at: now,
+            buffered: Usage::default(),
+        });
+        if fills_gap {
+            gap.progress_at = now;
+        }
+        gap.buffered.add(&received.post);
+        self.out_of_order_usage.add(&received.post);
+        self.out_of_order.insert(id, received);
+        self.release(now, author);
+    }
+
+    /// Skips the gaps whose reorder timeout has expired. Early or repeated calls are harmless.
+    pub fn handle_timeout(&mut self, now: Instant) {
+        if self.wake_at().is_some_and(|at| at <= now) {
+            let authors: Vec<BotId> = self.gaps.keys().copied().collect();
+            for author in authors {
+                self.release(now, author);
+            }
+        }
+    }
+
+    /// Returns when the next reorder timeout expires, or `None` if no post is waiting for a
+    /// predecessor.
+    #[must_use]
+    pub fn wake_at(&self) -> Option<Instant> {
+        self.gaps
+            .iter()
+            .filter_map(|(author, gap)| self.deadline(self.buffered_ids(author).next()?, gap))
+            .min()
+    }
+
+    /// Starts a cursor write that covers all in-order posts, and returns the delivery cursors to
+    /// persist.
+    ///
+    /// Returns an empty list if no post is ready or a write is already in flight. The next write
+    /// then covers all posts that arrived in the meantime.
+    #[must_use = "posts are not delivered until these cursors are persisted"]
+    pub fn begin_write(&mut self) -> Vec<PostId> {
+        if self.in_flight > 0 || self.ready.is_empty() {
+            return Vec::new();
+        }
+        self.in_flight = self.ready.len();
+        let authors: BTreeSet<BotId> = self
+            .ready
+            .iter()
+            .map(|received| received.post.id().author)
+            .collect();
+        authors
+            .iter()
+            .filter_map(|author| self.cursors.get(author))
+            .collect()
+    }
+
+    /// Completes the write started by [`ReorderBuffer::begin_write`], and yields the posts to
+    /// deliver with their arrival links.
+    #[must_use = "these posts are yielded only once"]
+    pub fn finish_write(&mut self) -> impl Iterator<Item = (Post, LinkId)> {
+        let usage = &mut self.ready_usage;
+        self.ready.drain(..mem::take(&mut self.in_flight)).map(
+            |ReceivedPost { post, from, .. }| {
+                usage.remove(&post);
+                (post, from)
+            },
+        )
+    }
+
+    /// Returns `true` if so many posts are waiting for storage that the caller should stop reading
+    /// from links.
+    #[must_use]
+    pub const fn is_full(&self) -> bool {
+        self.ready_usage.exceeds(&MAX_READY)
+    }
+
+    /// Returns `true` if the post `id` does not have to wait for a predecessor.
+    ///
+    /// That includes sequence number 1, with which an author restarts after losing its stored
+    /// state.
+    fn is_next(&self, id: &PostId) -> bool {
+        id.seq == 1
+            || self
+                .cursors
+                .get(&id.author)
+                .is_some_and(|last| id.seq == last.seq.saturating_add(1))
+    }
+
+    /// Iterates over the ids of the out-of-order posts of `author`, in ascending order.
+    fn buffered_ids(&self, author: &BotId) -> impl DoubleEndedIterator<Item = &PostId> {
+        let bound = |number| PostId {
+            author: *author,
+            incarnation: number,
+            seq: number,
+        };
+        self.out_of_order
+            .range(bound(0)..=bound(u64::MAX))
+            .map(|(id, _)| id)
+    }
+
+    /// Returns when to stop waiting for the predecessors of `first`, an author's lowest buffered
+    /// post.
+    fn deadline(&self, first: &PostId, gap: &AuthorGap) -> Option<Instant> {
+        let received_at = self.out_of_order.get(first)?.received_at;
+        Some(received_at.max(gap.progress_at) + Self::REORDER_TIMEOUT)
+    }
+
+    /// Marks the buffered posts of `author` as ready while they are in order, timed out or above a
+    /// buffer limit.
+    fn release(&mut self, now: Instant, author: BotId) {
+        while let Some(gap) = self.gaps.get(&author) {
+            let Some(first) = self.buffered_ids(&author).next().copied() else {
+                self.gaps.remove(&author);
+                return;
+            };
+            let is_full = gap.buffered.exceeds(&MAX_BUFFERED_PER_AUTHOR)
+                || self.out_of_order_usage.exceeds(&MAX_BUFFERED_TOTAL);
+            let is_waiting = !self.is_next(&first)
+                && self
+                    .deadline(&first, gap)
+                    .is_some_and(|deadline| now < deadline);
+            if is_waiting && !is_full {
+                return;
+            }
+            let Some(received) = self.out_of_order.remove(&first) else {
+                return;
+            };
+            self.out_of_order_usage.remove(&received.post);
+            if let Some(gap) = self.gaps.get_mut(&author) {
+                gap.buffered.remove(&received.post);
+            }
+            self.mark_ready(received);
+        }
+    }
+
+    /// Advances the author's cursor to a post, and queues the post for the next cursor write.
+    fn mark_ready(&mut self, received: ReceivedPost) {
+        self.cursors.advance(received.post.id());
+        self.ready_usage.add(&received.post);
+        self.ready.push_back(received);
+    }
+}
+
+impl fmt::Debug for ReorderBuffer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ReorderBuffer")
+            .field("out_of_order", &self.out_of_order.len())
+            .field("ready", &self.ready.len())
+            .finish_non_exhaustive()
+    }
+}
