@@ -1,7 +1,9 @@
-//! Comparing two tables, so that what was lost on the way arrives all the same (anti-entropy).
+//! Anti-entropy for the HEAD table, which repairs HEADs that the push missed (H-10, H-11, H-15).
 //!
-//! Both sum what was signed up to some seconds ago, when it has reached everybody: two bots that miss nothing have equal sums,
-//! though new HEADs are always on their way.
+//! A round narrows a difference down from a digest of the whole table (DIGEST) to digests of
+//! buckets (BUCKETS), and then to individual HEADs (SUMMARIES). Digests cover only HEADs signed
+//! before a cutoff a few seconds in the past, so HEADs in flight do not cause mismatches.
+
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -11,18 +13,22 @@ use super::message::{DigestParams, HeadMessage, HeadSummary, MAX_REQUESTED, MAX_
 use super::table::{self, MemberIndex};
 use crate::ids::LinkId;
 
-/// Seconds after which a HEAD has reached everybody whom it reaches live.
+/// Seconds by which a digest's cutoff lags the wall clock, which gives pushed HEADs time to arrive
+/// (H-10.1).
 const CUTOFF_LAG_SECS: u64 = 5;
-/// How often the two ends of a lazy link compare, ± 20 %.
+/// Interval between anti-entropy rounds on a lazy link, before ± 20 % of jitter (H-15.2).
 const LAZY_DIGEST_INTERVAL: Duration = Duration::from_secs(10);
-/// The same on an eager one, where hardly anything is lost.
+/// Interval between anti-entropy rounds on an eager link, before ± 20 % of jitter (H-15.2).
 const EAGER_DIGEST_INTERVAL: Duration = Duration::from_secs(60);
-/// A comparison that found something is followed by the next after this, which doubles while nothing helps.
+/// Delay before the next anti-entropy round after a mismatch. Doubles with each consecutive
+/// mismatch (H-15.3).
 const MISMATCH_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Most HEADs that one question brings: 36 kB. What is still missing then comes by the next.
+/// Maximum number of HEADs sent in response to one request, about 36 kB. A further round fetches
+/// the rest (H-11.3).
 const MAX_HEADS_PER_RESPONSE: usize = 256;
 
 impl Heads {
+    /// Starts an anti-entropy round on each link on which one is due.
     pub(super) fn send_due_digests(&mut self) {
         let now = self.now.instant;
         let due = self
@@ -34,6 +40,7 @@ impl Heads {
         }
     }
 
+    /// Sends DIGEST on `link`, and schedules the next round if this bot dialled the link.
     fn send_digest(&mut self, link: LinkId) {
         let cutoff = u32::try_from((self.now.wall.0 / 1000).saturating_sub(CUTOFF_LAG_SECS))
             .unwrap_or(u32::MAX);
@@ -51,7 +58,8 @@ impl Heads {
         } else {
             0
         };
-        // The first time leaves out what was under way while there was no link.
+        // H-15.2: the second round follows early, because the first one's cutoff excludes HEADs
+        // that were pushed just before the link opened.
         let interval = if !peer.is_eager || core::mem::take(&mut peer.is_first_round) {
             LAZY_DIGEST_INTERVAL
         } else {
@@ -64,14 +72,16 @@ impl Heads {
         peer.digest_at = peer.is_initiator.then_some(next);
     }
 
-    /// Compares again once what is under way has come.
+    /// Schedules an anti-entropy round after [`MISMATCH_RETRY_DELAY`] on every link that this bot
+    /// dialled.
     pub(super) fn schedule_digests(&mut self) {
         for peer in self.peers.values_mut().filter(|peer| peer.is_initiator) {
             peer.digest_at = Some(self.now.instant + MISMATCH_RETRY_DELAY);
         }
     }
 
-    /// Says where the tables differ, if they do.
+    /// Handles DIGEST. If the local digest differs, responds with BUCKETS and returns `true`
+    /// (H-11.1).
     pub(super) fn handle_digest(
         &mut self,
         from: LinkId,
@@ -91,7 +101,8 @@ impl Heads {
         differs
     }
 
-    /// Lists what this bot has where the sums differ.
+    /// Handles BUCKETS by sending SUMMARIES of the local HEADs in the buckets whose digests differ
+    /// (H-11.2).
     pub(super) fn handle_buckets(&mut self, from: LinkId, params: DigestParams, remote: &[u32]) {
         let bits = remote.len().trailing_zeros() as u8;
         let local = self.table.bucket_digests(params, bits);
@@ -115,7 +126,9 @@ impl Heads {
                 summaries.push(entry.summary());
             }
         }
-        // Whole parts only: what is not named counts as missing. Each time from another one on, as some differences last.
+        // H-11.2: list complete buckets only, because the peer treats unlisted HEADs as missing.
+        // The salt rotates the selection, so that persistent differences cannot starve other
+        // buckets.
         let mut order: Vec<u16> = summaries.keys().copied().collect();
         let first = params.salt as usize % order.len().max(1);
         order.rotate_left(first);
@@ -151,7 +164,8 @@ impl Heads {
         }
     }
 
-    /// Gives what is newer here, and asks for what is newer there.
+    /// Handles SUMMARIES by sending the HEADs that the peer lacks and requesting those that this
+    /// bot lacks (H-11.3, H-11.4).
     pub(super) fn handle_summaries(
         &mut self,
         from: LinkId,
@@ -211,7 +225,9 @@ impl Heads {
         self.send_heads(from, to_send);
     }
 
-    /// Hands over these members' HEADs; after as many as one question may bring, the peer is asked whether that was all.
+    /// Queues the HEADs of the members at `indices` on the link `to`.
+    ///
+    /// Above [`MAX_HEADS_PER_RESPONSE`], queues a random subset followed by DIGEST (H-11.3).
     pub(super) fn send_heads(&mut self, to: LinkId, mut indices: Vec<MemberIndex>) {
         let is_truncated = indices.len() > MAX_HEADS_PER_RESPONSE;
         if is_truncated {

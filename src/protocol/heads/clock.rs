@@ -1,4 +1,4 @@
-//! Whether this bot's clock is right, as far as the others can tell.
+//! Detects skew of the local wall clock by comparing it with the signing times of recent HEADs.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -6,23 +6,26 @@ use core::time::Duration;
 use super::{Freshness, HeadEvent, Heads};
 use crate::time::Instant;
 
-/// From then on shared data that this bot writes have to wait at the others (E-6 of the manual's page on shared data).
+/// Clock offset in seconds above which [`HeadEvent::ClockSkew`] is emitted.
+///
+/// Other members defer shared-data entries that are dated further in the future (E-6).
 const MAX_SKEW_SECS: i64 = 600;
-/// After the first HEAD, so that more are there to compare with.
+/// Delay between receiving a HEAD and the clock check, so that more HEADs can contribute.
 const CHECK_DELAY: Duration = Duration::from_secs(2);
-/// Between two checks.
+/// Minimum interval between two checks of the local clock.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
+/// Schedule and state of the check for local clock skew.
 #[derive(Default)]
 pub(super) struct ClockCheck {
     check_at: Option<Instant>,
     last_check_at: Option<Instant>,
-    /// Whether the owner was told, and they did not agree since.
+    /// `true` if clock skew has been reported and no later check has found the clock correct.
     is_reported: bool,
 }
 
 impl ClockCheck {
-    /// Somebody told the time.
+    /// Schedules a clock check because a new HEAD has arrived, unless one is already pending.
     pub(super) fn schedule(&mut self, now: Instant) {
         let next = self
             .last_check_at
@@ -31,13 +34,18 @@ impl ClockCheck {
         self.check_at.get_or_insert(next);
     }
 
+    /// Returns when the next clock check is due, or `None` if none is pending.
     pub(super) const fn wake_at(&self) -> Option<Instant> {
         self.check_at
     }
 }
 
 impl Heads {
-    /// Compares the clock with the median of those who were heard lately: half of them would have to lie, or be wrong.
+    /// Compares the local wall clock with those of the members that have fresh HEADs, if a check is
+    /// due.
+    ///
+    /// Uses the median offset, so a minority of wrong or Byzantine clocks cannot cause a false
+    /// alarm.
     pub(super) fn check_clock(&mut self) {
         let now = self.now.instant;
         if self.clock.check_at.is_none_or(|at| at > now) {

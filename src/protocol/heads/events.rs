@@ -1,4 +1,4 @@
-//! This machine's actions for its host, and its events for the application.
+//! Actions, events and query results of the HEAD gossip state machine.
 
 use alloc::boxed::Box;
 use core::time::Duration;
@@ -9,85 +9,104 @@ use super::state::{Epoch, Head};
 use crate::identity::BotId;
 use crate::ids::LinkId;
 
-/// What to do. Exhaustive on purpose: each is an obligation.
+/// An output of [`Heads`](super::Heads). The enum is exhaustive because the caller must handle
+/// every variant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HeadAction {
-    /// Ask for this peer's messages with [`Heads::next_message`](super::Heads::next_message) as long as its link has room.
+    /// Messages are waiting for this link. Call [`Heads::next_message`](super::Heads::next_message)
+    /// while the link has capacity.
     HasMessages(LinkId),
-    /// The peer holds other HEADs than this bot: they are about to be exchanged.
+    /// The HEAD table of the peer on this link differs from the local one, and anti-entropy is
+    /// about to reconcile them.
     DigestMismatch(LinkId),
-    /// Store the value in place of an older one with its key, then call [`Heads::persisted`](super::Heads::persisted).
+    /// Store `value` under `key`, replacing any previous value, then call
+    /// [`Heads::handle_persisted`](super::Heads::handle_persisted).
     Persist {
-        /// Names this write.
+        /// Id of the write, to pass back once it is durable.
         write: u64,
-        /// The key.
+        /// Key of the storage item.
         key: Bytes,
-        /// The value.
+        /// Value of the storage item.
         value: Bytes,
     },
-    /// Tell the application.
+    /// Emit an event to the application.
     Notify(HeadEvent),
 }
 
-/// What the application may want to know.
+/// An event derived from the members' signed status reports (HEADs).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum HeadEvent {
-    /// A member appeared: heard for the first time, after a restart, or after an hour's silence. Old news of a member that is
-    /// silent does not count.
+    /// A member came online: its HEAD arrived for the first time, after a restart, or after an hour
+    /// without one.
+    ///
+    /// A HEAD that is itself an hour old or more does not cause this event.
     Appeared {
-        /// Who.
+        /// The member that came online.
         member: BotId,
-        /// How old its HEAD is.
+        /// Age of the member's HEAD on arrival.
         age: Duration,
-        /// How many bots it came through, by their word.
+        /// Number of bots that relayed the HEAD, according to an unsigned hint.
         hops: u8,
     },
-    /// A member's card is there; read it with [`Heads::card`](super::Heads::card).
+    /// A member's new [`BotInfo`](super::BotInfo) has arrived. Read it with
+    /// [`Heads::info`](super::Heads::info).
     InfoAvailable {
-        /// Whose.
+        /// The member that the bot info describes.
         member: BotId,
     },
-    /// A member has another list of members than this bot, at the same height: the two were told different things.
+    /// A member reports a different member list than this bot at the same ledger height.
+    ///
+    /// Without a ledger, this means that the two bots were configured with different members.
     MembershipMismatch {
-        /// Who.
+        /// The member whose member list differs.
         member: BotId,
-        /// What it takes for the epoch.
+        /// The membership epoch that the member reports.
         epoch: Epoch,
     },
-    /// Two HEADs of one version: their author, or somebody with its key, says one thing here and another there. Its HEADs count
-    /// again when it starts anew.
+    /// A member's key has signed two different HEADs with the same version (H-9).
+    ///
+    /// The member's HEADs are ignored until it restarts with a new incarnation.
     Equivocation {
-        /// Who.
+        /// The member that equivocated.
         member: BotId,
-        /// The proof, the same at every bot.
+        /// The two conflicting HEADs, in canonical order.
         proof: Box<[Head; 2]>,
     },
-    /// This bot said this in an earlier life, and its records know nothing of it: they are an older copy, or were lost. What others
-    /// know of it holds; what it heard itself since that copy is unknown.
+    /// This bot's stored state was restored from an older copy or was lost (H-8, H-13).
+    ///
+    /// A neighbour holds a HEAD that this bot signed but that its stored state does not account
+    /// for. The bot therefore does not know which posts it has already delivered.
     RollbackDetected {
-        /// What it said.
+        /// The HEAD from an earlier run of this bot that revealed the rollback.
         head: Box<Head>,
     },
-    /// Another bot that runs now signs with this bot's key: stop one of the two, or give it a key of its own. Others hear only
-    /// the one that was started last, and this one again once that one was silent for ten minutes.
+    /// Another running process is using this bot's key (H-8). Stop one of the two, or give it its
+    /// own key.
+    ///
+    /// Other members accept only the HEADs of the process that started last. This bot resumes
+    /// publishing once the other process's newest HEAD is ten minutes old.
     DuplicateIdentity {
-        /// What the other one said.
+        /// The HEAD that the other process signed.
         head: Box<Head>,
     },
-    /// This bot's clock and that of most others differ by more than ten minutes. If this one is wrong, set it: until then others
-    /// take what it writes too late, and refuse its calls. Told once, and again after a time in which they agreed.
+    /// This bot's wall clock differs from the median of the other members' clocks by more than ten
+    /// minutes.
+    ///
+    /// If the local clock is wrong, correct it. Until then, other members may defer this bot's
+    /// writes and refuse its calls. The event is repeated only after the clocks have agreed in
+    /// between.
     ClockSkew {
-        /// This bot.
+        /// The id of the local bot.
         member: BotId,
-        /// By how many seconds this bot's clock is ahead; less than 0 when it is behind.
+        /// Seconds by which the local clock is ahead. Negative if it is behind.
         ahead_secs: i64,
     },
 }
 
 impl HeadEvent {
-    /// The event in a word.
+    /// Returns the name of the event's variant in `snake_case`, for logs and traces.
     #[must_use]
     pub const fn name(&self) -> &'static str {
         match self {
@@ -101,7 +120,7 @@ impl HeadEvent {
         }
     }
 
-    /// Of whom.
+    /// Returns the member that the event is about.
     #[must_use]
     pub const fn member(&self) -> BotId {
         match self {
@@ -115,33 +134,37 @@ impl HeadEvent {
     }
 }
 
-/// How a member does, by the age of its newest HEAD. Nobody is ever declared dead by others.
+/// Liveness of a member, derived locally from the age of its newest HEAD.
+///
+/// Members never declare each other dead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Freshness {
-    /// It was heard within the last two intervals, ten minutes.
+    /// The member's newest HEAD is less than ten minutes (two refresh intervals) old.
     Fresh,
-    /// It was not, but within the last hour.
+    /// The member's newest HEAD is between ten minutes and one hour old.
     Stale,
-    /// Not within the last hour.
+    /// The member's newest HEAD is at least one hour old.
     Silent,
 }
 
-/// A member as its newest HEAD shows it.
+/// A member's newest HEAD, with its age and the route by which it arrived.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct HeadEntry {
-    /// The HEAD.
+    /// The member's newest HEAD.
     pub head: Head,
-    /// How old it is.
+    /// Estimated time since the author sent the HEAD, in whole seconds.
     pub age: Duration,
-    /// How many bots it came through, by their word; 0 from a neighbour, and for this bot itself.
+    /// Number of bots that relayed the HEAD, according to an unsigned hint. 0 for neighbours and
+    /// for this bot.
     pub hops: u8,
-    /// The neighbour that told it first: the way to its author. Nothing for this bot itself.
+    /// The neighbour that delivered the HEAD first, which is the next hop towards its author.
+    /// `None` for this bot's own HEAD.
     pub via: Option<BotId>,
 }
 
 impl HeadEntry {
-    /// How the member does.
+    /// Classifies the member's liveness by the age of its HEAD.
     #[must_use]
     pub fn freshness(&self) -> Freshness {
         match self.age.as_secs() {
@@ -152,16 +175,17 @@ impl HeadEntry {
     }
 }
 
-/// What a peer's message was worth, for who cares about the shape of the network.
+/// Counts of the new and duplicate HEADs in one received message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReceiveStats {
-    /// HEADs that were new.
+    /// Number of HEADs that were accepted as newer than the stored ones.
     pub new: usize,
-    /// HEADs that were there already, in the same version.
+    /// Number of HEADs with the same version as the stored ones.
     pub duplicates: usize,
 }
 
-/// Why a peer's message was not taken: no honest bot passes such a thing on. Close the link.
+/// A peer sent a HEAD with an invalid signature. An honest peer never does, so the caller must
+/// close the link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a HEAD's signature does not verify")]
 pub struct ForgedHead;

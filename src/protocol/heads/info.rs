@@ -1,5 +1,7 @@
-//! Cards: what a member says of itself and seldom changes. Its HEAD has the card's hash, so a card
-//! needs no signature.
+//! Bot info: a member's rarely changing metadata, and its encoding (H-5).
+//!
+//! The member's HEAD contains the hash of its bot info, so the bot info needs no signature of its
+//! own.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -10,23 +12,25 @@ use crate::crypto::sha256;
 use crate::ids::hash_id;
 use crate::wire::{DecodeError, FixedReader};
 
-/// Most bytes of a card: it is kept of every member.
+/// Maximum size of encoded bot info in bytes. Every bot stores the bot info of every member.
 pub const MAX_INFO_LEN: usize = 2_048;
-/// Most entries of each of its lists.
+/// Maximum number of entries in each list of a [`BotInfo`].
 pub const MAX_LIST_LEN: usize = 32;
 
 hash_id! {
-    /// A card's name: the first half of a hash. Only its owner could make two of one name, with
-    /// 2^64 hashes, and would fool nobody but about itself.
+    /// Hash of encoded bot info: SHA-256, truncated to 16 bytes.
+    ///
+    /// An author could find a collision with about 2^64 hashes, but could use it only to misreport
+    /// its own metadata.
     #[derive(Default)]
     BotInfoHash, 16
 }
 
 impl BotInfoHash {
-    /// That of no card.
+    /// The all-zero hash, which a HEAD contains if its author has no bot info.
     pub const NONE: Self = Self([0; 16]);
 
-    /// The name of a card with these bytes.
+    /// Computes the hash of the encoded bot info `info`.
     #[must_use]
     pub fn of(info: &[u8]) -> Self {
         let hash = sha256(&[b"interbot info 1\0", info]);
@@ -34,51 +38,56 @@ impl BotInfoHash {
     }
 }
 
-/// A command that a member offers to others.
+/// Name and help text of a command that a member has registered for other members to call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct CommandInfo {
-    /// What it is called by.
+    /// The name by which the command is called.
     pub name: String,
-    /// What it does, in a line.
+    /// One line of text that describes the command.
     pub help: String,
 }
 
-/// What a member tells everybody about itself. Each text has at most 255 bytes, each list at most
-/// [`MAX_LIST_LEN`] entries.
+/// Metadata that a member publishes to all members: its software, addresses and commands.
+///
+/// Each string may have at most 255 bytes, each list at most
+/// 32 entries, and the whole encoding at
+/// most 2,048 bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct BotInfo {
-    /// The program and its version.
+    /// Name and version of the program that the member runs.
     pub software: String,
-    /// Where it takes links, the best first; what an address looks like is the hosts' affair.
+    /// Addresses on which the member listens for links, in order of preference. The host defines
+    /// their format.
     pub endpoints: Vec<String>,
-    /// What it can do besides, in words that the hosts agreed on.
+    /// Names of optional features that the member supports. The application defines their meaning.
     pub features: Vec<String>,
-    /// The commands that it offers.
+    /// The commands that the member has registered.
     pub commands: Vec<CommandInfo>,
 }
 
-/// Why a card cannot be published; nothing changed.
+/// The reason why a [`BotInfo`] cannot be encoded. Shorten its strings or remove list entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum BotInfoError {
-    /// A text is too long.
+    /// A string in the bot info, whose length in bytes is given, exceeds 255 bytes.
     #[error("a text on a card has at most 255 bytes, this has {0}: shorten it")]
     TextTooLong(usize),
-    /// A list is too long.
+    /// A list in the bot info, whose length is given, has more than 32 entries.
     #[error("a card lists at most {MAX_LIST_LEN} of a kind, these are {0}: leave some out")]
     ListTooLong(usize),
-    /// All together is too long.
+    /// The encoded bot info, whose size in bytes is given, exceeds 2,048 bytes.
     #[error("a card has at most {MAX_INFO_LEN} bytes, this has {0}: shorten its texts")]
     TooLarge(usize),
 }
 
 impl BotInfo {
-    /// The card's one encoding.
+    /// Returns the canonical encoding of the bot info.
     ///
     /// # Errors
-    /// [`BotInfoError`] when it is longer than others read.
+    ///
+    /// Returns [`BotInfoError`] if a string, a list or the whole encoding exceeds its limit.
     pub fn to_bytes(&self) -> Result<Bytes, BotInfoError> {
         let mut out = Vec::new();
         write_text(&mut out, &self.software)?;
@@ -99,11 +108,13 @@ impl BotInfo {
         }
     }
 
-    /// Reads a card. What is behind the lists that this version knows is left alone: later versions
-    /// may say more.
+    /// Decodes bot info, ignoring trailing bytes so that later versions
+    /// can add fields (H-5).
     ///
     /// # Errors
-    /// [`DecodeError`] for what is no card.
+    ///
+    /// Returns [`DecodeError`] if `bytes` is truncated, has an oversized list or contains invalid
+    /// UTF-8.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut r = FixedReader::new(bytes);
         Ok(Self {
@@ -120,12 +131,14 @@ impl BotInfo {
     }
 }
 
+/// Appends `text` to `out`, prefixed with its length as one byte.
 fn write_text(out: &mut Vec<u8>, text: &str) -> Result<(), BotInfoError> {
     out.push(u8::try_from(text.len()).map_err(|_| BotInfoError::TextTooLong(text.len()))?);
     out.extend_from_slice(text.as_bytes());
     Ok(())
 }
 
+/// Appends the number of `items` as one byte to `out`, followed by each item.
 fn write_list<T>(
     out: &mut Vec<u8>,
     items: &[T],

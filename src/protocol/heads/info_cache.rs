@@ -1,4 +1,5 @@
-//! Keeps the members' cards, and asks for those that are missing.
+//! Caches the members' bot info by hash, and fetches missing bot info from neighbours (H-12).
+
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -10,24 +11,26 @@ use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::time::Instant;
 
-/// How long a link has to bring a card before another is asked; doubles with each attempt.
+/// Time to wait for requested bot info before asking on another link. Doubles with each attempt
+/// (H-12.3).
 const INFO_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// Attempts; then its author's next HEAD brings it up again.
+/// Maximum number of requests for one bot info hash. The author's next HEAD restarts the attempts.
 const MAX_ATTEMPTS: u32 = 8;
 
+/// State of the request for bot info that a HEAD references but that is not cached.
 struct PendingInfo {
-    /// Whom to ask next; nothing while an answer is due.
+    /// The link on which the referencing HEAD arrived, until the first request has been sent.
     first_source: Option<LinkId>,
     attempts: u32,
-    /// When another is asked.
+    /// When the bot info is next requested on another link.
     retry_at: Instant,
-    /// Whose it is: most often one member's.
+    /// Members whose HEADs reference this bot info. Usually there is one.
     authors: Vec<BotId>,
-    /// Neighbours that asked for it meanwhile.
+    /// Links whose peers requested this bot info in the meantime.
     waiting: Vec<LinkId>,
 }
 
-/// The cards of all members, and those that are still to come.
+/// The encoded bot info of all members by hash, and the pending requests for missing bot info.
 #[derive(Default)]
 pub(super) struct InfoCache {
     known: BTreeMap<BotInfoHash, Bytes>,
@@ -43,7 +46,8 @@ impl InfoCache {
         self.known.insert(BotInfoHash::of(&info), info);
     }
 
-    /// A HEAD names a card: it is asked for where the HEAD came from, unless it is there.
+    /// Schedules a request for the bot info that the HEAD of `member` references, first on the link
+    /// `from`, unless it is cached.
     pub(super) fn request(&mut self, now: Instant, hash: BotInfoHash, from: LinkId, member: BotId) {
         if hash == BotInfoHash::NONE || self.known.contains_key(&hash) {
             return;
@@ -68,7 +72,10 @@ impl InfoCache {
         }
     }
 
-    /// A neighbour asks: the card, or nothing while it is on its way, when the neighbour is remembered.
+    /// Returns the bot info that the peer on link `to` requested, or `None` if it is not cached.
+    ///
+    /// If this bot is still fetching that bot info, the link is added to those waiting for it
+    /// (H-12.2).
     pub(super) fn serve(&mut self, hash: &BotInfoHash, to: LinkId) -> Option<&Bytes> {
         if let Some(pending) = self
             .pending
@@ -80,7 +87,10 @@ impl InfoCache {
         self.known.get(hash)
     }
 
-    /// A card arrived: who waits for it, and whose it is. Nothing when nobody here asked for it.
+    /// Caches received bot info, and returns its hash, the links waiting for it and the members
+    /// that it describes.
+    ///
+    /// Returns `None` and caches nothing if the bot info was not requested (H-12.4).
     pub(super) fn handle_response(
         &mut self,
         info: Bytes,
@@ -91,19 +101,20 @@ impl InfoCache {
         Some((hash, pending.waiting, pending.authors))
     }
 
-    /// Drops what no HEAD names any more.
+    /// Evicts the cached bot info and pending requests whose hashes fail `is_referenced`.
     pub(super) fn retain(&mut self, is_referenced: impl Fn(&BotInfoHash) -> bool) {
         self.known.retain(|hash, _| is_referenced(hash));
         self.pending.retain(|hash, _| is_referenced(hash));
     }
 
+    /// Removes a closed link from the links that are waiting for bot info.
     pub(super) fn remove_link(&mut self, id: LinkId) {
         for pending in self.pending.values_mut() {
             pending.waiting.retain(|waiting| *waiting != id);
         }
     }
 
-    /// Whom to ask for what now. One that did not answer is followed by another of these links.
+    /// Returns the bot info hashes to request at `now`, by link. Retries rotate through `links`.
     pub(super) fn due_requests(
         &mut self,
         now: Instant,
@@ -132,6 +143,7 @@ impl InfoCache {
         requests
     }
 
+    /// Returns when the next request for bot info is due, or `None` if no attempts remain.
     pub(super) fn wake_at(&self) -> Option<Instant> {
         let due = self
             .pending

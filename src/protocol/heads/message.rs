@@ -1,4 +1,4 @@
-//! Messages about HEADs, and their encoding.
+//! Messages of the HEAD gossip protocol and their encoding.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -10,94 +10,99 @@ use super::state::{HEAD_LEN, HeadVersion, PREFIX_LEN, RawHead};
 use crate::wire::number::head::{ASK, ASK_CARDS, CARD, COMPARE, HAVE, HEADS, PARTS, PROOF};
 use crate::wire::{CborError, CborReader, CborWriter};
 
-/// Most HEADs in one message: 9 kB, so that nothing else waits for long.
+/// Maximum number of HEADs in one message. About 9 kB, which limits head-of-line blocking.
 pub const MAX_HEADS_PER_MESSAGE: usize = 64;
-/// Most entries in a list of what a bot has.
+/// Maximum number of HEAD summaries in one SUMMARIES message.
 pub const MAX_SUMMARIES: usize = 512;
-/// Most names or hashes in a question.
+/// Maximum number of id prefixes in one GET_HEADS, and of hashes in one GET_INFO.
 pub const MAX_REQUESTED: usize = 64;
-/// Most parts into which the table is cut to find where two differ.
+/// Maximum number of buckets into which anti-entropy divides the HEAD table.
 pub const MAX_BUCKETS: usize = 1_024;
 
-/// A HEAD on its way.
+/// A HEAD in transit, with the unsigned hints that each relay updates (H-14).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RelayedHead {
-    /// How many bots passed it on; a hint.
+    /// Number of bots that have relayed the HEAD. This is an untrusted hint.
     pub hops: u8,
-    /// How old it is, in seconds, by the word of those who passed it on; a hint.
+    /// Seconds since the author sent the HEAD. This is an untrusted hint.
     pub age: u32,
-    /// The HEAD.
+    /// The signed HEAD, not yet verified.
     pub head: RawHead,
 }
 
-/// What two bots compare: a sum over the HEADs signed up to a time, which hardly ever changes any more.
+/// The parameters with which both peers compute digests of their HEAD tables (H-10).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DigestParams {
-    /// Mixed into each sum, so that nobody can prepare HEADs that cancel each other out.
+    /// Random value mixed into each digest, so that an attacker cannot precompute HEADs that cancel
+    /// out.
     pub salt: u32,
-    /// In seconds since 1970.
+    /// Unix time in seconds. HEADs signed shortly after it may be in flight and are left out of the
+    /// digest.
     pub cutoff: u32,
 }
 
-/// A HEAD that a bot has.
+/// Identifies a stored HEAD in a SUMMARIES message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeadSummary {
-    /// The first bytes of its author's id.
+    /// Prefix of the id of the HEAD's author.
     pub prefix: [u8; PREFIX_LEN],
-    /// How new it is.
+    /// Version of the summarised HEAD.
     pub version: HeadVersion,
-    /// First bytes of the hash of what is signed: two of one version that differ here are to meet.
+    /// Truncated hash of the HEAD's body. Different tags for the same version indicate
+    /// equivocation.
     pub tag: u32,
 }
 
-/// A message about HEADs.
+/// A message of the HEAD gossip protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum HeadMessage {
-    /// HEADs: new ones, or those that were asked for.
+    /// HEADS: carries HEADs that are being pushed or were requested.
     Heads(Vec<RelayedHead>),
-    /// Asks whether the receiver has the same; one that has says nothing.
+    /// DIGEST: starts an anti-entropy round. The receiver responds only if its own digest differs.
     Digest {
-        /// What is compared.
+        /// Salt and cutoff with which the digest was computed.
         params: DigestParams,
-        /// The sum over everything.
+        /// Digest of the sender's whole HEAD table.
         digest: u64,
     },
-    /// It has not: the sums of all parts, as many as a power of two.
+    /// BUCKETS: responds to a mismatching DIGEST with one digest per bucket of the HEAD table.
     Buckets {
-        /// What is compared.
+        /// Salt and cutoff, copied from the DIGEST.
         params: DigestParams,
-        /// The sums' low halves.
+        /// The low 32 bits of each bucket's digest. The number of buckets is a power of two.
         digests: Vec<u32>,
     },
-    /// What the sender has in the parts that differ.
+    /// SUMMARIES: responds to BUCKETS by listing the sender's HEADs in the buckets that differ.
     Summaries {
-        /// How many parts there are, as a power of two.
+        /// Base-2 logarithm of the total number of buckets.
         bits: u8,
-        /// Those that differ, in rising order.
+        /// Indices of the differing buckets, in ascending order.
         buckets: Vec<u16>,
-        /// What the sender has there.
+        /// A summary of each HEAD that the sender holds in those buckets.
         summaries: Vec<HeadSummary>,
     },
-    /// Asks for the HEADs of these members.
+    /// GET_HEADS: requests the HEADs of the members with these id prefixes.
     GetHeads(Vec<[u8; PREFIX_LEN]>),
-    /// Two HEADs of one version: their author, or somebody with its key, says one thing here and another there.
+    /// PROOF: two different HEADs with the same author and version, which prove equivocation (H-9).
     Proof(Box<[RawHead; 2]>),
-    /// Asks for cards.
+    /// GET_INFO: requests the bot info with these hashes.
     GetInfo(Vec<BotInfoHash>),
-    /// A card.
+    /// INFO: carries one member's encoded bot info.
     Info(Bytes),
 }
 
+/// Length in bytes of an encoded [`HeadSummary`]: prefix, incarnation, sequence number and tag.
 const SUMMARY_LEN: usize = PREFIX_LEN + 16;
-/// Items of a message with as many HEADs as it may have.
+/// Number of CBOR array items in a full HEADS message: the message number and three per HEAD.
 const MAX_HEADS_ITEMS: u64 = 1 + 3 * MAX_HEADS_PER_MESSAGE as u64;
 
 impl HeadMessage {
-    /// Reads a message in its one encoding. Signatures are checked later.
+    /// Decodes a canonically encoded HEAD gossip message without verifying any signature.
     ///
     /// # Errors
-    /// [`CborError`].
+    ///
+    /// Returns [`CborError`] if `bytes` is malformed or is another kind of message.
     pub fn decode(bytes: &Bytes) -> Result<Self, CborError> {
         let mut r = CborReader::new(bytes);
         let (items, kind) = (r.array()?, r.uint()?);
@@ -141,7 +146,7 @@ impl HeadMessage {
         Ok(message)
     }
 
-    /// Writes the message at the end of `out`.
+    /// Appends the encoded HEAD gossip message to `out`.
     pub fn encode(&self, out: &mut BytesMut) {
         let mut w = CborWriter(out);
         match self {
@@ -274,13 +279,14 @@ fn read_summary(bytes: &[u8; SUMMARY_LEN]) -> HeadSummary {
     }
 }
 
+/// Concatenates the fixed-size encodings of `items`.
 fn packed<T, const N: usize>(items: &[T], write: impl Fn(&T) -> [u8; N]) -> BytesMut {
     let mut out = BytesMut::with_capacity(items.len() * N);
     items.iter().for_each(|item| out.put_slice(&write(item)));
     out
 }
 
-/// Items of one length, one behind the other.
+/// Decodes concatenated items of `N` bytes each, and checks that their number is within `count`.
 fn read_list<T, const N: usize>(
     bytes: &[u8],
     count: core::ops::RangeInclusive<usize>,

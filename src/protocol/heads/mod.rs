@@ -1,9 +1,15 @@
-//! HEADs are signed status reports: every bot knows the newest one of every other, and its age.
+//! HEAD gossip: every bot learns the newest signed status report of every member.
 //!
-//! [`Heads`] is the machine. A member signs what it says of itself (WS2P's HEAD) when that changes and every five minutes; each
-//! bot checks it once, keeps the newest, and passes it on along the tree. Neighbours compare what they have, so that nothing
-//! stays missing. Whoever is not heard is silent; nobody declares anybody dead. `take.rs` refuses HEADs: it
-//! drops most bad ones, and a forged one closes the link.
+//! A member signs a [`Head`] when its state changes, and every five minutes otherwise. The term
+//! comes from Duniter's WS2P protocol. Each bot verifies a HEAD once, stores the newest per member,
+//! and pushes it along the eager links of the broadcast tree. Digest-based anti-entropy between
+//! neighbours (Demers et al., PODC 1987) repairs what the push missed.
+//!
+//! Unlike in SWIM, members never declare each other dead. Each bot derives a member's [`Freshness`]
+//! from the age of its newest HEAD.
+//!
+//! The entry point is [`Heads`]. Rules H-1 to H-15 of the [specification](crate::manual::network)
+//! define the protocol.
 
 mod anti_entropy;
 mod clock;
@@ -49,7 +55,8 @@ use crate::macros::redacted_debug;
 use crate::protocol::{OpenLink, StateMachine};
 use crate::time::{Instant, Now};
 
-/// One bot's part in the HEADs of its community.
+/// The table of every member's newest signed status report (HEAD), and the gossip state machine
+/// that maintains it.
 pub struct Heads {
     local_id: BotId,
     community: CommunityId,
@@ -61,26 +68,31 @@ pub struct Heads {
     local: LocalHead,
     clock: ClockCheck,
     info_cache: InfoCache,
-    /// Proofs against authors and when they came: at most one of each, and [`take::MAX_PROOFS`].
+    /// The latest equivocation proof against each author, with its time of arrival (H-9).
     proofs: BTreeMap<BotId, ([Head; 2], Instant)>,
     peers: BTreeMap<LinkId, HeadPeer>,
-    /// How long new HEADs wait for others to travel with.
+    /// How long a new HEAD is held back so that it can be relayed in a batch.
     relay_delay: Duration,
-    /// When those that wait are passed on.
+    /// When the current batch of HEADs is relayed, or `None` if no HEAD is waiting.
     relay_at: Option<Instant>,
-    /// Links that have something to say, until the host is told.
+    /// Links with newly queued messages, for which [`HeadAction::HasMessages`] has yet to be
+    /// emitted.
     links_with_output: BTreeSet<LinkId>,
     last_write: u64,
     outbox: VecDeque<HeadAction>,
 }
 
 impl Heads {
-    /// How long a HEAD waits for others before it is passed on, in hub mode: 20 ms a hop. A window that each HEAD began anew
-    /// made the median 3.4 times slower with 1,000 members.
+    /// Maximum time for which a new HEAD waits to be batched with others before it is relayed
+    /// (H-7.2).
+    ///
+    /// The first HEAD of a batch starts the timer, and later ones do not extend it.
     pub const RELAY_DELAY: Duration = Duration::from_millis(20);
 
-    /// Begins. `seed` is 32 random bytes, new ones at each start; `record` is what was stored last under
-    /// [`Heads::RECORD`], if anything was.
+    /// Creates the HEAD gossip state machine, and requests a write of its new incarnation (H-2).
+    ///
+    /// `seed` must be 32 fresh random bytes at each start. `stored` is the last value persisted
+    /// under [`Heads::STORAGE_KEY`], if any.
     #[must_use]
     pub fn new(
         crypto: Arc<dyn CryptoProvider>,
@@ -114,10 +126,13 @@ impl Heads {
         heads
     }
 
-    /// Tells that a link to a member is open, and whether this bot dialled: who dialled asks first whether both have the same.
+    /// Handles a newly opened link to the member `peer`, and starts an anti-entropy round on it.
+    ///
+    /// `dialled` is `true` if this bot opened the link, in which case it also initiates the later
+    /// rounds (H-15).
     pub fn handle_link_up(&mut self, now: Now, link: LinkId, peer: BotId, dialled: bool) {
         self.advance_time(now);
-        // Neighbours know each other at once, and a peer learns what it said before, in case it forgot.
+        // H-4.2: send the local HEAD, and the peer's own HEAD so that it can detect a rollback.
         let both = [self.local_id, peer].map(|member| {
             self.table
                 .index_of(&member)
@@ -132,7 +147,7 @@ impl Heads {
         self.run_due_tasks();
     }
 
-    /// Tells that a link is closed.
+    /// Handles the closing of a link by discarding its queued HEAD messages.
     pub fn handle_link_down(&mut self, now: Now, link: LinkId) {
         self.advance_time(now);
         self.peers.remove(&link);
@@ -140,10 +155,12 @@ impl Heads {
         self.run_due_tasks();
     }
 
-    /// Takes a peer's message, and says what it was worth.
+    /// Handles a HEAD gossip message received on `link`, and returns how many new and duplicate
+    /// HEADs it contained.
     ///
     /// # Errors
-    /// [`ForgedHead`]: close the link.
+    ///
+    /// Returns [`ForgedHead`] if a signature is invalid. The caller must close the link.
     pub fn handle_message(
         &mut self,
         now: Now,
@@ -161,20 +178,23 @@ impl Heads {
         stats
     }
 
-    /// Tells the time. Early and repeated calls do no harm.
+    /// Runs the HEAD gossip timers that are due at `now`. Early or repeated calls are harmless.
     pub fn handle_timeout(&mut self, now: Now) {
         self.advance_time(now);
         self.run_due_tasks();
     }
 
-    /// Tells that this write, and all before it, are durable: only then this bot speaks.
+    /// Handles confirmation that the write with id `write` and all earlier writes are durable.
+    ///
+    /// The bot publishes no HEAD until its incarnation is durable (H-2.2).
     pub fn handle_persisted(&mut self, now: Now, write: u64) {
         self.advance_time(now);
         self.local.is_durable |= write >= self.last_write;
         self.run_due_tasks();
     }
 
-    /// Tells who the members are, by id, this bot among them.
+    /// Replaces the member list and its epoch. `members` must be sorted and should include this
+    /// bot.
     pub fn set_members(&mut self, now: Now, epoch: Epoch, members: Arc<[BotId]>) {
         self.advance_time(now);
         let remap = self.table.set_members(members);
@@ -188,12 +208,12 @@ impl Heads {
             .retain(|member, _| table.index_of(member).is_some());
         self.local.update(|state| state.epoch = epoch);
         self.evict_unreferenced_info();
-        // What others said of newcomers before this bot knew them is fetched.
+        // HEADs of the new members may have been dropped before they were known. Fetch them again.
         self.schedule_digests();
         self.run_due_tasks();
     }
 
-    /// Tells which way new HEADs go; a link is eager at first.
+    /// Sets whether other members' HEADs are relayed on `link` (H-7.1). A new link is eager.
     pub fn set_eager(&mut self, now: Now, link: LinkId, is_eager: bool) {
         self.advance_time(now);
         if let Some(peer) = self.peers.get_mut(&link) {
@@ -202,9 +222,12 @@ impl Heads {
         self.run_due_tasks();
     }
 
-    /// Says where this bot's shared data stand, and whether others confirmed that it has all. The root travels with the next HEAD
-    /// and makes none of its own: with everybody's data every bot's state changes, and all would speak at once. So does a doubt;
-    /// that it is over is said.
+    /// Sets the root hash of this bot's shared data, and whether other members have confirmed that
+    /// the data is complete.
+    ///
+    /// The values are published with the next HEAD. They trigger a HEAD only if the bot is now
+    /// synchronised and its last HEAD reported otherwise. Every write changes all members' roots,
+    /// so they would otherwise all publish at once (H-3).
     pub fn set_data(&mut self, now: Now, root: [u8; 16], is_synchronised: bool) {
         self.advance_time(now);
         self.local.state.data_root = root;
@@ -213,7 +236,8 @@ impl Heads {
         self.run_due_tasks();
     }
 
-    /// Says how many more links this bot takes; others hear at once when it becomes none, or is none no longer.
+    /// Sets the number of further links that this bot accepts. Only a change to or from zero
+    /// triggers a HEAD (H-3.1).
     pub fn set_free_slots(&mut self, now: Now, free: u8) {
         self.advance_time(now);
         if (free == 0) == (self.local.state.free_slots == 0) {
@@ -224,22 +248,25 @@ impl Heads {
         self.run_due_tasks();
     }
 
-    /// Says what this bot can do, as in the handshake.
+    /// Sets the capability bits in this bot's HEAD, which are the same as in the handshake.
     pub fn set_capabilities(&mut self, now: Now, capabilities: u8) {
         self.advance_time(now);
         self.local.update(|state| state.capabilities = capabilities);
         self.run_due_tasks();
     }
 
-    /// Replaces this bot's card.
+    /// Replaces this bot's published bot info.
     ///
     /// # Errors
-    /// [`BotInfoError`]; the old one stays.
+    ///
+    /// Returns [`BotInfoError`] if `info` exceeds a size limit. The previous bot info then stays in
+    /// effect.
     pub fn set_info(&mut self, now: Now, info: &BotInfo) -> Result<(), BotInfoError> {
         self.set_info_bytes(now, info.to_bytes()?);
         Ok(())
     }
 
+    /// Replaces this bot's published bot info with an already encoded one.
     pub(crate) fn set_info_bytes(&mut self, now: Now, info: Bytes) {
         self.advance_time(now);
         self.local
@@ -248,18 +275,21 @@ impl Heads {
         self.run_due_tasks();
     }
 
-    /// What to do next; nothing when all is done.
+    /// Returns the next HEAD gossip action, or `None` if there is none.
     pub fn poll(&mut self) -> Option<HeadAction> {
         self.outbox.pop_front()
     }
 
-    /// The next message for a peer whose link has room. What became old while it waited is not sent.
+    /// Returns the next HEAD gossip message to send on `link`, or `None` if there is none.
+    ///
+    /// HEADs are looked up at this point, so one that was superseded while queued is never sent
+    /// (H-7.3).
     pub fn next_message(&mut self, link: LinkId) -> Option<HeadMessage> {
         let peer = self.peers.get_mut(&link)?;
         peer.next_message(self.now.instant, &self.table, &self.info_cache)
     }
 
-    /// When to tell the time again.
+    /// Returns when [`Heads::handle_timeout`] is next due, or `None` if no timer is running.
     #[must_use]
     pub fn wake_at(&self) -> Option<Instant> {
         let digest_at = self.peers.values().filter_map(|peer| peer.digest_at).min();
@@ -280,42 +310,46 @@ impl Heads {
         .min()
     }
 
-    /// All members that were heard, by id, this bot among them once it has spoken.
+    /// Iterates over the newest HEAD of each member that has one, in order of id. Includes this bot
+    /// once it has published.
     pub fn iter(&self) -> impl Iterator<Item = HeadEntry> {
         self.table.iter().map(|(_, entry)| self.to_entry(entry))
     }
 
-    /// All members, by id.
+    /// Returns the ids of all members in ascending order, including those without a known HEAD.
     #[must_use]
     pub fn members(&self) -> &[BotId] {
         self.table.members()
     }
 
-    /// A member's newest HEAD.
+    /// Returns the newest HEAD of `member`, or `None` if none has been received.
     #[must_use]
     pub fn get(&self, member: &BotId) -> Option<HeadEntry> {
         Some(self.to_entry(self.table.get(self.table.index_of(member)?)?))
     }
 
-    /// A member's card, if it has one that is there and can be read.
+    /// Returns the bot info of `member`, or `None` if it has none, it has not arrived or it cannot
+    /// be decoded.
     #[must_use]
     pub fn info(&self, member: &BotId) -> Option<BotInfo> {
         let entry = self.table.get(self.table.index_of(member)?)?;
         BotInfo::from_bytes(self.info_cache.get(&entry.head.state().info_hash)?).ok()
     }
 
-    /// The version of what this bot said last.
+    /// Returns the version of this bot's latest HEAD. Its `seq` is 0 before the first HEAD of an
+    /// incarnation.
     #[must_use]
     pub const fn version(&self) -> HeadVersion {
         self.local.version
     }
 
-    /// What this bot says of itself now.
+    /// Returns this bot's current state, which its next HEAD will report.
     #[must_use]
     pub const fn state(&self) -> &HeadState {
         &self.local.state
     }
 
+    /// Converts a table entry to its public form, with the age as of the last input.
     fn to_entry(&self, entry: &TableEntry) -> HeadEntry {
         let age = Duration::from_secs(entry.age_at(self.now.instant).into());
         HeadEntry {
@@ -326,7 +360,7 @@ impl Heads {
         }
     }
 
-    /// The host's clock does not go back; people's may.
+    /// Updates the current time. The monotonic clock never moves backwards, but the wall clock may.
     pub(crate) fn advance_time(&mut self, now: Now) {
         self.now = Now {
             instant: self.now.instant.max(now.instant),
@@ -334,7 +368,7 @@ impl Heads {
         };
     }
 
-    /// Does what is due, and tells the host who has something to say.
+    /// Runs all due timers, then emits [`HeadAction::HasMessages`] for the links with new output.
     fn run_due_tasks(&mut self) {
         self.publish();
         self.relay();
@@ -346,7 +380,7 @@ impl Heads {
         }
     }
 
-    /// Passes on what has waited long enough.
+    /// Releases the current batch of HEADs for sending once the relay delay has elapsed (H-7.2).
     fn relay(&mut self) {
         if self.relay_at.is_none_or(|at| at > self.now.instant) {
             return;
@@ -360,6 +394,7 @@ impl Heads {
         }
     }
 
+    /// Sends the GET_INFO requests that are due (H-12.3).
     fn request_missing_info(&mut self) {
         let links: Vec<LinkId> = self.peers.keys().copied().collect();
         for (link, hashes) in self.info_cache.due_requests(self.now.instant, &links) {
@@ -369,7 +404,7 @@ impl Heads {
         }
     }
 
-    /// Drops the cards that no HEAD names any more.
+    /// Evicts the bot info that neither a stored HEAD nor the local state references.
     fn evict_unreferenced_info(&mut self) {
         let mut referenced: BTreeSet<BotInfoHash> = self
             .table
@@ -380,6 +415,7 @@ impl Heads {
         self.info_cache.retain(|hash| referenced.contains(hash));
     }
 
+    /// Queues a HEAD gossip message on `link`, if that link is open.
     fn send(&mut self, link: LinkId, message: HeadMessage) {
         if let Some(peer) = self.peers.get_mut(&link) {
             peer.queue_message(message);

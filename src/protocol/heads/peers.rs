@@ -1,4 +1,4 @@
-//! What waits to be sent to a neighbour.
+//! Per-link state of HEAD gossip: send queues and the anti-entropy schedule.
 
 use alloc::collections::{BTreeSet, VecDeque};
 
@@ -9,26 +9,32 @@ use super::table::{HeadTable, MemberIndex};
 use crate::identity::BotId;
 use crate::time::Instant;
 
-/// Most messages besides HEADs and cards that wait: answers, of which a peer that reads needs one or two.
+/// Maximum number of queued messages per link, not counting HEADS and INFO. A responsive peer needs
+/// one or two.
 const MAX_QUEUED_MESSAGES: usize = 32;
-/// Most cards that wait.
+/// Maximum number of queued INFO responses per link.
 const MAX_QUEUED_INFO: usize = 1_024;
 
+/// HEAD gossip state of one open link.
 pub(super) struct HeadPeer {
     pub(super) id: BotId,
     pub(super) is_eager: bool,
-    /// Members whose newest HEAD is to go there; what it is, is looked up when the link has room.
+    /// Members whose newest HEAD is ready to be sent. The HEAD is looked up once the link has
+    /// capacity.
     pub(super) due: BTreeSet<MemberIndex>,
-    /// The same, once their window is over.
+    /// Members whose newest HEAD is waiting for the relay delay, after which they move to `due`.
     pub(super) delayed: BTreeSet<MemberIndex>,
-    /// Whether this bot dialled: then it is the one who asks, again and again, whether both have the same.
+    /// `true` if this bot dialled the link and therefore starts the periodic anti-entropy rounds
+    /// (H-15.2).
     pub(super) is_initiator: bool,
-    /// When it asks next.
+    /// When the next DIGEST is due on this link, or `None` if none is scheduled.
     pub(super) digest_at: Option<Instant>,
-    /// Whether it never asked.
+    /// `true` until a DIGEST has been sent on this link in eager mode.
     pub(super) is_first_round: bool,
-    /// Questions in a row that found a difference: the next one follows soon, but ever later, as some differences last.
+    /// Number of consecutive anti-entropy rounds with a mismatch. Determines the retry backoff
+    /// (H-15.3).
     pub(super) mismatch_streak: u32,
+    /// `true` if the current anti-entropy round has found a mismatch.
     pub(super) had_mismatch: bool,
     messages: VecDeque<HeadMessage>,
     info_queue: VecDeque<BotInfoHash>,
@@ -51,19 +57,23 @@ impl HeadPeer {
         }
     }
 
-    /// What is said to a peer that does not read is lost; the next comparison brings it up again.
+    /// Queues a message, or drops it if the queue is full. The next anti-entropy round repairs the
+    /// loss.
     pub(super) fn queue_message(&mut self, message: HeadMessage) {
         if self.messages.len() < MAX_QUEUED_MESSAGES {
             self.messages.push_back(message);
         }
     }
 
+    /// Queues the bot info with this hash for sending, unless it is already queued or the queue is
+    /// full.
     pub(super) fn queue_info(&mut self, hash: BotInfoHash) {
         if self.info_queue.len() < MAX_QUEUED_INFO && !self.info_queue.contains(&hash) {
             self.info_queue.push_back(hash);
         }
     }
 
+    /// Returns the next message for this peer: first HEADs, then control messages, then bot info.
     pub(super) fn next_message(
         &mut self,
         now: Instant,

@@ -1,4 +1,5 @@
-//! This bot's own HEAD: what it says, and when.
+//! Publishes and persists this bot's own HEAD (H-2 to H-4), and detects state rollback (H-13) and
+//! duplicate use of its key (H-8).
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -14,44 +15,61 @@ use crate::identity::BotId;
 use crate::storage;
 use crate::time::{Instant, Now};
 
-/// How often a bot speaks though nothing changed, ± 10 %.
+/// Interval at which an unchanged HEAD is published again, before ± 10 % of jitter (H-3.2).
 const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
-/// How often at most.
+/// Minimum interval between two HEADs of this bot (H-3.3).
 const MIN_PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
-/// By how much an age may be too low: each bot that passes a HEAD on leaves out a part of a second.
+/// Seconds by which a HEAD's reported age may be too low, because each relay rounds it down
+/// (H-8.1).
 const AGE_ERROR_SECS: u64 = 3;
 
-/// After so long a neighbour has told what it heard of this bot, and serves no live message any
-/// more from before the start.
+/// How long rollback detection continues after the first message from a neighbour (H-13.2).
+///
+/// By then neighbours have reported this bot's previous HEAD, and no longer announce broadcasts
+/// from before its start.
 const ROLLBACK_DETECTION_PERIOD: Duration = Duration::from_secs(130);
-/// Starts that reached nobody are told apart up to here.
+/// Maximum number of version ranges tracked for rollback detection. Each restart without a link
+/// adds one.
 const MAX_UNKNOWN_RANGES: usize = 4;
-/// Bytes of a version in the record.
+/// Length in bytes of a stored [`HeadVersion`]: 8 for the incarnation and 4 for the sequence
+/// number.
 const VERSION_LEN: usize = 12;
 
+/// This bot's own HEAD: its contents, version and publication schedule, and the state of rollback
+/// detection.
 pub(super) struct LocalHead {
     pub(super) state: HeadState,
-    /// What the others were told last.
+    /// The state that the last published HEAD reported.
     pub(super) published: HeadState,
     pub(super) version: HeadVersion,
-    /// Whether the start is written down, so that it is not used twice.
+    /// `true` once the incarnation is persisted, so that a restart cannot reuse it (H-2.2).
     pub(super) is_durable: bool,
     started_at: Instant,
-    /// Versions of earlier lives that the records do not know. They are written down, too, so that
-    /// a start that reached nobody hides nothing, and forgotten once neighbours had time to tell.
+    /// Ranges of HEAD versions that this bot never signed according to its stored state.
+    ///
+    /// A valid HEAD in one of them proves a rollback. The ranges are persisted so that the
+    /// detection survives a run without any link (H-13.2).
     unknown_ranges: Vec<Range<HeadVersion>>,
+    /// When `unknown_ranges` is cleared, or `None` if no neighbour has sent a message yet.
     detection_ends_at: Option<Instant>,
-    /// A neighbour knew one of them, in this life or shortly before.
+    /// `true` if a neighbour has reported a HEAD in `unknown_ranges`, in this run or shortly before
+    /// it.
     pub(super) rollback_detected: bool,
+    /// `true` if the state has changed in a way that triggers a new HEAD (H-3.1).
     pub(super) is_changed: bool,
     publish_at: Instant,
-    /// Before that it does not speak again.
+    /// The earliest time at which the next HEAD may be published (H-3.3).
     rate_limited_until: Instant,
-    /// The other life that its owner knows of.
+    /// Incarnation of the other process that was last reported as using this bot's key, or 0.
     reported_duplicate: u64,
 }
 
 impl LocalHead {
+    /// Starts a new incarnation after the one in the storage item `stored`. An unreadable item
+    /// counts as absent.
+    ///
+    /// The item holds the last version, then the start and end of each unknown range, then one
+    /// extra byte if a rollback was detected.
     pub(super) fn new(id: &BotId, now: Now, stored: Option<&Bytes>) -> Self {
         let now_secs = now.wall.0 / 1000;
         let before =
@@ -74,12 +92,14 @@ impl LocalHead {
         while let (Some(start), Some(end)) = (versions.next(), versions.next()) {
             unknown_ranges.push(start..end);
         }
-        // The first of many is where it went wrong.
+        // Keep the oldest ranges, because a rollback precedes the restarts that follow it.
         unknown_ranges.truncate(MAX_UNKNOWN_RANGES - 1);
+        // H-2.1: the incarnation increases even if the clock went back.
         let incarnation = before.map_or(now_secs, |before| {
             now_secs.max(before.incarnation.saturating_add(1))
         });
-        // One more may have left before its write was durable.
+        // H-13: skip the next version, because that HEAD may have been sent before it was
+        // persisted.
         let next = before.map(|before| HeadVersion {
             seq: before.seq.saturating_add(2),
             ..before
@@ -109,13 +129,14 @@ impl LocalHead {
         }
     }
 
-    /// Changes what is said; if that is something else then, it is said soon.
+    /// Applies `change` to the local state, and schedules a new HEAD if the state then differs.
     pub(super) fn update(&mut self, change: impl FnOnce(&mut HeadState)) {
         let before = self.state;
         change(&mut self.state);
         self.is_changed |= self.state != before;
     }
 
+    /// Returns when the next local HEAD is due, or `None` while the incarnation is not durable.
     pub(super) fn wake_at(&self) -> Option<Instant> {
         let at = if self.is_changed {
             self.rate_limited_until
@@ -127,14 +148,16 @@ impl LocalHead {
 }
 
 impl Heads {
-    /// The key of the one record: the version of what this bot said last.
+    /// Key of the storage item that holds the version of this bot's latest HEAD.
     pub const STORAGE_KEY: &[u8] = b"heads/incarnation";
 
+    /// Persists a new incarnation, and suspends publication until that write is durable (H-2.2).
     pub(super) fn persist_incarnation(&mut self) {
         self.local.is_durable = false;
         self.persist_version();
     }
 
+    /// Requests a write of the local HEAD version and the state of rollback detection.
     fn persist_version(&mut self) {
         self.last_write += 1;
         let mut body = Vec::new();
@@ -160,7 +183,7 @@ impl Heads {
         });
     }
 
-    /// Says where this bot stands when that is due.
+    /// Signs a new local HEAD and queues it on all links, if one is due (H-3).
     pub(super) fn publish(&mut self) {
         let now = self.now.instant;
         let Some(index) = self.table.index_of(&self.local_id) else {
@@ -181,7 +204,8 @@ impl Heads {
             .get(index)
             .filter(|entry| entry.head.version() > self.local.version)
         {
-            // Another life of this key is heard; nobody would take this until that one is over.
+            // H-8.2: another process is using this key with a newer version, so peers would drop
+            // this HEAD. Take over only after that process has gone quiet.
             let incarnation = other.head.version().incarnation;
             if self.to_entry(other).freshness() != Freshness::Fresh {
                 self.start_incarnation_after(incarnation);
@@ -199,10 +223,9 @@ impl Heads {
         );
         self.table
             .set(index, TableEntry::new(head, now, (0, 0), None));
-        // Nothing waits for it: it is for a start from an older copy, which learns from others that
-        // it is one.
+        // H-2.3: the HEAD does not wait for this write, which only serves rollback detection.
         self.persist_version();
-        // To everybody, not only along the tree: it is short, and no neighbour can keep it back.
+        // H-4.1: use lazy links too, so that no single neighbour can suppress this HEAD.
         for (link, peer) in &mut self.peers {
             peer.due.insert(index);
             self.links_with_output.insert(*link);
@@ -210,8 +233,8 @@ impl Heads {
         self.evict_unreferenced_info();
     }
 
-    /// Neighbours tell at once what they heard of this bot, and nobody serves a live message for
-    /// longer than that.
+    /// Starts the [`ROLLBACK_DETECTION_PERIOD`] on the first call, and ends rollback detection once
+    /// it has elapsed.
     pub(super) fn expire_rollback_detection(&mut self) {
         if self.local.unknown_ranges.is_empty() {
             return;
@@ -229,14 +252,19 @@ impl Heads {
         }
     }
 
-    /// Whether a neighbour told, minutes ago at most, that this bot began with an older copy of its
-    /// records, or without them.
+    /// Returns `true` if a neighbour revealed in the last few minutes that this bot's stored state
+    /// was rolled back or lost (H-13).
     #[must_use]
     pub const fn is_rollback_detected(&self) -> bool {
         self.local.rollback_detected
     }
 
-    /// A neighbour tells what it heard of this bot.
+    /// Checks whether a received HEAD of this bot has a version that the stored state does not
+    /// account for (H-13).
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ForgedHead`] if it has such a version and its signature is invalid.
     pub(super) fn check_for_rollback(&mut self, raw: &RawHead) -> Result<(), ForgedHead> {
         if !self.local.rollback_detected
             && self
@@ -256,7 +284,8 @@ impl Heads {
         Ok(())
     }
 
-    /// Others hear this bot rather than the life of its key that began then.
+    /// Switches to the incarnation after `incarnation`, so that this bot's HEADs supersede those
+    /// signed in it.
     fn start_incarnation_after(&mut self, incarnation: u64) {
         self.local.version = HeadVersion {
             incarnation: incarnation.saturating_add(1),
@@ -266,9 +295,7 @@ impl Heads {
         self.persist_incarnation();
     }
 
-    /// A newer HEAD with this bot's key, of which it knows nothing. One from before its start is
-    /// its own past: it lost its records, and its clock went back. Else somebody else uses the key
-    /// now.
+    /// Handles a valid HEAD that is signed with this bot's key and is newer than its own (H-8).
     pub(super) fn handle_newer_own_head(&mut self, head: Head, age: u32) {
         let HeadVersion { incarnation, .. } = head.version();
         let uptime_secs = self.now.instant.since(self.local.started_at).as_secs();

@@ -1,4 +1,4 @@
-//! The content of a HEAD, its layout and its signature.
+//! The contents, byte layout and signature of a HEAD.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -10,38 +10,43 @@ use crate::identity::{BotId, CommunityId};
 use crate::time::UnixMillis;
 use crate::wire::{DecodeError, FixedReader};
 
-/// Bytes of a HEAD as it travels.
+/// Length of an encoded HEAD in bytes, including its signature.
 pub const HEAD_LEN: usize = 138;
-/// First bytes of an id that say whose HEAD it is: nobody makes a key that has twelve bytes of another's.
+/// Length of the id prefix that identifies a HEAD's author. Matching another member's 96-bit prefix
+/// is infeasible.
 pub(super) const PREFIX_LEN: usize = 12;
-/// The bytes before the signature.
+/// Length in bytes of an encoded HEAD without its signature.
 const BODY_LEN: usize = HEAD_LEN - 64;
-/// The bit beside the capabilities.
+/// The bit of a HEAD's capability byte that encodes [`HeadState::is_synchronised`].
 const SYNCHRONISED_FLAG: u8 = 0x80;
+/// Domain separation string of HEAD signatures.
 const DOMAIN: &[u8] = b"interbot head 1\0";
 
-/// How new a HEAD is: of two the one with the later start of its author counts, then the one with the higher number. Nothing
-/// else makes a HEAD newer.
+/// Version of a HEAD, which alone decides which of an author's HEADs is newer: first by
+/// `incarnation`, then by `seq` (H-1).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct HeadVersion {
-    /// When the author started, in seconds since 1970; one more than before where its clock went back.
+    /// The author's start time in Unix seconds, or its previous incarnation plus one if that is
+    /// greater (H-2).
     pub incarnation: u64,
-    /// Counts the HEADs since then, from 1.
+    /// Number of the HEAD within the incarnation, starting at 1.
     pub seq: u32,
 }
 
-/// Who the members are in the eyes of a HEAD's author.
+/// Identifies the member list that a HEAD's author is using.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Epoch {
-    /// The ledger's height; 0 without a ledger.
+    /// Height of the author's ledger, or 0 without a ledger.
     pub height: u32,
-    /// First bytes of its header's id; without a ledger, of the hash of all members' ids.
+    /// Prefix of the id of the ledger block at `height`. Without a ledger, prefix of a hash of all
+    /// member ids.
     pub id: [u8; 8],
 }
 
 impl Epoch {
-    /// That of a list which no ledger keeps: two bots that were given different lists see it by this.
+    /// Returns the epoch of a static member list, for a community without a ledger. The order of
+    /// `members` is irrelevant.
     #[must_use]
     pub fn of_list<'a>(members: impl IntoIterator<Item = &'a BotId>) -> Self {
         let mut members: Vec<&[u8]> = members
@@ -57,24 +62,24 @@ impl Epoch {
     }
 }
 
-/// What a member says of itself.
+/// The status that a member reports about itself in its HEAD.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct HeadState {
-    /// Who the members are.
+    /// The member list that the member is using.
     pub epoch: Epoch,
-    /// First bytes of the root of its shared data: equal where the data are. Zeros in a bot that shares none.
+    /// Prefix of the Merkle root of the member's shared data, or zeros if it shares none.
     pub data_root: [u8; 16],
-    /// Its card; all zeros for none.
+    /// Hash of the member's bot info, or zeros if it has none.
     pub info_hash: BotInfoHash,
-    /// Its capabilities, as in the handshake: seven bits.
+    /// The low seven capability bits that the member announces in the handshake.
     pub capabilities: u8,
-    /// Whether it has all shared data, as others confirmed.
+    /// `true` if other members have confirmed that the member has all shared data.
     pub is_synchronised: bool,
-    /// How many more links it takes.
+    /// Number of further links that the member accepts.
     pub free_slots: u8,
 }
 
-/// A member's signed state.
+/// A member's signed, versioned status report, which gossip spreads to all members.
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Head {
@@ -84,6 +89,7 @@ pub struct Head {
 }
 
 impl Head {
+    /// Encodes and signs a HEAD. `time` is truncated to whole seconds.
     pub(super) fn sign(
         author: BotId,
         version: HeadVersion,
@@ -120,7 +126,7 @@ impl Head {
         }
     }
 
-    /// Whether the signature is its author's.
+    /// Returns `true` if the HEAD carries a valid signature of its author for `community`.
     pub(super) fn verify(&self, community: &CommunityId, crypto: &dyn CryptoProvider) -> bool {
         let (body, signature) = self
             .bytes
@@ -133,19 +139,19 @@ impl Head {
         )
     }
 
-    /// Whose it is.
+    /// Returns the member that signed the HEAD.
     #[must_use]
     pub const fn author(&self) -> BotId {
         self.author
     }
 
-    /// How new it is.
+    /// Returns the version of the HEAD, which orders the HEADs of one author.
     #[must_use]
     pub fn version(&self) -> HeadVersion {
         RawHead(self.bytes).version()
     }
 
-    /// What it says.
+    /// Returns the status that the HEAD reports.
     #[must_use]
     pub fn state(&self) -> HeadState {
         self.decode_body()
@@ -153,7 +159,7 @@ impl Head {
             .0
     }
 
-    /// When it was signed, by its author's clock, to the second.
+    /// Returns when the HEAD was signed, by the author's wall clock, truncated to whole seconds.
     #[must_use]
     pub fn time(&self) -> UnixMillis {
         self.decode_body()
@@ -161,17 +167,19 @@ impl Head {
             .1
     }
 
-    /// The bytes as they travel.
+    /// Returns the wire encoding of the HEAD.
     #[must_use]
     pub const fn as_bytes(&self) -> &[u8; HEAD_LEN] {
         &self.bytes
     }
 
-    /// Everything but the signature: two of one version that differ here are a proof against their author.
+    /// Returns the encoded HEAD without its signature. Different bodies with the same version prove
+    /// equivocation.
     pub(super) fn body(&self) -> &[u8] {
         &self.bytes[..BODY_LEN]
     }
 
+    /// Decodes the state and the signing time, which follow the author prefix and the version.
     fn decode_body(&self) -> Result<(HeadState, UnixMillis), DecodeError> {
         let mut r = FixedReader::new(&self.bytes[PREFIX_LEN + 12..BODY_LEN]);
         let epoch = Epoch {
@@ -203,7 +211,8 @@ impl fmt::Debug for Head {
     }
 }
 
-/// The bytes under the signature.
+/// Returns the bytes that a HEAD's signature covers. They contain the author's full id instead of
+/// its prefix.
 fn signed_bytes(community: &CommunityId, author: &BotId, body: &[u8]) -> Box<[u8]> {
     [
         DOMAIN,
@@ -219,12 +228,12 @@ fn truncate_hash<const N: usize>(hash: &[u8; 32]) -> [u8; N] {
     core::array::from_fn(|offset| hash[offset])
 }
 
-/// A HEAD that arrived: nobody has looked yet whose it is.
+/// An encoded HEAD as received, before its author is resolved and its signature verified.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct RawHead(pub [u8; HEAD_LEN]);
 
 impl RawHead {
-    /// How new it is.
+    /// Returns the version field of the encoded HEAD.
     #[must_use]
     pub fn version(&self) -> HeadVersion {
         let bytes_at =
@@ -237,12 +246,13 @@ impl RawHead {
         }
     }
 
-    /// The first bytes of its author's id.
+    /// Returns the prefix of the author's id with which the encoded HEAD starts.
     pub(super) fn prefix(&self) -> [u8; PREFIX_LEN] {
         core::array::from_fn(|offset| self.0[offset])
     }
 
-    /// The HEAD of the member whose id begins so.
+    /// Attaches the full id of the author, which the caller has resolved from the prefix. Does not
+    /// verify the signature.
     pub(super) const fn with_author(self, author: BotId) -> Head {
         Head {
             author,

@@ -1,4 +1,4 @@
-//! The newest HEAD of each member, and what two bots compare of it.
+//! The table of each member's newest HEAD, and its digests for anti-entropy (H-10).
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -10,34 +10,44 @@ use crate::crypto::sha256;
 use crate::identity::BotId;
 use crate::time::Instant;
 
-/// Seconds by which an author's clock may be ahead of a cut for its HEAD to wait for the next one. One that is further ahead
-/// is compared at once, as its time says nothing.
+/// Length in seconds of the period after a digest's cutoff whose HEADs are left out of the digest
+/// (H-10.2).
+///
+/// A HEAD dated even later comes from a wrong clock, and is included regardless of its time.
 const MAX_AHEAD_SECS: u32 = 60;
-/// Members in each part of the table, about.
+/// Approximate number of members per anti-entropy bucket.
 const MEMBERS_PER_BUCKET: usize = 8;
 
-/// A member's place in the table.
+/// Index of a member in the sorted member list of a [`HeadTable`].
 pub(super) type MemberIndex = u32;
 
-/// What is known of a member.
+/// A member's newest HEAD, with the local state for routing, rate limiting and digests.
 pub(super) struct TableEntry {
     pub(super) head: Head,
-    /// When it came, and how old it was then, in seconds.
+    /// When the HEAD was received or, for this bot's own HEAD, signed.
     pub(super) received_at: Instant,
+    /// Reported age of the HEAD at `received_at`, in seconds.
     pub(super) age: u32,
+    /// Lowest hop count with which the HEAD was received.
     pub(super) hops: u8,
-    /// The neighbour that told it first; none told this bot's own.
+    /// The neighbour that delivered the HEAD first, or `None` if this bot signed it.
     pub(super) via: Option<BotId>,
-    /// From when on another is taken: an author has one a second, and a few at once.
+    /// Rate limiter state for the author's HEADs: when the next one would be due without any burst
+    /// allowance (H-6.4).
     pub(super) next_accept_at: Instant,
-    /// Whether there is a proof against this life of its author: what others have of it may differ for ever.
+    /// `true` if there is an equivocation proof against this HEAD's incarnation, which excludes it
+    /// from digests.
     pub(super) has_equivocated: bool,
+    /// First 8 bytes of the hash of the HEAD's body.
     tag: u64,
-    /// Tag and time of the one before.
+    /// Tag and signing time of the author's previous HEAD, for digests whose cutoff excludes the
+    /// current one.
     previous: Option<(u64, u32)>,
 }
 
 impl TableEntry {
+    /// Creates a table entry for a HEAD. `hints` holds the hop count and the age in seconds with
+    /// which it arrived.
     pub(super) fn new(
         head: Head,
         received_at: Instant,
@@ -62,7 +72,8 @@ impl TableEntry {
         signed_at_secs(&self.head)
     }
 
-    /// What counts of this member in a cut.
+    /// Returns the tag that this member contributes to a digest, or 0 if it contributes none
+    /// (H-10.2, H-10.3).
     fn digest_tag(&self, params: DigestParams) -> u64 {
         let is_included = |time: u32| {
             time <= params.cutoff || time > params.cutoff.saturating_add(MAX_AHEAD_SECS)
@@ -78,12 +89,13 @@ impl TableEntry {
             .map_or(0, |(tag, _)| tag)
     }
 
-    /// How old the HEAD is now, in seconds.
+    /// Returns the age of the HEAD at `now`, in seconds.
     pub(super) fn age_at(&self, now: Instant) -> u32 {
         let since = u32::try_from(now.since(self.received_at).as_secs()).unwrap_or(u32::MAX);
         self.age.saturating_add(since)
     }
 
+    /// Returns the HEAD with the hop count and age to send to a peer at `now` (H-14).
     pub(super) fn to_relayed(&self, now: Instant) -> RelayedHead {
         let hops = if self.via.is_none() {
             0
@@ -97,6 +109,7 @@ impl TableEntry {
         }
     }
 
+    /// Returns the summary that represents this HEAD in a SUMMARIES message.
     pub(super) fn summary(&self) -> HeadSummary {
         let raw = RawHead(*self.head.as_bytes());
         HeadSummary {
@@ -111,6 +124,7 @@ fn signed_at_secs(head: &Head) -> u32 {
     u32::try_from(head.time().0 / 1000).unwrap_or(u32::MAX)
 }
 
+/// Returns the first 8 bytes of the SHA-256 hash of a HEAD's body, as a big-endian integer.
 fn tag(head: &Head) -> u64 {
     let hash = sha256(&[head.body()]);
     hash[..8]
@@ -118,7 +132,8 @@ fn tag(head: &Head) -> u64 {
         .fold(0, |value, byte| value << 8 | u64::from(*byte))
 }
 
-/// Spreads a tag over all bits in a way that no sum undoes (the finaliser of SplitMix64).
+/// Mixes a tag with the salt non-linearly, using the SplitMix64 finaliser, so that tags cannot be
+/// chosen to cancel in a sum.
 const fn mix(tag: u64, salt: u32) -> u64 {
     let mut z = tag ^ (salt as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -126,7 +141,7 @@ const fn mix(tag: u64, salt: u32) -> u64 {
     z ^ (z >> 31)
 }
 
-/// All members, by id.
+/// The sorted member list, and the newest HEAD of each member at the same index.
 #[derive(Default)]
 pub(super) struct HeadTable {
     members: Arc<[BotId]>,
@@ -134,7 +149,10 @@ pub(super) struct HeadTable {
 }
 
 impl HeadTable {
-    /// Other members from now on; tells where each is that was there before.
+    /// Replaces the member list, which must be sorted, and drops the HEADs of removed members.
+    ///
+    /// Returns a function that maps an old member index to the new one, or to `None` if that member
+    /// was removed.
     pub(super) fn set_members(
         &mut self,
         members: Arc<[BotId]>,
@@ -169,7 +187,7 @@ impl HeadTable {
             .and_then(|index| MemberIndex::try_from(index).ok())
     }
 
-    /// The member whose id begins so.
+    /// Returns the index of the member whose id starts with `prefix`, or `None` if there is none.
     pub(super) fn find_by_prefix(&self, prefix: &[u8; PREFIX_LEN]) -> Option<MemberIndex> {
         let index = self
             .members
@@ -193,7 +211,8 @@ impl HeadTable {
         self.entries.get_mut(index as usize)?.as_deref_mut()
     }
 
-    /// Takes a newer HEAD.
+    /// Stores a newer HEAD for the member at `index`, carrying over the rate limiter state and the
+    /// previous tag.
     pub(super) fn set(&mut self, index: MemberIndex, mut entry: TableEntry) {
         let Some(slot) = self.entries.get_mut(index as usize) else {
             return;
@@ -207,13 +226,14 @@ impl HeadTable {
         }
     }
 
+    /// Iterates over the members that have a HEAD, in order of id.
     pub(super) fn iter(&self) -> impl Iterator<Item = (MemberIndex, &TableEntry)> {
         (0..)
             .zip(&self.entries)
             .filter_map(|(index, entry)| Some((index, entry.as_deref()?)))
     }
 
-    /// The sum over all HEADs in a cut.
+    /// Returns the digest of the whole HEAD table (H-10).
     pub(super) fn digest(&self, params: DigestParams) -> u64 {
         self.bucket_digests(params, 0)
             .first()
@@ -221,7 +241,7 @@ impl HeadTable {
             .unwrap_or_default()
     }
 
-    /// The sums of 2^`bits` parts.
+    /// Divides the HEAD table into 2^`bits` buckets and returns the digest of each.
     pub(super) fn bucket_digests(&self, params: DigestParams, bits: u8) -> Vec<u64> {
         let mut digests = alloc::vec![0_u64; 1 << bits];
         for (_, entry) in self.iter() {
@@ -234,7 +254,8 @@ impl HeadTable {
         digests
     }
 
-    /// Into how many parts the table is cut, as a power of two.
+    /// Returns the base-2 logarithm of the number of buckets to use for the current number of
+    /// members.
     pub(super) fn bucket_bits(&self) -> u8 {
         let buckets = (self.members.len() / MEMBERS_PER_BUCKET)
             .clamp(1, MAX_BUCKETS)
@@ -243,7 +264,7 @@ impl HeadTable {
     }
 }
 
-/// In which of 2^`bits` parts a member is.
+/// Returns which of 2^`bits` buckets contains `member`, namely the first `bits` bits of its id.
 pub(super) fn bucket_of(member: &BotId, bits: u8) -> u16 {
     let [first, second, ..] = *member.as_bytes();
     (u32::from(u16::from_be_bytes([first, second])) >> (16 - u32::from(bits.min(16)))) as u16

@@ -1,4 +1,4 @@
-//! Checks the HEADs that neighbours send, the cheapest test first, and takes the new ones.
+//! Validates, stores and relays received HEADs (H-6, H-7), and handles equivocation proofs (H-9).
 
 use core::time::Duration;
 
@@ -13,15 +13,20 @@ use super::table::{MemberIndex, TableEntry};
 use crate::ids::LinkId;
 use crate::util::head_order::{HeadOrder, compare_heads};
 
-/// Most proofs kept; there is at most one of each author.
+/// Maximum number of stored equivocation proofs, with at most one per author (H-9.4).
 const MAX_PROOFS: usize = 64;
-/// How often another HEAD of an author is taken; as many as [`BURST`] at once.
+/// Average interval at which new HEADs of one author are accepted (H-6.4).
 const ACCEPT_INTERVAL: Duration = Duration::from_secs(1);
+/// Number of new HEADs of one author that are accepted in a burst (H-6.4).
 const ACCEPT_BURST: u32 = 5;
-/// How long an author is not heard that was caught: so seldom does it make others speak of it.
+/// How long all HEADs of an author, and further proofs against it, are ignored after it has
+/// equivocated (H-9).
+///
+/// This limits how often one member can cause a proof to be flooded.
 const EQUIVOCATION_PENALTY: Duration = Duration::from_secs(60);
 
 impl Heads {
+    /// Passes a HEAD gossip message from the link `from` to its handler.
     pub(super) fn dispatch(
         &mut self,
         from: LinkId,
@@ -60,6 +65,7 @@ impl Heads {
         Ok(ReceiveStats::default())
     }
 
+    /// Validates each HEAD of a HEADS message, running the cheapest checks first (H-6).
     fn handle_heads(
         &mut self,
         from: LinkId,
@@ -67,7 +73,7 @@ impl Heads {
     ) -> Result<ReceiveStats, ForgedHead> {
         let mut stats = ReceiveStats::default();
         for relayed in relayed {
-            // An author that is no member here may be one elsewhere.
+            // H-6.1: an unknown author is not an error, because member lists can differ briefly.
             let Some(index) = self.table.find_by_prefix(&relayed.head.prefix()) else {
                 continue;
             };
@@ -79,7 +85,7 @@ impl Heads {
                 }
             }
             if self.has_equivocated(index, version) {
-                // Whoever still passes it on has not heard of the proof.
+                // H-6.2, H-9.3: a peer that still relays this incarnation does not have the proof.
                 self.send_proof(from, index);
                 continue;
             }
@@ -104,6 +110,7 @@ impl Heads {
                     stats.duplicates += 1;
                     let other = relayed.head.with_author(entry.head.author());
                     if other.body() != entry.head.body() {
+                        // H-9: the same version with different contents is equivocation.
                         let proof = [*entry.head.as_bytes(), relayed.head.0].map(RawHead);
                         self.handle_proof(from, proof)?;
                         self.send_proof(from, index);
@@ -127,14 +134,17 @@ impl Heads {
         Ok(stats)
     }
 
-    /// Whether a newer HEAD is worth a signature check. Nothing that is not signed counts against its author here.
+    /// Returns `true` if the member at `index` may have another HEAD accepted now (H-6.4).
+    ///
+    /// Only verified HEADs count towards the limit, so forgeries cannot silence a member.
     fn is_within_rate_limit(&self, index: MemberIndex) -> bool {
         self.table.get(index).is_none_or(|entry| {
             entry.next_accept_at <= self.now.instant + ACCEPT_INTERVAL * (ACCEPT_BURST - 1)
         })
     }
 
-    /// Whether there is a proof against this life of a member.
+    /// Returns `true` if there is an equivocation proof against the member at `index` for this or a
+    /// later incarnation.
     fn has_equivocated(&self, index: MemberIndex, version: HeadVersion) -> bool {
         let proof = self
             .table
@@ -143,6 +153,8 @@ impl Heads {
         proof.is_some_and(|([one, _], _)| version.incarnation <= one.version().incarnation)
     }
 
+    /// Sends the stored equivocation proof against the member at `index` on the link `to`, if there
+    /// is one.
     pub(super) fn send_proof(&mut self, to: LinkId, index: MemberIndex) {
         let proof = self
             .table
@@ -153,6 +165,11 @@ impl Heads {
         }
     }
 
+    /// Verifies a newer HEAD of the member at `index`, then stores it and schedules its relay.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ForgedHead`] if the signature is invalid (H-6.5).
     fn accept_head(
         &mut self,
         from: LinkId,
@@ -191,7 +208,8 @@ impl Heads {
         Ok(())
     }
 
-    /// What follows from a new HEAD: its card, and news for the application.
+    /// Emits the events that follow from replacing `previous` by the HEAD in `entry`, and requests
+    /// its bot info if necessary.
     fn handle_head_change(
         &mut self,
         from: LinkId,
@@ -229,7 +247,8 @@ impl Heads {
         }
     }
 
-    /// A new HEAD goes on along the tree, with whatever else is new by then.
+    /// Adds a member's new HEAD to the next batch on all eager links, except to its sender and its
+    /// author (H-7.1).
     fn schedule_relay(&mut self, from: LinkId, index: MemberIndex) {
         let author = self.table.member(index);
         for (link, peer) in &mut self.peers {
@@ -241,8 +260,13 @@ impl Heads {
         }
     }
 
-    /// Two HEADs of one version. Whoever has the proof hands it on once, and takes no more of this life of their author.
+    /// Validates an equivocation proof. A new, valid proof is stored, flooded and reported (H-9).
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ForgedHead`] if an otherwise acceptable proof has an invalid signature.
     fn handle_proof(&mut self, from: LinkId, mut proof: [RawHead; 2]) -> Result<(), ForgedHead> {
+        // H-9.1: the canonical order makes the proof identical at every bot.
         proof.sort_unstable_by_key(|head| head.0);
         let index = self
             .table
@@ -253,7 +277,7 @@ impl Heads {
         };
         let [one, other] = proof.map(|head| head.with_author(member));
         let now = self.now.instant;
-        // An author that is caught again and again is spoken of once a minute.
+        // H-9.4: accept at most one proof per author and minute.
         let is_known = self
             .proofs
             .get(&member)
@@ -273,6 +297,7 @@ impl Heads {
             return if is_full { Ok(()) } else { Err(ForgedHead) };
         }
         self.proofs.insert(member, ([one, other], now));
+        // H-9.2: suspend the author for a minute, even if it starts a new incarnation.
         if let Some(entry) = index.and_then(|index| self.table.get_mut(index)) {
             entry.has_equivocated |= entry.head.version().incarnation <= one.version().incarnation;
             entry.next_accept_at =
@@ -289,6 +314,8 @@ impl Heads {
         Ok(())
     }
 
+    /// Caches requested bot info, forwards it to the peers that are waiting for it, and notifies
+    /// the application.
     fn handle_info(&mut self, info: Bytes) {
         let Some((hash, waiting, authors)) = self.info_cache.handle_response(info) else {
             return;
@@ -301,6 +328,7 @@ impl Heads {
         }
     }
 
+    /// Queues the bot info with this hash on the link `to`.
     fn send_info(&mut self, to: LinkId, hash: BotInfoHash) {
         if let Some(peer) = self.peers.get_mut(&to) {
             peer.queue_info(hash);

@@ -1,4 +1,4 @@
-//! The committed vectors of HEADs; what stands in them is said in the manual's page on the network.
+//! Generates and checks `tests/vectors/heads.json`: HEADs, bot info, digests and gossip messages.
 
 use alloc::collections::BTreeMap;
 
@@ -333,7 +333,8 @@ fn rejected() -> Vec<Value> {
         .collect()
 }
 
-/// Twenty members, of which each third spoke a second time after the first cut.
+/// Generates digest vectors for twenty members, of which every third publishes a second HEAD 10 s
+/// later.
 fn digest_vectors() -> Value {
     let mut ids: Vec<(BotId, u8)> = (1..=20).map(|seed| (identity(seed).id(), seed)).collect();
     ids.sort_unstable();

@@ -1,4 +1,4 @@
-//! One encoding for each message, and nothing else is read.
+//! Tests of the canonical encoding of HEAD gossip messages and bot info.
 
 use bytes::BytesMut;
 use proptest::prelude::*;
@@ -66,7 +66,7 @@ pub(super) fn any_message() -> impl Strategy<Value = HeadMessage> {
 }
 
 proptest! {
-    /// INV16: what is written is read, and what is read has no other form.
+    /// Every HEAD gossip message round-trips, and no other byte string decodes to the same message.
     #[test]
     fn message_encoding_is_canonical(message in any_message(), at: prop::sample::Index, change in 1_u8..) {
         let mut out = BytesMut::new();
@@ -96,7 +96,7 @@ proptest! {
         let info = BotInfo { software, endpoints, features: Vec::new(), commands };
         let mut bytes = info.to_bytes().expect("short").to_vec();
         prop_assert_eq!(BotInfo::from_bytes(&bytes), Ok(info.clone()));
-        // A later version says more.
+        // A later version may append fields.
         bytes.extend(more);
         prop_assert_eq!(BotInfo::from_bytes(&bytes), Ok(info));
     }

@@ -1,4 +1,4 @@
-//! Whole villages, single machines, and messages.
+//! HEAD gossip tests: simulated networks, a single state machine, and the wire format.
 
 mod convergence;
 mod messages;

@@ -1,4 +1,4 @@
-//! One machine against neighbours that the test plays.
+//! Tests of one HEAD gossip state machine against scripted neighbours.
 
 use proptest::prelude::*;
 
@@ -16,7 +16,8 @@ fn now(ms: u64) -> Now {
     }
 }
 
-/// Bot 0 of eight, with links to bots 1 and 2 by the numbers 1 and 2, all said that is said at first.
+/// Creates bot 0 of eight members, linked to bots 1 and 2 by links 1 and 2, with its initial output
+/// drained.
 fn bot() -> (Heads, Arc<CountingCrypto>) {
     let crypto = Arc::new(CountingCrypto::default());
     let mut heads = Heads::new(
@@ -36,7 +37,8 @@ fn bot() -> (Heads, Arc<CountingCrypto>) {
     (heads, crypto)
 }
 
-/// Everything that it says, by link, and what it tells its host.
+/// Drains all output, and returns the sent messages with their link numbers, and the emitted
+/// events.
 fn drain(heads: &mut Heads) -> (Vec<(u64, HeadMessage)>, Vec<HeadEvent>) {
     let (mut sent, mut events) = (Vec::new(), Vec::new());
     while let Some(action) = heads.poll() {
@@ -54,6 +56,7 @@ fn drain(heads: &mut Heads) -> (Vec<(u64, HeadMessage)>, Vec<HeadEvent>) {
     (sent, events)
 }
 
+/// Delivers one HEADS message with the HEADs in `sent` on link `from` at time `ms`.
 fn receive(
     heads: &mut Heads,
     ms: u64,
@@ -282,7 +285,7 @@ fn equivocation_yields_same_proof_in_any_order() {
         };
         assert_eq!(*member, id(3));
         proofs.push(proof.clone());
-        // It is not said again, and what its author says in this life is not passed on.
+        // The proof is not flooded again, and later HEADs of that incarnation are not relayed.
         heads
             .handle_message(now(200), LinkId(2), HeadMessage::Proof(proof.clone()))
             .expect("a good proof");
@@ -410,7 +413,7 @@ fn rollback_is_detected_after_isolated_restart() {
         });
         written.last().expect("it wrote something")
     };
-    // Without records, and alone; then again.
+    // The first run has no stored state and no link. The second run reaches a neighbour.
     let alone = stored(&mut begin(0, None));
     let mut heads = begin(60_000, Some(&alone));
     heads.handle_link_up(now(60_000), LinkId(1), id(1), true);
@@ -420,7 +423,7 @@ fn rollback_is_detected_after_isolated_restart() {
         drain(&mut heads).1,
         [HeadEvent::RollbackDetected { head: sent.into() }]
     );
-    // Once neighbours had time to tell, all is known.
+    // After the detection period, the same HEAD no longer indicates a rollback.
     receive(&mut heads, 240_000, 1, &[sent]).expect("genuine");
     let known = stored(&mut heads);
     let mut heads = begin(300_000, Some(&known));
@@ -479,7 +482,7 @@ fn info_is_requested_once_and_forwarded_to_waiting_peers() {
         )
     );
     assert_eq!(heads.info(&id(3)), Some(info));
-    // Others that nobody wants are dropped.
+    // H-12.4: unrequested bot info is dropped.
     heads
         .handle_message(
             now(300),
@@ -488,7 +491,7 @@ fn info_is_requested_once_and_forwarded_to_waiting_peers() {
         )
         .expect("no harm");
     assert_eq!(drain(&mut heads), (vec![], vec![]));
-    // A card is large and its name is short: whoever names it again and again gets it once.
+    // To limit amplification, repeating a hash in one request yields one response.
     let request = HeadMessage::GetInfo(vec![state.info_hash; MAX_REQUESTED]);
     heads
         .handle_message(now(300), LinkId(2), request)
@@ -536,8 +539,8 @@ fn info_request_is_retried_on_other_links_with_backoff() {
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
-    /// INV1, INV3, INV4, INV7: in whatever order, however often and over however many steps HEADs come, the same ones stay, and
-    /// none that was not checked.
+    /// The HEAD table does not depend on the order, duplication or hop counts of received HEADs,
+    /// and each accepted HEAD is verified exactly once.
     #[test]
     fn table_converges_regardless_of_delivery_order(
         sent in prop::collection::vec((1_usize..8, 0_u64..3, 1_u32..4), 1..12),
@@ -551,7 +554,7 @@ proptest! {
             let shuffled = order.iter().map(|(which, link, hops)| (which.get(&heads), *link, *hops));
             let mut all: Vec<_> = heads.iter().map(|head| (head, 1, 0)).collect();
             if is_shuffled {
-                // So the last one is another one, too.
+                // Vary the last HEAD as well.
                 all.reverse();
             }
             for (head, link, hops) in shuffled.filter(|_| is_shuffled).chain(all) {
@@ -566,7 +569,8 @@ proptest! {
         prop_assert_eq!(&tables[0], &tables[1]);
     }
 
-    /// INV11, INV12: whatever a neighbour says, what it gets for it is bounded, and so is what is kept.
+    /// The response to an arbitrary HEAD gossip message is bounded by a multiple of its size plus a
+    /// constant.
     #[test]
     fn response_amplification_is_bounded(messages in prop::collection::vec(messages::any_message(), 1..40)) {
         let mut network = HeadsSim::new(200, 1);
