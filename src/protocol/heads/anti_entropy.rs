@@ -31,11 +31,13 @@ impl Heads {
     /// Starts an anti-entropy round on each link on which one is due.
     pub(super) fn send_due_digests(&mut self) {
         let now = self.now.instant;
-        let due = self
+        let due: Vec<LinkId> = self
             .peers
             .iter()
-            .filter(|(_, peer)| peer.digest_at.is_some_and(|at| at <= now));
-        for link in due.map(|(link, _)| *link).collect::<Vec<_>>() {
+            .filter(|(_, peer)| peer.digest_at.is_some_and(|at| at <= now))
+            .map(|(link, _)| *link)
+            .collect();
+        for link in due {
             self.send_digest(link);
         }
     }
@@ -115,15 +117,13 @@ impl Heads {
             .filter(|(_, differs)| *differs)
             .map(|(bucket, _)| (bucket, Vec::new()))
             .collect();
-        for (_, entry) in self
-            .table
-            .iter()
-            .filter(|(_, entry)| !entry.has_equivocated)
-        {
-            if let Some(summaries) =
-                summaries.get_mut(&table::bucket_of(&entry.head.author(), bits))
-            {
-                summaries.push(entry.summary());
+        for (_, entry) in self.table.iter() {
+            // H-10.3: equivocators are excluded, because their HEADs may never converge.
+            if entry.has_equivocated {
+                continue;
+            }
+            if let Some(bucket) = summaries.get_mut(&table::bucket_of(&entry.head.author(), bits)) {
+                bucket.push(entry.summary());
             }
         }
         // H-11.2: list complete buckets only, because the peer treats unlisted HEADs as missing.
@@ -139,20 +139,17 @@ impl Heads {
                 summaries.remove(&bucket);
             }
         }
-        if let Some(peer) = self
-            .peers
-            .get_mut(&from)
-            .filter(|peer| peer.is_initiator || count > MAX_SUMMARIES)
+        // H-15.3: retry soon. The end that did not dial retries only if it had to omit buckets.
+        if let Some(peer) = self.peers.get_mut(&from)
+            && (peer.is_initiator || count > MAX_SUMMARIES)
         {
             let soon = self.now.instant + MISMATCH_RETRY_DELAY * (1 << peer.mismatch_streak.min(5));
             peer.digest_at = Some(peer.digest_at.map_or(soon, |at| at.min(soon)));
             peer.had_mismatch = true;
         }
         if !summaries.is_empty() {
-            let (buckets, summaries) = (
-                summaries.keys().copied().collect(),
-                summaries.into_values().flatten().collect(),
-            );
+            let buckets = summaries.keys().copied().collect();
+            let summaries = summaries.into_values().flatten().collect();
             self.send(
                 from,
                 HeadMessage::Summaries {
@@ -174,51 +171,40 @@ impl Heads {
         summaries: &[HeadSummary],
     ) {
         let mut remote: BTreeMap<MemberIndex, &HeadSummary> = BTreeMap::new();
-        remote.extend(summaries.iter().filter_map(|summaries| {
-            Some((self.table.find_by_prefix(&summaries.prefix)?, summaries))
-        }));
+        for summary in summaries {
+            if let Some(index) = self.table.find_by_prefix(&summary.prefix) {
+                remote.insert(index, summary);
+            }
+        }
+
         let mut to_send = Vec::new();
-        for (index, entry) in self
-            .table
-            .iter()
-            .filter(|(_, entry)| !entry.has_equivocated)
-        {
-            let is_listed = buckets
-                .binary_search(&table::bucket_of(&entry.head.author(), bits))
-                .is_ok();
+        for (index, entry) in self.table.iter() {
+            let bucket = table::bucket_of(&entry.head.author(), bits);
+            if entry.has_equivocated || buckets.binary_search(&bucket).is_err() {
+                continue;
+            }
             let local = entry.summary();
-            let is_outdated = |remote: &&HeadSummary| remote.version < local.version;
-            // Two of one version that differ are to meet somewhere: a proof comes of it.
-            let conflicts =
-                |remote: &&HeadSummary| remote.version == local.version && remote.tag != local.tag;
-            if is_listed
-                && remote
-                    .get(&index)
-                    .is_none_or(|remote| is_outdated(remote) || conflicts(remote))
-            {
+            let is_needed = remote.get(&index).is_none_or(|remote| {
+                // H-9: sending a conflicting HEAD lets the peer form an equivocation proof.
+                let conflicts = remote.version == local.version && remote.tag != local.tag;
+                remote.version < local.version || conflicts
+            });
+            if is_needed {
                 to_send.push(index);
             }
         }
-        let has_equivocated = |index: &MemberIndex| {
-            self.table
-                .get(*index)
-                .is_some_and(|entry| entry.has_equivocated)
-        };
-        let equivocators: Vec<MemberIndex> =
-            remote.keys().copied().filter(has_equivocated).collect();
-        let newer = |index: MemberIndex, summaries: &HeadSummary| {
-            self.table
-                .get(index)
-                .is_none_or(|local| local.summary().version < summaries.version)
-        };
-        let to_request: Vec<_> = remote
-            .iter()
-            .filter(|(index, summaries)| newer(**index, summaries))
-            .map(|(_, summaries)| summaries.prefix)
-            .collect();
-        equivocators
-            .into_iter()
-            .for_each(|index| self.send_proof(from, index));
+
+        let mut to_request = Vec::new();
+        for (index, summary) in remote {
+            let local = self.table.get(index);
+            if local.is_none_or(|local| local.summary().version < summary.version) {
+                to_request.push(summary.prefix);
+            }
+            // H-9.3: a peer that lists an equivocator does not have the proof.
+            if local.is_some_and(|local| local.has_equivocated) {
+                self.send_proof(from, index);
+            }
+        }
         for prefixes in to_request.chunks(MAX_REQUESTED) {
             self.send(from, HeadMessage::GetHeads(prefixes.to_vec()));
         }

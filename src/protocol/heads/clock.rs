@@ -51,7 +51,8 @@ impl Heads {
         if self.clock.check_at.is_none_or(|at| at > now) {
             return;
         }
-        (self.clock.check_at, self.clock.last_check_at) = (None, Some(now));
+        self.clock.check_at = None;
+        self.clock.last_check_at = Some(now);
         let secs = |millis: u64| i64::try_from(millis / 1000).unwrap_or(i64::MAX);
         let local_secs = secs(self.now.wall.0);
         let others = self.iter().filter(|entry| {

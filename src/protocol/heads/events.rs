@@ -111,12 +111,12 @@ impl HeadEvent {
     pub const fn name(&self) -> &'static str {
         match self {
             Self::Appeared { .. } => "appeared",
-            Self::InfoAvailable { .. } => "card",
-            Self::MembershipMismatch { .. } => "other_members",
+            Self::InfoAvailable { .. } => "info_available",
+            Self::MembershipMismatch { .. } => "membership_mismatch",
             Self::Equivocation { .. } => "equivocation",
-            Self::RollbackDetected { .. } => "old_records",
-            Self::DuplicateIdentity { .. } => "second_life",
-            Self::ClockSkew { .. } => "clock_differs",
+            Self::RollbackDetected { .. } => "rollback_detected",
+            Self::DuplicateIdentity { .. } => "duplicate_identity",
+            Self::ClockSkew { .. } => "clock_skew",
         }
     }
 
@@ -187,5 +187,5 @@ pub struct ReceiveStats {
 /// A peer sent a HEAD with an invalid signature. An honest peer never does, so the caller must
 /// close the link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a HEAD's signature does not verify")]
+#[error("invalid HEAD signature")]
 pub struct ForgedHead;

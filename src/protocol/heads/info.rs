@@ -72,13 +72,13 @@ pub struct BotInfo {
 #[non_exhaustive]
 pub enum BotInfoError {
     /// A string in the bot info, whose length in bytes is given, exceeds 255 bytes.
-    #[error("a text on a card has at most 255 bytes, this has {0}: shorten it")]
+    #[error("bot info string of {0} bytes exceeds the limit of 255 bytes")]
     TextTooLong(usize),
     /// A list in the bot info, whose length is given, has more than 32 entries.
-    #[error("a card lists at most {MAX_LIST_LEN} of a kind, these are {0}: leave some out")]
+    #[error("bot info list of {0} entries exceeds the limit of {MAX_LIST_LEN} entries")]
     ListTooLong(usize),
     /// The encoded bot info, whose size in bytes is given, exceeds 2,048 bytes.
-    #[error("a card has at most {MAX_INFO_LEN} bytes, this has {0}: shorten its texts")]
+    #[error("bot info of {0} bytes exceeds the limit of {MAX_INFO_LEN} bytes")]
     TooLarge(usize),
 }
 
@@ -148,7 +148,10 @@ fn write_list<T>(
         .ok()
         .filter(|count| usize::from(*count) <= MAX_LIST_LEN);
     out.push(count.ok_or(BotInfoError::ListTooLong(items.len()))?);
-    items.iter().try_for_each(|item| write(out, item))
+    for item in items {
+        write(out, item)?;
+    }
+    Ok(())
 }
 
 fn read_text(r: &mut FixedReader<'_>) -> Result<String, DecodeError> {
@@ -160,12 +163,11 @@ fn read_text(r: &mut FixedReader<'_>) -> Result<String, DecodeError> {
 
 fn read_list<T>(
     r: &mut FixedReader<'_>,
-    read: impl FnMut(&mut FixedReader<'_>) -> Result<T, DecodeError>,
+    mut read: impl FnMut(&mut FixedReader<'_>) -> Result<T, DecodeError>,
 ) -> Result<Vec<T>, DecodeError> {
     let count = usize::from(r.u8()?);
     if count > MAX_LIST_LEN {
         return Err(DecodeError);
     }
-    let mut read = read;
     (0..count).map(|_| read(r)).collect()
 }

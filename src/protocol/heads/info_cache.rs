@@ -77,10 +77,8 @@ impl InfoCache {
     /// If this bot is still fetching that bot info, the link is added to those waiting for it
     /// (H-12.2).
     pub(super) fn serve(&mut self, hash: &BotInfoHash, to: LinkId) -> Option<&Bytes> {
-        if let Some(pending) = self
-            .pending
-            .get_mut(hash)
-            .filter(|pending| !pending.waiting.contains(&to))
+        if let Some(pending) = self.pending.get_mut(hash)
+            && !pending.waiting.contains(&to)
         {
             pending.waiting.push(to);
         }
@@ -125,15 +123,12 @@ impl InfoCache {
             return requests;
         }
         for (hash, pending) in &mut self.pending {
-            let next = links[pending.attempts as usize % links.len()];
+            let first_source = pending.first_source.take();
             let is_due = pending.retry_at <= now && pending.attempts < MAX_ATTEMPTS;
-            let Some(target) = pending
-                .first_source
-                .take()
-                .filter(|source| links.contains(source))
-                .or(is_due.then_some(next))
-            else {
-                continue;
+            let target = match first_source {
+                Some(source) if links.contains(&source) => source,
+                _ if is_due => links[pending.attempts as usize % links.len()],
+                _ => continue,
             };
             pending.retry_at =
                 now + INFO_REQUEST_TIMEOUT * (1 << pending.attempts.min(MAX_ATTEMPTS));

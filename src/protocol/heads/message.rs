@@ -202,10 +202,8 @@ impl HeadMessage {
 }
 
 fn read_relayed_head(r: &mut CborReader<'_>) -> Result<RelayedHead, CborError> {
-    let (hops, age) = (
-        r.u8()?,
-        u32::try_from(r.uint()?).map_err(|_| CborError::OutOfRange)?,
-    );
+    let hops = r.u8()?;
+    let age = u32::try_from(r.uint()?).map_err(|_| CborError::OutOfRange)?;
     Ok(RelayedHead {
         hops,
         age,
@@ -282,7 +280,9 @@ fn read_summary(bytes: &[u8; SUMMARY_LEN]) -> HeadSummary {
 /// Concatenates the fixed-size encodings of `items`.
 fn packed<T, const N: usize>(items: &[T], write: impl Fn(&T) -> [u8; N]) -> BytesMut {
     let mut out = BytesMut::with_capacity(items.len() * N);
-    items.iter().for_each(|item| out.put_slice(&write(item)));
+    for item in items {
+        out.put_slice(&write(item));
+    }
     out
 }
 

@@ -51,7 +51,7 @@ use table::{HeadTable, TableEntry};
 use crate::crypto::{CryptoProvider, Random, Signer};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::ids::LinkId;
-use crate::macros::redacted_debug;
+use crate::macros::{debug, redacted_debug};
 use crate::protocol::{OpenLink, StateMachine};
 use crate::time::{Instant, Now};
 
@@ -171,6 +171,7 @@ impl Heads {
         let stats = if self.peers.contains_key(&link) {
             self.dispatch(link, message)
         } else {
+            debug!(?link, "dropping HEAD message from unknown link");
             Ok(ReceiveStats::default())
         };
         self.expire_rollback_detection();
@@ -438,9 +439,11 @@ impl StateMachine for Heads {
     }
 
     fn next_message(&mut self, _: Now, link: LinkId, out: &mut BytesMut) -> bool {
-        self.next_message(link)
-            .inspect(|message| message.encode(out))
-            .is_some()
+        let Some(message) = self.next_message(link) else {
+            return false;
+        };
+        message.encode(out);
+        true
     }
 
     fn wake_at(&self, _: Now) -> Option<Instant> {

@@ -1,12 +1,14 @@
 //! Per-link state of HEAD gossip: send queues and the anti-entropy schedule.
 
 use alloc::collections::{BTreeSet, VecDeque};
+use alloc::vec::Vec;
 
 use super::info::BotInfoHash;
 use super::info_cache::InfoCache;
 use super::message::{HeadMessage, MAX_HEADS_PER_MESSAGE};
 use super::table::{HeadTable, MemberIndex};
 use crate::identity::BotId;
+use crate::macros::debug;
 use crate::time::Instant;
 
 /// Maximum number of queued messages per link, not counting HEADS and INFO. A responsive peer needs
@@ -62,6 +64,8 @@ impl HeadPeer {
     pub(super) fn queue_message(&mut self, message: HeadMessage) {
         if self.messages.len() < MAX_QUEUED_MESSAGES {
             self.messages.push_back(message);
+        } else {
+            debug!(peer = %self.id, "dropping outgoing HEAD message: queue is full");
         }
     }
 
@@ -80,11 +84,13 @@ impl HeadPeer {
         table: &HeadTable,
         info_cache: &InfoCache,
     ) -> Option<HeadMessage> {
-        let mut relayed = alloc::vec::Vec::new();
+        let mut relayed = Vec::new();
         while relayed.len() < MAX_HEADS_PER_MESSAGE
             && let Some(index) = self.due.pop_first()
         {
-            relayed.extend(table.get(index).map(|entry| entry.to_relayed(now)));
+            if let Some(entry) = table.get(index) {
+                relayed.push(entry.to_relayed(now));
+            }
         }
         if !relayed.is_empty() {
             return Some(HeadMessage::Heads(relayed));
@@ -94,8 +100,8 @@ impl HeadPeer {
         }
         loop {
             let hash = self.info_queue.pop_front()?;
-            if let Some(hash) = info_cache.get(&hash) {
-                return Some(HeadMessage::Info(hash.clone()));
+            if let Some(info) = info_cache.get(&hash) {
+                return Some(HeadMessage::Info(info.clone()));
             }
         }
     }

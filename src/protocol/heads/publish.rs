@@ -12,6 +12,7 @@ use super::state::{Head, HeadState, HeadVersion, RawHead};
 use super::table::TableEntry;
 use super::{Freshness, HeadEvent, Heads};
 use crate::identity::BotId;
+use crate::macros::{debug, warn};
 use crate::storage;
 use crate::time::{Instant, Now};
 
@@ -72,22 +73,24 @@ impl LocalHead {
     /// extra byte if a rollback was detected.
     pub(super) fn new(id: &BotId, now: Now, stored: Option<&Bytes>) -> Self {
         let now_secs = now.wall.0 / 1000;
-        let before =
+        let body =
             stored.and_then(|value| storage::decode_item(id, Heads::STORAGE_KEY, value).ok());
-        let rollback_detected = before
+        let rollback_detected = body
             .as_ref()
             .is_some_and(|body| body.len() % VERSION_LEN == 1);
-        let mut versions = before
+        let mut versions = body
             .iter()
             .flat_map(|body| body.chunks_exact(VERSION_LEN))
             .map(|bytes| {
                 let (incarnation, seq) = bytes.split_at(8);
                 HeadVersion {
-                    incarnation: u64::from_be_bytes(incarnation.try_into().expect("8 of 12 bytes")),
-                    seq: u32::from_be_bytes(seq.try_into().expect("4 of 12 bytes")),
+                    incarnation: u64::from_be_bytes(
+                        incarnation.try_into().expect("slice has 8 bytes"),
+                    ),
+                    seq: u32::from_be_bytes(seq.try_into().expect("slice has 4 bytes")),
                 }
             });
-        let before = versions.next();
+        let previous = versions.next();
         let mut unknown_ranges = Vec::new();
         while let (Some(start), Some(end)) = (versions.next(), versions.next()) {
             unknown_ranges.push(start..end);
@@ -95,28 +98,24 @@ impl LocalHead {
         // Keep the oldest ranges, because a rollback precedes the restarts that follow it.
         unknown_ranges.truncate(MAX_UNKNOWN_RANGES - 1);
         // H-2.1: the incarnation increases even if the clock went back.
-        let incarnation = before.map_or(now_secs, |before| {
-            now_secs.max(before.incarnation.saturating_add(1))
+        let incarnation = previous.map_or(now_secs, |previous| {
+            now_secs.max(previous.incarnation.saturating_add(1))
         });
         // H-13: skip the next version, because that HEAD may have been sent before it was
         // persisted.
-        let next = before.map(|before| HeadVersion {
-            seq: before.seq.saturating_add(2),
-            ..before
+        let next = previous.map(|previous| HeadVersion {
+            seq: previous.seq.saturating_add(2),
+            ..previous
         });
-        unknown_ranges.push(
-            next.unwrap_or_default()..HeadVersion {
-                incarnation,
-                seq: 0,
-            },
-        );
+        let version = HeadVersion {
+            incarnation,
+            seq: 0,
+        };
+        unknown_ranges.push(next.unwrap_or_default()..version);
         Self {
             state: HeadState::default(),
             published: HeadState::default(),
-            version: HeadVersion {
-                incarnation,
-                seq: 0,
-            },
+            version,
             is_durable: false,
             started_at: now.instant,
             unknown_ranges,
@@ -240,12 +239,11 @@ impl Heads {
             return;
         }
         let now = self.now.instant;
-        if *self
+        let ends_at = *self
             .local
             .detection_ends_at
-            .get_or_insert(now + ROLLBACK_DETECTION_PERIOD)
-            <= now
-        {
+            .get_or_insert(now + ROLLBACK_DETECTION_PERIOD);
+        if ends_at <= now {
             self.local.unknown_ranges.clear();
             self.local.rollback_detected = false;
             self.persist_version();
@@ -266,21 +264,23 @@ impl Heads {
     ///
     /// Returns [`ForgedHead`] if it has such a version and its signature is invalid.
     pub(super) fn check_for_rollback(&mut self, raw: &RawHead) -> Result<(), ForgedHead> {
-        if !self.local.rollback_detected
-            && self
-                .local
-                .unknown_ranges
-                .iter()
-                .any(|range| range.contains(&raw.version()))
-        {
-            let head = raw.with_author(self.local_id);
-            if !head.verify(&self.community, &*self.crypto) {
-                return Err(ForgedHead);
-            }
-            self.local.rollback_detected = true;
-            self.persist_version();
-            self.notify(HeadEvent::RollbackDetected { head: head.into() });
+        let is_unknown = self
+            .local
+            .unknown_ranges
+            .iter()
+            .any(|range| range.contains(&raw.version()));
+        if self.local.rollback_detected || !is_unknown {
+            return Ok(());
         }
+        let head = raw.with_author(self.local_id);
+        if !head.verify(&self.community, &*self.crypto) {
+            debug!("rejecting HEAD with own id and invalid signature");
+            return Err(ForgedHead);
+        }
+        warn!(?head, "stored state was rolled back or lost");
+        self.local.rollback_detected = true;
+        self.persist_version();
+        self.notify(HeadEvent::RollbackDetected { head: head.into() });
         Ok(())
     }
 
@@ -300,9 +300,13 @@ impl Heads {
         let HeadVersion { incarnation, .. } = head.version();
         let uptime_secs = self.now.instant.since(self.local.started_at).as_secs();
         if u64::from(age) + AGE_ERROR_SECS >= uptime_secs {
+            // H-8.1: the HEAD predates this run, so the state was lost and the clock went back.
+            warn!(?head, "stored state was rolled back or lost");
             self.start_incarnation_after(incarnation);
             self.notify(HeadEvent::RollbackDetected { head: head.into() });
         } else if self.local.reported_duplicate != incarnation {
+            // H-8.2: the HEAD was signed during this run.
+            warn!(?head, "another process is using this bot's key");
             self.local.reported_duplicate = incarnation;
             self.notify(HeadEvent::DuplicateIdentity { head: head.into() });
         }

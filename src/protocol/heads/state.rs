@@ -106,23 +106,18 @@ impl Head {
         body.extend_from_slice(&state.epoch.id);
         body.extend_from_slice(&state.data_root);
         body.extend_from_slice(&state.info_hash.0);
-        body.extend_from_slice(
-            &u32::try_from(time.0 / 1000)
-                .unwrap_or(u32::MAX)
-                .to_be_bytes(),
-        );
-        let flags = state.capabilities & !SYNCHRONISED_FLAG
-            | if state.is_synchronised {
-                SYNCHRONISED_FLAG
-            } else {
-                0
-            };
+        let time_secs = u32::try_from(time.0 / 1000).unwrap_or(u32::MAX);
+        body.extend_from_slice(&time_secs.to_be_bytes());
+        let mut flags = state.capabilities & !SYNCHRONISED_FLAG;
+        if state.is_synchronised {
+            flags |= SYNCHRONISED_FLAG;
+        }
         body.extend_from_slice(&[flags, state.free_slots]);
         let signature = signer.sign(&signed_bytes(community, &author, &body));
         body.extend_from_slice(&signature);
         Self {
             author,
-            bytes: body.try_into().expect("the layout has this length"),
+            bytes: body.try_into().expect("fields add up to HEAD_LEN bytes"),
         }
     }
 
@@ -155,7 +150,7 @@ impl Head {
     #[must_use]
     pub fn state(&self) -> HeadState {
         self.decode_body()
-            .expect("every filling of the layout says something")
+            .expect("any body of the fixed length decodes")
             .0
     }
 
@@ -163,7 +158,7 @@ impl Head {
     #[must_use]
     pub fn time(&self) -> UnixMillis {
         self.decode_body()
-            .expect("every filling of the layout says something")
+            .expect("any body of the fixed length decodes")
             .1
     }
 
@@ -189,8 +184,8 @@ impl Head {
         let (data_root, info_hash) = (*r.array()?, BotInfoHash(*r.array()?));
         let time = UnixMillis(u64::from(r.u32()?) * 1000);
         let (flags, free_slots) = (r.u8()?, r.u8()?);
-        let (capabilities, is_synchronised) =
-            (flags & !SYNCHRONISED_FLAG, flags & SYNCHRONISED_FLAG != 0);
+        let capabilities = flags & !SYNCHRONISED_FLAG;
+        let is_synchronised = flags & SYNCHRONISED_FLAG != 0;
         let state = HeadState {
             epoch,
             data_root,

@@ -157,7 +157,7 @@ impl HeadTable {
         &mut self,
         members: Arc<[BotId]>,
     ) -> impl Fn(MemberIndex) -> Option<MemberIndex> + use<> {
-        invariant!(members.is_sorted(), "a table is searched by id");
+        invariant!(members.is_sorted(), "members must be sorted by id");
         let previous = core::mem::replace(&mut self.members, members.clone());
         let mut entries: Vec<Option<Box<TableEntry>>> = Vec::new();
         entries.resize_with(members.len(), || None);

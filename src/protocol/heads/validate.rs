@@ -1,5 +1,6 @@
 //! Validates, stores and relays received HEADs (H-6, H-7), and handles equivocation proofs (H-9).
 
+use alloc::vec::Vec;
 use core::time::Duration;
 
 use bytes::Bytes;
@@ -11,6 +12,7 @@ use super::message::{HeadMessage, RelayedHead};
 use super::state::{Head, HeadVersion, RawHead};
 use super::table::{MemberIndex, TableEntry};
 use crate::ids::LinkId;
+use crate::macros::{debug, trace};
 use crate::util::head_order::{HeadOrder, compare_heads};
 
 /// Maximum number of stored equivocation proofs, with at most one per author (H-9.4).
@@ -54,9 +56,9 @@ impl Heads {
                 self.send_heads(from, indices);
             }
             HeadMessage::GetInfo(hashes) => {
-                for info in hashes {
-                    if self.info_cache.serve(&info, from).is_some() {
-                        self.send_info(from, info);
+                for hash in hashes {
+                    if self.info_cache.serve(&hash, from).is_some() {
+                        self.send_info(from, hash);
                     }
                 }
             }
@@ -75,27 +77,28 @@ impl Heads {
         for relayed in relayed {
             // H-6.1: an unknown author is not an error, because member lists can differ briefly.
             let Some(index) = self.table.find_by_prefix(&relayed.head.prefix()) else {
+                debug!(?from, "dropping HEAD from non-member");
                 continue;
             };
             let version = relayed.head.version();
             if self.table.member(index) == Some(self.local_id) {
                 self.check_for_rollback(&relayed.head)?;
                 if version < self.local.version {
+                    trace!(?from, "dropping superseded own HEAD");
                     continue;
                 }
             }
             if self.has_equivocated(index, version) {
                 // H-6.2, H-9.3: a peer that still relays this incarnation does not have the proof.
+                debug!(?from, "dropping HEAD of an incarnation that equivocated");
                 self.send_proof(from, index);
                 continue;
             }
             let stored = self.table.get(index).map(|entry| entry.head.version());
-            if let Some(peer) = self
-                .peers
-                .get_mut(&from)
-                .filter(|_| stored <= Some(version))
+            if stored <= Some(version)
+                && let Some(peer) = self.peers.get_mut(&from)
             {
-                // It has what was to go there.
+                // The peer already has the HEAD that was queued for it, or a newer one.
                 peer.delayed.remove(&index);
                 peer.due.remove(&index);
             }
@@ -105,8 +108,12 @@ impl Heads {
                 .map(|entry| (entry.head.version(), Some(entry.hops)));
             let ordering = compare_heads(stored, (version, Some(relayed.hops)));
             match self.table.get(index) {
-                Some(_) if ordering == HeadOrder::Older => {}
+                // H-6.3: only a newer HEAD can be accepted.
+                Some(_) if ordering == HeadOrder::Older => {
+                    trace!(?from, ?version, "dropping outdated HEAD");
+                }
                 Some(entry) if ordering != HeadOrder::Newer => {
+                    trace!(?from, ?version, "dropping HEAD with known version");
                     stats.duplicates += 1;
                     let other = relayed.head.with_author(entry.head.author());
                     if other.body() != entry.head.body() {
@@ -114,12 +121,10 @@ impl Heads {
                         let proof = [*entry.head.as_bytes(), relayed.head.0].map(RawHead);
                         self.handle_proof(from, proof)?;
                         self.send_proof(from, index);
-                    } else if let Some(entry) = self
-                        .table
-                        .get_mut(index)
-                        .filter(|_| ordering == HeadOrder::FewerHops)
+                    } else if ordering == HeadOrder::FewerHops
+                        && let Some(entry) = self.table.get_mut(index)
                     {
-                        // A shorter way is good to know and nothing to talk about.
+                        // H-7.4: remember the shorter route, but do not relay a duplicate.
                         entry.hops = relayed.hops;
                     }
                 }
@@ -127,8 +132,10 @@ impl Heads {
                     self.accept_head(from, index, relayed)?;
                     stats.new += 1;
                 }
-                // Refused: its author changes its HEAD too often.
-                _ => {}
+                _ => {
+                    // H-6.4: the author publishes too often.
+                    debug!(?from, ?version, "dropping HEAD: author exceeds rate limit");
+                }
             }
         }
         Ok(stats)
@@ -181,6 +188,7 @@ impl Heads {
         };
         let head = relayed.head.with_author(member);
         if !head.verify(&self.community, &*self.crypto) {
+            debug!(?from, author = %member, "rejecting HEAD with invalid signature");
             return Err(ForgedHead);
         }
         let now = self.now.instant;
@@ -273,6 +281,7 @@ impl Heads {
             .find_by_prefix(&proof[0].prefix())
             .filter(|_| proof[0].prefix() == proof[1].prefix());
         let Some(member) = index.and_then(|index| self.table.member(index)) else {
+            debug!(?from, "dropping proof whose HEADs are not from one member");
             return Ok(());
         };
         let [one, other] = proof.map(|head| head.with_author(member));
@@ -286,15 +295,17 @@ impl Heads {
                     || now < *received_at + EQUIVOCATION_PENALTY
             });
         if is_known || one.version() != other.version() || one.body() == other.body() {
+            trace!(?from, %member, "dropping known or non-conflicting proof");
             return Ok(());
         }
-        let is_full = self.proofs.len() >= MAX_PROOFS && !self.proofs.contains_key(&member);
-        if is_full
-            || ![one, other]
-                .iter()
-                .all(|head| head.verify(&self.community, &*self.crypto))
-        {
-            return if is_full { Ok(()) } else { Err(ForgedHead) };
+        if self.proofs.len() >= MAX_PROOFS && !self.proofs.contains_key(&member) {
+            debug!(?from, %member, "dropping proof: too many are stored");
+            return Ok(());
+        }
+        let verify = |head: &Head| head.verify(&self.community, &*self.crypto);
+        if !verify(&one) || !verify(&other) {
+            debug!(?from, %member, "rejecting proof with invalid signature");
+            return Err(ForgedHead);
         }
         self.proofs.insert(member, ([one, other], now));
         // H-9.2: suspend the author for a minute, even if it starts a new incarnation.
@@ -303,8 +314,13 @@ impl Heads {
             entry.next_accept_at =
                 entry.next_accept_at.max(self.now.instant) + EQUIVOCATION_PENALTY;
         }
-        let others = self.peers.keys().copied().filter(|link| *link != from);
-        for link in others.collect::<alloc::vec::Vec<_>>() {
+        let others: Vec<LinkId> = self
+            .peers
+            .keys()
+            .copied()
+            .filter(|link| *link != from)
+            .collect();
+        for link in others {
             self.send(link, HeadMessage::Proof(proof.into()));
         }
         self.notify(HeadEvent::Equivocation {
@@ -318,6 +334,7 @@ impl Heads {
     /// the application.
     fn handle_info(&mut self, info: Bytes) {
         let Some((hash, waiting, authors)) = self.info_cache.handle_response(info) else {
+            debug!("dropping unrequested bot info");
             return;
         };
         for link in waiting {

@@ -3,13 +3,13 @@
 use alloc::collections::BTreeMap;
 
 use bytes::BytesMut;
+use interbot_testkit::vectors::{array, check, committed, hex, unhex};
 use serde_json::{Value, json};
 
 use super::table::{HeadTable, TableEntry, bucket_of};
 use super::*;
 use crate::crypto::RustCrypto;
 use crate::time::UnixMillis;
-use interbot_testkit::vectors::{array, check, committed, hex, unhex};
 
 const TIME: u64 = 1_800_000_000;
 
@@ -52,7 +52,7 @@ fn bot_info() -> BotInfo {
 
 fn states() -> [(&'static str, HeadState); 3] {
     let list = Epoch::of_list([1, 2, 3].map(|seed| identity(seed).id()).iter());
-    let info = BotInfoHash::of(&bot_info().to_bytes().expect("short"));
+    let info = BotInfoHash::of(&bot_info().to_bytes().expect("info fits"));
     let full = HeadState {
         epoch: Epoch {
             height: 70_000,
@@ -66,15 +66,15 @@ fn states() -> [(&'static str, HeadState); 3] {
     };
     [
         (
-            "a list of three, nothing else",
+            "static list of three members, other fields zero",
             HeadState {
                 epoch: list,
                 ..HeadState::default()
             },
         ),
-        ("a hub with a ledger, data and a card", full),
+        ("hub with a ledger, shared data and bot info", full),
         (
-            "no room",
+            "no free slots",
             HeadState {
                 free_slots: 0,
                 ..full
@@ -84,7 +84,7 @@ fn states() -> [(&'static str, HeadState); 3] {
 }
 
 fn heads() -> Vec<Value> {
-    let one = |(index, (name, state)): (u8, (&str, HeadState))| {
+    let to_json = |(index, (name, state)): (u8, (&str, HeadState))| {
         let version = HeadVersion {
             incarnation: TIME + u64::from(index),
             seq: u32::from(index) + 1,
@@ -92,13 +92,23 @@ fn heads() -> Vec<Value> {
         let head = head(index + 1, version, &state, TIME + 60);
         assert!(head.verify(&community(), &RustCrypto));
         json!({
-            "name": name, "seed": index + 1, "id": hex(head.author().as_bytes()),
-            "boot": version.incarnation, "seq": version.seq, "height": state.epoch.height, "epoch": hex(&state.epoch.id),
-            "data": hex(&state.data_root), "card": hex(&state.info_hash.0), "time": TIME + 60,
-            "capabilities": state.capabilities, "synchronised": state.is_synchronised, "free_slots": state.free_slots, "head": hex(head.as_bytes()),
+            "name": name,
+            "seed": index + 1,
+            "id": hex(head.author().as_bytes()),
+            "incarnation": version.incarnation,
+            "seq": version.seq,
+            "height": state.epoch.height,
+            "epoch": hex(&state.epoch.id),
+            "data_root": hex(&state.data_root),
+            "info_hash": hex(&state.info_hash.0),
+            "time": TIME + 60,
+            "capabilities": state.capabilities,
+            "synchronised": state.is_synchronised,
+            "free_slots": state.free_slots,
+            "head": hex(head.as_bytes()),
         })
     };
-    (0..).zip(states()).map(one).collect()
+    (0..).zip(states()).map(to_json).collect()
 }
 
 fn message(name: &str, message: &HeadMessage) -> Value {
@@ -127,10 +137,10 @@ fn messages() -> Vec<Value> {
         cutoff: TIME as u32,
     };
     let summary = |head: Head| TableEntry::new(head, Instant::ZERO, (0, 0), None).summary();
-    let info = bot_info().to_bytes().expect("short");
+    let info = bot_info().to_bytes().expect("info fits");
     [
         (
-            "HEADS: one from its author",
+            "HEADS with one HEAD from its author",
             HeadMessage::Heads(
                 [RelayedHead {
                     hops: 0,
@@ -141,7 +151,7 @@ fn messages() -> Vec<Value> {
             ),
         ),
         (
-            "HEADS: two from afar",
+            "HEADS with two relayed HEADs",
             HeadMessage::Heads(
                 [
                     RelayedHead {
@@ -159,28 +169,28 @@ fn messages() -> Vec<Value> {
             ),
         ),
         (
-            "COMPARE",
+            "DIGEST",
             HeadMessage::Digest {
                 params,
                 digest: u64::MAX,
             },
         ),
         (
-            "PARTS: one",
+            "BUCKETS with one digest",
             HeadMessage::Buckets {
                 params,
                 digests: [9].into(),
             },
         ),
         (
-            "PARTS: four",
+            "BUCKETS with four digests",
             HeadMessage::Buckets {
                 params,
                 digests: [1, 2, 3, u32::MAX].into(),
             },
         ),
         (
-            "HAVE: nothing",
+            "SUMMARIES of an empty bucket",
             HeadMessage::Summaries {
                 bits: 0,
                 buckets: [0].into(),
@@ -188,20 +198,23 @@ fn messages() -> Vec<Value> {
             },
         ),
         (
-            "HAVE: one",
+            "SUMMARIES with one entry",
             HeadMessage::Summaries {
                 bits: 10,
                 buckets: [3, 1023].into(),
                 summaries: [summary(one)].into(),
             },
         ),
-        ("ASK", HeadMessage::GetHeads([raw(one).prefix()].into())),
+        (
+            "GET_HEADS",
+            HeadMessage::GetHeads([raw(one).prefix()].into()),
+        ),
         ("PROOF", HeadMessage::Proof([raw(one), raw(other)].into())),
         (
-            "ASK CARDS",
+            "GET_INFO",
             HeadMessage::GetInfo([BotInfoHash::of(&info)].into()),
         ),
-        ("CARD", HeadMessage::Info(info)),
+        ("INFO", HeadMessage::Info(info)),
     ]
     .iter()
     .map(|(name, value)| message(name, value))
@@ -218,15 +231,15 @@ fn rejected() -> Vec<Value> {
     };
     let zeros = |n: usize| alloc::vec![0; n];
     let cases = [
-        ("HEADS without any", array(1, 51, &|_| {})),
+        ("HEADS without entries", array(1, 51, &|_| {})),
         (
-            "HEADS with a HEAD cut short",
+            "HEADS with a truncated HEAD",
             array(4, 51, &|w| {
                 w.uint(0).uint(0).bytes(&zeros(137));
             }),
         ),
         (
-            "HEADS with a step of 256",
+            "HEADS with 256 hops",
             array(4, 51, &|w| {
                 w.uint(256).uint(0).bytes(&zeros(138));
             }),
@@ -238,87 +251,87 @@ fn rejected() -> Vec<Value> {
             }),
         ),
         (
-            "HEADS with 65",
+            "HEADS with 65 entries",
             array(196, 51, &|w| {
-                (0..65).for_each(|_| {
+                for _ in 0..65 {
                     w.uint(0).uint(0).bytes(&zeros(138));
-                })
+                }
             }),
         ),
         (
-            "COMPARE with a cut of 7 bytes",
+            "DIGEST with 7 bytes of parameters",
             array(3, 52, &|w| {
                 w.bytes(&zeros(7)).uint(1);
             }),
         ),
         (
-            "PARTS that are three",
+            "BUCKETS with three digests",
             array(3, 53, &|w| {
                 w.bytes(&zeros(8)).bytes(&zeros(12));
             }),
         ),
         (
-            "PARTS that are 2,048",
+            "BUCKETS with 2,048 digests",
             array(3, 53, &|w| {
                 w.bytes(&zeros(8)).bytes(&zeros(8192));
             }),
         ),
         (
-            "HAVE of no part",
+            "SUMMARIES without buckets",
             array(4, 54, &|w| {
                 w.uint(1).bytes(&[]).bytes(&[]);
             }),
         ),
         (
-            "HAVE of a part that there is not",
+            "SUMMARIES with a bucket out of range",
             array(4, 54, &|w| {
                 w.uint(1).bytes(&[0, 2]).bytes(&[]);
             }),
         ),
         (
-            "HAVE of parts out of order",
+            "SUMMARIES with unsorted buckets",
             array(4, 54, &|w| {
                 w.uint(1).bytes(&[0, 1, 0, 0]).bytes(&[]);
             }),
         ),
         (
-            "HAVE of 2^11 parts",
+            "SUMMARIES for 2^11 buckets",
             array(4, 54, &|w| {
                 w.uint(11).bytes(&[0, 0]).bytes(&[]);
             }),
         ),
         (
-            "HAVE of 513",
+            "SUMMARIES with 513 entries",
             array(4, 54, &|w| {
                 w.uint(0).bytes(&[0, 0]).bytes(&zeros(513 * 28));
             }),
         ),
         (
-            "ASK for nobody",
+            "GET_HEADS without prefixes",
             array(2, 55, &|w| {
                 w.bytes(&[]);
             }),
         ),
         (
-            "ASK for 65",
+            "GET_HEADS with 65 prefixes",
             array(2, 55, &|w| {
                 w.bytes(&zeros(65 * 12));
             }),
         ),
         (
-            "an empty CARD",
+            "empty INFO",
             array(2, 58, &|w| {
                 w.bytes(&[]);
             }),
         ),
         (
-            "a CARD of 2,049 bytes",
+            "INFO of 2,049 bytes",
             array(2, 58, &|w| {
                 w.bytes(&zeros(2049));
             }),
         ),
         (
-            "number 59",
+            "unassigned message number 59",
             array(2, 59, &|w| {
                 w.bytes(&[0]);
             }),
@@ -356,42 +369,69 @@ fn digest_vectors() -> Value {
         }
     }
     let cases = [TIME - 1, TIME, TIME + 9, TIME + 10, TIME - 51, TIME - 61].map(|cutoff| {
-        let params = DigestParams { salt: 0x0102_0304, cutoff: cutoff as u32 };
-        let digests = |bits| table.bucket_digests(params, bits).iter().map(|digest| hex(&(*digest as u32).to_be_bytes())).collect::<Vec<_>>();
-        json!({ "salt": params.salt, "until": params.cutoff, "sum": hex(&table.digest(params).to_be_bytes()), "parts": digests(2) })
+        let params = DigestParams {
+            salt: 0x0102_0304,
+            cutoff: cutoff as u32,
+        };
+        let bucket_digests: Vec<_> = table
+            .bucket_digests(params, 2)
+            .iter()
+            .map(|digest| hex(&(*digest as u32).to_be_bytes()))
+            .collect();
+        json!({
+            "salt": params.salt,
+            "cutoff": params.cutoff,
+            "digest": hex(&table.digest(params).to_be_bytes()),
+            "bucket_digests": bucket_digests,
+        })
     });
     let buckets: Vec<u16> = ids.iter().map(|(id, _)| bucket_of(id, 2)).collect();
-    json!({ "heads": signed.into_values().collect::<Vec<_>>(), "ids": ids.iter().map(|(id, _)| hex(id.as_bytes())).collect::<Vec<_>>(), "parts_of_four": buckets, "cuts": cases })
+    json!({
+        "heads": signed.into_values().collect::<Vec<_>>(),
+        "ids": ids.iter().map(|(id, _)| hex(id.as_bytes())).collect::<Vec<_>>(),
+        "buckets_of_four": buckets,
+        "digests": cases,
+    })
 }
 
 fn info_vectors() -> Value {
-    let bytes = bot_info().to_bytes().expect("short");
+    let bytes = bot_info().to_bytes().expect("info fits");
     let later = [&bytes[..], b"more"].concat();
     assert_eq!(BotInfo::from_bytes(&later), Ok(bot_info()));
     let unreadable = ["", "05616263", "0021", "00000001", "02ff"].map(|hex| {
         assert!(BotInfo::from_bytes(&unhex(hex)).is_err(), "{hex}");
         hex
     });
-    json!({ "readable": [
-        { "name": "a card", "card": hex(&bytes), "hash": hex(&BotInfoHash::of(&bytes).0) },
-        { "name": "the same with more behind it", "card": hex(&later), "hash": hex(&BotInfoHash::of(&later).0) },
-    ], "unreadable": unreadable })
+    let to_json = |name: &str, info: &[u8]| json!({ "name": name, "info": hex(info), "hash": hex(&BotInfoHash::of(info).0) });
+    json!({
+        "readable": [to_json("bot info", &bytes), to_json("bot info with trailing bytes", &later)],
+        "unreadable": unreadable,
+    })
 }
 
 #[test]
 fn heads_match_test_vectors() {
     let epochs = [[1_u8, 2, 3], [3, 2, 1]].map(|seeds| {
         let ids = seeds.map(|seed| identity(seed).id());
-        json!({ "ids": ids.map(|id| hex(id.as_bytes())), "epoch": hex(&Epoch::of_list(ids.iter()).id) })
+        let epoch = Epoch::of_list(ids.iter());
+        json!({ "ids": ids.map(|id| hex(id.as_bytes())), "epoch": hex(&epoch.id) })
     });
     let value = json!({
-        "heads": heads(), "epochs": epochs, "cards": info_vectors(), "messages": messages(), "refused": rejected(),
-        "comparison": digest_vectors(),
+        "heads": heads(),
+        "epochs": epochs,
+        "infos": info_vectors(),
+        "messages": messages(),
+        "refused": rejected(),
+        "anti_entropy": digest_vectors(),
     });
     check("heads.json", &value);
-    for case in committed("heads.json")["heads"].as_array().expect("a list") {
-        let seed = u8::try_from(case["seed"].as_u64().expect("a number")).expect("small");
-        let raw = RawHead(array(case["head"].as_str().expect("a text")));
+    for case in committed("heads.json")["heads"]
+        .as_array()
+        .expect("JSON array")
+    {
+        let seed =
+            u8::try_from(case["seed"].as_u64().expect("JSON number")).expect("seed fits in a byte");
+        let raw = RawHead(array(case["head"].as_str().expect("JSON string")));
         assert!(
             raw.with_author(identity(seed).id())
                 .verify(&community(), &RustCrypto)

@@ -12,7 +12,7 @@ fn any_params() -> impl Strategy<Value = DigestParams> {
 
 fn any_raw_head() -> impl Strategy<Value = RawHead> {
     prop::collection::vec(any::<u8>(), HEAD_LEN)
-        .prop_map(|bytes| RawHead(bytes.try_into().expect("as long")))
+        .prop_map(|bytes| RawHead(bytes.try_into().expect("vector has HEAD_LEN bytes")))
 }
 
 fn any_summaries() -> impl Strategy<Value = HeadMessage> {
@@ -74,7 +74,7 @@ proptest! {
         prop_assert!(MessageKind::of(&out) == Some(MessageKind::Head));
         let bytes = out.split().freeze();
         prop_assert_eq!(HeadMessage::decode(&bytes), Ok(message));
-        ciborium::from_reader::<ciborium::Value, _>(&bytes[..]).expect("it is CBOR");
+        ciborium::from_reader::<ciborium::Value, _>(&bytes[..]).expect("valid CBOR");
         let mut other = bytes.to_vec();
         other[at.index(bytes.len())] ^= change;
         let other = Bytes::from(other);
@@ -94,7 +94,7 @@ proptest! {
     ) {
         let commands = commands.into_iter().map(|(name, help)| CommandInfo { name, help }).collect();
         let info = BotInfo { software, endpoints, features: Vec::new(), commands };
-        let mut bytes = info.to_bytes().expect("short").to_vec();
+        let mut bytes = info.to_bytes().expect("info fits").to_vec();
         prop_assert_eq!(BotInfo::from_bytes(&bytes), Ok(info.clone()));
         // A later version may append fields.
         bytes.extend(more);

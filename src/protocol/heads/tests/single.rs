@@ -123,7 +123,7 @@ fn slow_link_receives_only_newest_head() {
     let (mut heads, _) = bot();
     let [old, new] = [1, 2].map(|seq| head(3, (INCARNATION, seq), &default_state(), START));
     for (ms, head) in [(100, old), (200, new)] {
-        receive(&mut heads, ms, 2, &[head]).expect("genuine");
+        receive(&mut heads, ms, 2, &[head]).expect("valid signature");
         heads.handle_timeout(now(ms + 50));
     }
     let sent = core::iter::from_fn(|| heads.next_message(LinkId(1))).collect::<Vec<_>>();
@@ -146,7 +146,7 @@ fn lazy_link_receives_only_local_head() {
         2,
         &[head(3, (INCARNATION, 1), &default_state(), START)],
     )
-    .expect("genuine");
+    .expect("valid signature");
     heads.handle_timeout(now(900));
     assert_eq!(drain(&mut heads).0, []);
     heads.set_capabilities(now(2_000), 2);
@@ -164,7 +164,7 @@ fn duplicate_with_fewer_hops_updates_entry_without_relay() {
     }]);
     heads
         .handle_message(now(0), LinkId(1), distant)
-        .expect("genuine");
+        .expect("valid signature");
     heads.handle_timeout(now(100));
     drain(&mut heads);
     let checks = crypto.verifications();
@@ -186,7 +186,7 @@ fn duplicate_with_fewer_hops_updates_entry_without_relay() {
     assert_eq!(
         crypto.verifications(),
         checks,
-        "INV4: duplicates cost no check"
+        "a duplicate should not be verified"
     );
 }
 
@@ -194,7 +194,7 @@ fn duplicate_with_fewer_hops_updates_entry_without_relay() {
 fn stale_or_non_member_head_is_dropped_before_verification() {
     let (mut heads, crypto) = bot();
     let newest = head(3, (INCARNATION, 7), &default_state(), START);
-    receive(&mut heads, 0, 1, &[newest]).expect("genuine");
+    receive(&mut heads, 0, 1, &[newest]).expect("valid signature");
     let stale = [
         head(9, (INCARNATION, 1), &default_state(), START),
         head(3, (INCARNATION, 6), &default_state(), START),
@@ -246,10 +246,10 @@ fn flooding_author_is_limited_to_one_head_per_second() {
     for number in 0..1000 {
         let sent = head(3, (INCARNATION, number + 1), &default_state(), START);
         accepted += receive(&mut heads, u64::from(number) * 10, 1, &[sent])
-            .expect("genuine")
+            .expect("valid signature")
             .new;
     }
-    assert_eq!(accepted, 5 + 9, "five at once and one in each second after");
+    assert_eq!(accepted, 5 + 9, "a burst of five, then one per second");
 }
 
 #[test]
@@ -267,10 +267,10 @@ fn equivocation_yields_same_proof_in_any_order() {
     let mut proofs = Vec::new();
     for [first, second] in [[one, other], [other, one]] {
         let (mut heads, _) = bot();
-        receive(&mut heads, 0, 1, &[first]).expect("genuine");
+        receive(&mut heads, 0, 1, &[first]).expect("valid signature");
         heads.handle_timeout(now(50));
         drain(&mut heads);
-        receive(&mut heads, 100, 1, &[second]).expect("genuine");
+        receive(&mut heads, 100, 1, &[second]).expect("valid signature");
         let (sent, events) = drain(&mut heads);
         let [
             (1, HeadMessage::Proof(shown)),
@@ -288,19 +288,19 @@ fn equivocation_yields_same_proof_in_any_order() {
         // The proof is not flooded again, and later HEADs of that incarnation are not relayed.
         heads
             .handle_message(now(200), LinkId(2), HeadMessage::Proof(proof.clone()))
-            .expect("a good proof");
+            .expect("valid proof");
         receive(
             &mut heads,
             90_000,
             1,
             &[head(3, (INCARNATION, 5), &default_state(), START)],
         )
-        .expect("genuine");
+        .expect("valid signature");
         heads.handle_timeout(now(91_000));
         assert_eq!(
             drain(&mut heads),
             (vec![(1, HeadMessage::Proof(proof.clone()))], vec![]),
-            "whoever passes it on is told"
+            "the sender of an equivocator's HEAD should receive the proof"
         );
         assert_eq!(
             heads.get(&id(3)).map(|entry| entry.head.version().seq),
@@ -352,9 +352,13 @@ fn head_is_not_sent_before_incarnation_is_durable() {
     heads.handle_timeout(now(60_000));
     assert!(
         matches!(&drain(&mut heads).0[..], [(1, HeadMessage::Digest { .. })]),
-        "nothing of itself"
+        "only DIGEST should be sent"
     );
-    assert_eq!(heads.wake_at(), None, "the host is not woken for it");
+    assert_eq!(
+        heads.wake_at(),
+        None,
+        "no timer should run before the write is durable"
+    );
     heads.handle_persisted(now(60_001), 1);
     assert!(
         matches!(&drain(&mut heads).0[..], [(1, HeadMessage::Heads(relayed))] if relayed.len() == 1)
@@ -386,15 +390,19 @@ fn own_head_with_unknown_version_reveals_rollback() {
         heads.handle_link_up(now(0), LinkId(1), id(1), true);
         drain(&mut heads);
         let sent = head(0, version, &default_state(), START);
-        let relayed = is_rollback.then(|| HeadEvent::RollbackDetected { head: sent.into() });
-        receive(&mut heads, 10, 1, &[sent]).expect("genuine");
+        let expected = is_rollback.then(|| HeadEvent::RollbackDetected { head: sent.into() });
+        receive(&mut heads, 10, 1, &[sent]).expect("valid signature");
         assert_eq!(
             drain(&mut heads).1,
-            relayed.into_iter().collect::<Vec<_>>(),
+            expected.into_iter().collect::<Vec<_>>(),
             "{version:?}"
         );
-        receive(&mut heads, 20, 1, &[sent]).expect("genuine");
-        assert_eq!(drain(&mut heads).1, [], "once is enough");
+        receive(&mut heads, 20, 1, &[sent]).expect("valid signature");
+        assert_eq!(
+            drain(&mut heads).1,
+            [],
+            "the rollback should be reported only once"
+        );
     }
 }
 
@@ -411,24 +419,24 @@ fn rollback_is_detected_after_isolated_restart() {
             HeadAction::Persist { value, .. } => Some(value),
             _ => None,
         });
-        written.last().expect("it wrote something")
+        written.last().expect("at least one write")
     };
     // The first run has no stored state and no link. The second run reaches a neighbour.
     let alone = stored(&mut begin(0, None));
     let mut heads = begin(60_000, Some(&alone));
     heads.handle_link_up(now(60_000), LinkId(1), id(1), true);
     let sent = head(0, (INCARNATION - 100, 1), &default_state(), START);
-    receive(&mut heads, 60_010, 1, &[sent]).expect("genuine");
+    receive(&mut heads, 60_010, 1, &[sent]).expect("valid signature");
     assert_eq!(
         drain(&mut heads).1,
         [HeadEvent::RollbackDetected { head: sent.into() }]
     );
     // After the detection period, the same HEAD no longer indicates a rollback.
-    receive(&mut heads, 240_000, 1, &[sent]).expect("genuine");
+    receive(&mut heads, 240_000, 1, &[sent]).expect("valid signature");
     let known = stored(&mut heads);
     let mut heads = begin(300_000, Some(&known));
     heads.handle_link_up(now(300_000), LinkId(1), id(1), true);
-    receive(&mut heads, 300_010, 1, &[sent]).expect("genuine");
+    receive(&mut heads, 300_010, 1, &[sent]).expect("valid signature");
     assert_eq!(drain(&mut heads).1, []);
 }
 
@@ -436,7 +444,7 @@ fn rollback_is_detected_after_isolated_restart() {
 fn new_peer_receives_its_own_latest_head() {
     let (mut heads, _) = bot();
     let third = head(3, (INCARNATION, 7), &default_state(), START);
-    receive(&mut heads, 0, 1, &[third]).expect("genuine");
+    receive(&mut heads, 0, 1, &[third]).expect("valid signature");
     drain(&mut heads);
     heads.handle_link_up(now(10), LinkId(3), id(3), false);
     let (sent, _) = drain(&mut heads);
@@ -452,7 +460,7 @@ fn info_is_requested_once_and_forwarded_to_waiting_peers() {
         software: "heron".into(),
         ..BotInfo::default()
     };
-    let bytes = info.to_bytes().expect("short");
+    let bytes = info.to_bytes().expect("info fits");
     let state = HeadState {
         info_hash: BotInfoHash::of(&bytes),
         ..default_state()
@@ -463,17 +471,17 @@ fn info_is_requested_once_and_forwarded_to_waiting_peers() {
         1,
         &[head(3, (INCARNATION, 1), &state, START)],
     )
-    .expect("genuine");
+    .expect("valid signature");
     let request = HeadMessage::GetInfo(vec![state.info_hash]);
     assert_eq!(drain(&mut heads).0, [(1, request.clone())]);
     heads
         .handle_message(now(100), LinkId(2), request.clone())
-        .expect("a question");
+        .expect("valid request");
     heads.handle_timeout(now(100));
     drain(&mut heads);
     heads
         .handle_message(now(300), LinkId(1), HeadMessage::Info(bytes.clone()))
-        .expect("a card");
+        .expect("valid info");
     assert_eq!(
         drain(&mut heads),
         (
@@ -489,13 +497,13 @@ fn info_is_requested_once_and_forwarded_to_waiting_peers() {
             LinkId(1),
             HeadMessage::Info(Bytes::from_static(b"spam")),
         )
-        .expect("no harm");
+        .expect("unrequested info is not an error");
     assert_eq!(drain(&mut heads), (vec![], vec![]));
     // To limit amplification, repeating a hash in one request yields one response.
     let request = HeadMessage::GetInfo(vec![state.info_hash; MAX_REQUESTED]);
     heads
         .handle_message(now(300), LinkId(2), request)
-        .expect("a question");
+        .expect("valid request");
     assert_eq!(drain(&mut heads).0, [(2, HeadMessage::Info(bytes))]);
 }
 
@@ -512,7 +520,7 @@ fn info_request_is_retried_on_other_links_with_backoff() {
         1,
         &[head(3, (INCARNATION, 1), &state, START)],
     )
-    .expect("genuine");
+    .expect("valid signature");
     let mut asked = Vec::new();
     for second in 0..2_000 {
         heads.handle_timeout(now(second * 1000));
@@ -546,12 +554,18 @@ proptest! {
         sent in prop::collection::vec((1_usize..8, 0_u64..3, 1_u32..4), 1..12),
         order in prop::collection::vec((any::<prop::sample::Index>(), 1_u64..3, 0_u8..20), 0..40),
     ) {
-        let heads: Vec<Head> = sent.iter().map(|(bot, incarnation, seq)| head(*bot, (INCARNATION + incarnation, *seq), &default_state(), START)).collect();
+        let heads: Vec<Head> = sent
+            .iter()
+            .map(|(bot, incarnation, seq)| {
+                head(*bot, (INCARNATION + incarnation, *seq), &default_state(), START)
+            })
+            .collect();
         let tables: Vec<_> = [false, true].map(|is_shuffled| {
-            let (mut machine, crypto) = bot();
+            let (mut receiver, crypto) = bot();
             let mut ms = 0;
             let mut accepted = 0;
-            let shuffled = order.iter().map(|(which, link, hops)| (which.get(&heads), *link, *hops));
+            let shuffled =
+                order.iter().map(|(index, link, hops)| (index.get(&heads), *link, *hops));
             let mut all: Vec<_> = heads.iter().map(|head| (head, 1, 0)).collect();
             if is_shuffled {
                 // Vary the last HEAD as well.
@@ -560,10 +574,11 @@ proptest! {
             for (head, link, hops) in shuffled.filter(|_| is_shuffled).chain(all) {
                 ms += 5_000;
                 let message = HeadMessage::Heads(vec![RelayedHead { hops, ..relayed(head) }]);
-                accepted += machine.handle_message(now(ms), LinkId(link), message).expect("genuine").new;
+                let stats = receiver.handle_message(now(ms), LinkId(link), message);
+                accepted += stats.expect("valid signature").new;
             }
             assert_eq!(crypto.verifications(), accepted as u64);
-            let others = machine.iter().filter(|entry| entry.head.author() != id(0));
+            let others = receiver.iter().filter(|entry| entry.head.author() != id(0));
             others.map(|entry| *entry.head.as_bytes()).collect::<Vec<_>>()
         }).into();
         prop_assert_eq!(&tables[0], &tables[1]);
@@ -572,7 +587,9 @@ proptest! {
     /// The response to an arbitrary HEAD gossip message is bounded by a multiple of its size plus a
     /// constant.
     #[test]
-    fn response_amplification_is_bounded(messages in prop::collection::vec(messages::any_message(), 1..40)) {
+    fn response_amplification_is_bounded(
+        messages in prop::collection::vec(messages::any_message(), 1..40),
+    ) {
         let mut network = HeadsSim::new(200, 1);
         network.link(1, 0);
         network.run_for(Duration::from_secs(5));
