@@ -1,4 +1,4 @@
-//! The address book: a sample of the members, and how they were found.
+//! A bounded random sample of member addresses, with a dial backoff for each.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
@@ -15,32 +15,39 @@ use crate::time::Instant;
 use crate::util::backoff;
 use crate::wire::{CborReader, CborWriter};
 
-/// Entries kept: when nine in ten members are gone, six of them are still there, and nobody is
-/// forgotten by all others.
+/// Maximum number of addresses in the address book. If 90 % of the members fail, about six entries
+/// remain usable.
 const MAX_ENTRIES: usize = 64;
+/// Initial delay before an address is dialled again. Doubles with each failed dial.
 const MIN_REDIAL_DELAY: Duration = Duration::from_secs(1);
+/// Upper bound of the exponential backoff for redialling an address.
 const MAX_REDIAL_DELAY: Duration = Duration::from_secs(600);
-/// Failures after which an entry makes room for a new one.
+/// Number of consecutive failed dials after which an unverified address is evicted first.
 const EVICTION_FAILURES: u8 = 3;
-/// Members reached at their addresses whom no hearsay drives out: with them a bot finds the others
-/// again, whatever it was told.
+/// Maximum number of verified addresses, at which this bot has reached the member itself.
+///
+/// Other members' claims cannot displace a verified address, so the bot can reconnect even if the
+/// rest of the address book is poisoned.
 const MAX_VERIFIED: usize = 8;
-/// Failures after which it does: a quarter of an hour.
+/// Number of consecutive failed dials, about a quarter of an hour's worth, after which an address
+/// is no longer verified.
 const UNVERIFY_FAILURES: u8 = 10;
+/// Key of the storage item that holds the address book.
 pub(super) const STORAGE_KEY: &[u8] = b"overlay/addresses";
 
-/// As small as it can be: there are many, and the list of members has the whole id.
+/// One member's address and dial history. To save memory, only a prefix of the member's id is
+/// stored.
 #[derive(Clone, Debug)]
 struct AddressEntry {
     id: ShortId,
     address: Box<str>,
-    /// How many more it takes, as far as is known.
+    /// Last reported number of further links that the member accepts.
     free_slots: u8,
-    /// Dials that failed since the last one that did not.
+    /// Number of consecutive failed dials to this address.
     failures: u8,
-    /// Whether this bot reached it there.
+    /// `true` if this bot has dialled this address and reached the member.
     is_verified: bool,
-    /// Not dialled earlier.
+    /// The earliest time at which this address may be dialled.
     dial_at: Instant,
 }
 
@@ -62,6 +69,7 @@ impl AddressEntry {
         }
     }
 
+    /// Converts the entry to a contact, or returns `None` if its id prefix matches no member.
     fn contact(&self, members: &BTreeSet<BotId>) -> Option<Contact> {
         Some(Contact {
             id: self.id.resolve(members)?,
@@ -71,16 +79,21 @@ impl AddressEntry {
     }
 }
 
+/// Addresses of up to [`MAX_ENTRIES`] members, from which the overlay chooses dial targets.
 #[derive(Debug, Default)]
 pub(super) struct AddressBook {
     entries: Vec<AddressEntry>,
-    /// Whether there is anything to store.
+    /// `true` if an address has changed since the address book was last persisted.
     pub(super) is_dirty: bool,
 }
 
 impl AddressBook {
-    /// Notes what is said of a member. In a full book it takes the place of somebody who does not
-    /// answer, or one by lot, so that nobody can fill it with whom he likes.
+    /// Adds or updates a contact that the member `source` reported.
+    ///
+    /// A known address is replaced only if the member itself reports a new one, or if it is
+    /// unverified and has failed. In a full address book, a new contact replaces an unreachable
+    /// entry if there is one. Otherwise it replaces a random unverified entry with a probability of
+    /// at most one half, so that a peer cannot choose which entries to evict.
     pub(super) fn insert(&mut self, new: Contact, source: &BotId, random: &mut Random) {
         let is_self_reported = new.id == *source;
         if let Some(entry) = self.entry(&new.id) {
@@ -111,12 +124,16 @@ impl AddressBook {
         self.is_dirty = true;
     }
 
+    /// Removes the addresses of bots that are not in `members`.
     pub(super) fn retain_members(&mut self, members: &BTreeSet<BotId>) {
         self.entries
             .retain(|entry| entry.id.resolve(members).is_some());
     }
 
-    /// Whom to dial: the one that counts most, by lot among equals. Its next turn is after a wait.
+    /// Returns the highest-ranked contact that may be dialled at `now`, breaking ties at random.
+    ///
+    /// `rank` receives an entry's id, whether it has a free slot, and its earliest dial time, and
+    /// returns `None` to skip the entry. The chosen entry is blocked for [`MIN_REDIAL_DELAY`].
     pub(super) fn choose<W: Ord>(
         &mut self,
         now: Instant,
@@ -139,7 +156,7 @@ impl AddressBook {
         entry.contact(members)
     }
 
-    /// When somebody can be dialled who cannot be now.
+    /// Returns when the next address leaves its dial backoff, or `None` if none is in backoff.
     pub(super) fn next_dial_at(&self, now: Instant) -> Option<Instant> {
         self.entries
             .iter()
@@ -148,7 +165,8 @@ impl AddressBook {
             .min()
     }
 
-    /// A member is linked; `is_reached` is whether this bot dialled it.
+    /// Resets the failure count of `peer` because a link to it has opened. An outbound link also
+    /// verifies its address.
     pub(super) fn mark_connected(&mut self, peer: &BotId, is_outbound: bool) {
         let has_room = self
             .entries
@@ -162,6 +180,7 @@ impl AddressBook {
         }
     }
 
+    /// Counts a failed dial to `peer`, and delays the next one by exponential backoff with jitter.
     pub(super) fn mark_failed(&mut self, now: Instant, peer: &BotId, random: &mut Random) {
         if let Some(entry) = self.entry(peer) {
             entry.dial_at = now
@@ -176,7 +195,7 @@ impl AddressBook {
         }
     }
 
-    /// Leaves somebody alone for a while.
+    /// Prevents `peer` from being chosen for a dial before `until`.
     pub(super) fn defer_dial(&mut self, until: Instant, peer: &BotId) {
         if let Some(entry) = self.entry(peer) {
             entry.dial_at = until;
@@ -189,7 +208,8 @@ impl AddressBook {
         }
     }
 
-    /// Some for a newcomer, those with room first.
+    /// Returns random contacts for a CONTACTS message, omitting `except` and failing addresses, and
+    /// preferring members with free slots.
     pub(super) fn sample(
         &self,
         except: &BotId,
@@ -211,7 +231,7 @@ impl AddressBook {
             .collect()
     }
 
-    /// The record from which it is restored.
+    /// Encodes the addresses of current members as the value of the address book's storage item.
     pub(super) fn encode(&self, local_id: &BotId, members: &BTreeSet<BotId>) -> Bytes {
         let all: Vec<Contact> = self
             .entries
@@ -234,7 +254,7 @@ impl AddressBook {
         storage::encode_item(local_id, STORAGE_KEY, &out)
     }
 
-    /// Reads a record; whatever is damaged is as good as none.
+    /// Decodes the address book from its storage item, or returns `None` if the item is corrupted.
     pub(super) fn decode(local_id: &BotId, value: &Bytes) -> Option<Self> {
         let body = storage::decode_item(local_id, STORAGE_KEY, value).ok()?;
         let mut r = CborReader::new(&body);

@@ -1,4 +1,5 @@
-//! Looking for neighbours.
+//! Dials members to fill the neighbour set (N-3, N-4), and opens discovery links to merge
+//! partitions (N-6).
 
 use alloc::vec::Vec;
 use core::cmp::Reverse;
@@ -11,46 +12,57 @@ use crate::crypto::{Random, sha256};
 use crate::identity::BotId;
 use crate::time::Instant;
 
-/// Neighbours that a bot chooses itself, whoever comes by himself: nobody can surround it.
+/// Minimum number of mesh neighbours that a bot dials itself, so that inbound links alone cannot
+/// eclipse it (N-4).
 const MIN_OUTBOUND_MESH_LINKS: usize = 2;
-/// Fewer neighbours among equals are too few.
+/// Number of mesh neighbours below which a bot dials for more (N-4).
 pub(super) const MIN_MESH_DEGREE: usize = 4;
-/// In a tree: one to take the parent's place, and two whom anybody can foresee and nobody choose.
+/// Number of standby parents that a bot maintains in hub mode (N-3.4).
 pub(super) const STANDBY_PARENTS: usize = 3;
-/// Dials under way at once.
+/// Maximum number of dials that the overlay has in progress at once.
 pub(super) const MAX_CONCURRENT_DIALS: usize = 3;
-/// Somebody else is visited soon after anything happened, then ever more rarely.
+/// Interval between discovery links after startup or the loss of a neighbour. Doubles with each one
+/// (N-6.3).
 const MIN_DISCOVERY_INTERVAL: Duration = Duration::from_secs(1);
+/// Upper bound of the interval between discovery links (N-6.3).
 const MAX_DISCOVERY_INTERVAL: Duration = Duration::from_secs(240);
-/// Between visits for a question that is open.
+/// Interval between discovery links while the bot is probing for an eclipse attack (N-7).
 const ECLIPSE_PROBE_INTERVAL: Duration = Duration::from_secs(3);
-/// Whoever was visited is left alone for so long.
+/// Time after a discovery link during which the same member is not dialled again.
 const REDISCOVERY_DELAY: Duration = Duration::from_secs(60);
-/// After so many visits that brought nobody, a bot with a parent dials nobody for spares: all others may hang below it.
+/// Number of discovery links without a new neighbour after which a bot that has a parent stops
+/// dialling for standby parents.
+///
+/// There may be no candidate at all, because all other members can be its descendants.
 const MAX_STANDBY_ATTEMPTS: u8 = 8;
-/// How long a visit may last.
+/// Maximum lifetime of a discovery link (N-6.1).
 const DISCOVERY_LINK_TIMEOUT: Duration = Duration::from_secs(20);
-/// With so many dials one goes to a member that is long silent.
+/// Number of regular dials per additional dial to a member whose HEAD is at least an hour old
+/// (N-6.6).
 const SILENT_DIAL_RATIO: usize = 4;
-/// A dial of which nothing was heard for so long is forgotten.
+/// Time after which a dial without a reported result no longer counts as in progress.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// Dials in progress, and the schedule of discovery links.
 #[derive(Debug)]
 pub(super) struct Discovery {
+    /// Members being dialled, each with the time at which its dial is abandoned.
     dialling: Vec<(BotId, Instant)>,
+    /// When the next discovery link is due.
     discover_at: Instant,
-    /// How long after that one the next visit is.
+    /// Interval, before jitter, between the next discovery link and the one after it.
     interval: Duration,
-    /// Visits that brought nobody since something happened.
+    /// Number of discovery links that yielded no neighbour since the backoff was last reset.
     failures: u8,
+    /// Total number of dials, wrapping on overflow.
     dials: usize,
-    /// Whose turn it is among the silent ones.
+    /// Round-robin counter that selects which long-silent member to dial.
     silent_rotation: usize,
 }
 
 impl Discovery {
     pub(super) fn new(now: Instant, local_id: &BotId) -> Self {
-        // Everybody begins with another one.
+        // Start the rotation at an offset derived from the id, so that bots pick different members.
         let silent_rotation = usize::from(u16::from_be_bytes([
             local_id.as_bytes()[0],
             local_id.as_bytes()[1],
@@ -65,12 +77,13 @@ impl Discovery {
         }
     }
 
-    /// A dial came to its end, good or bad.
+    /// Removes `peer` from the dials in progress, after the dial has succeeded or failed.
     pub(super) fn finish_dial(&mut self, peer: &BotId) {
         self.dialling.retain(|(other, _)| other != peer);
     }
 
-    /// Somebody answered: the next visit is later, by a fifth more or less, or soon as long as there is a question.
+    /// Schedules the next discovery link by exponential backoff with ± 20 % jitter, or after
+    /// [`ECLIPSE_PROBE_INTERVAL`] while probing.
     pub(super) fn schedule_next(&mut self, now: Instant, is_probing: bool, random: &mut Random) {
         if is_probing {
             self.discover_at = now + ECLIPSE_PROBE_INTERVAL;
@@ -81,12 +94,12 @@ impl Discovery {
         self.interval = (2 * self.interval).min(MAX_DISCOVERY_INTERVAL);
     }
 
-    /// There is a question.
+    /// Makes the next discovery link due immediately.
     pub(super) fn discover_now(&mut self, now: Instant) {
         self.discover_at = self.discover_at.min(now);
     }
 
-    /// Something happened: it is time to look around.
+    /// Resets the discovery interval to its minimum, because the set of neighbours has changed.
     pub(super) fn reset_backoff(&mut self, now: Instant) {
         (self.interval, self.failures) = (MIN_DISCOVERY_INTERVAL, 0);
         self.discover_at = self.discover_at.min(now + MIN_DISCOVERY_INTERVAL);
@@ -94,7 +107,8 @@ impl Discovery {
 }
 
 impl Overlay {
-    /// How many neighbours are to be looked for.
+    /// Returns how many more neighbours this bot needs to reach the target for its topology (N-3.4,
+    /// N-4).
     pub(super) fn missing_neighbours(&self) -> usize {
         let outbound = |role: Role| {
             self.links
@@ -126,7 +140,8 @@ impl Overlay {
         }
     }
 
-    /// For how many of them somebody is dialled, besides whoever is visited now and then.
+    /// Returns how many members to dial for missing neighbours, not counting periodic discovery
+    /// links.
     fn dials_needed(&self) -> usize {
         if self.parent().is_some() && self.discovery.failures >= MAX_STANDBY_ATTEMPTS {
             0
@@ -135,13 +150,13 @@ impl Overlay {
         }
     }
 
-    /// Ends visits.
+    /// Closes the discovery links that have served their purpose or timed out (N-6.1, N-6.2).
     pub(super) fn close_discovery_links(&mut self) {
         let now = self.now;
         for state in self.links.iter_mut().filter(|state| !state.is_neighbour()) {
             let is_expired = now >= state.since + DISCOVERY_LINK_TIMEOUT;
             if is_expired && !state.is_outbound && !state.has_contacts && state.position.is_none() {
-                // It knows nothing of all this, and wants live messages.
+                // N-6.2: the peer does not implement the overlay, but still needs broadcasts.
                 state.local_role = if self.config.topology == Topology::Hub {
                     Role::Parent
                 } else {
@@ -155,7 +170,7 @@ impl Overlay {
                         .defer_dial(now + REDISCOVERY_DELAY, &state.peer);
                     self.discovery.failures = self.discovery.failures.saturating_add(1);
                 }
-                // Once is enough: the router closes it.
+                // Postpone the timeout, so that the close is not requested again while pending.
                 (state.since, state.is_closing) = (now + DIAL_TIMEOUT, true);
                 self.outbox.push_back(OverlayAction::Close {
                     link: state.link,
@@ -165,7 +180,7 @@ impl Overlay {
         }
     }
 
-    /// Dials whoever is needed, and now and then somebody else: so parts that lost each other meet (INV10).
+    /// Dials members for missing neighbours, and one more if a discovery link is due (N-6.3).
     pub(super) fn dial_peers(&mut self) {
         let now = self.now;
         self.discovery.dialling.retain(|(_, until)| now < *until);
@@ -198,9 +213,11 @@ impl Overlay {
                         return None;
                     }
                     if is_discovery_due {
+                        // N-6.3: explore the address that was dialled least recently.
                         return Some((false, false, Reverse((last, [0; 32]))));
                     }
-                    // Everybody can foresee whom a bot turns to, and nobody can choose it.
+                    // N-3.4: a hash orders the candidates, so an attacker cannot influence the
+                    // choice.
                     let tiebreak = if is_tree {
                         sha256(&[local_id.as_bytes(), &peer.0])
                     } else {
@@ -215,7 +232,7 @@ impl Overlay {
             );
             let Some(contact) = chosen else {
                 if is_discovery_due {
-                    // There is nobody whom it does not know well.
+                    // Every known member is already linked or in backoff. Skip this round.
                     let is_probing = self.eclipse.next_probe(now);
                     self.discovery
                         .schedule_next(now, is_probing, &mut self.random);
@@ -230,6 +247,7 @@ impl Overlay {
                 address: contact.address,
             });
             self.discovery.dials = self.discovery.dials.wrapping_add(1);
+            // N-6.6: the address book evicts unreachable members, so also try a silent one.
             if self.discovery.dials.is_multiple_of(SILENT_DIAL_RATIO) {
                 self.discovery.silent_rotation = self.discovery.silent_rotation.wrapping_add(1);
                 self.outbox.push_back(OverlayAction::DialSilent {
@@ -239,7 +257,7 @@ impl Overlay {
         }
     }
 
-    /// When there is something to do without any input.
+    /// Returns the earliest deadline among all overlay timers.
     pub(super) fn due_at(&self) -> Instant {
         let end = |state: &OverlayLink| {
             if state.is_discovery_done() && !state.is_closing {
@@ -260,7 +278,7 @@ impl Overlay {
             None
         };
         let heartbeat = self.partition.due_at(&self.local_id);
-        // Whoever is about to visit somebody, or does, visits nobody else: nothing is due until that ends.
+        // The next discovery link waits for the current dial or discovery link to end.
         let is_discovering = !self.discovery.dialling.is_empty()
             || self
                 .links

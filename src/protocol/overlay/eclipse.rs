@@ -1,39 +1,48 @@
-//! Notices when no live messages come: all neighbours may keep them back, so others are asked.
+//! Detects a possible eclipse attack from an unusually long gap between broadcasts (N-7).
+//!
+//! If all neighbours withhold messages, the community appears idle. To tell the two cases apart,
+//! the bot probes other members over discovery links.
 
 use core::time::Duration;
 
 use crate::time::Instant;
 
-/// Shorter silences are none.
+/// Shortest gap between broadcasts that can trigger eclipse probing (N-7).
 const MIN_SILENCE: Duration = Duration::from_secs(10);
-/// Where they are usual, or when it is too late, nobody could tell what he heard last: it is served for two minutes.
+/// Longest gap between broadcasts at which eclipse probing is still scheduled (N-7.2).
+///
+/// Peers announce a message for only two minutes, so later probes would be inconclusive.
 const MAX_SILENCE: Duration = Duration::from_secs(60);
-/// Whoever was told that there is nothing believes it for so long.
+/// Time without eclipse probing after other members have confirmed that the community is idle
+/// (N-7.1).
 const PROBE_COOLDOWN: Duration = Duration::from_secs(240);
-/// A silence is so many times as long as what is usual.
+/// Multiple of the mean gap between broadcasts at which a gap triggers eclipse probing (N-7).
 const SILENCE_FACTOR: u32 = 4;
-/// A question that nobody answered by then is dropped: who had heard something would still name it.
+/// Time after the last received broadcast at which eclipse probing stops (N-7.1).
 const PROBE_TIMEOUT: Duration = Duration::from_secs(180);
-/// So many who have nothing new show that there is nothing.
+/// Number of probed members without new messages that confirm that the community is idle (N-7.1).
 const CONFIRMATIONS_NEEDED: u8 = 5;
-/// Most who are asked about one silence: as many as fit in that time.
+/// Maximum number of eclipse probes per gap: one every 3 s for [`PROBE_TIMEOUT`].
 const MAX_PROBES: u8 = 60;
 
+/// Tracks the gaps between received broadcasts, and decides when to probe for an eclipse attack.
 #[derive(Debug, Default)]
 pub(super) struct EclipseDetector {
     last_received_at: Option<Instant>,
-    /// The usual time between two live messages.
+    /// Exponentially weighted moving average of the gap between broadcasts from other members.
     mean_gap: Duration,
-    /// After a silence that meant nothing, the next one may last longer.
+    /// Until this time, no eclipse probing starts, because the last probing was a false alarm.
     cooldown_until: Instant,
+    /// `true` if the current gap has already exceeded the threshold.
     is_triggered: bool,
-    /// How many are still to be asked.
+    /// Number of eclipse probes that may still be made for the current gap.
     probes_left: u8,
+    /// Number of probed members that had no new message during the current gap.
     confirmations: u8,
 }
 
 impl EclipseDetector {
-    /// Somebody else's live message came.
+    /// Handles a broadcast from another member by updating the mean gap and ending any probing.
     pub(super) fn handle_broadcast(&mut self, now: Instant) {
         let gap = self
             .last_received_at
@@ -47,7 +56,8 @@ impl EclipseDetector {
         (self.is_triggered, self.probes_left, self.confirmations) = (false, 0, 0);
     }
 
-    /// When it is too long.
+    /// Returns when the current gap between broadcasts triggers probing, or `None` if it will not
+    /// or already has.
     pub(super) fn due_at(&self) -> Option<Instant> {
         let last_received_at = self.last_received_at.filter(|_| !self.is_triggered)?;
         let at = (last_received_at + (self.mean_gap * SILENCE_FACTOR).max(MIN_SILENCE))
@@ -55,7 +65,8 @@ impl EclipseDetector {
         Some(at).filter(|at| at.since(last_received_at) <= MAX_SILENCE)
     }
 
-    /// Whether it just became too long: others are to be asked.
+    /// Returns `true`, at most once per gap, if the gap between broadcasts has become long enough
+    /// to start probing.
     pub(super) fn check_timeout(&mut self, now: Instant) -> bool {
         let is_due = self.due_at().is_some_and(|at| at <= now);
         let is_late = self
@@ -67,7 +78,7 @@ impl EclipseDetector {
         is_due && !is_late
     }
 
-    /// Whether one more is to be asked soon.
+    /// Consumes one eclipse probe, and returns `true` if probing is active and one was left.
     pub(super) fn next_probe(&mut self, now: Instant) -> bool {
         if self
             .last_received_at
@@ -80,7 +91,8 @@ impl EclipseDetector {
         has_probes
     }
 
-    /// Somebody who knows what is live has nothing new.
+    /// Counts a probed member that announced only known messages, and stops probing after
+    /// [`CONFIRMATIONS_NEEDED`] of them.
     pub(super) fn confirm_silence(&mut self, now: Instant) {
         if self.probes_left > 0 {
             self.confirmations += 1;

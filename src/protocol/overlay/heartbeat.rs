@@ -1,4 +1,4 @@
-//! Heartbeats of a root: a bot signs its own, and checks those of others.
+//! Signs this bot's root heartbeats and verifies those of other roots (N-1.3).
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -7,13 +7,14 @@ use super::message::{OverlayMessage, RootHeartbeat};
 use crate::crypto::{CryptoProvider, Signer};
 use crate::identity::{BotId, CommunityId, Identity};
 
-/// Signs and checks beats, each once.
+/// Signs and verifies root heartbeats, caching the last one of each kind to avoid repeated work.
 pub(super) struct HeartbeatAuth {
     community: CommunityId,
     crypto: Arc<dyn CryptoProvider>,
     signer: Box<dyn Signer>,
-    /// The last beat that was signed here, and the last that was checked.
+    /// The last heartbeat that this bot signed as root.
     last_signed: Option<RootHeartbeat>,
+    /// The last received heartbeat that had a valid signature.
     last_verified: Option<RootHeartbeat>,
 }
 
@@ -33,7 +34,8 @@ impl HeartbeatAuth {
         }
     }
 
-    /// Signs the beat in this bot's message, if it is its own.
+    /// Signs the heartbeat in an outgoing POSITION if this bot is the root. Leaves other messages
+    /// unchanged.
     pub(super) fn sign(&mut self, local_id: &BotId, message: &mut OverlayMessage) {
         let OverlayMessage::Position(position) = message else {
             return;
@@ -51,7 +53,9 @@ impl HeartbeatAuth {
         (*heartbeat, self.last_signed) = (signed, Some(signed));
     }
 
-    /// Whether the beat in a neighbour's message, if there is one, is its root's. Each comes from many neighbours.
+    /// Returns `false` if `message` is a POSITION whose heartbeat has an invalid signature.
+    ///
+    /// Each heartbeat arrives from several neighbours, so the last valid one is not verified again.
     pub(super) fn verify(&mut self, message: &OverlayMessage) -> bool {
         let OverlayMessage::Position(position) = message else {
             return true;

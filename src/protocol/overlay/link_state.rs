@@ -1,4 +1,4 @@
-//! One link: what its two ends are to each other, and what is known of the peer.
+//! Overlay state of one link: the roles of its two ends, and what the peer has reported.
 
 use core::time::Duration;
 
@@ -7,60 +7,70 @@ use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::time::Instant;
 
-/// Within this time live messages come that a visited peer named, even if they have to be asked for.
+/// How long a discovery link stays open so that announced messages can be requested and received
+/// (N-6.4).
 const BACKLOG_WAIT: Duration = Duration::from_secs(3);
 
-/// A neighbour, and what the two ends of the link are to each other.
+/// A directly linked peer in the overlay, and the roles that the two ends have for each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Neighbour {
-    /// The link.
+    /// The link to the neighbour.
     pub link: LinkId,
-    /// Who is at its other end.
+    /// The id of the neighbour.
     pub peer: BotId,
-    /// What the peer is to this bot.
+    /// The role that the neighbour has for this bot. [`Role::Parent`] means that it is this bot's
+    /// parent.
     pub role: Role,
-    /// What this bot is to the peer.
+    /// The role that this bot has for the neighbour. [`Role::Parent`] means that it is this bot's
+    /// child.
     pub local_role: Role,
 }
 
+/// Overlay state of one open link to a member.
 #[derive(Debug)]
 pub(super) struct OverlayLink {
     pub(super) link: LinkId,
     pub(super) peer: BotId,
-    /// Whether this bot dialled.
+    /// `true` if this bot dialled the link.
     pub(super) is_outbound: bool,
-    /// Whether the host wants it: such a link is never closed here.
+    /// `true` if the host requested this link explicitly. The overlay never closes such a link.
     pub(super) is_pinned: bool,
-    /// What the peer is to this bot, and this bot to the peer.
+    /// The role that the peer has for this bot.
     pub(super) role: Role,
+    /// The role that this bot has for the peer.
     pub(super) local_role: Role,
+    /// The peer's last reported position. `None` before its first POSITION and after a REFUSE.
     pub(super) position: Option<Position>,
-    /// Whether the peer told whom it knows.
+    /// `true` once the peer has sent CONTACTS.
     pub(super) has_contacts: bool,
-    /// Whether it named live messages that this bot lacks.
+    /// `true` if this discovery link is being kept open to fetch messages that this bot lacks
+    /// (N-6.4).
     pub(super) awaits_backlog: bool,
-    /// Whether it has no live message that this bot lacks.
+    /// `true` if the peer has been counted as having no broadcast message that this bot lacks
+    /// (N-7.1).
     pub(super) confirmed_silence: bool,
-    /// Whether live messages take their way over it.
+    /// `true` if Plumtree sends full messages on this link.
     pub(super) is_eager: bool,
-    /// Whether the router was asked to close it.
+    /// `true` once the overlay has requested that this discovery link be closed.
     pub(super) is_closing: bool,
+    /// When the link opened. Moved into the future once `is_closing` is set.
     pub(super) since: Instant,
 }
 
 impl OverlayLink {
-    /// Whether it is more than a visit.
+    /// Returns `true` if the link is pinned or either end has a role, so that it is not a discovery
+    /// link.
     pub(super) fn is_neighbour(&self) -> bool {
         self.is_pinned || self.role != Role::Discovery || self.local_role != Role::Discovery
     }
 
-    /// Whether this bot learned what it dialled for.
+    /// Returns `true` if this bot dialled the link and has received the peer's CONTACTS.
     pub(super) const fn is_discovery_done(&self) -> bool {
         self.is_outbound && self.has_contacts
     }
 
-    /// When a visit at which this bot learned that is over.
+    /// Returns when to close this discovery link once the peer's CONTACTS has arrived.
     pub(super) fn close_at(&self) -> Instant {
         self.since
             + if self.awaits_backlog {
@@ -70,12 +80,12 @@ impl OverlayLink {
             }
     }
 
-    /// Whether the peer hangs on this bot.
+    /// Returns `true` if this bot is the peer's parent.
     pub(super) fn is_child(&self) -> bool {
         self.local_role == Role::Parent
     }
 
-    /// Whether the way from the root to the peer leads through this bot.
+    /// Returns `true` if the path from the root to the peer passes through this bot.
     pub(super) fn is_descendant(&self, local_id: ShortId) -> bool {
         self.is_child()
             || self

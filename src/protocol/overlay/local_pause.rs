@@ -1,24 +1,34 @@
-//! Notices that this bot itself was away. All others then seem to have failed, so it judges nobody for a moment.
+//! Detects that the local process was paused, and briefly suspends the overlay's timeouts (N-1.6).
+//!
+//! After a pause, all peers appear to have timed out although their messages are waiting to be
+//! read. The idea is that of local health awareness in Lifeguard (Dadgar, Phillips and Currey,
+//! 2018).
 
 use core::time::Duration;
 
 use crate::time::Instant;
 
-/// A wake-up that is later than this is a pause of this bot, not of the others.
+/// Lateness of a wake-up above which the local process is assumed to have been paused.
 const PAUSE_THRESHOLD: Duration = Duration::from_secs(1);
-/// After a pause, what was said meanwhile is read before anybody is judged.
+/// Time after a local pause in which incoming messages are processed but no overlay timer runs.
 const PAUSE_GRACE: Duration = Duration::from_secs(2);
 
+/// Holds the overlay's next deadline, and starts a grace period if that deadline is missed.
 #[derive(Debug, Default)]
 pub(super) struct LocalPauseDetector {
+    /// End of the current or last grace period.
     grace_until: Instant,
-    /// Whether no wake-up was in time since it was dazed: it is not dazed again then, or a host that is always late would wait for
-    /// ever.
+    /// `true` if no wake-up has been punctual since the last grace period.
+    ///
+    /// No new grace period starts in that state, because timers would otherwise never run on a host
+    /// that is always late.
     grace_used: bool,
+    /// When the overlay next expects to be woken.
     due_at: Instant,
 }
 
 impl LocalPauseDetector {
+    /// Starts a grace period if `now` is more than [`PAUSE_THRESHOLD`] past the expected wake-up.
     pub(super) fn observe_time(&mut self, now: Instant) {
         let is_late = now > self.due_at + PAUSE_THRESHOLD && self.due_at > Instant::ZERO;
         if is_late && !self.grace_used {
@@ -30,15 +40,18 @@ impl LocalPauseDetector {
         }
     }
 
+    /// Returns `true` while the overlay's timers are suspended after a local pause.
     pub(super) fn in_pause_grace(&self, now: Instant) -> bool {
         now < self.grace_until
     }
 
+    /// Sets the next wake-up to `at`, but no earlier than the end of the grace period or 5 ms from
+    /// `now`.
     pub(super) fn set_deadline(&mut self, now: Instant, at: Instant) {
         self.due_at = at.max(self.grace_until).max(now + Duration::from_millis(5));
     }
 
-    /// Something is due earlier.
+    /// Brings the next wake-up forward to `at`, but not into the grace period.
     pub(super) fn advance_deadline(&mut self, at: Instant) {
         self.due_at = self.due_at.min(at.max(self.grace_until));
     }

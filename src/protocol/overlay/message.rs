@@ -1,4 +1,4 @@
-//! Messages about who is linked with whom, and their encoding.
+//! Messages of the overlay protocol and their encoding.
 
 use alloc::collections::BTreeSet;
 use alloc::string::String;
@@ -13,17 +13,18 @@ use crate::macros::redacted_debug;
 use crate::wire::number::neighbour::{CONTACTS, PLACE, REFUSE, ROLE};
 use crate::wire::{CborError, CborReader, CborWriter};
 
-/// Most members between one and its root, both included: far above the depth of a tree whose nodes
-/// have eight children.
+/// Maximum number of members on a path from the root, including both ends. Far above the depth of a
+/// tree with fan-out 8.
 pub const MAX_PATH_LEN: usize = 32;
-/// Most records in one message: enough to go on with, in less than a kilobyte.
+/// Maximum number of contacts in one CONTACTS message.
 pub const MAX_CONTACTS: usize = 8;
-/// Most bytes of an address: the longest host name, and a port.
+/// Maximum length of an address in bytes, enough for the longest DNS name and a port.
 pub const MAX_ADDRESS_LEN: usize = 260;
 
+/// Domain separation string of root heartbeat signatures.
 const DOMAIN: &[u8] = b"interbot heartbeat 1\0";
 
-/// The first 8 bytes of a bot's id: enough to find oneself in a path.
+/// The first 8 bytes of a bot id, used in tree paths and in the address book to save space.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ShortId(pub(super) [u8; 8]);
 
@@ -34,7 +35,7 @@ impl From<&BotId> for ShortId {
 }
 
 impl ShortId {
-    /// The member that it is short for.
+    /// Returns the member whose id starts with this prefix, or `None` if there is none.
     pub(super) fn resolve(self, members: &BTreeSet<BotId>) -> Option<BotId> {
         let mut first = [0; 32];
         first[..8].copy_from_slice(&self.0);
@@ -52,38 +53,41 @@ impl fmt::Debug for ShortId {
     }
 }
 
-/// What one end of a link is to the other.
+/// The role that one end of an overlay link has for the other end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Role {
-    /// Nothing yet: it only asks its way.
+    /// No role. A link on which neither end has a role is a short-lived discovery link.
     #[default]
     Discovery,
-    /// Somebody to turn to when others fail.
+    /// In hub mode, a standby parent that can replace the parent immediately.
     Standby,
-    /// A neighbour among equals.
+    /// In p2p mode, a mesh neighbour. This role is symmetric.
     Mesh,
-    /// The one through whom all live messages come and go.
+    /// In hub mode, the parent in the spanning tree.
     Parent,
 }
 
 impl Role {
-    /// By their numbers in messages.
+    /// All roles, indexed by their number in a ROLE message.
     const ALL: [Self; 4] = [Self::Discovery, Self::Standby, Self::Mesh, Self::Parent];
 }
 
-/// A root's word that it lives. It alone can sign it, so nobody keeps a dead root alive, or
-/// silences a living one.
+/// Signed evidence that the root of a partition is alive (N-1).
+///
+/// Only the root can sign its heartbeat, so other members can neither keep a failed root alive nor
+/// supersede a live one.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct RootHeartbeat {
-    /// The member after whom a part of the community is named.
+    /// The member that is the root of the partition.
     pub root: BotId,
-    /// Grows while the root lives; 0 for a root that has nobody yet, which needs no signature.
+    /// Counter that the root increases every minute. 0 for a root without neighbours, in which case
+    /// the heartbeat is unsigned.
     pub count: u32,
     signature: [u8; 64],
 }
 
 impl RootHeartbeat {
-    /// A beat to be signed.
+    /// Creates an unsigned root heartbeat.
     #[must_use]
     pub const fn new(root: BotId, count: u32) -> Self {
         Self {
@@ -93,7 +97,7 @@ impl RootHeartbeat {
         }
     }
 
-    /// The same with its signature, by the root's key.
+    /// Returns this heartbeat with a signature by `signer`, which must hold the root's key.
     #[must_use]
     pub fn signed(self, community: &CommunityId, signer: &dyn Signer) -> Self {
         Self {
@@ -102,7 +106,8 @@ impl RootHeartbeat {
         }
     }
 
-    /// Whether it is its root's own.
+    /// Returns `true` if the heartbeat carries a valid signature of its root, or has count 0 and
+    /// needs none.
     #[must_use]
     pub fn verify(&self, community: &CommunityId, crypto: &dyn CryptoProvider) -> bool {
         self.count == 0
@@ -120,54 +125,58 @@ impl RootHeartbeat {
 
 redacted_debug!(RootHeartbeat: root, count);
 
-/// Which part of the community a bot is in, and where.
+/// A bot's position in the overlay: its partition, its path from the root and its free capacity
+/// (N-2).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Position {
-    /// The part, and that its root lives.
+    /// The latest heartbeat of the root of the sender's partition.
     pub heartbeat: RootHeartbeat,
-    /// From the root to the sender, both included; at most [`MAX_PATH_LEN`]. Empty among equals.
+    /// The members from the root to the sender, inclusive: at most [`MAX_PATH_LEN`]. Empty in p2p
+    /// mode.
     pub path: Vec<ShortId>,
-    /// How many more the sender takes.
+    /// Number of further children or mesh neighbours that the sender accepts.
     pub free_slots: u8,
 }
 
 impl Position {
-    /// Whether the way from the root is the same, and its last beat.
+    /// Returns `true` if both positions have the same heartbeat and path, regardless of their free
+    /// slots.
     pub(super) fn has_same_route(&self, other: &Self) -> bool {
         self.heartbeat == other.heartbeat && self.path == other.path
     }
 }
 
-/// How a member can be reached.
+/// A member's id and an address at which it can be dialled.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Contact {
-    /// Who it is.
+    /// The member that listens at the address.
     pub id: BotId,
-    /// Where, as the host's `Dial` takes it; at most [`MAX_ADDRESS_LEN`] bytes.
+    /// The address in the host's format, at most [`MAX_ADDRESS_LEN`] bytes.
     pub address: String,
-    /// How many more it takes, as far as is known.
+    /// Last reported number of further links that the member accepts.
     pub free_slots: u8,
 }
 
-/// A message about neighbourhood.
+/// A message of the overlay protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum OverlayMessage {
-    /// Where the sender is: when a link opens, and when it changes.
+    /// POSITION: reports the sender's position when a link opens and whenever the position changes.
     Position(Position),
-    /// What the receiver is to the sender from now on.
+    /// ROLE: assigns the role that the receiver has for the sender from now on.
     Role(Role),
-    /// The receiver's last role for the sender is not accepted: there is no room.
+    /// REFUSE: rejects the role that the receiver last assigned to the sender.
     Refuse,
-    /// Some members and their addresses; the sender's own first, if it can be dialled.
+    /// CONTACTS: lists member addresses, starting with the sender's own if it has one.
     Contacts(Vec<Contact>),
 }
 
 impl OverlayMessage {
-    /// Reads a message in its one encoding.
+    /// Decodes a canonically encoded overlay message without verifying any signature.
     ///
     /// # Errors
-    /// [`CborError`], also for a message of another kind.
+    ///
+    /// Returns [`CborError`] if `bytes` is malformed or is another kind of message.
     pub fn decode(bytes: &[u8]) -> Result<Self, CborError> {
         let mut r = CborReader::new(bytes);
         let message = match (r.array()?, r.uint()?) {
@@ -192,7 +201,7 @@ impl OverlayMessage {
         Ok(message)
     }
 
-    /// Writes the message at the end of `out`.
+    /// Appends the encoded overlay message to `out`.
     pub fn encode(&self, out: &mut BytesMut) {
         let mut w = CborWriter(out);
         match self {
@@ -238,6 +247,7 @@ impl OverlayMessage {
     }
 }
 
+/// Decodes a root heartbeat, whose signature must be empty exactly if its count is 0.
 fn read_heartbeat(r: &mut CborReader<'_>) -> Result<RootHeartbeat, CborError> {
     let (root, count) = (BotId::from_bytes_unchecked(*r.byte_array()?), r.uint()?);
     let signature = match (count, r.bytes()?) {

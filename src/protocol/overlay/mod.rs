@@ -1,7 +1,16 @@
-//! Chooses whom a bot is linked with.
+//! Overlay maintenance: chooses which members a bot is linked to.
 //!
-//! In *hub mode* every member has a parent, three spares, and children; in *peer-to-peer mode* some neighbours among equals.
-//! Both look around now and then, so that parts of the community that lost each other meet again.
+//! - In *hub mode* the members form a spanning tree. Each has one parent, three standby parents for
+//!   fast failover, and a bounded number of children.
+//! - In *p2p mode* they form a random mesh in which each member has four to six neighbours.
+//!
+//! In both modes a partition is identified by its root, which signs a periodic heartbeat. As in the
+//! spanning tree protocol (Perlman, SIGCOMM 1985), the root with the lowest id wins when partitions
+//! meet. Bots find other partitions by opening short-lived discovery links to members from a
+//! bounded address book.
+//!
+//! The entry point is [`Overlay`]. Rules N-1 to N-8 of the [specification](crate::manual::network)
+//! define the protocol.
 
 mod address_book;
 mod discovery;
@@ -46,100 +55,108 @@ use crate::protocol::{OpenLink, StateMachine};
 use crate::time::{Instant, Now, UnixMillis};
 use crate::util::token_bucket::{Rate, TokenBucket};
 
-/// The address book is stored when a bot has been about for some seconds, then at most every ten minutes.
+/// Delay after startup before the address book is first persisted.
 const FIRST_PERSIST_DELAY: Duration = Duration::from_secs(5);
+/// Minimum interval between later writes of the address book.
 const PERSIST_INTERVAL: Duration = Duration::from_secs(600);
-/// How often a bot says where it is. A neighbour whose place changes all the time makes nobody talk who is further away.
+/// Rate limit for announcing a changed position, so that a flapping ancestor cannot flood the tree
+/// (N-2.4).
 const POSITION_RATE: Rate = Rate {
     per_second: 1,
     burst: 8,
 };
 
-/// How members are linked.
+/// The shape of the overlay network. All members of a community must use the same topology.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum Topology {
-    /// A tree.
+    /// Hub mode: a spanning tree with standby parents.
     #[default]
     Hub,
-    /// A graph without a middle.
+    /// P2p mode: a random mesh with four to six neighbours per member.
     PeerToPeer,
 }
 
-/// What the owner wants of this bot's neighbourhood.
+/// Configuration of the overlay, which chooses a bot's neighbours automatically.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct OverlayConfig {
-    /// How members are linked; the same in the whole community.
+    /// The shape of the overlay. Must be the same for all members of the community.
     pub topology: Topology,
-    /// Where others can dial this bot; nothing for a client, which accepts nobody.
+    /// The address at which other members can dial this bot, or `None` if it accepts no inbound
+    /// links.
     pub address: Option<String>,
-    /// Most children in hub mode: 8 are usual, 32 for a machine that is made for it.
+    /// Maximum number of children in hub mode. 8 is typical, and 32 suits a dedicated hub.
     pub children: u8,
-    /// Whom to dial first, and whom to make room for.
+    /// Members that are dialled first, and that may displace other inbound neighbours if no slot is
+    /// free.
     pub preferred: BTreeSet<BotId>,
 }
 
-/// Why a link is to be closed.
+/// The reason why the overlay closes a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum DisconnectReason {
-    /// One of the two only asked its way.
+    /// A discovery link has served its purpose or timed out (N-6.1).
     DiscoveryDone,
-    /// There is no room; others were named.
+    /// The bot has too many neighbours, or needs the slot for another peer (N-5).
     Full,
-    /// The peer keeps live messages back.
+    /// The peer has repeatedly withheld broadcast messages (S-6.2).
     Withholding,
 }
 
-/// What to do. Exhaustive on purpose: each is an obligation.
+/// An output of [`Overlay`]. The enum is exhaustive because the caller must handle every variant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use = "without it the bot loses its neighbours"]
 pub enum OverlayAction {
-    /// Open a link, once; [`Overlay::handle_link_up`] or [`Overlay::handle_dial_failed`] says what came of it.
+    /// Dial a member once. Report the result with [`Overlay::handle_link_up`] or
+    /// [`Overlay::handle_dial_failed`].
     Dial {
-        /// To whom.
+        /// The member to dial.
         peer: BotId,
-        /// Where.
+        /// The member's address, which may have been supplied by an untrusted peer.
         address: String,
     },
-    /// Open one to a member that is long silent, if its card says where it takes links: the address book is small and forgets who does not
-    /// answer. So two parts of a community find each other after days apart.
+    /// Dial a member whose newest HEAD is at least an hour old, at an address from its bot info
+    /// (N-6.6).
+    ///
+    /// The address book evicts unreachable members, so this is what merges partitions after a long
+    /// separation.
     DialSilent {
-        /// Which of the silent ones, counted round and round.
+        /// Round-robin counter that selects one of the silent members, modulo their number.
         rotation: usize,
     },
-    /// Close a link.
+    /// Close an overlay link.
     Close {
-        /// Which one.
+        /// The link to close.
         link: LinkId,
-        /// Why.
+        /// Why the overlay is closing the link.
         reason: DisconnectReason,
     },
-    /// Send a message.
+    /// Send an overlay message.
     Send {
-        /// To whom.
+        /// The link on which to send the overlay message.
         link: LinkId,
-        /// The message.
+        /// The overlay message to send.
         message: OverlayMessage,
     },
-    /// Send live messages themselves on this link, or only their names.
+    /// Set the Plumtree mode of a link.
     SetEager {
-        /// Which one.
+        /// The link whose Plumtree mode is to change.
         link: LinkId,
-        /// Whether the messages themselves.
+        /// `true` to send full broadcast messages on the link, `false` to send only their ids.
         is_eager: bool,
     },
-    /// Store a record; it need not be durable.
+    /// Store the address book. No confirmation is needed, and the write may be lost.
     Persist {
-        /// Its name.
+        /// Key of the storage item.
         key: Bytes,
-        /// Its value.
+        /// Value of the storage item.
         value: Bytes,
     },
 }
 
-/// One bot's neighbourhood.
+/// A bot's neighbours in the overlay network, and the state machine that chooses and replaces them.
 pub struct Overlay {
     local_id: BotId,
     config: OverlayConfig,
@@ -154,18 +171,21 @@ pub struct Overlay {
     penalized: PenalizedPeers,
     eclipse: EclipseDetector,
     position_limit: TokenBucket,
-    /// When the last live message spread.
+    /// When this bot last sent or received a new broadcast message.
     last_broadcast_at: Option<Instant>,
-    /// When to say what could not be said yet.
+    /// When to send a POSITION that the rate limit deferred, or `None` if none is pending.
     announce_at: Option<Instant>,
     persist_at: Instant,
     outbox: VecDeque<OverlayAction>,
-    /// Without it beats are not signed, which does in a simulation of thousands.
+    /// Signs and verifies root heartbeats. `None` disables both, which speeds up large simulations.
     heartbeat_auth: Option<HeartbeatAuth>,
 }
 
 impl Overlay {
-    /// Starts without neighbours. `seed` is 32 random bytes, new ones at each start.
+    /// Creates an overlay state machine without neighbours. `seed` must be 32 fresh random bytes at
+    /// each start.
+    ///
+    /// Outside simulations, also call [`Overlay::with_signing`].
     #[must_use]
     pub fn new(local_id: BotId, config: OverlayConfig, seed: [u8; 32], now: Instant) -> Self {
         let random = Random::derive(&seed, "neighbours");
@@ -191,7 +211,7 @@ impl Overlay {
         }
     }
 
-    /// The same, which signs its beats and checks those of others, as real ones do.
+    /// Enables the signing and verification of root heartbeats (N-1.3).
     #[must_use]
     pub fn with_signing(
         mut self,
@@ -203,23 +223,30 @@ impl Overlay {
         self
     }
 
-    /// Takes back what [`OverlayAction::Persist`] stored. A damaged record is ignored: others know the addresses, too.
+    /// Restores the address book from a storage item that [`OverlayAction::Persist`] wrote.
+    ///
+    /// Items with other keys are ignored. A corrupted item yields an empty address book, which
+    /// peers refill.
     pub fn restore(&mut self, key: &[u8], value: &Bytes) {
         if key == address_book::STORAGE_KEY {
             self.address_book = AddressBook::decode(&self.local_id, value).unwrap_or_default();
         }
     }
 
-    /// Tells people's time at the start: this bot's beats as a root begin with its minutes, and so above those of earlier lives,
-    /// which others remember as silent.
+    /// Initialises the root heartbeat counter to the Unix time in minutes (N-1.2).
+    ///
+    /// The counter then exceeds those of earlier incarnations, which peers may have marked as
+    /// expired.
     pub fn init_heartbeat_counter(&mut self, wall: UnixMillis) {
         self.partition
             .raise_counter(u32::try_from(wall.0 / 60_000).unwrap_or_default());
     }
 
-    // ---- what happened ----
-
-    /// Tells that a link to a member is open, whether this bot dialled, and whether the host wants it whatever happens.
+    /// Handles a newly opened link to the member `peer`, and sends POSITION and CONTACTS on it
+    /// (N-2.1).
+    ///
+    /// `is_outbound` is `true` if this bot dialled. `is_pinned` is `true` if the host requested the
+    /// link, in which case the overlay never closes it.
     pub fn handle_link_up(
         &mut self,
         now: Instant,
@@ -258,7 +285,8 @@ impl Overlay {
         self.run_due_tasks();
     }
 
-    /// Tells that a live message spread: this bot's own, or another one's.
+    /// Handles a new broadcast message, for eclipse detection (N-7). `is_local` is `true` if this
+    /// bot is its author.
     pub fn handle_broadcast(&mut self, now: Instant, is_local: bool) {
         self.last_broadcast_at = Some(now);
         if !is_local {
@@ -270,14 +298,15 @@ impl Overlay {
         }
     }
 
-    /// Tells whether live messages take their way over a link. As long as they do, it is not closed for want of room.
+    /// Handles a change of a link's Plumtree mode. Eager links are spared when excess links are
+    /// pruned (N-5.5).
     pub fn handle_mode_changed(&mut self, link: LinkId, is_eager: bool) {
         let Some(state) = self.links.iter_mut().find(|state| state.link == link) else {
             return;
         };
         state.is_eager = is_eager;
         if is_eager && state.awaits_backlog && !state.is_neighbour() {
-            // What was asked for comes, and the visit is soon over.
+            // N-6.4: a GRAFT made this discovery link eager, but it is about to close.
             self.outbox.push_back(OverlayAction::SetEager {
                 link,
                 is_eager: false,
@@ -285,7 +314,7 @@ impl Overlay {
         }
     }
 
-    /// Tells that a link is closed.
+    /// Handles the closing of a link, and replaces the parent if the link led to it (N-3.5).
     pub fn handle_link_down(&mut self, now: Instant, link: LinkId) {
         self.advance_time(now);
         let Some(index) = self.links.iter().position(|state| state.link == link) else {
@@ -302,7 +331,7 @@ impl Overlay {
         self.run_due_tasks();
     }
 
-    /// Tells that a member did not answer at its address, or refused.
+    /// Handles a dial to `peer` that failed or was refused, and backs off from that address.
     pub fn handle_dial_failed(&mut self, now: Instant, peer: BotId) {
         self.advance_time(now);
         self.discovery.finish_dial(&peer);
@@ -311,14 +340,16 @@ impl Overlay {
         self.run_due_tasks();
     }
 
-    /// Whether the beat in a peer's message, if there is one, is its root's. Look before handing it in.
+    /// Returns `false` if `message` contains a root heartbeat with an invalid signature. The caller
+    /// must then close the link (N-1.3).
     pub fn verify(&mut self, message: &OverlayMessage) -> bool {
         self.heartbeat_auth
             .as_mut()
             .is_none_or(|heartbeat_auth| heartbeat_auth.verify(message))
     }
 
-    /// Takes a peer's message, which is [genuine](Self::is_genuine).
+    /// Handles an overlay message received on `link`. The caller must have checked it with
+    /// [`Overlay::verify`].
     pub fn handle_message(&mut self, now: Instant, link: LinkId, message: OverlayMessage) {
         self.advance_time(now);
         let Some(index) = self.links.iter().position(|state| state.link == link) else {
@@ -339,13 +370,14 @@ impl Overlay {
         self.run_due_tasks();
     }
 
-    /// Tells the time. Early and repeated calls do no harm.
+    /// Runs the overlay timers that are due at `now`. Early or repeated calls are harmless.
     pub fn handle_timeout(&mut self, now: Instant) {
         self.advance_time(now);
         self.run_due_tasks();
     }
 
-    /// Tells how a member can be reached: from its card, an invitation, the owner.
+    /// Adds a member's address from an authoritative source, such as its bot info, an invitation or
+    /// the owner.
     pub fn add_contact(&mut self, now: Instant, contact: Contact) {
         self.advance_time(now);
         let member = contact.id;
@@ -353,7 +385,7 @@ impl Overlay {
         self.run_due_tasks();
     }
 
-    /// Tells who is a member now.
+    /// Replaces the set of members, and discards the addresses of bots that are no longer members.
     pub fn set_members(&mut self, now: Instant, members: Arc<BTreeSet<BotId>>) {
         self.advance_time(now);
         self.members = members;
@@ -362,13 +394,13 @@ impl Overlay {
         self.run_due_tasks();
     }
 
-    /// Most children in hub mode.
+    /// Returns the configured maximum number of children in hub mode.
     #[must_use]
     pub fn max_children(&self) -> usize {
         self.config.children.into()
     }
 
-    /// What to do next; nothing when all is done.
+    /// Returns the next overlay action, or `None` if there is none.
     pub fn poll(&mut self) -> Option<OverlayAction> {
         let mut next = self.outbox.pop_front();
         if let (Some(OverlayAction::Send { message, .. }), Some(heartbeat_auth)) =
@@ -377,19 +409,19 @@ impl Overlay {
             heartbeat_auth.sign(&self.local_id, message);
         }
         if next.is_none() {
-            // It is rarely needed, and then much at once.
+            // Release the allocation, because overlay actions come in rare bursts.
             self.outbox = VecDeque::new();
         }
         next
     }
 
-    /// When to tell the time again.
+    /// Returns when [`Overlay::handle_timeout`] is next due.
     #[must_use]
     pub fn wake_at(&self) -> Instant {
         self.local_pause.due_at()
     }
 
-    /// The parent, in hub mode; a bot without one is a root.
+    /// Returns this bot's parent in the spanning tree, or `None` if it is a root or uses p2p mode.
     #[must_use]
     pub fn parent(&self) -> Option<BotId> {
         self.links
@@ -398,7 +430,7 @@ impl Overlay {
             .map(|state| state.peer)
     }
 
-    /// All neighbours who are more than visitors.
+    /// Iterates over this bot's neighbours, excluding peers on short-lived discovery links.
     pub fn iter(&self) -> impl Iterator<Item = Neighbour> {
         let neighbours = self.links.iter().filter(|state| state.is_neighbour());
         neighbours.map(
@@ -417,25 +449,27 @@ impl Overlay {
         )
     }
 
-    /// Everybody who is linked with this bot, visitors too.
+    /// Iterates over all linked members, including those on short-lived discovery links.
     pub fn peers(&self) -> impl Iterator<Item = BotId> {
         self.links.iter().map(|state| state.peer)
     }
 
-    /// Whose neighbourhood it is.
+    /// Returns the id of the local bot.
     #[must_use]
     pub const fn local_id(&self) -> BotId {
         self.local_id
     }
 
-    /// The member after whom this part of the community is named: two who name the same one are connected, or were minutes ago.
+    /// Returns the root member that identifies this bot's partition.
+    ///
+    /// Two bots with the same root are connected, or were within the last few minutes.
     #[must_use]
     pub const fn root(&self) -> BotId {
         self.partition.heartbeat.root
     }
 
-    // ---- what every input ends with ----
-
+    /// Runs all due overlay timers, unless a local pause has suspended them, and sets the next
+    /// deadline.
     fn run_due_tasks(&mut self) {
         if !self.local_pause.in_pause_grace(self.now) {
             self.check_heartbeat();
@@ -453,7 +487,8 @@ impl Overlay {
         self.local_pause.set_deadline(self.now, due);
     }
 
-    /// The book is stored rarely: it changes all the time, and an old one does.
+    /// Persists the address book if it has changed, at most once per [`PERSIST_INTERVAL`]. An
+    /// outdated copy is good enough.
     fn persist_if_due(&mut self) {
         if self.address_book.is_dirty && self.now >= self.persist_at {
             (self.address_book.is_dirty, self.persist_at) = (false, self.now + PERSIST_INTERVAL);
@@ -462,6 +497,7 @@ impl Overlay {
         }
     }
 
+    /// Returns the key and value under which the address book is stored.
     fn storage_item(&self) -> (Bytes, Bytes) {
         (
             Bytes::from_static(address_book::STORAGE_KEY),
@@ -469,19 +505,21 @@ impl Overlay {
         )
     }
 
-    /// Ends it: a record to be stored, where it learned something since the last one.
+    /// Consumes the overlay at shutdown, and returns the address book's storage item if it has
+    /// unsaved changes.
     pub fn into_storage_item(self) -> Option<(Bytes, Bytes)> {
         self.address_book.is_dirty.then(|| self.storage_item())
     }
 
-    /// Notes what somebody says of a member, or it of itself.
+    /// Adds a contact that `source` reported to the address book, if it describes another member.
     fn insert_contact(&mut self, contact: Contact, source: &BotId) {
         if contact.id != self.local_id && self.members.contains(&contact.id) {
             self.address_book.insert(contact, source, &mut self.random);
         }
     }
 
-    /// What a peer is told when its link opens: where this bot is, and to one who came by itself also others.
+    /// Returns the CONTACTS for a new link: this bot's own address and, if `with_others` is set, a
+    /// sample of other members (N-2.3).
     fn contacts(&mut self, peer: &BotId, with_others: bool) -> Vec<Contact> {
         let (id, free_slots) = (self.local_id, self.free_slots());
         let local_contact = self.config.address.clone().map(|address| Contact {
@@ -502,6 +540,8 @@ impl Overlay {
         self.outbox.push_back(OverlayAction::Send { link, message });
     }
 
+    /// Advances the overlay's clock to `now`, never moving it backwards, and checks for a local
+    /// pause.
     fn advance_time(&mut self, now: Instant) {
         self.now = self.now.max(now);
         self.local_pause.observe_time(self.now);

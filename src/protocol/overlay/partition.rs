@@ -1,4 +1,4 @@
-//! Which part of the community a bot is in: every part is named after one member, its root, who shows that it lives.
+//! Tracks the root that identifies this bot's partition, and the root's heartbeat (N-1).
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::time::Duration;
@@ -7,24 +7,27 @@ use super::message::RootHeartbeat;
 use crate::identity::BotId;
 use crate::time::Instant;
 
-/// How often a root shows that it lives.
+/// Interval at which a root issues a new heartbeat (N-1.1).
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(60);
-/// After three beats that did not come there is no such root.
+/// Time without a new heartbeat, a little over three intervals, after which a root expires (N-1.4).
 const ROOT_TIMEOUT: Duration = Duration::from_secs(200);
 
-/// A root and its latest beat, as far as one bot knows.
+/// This bot's view of its partition: the current root's latest heartbeat, and the roots that have
+/// expired.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Partition {
     pub(super) heartbeat: RootHeartbeat,
+    /// When the current heartbeat was received or issued.
     updated_at: Instant,
-    /// The last beat of this bot's own.
+    /// The highest heartbeat counter that this bot may have used as root.
     local_count: u32,
-    /// The members that were roots and fell silent, and how far they came: nobody can revive them but they themselves.
+    /// The last heartbeat counter of each expired root. Only a greater counter revives the root, so
+    /// replays cannot.
     expired_roots: BTreeMap<BotId, u32>,
 }
 
 impl Partition {
-    /// A partition of one.
+    /// Creates a partition that consists of this bot alone.
     pub(super) const fn new(local_id: BotId, now: Instant) -> Self {
         Self {
             heartbeat: RootHeartbeat::new(local_id, 0),
@@ -34,36 +37,41 @@ impl Partition {
         }
     }
 
-    /// Whether a neighbour's partition is to be preferred: one with people to one without, else the one with the lower root.
+    /// Returns `true` if the root of `heartbeat` is preferable to the current root (N-1.5).
+    ///
+    /// A root with neighbours beats one without. Otherwise the lower id wins.
     pub(super) fn prefers(&self, heartbeat: &RootHeartbeat) -> bool {
         (heartbeat.count == 0, heartbeat.root) < (self.heartbeat.count == 0, self.heartbeat.root)
     }
 
-    /// Whether that root may still live.
+    /// Returns `true` unless the root of `heartbeat` has already expired at this or a later counter
+    /// (N-1.4).
     pub(super) fn is_root_alive(&self, heartbeat: &RootHeartbeat) -> bool {
         self.expired_roots
             .get(&heartbeat.root)
             .is_none_or(|last| heartbeat.count > *last)
     }
 
-    /// Takes a root over, or its next beat.
+    /// Adopts `heartbeat` if it is from a different root, or is a newer one from the current root.
     pub(super) fn follow(&mut self, now: Instant, heartbeat: RootHeartbeat) {
         if heartbeat.root != self.heartbeat.root || heartbeat.count > self.heartbeat.count {
             (self.heartbeat, self.updated_at) = (heartbeat, now);
         }
     }
 
-    /// The root was not heard for too long.
+    /// Marks the current root as expired at its latest heartbeat counter.
     pub(super) fn expire_root(&mut self) {
         self.expired_roots
             .insert(self.heartbeat.root, self.heartbeat.count);
     }
 
+    /// Discards the expired roots that are not in `members`.
     pub(super) fn retain_members(&mut self, members: &BTreeSet<BotId>) {
         self.expired_roots.retain(|root, _| members.contains(root));
     }
 
-    /// Names the partition after this bot, or shows that it lives.
+    /// Makes this bot the root and issues its next heartbeat, which is 0 if it has no neighbours
+    /// (N-1.1).
     pub(super) fn become_root(&mut self, now: Instant, local_id: BotId, is_alone: bool) {
         if !is_alone {
             self.local_count = self.local_count.saturating_add(1);
@@ -72,12 +80,14 @@ impl Partition {
         self.updated_at = now;
     }
 
-    /// Others may know of an earlier life of this bot, which its next beat is to be above.
+    /// Ensures that this bot's next heartbeat exceeds `count`, which an earlier incarnation may
+    /// have used (N-1.2).
     pub(super) fn raise_counter(&mut self, count: u32) {
         self.local_count = self.local_count.max(count);
     }
 
-    /// When the root's next beat is due, here or from afar.
+    /// Returns when the next heartbeat is due if this bot is the root, and otherwise when the root
+    /// expires.
     pub(super) fn due_at(&self, local_id: &BotId) -> Instant {
         self.updated_at
             + if self.heartbeat.root == *local_id {

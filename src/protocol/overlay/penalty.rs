@@ -1,4 +1,5 @@
-//! Leaves neighbours that keep live messages back, and takes those that bring what was missing.
+//! Replaces neighbours that withhold broadcast messages (S-6), and adopts peers that supply missing
+//! ones (N-6.5).
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -12,18 +13,20 @@ use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::time::Instant;
 
-/// So often must a peer keep something back to be left: once may be an accident that nobody foresaw.
+/// Number of withheld messages at which a link is closed (S-6.2). A single offence may be a false
+/// positive.
 const MAX_OFFENCES: u8 = 3;
-/// How long whoever kept something back is nobody's parent here.
+/// How long a peer that withheld a message is avoided as a parent (S-6.1).
 const PENALTY_DURATION: Duration = Duration::from_secs(3_600);
-/// Most who are remembered; the oldest makes room.
+/// Maximum number of penalised peers. Above it, the oldest penalty is dropped.
 const MAX_PENALIZED: usize = 16;
 
-/// Who was left, and until when.
+/// The peers that withheld messages, each with the end of its penalty, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct PenalizedPeers(Vec<(ShortId, Instant)>);
 
 impl PenalizedPeers {
+    /// Returns `true` if `peer` has a penalty that is still in effect at `now`.
     pub(super) fn contains(&self, now: Instant, peer: &BotId) -> bool {
         self.0
             .iter()
@@ -32,8 +35,10 @@ impl PenalizedPeers {
 }
 
 impl Overlay {
-    /// Tells that the peer kept a live message back, and how often it did: it is not to be the parent for an hour, if there is
-    /// another, and the third time it is left. Not so a peer whose link the host wants.
+    /// Penalises the peer on `link`, which has withheld a broadcast message `offences` times (S-6).
+    ///
+    /// The peer is avoided as a parent for an hour, and the third offence closes the link. Pinned
+    /// links are exempt.
     pub fn handle_withholding(&mut self, now: Instant, link: LinkId, offences: u8) {
         self.advance_time(now);
         let Some(index) = self
@@ -52,6 +57,7 @@ impl Overlay {
         }
         self.penalized.0.push((ShortId::from(&peer), until));
         if offences < MAX_OFFENCES {
+            // S-6.1: switch parents only if there is an alternative without a penalty.
             let is_eligible = |standby: &usize| {
                 !self
                     .penalized
@@ -75,12 +81,16 @@ impl Overlay {
         self.run_due_tasks();
     }
 
-    /// Tells whether a peer has something that this bot lacks: then a visit lasts until it came. Who has no neighbours has nothing
-    /// to compare, and others wait for the room.
+    /// Handles a comparison of recent messages with the peer on a new link. `has_missing` is `true`
+    /// if the peer has some that this bot lacks.
+    ///
+    /// If so, an outbound discovery link stays open to fetch them (N-6.4), unless this bot has no
+    /// neighbours yet. If not, the peer confirms that the community is idle (N-7.1).
     pub fn handle_backlog_announced(&mut self, now: Instant, link: LinkId, has_missing: bool) {
         self.advance_time(now);
         if !has_missing {
-            // Only those whom this bot chose to ask count, and each of them once.
+            // Count only peers that this bot dialled, and each only once, so that an attacker
+            // cannot stop the probing.
             let is_probe = |state: &&mut OverlayLink| {
                 state.link == link
                     && state.is_outbound
@@ -108,7 +118,7 @@ impl Overlay {
         };
         if has_neighbours && awaited < MAX_CONCURRENT_DIALS && !state.awaits_backlog {
             state.awaits_backlog = true;
-            // It is soon over: live messages are not to take their way over it.
+            // N-6.4: keep the broadcast tree off a link that is about to close.
             self.outbox.push_back(OverlayAction::SetEager {
                 link,
                 is_eager: false,
@@ -116,8 +126,11 @@ impl Overlay {
         }
     }
 
-    /// Tells that a peer gave a live message that none of the neighbours told of: all of them are cut off, or keep messages back. So
-    /// the peer becomes a neighbour, and this bot looks for more.
+    /// Adopts the peer on a discovery link as a neighbour, because it supplied a message that no
+    /// neighbour announced (N-6.5).
+    ///
+    /// The existing neighbours may be partitioned or withholding, so the bot also looks for further
+    /// ones.
     pub fn handle_sole_source(&mut self, now: Instant, link: LinkId) {
         self.advance_time(now);
         let Some(index) = self
@@ -133,7 +146,7 @@ impl Overlay {
         };
         let others = || self.links.iter().filter(|state| state.role == role);
         if others().count() >= limit {
-            // Whoever came by himself takes no place of those whom this bot chose: nobody can surround it.
+            // An inbound link never evicts an outbound one, which would allow an eclipse attack.
             let is_evictable = |state: &&OverlayLink| {
                 !state.is_pinned && (!state.is_outbound || self.links[index].is_outbound)
             };
@@ -158,7 +171,8 @@ impl Overlay {
         self.run_due_tasks();
     }
 
-    /// Members that kept live messages back, and are not to be this bot's parent for now.
+    /// Iterates over the members that are currently avoided as parents because they withheld
+    /// broadcast messages.
     pub fn penalized(&self) -> impl Iterator<Item = BotId> {
         let penalized = self
             .penalized

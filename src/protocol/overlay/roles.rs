@@ -1,4 +1,5 @@
-//! Roles: who is whose parent, child or spare, and which part of the community this bot is in.
+//! Assigns and accepts link roles, selects the parent, and propagates the root's heartbeat (N-1 to
+//! N-5).
 
 use alloc::vec::Vec;
 use core::cmp::Reverse;
@@ -9,16 +10,18 @@ use super::link_state::OverlayLink;
 use super::message::{MAX_PATH_LEN, OverlayMessage, Position, Role, RootHeartbeat, ShortId};
 use super::{DisconnectReason, Overlay, OverlayAction, Topology};
 
-/// Most neighbours among equals.
+/// Maximum number of mesh neighbours, except while partitions merge (N-4).
 pub(super) const MAX_MESH_DEGREE: usize = 6;
-/// After so long without a live message their ways are forgotten.
+/// Time without a broadcast after which eager links are no longer spared from pruning (N-5.5).
 const BROADCAST_IDLE_TIMEOUT: Duration = Duration::from_secs(180);
-/// Most who keep this bot in reserve: everybody looks for three, so there is room for all, and nobody is in everybody's.
+/// Maximum number of bots for which this bot is a standby parent. Each bot needs three, so four
+/// leaves spare capacity (N-3.4).
 const MAX_STANDBY_CHILDREN: usize = 4;
 
 impl Overlay {
-    /// A peer says where it is. Whoever is no member, or none any more, is nobody's root.
+    /// Handles a POSITION from the peer at `index` in `links`.
     pub(super) fn handle_position(&mut self, index: usize, position: Position) {
+        // N-1.3: the root must be a current member.
         if position.heartbeat.root != self.local_id
             && !self.members.contains(&position.heartbeat.root)
         {
@@ -27,6 +30,7 @@ impl Overlay {
         let state = &mut self.links[index];
         self.address_book
             .set_free_slots(&state.peer, position.free_slots);
+        // N-1.2: stay above the heartbeats of earlier incarnations.
         if position.heartbeat.root == self.local_id {
             self.partition.raise_counter(position.heartbeat.count);
         }
@@ -36,14 +40,14 @@ impl Overlay {
             .is_some_and(|known| known.has_same_route(&position));
         state.position = Some(position);
         match self.config.topology {
-            // Who is above is the same as before.
+            // The parent's heartbeat and path are unchanged, so there is nothing to propagate.
             Topology::Hub if is_known && state.role == Role::Parent => {}
             Topology::Hub => self.handle_tree_position(index),
             Topology::PeerToPeer => self.handle_mesh_position(index),
         }
     }
 
-    /// A peer says what this bot is to it.
+    /// Handles a ROLE from the peer at `index`, and responds with REFUSE or POSITION (N-5.1).
     pub(super) fn handle_role(&mut self, index: usize, role: Role) {
         let is_refused = match role {
             Role::Discovery => false,
@@ -64,30 +68,33 @@ impl Overlay {
         }
         self.links[index].local_role = role;
         if role == Role::Parent {
-            // It may have been a spare.
+            // N-3.1: the link may have been a lazy standby link.
             self.outbox.push_back(OverlayAction::SetEager {
                 link,
                 is_eager: true,
             });
         }
         if role == Role::Mesh || role == Role::Discovery && self.links[index].role == Role::Mesh {
-            // Equals are the same to each other.
+            // N-4: the mesh role is symmetric.
             self.links[index].role = role;
         } else if role == Role::Parent && self.links[index].role == Role::Parent {
+            // N-3.3: both bots chose each other as parent, and this one has the lower id.
             self.links[index].role = Role::Discovery;
             self.replace_parent();
         }
         if role != Role::Discovery {
-            // What was said when the link opened may be old.
+            // N-5.1: confirm with the current position, which may have changed since the link
+            // opened.
             self.send(link, OverlayMessage::Position(self.position()));
         }
     }
 
-    /// A peer has no room for this bot.
+    /// Handles a REFUSE from the peer at `index` by withdrawing the role that this bot assigned to
+    /// it.
     pub(super) fn handle_refuse(&mut self, index: usize) {
         let state = &mut self.links[index];
         let previous_role = core::mem::take(&mut state.role);
-        // Not again before it says something new.
+        // N-5.2: do not ask again until the peer sends a new POSITION.
         state.position = None;
         if previous_role == Role::Mesh {
             state.local_role = Role::Discovery;
@@ -96,7 +103,7 @@ impl Overlay {
         }
     }
 
-    /// Where this bot is.
+    /// Returns this bot's current position in the overlay (N-2.2).
     pub(super) fn position(&self) -> Position {
         let path = match self.config.topology {
             Topology::PeerToPeer => Vec::new(),
@@ -120,17 +127,20 @@ impl Overlay {
         }
     }
 
-    /// How many more neighbours or children this bot takes.
+    /// Returns the number of further children (hub mode) or mesh neighbours (p2p mode) that this
+    /// bot accepts.
     #[must_use]
     pub fn free_slots(&self) -> u8 {
         u8::try_from(self.capacity().saturating_sub(self.used_slots())).unwrap_or(u8::MAX)
     }
 
-    /// Shows that the root lives, if it is this bot, or finds that it does not.
+    /// Issues a heartbeat if this bot is the root and one is due, or replaces a root whose
+    /// heartbeats have stopped (N-1).
     pub(super) fn check_heartbeat(&mut self) {
         let is_alone = !self.links.iter().any(OverlayLink::is_neighbour);
         let is_root = self.partition.heartbeat.root == self.local_id;
         let is_due = self.partition.due_at(&self.local_id) <= self.now;
+        // N-1.1: a root's heartbeat is 0 exactly while it has no neighbours.
         let is_changed = is_root && is_alone != (self.partition.heartbeat.count == 0);
         if !is_due && !is_changed {
             return;
@@ -157,7 +167,7 @@ impl Overlay {
         self.announce_position(None);
     }
 
-    /// Takes a neighbour among equals, or one to turn to.
+    /// Makes the peer at `index` a mesh neighbour or a standby parent, and sends it ROLE.
     pub(super) fn assign_role(&mut self, index: usize, role: Role) {
         let state = &mut self.links[index];
         state.role = role;
@@ -166,6 +176,7 @@ impl Overlay {
         }
         let link = state.link;
         self.send(link, OverlayMessage::Role(role));
+        // N-3.4: standby links carry only message ids.
         if role == Role::Standby {
             self.outbox.push_back(OverlayAction::SetEager {
                 link,
@@ -174,7 +185,8 @@ impl Overlay {
         }
     }
 
-    /// The parent is gone: a neighbour who does not hang on this bot takes its place at once, or this bot is a root.
+    /// Replaces a lost parent with the best candidate, or makes this bot a root if there is none
+    /// (N-3.5).
     pub(super) fn replace_parent(&mut self) {
         if let Some(index) = self.best_standby() {
             return self.adopt_parent(index);
@@ -185,7 +197,11 @@ impl Overlay {
         self.announce_position(None);
     }
 
-    /// Who is to be the parent when the present one is not.
+    /// Returns the index of the neighbour that is best suited as a parent, or `None` if none
+    /// qualifies.
+    ///
+    /// Prefers peers without a penalty, then pinned links, then the better root (N-1.5), then the
+    /// shorter path.
     pub(super) fn best_standby(&self) -> Option<usize> {
         let rank = |index: usize| {
             let (state, position) = (&self.links[index], self.links[index].position.as_ref()?);
@@ -201,7 +217,8 @@ impl Overlay {
         ranked.max().map(|(_, index)| index)
     }
 
-    /// Whether a neighbour can be the parent: one that does not hang on this bot itself.
+    /// Returns `true` if the peer at `index` is a neighbour with a live root that would not form a
+    /// cycle as parent (N-3.2).
     fn is_parent_candidate(&self, index: usize) -> bool {
         let state = &self.links[index];
         let is_descendant = state.is_descendant(ShortId::from(&self.local_id));
@@ -211,13 +228,16 @@ impl Overlay {
         state.is_neighbour() && !is_descendant && state.position.as_ref().is_some_and(is_usable)
     }
 
-    /// Whether a neighbour's root may still live. Who speaks for itself does, though it was silent for long: of several that gave each
-    /// other up each would stay alone.
+    /// Returns `true` if the root in a peer's position has not expired, or is that peer itself
+    /// (N-1.4).
+    ///
+    /// Without the second case, bots that have expired each other as roots would never reconnect.
     fn has_live_root(&self, state: &OverlayLink, position: &Position) -> bool {
         position.heartbeat.root == state.peer || self.partition.is_root_alive(&position.heartbeat)
     }
 
-    /// Among equals: the partition's name spreads, and whoever is of another one becomes a neighbour.
+    /// Handles a peer's new position in p2p mode: adopts the peer as a neighbour if needed, and
+    /// propagates a better or newer heartbeat.
     fn handle_mesh_position(&mut self, index: usize) {
         let is_other_partition =
             self.is_other_partition(index) && self.used_slots() < 2 * MAX_MESH_DEGREE;
@@ -252,9 +272,12 @@ impl Overlay {
         }
     }
 
-    /// What was too much while parts met is given up again, one link with each beat: the oldest, since a new one may be what holds
-    /// the parts together, and none over which live messages take their way, up to twice as many. Those it chose itself a bot keeps,
-    /// as long as they are not too many, either.
+    /// Closes one mesh link if this bot has more than [`MAX_MESH_DEGREE`], as it may after
+    /// partitions merge (N-5.5).
+    ///
+    /// Closes the oldest link, because a new one may be the only connection between two partitions.
+    /// Spares pinned links, the first [`MIN_MESH_DEGREE`] outbound links, and eager links, unless
+    /// broadcast is idle or the bot has twice the maximum.
     fn prune_excess_links(&mut self) {
         let is_quiet = self
             .last_broadcast_at
@@ -289,7 +312,8 @@ impl Overlay {
         }
     }
 
-    /// In a tree: the parent's place is this bot's; of another one that is better, this bot becomes a child.
+    /// Handles a peer's new position in hub mode: follows or drops the parent, or adopts the peer
+    /// as parent or standby parent (N-3).
     fn handle_tree_position(&mut self, index: usize) {
         let local_id = ShortId::from(&self.local_id);
         let state = &self.links[index];
@@ -314,10 +338,10 @@ impl Overlay {
             self.send(link, OverlayMessage::Role(Role::Discovery));
             return self.replace_parent();
         }
-        // Parts that meet are never full for each other.
+        // N-5.4: a peer in another partition accepts this bot even without a free slot.
         let make_room =
             position.free_slots > 0 || state.is_neighbour() || self.is_other_partition(index);
-        // Whoever kept something back is better than nobody.
+        // S-6.1: a penalised peer is acceptable only if this bot has no parent.
         let is_eligible = !state.is_child()
             && (self.parent().is_none() || !self.penalized.contains(self.now, &state.peer));
         if is_usable && make_room && is_eligible && self.partition.prefers(&position.heartbeat) {
@@ -331,6 +355,7 @@ impl Overlay {
         }
     }
 
+    /// Makes the peer at `index` the parent, and demotes the previous parent to standby (N-3.1).
     pub(super) fn adopt_parent(&mut self, index: usize) {
         if let Some(old) = self
             .links
@@ -353,8 +378,10 @@ impl Overlay {
         self.announce_position(Some(index));
     }
 
-    /// Whether the way up leads to this peer, so that it cannot hang on this bot. Of two who want each other as a parent the
-    /// lower id is it.
+    /// Returns `true` if the peer at `index` is an ancestor of this bot and must be refused as a
+    /// child (N-3.3).
+    ///
+    /// If two bots choose each other as parent, the one with the lower id counts as the ancestor.
     fn is_ancestor(&self, index: usize) -> bool {
         let state = &self.links[index];
         if state.role == Role::Parent {
@@ -363,13 +390,14 @@ impl Overlay {
         self.position().path.contains(&ShortId::from(&state.peer))
     }
 
-    /// Whether there is room for a peer; somebody who counts less makes it.
+    /// Returns `true` if the peer at `index` can have a slot. If none is free, tries to close an
+    /// inbound link of lower weight (N-5.3).
     fn make_room(&mut self, index: usize) -> bool {
         let state = &self.links[index];
         if self.capacity() == 0 {
             return false;
         }
-        // Those who bring parts together, or change places within a tree, are not to fail for want of room.
+        // N-5.4: merging partitions and moves within the tree must not fail for lack of a slot.
         let limit = if state.is_neighbour() || self.is_other_partition(index) {
             2 * self.capacity()
         } else {
@@ -396,13 +424,17 @@ impl Overlay {
         true
     }
 
-    /// How much a neighbour counts: WS2P's weights.
+    /// Returns a peer's priority for a slot: 1 for a member, plus 2 if it is preferred, as in
+    /// Duniter's WS2P (N-5.3).
     fn weight(&self, state: &OverlayLink) -> u8 {
         u8::from(self.members.contains(&state.peer))
             + 2 * u8::from(self.config.preferred.contains(&state.peer))
     }
 
-    /// Whether a peer is in another part: one with another root, or where the root was not heard for more than a beat.
+    /// Returns `true` if the peer at `index` is in a different partition than this bot.
+    ///
+    /// That is the case if their roots differ or their heartbeat counters are more than one apart,
+    /// provided that neither heartbeat is 0.
     fn is_other_partition(&self, index: usize) -> bool {
         let (Some(Position { heartbeat, .. }), local) =
             (&self.links[index].position, &self.partition.heartbeat)
@@ -413,15 +445,17 @@ impl Overlay {
         heartbeat.count > 0 && local.count > 0 && (heartbeat.root != local.root || is_late)
     }
 
+    /// Returns the normal maximum number of children or mesh neighbours.
     const fn capacity(&self) -> usize {
         match self.config.topology {
-            // A client.
+            // A bot without an address accepts no inbound links.
             _ if self.config.address.is_none() => 0,
             Topology::Hub => self.config.children as usize,
             Topology::PeerToPeer => MAX_MESH_DEGREE,
         }
     }
 
+    /// Returns the number of children and mesh neighbours.
     fn used_slots(&self) -> usize {
         self.links
             .iter()
@@ -429,7 +463,9 @@ impl Overlay {
             .count()
     }
 
-    /// Tells all neighbours but the one it comes from; soon, if it was told too often.
+    /// Sends POSITION to all neighbours except the parent and the link at index `except` (N-2.4).
+    ///
+    /// If the rate limit is exhausted, defers the announcement until it allows one.
     pub(super) fn announce_position(&mut self, except: Option<usize>) {
         self.announce_at = self.position_limit.consume(self.now, 0);
         if self.announce_at.is_some() {

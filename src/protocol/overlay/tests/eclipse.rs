@@ -1,9 +1,11 @@
-//! Live messages that stay away.
+//! Tests of the probing that starts when broadcasts stop arriving.
 
 use super::*;
 
-/// Hears something every second for 100 s and nothing after that; each member that it visits then answers, and says whether there
-/// are news. When it visited somebody in the 240 s after that.
+/// Feeds a bot one broadcast per second for 100 s, then none for 240 s, and returns the seconds
+/// into that gap at which it dialled.
+///
+/// Each dialled peer reports `has_missing`, or announces nothing if that is `None`.
 fn discovery_times(has_missing: Option<bool>) -> Vec<u64> {
     let mut ann = machine(0, Topology::PeerToPeer, &members(250), 0);
     (1..250).for_each(|at| ann.add_contact(secs(0), contact(at, 1)));
@@ -23,7 +25,8 @@ fn discovery_times(has_missing: Option<bool>) -> Vec<u64> {
                     ann.handle_link_up(now, LinkId(link), peer, true, false);
                     if now > secs(100) {
                         times.push(now.since(secs(100)).as_secs());
-                        // What neighbours say, who may keep things back, does not count.
+                        // Confirmations from neighbours do not count, because they may be
+                        // withholding.
                         (0..9).for_each(|_| ann.handle_backlog_announced(now, LinkId(1), false));
                         has_missing
                             .into_iter()

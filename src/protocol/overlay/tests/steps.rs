@@ -1,4 +1,4 @@
-//! One machine, and whole lists of what it asks.
+//! Tests that drive one overlay state machine and assert its actions.
 
 use alloc::vec;
 
@@ -10,7 +10,7 @@ fn actions(overlay: &mut Overlay) -> Vec<OverlayAction> {
     core::iter::from_fn(|| overlay.poll()).collect()
 }
 
-/// Ticks whenever it is due.
+/// Fires all overlay timers up to `until`, and returns the resulting actions.
 fn run(overlay: &mut Overlay, until: Instant) -> Vec<OverlayAction> {
     while overlay.wake_at() <= until {
         overlay.handle_timeout(overlay.wake_at());
@@ -22,6 +22,7 @@ fn send(link: LinkId, message: OverlayMessage) -> OverlayAction {
     OverlayAction::Send { link, message }
 }
 
+/// Returns the hub-mode position of member `index` as a root without neighbours.
 fn alone(index: usize, free_slots: u8) -> Position {
     Position {
         heartbeat: RootHeartbeat::new(id(index), 0),
@@ -111,7 +112,7 @@ fn expired_root_is_accepted_again_on_direct_link() {
         ..alone(1, 3)
     };
     ann.handle_message(secs(1), BOB, OverlayMessage::Position(bob));
-    // Its next beats do not come.
+    // No further heartbeat arrives, so Bob expires as root.
     run(&mut ann, secs(900));
     ann.handle_link_down(secs(900), BOB);
     ann.handle_link_up(secs(901), LinkId(2), id(1), true, false);
@@ -187,7 +188,7 @@ fn full_member_sends_contacts_and_refuses_role() {
     assert_eq!((position.free_slots, contacts.len()), (0, 7));
     bob.handle_message(secs(2), LinkId(9), OverlayMessage::Role(Role::Mesh));
     assert_eq!(actions(&mut bob), [send(LinkId(9), OverlayMessage::Refuse)]);
-    // Whoever stays without a role is shown out.
+    // N-6.1: a link without a role is closed after 20 s.
     bob.handle_message(secs(2), LinkId(9), OverlayMessage::Position(alone(9, 4)));
     let closed = OverlayAction::Close {
         link: LinkId(9),
@@ -211,7 +212,7 @@ fn excess_links_are_pruned_oldest_lazy_first() {
         let link = LinkId(index as u64);
         bob.handle_link_up(secs(index as u64), link, id(peer), false, false);
         if index == 7 {
-            // It comes from another part, so it is not refused.
+            // N-5.4: this peer is in another partition, so it is accepted above the limit.
             bob.handle_message(secs(7), link, position(5));
         }
         bob.handle_message(secs(index as u64), link, OverlayMessage::Role(Role::Mesh));
@@ -277,7 +278,7 @@ fn inbound_link_does_not_evict_outbound_link() {
         ann.handle_message(secs(index), LinkId(index), OverlayMessage::Role(Role::Mesh));
     }
     actions(&mut ann);
-    // Each has news of its own, and the oldest who came so too makes room for it.
+    // Each new inbound peer supplies a missing message, and evicts the oldest inbound neighbour.
     for index in 13..=30 {
         ann.handle_link_up(secs(index), LinkId(index), id(index as usize), false, false);
         ann.handle_sole_source(secs(index), LinkId(index));
@@ -530,7 +531,7 @@ fn position_announcements_are_rate_limited() {
         "{} messages in ten seconds",
         sent.len()
     );
-    // The last word is told all the same.
+    // The final position is still announced once the rate limit allows it.
     let last = run(&mut ann, secs(20));
     let [
         OverlayAction::Send {
@@ -566,7 +567,7 @@ fn removed_root_is_no_longer_followed() {
     assert_eq!(ann.root(), id(0));
 }
 
-/// A child of Bob's, in the part of a root that others have.
+/// Creates an overlay whose parent is Bob, in the partition that `heartbeat` identifies.
 fn child_of_bob(index: usize, members: &Arc<BTreeSet<BotId>>, heartbeat: RootHeartbeat) -> Overlay {
     let mut ann = machine(index, Topology::Hub, members, 0);
     ann.handle_link_up(secs(1), BOB, id(1), true, false);

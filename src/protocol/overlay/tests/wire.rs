@@ -1,4 +1,4 @@
-//! Every message has one encoding.
+//! Tests of the canonical encoding of overlay messages.
 
 use alloc::vec;
 
