@@ -114,11 +114,12 @@ impl AddressBook {
                 .iter()
                 .position(|entry| entry.failures >= EVICTION_FAILURES && !entry.is_verified);
             let draw = usize::try_from(random.below(2 * MAX_ENTRIES as u64)).unwrap_or(MAX_ENTRIES);
-            let entry = self
-                .entries
-                .get_mut(unreachable.unwrap_or(draw))
-                .filter(|entry| !entry.is_verified);
-            let Some(entry) = entry else { return };
+            let Some(entry) = self.entries.get_mut(unreachable.unwrap_or(draw)) else {
+                return;
+            };
+            if entry.is_verified {
+                return;
+            }
             *entry = AddressEntry::new(new);
         }
         self.is_dirty = true;
@@ -143,13 +144,8 @@ impl AddressBook {
     ) -> Option<Contact> {
         let due = self.entries.iter_mut().filter(|entry| entry.dial_at <= now);
         let ranked = due.filter_map(|entry| {
-            Some((
-                (
-                    rank(entry.id, entry.free_slots > 0, entry.dial_at)?,
-                    random.u64(),
-                ),
-                entry,
-            ))
+            let rank = rank(entry.id, entry.free_slots > 0, entry.dial_at)?;
+            Some(((rank, random.u64()), entry))
         });
         let (_, entry) = ranked.max_by(|(a, _), (b, _)| a.cmp(b))?;
         entry.dial_at = now + MIN_REDIAL_DELAY;
@@ -168,12 +164,12 @@ impl AddressBook {
     /// Resets the failure count of `peer` because a link to it has opened. An outbound link also
     /// verifies its address.
     pub(super) fn mark_connected(&mut self, peer: &BotId, is_outbound: bool) {
-        let has_room = self
+        let verified = self
             .entries
             .iter()
             .filter(|entry| entry.is_verified)
-            .count()
-            < MAX_VERIFIED;
+            .count();
+        let has_room = verified < MAX_VERIFIED;
         if let Some(entry) = self.entry(peer) {
             entry.failures = 0;
             entry.is_verified |= is_outbound && has_room;

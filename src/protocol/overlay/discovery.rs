@@ -10,6 +10,7 @@ use super::message::{Role, ShortId};
 use super::{DisconnectReason, Overlay, OverlayAction, Topology};
 use crate::crypto::{Random, sha256};
 use crate::identity::BotId;
+use crate::macros::{debug, trace};
 use crate::time::Instant;
 
 /// Minimum number of mesh neighbours that a bot dials itself, so that inbound links alone cannot
@@ -101,7 +102,8 @@ impl Discovery {
 
     /// Resets the discovery interval to its minimum, because the set of neighbours has changed.
     pub(super) fn reset_backoff(&mut self, now: Instant) {
-        (self.interval, self.failures) = (MIN_DISCOVERY_INTERVAL, 0);
+        self.interval = MIN_DISCOVERY_INTERVAL;
+        self.failures = 0;
         self.discover_at = self.discover_at.min(now + MIN_DISCOVERY_INTERVAL);
     }
 }
@@ -116,27 +118,20 @@ impl Overlay {
                 .filter(|state| state.is_outbound && state.role == role)
                 .count()
         };
+        let neighbours = self
+            .links
+            .iter()
+            .filter(|state| state.is_neighbour())
+            .count();
         match self.config.topology {
-            Topology::PeerToPeer => {
-                let all = self
-                    .links
-                    .iter()
-                    .filter(|state| state.is_neighbour())
-                    .count();
-                MIN_MESH_DEGREE
-                    .saturating_sub(all)
-                    .max(MIN_OUTBOUND_MESH_LINKS.saturating_sub(outbound(Role::Mesh)))
-            }
-            Topology::Hub if self.links.iter().any(|state| state.role == Role::Parent) => {
+            Topology::PeerToPeer => MIN_MESH_DEGREE
+                .saturating_sub(neighbours)
+                .max(MIN_OUTBOUND_MESH_LINKS.saturating_sub(outbound(Role::Mesh))),
+            Topology::Hub if self.parent().is_some() => {
                 STANDBY_PARENTS.saturating_sub(outbound(Role::Standby))
             }
-            // A root has nobody above it; one with few children hangs on them.
-            Topology::Hub => STANDBY_PARENTS.saturating_sub(
-                self.links
-                    .iter()
-                    .filter(|state| state.is_neighbour())
-                    .count(),
-            ),
+            // A root needs no standby parent, but should not depend on very few links.
+            Topology::Hub => STANDBY_PARENTS.saturating_sub(neighbours),
         }
     }
 
@@ -171,7 +166,9 @@ impl Overlay {
                     self.discovery.failures = self.discovery.failures.saturating_add(1);
                 }
                 // Postpone the timeout, so that the close is not requested again while pending.
-                (state.since, state.is_closing) = (now + DIAL_TIMEOUT, true);
+                state.since = now + DIAL_TIMEOUT;
+                state.is_closing = true;
+                trace!(link = ?state.link, peer = %state.peer, "closing discovery link");
                 self.outbox.push_back(OverlayAction::Close {
                     link: state.link,
                     reason: DisconnectReason::DiscoveryDone,
@@ -239,6 +236,7 @@ impl Overlay {
                 }
                 break;
             };
+            debug!(peer = %contact.id, "dialling overlay peer");
             self.discovery
                 .dialling
                 .push((contact.id, now + DIAL_TIMEOUT));

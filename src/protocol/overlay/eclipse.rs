@@ -53,16 +53,18 @@ impl EclipseDetector {
             (self.mean_gap * 7 + gap) / 8
         };
         self.last_received_at = Some(now);
-        (self.is_triggered, self.probes_left, self.confirmations) = (false, 0, 0);
+        self.is_triggered = false;
+        self.probes_left = 0;
+        self.confirmations = 0;
     }
 
     /// Returns when the current gap between broadcasts triggers probing, or `None` if it will not
     /// or already has.
     pub(super) fn due_at(&self) -> Option<Instant> {
         let last_received_at = self.last_received_at.filter(|_| !self.is_triggered)?;
-        let at = (last_received_at + (self.mean_gap * SILENCE_FACTOR).max(MIN_SILENCE))
-            .max(self.cooldown_until);
-        Some(at).filter(|at| at.since(last_received_at) <= MAX_SILENCE)
+        let threshold = (self.mean_gap * SILENCE_FACTOR).max(MIN_SILENCE);
+        let due_at = (last_received_at + threshold).max(self.cooldown_until);
+        (due_at.since(last_received_at) <= MAX_SILENCE).then_some(due_at)
     }
 
     /// Returns `true`, at most once per gap, if the gap between broadcasts has become long enough
@@ -73,7 +75,8 @@ impl EclipseDetector {
             .last_received_at
             .is_some_and(|at| now.since(at) > MAX_SILENCE + MIN_SILENCE);
         if is_due {
-            (self.is_triggered, self.probes_left) = (true, if is_late { 0 } else { MAX_PROBES });
+            self.is_triggered = true;
+            self.probes_left = if is_late { 0 } else { MAX_PROBES };
         }
         is_due && !is_late
     }
@@ -97,7 +100,8 @@ impl EclipseDetector {
         if self.probes_left > 0 {
             self.confirmations += 1;
             if self.confirmations == CONFIRMATIONS_NEEDED {
-                (self.probes_left, self.cooldown_until) = (0, now + PROBE_COOLDOWN);
+                self.probes_left = 0;
+                self.cooldown_until = now + PROBE_COOLDOWN;
             }
         }
     }

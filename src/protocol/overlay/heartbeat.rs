@@ -50,7 +50,8 @@ impl HeartbeatAuth {
             .last_signed
             .filter(is_same)
             .unwrap_or_else(|| heartbeat.signed(&self.community, &*self.signer));
-        (*heartbeat, self.last_signed) = (signed, Some(signed));
+        *heartbeat = signed;
+        self.last_signed = Some(signed);
     }
 
     /// Returns `false` if `message` is a POSITION whose heartbeat has an invalid signature.

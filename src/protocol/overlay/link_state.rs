@@ -72,12 +72,11 @@ impl OverlayLink {
 
     /// Returns when to close this discovery link once the peer's CONTACTS has arrived.
     pub(super) fn close_at(&self) -> Instant {
-        self.since
-            + if self.awaits_backlog {
-                BACKLOG_WAIT
-            } else {
-                Duration::ZERO
-            }
+        if self.awaits_backlog {
+            self.since + BACKLOG_WAIT
+        } else {
+            self.since
+        }
     }
 
     /// Returns `true` if this bot is the peer's parent.

@@ -50,7 +50,7 @@ use penalty::PenalizedPeers;
 use crate::crypto::{CryptoProvider, Random};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::ids::LinkId;
-use crate::macros::redacted_debug;
+use crate::macros::{debug, redacted_debug};
 use crate::protocol::{OpenLink, StateMachine};
 use crate::time::{Instant, Now, UnixMillis};
 use crate::util::token_bucket::{Rate, TokenBucket};
@@ -107,7 +107,7 @@ pub enum DisconnectReason {
 
 /// An output of [`Overlay`]. The enum is exhaustive because the caller must handle every variant.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[must_use = "without it the bot loses its neighbours"]
+#[must_use = "ignoring an action can disconnect the bot from the overlay"]
 pub enum OverlayAction {
     /// Dial a member once. Report the result with [`Overlay::handle_link_up`] or
     /// [`Overlay::handle_dial_failed`].
@@ -291,10 +291,9 @@ impl Overlay {
         self.last_broadcast_at = Some(now);
         if !is_local {
             self.eclipse.handle_broadcast(now);
-            self.eclipse
-                .due_at()
-                .into_iter()
-                .for_each(|at| self.local_pause.advance_deadline(at));
+            if let Some(due_at) = self.eclipse.due_at() {
+                self.local_pause.advance_deadline(due_at);
+            }
         }
     }
 
@@ -353,6 +352,7 @@ impl Overlay {
     pub fn handle_message(&mut self, now: Instant, link: LinkId, message: OverlayMessage) {
         self.advance_time(now);
         let Some(index) = self.links.iter().position(|state| state.link == link) else {
+            debug!(?link, "dropping overlay message from unknown link");
             return;
         };
         match message {
@@ -362,9 +362,9 @@ impl Overlay {
             OverlayMessage::Contacts(contacts) => {
                 self.links[index].has_contacts = true;
                 let peer = self.links[index].peer;
-                contacts
-                    .into_iter()
-                    .for_each(|contact| self.insert_contact(contact, &peer));
+                for contact in contacts {
+                    self.insert_contact(contact, &peer);
+                }
             }
         }
         self.run_due_tasks();
@@ -433,20 +433,12 @@ impl Overlay {
     /// Iterates over this bot's neighbours, excluding peers on short-lived discovery links.
     pub fn iter(&self) -> impl Iterator<Item = Neighbour> {
         let neighbours = self.links.iter().filter(|state| state.is_neighbour());
-        neighbours.map(
-            |OverlayLink {
-                 link,
-                 peer,
-                 role,
-                 local_role: serves_as,
-                 ..
-             }| Neighbour {
-                link: *link,
-                peer: *peer,
-                role: *role,
-                local_role: *serves_as,
-            },
-        )
+        neighbours.map(|state| Neighbour {
+            link: state.link,
+            peer: state.peer,
+            role: state.role,
+            local_role: state.local_role,
+        })
     }
 
     /// Iterates over all linked members, including those on short-lived discovery links.
@@ -478,6 +470,7 @@ impl Overlay {
             }
             self.close_discovery_links();
             if self.eclipse.check_timeout(self.now) {
+                debug!("no broadcasts received for unusually long, probing other members");
                 self.discovery.discover_now(self.now);
             }
             self.dial_peers();
@@ -491,7 +484,8 @@ impl Overlay {
     /// outdated copy is good enough.
     fn persist_if_due(&mut self) {
         if self.address_book.is_dirty && self.now >= self.persist_at {
-            (self.address_book.is_dirty, self.persist_at) = (false, self.now + PERSIST_INTERVAL);
+            self.address_book.is_dirty = false;
+            self.persist_at = self.now + PERSIST_INTERVAL;
             let (key, value) = self.storage_item();
             self.outbox.push_back(OverlayAction::Persist { key, value });
         }

@@ -55,7 +55,8 @@ impl Partition {
     /// Adopts `heartbeat` if it is from a different root, or is a newer one from the current root.
     pub(super) fn follow(&mut self, now: Instant, heartbeat: RootHeartbeat) {
         if heartbeat.root != self.heartbeat.root || heartbeat.count > self.heartbeat.count {
-            (self.heartbeat, self.updated_at) = (heartbeat, now);
+            self.heartbeat = heartbeat;
+            self.updated_at = now;
         }
     }
 
@@ -89,11 +90,10 @@ impl Partition {
     /// Returns when the next heartbeat is due if this bot is the root, and otherwise when the root
     /// expires.
     pub(super) fn due_at(&self, local_id: &BotId) -> Instant {
-        self.updated_at
-            + if self.heartbeat.root == *local_id {
-                HEARTBEAT_INTERVAL
-            } else {
-                ROOT_TIMEOUT
-            }
+        if self.heartbeat.root == *local_id {
+            self.updated_at + HEARTBEAT_INTERVAL
+        } else {
+            self.updated_at + ROOT_TIMEOUT
+        }
     }
 }

@@ -11,6 +11,7 @@ use super::roles::MAX_MESH_DEGREE;
 use super::{DisconnectReason, Overlay, OverlayAction, Role, Topology};
 use crate::identity::BotId;
 use crate::ids::LinkId;
+use crate::macros::debug;
 use crate::time::Instant;
 
 /// Number of withheld messages at which a link is closed (S-6.2). A single offence may be a false
@@ -32,6 +33,16 @@ impl PenalizedPeers {
             .iter()
             .any(|(penalized, until)| now < *until && *penalized == ShortId::from(peer))
     }
+
+    /// Penalises `peer` until `until`, replacing any earlier penalty.
+    fn insert(&mut self, peer: &BotId, until: Instant) {
+        let peer = ShortId::from(peer);
+        self.0.retain(|(penalized, _)| *penalized != peer);
+        if self.0.len() == MAX_PENALIZED {
+            self.0.remove(0);
+        }
+        self.0.push((peer, until));
+    }
 }
 
 impl Overlay {
@@ -49,13 +60,7 @@ impl Overlay {
             return;
         };
         let (peer, until) = (self.links[index].peer, self.now + PENALTY_DURATION);
-        self.penalized
-            .0
-            .retain(|(penalized, _)| *penalized != ShortId::from(&peer));
-        if self.penalized.0.len() == MAX_PENALIZED {
-            self.penalized.0.remove(0);
-        }
-        self.penalized.0.push((ShortId::from(&peer), until));
+        self.penalized.insert(&peer, until);
         if offences < MAX_OFFENCES {
             // S-6.1: switch parents only if there is an alternative without a penalty.
             let is_eligible = |standby: &usize| {
@@ -70,6 +75,8 @@ impl Overlay {
             }
             return self.run_due_tasks();
         }
+        // S-6.2: close the link after repeated offences.
+        debug!(?link, %peer, offences, "closing link: peer withholds messages");
         self.address_book.defer_dial(until, &peer);
         self.outbox.push_back(OverlayAction::Close {
             link,
@@ -157,6 +164,10 @@ impl Overlay {
                 return;
             };
             let link = oldest.link;
+            debug!(
+                ?link,
+                "closing oldest link for a peer that supplied a missing message"
+            );
             self.outbox.push_back(OverlayAction::Close {
                 link,
                 reason: DisconnectReason::Full,

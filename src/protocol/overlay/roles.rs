@@ -9,6 +9,7 @@ use super::discovery::MIN_MESH_DEGREE;
 use super::link_state::OverlayLink;
 use super::message::{MAX_PATH_LEN, OverlayMessage, Position, Role, RootHeartbeat, ShortId};
 use super::{DisconnectReason, Overlay, OverlayAction, Topology};
+use crate::macros::debug;
 
 /// Maximum number of mesh neighbours, except while partitions merge (N-4).
 pub(super) const MAX_MESH_DEGREE: usize = 6;
@@ -25,6 +26,7 @@ impl Overlay {
         if position.heartbeat.root != self.local_id
             && !self.members.contains(&position.heartbeat.root)
         {
+            debug!(root = %position.heartbeat.root, "dropping POSITION whose root is not a member");
             return;
         }
         let state = &mut self.links[index];
@@ -63,6 +65,7 @@ impl Overlay {
         };
         let link = self.links[index].link;
         if is_refused {
+            debug!(?link, ?role, "refusing role");
             self.links[index].local_role = Role::Discovery;
             return self.send(link, OverlayMessage::Refuse);
         }
@@ -146,14 +149,15 @@ impl Overlay {
             return;
         }
         if !is_root {
+            debug!(root = %self.partition.heartbeat.root, "root heartbeat timed out");
             self.partition.expire_root();
         }
         let parent = self
             .links
             .iter_mut()
             .find(|state| state.role == Role::Parent);
-        if let Some(parent) = parent.filter(|_| !is_root) {
-            // Its root is silent: whoever has a better one is asked.
+        if !is_root && let Some(parent) = parent {
+            // N-3.5: the parent's root has expired, so switch to a neighbour with a live one.
             parent.role = Role::Standby;
             let link = parent.link;
             self.send(link, OverlayMessage::Role(Role::Standby));
@@ -245,11 +249,10 @@ impl Overlay {
         let Some(position) = &state.position else {
             return;
         };
-        let (heartbeat, free_slots, is_live) = (
-            position.heartbeat,
-            position.free_slots,
-            self.has_live_root(state, position),
-        );
+        let heartbeat = position.heartbeat;
+        let free_slots = position.free_slots;
+        let is_live = self.has_live_root(state, position);
+        // N-5.4: link to another partition even if this bot has enough neighbours.
         if state.role == Role::Discovery
             && state.is_outbound
             && (is_other_partition
@@ -279,6 +282,9 @@ impl Overlay {
     /// Spares pinned links, the first [`MIN_MESH_DEGREE`] outbound links, and eager links, unless
     /// broadcast is idle or the bot has twice the maximum.
     fn prune_excess_links(&mut self) {
+        if self.used_slots() <= MAX_MESH_DEGREE {
+            return;
+        }
         let is_quiet = self
             .last_broadcast_at
             .is_none_or(|last_at| self.now > last_at + BROADCAST_IDLE_TIMEOUT)
@@ -300,11 +306,9 @@ impl Overlay {
                 || state.is_outbound && is_early_outbound(state)
         };
         let others = mesh_links().filter(|state| !is_needed(state));
-        if let Some(oldest) = others
-            .min_by_key(|state| state.since)
-            .filter(|_| self.used_slots() > MAX_MESH_DEGREE)
-        {
+        if let Some(oldest) = others.min_by_key(|state| state.since) {
             let link = oldest.link;
+            debug!(?link, "closing excess mesh link");
             self.outbox.push_back(OverlayAction::Close {
                 link,
                 reason: DisconnectReason::Full,
@@ -320,10 +324,9 @@ impl Overlay {
         let Some(position) = &state.position else {
             return;
         };
-        let (is_descendant, is_root) = (
-            position.path.contains(&local_id),
-            self.partition.heartbeat.root == self.local_id,
-        );
+        let is_descendant = position.path.contains(&local_id);
+        let is_root = self.partition.heartbeat.root == self.local_id;
+        // N-3.2: a parent must not form a cycle or make the path too long.
         let is_usable = !is_descendant
             && (1..MAX_PATH_LEN).contains(&position.path.len())
             && self.has_live_root(state, position);
@@ -333,18 +336,20 @@ impl Overlay {
                 self.partition.follow(self.now, heartbeat);
                 return self.announce_position(Some(index));
             }
+            // N-3.5: replace a parent that is no longer usable.
+            debug!(peer = %state.peer, "dropping parent with an unusable path or expired root");
             let link = state.link;
             self.links[index].role = Role::Discovery;
             self.send(link, OverlayMessage::Role(Role::Discovery));
             return self.replace_parent();
         }
         // N-5.4: a peer in another partition accepts this bot even without a free slot.
-        let make_room =
+        let has_room =
             position.free_slots > 0 || state.is_neighbour() || self.is_other_partition(index);
         // S-6.1: a penalised peer is acceptable only if this bot has no parent.
         let is_eligible = !state.is_child()
             && (self.parent().is_none() || !self.penalized.contains(self.now, &state.peer));
-        if is_usable && make_room && is_eligible && self.partition.prefers(&position.heartbeat) {
+        if is_usable && has_room && is_eligible && self.partition.prefers(&position.heartbeat) {
             self.adopt_parent(index);
         } else if state.role == Role::Discovery
             && state.is_outbound
@@ -417,6 +422,7 @@ impl Overlay {
         else {
             return false;
         };
+        debug!(?link, "closing link in favour of a peer of greater weight");
         self.outbox.push_back(OverlayAction::Close {
             link,
             reason: DisconnectReason::Full,

@@ -8,12 +8,16 @@ use super::*;
 /// Each dialled peer reports `has_missing`, or announces nothing if that is `None`.
 fn discovery_times(has_missing: Option<bool>) -> Vec<u64> {
     let mut ann = machine(0, Topology::PeerToPeer, &members(250), 0);
-    (1..250).for_each(|at| ann.add_contact(secs(0), contact(at, 1)));
-    for at in 1..5 {
-        ann.handle_link_up(secs(0), LinkId(at), id(at as usize), true, true);
-        ann.handle_message(secs(0), LinkId(at), OverlayMessage::Role(Role::Mesh));
+    for index in 1..250 {
+        ann.add_contact(secs(0), contact(index, 1));
     }
-    (1..=100).for_each(|at| ann.handle_broadcast(secs(at), false));
+    for index in 1..5 {
+        ann.handle_link_up(secs(0), LinkId(index), id(index as usize), true, true);
+        ann.handle_message(secs(0), LinkId(index), OverlayMessage::Role(Role::Mesh));
+    }
+    for second in 1..=100 {
+        ann.handle_broadcast(secs(second), false);
+    }
     let (mut times, mut link) = (Vec::new(), 10);
     while ann.wake_at() <= secs(340) {
         let now = ann.wake_at();
@@ -27,10 +31,12 @@ fn discovery_times(has_missing: Option<bool>) -> Vec<u64> {
                         times.push(now.since(secs(100)).as_secs());
                         // Confirmations from neighbours do not count, because they may be
                         // withholding.
-                        (0..9).for_each(|_| ann.handle_backlog_announced(now, LinkId(1), false));
-                        has_missing
-                            .into_iter()
-                            .for_each(|has| ann.handle_backlog_announced(now, LinkId(link), has));
+                        for _ in 0..9 {
+                            ann.handle_backlog_announced(now, LinkId(1), false);
+                        }
+                        if let Some(has_missing) = has_missing {
+                            ann.handle_backlog_announced(now, LinkId(link), has_missing);
+                        }
                     }
                     ann.handle_message(now, LinkId(link), OverlayMessage::Contacts(Vec::new()));
                 }

@@ -11,7 +11,7 @@ use super::*;
 use crate::identity::Identity;
 
 fn id(index: usize) -> BotId {
-    Identity::numbered(u8::try_from(index).expect("a few")).id()
+    Identity::numbered(u8::try_from(index).expect("index fits in a byte")).id()
 }
 
 fn contact(index: usize, free_slots: u8) -> Contact {

@@ -79,7 +79,9 @@ fn redial_proceeds_when_timers_always_fire_late() {
     let dials = (1..30).map(|tick| {
         ann.handle_timeout(secs(4 * tick));
         let dials = actions(&mut ann).len();
-        (0..dials).for_each(|_| ann.handle_dial_failed(secs(4 * tick), id(1)));
+        for _ in 0..dials {
+            ann.handle_dial_failed(secs(4 * tick), id(1));
+        }
         dials
     });
     assert!(dials.sum::<usize>() >= 3);
@@ -235,12 +237,14 @@ fn excess_links_are_pruned_oldest_lazy_first() {
             reason: DisconnectReason::Full
         }]
     );
-    (3..8).for_each(|link| bob.handle_mode_changed(LinkId(link), true));
+    for link in 3..8 {
+        bob.handle_mode_changed(LinkId(link), true);
+    }
     bob.handle_message(secs(120), LinkId(7), position(7));
     assert_eq!(
         non_send_actions(&mut bob),
         [],
-        "live messages need them all"
+        "eager links should be kept while broadcasts arrive"
     );
     bob.handle_message(secs(300), LinkId(7), position(8));
     assert_eq!(
@@ -432,14 +436,16 @@ fn bot_without_address_refuses_children() {
 #[test]
 fn address_book_is_restored_unless_corrupted() {
     let mut ann = machine(0, Topology::PeerToPeer, &members(9), 0);
-    (1..5).for_each(|index| ann.add_contact(secs(1), contact(index, 1)));
+    for index in 1..5 {
+        ann.add_contact(secs(1), contact(index, 1));
+    }
     let item = run(&mut ann, secs(70))
         .into_iter()
         .find_map(|action| match action {
             OverlayAction::Persist { key, value } => Some((key, value)),
             _ => None,
         });
-    let (key, value) = item.expect("it is stored after a minute");
+    let (key, value) = item.expect("address book is persisted within 70 s");
     ann.add_contact(
         secs(71),
         Contact {
@@ -450,7 +456,7 @@ fn address_book_is_restored_unless_corrupted() {
     let is_stored = |action: &OverlayAction| matches!(action, OverlayAction::Persist { .. });
     assert!(
         run(&mut ann, secs(3_600)).iter().any(is_stored),
-        "the new address"
+        "a changed address should be persisted"
     );
     let dials = |value: &Bytes| {
         let mut again = machine(0, Topology::PeerToPeer, &members(9), 1);
@@ -460,9 +466,9 @@ fn address_book_is_restored_unless_corrupted() {
     };
     assert_eq!(dials(&value), 3);
     for byte in 0..value.len() {
-        let mut damaged = value.to_vec();
-        damaged[byte] ^= 1;
-        assert_eq!(dials(&damaged.into()), 0, "byte {byte}");
+        let mut corrupted = value.to_vec();
+        corrupted[byte] ^= 1;
+        assert_eq!(dials(&corrupted.into()), 0, "byte {byte}");
     }
 }
 
@@ -600,11 +606,11 @@ fn expired_roots_cannot_be_revived_by_replay() {
     };
     let mut ann = child_of_bob(2, &all, RootHeartbeat::new(sorted[0], 5));
     run(&mut ann, secs(300));
-    assert_eq!(ann.root(), id(2), "the first one is silent");
+    assert_eq!(ann.root(), id(2), "the first root should have expired");
     ann.handle_message(secs(300), BOB, position(sorted[1]));
     assert_eq!(ann.root(), sorted[1]);
     run(&mut ann, secs(600));
-    assert_eq!(ann.root(), id(2), "the second one is silent");
+    assert_eq!(ann.root(), id(2), "the second root should have expired");
     ann.handle_message(secs(600), BOB, position(sorted[0]));
     assert_eq!(ann.root(), id(2));
 }

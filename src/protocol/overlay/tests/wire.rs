@@ -70,11 +70,18 @@ proptest! {
         heartbeat: u32,
         free_slots: u8,
         path in prop::collection::vec(any::<[u8; 8]>(), 0..=MAX_PATH_LEN),
-        contacts in prop::collection::vec((0_usize..50, "[a-z]{1,20}:[0-9]{1,5}"), 0..=MAX_CONTACTS),
+        contacts in prop::collection::vec(
+            (0_usize..50, "[a-z]{1,20}:[0-9]{1,5}"),
+            0..=MAX_CONTACTS,
+        ),
     ) {
         let path = path.into_iter().map(ShortId).collect();
-        let contacts = contacts.into_iter().map(|(index, address)| Contact { id: id(index), address, free_slots }).collect();
-        let position = Position { heartbeat: RootHeartbeat::new(id(1), heartbeat), path, free_slots };
+        let contacts = contacts
+            .into_iter()
+            .map(|(index, address)| Contact { id: id(index), address, free_slots })
+            .collect();
+        let heartbeat = RootHeartbeat::new(id(1), heartbeat);
+        let position = Position { heartbeat, path, free_slots };
         for message in [OverlayMessage::Position(position), OverlayMessage::Contacts(contacts)] {
             let bytes = encoded(&message);
             prop_assert!(MessageKind::of(&bytes) == Some(MessageKind::Neighbour));
@@ -83,7 +90,10 @@ proptest! {
     }
 
     #[test]
-    fn decoded_message_reencodes_identically(number in 63_u8..67, rest in prop::collection::vec(any::<u8>(), 0..8)) {
+    fn decoded_message_reencodes_identically(
+        number in 63_u8..67,
+        rest in prop::collection::vec(any::<u8>(), 0..8),
+    ) {
         for items in 0x81..0x87 {
             let mut bytes = vec![items, 0x18, number];
             bytes.extend_from_slice(&rest);
