@@ -63,10 +63,10 @@ impl Node {
                     PostVerdict::New | PostVerdict::Duplicate | PostVerdict::NonMember => Ok(0),
                 }
             }
-            MessageKind::Letter => broadcast
+            MessageKind::Envelope => broadcast
                 .handle_envelope(now.instant, link, &decoded(Envelope::decode(bytes))?, heads)
                 .map(|()| 0),
-            MessageKind::Spread => {
+            MessageKind::Plumtree => {
                 broadcast.handle_message(
                     now.instant,
                     link,
@@ -124,7 +124,7 @@ impl Node {
                     .map_err(|_| PeerError::BadSignature)?;
                 Ok(bytes.len() / HEAD_BYTES_PER_TOKEN + more)
             }
-            MessageKind::Neighbour => {
+            MessageKind::Overlay => {
                 let message = decoded(OverlayMessage::decode(bytes))?;
                 // A bot that dials only whom it is told to has no use for it.
                 if let Some(overlay) = overlay {

@@ -38,8 +38,8 @@ macro_rules! table {
 table! {
     /// A signed post.
     Post post { POST = 1 }
-    /// A letter, to one member or to all.
-    Letter letter { LETTER = 2 }
+    /// An envelope for one member or for all members.
+    Envelope envelope { ENVELOPE = 2 }
     /// The ledger.
     Ledger ledger { HERE = 16 ASK = 17 HAVE = 18 WANT = 19 STATEMENTS = 20 PART = 21 }
     /// An applicant's, to its inviter.
@@ -51,12 +51,15 @@ table! {
         STATUS = 41 ENTRY = 42 ROOT_QUERY = 43 ROOT_REPORT = 44
         SYNC_REQUEST = 45 SYNC_RESPONSE = 46 BLOB_REQUEST = 47 BLOB_FRAGMENT = 48
     }
-    /// HEADs, and the cards that they name.
-    Head head { HEADS = 51 COMPARE = 52 PARTS = 53 HAVE = 54 ASK = 55 PROOF = 56 ASK_CARDS = 57 CARD = 58 }
-    /// Which way posts and letters go.
-    Spread spread { GRAFT = 60 PRUNE = 61 TOLD = 62 }
-    /// Who is whose neighbour.
-    Neighbour neighbour { PLACE = 63 ROLE = 64 REFUSE = 65 CONTACTS = 66 }
+    /// HEAD gossip, including anti-entropy and bot info.
+    Head head {
+        HEADS = 51 DIGEST = 52 BUCKETS = 53 SUMMARIES = 54 GET_HEADS = 55 PROOF = 56
+        GET_INFO = 57 INFO = 58
+    }
+    /// Plumtree control messages.
+    Plumtree plumtree { GRAFT = 60 PRUNE = 61 IHAVE = 62 }
+    /// Overlay maintenance.
+    Overlay overlay { POSITION = 63 ROLE = 64 REFUSE = 65 CONTACTS = 66 }
     /// Commands: these are the bodies of letters.
     Command command { CALL = 70 READY = 71 ANSWER = 72 ASK = 73 }
     /// The cluster protocol of `interbot-cluster`. It uses links of its own, so a node rejects

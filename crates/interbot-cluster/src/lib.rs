@@ -413,7 +413,7 @@ impl Cluster {
         };
         let (peer, purpose) = (link_state.peer, link_state.purpose);
         let is_controller_link = purpose == LinkPurpose::Controller && !self.is_relay();
-        if is_controller_link && MessageKind::of(bytes) == Some(MessageKind::Spread) {
+        if is_controller_link && MessageKind::of(bytes) == Some(MessageKind::Plumtree) {
             return self.handle_plumtree_message(link, bytes);
         }
         let message = M::decode(bytes).map_err(|_| PeerError::BadMessage)?;

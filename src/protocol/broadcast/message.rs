@@ -10,7 +10,7 @@ use crate::crypto::{CryptoProvider, Signer};
 use crate::identity::{BotId, CommunityId};
 use crate::ids::serde_as_encoded;
 use crate::macros::redacted_debug;
-use crate::wire::number::letter::LETTER;
+use crate::wire::number::envelope::ENVELOPE;
 use crate::wire::number::post::POST;
 use crate::wire::{CborError, CborReader, CborWriter};
 
@@ -136,7 +136,7 @@ serde_as_encoded!(Post, Self::message, |bytes| Self::decode(&bytes));
 pub const MAX_ENVELOPE_BODY: usize = 17 * 1024;
 
 const ENVELOPE_KIND: SignedKind = SignedKind {
-    number: LETTER,
+    number: ENVELOPE,
     domain: b"interbot envelope 1\0",
     header_len: 80,
     max_body: MAX_ENVELOPE_BODY,

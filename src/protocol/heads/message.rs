@@ -7,7 +7,9 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::info::{BotInfoHash, MAX_INFO_LEN};
 use super::state::{HEAD_LEN, HeadVersion, PREFIX_LEN, RawHead};
-use crate::wire::number::head::{ASK, ASK_CARDS, CARD, COMPARE, HAVE, HEADS, PARTS, PROOF};
+use crate::wire::number::head::{
+    BUCKETS, DIGEST, GET_HEADS, GET_INFO, HEADS, INFO, PROOF, SUMMARIES,
+};
 use crate::wire::{CborError, CborReader, CborWriter};
 
 /// Maximum number of HEADs in one message. About 9 kB, which limits head-of-line blocking.
@@ -112,16 +114,16 @@ impl HeadMessage {
                     .map(|_| read_relayed_head(&mut r))
                     .collect::<Result<_, _>>()?,
             ),
-            (COMPARE, 3) => Self::Digest {
+            (DIGEST, 3) => Self::Digest {
                 params: read_params(&mut r)?,
                 digest: r.uint()?,
             },
-            (PARTS, 3) => Self::Buckets {
+            (BUCKETS, 3) => Self::Buckets {
                 params: read_params(&mut r)?,
                 digests: read_digests(r.bytes()?)?,
             },
-            (HAVE, 4) => read_summaries(&mut r)?,
-            (ASK, 2) => Self::GetHeads(read_list(
+            (SUMMARIES, 4) => read_summaries(&mut r)?,
+            (GET_HEADS, 2) => Self::GetHeads(read_list(
                 r.bytes()?,
                 1..=MAX_REQUESTED,
                 |prefix: &[u8; PREFIX_LEN]| *prefix,
@@ -130,10 +132,10 @@ impl HeadMessage {
                 RawHead(*r.byte_array()?),
                 RawHead(*r.byte_array()?),
             ])),
-            (ASK_CARDS, 2) => Self::GetInfo(read_list(r.bytes()?, 1..=MAX_REQUESTED, |hash| {
+            (GET_INFO, 2) => Self::GetInfo(read_list(r.bytes()?, 1..=MAX_REQUESTED, |hash| {
                 BotInfoHash(*hash)
             })?),
-            (CARD, 2) => {
+            (INFO, 2) => {
                 let info = r.bytes()?;
                 if !(1..=MAX_INFO_LEN).contains(&info.len()) {
                     return Err(CborError::OutOfRange);
@@ -160,13 +162,13 @@ impl HeadMessage {
             }
             Self::Digest { params, digest } => {
                 w.array(3)
-                    .uint(COMPARE)
+                    .uint(DIGEST)
                     .bytes(&params_bytes(*params))
                     .uint(*digest);
             }
             Self::Buckets { params, digests } => {
                 w.array(3)
-                    .uint(PARTS)
+                    .uint(BUCKETS)
                     .bytes(&params_bytes(*params))
                     .bytes(&packed(digests, |digest| digest.to_be_bytes()));
             }
@@ -177,13 +179,13 @@ impl HeadMessage {
             } => {
                 let buckets = packed(buckets, |bucket| bucket.to_be_bytes());
                 w.array(4)
-                    .uint(HAVE)
+                    .uint(SUMMARIES)
                     .uint(u64::from(*bits))
                     .bytes(&buckets)
                     .bytes(&packed(summaries, summary_bytes));
             }
             Self::GetHeads(prefixes) => {
-                w.array(2).uint(ASK).bytes(&prefixes.concat());
+                w.array(2).uint(GET_HEADS).bytes(&prefixes.concat());
             }
             Self::Proof(proof) => {
                 let [one, other] = &**proof;
@@ -191,11 +193,11 @@ impl HeadMessage {
             }
             Self::GetInfo(hashes) => {
                 w.array(2)
-                    .uint(ASK_CARDS)
+                    .uint(GET_INFO)
                     .bytes(&packed(hashes, |hash| hash.0));
             }
             Self::Info(info) => {
-                w.array(2).uint(CARD).bytes(info);
+                w.array(2).uint(INFO).bytes(info);
             }
         }
     }

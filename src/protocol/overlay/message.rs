@@ -10,7 +10,7 @@ use bytes::BytesMut;
 use crate::crypto::{CryptoProvider, Signer};
 use crate::identity::{BotId, CommunityId};
 use crate::macros::redacted_debug;
-use crate::wire::number::neighbour::{CONTACTS, PLACE, REFUSE, ROLE};
+use crate::wire::number::overlay::{CONTACTS, POSITION, REFUSE, ROLE};
 use crate::wire::{CborError, CborReader, CborWriter};
 
 /// Maximum number of members on a path from the root, including both ends. Far above the depth of a
@@ -180,7 +180,7 @@ impl OverlayMessage {
     pub fn decode(bytes: &[u8]) -> Result<Self, CborError> {
         let mut r = CborReader::new(bytes);
         let message = match (r.array()?, r.uint()?) {
-            (6, PLACE) => Self::Position(Position {
+            (6, POSITION) => Self::Position(Position {
                 heartbeat: read_heartbeat(&mut r)?,
                 path: read_path(r.bytes()?)?,
                 free_slots: r.u8()?,
@@ -218,7 +218,7 @@ impl OverlayMessage {
                 let path: Vec<u8> = path.iter().flat_map(|id| id.0).collect();
                 let signature: &[u8] = if *count == 0 { &[] } else { signature };
                 w.array(6)
-                    .uint(PLACE)
+                    .uint(POSITION)
                     .bytes(root.as_bytes())
                     .uint((*count).into())
                     .bytes(signature);

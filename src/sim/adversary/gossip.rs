@@ -156,7 +156,7 @@ impl GossipAdversary {
         from: LinkId,
         bytes: &Bytes,
     ) -> Option<Outgoing> {
-        if MessageKind::of(bytes) == Some(MessageKind::Neighbour) {
+        if MessageKind::of(bytes) == Some(MessageKind::Overlay) {
             let message = OverlayMessage::decode(bytes)
                 .ok()
                 .filter(|_| self.attracts_children());
@@ -166,7 +166,7 @@ impl GossipAdversary {
                 Outgoing::new()
             });
         }
-        if MessageKind::of(bytes) == Some(MessageKind::Spread) {
+        if MessageKind::of(bytes) == Some(MessageKind::Plumtree) {
             let message = PlumtreeMessage::decode(bytes).ok();
             return Some(message.map_or_else(Outgoing::new, |message| {
                 self.drive_plumtree(|plumtree| plumtree.handle_message(now, from, message))

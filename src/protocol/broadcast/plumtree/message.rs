@@ -6,7 +6,7 @@ use core::fmt;
 use bytes::BytesMut;
 use smallvec::SmallVec;
 
-use crate::wire::number::spread::{GRAFT, PRUNE, TOLD};
+use crate::wire::number::plumtree::{GRAFT, IHAVE, PRUNE};
 use crate::wire::{CborError, CborReader, CborWriter};
 
 /// Maximum number of message ids in one GRAFT or IHAVE.
@@ -90,7 +90,7 @@ impl PlumtreeMessage {
                 version: read_version(&mut r)?,
                 duplicate: read_optional_id(&mut r)?,
             },
-            (2, TOLD) => Self::IHave {
+            (2, IHAVE) => Self::IHave {
                 ids: read_ids(&mut r)?,
             },
             _ => return Err(CborError::OutOfRange),
@@ -113,7 +113,7 @@ impl PlumtreeMessage {
                 .uint(PRUNE)
                 .uint(version.0.into())
                 .bytes(&concat_ids(duplicate.as_slice())),
-            Self::IHave { ids } => w.array(2).uint(TOLD).bytes(&concat_ids(ids)),
+            Self::IHave { ids } => w.array(2).uint(IHAVE).bytes(&concat_ids(ids)),
         };
     }
 }

@@ -84,7 +84,7 @@ proptest! {
         let position = Position { heartbeat, path, free_slots };
         for message in [OverlayMessage::Position(position), OverlayMessage::Contacts(contacts)] {
             let bytes = encoded(&message);
-            prop_assert!(MessageKind::of(&bytes) == Some(MessageKind::Neighbour));
+            prop_assert!(MessageKind::of(&bytes) == Some(MessageKind::Overlay));
             prop_assert_eq!(OverlayMessage::decode(&bytes), Ok(message));
         }
     }

@@ -43,7 +43,7 @@ fn messages_encode_to_expected_bytes() {
     );
     assert_eq!(encoded(&ihave), [0x82, 0x18, 62, 0x40]);
     for message in [graft, prune, prune_with_duplicate, ihave] {
-        assert!(MessageKind::of(&encoded(&message)) == Some(MessageKind::Spread));
+        assert!(MessageKind::of(&encoded(&message)) == Some(MessageKind::Plumtree));
         assert_eq!(PlumtreeMessage::decode(&encoded(&message)), Ok(message));
     }
 }
