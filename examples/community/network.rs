@@ -1,12 +1,13 @@
-//! A community finds itself: bots that know one address each come to know everybody, run a command on all, and go on posting
-//! while a share of them dies at once. Real nodes on real sockets; every line is printed once it has happened and was checked.
+//! A community finds itself: bots that know one address each come to know everybody, run a command
+//! on all, and go on posting while a share of them dies at once. Real nodes on real sockets; every
+//! line is printed once it has happened and was checked.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use interbot::protocol::overlay::Role;
+use interbot::protocol::overlay::{Role, Topology};
 use interbot::{
     BotId, BotInfo, CallRequest, CallStatus, CallTarget, CommandEvent, CommandName, CommandScope,
     CommunityId, Config, Event, HandlerResult, Identity, Instant, Node, OverlayConfig, PostId,
@@ -167,11 +168,7 @@ fn start(seed: u64, is_plain: bool, bots: usize, clock: HostClock) -> Done<Vec<B
             endpoints: vec![address.clone()],
             ..BotInfo::default()
         };
-        let wanted = OverlayConfig {
-            address: Some(address.clone()),
-            children: 4,
-            ..OverlayConfig::default()
-        };
+        let wanted = OverlayConfig::new(Topology::Hub, Some(address.clone()), 4);
         let mut config = Config::new(
             CommunityId::from_name("example network"),
             ids.clone(),

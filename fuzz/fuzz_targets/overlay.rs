@@ -1,7 +1,9 @@
-//! HEADs, live messages and neighbours: one bot, and members that say anything. A message has one encoding, what is known of a
-//! member never gets older, answers and memory are bounded, and the host can sleep.
+//! HEADs, live messages and neighbours: one bot, and members that say anything. A message has one
+//! encoding, what is known of a member never gets older, answers and memory are bounded, and the
+//! host can sleep.
 //!
-//! An input is a list of steps: a byte for who and what, two for a length or a time, and as many bytes of a message.
+//! An input is a list of steps: a byte for who and what, two for a length or a time, and as many
+//! bytes of a message.
 #![no_main]
 
 use std::alloc::System;
@@ -15,7 +17,7 @@ use interbot::protocol::broadcast::{
     Envelope, MessageId, Plumtree, PlumtreeAction, PlumtreeMessage,
 };
 use interbot::protocol::heads::{Epoch, HeadAction, HeadMessage, HeadVersion, Heads};
-use interbot::protocol::overlay::{Overlay, OverlayAction, OverlayMessage};
+use interbot::protocol::overlay::{Overlay, OverlayAction, OverlayMessage, Topology};
 use interbot::{BotId, CommunityId, Identity, Instant, LinkId, Now, OverlayConfig, UnixMillis};
 use libfuzzer_sys::fuzz_target;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
@@ -241,11 +243,7 @@ fuzz_target!(|input: &[u8]| {
         None,
     );
     heads.set_members(now, Epoch::default(), ids.as_slice().into());
-    let config = OverlayConfig {
-        address: Some("here:1".into()),
-        children: 4,
-        ..OverlayConfig::default()
-    };
+    let config = OverlayConfig::new(Topology::Hub, Some("here:1".into()), 4);
     let mut neighbours = Overlay::new(identity.id(), config, [2; 32], now.instant);
     neighbours.set_members(now.instant, Arc::new(ids.iter().copied().collect()));
     let (links, newest, live) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());

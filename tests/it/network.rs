@@ -11,6 +11,7 @@ use interbot::protocol::commands::{
 use interbot::protocol::data::{MergePolicy, Quota};
 use interbot::protocol::heads::{Freshness, HeadVersion};
 use interbot::protocol::link::{PeerError, Side};
+use interbot::protocol::overlay::Topology;
 use interbot::sim::{Attack, BotRef, InsecureCrypto, Latency, Network, PathConfig};
 use interbot::{
     Action, BotId, BotInfo, CallRequest, CloseCode, CloseReason, CommandEvent, CommandName,
@@ -851,11 +852,7 @@ fn host_dial_and_overlay_dial_share_one_link() {
         Network::START_TIME,
     );
     let bots = [0, 1, 2].map(|index: usize| {
-        let overlay = OverlayConfig {
-            address: Some(index.to_string()),
-            children: 3,
-            ..OverlayConfig::default()
-        };
+        let overlay = OverlayConfig::new(Topology::Hub, Some(index.to_string()), 3);
         net.add_bot(config.clone().with_overlay(overlay))
     });
     let first = net.id(bots[0]);
@@ -895,11 +892,7 @@ fn member_evicted_from_address_book_is_found_through_bot_info() {
         };
         config.clone().with_info(&info).expect("a short card")
     };
-    let overlay = OverlayConfig {
-        address: Some("0".to_string()),
-        children: 3,
-        ..OverlayConfig::default()
-    };
+    let overlay = OverlayConfig::new(Topology::Hub, Some("0".to_string()), 3);
     let seeker = net.add_bot(at_address("0").with_overlay(overlay));
     // It dials nobody.
     let quiet = net.add_bot(at_address("1"));
@@ -1078,10 +1071,7 @@ fn overlay_stops_dialling_after_shutdown() {
         all.clone(),
         Network::START_TIME,
     );
-    let config = config.with_overlay(OverlayConfig {
-        children: 8,
-        ..OverlayConfig::default()
-    });
+    let config = config.with_overlay(OverlayConfig::new(Topology::Hub, None, 8));
     let mut node = Node::new(config, &Network::identity_of(0), [1; 32], Instant::ZERO);
     all[1..]
         .iter()

@@ -12,6 +12,7 @@ use interbot::node::{DialError, PersistId, PublishError, RestoreError};
 use interbot::protocol::broadcast::PostId;
 use interbot::protocol::ledger::{Founding, Header, Journal, MAX_TEXT, Preset, Rules, StatementId};
 use interbot::protocol::link::{Capabilities, LinkKind, Side};
+use interbot::protocol::overlay::Topology;
 use interbot::{
     BotId, CommunityId, Config, Event, Genesis, Identity, Instant, Invitation, JoinState,
     LedgerEvent, Node, OverlayConfig,
@@ -32,13 +33,15 @@ use crate::{
 
 /// How long a bot that is told to stop tries to bring out what it posted: time to dial once more.
 const LAST_POSTS: Duration = Duration::from_secs(5);
-/// Most bytes of a line that terminals hand over, its end included; what is longer is cut without a word.
+/// Most bytes of a line that terminals hand over, its end included; what is longer is cut without a
+/// word.
 const TERMINAL_LINE: usize = if cfg!(target_os = "linux") {
     4_096
 } else {
     1_024
 };
-/// After so long a link whose other end is gone is closed: who is linked then has what was posted before.
+/// After so long a link whose other end is gone is closed: who is linked then has what was posted
+/// before.
 const DEAD_LINK: Duration = Duration::from_secs(45);
 /// Children of a bot that finds its neighbours itself.
 const CHILDREN: u8 = 8;
@@ -53,7 +56,8 @@ const LIST_HELP: [&str; 3] = [
     "quit: stop the bot",
 ];
 
-/// A command, and who waits for its end: the next line is read only then, so that as much can be pasted as anybody likes.
+/// A command, and who waits for its end: the next line is read only then, so that as much can be
+/// pasted as anybody likes.
 struct TypedCommand {
     command: OperatorCommand,
     next: Option<oneshot::Sender<()>>,
@@ -183,7 +187,8 @@ pub(crate) fn run(args: RunArgs) -> Result<(), CliError> {
 
 /// Runs the bot until it is told to stop.
 ///
-/// The node and its streams have the main thread to themselves: handshakes with whoever comes run in the others.
+/// The node and its streams have the main thread to themselves: handshakes with whoever comes run
+/// in the others.
 #[tokio::main(worker_threads = 2)]
 async fn start(args: BotArgs, listens: &ListenArgs, from: CommunitySource) -> Result<(), CliError> {
     let clock = HostClock::start();
@@ -230,11 +235,7 @@ async fn start(args: BotArgs, listens: &ListenArgs, from: CommunitySource) -> Re
             let why = "no network leads to this bot: name the address at which others reach it with --address HOST:PORT";
             return Err(CliError::Input(format!("--find: {why}")));
         }
-        let wanted = OverlayConfig {
-            address: shown.clone(),
-            children: CHILDREN,
-            ..OverlayConfig::default()
-        };
+        let wanted = OverlayConfig::new(Topology::Hub, shown.clone(), CHILDREN);
         config = config.with_overlay(wanted);
     }
     let community = config.ledger.as_ref().map(|_| config.community);
@@ -411,7 +412,8 @@ fn configure(
         })
     };
     let (wall, shown) = (wall_clock(), file.display());
-    // A start that a crash cut short, or that found no free port, leaves a name and nothing to go on from.
+    // A start that a crash cut short, or that found no free port, leaves a name and nothing to go
+    // on from.
     let known = match known.filter(|_| !matches!(from, CommunitySource::Known)) {
         Some(community) => {
             let (config, kept) = (
@@ -461,7 +463,8 @@ fn configure(
         }
         (CommunitySource::Join(invitation, words), _) => {
             begin(invitation.community())?;
-            // While it joins, the library dials the inviter by itself; as a member it is for the host to know whom.
+            // While it joins, the library dials the inviter by itself; as a member it is for the
+            // host to know whom.
             let addresses: Vec<&str> = invitation.addresses().collect();
             records
                 .set_dial(&invitation.inviter(), &addresses.join(","))
@@ -518,7 +521,8 @@ pub(crate) struct TerminalApp {
     pub(crate) calls: calls::Calls,
     /// What the owner asked the members last, until it is decided.
     pub(crate) asked: Option<StatementId>,
-    /// Events that are told once what was written before them is durable, with the newest of these writes.
+    /// Events that are told once what was written before them is durable, with the newest of these
+    /// writes.
     waiting: Vec<(Option<PersistId>, &'static str, Fields)>,
 }
 
@@ -537,7 +541,8 @@ impl TerminalApp {
         self.waiting.push((None, event, fields));
     }
 
-    /// Tells what became durable; stops when it was told to, and all that was typed before is done and all that came is shown.
+    /// Tells what became durable; stops when it was told to, and all that was typed before is done
+    /// and all that came is shown.
     fn on_idle(&mut self, node: &Node, writes: Durability) -> Then {
         self.waiting.retain_mut(|(needed, event, fields)| {
             // What the node wanted written for it was given out by now.
@@ -599,7 +604,8 @@ impl TerminalApp {
         }
     }
 
-    /// Tells the owner when a question fell away without a decision, as something that it depends on has changed.
+    /// Tells the owner when a question fell away without a decision, as something that it depends
+    /// on has changed.
     fn look_after_question(&mut self, node: &Node, header: &Header) {
         let (Some(asked), Some(ledger)) = (self.asked, node.ledger()) else {
             return;
@@ -873,7 +879,8 @@ static UNHEARD: Notify = Notify::const_new();
 /// Starts to listen to stdin and to signals.
 fn listen_to_owner(commands: &mpsc::Sender<TypedCommand>) -> Result<(), CliError> {
     let typed = commands.clone();
-    // A thread of its own, and no task: it is never waited for, so that a silent terminal does not hold up the end.
+    // A thread of its own, and no task: it is never waited for, so that a silent terminal does not
+    // hold up the end.
     std::thread::spawn(move || {
         let mut stdin = std::io::stdin().lock();
         // One that was closed is none any more.
@@ -933,7 +940,8 @@ fn listen_to_owner(commands: &mpsc::Sender<TypedCommand>) -> Result<(), CliError
     Ok(())
 }
 
-/// The next line that is not empty. The end of a file or a pipe leaves the bot running in the background.
+/// The next line that is not empty. The end of a file or a pipe leaves the bot running in the
+/// background.
 fn read_command(input: &mut impl BufRead, is_terminal: bool) -> OperatorCommand {
     loop {
         let mut line = Vec::new();
@@ -961,7 +969,8 @@ fn read_command(input: &mut impl BufRead, is_terminal: bool) -> OperatorCommand 
 
 /// Prints one event, and sees to it that it gets out.
 ///
-/// Whoever reads slowly slows the bot down. Whoever stops reading, as a terminal that is closed, has it stop in order.
+/// Whoever reads slowly slows the bot down. Whoever stops reading, as a terminal that is closed,
+/// has it stop in order.
 pub(crate) fn say(event: &str, fields: &[(&str, Value)]) {
     let line = line(&[&[("event", json!(event))], fields].concat());
     let mut out = std::io::stdout().lock();

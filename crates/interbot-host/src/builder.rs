@@ -32,7 +32,7 @@ use interbot::protocol::heads::{BotInfo, BotInfoError};
 use interbot::protocol::join::{Invitation, InvitationError, InvitationExpired};
 use interbot::protocol::ledger::{Founding, Genesis, Journal, Preset, Rules, RulesError};
 use interbot::protocol::link::Capabilities;
-use interbot::protocol::overlay::OverlayConfig;
+use interbot::protocol::overlay::{OverlayConfig, Topology};
 use interbot::storage;
 use interbot::{BotId, CommunityId, IdError, Identity};
 
@@ -432,11 +432,7 @@ impl CommunityBuilder {
             endpoints: address.iter().cloned().collect(),
             ..BotInfo::default()
         };
-        let neighbours = OverlayConfig {
-            address: address.clone(),
-            children: CHILDREN,
-            ..OverlayConfig::default()
-        };
+        let neighbours = OverlayConfig::new(Topology::Hub, address.clone(), CHILDREN);
         config = config.with_info(&card)?.with_overlay(neighbours);
         #[cfg(feature = "tracing")]
         super::log_to_tracing(&mut config);

@@ -80,6 +80,7 @@ pub enum Topology {
 /// Configuration of the overlay, which chooses a bot's neighbours automatically.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
 pub struct OverlayConfig {
     /// The shape of the overlay. Must be the same for all members of the community.
     pub topology: Topology,
@@ -91,6 +92,22 @@ pub struct OverlayConfig {
     /// Members that are dialled first, and that may displace other inbound neighbours if no slot is
     /// free.
     pub preferred: BTreeSet<BotId>,
+}
+
+impl OverlayConfig {
+    /// Creates an overlay configuration without preferred members.
+    ///
+    /// `address` is where other members can dial this bot, or `None` if it accepts no inbound
+    /// links. `children` is the maximum number of children in hub mode.
+    #[must_use]
+    pub const fn new(topology: Topology, address: Option<String>, children: u8) -> Self {
+        Self {
+            topology,
+            address,
+            children,
+            preferred: BTreeSet::new(),
+        }
+    }
 }
 
 /// The reason why the overlay closes a link.

@@ -270,12 +270,7 @@ fn self_made(members: usize, topology: Topology) -> Town {
         members,
         Box::new(move |bot, config| {
             let address = Some(address(bot));
-            let wanted = OverlayConfig {
-                topology,
-                address,
-                children: 3,
-                ..OverlayConfig::default()
-            };
+            let wanted = OverlayConfig::new(topology, address, 3);
             *config = config
                 .clone()
                 .with_info(&card(bot))

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use interbot::protocol::commands::{
     CallTarget, CommandScope, HandlerResult as Ended, Principal, ShortText,
 };
+use interbot::protocol::overlay::Topology;
 use interbot::recording::{Recorder, Recording};
 use interbot::sim::replay::{Replay, ReplayOutcome};
 use interbot::{BotInfo, CallRequest, CommandEvent, CommandName, Config, Event, OverlayConfig};
@@ -19,11 +20,7 @@ fn overlay_heads_and_commands_replay_identically() {
     let files = Rc::<RefCell<Vec<MemoryFile>>>::default();
     let keep = files.clone();
     let configure = move |bot, config: &mut Config| {
-        let overlay = OverlayConfig {
-            address: Some(address(bot)),
-            children: 2,
-            ..OverlayConfig::default()
-        };
+        let overlay = OverlayConfig::new(Topology::Hub, Some(address(bot)), 2);
         *config = config.clone().with_overlay(overlay);
         let file = MemoryFile::default();
         config.monitors.push(Arc::new(Recorder::new(file.clone())));

@@ -20,7 +20,8 @@ use crate::memory;
 
 /// What a handshake sends in both directions, without credentials.
 const HANDSHAKE_BYTES: u64 = 700;
-/// What a link sends in a minute in which nothing is said: six questions of 17 bytes, and their answers.
+/// What a link sends in a minute in which nothing is said: six questions of 17 bytes, and their
+/// answers.
 const KEEPALIVE_BYTES: u64 = 6 * 2 * 17;
 /// How long it takes to notice that a packet was lost.
 const RESENT: u64 = 200 * MS;
@@ -85,7 +86,8 @@ pub(super) struct Net {
 pub(super) struct Trouble {
     /// Packets that are lost, so that what they carry and all behind it come later.
     pub(super) loss_percent: usize,
-    /// The first of all nodes stand still for 16 s of every 17: too short for their links to be cut.
+    /// The first of all nodes stand still for 16 s of every 17: too short for their links to be
+    /// cut.
     pub(super) paused: usize,
 }
 
@@ -108,12 +110,7 @@ impl Net {
             draw[..8].copy_from_slice(&seed.to_be_bytes());
             draw[8..16].copy_from_slice(&(at as u64).to_be_bytes());
             let address = Some(at.to_string());
-            let config = OverlayConfig {
-                topology,
-                address,
-                children: 8,
-                preferred: BTreeSet::new(),
-            };
+            let config = OverlayConfig::new(topology, address, 8);
             let mut neighbours = Overlay::new(ids[at], config, draw, Instant::ZERO);
             neighbours.set_members(Instant::ZERO, members.clone());
             let (spread, seen) = (Plumtree::default(), BTreeMap::new());
@@ -142,14 +139,16 @@ impl Net {
         }
     }
 
-    /// What the machines of a node hold on the heap, and nothing of the simulator's; they are gone then.
+    /// What the machines of a node hold on the heap, and nothing of the simulator's; they are gone
+    /// then.
     pub(super) fn weigh(&mut self) -> f64 {
         let (held, count) = (memory::held(), self.nodes.len() as f64);
         self.nodes = Vec::new();
         (held - memory::held()) / count
     }
 
-    /// Makes so many of a hundred traitors, who keep their links and pass on nothing, and tells who is left.
+    /// Makes so many of a hundred traitors, who keep their links and pass on nothing, and tells who
+    /// is left.
     pub(super) fn betray(&mut self, percent: usize) -> Vec<usize> {
         let mut nodes: Vec<usize> = (0..self.nodes.len()).collect();
         self.random.shuffle(&mut nodes);
