@@ -16,7 +16,7 @@ const MESSAGE: &str = "message";
 /// Where messages are, those that must be refused among them, and the rule that they follow.
 const VECTORS: [(&str, &str, &str, &str); 8] = [
     ("posts", "posts", "refused", MESSAGE),
-    ("network", "letters", "", MESSAGE),
+    ("network", "envelopes", "", MESSAGE),
     ("network", "messages", "refused", MESSAGE),
     ("heads", "messages", "refused", MESSAGE),
     ("data-messages", "messages", "refused", MESSAGE),
@@ -32,11 +32,11 @@ const VECTORS: [(&str, &str, &str, &str); 8] = [
 
 /// What only the comments in the file forbid, or a layout inside a byte string.
 const NOT_EXPRESSIBLE_IN_CDDL: [&str; 17] = [
-    "TOLD of a name cut short",
-    "CONTACTS whose address is no text",
-    "PARTS that are three",
-    "HAVE of a part that there is not",
-    "HAVE of parts out of order",
+    "IHAVE with a truncated id",
+    "CONTACTS with invalid UTF-8 in an address",
+    "BUCKETS with three digests",
+    "SUMMARIES with a bucket out of range",
+    "SUMMARIES with unsorted buckets",
     "a head with a flag that there is not",
     "a root where the flags say that there is none",
     "an entry with another value",
