@@ -82,7 +82,8 @@ impl Post {
     /// # Errors
     ///
     /// Returns [`CborError`] if `message` is malformed or is not a POST.
-    pub fn decode(message: &Bytes) -> Result<Self, CborError> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn decode(message: &Bytes) -> Result<Self, CborError> {
         let signed = SignedMessage::decode(&POST_KIND, message)?;
         let number = |offset| u64::from_be_bytes(signed.bytes_at(offset));
         let id = PostId {
@@ -95,7 +96,8 @@ impl Post {
 
     /// Returns the encoded POST message, which relays forward unchanged.
     #[must_use]
-    pub const fn message(&self) -> &Bytes {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) const fn message(&self) -> &Bytes {
         self.signed.message()
     }
 

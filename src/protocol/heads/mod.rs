@@ -87,14 +87,16 @@ impl Heads {
     /// (H-7.2).
     ///
     /// The first HEAD of a batch starts the timer, and later ones do not extend it.
-    pub const RELAY_DELAY: Duration = Duration::from_millis(20);
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) const RELAY_DELAY: Duration = Duration::from_millis(20);
 
     /// Creates the HEAD gossip state machine, and requests a write of its new incarnation (H-2).
     ///
     /// `seed` must be 32 fresh random bytes at each start. `stored` is the last value persisted
     /// under [`Heads::STORAGE_KEY`], if any.
     #[must_use]
-    pub fn new(
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn new(
         crypto: Arc<dyn CryptoProvider>,
         identity: &Identity,
         community: CommunityId,
@@ -130,7 +132,8 @@ impl Heads {
     ///
     /// `dialled` is `true` if this bot opened the link, in which case it also initiates the later
     /// rounds (H-15).
-    pub fn handle_link_up(&mut self, now: Now, link: LinkId, peer: BotId, dialled: bool) {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn handle_link_up(&mut self, now: Now, link: LinkId, peer: BotId, dialled: bool) {
         self.advance_time(now);
         // H-4.2: send the local HEAD, and the peer's own HEAD so that it can detect a rollback.
         let both = [self.local_id, peer].map(|member| {
@@ -148,7 +151,8 @@ impl Heads {
     }
 
     /// Handles the closing of a link by discarding its queued HEAD messages.
-    pub fn handle_link_down(&mut self, now: Now, link: LinkId) {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn handle_link_down(&mut self, now: Now, link: LinkId) {
         self.advance_time(now);
         self.peers.remove(&link);
         self.info_cache.remove_link(link);
@@ -161,7 +165,8 @@ impl Heads {
     /// # Errors
     ///
     /// Returns [`ForgedHead`] if a signature is invalid. The caller must close the link.
-    pub fn handle_message(
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn handle_message(
         &mut self,
         now: Now,
         link: LinkId,
@@ -180,7 +185,8 @@ impl Heads {
     }
 
     /// Runs the HEAD gossip timers that are due at `now`. Early or repeated calls are harmless.
-    pub fn handle_timeout(&mut self, now: Now) {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn handle_timeout(&mut self, now: Now) {
         self.advance_time(now);
         self.run_due_tasks();
     }
@@ -188,7 +194,8 @@ impl Heads {
     /// Handles confirmation that the write with id `write` and all earlier writes are durable.
     ///
     /// The bot publishes no HEAD until its incarnation is durable (H-2.2).
-    pub fn handle_persisted(&mut self, now: Now, write: u64) {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn handle_persisted(&mut self, now: Now, write: u64) {
         self.advance_time(now);
         self.local.is_durable |= write >= self.last_write;
         self.run_due_tasks();
@@ -196,7 +203,8 @@ impl Heads {
 
     /// Replaces the member list and its epoch. `members` must be sorted and should include this
     /// bot.
-    pub fn set_members(&mut self, now: Now, epoch: Epoch, members: Arc<[BotId]>) {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn set_members(&mut self, now: Now, epoch: Epoch, members: Arc<[BotId]>) {
         self.advance_time(now);
         let remap = self.table.set_members(members);
         for peer in self.peers.values_mut() {
@@ -215,7 +223,8 @@ impl Heads {
     }
 
     /// Sets whether other members' HEADs are relayed on `link` (H-7.1). A new link is eager.
-    pub fn set_eager(&mut self, now: Now, link: LinkId, is_eager: bool) {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn set_eager(&mut self, now: Now, link: LinkId, is_eager: bool) {
         self.advance_time(now);
         if let Some(peer) = self.peers.get_mut(&link) {
             peer.is_eager = is_eager;
@@ -229,7 +238,8 @@ impl Heads {
     /// The values are published with the next HEAD. They trigger a HEAD only if the bot is now
     /// synchronised and its last HEAD reported otherwise. Every write changes all members' roots,
     /// so they would otherwise all publish at once (H-3).
-    pub fn set_data(&mut self, now: Now, root: [u8; 16], is_synchronised: bool) {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn set_data(&mut self, now: Now, root: [u8; 16], is_synchronised: bool) {
         self.advance_time(now);
         self.local.state.data_root = root;
         self.local.state.is_synchronised = is_synchronised;
@@ -239,7 +249,8 @@ impl Heads {
 
     /// Sets the number of further links that this bot accepts. Only a change to or from zero
     /// triggers a HEAD (H-3.1).
-    pub fn set_free_slots(&mut self, now: Now, free: u8) {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn set_free_slots(&mut self, now: Now, free: u8) {
         self.advance_time(now);
         if (free == 0) == (self.local.state.free_slots == 0) {
             self.local.state.free_slots = free;
@@ -250,7 +261,8 @@ impl Heads {
     }
 
     /// Sets the capability bits in this bot's HEAD, which are the same as in the handshake.
-    pub fn set_capabilities(&mut self, now: Now, capabilities: u8) {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn set_capabilities(&mut self, now: Now, capabilities: u8) {
         self.advance_time(now);
         self.local.update(|state| state.capabilities = capabilities);
         self.run_due_tasks();
@@ -262,6 +274,7 @@ impl Heads {
     ///
     /// Returns [`BotInfoError`] if `info` exceeds a size limit. The previous bot info then stays in
     /// effect.
+    #[cfg(feature = "internals")]
     pub fn set_info(&mut self, now: Now, info: &BotInfo) -> Result<(), BotInfoError> {
         self.set_info_bytes(now, info.to_bytes()?);
         Ok(())
@@ -277,7 +290,8 @@ impl Heads {
     }
 
     /// Returns the next HEAD gossip action, or `None` if there is none.
-    pub fn poll(&mut self) -> Option<HeadAction> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn poll(&mut self) -> Option<HeadAction> {
         self.outbox.pop_front()
     }
 
@@ -285,14 +299,16 @@ impl Heads {
     ///
     /// HEADs are looked up at this point, so one that was superseded while queued is never sent
     /// (H-7.3).
-    pub fn next_message(&mut self, link: LinkId) -> Option<HeadMessage> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn next_message(&mut self, link: LinkId) -> Option<HeadMessage> {
         let peer = self.peers.get_mut(&link)?;
         peer.next_message(self.now.instant, &self.table, &self.info_cache)
     }
 
     /// Returns when [`Heads::handle_timeout`] is next due, or `None` if no timer is running.
     #[must_use]
-    pub fn wake_at(&self) -> Option<Instant> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn wake_at(&self) -> Option<Instant> {
         let digest_at = self.peers.values().filter_map(|peer| peer.digest_at).min();
         let publish_at = self
             .table

@@ -148,7 +148,8 @@ impl LocalHead {
 
 impl Heads {
     /// Key of the storage item that holds the version of this bot's latest HEAD.
-    pub const STORAGE_KEY: &[u8] = b"heads/incarnation";
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) const STORAGE_KEY: &[u8] = b"heads/incarnation";
 
     /// Persists a new incarnation, and suspends publication until that write is durable (H-2.2).
     pub(super) fn persist_incarnation(&mut self) {
@@ -253,7 +254,8 @@ impl Heads {
     /// Returns `true` if a neighbour revealed in the last few minutes that this bot's stored state
     /// was rolled back or lost (H-13).
     #[must_use]
-    pub const fn is_rollback_detected(&self) -> bool {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) const fn is_rollback_detected(&self) -> bool {
         self.local.rollback_detected
     }
 

@@ -48,7 +48,8 @@ impl Epoch {
     /// Returns the epoch of a static member list, for a community without a ledger. The order of
     /// `members` is irrelevant.
     #[must_use]
-    pub fn of_list<'a>(members: impl IntoIterator<Item = &'a BotId>) -> Self {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn of_list<'a>(members: impl IntoIterator<Item = &'a BotId>) -> Self {
         let mut members: Vec<&[u8]> = members
             .into_iter()
             .map(|member| &member.as_bytes()[..])

@@ -204,7 +204,13 @@ impl Overlay {
     ///
     /// Outside simulations, also call [`Overlay::with_signing`].
     #[must_use]
-    pub fn new(local_id: BotId, config: OverlayConfig, seed: [u8; 32], now: Instant) -> Self {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn new(
+        local_id: BotId,
+        config: OverlayConfig,
+        seed: [u8; 32],
+        now: Instant,
+    ) -> Self {
         let random = Random::derive(&seed, "neighbours");
         Self {
             local_id,
@@ -230,7 +236,8 @@ impl Overlay {
 
     /// Enables the signing and verification of root heartbeats (N-1.3).
     #[must_use]
-    pub fn with_signing(
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn with_signing(
         mut self,
         identity: &Identity,
         community: CommunityId,
@@ -244,7 +251,8 @@ impl Overlay {
     ///
     /// Items with other keys are ignored. A corrupted item yields an empty address book, which
     /// peers refill.
-    pub fn restore(&mut self, key: &[u8], value: &Bytes) {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn restore(&mut self, key: &[u8], value: &Bytes) {
         if key == address_book::STORAGE_KEY {
             self.address_book = AddressBook::decode(&self.local_id, value).unwrap_or_default();
         }
@@ -254,7 +262,8 @@ impl Overlay {
     ///
     /// The counter then exceeds those of earlier incarnations, which peers may have marked as
     /// expired.
-    pub fn init_heartbeat_counter(&mut self, wall: UnixMillis) {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn init_heartbeat_counter(&mut self, wall: UnixMillis) {
         self.partition
             .raise_counter(u32::try_from(wall.0 / 60_000).unwrap_or_default());
     }
@@ -264,7 +273,8 @@ impl Overlay {
     ///
     /// `is_outbound` is `true` if this bot dialled. `is_pinned` is `true` if the host requested the
     /// link, in which case the overlay never closes it.
-    pub fn handle_link_up(
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn handle_link_up(
         &mut self,
         now: Instant,
         link: LinkId,
@@ -304,7 +314,8 @@ impl Overlay {
 
     /// Handles a new broadcast message, for eclipse detection (N-7). `is_local` is `true` if this
     /// bot is its author.
-    pub fn handle_broadcast(&mut self, now: Instant, is_local: bool) {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn handle_broadcast(&mut self, now: Instant, is_local: bool) {
         self.last_broadcast_at = Some(now);
         if !is_local {
             self.eclipse.handle_broadcast(now);
@@ -316,7 +327,8 @@ impl Overlay {
 
     /// Handles a change of a link's Plumtree mode. Eager links are spared when excess links are
     /// pruned (N-5.5).
-    pub fn handle_mode_changed(&mut self, link: LinkId, is_eager: bool) {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn handle_mode_changed(&mut self, link: LinkId, is_eager: bool) {
         let Some(state) = self.links.iter_mut().find(|state| state.link == link) else {
             return;
         };
@@ -331,7 +343,8 @@ impl Overlay {
     }
 
     /// Handles the closing of a link, and replaces the parent if the link led to it (N-3.5).
-    pub fn handle_link_down(&mut self, now: Instant, link: LinkId) {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn handle_link_down(&mut self, now: Instant, link: LinkId) {
         self.advance_time(now);
         let Some(index) = self.links.iter().position(|state| state.link == link) else {
             return;
@@ -348,7 +361,8 @@ impl Overlay {
     }
 
     /// Handles a dial to `peer` that failed or was refused, and backs off from that address.
-    pub fn handle_dial_failed(&mut self, now: Instant, peer: BotId) {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn handle_dial_failed(&mut self, now: Instant, peer: BotId) {
         self.advance_time(now);
         self.discovery.finish_dial(&peer);
         self.address_book
@@ -358,7 +372,8 @@ impl Overlay {
 
     /// Returns `false` if `message` contains a root heartbeat with an invalid signature. The caller
     /// must then close the link (N-1.3).
-    pub fn verify(&mut self, message: &OverlayMessage) -> bool {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn verify(&mut self, message: &OverlayMessage) -> bool {
         self.heartbeat_auth
             .as_mut()
             .is_none_or(|heartbeat_auth| heartbeat_auth.verify(message))
@@ -366,7 +381,8 @@ impl Overlay {
 
     /// Handles an overlay message received on `link`. The caller must have checked it with
     /// [`Overlay::verify`].
-    pub fn handle_message(&mut self, now: Instant, link: LinkId, message: OverlayMessage) {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn handle_message(&mut self, now: Instant, link: LinkId, message: OverlayMessage) {
         self.advance_time(now);
         let Some(index) = self.links.iter().position(|state| state.link == link) else {
             debug!(?link, "dropping overlay message from unknown link");
@@ -388,14 +404,16 @@ impl Overlay {
     }
 
     /// Runs the overlay timers that are due at `now`. Early or repeated calls are harmless.
-    pub fn handle_timeout(&mut self, now: Instant) {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn handle_timeout(&mut self, now: Instant) {
         self.advance_time(now);
         self.run_due_tasks();
     }
 
     /// Adds a member's address from an authoritative source, such as its bot info, an invitation or
     /// the owner.
-    pub fn add_contact(&mut self, now: Instant, contact: Contact) {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn add_contact(&mut self, now: Instant, contact: Contact) {
         self.advance_time(now);
         let member = contact.id;
         self.insert_contact(contact, &member);
@@ -403,7 +421,8 @@ impl Overlay {
     }
 
     /// Replaces the set of members, and discards the addresses of bots that are no longer members.
-    pub fn set_members(&mut self, now: Instant, members: Arc<BTreeSet<BotId>>) {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn set_members(&mut self, now: Instant, members: Arc<BTreeSet<BotId>>) {
         self.advance_time(now);
         self.members = members;
         self.address_book.retain_members(&self.members);
@@ -413,12 +432,14 @@ impl Overlay {
 
     /// Returns the configured maximum number of children in hub mode.
     #[must_use]
-    pub fn max_children(&self) -> usize {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn max_children(&self) -> usize {
         self.config.children.into()
     }
 
     /// Returns the next overlay action, or `None` if there is none.
-    pub fn poll(&mut self) -> Option<OverlayAction> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn poll(&mut self) -> Option<OverlayAction> {
         let mut next = self.outbox.pop_front();
         if let (Some(OverlayAction::Send { message, .. }), Some(heartbeat_auth)) =
             (&mut next, &mut self.heartbeat_auth)
@@ -434,7 +455,8 @@ impl Overlay {
 
     /// Returns when [`Overlay::handle_timeout`] is next due.
     #[must_use]
-    pub fn wake_at(&self) -> Instant {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn wake_at(&self) -> Instant {
         self.local_pause.due_at()
     }
 
@@ -518,7 +540,8 @@ impl Overlay {
 
     /// Consumes the overlay at shutdown, and returns the address book's storage item if it has
     /// unsaved changes.
-    pub fn into_storage_item(self) -> Option<(Bytes, Bytes)> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn into_storage_item(self) -> Option<(Bytes, Bytes)> {
         self.address_book.is_dirty.then(|| self.storage_item())
     }
 

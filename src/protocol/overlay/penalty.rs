@@ -50,7 +50,8 @@ impl Overlay {
     ///
     /// The peer is avoided as a parent for an hour, and the third offence closes the link. Pinned
     /// links are exempt.
-    pub fn handle_withholding(&mut self, now: Instant, link: LinkId, offences: u8) {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn handle_withholding(&mut self, now: Instant, link: LinkId, offences: u8) {
         self.advance_time(now);
         let Some(index) = self
             .links
@@ -93,7 +94,13 @@ impl Overlay {
     ///
     /// If so, an outbound discovery link stays open to fetch them (N-6.4), unless this bot has no
     /// neighbours yet. If not, the peer confirms that the community is idle (N-7.1).
-    pub fn handle_backlog_announced(&mut self, now: Instant, link: LinkId, has_missing: bool) {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn handle_backlog_announced(
+        &mut self,
+        now: Instant,
+        link: LinkId,
+        has_missing: bool,
+    ) {
         self.advance_time(now);
         if !has_missing {
             // Count only peers that this bot dialled, and each only once, so that an attacker
@@ -138,7 +145,8 @@ impl Overlay {
     ///
     /// The existing neighbours may be partitioned or withholding, so the bot also looks for further
     /// ones.
-    pub fn handle_sole_source(&mut self, now: Instant, link: LinkId) {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn handle_sole_source(&mut self, now: Instant, link: LinkId) {
         self.advance_time(now);
         let Some(index) = self
             .links
