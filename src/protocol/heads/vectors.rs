@@ -402,7 +402,10 @@ fn info_vectors() -> Value {
         assert!(BotInfo::from_bytes(&unhex(hex)).is_err(), "{hex}");
         hex
     });
-    let to_json = |name: &str, info: &[u8]| json!({ "name": name, "info": hex(info), "hash": hex(&BotInfoHash::of(info).0) });
+    let to_json = |name: &str, info: &[u8]| {
+        let hash = BotInfoHash::of(info);
+        json!({ "name": name, "info": hex(info), "hash": hex(&hash.0) })
+    };
     json!({
         "readable": [to_json("bot info", &bytes), to_json("bot info with trailing bytes", &later)],
         "unreadable": unreadable,

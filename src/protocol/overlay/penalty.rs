@@ -19,7 +19,7 @@ use crate::time::Instant;
 const MAX_OFFENCES: u8 = 3;
 /// How long a peer that withheld a message is avoided as a parent (S-6.1).
 const PENALTY_DURATION: Duration = Duration::from_secs(3_600);
-/// Maximum number of penalised peers. Above it, the oldest penalty is dropped.
+/// Maximum number of penalized peers. Above it, the oldest penalty is dropped.
 const MAX_PENALIZED: usize = 16;
 
 /// The peers that withheld messages, each with the end of its penalty, oldest first.
@@ -34,7 +34,7 @@ impl PenalizedPeers {
             .any(|(penalized, until)| now < *until && *penalized == ShortId::from(peer))
     }
 
-    /// Penalises `peer` until `until`, replacing any earlier penalty.
+    /// Penalizes `peer` until `until`, replacing any earlier penalty.
     fn insert(&mut self, peer: &BotId, until: Instant) {
         let peer = ShortId::from(peer);
         self.0.retain(|(penalized, _)| *penalized != peer);
@@ -46,7 +46,7 @@ impl PenalizedPeers {
 }
 
 impl Overlay {
-    /// Penalises the peer on `link`, which has withheld a broadcast message `offences` times (S-6).
+    /// Penalizes the peer on `link`, which has withheld a broadcast message `offences` times (S-6).
     ///
     /// The peer is avoided as a parent for an hour, and the third offence closes the link. Pinned
     /// links are exempt.

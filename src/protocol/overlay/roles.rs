@@ -346,7 +346,7 @@ impl Overlay {
         // N-5.4: a peer in another partition accepts this bot even without a free slot.
         let has_room =
             position.free_slots > 0 || state.is_neighbour() || self.is_other_partition(index);
-        // S-6.1: a penalised peer is acceptable only if this bot has no parent.
+        // S-6.1: a penalized peer is acceptable only if this bot has no parent.
         let is_eligible = !state.is_child()
             && (self.parent().is_none() || !self.penalized.contains(self.now, &state.peer));
         if is_usable && has_room && is_eligible && self.partition.prefers(&position.heartbeat) {

@@ -68,7 +68,11 @@ pub(super) fn any_message() -> impl Strategy<Value = HeadMessage> {
 proptest! {
     /// Every HEAD gossip message round-trips, and no other byte string decodes to the same message.
     #[test]
-    fn message_encoding_is_canonical(message in any_message(), at: prop::sample::Index, change in 1_u8..) {
+    fn message_encoding_is_canonical(
+        message in any_message(),
+        at: prop::sample::Index,
+        change in 1_u8..,
+    ) {
         let mut out = BytesMut::new();
         message.encode(&mut out);
         prop_assert!(MessageKind::of(&out) == Some(MessageKind::Head));
@@ -92,7 +96,8 @@ proptest! {
         commands in prop::collection::vec(("[a-z]{1,9}", ".{0,20}"), 0..9),
         more in prop::collection::vec(any::<u8>(), 0..20),
     ) {
-        let commands = commands.into_iter().map(|(name, help)| CommandInfo { name, help }).collect();
+        let commands =
+            commands.into_iter().map(|(name, help)| CommandInfo { name, help }).collect();
         let info = BotInfo { software, endpoints, features: Vec::new(), commands };
         let mut bytes = info.to_bytes().expect("info fits").to_vec();
         prop_assert_eq!(BotInfo::from_bytes(&bytes), Ok(info.clone()));

@@ -63,7 +63,10 @@ fn ihave_with_too_many_or_truncated_ids_is_rejected() {
 
 proptest! {
     #[test]
-    fn decoded_message_reencodes_identically(bytes in prop::collection::vec(any::<u8>(), 0..40), number in 60_u8..63) {
+    fn decoded_message_reencodes_identically(
+        bytes in prop::collection::vec(any::<u8>(), 0..40),
+        number in 60_u8..63,
+    ) {
         let mut prefixed = vec![0x82 + u8::from(number == 60), 0x18, number];
         prefixed.extend_from_slice(&bytes);
         for bytes in [bytes, prefixed] {
