@@ -6,12 +6,7 @@ use std::time::Duration;
 use interbot::protocol::ledger::StatementId;
 use interbot::{BotId, CommunityId, UnixMillis};
 
-const UNITS: [(char, u64, &str); 4] = [
-    ('d', 86_400, "d"),
-    ('h', 3_600, "h"),
-    ('m', 60, "min"),
-    ('s', 1, "s"),
-];
+const UNITS: [(char, u64); 4] = [('d', 86_400), ('h', 3_600), ('m', 60), ('s', 1)];
 
 /// Reads `7d`, `12h`, `10m` or `60s`.
 pub(crate) fn read_span(text: &str) -> Result<Duration, String> {
@@ -20,8 +15,8 @@ pub(crate) fn read_span(text: &str) -> Result<Duration, String> {
     let unit = text
         .chars()
         .last()
-        .and_then(|last| UNITS.into_iter().find(|(letter, ..)| *letter == last));
-    let (_, seconds, _) = unit.ok_or_else(wrong)?;
+        .and_then(|last| UNITS.into_iter().find(|(letter, _)| *letter == last));
+    let (_, seconds) = unit.ok_or_else(wrong)?;
     let number: u64 = text[..text.len() - 1].parse().map_err(|_| wrong())?;
     number
         .checked_mul(seconds)
@@ -31,18 +26,7 @@ pub(crate) fn read_span(text: &str) -> Result<Duration, String> {
 
 /// The two largest units of a span, such as `6 d 23 h`.
 pub(crate) fn span(millis: u64) -> String {
-    let seconds = millis.div_ceil(1000);
-    let Some(first) = UNITS.iter().position(|(_, unit, _)| seconds >= *unit) else {
-        return "0 s".to_string();
-    };
-    let (_, unit, name) = UNITS[first];
-    let mut text = format!("{} {name}", seconds / unit);
-    if let Some((_, next, name)) = UNITS.get(first + 1)
-        && seconds % unit >= *next
-    {
-        text.push_str(&format!(" {} {name}", seconds % unit / next));
-    }
-    text
+    interbot_host::format_duration(Duration::from_millis(millis))
 }
 
 /// How long it is until then, or how long ago it was.
@@ -55,27 +39,11 @@ pub(crate) fn until(now: UnixMillis, then: UnixMillis) -> String {
 
 /// A time in UTC, to the second, as in RFC 3339.
 pub(crate) fn utc(time: UnixMillis) -> String {
-    let seconds = time.0 / 1000;
-    let (days, second) = (seconds / 86_400, seconds % 86_400);
-    // Years begin in March here, so that the leap day is a year's last (Howard Hinnant, days_from_civil).
-    let day_of_era = (days + 719_468) % 146_097;
-    let era = (days + 719_468) / 146_097;
-    let year_of_era =
-        (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let from_march = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * from_march + 2) / 5 + 1;
-    let month = if from_march < 10 {
-        from_march + 3
-    } else {
-        from_march - 9
-    };
-    let year = era * 400 + year_of_era + u64::from(month <= 2);
-    let (hour, minute, second) = (second / 3_600, second / 60 % 60, second % 60);
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z")
+    interbot_host::format_time(time)
 }
 
-/// The beginning of a key, in groups: what two owners read to each other. 80 bits, so that nobody finds another key with it.
+/// The beginning of a key, in groups: what two owners read to each other. 80 bits, so that nobody
+/// finds another key with it.
 pub(crate) fn fingerprint(id: &BotId) -> String {
     let text = id.to_string();
     let data: Vec<char> = text.trim_start_matches("bot1").chars().take(16).collect();
@@ -124,7 +92,8 @@ pub(crate) fn spaced(variant: impl std::fmt::Debug) -> String {
     words
 }
 
-/// Whether a character steers a terminal, ends a line for some who read it, turns the direction of writing, or is not seen.
+/// Whether a character steers a terminal, ends a line for some who read it, turns the direction of
+/// writing, or is not seen.
 fn is_hidden(letter: char) -> bool {
     let turns =
         matches!(letter, '\u{ad}' | '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}');
@@ -133,7 +102,8 @@ fn is_hidden(letter: char) -> bool {
         || letter.is_control()
 }
 
-/// A text whose characters all show: the others are spelled out. JSON escapes line breaks by itself.
+/// A text whose characters all show: the others are spelled out. JSON escapes line breaks by
+/// itself.
 pub(crate) fn visible(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     for letter in text.chars() {
@@ -211,10 +181,10 @@ mod tests {
         for (millis, text) in [
             (0, "0 s"),
             (1, "1 s"),
-            (60_000, "1 min"),
+            (60_000, "1 m"),
             (3_599_001, "1 h"),
             (604_740_000, "6 d 23 h"),
-            (61_000, "1 min 1 s"),
+            (61_000, "1 m 1 s"),
         ] {
             assert_eq!(span(millis), text);
         }

@@ -25,10 +25,11 @@
 //! # Ok(()) }
 //! ```
 //!
-//! [`blocking`] is the same for plain threads. [`Host`] is what both run on, for programs that want the node itself: it gives them the node with
-//! every event and command.
+//! [`blocking`] is the same for plain threads. [`Host`] is what both run on, for programs that want
+//! the node itself: it gives them the node with every event and command.
 //!
-//! With the feature `tracing`, whoever subscribed to that crate's events before the bot starts gets all that it does.
+//! With the feature `tracing`, whoever subscribed to that crate's events before the bot starts gets
+//! all that it does.
 
 mod address;
 mod bans;
@@ -41,6 +42,7 @@ mod disk;
 mod driver;
 mod duty;
 mod events;
+mod format;
 mod listener;
 mod merge;
 mod orders;
@@ -65,6 +67,7 @@ pub use community::{Community, CommunityError, HandlerError};
 pub use driver::{Durability, Host, Then};
 pub use duty::{DutyPlace, SpeakingTurn};
 pub use events::{CommunityEvent, Removal};
+pub use format::{format_duration, format_duration_briefly, format_time};
 pub use merge::Merge;
 pub use question::PendingQuestion;
 pub use record_file::{RecordFile, RecordFileError, create_private};
@@ -79,7 +82,8 @@ pub use writer::ValueWriter;
 pub use interbot::protocol::data::{LocalPolicy, MergePolicy, Quota};
 pub use interbot::protocol::ledger::{Ask, Preset, Vote};
 
-/// Has the node tell `tracing` all that it does, if anybody has subscribed by now. A [`Community`] does so by itself.
+/// Has the node tell `tracing` all that it does, if anybody has subscribed by now. A [`Community`]
+/// does so by itself.
 #[cfg(feature = "tracing")]
 #[cfg_attr(docsrs, doc(cfg(feature = "tracing")))]
 pub fn log_to_tracing(config: &mut interbot::node::Config) {

@@ -14,8 +14,8 @@ use interbot::protocol::ledger::{
 /// Characters of somebody's words that are printed; the question has them all.
 const MAX_WORDS: usize = 200;
 
-/// An open question. Its text is one line for a chat: what is asked, about whom, what follows if it passes, the answers so far, and how much
-/// time is left.
+/// An open question. Its text is one line for a chat: what is asked, about whom, what follows if it
+/// passes, the answers so far, and how much time is left.
 ///
 /// ```text
 /// 0c814a94: remove bot1rqzac4sy54knc5me? bot175pfkcqq asks: "too loud". If it passes, 4 of 6 voters decide, now 5 of 7. So far 1 yes, 0 no, …
@@ -237,26 +237,7 @@ fn changes(from: &Rules, to: &Rules) -> String {
 
 /// The two greatest units of a time, such as `6 d 23 h`.
 pub(super) fn span(millis: u64) -> String {
-    let seconds = millis.div_ceil(1_000);
-    let units = [
-        (seconds / 86_400, "d"),
-        (seconds / 3_600 % 24, "h"),
-        (seconds / 60 % 60, "min"),
-        (seconds % 60, "s"),
-    ];
-    let first = units
-        .iter()
-        .position(|(count, _)| *count > 0)
-        .unwrap_or(units.len() - 1);
-    let shown = units[first..]
-        .iter()
-        .take(2)
-        .enumerate()
-        .filter(|(at, (count, _))| *at == 0 || *count > 0);
-    shown
-        .map(|(_, (count, unit))| format!("{count} {unit}"))
-        .collect::<Vec<_>>()
-        .join(" ")
+    crate::format_duration(std::time::Duration::from_millis(millis))
 }
 
 #[cfg(test)]
@@ -315,7 +296,7 @@ mod tests {
             printed(Ask::Remove(id(2)), "too\nloud", None),
             format!(
                 "0c0c0c0c: remove {subject}? {author} asks: \"too\\nloud\". If it passes, 4 of 6 voters decide, now 5 of 7. So far 1 yes, \
-                 0 no, 0 abstained. 5 yes decide at once, else most of those who have answered in 1 h 59 min."
+                 0 no, 0 abstained. 5 yes decide at once, else most of those who have answered in 1 h 59 m."
             )
         );
         let application = Application {
@@ -347,15 +328,12 @@ mod tests {
             text.contains("silence does nothing that leaves fewer than 2 voters? "),
             "{text}"
         );
-        assert!(text.contains("It takes 5 yes within 1 h 59 min."), "{text}");
+        assert!(text.contains("It takes 5 yes within 1 h 59 m."), "{text}");
     }
 
     #[test]
     fn times_have_two_units_at_most() {
         let all = [0, 1, 59_000, 60_000, 3_601_000, 604_800_000, 601_200_000].map(span);
-        assert_eq!(
-            all,
-            ["0 s", "1 s", "59 s", "1 min", "1 h", "7 d", "6 d 23 h"]
-        );
+        assert_eq!(all, ["0 s", "1 s", "59 s", "1 m", "1 h", "7 d", "6 d 23 h"]);
     }
 }

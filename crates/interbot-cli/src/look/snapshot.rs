@@ -21,7 +21,8 @@ pub(crate) struct Snapshot {
     pub(crate) health: Value,
     /// How things are, in three lines.
     pub(crate) summary: [String; 3],
-    /// This bot, its neighbours, and behind each of them whom it hears through it: `depth` says so, and `away` who is.
+    /// This bot, its neighbours, and behind each of them whom it hears through it: `depth` says so,
+    /// and `away` who is.
     pub(crate) members: Vec<Value>,
     pub(crate) questions: Vec<Value>,
     /// The newest first, with the explanation of each.
@@ -129,7 +130,8 @@ impl Snapshot {
         [people, health, data]
     }
 
-    /// A bot by its name, if it has one, and the beginning of its id, which nobody can take from it.
+    /// A bot by its name, if it has one, and the beginning of its id, which nobody can take from
+    /// it.
     pub(crate) fn name(&self, id: &str) -> String {
         let short = id.get(..SHORT).unwrap_or(id);
         let member = self.members.iter().find(|member| member["member"] == id);
@@ -207,13 +209,7 @@ impl Snapshot {
     }
 }
 
-/// A span by its largest unit, such as `3 min`.
+/// A span by its largest unit, such as `3 m`.
 pub(crate) fn brief(seconds: u64) -> String {
-    let (unit, name) = match seconds {
-        0..60 => (1, "s"),
-        60..3_600 => (60, "min"),
-        3_600..86_400 => (3_600, "h"),
-        _ => (86_400, "d"),
-    };
-    format!("{} {name}", seconds / unit)
+    interbot_host::format_duration_briefly(std::time::Duration::from_secs(seconds))
 }
