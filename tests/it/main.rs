@@ -5,6 +5,7 @@
 
 mod crypto;
 mod determinism;
+mod diagram;
 mod hostile;
 mod manual;
 mod membership;

@@ -1,11 +1,8 @@
-//! The README shows what the programs print and draw today.
+//! Checks that the output and the code that the README quotes are current.
 
 use std::fs;
 use std::path::Path;
 use std::process::Command;
-
-use interbot::Instant;
-use interbot::sim::Scenario;
 
 use crate::ROOT;
 
@@ -13,8 +10,8 @@ fn read(file: &str) -> String {
     fs::read_to_string(Path::new(ROOT).join(file)).expect("a file of the repository")
 }
 
-/// What stands between two marks in the README.
-fn shown(begin: &str) -> String {
+/// Returns the first code block of the README that opens with `begin`.
+fn code_block(begin: &str) -> String {
     let text = read("README.md");
     let (_, rest) = text
         .split_once(begin)
@@ -22,7 +19,7 @@ fn shown(begin: &str) -> String {
     rest.split_once("\n```").expect("an end").0.to_owned()
 }
 
-/// Without numbers, which differ from run to run, and the columns that they shift.
+/// Returns the lines of `text` without numbers and alignment, which vary between runs.
 fn words(text: &str) -> Vec<String> {
     let is_number =
         |word: &&str| word.chars().any(|it| it.is_ascii_digit()) && word.parse::<f64>().is_ok();
@@ -38,40 +35,21 @@ fn words(text: &str) -> Vec<String> {
 }
 
 #[test]
-fn the_first_command_prints_what_the_readme_says() {
+fn demo_output_matches_readme() {
     let run = Command::new(env!("CARGO_BIN_EXE_interbot"))
         .arg("demo")
         .output()
         .expect("it runs");
     let printed = String::from_utf8(run.stdout).expect("text");
-    assert_eq!(words(&printed), words(&shown("```text\n")), "{printed}");
+    assert_eq!(
+        words(&printed),
+        words(&code_block("```text\n")),
+        "{printed}"
+    );
 }
 
 #[test]
-fn the_readme_quotes_the_test_of_a_bot() {
+fn readme_quotes_simulator_test() {
     let test = read("tests/it/own_bot.rs");
-    assert!(test.contains(&shown("```rust,ignore\n")));
-}
-
-#[test]
-fn the_picture_is_that_of_the_planted_defect() {
-    let text = read("examples/simulator/scenarios/injected_bug.json");
-    let scenario: Scenario = serde_json::from_str(&text).expect("a scenario");
-    let seed = (1..100)
-        .find(|seed| !scenario.run(*seed).expect("good").violations.is_empty())
-        .expect("it is found");
-    let shortest = scenario
-        .shrink(seed, &scenario.generate_schedule(seed))
-        .expect("good");
-    let run = scenario
-        .run_schedule(seed, &shortest, |net| net.enable_log())
-        .expect("good");
-    let failure = &run.violations[0];
-    let back = Instant::from_nanos(failure.at.as_nanos() - 1_200_000_000);
-    let picture = run
-        .net
-        .timeline(&failure.to_string())
-        .between(back, failure.at)
-        .mermaid();
-    assert_eq!(picture.trim(), shown("```mermaid\n"), "{picture}");
+    assert!(test.contains(&code_block("```rust,ignore\n")));
 }
