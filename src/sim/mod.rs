@@ -47,7 +47,7 @@
 //! node, injects faults, and checks a property of your choice after each run.
 //!
 //! ```
-//! use interbot::protocol::data::Value;
+//! use interbot::data::Value;
 //! use interbot::sim::{App, ChatWorkload, Network, Scenario};
 //! use interbot::{Instant, MergePolicy, Namespaces, Node, Quota, UnixMillis};
 //!

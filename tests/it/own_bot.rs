@@ -1,6 +1,6 @@
 //! How to test an application in the simulator: a factoid bot under crashes and partitions.
 
-use interbot::protocol::data::Value;
+use interbot::data::Value;
 use interbot::sim::{App, ChatWorkload, Network, Scenario};
 use interbot::{Instant, MergePolicy, Namespaces, Node, Quota, UnixMillis};
 
