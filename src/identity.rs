@@ -1,4 +1,4 @@
-//! Identities: a bot's key and its text form, and the community's id.
+//! Bot identities and community ids (section 2 of the [specification](crate::manual::protocol)).
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -15,11 +15,11 @@ use crate::crypto::{CryptoProvider, Signer, is_canonical, is_small_order};
 const ID_PREFIX: Hrp = Hrp::parse_unchecked("bot");
 const SECRET_PREFIX: Hrp = Hrp::parse_unchecked("botsecret");
 
-/// A bot's name: its Ed25519 public key.
+/// The identifier of a bot, which is its Ed25519 public key.
 ///
-/// Every value that was parsed or built from bytes is a canonical encoding of a point of prime
-/// order. Its text is Bech32m with the prefix `bot` (BIP 350): 62 lower-case letters and digits, so
-/// no chat client changes it, and a checksum that finds a mistyped or truncated one.
+/// Parsing and [`from_bytes`](Self::from_bytes) accept only canonical encodings of points of prime
+/// order. The text form is Bech32m (BIP 350) with the prefix `bot`. It has 62 lower-case letters
+/// and digits, which chat clients leave unchanged, and its checksum detects typing errors.
 ///
 /// ```
 /// let identity = interbot::Identity::from_seed([7; 32]);
@@ -34,54 +34,56 @@ const SECRET_PREFIX: Hrp = Hrp::parse_unchecked("botsecret");
 #[cfg_attr(feature = "serde", serde(try_from = "String", into = "String"))]
 pub struct BotId([u8; 32]);
 
-/// Why bytes or a text are no bot id or secret; each message says what to do.
+/// An error from decoding a [`BotId`] or the secret key of an [`Identity`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum IdError {
-    /// The text has another length than an id or a secret.
+    /// The text has the wrong length. It was probably truncated when it was copied.
     #[error("{what} must have {expected} characters, found {found}")]
     InvalidLength {
-        /// What was being read.
+        /// A description of the value that was being parsed, such as "a bot id".
         what: &'static str,
-        /// Characters of the textual form.
+        /// The required number of characters.
         expected: usize,
-        /// Characters found.
+        /// The number of characters in the input.
         found: usize,
     },
-    /// The text starts with another prefix.
+    /// The text does not start with the required Bech32m prefix.
     #[error("{what} must start with `{prefix}1`")]
     InvalidPrefix {
-        /// What was being read.
+        /// A description of the value that was being parsed, such as "a bot id".
         what: &'static str,
-        /// Prefix of the textual form.
+        /// The required Bech32m prefix, without the separator `1`.
         prefix: &'static str,
     },
-    /// The checksum or an alphabet character is wrong.
+    /// The text has a wrong checksum or an invalid character. It was probably mistyped.
     #[error("invalid character or checksum in {what}")]
     InvalidChecksum {
-        /// What was being read.
+        /// A description of the value that was being parsed, such as "a bot id".
         what: &'static str,
     },
-    /// The bytes are another encoding of a key that has a canonical one.
+    /// The bytes are a non-canonical encoding of an Ed25519 point.
     #[error("Ed25519 public key is not canonically encoded")]
     NotCanonical,
-    /// The bytes are no point of the curve.
+    /// The bytes do not encode a point on the Ed25519 curve.
     #[error("Ed25519 public key is not a point on the curve")]
     NotOnCurve,
-    /// The key is of small or mixed order, so that a signature does not tie it to one holder.
+    /// The key has small or mixed order, so its signatures do not identify a single signer. Normal
+    /// key generation never produces such a key; do not admit it as a member.
     #[error("Ed25519 public key has small or mixed order")]
     WeakKey,
 }
 
 impl BotId {
-    /// Characters of the textual form: `bot1`, 52 of data, 6 of checksum.
+    /// Length of the text form of a bot id: `bot1`, 52 data characters and 6 checksum characters.
     pub const TEXT_LEN: usize = 62;
 
-    /// Checks 32 bytes and makes an id of them.
+    /// Validates an Ed25519 public key and returns it as a bot id (rule L-5).
     ///
     /// # Errors
-    /// [`IdError`] for a non-canonical encoding, no point of the curve, and a key of small or mixed
-    /// order.
+    ///
+    /// Returns an error if the encoding is not canonical, is not a point on the curve, or is a
+    /// point of small or mixed order.
     pub fn from_bytes(bytes: [u8; 32]) -> Result<Self, IdError> {
         if !is_canonical(&bytes) {
             return Err(IdError::NotCanonical);
@@ -93,22 +95,23 @@ impl BotId {
         Ok(Self(bytes))
     }
 
-    /// An id that a strict signature check just proved to be a canonical key of no small order, or
-    /// that this bot wrote down.
+    /// Creates a bot id without validating the key.
     ///
-    /// The test for mixed order is left to the list of members that the id is looked up in.
+    /// Use this only for a key that has just verified a signature, or that comes from local
+    /// storage. Signature verification does not exclude mixed-order keys; the lookup in the member
+    /// list does.
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) const fn from_bytes_unchecked(bytes: [u8; 32]) -> Self {
         Self(bytes)
     }
 
-    /// The public key's 32 bytes.
+    /// Returns the encoded Ed25519 public key.
     #[must_use]
     pub const fn as_bytes(&self) -> &[u8; 32] {
         &self.0
     }
 
-    /// The id as logs show it: `bot1` and the first eight characters of data.
+    /// Returns the first 12 characters of the id's text form, as used in logs.
     #[must_use]
     pub fn short(&self) -> String {
         let mut text = encode(ID_PREFIX, &self.0);
@@ -117,11 +120,13 @@ impl BotId {
     }
 }
 
+/// Encodes 32 bytes as Bech32m (rule L-7).
 fn encode(prefix: Hrp, data: &[u8; 32]) -> String {
     bech32::encode::<Bech32m>(prefix, data)
         .expect("32 bytes and a short prefix fit a Bech32m string")
 }
 
+/// Decodes 32 bytes from Bech32m (rule L-8). `what` and `shown` describe the value in errors.
 fn decode(
     text: &str,
     what: &'static str,
@@ -156,7 +161,7 @@ fn decode(
             .ok_or(IdError::InvalidChecksum { what })? = byte;
         filled += 1;
     }
-    // One encoding per value: the four padding bits are zero.
+    // L-8: re-encoding rejects non-zero padding bits.
     if filled != 32 || encode(prefix, &out).as_str() != text.to_ascii_lowercase() {
         return Err(IdError::InvalidChecksum { what });
     }
@@ -197,9 +202,10 @@ impl fmt::Debug for BotId {
     }
 }
 
-/// A bot's secret key; whoever holds it *is* the bot.
+/// A bot's Ed25519 key pair. Anyone who has the secret key can impersonate the bot.
 ///
-/// One identity belongs to one running bot: two processes with the same key refuse each other's
+/// Use an identity in only one running bot at a time. Two processes with the same key block each
+/// other's
 /// links.
 pub struct Identity {
     seed: Zeroizing<[u8; 32]>,
@@ -207,8 +213,9 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Makes an identity from the 32 secret bytes of an Ed25519 key (RFC 8032); draw them from the
-    /// system's generator.
+    /// Creates an identity from an Ed25519 seed (RFC 8032).
+    ///
+    /// The seed must come from a cryptographically secure random number generator.
     #[must_use]
     pub fn from_seed(seed: [u8; 32]) -> Self {
         let seed = Zeroizing::new(seed);
@@ -216,7 +223,7 @@ impl Identity {
         Self { seed, id }
     }
 
-    /// An identity for a replay, which has a name and cannot sign.
+    /// Creates an identity that has an id but no matching secret key, for replaying a recording.
     #[cfg(feature = "sim")]
     pub(crate) fn without_secret(id: BotId) -> Self {
         Self {
@@ -225,7 +232,8 @@ impl Identity {
         }
     }
 
-    /// The same once more, for a machine that is made later.
+    /// Returns a copy of the identity. `Clone` is not implemented, to keep copies of the key
+    /// explicit.
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn duplicate(&self) -> Self {
         Self {
@@ -234,10 +242,11 @@ impl Identity {
         }
     }
 
-    /// Reads the textual form that [`Identity::secret_text`] wrote; surrounding blanks are ignored.
+    /// Parses the output of [`Identity::secret_text`], ignoring surrounding whitespace.
     ///
     /// # Errors
-    /// [`IdError`] when the text is cut, mistyped, or something else.
+    ///
+    /// Returns an error if the prefix, the length or the checksum is wrong.
     pub fn from_secret_text(text: &str) -> Result<Self, IdError> {
         Ok(Self::from_seed(*decode(
             text,
@@ -247,19 +256,20 @@ impl Identity {
         )?))
     }
 
-    /// The secret as text (Bech32m with the prefix `botsecret`), for the host's key file.
+    /// Returns the secret key as Bech32m text with the prefix `botsecret`, for storing in a key
+    /// file.
     #[must_use]
     pub fn secret_text(&self) -> Zeroizing<String> {
         Zeroizing::new(encode(SECRET_PREFIX, &self.seed))
     }
 
-    /// The public half.
+    /// Returns the bot id, which is the public key of this identity.
     #[must_use]
     pub const fn id(&self) -> BotId {
         self.id
     }
 
-    /// Signs with the secret half, through a provider: a founder's word in a genesis.
+    /// Returns a signer for this identity's key, for example to sign a genesis as a founder.
     #[must_use]
     pub fn signer(&self, crypto: &dyn CryptoProvider) -> Box<dyn Signer> {
         crypto.signer(&self.seed)
@@ -280,10 +290,11 @@ impl fmt::Debug for Identity {
     }
 }
 
-/// The 32 bytes that name a community; they never travel, they are inside every link's keys.
+/// The 32-byte identifier of a community.
 ///
-/// Whoever was invited knows them. They keep strangers from recognising or probing a community;
-/// they are no secret of its members.
+/// Links never transmit the id, but every link key depends on it. A peer that does not know the id
+/// gets no response to its handshake, and cannot tell which community a bot belongs to. The id does
+/// not prove membership, because every bot that was ever invited knows it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct CommunityId(
@@ -291,15 +302,15 @@ pub struct CommunityId(
 );
 
 impl CommunityId {
-    /// Takes 32 bytes drawn at random, or the hash of a community's founding record.
+    /// Creates a community id from 32 random bytes, or from the hash of the community's genesis.
     #[must_use]
     pub const fn from_bytes(bytes: [u8; 32]) -> Self {
         Self(bytes)
     }
 
-    /// Derives the id from a name: SHA-256 of `interbot community` ‖ 0x00 ‖ the name in UTF-8.
+    /// Derives a community id from a name, as SHA-256 of `interbot community` ‖ 0x00 ‖ name.
     ///
-    /// Convenient, and as guessable as the name: a stranger who guesses it can recognise the
+    /// An attacker who guesses the name can recognise the
     /// community's bots.
     #[must_use]
     pub fn from_name(name: &str) -> Self {
@@ -309,7 +320,7 @@ impl CommunityId {
         Self(hash.finalize().into())
     }
 
-    /// The 32 bytes.
+    /// Returns the bytes of the community id.
     #[must_use]
     pub const fn as_bytes(&self) -> &[u8; 32] {
         &self.0
@@ -329,8 +340,7 @@ mod tests {
     use alloc::vec::Vec;
 
     impl Identity {
-        /// A key for tests, from a seed of 32 times this number; all are made once, as that takes
-        /// long.
+        /// Returns the test identity with the seed `[number; 32]`. Identities are cached for speed.
         pub(crate) fn numbered(number: u8) -> &'static Self {
             static ALL: std::sync::LazyLock<Vec<Identity>> = std::sync::LazyLock::new(|| {
                 (0..=u8::MAX)
@@ -440,7 +450,8 @@ mod tests {
 
     #[test]
     fn weak_and_non_canonical_keys_are_rejected() {
-        // y = 0 is a point of order 4; y = 1 the identity; 2^255 − 19 + 1 encodes it again.
+        // y = 0 is a point of order 4, y = 1 is the identity, and y = p + 1 is its non-canonical
+        // form.
         assert_eq!(BotId::from_bytes([0; 32]), Err(IdError::WeakKey));
         let mut one = [0; 32];
         one[0] = 1;

@@ -1,8 +1,8 @@
-//! Id types: hashes that name things, and link ids.
+//! [`LinkId`], and macros for defining hash-based ids and their serde implementations.
 
 use core::fmt;
 
-/// One stream between two bots, for as long as it lasts; never used again.
+/// Identifies one connection of a node. A node never reuses a link id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct LinkId(pub u64);
@@ -13,8 +13,9 @@ impl fmt::Debug for LinkId {
     }
 }
 
-/// A type for the hash that names something, of 32 bytes unless it says otherwise; it shows its
-/// first digits.
+/// Defines a newtype for a hash that serves as an id, 32 bytes long unless a length is given.
+///
+/// The `Debug` output shows only the first four bytes.
 macro_rules! hash_id {
     ($(#[$doc:meta])* $name:ident) => {
         hash_id! { $(#[$doc])* $name, 32 }
@@ -34,8 +35,8 @@ macro_rules! hash_id {
     };
 }
 
-/// Has `serde` write something signed as its one encoding, and read it back by the same reader as
-/// the wire.
+/// Implements serde for a type through its canonical wire encoding, so that deserialisation applies
+/// the same checks as decoding a message.
 macro_rules! serde_as_encoded {
     ($name:ident, $encode:expr, $decode:expr) => {
         #[cfg(feature = "serde")]
@@ -57,7 +58,7 @@ macro_rules! serde_as_encoded {
 
 pub(crate) use {hash_id, serde_as_encoded};
 
-/// Bytes of a fixed number as one byte string, and not as a list.
+/// Serialises a byte array as one byte string instead of a sequence, for `#[serde(with)]`.
 #[cfg(feature = "serde")]
 pub(crate) mod as_bytes {
     use bytes::Bytes;

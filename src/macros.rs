@@ -1,6 +1,6 @@
 //! Macros that the packages of this workspace share. They are not part of the public API.
 
-/// Shows a type by some of its fields, or by what methods of it say.
+/// Implements `Debug` with only the listed fields or getters, so that secrets stay out of logs.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __redacted_debug {

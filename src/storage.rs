@@ -1,5 +1,12 @@
-//! Stored records: what a bot keeps for its next start. Each machine has its own. A record names
-//! its owner, and its hash reveals every altered byte.
+//! The encoding of storage items, the key-value pairs in which a node persists its state.
+//!
+//! Each state machine uses its own key prefixes. A value has this layout:
+//!
+//! ```text
+//! format version (1) ‖ bot id (32) ‖ body ‖ checksum (8)
+//! ```
+//!
+//! The checksum is a truncated SHA-256 hash of the key and the preceding bytes.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -10,29 +17,30 @@ use bytes::Bytes;
 use crate::crypto::sha256;
 use crate::identity::BotId;
 
-/// A host that finds a greater one leaves the records alone.
+/// The version of the storage format. A host must not modify stored state with a higher version.
 #[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) const FORMAT_VERSION: u8 = 1;
-/// The format and the owner.
+/// Length in bytes of an item's header: the format version and the bot id.
 const HEADER_LEN: usize = 33;
-/// 64 bits: the disk is no attacker, who could write what it likes anyway.
+/// Length in bytes of an item's checksum. It detects accidental corruption, not tampering.
 const CHECKSUM_LEN: usize = 8;
 
-/// Why a record's value says nothing.
+/// An error from decoding the value of a storage item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) enum ItemError {
-    /// It was cut off, altered, or written under another key.
+    /// The value is truncated or modified, or was written under a different key.
     Corrupted,
-    /// It is another bot's.
+    /// The item was written by the bot with this id, not by the local bot.
     WrongIdentity(BotId),
 }
 
+/// Hashes an item's key and contents. The checksum is a prefix of the result.
 fn checksum(key: &[u8], contents: &[u8]) -> [u8; 32] {
     sha256(&[b"interbot storage item\0", key, &[0], contents])
 }
 
-/// The key of a record that some bytes of a hash name.
+/// Returns the storage key that consists of the prefix `kind` and the hex encoding of `name`.
 #[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) fn item_key(kind: &str, name: &[u8]) -> Bytes {
     let digit = |value: u8| b"0123456789abcdef"[usize::from(value)];
@@ -44,7 +52,7 @@ pub(crate) fn item_key(kind: &str, name: &[u8]) -> Bytes {
         .collect()
 }
 
-/// Makes the value to be stored under a key.
+/// Returns the value to store under `key`: `body` with the item header and checksum added.
 #[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) fn encode_item(local_id: &BotId, key: &[u8], body: &[u8]) -> Bytes {
     let mut value = Vec::with_capacity(HEADER_LEN + body.len() + CHECKSUM_LEN);
@@ -56,13 +64,17 @@ pub(crate) fn encode_item(local_id: &BotId, key: &[u8], body: &[u8]) -> Bytes {
     value.into()
 }
 
-/// Whose record this is, by its own word.
+/// Returns the bot id in the header of a stored value, without verifying the checksum.
 #[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) fn item_bot_id(value: &[u8]) -> Option<BotId> {
     BotId::from_bytes(*value.get(1..)?.first_chunk()?).ok()
 }
 
-/// Finds what was closed in under this key, and by this bot.
+/// Verifies a value that was stored under `key` by the bot `local_id`, and returns its body.
+///
+/// # Errors
+///
+/// Returns an error if the value is corrupted or was written by another bot.
 #[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) fn decode_item(local_id: &BotId, key: &[u8], value: &Bytes) -> Result<Bytes, ItemError> {
     let (contents, found) = value
@@ -79,17 +91,20 @@ pub(crate) fn decode_item(local_id: &BotId, key: &[u8], value: &Bytes) -> Result
     Err(item_bot_id(contents).map_or(ItemError::Corrupted, ItemError::WrongIdentity))
 }
 
-/// Something to store: the newest value of each key is what counts.
+/// A key-value pair that the host must persist. It replaces any earlier item with the same key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct StorageItem {
-    /// What it replaces: at most 64 bytes of lower-case letters, digits and `/`.
+    /// The storage key: at most 64 bytes of lower-case ASCII letters, digits and `/`.
     pub key: Bytes,
-    /// The value; opaque to the host.
+    /// The value to store. The host must treat it as opaque.
     pub value: Bytes,
 }
 
-/// Records that no machine has taken yet, by key. Those of later versions stay here.
+/// The storage items loaded at startup, by key.
+///
+/// Each state machine removes its own items. Items with unknown keys, for example from a later
+/// version, remain.
 #[derive(Default)]
 pub(crate) struct StoredState(BTreeMap<Bytes, Bytes>);
 
@@ -105,23 +120,27 @@ impl FromIterator<StorageItem> for StoredState {
 }
 
 impl StoredState {
-    /// Those whose keys begin like this.
+    /// Returns the storage items whose keys start with `prefix`, in key order.
     pub(crate) fn iter(&self, prefix: &'static [u8]) -> impl Iterator<Item = (&Bytes, &Bytes)> {
         self.0
             .range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded))
             .take_while(|(key, _)| key.starts_with(prefix))
     }
 
-    /// The same, and they are gone from here.
+    /// Removes and returns the storage items whose keys start with `prefix`, in key order.
     pub(crate) fn take(&mut self, prefix: &'static [u8]) -> Vec<(Bytes, Bytes)> {
-        let mut ours = self.0.split_off(prefix);
-        if let Some(behind) = ours.keys().find(|key| !key.starts_with(prefix)).cloned() {
-            self.0.append(&mut ours.split_off(&behind));
+        let mut matching = self.0.split_off(prefix);
+        if let Some(end) = matching
+            .keys()
+            .find(|key| !key.starts_with(prefix))
+            .cloned()
+        {
+            self.0.append(&mut matching.split_off(&end));
         }
-        ours.into_iter().collect()
+        matching.into_iter().collect()
     }
 
-    /// All that are left.
+    /// Returns a copy of all remaining storage items.
     pub(crate) fn to_vec(&self) -> Vec<StorageItem> {
         self.0
             .iter()

@@ -1,5 +1,5 @@
-//! The times that a host passes in: a monotonic `Instant`, the wall clock's `UnixMillis`, and both
-//! as `Now`.
+//! The time types that a host passes to the node: monotonic [`Instant`], wall-clock [`UnixMillis`],
+//! and [`Now`], which holds both.
 
 use core::fmt;
 use core::ops::Add;
@@ -7,36 +7,37 @@ use core::time::Duration;
 
 /// A point on the host's monotonic clock, in nanoseconds since an origin that the host chooses.
 ///
-/// The node never reads a clock. It takes an `Instant` with each input and hands one back as its
-/// next deadline, so a run can be replayed, simulated, or driven from a game loop.
-/// `std::time::Instant` cannot be built from a number; this can.
+/// The node never reads a clock. It receives an `Instant` with each input and returns one as its
+/// next deadline, which makes runs deterministic. Unlike `std::time::Instant`, this type can be
+/// constructed from a number and is available without `std`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Instant(u64);
 
 impl Instant {
-    /// The host's origin.
+    /// The origin of the host's monotonic clock.
     pub const ZERO: Self = Self(0);
 
-    /// Makes an instant from nanoseconds since the host's origin.
+    /// Creates an instant from nanoseconds since the origin of the host's clock.
     #[must_use]
     pub const fn from_nanos(nanos: u64) -> Self {
         Self(nanos)
     }
 
-    /// Makes an instant from milliseconds since the host's origin; saturates.
+    /// Creates an instant from milliseconds since the origin of the host's clock, saturating on
+    /// overflow.
     #[must_use]
     pub const fn from_millis(millis: u64) -> Self {
         Self(millis.saturating_mul(1_000_000))
     }
 
-    /// Nanoseconds since the host's origin.
+    /// Returns the nanoseconds since the origin of the host's clock.
     #[must_use]
     pub const fn as_nanos(self) -> u64 {
         self.0
     }
 
-    /// Time since `earlier`; zero when `earlier` is later.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is later than `self`.
     #[inline]
     #[must_use]
     pub const fn since(self, earlier: Self) -> Duration {
@@ -47,7 +48,7 @@ impl Instant {
 impl Add<Duration> for Instant {
     type Output = Self;
 
-    /// Saturates: a deadline past the end of the clock never comes.
+    /// Adds a duration, saturating at the latest representable instant.
     #[inline]
     fn add(self, duration: Duration) -> Self {
         let nanos = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
@@ -61,15 +62,16 @@ impl fmt::Debug for Instant {
     }
 }
 
-/// A time of the wall clock: milliseconds since 1970-01-01 00:00 UTC. Only where the protocol
-/// carries it, and in traces.
+/// A wall-clock time, in milliseconds since 1970-01-01 00:00 UTC.
+///
+/// It is used for timestamps in messages and traces. Timers use [`Instant`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct UnixMillis(pub u64);
 
 #[cfg(feature = "std")]
 impl From<std::time::SystemTime> for UnixMillis {
-    /// What a machine's clock shows; 0 for a time before 1970.
+    /// Converts a system time. Times before 1970 become 0.
     fn from(time: std::time::SystemTime) -> Self {
         let since = time
             .duration_since(std::time::UNIX_EPOCH)
@@ -78,17 +80,17 @@ impl From<std::time::SystemTime> for UnixMillis {
     }
 }
 
-/// Both clocks at one moment.
+/// The current time on both the monotonic clock and the wall clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Now {
-    /// The host's monotonic clock, for deadlines.
+    /// The monotonic time, which is used for timers.
     pub instant: Instant,
-    /// People's time, for what the protocol dates.
+    /// The wall-clock time, which is used for timestamps.
     pub wall: UnixMillis,
 }
 
-/// People's time, from what the host told last.
+/// Extrapolates the wall clock from the host's latest sample, using the monotonic clock.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct WallClock {
     pub(crate) sampled_at: Instant,
@@ -96,6 +98,7 @@ pub(crate) struct WallClock {
 }
 
 impl WallClock {
+    /// Returns the estimated wall-clock time at the monotonic time `now`.
     #[inline]
     pub(crate) fn at(self, now: Instant) -> UnixMillis {
         let since = now.0.saturating_sub(self.sampled_at.0);

@@ -1,4 +1,4 @@
-//! Crypto that costs nothing and protects nothing, so that ten thousand bots are affordable.
+//! A fast crypto provider without any security, for simulations of thousands of bots.
 
 use alloc::boxed::Box;
 
@@ -7,8 +7,10 @@ use zeroize::Zeroizing;
 
 use super::{Aead, CipherSuite, CryptoProvider, Ephemeral, Signer, TAG_LEN};
 
-/// **No security at all**: anybody can sign for anybody, and nothing is encrypted. It exists only with the feature `sim`, for
-/// simulations in which nobody forges anything, and notices bytes that were altered by accident.
+/// A crypto provider that offers **no security at all**, for use in simulations.
+///
+/// Signatures can be forged from the public key, and records are not encrypted. A
+/// non-cryptographic hash detects accidental corruption only. Requires the feature `sim`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct InsecureCrypto;
 
@@ -32,6 +34,7 @@ impl CryptoProvider for InsecureCrypto {
     }
 }
 
+/// A mock X25519 key pair. The public key equals the secret, and agreement is XOR.
 struct InsecureEphemeral([u8; 32]);
 
 impl Ephemeral for InsecureEphemeral {
@@ -45,7 +48,7 @@ impl Ephemeral for InsecureEphemeral {
     }
 }
 
-/// Signs as this key.
+/// A mock signer whose signature is a hash of the public key and the message.
 pub(crate) struct InsecureSigner(pub(crate) [u8; 32]);
 
 impl Signer for InsecureSigner {
@@ -60,6 +63,7 @@ impl Signer for InsecureSigner {
     }
 }
 
+/// A mock AEAD that appends a keyed checksum and leaves the plaintext unencrypted.
 struct InsecureAead(u64);
 
 impl InsecureAead {
@@ -88,12 +92,13 @@ impl Aead for InsecureAead {
     }
 }
 
-/// One round of the multiply-and-fold hash that hash maps use.
+/// Computes one round of a folded-multiply hash, as in wyhash.
 const fn step(state: u64, a: u64, b: u64) -> u64 {
     let product = (state ^ a ^ 0x9e37_79b9_7f4a_7c15) as u128 * (b ^ 0xa076_1d64_78bd_642f) as u128;
     (product as u64) ^ ((product >> 64) as u64)
 }
 
+/// Absorbs `bytes` into the hash `state`.
 fn mix(mut state: u64, bytes: &[u8]) -> u64 {
     let round = |state, pair: &[u8; 16]| {
         let pair = u128::from_le_bytes(*pair);
@@ -114,7 +119,7 @@ pub(super) mod tests {
 
     use super::*;
 
-    /// Counts how often a signature was checked.
+    /// A wrapper around [`InsecureCrypto`] that counts signature verifications.
     #[derive(Debug, Default)]
     pub(crate) struct CountingCrypto(AtomicU64);
 

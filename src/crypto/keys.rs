@@ -1,8 +1,8 @@
-//! Which bytes are a public key.
+//! Validation of Ed25519 point encodings (rules L-5, L-6 and L-9).
 
 use curve25519_dalek::Scalar;
 
-/// y of the eight points of small order, sign bit cleared: 0, 1, −1, and the two of order 8.
+/// The y-coordinates of the eight points of small order: 0, 1, −1 and the two values of order 8.
 const SMALL_ORDER: [[u8; 32]; 5] = [
     [0; 32],
     [
@@ -26,15 +26,16 @@ const SMALL_ORDER: [[u8; 32]; 5] = [
     ],
 ];
 
-/// Whether y < 2^255 − 19; with it, only the keys of small order have a second encoding, and those
-/// are refused as weak.
+/// Returns `true` if the y-coordinate of an encoded Ed25519 point is less than 2^255 − 19.
+///
+/// Among such encodings, only points of small order can have more than one.
 #[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) fn is_canonical(bytes: &[u8; 32]) -> bool {
     let top = bytes[31] & 0x7f;
     !(top == 0x7f && bytes[1..31].iter().all(|b| *b == 0xff) && bytes[0] >= 0xed)
 }
 
-/// Whether canonical bytes encode a point of small order.
+/// Returns `true` if a canonical Ed25519 encoding denotes a point of small order.
 #[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) fn is_small_order(bytes: &[u8; 32]) -> bool {
     let mut y = *bytes;
@@ -42,7 +43,7 @@ pub(crate) fn is_small_order(bytes: &[u8; 32]) -> bool {
     SMALL_ORDER.contains(&y)
 }
 
-/// Whether a key read off the wire is canonical and not of small order.
+/// Returns `true` if an encoded Ed25519 point is canonical and not of small order (rule L-6).
 #[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) fn is_wire_key(bytes: &[u8; 32]) -> bool {
     is_canonical(bytes) && !is_small_order(bytes)

@@ -1,8 +1,11 @@
-//! The crypto provider: one small trait, passed as a value.
+//! Pluggable cryptographic primitives.
 //!
-//! [`RustCrypto`] is the default, in Rust alone. `benches/peers/src/aws_lc.rs` is another one, on
-//! aws-lc-rs, to copy from: its handshakes are faster, and it builds C and assembly. Hashes and key
-//! derivation are not part of it: SHA-256 and HKDF-SHA-256 are the protocol's, never negotiated.
+//! A [`CryptoProvider`] supplies X25519, Ed25519 and the two AEAD ciphers. It is passed in the
+//! configuration; there is no global provider. [`RustCrypto`] is a pure-Rust implementation. A
+//! node uses it by default, wrapped in `CachingRustCrypto` if the feature `std` is enabled. The
+//! repository has an example provider based on aws-lc-rs in `benches/peers/src/aws_lc.rs`.
+//!
+//! SHA-256 and HKDF-SHA-256 are not pluggable.
 
 #[cfg(any(test, feature = "sim"))]
 mod insecure;
@@ -36,17 +39,17 @@ pub use rust_crypto::RustCrypto;
 #[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) use sealed_box::{SEALED_BOX_OVERHEAD, open, seal};
 
-/// Bytes of an AEAD tag, in both suites.
+/// Length in bytes of an AEAD authentication tag, in both cipher suites.
 pub const TAG_LEN: usize = 16;
 
-/// The two ciphers of a link, by their number on the wire.
+/// The AEAD cipher that protects a link. The discriminant is its number on the wire.
 ///
-/// Exhaustive on purpose: a third suite is a new protocol version.
+/// This enum is exhaustive because adding a suite requires a new protocol version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[repr(u8)]
 pub enum CipherSuite {
-    /// AES-256-GCM; the first choice where both sides have AES instructions.
+    /// AES-256-GCM. Selected if both sides prefer it, typically because they have AES instructions.
     Aes256Gcm = 1,
     /// ChaCha20-Poly1305 (RFC 8439).
     ChaCha20Poly1305 = 2,
@@ -62,7 +65,7 @@ impl fmt::Display for CipherSuite {
 }
 
 impl CipherSuite {
-    /// The suite with this number.
+    /// Returns the cipher suite with this wire number, or `None` if the number is unknown.
     #[must_use]
     pub const fn from_wire(number: u8) -> Option<Self> {
         match number {
@@ -72,47 +75,55 @@ impl CipherSuite {
         }
     }
 
-    /// The suite's number.
+    /// Returns the wire number of the cipher suite.
     #[must_use]
     pub const fn to_wire(self) -> u8 {
         self as u8
     }
 }
 
-/// What a link needs of a crypto library.
+/// A source of cryptographic primitives: key exchange, signatures and AEAD ciphers.
 ///
-/// Implementations must agree on every byte and every verdict; see the rules for signatures in
-/// [the manual](crate::manual::protocol).
+/// All providers must produce identical outputs and accept exactly the same signatures. Otherwise
+/// members would disagree about which messages are valid. See rule L-9 of the
+/// [specification](crate::manual::protocol).
 pub trait CryptoProvider: fmt::Debug + Send + Sync {
-    /// Makes the key pair of one X25519 exchange from 32 secret bytes.
+    /// Creates a single-use X25519 key pair from 32 secret bytes.
     fn ephemeral(&self, secret: Zeroizing<[u8; 32]>) -> Box<dyn Ephemeral>;
-    /// Prepares an Ed25519 key for signing.
+    /// Creates an Ed25519 signer from a secret seed (RFC 8032).
     fn signer(&self, seed: &[u8; 32]) -> Box<dyn Signer>;
-    /// Checks an Ed25519 signature by the one strict rule: key canonical and not of small order, R
-    /// canonical and not of small order, s < ℓ, and the equation without cofactor.
+    /// Returns `true` if `signature` is a valid Ed25519 signature of `message` by `key`.
+    ///
+    /// A signature is valid if and only if it passes [`passes_strict_checks`] and satisfies the
+    /// cofactorless verification equation (rule L-9).
     fn verify(&self, key: &[u8; 32], message: &[u8], signature: &[u8; 64]) -> bool;
-    /// Prepares a key for sealing and opening.
+    /// Creates an AEAD cipher of the given suite with the given key.
     fn aead(&self, suite: CipherSuite, key: &[u8; 32]) -> Box<dyn Aead>;
-    /// Sees random or derived bytes that are not secret. Keep the default, which does nothing:
-    /// recordings note the bytes here, and replays restore them.
+    /// Receives random or derived bytes that are not secret, and may overwrite them.
+    ///
+    /// The flight recorder logs these bytes, and a replay restores them without knowing the secret
+    /// seed. Other providers should keep the default, which does nothing.
     fn observe_random(&self, _bytes: &mut [u8]) {}
-    /// The same of a comparison with a secret.
+    /// Receives the result of a comparison that involves a secret, and returns the result to use.
+    ///
+    /// The flight recorder logs the result, and a replay restores it without knowing the secret.
+    /// Other providers must keep the default, which returns `is_equal`.
     fn observe_comparison(&self, is_equal: bool) -> bool {
         is_equal
     }
 }
 
-/// The providers of one node.
+/// The crypto providers of one node, split by purpose so that a recorder can wrap them separately.
 #[derive(Clone, Debug)]
 pub struct CryptoProviders {
-    /// For links and posts.
+    /// The provider for link handshakes, records and posts.
     pub links: Arc<dyn CryptoProvider>,
-    /// For all else.
+    /// The provider for all signatures other than those of links and posts.
     pub other: Arc<dyn CryptoProvider>,
 }
 
 impl CryptoProviders {
-    /// One for all.
+    /// Uses `crypto` for all purposes.
     pub fn new(crypto: Arc<dyn CryptoProvider>) -> Self {
         Self {
             links: crypto.clone(),
@@ -121,26 +132,30 @@ impl CryptoProviders {
     }
 }
 
-/// An X25519 key pair for one exchange; wiped on drop.
+/// A single-use X25519 key pair. Implementations must zero the secret on drop.
 pub trait Ephemeral: Send {
-    /// The public half.
+    /// Returns the X25519 public key.
     fn public(&self) -> [u8; 32];
-    /// The shared secret, or nothing when it is all zero (a peer's key of small order).
+    /// Computes the X25519 shared secret with the public key `peer`.
+    ///
+    /// Returns `None` if the result is all zeros, which means that `peer` has low order (rule
+    /// L-30).
     fn agree(self: Box<Self>, peer: &[u8; 32]) -> Option<Zeroizing<[u8; 32]>>;
 }
 
-/// An Ed25519 key that signs.
+/// An Ed25519 signing key.
 pub trait Signer: Send + Sync {
-    /// Signs a message (RFC 8032, deterministic).
+    /// Returns the deterministic Ed25519 signature of `message` (RFC 8032).
     fn sign(&self, message: &[u8]) -> [u8; 64];
 }
 
-/// An AEAD key; the nonce is four zero bytes and the counter in big-endian.
+/// A keyed AEAD cipher. The 12-byte nonce is four zero bytes followed by the big-endian `counter`.
 pub trait Aead: Send {
-    /// Encrypts `text` in place and returns its tag.
+    /// Encrypts `text` in place and returns the authentication tag.
     fn seal(&self, counter: u64, associated: &[u8], text: &mut [u8]) -> [u8; TAG_LEN];
-    /// Decrypts a text with its tag at the end, in place, and returns the text; nothing when the
-    /// tag does not match.
+    /// Decrypts `sealed` (ciphertext followed by tag) in place and returns the plaintext.
+    ///
+    /// Returns `None` if authentication fails.
     fn open<'a>(
         &self,
         counter: u64,
@@ -149,13 +164,14 @@ pub trait Aead: Send {
     ) -> Option<&'a mut [u8]>;
 }
 
+/// Returns the AEAD nonce for a record counter.
 fn nonce(counter: u64) -> [u8; 12] {
     let mut nonce = [0; 12];
     nonce[4..].copy_from_slice(&counter.to_be_bytes());
     nonce
 }
 
-/// SHA-256 over the parts, one after the other.
+/// Returns the SHA-256 hash of the concatenation of `parts`.
 #[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) fn sha256(parts: &[&[u8]]) -> [u8; 32] {
     let mut hash = Sha256::new();
@@ -165,27 +181,33 @@ pub(crate) fn sha256(parts: &[&[u8]]) -> [u8; 32] {
     hash.finalize().into()
 }
 
-/// HKDF-SHA-256, extract.
+/// Computes HKDF-Extract with SHA-256 (RFC 5869).
 #[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) fn extract(salt: &[u8], ikm: &[u8]) -> Zeroizing<[u8; 32]> {
     Zeroizing::new(Hkdf::<Sha256>::extract(Some(salt), ikm).0.into())
 }
 
-/// HKDF-SHA-256, expand to at most 8,160 bytes.
+/// Fills `out` by HKDF-Expand with SHA-256 (RFC 5869), using the concatenation of `info`.
+///
+/// # Panics
+///
+/// Panics if `out` is longer than 8,160 bytes.
 #[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) fn expand(prk: &[u8; 32], info: &[&[u8]], out: &mut [u8]) {
     Hkdf::<Sha256>::from_prk(prk)
         .expect("a PRK of 32 bytes is long enough for SHA-256")
         .expand_multi_info(info, out)
-        .expect("callers ask for less than 255 hashes");
+        .expect("HKDF output is at most 255 blocks long");
 }
 
-/// A generator with a purpose: each machine draws from a child stream of the host's seed, so that
-/// one machine's draws never shift another's.
+/// A deterministic, cryptographically secure random number generator (ChaCha20).
+///
+/// Each state machine derives its own generator from the host's seed, so that its use of
+/// randomness does not affect the values that other state machines get.
 #[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) struct Random {
     stream: ChaCha20Rng,
-    /// Is shown what is no secret.
+    /// The provider that is shown all non-secret output, for recording and replay.
     observer: Option<Arc<dyn CryptoProvider>>,
 }
 
@@ -211,7 +233,7 @@ impl Random {
         }
     }
 
-    /// The same, and a provider is shown what is drawn.
+    /// Passes all further non-secret output to [`CryptoProvider::observe_random`] of `crypto`.
     pub(crate) fn observed_by(self, crypto: &Arc<dyn CryptoProvider>) -> Self {
         Self {
             observer: Some(crypto.clone()),
@@ -219,7 +241,7 @@ impl Random {
         }
     }
 
-    /// Bytes that may be seen: whoever draws a secret says so.
+    /// Fills `out` with random bytes that may appear in a recording. Use [`Self::secret`] for keys.
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn fill(&mut self, out: &mut [u8]) {
         self.stream.fill_bytes(out);
@@ -246,15 +268,16 @@ impl Random {
         u64::from_be_bytes(bytes)
     }
 
-    /// Uniform below `bound`; 0 when the bound is 0.
+    /// Returns a uniformly distributed integer in `0..bound`, or 0 if `bound` is 0.
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
-        // Widening multiplication; its bias of bound / 2^64 is far below anything a host could see.
+        // Multiply-shift reduction. The bias is at most bound / 2^64, which is negligible.
         u64::try_from((u128::from(self.u64()) * u128::from(bound)) >> 64)
-            .expect("the upper half of a product fits")
+            .expect("the upper half of a u128 fits in a u64")
     }
 
-    /// Leaves so many of them, each as likely as the others.
+    /// Removes random elements from `items` until at most `max_len` remain. Does not preserve
+    /// order.
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn retain_sample<T>(&mut self, items: &mut Vec<T>, max_len: usize) {
         while items.len() > max_len {
@@ -274,7 +297,7 @@ impl fmt::Debug for Random {
 pub(crate) mod tests {
     use super::*;
 
-    /// A key of mixed order: a good one plus the point of order two, (x, y) → (−x, −y).
+    /// Returns a mixed-order key by adding the point of order two to `key`: (x, y) → (−x, −y).
     pub(crate) fn mixed_order(key: &[u8; 32]) -> [u8; 32] {
         let mut out = [0; 32];
         // p − y, with the sign of x flipped.

@@ -1,4 +1,4 @@
-//! The default provider: RustCrypto and dalek, no C.
+//! A crypto provider based on the RustCrypto and dalek crates.
 
 use alloc::boxed::Box;
 
@@ -13,7 +13,7 @@ use super::{
     Aead, CipherSuite, CryptoProvider, Ephemeral, Signer, TAG_LEN, nonce, passes_strict_checks,
 };
 
-/// The provider in Rust alone.
+/// A stateless, pure-Rust [`CryptoProvider`] based on the RustCrypto and dalek crates.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RustCrypto;
 
@@ -49,6 +49,7 @@ pub(super) fn verify_with_key(key: &VerifyingKey, message: &[u8], signature: &[u
             .is_ok()
 }
 
+/// An X25519 key pair. `StaticSecret` is used because it can be built from given bytes.
 struct KeyPair {
     secret: StaticSecret,
     public: [u8; 32],
@@ -75,6 +76,7 @@ impl Signer for SigningKey {
     }
 }
 
+/// Adapts a RustCrypto cipher to the [`Aead`] trait.
 struct AeadKey<A>(A);
 
 impl<A> Aead for AeadKey<A>

@@ -1,7 +1,9 @@
-//! Boxes that only the holder of one Ed25519 key opens, so that a bot's id is all that it takes to write to it.
+//! Anonymous public-key encryption to a bot id, in the manner of libsodium's sealed boxes.
 //!
-//! The key exchange uses that key's form on X25519's curve. Signing and opening with one key is safe: Thormarker, *On using the same key
-//! pair for Ed25519 and an X25519 based KEM* (2021).
+//! The sender does an ephemeral X25519 exchange with the Montgomery form of the recipient's Ed25519
+//! key, derives a key with HKDF, and encrypts with ChaCha20-Poly1305. For the security of sharing
+//! the key pair, see Thormarker, *On using the same key pair for Ed25519 and an X25519 based KEM*
+//! (2021).
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -11,11 +13,11 @@ use zeroize::Zeroizing;
 
 use super::{Aead, CipherSuite, CryptoProvider, Random, TAG_LEN, expand, extract};
 
-/// What a box takes besides its text: the key of this one box, and a tag.
+/// Bytes that a sealed box adds to its plaintext: the ephemeral public key and the AEAD tag.
 #[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) const SEALED_BOX_OVERHEAD: usize = 32 + TAG_LEN;
 
-/// Seals a text to this key; nothing when it is no key.
+/// Encrypts `text` to the Ed25519 public key `to`. Returns `None` if the key is invalid.
 #[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) fn seal(
     crypto: &dyn CryptoProvider,
@@ -36,7 +38,7 @@ pub(crate) fn seal(
     Some(sealed)
 }
 
-/// Opens a box with the seed of the key that it was sealed to.
+/// Decrypts a sealed box with the recipient's Ed25519 seed. Returns `None` if decryption fails.
 #[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) fn open(
     crypto: &dyn CryptoProvider,
@@ -56,7 +58,7 @@ pub(crate) fn open(
     Some(text)
 }
 
-/// It seals one text only, so that its counter stays 0.
+/// Derives the cipher for one sealed box. The key is used once, so the nonce counter is always 0.
 fn cipher(
     crypto: &dyn CryptoProvider,
     shared: &[u8; 32],
@@ -87,7 +89,7 @@ mod tests {
             ann.verifying_key().as_bytes(),
             b"hello",
         )
-        .expect("a good key");
+        .expect("valid key");
         assert_eq!(sealed.len(), SEALED_BOX_OVERHEAD + 5);
         assert_eq!(
             open(&RustCrypto, ann.as_bytes(), &sealed)

@@ -1,8 +1,8 @@
-//! Classifies IP addresses: which are public, and which may belong to one owner.
+//! Classification of IP addresses, for per-source limits and for choosing addresses to advertise.
 
 use core::net::{IpAddr, Ipv6Addr};
 
-/// For whom an address stands: whoever has one of IPv6 has all that begin with the same 64 bits.
+/// Returns the prefix by which per-source limits count: the whole IPv4 address, or the IPv6 /64.
 pub fn source_prefix(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64).into(),
@@ -10,16 +10,18 @@ pub fn source_prefix(address: IpAddr) -> IpAddr {
     }
 }
 
-/// Whether two addresses may be one owner's. On one machine all are, and that is where people try things out.
+/// Returns `true` if two addresses have the same [`source_prefix`].
+///
+/// Loopback addresses never match, so that per-source limits do not affect local testing.
 pub fn share_source_prefix(one: IpAddr, other: IpAddr) -> bool {
     !one.to_canonical().is_loopback() && source_prefix(one) == source_prefix(other)
 }
 
-/// Whether bots elsewhere may be able to dial it.
+/// Returns `true` unless `address` is private, loopback, link-local or behind carrier-grade NAT.
 pub fn is_public(address: IpAddr) -> bool {
     match address.to_canonical() {
         IpAddr::V4(ip) => {
-            // Carriers give those to many customers behind one public address (RFC 6598).
+            // 100.64.0.0/10 is the shared address space for carrier-grade NAT (RFC 6598).
             let is_shared = ip.to_bits() >> 22 == 0x6440_0000 >> 22;
             !ip.is_private() && !is_shared && !ip.is_loopback() && !ip.is_link_local()
         }
@@ -33,7 +35,7 @@ mod tests {
 
     #[test]
     fn private_and_shared_addresses_are_not_public() {
-        for (address, is) in [
+        for (address, expected) in [
             ("100.63.255.255", true),
             ("100.64.0.0", false),
             ("::ffff:100.127.255.255", false),
@@ -44,7 +46,7 @@ mod tests {
         ] {
             assert_eq!(
                 is_public(address.parse().expect("an address")),
-                is,
+                expected,
                 "{address}"
             );
         }

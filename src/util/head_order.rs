@@ -1,21 +1,25 @@
-//! Says which of two HEADs, the status reports of one author, counts: the newer one, and of equal ones that with fewer hops.
+//! Ordering of HEADs, the signed status reports that members gossip: first by version, then by hop
+//! count.
 
 use core::cmp::Ordering;
 
-/// What a HEAD is beside the one that is held of its author.
+/// The result of comparing a received HEAD with the stored HEAD of the same author.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HeadOrder {
-    /// It is newer, or the first.
+    /// The received HEAD has a higher version, or no HEAD of its author is stored.
     Newer,
-    /// It is the same, and came a shorter way.
+    /// The received HEAD has the same version and arrived over fewer hops.
     FewerHops,
-    /// It is the same.
+    /// The received HEAD has the same version and did not arrive over fewer hops.
     Duplicate,
-    /// It is older.
+    /// The received HEAD has a lower version.
     Older,
 }
 
-/// Compares a HEAD's version and step with those of the one that is held. A way of unknown length is shorter than none.
+/// Compares a received HEAD with the stored one. Each is given as `(version, hop count)`.
+///
+/// If the versions are equal and either hop count is `None`, the result is
+/// [`HeadOrder::Duplicate`].
 pub fn compare_heads<V: Ord, S: Ord>(
     stored: Option<(V, Option<S>)>,
     received: (V, Option<S>),

@@ -1,30 +1,32 @@
-//! A sliding window of sequence numbers, so that none is taken twice.
+//! A sliding anti-replay window, as in IPsec (RFC 4303, section 3.4.3).
 
-/// Remembers the highest sequence number taken and which of the 511 below it were; 72 bytes.
+/// An anti-replay window that tracks the highest accepted sequence number and the 511 below it.
 ///
-/// Numbers start at 1. Whatever lies more than 511 below the highest counts as seen, so memory is constant and nothing is
-/// taken twice.
+/// Sequence numbers start at 1. Numbers below the window count as seen, so no number is accepted
+/// twice and the size is constant (72 bytes).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct ReplayWindow {
     highest: u64,
-    /// Bit k is set when `highest - k` was taken, the lowest word first.
+    /// Bit k is set if `highest - k` was accepted. The least significant word comes first.
     bitmap: [u64; WORDS],
 }
 
+/// Number of 64-bit words in the bitmap of a [`ReplayWindow`].
 const WORDS: usize = 8;
 
 impl ReplayWindow {
-    /// Numbers that the window tells apart: as many as the names that neighbours tell each other when a link opens, so that
-    /// what was missed can still be taken when newer posts came first.
+    /// The number of sequence numbers that the window covers, which bounds the tolerated
+    /// reordering.
     pub const WIDTH: u64 = 64 * WORDS as u64;
 
-    /// The highest number taken (0 before the first), and the bits of the 512 numbers that end with it, the nearest first.
+    /// Returns the highest accepted sequence number (0 if none) and the bitmap, in which bit k
+    /// stands for that number minus k.
     #[must_use]
     pub const fn parts(&self) -> (u64, [u64; WORDS]) {
         (self.highest, self.bitmap)
     }
 
-    /// Whether `seq` was taken before, lies too far back to tell, or is 0.
+    /// Returns `true` if `seq` was already accepted, is below the window, or is 0.
     #[must_use]
     pub const fn is_seen(&self, seq: u64) -> bool {
         if seq == 0 {
@@ -37,7 +39,8 @@ impl ReplayWindow {
         back >= Self::WIDTH || self.bitmap[(back / 64) as usize] & (1 << (back % 64)) != 0
     }
 
-    /// Takes `seq`; false, and no change, when it [was seen](Self::is_seen).
+    /// Marks `seq` as seen. Returns `false`, and changes nothing, if it [is seen](Self::is_seen)
+    /// already.
     pub fn insert(&mut self, seq: u64) -> bool {
         if self.is_seen(seq) {
             return false;
@@ -51,6 +54,7 @@ impl ReplayWindow {
         true
     }
 
+    /// Slides the window forward by `by` sequence numbers.
     fn advance(&mut self, by: u64) {
         let (words, bits) = (
             usize::try_from(by / 64).unwrap_or(WORDS).min(WORDS),
@@ -97,18 +101,18 @@ mod tests {
         }
     }
 
-    /// Posts of two streams of one author come over several paths: any of them at any time, also again.
+    /// A model in which sequence numbers arrive in any order and any number of times.
     struct WindowModel;
 
-    /// Numbers around the window's ends.
+    /// Sequence numbers near the edges of the window.
     const SEQS: [u64; 8] = [0, 1, W - 1, W, W + 1, 2 * W - 1, 2 * W, u64::MAX];
     const W: u64 = ReplayWindow::WIDTH;
 
     #[derive(Clone, Debug, PartialEq, Eq, Hash)]
     struct WindowState {
         window: ReplayWindow,
-        /// What a set without a bound would remember.
-        taken: Vec<u64>,
+        /// All accepted sequence numbers, as an unbounded reference set.
+        accepted: Vec<u64>,
         is_wrong: bool,
     }
 
@@ -119,7 +123,7 @@ mod tests {
         fn init_states(&self) -> Vec<WindowState> {
             vec![WindowState {
                 window: ReplayWindow::default(),
-                taken: Vec::new(),
+                accepted: Vec::new(),
                 is_wrong: false,
             }]
         }
@@ -130,16 +134,16 @@ mod tests {
 
         fn next_state(&self, seen: &WindowState, seq: u64) -> Option<WindowState> {
             let mut next = seen.clone();
-            let highest = seen.taken.iter().copied().max().unwrap_or(0);
+            let highest = seen.accepted.iter().copied().max().unwrap_or(0);
             let is_new = seq > 0
-                && !seen.taken.contains(&seq)
+                && !seen.accepted.contains(&seq)
                 && (seq > highest || highest - seq < ReplayWindow::WIDTH);
-            let foretold = !next.window.is_seen(seq);
-            let taken = next.window.insert(seq);
-            next.is_wrong |= taken != is_new || foretold != taken;
-            if taken {
-                next.taken.push(seq);
-                next.taken.sort_unstable();
+            let predicted = !next.window.is_seen(seq);
+            let accepted = next.window.insert(seq);
+            next.is_wrong |= accepted != is_new || predicted != accepted;
+            if accepted {
+                next.accepted.push(seq);
+                next.accepted.sort_unstable();
             }
             Some(next)
         }
@@ -147,16 +151,19 @@ mod tests {
         fn properties(&self) -> Vec<Property<Self>> {
             vec![
                 Property::always(
-                    "each number is taken once, and every new one within the width",
+                    "exactly the new numbers within the window are accepted",
                     |_, seen: &WindowState| !seen.is_wrong,
                 ),
-                Property::sometimes("numbers are taken out of order", |_, seen: &WindowState| {
-                    seen.taken.len() > 2 && seen.window.parts().0 == 2 * W
-                }),
-                Property::sometimes("a number is too old to tell", |_, seen: &WindowState| {
+                Property::sometimes(
+                    "numbers are accepted out of order",
+                    |_, seen: &WindowState| {
+                        seen.accepted.len() > 2 && seen.window.parts().0 == 2 * W
+                    },
+                ),
+                Property::sometimes("a number is below the window", |_, seen: &WindowState| {
                     seen.window.parts().0 == u64::MAX
                         && seen.window.is_seen(1)
-                        && !seen.taken.contains(&1)
+                        && !seen.accepted.contains(&1)
                 }),
             ]
         }

@@ -1,32 +1,36 @@
-//! Token buckets: rate limits on what a peer can cause.
+//! Token buckets for rate limiting.
 
 use core::time::Duration;
 
 use crate::time::Instant;
 
-/// A rate and a burst, in tokens.
+/// The parameters of a token-bucket rate limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Rate {
-    /// Tokens that come back each second.
+    /// The number of tokens that are added to the bucket per second.
     pub per_second: u32,
-    /// Tokens that may be spent at once.
+    /// The capacity of the bucket, which is the largest number of tokens available at once.
     pub burst: u32,
 }
 
-/// A token bucket that may go into debt, so that work that already arrived is done and later work waits.
+/// A token bucket whose balance may become negative.
+///
+/// This lets the caller process input that has already arrived, and delay further input until the
+/// debt is repaid.
 #[derive(Clone, Debug)]
 pub struct TokenBucket {
     rate: Rate,
-    /// In billionths of a token, so that refilling needs no fractions.
+    /// The balance in billionths of a token, so that refilling by nanoseconds is exact.
     level: i128,
     refilled_at: Instant,
 }
 
+/// The value of one token in the unit of `TokenBucket::level`.
 const TOKEN: i128 = 1_000_000_000;
 
 impl TokenBucket {
-    /// A full bucket.
+    /// Creates a token bucket that is full at `now`.
     #[must_use]
     pub fn new(rate: Rate, now: Instant) -> Self {
         Self {
@@ -36,7 +40,7 @@ impl TokenBucket {
         }
     }
 
-    /// Takes one token if there is one.
+    /// Consumes one token and returns `true`, or returns `false` if no token is available.
     pub fn try_consume(&mut self, now: Instant) -> bool {
         self.refill(now);
         if self.level < TOKEN {
@@ -46,7 +50,9 @@ impl TokenBucket {
         true
     }
 
-    /// Takes `tokens` even into debt, and returns when the bucket is out of debt if it is in debt now.
+    /// Consumes `tokens`, even if that makes the balance negative.
+    ///
+    /// Returns the time at which the debt will be repaid, or `None` if the balance is not negative.
     pub fn consume(&mut self, now: Instant, tokens: u32) -> Option<Instant> {
         self.refill(now);
         self.level -= i128::from(tokens) * TOKEN;
@@ -60,7 +66,7 @@ impl TokenBucket {
         Some(now + Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX)))
     }
 
-    /// Whole tokens owed.
+    /// Returns the number of whole tokens owed as of the last update, or 0 if there is no debt.
     #[must_use]
     pub fn debt(&self) -> u64 {
         u64::try_from((-self.level).max(0) / TOKEN).unwrap_or(u64::MAX)

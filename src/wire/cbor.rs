@@ -1,71 +1,82 @@
-//! Deterministic CBOR (RFC 8949, section 4.2.1): the little of it that messages use, read strictly.
+//! A strict reader and a writer for the subset of deterministic CBOR (RFC 8949, section 4.2.1) that
+//! messages use: unsigned integers, byte strings and arrays.
+//!
+//! General-purpose CBOR libraries accept several encodings of a value. This reader accepts only
+//! the canonical one, as rule P-1 requires.
 
 use bytes::{BufMut, BytesMut};
 
-/// Bytes that are no message in its one encoding.
+/// An error from decoding deterministic CBOR.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CborError {
-    /// The bytes end inside an item.
+    /// The input ends in the middle of an item.
     #[error("unexpected end of CBOR input")]
     UnexpectedEnd,
-    /// An item of another type than expected.
+    /// An item has a different major type than expected.
     #[error("unexpected CBOR type")]
     TypeMismatch,
-    /// A length or number that is not in its shortest form, or of indefinite length.
+    /// An integer or length is not in its shortest form, or a length is indefinite.
     #[error("non-canonical CBOR encoding")]
     NonCanonical,
-    /// A number or length outside its range.
+    /// An integer or length is outside the range that the message allows.
     #[error("CBOR value or length is out of range")]
     OutOfRange,
-    /// Bytes are left behind the message.
+    /// The input continues after the end of the message.
     #[error("trailing bytes after CBOR message")]
     TrailingBytes,
 }
 
+// CBOR major types (RFC 8949, section 3.1).
 const UINT: u8 = 0;
 const BYTES: u8 = 2;
 const ARRAY: u8 = 4;
 
-/// Reads one message, borrowing its byte strings.
+/// A zero-copy reader for one message in deterministic CBOR.
 #[derive(Clone, Copy, Debug)]
 pub struct CborReader<'a>(&'a [u8]);
 
 impl<'a> CborReader<'a> {
-    /// Starts at the first byte.
+    /// Creates a CBOR reader at the start of `bytes`.
     #[must_use]
     pub const fn new(bytes: &'a [u8]) -> Self {
         Self(bytes)
     }
 
-    /// The head of an array: how many items follow.
+    /// Reads an array header and returns the number of items that follow.
     ///
     /// # Errors
-    /// [`CborError`].
+    ///
+    /// Returns an error if the next item is truncated, is not canonical or is not an array.
     pub fn array(&mut self) -> Result<u64, CborError> {
         self.head(ARRAY)
     }
 
-    /// An unsigned number.
+    /// Reads an unsigned integer.
     ///
     /// # Errors
-    /// [`CborError`].
+    ///
+    /// Returns an error if the next item is truncated, is not canonical or is not an unsigned
+    /// integer.
     pub fn uint(&mut self) -> Result<u64, CborError> {
         self.head(UINT)
     }
 
-    /// An unsigned number below 256.
+    /// Reads an unsigned integer that fits in a `u8`.
     ///
     /// # Errors
-    /// [`CborError`].
+    ///
+    /// Fails like [`uint`](Self::uint), and with [`CborError::OutOfRange`] if the value exceeds
+    /// 255.
     pub fn u8(&mut self) -> Result<u8, CborError> {
         u8::try_from(self.uint()?).map_err(|_| CborError::OutOfRange)
     }
 
-    /// A byte string.
+    /// Reads a byte string.
     ///
     /// # Errors
-    /// [`CborError`].
+    ///
+    /// Returns an error if the next item is truncated, is not canonical or is not a byte string.
     pub fn bytes(&mut self) -> Result<&'a [u8], CborError> {
         let n = usize::try_from(self.head(BYTES)?).map_err(|_| CborError::UnexpectedEnd)?;
         let (head, rest) = self.0.split_at_checked(n).ok_or(CborError::UnexpectedEnd)?;
@@ -73,18 +84,21 @@ impl<'a> CborReader<'a> {
         Ok(head)
     }
 
-    /// A byte string of exactly `N` bytes.
+    /// Reads a byte string of exactly `N` bytes.
     ///
     /// # Errors
-    /// [`CborError`].
+    ///
+    /// Fails like [`bytes`](Self::bytes), and with [`CborError::OutOfRange`] if the length is not
+    /// `N`.
     pub fn byte_array<const N: usize>(&mut self) -> Result<&'a [u8; N], CborError> {
         self.bytes()?.try_into().map_err(|_| CborError::OutOfRange)
     }
 
-    /// Refuses left-over bytes.
+    /// Checks that the whole input has been read.
     ///
     /// # Errors
-    /// [`CborError::TrailingBytes`].
+    ///
+    /// Returns [`CborError::TrailingBytes`] if any bytes remain.
     pub fn end(self) -> Result<(), CborError> {
         if self.0.is_empty() {
             Ok(())
@@ -93,27 +107,29 @@ impl<'a> CborReader<'a> {
         }
     }
 
+    /// Reads the head of an item of type `major` and returns its argument (value or length).
     fn head(&mut self, major: u8) -> Result<u64, CborError> {
         let (&first, rest) = self.0.split_first().ok_or(CborError::UnexpectedEnd)?;
         if first >> 5 != major {
             return Err(CborError::TypeMismatch);
         }
-        let short = first & 0x1f;
-        let (value, min, rest) = match short {
-            0..=23 => (u64::from(short), 0, rest),
+        let additional_info = first & 0x1f;
+        let (value, min, rest) = match additional_info {
+            0..=23 => (u64::from(additional_info), 0, rest),
             24..=27 => {
-                let width = 1usize << (short - 24);
+                let width = 1usize << (additional_info - 24);
                 let (digits, rest) = rest
                     .split_at_checked(width)
                     .ok_or(CborError::UnexpectedEnd)?;
                 let value = digits
                     .iter()
                     .fold(0, |value, digit| value << 8 | u64::from(*digit));
-                let min = [24, 1 << 8, 1 << 16, 1 << 32][usize::from(short - 24)];
+                let min = [24, 1 << 8, 1 << 16, 1 << 32][usize::from(additional_info - 24)];
                 (value, min, rest)
             }
             _ => return Err(CborError::NonCanonical),
         };
+        // P-1: the argument must not fit in a shorter form.
         if value < min {
             return Err(CborError::NonCanonical);
         }
@@ -122,28 +138,29 @@ impl<'a> CborReader<'a> {
     }
 }
 
-/// Writes one message at the end of a buffer.
+/// A writer that appends deterministic CBOR to a buffer.
 #[derive(Debug)]
 pub struct CborWriter<'a>(pub &'a mut BytesMut);
 
 impl CborWriter<'_> {
-    /// The head of an array of `n` items.
+    /// Writes the header of an array of `n` items.
     pub fn array(&mut self, n: u64) -> &mut Self {
         self.head(ARRAY, n)
     }
 
-    /// An unsigned number.
+    /// Writes an unsigned integer.
     pub fn uint(&mut self, value: u64) -> &mut Self {
         self.head(UINT, value)
     }
 
-    /// A byte string.
+    /// Writes a byte string.
     pub fn bytes(&mut self, bytes: &[u8]) -> &mut Self {
         self.head(BYTES, bytes.len() as u64);
         self.0.put_slice(bytes);
         self
     }
 
+    /// Writes the head of an item of type `major`, with `value` in its shortest form.
     fn head(&mut self, major: u8, value: u64) -> &mut Self {
         let major = major << 5;
         match value {

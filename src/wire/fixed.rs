@@ -1,59 +1,64 @@
-//! Fixed layouts: big-endian numbers and byte strings of known length, one after the other.
+//! A reader for fixed binary layouts: sequences of big-endian integers and byte strings (rule L-1).
 
-/// Bytes that do not fill their layout exactly.
+/// An error from decoding a binary layout: the input is too short, is too long or has an invalid
+/// field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("malformed binary encoding")]
 pub struct DecodeError;
 
-/// Reads a fixed layout from the front; nothing may be left at the [end](Self::end).
+/// A zero-copy reader for a fixed binary layout. Call [`end`](Self::end) to reject trailing bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct FixedReader<'a>(&'a [u8]);
 
 impl<'a> FixedReader<'a> {
-    /// Starts at the first byte.
+    /// Creates a reader at the start of `bytes`.
     #[must_use]
     pub const fn new(bytes: &'a [u8]) -> Self {
         Self(bytes)
     }
 
-    /// The next `N` bytes.
+    /// Reads the next `N` bytes as an array.
     ///
     /// # Errors
-    /// [`DecodeError`] when fewer are left.
+    ///
+    /// Returns an error if fewer than `N` bytes remain.
     pub fn array<const N: usize>(&mut self) -> Result<&'a [u8; N], DecodeError> {
         let (head, rest) = self.0.split_first_chunk().ok_or(DecodeError)?;
         self.0 = rest;
         Ok(head)
     }
 
-    /// The next `n` bytes.
+    /// Reads the next `n` bytes as a slice.
     ///
     /// # Errors
-    /// [`DecodeError`] when fewer are left.
+    ///
+    /// Returns an error if fewer than `n` bytes remain.
     pub fn bytes(&mut self, n: usize) -> Result<&'a [u8], DecodeError> {
         let (head, rest) = self.0.split_at_checked(n).ok_or(DecodeError)?;
         self.0 = rest;
         Ok(head)
     }
 
-    /// Everything that is left.
+    /// Returns the bytes that have not been read yet.
     #[must_use]
     pub fn rest(self) -> &'a [u8] {
         self.0
     }
 
-    /// A byte.
+    /// Reads one byte.
     ///
     /// # Errors
-    /// [`DecodeError`] at the end.
+    ///
+    /// Returns an error if the input is exhausted.
     pub fn u8(&mut self) -> Result<u8, DecodeError> {
         Ok(self.array::<1>()?[0])
     }
 
-    /// A byte that is 0 or 1.
+    /// Reads a boolean that is encoded as one byte, 0 or 1.
     ///
     /// # Errors
-    /// [`DecodeError`] for another one, and at the end.
+    ///
+    /// Returns an error if the byte has another value or the input is exhausted.
     pub fn bool(&mut self) -> Result<bool, DecodeError> {
         match self.u8()? {
             0 => Ok(false),
@@ -62,34 +67,38 @@ impl<'a> FixedReader<'a> {
         }
     }
 
-    /// Two bytes, big-endian.
+    /// Reads a big-endian `u16`.
     ///
     /// # Errors
-    /// [`DecodeError`] when fewer are left.
+    ///
+    /// Returns an error if fewer than 2 bytes remain.
     pub fn u16(&mut self) -> Result<u16, DecodeError> {
         Ok(u16::from_be_bytes(*self.array()?))
     }
 
-    /// Four bytes, big-endian.
+    /// Reads a big-endian `u32`.
     ///
     /// # Errors
-    /// [`DecodeError`] when fewer are left.
+    ///
+    /// Returns an error if fewer than 4 bytes remain.
     pub fn u32(&mut self) -> Result<u32, DecodeError> {
         Ok(u32::from_be_bytes(*self.array()?))
     }
 
-    /// Eight bytes, big-endian.
+    /// Reads a big-endian `u64`.
     ///
     /// # Errors
-    /// [`DecodeError`] when fewer are left.
+    ///
+    /// Returns an error if fewer than 8 bytes remain.
     pub fn u64(&mut self) -> Result<u64, DecodeError> {
         Ok(u64::from_be_bytes(*self.array()?))
     }
 
-    /// Refuses left-over bytes.
+    /// Checks that the whole input has been read.
     ///
     /// # Errors
-    /// [`DecodeError`] when a byte is left.
+    ///
+    /// Returns an error if any bytes remain.
     pub fn end(self) -> Result<(), DecodeError> {
         if self.0.is_empty() {
             Ok(())

@@ -1,35 +1,37 @@
-//! Frames: u32 length, u8 kind, body.
+//! Length-prefixed framing of a byte stream: `u32 length ‖ u8 kind ‖ body`.
+//!
+//! See section 4 of the [specification](crate::manual::protocol).
 
 use bytes::{BufMut, BytesMut};
 
-/// Bytes of a frame's header.
+/// Length in bytes of a frame header: a `u32` length and a `u8` kind.
 pub const HEADER_LEN: usize = 5;
 
-/// Longest plaintext of a record: 64 KiB (design of the link, section 7).
+/// Maximum length in bytes of the plaintext of a record.
 pub const MAX_PLAINTEXT: usize = 64 * 1024;
 
-/// A body's memory may be greater by so much, for the sake of the next one, and twice as big as
-/// that.
+/// The read buffer is reused only if its capacity is at most twice the body length plus this many
+/// bytes.
 const MAX_SLACK: usize = 1024;
 
-/// What a frame is, by its number on the wire.
+/// The type of a frame. The discriminant is its number on the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum FrameKind {
-    /// Client's first message.
+    /// CONNECT, the client's first handshake message.
     Connect = 1,
-    /// Server's answer to it.
+    /// CONNECT+ACK, the server's response to CONNECT.
     ConnectAck = 2,
-    /// Client's second message.
+    /// ACK, the client's second handshake message.
     Ack = 3,
-    /// A refusal in clear, before keys exist.
+    /// An unauthenticated refusal, which the server may send instead of CONNECT+ACK.
     CleartextKo = 4,
-    /// Something sealed under the link's keys.
+    /// A record that is encrypted under the link's application keys.
     Record = 16,
 }
 
 impl FrameKind {
-    /// The kind with this number.
+    /// Returns the frame kind with this wire number, or `None` if the number is unknown.
     #[must_use]
     pub const fn from_wire(number: u8) -> Option<Self> {
         Some(match number {
@@ -42,7 +44,7 @@ impl FrameKind {
         })
     }
 
-    /// Most bytes that a body of this kind may have.
+    /// Returns the maximum body length in bytes for frames of this kind.
     #[must_use]
     pub const fn max_body(self) -> usize {
         match self {
@@ -54,57 +56,57 @@ impl FrameKind {
     }
 }
 
-/// A frame that cannot be read; the stream is worthless after it.
+/// An invalid frame header. The stream cannot be resynchronised and must be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum FrameError {
-    /// The length is zero or above the limit of its kind; nothing was allocated for it.
+    /// The frame length is zero or exceeds the limit for its kind.
     #[error("invalid length {length} for frame kind {kind}")]
     InvalidLength {
-        /// Kind as received.
+        /// The kind field of the frame header.
         kind: u8,
-        /// Length as received: kind and body.
+        /// The length field of the frame header, which counts the kind byte and the body.
         length: u32,
     },
-    /// No such kind, or not at this point of the link.
+    /// The frame kind is unknown, or is not allowed in the current state of the link.
     #[error("unexpected frame kind {0}")]
     UnexpectedKind(u8),
 }
 
-/// One whole frame; the reader's own buffer, so that a record can be opened in place.
+/// A complete frame. Its body borrows the reader's buffer, so that it can be decrypted in place.
 #[derive(Debug)]
 pub struct Frame<'a> {
-    /// What it is.
+    /// The type of the frame.
     pub kind: FrameKind,
-    /// Length and kind as they stood on the wire; the associated data of sealed bodies.
+    /// The frame header as received. It is the associated data for decrypting the body.
     pub header: [u8; HEADER_LEN],
-    /// What follows the header.
+    /// The bytes that follow the frame header.
     pub body: &'a mut BytesMut,
 }
 
-/// Cuts a stream of bytes into frames, one at a time, and holds at most one.
+/// An incremental parser that splits a byte stream into frames. It buffers at most one frame.
 #[derive(Debug, Default)]
 pub struct FrameReader {
     header: [u8; HEADER_LEN],
     header_len: usize,
     body: BytesMut,
-    /// How much memory the body has: a message that somebody keeps holds all of it.
+    /// The size of the allocation behind `body`. A message that is split off keeps all of it alive.
     capacity: usize,
-    /// Whether `body` was handed out and must be emptied before the next frame.
+    /// `true` if `body` was returned as a frame and must be cleared before the next one.
     done: bool,
 }
 
 impl FrameReader {
-    /// Takes from the front of `input` what the next frame needs, and returns the frame once it is
-    /// whole.
+    /// Consumes bytes from `input` up to the end of the next frame, and returns that frame.
     ///
-    /// `limit` says how long a body of this kind may be now, or that none is expected; it is asked
-    /// as soon as the header is there, before memory is reserved, and never allows more than
-    /// [`FrameKind::max_body`]. Bytes behind the frame stay in `input`. The body is the caller's to
-    /// take; what it leaves is dropped by the next call.
+    /// Returns `Ok(None)` if `input` ends before the frame is complete. `limit` is called as soon
+    /// as the header is complete, before any allocation. It returns the maximum body length for the
+    /// kind, or `None` if the kind is not allowed now. It cannot raise the limit above
+    /// [`FrameKind::max_body`]. The caller may take the body; the next call discards what is left.
     ///
     /// # Errors
-    /// [`FrameError`]; the reader must not be used after it.
+    ///
+    /// Returns an error if the header is invalid. The reader must not be used afterwards.
     pub fn next<'a>(
         &'a mut self,
         input: &mut &[u8],
@@ -114,14 +116,15 @@ impl FrameReader {
             self.header_len = 0;
             self.body.clear();
         }
-        let begins = self.header_len < HEADER_LEN;
-        if begins && !self.read_header(input) {
+        let is_new_frame = self.header_len < HEADER_LEN;
+        if is_new_frame && !self.read_header(input) {
             return Ok(None);
         }
         let [a, b, c, d, number] = self.header;
         let length = u32::from_be_bytes([a, b, c, d]);
         let kind = FrameKind::from_wire(number).ok_or(FrameError::UnexpectedKind(number))?;
-        if begins {
+        if is_new_frame {
+            // L-2, L-14: validate the header before allocating.
             let limit = limit(kind)
                 .ok_or(FrameError::UnexpectedKind(number))?
                 .min(kind.max_body());
@@ -135,16 +138,17 @@ impl FrameReader {
         let body_len = length as usize - 1;
         let missing = body_len - self.body.len();
         if self.body.is_empty() {
+            // A small message that stays cached must not keep a large allocation alive.
             if self.capacity > MAX_SLACK + 2 * body_len {
                 (self.body, self.capacity) = (BytesMut::new(), 0);
             }
             self.body.reserve(body_len);
             self.capacity = self.capacity.max(body_len);
         }
-        let (now, rest) = input.split_at(missing.min(input.len()));
-        self.body.extend_from_slice(now);
+        let (chunk, rest) = input.split_at(missing.min(input.len()));
+        self.body.extend_from_slice(chunk);
         *input = rest;
-        if now.len() < missing {
+        if chunk.len() < missing {
             return Ok(None);
         }
         self.done = true;
@@ -155,7 +159,7 @@ impl FrameReader {
         }))
     }
 
-    /// Takes what is missing of the header; whether it is whole now.
+    /// Consumes the missing header bytes from `input`. Returns `true` if the header is complete.
     fn read_header(&mut self, input: &mut &[u8]) -> bool {
         let n = input.len().min(HEADER_LEN - self.header_len);
         let (head, rest) = input.split_at(n);
@@ -165,7 +169,7 @@ impl FrameReader {
         self.header_len == HEADER_LEN
     }
 
-    /// Bytes of an unfinished frame that are held, and whether there is one.
+    /// Returns the number of buffered bytes of an incomplete frame, including its header.
     #[must_use]
     pub fn buffered_bytes(&self) -> usize {
         if self.done {
@@ -176,16 +180,17 @@ impl FrameReader {
     }
 }
 
-/// Writes a frame's header for a body of `body_len` bytes and returns it.
+/// Appends a frame header for a body of `body_len` bytes to `out`, and returns the header.
 ///
 /// # Panics
-/// When the body is longer than its kind allows; callers check their own input before.
+///
+/// Panics if `body_len` exceeds [`FrameKind::max_body`].
 pub fn put_header(out: &mut BytesMut, kind: FrameKind, body_len: usize) -> [u8; HEADER_LEN] {
     assert!(
         body_len <= kind.max_body(),
-        "a frame is built within its limit"
+        "frame body exceeds the limit of its kind"
     );
-    let length = u32::try_from(body_len + 1).expect("a limit fits 32 bits");
+    let length = u32::try_from(body_len + 1).expect("frame limits fit in a u32");
     let [a, b, c, d] = length.to_be_bytes();
     let header = [a, b, c, d, kind as u8];
     out.put_slice(&header);
@@ -230,7 +235,7 @@ mod tests {
             frame(FrameKind::Record, &[7; 300]),
         ]
         .concat();
-        let whole = read_all(&wire, wire.len()).expect("good frames");
+        let whole = read_all(&wire, wire.len()).expect("valid frames");
         assert_eq!(whole.len(), 3);
         for step in 1..wire.len() {
             assert_eq!(read_all(&wire, step).as_ref(), Ok(&whole), "step {step}");
@@ -245,18 +250,13 @@ mod tests {
         ]
         .concat();
         let (mut reader, mut input) = (FrameReader::default(), &wire[..]);
-        drop(
-            reader
-                .next(&mut input, accept_any)
-                .expect("good")
-                .expect("whole")
-                .body
-                .split(),
-        );
+        let long = reader.next(&mut input, accept_any).expect("valid frame");
+        // Take the body and release it, as the consumer of a message would.
+        drop(long.expect("complete frame").body.split());
         let short = reader
             .next(&mut input, accept_any)
-            .expect("good")
-            .expect("whole")
+            .expect("valid frame")
+            .expect("complete frame")
             .body
             .capacity();
         assert!((300..3_000).contains(&short), "{short}");
@@ -269,7 +269,7 @@ mod tests {
             let mut reader = FrameReader::default();
             assert!(
                 matches!(reader.next(&mut &wire[..len], accept_any), Ok(None)),
-                "cut {len}"
+                "truncated to {len} bytes"
             );
             assert_eq!(reader.buffered_bytes(), len);
         }
@@ -278,7 +278,7 @@ mod tests {
     #[test]
     fn oversized_frame_is_rejected_before_allocation() {
         for (kind, limit) in [(1u8, 128u32), (2, 2048), (3, 2048), (4, 5), (16, 65_552)] {
-            for (length, good) in [
+            for (length, is_valid) in [
                 (0, false),
                 (limit + 1, true),
                 (limit + 2, false),
@@ -292,13 +292,13 @@ mod tests {
                     .map(|f| f.is_some());
                 assert_eq!(
                     got,
-                    if good {
+                    if is_valid {
                         Ok(false)
                     } else {
                         Err(FrameError::InvalidLength { kind, length })
                     }
                 );
-                assert!(good || reader.body.capacity() == 0);
+                assert!(is_valid || reader.body.capacity() == 0);
             }
         }
     }

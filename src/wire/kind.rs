@@ -1,20 +1,21 @@
-//! The kinds of messages between members, with all their numbers in one table. By the kind the node
-//! finds the machine.
+//! The registry of message numbers. The router uses it to select the state machine for a message.
 //!
-//! A number that a peer does not know closes the link, and there is no later version yet: whoever
-//! adds one says in the manual how a peer tells that it knows it.
+//! An unknown number closes the link (rule P-1). A new message must therefore be negotiated through
+//! the protocol version or a capability.
 
 use super::CborReader;
 
+/// Defines [`MessageKind`] and the constants in [`number`] from one table.
 macro_rules! table {
     ($($(#[$doc:meta])* $kind:ident $numbers:ident { $($name:ident = $number:literal)* })*) => {
-        /// What a message between members is about, by the number that it begins with.
+        /// The subprotocol to which a message belongs, as determined by its message number.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum MessageKind { $($(#[$doc])* $kind),* }
 
         impl MessageKind {
-            /// Reads the first bytes of a message; nothing for what is none, and for those of later
-            /// versions.
+            /// Returns the kind of an encoded message, decoding only its message number.
+            ///
+            /// Returns `None` if the start of the message is malformed or the number is unknown.
             #[must_use]
             pub fn of(message: &[u8]) -> Option<Self> {
                 let mut r = CborReader::new(message);
@@ -26,7 +27,7 @@ macro_rules! table {
             }
         }
 
-        /// The numbers themselves.
+        /// The message numbers, with one module per [`MessageKind`].
         #[cfg_attr(not(feature = "internals"), allow(dead_code))]
         #[allow(missing_docs, reason = "the manual defines each message")]
         pub mod number {
@@ -40,11 +41,11 @@ table! {
     Post post { POST = 1 }
     /// An envelope for one member or for all members.
     Envelope envelope { ENVELOPE = 2 }
-    /// The ledger.
+    /// A message of the membership ledger.
     Ledger ledger { HERE = 16 ASK = 17 HAVE = 18 WANT = 19 STATEMENTS = 20 PART = 21 }
-    /// An applicant's, to its inviter.
+    /// An application to join, which an applicant sends to its sponsor.
     Apply apply { APPLY = 22 }
-    /// The inviter's answer.
+    /// The status of an application to join, which the sponsor sends to the applicant.
     Receipt receipt { RECEIPT = 23 }
     /// Shared data.
     Data data {

@@ -1,7 +1,7 @@
-//! The wire format: frames on a stream, fixed layouts, and the CBOR of messages.
+//! Wire format primitives: stream framing, fixed binary layouts and deterministic CBOR.
 //!
-//! Decoding is strict: a length is checked before anything is allocated for it, a value has one
-//! encoding, and nothing may be left over.
+//! Decoding is strict. Lengths are checked before allocation, only canonical encodings are
+//! accepted, and trailing bytes are an error.
 
 mod cbor;
 mod fixed;

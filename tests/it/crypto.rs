@@ -1,11 +1,11 @@
-//! The crypto provider against the strict check of the library below: one verdict.
+//! Tests that the built-in crypto providers implement the strict signature rule L-9.
 
 use ed25519_dalek::{Signature, VerifyingKey};
 use interbot::crypto::{CachingRustCrypto, CryptoProvider, RustCrypto, passes_strict_checks};
 use interbot::{BotId, Identity};
 use proptest::prelude::*;
 
-/// The reference: canonical key, then the strict check of ed25519-dalek.
+/// Verifies a signature independently: a canonical key, then `verify_strict` of `ed25519-dalek`.
 fn reference_verify(key: &[u8; 32], message: &[u8], signature: &[u8; 64]) -> bool {
     let canonical =
         !(key[31] & 0x7f == 0x7f && key[1..31].iter().all(|b| *b == 0xff) && key[0] >= 0xed);
@@ -17,7 +17,7 @@ fn reference_verify(key: &[u8; 32], message: &[u8], signature: &[u8; 64]) -> boo
         })
 }
 
-/// Encodings of the points of small order, canonical and not.
+/// Returns canonical and non-canonical encodings of points of small order.
 fn small_order_encodings() -> Vec<[u8; 32]> {
     let order_8 = [
         0x26, 0xe8, 0x95, 0x8f, 0xc2, 0xb2, 0x27, 0xb0, 0x45, 0xc3, 0xf4, 0x89, 0xf2, 0xef, 0x98,
