@@ -1,18 +1,21 @@
-//! Remembers challenge strings, so that none is used twice.
+//! The replay cache for the reversed-string challenge (rule L-24).
 
 use alloc::collections::VecDeque;
 
 use super::key_schedule::short_hash;
 
-/// The last strings of one peer, as keyed hashes: at most [`ChallengeCache::REMEMBERED`], 8 bytes each.
+/// A FIFO cache of the last [`CAPACITY`](Self::CAPACITY) challenge strings, stored as keyed 8-byte
+/// hashes.
 #[derive(Clone, Debug, Default)]
 pub struct ChallengeCache(VecDeque<u64>);
 
 impl ChallengeCache {
-    /// Strings remembered for each peer; chosen by the design of the link, section 6.
+    /// The number of challenge strings that one cache remembers (rule L-24).
     pub const CAPACITY: usize = 1024;
 
-    /// Remembers a string; false when it was used before.
+    /// Adds a challenge string to the cache. Returns `false` if it is already present.
+    ///
+    /// `key` keys the hash, and must be the same in every call on this cache.
     pub fn insert(&mut self, key: &[u8; 32], string: &str) -> bool {
         let hash = short_hash(key, string);
         if self.0.contains(&hash) {

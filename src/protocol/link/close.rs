@@ -1,49 +1,49 @@
-//! Why a link ends: codes that travel, faults that do not.
+//! Reasons for closing a link: close codes, which are sent to the peer, and errors, which are not.
 
 use core::time::Duration;
 
-/// A reason that one side tells the other, in a KO or a CLOSE.
+/// The reason for refusing or closing a link, as sent to the peer in a KO or CLOSE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum CloseCode {
-    /// The peer was too slow.
+    /// The link exceeded a time limit, such as the lifetime of an applicant link.
     #[error("timeout")]
     Timeout,
-    /// No slot is free, or the budget for handshakes is spent; retry later.
+    /// No link slot is free, or a rate limit is exceeded. The peer may retry later.
     #[error("full")]
     Full,
-    /// Somebody with a higher priority waits for the slot.
+    /// The link's slot is needed for a peer with a higher priority.
     #[error("lower priority waiting")]
     LowerPriority,
-    /// The peer belongs to another branch of the tree.
+    /// The peer belongs to another branch of the overlay tree, or a discovery link has ended.
     #[error("other branch")]
     OtherBranch,
-    /// The key is no member's.
+    /// The peer's key does not belong to a member of the community.
     #[error("unknown member")]
     UnknownMember,
-    /// The key is banned.
+    /// The peer's key is banned.
     #[error("banned")]
     Banned,
-    /// A link with this key is open in the same direction.
+    /// A link with the peer already exists, and this one is a duplicate (rules L-54 and L-55).
     #[error("already connected")]
     AlreadyConnected,
-    /// No common version.
+    /// The two sides have no protocol version in common.
     #[error("version")]
     Version,
-    /// Another link with the same key takes this one's place.
+    /// Another link with the same peer replaces this one (rule L-54).
     #[error("replaced")]
     Replaced,
-    /// The bot shuts down or closes the link on its host's wish.
+    /// The bot is shutting down, or its host asked to close the link.
     #[error("going away")]
     GoingAway,
-    /// A code of a later version, kept as its number.
+    /// A close code that this version does not know, with its wire number.
     #[error("code {0}")]
     Other(u8),
 }
 
 impl CloseCode {
-    /// The code with this number.
+    /// Returns the close code with this wire number. Unknown numbers map to [`CloseCode::Other`].
     #[must_use]
     pub const fn from_wire(number: u8) -> Self {
         match number {
@@ -61,7 +61,7 @@ impl CloseCode {
         }
     }
 
-    /// The code's number on the wire.
+    /// Returns the wire number of the close code.
     #[must_use]
     pub const fn to_wire(self) -> u8 {
         match self {
@@ -80,97 +80,104 @@ impl CloseCode {
     }
 }
 
-/// What a peer did wrong; local, never told to it.
+/// A protocol violation or timeout that closes a link. It is never sent to the peer (rule L-53).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum PeerError {
-    /// A frame or record that is malformed, too long, of an unknown kind, or not expected at this
-    /// point.
+    /// A frame or record is malformed, too long, of an unknown kind, or not allowed in this
+    /// state.
     #[error("malformed or unexpected frame")]
     BadFrame,
-    /// The CONNECT is not of this community, or the two hosts disagree about the channel binding.
+    /// The MAC in CONNECT is wrong. The client has a different community id, or the two hosts
+    /// disagree about the channel binding, for example because only one of them uses TLS.
     #[error("wrong community or channel binding")]
     BadTag,
-    /// Versions or suites that were not offered, or cannot be chosen.
+    /// There is no acceptable cipher suite, or the server selected a version or suite that is not
+    /// allowed.
     #[error("version or cipher suite negotiation failed")]
     BadOffer,
-    /// A sealed box or record does not open: altered, replayed, reordered, or of another community.
+    /// An identity proof or record failed AEAD authentication. It was modified, replayed or
+    /// reordered.
     #[error("decryption failed")]
     DecryptFailed,
-    /// A signature does not verify under the strict rule, or its key is weak.
+    /// A signature is invalid under the strict verification rule (L-9), or its key is weak.
     #[error("bad signature")]
     BadSignature,
-    /// The X25519 exchange gave zero.
+    /// The peer's ephemeral X25519 key has low order, so the shared secret is all zeros.
     #[error("ephemeral key has low order")]
     LowOrderPoint,
-    /// Another key than the dialled one answered.
+    /// The server presented a different id than the one that was dialled.
     #[error("peer id differs from the dialled id")]
     WrongPeer,
-    /// The peer proved our own key.
+    /// The peer presented the local bot's own id.
     #[error("peer has our own id")]
     SelfConnection,
-    /// The challenge string is empty, too long, no UTF-8, a palindrome, or was used before; or it
-    /// came back wrong.
+    /// The challenge string is empty, too long, not UTF-8, a palindrome or reused, or the server
+    /// did not return it reversed.
     #[error("invalid challenge string")]
     BadChallenge,
-    /// A keepalive came back changed, or unasked.
+    /// An ECHO does not match the oldest outstanding PING.
     #[error("unexpected keepalive echo")]
     BadEcho,
-    /// Nothing valid was heard for too long.
+    /// No valid record arrived within the keepalive timeout.
     #[error("idle timeout")]
     IdleTimeout,
-    /// The handshake was not done in time.
+    /// The handshake did not complete before its deadline.
     #[error("handshake timeout")]
     HandshakeTimeout,
-    /// A key sealed more records than it may.
+    /// The peer sent more records under one key than allowed, without rekeying.
     #[error("record limit of the key exceeded")]
     KeyLimitExceeded,
-    /// A message inside a good record is malformed or breaks a rule of the protocol.
+    /// A record decrypted correctly, but the message in it is malformed or violates the protocol.
     #[error("bad message")]
     BadMessage,
-    /// The peer reads too slowly: what waits for it stayed above the limit for too long.
+    /// The peer reads too slowly: its send queue overflowed or made too little progress (rule
+    /// P-11).
     #[error("send queue stalled")]
     Stalled,
-    /// The peer sends more than it may, and its host-side stream was not paused.
+    /// The peer far exceeded the link's message rate limit, and the host did not pause reading
+    /// (rule P-9).
     #[error("rate limit exceeded")]
     RateLimitExceeded,
-    /// The peer keeps live messages back.
+    /// The peer repeatedly failed to forward broadcast messages.
     #[error("peer withholds broadcasts")]
     Withholding,
 }
 
-/// Why a link is closed; reported exactly once a link.
+/// The reason why a link closed. It is reported exactly once per link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum CloseReason {
-    /// This side closed, and told the peer this code where it could.
+    /// The local side closed the link, and sent this code if the state of the link allowed it.
     #[error("closed locally: {0}")]
     Local(CloseCode),
-    /// The peer closed or refused, under the link's keys.
+    /// The peer closed or refused the link with an authenticated CLOSE or KO.
     #[error("closed by the peer: {code}")]
     Peer {
-        /// What it said.
+        /// The close code that the peer sent.
         code: CloseCode,
-        /// How long it asks to be left alone; capped at an hour.
+        /// The minimum delay that the peer requests before the next dial, capped at one hour.
         retry_after: Duration,
     },
-    /// A refusal in clear, which anybody on the path can forge: a hint to wait, nothing else.
+    /// The server refused the link with a cleartext KO.
+    ///
+    /// An on-path attacker can forge this, so it is only a hint for when to redial (rule L-29).
     #[error("refused without authentication: {code}")]
     UnauthenticatedReject {
-        /// What it said.
+        /// The close code in the cleartext KO.
         code: CloseCode,
-        /// How long it asks to be left alone; capped at a minute.
+        /// The minimum delay that the KO requests before the next dial, capped at one minute.
         retry_after: Duration,
     },
-    /// The peer broke a rule.
+    /// The peer violated the protocol or timed out.
     #[error("peer error: {0}")]
     PeerError(PeerError),
-    /// The host reported the end of the stream.
+    /// The host reported that the stream closed or failed.
     #[error("the stream ended")]
     Disconnected,
-    /// The host could not open the stream.
+    /// The host could not connect to the dialled address within the dial timeout.
     #[error("the address could not be reached")]
     Unreachable,
 }

@@ -1,5 +1,10 @@
-//! The handshake: four messages, and a type for each state. A step consumes its state, so after a
-//! failure nothing goes on.
+//! The SIGMA-I handshake, with one type per state.
+//!
+//! The client goes through [`WaitConnectAck`] and [`WaitVerdict`]. The server goes through
+//! [`ConnectReceived`], [`WaitAck`], [`WaitChallenge`] and [`PeerAuthenticated`]. Each transition
+//! consumes its state, so a
+//! handshake cannot continue after an error. Variable names such as `th2`
+//! and `ee` are those of sections 5 and 6 of the [specification](crate::manual::protocol).
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -27,7 +32,7 @@ use crate::macros::redacted_debug;
 use crate::time::Instant;
 use crate::wire::{FrameKind, HEADER_LEN, put_header};
 
-/// What all links of one bot share.
+/// The signing key, community and parameters that all handshakes of one bot share.
 #[derive(Clone)]
 pub struct HandshakeConfig {
     pub(super) crypto: Arc<dyn CryptoProvider>,
@@ -38,24 +43,26 @@ pub struct HandshakeConfig {
     suites: Vec<CipherSuite>,
     params: PeerParams,
     params_bytes: Vec<u8>,
-    /// Takes its own key for another's, as a forger does.
+    /// Disables the self-connection check, so that a test can impersonate the other side.
     #[cfg(test)]
     skip_self_check: bool,
 }
 
-/// Credentials that are too long for a handshake.
+/// The credentials in [`PeerParams`] exceed [`MAX_CREDENTIALS_LEN`]. Holds their length in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("credentials have {0} bytes, the limit is {MAX_CREDENTIALS_LEN}")]
 pub struct CredentialsTooLong(pub usize);
 
 impl HandshakeConfig {
-    /// Prepares a bot's side of its handshakes.
+    /// Creates the handshake configuration for the bot with `identity`.
     ///
-    /// `aes` tells that this machine has AES instructions: AES-256-GCM is then the first choice.
-    /// Nothing is detected here, so that a recorded run replays on any machine.
+    /// Set `prefer_aes` if the CPU has AES instructions, to prefer AES-256-GCM over
+    /// ChaCha20-Poly1305. The library does not detect this itself, so that a recording replays
+    /// identically on any computer.
     ///
     /// # Errors
-    /// [`CredentialsTooLong`].
+    ///
+    /// Returns an error if the credentials in `params` exceed [`MAX_CREDENTIALS_LEN`].
     pub fn new(
         crypto: Arc<dyn CryptoProvider>,
         identity: &Identity,
@@ -82,10 +89,11 @@ impl HandshakeConfig {
         config.with_params(params)
     }
 
-    /// The same bot, which says something else about itself from now on.
+    /// Returns a copy of the configuration that advertises `params`.
     ///
     /// # Errors
-    /// [`CredentialsTooLong`].
+    ///
+    /// Returns an error if the credentials in `params` exceed [`MAX_CREDENTIALS_LEN`].
     pub fn with_params(&self, params: PeerParams) -> Result<Self, CredentialsTooLong> {
         if params.credentials.len() > MAX_CREDENTIALS_LEN {
             return Err(CredentialsTooLong(params.credentials.len()));
@@ -97,11 +105,12 @@ impl HandshakeConfig {
         })
     }
 
-    /// Makes the bot claim another id, and spoil its signatures, as a hostile peer would.
+    /// Makes handshakes claim `id` and pass each signature through `corrupt`, to simulate an
+    /// attacker.
     #[cfg(test)]
-    pub(super) fn forge(&mut self, id: [u8; 32], spoil: fn(&mut [u8; 64])) {
-        struct Spoiled(Arc<dyn Signer>, fn(&mut [u8; 64]));
-        impl Signer for Spoiled {
+    pub(super) fn forge(&mut self, id: [u8; 32], corrupt: fn(&mut [u8; 64])) {
+        struct CorruptingSigner(Arc<dyn Signer>, fn(&mut [u8; 64]));
+        impl Signer for CorruptingSigner {
             fn sign(&self, message: &[u8]) -> [u8; 64] {
                 let mut signature = self.0.sign(message);
                 self.1(&mut signature);
@@ -109,18 +118,18 @@ impl HandshakeConfig {
             }
         }
         let signer = self.signer.clone();
-        self.signer = Arc::new(Spoiled(signer, spoil));
+        self.signer = Arc::new(CorruptingSigner(signer, corrupt));
         self.id = BotId::from_bytes_unchecked(id);
         self.skip_self_check = true;
     }
 
-    /// The bot's own id.
+    /// Returns the id of the local bot.
     #[must_use]
     pub const fn id(&self) -> BotId {
         self.id
     }
 
-    /// What the bot says about itself.
+    /// Returns the parameters that the local bot advertises in its handshakes.
     #[must_use]
     pub const fn params(&self) -> &PeerParams {
         &self.params
@@ -129,46 +138,47 @@ impl HandshakeConfig {
 
 redacted_debug!(HandshakeConfig: id, suites);
 
-/// Which side of a link this is. Exhaustive: there is no third.
+/// The role of one end of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum Side {
-    /// It dialled.
+    /// The end that dialled the connection.
     Client,
-    /// It was dialled.
+    /// The end that accepted the connection.
     Server,
 }
 
-/// Proof that a peer holds its key, took part in this very handshake, and answered for it.
+/// The result of a successful handshake: the peer's identity and the negotiated parameters.
 ///
-/// Only a handshake makes one; functions that need a checked peer ask for it.
+/// Only a handshake can construct this type, so a value shows that the peer signed the transcript.
 #[non_exhaustive]
 pub struct AuthenticatedPeer {
-    /// Whose key it is.
+    /// The authenticated id of the peer.
     pub peer: BotId,
-    /// Our side.
+    /// The role of the local end of the link.
     pub side: Side,
-    /// What the client asked to be; covered by both signatures.
+    /// Whether the client connected as a member or as an applicant. Both signatures cover this.
     pub kind: LinkKind,
-    /// The cipher.
+    /// The negotiated cipher suite.
     pub suite: CipherSuite,
-    /// Whether the link is bound to a TLS session below it.
+    /// `true` if the link is bound to an underlying TLS session.
     pub channel_bound: bool,
-    /// What the peer says about itself.
+    /// The parameters that the peer advertised and signed.
     pub params: PeerParams,
-    /// The transcript's hash: equal at both ends, different for every link.
+    /// The final transcript hash, `th4`. It is equal at both ends and unique to the link.
     pub transcript: [u8; 32],
 }
 
 redacted_debug!(AuthenticatedPeer: peer, side, kind, suite, channel_bound);
 
-/// An open link's two directions.
+/// The encryption state for both directions of a link.
 pub(super) struct RecordLayer {
     pub(super) sealer: Sealer,
     pub(super) opener: Opener,
 }
 
-/// Writes a frame whose body ends with the sealed proof of `setup`'s bot.
+/// Writes a frame that consists of the cleartext `head` and the local bot's encrypted identity
+/// proof.
 fn write_proof(
     config: &HandshakeConfig,
     suite: CipherSuite,
@@ -191,7 +201,7 @@ fn write_proof(
     out.put_slice(&tag);
 }
 
-/// Opens a proof; its signature is not checked yet.
+/// Decrypts and decodes the peer's identity proof. The caller must verify its signature.
 fn open_proof<'a>(
     config: &HandshakeConfig,
     suite: CipherSuite,
@@ -205,19 +215,20 @@ fn open_proof<'a>(
         .open(0, header, sealed)
         .ok_or(PeerError::DecryptFailed)?;
     let (proof, params) = IdentityProof::decode(text)?;
+    // L-6
     if !is_wire_key(&proof.id) {
         return Err(PeerError::BadSignature);
     }
-    let own = proof.id == *config.id.as_bytes();
+    let is_own_id = proof.id == *config.id.as_bytes();
     #[cfg(test)]
-    let own = own && !config.skip_self_check;
-    if own {
+    let is_own_id = is_own_id && !config.skip_self_check;
+    if is_own_id {
         return Err(PeerError::SelfConnection);
     }
     Ok((proof, params))
 }
 
-/// Client, after CONNECT.
+/// Client state: CONNECT was sent, and CONNECT+ACK is expected.
 pub(super) struct WaitConnectAck {
     prologue: Prologue,
     channel_bound: bool,
@@ -229,6 +240,7 @@ pub(super) struct WaitConnectAck {
 }
 
 impl WaitConnectAck {
+    /// Starts the client's handshake by writing CONNECT to `out` (rule L-16).
     pub(super) fn start(
         config: &HandshakeConfig,
         binding: &ChannelBinding,
@@ -267,7 +279,9 @@ impl WaitConnectAck {
         }
     }
 
-    /// Takes CONNECT+ACK: everything is checked before a byte about this side is sent.
+    /// Processes CONNECT+ACK, and writes ACK and the challenge string to `out`.
+    ///
+    /// The server is fully authenticated before the client reveals its identity (rule L-19).
     pub(super) fn handle_connect_ack(
         self,
         config: &HandshakeConfig,
@@ -288,6 +302,7 @@ impl WaitConnectAck {
             .agree(&head2.ephemeral_key)
             .ok_or(PeerError::LowOrderPoint)?;
         let keys = HandshakeKeys::new(&th2, &ee, suite);
+        // L-32: erase the shared secret as soon as the handshake keys exist.
         drop(ee);
         let (proof, params_bytes) = open_proof(config, suite, &keys.server, header, sealed)?;
         if proof.id != *self.peer.as_bytes() {
@@ -338,13 +353,14 @@ impl WaitConnectAck {
         })
     }
 
-    /// AES can only have been chosen where this side put it first.
+    /// Returns `true` if the server may select `suite`. AES requires that the client prefers it
+    /// (rule L-36).
     fn is_suite_allowed(&self, config: &HandshakeConfig, suite: CipherSuite) -> bool {
         suite == CipherSuite::ChaCha20Poly1305 || config.suites.first() == Some(&suite)
     }
 }
 
-/// Client, after ACK and its string.
+/// Client state: ACK and the challenge string were sent, and OK or KO is expected.
 pub(super) struct WaitVerdict {
     authenticated: AuthenticatedPeer,
     records: RecordLayer,
@@ -352,7 +368,7 @@ pub(super) struct WaitVerdict {
 }
 
 impl WaitVerdict {
-    /// Seals a first record of any content, as a hostile client would.
+    /// Seals arbitrary plaintext in place of the CHALLENGE record, to simulate a malicious client.
     #[cfg(test)]
     pub(super) fn reseal_first(
         &mut self,
@@ -364,7 +380,7 @@ impl WaitVerdict {
         self.records.sealer.seal_with(now, out, write);
     }
 
-    /// Takes the verdict.
+    /// Processes the server's OK or KO, and returns the state for the open link after a valid OK.
     pub(super) fn handle_verdict(
         mut self,
         header: &[u8; HEADER_LEN],
@@ -372,11 +388,10 @@ impl WaitVerdict {
     ) -> Result<(AuthenticatedPeer, RecordLayer), CloseReason> {
         let text = self.records.opener.open(header, body)?;
         match Plaintext::decode(text)? {
-            Plaintext::Ok(back) => {
-                let same = reverse(&self.challenge_string)
-                    .as_bytes()
-                    .ct_eq(back.as_bytes());
-                if !bool::from(same) {
+            Plaintext::Ok(returned) => {
+                // L-4, L-26: compare in constant time.
+                let expected = reverse(&self.challenge_string);
+                if !bool::from(expected.as_bytes().ct_eq(returned.as_bytes())) {
                     return Err(PeerError::BadChallenge.into());
                 }
                 Ok((self.authenticated, self.records))
@@ -390,7 +405,7 @@ impl WaitVerdict {
     }
 }
 
-/// Server, after a CONNECT of its community.
+/// Server state: a valid CONNECT was received, and the caller decides whether to respond.
 pub(super) struct ConnectReceived {
     prologue: Prologue,
     channel_bound: bool,
@@ -401,10 +416,10 @@ pub(super) struct ConnectReceived {
 }
 
 impl ConnectReceived {
-    /// Takes CONNECT. Nothing dear is computed before the tag is known to be good, and nothing is
-    /// answered if it is not.
+    /// Validates CONNECT without any public-key operation (rule L-17).
     ///
-    /// The inner result is the code to refuse a known community's bot with.
+    /// After an outer error the server closes silently. After an inner error it sends a cleartext
+    /// KO with that code, because the client has shown that it knows the community id.
     pub(super) fn handle_connect(
         config: &HandshakeConfig,
         binding: &ChannelBinding,
@@ -415,8 +430,8 @@ impl ConnectReceived {
             .ok_or(PeerError::BadFrame)?;
         let head1 = ConnectHeader::decode(head1_bytes)?;
         let prologue = Prologue::new(binding, &config.community);
-        let is_good = bool::from(prologue.tag(&config.tag_key, head1_bytes).ct_eq(tag));
-        if !config.crypto.observe_comparison(is_good) {
+        let is_tag_valid = bool::from(prologue.tag(&config.tag_key, head1_bytes).ct_eq(tag));
+        if !config.crypto.observe_comparison(is_tag_valid) {
             return Err(PeerError::BadTag);
         }
         if !(head1.versions.0..=head1.versions.1).contains(&VERSION) {
@@ -433,7 +448,7 @@ impl ConnectReceived {
         }))
     }
 
-    /// Sends CONNECT+ACK: one exchange and one signature.
+    /// Writes CONNECT+ACK to `out`. This costs one X25519 exchange and one signature.
     pub(super) fn send_connect_ack(
         self,
         config: &HandshakeConfig,
@@ -479,14 +494,14 @@ impl ConnectReceived {
     }
 }
 
-/// Writes a refusal in clear.
+/// Writes a cleartext KO frame to `out`. `retry_after` is in seconds.
 pub(super) fn write_cleartext_ko(code: CloseCode, retry_after: u32, out: &mut BytesMut) {
     put_header(out, FrameKind::CleartextKo, 5);
     out.put_u8(code.to_wire());
     out.put_u32(retry_after);
 }
 
-/// Reads a refusal in clear. Before keys exist only two codes make sense; any other is no KO.
+/// Decodes the body of a cleartext KO into its close code and its capped retry-after.
 pub(super) fn read_cleartext_ko(body: &[u8]) -> Result<(CloseCode, Duration), PeerError> {
     let &[code, ref retry_after_secs @ ..] = body else {
         return Err(PeerError::BadFrame);
@@ -496,6 +511,7 @@ pub(super) fn read_cleartext_ko(body: &[u8]) -> Result<(CloseCode, Duration), Pe
             .try_into()
             .map_err(|_| PeerError::BadFrame)?,
     );
+    // L-28: only these two codes are allowed before keys exist.
     match CloseCode::from_wire(code) {
         code @ (CloseCode::Full | CloseCode::Version) => Ok((
             code,
@@ -505,7 +521,7 @@ pub(super) fn read_cleartext_ko(body: &[u8]) -> Result<(CloseCode, Duration), Pe
     }
 }
 
-/// Server, after CONNECT+ACK.
+/// Server state: CONNECT+ACK was sent, and ACK is expected.
 pub(super) struct WaitAck {
     channel_bound: bool,
     kind: LinkKind,
@@ -515,7 +531,7 @@ pub(super) struct WaitAck {
 }
 
 impl WaitAck {
-    /// Takes ACK.
+    /// Processes ACK: authenticates the client and derives the application keys (rule L-22).
     pub(super) fn handle_ack(
         self,
         config: &HandshakeConfig,
@@ -554,14 +570,14 @@ impl WaitAck {
     }
 }
 
-/// Server, after ACK.
+/// Server state: a valid ACK was received, and the challenge string is expected.
 pub(super) struct WaitChallenge {
     authenticated: AuthenticatedPeer,
     records: RecordLayer,
 }
 
 impl WaitChallenge {
-    /// Takes the string; what is wrong with it in itself closes the link.
+    /// Processes the CHALLENGE record. The caller checks separately that the string is not reused.
     pub(super) fn handle_challenge(
         mut self,
         header: &[u8; HEADER_LEN],
@@ -572,6 +588,7 @@ impl WaitChallenge {
             return Err(PeerError::BadFrame);
         };
         let reversed = reverse(string);
+        // L-24: a palindrome could be answered by reflecting it.
         if string == reversed {
             return Err(PeerError::BadChallenge);
         }
@@ -583,7 +600,7 @@ impl WaitChallenge {
     }
 }
 
-/// Server, after everything the client had to show; only the verdict is missing.
+/// Server state: the client is authenticated, and the caller decides whether to admit it.
 pub(super) struct PeerAuthenticated {
     pub(super) authenticated: AuthenticatedPeer,
     records: RecordLayer,
@@ -591,6 +608,8 @@ pub(super) struct PeerAuthenticated {
 }
 
 impl PeerAuthenticated {
+    /// Writes OK with the reversed challenge string to `out`, and returns the state for the open
+    /// link.
     pub(super) fn admit(
         mut self,
         now: Instant,
@@ -602,6 +621,7 @@ impl PeerAuthenticated {
         (self.authenticated, self.records)
     }
 
+    /// Writes an encrypted KO to `out`. `retry_after` is in seconds.
     pub(super) fn refuse(
         mut self,
         now: Instant,
@@ -615,26 +635,28 @@ impl PeerAuthenticated {
     }
 }
 
-/// Draws the client's string: 32 letters and digits, no palindrome.
+/// Generates a challenge string of 32 ASCII letters and digits that is not a palindrome (rule
+/// L-24).
 pub(super) fn generate_challenge_string(random: &mut Random) -> String {
     reject_palindromes(|| random_alphanumeric(random))
 }
 
-/// Draws again as long as a string is its own reverse.
-pub(super) fn reject_palindromes(mut draw: impl FnMut() -> String) -> String {
+/// Calls `generate` until it returns a string that is not a palindrome.
+pub(super) fn reject_palindromes(mut generate: impl FnMut() -> String) -> String {
     loop {
-        let string = draw();
+        let string = generate();
         if message::reverse(&string) != string {
             return string;
         }
     }
 }
 
+/// Returns 32 uniformly distributed ASCII letters and digits.
 fn random_alphanumeric(random: &mut Random) -> String {
     const ALPHABET: &[u8; 62] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
     let mut string = String::with_capacity(32);
     while string.len() < 32 {
-        // The top values are thrown away, so that every character is equally likely.
+        // Rejection sampling avoids modulo bias: 248 is the largest multiple of 62 in a byte.
         let mut byte = [0];
         random.fill(&mut byte);
         if byte[0] < 248 {

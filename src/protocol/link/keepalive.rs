@@ -1,4 +1,7 @@
-//! Keepalive: a link is judged only by what this side heard on it.
+//! Keepalive: detection of dead peers with PING and ECHO records (rules L-42 to L-49).
+//!
+//! The server pings an idle link, and the client applies a plain idle timeout. Any valid record
+//! counts as activity.
 
 use alloc::collections::VecDeque;
 use core::time::Duration;
@@ -7,19 +10,22 @@ use super::close::PeerError;
 use super::handshake::Side;
 use crate::time::Instant;
 
-/// When a quiet link is asked for a sign of life, and when it is given up.
+/// Keepalive intervals and timeouts for an open link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct KeepaliveConfig {
-    /// Quiet time, in either direction, after which the server asks: 10 s.
+    /// Time without sending, or without receiving, after which the server sends a PING. Defaults to
+    /// 10 s.
     pub interval: Duration,
-    /// How long an answer may take: 5 s.
+    /// Time that the server waits for any record after a PING before it counts a miss. Defaults to
+    /// 5 s.
     pub timeout: Duration,
-    /// Unanswered questions in a row that end the link: 3.
+    /// Number of consecutive missed PINGs at which the server closes the link. Defaults to 3.
     pub max_missed: u8,
-    /// Quiet time after which the client gives up: 35 s.
+    /// Time without receiving a record after which the client closes the link. Defaults to 35 s.
     pub client_idle_timeout: Duration,
-    /// How long an answer may take when the host or a second link asks: 10 s.
+    /// Time to wait for any record after a [probe](super::Link::probe) before closing. Defaults to
+    /// 10 s.
     pub probe_timeout: Duration,
 }
 
@@ -36,42 +42,42 @@ impl Default for KeepaliveConfig {
 }
 
 impl KeepaliveConfig {
-    /// Times for a link with a mobile bot at one end: three times as long between questions.
+    /// Returns the configuration for a link with a mobile peer, with tripled idle times (rule
+    /// L-44).
     pub(super) fn for_mobile(self) -> Self {
-        let (idle, client_silence) = (
-            self.interval.saturating_mul(3),
-            self.client_idle_timeout.saturating_mul(3),
-        );
         Self {
-            interval: idle,
-            client_idle_timeout: client_silence,
+            interval: self.interval.saturating_mul(3),
+            client_idle_timeout: self.client_idle_timeout.saturating_mul(3),
             ..self
         }
     }
 }
 
-/// Questions that may be open at once; a peer that sends data but never answers reaches it. More
-/// than five minutes of them: nobody honest is that far behind.
+/// Maximum number of PINGs without an ECHO (rule L-47). At the default interval, a peer that sends
+/// data but never echoes reaches it after about five minutes.
 const MAX_OUTSTANDING_PINGS: usize = 32;
-/// A timer that fires later than this says that this side was away, and proves nothing about the
-/// peer; busy machines are late by less.
+/// A timer that fires later than this indicates that the local process was suspended (rule L-49).
 const LATE_TIMER_THRESHOLD: Duration = Duration::from_secs(1);
 
+/// The keepalive state of one end of an open link.
 #[derive(Debug)]
 pub(super) struct Keepalive {
     config: KeepaliveConfig,
     side: Side,
     last_received: Instant,
-    /// When this side last sealed something: a client that only sends must hear something too.
+    /// When this side last sent a record. The server also pings a client that only sends.
     last_sent: Instant,
+    /// When the latest PING was sent, or `None` if a record has arrived since.
     ping_sent_at: Option<Instant>,
+    /// The number of consecutive PINGs that timed out.
     missed: u8,
+    /// The nonces of the PINGs that have not been echoed, oldest first.
     outstanding: VecDeque<[u8; 16]>,
     probe_deadline: Option<Instant>,
-    /// While the host does not read, or much waits to be written, silence proves nothing.
+    /// `true` while timeouts are suspended, because reading is paused or messages are queued.
     paused: bool,
-    /// Whether a late timer was forgiven since the last sign of life: once is an accident, always
-    /// is a host that ticks slowly.
+    /// `true` if a late timer was ignored since the last activity. Only one is ignored, so that a
+    /// host whose timers are always late still detects a dead peer.
     late_timer_ignored: bool,
 }
 
@@ -91,6 +97,7 @@ impl Keepalive {
         }
     }
 
+    /// Registers a valid record from the peer, which resets the timeouts and ends any probe.
     pub(super) fn handle_received(&mut self, now: Instant) {
         self.last_received = now;
         self.ping_sent_at = None;
@@ -108,7 +115,7 @@ impl Keepalive {
         self.outstanding.push_back(nonce);
     }
 
-    /// Begins a probe; false when one is under way.
+    /// Starts a probe (rule L-48). Returns `false` if one is already in progress (rule L-56).
     pub(super) fn start_probe(&mut self, now: Instant) -> bool {
         if self.probe_deadline.is_some() {
             return false;
@@ -117,6 +124,7 @@ impl Keepalive {
         true
     }
 
+    /// Checks that an ECHO matches the oldest outstanding PING (rule L-46).
     pub(super) fn handle_echo(&mut self, nonce: &[u8; 16]) -> Result<(), PeerError> {
         if self.outstanding.pop_front() == Some(*nonce) {
             Ok(())
@@ -125,6 +133,7 @@ impl Keepalive {
         }
     }
 
+    /// Suspends or resumes the timeouts. Resuming restarts all timers (rule L-49).
     pub(super) fn set_paused(&mut self, now: Instant, paused: bool) {
         if self.paused && !paused {
             self.restart_timers(now);
@@ -132,9 +141,10 @@ impl Keepalive {
         self.paused = paused;
     }
 
+    /// Returns when [`Self::handle_timeout`] must be called next.
     pub(super) fn wake_at(&self) -> Option<Instant> {
         if self.paused {
-            // The other side is to hear something all the same.
+            // L-49: a paused server keeps pinging, so that the client does not time out.
             let may_ping =
                 self.side == Side::Server && self.outstanding.len() < MAX_OUTSTANDING_PINGS;
             return may_ping.then(|| self.last_sent + self.config.interval);
@@ -150,7 +160,7 @@ impl Keepalive {
         )
     }
 
-    /// Acts on the time: whether to ask for a sign of life.
+    /// Handles expired timers. Returns `Ok(true)` if the caller must send a PING.
     pub(super) fn handle_timeout(&mut self, now: Instant) -> Result<bool, PeerError> {
         let Some(due) = self.wake_at().filter(|due| *due <= now) else {
             return Ok(false);
@@ -158,6 +168,7 @@ impl Keepalive {
         if self.paused {
             return Ok(true);
         }
+        // L-49: if the local process was suspended, the response may be waiting unread.
         if now.since(due) > LATE_TIMER_THRESHOLD
             && !self.late_timer_ignored
             && (self.ping_sent_at.is_some()
@@ -168,11 +179,13 @@ impl Keepalive {
             self.restart_timers(now);
             return Ok(false);
         }
+        // L-47, L-48
         if self.probe_deadline.is_some_and(|probe| probe <= now)
             || self.outstanding.len() >= MAX_OUTSTANDING_PINGS
         {
             return Err(PeerError::IdleTimeout);
         }
+        // L-42, L-43
         match (self.side, self.ping_sent_at) {
             (Side::Client, _) => Err(PeerError::IdleTimeout),
             (Side::Server, None) => Ok(true),
@@ -187,7 +200,7 @@ impl Keepalive {
         }
     }
 
-    /// Starts all waiting anew: this side was the one that was away.
+    /// Restarts all timers at `now`, after a delay that the peer did not cause.
     fn restart_timers(&mut self, now: Instant) {
         self.last_received = now;
         self.last_sent = now;

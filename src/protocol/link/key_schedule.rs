@@ -1,4 +1,6 @@
-//! The transcript and the key schedule, byte for byte as in the manual.
+//! Transcript hashes and the HKDF key schedule of the handshake.
+//!
+//! Names follow section 6 of the [specification](crate::manual::protocol).
 
 use alloc::sync::Arc;
 use core::fmt;
@@ -13,20 +15,24 @@ use super::records::RecordKey;
 use crate::crypto::{CipherSuite, CryptoProvider, expand, extract, sha256};
 use crate::identity::CommunityId;
 
-/// What ties a link to the channel below it; both hosts must pass the same.
+/// A value that binds a link to its underlying transport, in the manner of RFC 9266.
+///
+/// Both hosts must supply the same value. Otherwise the handshake fails with
+/// [`PeerError::BadTag`](super::PeerError::BadTag), which exposes a proxy that terminates TLS.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum ChannelBinding {
-    /// A bare stream.
+    /// No channel binding, for a stream without TLS.
     #[default]
     None,
-    /// 32 bytes exported from TLS 1.3 with the label [`ChannelBinding::TLS_LABEL`] and an empty context.
+    /// 32 bytes of TLS 1.3 keying material, exported with [`ChannelBinding::TLS_LABEL`] and an
+    /// empty context.
     TlsExporter(#[cfg_attr(feature = "serde", serde(with = "crate::ids::as_bytes"))] [u8; 32]),
 }
 
 impl ChannelBinding {
-    /// The exporter's label.
+    /// The label for the TLS exporter (RFC 8446, section 7.5).
     pub const TLS_LABEL: &'static [u8] = b"EXPORTER-interbot-link-1";
 
     fn encode(&self) -> [u8; 33] {
@@ -48,7 +54,7 @@ impl fmt::Debug for ChannelBinding {
     }
 }
 
-/// The key of CONNECT's tag.
+/// Derives the key for the MAC in CONNECT from the community id.
 pub(super) fn tag_key(community: &CommunityId) -> Zeroizing<[u8; 32]> {
     let mut key = Zeroizing::new([0; 32]);
     expand(
@@ -59,7 +65,7 @@ pub(super) fn tag_key(community: &CommunityId) -> Zeroizing<[u8; 32]> {
     key
 }
 
-/// T0: what both sides know before the first byte.
+/// The transcript prefix `T0`: protocol label, channel binding and community id. It is never sent.
 pub(super) struct Prologue([u8; 16 + 33 + 32]);
 
 impl Prologue {
@@ -71,6 +77,7 @@ impl Prologue {
         Self(out)
     }
 
+    /// Computes the MAC in CONNECT, which shows that the client knows the community id.
     pub(super) fn tag(&self, tag_key: &[u8; 32], head1: &[u8]) -> [u8; TAG_LEN] {
         let mut mac = <Hmac<Sha256> as KeyInit>::new_from_slice(tag_key)
             .expect("HMAC takes a key of any length");
@@ -83,18 +90,19 @@ impl Prologue {
             .expect("a hash is longer than a tag")
     }
 
-    /// th2, from CONNECT's whole body and CONNECT+ACK's head.
+    /// Returns the transcript hash `th2`, over the CONNECT body and the cleartext part of
+    /// CONNECT+ACK.
     pub(super) fn th2(&self, body1: &[u8], head2: &[u8]) -> [u8; 32] {
         sha256(&[&self.0, &[1], body1, &[2], head2])
     }
 }
 
-/// What the server signs.
+/// Returns the bytes that the server signs in the handshake.
 pub(super) fn server_signature_payload(th2: &[u8; 32], id: &[u8; 32], params: &[u8]) -> [u8; 55] {
     signature_payload(b"interbot link 1 server\0", &sha256(&[th2, id, params]))
 }
 
-/// What the client signs.
+/// Returns the bytes that the client signs in the handshake.
 pub(super) fn client_signature_payload(th3: &[u8; 32], id: &[u8; 32], params: &[u8]) -> [u8; 55] {
     signature_payload(b"interbot link 1 client\0", &sha256(&[th3, id, params]))
 }
@@ -106,24 +114,26 @@ fn signature_payload(label: &[u8; 23], hash: &[u8; 32]) -> [u8; 55] {
     out
 }
 
-/// th3 from th2, th4 from th3: one more side's proof.
+/// Adds an identity proof to a transcript hash. This derives `th3` from `th2`, and `th4` from
+/// `th3`.
 pub(super) fn extend_transcript(
-    before: &[u8; 32],
+    previous: &[u8; 32],
     id: &[u8; 32],
     params: &[u8],
     signature: &[u8; 64],
 ) -> [u8; 32] {
-    sha256(&[before, id, params, signature])
+    sha256(&[previous, id, params, signature])
 }
 
+/// Expands a 32-byte key for `label`, bound to the protocol version and the cipher suite.
 fn derive(prk: &Hkdf<Sha256>, label: &[u8], suite: CipherSuite) -> Zeroizing<[u8; 32]> {
     let mut out = Zeroizing::new([0; 32]);
     prk.expand_multi_info(&[label, &[0, VERSION, suite.to_wire()]], &mut out[..])
-        .expect("32 bytes are one hash");
+        .expect("32 bytes is a valid HKDF output length");
     out
 }
 
-/// prk0 and the keys of the two boxes.
+/// The handshake secret `prk0`, and the keys that encrypt the two identity proofs.
 pub(super) struct HandshakeKeys {
     prk0: Hkdf<Sha256>,
     suite: CipherSuite,
@@ -132,6 +142,7 @@ pub(super) struct HandshakeKeys {
 }
 
 impl HandshakeKeys {
+    /// Derives the handshake keys from the transcript hash `th2` and the X25519 shared secret `ee`.
     pub(super) fn new(th2: &[u8; 32], ee: &[u8; 32], suite: CipherSuite) -> Self {
         let prk0 = Hkdf::<Sha256>::new(Some(th2), ee);
         let (server, client) = (
@@ -146,7 +157,7 @@ impl HandshakeKeys {
         }
     }
 
-    /// The keys of the open link; the handshake's are wiped.
+    /// Derives the application keys from the final transcript hash, consuming the handshake keys.
     pub(super) fn application(
         self,
         crypto: Arc<dyn CryptoProvider>,
@@ -168,12 +179,13 @@ impl HandshakeKeys {
     }
 }
 
+/// The initial record keys of a link, named after the side that encrypts with each.
 pub(super) struct ApplicationKeys {
     pub(super) client: RecordKey,
     pub(super) server: RecordKey,
 }
 
-/// The next key of a direction.
+/// Derives the record key that follows `key` after a REKEY.
 pub(super) fn ratchet(key: &[u8; 32], suite: CipherSuite) -> Zeroizing<[u8; 32]> {
     let mut out = Zeroizing::new([0; 32]);
     expand(
@@ -184,7 +196,7 @@ pub(super) fn ratchet(key: &[u8; 32], suite: CipherSuite) -> Zeroizing<[u8; 32]>
     out
 }
 
-/// A keyed 8-byte hash, for remembering strings without keeping them.
+/// Returns the first 8 bytes of SHA-256 over `key` and `text`, for the challenge cache.
 pub(crate) fn short_hash(key: &[u8; 32], text: &str) -> u64 {
     let mut hash = Sha256::new();
     hash.update(key);

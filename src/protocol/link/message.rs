@@ -1,4 +1,4 @@
-//! The messages of the handshake.
+//! Encoding of the handshake messages (section 5 of the [specification](crate::manual::protocol)).
 
 use alloc::vec::Vec;
 
@@ -9,87 +9,91 @@ use crate::crypto::CipherSuite;
 use crate::macros::redacted_debug;
 use crate::wire::{DecodeError, FixedReader};
 
-/// The protocol's version; it appears in offers and in every key.
+/// The version of the wire protocol. It is negotiated in the handshake and bound into every key.
 pub const VERSION: u8 = 1;
 
-/// Most bytes of credentials.
+/// Maximum length in bytes of [`PeerParams::credentials`].
 pub const MAX_CREDENTIALS_LEN: usize = 1024;
 
-/// Most bytes of a challenge string.
+/// Maximum length in bytes of a challenge string (rule L-24).
 pub const MAX_CHALLENGE_LEN: usize = 256;
 
+/// Length in bytes of the truncated HMAC in CONNECT.
 pub(super) const TAG_LEN: usize = 16;
+/// Length in bytes of the cleartext part of CONNECT+ACK.
 const CONNECT_ACK_HEADER_LEN: usize = 66;
 
-/// What the client asks to be on this link.
+/// The role in which a client connects: as a member or as an applicant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 #[repr(u8)]
 pub enum LinkKind {
-    /// A member of the community.
+    /// The client connects as a member of the community.
     Member = 0,
-    /// Somebody who wants to become one.
+    /// The client is applying to join, and may only exchange join and ledger messages (rule L-18).
     Applicant = 1,
 }
 
-/// What a bot can do, as bits of a u32; bits without a name here are kept and ignored.
+/// Bit flags that a bot advertises in the handshake. Unknown bits are preserved and ignored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Capabilities(u32);
 
 impl Capabilities {
-    /// Nothing declared: a member that serves.
+    /// No capability flags, which describes an ordinary bot that accepts inbound links.
     pub const NONE: Self = Self(0);
-    /// Takes no links.
+    /// The bot does not accept inbound links.
     pub const CLIENT_ONLY: Self = Self(1);
-    /// Runs where waking is costly: keepalive times are three times as long on its links.
+    /// Wake-ups are expensive for the bot, so its links use tripled keepalive intervals (rule
+    /// L-44).
     pub const MOBILE: Self = Self(2);
 
-    /// Bits that have a name.
+    /// All capability bits that this version defines.
     const KNOWN: Self = Self::CLIENT_ONLY.with(Self::MOBILE);
 
-    /// Those that have a name: a node sends others as 0, and a test may send them all the same.
+    /// Clears the undefined capability bits, which must be sent as 0 (rule L-20).
     pub(crate) const fn known(self) -> Self {
         Self(self.0 & Self::KNOWN.0)
     }
 
-    /// Keeps all bits.
+    /// Creates capabilities from their wire representation, keeping unknown bits.
     #[must_use]
     pub const fn from_bits(bits: u32) -> Self {
         Self(bits)
     }
 
-    /// The bits as they travel.
+    /// Returns the wire representation of the capabilities.
     #[must_use]
     pub const fn bits(self) -> u32 {
         self.0
     }
 
-    /// Both sets of bits.
+    /// Returns the union of two sets of capabilities.
     #[must_use]
     pub const fn with(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
 
-    /// Whether all bits of `other` are set.
+    /// Returns `true` if all capabilities in `other` are set in `self`.
     #[must_use]
     pub const fn contains(self, other: Self) -> bool {
         self.0 & other.0 == other.0
     }
 }
 
-/// What each side says about itself, under its signature.
+/// The parameters that a bot advertises and signs in the handshake.
 #[derive(Clone, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct PeerParams {
-    /// What the bot can do.
+    /// The bot's capability flags.
     pub capabilities: Capabilities,
-    /// Height of the newest epoch the bot knows; 0 without a ledger.
+    /// The height of the bot's latest ledger block, or 0 without a ledger.
     pub epoch_height: u32,
-    /// Id of that epoch; zeros without a ledger.
+    /// The id of the bot's latest ledger block, or all zeros without a ledger.
     pub epoch_id: [u8; 32],
-    /// Proof of membership or an invitation; at most [`MAX_CREDENTIALS_LEN`] bytes, empty without a ledger.
+    /// The hash of an applicant's invitation token, or empty. At most [`MAX_CREDENTIALS_LEN`]
+    /// bytes.
     pub credentials: Bytes,
 }
 
@@ -126,12 +130,14 @@ impl PeerParams {
     }
 }
 
-/// CONNECT without its tag.
+/// The fields of CONNECT that precede its MAC (`head1` in the specification).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ConnectHeader {
+    /// The lowest and the highest protocol version that the client offers.
     pub(super) versions: (u8, u8),
     pub(super) kind: LinkKind,
-    /// Numbers, because later versions may offer suites that this one does not know.
+    /// The offered cipher suites in order of preference, as wire numbers because some may be
+    /// unknown.
     pub(super) suites: Vec<u8>,
     pub(super) ephemeral_key: [u8; 32],
     pub(super) challenge: [u8; 32],
@@ -173,7 +179,7 @@ impl ConnectHeader {
     }
 }
 
-/// CONNECT+ACK without its box.
+/// The cleartext fields of CONNECT+ACK (`head2` in the specification).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ConnectAckHeader {
     pub(super) version: u8,
@@ -192,7 +198,8 @@ impl ConnectAckHeader {
         out
     }
 
-    /// Splits a body into the head and the box behind it.
+    /// Splits a CONNECT+ACK body into the decoded header, its raw bytes, and the encrypted identity
+    /// proof.
     pub(super) fn split(
         body: &mut [u8],
     ) -> Result<(Self, [u8; CONNECT_ACK_HEADER_LEN], &mut [u8]), PeerError> {
@@ -212,7 +219,8 @@ impl ConnectAckHeader {
     }
 }
 
-/// The inside of both sides' boxes.
+/// The plaintext with which a side authenticates itself: its id, parameters and transcript
+/// signature.
 pub(super) struct IdentityProof {
     pub(super) id: [u8; 32],
     pub(super) params: PeerParams,
@@ -220,7 +228,7 @@ pub(super) struct IdentityProof {
 }
 
 impl IdentityProof {
-    /// Returns the proof and the bytes of its facts.
+    /// Decodes an identity proof. Also returns the raw bytes of its parameters, for the transcript.
     pub(super) fn decode(bytes: &[u8]) -> Result<(Self, &[u8]), PeerError> {
         Self::parse(FixedReader::new(bytes)).map_err(|DecodeError| PeerError::BadFrame)
     }
@@ -240,17 +248,20 @@ impl IdentityProof {
     }
 }
 
-/// The suite that both preferences lead to: AES only where both put it first, else ChaCha20 where it is offered.
+/// Selects the cipher suite at the server (rule L-35).
+///
+/// Returns AES-256-GCM if both sides prefer it, otherwise ChaCha20-Poly1305 if the client offered
+/// it, and otherwise `None`.
 pub(super) fn choose_suite(preferences: &[CipherSuite], offered: &[u8]) -> Option<CipherSuite> {
-    let prefer_aes = CipherSuite::Aes256Gcm;
-    if preferences.first() == Some(&prefer_aes) && offered.first() == Some(&prefer_aes.to_wire()) {
-        return Some(prefer_aes);
+    let aes = CipherSuite::Aes256Gcm;
+    if preferences.first() == Some(&aes) && offered.first() == Some(&aes.to_wire()) {
+        return Some(aes);
     }
     let chacha = CipherSuite::ChaCha20Poly1305;
     offered.contains(&chacha.to_wire()).then_some(chacha)
 }
 
-/// The string that comes back: its Unicode scalar values in reverse order.
+/// Reverses a challenge string by Unicode scalar values (rule L-25).
 pub(super) fn reverse(text: &str) -> alloc::string::String {
     text.chars().rev().collect()
 }
@@ -274,20 +285,14 @@ mod tests {
 
     #[test]
     fn choose_suite_picks_aes_only_if_both_sides_prefer_it() {
-        let (prefer_aes, chacha) = (CipherSuite::Aes256Gcm, CipherSuite::ChaCha20Poly1305);
-        assert_eq!(
-            choose_suite(&[prefer_aes, chacha], &[1, 2]),
-            Some(prefer_aes)
-        );
-        assert_eq!(choose_suite(&[prefer_aes, chacha], &[1]), Some(prefer_aes));
-        assert_eq!(choose_suite(&[chacha, prefer_aes], &[1, 2]), Some(chacha));
-        assert_eq!(choose_suite(&[prefer_aes, chacha], &[2, 1]), Some(chacha));
-        assert_eq!(
-            choose_suite(&[prefer_aes, chacha], &[9, 1, 2]),
-            Some(chacha)
-        );
-        assert_eq!(choose_suite(&[chacha, prefer_aes], &[1]), None);
-        assert_eq!(choose_suite(&[prefer_aes, chacha], &[7]), None);
+        let (aes, chacha) = (CipherSuite::Aes256Gcm, CipherSuite::ChaCha20Poly1305);
+        assert_eq!(choose_suite(&[aes, chacha], &[1, 2]), Some(aes));
+        assert_eq!(choose_suite(&[aes, chacha], &[1]), Some(aes));
+        assert_eq!(choose_suite(&[chacha, aes], &[1, 2]), Some(chacha));
+        assert_eq!(choose_suite(&[aes, chacha], &[2, 1]), Some(chacha));
+        assert_eq!(choose_suite(&[aes, chacha], &[9, 1, 2]), Some(chacha));
+        assert_eq!(choose_suite(&[chacha, aes], &[1]), None);
+        assert_eq!(choose_suite(&[aes, chacha], &[7]), None);
     }
 
     #[test]

@@ -1,40 +1,66 @@
-//! One authenticated, encrypted link over a reliable byte stream.
+//! A mutually authenticated, encrypted link over a reliable byte stream.
 //!
-//! SIGMA-I in four messages: CONNECT, CONNECT+ACK, ACK with the challenge string, OK with the string reversed (or KO); then
-//! sealed records with keepalive, rekeying and close codes. [The manual](crate::manual::protocol) has every byte.
+//! The handshake is SIGMA-I (Krawczyk, CRYPTO 2003) with X25519 and Ed25519, in four messages:
+//! CONNECT, CONNECT+ACK, ACK, and OK or KO. It adds a MAC in CONNECT, which hides the server from
+//! peers that do not know the community id, and a reversed-string challenge for key confirmation.
+//! The open link carries AEAD records as in TLS 1.3 (RFC 8446), with keepalive, rekeying and close
+//! codes. The L rules of the [specification](crate::manual::protocol) define the protocol.
 //!
-//! A [`Link`] owns no stream and no clock: bytes go in through [`Link::step`], bytes come out of [`Link::take_output`].
+//! The entry point is [`Link`]. It performs no I/O: pass received bytes to [`Link::step`], write
+//! the result of [`Link::take_output`] to the stream, and call [`Link::handle_timeout`] at
+//! [`Link::wake_at`].
+//!
+//! # Examples
 //!
 //! ```
 //! use std::sync::Arc;
+//!
 //! use interbot::crypto::RustCrypto;
-//! use interbot::protocol::link::{LinkKind, Link, HandshakeConfig, LinkStep, ChallengeCache, Times};
+//! use interbot::protocol::link::{
+//!     ChallengeCache, HandshakeConfig, Link, LinkKind, LinkStep, LinkTimeouts, PeerParams,
+//! };
 //! use interbot::{ChannelBinding, CommunityId, Identity, Instant};
 //!
+//! // Fixed seeds keep the example short. Real seeds must be random and secret.
 //! let community = CommunityId::from_name("example");
-//! let setup = |seed| HandshakeConfig::new(Arc::new(RustCrypto), &Identity::from_seed([seed; 32]), community, true, Default::default());
-//! let (ann, bob) = (Arc::new(setup(1)?), Arc::new(setup(2)?));
+//! let config = |seed| {
+//!     let identity = Identity::from_seed([seed; 32]);
+//!     let params = PeerParams::default();
+//!     HandshakeConfig::new(Arc::new(RustCrypto), &identity, community, true, params)
+//! };
+//! let (ann, bob) = (Arc::new(config(1)?), Arc::new(config(2)?));
 //! let now = Instant::ZERO;
-//! let mut strings = ChallengeCache::default();
+//! let timeouts = LinkTimeouts::default();
+//!
 //! let mut client = Link::dial(
-//!     ann, now, [3; 32], ChannelBinding::None, LinkKind::Member, bob.id(), &mut strings, Times::default());
-//! let mut server = Link::accept(bob, now, [4; 32], ChannelBinding::None, Times::default());
-//! for _ in 0..2 {
-//!     let bytes = client.take_output();
-//!     let mut input = &bytes[..];
-//!     loop {
-//!         match server.step(now, &mut input) {
-//!             LinkStep::NeedMore => break,
-//!             LinkStep::Hello => server.answer()?,
-//!             LinkStep::PeerAuthenticated => server.admit(now),
-//!             other => panic!("{other:?}"),
-//!         }
-//!     }
-//!     let bytes = server.take_output();
-//!     client.step(now, &mut &bytes[..]);
-//! }
-//! assert!(client.is_open() && server.is_open());
-//! assert_eq!(client.peer().map(|p| p.transcript), server.peer().map(|p| p.transcript));
+//!     ann,
+//!     now,
+//!     [3; 32],
+//!     ChannelBinding::None,
+//!     LinkKind::Member,
+//!     bob.id(),
+//!     &mut ChallengeCache::default(),
+//!     timeouts,
+//! );
+//! let mut server = Link::accept(bob, now, [4; 32], ChannelBinding::None, timeouts);
+//!
+//! // First round trip: CONNECT and CONNECT+ACK.
+//! let connect = client.take_output();
+//! assert_eq!(server.step(now, &mut &connect[..]), LinkStep::ConnectReceived);
+//! server.send_connect_ack()?;
+//! let connect_ack = server.take_output();
+//! assert_eq!(client.step(now, &mut &connect_ack[..]), LinkStep::NeedMore);
+//!
+//! // Second round trip: ACK and OK. A real server checks `server.peer()` before it admits.
+//! let ack = client.take_output();
+//! assert_eq!(server.step(now, &mut &ack[..]), LinkStep::PeerAuthenticated);
+//! server.admit(now);
+//! let ok = server.take_output();
+//! assert_eq!(client.step(now, &mut &ok[..]), LinkStep::Open);
+//!
+//! assert!(client.send(now, b"hello"));
+//! let record = client.take_output();
+//! assert_eq!(server.step(now, &mut &record[..]), LinkStep::Message("hello".into()));
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
@@ -79,28 +105,33 @@ use crate::identity::BotId;
 use crate::time::Instant;
 use crate::wire::{FrameKind, FrameReader, HEADER_LEN, MAX_PLAINTEXT};
 
-/// Most bytes of a message: a record's plaintext less the byte that says what it is.
+/// Maximum length in bytes of a message, which is a record's plaintext without its type byte.
 pub const MAX_MESSAGE_LEN: usize = MAX_PLAINTEXT - 1;
 
-/// Longest time that a peer's retry-after is obeyed.
+/// Upper bound on the retry-after of an authenticated KO or CLOSE (rule L-58).
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(3600);
 
-/// The same for one in clear, which anybody on the path can forge.
+/// Upper bound on the retry-after of a cleartext KO, which an on-path attacker can forge (rule
+/// L-29).
 const MAX_UNAUTHENTICATED_RETRY_AFTER: Duration = Duration::from_secs(60);
 
+/// Converts the retry-after of an authenticated KO or CLOSE, applying [`MAX_RETRY_AFTER`].
 fn retry_after(seconds: u32) -> Duration {
     Duration::from_secs(u64::from(seconds)).min(MAX_RETRY_AFTER)
 }
 
-/// How long a link waits for what.
+/// The handshake deadlines and keepalive settings of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct LinkTimeouts {
-    /// From the stream's opening to a whole CONNECT, at the server: 5 s.
+    /// Time after accepting a stream within which the server must receive a complete CONNECT.
+    /// Defaults to 5 s.
     pub connect: Duration,
-    /// From the stream's opening to an open link, at both ends; never extended by bytes received: 15 s.
+    /// Time after the stream opens within which the handshake must complete. Defaults to 15 s.
+    ///
+    /// Received bytes do not extend this deadline.
     pub handshake: Duration,
-    /// On an open link.
+    /// The keepalive settings that apply once the link is open.
     pub keepalive: KeepaliveConfig,
 }
 
@@ -114,24 +145,32 @@ impl Default for LinkTimeouts {
     }
 }
 
-/// What a link wants after it took some input. Exhaustive on purpose: each is to be acted on.
+/// The result of [`Link::step`]. The enum is exhaustive because the caller must handle every case.
 #[derive(Debug, PartialEq, Eq)]
-#[must_use = "a link that waits for a verdict, or is closed, takes no more input"]
+#[must_use = "the link may need a decision from the caller before it can continue"]
 pub enum LinkStep {
-    /// All input was taken.
+    /// All input was consumed, and the link needs more bytes.
     NeedMore,
-    /// Server: a bot that knows the community knocks. Call [`Link::answer`], which costs a signature, or [`Link::refuse`].
+    /// The server received a CONNECT from a client that knows the community id.
+    ///
+    /// Call [`Link::send_connect_ack`], which costs a key exchange and a signature, or
+    /// [`Link::refuse`].
     ConnectReceived,
-    /// Server: the peer proved its key and sent its string. Call [`Link::admit`] or [`Link::refuse`].
+    /// The server has authenticated the client and received its challenge string.
+    ///
+    /// Inspect [`Link::peer`] and [`Link::check_challenge`], then call [`Link::admit`] or
+    /// [`Link::refuse`].
     PeerAuthenticated,
-    /// The link is open, and [`Link::peer`] is known for good.
+    /// The client received a valid OK, so the link is open and [`Link::peer`] is available.
     Open,
-    /// A message arrived.
+    /// A message was received and decrypted.
     Message(Bytes),
-    /// The link is closed; said once. Send what output there is, then close the stream.
+    /// The link has closed. This is returned once. Write any remaining output, then close the
+    /// stream.
     Closed(CloseReason),
 }
 
+/// The protocol state of one end of a link (section 10 of the specification).
 enum State {
     WaitConnectAck(Box<WaitConnectAck>),
     WaitVerdict(Box<WaitVerdict>),
@@ -140,20 +179,20 @@ enum State {
     WaitAck(Box<WaitAck>),
     WaitChallenge(Box<WaitChallenge>),
     PeerAuthenticated(Box<PeerAuthenticated>),
-    /// In place: it is what nearly all links are, and every record needs it.
+    /// The handshake is complete. Not boxed, because every record accesses this state.
     Open(OpenState),
     Closed,
 }
 
-/// An open link: its records, its keepalive, and what the peer said about itself.
+/// The state of a link after the handshake has completed.
 struct OpenState {
-    /// Apart, because no record needs it.
+    /// The handshake result. Boxed, because record processing does not access it.
     authenticated: Box<AuthenticatedPeer>,
     records: RecordLayer,
     keepalive: Keepalive,
 }
 
-/// One end of a link.
+/// One end of an authenticated, encrypted link, as a sans-IO state machine.
 pub struct Link {
     reader: FrameReader,
     out: BytesMut,
@@ -162,23 +201,25 @@ pub struct Link {
     cold: Box<ColdState>,
 }
 
-/// What an open link seldom needs; apart, because thousands of links are to stay in the cache.
+/// The rarely used fields of a [`Link`]. They are boxed to keep the frequently used fields compact.
 struct ColdState {
     timeouts: LinkTimeouts,
     started_at: Instant,
-    /// When the peer was last sent something that it answers at once.
+    /// When the handshake flight whose response gives the round-trip time was sent.
     flight_sent_at: Instant,
     round_trip: Duration,
     random: Random,
 }
 
 impl Link {
-    /// Starts the client's end on a stream that just opened; CONNECT is in the output.
+    /// Creates the client end of a link on a newly opened stream, and writes CONNECT to the output.
     ///
-    /// Nobody but `peer` may answer. `seed` is secret and used for one link only. `strings` remembers this bot's own challenge strings.
+    /// The handshake fails unless the server authenticates as `peer`. `seed` must be random, secret
+    /// and unique to this link. `challenges` holds the challenge strings that this bot has sent;
+    /// use one cache for all its outbound links.
     #[expect(
         clippy::too_many_arguments,
-        reason = "each is a fact of its own, and there is one caller in a program"
+        reason = "the arguments are independent, and none has a default"
     )]
     #[must_use]
     pub fn dial(
@@ -192,6 +233,7 @@ impl Link {
         timeouts: LinkTimeouts,
     ) -> Self {
         let mut link = Self::new(config, now, seed, timeouts);
+        // L-24: never reuse a recent challenge string.
         let string = loop {
             let string = generate_challenge_string(&mut link.cold.random);
             if challenges.insert(link.config.id().as_bytes(), &string) {
@@ -211,7 +253,9 @@ impl Link {
         link
     }
 
-    /// Starts the server's end on a stream that just opened.
+    /// Creates the server end of a link on a newly accepted stream.
+    ///
+    /// `seed` must be random, secret and unique to this link.
     #[must_use]
     pub fn accept(
         config: Arc<HandshakeConfig>,
@@ -247,7 +291,10 @@ impl Link {
         }
     }
 
-    /// Takes input until something is to be told; call again with what is left of it.
+    /// Consumes received bytes from `input` until there is something to report.
+    ///
+    /// Handle the result, then call this again with the rest of `input` until it returns
+    /// [`LinkStep::NeedMore`]. A closed link discards its input.
     pub fn step(&mut self, now: Instant, input: &mut &[u8]) -> LinkStep {
         match self.try_step(now, input) {
             Ok(step) => step,
@@ -264,6 +311,7 @@ impl Link {
                 State::ConnectReceived(_) => return Ok(LinkStep::ConnectReceived),
                 State::PeerAuthenticated(_) => return Ok(LinkStep::PeerAuthenticated),
                 State::Closed => {
+                    // L-50
                     *input = &[];
                     return Ok(LinkStep::NeedMore);
                 }
@@ -287,24 +335,17 @@ impl Link {
             }
             let config = &*self.config;
             let (header, body) = (frame.header, &mut frame.body[..]);
-            // A step that fails leaves the link closed: its state was consumed.
+            // The state is moved out, so an early return with an error leaves the link closed.
             match core::mem::replace(&mut self.state, State::Closed) {
                 State::WaitConnectAck(_) if frame.kind == FrameKind::CleartextKo => {
-                    let (code, retry_after_secs) = read_cleartext_ko(body)?;
-                    return Err(CloseReason::UnauthenticatedReject {
-                        code,
-                        retry_after: retry_after_secs,
-                    });
+                    let (code, retry_after) = read_cleartext_ko(body)?;
+                    return Err(CloseReason::UnauthenticatedReject { code, retry_after });
                 }
                 State::WaitConnectAck(wait) => {
                     self.cold.round_trip = now.since(self.cold.flight_sent_at);
-                    self.state = State::WaitVerdict(Box::new(wait.handle_connect_ack(
-                        config,
-                        now,
-                        &header,
-                        body,
-                        &mut self.out,
-                    )?));
+                    let next =
+                        wait.handle_connect_ack(config, now, &header, body, &mut self.out)?;
+                    self.state = State::WaitVerdict(Box::new(next));
                 }
                 State::WaitVerdict(wait) => {
                     let (authenticated, records) = wait.handle_verdict(&header, body)?;
@@ -313,9 +354,9 @@ impl Link {
                 }
                 State::WaitConnect(binding) => {
                     match ConnectReceived::handle_connect(config, &binding, body)? {
-                        Ok(hello) => {
+                        Ok(connect) => {
                             self.cold.flight_sent_at = now;
-                            self.state = State::ConnectReceived(Box::new(hello));
+                            self.state = State::ConnectReceived(Box::new(connect));
                         }
                         Err(code) => {
                             write_cleartext_ko(code, 0, &mut self.out);
@@ -325,13 +366,12 @@ impl Link {
                 }
                 State::WaitAck(wait) => {
                     self.cold.round_trip = now.since(self.cold.flight_sent_at);
-                    self.state = State::WaitChallenge(Box::new(
-                        wait.handle_ack(config, now, &header, body)?,
-                    ));
+                    let next = wait.handle_ack(config, now, &header, body)?;
+                    self.state = State::WaitChallenge(Box::new(next));
                 }
                 State::WaitChallenge(wait) => {
-                    self.state =
-                        State::PeerAuthenticated(Box::new(wait.handle_challenge(&header, body)?));
+                    let next = wait.handle_challenge(&header, body)?;
+                    self.state = State::PeerAuthenticated(Box::new(next));
                 }
                 State::ConnectReceived(_)
                 | State::PeerAuthenticated(_)
@@ -343,15 +383,18 @@ impl Link {
         }
     }
 
-    /// Server, after [`LinkStep::Hello`]: sends CONNECT+ACK.
+    /// Writes CONNECT+ACK in response to [`LinkStep::ConnectReceived`]. Does nothing in other
+    /// states.
     ///
     /// # Errors
-    /// [`PeerError::LowOrderPoint`], and the link is closed.
+    ///
+    /// Returns [`PeerError::LowOrderPoint`], and closes the link, if the client's ephemeral key has
+    /// low order.
     pub fn send_connect_ack(&mut self) -> Result<(), PeerError> {
         match core::mem::replace(&mut self.state, State::Closed) {
-            State::ConnectReceived(hello) => {
+            State::ConnectReceived(connect) => {
                 let wait =
-                    hello.send_connect_ack(&self.config, &mut self.cold.random, &mut self.out)?;
+                    connect.send_connect_ack(&self.config, &mut self.cold.random, &mut self.out)?;
                 self.state = State::WaitAck(Box::new(wait));
             }
             other => self.state = other,
@@ -359,28 +402,33 @@ impl Link {
         Ok(())
     }
 
-    /// Server, after [`LinkStep::PeerAuthenticated`]: sends OK, and the link is open.
+    /// Writes OK and opens the link in response to [`LinkStep::PeerAuthenticated`]. Does nothing in
+    /// other states.
     pub fn admit(&mut self, now: Instant) {
         match core::mem::replace(&mut self.state, State::Closed) {
-            State::PeerAuthenticated(proved) => {
-                let (authenticated, records) = proved.admit(now, &mut self.out);
+            State::PeerAuthenticated(pending) => {
+                let (authenticated, records) = pending.admit(now, &mut self.out);
                 self.open(now, authenticated, records);
             }
             other => self.state = other,
         }
     }
 
-    /// Server, after [`LinkStep::Hello`] or [`LinkStep::PeerAuthenticated`]: refuses, in clear or sealed, and the link is closed.
+    /// Refuses the client with a KO and closes the link.
+    ///
+    /// After [`LinkStep::ConnectReceived`] the KO is cleartext, and `code` must be
+    /// [`CloseCode::Full`] or [`CloseCode::Version`]. After [`LinkStep::PeerAuthenticated`] it is
+    /// encrypted. Does nothing in other states.
     pub fn refuse(&mut self, now: Instant, code: CloseCode, retry_after: Duration) {
         let seconds = u32::try_from(retry_after.as_secs()).unwrap_or(u32::MAX);
         match core::mem::replace(&mut self.state, State::Closed) {
             State::ConnectReceived(_) => write_cleartext_ko(code, seconds, &mut self.out),
-            State::PeerAuthenticated(proved) => proved.refuse(now, code, seconds, &mut self.out),
+            State::PeerAuthenticated(pending) => pending.refuse(now, code, seconds, &mut self.out),
             other => self.state = other,
         }
     }
 
-    /// Closes the link from this side; an open one tells the peer why.
+    /// Closes the link. If it was open, writes a CLOSE record with `code` and `retry_after`.
     pub fn close(&mut self, now: Instant, code: CloseCode, retry_after: Duration) {
         if let State::Open(open) = &mut self.state {
             let seconds = u32::try_from(retry_after.as_secs()).unwrap_or(u32::MAX);
@@ -391,8 +439,11 @@ impl Link {
         self.state = State::Closed;
     }
 
-    /// Seals a message into the output; false, and nothing happens, when the link is not open or the message is too long.
-    #[must_use = "a message that was not taken is lost"]
+    /// Encrypts `message` and appends the record to the output.
+    ///
+    /// Returns `false`, and does nothing, if the link is not open or the message exceeds
+    /// [`MAX_MESSAGE_LEN`].
+    #[must_use = "the message was not sent if this returns `false`"]
     pub fn send(&mut self, now: Instant, message: &[u8]) -> bool {
         match &mut self.state {
             State::Open(open) if message.len() <= MAX_MESSAGE_LEN => {
@@ -406,7 +457,10 @@ impl Link {
         }
     }
 
-    /// Seals any plaintext, its inner kind first, as a hostile peer would; false when the link is not open or it does not fit.
+    /// Encrypts an arbitrary record plaintext, including its type byte, to simulate a malicious
+    /// peer.
+    ///
+    /// Returns `false` if the link is not open, or the plaintext is empty or too long.
     #[cfg(feature = "sim")]
     pub(crate) fn seal_raw(&mut self, now: Instant, plaintext: &[u8]) -> bool {
         match &mut self.state {
@@ -420,7 +474,10 @@ impl Link {
         }
     }
 
-    /// Asks an open link for a sign of life; without one it closes after [`KeepaliveConfig::probe`].
+    /// Sends a PING to test whether an open link is alive (rule L-48).
+    ///
+    /// The link closes unless a record arrives within [`KeepaliveConfig::probe_timeout`]. Does
+    /// nothing if a probe is already in progress.
     pub fn probe(&mut self, now: Instant) {
         if let State::Open(open) = &mut self.state
             && open.keepalive.start_probe(now)
@@ -429,14 +486,18 @@ impl Link {
         }
     }
 
-    /// Tells whether silence proves nothing now: the host does not read, or what was sent waits to be written.
+    /// Suspends or resumes the keepalive timeouts of an open link (rule L-49).
+    ///
+    /// Suspend them while the host is not reading the stream, or while outgoing messages are
+    /// queued.
     pub fn set_paused(&mut self, now: Instant, paused: bool) {
         if let State::Open(open) = &mut self.state {
             open.keepalive.set_paused(now, paused);
         }
     }
 
-    /// Acts on the time; the reason, said once, when the link is closed by it.
+    /// Handles expired timers, which may write a PING. Returns the reason if the link has just
+    /// timed out.
     pub fn handle_timeout(&mut self, now: Instant) -> Option<CloseReason> {
         if self.wake_at().is_none_or(|due| now < due) {
             return None;
@@ -456,21 +517,21 @@ impl Link {
         Some(error.into())
     }
 
-    /// Takes the sealed bytes that are to be written to the stream; empty when there are none.
+    /// Removes and returns the bytes to write to the stream, which may be empty.
     ///
-    /// The buffer is used again once the returned handle is dropped.
-    #[must_use = "bytes that are not written break the link"]
+    /// The link reuses the allocation once the returned value is dropped.
+    #[must_use = "the bytes must be written to the stream"]
     pub fn take_output(&mut self) -> Bytes {
         self.out.split().freeze()
     }
 
-    /// Bytes of output that wait to be taken.
+    /// Returns the number of bytes that [`Link::take_output`] would return.
     #[must_use]
     pub fn output_len(&self) -> usize {
         self.out.len()
     }
 
-    /// When [`Link::handle_timeout`] must be called at the latest.
+    /// Returns when [`Link::handle_timeout`] must be called next, or `None` if no timer is running.
     #[must_use]
     pub fn wake_at(&self) -> Option<Instant> {
         match &self.state {
@@ -481,31 +542,41 @@ impl Link {
         }
     }
 
-    /// Whose end it is.
+    /// Returns the id of the local bot.
     pub(crate) fn local_id(&self) -> BotId {
         self.config.id()
     }
 
-    /// The peer, once it proved its key: after [`LinkStep::PeerAuthenticated`] or [`LinkStep::Open`].
+    /// Returns the authenticated peer, or `None` if the handshake is not far enough or the link is
+    /// closed.
+    ///
+    /// A server has it from [`LinkStep::PeerAuthenticated`], and a client from [`LinkStep::Open`].
     #[must_use]
     pub fn peer(&self) -> Option<&AuthenticatedPeer> {
         match &self.state {
-            State::PeerAuthenticated(proved) => Some(&proved.authenticated),
+            State::PeerAuthenticated(pending) => Some(&pending.authenticated),
             State::Open(open) => Some(&open.authenticated),
             _ => None,
         }
     }
 
-    /// Whether the peer's string, at [`LinkStep::PeerAuthenticated`], is new among `strings`; remembers it.
+    /// Adds the client's challenge string to `challenges`, and returns `false` if it was already
+    /// there.
+    ///
+    /// Call this after [`LinkStep::PeerAuthenticated`], with the cache for that peer and a secret
+    /// hash `key` (rule L-24). Returns `true` in all other states.
     #[must_use]
     pub fn check_challenge(&self, key: &[u8; 32], challenges: &mut ChallengeCache) -> bool {
         match &self.state {
-            State::PeerAuthenticated(proved) => challenges.insert(key, &proved.reversed),
+            State::PeerAuthenticated(pending) => challenges.insert(key, &pending.reversed),
             _ => true,
         }
     }
 
-    /// As what the peer knocks, at [`LinkStep::Hello`]; nothing is proved yet.
+    /// Returns the link kind in the client's CONNECT, which is not authenticated yet.
+    ///
+    /// Returns `None` unless the last step was [`LinkStep::ConnectReceived`] and is still
+    /// unanswered.
     #[must_use]
     pub fn claimed_kind(&self) -> Option<LinkKind> {
         match &self.state {
@@ -514,31 +585,33 @@ impl Link {
         }
     }
 
-    /// How long the peer took to answer in the handshake.
+    /// Returns the round-trip time measured during the handshake, or zero before it is measured.
     #[must_use]
     pub const fn round_trip(&self) -> Duration {
         self.cold.round_trip
     }
 
-    /// Whether messages can be sent.
+    /// Returns `true` if the handshake is complete and the link can carry messages.
     #[must_use]
     pub const fn is_open(&self) -> bool {
         matches!(self.state, State::Open(_))
     }
 
-    /// Whether the link is closed.
+    /// Returns `true` if the link is closed.
     #[must_use]
     pub const fn is_closed(&self) -> bool {
         matches!(self.state, State::Closed)
     }
 
-    /// Whether the server's end still waits for CONNECT.
+    /// Returns `true` if this is a server end that has not received a complete CONNECT.
     #[must_use]
     pub const fn is_waiting_for_connect(&self) -> bool {
         matches!(self.state, State::WaitConnect(_))
     }
 
+    /// Enters the open state and starts the keepalive timers.
     fn open(&mut self, now: Instant, authenticated: AuthenticatedPeer, records: RecordLayer) {
+        // L-44
         let mobile = [&authenticated.params, self.config.params()]
             .iter()
             .any(|params| params.capabilities.contains(Capabilities::MOBILE));
@@ -557,7 +630,8 @@ impl Link {
 }
 
 impl State {
-    /// The longest body of this kind that may come now.
+    /// Returns the maximum body length for a frame of `kind`, or `None` if this state does not
+    /// accept it.
     fn max_body(&self, kind: FrameKind) -> Option<usize> {
         let (expected, limit) = match self {
             Self::WaitConnectAck(_) if kind == FrameKind::CleartextKo => {
@@ -575,7 +649,7 @@ impl State {
 }
 
 impl OpenState {
-    /// Opens a record and acts on it; a message is returned, sharing the reader's memory.
+    /// Decrypts and processes a record. Returns the message in it, if any, without copying.
     fn handle_record(
         &mut self,
         now: Instant,
@@ -594,6 +668,7 @@ impl OpenState {
                 return Ok(Some(body.split().freeze()));
             }
             Plaintext::Ping(nonce) => {
+                // L-45
                 let nonce = *nonce;
                 self.records.sealer.seal(now, out, Plaintext::Echo(&nonce));
                 self.keepalive.handle_sent(now);
@@ -607,12 +682,14 @@ impl OpenState {
                 });
             }
             Plaintext::Challenge(_) | Plaintext::Ok(_) | Plaintext::Ko(..) => {
+                // L-39: handshake records are not allowed on an open link.
                 return Err(PeerError::BadFrame.into());
             }
         }
         Ok(None)
     }
 
+    /// Writes a PING with a fresh nonce to `out`.
     fn send_ping(&mut self, now: Instant, random: &mut Random, out: &mut BytesMut) {
         let mut nonce = [0; 16];
         random.fill(&mut nonce);
@@ -625,13 +702,13 @@ impl OpenState {
 impl fmt::Debug for Link {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let state = match &self.state {
-            State::WaitConnectAck(_) => "WaitAccept",
-            State::WaitVerdict(_) => "WaitOk",
+            State::WaitConnectAck(_) => "WaitConnectAck",
+            State::WaitVerdict(_) => "WaitVerdict",
             State::WaitConnect(_) => "WaitConnect",
-            State::ConnectReceived(_) => "Hello",
+            State::ConnectReceived(_) => "ConnectReceived",
             State::WaitAck(_) => "WaitAck",
             State::WaitChallenge(_) => "WaitChallenge",
-            State::PeerAuthenticated(_) => "Proved",
+            State::PeerAuthenticated(_) => "PeerAuthenticated",
             State::Open(_) => "Open",
             State::Closed => "Closed",
         };

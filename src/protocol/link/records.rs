@@ -1,4 +1,6 @@
-//! Sealed records: one key for each direction, a counter and a ratchet, and what lies inside.
+//! The record layer: AEAD with one key and one implicit counter per direction, and rekeying.
+//!
+//! See section 8 of the [specification](crate::manual::protocol).
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -15,20 +17,23 @@ use crate::crypto::{Aead, CipherSuite, CryptoProvider, TAG_LEN};
 use crate::time::Instant;
 use crate::wire::{DecodeError, FixedReader, FrameKind, HEADER_LEN, MAX_PLAINTEXT, put_header};
 
-/// Records that one key may seal, the REKEY that ends it included: far below the bounds of AES-GCM (RFC 9001, appendix B.1).
+/// Maximum number of records under one key, including the final REKEY (rule L-40).
+///
+/// This is far below the usage limits of AES-GCM (RFC 9001, appendix B.1).
 pub const RECORDS_PER_KEY: u64 = 1 << 20;
 
-/// Age at which a key is replaced, so that a taken key tells at most an hour of the past.
+/// Age at which a sender replaces its record key, which limits what a key compromise exposes (rule
+/// L-40).
 pub const KEY_LIFETIME: Duration = Duration::from_secs(3600);
 
-/// One direction's key and how often it was used.
+/// The key and the record counter for one direction of a link.
 pub(super) struct RecordKey {
     aead: Box<dyn Aead>,
     counter: u64,
     material: Box<KeyMaterial>,
 }
 
-/// What the next key is made from; apart, because it is looked at once in an hour.
+/// The inputs for deriving the next record key. Boxed, because only rekeying accesses them.
 struct KeyMaterial {
     crypto: Arc<dyn CryptoProvider>,
     suite: CipherSuite,
@@ -49,6 +54,7 @@ impl RecordKey {
         }
     }
 
+    /// Replaces the key with the next one and resets the counter.
     fn ratchet(&mut self) {
         let KeyMaterial { crypto, suite, key } = &mut *self.material;
         *key = ratchet(key, *suite);
@@ -67,7 +73,7 @@ impl fmt::Debug for RecordKey {
     }
 }
 
-/// Seals one direction.
+/// Encrypts outgoing records, and rekeys when the key reaches its record limit or lifetime.
 #[derive(Debug)]
 pub(super) struct Sealer {
     key: RecordKey,
@@ -82,13 +88,15 @@ impl Sealer {
         }
     }
 
-    /// Seals what the closure writes; the record is at the end of `out` when this returns.
+    /// Appends a record to `out` whose plaintext is produced by `write`, preceded by a REKEY if one
+    /// is due.
     pub(super) fn seal_with(
         &mut self,
         now: Instant,
         out: &mut BytesMut,
         write: impl FnOnce(&mut BytesMut),
     ) {
+        // L-40: the last counter value of a key is reserved for its REKEY.
         if self.key.counter + 1 >= RECORDS_PER_KEY || now.since(self.key_created_at) >= KEY_LIFETIME
         {
             self.seal_one(out, |out| Plaintext::Rekey.encode(out));
@@ -98,14 +106,14 @@ impl Sealer {
         self.seal_one(out, write);
     }
 
-    pub(super) fn seal(&mut self, now: Instant, out: &mut BytesMut, inner: Plaintext<'_>) {
-        self.seal_with(now, out, |out| inner.encode(out));
+    pub(super) fn seal(&mut self, now: Instant, out: &mut BytesMut, plaintext: Plaintext<'_>) {
+        self.seal_with(now, out, |out| plaintext.encode(out));
     }
 
     pub(super) fn seal_message(&mut self, now: Instant, out: &mut BytesMut, message: &[u8]) {
         out.reserve(HEADER_LEN + 1 + message.len() + TAG_LEN);
         self.seal_with(now, out, |out| {
-            out.put_u8(inner::MESSAGE);
+            out.put_u8(record_type::MESSAGE);
             out.put_slice(message);
         });
     }
@@ -115,16 +123,18 @@ impl Sealer {
         self.key.counter = 0;
     }
 
+    /// Appends one record under the current key, encrypting in place.
     fn seal_one(&mut self, out: &mut BytesMut, write: impl FnOnce(&mut BytesMut)) {
         let start = out.len();
+        // The length field is filled in once the plaintext length is known.
         put_header(out, FrameKind::Record, 0);
         write(out);
         let len = out.len() - start - HEADER_LEN;
         assert!(
             (1..=MAX_PLAINTEXT).contains(&len),
-            "a record is written within its limit"
+            "record plaintext is empty or too long"
         );
-        let length = u32::try_from(1 + len + TAG_LEN).expect("a limit fits 32 bits");
+        let length = u32::try_from(1 + len + TAG_LEN).expect("frame limits fit in a u32");
         let (header, text) = out[start..].split_at_mut(HEADER_LEN);
         header[..4].copy_from_slice(&length.to_be_bytes());
         let tag = self.key.aead.seal(self.key.counter, header, text);
@@ -133,7 +143,7 @@ impl Sealer {
     }
 }
 
-/// Opens the other direction.
+/// Decrypts incoming records.
 #[derive(Debug)]
 pub(super) struct Opener(RecordKey);
 
@@ -142,12 +152,13 @@ impl Opener {
         Self(key)
     }
 
-    /// Opens a record in place and returns its plaintext.
+    /// Decrypts the next record in place and returns its plaintext.
     pub(super) fn open<'a>(
         &mut self,
         header: &[u8; HEADER_LEN],
         sealed: &'a mut [u8],
     ) -> Result<&'a [u8], PeerError> {
+        // L-41
         if self.0.counter >= RECORDS_PER_KEY {
             return Err(PeerError::KeyLimitExceeded);
         }
@@ -160,41 +171,42 @@ impl Opener {
         Ok(text)
     }
 
-    /// Follows the sender's REKEY.
+    /// Switches to the next key after a REKEY from the peer.
     pub(super) fn ratchet(&mut self) {
         self.0.ratchet();
     }
 }
 
-/// Length of every verdict, so that an observer cannot tell an OK from a KO.
+/// Padded length in bytes of OK and KO after the type byte, so that their size does not distinguish
+/// them.
 const VERDICT_LEN: usize = 2 + MAX_CHALLENGE_LEN;
 
-/// Longest body of the first record in either direction: a verdict; a string is shorter.
+/// Maximum body length in bytes of the first record in either direction (CHALLENGE, OK or KO).
 pub(super) const MAX_FIRST_RECORD: usize = 1 + VERDICT_LEN + TAG_LEN;
 
-/// What lies inside a record: the first byte says which.
+/// The decoded plaintext of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Plaintext<'a> {
-    /// Client's string, in the first record under its key.
+    /// The challenge string, which is the client's first record.
     Challenge(&'a str),
-    /// Server's verdict: the string reversed.
+    /// The server admits the client, and returns the challenge string reversed.
     Ok(&'a str),
-    /// Server's verdict: refused.
+    /// The server refuses the client, with a close code and a retry-after in seconds.
     Ko(CloseCode, u32),
-    /// Keepalive, to be sent back.
+    /// A keepalive request with a random nonce.
     Ping(&'a [u8; 16]),
-    /// Keepalive, sent back.
+    /// A keepalive response with the nonce of the PING.
     Echo(&'a [u8; 16]),
-    /// The last record of a key.
+    /// The sender switches to its next key after this record.
     Rekey,
-    /// The sender closes the link.
+    /// The sender closes the link, with a close code and a retry-after in seconds.
     Close(CloseCode, u32),
-    /// A message of the machines above: one CBOR array.
+    /// A message for the layers above the link, encoded as one CBOR array.
     Message(&'a [u8]),
 }
 
-/// First bytes of a record's plaintext.
-pub(super) mod inner {
+/// The values of the first plaintext byte of a record, which gives its type.
+pub(super) mod record_type {
     pub(in crate::protocol::link) const CHALLENGE: u8 = 1;
     pub(in crate::protocol::link) const OK: u8 = 2;
     pub(in crate::protocol::link) const KO: u8 = 3;
@@ -208,87 +220,90 @@ pub(super) mod inner {
 impl<'a> Plaintext<'a> {
     pub(super) fn decode(bytes: &'a [u8]) -> Result<Self, PeerError> {
         let (&kind, body) = bytes.split_first().ok_or(PeerError::BadFrame)?;
-        let mut r = FixedReader::new(body);
-        let parsed = match kind {
-            inner::MESSAGE => return Ok(Self::Message(body)),
-            inner::CHALLENGE => {
+        match kind {
+            record_type::MESSAGE => Ok(Self::Message(body)),
+            record_type::CHALLENGE => {
+                // L-24
                 if body.is_empty() || body.len() > MAX_CHALLENGE_LEN {
                     return Err(PeerError::BadChallenge);
                 }
-                return core::str::from_utf8(body)
-                    .map(Self::Challenge)
-                    .map_err(|_| PeerError::BadChallenge);
+                let string = core::str::from_utf8(body).map_err(|_| PeerError::BadChallenge)?;
+                Ok(Self::Challenge(string))
             }
-            inner::OK => (|| {
+            _ => Self::decode_fixed(kind, body).map_err(|DecodeError| PeerError::BadFrame),
+        }
+    }
+
+    /// Decodes the record types that have a fixed size (rules L-27 and L-39).
+    fn decode_fixed(kind: u8, body: &'a [u8]) -> Result<Self, DecodeError> {
+        let mut r = FixedReader::new(body);
+        let plaintext = match kind {
+            record_type::OK => {
                 let len = usize::from(r.u16()?);
-                let pad = MAX_CHALLENGE_LEN.checked_sub(len).ok_or(DecodeError)?;
-                let text = core::str::from_utf8(r.bytes(len)?).map_err(|_| DecodeError)?;
-                check_padding(r, pad)?;
-                Ok(Self::Ok(text))
-            })(),
-            inner::KO => (|| {
-                let (code, retry_after_secs) = (CloseCode::from_wire(r.u8()?), r.u32()?);
-                check_padding(r, VERDICT_LEN - 5)?;
-                Ok(Self::Ko(code, retry_after_secs))
-            })(),
-            inner::PING => r
-                .array()
-                .and_then(|nonce| r.end().map(|()| Self::Ping(nonce))),
-            inner::ECHO => r
-                .array()
-                .and_then(|nonce| r.end().map(|()| Self::Echo(nonce))),
-            inner::REKEY => r.end().map(|()| Self::Rekey),
-            inner::CLOSE => (|| {
-                let (code, retry_after_secs) = (CloseCode::from_wire(r.u8()?), r.u32()?);
-                r.end().map(|()| Self::Close(code, retry_after_secs))
-            })(),
-            _ => Err(DecodeError),
+                let padding = MAX_CHALLENGE_LEN.checked_sub(len).ok_or(DecodeError)?;
+                let string = core::str::from_utf8(r.bytes(len)?).map_err(|_| DecodeError)?;
+                read_padding(&mut r, padding)?;
+                Self::Ok(string)
+            }
+            record_type::KO => {
+                let ko = Self::Ko(CloseCode::from_wire(r.u8()?), r.u32()?);
+                read_padding(&mut r, VERDICT_LEN - 5)?;
+                ko
+            }
+            record_type::PING => Self::Ping(r.array()?),
+            record_type::ECHO => Self::Echo(r.array()?),
+            record_type::REKEY => Self::Rekey,
+            record_type::CLOSE => Self::Close(CloseCode::from_wire(r.u8()?), r.u32()?),
+            _ => return Err(DecodeError),
         };
-        parsed.map_err(|DecodeError| PeerError::BadFrame)
+        r.end()?;
+        Ok(plaintext)
     }
 
     pub(super) fn encode(&self, out: &mut BytesMut) {
         let start = out.len();
         match self {
             Self::Challenge(text) => {
-                out.put_u8(inner::CHALLENGE);
+                out.put_u8(record_type::CHALLENGE);
                 out.put_slice(text.as_bytes());
             }
             Self::Ok(text) => {
-                out.put_u8(inner::OK);
-                out.put_u16(u16::try_from(text.len()).expect("a string has at most 256 bytes"));
+                out.put_u8(record_type::OK);
+                out.put_u16(
+                    u16::try_from(text.len()).expect("a challenge string has at most 256 bytes"),
+                );
                 out.put_slice(text.as_bytes());
                 out.resize(start + 1 + VERDICT_LEN, 0);
             }
             Self::Ko(code, retry_after_secs) => {
-                out.put_slice(&[inner::KO, code.to_wire()]);
+                out.put_slice(&[record_type::KO, code.to_wire()]);
                 out.put_u32(*retry_after_secs);
                 out.resize(start + 1 + VERDICT_LEN, 0);
             }
             Self::Ping(nonce) => {
-                out.put_u8(inner::PING);
+                out.put_u8(record_type::PING);
                 out.put_slice(&nonce[..]);
             }
             Self::Echo(nonce) => {
-                out.put_u8(inner::ECHO);
+                out.put_u8(record_type::ECHO);
                 out.put_slice(&nonce[..]);
             }
-            Self::Rekey => out.put_u8(inner::REKEY),
+            Self::Rekey => out.put_u8(record_type::REKEY),
             Self::Close(code, retry_after_secs) => {
-                out.put_slice(&[inner::CLOSE, code.to_wire()]);
+                out.put_slice(&[record_type::CLOSE, code.to_wire()]);
                 out.put_u32(*retry_after_secs);
             }
             Self::Message(body) => {
-                out.put_u8(inner::MESSAGE);
+                out.put_u8(record_type::MESSAGE);
                 out.put_slice(body);
             }
         }
     }
 }
 
-fn check_padding(r: FixedReader<'_>, len: usize) -> Result<(), DecodeError> {
-    let rest = r.rest();
-    if rest.len() == len && rest.iter().all(|b| *b == 0) {
+/// Reads `len` padding bytes and checks that they are all zero.
+fn read_padding(r: &mut FixedReader<'_>, len: usize) -> Result<(), DecodeError> {
+    if r.bytes(len)?.iter().all(|byte| *byte == 0) {
         Ok(())
     } else {
         Err(DecodeError)
@@ -364,7 +379,7 @@ mod tests {
         let rekey_len = HEADER_LEN + 1 + TAG_LEN;
         assert_eq!(
             open(&mut opener, &two[..rekey_len]),
-            Ok([inner::REKEY].to_vec())
+            Ok([record_type::REKEY].to_vec())
         );
         assert_eq!(opener.0.counter, RECORDS_PER_KEY);
         opener.ratchet();
@@ -413,7 +428,7 @@ mod tests {
         let mut ko = BytesMut::new();
         Plaintext::Ko(CloseCode::Banned, 7).encode(&mut ko);
         assert_eq!((ok.len(), ko.len()), (1 + VERDICT_LEN, 1 + VERDICT_LEN));
-        let mut long = BytesMut::from(&[inner::OK, 1, 1][..]);
+        let mut long = BytesMut::from(&[record_type::OK, 1, 1][..]);
         long.resize(3 + 257, b'x');
         assert_eq!(Plaintext::decode(&long), Err(PeerError::BadFrame));
         for mut bytes in [ok, ko] {

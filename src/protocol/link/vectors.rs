@@ -1,4 +1,4 @@
-//! The vectors of ids, the handshake, records and what a link refuses.
+//! Generates and checks the test vectors for ids, the handshake, records and invalid input.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -33,7 +33,7 @@ fn default_config(seed: u8) -> Arc<HandshakeConfig> {
         false,
         PeerParams::default(),
     );
-    Arc::new(config.expect("no credentials"))
+    Arc::new(config.expect("empty credentials are valid"))
 }
 
 fn default_client() -> Link {
@@ -58,7 +58,7 @@ fn frame(kind: FrameKind, body: &[u8]) -> Vec<u8> {
     out.to_vec()
 }
 
-/// Header and body of a frame that stands alone.
+/// Splits a single frame into its header and body.
 fn split(frame: &[u8]) -> ([u8; HEADER_LEN], Vec<u8>) {
     let (header, body) = frame.split_first_chunk().expect("a whole frame");
     (*header, body.to_vec())
@@ -86,7 +86,7 @@ fn cases() -> Vec<HandshakeCase> {
     let plain = PeerParams::default;
     [
         HandshakeCase {
-            name: "AES-256-GCM on a bare stream, members",
+            name: "AES-256-GCM without TLS, members",
             community: CommunityId::from_name("vectors"),
             binding: ChannelBinding::None,
             kind: LinkKind::Member,
@@ -94,7 +94,7 @@ fn cases() -> Vec<HandshakeCase> {
             params: [plain(), plain()],
         },
         HandshakeCase {
-            name: "ChaCha20-Poly1305 on a bare stream: the client has no AES",
+            name: "ChaCha20-Poly1305 without TLS: the client has no AES",
             community: CommunityId::from_name("vectors"),
             binding: ChannelBinding::None,
             kind: LinkKind::Member,
@@ -132,7 +132,7 @@ fn cases() -> Vec<HandshakeCase> {
     .into()
 }
 
-/// Runs one handshake through the real steps and writes down everything between them.
+/// Runs one handshake and returns its vector, with all intermediate values.
 fn handshake(index: u8, case: HandshakeCase) -> Value {
     let HandshakeCase {
         name,
@@ -154,7 +154,7 @@ fn handshake(index: u8, case: HandshakeCase) -> Value {
         .expect("short credentials")
     });
     let seeds = [[0x30 + index; 32], [0x40 + index; 32]];
-    // What each side is going to draw: the string (client only), the ephemeral secret, the
+    // Reproduce each side's random values, in order: string (client only), ephemeral secret,
     // challenge.
     let mut draws = seeds.map(|seed| Random::from_seed(&seed));
     let string = generate_challenge_string(&mut draws[0]);
@@ -171,7 +171,7 @@ fn handshake(index: u8, case: HandshakeCase) -> Value {
         .map(|identity| *identity.id().as_bytes());
     let [params_c, params_s] = params.each_ref().map(PeerParams::encode);
 
-    // The real thing, at whole links; the server answers twice, so that there is an OK and a KO.
+    // Run real links. Two identical servers produce both an OK and a KO.
     let (client_setup, server_setup) = (Arc::new(client_setup), Arc::new(server_setup));
     let server_id = identities[1].id();
     let timeouts = LinkTimeouts::default();
@@ -194,7 +194,7 @@ fn handshake(index: u8, case: HandshakeCase) -> Value {
             server.step(T0, &mut &connect[..]),
             LinkStep::ConnectReceived
         );
-        server.send_connect_ack().expect("a good key");
+        server.send_connect_ack().expect("valid ephemeral key");
         server.take_output()
     });
     assert_eq!(answers[0], answers[1]);
@@ -217,7 +217,7 @@ fn handshake(index: u8, case: HandshakeCase) -> Value {
     let peer = client.peer().expect("open");
     let suite = peer.suite;
 
-    // The values between, by the same functions.
+    // Recompute the intermediate values with the functions of the key schedule.
     let prologue = Prologue::new(&binding, &community);
     let mut t0 = Vec::from(b"interbot link 1\0");
     t0.push(u8::from(binding != ChannelBinding::None));
@@ -237,11 +237,11 @@ fn handshake(index: u8, case: HandshakeCase) -> Value {
     let ee = RustCrypto
         .ephemeral(Zeroizing::new(client_secret))
         .agree(&publics[1])
-        .expect("a good key");
+        .expect("valid ephemeral key");
     let same = RustCrypto
         .ephemeral(Zeroizing::new(server_secret))
         .agree(&publics[0])
-        .expect("a good key");
+        .expect("valid ephemeral key");
     assert_eq!(ee, same);
     let keys = HandshakeKeys::new(&th2, &ee, suite);
     let proof_s = RustCrypto
@@ -249,7 +249,7 @@ fn handshake(index: u8, case: HandshakeCase) -> Value {
         .open(0, &header2, box2)
         .expect("box2 opens")
         .to_vec();
-    let (proof, params_bytes) = IdentityProof::decode(&proof_s).expect("a good proof");
+    let (proof, params_bytes) = IdentityProof::decode(&proof_s).expect("valid proof");
     assert_eq!((proof.id, params_bytes), (id_s, &params_s[..]));
     let sig_s = proof.signature;
     let server_signs = server_signature_payload(&th2, &id_s, &params_s);
@@ -261,7 +261,7 @@ fn handshake(index: u8, case: HandshakeCase) -> Value {
         .open(0, &header3, &mut body3)
         .expect("box3 opens")
         .to_vec();
-    let (proof, params_bytes) = IdentityProof::decode(&proof_c).expect("a good proof");
+    let (proof, params_bytes) = IdentityProof::decode(&proof_c).expect("valid proof");
     assert_eq!((proof.id, params_bytes), (id_c, &params_c[..]));
     let sig_c = proof.signature;
     let client_signs = client_signature_payload(&th3, &id_c, &params_c);
@@ -269,7 +269,8 @@ fn handshake(index: u8, case: HandshakeCase) -> Value {
     let th4 = extend_transcript(&th3, &id_c, &params_c, &sig_c);
     assert_eq!(peer.transcript, th4);
 
-    // Keys that the code shows to nobody, derived again and proved by what they open.
+    // Derive the keys that the implementation does not expose, and check them by decrypting
+    // records.
     let labelled = |prk: &[u8; 32], label: &str| {
         let mut out = [0; 32];
         expand(
@@ -283,15 +284,15 @@ fn handshake(index: u8, case: HandshakeCase) -> Value {
     assert_eq!(
         (labelled(&prk0, "hs server"), labelled(&prk0, "hs client")),
         (*keys.server, *keys.client),
-        "the derivation here is the code's"
+        "the derivation must match the key schedule"
     );
     let chain = labelled(&prk0, "chain");
     let master = extract(&th4, &chain);
     let [k_app_c, k_app_s] = ["app client", "app server"].map(|label| labelled(&master, label));
     for (key, record, first) in [
-        (k_app_c, challenge_record, records::inner::CHALLENGE),
-        (k_app_s, &ok[..], records::inner::OK),
-        (k_app_s, &ko[..], records::inner::KO),
+        (k_app_c, challenge_record, records::record_type::CHALLENGE),
+        (k_app_s, &ok[..], records::record_type::OK),
+        (k_app_s, &ko[..], records::record_type::KO),
     ] {
         let (header, mut body) = split(record);
         let text = RustCrypto
@@ -307,7 +308,7 @@ fn handshake(index: u8, case: HandshakeCase) -> Value {
             "id": hex(identities[side].id().as_bytes()),
             "id_text": identities[side].id().to_string(),
             "suites": preference,
-            "facts": hex(if side == 0 { &params_c } else { &params_s }),
+            "params": hex(if side == 0 { &params_c } else { &params_s }),
             "ephemeral_secret": hex(&secrets[side]),
             "ephemeral_public": hex(&publics[side]),
             "challenge": hex(&challenges[side]),
@@ -385,7 +386,7 @@ fn record_run(suite: CipherSuite) -> Value {
         ("PING", T0, Plaintext::Ping(&nonce)),
         ("ECHO", T0, Plaintext::Echo(&nonce)),
         (
-            "PING after an hour, so behind a REKEY",
+            "PING after one hour, preceded by a REKEY",
             hour,
             Plaintext::Ping(&nonce),
         ),
@@ -401,14 +402,14 @@ fn record_run(suite: CipherSuite) -> Value {
         while !rest.is_empty() {
             let len =
                 4 + usize::try_from(u32::from_be_bytes(*rest.first_chunk().expect("a header")))
-                    .expect("short");
+                    .expect("within the size limit");
             let (one, retry_after_secs) = rest.split_at(len);
             rest = retry_after_secs;
             let (header, mut body) = split(one);
             let text = opener
                 .open(&header, &mut body)
-                .expect("the other end opens it");
-            let parsed = Plaintext::decode(text).expect("a good record");
+                .expect("the record decrypts");
+            let parsed = Plaintext::decode(text).expect("valid record");
             let rekey = parsed == Plaintext::Rekey;
             assert!(rekey || parsed == inner);
             records.push(json!({
@@ -436,7 +437,7 @@ fn records_match_vectors() {
 
 // ---- strings.json ----
 
-/// What a server says to a client that sends this as its first record.
+/// Returns the server's step after a client sends `plaintext` as its first record.
 fn server_on_first_record(plaintext: &[u8]) -> LinkStep {
     let mut client = default_client();
     let mut server = Link::accept(
@@ -448,7 +449,7 @@ fn server_on_first_record(plaintext: &[u8]) -> LinkStep {
     );
     let one = client.take_output();
     assert_eq!(server.step(T0, &mut &one[..]), LinkStep::ConnectReceived);
-    server.send_connect_ack().expect("a good key");
+    server.send_connect_ack().expect("valid ephemeral key");
     let two = server.take_output();
     assert_eq!(client.step(T0, &mut &two[..]), LinkStep::NeedMore);
     let three = client.take_output();
@@ -479,7 +480,7 @@ fn challenge_strings_match_vectors() {
         "0123456789ABCDEFGHIJKLMNOPQRSTUV",
         &longest,
     ] {
-        let first = [&[records::inner::CHALLENGE], string.as_bytes()].concat();
+        let first = [&[records::record_type::CHALLENGE], string.as_bytes()].concat();
         assert_eq!(
             server_on_first_record(&first),
             LinkStep::PeerAuthenticated,
@@ -504,7 +505,7 @@ fn challenge_strings_match_vectors() {
         (&[b'a', 0xed, 0xa0, 0x80], "not utf-8"),
         (&[b'a', 0xf4, 0x90, 0x80, 0x80], "not utf-8"),
     ] {
-        let first = [&[records::inner::CHALLENGE], bytes].concat();
+        let first = [&[records::record_type::CHALLENGE], bytes].concat();
         assert_eq!(
             server_on_first_record(&first),
             LinkStep::Closed(PeerError::BadChallenge.into()),
@@ -533,16 +534,16 @@ fn reason_label(error: IdError) -> &'static str {
 
 fn text_of(prefix: &str, data: &[u8]) -> String {
     bech32::encode::<bech32::Bech32m>(bech32::Hrp::parse(prefix).expect("a prefix"), data)
-        .expect("short")
+        .expect("within the size limit")
 }
 
-/// Signatures at the edge of the strict rule. They were made by a program that could reach the
-/// scalars and the torsion points, so they are not computed here but taken from the file, and
-/// judged.
+/// Verifies and returns the edge-case signatures for rule L-9 in the committed vector file.
+///
+/// They were crafted with direct access to scalars and torsion points, so they are not regenerated.
 fn signatures() -> Vec<Value> {
     let committed = committed("ids.json");
     let list = committed["signatures"].as_array().expect("a list");
-    assert!(list.len() >= 17, "some signatures were lost");
+    assert!(list.len() >= 17, "the file is missing signatures");
     let caching = crate::crypto::CachingRustCrypto::default();
     for one in list {
         let field = |name: &str| one[name].as_str().expect("a text");
@@ -601,7 +602,7 @@ fn ids_and_signatures_match_vectors() {
         bech32::Hrp::parse("bot").expect("a prefix"),
         id.as_bytes(),
     )
-    .expect("short");
+    .expect("within the size limit");
     let mut capital = good.clone();
     capital.replace_range(0..1, "B");
     let letter = good
@@ -652,7 +653,8 @@ fn ids_and_signatures_match_vectors() {
     })
     .collect();
 
-    // y of the points of small order with both signs, then 2, p, p + 1, and 2^255 − 1.
+    // Points of small order with both signs, a mixed-order point, then y = 2, p, p + 1 and 2^255 −
+    // 1.
     let refused_keys: Vec<Value> = [
         alloc::format!("01{:062}", 0),
         alloc::format!("01{:060}80", 0),
@@ -688,7 +690,7 @@ fn ids_and_signatures_match_vectors() {
     );
 }
 
-/// The text of an id whose four padding bits are ones, with a good checksum.
+/// Encodes an id with a valid checksum but with its four padding bits set.
 fn padded_text(id: &[u8; 32]) -> String {
     use bech32::primitives::iter::{ByteIterExt as _, Fe32IterExt as _};
     let hrp = bech32::Hrp::parse("bot").expect("a prefix");
@@ -707,9 +709,9 @@ fn padded_text(id: &[u8; 32]) -> String {
 fn state_limit(state: &str, kind: FrameKind) -> Option<usize> {
     let accepted = match state {
         "WaitConnect" => kind == FrameKind::Connect,
-        "WaitAccept" => matches!(kind, FrameKind::ConnectAck | FrameKind::CleartextKo),
+        "WaitConnectAck" => matches!(kind, FrameKind::ConnectAck | FrameKind::CleartextKo),
         "WaitAck" => kind == FrameKind::Ack,
-        "WaitOk" | "WaitChallenge" => {
+        "WaitVerdict" | "WaitChallenge" => {
             return (kind == FrameKind::Record).then_some(MAX_FIRST_RECORD);
         }
         "Open" => kind == FrameKind::Record,
@@ -729,7 +731,7 @@ fn refused_frames() -> Vec<Value> {
         assert_eq!(
             reader.buffered_bytes(),
             HEADER_LEN,
-            "nothing beyond the header was taken"
+            "only the header may be consumed"
         );
         let reason = match error {
             FrameError::InvalidLength { .. } => "length",
@@ -739,11 +741,11 @@ fn refused_frames() -> Vec<Value> {
     };
     for (state, kind, limit) in [
         ("WaitConnect", 1, 128),
-        ("WaitAccept", 2, 2048),
-        ("WaitAccept", 4, 5),
+        ("WaitConnectAck", 2, 2048),
+        ("WaitConnectAck", 4, 5),
         ("WaitAck", 3, 2048),
         ("WaitChallenge", 16, 275),
-        ("WaitOk", 16, 275),
+        ("WaitVerdict", 16, 275),
         ("Open", 16, 65_552),
     ] {
         push("length 0", state, header(0, kind));
@@ -752,7 +754,7 @@ fn refused_frames() -> Vec<Value> {
     }
     for (state, kinds) in [
         ("WaitConnect", &[0u8, 2, 3, 4, 5, 16, 255][..]),
-        ("WaitAccept", &[0, 1, 3, 5, 16, 255]),
+        ("WaitConnectAck", &[0, 1, 3, 5, 16, 255]),
         ("WaitAck", &[0, 1, 2, 4, 5, 16, 255]),
         ("Open", &[0, 1, 2, 3, 4, 5, 15, 17, 255]),
     ] {
@@ -765,7 +767,7 @@ fn refused_frames() -> Vec<Value> {
         }
     }
     push(
-        "a good CONNECT's size in little-endian",
+        "valid CONNECT length in little-endian",
         "WaitConnect",
         [&87u32.to_le_bytes()[..], &[1]].concat(),
     );
@@ -802,10 +804,16 @@ fn refused_connect_headers() -> Vec<Value> {
         ("kind 255", head((1, 1), 255, 2, &[1, 2])),
         ("no suite", head((1, 1), 0, 0, &[])),
         ("five suites", head((1, 1), 0, 5, &[1, 2, 3, 4, 5])),
-        ("count above the list", head((1, 1), 0, 3, &[1, 2])),
-        ("count below the list", head((1, 1), 0, 1, &[1, 2])),
-        ("a suite twice", head((1, 1), 0, 2, &[2, 2])),
-        ("an unknown suite twice", head((1, 1), 0, 4, &[9, 1, 2, 9])),
+        (
+            "count exceeds the number of suites",
+            head((1, 1), 0, 3, &[1, 2]),
+        ),
+        (
+            "count is less than the number of suites",
+            head((1, 1), 0, 1, &[1, 2]),
+        ),
+        ("duplicate suite", head((1, 1), 0, 2, &[2, 2])),
+        ("duplicate unknown suite", head((1, 1), 0, 4, &[9, 1, 2, 9])),
     ]
     .into_iter()
     .map(|(name, bytes)| {
@@ -820,13 +828,13 @@ fn refused_connect_headers() -> Vec<Value> {
 }
 
 fn offers() -> Vec<Value> {
-    let (prefer_aes, chacha) = (CipherSuite::Aes256Gcm, CipherSuite::ChaCha20Poly1305);
+    let (aes, chacha) = (CipherSuite::Aes256Gcm, CipherSuite::ChaCha20Poly1305);
     let mut out = Vec::new();
-    for prefers in [prefer_aes, chacha] {
-        let ours = if prefers == prefer_aes {
-            [prefer_aes, chacha]
+    for prefers in [aes, chacha] {
+        let ours = if prefers == aes {
+            [aes, chacha]
         } else {
-            [chacha, prefer_aes]
+            [chacha, aes]
         };
         for suites in [
             &[1u8, 2][..],
@@ -868,13 +876,10 @@ fn refused_proofs() -> Vec<Value> {
         ("empty", Vec::new()),
         ("one byte short", good[..good.len() - 1].to_vec()),
         ("trailing byte", proof(3, 3, &[0])),
-        ("credentials shorter than said", proof(4, 3, b"")),
-        ("credentials longer than said", proof(2, 3, b"")),
+        ("credentials shorter than declared", proof(4, 3, b"")),
+        ("credentials longer than declared", proof(2, 3, b"")),
         ("credentials of 1025 bytes", proof(1025, 1025, b"")),
-        (
-            "credentials said to have 65535 bytes",
-            proof(65_535, 0, b""),
-        ),
+        ("credentials declared as 65535 bytes", proof(65_535, 0, b"")),
     ]
     .into_iter()
     .map(|(name, bytes)| {
@@ -904,11 +909,11 @@ fn refused_records() -> Vec<Value> {
     let ko = [3, 5, 0, 0, 0, 60];
     [
         ("empty", Vec::new()),
-        ("inner kind 0", [0].into()),
-        ("inner kind 8", [8].into()),
-        ("inner kind 15", [15].into()),
-        ("inner kind 17", sized(&[17], 9)),
-        ("inner kind 255", [255].into()),
+        ("record type 0", [0].into()),
+        ("record type 8", [8].into()),
+        ("record type 15", [15].into()),
+        ("record type 17", sized(&[17], 9)),
+        ("record type 255", [255].into()),
         ("CHALLENGE, empty", [1].into()),
         (
             "CHALLENGE of 257 bytes",
@@ -924,11 +929,11 @@ fn refused_records() -> Vec<Value> {
         ),
         ("OK, first byte of the padding not 0", inside),
         (
-            "OK, string said to have 257 bytes",
+            "OK, string declared as 257 bytes",
             sized(&[2, 1, 1, b'b'], 259),
         ),
         (
-            "OK, string said to have 65535 bytes",
+            "OK, string declared as 65535 bytes",
             sized(&[2, 255, 255, b'b'], 259),
         ),
         ("OK, string not UTF-8", sized(&[2, 0, 2, 0xff, 0xfe], 259)),
@@ -940,7 +945,7 @@ fn refused_records() -> Vec<Value> {
         ("PING one byte long", sized(&[4], 18)),
         ("ECHO one byte short", sized(&[5], 16)),
         ("ECHO one byte long", sized(&[5], 18)),
-        ("REKEY with a byte", [6, 0].into()),
+        ("REKEY with a trailing byte", [6, 0].into()),
         ("CLOSE without retry-after", [7, 10].into()),
         ("CLOSE one byte short", [7, 10, 0, 0, 0].into()),
         ("CLOSE one byte long", [7, 10, 0, 0, 0, 0, 0].into()),
@@ -988,14 +993,14 @@ fn refused_cbor() -> Vec<Value> {
             &[0x1b, 0, 0, 0, 0, 255, 255, 255, 255],
         ),
         ("reserved length 28", "uint", &[0x1c]),
-        ("cut number", "uint", &[0x19, 1]),
+        ("truncated number", "uint", &[0x19, 1]),
         ("negative number", "uint", &[0x20]),
         ("float", "uint", &[0xf9, 0x3c, 0]),
         ("tagged number", "uint", &[0xc1, 1]),
         ("trailing byte", "uint", &[1, 0]),
         ("length 1 in two bytes", "bytes", &[0x58, 1, 7]),
         ("indefinite length", "bytes", &[0x5f, 0x41, 7, 0xff]),
-        ("cut string", "bytes", &[0x42, 7]),
+        ("truncated string", "bytes", &[0x42, 7]),
         (
             "length far beyond the end",
             "bytes",
@@ -1026,7 +1031,10 @@ fn refused_cleartext_kos() -> Vec<Value> {
         ("one byte", &[2][..]),
         ("four bytes", &[2, 0, 0, 0]),
         ("code 0", &[0, 0, 0, 0, 1]),
-        ("code 6, which is never told in clear", &[6, 0, 0, 0, 1]),
+        (
+            "code 6, which is not allowed in a cleartext KO",
+            &[6, 0, 0, 0, 1],
+        ),
     ]
     .into_iter()
     .map(|(name, body)| {
@@ -1048,10 +1056,10 @@ fn rejected_inputs_match_vectors() {
         "refused.json",
         &json!({
             "frames": refused_frames(),
-            "heads": refused_connect_headers(),
+            "connect_headers": refused_connect_headers(),
             "offers": offers(),
             "proofs": refused_proofs(),
-            "clear_kos": refused_cleartext_kos(),
+            "cleartext_kos": refused_cleartext_kos(),
             "records": refused_records(),
             "cbor": refused_cbor(),
         }),

@@ -1,4 +1,4 @@
-//! The way to an open link: its bytes, its times, its strings.
+//! Tests of the handshake: message sizes, deadlines, negotiation and the challenge string.
 
 use super::*;
 
@@ -33,7 +33,8 @@ fn handshake_opens_link_in_four_messages() {
 
 #[test]
 fn handshake_fails_on_any_flipped_bit() {
-    /// Runs a handshake with one bit of one flight altered; how the end that met it ended.
+    /// Runs a handshake with one bit of one flight flipped, and returns the receiver's close
+    /// reason, or `None` if `bit` is beyond the flight.
     fn altered(flight_index: usize, bit: usize) -> Option<CloseReason> {
         let (mut client, mut server) = new_pair();
         for flight in 0..=flight_index {
@@ -52,7 +53,8 @@ fn handshake_fails_on_any_flipped_bit() {
             assert!(!to.is_open(), "flight {flight_index} bit {bit}");
             return Some(match steps.last() {
                 Some(LinkStep::Closed(reason)) => *reason,
-                // A length that became longer: the rest never comes.
+                // The length field was increased, so the receiver waits for bytes that never
+                // arrive.
                 _ => to
                     .handle_timeout(Instant::from_millis(15_000))
                     .expect("a deadline"),
@@ -87,7 +89,8 @@ fn handshake_fails_on_any_flipped_bit() {
                 PeerError::DecryptFailed,
                 PeerError::HandshakeTimeout,
             ],
-            // The verdict is as long as it may be, so a longer one is refused by its header.
+            // The verdict already has the maximum length, so a longer one is rejected on its
+            // header.
             _ => &[PeerError::BadFrame, PeerError::DecryptFailed],
         };
         assert_eq!(
@@ -198,10 +201,10 @@ fn client_closes_on_wrong_reversed_string() {
     let ack = third_flight(&mut client, &mut server);
     let mut input = &ack[..];
     assert_eq!(server.step(T0, &mut input), LinkStep::PeerAuthenticated);
-    let State::PeerAuthenticated(proved) = &mut server.state else {
+    let State::PeerAuthenticated(authenticated) = &mut server.state else {
         panic!("{server:?}")
     };
-    proved.reversed = "not what was sent".into();
+    authenticated.reversed = "not what was sent".into();
     server.admit(T0);
     let verdict = server.take_output();
     assert_eq!(
@@ -240,16 +243,16 @@ fn palindromic_challenge_string_is_regenerated() {
 
 #[test]
 fn challenge_string_has_no_modulo_bias() {
-    let (mut random, mut drawn) = (Random::from_seed(&[1; 32]), Random::from_seed(&[1; 32]));
-    let mut thrown = [0; 8];
+    let (mut random, mut reference) = (Random::from_seed(&[1; 32]), Random::from_seed(&[1; 32]));
+    let mut rejected = [0; 8];
     for _ in 0..300 {
         let string = generate_challenge_string(&mut random);
         let mut expected = string.chars();
         while !expected.as_str().is_empty() {
             let mut byte = [0];
-            drawn.fill(&mut byte);
-            // 248 is four times 62: what is above would make the first eight letters likelier.
-            if let Some(timeouts) = thrown.get_mut(usize::from(byte[0]).wrapping_sub(248)) {
+            reference.fill(&mut byte);
+            // 248 is 4 × 62. Accepting larger bytes would favour the first eight letters.
+            if let Some(timeouts) = rejected.get_mut(usize::from(byte[0]).wrapping_sub(248)) {
                 *timeouts += 1;
                 continue;
             }
@@ -262,8 +265,8 @@ fn challenge_string_has_no_modulo_bias() {
         }
     }
     assert!(
-        thrown.iter().all(|timeouts| *timeouts > 0),
-        "each was drawn: {thrown:?}"
+        rejected.iter().all(|timeouts| *timeouts > 0),
+        "every rejected byte value must occur: {rejected:?}"
     );
 }
 
@@ -324,12 +327,12 @@ fn truncated_flight_waits_for_remaining_bytes() {
             let (open, steps) = (to.is_open(), feed(to, T0, &flight[..len]));
             assert!(
                 steps.iter().all(|step| *step == LinkStep::NeedMore),
-                "flight {flight_index} cut at {len}: {steps:?}"
+                "flight {flight_index} truncated to {len}: {steps:?}"
             );
             assert_eq!(
                 (to.is_open(), to.is_closed()),
                 (open, false),
-                "flight {flight_index} cut at {len}"
+                "flight {flight_index} truncated to {len}"
             );
             if len % 7 == 0 && flight_index < 4 {
                 let due = if flight_index == 0 { 5_000 } else { 15_000 };
@@ -338,13 +341,13 @@ fn truncated_flight_waits_for_remaining_bytes() {
                 assert_eq!(
                     end,
                     Some(PeerError::HandshakeTimeout.into()),
-                    "flight {flight_index} cut at {len}"
+                    "flight {flight_index} truncated to {len}"
                 );
             } else {
                 let last = feed(to, T0, &flight[len..]);
                 assert!(
                     !last.is_empty() || to.output_len() > 0,
-                    "flight {flight_index} cut at {len}"
+                    "flight {flight_index} truncated to {len}"
                 );
                 assert!(!to.is_closed());
             }
@@ -354,7 +357,7 @@ fn truncated_flight_waits_for_remaining_bytes() {
 
 #[test]
 fn oversized_or_unexpected_frame_is_rejected_by_header() {
-    // What each state takes: its kind and the longest body.
+    // The frame kind that each state accepts, and its maximum body length.
     for (flight_index, kind, limit) in [
         (0, 1, 128),
         (1, 2, 2048),
@@ -363,7 +366,9 @@ fn oversized_or_unexpected_frame_is_rejected_by_header() {
         (4, 16, MAX_PLAINTEXT + 16),
     ] {
         let header = |kind: u8, body: usize| {
-            let length = u32::try_from(body + 1).expect("short").to_be_bytes();
+            let length = u32::try_from(body + 1)
+                .expect("within the size limit")
+                .to_be_bytes();
             [length[0], length[1], length[2], length[3], kind]
         };
         let refused = |header: [u8; 5]| {
@@ -391,7 +396,7 @@ fn oversized_or_unexpected_frame_is_rejected_by_header() {
             "flight {flight_index}: no length"
         );
         for other in [0, 1, 2, 3, 4, 5, 15, 16, 17, 255] {
-            // A client that waits for CONNECT+ACK also takes a refusal in clear.
+            // A client that waits for CONNECT+ACK also accepts a cleartext KO.
             if other != kind && (flight_index, other) != (1, 4) {
                 assert_eq!(
                     refused(header(other, 5)),
@@ -401,12 +406,12 @@ fn oversized_or_unexpected_frame_is_rejected_by_header() {
             }
         }
     }
-    // Between ACK and its verdict the server takes the string's record alone.
+    // After ACK, the server limits the CHALLENGE record to the size of a first record.
     let (mut client, mut server) = new_pair();
     let ack = third_flight(&mut client, &mut server);
     feed(&mut server, T0, &ack[..5 + 32 + 42 + 64 + 16]);
     let length = u32::try_from(MAX_FIRST_RECORD + 2)
-        .expect("short")
+        .expect("within the size limit")
         .to_be_bytes();
     let steps = feed(
         &mut server,

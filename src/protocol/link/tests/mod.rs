@@ -1,4 +1,4 @@
-//! The link against itself and against altered bytes; the hostile peers that need keys of their own are here too.
+//! Tests that connect two [`Link`]s, with honest, corrupted and malicious input.
 
 mod handshake;
 mod model;
@@ -23,7 +23,7 @@ fn config_in(seed: u8, community: &str, prefer_aes: bool) -> Arc<HandshakeConfig
             prefer_aes,
             PeerParams::default(),
         )
-        .expect("no credentials"),
+        .expect("empty credentials are valid"),
     )
 }
 
@@ -58,7 +58,7 @@ fn new_pair() -> (Link, Link) {
     (client_of(config(1), config(2).id()), server_of(config(2)))
 }
 
-/// Steps until nothing more is to be told, saying yes to everything.
+/// Passes `bytes` to `link`, accepting every client, and returns the steps other than `NeedMore`.
 fn feed(link: &mut Link, now: Instant, bytes: &[u8]) -> Vec<LinkStep> {
     let (mut input, mut steps) = (bytes, Vec::new());
     loop {
@@ -78,7 +78,7 @@ fn feed(link: &mut Link, now: Instant, bytes: &[u8]) -> Vec<LinkStep> {
     }
 }
 
-/// Runs a handshake up to ACK and the string, which are not delivered yet.
+/// Runs a handshake until the client has written ACK and CHALLENGE, and returns them undelivered.
 fn third_flight(client: &mut Link, server: &mut Link) -> Bytes {
     let connect = client.take_output();
     feed(server, T0, &connect);
@@ -102,7 +102,7 @@ fn open_pair() -> (Link, Link) {
     (client, server)
 }
 
-/// Delivers in both directions until both are quiet; what each was told.
+/// Exchanges output between two links until both are idle, and returns the steps of each.
 fn exchange(a: &mut Link, b: &mut Link, now: Instant) -> (Vec<LinkStep>, Vec<LinkStep>) {
     let (mut to_a, mut to_b) = (Vec::new(), Vec::new());
     while a.output_len() + b.output_len() > 0 {
@@ -114,7 +114,9 @@ fn exchange(a: &mut Link, b: &mut Link, now: Instant) -> (Vec<LinkStep>, Vec<Lin
     (to_a, to_b)
 }
 
-/// Both ends when flight `which` (0 CONNECT … 3 OK, 4 a message of the client's) is about to be delivered, and its bytes.
+/// Returns the client, the server and the bytes of the given flight, just before it is delivered.
+///
+/// Flights 0 to 3 are CONNECT to OK, and flight 4 is the client's first message.
 fn before_flight(flight_index: usize) -> (Link, Link, Bytes) {
     let (mut client, mut server) = new_pair();
     let mut flight = client.take_output();

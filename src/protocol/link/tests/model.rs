@@ -1,8 +1,9 @@
-//! A model of the link, checked exhaustively by stateright over the machine itself.
+//! Exhaustive model checking of the real [`Link`] implementation, with Stateright.
 //!
-//! The network is its adversary: whatever was sent once may be delivered to anybody, any number of times, in any order, or never; copies with one
-//! bit altered and garbage are there from the start, and so are the frames of an older session. So a state is what each link has taken so far, and
-//! everything else follows from it.
+//! The attacker controls the network. It can deliver any frame that was ever sent to any link, any
+//! number of times and in any order, or drop it. It also has garbage, a corrupted CONNECT and the
+//! frames of an earlier session. Links are deterministic, so a model state only lists the frames
+//! that each link has received.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -17,13 +18,15 @@ use crate::crypto::InsecureCrypto;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum LinkActor {
-    /// Ann's end of her dial to Bob.
+    /// Ann's client end of her link to Bob.
     Ann,
-    /// Two streams that Bob accepted.
+    /// The first of two server ends that Bob has accepted.
     Bob,
+    /// The second server end that Bob has accepted.
     SecondBob,
-    /// Mallory dials Bob with a key of his own, and answers in Bob's place.
+    /// Mallory, a non-member, dialling Bob with his own key.
     MalloryClient,
+    /// Mallory accepting a stream at Bob's address.
     MalloryServer,
 }
 
@@ -39,7 +42,7 @@ fn identity(name: u8) -> Identity {
     Identity::from_seed([name; 32])
 }
 
-/// Every state asks for them, and each costs a multiplication on the curve.
+/// The ids of Ann, Bob and Mallory, cached because deriving an id costs a scalar multiplication.
 static IDS: LazyLock<[BotId; 3]> =
     LazyLock::new(|| [ANN, BOB, MALLORY].map(|name| identity(name).id()));
 
@@ -51,7 +54,7 @@ const ANN: u8 = 1;
 const BOB: u8 = 2;
 const MALLORY: u8 = 3;
 
-/// Frames by number; the same bytes have one.
+/// Interns frames, so that equal bytes have the same number.
 #[derive(Debug, Default)]
 struct Frames {
     bytes: Vec<Vec<u8>>,
@@ -68,17 +71,18 @@ impl Frames {
     }
 }
 
-/// What a link has become by what it took.
+/// The observable state of a link after it has received a sequence of frames.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct LinkOutcome {
     open: Option<(BotId, [u8; 32])>,
     closed: Option<CloseReason>,
-    /// Numbers of the frames that it sent.
+    /// The interned numbers of the frames that the link has sent.
     sent: Vec<usize>,
     received: Vec<Vec<u8>>,
 }
 
-/// A link by the frames that it took; the last of a closed one is left out, because only the reason counts.
+/// The frames that a link has received. A frame that closed the link is replaced by the close
+/// reason.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
 struct LinkHistory {
     frames: Vec<usize>,
@@ -94,27 +98,27 @@ struct Deliver {
     to: LinkActor,
 }
 
-/// A safeguard that is taken away, to see that its loss is found.
+/// A deliberately removed safeguard, which the model checker must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum InjectedFault {
     None,
-    /// Ann was told another's key.
+    /// Ann dials Mallory's key instead of Bob's.
     WrongKey,
-    /// Bob admits whoever proves a key.
+    /// Bob admits every authenticated client, even a non-member.
     NoMembershipCheck,
-    /// Ann and Bob draw the same bytes for every link.
+    /// Ann and Bob reuse the random seeds of the earlier session.
     NoFreshness,
 }
 
 struct LinkModel {
     fault: InjectedFault,
     real_crypto: bool,
-    /// Links that may have been closed; a closed one does nothing more, so each only multiplies the states.
+    /// The maximum number of closed links in an explored state, which bounds the state space.
     max_closed: usize,
-    /// Frames that are there from the start.
+    /// The frames that the attacker has in the initial state.
     initial_frames: Vec<usize>,
     frames: Mutex<Frames>,
-    /// What each link became, by the frames that it took.
+    /// Memoised outcomes for each actor, keyed by the sequence of received frames.
     cache: [Mutex<HashMap<Vec<usize>, Arc<LinkOutcome>>>; ACTORS.len()],
 }
 
@@ -128,7 +132,7 @@ impl LinkModel {
             frames: Mutex::default(),
             cache: Default::default(),
         };
-        // An older session between the two, recorded by whoever is on the path.
+        // Record an earlier session between Ann and Bob, for the attacker to replay.
         let (mut ann, mut bob) = (
             model.start(LinkActor::Ann, 90),
             model.start(LinkActor::Bob, 91),
@@ -146,7 +150,7 @@ impl LinkModel {
         old.extend(split(&ann.take_output()));
         model.fault = fault;
         let altered = model.outcome(LinkActor::Ann, &[]).sent[0];
-        let mut frames = model.frames.lock().expect("alone");
+        let mut frames = model.frames.lock().expect("mutex is not poisoned");
         let mut corrupted = frames.bytes[altered].clone();
         corrupted[40] ^= 1;
         old.push(corrupted);
@@ -174,7 +178,7 @@ impl LinkModel {
             true,
             PeerParams::default(),
         )
-        .expect("no credentials");
+        .expect("empty credentials are valid");
         let (config, binding, timeouts) = (
             Arc::new(config),
             ChannelBinding::None,
@@ -204,10 +208,10 @@ impl LinkModel {
         )
     }
 
-    /// What a link is after these frames, from the real machine; the same frames always make the same link.
+    /// Runs the real link of `actor` on the `delivered` frames and returns its outcome, memoised.
     fn outcome(&self, actor: LinkActor, delivered: &[usize]) -> Arc<LinkOutcome> {
         let cache = &self.cache[actor as usize];
-        if let Some(cache) = cache.lock().expect("one at a time").get(delivered) {
+        if let Some(cache) = cache.lock().expect("mutex is not poisoned").get(delivered) {
             return cache.clone();
         }
         let seed = match (self.fault, actor) {
@@ -219,14 +223,14 @@ impl LinkModel {
         let (mut sent, mut received, mut closed, mut greeted) =
             (Vec::new(), Vec::new(), None, false);
         sent.extend(split(&link.take_output()));
-        // Mallory is a member for nobody but himself, unless Bob is too kind.
+        // Bob admits only Ann, unless the membership check is disabled. Mallory admits any client.
         let admits = |peer: BotId| {
             self.fault == InjectedFault::NoMembershipCheck
                 || actor == LinkActor::MalloryServer
                 || peer == id(ANN)
         };
         for frame in delivered {
-            let bytes = self.frames.lock().expect("one at a time").bytes[*frame].clone();
+            let bytes = self.frames.lock().expect("mutex is not poisoned").bytes[*frame].clone();
             let mut input = &bytes[..];
             loop {
                 match link.step(T0, &mut input) {
@@ -254,8 +258,8 @@ impl LinkModel {
             }
             if link.is_open() && !greeted {
                 greeted = true;
-                assert!(link.send(T0, format!("{actor:?} says one").as_bytes()));
-                assert!(link.send(T0, format!("{actor:?} says two").as_bytes()));
+                assert!(link.send(T0, format!("{actor:?} message 1").as_bytes()));
+                assert!(link.send(T0, format!("{actor:?} message 2").as_bytes()));
             }
             sent.extend(split(&link.take_output()));
         }
@@ -263,7 +267,7 @@ impl LinkModel {
             .peer()
             .filter(|_| link.is_open())
             .map(|peer| (peer.peer, peer.transcript));
-        let mut frames = self.frames.lock().expect("one at a time");
+        let mut frames = self.frames.lock().expect("mutex is not poisoned");
         let sent = sent.iter().map(|frame| frames.number(frame)).collect();
         drop(frames);
         let outcome = Arc::new(LinkOutcome {
@@ -274,7 +278,7 @@ impl LinkModel {
         });
         cache
             .lock()
-            .expect("one at a time")
+            .expect("mutex is not poisoned")
             .insert(delivered.to_vec(), outcome.clone());
         outcome
     }
@@ -283,12 +287,12 @@ impl LinkModel {
         self.outcome(actor, &state.0[actor as usize].frames)
     }
 
-    /// All frames that somebody sent by now.
+    /// Returns all frames that the attacker can deliver in `state`.
     fn on_the_wire(&self, state: &ModelState) -> Vec<usize> {
         let mut frames = self.initial_frames.clone();
-        ACTORS
-            .iter()
-            .for_each(|actor| frames.extend(&self.link(state, *actor).sent));
+        for actor in ACTORS {
+            frames.extend(&self.link(state, actor).sent);
+        }
         frames.sort_unstable();
         frames.dedup();
         frames
@@ -304,14 +308,14 @@ fn drive(link: &mut Link, bytes: &[u8], admit: bool) {
     loop {
         match link.step(T0, &mut input) {
             LinkStep::NeedMore => return,
-            LinkStep::ConnectReceived => link.send_connect_ack().expect("a good point"),
+            LinkStep::ConnectReceived => link.send_connect_ack().expect("valid ephemeral key"),
             LinkStep::PeerAuthenticated if admit => link.admit(T0),
             _ => {}
         }
     }
 }
 
-/// Frames one by one.
+/// Splits a byte stream into frames.
 fn split(mut bytes: &[u8]) -> Vec<Vec<u8>> {
     let mut frames = Vec::new();
     while let Some(length) = bytes.first_chunk::<4>() {
@@ -346,7 +350,8 @@ impl Model for LinkModel {
         delivered.frames.push(frame);
         let outcome = self.outcome(to, &delivered.frames);
         if let Some(reason) = outcome.closed {
-            // A refused client was told so: that frame is on the wire, so what was taken stays.
+            // Keep the frame after a local refusal, so that the resulting KO is available to the
+            // attacker.
             if !matches!(reason, CloseReason::Local(_)) {
                 delivered.frames.pop();
             }
@@ -361,7 +366,7 @@ impl Model for LinkModel {
         }
         vec![
             Property::always(
-                "Ann is open with Bob and nobody else",
+                "Ann opens a link only with Bob",
                 |model: &LinkModel, state| {
                     model
                         .link(state, LinkActor::Ann)
@@ -370,7 +375,7 @@ impl Model for LinkModel {
                 },
             ),
             Property::always(
-                "Ann is open only with a Bob who has the same keys",
+                "if Ann's link is open, one of Bob's links has the same keys",
                 |model: &LinkModel, state: &ModelState| {
                     let Some((_, keys)) = model.link(state, LinkActor::Ann).open else {
                         return true;
@@ -382,7 +387,7 @@ impl Model for LinkModel {
                 },
             ),
             Property::always(
-                "Bob is open with members only",
+                "Bob opens links only with members",
                 |model: &LinkModel, state: &ModelState| {
                     bobs(model, state)
                         .iter()
@@ -390,7 +395,7 @@ impl Model for LinkModel {
                 },
             ),
             Property::always(
-                "Bob is open with Ann only if she sent what he took",
+                "Bob opens a link with Ann only on frames that she sent in this session",
                 |model: &LinkModel, state: &ModelState| {
                     let ann = model.link(state, LinkActor::Ann);
                     [LinkActor::Bob, LinkActor::SecondBob]
@@ -407,7 +412,7 @@ impl Model for LinkModel {
                 },
             ),
             Property::always(
-                "at most one of Bob's links shares Ann's keys, and no two links of his share any",
+                "Bob's links never share keys",
                 |model: &LinkModel, state: &ModelState| {
                     let [connect, connect_ack] = bobs(model, state);
                     connect.open.is_none()
@@ -416,25 +421,25 @@ impl Model for LinkModel {
                 },
             ),
             Property::always(
-                "what Ann hears is what Bob said, in order and once",
+                "Ann receives a prefix of Bob's messages",
                 |model: &LinkModel, state: &ModelState| {
                     let ann = model.link(state, LinkActor::Ann);
                     let messages_of = |actor: &str| {
                         [
-                            format!("{actor} says one").into_bytes(),
-                            format!("{actor} says two").into_bytes(),
+                            format!("{actor} message 1").into_bytes(),
+                            format!("{actor} message 2").into_bytes(),
                         ]
                     };
-                    [messages_of("Bob"), messages_of("BobToo")]
+                    [messages_of("Bob"), messages_of("SecondBob")]
                         .iter()
                         .any(|expected| expected.starts_with(&ann.received))
                         || model.fault == InjectedFault::WrongKey
                 },
             ),
             Property::always(
-                "what Bob hears is what Ann said, in order and once",
+                "Bob receives a prefix of Ann's messages",
                 |model: &LinkModel, state: &ModelState| {
-                    let expected = [b"Ann says one".to_vec(), b"Ann says two".to_vec()];
+                    let expected = [b"Ann message 1".to_vec(), b"Ann message 2".to_vec()];
                     let from_ann =
                         |bob: &Arc<LinkOutcome>| bob.open.is_some_and(|(peer, _)| peer == id(ANN));
                     bobs(model, state)
@@ -444,7 +449,7 @@ impl Model for LinkModel {
                 },
             ),
             Property::sometimes(
-                "Ann and Bob are linked and have heard everything",
+                "Ann and Bob receive all messages",
                 |model: &LinkModel, state: &ModelState| {
                     let received = |link: &LinkOutcome| link.received.len() == 2;
                     received(&model.link(state, LinkActor::Ann))
@@ -452,26 +457,26 @@ impl Model for LinkModel {
                 },
             ),
             Property::sometimes(
-                "an impostor is found out",
+                "Ann detects an impostor",
                 |_: &LinkModel, state: &ModelState| {
                     state.0[LinkActor::Ann as usize].closed == Some(PeerError::WrongPeer.into())
                 },
             ),
             Property::sometimes(
-                "a stranger is refused",
+                "Bob refuses a non-member",
                 |_: &LinkModel, state: &ModelState| {
                     state.0[LinkActor::Bob as usize].closed
                         == Some(CloseReason::Local(CloseCode::UnknownMember))
                 },
             ),
             Property::sometimes(
-                "an old box does not open",
+                "a replayed identity proof fails to decrypt",
                 |_: &LinkModel, state: &ModelState| {
                     state.0[LinkActor::Bob as usize].closed == Some(PeerError::DecryptFailed.into())
                 },
             ),
             Property::sometimes(
-                "an altered CONNECT is met with silence",
+                "a corrupted CONNECT fails its MAC check",
                 |_: &LinkModel, state: &ModelState| {
                     state.0[LinkActor::Bob as usize].closed == Some(PeerError::BadTag.into())
                 },
@@ -510,23 +515,20 @@ fn model_holds_with_real_crypto() {
 #[test]
 fn model_detects_injected_faults() {
     for (fault, violated) in [
-        (
-            InjectedFault::WrongKey,
-            "Ann is open with Bob and nobody else",
-        ),
+        (InjectedFault::WrongKey, "Ann opens a link only with Bob"),
         (
             InjectedFault::NoMembershipCheck,
-            "Bob is open with members only",
+            "Bob opens links only with members",
         ),
         (
             InjectedFault::NoFreshness,
-            "Bob is open with Ann only if she sent what he took",
+            "Bob opens a link with Ann only on frames that she sent in this session",
         ),
     ] {
         let checker = LinkModel::new(fault, false, 1).check();
         assert!(
             checker.discovery(violated).is_some(),
-            "{fault:?} must be found"
+            "{fault:?} was not detected"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! An open link: messages, keepalive, closing.
+//! Tests of an open link: messages, keepalive, rekeying and closing.
 
 use alloc::format;
 
@@ -153,7 +153,10 @@ fn mobile_capability_triples_keepalive_interval() {
         params,
     );
     let (mut client, mut server) = (
-        client_of(Arc::new(ann.expect("short")), config(2).id()),
+        client_of(
+            Arc::new(ann.expect("within the size limit")),
+            config(2).id(),
+        ),
         new_pair().1,
     );
     exchange(&mut client, &mut server, T0);
@@ -249,7 +252,7 @@ fn paused_link_keeps_pinging_without_timing_out() {
             (None, None)
         );
     }
-    // The peer heard a question every ten seconds, until 32 were open.
+    // The server sent a PING every 10 s until 32 were outstanding.
     assert_eq!(server.take_output().len(), 31 * (5 + 17 + 16));
     assert_eq!(server.wake_at(), None);
     server.set_paused(Instant::from_millis(620_000), false);
@@ -299,17 +302,17 @@ fn handshake_frame_closes_open_link() {
 fn debug_output_omits_secrets() {
     let (client, _) = open_pair();
     let (us, peer) = (config(1).id(), config(2).id());
-    let proved = format!(
-        "Authenticated {{ peer: {peer:?}, side: Client, kind: Member, suite: Aes256Gcm, bound: false, .. }}"
+    let authenticated = format!(
+        "Authenticated {{ peer: {peer:?}, side: Client, kind: Member, suite: Aes256Gcm, channel_bound: false, .. }}"
     );
     assert_eq!(
         format!("{client:?}"),
-        format!("Link {{ state: \"Open\", peer: Some({proved}), .. }}")
+        format!("Link {{ state: \"Open\", peer: Some({authenticated}), .. }}")
     );
     let suites = "[Aes256Gcm, ChaCha20Poly1305]";
     assert_eq!(
         format!("{:?}", config(1)),
-        format!("Setup {{ id: {us:?}, suites: {suites}, .. }}")
+        format!("HandshakeConfig {{ id: {us:?}, suites: {suites}, .. }}")
     );
     assert_eq!(
         format!("{:?}", ChannelBinding::TlsExporter([0xab; 32])),

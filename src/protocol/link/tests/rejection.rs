@@ -1,4 +1,4 @@
-//! Peers, points, proofs and strings that open nothing.
+//! Tests that the handshake rejects wrong peers, weak keys, invalid proofs and invalid challenges.
 
 use super::*;
 
@@ -63,7 +63,8 @@ fn low_order_ephemeral_key_is_rejected_on_both_sides() {
         0x5b, 0x04, 0x44, 0x5c, 0xc4, 0x58, 0x1c, 0x8e, 0x86, 0xd8, 0x22, 0x4e, 0xdd, 0xd0, 0x9f,
         0x11, 0x57,
     ];
-    // p − 1, p and p + 1, with and without the bit that X25519 ignores.
+    // Includes p − 1, p and p + 1. Each point is tested with and without the bit that X25519
+    // ignores.
     let mut points = alloc::vec![
         [0; 32],
         connect,
@@ -79,7 +80,7 @@ fn low_order_ephemeral_key_is_rejected_on_both_sides() {
         points.push(ignored);
     }
     for point in points {
-        // The tag is anybody's who knows the community, so a hostile CONNECT can carry any point.
+        // An attacker who knows the community id can compute a valid MAC for any point.
         let us = config(2);
         let head1 = message::ConnectHeader {
             versions: (1, 1),
@@ -157,7 +158,7 @@ fn unsupported_version_or_suite_closes_link() {
             }
         );
     }
-    // A server that picks what was not offered, or a version that was not.
+    // The server selects a version or a suite that the client did not offer.
     for (index, value) in [(5, 2), (6, 9), (6, 0)] {
         let (mut client, mut server) = new_pair();
         let connect = client.take_output();
@@ -206,7 +207,8 @@ fn cleartext_ko_is_accepted_only_before_key_exchange() {
     );
 }
 
-/// A server that ran the handshake, and what a client with any string at all gets from it.
+/// Completes the handshake up to ACK, sends `text` as the challenge string, and returns the
+/// server's steps.
 fn server_steps_for_challenge(text: &[u8]) -> Vec<LinkStep> {
     let (mut client, mut server) = new_pair();
     let ack = third_flight(&mut client, &mut server);
@@ -217,7 +219,7 @@ fn server_steps_for_challenge(text: &[u8]) -> Vec<LinkStep> {
     };
     let mut record = BytesMut::new();
     wait.reseal_first(T0, &mut record, |out| {
-        out.extend_from_slice(&[records::inner::CHALLENGE]);
+        out.extend_from_slice(&[records::record_type::CHALLENGE]);
         out.extend_from_slice(text);
     });
     feed(&mut server, T0, &record)
@@ -268,7 +270,7 @@ fn encrypted_ko_reaches_client_with_length_of_ok() {
     assert!(server.is_closed());
 }
 
-/// s + the group's order: the same number, a second encoding.
+/// Adds the group order to the signature's s, which gives a non-canonical form of the same scalar.
 fn add_group_order(signature: &mut [u8; 64]) {
     let order = [
         0xed, 0xd3, 0xf5, 0x5c, 0x1a, 0x63, 0x12, 0x58, 0xd6, 0x9c, 0xf7, 0xa2, 0xde, 0xf9, 0xde,
@@ -282,8 +284,9 @@ fn add_group_order(signature: &mut [u8; 64]) {
     }
 }
 
-/// A bot with a secret of its own that claims an id and spoils what it signs.
-fn forging_config(id: [u8; 32], spoil: fn(&mut [u8; 64])) -> Arc<HandshakeConfig> {
+/// Returns a configuration that claims `id`, signs with its own key, and passes signatures through
+/// `corrupt`.
+fn forging_config(id: [u8; 32], corrupt: fn(&mut [u8; 64])) -> Arc<HandshakeConfig> {
     let community = CommunityId::from_name("test");
     let mut config = HandshakeConfig::new(
         Arc::new(RustCrypto),
@@ -292,8 +295,8 @@ fn forging_config(id: [u8; 32], spoil: fn(&mut [u8; 64])) -> Arc<HandshakeConfig
         true,
         PeerParams::default(),
     )
-    .expect("no credentials");
-    config.forge(id, spoil);
+    .expect("empty credentials are valid");
+    config.forge(id, corrupt);
     Arc::new(config)
 }
 
@@ -305,10 +308,10 @@ fn invalid_identity_proof_is_rejected_silently_on_both_sides() {
     let mut identity_point = [0; 32];
     identity_point[0] = 1;
     let zero_r = |signature: &mut [u8; 64]| signature[..32].fill(0);
-    type Spoil = fn(&mut [u8; 64]);
-    let cases: [(&str, [u8; 32], Spoil, PeerError); 9] = [
+    type Corrupt = fn(&mut [u8; 64]);
+    let cases: [(&str, [u8; 32], Corrupt, PeerError); 9] = [
         (
-            "another's id",
+            "another bot's id",
             *config(3).id().as_bytes(),
             |_| {},
             PeerError::BadSignature,
@@ -342,10 +345,10 @@ fn invalid_identity_proof_is_rejected_silently_on_both_sides() {
             PeerError::SelfConnection,
         ),
     ];
-    for (name, id, spoil, error) in cases {
+    for (name, id, corrupt, error) in cases {
         let (mut client, mut server) = (
             client_of(config(2), BotId::from_bytes_unchecked(id)),
-            server_of(forging_config(id, spoil)),
+            server_of(forging_config(id, corrupt)),
         );
         let connect = client.take_output();
         assert_eq!(feed(&mut server, T0, &connect), [LinkStep::ConnectReceived]);
@@ -358,11 +361,11 @@ fn invalid_identity_proof_is_rejected_silently_on_both_sides() {
         assert_eq!(
             client.output_len(),
             0,
-            "nothing of the client is told to a server with {name}"
+            "the client must not reveal its identity to a server with {name}"
         );
 
         let (mut client, mut server) = (
-            client_of(forging_config(id, spoil), config(2).id()),
+            client_of(forging_config(id, corrupt), config(2).id()),
             server_of(config(2)),
         );
         let ack = third_flight(&mut client, &mut server);
@@ -371,7 +374,11 @@ fn invalid_identity_proof_is_rejected_silently_on_both_sides() {
             [LinkStep::Closed(error.into())],
             "client with {name}"
         );
-        assert_eq!(server.output_len(), 0, "no answer to a client with {name}");
+        assert_eq!(
+            server.output_len(),
+            0,
+            "the server must not respond to a client with {name}"
+        );
     }
 }
 
