@@ -1,4 +1,4 @@
-//! One link, with all that belongs to it.
+//! The per-link state in the link table.
 
 use alloc::boxed::Box;
 use core::time::Duration;
@@ -13,81 +13,82 @@ use crate::protocol::link::{Link, Side};
 use crate::time::Instant;
 use crate::util::token_bucket::TokenBucket;
 
-/// Where a link stands.
+/// Whether the stream of a link is still being dialled or is connected.
 #[expect(
     clippy::large_enum_variant,
-    reason = "nearly all are live, and what a record needs is to lie together"
+    reason = "almost all entries are connected, so boxing would only add an indirection"
 )]
 pub(crate) enum LinkStage {
-    /// The host opens the stream.
+    /// The host is opening the stream. The dial times out at `until`.
     Dialling { until: Instant },
-    /// Bytes flow.
+    /// The stream is connected. The link is in the handshake, open or closed.
     Connected(Link),
 }
 
+/// A link together with its send queue, rate limit and peer information.
 pub(crate) struct LinkEntry {
     pub(crate) stage: LinkStage,
     pub(crate) send_queue: SendQueue,
+    /// The token bucket for inbound messages (rule P-9).
     pub(crate) rate_limit: TokenBucket,
-    /// Until when the link is not read because it sent too much.
+    /// The time until which reading is paused because the peer exceeded the message rate limit.
     pub(crate) rate_limited_until: Option<Instant>,
+    /// When the handshake completed, or `None` if it has not.
     pub(crate) opened_at: Option<Instant>,
-    /// Whom this bot dialled, if it did.
+    /// The peer that was dialled, or `None` for an inbound link.
     pub(crate) dialled: Option<BotId>,
-    /// Who proved its key on it; stays known when the link is closed.
+    /// The authenticated peer. It remains available after the link has closed.
     pub(crate) authenticated: Option<BotId>,
-    /// What is counted on the link of somebody who applies.
+    /// The byte counts and deadlines of an applicant link, or `None` for a link between members.
     pub(crate) applicant: Option<Box<ApplicantLink>>,
 }
 
-/// A link of somebody who applies, at either end.
+/// The byte counts and deadlines of a link between an applicant and its sponsor, at either end.
 pub(crate) struct ApplicantLink {
-    /// Bytes from the applicant, once it said that it is one.
+    /// Bytes that the sponsor has received from the applicant since its CONNECT.
     pub(crate) received_bytes: usize,
-    /// Bytes of messages to it.
+    /// Bytes of messages that the sponsor has sent to the applicant.
     pub(crate) sent_bytes: usize,
-    /// When the link ends whatever happens; at the applicant's end, unless there are news.
+    /// When the link expires. At the applicant's end, each received message extends this.
     deadline: Instant,
-    /// When it ends at the latest, whatever is told.
+    /// The upper bound on `deadline`.
     hard_deadline: Instant,
 }
 
 impl ApplicantLink {
-    /// Most bytes from an applicant on one link.
+    /// Maximum number of bytes that a sponsor accepts from an applicant on one link.
     pub(crate) const MAX_RECEIVED_BYTES: usize = 64 * 1024;
-    /// Most bytes of messages to it on one link: four years of heights of a hundred members.
+    /// Maximum number of message bytes that a sponsor sends to an applicant on one link.
     pub(crate) const MAX_SENT_BYTES: usize = 1024 * 1024;
-    /// How long an applicant's link lasts at most.
+    /// Maximum lifetime of an applicant link at the sponsor.
     const MAX_LIFETIME: Duration = Duration::from_secs(120);
-    /// How long an applicant stays linked without news.
+    /// Time without a message from the sponsor after which an applicant closes the link.
     const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
-    /// At the member's end.
+    /// Creates the state for the sponsor's end of an applicant link.
     pub(crate) fn accepted(now: Instant) -> Box<Self> {
-        let last = now + Self::MAX_LIFETIME;
+        let deadline = now + Self::MAX_LIFETIME;
         Box::new(Self {
             received_bytes: 0,
             sent_bytes: 0,
-            deadline: last,
-            hard_deadline: last,
+            deadline,
+            hard_deadline: deadline,
         })
     }
 
-    /// At the applicant's end, where a handshake may take so long.
+    /// Creates the state for the applicant's end, allowing `handshake` for the handshake to
+    /// complete.
     pub(crate) fn dialled(now: Instant, handshake: Duration) -> Box<Self> {
-        let (until, last) = (
-            now + Self::IDLE_TIMEOUT.max(handshake),
-            now + Self::MAX_LIFETIME + Self::IDLE_TIMEOUT,
-        );
         Box::new(Self {
             received_bytes: 0,
             sent_bytes: 0,
-            deadline: until,
-            hard_deadline: last,
+            deadline: now + Self::IDLE_TIMEOUT.max(handshake),
+            hard_deadline: now + Self::MAX_LIFETIME + Self::IDLE_TIMEOUT,
         })
     }
 
-    /// The inviter said something.
+    /// Counts a message of `bytes` bytes from the sponsor, and extends the applicant's idle
+    /// deadline.
     pub(crate) fn handle_progress(&mut self, now: Instant, bytes: usize) {
         self.sent_bytes += bytes;
         self.deadline = (now + Self::IDLE_TIMEOUT).min(self.hard_deadline);
@@ -136,16 +137,17 @@ impl LinkEntry {
         self.link().is_some_and(Link::is_open)
     }
 
+    /// Returns the authenticated peer, or the dialled peer if the handshake is not complete.
     pub(crate) fn peer(&self) -> Option<BotId> {
         self.authenticated.or(self.dialled)
     }
 
-    /// Whether this bot dialled the inviter, to ask it for its history and its word.
+    /// Returns `true` if this is the link on which the local bot applies to `inviter`.
     pub(crate) fn is_applying_to(&self, inviter: BotId) -> bool {
         self.applicant.is_some() && self.dialled == Some(inviter)
     }
 
-    /// Whether this is an accepted stream that is no open link yet.
+    /// Returns `true` if this is an inbound stream whose handshake has not completed.
     pub(crate) fn is_pending_handshake(&self) -> bool {
         self.dialled.is_none() && !self.is_open()
     }
@@ -158,7 +160,8 @@ impl LinkEntry {
         }
     }
 
-    /// Sends a message now if the window allows, else queues it.
+    /// Sends a message if the send window allows, and otherwise queues it. Drops it if the link is
+    /// not open.
     pub(crate) fn enqueue(&mut self, now: Instant, bytes: Bytes, limits: &Limits) {
         let Self {
             stage: LinkStage::Connected(link),
@@ -170,31 +173,34 @@ impl LinkEntry {
             return;
         };
         if link.is_open() {
-            // What an applicant does not read is little, and its own affair.
+            // An applicant is not trusted, so its backlog must not pause other links.
             send_queue.enqueue(now, link, bytes, limits, applicant.is_none());
         }
     }
 
-    /// Takes the host's word that bytes were written; whether messages waited for it.
+    /// Handles the host's report that `bytes` bytes were written. Returns `true` if messages were
+    /// queued.
     pub(crate) fn handle_written(&mut self, now: Instant, bytes: usize, limits: &Limits) -> bool {
-        let link = if let LinkStage::Connected(link) = &mut self.stage {
-            Some(link)
-        } else {
-            None
+        let link = match &mut self.stage {
+            LinkStage::Connected(link) => Some(link),
+            LinkStage::Dialling { .. } => None,
         };
         self.send_queue.handle_written(now, link, bytes, limits)
     }
 
-    /// Whether more waits than a link may hold: messages, and answers to keepalives that the peer does not read.
+    /// Returns `true` if the unwritten bytes, including ECHO records, exceed the limit of rule
+    /// P-11.
     pub(crate) fn is_queue_overflowing(&self, limits: &Limits) -> bool {
-        let held = self.send_queue.queued_bytes
+        let unwritten = self.send_queue.queued_bytes
             + self.send_queue.in_flight
             + self.link().map_or(0, Link::output_len);
-        held > limits
-            .send_window_bytes
-            .saturating_add(limits.queue_max_bytes)
+        unwritten
+            > limits
+                .send_window_bytes
+                .saturating_add(limits.queue_max_bytes)
     }
 
+    /// Returns the earliest deadline of this link, or `None` if no timer is running.
     pub(crate) fn wake_at(&self) -> Option<Instant> {
         let stage = match &self.stage {
             LinkStage::Dialling { until } => Some(*until),

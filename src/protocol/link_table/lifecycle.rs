@@ -1,4 +1,4 @@
-//! How links begin and end, and when a peer is dialled again.
+//! Dialling, removing and redialling links.
 
 use alloc::collections::BTreeSet;
 use alloc::string::String;
@@ -12,54 +12,58 @@ use crate::ids::LinkId;
 use crate::protocol::link::{CloseCode, CloseReason, Link, PeerError};
 use crate::time::Instant;
 
-/// The outbox is full: poll until idle, then try again; nothing changed.
+/// The node's output queue is full, so the input was rejected without any effect.
+///
+/// Poll the node until it is idle, then retry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("output queue is full")]
 pub struct OutputQueueFull;
 
-/// Why a stream that somebody opened is not taken; nothing changed, close it.
+/// The reason why a node rejected an inbound stream. The host should close the stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum AcceptError {
-    /// The outbox is full: poll until idle.
+    /// The node's output queue is full. Poll the node until it is idle.
     #[error(transparent)]
     OutputQueueFull(#[from] OutputQueueFull),
-    /// This bot declared itself client-only: do not listen.
+    /// The node has the capability `CLIENT_ONLY`, so its host should not listen for connections.
     #[error("client-only node cannot accept connections")]
     ClientOnly,
-    /// There are no slots for streams that are no links yet ([`Limits::half_open`]).
+    /// There is no slot for another inbound handshake. See [`Limits::max_pending_handshakes`].
     #[error("too many pending handshakes")]
     TooManyHandshakes,
 }
 
-/// Why a bot cannot be dialled; nothing changed.
+/// The reason why a node rejected a request to dial a peer. The request had no effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum DialError {
-    /// It is this bot itself.
+    /// The id to dial is the local bot's own id.
     #[error("cannot dial the local bot's own id")]
     SelfConnection,
-    /// It is not among the members.
+    /// The bot to dial is not a member of the community. Add it to the member list first.
     #[error("cannot dial {0}: not a member")]
     NotAMember(BotId),
-    /// The outbox is full: poll until idle.
+    /// The node's output queue is full. Poll the node until it is idle, then retry.
     #[error(transparent)]
     OutputQueueFull(#[from] OutputQueueFull),
-    /// Too many peers are dialled already.
+    /// The node already has [`Limits::max_dial_targets`] dial targets. Disconnect from one first.
     #[error("limit of {0} dial targets reached")]
     TooManyTargets(usize),
 }
 
 impl LinkTable {
-    /// Asks for a link with a peer at this address, now and whenever it is lost. A new target needs
-    /// room in the outbox.
+    /// Adds `peer` as a dial target, which is dialled now and again whenever its link is lost.
+    ///
+    /// For an existing target this updates the address and cancels any backoff. A new target is
+    /// rejected if `capacity`, the result of checking the output queue, is an error.
     pub(crate) fn add_target(
         &mut self,
         now: Instant,
         peer: BotId,
         address: String,
         limits: &Limits,
-        room: Result<(), OutputQueueFull>,
+        capacity: Result<(), OutputQueueFull>,
     ) -> Result<(), DialError> {
         if let Some(target) = self.targets.get_mut(&peer) {
             target.address = address;
@@ -68,15 +72,15 @@ impl LinkTable {
             }
             return Ok(());
         }
-        room?;
+        capacity?;
         if self.targets.len() >= limits.max_dial_targets {
             return Err(DialError::TooManyTargets(limits.max_dial_targets));
         }
-        // One that finds its neighbours itself may be dialling it already.
-        let is_with = |entry: &LinkEntry| {
+        // The overlay may already have a link to this peer, or be dialling it.
+        let is_to_peer = |entry: &LinkEntry| {
             entry.dialled == Some(peer) || entry.is_open() && entry.peer() == Some(peer)
         };
-        let linked = self.iter().find(|(_, entry)| is_with(entry));
+        let linked = self.iter().find(|(_, entry)| is_to_peer(entry));
         let state = linked.map_or(DialState::Waiting(now), |(id, _)| DialState::Linked(id));
         self.targets.insert(
             peer,
@@ -89,7 +93,7 @@ impl LinkTable {
         Ok(())
     }
 
-    /// Begins to dial a peer: the host opens the stream.
+    /// Adds an entry for an outbound link to `peer` whose stream the host has yet to open.
     pub(crate) fn dial(
         &mut self,
         now: Instant,
@@ -103,10 +107,11 @@ impl LinkTable {
         self.insert(LinkEntry::new(stage, Some(peer), limits, random, now))
     }
 
-    /// This link serves the target that its peer is, whoever dialled; what it was tied to before
-    /// may end without a retry.
+    /// Makes `id` the link of its peer's dial target, regardless of which side dialled.
+    ///
+    /// The target's previous link can then close without causing a redial.
     pub(crate) fn bind_target(&mut self, id: LinkId) {
-        // An applicant's link serves no target, except at the applicant itself.
+        // An inbound applicant link does not satisfy a dial target.
         let entry = self
             .get(id)
             .filter(|entry| entry.applicant.is_none() || entry.dialled.is_some());
@@ -118,7 +123,8 @@ impl LinkTable {
         }
     }
 
-    /// The link that stands in a newcomer's way must show that it lives.
+    /// Probes the existing link that `new_link` duplicates, to find out if it is still alive (rule
+    /// L-56).
     pub(crate) fn probe_duplicate(&mut self, now: Instant, new_link: LinkId) {
         let peer = self.get(new_link).and_then(LinkEntry::peer);
         let Some((old, _)) = peer.and_then(|peer| self.find_duplicate(new_link, peer)) else {
@@ -129,8 +135,9 @@ impl LinkTable {
         }
     }
 
-    /// Counts what came on the link of somebody who applies here, signs of life included; whether
-    /// it is too much.
+    /// Counts `bytes` received on an inbound applicant link, including keepalive records.
+    ///
+    /// Returns `true` if the applicant has exceeded [`ApplicantLink::MAX_RECEIVED_BYTES`].
     pub(crate) fn charge_applicant(&mut self, id: LinkId, bytes: usize) -> bool {
         let Some(entry) = self.get_mut(id).filter(|entry| entry.dialled.is_none()) else {
             return false;
@@ -142,7 +149,8 @@ impl LinkTable {
         applicant.received_bytes > ApplicantLink::MAX_RECEIVED_BYTES
     }
 
-    /// What the link has sealed by now.
+    /// Removes the pending output of a link and counts it as in flight. Returns `None` if there is
+    /// none.
     pub(crate) fn take_output(&mut self, id: LinkId) -> Option<Bytes> {
         let entry = self.get_mut(id)?;
         entry.send_queue.send_pending = false;
@@ -155,7 +163,9 @@ impl LinkTable {
         Some(bytes)
     }
 
-    /// Takes away a link that is closed; also says whether its peer is dialled again.
+    /// Removes a closed link, and schedules a redial if it belonged to a dial target.
+    ///
+    /// Returns the entry and whether a redial was scheduled, or `None` if the link is unknown.
     pub(crate) fn remove_closed(
         &mut self,
         now: Instant,
@@ -166,25 +176,27 @@ impl LinkTable {
         random: &mut Random,
     ) -> Option<(LinkEntry, bool)> {
         let entry = self.remove(id)?;
-        let is_forger = entry.applicant.is_none() && *reason == PeerError::BadSignature.into();
-        if let Some(member) = entry.authenticated.filter(|_| is_forger) {
+        // L-61: penalise a member that relayed an invalid signature.
+        if let Some(member) = entry.authenticated
+            && entry.applicant.is_none()
+            && *reason == PeerError::BadSignature.into()
+        {
             self.penalties.penalize(now, member);
         }
         let Some(peer) = entry.peer() else {
             return Some((entry, false));
         };
-        let rest = self.penalties.remaining(now, &peer).unwrap_or_default();
-        let retry = |target: &mut DialTarget| {
-            let is_its = matches!(target.state, DialState::Linked(link) if link == id);
-            if is_its {
-                let open_for = entry.opened_at.map(|opened| now.since(opened));
-                let at = target.schedule_retry(now, open_for, reason, limits, random);
-                target.state = DialState::Waiting(at.max(now + rest));
-            }
-            is_its
-        };
-        let is_retried = self.targets.get_mut(&peer).is_some_and(retry);
-        let is_gone = matches!(
+        let mut will_redial = false;
+        if let Some(target) = self.targets.get_mut(&peer)
+            && matches!(target.state, DialState::Linked(link) if link == id)
+        {
+            let open_for = entry.opened_at.map(|opened| now.since(opened));
+            let retry_at = target.schedule_retry(now, open_for, reason, limits, random);
+            let penalty = self.penalties.remaining(now, &peer).unwrap_or_default();
+            target.state = DialState::Waiting(retry_at.max(now + penalty));
+            will_redial = true;
+        }
+        let has_departed = matches!(
             reason,
             CloseReason::Disconnected
                 | CloseReason::PeerError(PeerError::IdleTimeout)
@@ -193,9 +205,9 @@ impl LinkTable {
                     ..
                 }
         );
-        if is_gone && members.contains(&peer) {
+        if has_departed && members.contains(&peer) {
             self.departed.insert(peer, now);
         }
-        Some((entry, is_retried))
+        Some((entry, will_redial))
     }
 }

@@ -1,74 +1,105 @@
-//! The limits that a host can set, and where they bite. A machine's fixed limits are constants at the top of its files.
+//! The resource limits that a host can configure.
 //!
-//! | limit | applied in |
-//! | --- | --- |
-//! | `half_open`, `children`, `applicants`, `handshakes`, `posts` | `node/links.rs`; `node/machines/mod.rs` says what each message costs |
-//! | `times` | `protocol/link/mod.rs` and `keepalive.rs` |
-//! | `dials`, `dial` | `ends.rs` here |
-//! | `retry_…` | `targets.rs` here |
-//! | `send_window_bytes`, `queue_…`, `stall…` | `flow.rs` and `entry.rs` here; `node/upkeep.rs` pauses reading by them |
-//! | `author_posts` | `handle_post` in `protocol/live/mod.rs` |
-//! | `unpersisted_…` | `node/machines/live.rs` |
-//! | `outbox` | `check_output_capacity` in `node/mod.rs`; own posts and shared data wait for room in it, in `node/machines/` |
+//! Limits that the protocol fixes are constants in the module of each state machine.
 
 use core::time::Duration;
 
 use crate::protocol::link::LinkTimeouts;
 use crate::util::token_bucket::Rate;
 
-/// Everything that a stranger or a peer could make grow, and how far.
+/// Limits on the memory, connections and CPU time that peers can make a node use.
+///
+/// Start from [`Limits::default`] and change individual fields. Sections 12 and 14 of the
+/// [specification](crate::manual::protocol) describe the mechanisms.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Limits {
-    /// Streams that were accepted and are not links yet: 256. The oldest that has sent no CONNECT makes room, else the oldest.
-    /// Each holds at most one handshake frame, 2 KiB.
+    /// Maximum number of inbound streams that are still in the handshake. Defaults to 256.
+    ///
+    /// At the limit, a new stream evicts the oldest one that has not sent CONNECT, or else the
+    /// oldest one. Each buffers at most one handshake frame of 2 KiB.
     pub max_pending_handshakes: usize,
-    /// Open links that others dialled, the children: 32, each up to 1 MiB of queue and a copy of every post. The next one is
-    /// told `full`. A bot that finds its neighbours itself takes more: twice its children there, and 32 more, who keep it in reserve or only visit.
+    /// Maximum number of open inbound links. Defaults to 32.
+    ///
+    /// Further peers are refused with [`CloseCode::Full`](crate::CloseCode::Full). Each link can
+    /// queue up to [`queue_max_bytes`](Self::queue_max_bytes) and receives a copy of every post.
+    ///
+    /// With the overlay enabled, the limit is raised to at least twice the overlay's number of
+    /// children plus 32, to leave room for standby and discovery links.
     pub max_inbound_links: usize,
-    /// Links of applicants: 8, each for at most 120 s, 64 kB from it and 1 MiB to it. With 0 nobody can apply through this bot.
+    /// Maximum number of open links from applicants. Defaults to 8.
+    ///
+    /// Each lasts at most 120 s, and carries at most 64 KiB from the applicant and 1 MiB to it. Set
+    /// this to 0 to refuse all applicants.
     pub max_applicant_links: usize,
-    /// Peers that this bot wants to be linked to: 64, far more than a tree needs, and as dear as children.
+    /// Maximum number of peers to which the host can ask the node to keep a link. Defaults to 64.
     pub max_dial_targets: usize,
-    /// Handshakes answered as server, each an exchange and a signature: 200 a second, burst 400; above it `full`.
+    /// Rate limit on inbound handshakes. Defaults to 200 per second with a burst of 400.
+    ///
+    /// Each costs a key exchange and a signature. Further clients are refused with
+    /// [`CloseCode::Full`](crate::CloseCode::Full).
     pub handshake_rate: Rate,
-    /// How long links wait for what.
+    /// The handshake deadlines and keepalive settings for all links.
     pub link_timeouts: LinkTimeouts,
-    /// How long the host may take to open a stream, TCP and TLS on a bad line: 30 s.
+    /// Time that the host may take to open an outbound stream, including TLS. Defaults to 30 s.
     pub dial_timeout: Duration,
-    /// Wait after a failed link: 1 s, doubling to [`Limits::backoff_max`], each ± 50 %, so that a peer that comes back is not met by
-    /// all at once.
+    /// Delay before the first redial after a link fails. Defaults to 1 s.
+    ///
+    /// The delay doubles with each failure, up to [`backoff_max`](Self::backoff_max), and has a
+    /// random jitter of ±50 %.
     pub backoff_min: Duration,
-    /// Longest wait after failed links: 10 min; a peer that is away for a day costs 144 dials.
+    /// Maximum delay between redials, before jitter. Defaults to 10 min.
     pub backoff_max: Duration,
-    /// How long a link must have been open for the wait to start at its shortest again: 60 s, so that one which opens and falls
-    /// at once is no storm.
+    /// Time that a link must stay open to reset the redial delay to its minimum. Defaults to 60 s.
     pub backoff_reset_after: Duration,
-    /// Sealed bytes handed to the host and not reported as written, above which nothing more is sealed: 32 KiB, several writes
-    /// for a fast line, and little to lose with a link.
+    /// Number of encrypted bytes per link that may await the host's write confirmation. Defaults to
+    /// 32 KiB.
+    ///
+    /// Further messages wait in the link's send queue.
     pub send_window_bytes: usize,
-    /// Messages waiting for the window, above which other links are not read: 32 KiB, so that slowness is felt soon.
+    /// High watermark of a link's send queue, in bytes. Defaults to 32 KiB.
+    ///
+    /// Above it the link is congested, and the node pauses reading from all other links.
     pub queue_high_bytes: usize,
-    /// Messages waiting, below which they are read again: 8 KiB, before the window runs dry.
+    /// Low watermark of a link's send queue, in bytes, below which congestion ends. Defaults to 8
+    /// KiB.
     pub queue_low_bytes: usize,
-    /// Messages waiting, above which the link is closed at once: 1 MiB; what was already read when reading paused fits.
+    /// Size of a link's send queue, in bytes, above which the link is closed. Defaults to 1 MiB.
+    ///
+    /// It must leave room for messages that were already received when reading was paused.
     pub queue_max_bytes: usize,
-    /// How often a link with messages waiting must show progress: 10 s, and up to half as much more, drawn for each link, so
-    /// that a ring of bots that hold each other up is cut in one place and not in all.
+    /// Period in which a link with queued messages must make progress. Defaults to 10 s.
+    ///
+    /// Each link adds up to 50 % of random jitter, so that a cycle of mutually blocked bots loses
+    /// only one link.
     pub stall_timeout: Duration,
-    /// Bytes that must be written in each of these spans: 16 KiB, so the slowest reader that is kept takes 1.6 kB a second.
+    /// Number of bytes that a link with queued messages must write in each
+    /// [`stall_timeout`](Self::stall_timeout) to stay open. Defaults to 16 KiB.
     pub stall_min_bytes: usize,
-    /// Posts taken from one link: 5,000 a second, burst 10,000, some 15 % of a core; above it the link is not read.
+    /// Rate limit on messages received per link. Defaults to 5,000 per second with a burst of
+    /// 10,000.
+    ///
+    /// Expensive messages count as several. The node pauses reading from a link that exceeds the
+    /// limit.
     pub link_message_rate: Rate,
-    /// What is taken of one author in ten seconds, in posts: 10,000, and each KiB of a post counts as another one. The rest is
-    /// dropped, so that nobody can fill the links of others; this bot itself says half as much, and refuses more as
-    /// [busy](crate::node::PublishError::Busy). The same in the whole community.
+    /// Maximum number of posts accepted from one author in 10 s. Defaults to 10,000.
+    ///
+    /// Each KiB of a post counts as an additional post, and excess posts are dropped. The local bot
+    /// publishes at most half of this, and otherwise returns
+    /// [`PublishError::Busy`](crate::node::PublishError::Busy). All members must use the same
+    /// value.
     pub max_author_posts: usize,
-    /// Own posts that wait for their counter to be durable: 1,024, a second of a slow disk; above it publishing is refused.
+    /// Maximum number of local posts that await persistence, beyond which publishing fails.
+    /// Defaults to 1,024.
     pub max_unpersisted_posts: usize,
-    /// Bytes of their bodies: 256 KiB; above it publishing is refused, so that what a slow disk held back fits the queues.
+    /// Maximum total body size in bytes of local posts that await persistence, beyond which
+    /// publishing fails. Defaults to 256 KiB.
+    ///
+    /// These posts are sent together when the write completes, so they must fit in the send queues.
     pub max_unpersisted_bytes: usize,
-    /// Outputs that wait to be polled, above which the host's input is refused: 65,536, more than any one input makes.
+    /// Maximum number of outputs that wait to be polled. Defaults to 65,536.
+    ///
+    /// Above it the node rejects input with [`OutputQueueFull`](super::OutputQueueFull).
     pub max_queued_outputs: usize,
 }
 

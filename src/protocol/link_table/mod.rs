@@ -1,4 +1,8 @@
-//! The table of a bot's links: their send queues, their rate limits, and when a peer is dialled again.
+//! The connection table of a node.
+//!
+//! It holds each link with its send queue and rate limit, and the peers to redial with exponential
+//! backoff. It implements sections 11.3, 11.4 and 14 of the
+//! [specification](crate::manual::protocol), together with the node's flow control.
 
 mod entry;
 mod lifecycle;
@@ -26,55 +30,61 @@ use crate::protocol::link::{Link, Side};
 use crate::time::Instant;
 use crate::util::timers::Deadlines;
 
-/// What a link is right now.
+/// A snapshot of the state of one link of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct LinkInfo {
-    /// Its id.
+    /// The id of the link.
     pub link: LinkId,
-    /// Who is there, as far as it was proved; on a dialled link who is expected.
+    /// The authenticated peer, or the expected peer while dialling. `None` if the peer is not known
+    /// yet.
     pub peer: Option<BotId>,
-    /// Whether this bot dialled.
+    /// The local role: client if this bot dialled, and server otherwise.
     pub side: Side,
-    /// Since when it is open; nothing before it is.
+    /// When the link opened, or `None` if the handshake is not complete.
     pub open_since: Option<Instant>,
-    /// Whether posts go over it by themselves: it is a branch of the tree. Over the others go only their names, until somebody
-    /// misses one.
+    /// `true` if the link is eager in Plumtree's sense, so that posts are pushed in full. A lazy
+    /// link carries only message ids until a post is requested.
     pub is_eager: bool,
 }
 
-/// Which links settling has to look at.
+/// The links that were modified since the node last updated flow control.
 #[derive(Clone, Copy, Default)]
 enum Touched {
     #[default]
     None,
     One(LinkId),
-    /// More than one; looking at those that did not change does no harm.
+    /// Several links. All links are then updated, which is harmless for unmodified ones.
     All,
 }
 
-/// All links and targets. A node looks after its links once an input is worked off, but only after those that it touched.
+/// All links and dial targets of a node.
+///
+/// The table tracks which links an input has modified, so that the node updates flow control and
+/// deadlines only for those.
 #[derive(Default)]
 pub(crate) struct LinkTable {
-    /// By id, which is the order in which they were made.
+    /// The links, sorted by id, which is their order of creation.
     slots: Vec<(LinkId, Box<LinkEntry>)>,
     deadlines: Deadlines<LinkId>,
     touched: Touched,
-    /// How many entries are congested, as far as they were settled.
+    /// The number of congested links as of the last call to [`Self::take_touched`].
     congested: usize,
+    /// Whether storage was backlogged at the last call to [`Self::take_touched`].
     storage_backlogged: bool,
-    /// Whom this bot wants to be linked to.
+    /// The peers to which the host has asked the node to keep a link.
     pub(crate) targets: BTreeMap<BotId, DialTarget>,
-    /// Members whose links broke, or that said good-bye, and when.
+    /// When each member last disconnected, timed out or announced its shutdown.
     pub(crate) departed: BTreeMap<BotId, Instant>,
     pub(crate) penalties: Penalties,
-    /// Sealed bytes that were taken to be sent.
+    /// The total number of encrypted bytes that were passed to the host for sending.
     pub(crate) sent_bytes: u64,
     last_id: u64,
 }
 
 impl LinkTable {
+    /// Adds a link and returns its new id.
     pub(crate) fn insert(&mut self, entry: LinkEntry) -> LinkId {
         self.last_id += 1;
         let id = LinkId(self.last_id);
@@ -97,7 +107,7 @@ impl LinkTable {
         Some(&self.slots[self.index_of(id)?].1)
     }
 
-    /// To be changed; settling looks at it.
+    /// Returns a link's entry for modification, and marks it for the next flow control update.
     pub(crate) fn touch(&mut self, id: LinkId) -> Option<&mut LinkEntry> {
         let index = self.index_of(id)?;
         self.touched = match self.touched {
@@ -108,13 +118,13 @@ impl LinkTable {
         Some(&mut self.slots[index].1)
     }
 
-    /// For changes that settling need not see.
+    /// Returns a link's entry for a modification that does not affect flow control or deadlines.
     pub(crate) fn get_mut(&mut self, id: LinkId) -> Option<&mut LinkEntry> {
         let index = self.index_of(id)?;
         Some(&mut self.slots[index].1)
     }
 
-    /// The entry at this place of the list.
+    /// Returns the link at `index`, which must come from [`Self::take_touched`].
     pub(crate) fn entry_at(&mut self, index: usize) -> (LinkId, &mut LinkEntry) {
         let (id, entry) = &mut self.slots[index];
         (*id, entry)
@@ -124,10 +134,11 @@ impl LinkTable {
         self.slots.iter().map(|(id, entry)| (*id, &**entry))
     }
 
-    /// The links whose entries are like this, to be changed one by one.
-    pub(crate) fn ids_where(&self, is: impl Fn(&LinkEntry) -> bool) -> Vec<LinkId> {
+    /// Collects the ids of the links that match `predicate`, so that the caller can modify the
+    /// table.
+    pub(crate) fn ids_where(&self, predicate: impl Fn(&LinkEntry) -> bool) -> Vec<LinkId> {
         self.iter()
-            .filter(|(_, entry)| is(entry))
+            .filter(|(_, entry)| predicate(entry))
             .map(|(id, _)| id)
             .collect()
     }
@@ -136,8 +147,12 @@ impl LinkTable {
         self.slots.iter().map(|(id, _)| *id)
     }
 
-    /// The places of what was touched since the last call, and how many links are congested. Whether any is, and whether the disk
-    /// is behind, decides what all may read: where that changed, all are named.
+    /// Returns the indices of the links that need a flow control update, and the number of
+    /// congested links.
+    ///
+    /// These are the links modified since the last call. If the number of congested links or
+    /// `storage_backlogged` has changed, all links are returned, because both affect which may be
+    /// read.
     pub(crate) fn take_touched(&mut self, storage_backlogged: bool) -> (Range<usize>, usize) {
         let all = 0..self.slots.len();
         let touched = match core::mem::take(&mut self.touched) {
@@ -152,34 +167,25 @@ impl LinkTable {
                 - usize::from(send_queue.counted_as_congested);
             send_queue.counted_as_congested = send_queue.congested;
         }
-        let is_same = core::mem::replace(&mut self.storage_backlogged, storage_backlogged)
-            == storage_backlogged;
-        (
-            if self.congested == before && is_same {
-                touched
-            } else {
-                all
-            },
-            self.congested,
-        )
+        let affects_all = self.congested != before || self.storage_backlogged != storage_backlogged;
+        self.storage_backlogged = storage_backlogged;
+        let indices = if affects_all { all } else { touched };
+        (indices, self.congested)
     }
 
-    /// Brings the deadline of an entry that is settled up to date.
+    /// Recomputes the deadline of the link at `index`.
     pub(crate) fn update_deadline(&mut self, index: usize) {
         let (id, entry) = &self.slots[index];
         self.deadlines.set(*id, entry.wake_at());
     }
 
-    /// The earliest deadline of all links and targets.
+    /// Returns the earliest link deadline or redial time, or `None` if there is none.
     pub(crate) fn wake_at(&self) -> Option<Instant> {
-        self.deadlines
-            .earliest()
-            .into_iter()
-            .chain(self.targets.values().filter_map(DialTarget::dial_at))
-            .min()
+        let redials = self.targets.values().filter_map(DialTarget::dial_at);
+        redials.chain(self.deadlines.earliest()).min()
     }
 
-    /// The peers that are to be dialled now.
+    /// Returns the dial targets whose redial time has been reached.
     pub(crate) fn due_dials(&self, now: Instant) -> impl Iterator<Item = BotId> {
         let is_due = move |target: &DialTarget| target.dial_at().is_some_and(|at| at <= now);
         self.targets
@@ -188,7 +194,7 @@ impl LinkTable {
             .map(|(peer, _)| *peer)
     }
 
-    /// The links whose deadlines have come.
+    /// Returns the links whose deadline has been reached.
     pub(crate) fn due(&self, now: Instant) -> impl Iterator<Item = LinkId> {
         self.deadlines.due(now)
     }
@@ -197,6 +203,7 @@ impl LinkTable {
         self.congested > 0
     }
 
+    /// Returns the number of inbound streams whose handshake has not completed.
     pub(crate) fn pending_handshakes(&self) -> usize {
         self.slots
             .iter()
@@ -204,40 +211,44 @@ impl LinkTable {
             .count()
     }
 
-    /// Applicants that were answered and have proved nothing yet, the oldest first.
+    /// Returns the inbound applicant links whose handshake has not completed, oldest first.
     pub(crate) fn pending_applicants(&self) -> impl Iterator<Item = LinkId> {
-        let knocks = |entry: &LinkEntry| entry.applicant.is_some() && entry.is_pending_handshake();
+        let is_pending =
+            |entry: &LinkEntry| entry.applicant.is_some() && entry.is_pending_handshake();
         self.iter()
-            .filter(move |(_, entry)| knocks(entry))
+            .filter(move |(_, entry)| is_pending(entry))
             .map(|(id, _)| id)
     }
 
+    /// Returns the number of open inbound links from members.
     pub(crate) fn inbound_links(&self) -> usize {
-        let is_child = |entry: &LinkEntry| {
+        let is_inbound = |entry: &LinkEntry| {
             entry.dialled.is_none() && entry.applicant.is_none() && entry.is_open()
         };
         self.slots
             .iter()
-            .filter(|(_, entry)| is_child(entry))
+            .filter(|(_, entry)| is_inbound(entry))
             .count()
     }
 
-    /// The accepted stream that makes room for another: the oldest that has not sent its CONNECT, else the oldest that is no
-    /// open link yet.
+    /// Returns the inbound handshake to evict: the oldest without a CONNECT, or else the oldest
+    /// overall.
     pub(crate) fn oldest_pending_handshake(&self) -> Option<LinkId> {
-        let waits = |entry: &LinkEntry| entry.link().is_some_and(Link::is_waiting_for_connect);
-        let first = |is: &dyn Fn(&LinkEntry) -> bool| {
-            self.iter().find(|(_, entry)| is(entry)).map(|(id, _)| id)
-        };
-        first(&waits).or_else(|| first(&LinkEntry::is_pending_handshake))
+        self.iter()
+            .find(|(_, entry)| entry.link().is_some_and(Link::is_waiting_for_connect))
+            .or_else(|| self.iter().find(|(_, entry)| entry.is_pending_handshake()))
+            .map(|(id, _)| id)
     }
 
-    /// Another link with this peer whose stream is up: an accepted one that is open before one that this bot dialled.
+    /// Returns a member link to `peer` other than `of`, with its local role (rules L-54 and L-55).
+    ///
+    /// An open inbound link takes precedence over an outbound link whose stream is connected.
     pub(crate) fn find_duplicate(&self, of: LinkId, peer: BotId) -> Option<(LinkId, Side)> {
-        let is_rival = |entry: &LinkEntry| entry.applicant.is_none() && entry.peer() == Some(peer);
+        let is_duplicate =
+            |entry: &LinkEntry| entry.applicant.is_none() && entry.peer() == Some(peer);
         let others = || {
             self.iter()
-                .filter(|(id, entry)| *id != of && is_rival(entry))
+                .filter(|(id, entry)| *id != of && is_duplicate(entry))
         };
         let accepted = others().find(|(_, entry)| entry.dialled.is_none() && entry.is_open());
         let dialled =
@@ -247,13 +258,13 @@ impl LinkTable {
             .map(|(id, entry)| (id, entry.side()))
     }
 
-    /// A dial to this peer whose stream is not up yet.
+    /// Returns an outbound link to `peer` whose stream is not connected yet.
     pub(crate) fn dialling(&self, peer: BotId) -> Option<LinkId> {
-        let waits = |entry: &LinkEntry| {
+        let is_dialling = |entry: &LinkEntry| {
             entry.dialled == Some(peer) && matches!(entry.stage, LinkStage::Dialling { .. })
         };
         self.iter()
-            .find(|(_, entry)| waits(entry))
+            .find(|(_, entry)| is_dialling(entry))
             .map(|(id, _)| id)
     }
 

@@ -1,5 +1,7 @@
-//! A link's send queue, with backpressure: messages are sealed only as fast as the stream takes
-//! them.
+//! The per-link send queue, with backpressure and stall detection (rules P-10 and P-11).
+//!
+//! Messages are encrypted only as fast as the host writes them. Until then, the queues of all links
+//! share one copy of a broadcast message.
 
 use alloc::collections::VecDeque;
 use core::time::Duration;
@@ -12,35 +14,36 @@ use crate::protocol::broadcast::Post;
 use crate::protocol::link::Link;
 use crate::time::Instant;
 
-/// How a link's output leaves, and what waits for it.
+/// The queued messages and the flow control state of one link.
 pub(crate) struct SendQueue {
-    /// Bytes polled by the host and not reported as written.
+    /// Bytes that the host has polled but not yet reported as written.
     pub(crate) in_flight: usize,
-    /// Messages that wait for the window; shared with other links' queues.
+    /// Plaintext messages that wait for space in the send window.
     queue: VecDeque<Bytes>,
     pub(crate) queued_bytes: usize,
-    /// Since when anything is queued, or since the queue last showed that it moves.
+    /// The start of the current stall period, or `None` if the queue is empty.
     queued_since: Option<Instant>,
-    /// Bytes written since then.
+    /// Bytes written in the current stall period.
     written_since_check: usize,
-    /// How often the queue must show that it moves.
+    /// The length of a stall period for this link, including its random jitter.
     stall_timeout: Duration,
-    /// Whether a late timer was forgiven since the queue last moved: once is an accident, always is
-    /// a host that ticks slowly.
+    /// `true` if a late stall timer was ignored since the queue last made progress. Only one is
+    /// ignored, so that a host whose timers are always late still detects a stall.
     late_timer_ignored: bool,
-    /// Whether the queue keeps others from being read.
+    /// `true` if the queue has exceeded the high watermark, which pauses reading from other links.
     pub(crate) congested: bool,
-    /// The same, as it was counted last.
+    /// The value of `congested` that the link table's count of congested links includes.
     pub(super) counted_as_congested: bool,
+    /// `true` if the host was asked to pause reading from this link.
     pub(crate) paused: bool,
-    /// Whether a send of this link is in the outbox.
+    /// `true` if a send action for this link is in the node's output queue.
     pub(crate) send_pending: bool,
-    /// Whether machines have more to say than the link has room for.
+    /// `true` if state machines may have further messages for this link once the queue drains.
     pub(crate) more_to_send: bool,
-    /// Bytes written since the link began.
+    /// Total bytes written on this link.
     total_written: u64,
-    /// Own posts that are sealed and not written, by number, and how many bytes are written once
-    /// they are.
+    /// Local posts that are encrypted but not yet written: the sequence number of each, and the
+    /// value of `total_written` at which it is completely written.
     own_posts: VecDeque<(u64, u64)>,
 }
 
@@ -66,27 +69,30 @@ impl SendQueue {
         }
     }
 
-    /// Sends a message now if the window allows, else queues it. Whether a long queue keeps others
-    /// from being read is the caller's affair.
+    /// Sends a message on `link` if the send window allows, and otherwise queues it.
+    ///
+    /// The link can become congested only if `may_congest` is `true`.
     pub(crate) fn enqueue(
         &mut self,
         now: Instant,
         link: &mut Link,
         bytes: Bytes,
         limits: &Limits,
-        congests: bool,
+        may_congest: bool,
     ) {
         self.queued_bytes += bytes.len();
         self.queue.push_back(bytes);
         self.fill_window(now, link, limits);
-        self.congested |= congests && self.queued_bytes > limits.queue_high_bytes;
+        self.congested |= may_congest && self.queued_bytes > limits.queue_high_bytes;
         if !self.queue.is_empty() && self.queued_since.is_none() {
             self.queued_since = Some(now);
             self.written_since_check = 0;
         }
     }
 
-    /// Takes the host's word that bytes were written; whether messages waited for it.
+    /// Handles the host's report that `bytes` bytes were written, and refills the send window.
+    ///
+    /// Returns `true` if messages were queued before the call.
     pub(crate) fn handle_written(
         &mut self,
         now: Instant,
@@ -97,24 +103,26 @@ impl SendQueue {
         self.in_flight = self.in_flight.saturating_sub(bytes);
         self.written_since_check = self.written_since_check.saturating_add(bytes);
         self.total_written += bytes as u64;
-        let waited = !self.queue.is_empty();
-        if let (true, Some(link)) = (waited, link) {
+        let had_backlog = !self.queue.is_empty();
+        if had_backlog && let Some(link) = link {
             self.fill_window(now, link, limits);
         }
-        waited
+        had_backlog
     }
 
-    /// The next own post that is written by now, by its number.
+    /// Removes and returns the sequence number of the next local post that is completely written.
     pub(crate) fn pop_written_post(&mut self) -> Option<u64> {
-        let (number, _) = *self
+        let (seq, _) = *self
             .own_posts
             .front()
             .filter(|(_, end)| *end <= self.total_written)?;
         self.own_posts.pop_front();
-        Some(number)
+        Some(seq)
     }
 
-    /// Whether the queue did not move for a whole span; one that moved gets another span.
+    /// Returns `true` if a stall period has ended with too little progress (rule P-11).
+    ///
+    /// Starts the next period if the current one has ended.
     pub(crate) fn is_stalled(&mut self, now: Instant, limits: &Limits) -> bool {
         let Some(since) = self
             .queued_since
@@ -122,44 +130,51 @@ impl SendQueue {
         else {
             return false;
         };
-        let moved = core::mem::take(&mut self.written_since_check) >= limits.stall_min_bytes;
-        // A timer that fires late says that this bot was away, nothing about the peer.
-        let late = now > since + self.stall_timeout + Duration::from_secs(1);
+        let made_progress = self.written_since_check >= limits.stall_min_bytes;
+        // A late timer indicates that the local process was suspended, which is not the peer's
+        // fault.
+        let is_late = now > since + self.stall_timeout + Duration::from_secs(1);
+        let may_ignore = is_late && !self.late_timer_ignored;
+        self.written_since_check = 0;
         self.queued_since = Some(now);
-        let forgiven = core::mem::replace(&mut self.late_timer_ignored, !moved && late);
-        !moved && (!late || forgiven)
+        self.late_timer_ignored = !made_progress && is_late;
+        !made_progress && !may_ignore
     }
 
-    /// While messages are queued, the stall rule judges the peer, and its silence proves nothing:
-    /// an answer to a question would be behind all that is queued.
+    /// Returns `true` if messages are queued. Stall detection then replaces keepalive timeouts
+    /// (rule L-49).
     pub(crate) const fn has_backlog(&self) -> bool {
         self.queued_since.is_some()
     }
 
-    /// When to ask whether the queue moved.
+    /// Returns the end of the current stall period, or `None` if the queue is empty.
     pub(crate) fn wake_at(&self) -> Option<Instant> {
         self.queued_since.map(|since| since + self.stall_timeout)
     }
 
-    /// Seals waiting messages while the window allows.
+    /// Encrypts queued messages until the send window is full or the queue is empty.
     fn fill_window(&mut self, now: Instant, link: &mut Link, limits: &Limits) {
         while self.in_flight + link.output_len() < limits.send_window_bytes {
             let Some(message) = self.queue.pop_front() else {
                 break;
             };
             self.queued_bytes -= message.len();
-            let taken = link.send(now, &message);
-            invariant!(taken, "only messages that fit are queued, on open links");
+            let was_sent = link.send(now, &message);
+            invariant!(
+                was_sent,
+                "queued message is too long, or the link is not open"
+            );
             if let Ok(post) = Post::decode(&message)
                 && post.id().author == link.local_id()
             {
-                // It is written once all before it is, too.
+                // The post is written once everything up to the end of the output is.
                 self.own_posts.push_back((
                     post.id().seq,
                     self.total_written + (self.in_flight + link.output_len()) as u64,
                 ));
             }
         }
+        // P-10: congestion ends below the low watermark.
         self.congested &= self.queued_bytes >= limits.queue_low_bytes;
         if self.queue.is_empty() {
             self.congested = false;

@@ -1,4 +1,4 @@
-//! A peer that this bot wants to be linked to, and when it is dialled again.
+//! Dial targets and their redial backoff (rules L-57 and L-58).
 
 use alloc::string::String;
 use core::time::Duration;
@@ -10,21 +10,24 @@ use crate::protocol::link::CloseReason;
 use crate::time::Instant;
 use crate::util::backoff;
 
-/// A peer that this bot wants to be linked to.
+/// A peer to which the node keeps a link, redialling it whenever the link is lost.
 pub(crate) struct DialTarget {
     pub(crate) address: String,
     pub(crate) state: DialState,
+    /// The number of consecutive failed or short-lived links, which determines the backoff.
     pub(crate) failures: u32,
 }
 
+/// Whether a dial target has a link or is waiting to be dialled.
 pub(crate) enum DialState {
-    /// Dial at this time.
+    /// The target has no link, and will be dialled at this time.
     Waiting(Instant),
-    /// This link is being dialled or open, in whichever direction.
+    /// The target has this link, which is being established or is open, in either direction.
     Linked(LinkId),
 }
 
 impl DialTarget {
+    /// Returns when the target is to be dialled, or `None` if it has a link.
     pub(crate) fn dial_at(&self) -> Option<Instant> {
         match self.state {
             DialState::Waiting(at) => Some(at),
@@ -32,7 +35,9 @@ impl DialTarget {
         }
     }
 
-    /// Sets the next dial after a link of this target ended, and says when.
+    /// Schedules a redial after the target's link has closed, and returns its time.
+    ///
+    /// `open_for` is how long the link was open, or `None` if it never opened.
     pub(crate) fn schedule_retry(
         &mut self,
         now: Instant,
@@ -44,19 +49,20 @@ impl DialTarget {
         if open_for.is_some_and(|open_for| open_for >= limits.backoff_reset_after) {
             self.failures = 0;
         }
-        let wait = backoff::delay(
+        let delay = backoff::delay(
             limits.backoff_min,
             limits.backoff_max,
             self.failures,
             random,
         );
         self.failures = self.failures.saturating_add(1);
-        let asked = match reason {
+        // L-58: the peer's retry-after is a lower bound.
+        let retry_after = match reason {
             CloseReason::Peer { retry_after, .. }
             | CloseReason::UnauthenticatedReject { retry_after, .. } => *retry_after,
             _ => Duration::ZERO,
         };
-        let at = now + wait.max(asked);
+        let at = now + delay.max(retry_after);
         self.state = DialState::Waiting(at);
         at
     }

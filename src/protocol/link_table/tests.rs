@@ -1,4 +1,4 @@
-//! What waits for a link, and when a peer is dialled again, without any node.
+//! Unit tests of the send queue and the redial backoff.
 
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -23,10 +23,10 @@ fn random() -> Random {
     Random::derive(&[7; 32], "links")
 }
 
-/// An open link.
+/// Returns the client end of an open link.
 fn open_link() -> Link {
     let community = CommunityId::from_name("links");
-    let setup = |seed| {
+    let config = |seed| {
         HandshakeConfig::new(
             Arc::new(RustCrypto),
             &Identity::from_seed([seed; 32]),
@@ -35,16 +35,17 @@ fn open_link() -> Link {
             Default::default(),
         )
     };
-    let [ann, bob] = [1, 2].map(|seed| Arc::new(setup(seed).expect("no credentials")));
-    let (expect, strings) = (bob.id(), &mut ChallengeCache::default());
+    let [ann, bob] =
+        [1, 2].map(|seed| Arc::new(config(seed).expect("empty credentials are valid")));
+    let (server_id, challenges) = (bob.id(), &mut ChallengeCache::default());
     let mut client = Link::dial(
         ann,
         at(0),
         [3; 32],
         ChannelBinding::None,
         LinkKind::Member,
-        expect,
-        strings,
+        server_id,
+        challenges,
         LinkTimeouts::default(),
     );
     let mut server = Link::accept(
@@ -59,7 +60,9 @@ fn open_link() -> Link {
         let mut input = &bytes[..];
         loop {
             match server.step(at(0), &mut input) {
-                LinkStep::ConnectReceived => server.send_connect_ack().expect("a good point"),
+                LinkStep::ConnectReceived => {
+                    server.send_connect_ack().expect("valid ephemeral key")
+                }
                 LinkStep::PeerAuthenticated => server.admit(at(0)),
                 _ => break,
             }
@@ -78,7 +81,7 @@ fn messages_beyond_send_window_queue_until_bytes_are_written() {
     let mut sent = 0;
     for n in 1..=20 {
         send_queue.enqueue(at(0), &mut link, message.clone(), &limits, true);
-        // Whoever writes takes all that is sealed, and does not say yet that it is gone.
+        // The host polls the output, but does not report it as written yet.
         let bytes = link.take_output().len();
         (sent, send_queue.in_flight) = (sent + bytes, send_queue.in_flight + bytes);
         assert_eq!(
@@ -115,17 +118,23 @@ fn stall_detection_ignores_one_late_timer() {
         );
         send_queue.in_flight += link.take_output().len();
     }
-    let first = send_queue.wake_at().expect("it waits");
+    let first = send_queue.wake_at().expect("messages are queued");
     assert!((at(10)..=at(15)).contains(&first), "{first:?}");
     send_queue.handle_written(at(5), Some(&mut link), limits.stall_min_bytes, &limits);
-    assert!(!send_queue.is_stalled(first, &limits), "it moved");
-    let second = send_queue.wake_at().expect("it still waits");
+    assert!(
+        !send_queue.is_stalled(first, &limits),
+        "the queue made progress"
+    );
+    let second = send_queue.wake_at().expect("messages are still queued");
     let late = second + Duration::from_secs(5);
-    assert!(!send_queue.is_stalled(late, &limits), "this bot was away");
-    let third = send_queue.wake_at().expect("it still waits");
+    assert!(
+        !send_queue.is_stalled(late, &limits),
+        "the first late timer is ignored"
+    );
+    let third = send_queue.wake_at().expect("messages are still queued");
     assert!(
         send_queue.is_stalled(third + Duration::from_secs(5), &limits),
-        "now it is the peer"
+        "the second late timer is not ignored"
     );
 }
 
