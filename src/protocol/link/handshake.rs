@@ -48,7 +48,7 @@ pub struct HandshakeConfig {
     skip_self_check: bool,
 }
 
-/// The credentials in [`PeerParams`] exceed [`MAX_CREDENTIALS_LEN`]. Holds their length in bytes.
+/// The credentials in [`PeerParams`] exceed 1,024 bytes. Holds their length in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("credentials have {0} bytes, the limit is {MAX_CREDENTIALS_LEN}")]
 pub struct CredentialsTooLong(pub usize);
@@ -62,7 +62,7 @@ impl HandshakeConfig {
     ///
     /// # Errors
     ///
-    /// Returns an error if the credentials in `params` exceed [`MAX_CREDENTIALS_LEN`].
+    /// Returns an error if the credentials in `params` exceed 1,024 bytes.
     pub fn new(
         crypto: Arc<dyn CryptoProvider>,
         identity: &Identity,
@@ -93,7 +93,7 @@ impl HandshakeConfig {
     ///
     /// # Errors
     ///
-    /// Returns an error if the credentials in `params` exceed [`MAX_CREDENTIALS_LEN`].
+    /// Returns an error if the credentials in `params` exceed 1,024 bytes.
     pub fn with_params(&self, params: PeerParams) -> Result<Self, CredentialsTooLong> {
         if params.credentials.len() > MAX_CREDENTIALS_LEN {
             return Err(CredentialsTooLong(params.credentials.len()));

@@ -92,8 +92,7 @@ pub struct PeerParams {
     pub epoch_height: u32,
     /// The id of the bot's latest ledger block, or all zeros without a ledger.
     pub epoch_id: [u8; 32],
-    /// The hash of an applicant's invitation token, or empty. At most [`MAX_CREDENTIALS_LEN`]
-    /// bytes.
+    /// The hash of an applicant's invitation token, or empty. At most 1,024 bytes.
     pub credentials: Bytes,
 }
 

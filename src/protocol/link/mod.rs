@@ -16,7 +16,7 @@
 //! use std::sync::Arc;
 //!
 //! use interbot::crypto::RustCrypto;
-//! use interbot::protocol::link::{
+//! use interbot::link::{
 //!     ChallengeCache, HandshakeConfig, Link, LinkKind, LinkStep, LinkTimeouts, PeerParams,
 //! };
 //! use interbot::{ChannelBinding, CommunityId, Identity, Instant};

@@ -86,7 +86,7 @@ pub struct Limits {
     ///
     /// Each KiB of a post counts as an additional post, and excess posts are dropped. The local bot
     /// publishes at most half of this, and otherwise returns
-    /// [`PublishError::Busy`](crate::node::PublishError::Busy). All members must use the same
+    /// [`PublishError::Busy`](crate::PublishError::Busy). All members must use the same
     /// value.
     pub max_author_posts: usize,
     /// Maximum number of local posts that await persistence, beyond which publishing fails.
