@@ -102,6 +102,7 @@ use records::{MAX_FIRST_RECORD, Plaintext};
 
 use crate::crypto::Random;
 use crate::identity::BotId;
+use crate::macros::debug;
 use crate::time::Instant;
 use crate::wire::{FrameKind, FrameReader, HEADER_LEN, MAX_PLAINTEXT};
 
@@ -299,6 +300,7 @@ impl Link {
         match self.try_step(now, input) {
             Ok(step) => step,
             Err(reason) => {
+                debug!(peer = ?self.peer_id(), %reason, "link closed while processing input");
                 self.state = State::Closed;
                 LinkStep::Closed(reason)
             }
@@ -321,7 +323,10 @@ impl Link {
             let frame = self
                 .reader
                 .next(input, |kind| state.max_body(kind))
-                .map_err(|_| PeerError::BadFrame)?;
+                .map_err(|error| {
+                    debug!(%error, "rejecting frame header");
+                    PeerError::BadFrame
+                })?;
             let Some(frame) = frame else {
                 return Ok(LinkStep::NeedMore);
             };
@@ -420,6 +425,7 @@ impl Link {
     /// [`CloseCode::Full`] or [`CloseCode::Version`]. After [`LinkStep::PeerAuthenticated`] it is
     /// encrypted. Does nothing in other states.
     pub fn refuse(&mut self, now: Instant, code: CloseCode, retry_after: Duration) {
+        debug!(peer = ?self.peer_id(), %code, "refusing client");
         let seconds = u32::try_from(retry_after.as_secs()).unwrap_or(u32::MAX);
         match core::mem::replace(&mut self.state, State::Closed) {
             State::ConnectReceived(_) => write_cleartext_ko(code, seconds, &mut self.out),
@@ -513,6 +519,7 @@ impl Link {
             },
             _ => PeerError::HandshakeTimeout,
         };
+        debug!(peer = ?self.peer_id(), %error, "link timed out");
         self.state = State::Closed;
         Some(error.into())
     }
@@ -607,6 +614,11 @@ impl Link {
     #[must_use]
     pub const fn is_waiting_for_connect(&self) -> bool {
         matches!(self.state, State::WaitConnect(_))
+    }
+
+    /// Returns the id of the authenticated peer, for log messages.
+    fn peer_id(&self) -> Option<BotId> {
+        self.peer().map(|authenticated| authenticated.peer)
     }
 
     /// Enters the open state and starts the keepalive timers.

@@ -9,6 +9,7 @@ use super::limits::Limits;
 use super::send_queue::SendQueue;
 use crate::crypto::Random;
 use crate::identity::BotId;
+use crate::macros::trace;
 use crate::protocol::link::{Link, Side};
 use crate::time::Instant;
 use crate::util::token_bucket::TokenBucket;
@@ -163,18 +164,17 @@ impl LinkEntry {
     /// Sends a message if the send window allows, and otherwise queues it. Drops it if the link is
     /// not open.
     pub(crate) fn enqueue(&mut self, now: Instant, bytes: Bytes, limits: &Limits) {
-        let Self {
-            stage: LinkStage::Connected(link),
-            send_queue,
-            applicant,
-            ..
-        } = self
-        else {
-            return;
-        };
-        if link.is_open() {
-            // An applicant is not trusted, so its backlog must not pause other links.
-            send_queue.enqueue(now, link, bytes, limits, applicant.is_none());
+        match &mut self.stage {
+            LinkStage::Connected(link) if link.is_open() => {
+                // An applicant is not trusted, so its backlog must not pause other links.
+                let may_congest = self.applicant.is_none();
+                self.send_queue
+                    .enqueue(now, link, bytes, limits, may_congest);
+            }
+            _ => trace!(
+                len = bytes.len(),
+                "dropping message for a link that is not open"
+            ),
         }
     }
 

@@ -9,6 +9,7 @@ use super::{ApplicantLink, DialState, DialTarget, Limits, LinkEntry, LinkStage, 
 use crate::crypto::Random;
 use crate::identity::BotId;
 use crate::ids::LinkId;
+use crate::macros::{debug, warn};
 use crate::protocol::link::{CloseCode, CloseReason, Link, PeerError};
 use crate::time::Instant;
 
@@ -181,6 +182,7 @@ impl LinkTable {
             && entry.applicant.is_none()
             && *reason == PeerError::BadSignature.into()
         {
+            warn!(link = ?id, %member, "penalising member for an invalid signature");
             self.penalties.penalize(now, member);
         }
         let Some(peer) = entry.peer() else {
@@ -193,7 +195,9 @@ impl LinkTable {
             let open_for = entry.opened_at.map(|opened| now.since(opened));
             let retry_at = target.schedule_retry(now, open_for, reason, limits, random);
             let penalty = self.penalties.remaining(now, &peer).unwrap_or_default();
-            target.state = DialState::Waiting(retry_at.max(now + penalty));
+            let dial_at = retry_at.max(now + penalty);
+            debug!(link = ?id, %peer, delay = ?dial_at.since(now), "scheduling redial");
+            target.state = DialState::Waiting(dial_at);
             will_redial = true;
         }
         let has_departed = matches!(
