@@ -1,5 +1,6 @@
-//! A community founds itself, lets somebody in, puts up with one that sleeps and not with one that cheats, and proves all of it: real
-//! nodes on real sockets, with a window of some seconds in place of a week. Every line is printed once it has happened and was checked.
+//! A community founds itself, lets somebody in, puts up with one that sleeps and not with one that
+//! cheats, and proves all of it: real nodes on real sockets, with a window of some seconds in place
+//! of a week. Every line is printed once it has happened and was checked.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -46,7 +47,8 @@ pub(crate) async fn run(seed: u64, is_plain: bool) -> Done {
 struct Story {
     cast: Cast,
     genesis: Genesis,
-    /// The community as an outsider follows it, who has nothing but the genesis and the certificates.
+    /// The community as an outsider follows it, who has nothing but the genesis and the
+    /// certificates.
     state: LedgerState,
     certificates: Vec<Bytes>,
 }
@@ -172,7 +174,8 @@ impl Story {
         Ok(())
     }
 
-    /// A question that opinions differ about takes the whole week, and one voter is away for all of it.
+    /// A question that opinions differ about takes the whole week, and one voter is away for all of
+    /// it.
     async fn sleep(&mut self) -> Done<StatementId> {
         self.act("One is away for a whole question");
         self.cast.cut_off(Eve).await;
@@ -296,11 +299,9 @@ impl Story {
             self.state.place(),
         );
         let height = u32::try_from(place.height.0)?;
-        let facts = PeerParams {
-            epoch_height: height,
-            epoch_id: place.header.0,
-            ..PeerParams::default()
-        };
+        let mut facts = PeerParams::default();
+        facts.epoch_height = height;
+        facts.epoch_id = place.header.0;
         let setup = Arc::new(HandshakeConfig::new(
             Arc::new(RustCrypto),
             identity,
@@ -569,7 +570,8 @@ impl Story {
         }
     }
 
-    /// Waits for the next height, follows it as an outsider does, and says what it changed and who signed it.
+    /// Waits for the next height, follows it as an outsider does, and says what it changed and who
+    /// signed it.
     async fn next_height(&mut self, within: Duration, present: &[Who]) -> Done<Certificate> {
         let height = self.certificates.len() + 1;
         let is_there =

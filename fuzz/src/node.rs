@@ -158,31 +158,30 @@ const WINDOW_BYTES: usize = 2048;
 
 /// Limits that a short run meets.
 fn limits(roomy: bool) -> Limits {
-    Limits {
-        max_pending_handshakes: 3,
-        max_inbound_links: if roomy { 2 } else { 1 },
-        max_dial_targets: 2,
-        handshake_rate: Rate {
-            per_second: 5,
-            burst: 8,
-        },
-        send_window_bytes: WINDOW_BYTES,
-        queue_high_bytes: 2048,
-        queue_low_bytes: 512,
-        queue_max_bytes: 8192,
-        link_message_rate: Rate {
-            per_second: 10,
-            burst: 5,
-        },
-        max_author_posts: 16,
-        max_unpersisted_posts: 3,
-        max_queued_outputs: 24,
-        ..Limits::default()
-    }
+    let mut limits = Limits::default();
+    limits.max_pending_handshakes = 3;
+    limits.max_inbound_links = if roomy { 2 } else { 1 };
+    limits.max_dial_targets = 2;
+    limits.handshake_rate = Rate {
+        per_second: 5,
+        burst: 8,
+    };
+    limits.send_window_bytes = WINDOW_BYTES;
+    limits.queue_high_bytes = 2048;
+    limits.queue_low_bytes = 512;
+    limits.queue_max_bytes = 8192;
+    limits.link_message_rate = Rate {
+        per_second: 10,
+        burst: 5,
+    };
+    limits.max_author_posts = 16;
+    limits.max_unpersisted_posts = 3;
+    limits.max_queued_outputs = 24;
+    limits
 }
 
-/// What may wait beyond the window and one message, which is what a link says of itself: hundreds of pings unread are more
-/// than any honest peer has.
+/// What may wait beyond the window and one message, which is what a link says of itself: hundreds
+/// of pings unread are more than any honest peer has.
 const MAX_CONTROL_BYTES: usize = 9 * 1024;
 
 /// Bytes of a handshake, as the client and as the server writes it.
@@ -739,8 +738,8 @@ impl Run {
         stream.collect();
     }
 
-    /// A peer may ask and ask. An honest end asks again only when it was answered, so it is handed the answers; the host is
-    /// not told that any of them was written.
+    /// A peer may ask and ask. An honest end asks again only when it was answered, so it is handed
+    /// the answers; the host is not told that any of them was written.
     fn pings(&mut self, link: LinkId, times: usize) {
         for _ in 0..times {
             let Some(stream) = self.streams.get_mut(&link) else {
@@ -1127,7 +1126,8 @@ impl Run {
     fn finish(&mut self) {
         self.drain();
         self.wake();
-        // A wish is never lost: whoever is wished for and not linked is dialled again, after an hour at the latest.
+        // A wish is never lost: whoever is wished for and not linked is dialled again, after an
+        // hour at the latest.
         let (start, mut lacking) = (self.now, self.wishes.clone());
         for _ in 0..256 {
             let linked: BTreeSet<BotId> = self.node.links().filter_map(|info| info.peer).collect();

@@ -13,6 +13,7 @@ use crate::time::Instant;
 /// Keepalive intervals and timeouts for an open link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
 pub struct KeepaliveConfig {
     /// Time without sending, or without receiving, after which the server sends a PING. Defaults to
     /// 10 s.

@@ -85,6 +85,7 @@ impl Capabilities {
 /// The parameters that a bot advertises and signs in the handshake.
 #[derive(Clone, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
 pub struct PeerParams {
     /// The bot's capability flags.
     pub capabilities: Capabilities,

@@ -124,6 +124,7 @@ fn retry_after(seconds: u32) -> Duration {
 /// The handshake deadlines and keepalive settings of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
 pub struct LinkTimeouts {
     /// Time after accepting a stream within which the server must receive a complete CONNECT.
     /// Defaults to 5 s.

@@ -13,6 +13,7 @@ use crate::util::token_bucket::Rate;
 /// [specification](crate::manual::protocol) describe the mechanisms.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
 pub struct Limits {
     /// Maximum number of inbound streams that are still in the handshake. Defaults to 256.
     ///

@@ -319,10 +319,8 @@ impl Host {
                 let Some(stream) = stream else {
                     return self.cluster.handle_link_down(now, link_id, None);
                 };
-                let params = PeerParams {
-                    credentials,
-                    ..PeerParams::default()
-                };
+                let mut params = PeerParams::default();
+                params.credentials = credentials;
                 let handshake = self
                     .handshake
                     .with_params(params)
