@@ -1,4 +1,4 @@
-//! The messages in the CDDL file: every vector is as it says, and what was altered is not.
+//! Checks that the CDDL schema accepts all valid test vectors and rejects modified or invalid ones.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -13,7 +13,7 @@ use serde_json::Value as Json;
 const ENVELOPE_BODY: &str = "command-message";
 const MESSAGE: &str = "message";
 
-/// Where messages are, those that must be refused among them, and the rule that they follow.
+/// The message vectors: file name, list of valid messages, list of invalid messages, and CDDL rule.
 const VECTORS: [(&str, &str, &str, &str); 8] = [
     ("posts", "posts", "refused", MESSAGE),
     ("network", "envelopes", "", MESSAGE),
@@ -30,7 +30,8 @@ const VECTORS: [(&str, &str, &str, &str); 8] = [
     ("command-messages", "messages", "refused", ENVELOPE_BODY),
 ];
 
-/// What only the comments in the file forbid, or a layout inside a byte string.
+/// Invalid vectors that the schema accepts, because they violate only a comment in it or the layout
+/// inside a byte string.
 const NOT_EXPRESSIBLE_IN_CDDL: [&str; 17] = [
     "IHAVE with a truncated id",
     "CONTACTS with invalid UTF-8 in an address",
@@ -51,7 +52,7 @@ const NOT_EXPRESSIBLE_IN_CDDL: [&str; 17] = [
     "ANSWER: failed, in two lines",
 ];
 
-/// Numbers that may have any value, by message and place.
+/// Integer fields without an upper bound, as message number and array index.
 const UNBOUNDED_INTEGERS: [(u64, usize); 5] = [(16, 1), (17, 1), (18, 1), (52, 2), (70, 3)];
 
 pub(crate) fn manual() -> PathBuf {
@@ -62,13 +63,13 @@ fn cddl() -> String {
     fs::read_to_string(manual().join("interbot.cddl")).expect("the CDDL file")
 }
 
-/// The rules, ready to check with.
+/// The parsed CDDL schema.
 struct Schema(BasicContext);
 
 impl Schema {
     fn read() -> Self {
         Self(BasicContext::new(
-            flatten_from_str(&cddl()).expect("good CDDL"),
+            flatten_from_str(&cddl()).expect("valid CDDL"),
         ))
     }
 
@@ -76,26 +77,27 @@ impl Schema {
         validate_cbor(&self.0.rules[rule], message, &self.0).map_err(|error| error.to_string())
     }
 
-    /// The same of bytes, which are to be in the one encoding of P-1.
+    /// Validates an encoded message canonicalst `rule`, and checks that its encoding is canonical
+    /// (P-1).
     fn validate_bytes(&self, rule: &str, bytes: &[u8]) -> Result<(), String> {
         let message: Value = ciborium::from_reader(bytes).map_err(|error| error.to_string())?;
-        let mut again = Vec::new();
-        ciborium::into_writer(&message, &mut again).expect("a vector takes it");
-        if again == bytes {
+        let mut canonical = Vec::new();
+        ciborium::into_writer(&message, &mut canonical).expect("writing to a Vec cannot fail");
+        if canonical == bytes {
             self.validate(rule, &message)
         } else {
-            Err("another encoding".into())
+            Err("non-canonical encoding".into())
         }
     }
 }
 
-/// Names and bytes of one list of a vector file.
+/// Returns the name and the bytes of each message in `list` of a vector file.
 fn vectors(file: &str, list: &str) -> Vec<(String, Vec<u8>)> {
     let path = format!("{}/tests/vectors/{file}.json", crate::ROOT);
     let all: Json =
         serde_json::from_str(&fs::read_to_string(path).expect("vectors")).expect("JSON");
     let read = |vector: &Json| {
-        // What is dropped, or badly signed, is a message all the same.
+        // Skip vectors that are well-formed but are dropped or have a bad signature.
         let is_message = vector
             .get("reason")
             .is_none_or(|reason| reason == "bad message");
@@ -137,8 +139,8 @@ fn vectors_match_cddl_and_cover_every_message() {
     let (schema, mut numbers) = (Schema::read(), BTreeSet::new());
     for (rule, name, bytes) in valid_messages() {
         assert_eq!(schema.validate_bytes(rule, &bytes), Ok(()), "{name}");
-        let message: Value = ciborium::from_reader(&bytes[..]).expect("it was read");
-        numbers.insert(number(message.as_array().expect("it is one")));
+        let message: Value = ciborium::from_reader(&bytes[..]).expect("valid CBOR");
+        numbers.insert(number(message.as_array().expect("a message is an array")));
     }
     let all = [1..=2, 16..=23, 41..=48, 51..=58, 60..=66, 70..=73];
     assert_eq!(numbers, all.into_iter().flatten().collect());
@@ -148,7 +150,7 @@ fn vectors_match_cddl_and_cover_every_message() {
 fn cddl_rejects_modified_messages() {
     let schema = Schema::read();
     for (rule, name, bytes) in valid_messages() {
-        let message: Value = ciborium::from_reader(&bytes[..]).expect("a good message");
+        let message: Value = ciborium::from_reader(&bytes[..]).expect("valid CBOR");
         let items = message.into_array().expect("an array");
         let kind = number(&items);
         let refused = |what: &str, change: &dyn Fn(&mut Vec<Value>)| {
@@ -157,30 +159,30 @@ fn cddl_rejects_modified_messages() {
             let verdict = schema.validate(rule, &Value::Array(altered));
             assert!(verdict.is_err(), "{name}: {what}");
         };
-        refused("an item too many", &|items| items.push(0.into()));
-        // Of several pieces one can be missing.
+        refused("extra item", &|items| items.push(0.into()));
+        // A list of two statements is still valid after one is removed.
         if items.len() > 1 && (kind, items.len()) != (20, 3) {
-            refused("an item too few", &|items| drop(items.pop()));
+            refused("missing item", &|items| items.truncate(items.len() - 1));
         }
-        refused("a number that there is not", &|items| items[0] = 59.into());
+        refused("unknown message number", &|items| items[0] = 59.into());
         for index in 1..items.len() {
-            refused("a text", &|items| items[index] = Value::Text("text".into()));
+            refused("text string", &|items| {
+                items[index] = Value::Text("text".into())
+            });
             if items[index].is_bytes() {
-                refused("a number in place of bytes", &|items| {
-                    items[index] = 0.into()
-                });
+                refused("integer instead of bytes", &|items| items[index] = 0.into());
                 if kind != 20 {
-                    refused("too many bytes", &|items| {
+                    refused("oversized byte string", &|items| {
                         items[index] = Value::Bytes(vec![0; 65_536])
                     });
                 }
             } else {
-                refused("bytes in place of a number", &|items| {
+                refused("bytes instead of an integer", &|items| {
                     items[index] = Value::Bytes(vec![0])
                 });
-                refused("a number below 0", &|items| items[index] = (-1).into());
+                refused("negative integer", &|items| items[index] = (-1).into());
                 if !UNBOUNDED_INTEGERS.contains(&(kind, index)) {
-                    refused("too great a number", &|items| {
+                    refused("integer out of range", &|items| {
                         items[index] = (1_u64 << 32).into()
                     });
                 }
@@ -216,11 +218,11 @@ fn cddl_excerpts_in_manual_match_file() {
             let block = block.split("```").next().unwrap_or_default();
             assert!(
                 file.contains(block),
-                "{}: not as in interbot.cddl:\n{block}",
+                "{}: excerpt differs from interbot.cddl:\n{block}",
                 page.display()
             );
             seen += 1;
         }
     }
-    assert!(seen > 0, "no page has any");
+    assert!(seen > 0, "the manual has no CDDL excerpt");
 }

@@ -1,4 +1,4 @@
-//! The manual is true: its CDDL goes with the vectors, its trace of a link is what links do, and the tests that it cites exist.
+//! Checks the manual against the implementation: the CDDL, the annotated trace and the cited tests.
 
 mod cddl;
 mod cited;

@@ -1,4 +1,6 @@
-//! One link from the first byte to the last, each frame taken apart. `INTERBOT_WRITE_GOLDEN=1` writes the manual's page anew.
+//! Generates the annotated trace in `src/manual/trace.md` from a real link.
+//!
+//! Set `INTERBOT_WRITE_GOLDEN=1` to update the page.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -14,23 +16,23 @@ use interbot::protocol::link::{
 use interbot::{ChannelBinding, CommunityId, Identity, Instant};
 use zeroize::Zeroizing;
 
-/// What one side did that does not show on the wire.
+/// The secrets and plaintexts of one side, which are not visible on the wire.
 #[derive(Debug, Default)]
 struct Captured {
     ephemeral_secret: Vec<u8>,
-    /// What was signed last.
+    /// The payload of the latest signature.
     signed: Vec<u8>,
-    /// Key, counter and plaintext of what was sealed last.
+    /// The key, counter and plaintext of each encryption that is not on the page yet.
     sealed: Vec<([u8; 32], u64, Vec<u8>)>,
 }
 
-/// The usual provider, which notes what goes through it.
+/// A wrapper around [`RustCrypto`] that captures the inputs of its operations.
 #[derive(Clone, Debug, Default)]
 struct CapturingCrypto(Arc<Mutex<Captured>>);
 
 impl CapturingCrypto {
     fn capture(&self, change: impl FnOnce(&mut Captured)) {
-        change(&mut self.0.lock().expect("one thread"));
+        change(&mut self.0.lock().expect("mutex is not poisoned"));
     }
 }
 
@@ -92,20 +94,20 @@ impl Aead for CapturingKey<dyn Aead> {
     }
 }
 
-/// How many bytes, and what they are.
+/// The length in bytes and the label of a field.
 type Field<'a> = (usize, &'a str);
 
-const HEADER: [Field; 2] = [(4, "length of what follows"), (1, "kind")];
+const HEADER: [Field; 2] = [(4, "frame length"), (1, "frame kind")];
 const PROOF: [Field; 6] = [
     (32, "id"),
-    (4, "facts: capabilities"),
-    (4, "facts: epoch height"),
-    (32, "facts: epoch id"),
-    (2, "facts: m, no credentials"),
+    (4, "params: capabilities"),
+    (4, "params: epoch height"),
+    (32, "params: epoch id"),
+    (2, "params: credentials length"),
     (64, "signature"),
 ];
 
-/// The page as far as it is written.
+/// The Markdown text of the page so far.
 struct Page(String);
 
 impl Page {
@@ -114,7 +116,7 @@ impl Page {
         self.0 += "\n";
     }
 
-    /// Bytes from the first to the last, each field on lines of its own.
+    /// Appends a hex dump of `bytes`, split into the labelled `fields`.
     fn fields(&mut self, bytes: &[u8], fields: &[Field]) {
         let mut rest = bytes;
         self.line("```text");
@@ -122,8 +124,8 @@ impl Page {
             let (field, after) = rest.split_at(*len);
             rest = after;
             if field.len() > 32 && field.iter().all(|byte| *byte == 0) {
-                writeln!(self.0, "{:64}  {what}", format!("00 … 00, {len} times"))
-                    .expect("a string takes it");
+                writeln!(self.0, "{:64}  {what}", format!("00 … 00 ({len} bytes)"))
+                    .expect("writing to a String cannot fail");
                 continue;
             }
             for (index, line) in field.chunks(32).enumerate() {
@@ -132,10 +134,10 @@ impl Page {
             }
         }
         self.line("```\n");
-        assert!(rest.is_empty(), "{} bytes without a name", rest.len());
+        assert!(rest.is_empty(), "{} bytes have no label", rest.len());
     }
 
-    /// A frame that is sealed as a whole or behind some fields, and what is inside.
+    /// Appends an encrypted frame with the cleartext fields `clear`, followed by its plaintext.
     fn sealed(
         &mut self,
         frame: &[u8],
@@ -144,25 +146,25 @@ impl Page {
         by: &CapturingCrypto,
         inside: &[Field],
     ) {
-        let (secret, counter, text) = by.0.lock().expect("one thread").sealed.remove(0);
-        let sealed = [(text.len(), "sealed"), (16, "its AEAD tag")];
+        let (secret, counter, text) = by.0.lock().expect("mutex is not poisoned").sealed.remove(0);
+        let sealed = [(text.len(), "ciphertext"), (16, "AEAD tag")];
         self.fields(frame, &[&HEADER, clear, &sealed].concat());
         let secret = hex(&secret);
         self.line(&format!(
-            "Sealed with counter {counter} under `{key}`, which is `{secret}`:\n"
+            "Plaintext, encrypted with counter {counter} under `{key}` =\n`{secret}`:\n"
         ));
         self.fields(&text, inside);
     }
 
-    /// What the last signature of a side is over.
+    /// Appends the payload of a side's latest signature, which has the domain string `text`.
     fn signed(&mut self, by: &CapturingCrypto, text: &str) {
-        let signed = by.0.lock().expect("one thread").signed.clone();
+        let signed = by.0.lock().expect("mutex is not poisoned").signed.clone();
         let hash = signed
             .strip_prefix(text.as_bytes())
             .and_then(|rest| rest.strip_prefix(&[0]))
-            .expect("its text");
+            .expect("the payload starts with the domain string");
         self.line(&format!(
-            "The signature is over `\"{text}\" ‖ 0x00 ‖ {}`.\n",
+            "The signature payload is\n`\"{text}\" ‖ 0x00 ‖ {}`.\n",
             hex(hash)
         ));
     }
@@ -174,11 +176,11 @@ fn hex(bytes: &[u8]) -> String {
         .fold(String::new(), |text, byte| text + &format!("{byte:02x}"))
 }
 
-/// Hands a side what the other one wrote.
+/// Passes `bytes` to `link`, and checks that one step consumes them.
 fn step(link: &mut Link, now: Instant, bytes: &Bytes) -> LinkStep {
     let mut input = &bytes[..];
     let step = link.step(now, &mut input);
-    assert!(input.is_empty(), "one step takes it all");
+    assert!(input.is_empty(), "the step left unconsumed input");
     step
 }
 
@@ -186,30 +188,30 @@ fn page() -> String {
     let community = CommunityId::from_name("example");
     let [ann, bob] = [1, 2].map(|seed| Identity::from_seed([seed; 32]));
     let [anns, bobs] = [(); 2].map(|()| CapturingCrypto::default());
-    let setup = |captured: &CapturingCrypto, identity| {
-        let setup = HandshakeConfig::new(
+    let config = |captured: &CapturingCrypto, identity| {
+        let config = HandshakeConfig::new(
             Arc::new(captured.clone()),
             identity,
             community,
             true,
             PeerParams::default(),
         );
-        Arc::new(setup.expect("no credentials"))
+        Arc::new(config.expect("empty credentials are valid"))
     };
-    let (now, expect, mut strings) = (Instant::ZERO, bob.id(), ChallengeCache::default());
+    let (now, server_id, mut challenges) = (Instant::ZERO, bob.id(), ChallengeCache::default());
     let (kind, times) = (LinkKind::Member, LinkTimeouts::default());
     let mut client = Link::dial(
-        setup(&anns, &ann),
+        config(&anns, &ann),
         now,
         [3; 32],
         ChannelBinding::None,
         kind,
-        expect,
-        &mut strings,
+        server_id,
+        &mut challenges,
         times,
     );
     let mut server = Link::accept(
-        setup(&bobs, &bob),
+        config(&bobs, &bob),
         now,
         [4; 32],
         ChannelBinding::None,
@@ -218,39 +220,44 @@ fn page() -> String {
 
     let connect = client.take_output();
     assert_eq!(step(&mut server, now, &connect), LinkStep::ConnectReceived);
-    server.send_connect_ack().expect("a good key");
+    server.send_connect_ack().expect("valid ephemeral key");
     let connect_ack = server.take_output();
     assert_eq!(step(&mut client, now, &connect_ack), LinkStep::NeedMore);
 
-    let secrets = [&anns, &bobs]
-        .map(|captured| hex(&captured.0.lock().expect("one thread").ephemeral_secret));
+    let secrets = [&anns, &bobs].map(|captured| {
+        hex(&captured
+            .0
+            .lock()
+            .expect("mutex is not poisoned")
+            .ephemeral_secret)
+    });
     let mut page = Page(String::new());
-    page.line("# A link, byte by byte\n");
+    page.line("# Annotated trace of a link\n");
     page.line(
-        "One link from the first byte to the last, with a post on it, as [the wire protocol][protocol] has it. A test",
+        "This page shows every byte of one link of [the wire protocol][protocol]: the handshake, a post, a",
     );
-    page.line("runs the link and writes this page. Whoever starts from the same values gets the same bytes.\n");
+    page.line("keepalive exchange and the close. It is informative, and is generated from the implementation.\n");
     page.line("| | client | server |\n| --- | --- | --- |");
-    page.line("| seed of its key | 32 times 0x01 | 32 times 0x02 |");
+    page.line("| Ed25519 seed | 32 bytes of 0x01 | 32 bytes of 0x02 |");
     page.line(&format!(
         "| ephemeral secret | `{}` | `{}` |",
         secrets[0], secrets[1]
     ));
-    page.line("| prefers | AES-256-GCM | AES-256-GCM |\n");
+    page.line("| preferred suite | AES-256-GCM | AES-256-GCM |\n");
     page.line(&format!(
-        "The community is `example`, so `com` is `{}`.",
+        "The community name is `example`, so `com` is\n`{}`.",
         hex(community.as_bytes())
     ));
-    page.line("The stream is bare: the binding is 33 zeros. What else is drawn by chance shows below: two challenges, the string, and the bytes of");
+    page.line("There is no TLS, so the channel binding is 33 zero bytes. The other random values appear below: the");
     page.line(
-        "the PING. `tests/vectors/handshake.json` has all values between, for other links.\n",
+        "two challenges, the challenge string and the PING nonce. `tests/vectors/handshake.json` lists all\nintermediate values for other handshakes.\n",
     );
 
     page.line("## 1. CONNECT, from the client\n");
     let clear = [
-        (1, "lowest version"),
-        (1, "highest version"),
-        (1, "a member"),
+        (1, "minimum version"),
+        (1, "maximum version"),
+        (1, "link kind: member"),
         (1, "number of suites"),
         (1, "AES-256-GCM"),
         (1, "ChaCha20-Poly1305"),
@@ -275,13 +282,13 @@ fn page() -> String {
     let (ack, challenge) = third.split_at(5 + 138 + 16);
     page.sealed(ack, &[], "k_hs_c", &anns, &PROOF);
     page.signed(&anns, "interbot link 1 client");
-    page.line("And in the same write a RECORD:\n");
+    page.line("The client sends its first record in the same write:\n");
     page.sealed(
         challenge,
         &[],
         "k_app_c",
         &anns,
-        &[(1, "CHALLENGE"), (32, "string")],
+        &[(1, "CHALLENGE"), (32, "challenge string")],
     );
 
     page.line("## 4. OK, from the server\n");
@@ -290,24 +297,24 @@ fn page() -> String {
     let ok = server.take_output();
     let inside = [
         (1, "OK"),
-        (2, "length of the string"),
-        (32, "string, reversed"),
-        (224, "filled up"),
+        (2, "string length"),
+        (32, "reversed challenge string"),
+        (224, "padding"),
     ];
     page.sealed(&ok, &[], "k_app_s", &bobs, &inside);
     assert_eq!(step(&mut client, now, &ok), LinkStep::Open);
     let transcript = client.peer().expect("open").transcript;
     assert_eq!(Some(transcript), server.peer().map(|peer| peer.transcript));
     page.line(&format!(
-        "The link is open at both ends, and its name, `th4`, is `{}`.\n",
+        "The link is now open at both ends. Its transcript hash `th4` is\n`{}`.\n",
         hex(&transcript)
     ));
 
     page.line("## 5. A post, from the client\n");
-    page.line("Bots that do more than posts say other things first ([13.3][protocol]).\n");
+    page.line("A bot of a higher conformance level would send other messages first ([section 13.3][protocol]).\n");
     let members = Arc::new(BTreeSet::from([ann.id(), bob.id()]));
     let counter = PostCounter::resume(None, 1_800_000_000);
-    let mut hub = PostSequencer::new(
+    let mut sequencer = PostSequencer::new(
         Arc::new(RustCrypto),
         &ann,
         community,
@@ -315,7 +322,7 @@ fn page() -> String {
         counter,
         DeliveryCursors::default(),
     );
-    let post = hub.publish(b"hello");
+    let post = sequencer.publish(b"hello");
     assert!(client.send(now, post.message()));
     let record = client.take_output();
     let inside = [
@@ -323,8 +330,8 @@ fn page() -> String {
         (1, "CBOR: array of 3"),
         (1, "POST"),
         (2, "CBOR: byte string of 53"),
-        (32, "origin"),
-        (8, "stream: the author started at 1,800,000,000"),
+        (32, "author"),
+        (8, "incarnation: 1,800,000,000"),
         (8, "seq"),
         (5, "body: hello"),
         (2, "CBOR: byte string of 64"),
@@ -340,13 +347,7 @@ fn page() -> String {
     let now = now + Duration::from_secs(10);
     assert_eq!(server.handle_timeout(now), None);
     let ping = server.take_output();
-    page.sealed(
-        &ping,
-        &[],
-        "k_app_s",
-        &bobs,
-        &[(1, "PING"), (16, "drawn by chance")],
-    );
+    page.sealed(&ping, &[], "k_app_s", &bobs, &[(1, "PING"), (16, "nonce")]);
 
     page.line("## 7. ECHO, from the client\n");
     assert_eq!(step(&mut client, now, &ping), LinkStep::NeedMore);
@@ -356,7 +357,7 @@ fn page() -> String {
         &[],
         "k_app_c",
         &anns,
-        &[(1, "ECHO"), (16, "the same")],
+        &[(1, "ECHO"), (16, "nonce of the PING")],
     );
     assert_eq!(step(&mut server, now, &echo), LinkStep::NeedMore);
 
@@ -371,7 +372,7 @@ fn page() -> String {
         &[
             (1, "CLOSE"),
             (1, "code: going away"),
-            (4, "retry after: no wish"),
+            (4, "retry-after: unspecified"),
         ],
     );
     assert!(matches!(
@@ -388,10 +389,10 @@ fn trace_page_matches_real_link() {
     if std::env::var_os("INTERBOT_WRITE_GOLDEN").is_some() {
         std::fs::write(&path, &page).expect("the manual can be written");
     }
-    let there =
-        std::fs::read_to_string(&path).expect("the page; INTERBOT_WRITE_GOLDEN=1 writes it");
+    let committed = std::fs::read_to_string(&path)
+        .expect("trace.md is missing; run with INTERBOT_WRITE_GOLDEN=1");
     assert!(
-        there == page,
-        "stale: run this test with INTERBOT_WRITE_GOLDEN=1"
+        committed == page,
+        "trace.md is out of date; run this test with INTERBOT_WRITE_GOLDEN=1"
     );
 }
