@@ -303,7 +303,7 @@ fn debug_output_omits_secrets() {
     let (client, _) = open_pair();
     let (us, peer) = (config(1).id(), config(2).id());
     let authenticated = format!(
-        "Authenticated {{ peer: {peer:?}, side: Client, kind: Member, suite: Aes256Gcm, channel_bound: false, .. }}"
+        "AuthenticatedPeer {{ peer: {peer:?}, side: Client, kind: Member, suite: Aes256Gcm, channel_bound: false, .. }}"
     );
     assert_eq!(
         format!("{client:?}"),
