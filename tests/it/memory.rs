@@ -300,5 +300,7 @@ fn ping_flood_with_unread_echoes_closes_link() {
         panic!("the link was not closed after {echo_bytes} bytes of answers");
     });
     assert!(peak <= max + KIB, "{peak} bytes of answers");
-    assert_bound("after the flood", bytes, 16 * KIB);
+    // The crypto provider allocates its fixed-size key cache at the first handshake.
+    let key_cache = 6 * KIB;
+    assert_bound("after the flood", bytes, 16 * KIB + key_cache);
 }
