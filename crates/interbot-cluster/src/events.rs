@@ -119,7 +119,7 @@ pub enum ClusterAction {
     Notify(ClusterEvent),
 }
 
-/// An event for the application.
+/// A change in membership, a lookup result or a friend event, for the application.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ClusterEvent {
@@ -166,7 +166,7 @@ pub enum ClusterEvent {
     Text {
         /// The sender's key.
         friend: BotId,
-        /// The text.
+        /// The bytes that the friend sent.
         text: Bytes,
     },
     /// A call got no response within a minute, or a session ended.

@@ -214,7 +214,7 @@ impl Cluster {
         }
     }
 
-    /// Handles REQUEST_VOTE (G-14).
+    /// Handles a candidate's REQUEST_VOTE by voting, refusing or ignoring it (G-14).
     pub(super) fn handle_request_vote(
         &mut self,
         link: LinkId,

@@ -38,6 +38,10 @@
 
 extern crate alloc;
 
+// The first definition of a link wins, so these replace the file paths in SPEC.md.
+#[doc = "[protocol]: interbot::manual::protocol"]
+#[doc = "[network]: interbot::manual::network"]
+#[doc = ""]
 #[doc = include_str!("../SPEC.md")]
 pub mod spec {}
 
@@ -103,7 +107,7 @@ const SUSPEND_THRESHOLD_MS: u64 = 1_000;
 /// Maximum number of times that one input runs the expired timers, which may set new ones.
 const MAX_TIMER_PASSES: usize = 8;
 
-/// Identifies a deadline.
+/// The kinds of timer that the state machine sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Timer {
     /// A dial or a short-lived link times out.

@@ -454,7 +454,8 @@ impl Cluster {
     /// Closes a link without scheduling a redial.
     pub(super) fn close(&mut self, link: LinkId, code: CloseCode) {
         if let Some(link_state) = self.remove_link(link) {
-            debug!(?link, peer = %link_state.peer, purpose = ?link_state.purpose, ?code, "closing link");
+            let ClusterLink { peer, purpose, .. } = link_state;
+            debug!(?link, %peer, ?purpose, ?code, "closing link");
             self.outbox.push_back(ClusterAction::Close { link, code });
         }
     }

@@ -71,7 +71,7 @@ impl BlogRequest {
 
 /// The server's entry for a peer.
 pub(super) struct PeerListing {
-    /// `None` if the peer does not sign.
+    /// The peer's public key, or `None` if it does not sign.
     pub(super) key: Option<BlogPublicKey>,
     /// The peer's addresses. Never empty.
     pub(super) addresses: Vec<SocketAddr>,

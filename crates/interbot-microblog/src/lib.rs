@@ -145,7 +145,7 @@ pub enum BlogAction {
     Notify(BlogEvent),
 }
 
-/// An event for the application.
+/// A change in registration or in a followed peer, or a new post, for the application.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum BlogEvent {
@@ -163,18 +163,18 @@ pub enum BlogEvent {
     Peers(Vec<BlogName>),
     /// This peer published a post, or read one from a followed peer. Each post is reported once.
     Post {
-        /// The author.
+        /// The name of the post's author.
         peer: BlogName,
         /// The post's hash, which replies refer to.
         hash: BlogHash,
-        /// The post.
+        /// The decoded post.
         post: BlogPost,
     },
     /// The state of a followed peer changed.
     PeerStateChanged {
         /// The followed peer.
         peer: BlogName,
-        /// Its new state.
+        /// The peer's new synchronisation state.
         state: BlogPeerState,
     },
 }

@@ -52,7 +52,8 @@ impl Namespaces {
         )?;
         let veth_pair = |(number, host)| {
             format!(
-                "link add port{number} type veth peer name cable netns {host}\nlink set port{number} master switch up\n"
+                "link add port{number} type veth peer name cable netns {host}\n\
+                 link set port{number} master switch up\n"
             )
         };
         let veth_pairs: String = all().enumerate().map(veth_pair).collect();

@@ -43,7 +43,7 @@ struct Host {
     blog: Microblog,
     /// The peers that were reported as up to date and have not failed since.
     synced: BTreeSet<BlogName>,
-    /// `None` in JSON mode.
+    /// The posts shown to the user, or `None` in JSON mode.
     timeline: Option<Timeline>,
 }
 
