@@ -324,14 +324,143 @@ pub mod membership {
     };
 }
 
-/// A Merkle tree of versioned keys, and a protocol that reconciles two such trees.
-///
-/// The root of a [`Tree`](merkle::Tree) depends only on its contents. A
-/// [`SyncInitiator`](merkle::SyncInitiator) finds the entries that a remote tree has and the local
-/// one lacks, using subtree hashes and invertible Bloom lookup tables. The remote side calls the
-/// stateless function [`respond`](merkle::respond). A [`Node`] does all this itself. Rules T-n and
-/// D-n of the [specification](manual::data) define the protocol.
 pub mod merkle {
+    //! A Merkle tree of versioned keys, and a protocol that reconciles two such trees.
+    //!
+    //! A [`Node`](crate::Node) uses both to replicate its shared data. They do not depend on nodes,
+    //! links or signatures, so they can also be used alone.
+    //!
+    //! A [`Tree`] is a history-independent Merkle trie: its [`Root`] depends only on its entries.
+    //! Each [`TreeEntry`] consists of a 32-byte key, a 64-bit version and a 32-byte hash of the
+    //! content, and the newest version of a key wins.
+    //!
+    //! A *sync session* makes two trees equal, in few round trips and with traffic proportional to
+    //! their difference. The [`SyncInitiator`] drives it: it downloads the entries that it lacks or
+    //! holds in an older version, and uploads those that the other side needs. The responder is the
+    //! stateless function [`respond`]. Both are sans-IO, and access their data through the
+    //! [`SyncStore`] trait.
+    //!
+    //! # Algorithm
+    //!
+    //! 1. The initiator sends an invertible Bloom lookup table, or *sketch*, of its tree (Goodrich
+    //!    and Mitzenmacher, "Invertible Bloom Lookup Tables", 2011). The responder subtracts it
+    //!    from its own, decodes the keys that differ, and returns its entries for them.
+    //! 2. If the sketch is too short, the responder returns its entry count or a 256-byte
+    //!    set-difference estimator. The initiator then sends sketches of a suitable size, for
+    //!    several subtrees in parallel if necessary. This follows Eppstein et al., "What's the
+    //!    Difference? Efficient Set Reconciliation without Prior Context" (2011), but the estimator
+    //!    counts differing hash buckets instead of using strata.
+    //! 3. Sketches can fail or be forged, so the initiator returns entries only after they
+    //!    reproduce the responder's Merkle hash for the subtree. On a mismatch it descends into
+    //!    smaller subtrees.
+    //! 4. The session has converged when the hashes of the two whole trees are equal.
+    //!
+    //! Equal trees need one round trip and 52 bytes. A single missing entry also needs one round
+    //! trip. Up to about 1,000 differences typically need two, or three if entries are uploaded as
+    //! well.
+    //!
+    //! Rules T-1 to T-8 and D-1 to D-15 of the [specification](crate::manual::data) define the
+    //! hashes and messages byte by byte.
+    //!
+    //! # Requirements
+    //!
+    //! - Both trees must have been created with the same seed.
+    //! - The transport must deliver messages reliably, whole and in order. Each is at most
+    //!   [`MAX_SYNC_MESSAGE_LEN`] bytes long. Requests and responses are opaque byte strings, and
+    //!   the transport must keep the two kinds apart.
+    //! - The caller provides timeouts, and authenticates the peer and the entries. A session proves
+    //!   only that the entries are in the responder's tree.
+    //! - A session never removes a key. Represent a deletion as a tombstone with a newer version.
+    //!
+    //! Either tree may change during a session. An interrupted session loses nothing: the next one
+    //! transfers what is still missing.
+    //!
+    //! # Errors
+    //!
+    //! [`respond`] and [`SyncInitiator::handle_response`] return
+    //! [`DecodeError`](crate::DecodeError) for a message that no honest peer sends. The caller
+    //! should then disconnect the peer.
+    //!
+    //! # Limits
+    //!
+    //! An initiator has at most 64 requests outstanding and buffers at most 8,192 unverified
+    //! entries. It ends the session after 131,072 requests, after more than 512 consecutive
+    //! responses without progress, or after it has compared the whole tree 8 more times, so a
+    //! Byzantine responder cannot keep it running.
+    //!
+    //! # Examples
+    //!
+    //! This store sends each 72-byte [`TreeEntry`] as its own payload. A real store sends the
+    //! application's data, and computes the tree entry from it on receipt.
+    //!
+    //! ```
+    //! use bytes::Bytes;
+    //! use interbot::merkle::{
+    //!     EntryHash, EntryVersion, ReceivedEntry, SyncInitiator, SyncOutcome, SyncStore, Tree,
+    //!     TreeEntry, TreeKey, respond,
+    //! };
+    //!
+    //! struct Store(Tree);
+    //!
+    //! impl SyncStore for Store {
+    //!     fn tree(&mut self) -> &mut Tree {
+    //!         &mut self.0
+    //!     }
+    //!
+    //!     fn encode_entry(&self, entry: &TreeEntry) -> Option<Bytes> {
+    //!         Some(Bytes::copy_from_slice(&entry.to_bytes()))
+    //!     }
+    //!
+    //!     fn decode_entry(&self, bytes: &[u8]) -> Option<ReceivedEntry> {
+    //!         let payload = bytes.first_chunk()?;
+    //!         Some(ReceivedEntry {
+    //!             entry: TreeEntry::from_bytes(payload),
+    //!             payload: Bytes::copy_from_slice(payload),
+    //!         })
+    //!     }
+    //! }
+    //!
+    //! let entry = |n: u32| TreeEntry {
+    //!     key: TreeKey(blake3::hash(&n.to_be_bytes()).into()),
+    //!     version: EntryVersion(1),
+    //!     hash: EntryHash(blake3::hash(format!("value {n}").as_bytes()).into()),
+    //! };
+    //!
+    //! // Each side has ten entries that the other lacks.
+    //! let seed = [7; 32];
+    //! let mut local = Store(Tree::build(seed, (0..1_000).map(entry).collect()));
+    //! let mut remote = Store(Tree::build(seed, (10..1_010).map(entry).collect()));
+    //!
+    //! let mut initiator = SyncInitiator::default();
+    //! let mut requests = Vec::new();
+    //! initiator.start(&mut local, 0, &mut requests);
+    //!
+    //! let outcome = 'session: loop {
+    //!     // The remote side serves the requests and merges the uploaded entries.
+    //!     let mut responses = Vec::new();
+    //!     for request in requests.drain(..) {
+    //!         for uploaded in respond(&mut remote, &request, &mut responses)? {
+    //!             remote.0.insert(uploaded.entry);
+    //!         }
+    //!     }
+    //!     // The local side merges the verified entries after each response.
+    //!     for response in responses {
+    //!         let progress = initiator.handle_response(&mut local, &response, &mut requests)?;
+    //!         for received in progress.received {
+    //!             local.0.insert(received.entry);
+    //!         }
+    //!         if let Some(outcome) = progress.outcome {
+    //!             break 'session outcome;
+    //!         }
+    //!     }
+    //! };
+    //!
+    //! assert_eq!(outcome, SyncOutcome::Converged);
+    //! assert_eq!(local.0.len(), 1_010);
+    //! assert_eq!(local.0.root(), remote.0.root());
+    //! # Ok::<(), Box<dyn std::error::Error>>(())
+    //! ```
+
     pub use crate::protocol::data::sync::{
         MAX_SYNC_MESSAGE_LEN, ReceivedEntry, SyncInitiator, SyncOutcome, SyncProgress, SyncStore,
         respond,

@@ -59,26 +59,26 @@ pub enum WriteError {
     #[error("key to delete does not exist")]
     NotFound,
     /// This bot already has as many keys in the namespace as
-    /// [`Quota::entries`](crate::protocol::data::Quota::entries) allows. The field is that limit.
+    /// [`Quota::entries`](crate::Quota::entries) allows. The field is that limit.
     ///
     /// Delete some keys, or raise the quota on every bot.
     #[error("namespace quota of {0} entries reached")]
     EntryQuotaExceeded(u32),
     /// This bot's values in the namespace would exceed
-    /// [`Quota::bytes`](crate::protocol::data::Quota::bytes). The field is that limit.
+    /// [`Quota::bytes`](crate::Quota::bytes). The field is that limit.
     ///
     /// Delete some keys, or raise the quota on every bot.
     #[error("namespace quota of {0} bytes exceeded")]
     ByteQuotaExceeded(u64),
     /// This bot's keys and tombstones in the namespace have reached twice
-    /// [`Quota::entries`](crate::protocol::data::Quota::entries). The field is that doubled limit.
+    /// [`Quota::entries`](crate::Quota::entries). The field is that doubled limit.
     ///
     /// Tombstones are collected after a few days, provided that more than half of the members are
     /// online. Wait for that, or raise the quota on every bot.
     #[error("namespace limit of {0} entries reached (including tombstones)")]
     TombstoneQuotaExceeded(u32),
     /// This bot has used up
-    /// [`Quota::writes_per_hour`](crate::protocol::data::Quota::writes_per_hour) in the namespace.
+    /// [`Quota::writes_per_hour`](crate::Quota::writes_per_hour) in the namespace.
     /// The field is the limit, which is doubled for deletions.
     ///
     /// Retry later, or raise the quota on every bot.

@@ -64,7 +64,7 @@ pub(super) const MAX_LIST_LEN: u32 = 80;
 ///
 /// Create it with `default()`, call [`start`](Self::start) once, and pass each response to
 /// [`handle_response`](Self::handle_response) until that reports a [`SyncOutcome`]. Use a new
-/// initiator for each session. The [module documentation](super) has an example.
+/// initiator for each session. The [`merkle`](crate::merkle) module has an example.
 ///
 /// The initiator has no timers. The caller must abandon the session if the responder stops
 /// responding, which it can do at any time by dropping the initiator.

@@ -1,122 +1,12 @@
-//! Set reconciliation between two Merkle [`Tree`]s, in few round trips and with traffic
-//! proportional to their difference.
+//! Sync sessions: set reconciliation between two Merkle [`Tree`]s.
 //!
-//! A *sync session* has two sides. The [`SyncInitiator`] drives it: it downloads the entries that
-//! it lacks or holds in an older version, and uploads those that the other side needs. The
-//! responder is the stateless function [`respond`]. Both are sans-IO, and access their data
-//! through the [`SyncStore`] trait.
+//! The [`SyncInitiator`] estimates the size of the set difference (Eppstein et al., "What's the
+//! Difference? Efficient Set Reconciliation without Prior Context", 2011), finds the differing keys
+//! with invertible Bloom lookup tables, and verifies every result against the responder's subtree
+//! hashes. The responder is the stateless function [`respond`].
 //!
-//! # Algorithm
-//!
-//! 1. The initiator sends an invertible Bloom lookup table, or *sketch*, of its tree (Goodrich and
-//!    Mitzenmacher, "Invertible Bloom Lookup Tables", 2011). The responder subtracts it from its
-//!    own, decodes the keys that differ, and returns its entries for them.
-//! 2. If the sketch is too short, the responder returns its entry count or a 256-byte
-//!    set-difference estimator. The initiator then sends sketches of a suitable size, for several
-//!    subtrees in parallel if necessary. This follows Eppstein et al., "What's the Difference?
-//!    Efficient Set Reconciliation without Prior Context" (2011), but the estimator counts
-//!    differing hash buckets instead of using strata.
-//! 3. Sketches can fail or be forged, so the initiator returns entries only after they reproduce
-//!    the responder's Merkle hash for the subtree. On a mismatch it descends into smaller subtrees.
-//! 4. The session has converged when the hashes of the two whole trees are equal.
-//!
-//! Equal trees need one round trip and 52 bytes. A single missing entry also needs one round trip.
-//! Up to about 1,000 differences typically need two, or three if entries are uploaded as well.
-//!
-//! Rules D-1 to D-15 of the [specification](crate::manual::data) define the protocol.
-//!
-//! # Requirements
-//!
-//! - Both trees must have been created with the same seed.
-//! - The transport must deliver messages reliably, whole and in order. Each is at most
-//!   [`MAX_SYNC_MESSAGE_LEN`] bytes long. Requests and responses are opaque byte strings, and the
-//!   transport must keep the two kinds apart.
-//! - The caller provides timeouts, and authenticates the peer and the entries. A session proves
-//!   only that the entries are in the responder's tree.
-//! - A session never removes a key. Represent a deletion as a tombstone with a newer version.
-//!
-//! Either tree may change during a session. An interrupted session loses nothing: the next one
-//! transfers what is still missing.
-//!
-//! # Limits
-//!
-//! An initiator has at most 64 requests outstanding and buffers at most 8,192 unverified entries.
-//! It ends the session after 131,072 requests, after more than 512 consecutive responses without
-//! progress, or after it has compared the whole tree 8 more times, so a Byzantine responder cannot
-//! keep it running.
-//!
-//! # Examples
-//!
-//! This store sends each 72-byte [`TreeEntry`] as its own payload. A real store sends the
-//! application's data, and computes the tree entry from it on receipt.
-//!
-//! ```
-//! use bytes::Bytes;
-//! use interbot::protocol::data::sync::{
-//!     ReceivedEntry, SyncInitiator, SyncOutcome, SyncStore, respond,
-//! };
-//! use interbot::protocol::data::{EntryHash, EntryVersion, Tree, TreeEntry, TreeKey};
-//!
-//! struct Store(Tree);
-//!
-//! impl SyncStore for Store {
-//!     fn tree(&mut self) -> &mut Tree {
-//!         &mut self.0
-//!     }
-//!
-//!     fn encode_entry(&self, entry: &TreeEntry) -> Option<Bytes> {
-//!         Some(Bytes::copy_from_slice(&entry.to_bytes()))
-//!     }
-//!
-//!     fn decode_entry(&self, bytes: &[u8]) -> Option<ReceivedEntry> {
-//!         let payload = bytes.first_chunk()?;
-//!         Some(ReceivedEntry {
-//!             entry: TreeEntry::from_bytes(payload),
-//!             payload: Bytes::copy_from_slice(payload),
-//!         })
-//!     }
-//! }
-//!
-//! let entry = |n: u32| TreeEntry {
-//!     key: TreeKey(blake3::hash(&n.to_be_bytes()).into()),
-//!     version: EntryVersion(1),
-//!     hash: EntryHash(blake3::hash(format!("value {n}").as_bytes()).into()),
-//! };
-//!
-//! // Each side has ten entries that the other lacks.
-//! let seed = [7; 32];
-//! let mut local = Store(Tree::build(seed, (0..1_000).map(entry).collect()));
-//! let mut remote = Store(Tree::build(seed, (10..1_010).map(entry).collect()));
-//!
-//! let mut initiator = SyncInitiator::default();
-//! let mut requests = Vec::new();
-//! initiator.start(&mut local, 0, &mut requests);
-//!
-//! let outcome = 'session: loop {
-//!     // The remote side serves the requests and merges the uploaded entries.
-//!     let mut responses = Vec::new();
-//!     for request in requests.drain(..) {
-//!         for uploaded in respond(&mut remote, &request, &mut responses)? {
-//!             remote.0.insert(uploaded.entry);
-//!         }
-//!     }
-//!     // The local side merges the verified entries after each response.
-//!     for response in responses {
-//!         let progress = initiator.handle_response(&mut local, &response, &mut requests)?;
-//!         for received in progress.received {
-//!             local.0.insert(received.entry);
-//!         }
-//!         if let Some(outcome) = progress.outcome {
-//!             break 'session outcome;
-//!         }
-//!     }
-//! };
-//!
-//! assert_eq!(outcome, SyncOutcome::Converged);
-//! assert_eq!(local.0.len(), 1_010);
-//! assert_eq!(local.0.root(), remote.0.root());
-//! # Ok::<(), Box<dyn std::error::Error>>(())
-//! ```
+//! The public [`merkle`](crate::merkle) module describes the algorithm and has an example. Rules
+//! D-1 to D-15 of the [specification](crate::manual::data) define the protocol.
 
 mod encoding;
 mod initiator;

@@ -33,8 +33,8 @@ use trie::Trie;
 ///
 /// The tree is a last-writer-wins map, which is a CRDT: trees that receive the same entries in any
 /// order have the same [`Root`]. The root depends only on the current entries, not on the history
-/// of insertions and removals, nor on the seed. Use the [`sync`](super::sync) module to reconcile
-/// two trees.
+/// of insertions and removals, nor on the seed. Use a
+/// [`SyncInitiator`](crate::merkle::SyncInitiator) to reconcile two trees.
 ///
 /// # Performance
 ///
@@ -51,9 +51,7 @@ use trie::Trie;
 /// # Examples
 ///
 /// ```
-/// use interbot::protocol::data::{
-///     EntryHash, EntryVersion, Insertion, Tree, TreeChange, TreeEntry, TreeKey,
-/// };
+/// use interbot::merkle::{EntryHash, EntryVersion, Insertion, Tree, TreeEntry, TreeKey};
 ///
 /// let entry = |key, version| TreeEntry {
 ///     key: TreeKey([key; 32]),
@@ -70,9 +68,6 @@ use trie::Trie;
 ///
 /// let mut remote = Tree::build(seed, vec![entry(2, 10), entry(1, 12)]);
 /// assert_ne!(local.root(), remote.root());
-///
-/// // Check that one entry accounts for the difference, without inserting it.
-/// assert_eq!(local.root_after(&[TreeChange::Put(entry(2, 10))]), remote.root());
 ///
 /// // A removed entry leaves no trace in the root.
 /// remote.remove(&TreeKey([2; 32]));
@@ -140,14 +135,16 @@ impl Tree {
     ///
     /// If several changes affect one key, the last one applies. The cost is similar to that of
     /// making the changes.
-    pub fn root_after(&mut self, changes: &[TreeChange]) -> Root {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn root_after(&mut self, changes: &[TreeChange]) -> Root {
         self.subtree_hash_after(&Prefix::ALL, changes).root()
     }
 
     /// Returns the hash of the entries whose keys start with `prefix`.
     ///
     /// Two trees have the same entries under a prefix exactly if these hashes are equal.
-    pub fn subtree_hash(&mut self, prefix: &Prefix) -> SubtreeHash {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn subtree_hash(&mut self, prefix: &Prefix) -> SubtreeHash {
         self.trie.refresh();
         self.trie.subtree_hash(prefix)
     }
@@ -193,7 +190,8 @@ impl Tree {
     }
 
     /// Iterates over the entries whose keys start with `prefix`, in ascending key order.
-    pub fn iter_prefix(&self, prefix: &Prefix) -> impl Iterator<Item = TreeEntry> + use<'_> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn iter_prefix(&self, prefix: &Prefix) -> impl Iterator<Item = TreeEntry> + use<'_> {
         self.trie.iter_prefix(prefix).copied()
     }
 
