@@ -1,4 +1,5 @@
-//! Vectors of every message, as the manual's page on shared data describes them, and what one does in which a bit was changed.
+//! Vectors of every message, as the manual's page on shared data describes them, and what one does
+//! in which a bit was changed.
 
 use bytes::BytesMut;
 use serde_json::{Value as Json, json};
@@ -116,8 +117,8 @@ fn summaries() -> [(&'static str, RootSummary); 3] {
         has_newer_entries: false,
     };
     [
-        ("who has everything", summary),
-        ("who is further, and cannot tell any more what it had", lost),
+        ("synchronised", summary),
+        ("has newer entries, root unknown", lost),
         ("empty", empty),
     ]
 }
@@ -137,7 +138,8 @@ fn push_request(header: &SignedEntry) -> Bytes {
     [&[2][..], header.bytes()].concat().into()
 }
 
-/// What is left of what a bot heard from member 1: its data, what it wants of its host, and what it tells member 2 of others.
+/// What is left of what a bot heard from member 1: its data, what it wants of its host, and what it
+/// tells member 2 of others.
 fn drain_effects(bot: &mut Replica) -> (Root, Vec<DataAction>, Vec<DataMessage>) {
     let actions = core::iter::from_fn(|| bot.poll());
     let actions = actions
@@ -215,20 +217,20 @@ fn examples() -> Vec<Example> {
     };
     let long = Bytes::from_static(BLOB);
     vec![
-        ("here", DataMessage::Status(summaries()[0].1), NO_SETUP),
+        ("status", DataMessage::Status(summaries()[0].1), NO_SETUP),
         ("entry", entry(&inline_entry(), Bytes::new()), NO_SETUP),
         (
-            "entry with its value",
+            "entry with its blob",
             entry(&blob_entry(), long.clone()),
             NO_SETUP,
         ),
         (
-            "poll",
+            "root-query",
             DataMessage::RootQuery(root_query(1, WALL, 1)),
             NO_SETUP,
         ),
         (
-            "claim",
+            "root-report",
             DataMessage::RootReport(root_report(
                 1,
                 root_query(2, WALL, 2).id(),
@@ -239,13 +241,17 @@ fn examples() -> Vec<Example> {
             },
         ),
         (
-            "ask",
+            "sync-request",
             DataMessage::SyncRequest(push_request(&inline_entry())),
             NO_SETUP,
         ),
-        ("answer", DataMessage::SyncResponse(response), start_sync),
         (
-            "want",
+            "sync-response",
+            DataMessage::SyncResponse(response),
+            start_sync,
+        ),
+        (
+            "blob-request",
             DataMessage::BlobRequest {
                 entry: TreeKeyHasher::new(&community()).tree_key_of(&blob_entry()),
                 value: hash,
@@ -262,7 +268,7 @@ fn examples() -> Vec<Example> {
             },
         ),
         (
-            "value",
+            "blob-fragment",
             DataMessage::BlobFragment {
                 value: hash,
                 offset: 0,
@@ -317,7 +323,7 @@ fn data_message_with_flipped_bit_has_no_effect() {
         // A head is only a hint.
         assert_eq!(
             drain_effects(&mut bot) == baseline,
-            name == "here",
+            name == "status",
             "{name}"
         );
     }
@@ -325,12 +331,12 @@ fn data_message_with_flipped_bit_has_no_effect() {
 
 fn summary_json(summary: &RootSummary) -> Json {
     json!({
-        "cut": summary.cutoff.0,
+        "cutoff": summary.cutoff.0,
         "root": summary.root.map(|root| hex(&root.0)),
         "entries": summary.entries,
         "newest": summary.newest.0,
         "synchronised": summary.is_synchronised,
-        "further": summary.has_newer_entries,
+        "has_newer": summary.has_newer_entries,
     })
 }
 
@@ -341,7 +347,7 @@ fn summary_vectors() -> Vec<Json> {
             Ok(summary),
             "{name}"
         );
-        json!({ "name": name, "head": hex(&summary.to_bytes()), "says": summary_json(&summary) })
+        json!({ "name": name, "summary": hex(&summary.to_bytes()), "fields": summary_json(&summary) })
     });
     heads.into()
 }
@@ -358,12 +364,12 @@ fn root_query_vectors() -> Vec<Json> {
         let drawn = [33, 100].map(|members| json!({ "members": members, "seeds": drawn(members) }));
         json!({
             "seed": seed,
-            "at": query.timestamp.0,
-            "cut": query.cutoff.0,
+            "timestamp": query.timestamp.0,
+            "cutoff": query.cutoff.0,
             "nonce": hex(&query.nonce),
-            "poll": hex(&query.to_bytes()),
+            "query": hex(&query.to_bytes()),
             "id": hex(&query.id().0),
-            "drawn": drawn,
+            "sampled": drawn,
         })
     });
     queries.into()
@@ -422,48 +428,51 @@ fn refused_vectors() -> Vec<Json> {
     let mut rootless = summaries()[0].1.to_bytes();
     rootless[0] = 1;
     let cases = [
-        ("an item too few", raw(47, &[&[1; 32]])),
+        ("missing array item", raw(47, &[&[1; 32]])),
         (
-            "an item too many",
+            "extra array item",
             raw(41, &[&summaries()[0].1.to_bytes(), &[]]),
         ),
-        ("a byte behind it", [of("poll"), vec![0]].concat()),
+        ("trailing byte", [of("root-query"), vec![0]].concat()),
         (
-            "a number in more bytes than it needs",
-            [&[0x82, 0x19, 0, 41][..], &of("here")[3..]].concat(),
+            "non-minimal integer encoding",
+            [&[0x82, 0x19, 0, 41][..], &of("status")[3..]].concat(),
         ),
         (
-            "an array without a length",
-            [&[0x9f][..], &of("here")[1..], &[0xff]].concat(),
+            "indefinite-length array",
+            [&[0x9f][..], &of("status")[1..], &[0xff]].concat(),
         ),
-        ("text in place of bytes", with("ask", 3, &[0x78])),
-        ("a head of 56 bytes", raw(41, &[&[0; 56]])),
-        ("a head with a flag that there is not", raw(41, &[&ahead])),
         (
-            "a root where the flags say that there is none",
+            "text string instead of byte string",
+            with("sync-request", 3, &[0x78]),
+        ),
+        ("root summary of 56 bytes", raw(41, &[&[0; 56]])),
+        ("root summary with an unknown flag", raw(41, &[&ahead])),
+        (
+            "root summary with a root but no root flag",
             raw(41, &[&rootless]),
         ),
-        ("a poll of 121 bytes", raw(43, &[&[0; 121]])),
-        ("a question without bytes", raw(45, &[&[]])),
-        ("a question of 16,129 bytes", raw(45, &[&[2; 16_129]])),
-        ("a part that begins at 2^32", value(1 << 32, &[1])),
+        ("root query of 121 bytes", raw(43, &[&[0; 121]])),
+        ("empty sync request", raw(45, &[&[]])),
+        ("sync request of 16,129 bytes", raw(45, &[&[2; 16_129]])),
+        ("blob fragment at offset 2^32", value(1 << 32, &[1])),
         ("16,385 bytes", value(0, &[7; 16_385 - 41])),
-        ("an entry that is none", raw(42, &[&[0; 120], &[]])),
-        ("an entry with another value", last("entry with its value")),
+        ("malformed entry", raw(42, &[&[0; 120], &[]])),
+        ("entry with a mismatching blob", last("entry with its blob")),
         (
-            "an entry with a value that is inside",
+            "inline entry with an attached blob",
             raw(42, &[inline_entry().bytes(), b"text"]),
         ),
-        ("a gift that was changed", raw(45, &[&corrupted_push])),
+        ("upload with a forged entry", raw(45, &[&corrupted_push])),
         ("a forged entry", {
             let mut header = inline_entry().bytes().to_vec();
             *header.last_mut().expect("a signature") ^= 1;
             raw(42, &[&header, &[]])
         }),
-        ("a forged poll", last("poll")),
-        ("a forged claim", last("claim")),
+        ("a forged root query", last("root-query")),
+        ("a forged root report", last("root-report")),
         (
-            "a stranger's entry",
+            "entry of a non-member",
             entry(&signed_entry(9, VERSION, "key", b"text")),
         ),
         (
@@ -471,19 +480,22 @@ fn refused_vectors() -> Vec<Json> {
             entry(&signed_entry(1, 1 << 63, "key", b"text")),
         ),
         (
-            "a stranger's poll",
+            "root query of a non-member",
             raw(43, &[&non_member_query.to_bytes()]),
         ),
         (
-            "a poll that is older than the last",
+            "superseded root query",
             raw(43, &[&root_query(2, WALL - 1, 3).to_bytes()]),
         ),
         (
-            "a stranger's claim",
+            "root report of a non-member",
             raw(44, &[&non_member_report.to_bytes()]),
         ),
-        ("a claim about no poll", raw(44, &[&unknown.to_bytes()])),
-        ("a value that was not asked for", of("value")),
+        (
+            "root report for an unknown query",
+            raw(44, &[&unknown.to_bytes()]),
+        ),
+        ("unrequested blob fragment", of("blob-fragment")),
     ];
     let vectors = cases.map(|(name, message)| {
         let mut bot = receiver();
@@ -519,8 +531,8 @@ fn data_messages_match_vectors() {
             "com": hex(community().as_bytes()),
             "now": WALL,
             "messages": messages,
-            "heads": summary_vectors(),
-            "polls": root_query_vectors(),
+            "summaries": summary_vectors(),
+            "queries": root_query_vectors(),
             "refused": refused_vectors(),
         }),
     );
