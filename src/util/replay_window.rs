@@ -62,8 +62,11 @@ impl ReplayWindow {
         );
         self.bitmap.copy_within(..WORDS - words, words);
         self.bitmap[..words].fill(0);
+        if bits == 0 {
+            return;
+        }
         let mut carry = 0;
-        for word in self.bitmap.iter_mut().filter(|_| bits > 0) {
+        for word in &mut self.bitmap {
             (*word, carry) = (*word << bits | carry, *word >> (64 - bits));
         }
     }

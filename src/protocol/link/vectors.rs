@@ -60,7 +60,7 @@ fn frame(kind: FrameKind, body: &[u8]) -> Vec<u8> {
 
 /// Splits a single frame into its header and body.
 fn split(frame: &[u8]) -> ([u8; HEADER_LEN], Vec<u8>) {
-    let (header, body) = frame.split_first_chunk().expect("a whole frame");
+    let (header, body) = frame.split_first_chunk().expect("a complete frame");
     (*header, body.to_vec())
 }
 
@@ -189,7 +189,7 @@ fn handshake(index: u8, case: HandshakeCase) -> Value {
     let mut servers =
         [(); 2].map(|()| Link::accept(server_setup.clone(), T0, seeds[1], binding, timeouts));
     let connect = client.take_output();
-    let answers = servers.each_mut().map(|server| {
+    let responses = servers.each_mut().map(|server| {
         assert_eq!(
             server.step(T0, &mut &connect[..]),
             LinkStep::ConnectReceived
@@ -197,8 +197,8 @@ fn handshake(index: u8, case: HandshakeCase) -> Value {
         server.send_connect_ack().expect("valid ephemeral key");
         server.take_output()
     });
-    assert_eq!(answers[0], answers[1]);
-    let connect_ack = &answers[0];
+    assert_eq!(responses[0], responses[1]);
+    let connect_ack = &responses[0];
     assert_eq!(client.step(T0, &mut &connect_ack[..]), LinkStep::NeedMore);
     let third = client.take_output();
     let ack_len = HEADER_LEN + 32 + params_c.len() + 64 + TAG_LEN;

@@ -148,9 +148,9 @@ fn unsupported_version_or_suite_closes_link() {
         wire.extend_from_slice(&body);
         let mut server = server_of(config(2));
         assert_eq!(feed(&mut server, T0, &wire), [LinkStep::Closed(expected)]);
-        let answer = server.take_output();
+        let response = server.take_output();
         assert_eq!(
-            &answer[..],
+            &response[..],
             if versions.0 == 2 {
                 &[0, 0, 0, 6, 4, 8, 0, 0, 0, 0][..]
             } else {
