@@ -47,7 +47,7 @@ table! {
     Apply apply { APPLY = 22 }
     /// The status of an application to join, which the sponsor sends to the applicant.
     Receipt receipt { RECEIPT = 23 }
-    /// Shared data.
+    /// Merkle-tree data sync.
     Data data {
         STATUS = 41 ENTRY = 42 ROOT_QUERY = 43 ROOT_REPORT = 44
         SYNC_REQUEST = 45 SYNC_RESPONSE = 46 BLOB_REQUEST = 47 BLOB_FRAGMENT = 48

@@ -173,6 +173,10 @@ pub enum LinkStep {
 }
 
 /// The protocol state of one end of a link (section 10 of the specification).
+#[expect(
+    clippy::large_enum_variant,
+    reason = "almost all links are open, so boxing would only add an indirection"
+)]
 enum State {
     WaitConnectAck(Box<WaitConnectAck>),
     WaitVerdict(Box<WaitVerdict>),
